@@ -42,7 +42,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} saw {{ $value | humanize }} changes of the leader in 15 minutes"
       - alert: RaftNginxSlowDisk
-        # A tenth of election_timeout_ms, which is 1000 by default.
+        # A sixth of election_timeout_ms, which is 600 by default.
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(raft_nginx_log_persist_duration_seconds_bucket[5m]))) > 0.1
         for: 5m
         labels: { severity: warning }

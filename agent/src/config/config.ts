@@ -185,6 +185,9 @@ export function readConfig(sources: Omit<ConfigSources, 'text'>): ConfigResult {
   return loadConfig({ ...sources, text })
 }
 
+/** A longer default for `election_timeout_ms`, where the usual one would span too few heartbeats. */
+const SLOW = { heartbeatAboveMs: 100, electionTimeoutMs: 1_000 }
+
 /** Validates each setting by itself, so that no error hides another, then those that depend on each other. */
 function check(raw: RawSettings): { valid: Partial<Settings>; faults: readonly Fault[] } {
   const shape: Readonly<Record<string, z.ZodType>> = settings.shape
@@ -198,7 +201,10 @@ function check(raw: RawSettings): { valid: Partial<Settings>; faults: readonly F
     else faults.push(...result.error.issues.flatMap(issue => faultsOf(issue, [key])))
   }
   const valid = found as Partial<Settings>
-  const { nodes } = raw
+  const { nodes, election_timeout_ms: electionTimeout } = raw
+  if (electionTimeout === undefined && (valid.heartbeat_interval_ms ?? 0) > SLOW.heartbeatAboveMs) {
+    valid.election_timeout_ms = SLOW.electionTimeoutMs
+  }
   return { valid, faults: [...faults, ...crossFaults(valid, nodes)] }
 }
 

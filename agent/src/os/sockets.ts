@@ -1,6 +1,6 @@
 import { lstat, unlink } from 'node:fs/promises'
-import { connect, type ListenOptions, type Server } from 'node:net'
-import { setTimeout as pause } from 'node:timers/promises'
+import { connect, type ListenOptions, type Server, type Socket } from 'node:net'
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 
 /** A TCP address to listen on or to connect to. */
 export interface HostPort {
@@ -91,4 +91,55 @@ const POLL_MS = 10
 export async function waitUntilEmpty(open: ReadonlySet<unknown>, graceMs: number): Promise<void> {
   const end = performance.now() + graceMs
   while (open.size > 0 && performance.now() < end) await pause(POLL_MS)
+}
+
+/**
+ * Lets no new connection reach a unix socket, and accepts those that have reached it. Closing the listener instead would
+ * reset the connections in its backlog, on which nginx has already sent requests.
+ */
+export async function withdrawSocket(path: string): Promise<void> {
+  await unlink(path).catch(nullIfMissing)
+}
+
+/** Closes a listener once it has accepted the connections in its backlog. Open connections stay. */
+export async function closeListener(server: Server): Promise<void> {
+  const address = server.address()
+  if (typeof address === 'string') await withdrawSocket(address)
+  await acceptBacklog(server)
+  server.close()
+}
+
+/** Node's default for the length of a listener's backlog. */
+const BACKLOG_MAX = 511
+
+/** Resolves after a turn of the event loop without a new connection. Node accepts one connection in each turn. */
+export async function acceptBacklog(server: Server): Promise<void> {
+  let accepted = 0
+  const count = () => accepted++
+  server.on('connection', count)
+  await nextTurn()
+  for (let before = -1; before < accepted && accepted <= BACKLOG_MAX; await nextTurn()) {
+    before = accepted
+  }
+  server.off('connection', count)
+}
+
+/** nginx takes 421 as proof that a request was not executed, and sends it elsewhere. */
+export const MISDIRECTED =
+  'HTTP/1.1 421 Misdirected Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n'
+
+/**
+ * Makes nginx close an idle keepalive connection. The caller must execute nothing that still arrives on it.
+ *
+ * If this side closed the connection, a request could cross the close, and nginx would not know whether it was executed. So
+ * the next request is answered before it comes. nginx closes an idle connection on which it receives anything; if it has just
+ * sent a request, it reads that answer.
+ */
+export function dismiss(socket: Socket): void {
+  socket.write(MISDIRECTED)
+  // nginx may have discarded the first one, if it read it together with the response before.
+  socket.once('data', () => {
+    if (socket.writable) socket.end(MISDIRECTED)
+  })
+  socket.resume()
 }

@@ -41,7 +41,7 @@ t.test('the smallest configuration has every default, and absolute paths', async
       join: null,
       raftDir: '/etc/raft/raft-data',
       inMemory: false,
-      electionTimeoutMs: 1_000,
+      electionTimeoutMs: 600,
       heartbeatIntervalMs: 100,
       commitTimeoutMs: 10_000,
       leaderWaitMs: 7_000,
