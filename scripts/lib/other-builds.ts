@@ -30,10 +30,7 @@ export function buildOfCommit(name: string): string {
   const unfinished = mkdtempSync(`${root}-`)
   try {
     execFileSync('tar', ['-x', '-C', unfinished], { input: git(['archive', commit]) })
-    const node = (args: readonly string[]) =>
-      execFileSync(process.execPath, args, { cwd: unfinished, encoding: 'utf8', stdio: 'pipe' })
-    node([join(ROOT, 'node_modules/typescript/bin/tsc'), '-b', 'agent', 'agent/examples'])
-    node(['--import', join(ROOT, 'node_modules/tsx/dist/loader.mjs'), 'scripts/build-njs.ts'])
+    execFileSync('npm', ['run', 'build'], { cwd: unfinished, encoding: 'utf8', stdio: 'pipe' })
     renameSync(unfinished, root)
   } catch (error) {
     // Another process may have built the same commit meanwhile.

@@ -9,9 +9,9 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { extname, join, resolve } from 'node:path'
+import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
+import { entryFile } from '../os/package-files.ts'
 import { failure } from './command-error.ts'
 import type { ProcessIo } from './context.ts'
 import { fetchAnswer, parseEndpoint } from './endpoint.ts'
@@ -32,7 +32,7 @@ interface DevNode {
   readonly logFile: string
 }
 
-const MAIN = fileURLToPath(new URL(`../main${extname(import.meta.url)}`, import.meta.url))
+const MAIN = entryFile('main')
 const READY_MS = 20_000
 const POLL_MS = 100
 /** Longer than an agent needs for a clean stop. */

@@ -1,11 +1,7 @@
 #!/usr/bin/env node
 /** Entry point of the command line. See program.ts, and `raft-nginx --help`. */
-import { readFileSync } from 'node:fs'
+import { VERSION } from '../os/package-files.ts'
 import { runProgram } from './program.ts'
-
-const { version } = JSON.parse(
-  readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'),
-) as { version: string }
 
 /** 128 + SIGPIPE: the exit status of a program whose output nobody reads any more. */
 const READER_GONE = 141
@@ -40,7 +36,7 @@ process.exitCode = await runProgram(
     },
   },
   {
-    version,
+    version: VERSION,
     startAgent: async args => {
       process.argv.splice(2, process.argv.length, ...args)
       await import('../main.ts')

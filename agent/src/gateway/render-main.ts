@@ -6,9 +6,9 @@ import { connect } from 'node:net'
 import { networkInterfaces, userInfo } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
 import { messageWithCauses } from '../lib/error-message.ts'
 import { codeOf } from '../os/files.ts'
+import { entryFile, PACKAGE_ROOT } from '../os/package-files.ts'
 import { findJsModule, hasSharedDict, type NginxResult, runNginx } from './nginx-binary.ts'
 import {
   type CommandLine,
@@ -26,8 +26,6 @@ import {
 import { installDropIn, installPrefix } from './render/install.ts'
 import { bracketed, render } from './render/render.ts'
 
-/** The package's root, from agent/src/gateway as well as from agent/dist/gateway. */
-const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
 const MAIN_FILE = 'nginx.conf'
 const DEFAULT_EDGE_SIZE = '64m'
 const DNS_TIMEOUT_MS = 1_000
@@ -108,7 +106,7 @@ async function inputFrom(line: CommandLine, binary: string): Promise<RenderInput
   const prefix = path.resolve(isDropIn ? '/' : required(line.prefix, '--prefix or --drop-in'))
   const hostNames = hostNamesOf(file.members)
   const engine = line['js-engine'] as RenderOptions['engine']
-  const bundle = path.resolve(line.bundle ?? path.join(ROOT, `build/${engine}/gateway.js`))
+  const bundle = path.resolve(line.bundle ?? path.join(PACKAGE_ROOT, `build/${engine}/gateway.js`))
   const jsModule = findJsModule(binary)
   const resolvers = hostNames.length === 0 ? [] : resolversOf(line.resolver)
   const options: RenderOptions = {
@@ -192,7 +190,7 @@ function mainErrorLog(file: string, binary: string): string {
 }
 
 function readTemplates(): Map<string, string> {
-  const folder = path.join(ROOT, 'nginx')
+  const folder = path.join(PACKAGE_ROOT, 'nginx')
   const snippets = 'snippets/raft-nginx'
   const names = [MAIN_FILE, 'conf.d/raft-nginx.conf']
   for (const name of readdirSync(path.join(folder, snippets))) names.push(`${snippets}/${name}`)
@@ -287,7 +285,7 @@ async function lookUp(names: readonly string[], waitMs: number): Promise<Map<str
   }
 }
 
-if (process.argv[1] === fileURLToPath(import.meta.url)) {
+if (process.argv[1] === entryFile('gateway/render-main')) {
   try {
     process.exitCode = await main(process.argv.slice(2))
   } catch (error) {

@@ -1,6 +1,6 @@
 /** The command line of the agent, and how its process ends after an error. */
 
-import { readFileSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -12,6 +12,7 @@ import { encodeFlightLog, type FlightLog, type Recording } from '../node/flight-
 import { isStateMachineDamage } from '../ops/repair/repair.ts'
 import { recordDamage } from '../ops/repair/repair-files.ts'
 import { codeOf } from '../os/files.ts'
+import { VERSION } from '../os/package-files.ts'
 
 const USAGE = `Runs the agent of one raft-nginx node.
 
@@ -32,9 +33,7 @@ fault point POINT for the Nth time, for example persist:after:kill@5.
 `
 
 /** Version of the package. */
-export const { version } = JSON.parse(
-  readFileSync(new URL('../../../package.json', import.meta.url), 'utf8'),
-) as { version: string }
+export const version: string = VERSION
 
 /** Reads the configuration that the command line names. Exits after `--help` and `--version`, and after an error. */
 export function configFromCommandLine(): Config {

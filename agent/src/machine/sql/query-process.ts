@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { nodeArguments } from '../sqlite/worker-files.ts'
 import { OUT_OF_MEMORY, type QueryRequest, type QueryResponse } from './query.ts'
 
-const CHILD = new URL('./query-child.js', import.meta.url)
+const CHILD = 'machine/sql/query-child'
 
 /**
  * Memory of the process, of which Node itself takes about 100 MiB. The kernel keeps this limit (RLIMIT_DATA). SQLite's own

@@ -9,7 +9,7 @@ import type {
 import { isDiskFull } from './error-codes.ts'
 import { startWorkerThread } from './worker-files.ts'
 
-const WORKER = new URL('./checkpoint-worker.js', import.meta.url)
+const WORKER = 'machine/sqlite/checkpoint-worker'
 const BUSY_MS = 200
 const WAL_KEPT_BYTES = 64 * 1024 * 1024
 

@@ -21,7 +21,7 @@ import type {
 } from './snapshot-worker.ts'
 import { startWorkerThread } from './worker-files.ts'
 
-const WORKER = new URL('./snapshot-worker.js', import.meta.url)
+const WORKER = 'machine/sqlite/snapshot-worker'
 /** A copy pauses after each step, 4 MiB with pages of 8 KiB, to leave time for other writes. */
 const STEP_PAGES = 512
 const PAUSE_MS = 4

@@ -1,26 +1,23 @@
 import { createRequire } from 'node:module'
-import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
+import { type EntryPoint, entryFile, RUNS_FROM_SOURCE } from '../../os/package-files.ts'
 
-/** Code of worker files that were bundled from their sources, by URL. */
+/** Code of worker files that were bundled from their sources, by path. */
 const bundles = new Map<string, string>()
 
-/**
- * @param file `new URL('./some-worker.js', import.meta.url)`: the name that the compiled file has
- */
-export function startWorkerThread<Data>(file: URL, workerData: Data): Worker {
+export function startWorkerThread<Data>(entry: EntryPoint, workerData: Data): Worker {
+  const file = entryFile(entry)
   const code = bundleSource(file)
   // Without the options of this process: a loader for tests would only slow the thread down.
   const options = { execArgv: [], workerData }
   return code === null ? new Worker(file, options) : new Worker(code, { ...options, eval: true })
 }
 
-/**
- * Arguments for `node` that run `file`, given as for `startWorkerThread`, in a process of its own.
- */
-export function nodeArguments(file: URL): readonly string[] {
+/** Arguments for `node` that run an entry point in a process of its own. */
+export function nodeArguments(entry: EntryPoint): readonly string[] {
+  const file = entryFile(entry)
   const code = bundleSource(file)
-  return code === null ? [fileURLToPath(file)] : ['-e', code, '--']
+  return code === null ? [file] : ['-e', code, '--']
 }
 
 /**
@@ -28,24 +25,24 @@ export function nodeArguments(file: URL): readonly string[] {
  * TypeScript sources, and no loader reaches the worker threads of Node 20: there, esbuild bundles
  * the worker file, once in each process.
  */
-function bundleSource(file: URL): string | null {
-  if (!import.meta.url.endsWith('.ts')) return null
-  const known = bundles.get(file.href)
+function bundleSource(file: string): string | null {
+  if (!RUNS_FROM_SOURCE) return null
+  const known = bundles.get(file)
   if (known !== undefined) return known
   const { buildSync } = createRequire(import.meta.url)('esbuild') as typeof import('esbuild')
   const { outputFiles } = buildSync({
-    entryPoints: [fileURLToPath(file).replace(/\.js$/, '.ts')],
+    entryPoints: [file],
     bundle: true,
     packages: 'external',
     platform: 'node',
     format: 'cjs',
     // Code that has no file would look for packages from the working directory.
     banner: {
-      js: `globalThis.require = require('node:module').createRequire(${JSON.stringify(file.href)})`,
+      js: `globalThis.require = require('node:module').createRequire(${JSON.stringify(file)})`,
     },
     write: false,
   })
   const code = outputFiles[0]?.text ?? ''
-  bundles.set(file.href, code)
+  bundles.set(file, code)
   return code
 }

@@ -1,0 +1,33 @@
+/** Finds the files that come with the program: in a checkout, an npm package or an installation. */
+
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+
+/** Modules of agent/src that Node starts or users import. The bundle has a file for each of them. */
+export const ENTRY_POINTS = [
+  'main',
+  'cli/raft-nginx',
+  'gateway/render-main',
+  'machine/author',
+  'machine/sql/query-child',
+  'machine/sqlite/checkpoint-worker',
+  'machine/sqlite/snapshot-worker',
+] as const
+
+export type EntryPoint = (typeof ENTRY_POINTS)[number]
+
+/** True in tests, which run the TypeScript sources and not the bundle. */
+export const RUNS_FROM_SOURCE: boolean = import.meta.url.endsWith('.ts')
+
+/** The folder of package.json, seen from agent/src/os as well as from agent/dist/chunks. */
+export const PACKAGE_ROOT: string = join(fileURLToPath(import.meta.url), '../../../..')
+
+export const { version: VERSION } = JSON.parse(
+  readFileSync(join(PACKAGE_ROOT, 'package.json'), 'utf8'),
+) as { readonly version: string }
+
+/** Absolute path of an entry point: its source if this process runs from source. */
+export function entryFile(name: EntryPoint): string {
+  return join(PACKAGE_ROOT, RUNS_FROM_SOURCE ? `agent/src/${name}.ts` : `agent/dist/${name}.js`)
+}

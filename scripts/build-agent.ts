@@ -1,0 +1,66 @@
+/**
+ * Bundles agent/src and its libraries into agent/dist, where `tsc` puts only type declarations. Node
+ * loads a few large files much faster than hundreds of small ones.
+ */
+
+import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { build, type Plugin } from 'esbuild'
+import { ENTRY_POINTS, PACKAGE_ROOT } from '../agent/src/os/package-files.ts'
+import { DRIVERS, licencesOf, packagesOfFiles } from './packaging/libraries.ts'
+
+const DIST = join(PACKAGE_ROOT, 'agent/dist')
+
+/** `import { z }` would keep all of zod in the bundle, with its messages in fifty languages. */
+const onlyUsedPartsOfZod: Plugin = {
+  name: 'only used parts of zod',
+  setup: bundler =>
+    bundler.onLoad({ filter: /\.ts$/ }, ({ path }) => ({
+      contents: readFileSync(path, 'utf8').replace("{ z } from 'zod'", "* as z from 'zod'"),
+      loader: 'ts',
+    })),
+}
+
+const { outputFiles, metafile } = await build({
+  absWorkingDir: PACKAGE_ROOT,
+  entryPoints: ENTRY_POINTS.map(name => `agent/src/${name}.ts`),
+  outdir: DIST,
+  bundle: true,
+  // Each module exists once, so the agent recognises the error classes that a user's state machine imports.
+  splitting: true,
+  chunkNames: 'chunks/[name]-[hash]',
+  platform: 'node',
+  target: 'node20.19',
+  format: 'esm',
+  external: [...DRIVERS],
+  preserveSymlinks: true,
+  // Libraries written in CommonJS load Node's own modules with `require`.
+  banner: {
+    js: "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);",
+  },
+  plugins: [onlyUsedPartsOfZod],
+  legalComments: 'none',
+  metafile: true,
+  write: false,
+  logLevel: 'warning',
+})
+
+for (const { path, text } of outputFiles) replaceFile(path, text)
+replaceFile(join(DIST, 'LICENSES.txt'), licencesOf(packagesOfFiles(Object.keys(metafile.inputs))))
+removeEarlierBuilds(new Set(outputFiles.map(file => file.path)))
+console.log('built agent/dist')
+
+/** An agent that starts meanwhile never reads half a file. */
+function replaceFile(path: string, text: string): void {
+  const draft = `${path}.${process.pid}`
+  mkdirSync(dirname(path), { recursive: true })
+  writeFileSync(draft, text, { mode: text.startsWith('#!') ? 0o755 : 0o644 })
+  renameSync(draft, path)
+}
+
+function removeEarlierBuilds(current: ReadonlySet<string>): void {
+  for (const name of readdirSync(DIST, { recursive: true, encoding: 'utf8' })) {
+    const path = join(DIST, name)
+    if (name.endsWith('.js') && !name.startsWith('examples/') && !current.has(path)) rmSync(path)
+  }
+}
