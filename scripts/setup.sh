@@ -3,14 +3,15 @@
 set -euo pipefail
 
 case "$*" in
-  '' | --with-tests) ;;
+  '' | --with-tests | --for-package) ;;
   --help | -h)
     cat <<'END'
 Prepares this checkout: installs missing programs and the npm packages, and builds. Quick if that was done before.
 
-usage: setup.sh [--with-tests]
+usage: setup.sh [--with-tests | --for-package]
 
   --with-tests   also install programs that only the tests need
+  --for-package  install the tools that build a Debian package, and not nginx
 
 Installing programs needs apt-get, and root or sudo without a password. Otherwise it prints what to install.
 
@@ -226,12 +227,16 @@ ensure_build() {
 
 [ -d /proc/self ] || fail 'this needs Linux (with /proc).'
 ensure_node
-ensure_nginx
+if [ "${1-}" = --for-package ]; then
+  has dpkg-shlibdeps || need dpkg-shlibdeps dpkg-dev
+else
+  ensure_nginx
+fi
 if [ "${1-}" = --with-tests ]; then
   has git || need git git
-  # The tests of edge reads need a newer nginx than Debian 12 has. As root, they install Debian 13's with debootstrap.
-  if [ "$(id -u)" = 0 ] && ! has debootstrap && nginx -v 2>&1 | grep -Eq 'nginx/1\.2[2-4]\.' && may_install; then
-    (apt_install debootstrap) || say 'without debootstrap the tests of edge reads are skipped'
+  # As root, the tests of the package and of edge reads install Debian 13 with debootstrap.
+  if [ "$(id -u)" = 0 ] && ! has debootstrap && may_install; then
+    (apt_install debootstrap) || say 'without debootstrap the tests that need Debian 13 are skipped'
   fi
   if ! has faketime && may_install; then
     (apt_install faketime) || say 'without faketime the tests with wrong clocks are skipped'

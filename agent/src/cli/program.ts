@@ -83,16 +83,22 @@ export interface ProgramOptions {
   readonly startAgent: (args: readonly string[]) => Promise<void>
 }
 
+/** All commands with their options. */
+export function createProgram(io: ProcessIo, options: ProgramOptions): Command {
+  const program = new Command('raft-nginx')
+  addGlobalOptions(program, io, options.version)
+  addCommands(program, io, options)
+  return program
+}
+
 /** Runs one command. @returns the exit status */
 export async function runProgram(
   args: readonly string[],
   io: ProcessIo,
   options: ProgramOptions,
 ): Promise<ExitCode> {
-  const program = new Command('raft-nginx')
+  const program = createProgram(io, options)
   try {
-    addGlobalOptions(program, io, options.version)
-    addCommands(program, io, options)
     refuseDashedValue(args)
     await program.parseAsync([...args], { from: 'user' })
     return EXIT.done
