@@ -19,6 +19,7 @@ import { collectDefaultMetrics } from 'prom-client'
 import type { Config } from './config/config.ts'
 import { startHttp } from './http/server.ts'
 import { type AgentContext, type AgentNode, startNode } from './main/agent-node.ts'
+import { startEnrolment } from './main/enrolment.ts'
 import { createPeerConnections, startForwarding } from './main/peer-connections.ts'
 import { configFromCommandLine, errorMessage, plannedCrash, version } from './main/process.ts'
 import { withLowDiskGuard } from './main/storage.ts'
@@ -64,6 +65,7 @@ async function runAgent(
   expirer?.start()
   collectDefaultMetrics()
   const forwarder = await startForwarding(config, peers, node)
+  const enrolment = startEnrolment(config, context, agent)
   const http = await startHttp({
     ...agent.http,
     node: withLowDiskGuard(config, agent.http.node, { clock, logger }),
@@ -73,6 +75,7 @@ async function runAgent(
     version,
     log: logger,
     sendToAgent: peers.sendToAgent,
+    registrar: enrolment.registrar,
     peerInsecure: config.peersOpen,
     allowedPages: config.allowedPages,
   })
@@ -89,6 +92,7 @@ async function runAgent(
   const stopJoining = joinCluster(config, context, agent)
   stopOnSignal(context, async () => {
     stopJoining()
+    enrolment.stop()
     expirer?.stop()
     await cacheFiller?.stop()
     await node.resignLeadership(RESIGN_TIMEOUT_MS)

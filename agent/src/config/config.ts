@@ -91,6 +91,8 @@ export interface Config {
   }
   /** files by which agents authenticate each other; null: they do not */
   readonly peers: CredentialFiles | null
+  /** path of the CA's private key, which may not exist yet; missing: certificates are not renewed */
+  readonly caKey?: string
   readonly peersOpen: boolean
   readonly server: {
     /** `host:port` on which to serve HTTP */
@@ -252,7 +254,7 @@ function toConfig(valid: Settings, file: string): Config {
       level: log.level,
     },
     transport: { listen: transport.address ?? own.raftBind, timeoutSec: transport.timeout_sec },
-    peers: credentialFiles(valid, directory),
+    ...credentialFiles(valid, directory),
     peersOpen: valid.peer_insecure ?? false,
     server: {
       listen: server.address ?? own.address,
@@ -280,9 +282,12 @@ function toConfig(valid: Settings, file: string): Config {
 function credentialFiles(
   { peer_tls: tls, peer_secret_file: secret }: Settings,
   directory: string,
-): CredentialFiles | null {
-  if (secret !== undefined) return { kind: 'secret', file: resolve(directory, secret) }
-  if (tls === undefined) return null
+): Pick<Config, 'peers' | 'caKey'> {
   const at = (file: string) => resolve(directory, file)
-  return { kind: 'certificates', ca: at(tls.ca), cert: at(tls.cert), key: at(tls.key) }
+  if (secret !== undefined) return { peers: { kind: 'secret', file: at(secret) } }
+  if (tls === undefined) return { peers: null }
+  return {
+    peers: { kind: 'certificates', ca: at(tls.ca), cert: at(tls.cert), key: at(tls.key) },
+    ...(tls.ca_key !== undefined && { caKey: at(tls.ca_key) }),
+  }
 }

@@ -233,6 +233,11 @@ const peerTls = z.strictObject({
     'PEM file with the certificate of this node, followed by intermediate certificates. `raft-nginx tls init` creates one for each node.',
   ),
   key: path.describe('PEM file with the private key of cert. Must not be readable by all users.'),
+  ca_key: path
+    .optional()
+    .describe(
+      'PEM file with the private key of the CA, mode 600. With this setting the agent renews cert by itself and lets hosts join with a token; a voter fetches a missing file from the others. Default: none.',
+    ),
 })
 
 export const settings = z.strictObject({
@@ -353,6 +358,7 @@ export type Settings = z.infer<typeof settings>
 /** The part of a JSON schema that names keys and types. */
 export interface SettingShape {
   readonly type?: string
+  readonly default?: unknown
   readonly description?: string
   /** still read, but no longer suggested */
   readonly deprecated?: boolean

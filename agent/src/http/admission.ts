@@ -92,6 +92,7 @@ export function endpointOf(route: Route, method: string): Endpoint | null {
 
 /** Whether the request would change the cluster, or take a copy of all its data. */
 function isSensitive(route: Route, endpoint: Endpoint, method: string): boolean {
+  if (endpoint.provenByBody) return false
   return route.operatorsOnly && (endpoint.copiesData || (method !== 'GET' && method !== 'HEAD'))
 }
 

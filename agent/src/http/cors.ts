@@ -63,6 +63,7 @@ export const PREFLIGHT: Endpoint = {
   fast: ALONE,
   copiesData: false,
   forPeers: false,
+  provenByBody: false,
   doc: null,
   parameters: [],
 }

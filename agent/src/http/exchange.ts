@@ -11,6 +11,7 @@ import type { KvAnswer, KvQuery } from '../machine/kv/query.ts'
 import type { PlugInAnswer, Routes } from '../machine/plugin/api.ts'
 import { type NodeApi, type NodeStatus, NotServing } from '../node/node-api.ts'
 import type { BackupWriter } from '../ops/backup/backup-writer.ts'
+import type { Registrar } from '../ops/enrolment/registrar.ts'
 import type { Acl } from '../ops/tokens/acl.ts'
 import type { PeerSockets } from './access.ts'
 import type { Caller, Permission } from './acl/permissions.ts'
@@ -68,6 +69,8 @@ export interface Api {
   /** Null if this agent makes no backups. */
   readonly backups: BackupWriter | null
   readonly peers: PeerSockets
+  /** Null if this agent issues no certificates. */
+  readonly registrar: Registrar | null
   readonly allowedPages: AllowedPages
   /** Aborted when the server begins to close. Streams of changes then end. */
   readonly closing: AbortSignal
@@ -131,6 +134,8 @@ export interface Endpoint {
   readonly copiesData: boolean
   /** Agents call this on their own, without a token. */
   readonly forPeers: boolean
+  /** The handler authenticates the caller by a proof in the body, so any host may call it. */
+  readonly provenByBody: boolean
   /** Null: not in the OpenAPI document. */
   readonly doc: OperationDoc | null
   /** names of the documented query parameters */

@@ -6,6 +6,7 @@
  *
  * Defaults: for clients, on every port; permission of the route for all its methods; only Node's HTTP server serves it.
  */
+import { CA_KEY_PATH, ENROLMENT_PATH, RENEWAL_PATH } from '../ops/enrolment/messages.ts'
 import {
   deleteToken,
   getAclSwitch,
@@ -49,38 +50,23 @@ import {
 } from './consul/sessions.ts'
 import { getSnapshot } from './consul/snapshot.ts'
 import { putTxn } from './consul/txn.ts'
-import { type Endpoint, type Handler, type Route, statusOrNull } from './exchange.ts'
+import { postCaKey, postEnrolment, postRenewal } from './enrolment-routes.ts'
+import { type Handler, type Route, statusOrNull } from './exchange.ts'
 import { ALONE, READ_KEY, READ_KV, WRITE, WRITE_JSON, WRITE_VALUE } from './fast/pipelining.ts'
 import { deleteKey, getKey, postPairs } from './key-routes.ts'
 import { ACL_DOCS } from './openapi/acl.ts'
 import { CLUSTER_DOCS } from './openapi/cluster.ts'
 import { CONSUL_DOCS } from './openapi/consul.ts'
 import { getOpenApi } from './openapi/document.ts'
+import { ENROLMENT_DOCS } from './openapi/enrolment.ts'
 import { HEALTH_DOCS } from './openapi/health.ts'
 import { KEY_DOCS } from './openapi/keys.ts'
 import { SESSION_DOCS } from './openapi/sessions.ts'
 import { getMetrics } from './prometheus.ts'
 import { refusalReply, refuse } from './reply.ts'
+import { type RouteEntry, routeOf } from './route-entry.ts'
 import { getLivez, getRaft, getReadyz, getStatus, putStructure } from './status-routes.ts'
 import { serveWatch } from './watch/watch-route.ts'
-
-/** What an entry of the table says. The types in `exchange.ts` explain the fields. */
-interface RouteEntry extends Pick<Route, 'name' | 'path'> {
-  readonly permission: Endpoint['permission']
-  readonly parameter?: Route['parameter']
-  readonly needsKeys?: boolean
-  readonly operatorsOnly?: boolean
-  readonly GET?: EndpointEntry
-  readonly POST?: EndpointEntry
-  readonly PUT?: EndpointEntry
-  readonly DELETE?: EndpointEntry
-  readonly anyMethod?: EndpointEntry
-}
-
-type EndpointEntry = Partial<Endpoint>
-
-/** In the order of the header `Allow`. */
-const METHODS: readonly string[] = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE']
 
 const MEMBER_ID = /^[A-Za-z0-9._-]{1,64}$/
 const ACCESSOR = /^[a-z0-9-]{1,64}$/
@@ -90,6 +76,7 @@ const getNothing: Handler = async api =>
 
 const KEYS = { permission: 'keys', needsKeys: true } as const
 const ADMIN = { permission: 'admin', operatorsOnly: true } as const
+const PROVEN = { permission: 'open', operatorsOnly: true } as const
 const TOKEN_ADMIN = { ...ADMIN, needsKeys: true } as const
 
 /** In the order of the OpenAPI document. */
@@ -222,7 +209,7 @@ const ENTRIES: readonly RouteEntry[] = [
     name: 'status',
     path: '/status',
     permission: 'brief',
-    GET: { handler: getStatus, fast: ALONE, doc: HEALTH_DOCS.status },
+    GET: { handler: getStatus, fast: ALONE, forPeers: true, doc: HEALTH_DOCS.status },
   },
   // Load balancers and gateways have no token.
   {
@@ -310,6 +297,24 @@ const ENTRIES: readonly RouteEntry[] = [
     POST: { handler: postLeader, doc: CLUSTER_DOCS.leader },
   },
   {
+    ...PROVEN,
+    name: 'enrolment',
+    path: ENROLMENT_PATH,
+    POST: { handler: postEnrolment, provenByBody: true, doc: ENROLMENT_DOCS.enrol },
+  },
+  {
+    ...PROVEN,
+    name: 'certificate',
+    path: RENEWAL_PATH,
+    POST: { handler: postRenewal, provenByBody: true, doc: ENROLMENT_DOCS.renew },
+  },
+  {
+    ...PROVEN,
+    name: 'ca-key',
+    path: CA_KEY_PATH,
+    POST: { handler: postCaKey, provenByBody: true, doc: ENROLMENT_DOCS.caKey },
+  },
+  {
     ...TOKEN_ADMIN,
     name: 'acl-switch',
     path: '/v1/cluster/acl',
@@ -360,39 +365,3 @@ const ENTRIES: readonly RouteEntry[] = [
 ]
 
 export const ROUTES: readonly Route[] = ENTRIES.map(routeOf)
-
-function routeOf(entry: RouteEntry): Route {
-  const { name, path, permission, parameter = null, needsKeys = false } = entry
-  const endpoint = (given: EndpointEntry): Endpoint => ({
-    handler: null,
-    stream: null,
-    permission,
-    fast: null,
-    copiesData: false,
-    forPeers: false,
-    doc: null,
-    parameters: (given.doc?.parameters ?? [])
-      .filter(parameter => parameter.in === 'query')
-      .map(parameter => parameter.name),
-    ...given,
-  })
-  const endpoints = new Map<string, Endpoint>()
-  for (const [method, given] of Object.entries(entry)) {
-    if (METHODS.includes(method)) endpoints.set(method, endpoint(given))
-  }
-  const get = endpoints.get('GET')
-  // A HEAD for a backup would copy all data for nothing.
-  if (get !== undefined && !get.copiesData) endpoints.set('HEAD', get)
-  const anyMethod = entry.anyMethod === undefined ? null : endpoint(entry.anyMethod)
-  return {
-    name,
-    path,
-    parameter,
-    needsKeys,
-    operatorsOnly: entry.operatorsOnly ?? false,
-    endpoints,
-    anyMethod,
-    allow: METHODS.filter(method => endpoints.has(method)).join(', '),
-    isFast: [...endpoints.values(), anyMethod].some(found => found !== null && found.fast !== null),
-  }
-}

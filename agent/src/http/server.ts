@@ -86,6 +86,8 @@ export interface HttpOptions {
   readonly sendToAgent?: SendToAgent | null
   /** Setting `peer_insecure`: who reaches the TCP port may change the cluster without a token. Default false. */
   readonly peerInsecure?: boolean
+  /** Default null. */
+  readonly registrar?: Api['registrar']
   /** Default: none. */
   readonly allowedPages?: Api['allowedPages']
   /** Default true. False: Node's HTTP server reads all connections. For tests and measurements. */
@@ -209,6 +211,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     reservedPrefix,
     backups: backup === null ? null : new BackupWriter(backup),
     peers: new PeerSockets(sendToAgent, peerInsecure),
+    registrar: options.registrar ?? null,
     allowedPages,
   }
 }

@@ -13,6 +13,7 @@ import type { FaultPointHook } from '../node/fault-points.ts'
 import { RaftNode } from '../node/node.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { sendToOperatorPort } from '../ops/agent-client.ts'
+import { joinSetting } from '../ops/enrolment/known-members.ts'
 import { Expirer } from '../ops/expiry.ts'
 import { createRepair } from '../ops/repair/repair.ts'
 import { QuarantineFile } from '../ops/repair/repair-files.ts'
@@ -88,7 +89,7 @@ export async function startNode(config: Config, context: AgentContext): Promise<
 async function createNode(config: Config, context: AgentContext): Promise<AgentNode> {
   const storage = await prepareStorage(config)
   const { identity, rejoin, configuredMachine } = storage
-  const join = rejoin ?? config.join
+  const join = rejoin ?? (await joinSetting(config, identity))
   const { enabled, prefix, gatewayAccess } = config.structure
   const reservedPrefix = enabled && !gatewayAccess ? Buffer.from(prefix) : null
   const options = nodeOptions(config, context, { storage, join })

@@ -90,6 +90,8 @@ export interface PeerConnections {
   readonly connector: Connector
   /** Sends an HTTP request to another agent on its port for peers. Null if agents do not authenticate each other. */
   readonly sendToAgent: SendToAgent | null
+  /** Reads the files of the credentials again. @throws Error if they are invalid */
+  readonly reloadCredentials: () => void
   /** Handles a connection of another agent that carries HTTP; closes it until `attachHttp` was called. */
   onHttp(socket: Socket, peer: NodeId, protocol: PeerProtocol): void
   /** Serves HTTP to other agents from now on. */
@@ -116,6 +118,10 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
   return {
     connector,
     sendToAgent: tls === null ? null : sendToPeerPort(dial, config.nodes),
+    reloadCredentials: () => {
+      const { peers: files, clusterName: clusterId, nodeId } = config
+      if (files !== null) tls?.replaceCredentials(readCredentials(files, { clusterId, nodeId }))
+    },
     onHttp: (socket, peer, protocol) => {
       if (http === null) socket.destroy()
       else if (protocol === 'gateway') acceptStreams(socket, http, { connector, clock })

@@ -282,7 +282,7 @@ async function failureOf(
 }
 
 /** The field `detail` of problem JSON; or the beginning of any other body. */
-function problemDetail(body: string): string {
+export function problemDetail(body: string): string {
   try {
     const { detail } = JSON.parse(body) as { readonly detail?: unknown }
     if (typeof detail === 'string') return detail

@@ -278,9 +278,12 @@ export function foreignFileNames({
   server,
   edge,
   peers,
+  caKey = file,
 }: Config): readonly string[] {
   const credentials = peers === null ? [] : Object.values(peers)
-  const paths = [file, server.socket, edge.socket, ...credentials].filter(path => path !== null)
+  const paths = [file, caKey, server.socket, edge.socket, ...credentials].filter(
+    path => path !== null,
+  )
   return paths.filter(path => dirname(path) === raftDir).map(path => basename(path))
 }
 

@@ -11,6 +11,7 @@ import {
   KeyUsageFlags,
   KeyUsagesExtension,
   PemConverter,
+  PublicKey,
   SubjectAlternativeNameExtension,
   SubjectKeyIdentifierExtension,
   X509Certificate,
@@ -41,6 +42,8 @@ export interface NodeCertificateRequest extends AuthorityRequest {
   readonly node: NodeId
   /** host names and IP addresses of the node, so that the certificate can serve HTTPS too */
   readonly hosts: readonly string[]
+  /** Default: shortly before `from`. */
+  readonly notBefore?: Date
 }
 
 /** Creates the certificate authority of one cluster, with a P-256 key. It can sign certificates of nodes, but no other CA. */
@@ -69,14 +72,26 @@ export async function createAuthority({
   return toPem(certificate, keys.privateKey)
 }
 
-/** Issues the certificate of a node, for client and server authentication. It expires no later than the CA's. */
+/** Creates a key for a node, and its certificate. */
 export async function issueNodeCertificate(
   authority: CertificateAndKey,
   request: NodeCertificateRequest,
 ): Promise<CertificateAndKey> {
+  const keys = await createKeyPair()
+  const publicKey = (await PublicKey.create(keys.publicKey)).toString('pem')
+  const certificate = await signNodeCertificate(authority, request, publicKey)
+  return toPem(new X509Certificate(certificate), keys.privateKey)
+}
+
+/** Issues the certificate of a node, for client and server authentication. It expires no later than the CA's. */
+export async function signNodeCertificate(
+  authority: CertificateAndKey,
+  request: NodeCertificateRequest,
+  publicKeyPem: string,
+): Promise<string> {
   const { cluster, node, hosts, from, days } = request
   const ca = new X509Certificate(authority.certificate)
-  const keys = await createKeyPair()
+  const publicKey = new PublicKey(publicKeyPem)
   const { notBefore, notAfter } = validity(from, days)
   const names: JsonGeneralName[] = [
     { type: 'url', value: nodeUri(cluster, node) },
@@ -86,24 +101,24 @@ export async function issueNodeCertificate(
     {
       serialNumber: serialNumber(),
       subject: distinguishedName(node),
-      issuer: ca.subject,
-      notBefore,
+      issuer: ca.subjectName,
+      notBefore: request.notBefore ?? notBefore,
       notAfter: new Date(Math.min(notAfter.getTime(), ca.notAfter.getTime())),
       signingAlgorithm: SIGNATURE,
-      publicKey: keys.publicKey,
+      publicKey,
       signingKey: await parsePrivateKey(authority.key),
       extensions: [
         new BasicConstraintsExtension(false, undefined, true),
         new KeyUsagesExtension(KeyUsageFlags.digitalSignature, true),
         new ExtendedKeyUsageExtension([ExtendedKeyUsage.serverAuth, ExtendedKeyUsage.clientAuth]),
         new SubjectAlternativeNameExtension(names),
-        await SubjectKeyIdentifierExtension.create(keys.publicKey),
+        await SubjectKeyIdentifierExtension.create(publicKey),
         await AuthorityKeyIdentifierExtension.create(ca.publicKey),
       ],
     },
     webcrypto,
   )
-  return toPem(certificate, keys.privateKey)
+  return `${certificate.toString('pem')}\n`
 }
 
 cryptoProvider.set(webcrypto)

@@ -53,6 +53,10 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'POST leadership': 'a',
   'PUT structure': 'rwa',
   'GET backup': 'a',
+  // These check a proof in the body instead.
+  'POST enrolment': 'nrwma',
+  'POST certificate': 'nrwma',
+  'POST ca-key': 'nrwma',
   'GET acl-switch': 'a',
   'PUT acl-switch': 'a',
   // The route itself refuses every request after the first.

@@ -1,0 +1,62 @@
+/**
+ * `known-members.json`, beside the CA's key: the addresses of the other members, kept outside the data directory.
+ *
+ * The configuration that `raft-nginx init` writes lists one node. If that node lost its data directory, it would form a
+ * second, empty cluster and accept writes. With this file it asks to join the others instead.
+ */
+import { dirname, join } from 'node:path'
+import { z } from 'zod'
+import type { Config } from '../../config/config.ts'
+import { readIfExists, replaceDurably } from '../../os/files.ts'
+import type { Identity } from '../../raft/types.ts'
+import { parsedOrNull } from './messages.ts'
+
+const knownMembers = z.object({
+  cluster: z.string(),
+  /** of the first data directory of this node */
+  incarnation: z.string(),
+  addresses: z.array(z.string()),
+})
+
+/** The setting `join`; for a node whose data directory was replaced, with the members that it knew last. */
+export async function joinSetting(
+  config: Config,
+  { incarnation }: Identity,
+): Promise<Config['join']> {
+  const known = await readKnown(config)
+  if (!known?.addresses.length || known.incarnation === incarnation) return config.join
+  const { via = [], voter = true } = config.join ?? {}
+  return { via: [...new Set([...known.addresses, ...via])], voter }
+}
+
+export async function rememberMembers(
+  config: Config,
+  identity: Identity,
+  addresses: readonly string[],
+): Promise<void> {
+  const file = fileOf(config)
+  if (file === null) return
+  const { incarnation } = (await readKnown(config)) ?? identity
+  await replaceDurably(
+    file,
+    `${JSON.stringify({ cluster: config.clusterName, incarnation, addresses })}\n`,
+  )
+}
+
+function fileOf({ caKey, nodes, inMemory }: Config): string | null {
+  if (caKey === undefined || nodes.length > 1 || inMemory) return null
+  return join(dirname(caKey), 'known-members.json')
+}
+
+async function readKnown(config: Config): Promise<z.infer<typeof knownMembers> | null> {
+  const file = fileOf(config)
+  const bytes = file === null ? null : await readIfExists(file)
+  if (bytes === null) return null
+  const known = parsedOrNull(() => knownMembers.parse(JSON.parse(Buffer.from(bytes).toString())))
+  if (known === null) {
+    throw new Error(
+      `${file} is damaged: delete it. If raft_dir was emptied too, also set "join" in ${config.file}`,
+    )
+  }
+  return known.cluster === config.clusterName ? known : null
+}

@@ -1,0 +1,51 @@
+import { isDeepStrictEqual } from 'node:util'
+import type { Config } from '../../config/config.ts'
+import { isObject, type RawSettings } from '../../config/overrides.ts'
+import { type SettingShape, settingShape } from '../../config/settings.ts'
+
+/** The settings that a new node takes over from a member, as they are written in `agent.json`. None is secret. */
+export function sharedSettings(config: Config): RawSettings {
+  const { allowedPages, structure, limits, snapshot } = config
+  const values = {
+    machine: config.machine,
+    election_timeout_ms: config.electionTimeoutMs,
+    heartbeat_interval_ms: config.heartbeatIntervalMs,
+    commit_timeout_ms: config.commitTimeoutMs,
+    leader_wait_ms: config.leaderWaitMs,
+    check_interval_sec: config.checkIntervalMs / 1000,
+    skip_entries: config.skippedEntries,
+    repair: config.repair,
+    snapshot: {
+      enabled: snapshot.enabled,
+      snapshot_interval_sec: snapshot.intervalSec,
+      snapshot_threshold: snapshot.threshold,
+      retain_snapshots: snapshot.retain,
+    },
+    log: { trailing_logs: config.log.trailingLogs },
+    transport: { timeout_sec: config.transport.timeoutSec },
+    server: { allowed_origins: allowedPages.origins, allowed_hosts: allowedPages.hosts },
+    edge: { prefixes: config.edge.prefixes },
+    structure: {
+      enabled: structure.enabled,
+      prefix: structure.prefix,
+      gateway_access: structure.gatewayAccess,
+    },
+    limits: {
+      key_bytes_max: limits.keyBytesMax,
+      value_bytes_max: limits.valueBytesMax,
+      body_bytes_max: limits.bodyBytesMax,
+    },
+  }
+  return withoutDefaults(values, settingShape)
+}
+
+/** A default that is written into a file would not follow later releases, as it does on the other nodes. */
+function withoutDefaults(values: RawSettings, { properties = {} }: SettingShape): RawSettings {
+  const entries = Object.entries(values).flatMap(([name, value]) => {
+    const shape = properties[name] ?? {}
+    if (!isObject(value)) return isDeepStrictEqual(value, shape.default) ? [] : [[name, value]]
+    const group = withoutDefaults(value, shape)
+    return Object.keys(group).length === 0 ? [] : [[name, group]]
+  })
+  return Object.fromEntries(entries)
+}
