@@ -138,7 +138,10 @@ export class Liveness {
   /** A check finds diverged state machines, and their nodes go into quarantine. */
   #checkDivergenceFound(restore: (nodes: readonly SimulatedNode[]) => void): void {
     const { nodes, check } = this.#parts
-    const wrong = this.#membersAmong(nodes).filter(({ machine }) => machine.hasDiverged)
+    // A snapshot may have replaced a diverged state machine. Its node stays in quarantine until it is repaired.
+    const wrong = this.#membersAmong(nodes).filter(
+      ({ machine, quarantined }) => machine.hasDiverged || quarantined,
+    )
     if (wrong.length === 0) return
     const found = (): boolean => {
       const leader = this.#leader()
