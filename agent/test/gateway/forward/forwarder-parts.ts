@@ -1,5 +1,6 @@
 /** For tests of the forwarder: the leader's agent, the forwarder on another host, and nginx's connections to it. */
 
+import { equal } from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
@@ -37,7 +38,8 @@ export async function startLeader(t: Test, credentials: Credentials, serve: Serv
     {
       onConnection: ({ socket, protocol }) => {
         arrived.push(socket)
-        t.equal(protocol, 'gateway')
+        // Not `t.equal`: a connection may still arrive when the test has ended.
+        equal(protocol, 'gateway')
         const onStream = (stream: unknown) => http.emit('connection', stream)
         const streams = new StreamMultiplexer(socket, { clock, onStream })
         const cancel = connector.onCredentialsChange(() => {

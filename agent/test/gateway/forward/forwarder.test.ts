@@ -356,7 +356,10 @@ t.test('a connection with old TLS keys is replaced while requests go on', async 
   const host = await startForwarderHost(t, SECRET, port, { ms: 60_000, bytes: 50_000 })
   const client = host.connect()
   const body = Buffer.alloc(10_000, 'x')
-  while (host.dialled[1]?.destroyed !== true) {
+  // Until two connections that carried requests are closed. A slow handshake may add others that carry none.
+  const replaced = () =>
+    host.dialled.filter(each => each.destroyed && each.bytesWritten > body.length)
+  while (replaced().length < 2) {
     client.sendRequest('/', body)
     t.match(await client.answer(), { status: 200, body })
   }
