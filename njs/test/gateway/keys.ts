@@ -102,6 +102,11 @@ async function refused(
   const { answer, arrivals } = await exchange(cluster, method, target)
   t.equal(answer.status, status, `${method} ${JSON.stringify(target)}`)
   t.strictSame(arrivals, [], `${method} ${JSON.stringify(target)} reaches no agent`)
+  if (/^\/v1\/(?:kv|nothing)/.test(target)) {
+    t.equal(answer.headers.get('content-type'), 'text/plain; charset=utf-8', 'text, as from Consul')
+    t.equal(answer.body, 'refused by the gateway')
+    return
+  }
   t.equal(answer.headers.get('content-type'), 'application/problem+json', 'problem+json, not HTML')
   t.equal(JSON.parse(answer.body).status, status)
 }
