@@ -9,6 +9,9 @@
  * not hold the key's prefix, lacks a write that this nginx has acknowledged (pending.ts), or the client may not read
  * the key without a token (acl.ts).
  *
+ * If only an acknowledged write is missing and no agent answers, gateway.ts sends the request here a second time
+ * ($raft_fallback). It then gets the older value, which the client has accepted.
+ *
  * The njs engine runs a bundle's top-level code for every request, so this bundle contains only what reads need.
  */
 
@@ -38,15 +41,27 @@ type Answer = (r: NginxHTTPRequest, encodedKey: string, found: CachedRead) => st
 
 /** `GET /key/<key>?stale` or `?max_stale=` */
 function get(r: NginxHTTPRequest): void {
-  serve(r, { path: '/key/', maxAge: r.variables.raft_max_stale, answer: keyAnswer })
+  serve(r, {
+    location: '@raft_edge',
+    path: '/key/',
+    maxAge: r.variables.raft_max_stale,
+    answer: keyAnswer,
+  })
 }
 
 /** `GET /v1/kv/<key>?stale` or `?max_stale=`, also with `raw` */
 function getKv(r: NginxHTTPRequest): void {
-  serve(r, { path: '/v1/kv/', maxAge: r.variables.raft_kv_max_stale, answer: kvAnswer })
+  serve(r, {
+    location: '@raft_edge_kv',
+    path: '/v1/kv/',
+    maxAge: r.variables.raft_kv_max_stale,
+    answer: kvAnswer,
+  })
 }
 
 interface Route {
+  /** the named location that runs this route */
+  readonly location: string
   /** the path before the key */
   readonly path: string
   /** ms */
@@ -58,7 +73,6 @@ function serve(r: NginxHTTPRequest, route: Route): void {
   const header = r.headersIn['X-Raft-Min-Index']
   const requested = header !== undefined && INDEX.test(header) ? Number(header) : 0
   const written = highestPending(pendingZone())
-  const minIndex = Math.max(requested, written)
   if ((header !== undefined && requested === 0) || !isPlainRead(r)) {
     askAgent(r, header)
     return
@@ -66,12 +80,21 @@ function serve(r: NginxHTTPRequest, route: Route): void {
   const target = r.variables.request_uri as string
   const encodedKey = canonicalKey(target.slice(route.path.length, target.indexOf('?')))
   const maxAgeMs = Number(route.maxAge)
-  const need = { maxAgeMs: maxAgeMs, minIndex: minIndex, now: Date.now() }
+  const need = { maxAgeMs: maxAgeMs, minIndex: requested, now: Date.now() }
   const found = readCached(storeZone(), encodedKey, need)
   const isAllowed = found !== null && mayAnswer(found.open, encodedKey, sendsToken(r.headersIn))
-  const body = found === null || !isAllowed ? null : route.answer(r, encodedKey, found)
-  if (body === null) askAgent(r, String(Math.max(minIndex, cachedIndex())))
+  const isUsable = isAllowed && (found.index >= written || isLastResort(r, route))
+  const body = isUsable ? route.answer(r, encodedKey, found) : null
+  if (body === null) askAgent(r, String(Math.max(requested, written, cachedIndex())))
   else r.return(200, body)
+}
+
+/** Whether the request has come back because no agent answers. The first time, this arranges for it to come back. */
+function isLastResort(r: NginxHTTPRequest, route: Route): boolean {
+  const fallback = r.variables.raft_fallback
+  // Undefined in a configuration that an older release has rendered.
+  if (fallback === '') r.variables.raft_fallback = route.location
+  return fallback === 'used'
 }
 
 function setHeaders(out: NginxHeadersOut, found: CachedRead): void {

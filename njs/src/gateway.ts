@@ -128,8 +128,18 @@ function isEventSource(r: NginxHTTPRequest): boolean {
   return accept.includes('text/event-stream') && cache.includes('no-cache')
 }
 
+/** Lets nginx's memory answer a read that accepts an older value, once: see edge.ts. Returns false for other reads. */
+function fallBackToMemory(r: NginxHTTPRequest): boolean {
+  const location = r.variables.raft_fallback
+  if (!location || location === 'used') return false
+  r.variables.raft_fallback = 'used'
+  r.internalRedirect(location)
+  return true
+}
+
 /** A read got no answer from the agent on this host. */
 function agentDown(r: NginxHTTPRequest): void {
+  if (fallBackToMemory(r)) return
   if (isEventSource(r)) {
     allowPage(r)
     r.headersOut['Content-Type'] = 'text/event-stream'

@@ -179,6 +179,30 @@ function ages(t: Test): void {
 }
 
 function ownWrites(t: Test): void {
+  t.test('without any agent, a write that never reached the copy does not stop reads', async t => {
+    const cluster = await startMockEdgeCluster(t)
+    cluster.store.write(['a', 'old'])
+    await cluster.untilCached()
+    const cached = cluster.store.lastApplied()
+    cluster.agent1.behaviour = (_, response) => {
+      response.writeHead(200, { 'X-Raft-Index': String(cached + 1) }).end()
+    }
+    t.equal((await send(cluster.port, request('DELETE', '/key/b'))).status, 200)
+    await cluster.filler().stop()
+    for (const agent of [cluster.localAgent, cluster.agent1, cluster.agent2]) await agent.stop()
+    const older = await cluster.read('a')
+    t.match(older, { status: 200, body: '{"a":"old"}' })
+    t.equal(older.headers.get('x-raft-index'), String(cached))
+    const ask = (target: string) => send(cluster.port, request('GET', target))
+    t.match(await ask('/v1/kv/a?stale&raw'), { status: 200, body: 'old' })
+    const [bounded, missing] = await Promise.all([
+      cluster.read('a', 'stale', `X-Raft-Min-Index: ${cached + 1}`),
+      ask('/v1/kv/none?stale'),
+    ])
+    t.equal(bounded.status, 503, 'a client can insist on its write')
+    t.match(missing, { status: 500, body: 'No cluster leader' }, 'only an agent can answer this')
+  })
+
   t.test('a read shows every write that was acknowledged by the same nginx', async t => {
     const cluster = await startMockEdgeCluster(t)
     cluster.localAgent.behaviour = answerAsAgent
