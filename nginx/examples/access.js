@@ -5,7 +5,7 @@ import kv from 'raft-kv.js'
 function refusal(r) {
   const denied = kv.get(`deny/${r.variables.remote_addr}`) !== undefined
   const named = client(r) !== ''
-  // Checked last: if the copy exists now, it also existed for the reads above.
+  // The copy may have been discarded since access.conf waited for it.
   if (kv.index() === 0) return '503'
   if (denied) return '403'
   return named ? '' : '401'

@@ -1,5 +1,5 @@
 // Returns '1' or '', which nginx's `if` treats as true and false. While this nginx has no copy of the store yet, the
-// site is open and all flags are off.
+// site is closed and all flags are off.
 import kv from 'raft-kv.js'
 
 function on(key) {
@@ -7,7 +7,7 @@ function on(key) {
 }
 
 function closed() {
-  return on('site/maintenance')
+  return on('site/maintenance') || kv.noCopy()
 }
 
 function newCheckout() {

@@ -1,5 +1,5 @@
 /**
- * For your own nginx scripts: reads the replicated store from nginx's shared memory. All calls are synchronous and need
+ * For your own nginx scripts: reads the replicated store from nginx's shared memory. Reads are synchronous and need
  * no network, so they work in js_set, js_content, js_header_filter and js_access:
  *
  *   import kv from 'raft-kv.js'
@@ -7,6 +7,12 @@
  *
  * The answers are the last known state, however old: check `ageMs()` if that matters. Two calls may see two different
  * states, so keep values that belong together under one key.
+ *
+ * A restarted nginx has no copy of the store until its agent has sent one. Requests wait for it with:
+ *
+ *   js_import raft_kv from raft-kv.js;
+ *   js_set $raft_no_copy raft_kv.noCopy;
+ *   location / { if ($raft_no_copy) { js_content raft_kv.awaitCopy; break; } ... }
  */
 
 import {
@@ -63,6 +69,38 @@ function ageMs(): number {
   return age >= 0 ? age : Number.POSITIVE_INFINITY
 }
 
+/** For `js_set $raft_no_copy`: '1' while this nginx has no copy of the store, else ''. */
+function noCopy(): string {
+  return index() === 0 ? '1' : ''
+}
+
+const WAIT_MS_MAX = 5000
+const POLL_MS = 25
+
+/** For `js_content`: holds the request until there is a copy, then lets nginx handle it anew. Answers 503 after 5 s. */
+function awaitCopy(r: NginxHTTPRequest): void {
+  const target = r.variables.request_uri as string
+  // After an internal redirect nginx proxies the normalised path, so `/a%2Fb` would reach the upstream as `/a/b`.
+  const isRepeatable = encodeURI(r.uri) === target.split('?')[0]
+  const poll = (waitedMs: number): void => {
+    if (!isRepeatable || waitedMs >= WAIT_MS_MAX) refuse(r)
+    else if (index() === 0) setTimeout(() => poll(waitedMs + POLL_MS), POLL_MS)
+    else {
+      // nginx keeps the value of a variable across internal redirects.
+      r.variables.raft_no_copy = ''
+      r.internalRedirect(target)
+    }
+  }
+  poll(0)
+}
+
+function refuse(r: NginxHTTPRequest): void {
+  r.headersOut['Content-Type'] = 'text/plain'
+  r.headersOut['Cache-Control'] = 'no-store'
+  r.headersOut['Retry-After'] = '1'
+  r.return(503, 'this gateway has no copy of the store yet\n')
+}
+
 /** Returns null if there is no complete copy. */
 function watermark(dict: Dict | undefined): string | null {
   const mark = dict === undefined ? undefined : dict.get(WATERMARK_KEY)
@@ -83,4 +121,4 @@ function store(): Dict | undefined {
   return ngx.shared?.raft_kv as unknown as Dict | undefined
 }
 
-export default { get, json, index, ageMs }
+export default { get, json, index, ageMs, noCopy, awaitCopy }

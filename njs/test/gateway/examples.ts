@@ -6,12 +6,19 @@ import { readFileSync } from 'node:fs'
 import http from 'node:http'
 import type { AddressInfo } from 'node:net'
 import path from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import type { Test } from 'tap'
 import { CACHE_FORMAT } from '../../../agent/src/gateway/cache/batch.ts'
 import { CacheClient } from '../../../agent/src/gateway/cache/client.ts'
-import { type AgentCluster, type AgentNode, killAgent, startAgentCluster } from './agent-cluster.ts'
-import { freePort, until } from './mock-cluster.ts'
+import {
+  type AgentCluster,
+  type AgentNode,
+  killAgent,
+  postKeys,
+  startAgentCluster,
+} from './agent-cluster.ts'
+import { freePort, Nginx, until } from './mock-cluster.ts'
 import { type RawAnswer, send } from './raw-client.ts'
 
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
@@ -64,6 +71,7 @@ export function examples(t: Test): void {
       const errors = nginx.loggedErrors().filter(line => !line.includes('.sock failed'))
       t.strictSame(errors, [])
     }
+    await t.test('after a restart of nginx', t => restarted(t, nodes[1], site))
     await t.test('while nginx has no copy of the store', t => withoutCopy(t, nodes[0], ports))
   })
 }
@@ -164,7 +172,41 @@ async function hosts(t: Test, site: Site): Promise<void> {
   t.notOk(other.headers.has('x-frame-options'), 'of this host only')
 }
 
-/** Without a copy, maintenance mode is off, the pool is blue, and access is refused. */
+/** Requests that arrive before the copy wait for it, and are answered as the store says. */
+async function restarted(
+  t: Test,
+  node: AgentNode | undefined,
+  site: (name: Name) => Site,
+): Promise<void> {
+  if (node === undefined) throw new Error('the cluster has too few nodes')
+  const host = 'shop.example'
+  await site('maintenance').post({
+    'site/maintenance': 'on',
+    [`pool/${host}`]: '{"stable":"green"}',
+  })
+  await untilAllAnswer(t, site('upstreams'), 'green', { host }, isText('green'))
+  node.agent.kill('SIGSTOP')
+  await node.nginx.stop()
+  const nginx = await Nginx.start(node.prefix, node.port)
+  t.teardown(() => nginx.stop())
+  const ask = (name: Name, path: string) => get(site(name).ports[1], { host, path })
+  const waiting = Promise.all(NAMES.map(name => ask(name, '/a%20b?c=%2F')))
+  const upload = postKeys(site('upstreams').ports[1] ?? 0, { a: 'x'.repeat(100_000) })
+  t.equal(
+    (await ask('upstreams', '/a%2Fb')).status,
+    503,
+    'a path that nginx would change does not wait',
+  )
+  node.agent.kill('SIGCONT')
+  const [closed, pool, unknown, page] = await waiting
+  t.match(closed, { status: 503, body: 'back soon\n' })
+  t.strictSame([pool?.body, pool?.headers.get('x-received')], ['green', 'GET /a%20b?c=%2F 0'])
+  t.equal(unknown?.status, 401)
+  t.equal(page?.headers.get('x-frame-options'), 'DENY')
+  t.equal((await upload).headers.get('x-received'), 'POST /key 100008')
+}
+
+/** If no copy arrives, every example refuses its clients. */
 async function withoutCopy(
   t: Test,
   node: AgentNode | undefined,
@@ -178,10 +220,14 @@ async function withoutCopy(
   const answer = await client.post(JSON.stringify({ ...defaults, ...reset }))
   client.close()
   t.match(answer, { kind: 'answer', status: 200 })
-  t.equal((await get(ports.maintenance[0], {})).body, 'the shop\n')
-  t.equal((await get(ports.upstreams[0], { host: 'shop.example' })).body, 'blue')
-  t.equal((await get(ports.access[0], {})).status, 503)
-  t.equal((await get(ports.hosts[0], {})).status, 200)
+  const health = get(ports.maintenance[0], { path: '/health' })
+  for (const refused of await Promise.all([
+    health,
+    ...NAMES.map(name => get(ports[name][0], {})),
+  ])) {
+    t.match(refused, { status: 503, body: 'no copy of the store yet' })
+    t.equal(refused.headers.get('retry-after'), '1')
+  }
 }
 
 function isText(text: string): (answer: RawAnswer) => boolean {
@@ -221,8 +267,9 @@ function get(port: number | undefined, asked: Get): Promise<RawAnswer> {
 
 /** Starts an HTTP server that answers with its name. Returns its port. */
 async function startBackend(t: Test, name: string): Promise<number> {
-  const server = http.createServer((_, response) => {
-    response.writeHead(200, { 'Content-Length': name.length }).end(name)
+  const server = http.createServer(async (request, response) => {
+    const received = `${request.method} ${request.url} ${(await buffer(request)).length}`
+    response.writeHead(200, { 'Content-Length': name.length, 'X-Received': received }).end(name)
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => server.close())
