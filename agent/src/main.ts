@@ -9,11 +9,14 @@
  * 4. the copy of keys in nginx's shared memory (`gateway/cache/`)
  * 5. with the setting `join`: requests to the agents of the cluster to add this node
  *
- * SIGTERM and SIGINT stop them in the reverse order; a leader first lets another node take over, so that writes go on. An
- * error in the Raft node ends the process at once, with nothing closed: see `fatalExit`.
+ * On SIGTERM and SIGINT a leader first lets another node take over. Then the agent answers the requests that it has, while
+ * gateways send new ones elsewhere (`http/shutdown.ts`). The node stops last, because those requests need it.
+ *
+ * An error in the Raft node ends the process at once, with nothing closed: see `fatalExit`.
  */
 
 import { setDefaultResultOrder } from 'node:dns'
+import { setTimeout as pause } from 'node:timers/promises'
 import { pino } from 'pino'
 import { collectDefaultMetrics } from 'prom-client'
 import type { Config } from './config/config.ts'
@@ -30,6 +33,9 @@ import type { NodeAddresses } from './peers/transport.ts'
 
 /** Long enough for another member to take over, which needs a few round trips. */
 const RESIGN_TIMEOUT_MS = 700
+
+/** Requests that are unanswered this long after the signal are given up. */
+const FINISH_TIMEOUT_MS = 1_400
 
 /** The process exits after this time even if stopping hangs. */
 const STOP_TIMEOUT_MS = 1_800
@@ -94,9 +100,17 @@ async function runAgent(
     stopJoining()
     enrolment.stop()
     expirer?.stop()
-    await cacheFiller?.stop()
+    const deadline = pause(FINISH_TIMEOUT_MS)
     await node.resignLeadership(RESIGN_TIMEOUT_MS)
-    await Promise.all([forwarder?.close(), http.close()])
+    agent.transport.stopAccepting()
+    const finished = Promise.all([
+      forwarder?.close(),
+      http.close(),
+      peers.finishStreams(FINISH_TIMEOUT_MS),
+    ])
+    node.stopAwaitingLeader()
+    await Promise.race([finished, deadline])
+    await Promise.race([cacheFiller?.stop(), deadline])
     await node.stop()
   })
 }

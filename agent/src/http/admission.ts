@@ -25,7 +25,7 @@ import {
 import { checkPage } from './foreign-pages.ts'
 import { type Head, readHead } from './head.ts'
 import { checkParameters } from './parameters.ts'
-import { isRefusal, type Refusal, type Reply, refuse } from './reply.ts'
+import { isRefusal, type Problem, problemReply, type Refusal, type Reply, refuse } from './reply.ts'
 import { parseTarget } from './target.ts'
 
 /** Parses and checks a request that Node has read. */
@@ -128,13 +128,28 @@ function hasMemory({ replyBudget }: Api, incoming: IncomingRequest, { body }: Re
   return replyBudget.reserve(incoming, body.length) || incoming.method !== 'GET'
 }
 
+const STOPPING: Problem = {
+  status: 421,
+  code: 'CLOSING',
+  detail: 'this agent is stopping; nothing was changed. Send the request to another node',
+  retryable: true,
+}
+
+/** Makes the gateway ask another agent: it repeats a write after 421, and a read after a closed connection. */
+function sendElsewhere(api: Api, { method, socket }: IncomingRequest): Reply {
+  if (method === 'GET' || method === 'HEAD') socket.destroy()
+  return problemReply(STOPPING, statusOrNull(api))
+}
+
 /** Runs the handler. Never rejects: an error becomes its reply. */
 export function runHandler(api: Api, handler: Handler, exchange: Exchange): Promise<Reply> {
   const { incoming, target, head } = exchange
   const finish = (result: Reply | Refusal): Reply => {
     const checked = isRefusal(result) || hasMemory(api, incoming, result) ? result : NO_REPLY_MEMORY
     const reply = isRefusal(checked) ? refuseRequest(api, incoming, checked) : checked
-    return reply.status < 500 ? reply : forConsulClient(reply, target, head)
+    if (reply.status < 500) return reply
+    const isForOthers = reply.status === 503 && api.closing.aborted && cameThroughGateway(incoming)
+    return isForOthers ? sendElsewhere(api, incoming) : forConsulClient(reply, target, head)
   }
   return startHandler(api, handler, exchange).then(finish, (error: unknown) =>
     finish(

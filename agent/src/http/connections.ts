@@ -1,5 +1,6 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { Socket } from 'node:net'
+import { Socket } from 'node:net'
+import { cameThroughGateway } from './access.ts'
 
 /** With this many requests queued on a connection, no more are read from it until the first ones are answered. */
 const QUEUED_MAX = 64
@@ -31,6 +32,8 @@ interface Connection {
  */
 export class Connections {
   readonly #bySocket = new WeakMap<Socket, Connection>()
+  /** open connections of nginx */
+  readonly #gateways = new Set<Socket>()
 
   /** Calls `start` once all earlier requests of this connection are answered: usually at once. */
   requestStarted(incoming: IncomingMessage, start: () => void): void {
@@ -41,7 +44,10 @@ export class Connections {
       return
     }
     connection.latest = incoming
-    connection.received++
+    if (++connection.received === 1 && socket instanceof Socket && cameThroughGateway(incoming)) {
+      this.#gateways.add(socket)
+      socket.once('close', () => this.#gateways.delete(socket))
+    }
     if (++connection.unanswered === 1) {
       start()
       return
@@ -80,6 +86,17 @@ export class Connections {
     const { received, latest } = this.#of(socket)
     if (latest === null) return 'nothing'
     return received > 1 || latest.complete ? 'whole' : 'head'
+  }
+
+  /** The idle keepalive connections of nginx. No further request on them is served. */
+  takeIdleGateways(): Socket[] {
+    const idle = [...this.#gateways].filter(socket => {
+      const { unanswered, closing, refused } = this.#of(socket)
+      const isSent = socket.writable && socket.writableLength === 0
+      return unanswered === 0 && !closing && !refused && isSent
+    })
+    for (const socket of idle) Object.assign(this.#of(socket), { closing: true, refused: true })
+    return idle
   }
 
   markRefused(socket: Socket): void {

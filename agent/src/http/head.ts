@@ -22,6 +22,8 @@ export interface Head {
   readonly minIndex: number | null
   /** `Idempotency-Key`: a write with the same key takes effect only once. */
   readonly idempotencyKey: string | null
+  /** `Prefer: wait=N` (RFC 7240), in ms: how long a write may wait for a leader. */
+  readonly waitMs: number | null
   /** From `X-Consul-Token` or `Authorization: Bearer`. Other schemes, such as Basic, are ignored. */
   readonly token: string | null
   /** `X-Raft-Passed-On`: another agent has forwarded the request. */
@@ -40,7 +42,14 @@ export type EnterpriseHeader = 'X-Consul-Namespace' | 'X-Consul-Partition'
 
 type ApiHeaders = Pick<
   Head,
-  'minIndex' | 'idempotencyKey' | 'token' | 'ifMatch' | 'ifNoneMatch' | 'lastEventId' | 'enterprise'
+  | 'minIndex'
+  | 'idempotencyKey'
+  | 'waitMs'
+  | 'token'
+  | 'ifMatch'
+  | 'ifNoneMatch'
+  | 'lastEventId'
+  | 'enterprise'
 >
 
 /** The headers as the fast path has parsed them. */
@@ -69,6 +78,7 @@ export const HEADER_NAMES = [
   'expect',
   'x-raft-min-index',
   'idempotency-key',
+  'prefer',
   'x-raft-passed-on',
   'if-match',
   'if-none-match',
@@ -93,6 +103,7 @@ const INDEX = /^[0-9]{1,16}$/
  * `Accept-Language`.
  */
 export const BROWSER_AGENT = 'Mozilla/'
+const WAIT = /(?:^|,)\s*wait\s*=\s*("?)([0-9]+)\1\s*(?:[,;]|$)/i
 const BEARER = /^bearer +(\S*)$/i
 
 /** Parses the headers, and refuses what Node's parser allows: other versions, invalid hosts, long and repeated headers. */
@@ -153,6 +164,7 @@ function browserHeaders(found: ReadonlyMap<HeaderName, string> | null, host = ''
 const NO_API_HEADERS: ApiHeaders = {
   minIndex: null,
   idempotencyKey: null,
+  waitMs: null,
   token: null,
   ifMatch: null,
   ifNoneMatch: null,
@@ -176,6 +188,7 @@ export function headFromStrict({
     expectsContinue: false,
     minIndex: own.minIndex,
     idempotencyKey: own.idempotencyKey,
+    waitMs: own.waitMs,
     token: own.token,
     forwarded: found?.has('x-raft-passed-on') ?? false,
     ifMatch: own.ifMatch,
@@ -201,9 +214,10 @@ function collect(raw: readonly string[], valueBytesMax: number): Map<HeaderName,
     if (!LENGTHS.has(name.length)) continue
     const known = BY_NAME.get(name.toLowerCase())
     if (known === undefined) continue
-    if (found.has(known))
+    const earlier = found.get(known)
+    if (earlier !== undefined && known !== 'prefer')
       return refuse(400, 'BAD_HEADER', `the header ${known} is repeated; send it once`)
-    found.set(known, value)
+    found.set(known, earlier === undefined ? value : `${earlier}, ${value}`)
   }
   return found
 }
@@ -217,6 +231,12 @@ function parseMinIndex(text: string | undefined): number | null | Refusal {
     'BAD_MIN_INDEX',
     `X-Raft-Min-Index: ${quote(text)} is not a whole number below 2^53`,
   )
+}
+
+/** A preference that is not understood is ignored, and of two the first counts (RFC 7240, 2). */
+function parseWait(preferences = ''): number | null {
+  const seconds = WAIT.exec(preferences)?.[2]
+  return seconds === undefined ? null : Number(seconds) * 1000
 }
 
 function parseToken(found: ReadonlyMap<HeaderName, string>): string | null | Refusal {
@@ -250,6 +270,7 @@ function readApiHeaders(found: ReadonlyMap<HeaderName, string>): ApiHeaders | Re
   return {
     minIndex,
     idempotencyKey,
+    waitMs: parseWait(found.get('prefer')),
     token,
     ifMatch: found.get('if-match') ?? null,
     ifNoneMatch: found.get('if-none-match') ?? null,

@@ -57,6 +57,6 @@ export const HTTP_LIMITS: HttpLimits = {
   connectionsMax: 4096,
   watchersMax: 2048,
   sendStallMs: 30_000,
-  closeGraceMs: 500,
+  closeGraceMs: 1200,
   closeDrainMs: 150,
 }

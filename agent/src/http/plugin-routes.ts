@@ -4,7 +4,7 @@ import { type MachineHost, Unserved, type WebApp } from '../machine/plugin/api.t
 import { NotServing } from '../node/node-api.ts'
 import { readBody } from './body.ts'
 import { type Api, bodyLimits, type Exchange, failureReply, refuseRequest } from './exchange.ts'
-import { awaitConsistency, idempotencyOf } from './read-write.ts'
+import { awaitConsistency, idempotencyOf, patienceOf } from './read-write.ts'
 import {
   isRefusal,
   notServingProblem,
@@ -101,7 +101,11 @@ function hostOf(api: Api, exchanges: PluginExchanges): MachineHost {
     async propose(request, command, requested = command) {
       const pluginExchange = exchangeOf(request)
       const idempotency = idempotencyOf(pluginExchange.exchange.head.idempotencyKey, requested)
-      const outcome = await api.node.propose(command, idempotency)
+      const outcome = await api.node.propose(
+        command,
+        idempotency,
+        patienceOf(pluginExchange.exchange),
+      )
       if (outcome.kind === 'applied') pluginExchange.shown = outcome.position.index
       if (outcome.kind !== 'applied' || outcome.result.kind !== 'done') {
         throw unserved(outcomeReply(outcome, api.node.status()))

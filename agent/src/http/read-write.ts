@@ -4,7 +4,7 @@ import { assert } from '../lib/assert.ts'
 import { parseDuration } from '../lib/duration.ts'
 import type { AnswerTo, KvQuery } from '../machine/kv/query.ts'
 import type { Idempotency } from '../machine/state-machine.ts'
-import type { NodeStatus, WriteOutcome } from '../node/node-api.ts'
+import type { NodeStatus, Patience, WriteOutcome } from '../node/node-api.ts'
 import { asLogIndex } from '../raft/types.ts'
 import { accessorOf } from './acl/permissions.ts'
 import type { Api, Exchange } from './exchange.ts'
@@ -120,10 +120,18 @@ export async function readStateMachine<Query extends KvQuery>(
 /** Appends a command to the log and waits until it is applied. With an `Idempotency-Key` it is applied only once. */
 export function propose(
   api: Api,
-  { head, caller }: Pick<Exchange, 'head' | 'caller'>,
+  exchange: Pick<Exchange, 'head' | 'caller' | 'incoming'>,
   command: Uint8Array,
 ): Promise<WriteOutcome> {
-  const { idempotencyKey } = head
-  const author = idempotencyKey === null ? null : accessorOf({ caller })
-  return api.node.propose(command, idempotencyOf(idempotencyKey, command, author))
+  const { idempotencyKey } = exchange.head
+  const author = idempotencyKey === null ? null : accessorOf(exchange)
+  return api.node.propose(
+    command,
+    idempotencyOf(idempotencyKey, command, author),
+    patienceOf(exchange),
+  )
+}
+
+export function patienceOf({ head, incoming }: Pick<Exchange, 'head' | 'incoming'>): Patience {
+  return { waitMs: head.waitMs, connection: incoming.socket }
 }

@@ -28,7 +28,6 @@ import { chmod } from 'node:fs/promises'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo, ListenOptions, Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { setTimeout as pause } from 'node:timers/promises'
 import type { Logger } from '../lib/logger.ts'
 import { ChangeFeed } from '../machine/kv/change-feed.ts'
 import type { SendToAgent } from '../ops/agent-client.ts'
@@ -38,18 +37,19 @@ import {
   removeLeftoverCopies,
 } from '../ops/backup/backup-writer.ts'
 import { Acl, type AclSource, NO_ACL } from '../ops/tokens/acl.ts'
-import { clearSocketPath, listen, parseHostPort, waitUntilEmpty } from '../os/sockets.ts'
+import { clearSocketPath, listen, parseHostPort } from '../os/sockets.ts'
 import type { NodeId } from '../raft/types.ts'
 import { PeerSockets } from './access.ts'
 import { Connections } from './connections.ts'
 import type { Api } from './exchange.ts'
-import { type FastPath, startFastPath } from './fast/fast-path.ts'
+import { startFastPath } from './fast/fast-path.ts'
 import { HttpMetrics } from './http-metrics.ts'
 import { HTTP_LIMITS, type HttpLimits } from './limits.ts'
 import { createListener, type Listener } from './listener.ts'
 import { answerMalformedRequests } from './malformed-requests.ts'
 import { MemoryBudget } from './memory-budget.ts'
 import { ROUTES } from './routes.ts'
+import { type Listening, shutDown } from './shutdown.ts'
 import { Watches } from './watch/watches.ts'
 
 /** `Api` in `exchange.ts` explains the fields that both have. */
@@ -128,13 +128,8 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
   const close = async (): Promise<void> => {
     closes.abort()
     watches.close()
-    // Closing an idle connection loses the request that the client may be sending on it. For a while each response
-    // therefore says `Connection: close`, so that most clients leave by themselves.
-    if (listeners.length > 0) await pause(limits.closeDrainMs)
-    const stopped = listeners.map(listening => stopListening(listening, limits.closeGraceMs))
-    closed.abort()
-    // Node's server waits only for the connections that it has accepted itself.
-    await Promise.all([...stopped, waitUntilEmpty(streams, limits.closeGraceMs)])
+    const endBlockingQueries = () => closed.abort()
+    await shutDown({ listeners, connections, streams, limits, endBlockingQueries })
   }
   const open = async (where: ListenOptions): Promise<Server> => {
     const server = createNodeServer(api, listener)
@@ -253,25 +248,4 @@ function createNodeServer(api: Api, listener: Listener): Server {
 /** How often timeouts are checked. A timeout takes effect late by up to this time. */
 function checkEveryMs(limits: HttpLimits): number {
   return Math.min(1000, Math.ceil(limits.headTimeoutMs / 4))
-}
-
-interface Listening {
-  readonly server: Server
-  /** null: Node's HTTP server reads all connections */
-  readonly fastPath: FastPath | null
-}
-
-function stopListening({ server, fastPath }: Listening, graceMs: number): Promise<void> {
-  return new Promise(resolve => {
-    const timer = setTimeout(() => {
-      server.closeAllConnections()
-      fastPath?.closeAll()
-    }, graceMs)
-    server.close(() => {
-      clearTimeout(timer)
-      resolve()
-    })
-    server.closeIdleConnections()
-    fastPath?.closeIdle()
-  })
 }

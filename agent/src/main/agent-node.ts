@@ -42,7 +42,7 @@ export interface AgentContext {
 export interface AgentNode {
   readonly node: Pick<
     RaftNode<never, unknown>,
-    'start' | 'stop' | 'status' | 'resignLeadership' | 'setJoinPeers'
+    'start' | 'stop' | 'status' | 'resignLeadership' | 'stopAwaitingLeader' | 'setJoinPeers'
   >
   /** What the HTTP server needs to know about the node. */
   readonly http: Pick<
@@ -63,6 +63,7 @@ export interface AgentNode {
   /** How the node joins an existing cluster; null: it formed one, or is a member already. */
   readonly join: Config['join']
   readonly storage: Storage
+  readonly transport: Pick<TcpTransport, 'stopAccepting'>
 }
 
 /** Starts the node. If its disk is damaged, repairs it and tries again, as the setting `repair` allows. */
@@ -107,7 +108,7 @@ async function createNode(config: Config, context: AgentContext): Promise<AgentN
       clusterId: identity.clusterId,
     },
   }
-  return { ...parts, http, join, storage }
+  return { ...parts, http, join, storage, transport: options.transport }
 }
 
 type OptionsWithoutMachine = Omit<NodeOptions<never, unknown>, 'machine'>
@@ -116,7 +117,7 @@ function nodeOptions(
   config: Config,
   context: AgentContext,
   { storage, join }: Pick<AgentNode, 'storage' | 'join'>,
-): OptionsWithoutMachine {
+): OptionsWithoutMachine & Pick<AgentNode, 'transport'> {
   const { clock, logger, addresses, quarantine, reach } = context
   const { identity, neverMetPeers, log, snapshotDirectory } = storage
   const seed = randomBytes(4).readUInt32LE()

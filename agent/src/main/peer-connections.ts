@@ -9,7 +9,7 @@ import type { HttpServer } from '../http/server.ts'
 import type { NodeApi, NodeStatus } from '../node/node-api.ts'
 import { type SendToAgent, sendToPeerPort } from '../ops/agent-client.ts'
 import type { Clock } from '../os/clock.ts'
-import { forwarderSocketPath, type HostPort, parseHostPort } from '../os/sockets.ts'
+import { forwarderSocketPath, type HostPort, parseHostPort, waitUntilEmpty } from '../os/sockets.ts'
 import { type Connector, type PeerProtocol, PLAIN_TCP } from '../peers/connector.ts'
 import { type Credentials, readCredentials } from '../peers/credentials.ts'
 import { StreamMultiplexer } from '../peers/stream-multiplexer.ts'
@@ -97,6 +97,11 @@ export interface PeerConnections {
   /** Serves HTTP to other agents from now on. */
   attachHttp(http: PeerHttp): void
   /**
+   * Asks the other hosts to forward no more requests on their connections to this agent, and resolves when they have closed
+   * them, or after `graceMs`. Only the sender can know that none of its requests is under way.
+   */
+  finishStreams(graceMs: number): Promise<void>
+  /**
    * Creates the pool of streams on which requests are forwarded to other nodes. Null if agents do not authenticate each
    * other.
    * @param members returns the current members of the cluster
@@ -111,6 +116,13 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
   const tls = createTlsConnector(config, { clock, logger })
   const connector = tls ?? PLAIN_TCP
   let http: PeerHttp | null = null
+  const accepted = new Set<StreamMultiplexer>()
+  let isFinishing = false
+  const track = (multiplexer: StreamMultiplexer): void => {
+    accepted.add(multiplexer)
+    multiplexer.socket.once('close', () => accepted.delete(multiplexer))
+    if (isFinishing) multiplexer.renew()
+  }
   const dial = (to: HostPort, onOpen: (socket: Socket) => void) => {
     const socket = connector.dial({ to, peer: null, protocol: 'http' }, () => onOpen(socket))
     return socket
@@ -124,8 +136,13 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
     },
     onHttp: (socket, peer, protocol) => {
       if (http === null) socket.destroy()
-      else if (protocol === 'gateway') acceptStreams(socket, http, { connector, clock })
+      else if (protocol === 'gateway') track(acceptStreams(socket, http, { connector, clock }))
       else http.acceptPeer(socket, peer)
+    },
+    finishStreams: graceMs => {
+      isFinishing = true
+      for (const multiplexer of accepted) multiplexer.renew()
+      return waitUntilEmpty(accepted, graceMs)
     },
     attachHttp: server => {
       http = server
@@ -153,7 +170,7 @@ function acceptStreams(
   socket: Socket,
   http: PeerHttp,
   { connector, clock }: { readonly connector: Connector; readonly clock: Clock },
-): void {
+): StreamMultiplexer {
   const multiplexer = new StreamMultiplexer(socket, {
     clock,
     onStream: stream => http.acceptForwarded(stream),
@@ -162,6 +179,7 @@ function acceptStreams(
     if (!connector.isTrusted(socket)) multiplexer.renew()
   })
   socket.once('close', cancel)
+  return multiplexer
 }
 
 type StatusSource = Pick<NodeApi<never, unknown>, 'status'>

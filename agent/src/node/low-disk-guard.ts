@@ -8,6 +8,7 @@ import type {
   ChangeOutcome,
   NodeApi,
   NodeStatus,
+  Patience,
   ReadOutcome,
   TransferOutcome,
   WriteOutcome,
@@ -115,11 +116,15 @@ export class LowDiskGuard<Query, Answer> implements NodeApi<Query, Answer> {
     await this.#node.transferLeadership(next.id)
   }
 
-  propose(command: Uint8Array, idempotency: Idempotency | null = null): Promise<WriteOutcome> {
+  propose(
+    command: Uint8Array,
+    idempotency: Idempotency | null = null,
+    patience?: Patience,
+  ): Promise<WriteOutcome> {
     if (this.#options.diskSpace.isLow && this.#node.status().role === 'leader') {
       return Promise.resolve({ kind: 'no-room' })
     }
-    return this.#node.propose(command, idempotency)
+    return this.#node.propose(command, idempotency, patience)
   }
 
   query(query: Query): Promise<Answer> {

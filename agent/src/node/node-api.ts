@@ -142,13 +142,25 @@ export interface NodeStatus {
   }[]
 }
 
+/** How long the client of a write waits while nobody leads. */
+export interface Patience {
+  /** null: as long as the node allows, which is also the upper limit */
+  readonly waitMs: number | null
+  /** The write is dropped once its client has closed the connection. */
+  readonly connection: { readonly destroyed: boolean }
+}
+
 /** The interface of a node to the HTTP API and the gateway. */
 export interface NodeApi<Query, Answer> {
   /**
    * Writes a command through the log. Always resolves, at the latest after the commit timeout. With
    * `idempotency` a repeated command takes effect once, and each repetition gets the first result.
    */
-  propose(command: Uint8Array, idempotency?: Idempotency | null): Promise<WriteOutcome>
+  propose(
+    command: Uint8Array,
+    idempotency?: Idempotency | null,
+    patience?: Patience,
+  ): Promise<WriteOutcome>
   /** Reads this node's own state machine: a state that was committed, perhaps an old one. */
   query(query: Query): Promise<Answer>
   /**

@@ -17,6 +17,7 @@ import {
   type NodeApi,
   type NodeStatus,
   NotServing,
+  type Patience,
   type ReadOutcome,
   type TransferOutcome,
   type WriteOutcome,
@@ -26,6 +27,7 @@ import { Freshness, MISSING_SNAPSHOT, statusOf } from './node-status.ts'
 import { recoverNode, tickIntervalMs } from './recovery.ts'
 import { ClientRequests } from './requests.ts'
 import { StateHashChecker } from './state-hash-checker.ts'
+import { Succession } from './succession.ts'
 
 /**
  * One node of the cluster. It connects the Raft core with clients, other nodes, the log and the
@@ -63,6 +65,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly #wipedNodeGuard: WipedNodeGuard
   readonly #stateHashes: StateHashChecker
   readonly #transfers: LeadershipTransfers
+  readonly #succession: Succession
   readonly #features: FeatureLevels
   readonly #recorder = new FlightRecorder()
   readonly #counters = new NodeCounters()
@@ -82,6 +85,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#membership = new Membership(options)
     this.#wipedNodeGuard = new WipedNodeGuard(options.transport)
     this.#transfers = new LeadershipTransfers(options, input => this.#post(input))
+    this.#succession = new Succession(options.identity.nodeId)
     const { commitTimeoutMs, leaderWaitMs = 0 } = options
     this.#requests = new ClientRequests(
       { commitTimeoutMs, leaderWaitMs },
@@ -145,11 +149,15 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     await log.close()
   }
 
-  propose(command: Uint8Array, idempotency: Idempotency | null = null): Promise<WriteOutcome> {
+  propose(
+    command: Uint8Array,
+    idempotency: Idempotency | null = null,
+    patience?: Patience,
+  ): Promise<WriteOutcome> {
     if (this.#stopped || this.#raft === null) return Promise.resolve({ kind: 'no-leader' })
     this.#schedule()
     const timeMs = Math.round(this.#options.clock.wallMs())
-    return this.#requests.propose(encodeEnvelope({ timeMs, idempotency, command }))
+    return this.#requests.propose(encodeEnvelope({ timeMs, idempotency, command }), patience)
   }
 
   /**
@@ -200,6 +208,11 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       timeoutMs,
       this.#stateHashes.divergentMembers,
     )
+  }
+
+  /** Before a shutdown: requests are rejected from now on if nobody leads, so that they can go to another node. */
+  stopAwaitingLeader(): void {
+    this.#requests.stopAwaitingLeader()
   }
 
   transferLeadership(to: NodeId | null): Promise<TransferOutcome> {
@@ -303,6 +316,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#requests.expire(now)
     if (this.#requests.retryLeaderless()) this.#schedule()
     if (isSilenced) return
+    if (this.#succession.tick(this.#requireRaft().state)) this.#step({ kind: 'campaign' })
     this.#effects.snapshots.tick(now)
     this.#freshness.proveIfDue(now, () =>
       this.#requests.read(now + this.#options.electionTimeoutMs),
@@ -325,8 +339,10 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
 
   #onPeerDown(peer: NodeId): void {
     this.#features.forget(peer)
-    const { leader, role } = this.#requireRaft().state
-    if (peer === leader && role.kind === 'follower') this.#post({ kind: 'forget-leader' })
+    const { state } = this.#requireRaft()
+    if (peer !== state.leader || state.role.kind !== 'follower') return
+    this.#succession.begin(state)
+    this.#post({ kind: 'forget-leader' })
   }
 
   #step(input: Input): void {
@@ -352,6 +368,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       this.#lastRole = { term, role, leader }
       this.#counters.onRoleChange(state.role, leader)
       this.#options.logger.info({ term, role, leader }, 'role')
+      if (leader !== null && this.#requests.retryLeaderless()) this.#schedule()
     }
     this.#membership.setCaughtUp(leader !== null && this.#freshness.caughtUp(state.applied))
   }

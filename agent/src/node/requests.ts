@@ -3,13 +3,19 @@ import type { MembershipChange } from '../raft/configuration.ts'
 import type { Effect, Input, Proposal, RejectReason } from '../raft/inputs-and-effects.ts'
 import { asLogIndex, type LogIndex, type NodeId, type RequestId } from '../raft/types.ts'
 import type { NodeMetrics } from './metrics.ts'
-import type { ChangeOutcome, ReadOutcome, WriteOutcome } from './node-api.ts'
+import type { ChangeOutcome, Patience, ReadOutcome, WriteOutcome } from './node-api.ts'
 import { IndexWaiters, PendingReads, PendingWrites, type Settle } from './pending-requests.ts'
 
 type Accepted = Extract<Effect, { kind: 'accepted' }>
 type ReadReady = Extract<Effect, { kind: 'read-ready' }>
 type Reject = Extract<Effect, { kind: 'reject' }>
 type SettleChange = (outcome: ChangeOutcome) => void
+
+/** The client of a write that is not in the log yet. */
+interface Proposer {
+  readonly settle: Settle
+  readonly patience: Patience | undefined
+}
 
 interface Change {
   readonly settle: SettleChange
@@ -65,14 +71,16 @@ export class ClientRequests {
   #offered: readonly ClientProposal[] = []
   /** requests that wait for a leader */
   #leaderless: { proposals: ClientProposal[]; reads: RequestId[] } = { proposals: [], reads: [] }
-  readonly #proposalSettlers = new Map<RequestId, Settle>()
+  readonly #proposers = new Map<RequestId, Proposer>()
   #changes: Extract<Input, { kind: 'change' }>[] = []
   readonly #changeSettlers = new Map<RequestId, Change>()
+  #awaitsLeader: boolean
   #nextId: RequestId = 1
 
   constructor(limits: Limits, node: NodeView) {
     this.#limits = limits
     this.#node = node
+    this.#awaitsLeader = limits.leaderWaitMs > 0
     this.#pendingWrites = new PendingWrites(() => ({ kind: 'not-leader', leader: node.leader() }))
   }
 
@@ -91,7 +99,7 @@ export class ClientRequests {
     }
   }
 
-  propose(payload: Uint8Array): Promise<WriteOutcome> {
+  propose(payload: Uint8Array, patience?: Patience): Promise<WriteOutcome> {
     const waiting = this.#proposals.length + this.#leaderless.proposals.length
     if (waiting + this.#pendingWrites.size >= WRITES_MAX) {
       return Promise.resolve({ kind: 'overloaded' })
@@ -99,7 +107,7 @@ export class ClientRequests {
     return new Promise(settle => {
       const id = this.#nextId++
       this.#proposals.push({ id, payload, waitsUntil: 0 })
-      this.#proposalSettlers.set(id, settle)
+      this.#proposers.set(id, { settle, patience })
     })
   }
 
@@ -151,11 +159,15 @@ export class ClientRequests {
   }
 
   rejected({ ids, reason }: Reject): void {
-    if (reason === 'no-leader' && this.#limits.leaderWaitMs > 0 && this.#node.isServing()) {
+    if (reason === 'no-leader' && this.#awaitsLeader && this.#node.isServing()) {
       this.#awaitLeader(ids)
       return
     }
     this.#reject(ids, reason)
+  }
+
+  stopAwaitingLeader(): void {
+    this.#awaitsLeader = false
   }
 
   #reject(ids: readonly RequestId[], reason: RejectReason): void {
@@ -163,8 +175,8 @@ export class ClientRequests {
       const change = this.#changeSettlers.get(id)
       change?.settle(this.#changeRejection(reason, change))
       this.#changeSettlers.delete(id)
-      this.#proposalSettlers.get(id)?.(this.#rejection(reason))
-      this.#proposalSettlers.delete(id)
+      this.#proposers.get(id)?.settle(this.#rejection(reason))
+      this.#proposers.delete(id)
     }
     this.#pendingReads.reject(ids)
   }
@@ -175,8 +187,13 @@ export class ClientRequests {
     const rejected = new Set(ids)
     for (const proposal of this.#offered) {
       if (!rejected.has(proposal.id)) continue
-      const waitsUntil = proposal.waitsUntil || now + this.#limits.leaderWaitMs
-      if (waitsUntil <= now) continue
+      const patience = this.#proposers.get(proposal.id)?.patience
+      const waitMs = Math.min(
+        this.#limits.leaderWaitMs,
+        patience?.waitMs ?? Number.POSITIVE_INFINITY,
+      )
+      const waitsUntil = proposal.waitsUntil || now + waitMs
+      if (waitsUntil <= now || patience?.connection.destroyed) continue
       this.#leaderless.proposals.push({ ...proposal, waitsUntil })
       rejected.delete(proposal.id)
     }
@@ -189,7 +206,7 @@ export class ClientRequests {
   }
 
   /**
-   * Queues everything again that waits for a leader. Called with each timer tick.
+   * Queues everything again that waits for a leader. Called with each timer tick, and when a leader is found.
    * @returns false if nothing waits
    */
   retryLeaderless(): boolean {
@@ -230,9 +247,9 @@ export class ClientRequests {
 
   /** The node stops. Writes that are not in the log did not happen; the outcome of the others is unknown. */
   abandon(): void {
-    for (const settle of this.#proposalSettlers.values()) settle({ kind: 'no-leader' })
+    for (const { settle } of this.#proposers.values()) settle({ kind: 'no-leader' })
     for (const { settle } of this.#changeSettlers.values()) settle({ kind: 'no-leader' })
-    this.#proposalSettlers.clear()
+    this.#proposers.clear()
     this.#changeSettlers.clear()
     this.#proposals = []
     this.#leaderless = { proposals: [], reads: [] }
@@ -242,9 +259,9 @@ export class ClientRequests {
 
   /** Removes and returns the callback of a write or a membership change. */
   #takeSettler(id: RequestId): Settle | null {
-    const settle = this.#proposalSettlers.get(id)
+    const settle = this.#proposers.get(id)?.settle
     if (settle !== undefined) {
-      this.#proposalSettlers.delete(id)
+      this.#proposers.delete(id)
       return settle
     }
     const change = this.#changeSettlers.get(id)

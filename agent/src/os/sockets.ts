@@ -94,7 +94,7 @@ export async function waitUntilEmpty(open: ReadonlySet<unknown>, graceMs: number
 }
 
 /**
- * Lets no new connection reach a unix socket, and accepts those that have reached it. Closing the listener instead would
+ * Lets no new connection reach a unix socket. Closing the listener instead would
  * reset the connections in its backlog, on which nginx has already sent requests.
  */
 export async function withdrawSocket(path: string): Promise<void> {

@@ -186,6 +186,10 @@ export class InboundConnections {
     this.#http.closeUntrusted(this.#context)
   }
 
+  stopAccepting(): void {
+    this.#listener.server.close()
+  }
+
   close(): Promise<void> {
     return new Promise(resolve => {
       this.#listener.server.close(() => resolve())

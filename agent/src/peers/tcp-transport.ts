@@ -186,6 +186,11 @@ export class TcpTransport implements Transport {
     return [...this.#links.values()].map(link => link.status())
   }
 
+  /** Closes the port. Connections that are open stay in use. */
+  stopAccepting(): void {
+    this.#inbound.stopAccepting()
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true
     this.#cancelTicks()

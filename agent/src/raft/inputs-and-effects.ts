@@ -149,5 +149,7 @@ export type Input =
   | { readonly kind: 'quarantine' }
   /** The connection to the leader broke: an election may start without waiting for the full timeout. */
   | { readonly kind: 'forget-leader' }
+  /** Ends the election timeout now, unless a leader is known. */
+  | { readonly kind: 'campaign' }
   /** Messages to this peer were lost, because there is no connection. */
   | { readonly kind: 'unreachable'; readonly peer: NodeId }

@@ -181,6 +181,9 @@ export class Raft {
       case 'forget-leader':
         onForgetLeader(core)
         break
+      case 'campaign':
+        if (core.state.leader === null) onElectionTimeout(core)
+        break
       case 'unreachable':
         onUnreachable(core, input.peer)
         break

@@ -352,3 +352,9 @@ t.test('every setting has a description', async t => {
   }
   walk(settingShape, '')
 })
+
+t.test('a long heartbeat interval alone is valid: the election timeout grows with it', async t => {
+  t.match(load({ ...base, heartbeat_interval_ms: 333 }), { config: { electionTimeoutMs: 1_000 } })
+  const both = { ...base, heartbeat_interval_ms: 200, election_timeout_ms: 600 }
+  t.match(load(both), { config: { electionTimeoutMs: 600 } })
+})

@@ -54,3 +54,27 @@ t.test('without a leader the wait ends, and the write did not happen', async t =
   await cluster.write('c')
   t.strictSame(await cluster.converged(2), ['a', 'c'])
 })
+
+t.test('a write waits no longer than its client, and only 512 wait', async t => {
+  const cluster = await InProcessCluster.start(3, { leaderWaitMs: 3_600_000 })
+  t.teardown(() => cluster.stop())
+  const { id, node } = await cluster.leader()
+  cluster.network.isolate(id)
+  await eventually('nobody leads', () => (node.status().leader === null ? true : undefined))
+  const connection = { destroyed: false }
+  const write = (waitMs: number | null) => node.propose(bytes('a'), null, { waitMs, connection })
+  t.strictSame(await write(0), { kind: 'no-leader' })
+  t.strictSame(await write(30), { kind: 'no-leader' })
+
+  const waiting = Array.from({ length: 512 }, () => write(null))
+  await node.readBarrier(30)
+  t.strictSame(await write(null), { kind: 'overloaded' })
+  connection.destroyed = true
+  const dropped = (await Promise.all(waiting)).filter(({ kind }) => kind === 'no-leader')
+  // Entries that the former leader has proposed by itself take some of the places.
+  t.ok(dropped.length > 500, 'the writes of a closed connection are dropped')
+
+  const last = node.propose(bytes('b'))
+  node.stopAwaitingLeader()
+  t.strictSame(await last, { kind: 'no-leader' }, 'a stopping node keeps none')
+})

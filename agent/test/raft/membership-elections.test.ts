@@ -157,6 +157,16 @@ t.test(
   },
 )
 
+t.test('B16 a follower uses its turn to campaign only while it knows no leader', async t => {
+  const a = follower({ log: [1], term: 1, commit: 1 })
+  a.receive(heartbeat({ from: 'b', term: 1, commit: 1 }))
+  t.strictSame(a.step({ kind: 'campaign' }), [])
+  a.step({ kind: 'forget-leader' })
+  t.equal(a.step({ kind: 'campaign' }).length, 2, 'asks for pre-votes')
+  t.match(a.raft.state, { term: 1, role: { kind: 'candidate', preVote: true } })
+  t.strictSame(leader().step({ kind: 'campaign' }), [])
+})
+
 t.test('B16 reads that wait for a lost leader are rejected at once', async t => {
   const a = follower({ log: [1], term: 1, commit: 1 })
   a.receive(heartbeat({ from: 'b', term: 1, commit: 1 }))

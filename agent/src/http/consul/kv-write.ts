@@ -29,7 +29,7 @@ const NO_ROWS: KvOutcome = { kind: 'rows', rows: [] }
 /** Sends a command through the Raft log and waits until this node has its result. */
 export async function proposeCommand(
   api: Api,
-  exchange: Pick<Exchange, 'head' | 'caller'>,
+  exchange: Pick<Exchange, 'head' | 'caller' | 'incoming'>,
   command: KvCommand,
 ): Promise<WriteResult> {
   const outcome = await propose(api, exchange, encodeCommand(command))

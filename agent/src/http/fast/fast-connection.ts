@@ -1,4 +1,5 @@
 import { Socket } from 'node:net'
+import { cameThroughGateway } from '../access.ts'
 import type { Api } from '../exchange.ts'
 import { CLIENT_LEFT } from '../http-metrics.ts'
 import type { Reply } from '../reply.ts'
@@ -93,6 +94,8 @@ export class FastConnection {
   #advanceScheduled = false
   #idleSince = this.openedAt
   #hasAnswered = false
+  /** The first request came from an nginx, and `retireIfIdleGateway` has not taken the connection. */
+  #servesGateway = false
   /** At the last timeout check the rest of a request was missing. */
   #wasWaiting = false
   #hasSendTimeout = false
@@ -133,6 +136,16 @@ export class FastConnection {
   /** All requests that were started have been answered, and the kernel has their responses. */
   get #isAnswered(): boolean {
     return this.#queue.length === 0 && !this.#queue.isSending
+  }
+
+  /** Serves no further request if this is an idle keepalive connection of nginx. @returns whether it is */
+  retireIfIdleGateway(): boolean {
+    const { socket } = this
+    if (!this.#servesGateway || this.idleSince === null) return false
+    if (!(socket instanceof Socket) || !socket.writable) return false
+    this.#servesGateway = false
+    socket.off('data', this.#onData)
+    return true
   }
 
   /** Passes the connection to Node's HTTP server. Only while no request is running. */
@@ -241,6 +254,7 @@ export class FastConnection {
 
   #start(request: FastRequest): void {
     this.#queue.add(request)
+    if (!this.#hasAnswered) this.#servesGateway = cameThroughGateway(request.request)
     this.#wasWaiting = false
     this.#context.api.metrics.inFlight++
     this.#run(request)

@@ -80,6 +80,8 @@ export interface FastPath {
   /** Closes connections that have had a response and wait for no other. */
   closeIdle(): void
   closeAll(): void
+  /** The idle keepalive connections of nginx. No further request on them is served. */
+  takeIdleGateways(): Socket[]
 }
 
 /** Takes over all new connections of `server`. Those that the fast path cannot serve are handed back to it. */
@@ -119,6 +121,8 @@ export function startFastPath(server: Server, options: FastPathOptions): FastPat
         if (idleSince !== null && hasAnswered) socket.destroy()
       }
     },
+    takeIdleGateways: () =>
+      [...open].filter(connection => connection.retireIfIdleGateway()).map(({ socket }) => socket),
     closeAll() {
       for (const { socket } of open) socket.destroy()
     },

@@ -99,6 +99,7 @@ const HEADERS_OF_NO_EFFECT: ReadonlySet<HeaderName> = new Set([
   'authorization',
   'x-consul-token',
   'idempotency-key',
+  'prefer',
   'origin',
   'sec-fetch-site',
 ])

@@ -83,6 +83,7 @@ const TREATMENTS: Readonly<Record<HeaderName | ProtocolHeader, Treatment>> = {
   'content-encoding': 'api',
   'x-raft-min-index': 'api',
   'idempotency-key': 'api',
+  prefer: 'api',
   'x-raft-passed-on': 'api',
   'if-match': 'api',
   'if-none-match': 'api',

@@ -10,6 +10,7 @@ import {
   JSON_TYPE,
   jsonContent,
   type OperationDoc,
+  PREFER,
   query,
   READ_CONSISTENCY,
   type ResponseDoc,
@@ -87,6 +88,7 @@ export const CONSUL_DOCS = {
       IF_MATCH,
       header('If-None-Match', 'Only if the key does not exist.', z.literal('*')),
       IDEMPOTENCY,
+      PREFER,
     ],
     body: { type: 'application/octet-stream', schema: z.string(), required: false },
     answers: {
@@ -181,6 +183,7 @@ export const CONSUL_DOCS = {
       IF_MATCH,
       header('If-None-Match', 'Only if the key does not exist.', z.literal('*')),
       IDEMPOTENCY,
+      PREFER,
     ],
     answers: {
       200: {
@@ -199,7 +202,7 @@ export const CONSUL_DOCS = {
   transaction: {
     tag: 'consul',
     summary: 'Run several operations in one log entry: all of them or none.',
-    parameters: [...READ_CONSISTENCY, IDEMPOTENCY],
+    parameters: [...READ_CONSISTENCY, IDEMPOTENCY, PREFER],
     body: { type: JSON_TYPE, schema: transactionBody },
     answers: {
       200: {

@@ -12,6 +12,7 @@ import {
   MIN_INDEX,
   NO_BODY,
   type OperationDoc,
+  PREFER,
   query,
   WRITE_PROBLEMS,
 } from './operation.ts'
@@ -22,7 +23,7 @@ export const KEY_DOCS = {
   set: {
     tag: 'keys',
     summary: 'Set one or more keys in one atomic write.',
-    parameters: [IDEMPOTENCY],
+    parameters: [IDEMPOTENCY, PREFER],
     body: { type: JSON_TYPE, schema: pairsBody(HTTP_LIMITS) },
     answers: {
       200: {
@@ -83,7 +84,7 @@ export const KEY_DOCS = {
   delete: {
     tag: 'keys',
     summary: 'Delete a key.',
-    parameters: [KEY, IDEMPOTENCY],
+    parameters: [KEY, IDEMPOTENCY, PREFER],
     answers: {
       200: { description: 'The key does not exist any more, or never did.', content: NO_BODY },
       400: { description: 'The key is not valid.' },

@@ -111,6 +111,11 @@ export const IDEMPOTENCY = header(
   'A random value for each request. A request that is repeated with the same value takes effect only once.',
   z.string().regex(IDEMPOTENCY_KEY_PATTERN),
 )
+export const PREFER = header(
+  'Prefer',
+  'wait=N: while nobody leads, a write waits at most N seconds for a leader. wait=0 fails at once.',
+  z.string(),
+)
 export const MIN_INDEX = header(
   'X-Raft-Min-Index',
   'Wait until this node has applied this log index. Use the X-Raft-Index of an earlier response to see its effect.',

@@ -7,6 +7,7 @@ import {
   JSON_TYPE,
   jsonContent,
   type OperationDoc,
+  PREFER,
   READ_CONSISTENCY,
   type ResponseDoc,
   TEXT,
@@ -44,7 +45,7 @@ export const SESSION_DOCS = {
   create: {
     tag: 'consul',
     summary: 'Create a session, which can lock keys.',
-    parameters: [IDEMPOTENCY],
+    parameters: [IDEMPOTENCY, PREFER],
     body: { type: JSON_TYPE, schema: sessionBody, required: false },
     answers: {
       200: {
@@ -65,7 +66,7 @@ export const SESSION_DOCS = {
   renew: {
     tag: 'consul',
     summary: 'Renew a session: its TTL starts again.',
-    parameters: [ID, IDEMPOTENCY],
+    parameters: [ID, IDEMPOTENCY, PREFER],
     answers: {
       200: { description: 'The session.', content: SESSIONS },
       404: textError('The session does not exist.'),
@@ -78,7 +79,7 @@ export const SESSION_DOCS = {
   destroy: {
     tag: 'consul',
     summary: 'End a session and release its locks. Succeeds too if it does not exist.',
-    parameters: [ID, IDEMPOTENCY],
+    parameters: [ID, IDEMPOTENCY, PREFER],
     answers: {
       200: {
         description: 'The session does not exist any more.',

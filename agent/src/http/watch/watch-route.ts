@@ -1,6 +1,6 @@
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
 import { percentDecode } from '../../os/buffers.ts'
-import { checkReservedKeys } from '../access.ts'
+import { cameThroughGateway, checkReservedKeys } from '../access.ts'
 import { checkReadAny, readableKeyFilter } from '../acl/permissions.ts'
 import { parseWholeNumber } from '../consul/values.ts'
 import type { Api, Exchange } from '../exchange.ts'
@@ -23,6 +23,11 @@ export function serveWatch(
   exchange: Exchange<IncomingMessage>,
   outgoing: ServerResponse,
 ): Refusal | null {
+  if (api.closing.aborted && cameThroughGateway(exchange.incoming)) {
+    // The gateway then takes this agent for gone, and asks another one.
+    outgoing.destroy()
+    return null
+  }
   const refusal = startStream(api, exchange, outgoing)
   const isForAWhile = refusal !== null && (refusal.status === 503 || refusal.status === 429)
   if (!isForAWhile || !isEventSource(exchange.incoming.headers)) return refusal
