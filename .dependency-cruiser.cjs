@@ -84,9 +84,11 @@ module.exports = {
       'lib/',
       'os/',
     ),
+    layer('host', 'lib/', 'os/', 'config/', 'gateway/'),
     // The command line speaks HTTP to agents, and starts them.
     layer(
       'cli',
+      'host/',
       'lib/',
       'os/',
       'config/',

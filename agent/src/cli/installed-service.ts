@@ -1,4 +1,4 @@
-/** Settings that `scripts/install` gives to the agent's service and not to its configuration file. */
+/** Settings that an installation gives to the agent's service and not to its configuration file. */
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 
@@ -15,8 +15,11 @@ export function agentEnvironment(
 ): Readonly<Record<string, string | undefined>> {
   const file = resolve(configFile)
   // /etc/raft-nginx/agent.json → /etc/systemd/system/raft-nginx.service, also below the --root of an installation.
-  const unit = join(dirname(file), '../systemd/system/raft-nginx.service')
-  if (env[RAFT_DIR] !== undefined || !existsSync(unit)) return env
+  // The unit of a package is in /usr/lib or /lib.
+  const unit = ['..', '../../usr/lib', '../../lib']
+    .map(folder => join(dirname(file), folder, 'systemd/system/raft-nginx.service'))
+    .find(existsSync)
+  if (env[RAFT_DIR] !== undefined || unit === undefined) return env
   const lines = readFileSync(unit, 'utf8').split('\n')
   const isItsAgent = lines.some(
     line => line.startsWith('ExecStart=') && line.endsWith(` --config ${file}`),

@@ -34,6 +34,7 @@ import {
 } from './context.ts'
 import { dev } from './dev.ts'
 import { parseEndpoint } from './endpoint.ts'
+import { addHostCommands } from './host-commands.ts'
 import { addKvCommands } from './kv-commands.ts'
 import { addTlsCommands } from './tls-commands.ts'
 
@@ -167,6 +168,7 @@ function addCommands(program: Command, io: ProcessIo, options: ProgramOptions): 
   addConfigSyncCommands(program, withContext)
   addCompanionCommand(program, withContext)
   program.commandsGroup('Agents:')
+  addHostCommands(program, withContext)
   addConfigCommands(program, withContext)
   addAgentCommands(program, io, options)
   program.commandsGroup('Help:').helpCommand('help [command]', 'describe a command')

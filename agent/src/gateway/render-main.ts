@@ -49,6 +49,17 @@ export async function main(args: readonly string[]): Promise<number> {
   return result.ok ? 0 : 1
 }
 
+/**
+ * The files that a command line with `--drop-in` would install: name relative to nginx's directory → text.
+ * @throws Error with all faults of the input
+ */
+export async function renderDropIn(args: readonly string[]): Promise<Map<string, string>> {
+  const line = parseCommandLine(args)
+  const rendering = render(await inputFrom(line, required(line.nginx, '--nginx')))
+  if (rendering.kind === 'rejected') throw new Error(rendering.faults.join('\n'))
+  return new Map([...rendering.files].filter(([name]) => name !== MAIN_FILE))
+}
+
 interface Rendered {
   readonly binary: string
   readonly files: ReadonlyMap<string, string>

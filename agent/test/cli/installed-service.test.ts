@@ -1,13 +1,15 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { agentUnitText, placesIn } from '../../../scripts/lib/install/places.ts'
+import { placesIn, UNIT } from '../../src/host/places.ts'
+import { packagedUnits } from '../../src/host/units.ts'
 import { realAgent } from '../http/real-agent.ts'
 import { run } from './harness.ts'
 
 t.test('commands use the data directory of the installed service', async t => {
-  const places = placesIn(t.testdir())
-  const { config, agentUnit, data } = places
+  const root = t.testdir()
+  const { config, data } = placesIn(root)
+  const agentUnit = join(root, 'usr/lib/systemd/system', UNIT)
   for (const file of [config, agentUnit]) mkdirSync(dirname(file), { recursive: true })
   const nodes = [{ id: 'node0', address: '127.0.0.1:9185', raft_bind: '127.0.0.1:9186' }]
   for (const name of [config, `${config}.new`]) writeFileSync(name, JSON.stringify({ nodes }))
@@ -16,7 +18,11 @@ t.test('commands use the data directory of the installed service', async t => {
 
   const default_ = join(dirname(config), 'raft-data')
   t.equal(await directoryFor(config), default_, 'not installed')
-  writeFileSync(agentUnit, agentUnitText(places, { node: 'node', group: 'g', edgeReads: false }))
+  const unit = packagedUnits({ node: 'node', root: '/opt' }).get(UNIT) ?? ''
+  writeFileSync(
+    agentUnit,
+    unit.replace(/\/(?:etc|var)\//g, folder => root + folder),
+  )
   t.equal(await directoryFor(config), data)
   t.equal(await directoryFor(`${config}.new`), default_, 'the service has another file')
   t.equal(await directoryFor(config, { RAFT_NGINX_RAFT_DIR: '/mine' }), '/mine')

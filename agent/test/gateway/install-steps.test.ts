@@ -3,35 +3,27 @@
 import { existsSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { folderStep } from '../../../scripts/lib/install/account.ts'
-import {
-  actStep,
-  afterUndo,
-  fileStep,
-  performAll,
-  performEach,
-  removeStep,
-  type Step,
-  takeFileStep,
-} from '../../../scripts/lib/install/steps.ts'
-import { Systemd } from '../../../scripts/lib/install/systemd.ts'
+import { folderStep } from '../../src/host/account.ts'
+import { fileStep, removeStep, takeFileStep } from '../../src/host/file-steps.ts'
+import { actStep, afterUndo, performAll, performEach, type Step } from '../../src/host/steps.ts'
+import { Systemd } from '../../src/host/systemd.ts'
 import { messageOf } from '../../src/lib/error-message.ts'
 
 const failing = actStep('fail', () => {
   throw new Error('planned failure')
 })
 
-function perform(steps: readonly Step[], dryRun = false) {
+async function perform(steps: readonly Step[], dryRun = false) {
   const output: string[] = []
   const options = { dryRun, say: (line: string) => void output.push(line) }
   try {
-    return { output, done: performAll(steps, options).length, error: null }
+    return { output, done: (await performAll(steps, options)).length, error: null }
   } catch (error) {
     return { output, done: 0, error: messageOf(error) }
   }
 }
 
-t.test('after a failure all steps are undone in reverse order, and each is reported', t => {
+t.test('after a failure all steps are undone in reverse order, and each is reported', async t => {
   const root = t.testdir({ old: 'mine', taken: 'here' })
   const at = (name: string) => join(root, name)
   const steps = [
@@ -46,7 +38,7 @@ t.test('after a failure all steps are undone in reverse order, and each is repor
       for (const name of ['data', 'run']) writeFileSync(at(`${name}/file`), '')
     }),
   ]
-  const { output, error } = perform([...steps, failing])
+  const { output, error } = await perform([...steps, failing])
   t.equal(error, 'planned failure')
   t.strictSame(output.slice(steps.length), [
     `undo: remove ${at('run')}`,
@@ -63,10 +55,9 @@ t.test('after a failure all steps are undone in reverse order, and each is repor
   ])
   t.equal(readFileSync(at('old'), 'utf8'), 'mine')
   t.equal(readFileSync(at('taken'), 'utf8'), 'here')
-  t.end()
 })
 
-t.test('a step that cannot be undone does not keep the others from being undone', t => {
+t.test('a step that cannot be undone does not keep the others from being undone', async t => {
   const root = t.testdir()
   const stuck: Step = {
     ...actStep('get stuck', () => {}),
@@ -74,17 +65,16 @@ t.test('a step that cannot be undone does not keep the others from being undone'
       throw new Error('stuck')
     },
   }
-  const { output, error } = perform([fileStep(join(root, 'file'), ''), stuck, failing])
+  const { output, error } = await perform([fileStep(join(root, 'file'), ''), stuck, failing])
   t.equal(error, 'planned failure')
   t.strictSame(output.slice(3), [
     'could not undo: get stuck: stuck',
     `undo: remove ${join(root, 'file')}`,
   ])
   t.notOk(existsSync(join(root, 'file')))
-  t.end()
 })
 
-t.test('a dry run changes nothing, and a skipped step is not evaluated', t => {
+t.test('a dry run changes nothing, and a skipped step is not evaluated', async t => {
   const root = t.testdir({ there: 'ours' })
   const asked: Step = {
     ...failing,
@@ -94,7 +84,7 @@ t.test('a dry run changes nothing, and a skipped step is not evaluated', t => {
     },
   }
   const steps = [fileStep(join(root, 'there'), 'ours'), fileStep(join(root, 'new'), ''), asked]
-  const { output, error } = perform([...steps, failing], true)
+  const { output, error } = await perform([...steps, failing], true)
   t.equal(error, null)
   t.strictSame(output, [
     `nothing to do: write ${join(root, 'there')}`,
@@ -103,22 +93,20 @@ t.test('a dry run changes nothing, and a skipped step is not evaluated', t => {
     'would fail',
   ])
   t.notOk(existsSync(join(root, 'new')))
-  t.end()
 })
 
-t.test('a removal continues after a step has failed', t => {
+t.test('a removal continues after a step has failed', async t => {
   const root = t.testdir({ a: '', b: { c: '' } })
   const steps = [removeStep(join(root, 'a')), failing, removeStep(join(root, 'b'))]
   const options = { dryRun: false, say: () => {} }
-  t.throws(() => performEach(steps, options), {
+  await t.rejects(performEach(steps, options), {
     message: 'could not fail: planned failure\nall other steps succeeded',
   })
   t.notOk(existsSync(join(root, 'a')) || existsSync(join(root, 'b')))
-  t.doesNotThrow(
-    () => performEach([removeStep(join(root, 'a'))], options),
+  await t.resolves(
+    performEach([removeStep(join(root, 'a'))], options),
     'files that are already gone are no error',
   )
-  t.end()
 })
 
 /** Puts a fake `systemctl` into PATH. It keeps the state of units as files and records its arguments. */
@@ -166,7 +154,7 @@ esac
   return { root, recorded, source, touch }
 }
 
-t.test('a unit is started, and restarted only if its sources are newer', t => {
+t.test('a unit is started, and restarted only if its sources are newer', async t => {
   const { recorded, source, touch, root } = fakeSystemctl(t)
   const systemd = new Systemd(null)
   const steps = () => [
@@ -174,51 +162,49 @@ t.test('a unit is started, and restarted only if its sources are newer', t => {
     systemd.reload(),
     ...systemd.start('a.service', [source]),
   ]
-  perform(steps())
+  await perform(steps())
   t.strictSame(recorded(), ['daemon-reload', 'enable a.service', 'restart a.service'])
-  perform(steps())
+  await perform(steps())
   t.strictSame(recorded(), ['daemon-reload'])
   touch(-60)
-  perform(steps())
+  await perform(steps())
   t.strictSame(recorded(), ['daemon-reload', 'restart a.service'])
-  t.equal(perform([...steps(), failing]).error, 'planned failure')
+  t.equal((await perform([...steps(), failing])).error, 'planned failure')
   t.strictSame(recorded().slice(-3), ['stop a.service', 'daemon-reload', 'restart a.service'])
   rmSync(join(root, 'active/a.service'))
   rmSync(join(root, 'enabled/a.service'))
   writeFileSync(join(root, 'fails-restart'), '')
-  t.equal(perform(steps()).error, 'systemctl restart: cannot restart')
+  t.equal((await perform(steps())).error, 'systemctl restart: cannot restart')
   t.strictSame(
     recorded().slice(-2),
     ['disable a.service', 'daemon-reload'],
     'the unit was not running before',
   )
-  t.end()
 })
 
-t.test('a unit is stopped if it exists, and started again when the step is undone', t => {
-  const { recorded, source, root } = fakeSystemctl(t)
+t.test('a unit is stopped if it exists, and started again when the step is undone', async t => {
+  const { recorded, source } = fakeSystemctl(t)
   const systemd = new Systemd(null)
-  perform(systemd.start('a.service', [source]))
+  await perform(systemd.start('a.service', [source]))
   recorded()
-  perform([systemd.stop('a.service', source), failing])
+  await perform([systemd.stop('a.service'), failing])
   t.strictSame(recorded(), ['disable --now a.service', 'enable --now a.service'])
-  perform([systemd.stop('a.service', source)])
+  await perform([systemd.stop('a.service')])
   t.strictSame(recorded(), ['disable --now a.service'])
-  t.match(perform([systemd.stop('a.service', join(root, 'none'))]).output, [/^nothing to do/])
+  t.match((await perform([systemd.stop('a.service')])).output, [/^nothing to do/])
   t.strictSame(recorded(), [])
-  t.end()
 })
 
-t.test('without systemd `systemctl` is not called', t => {
+t.test('without systemd `systemctl` is not called', async t => {
   const { recorded, source } = fakeSystemctl(t)
   const systemd = new Systemd('not here')
   const steps = [
     systemd.remember(['a.service']),
     systemd.reload(),
     ...systemd.start('a.service', [source]),
-    systemd.stop('a.service', source),
+    systemd.stop('a.service'),
   ]
-  const { output, error } = perform([...steps, failing])
+  const { output, error } = await perform([...steps, failing])
   t.equal(error, 'planned failure')
   t.strictSame(output, [
     'skipped: systemctl daemon-reload (not here)',
@@ -228,5 +214,4 @@ t.test('without systemd `systemctl` is not called', t => {
     'fail',
   ])
   t.strictSame(recorded(), [])
-  t.end()
 })

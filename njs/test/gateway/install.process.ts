@@ -172,7 +172,7 @@ t.test('the gateway is installed into a running nginx and uninstalled again', as
   // The operator's own file includes ours. Without ours nginx would not start, so the uninstallation must be undone.
   const mine = path.join(folder, 'sites/mine')
   writeFileSync(mine, 'server { listen 127.0.0.1:1; include snippets/raft-nginx/server.conf; }\n')
-  t.match(install('--uninstall'), { status: 1, text: /undo: restore .*sites\/default/ })
+  t.match(install('--uninstall'), { status: 1, text: /sites\/mine: "include snippets/ })
   rmSync(mine)
   t.strictSame(contents(root), kept, 'all files are back')
   const removed = install('--uninstall', '--purge')

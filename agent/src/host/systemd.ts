@@ -4,7 +4,7 @@
 
 import { existsSync, statSync } from 'node:fs'
 import { must, run } from './programs.ts'
-import { actStep, afterUndo, type Step } from './steps.ts'
+import { afterUndo, checkStep, noneRan, type Step } from './steps.ts'
 
 /**
  * @returns why systemd steps are skipped, or null if systemd runs. sd_booted(3) checks the same
@@ -28,35 +28,43 @@ export class Systemd {
   }
 
   /**
-   * Must be the first step, so that it is undone last: it reloads the restored units and restarts
-   * those that were running.
+   * Must be the first step, so that it is undone last: it reloads the restored units, and starts those that were
+   * running and have been stopped.
    */
   remember(units: readonly string[]): Step {
     if (!this.runs) return afterUndo(() => null)
-    const ran = units.filter(unit => run('systemctl', ['is-active', '--quiet', unit]).ok)
+    const ran = units.filter(isActive)
     return afterUndo(() => {
       must('systemctl', ['daemon-reload'])
-      if (ran.length === 0) return 'systemctl daemon-reload'
-      must('systemctl', ['restart', ...ran])
-      return `systemctl daemon-reload, restart ${ran.join(' ')}`
+      const stopped = ran.filter(unit => !isActive(unit))
+      if (stopped.length === 0) return 'systemctl daemon-reload'
+      must('systemctl', ['restart', ...stopped])
+      return `systemctl daemon-reload, restart ${stopped.join(' ')}`
     })
   }
 
+  /** Always runs: a package or an interrupted installation may have changed units too. */
   reload(): Step {
     return this.#step(
-      actStep('systemctl daemon-reload', () => must('systemctl', ['daemon-reload'])),
+      checkStep('systemctl daemon-reload', () => must('systemctl', ['daemon-reload'])),
     )
+  }
+
+  /** Whether the unit is neither enabled nor active. */
+  isTurnedOff(unit: string): boolean {
+    return this.runs && !isEnabled(unit) && !isActive(unit)
   }
 
   /**
    * Enables the unit, and restarts it unless it was started after the last change of its files.
    * @param sources files that the service consists of
+   * @param causes steps after which the running service is outdated
    */
-  start(unit: string, sources: readonly string[]): Step[] {
+  start(unit: string, sources: readonly string[], causes: readonly Step[] = []): Step[] {
     const tell = (verb: string) => must('systemctl', [verb, unit])
     const enable: Step = {
       what: `systemctl enable ${unit}`,
-      holds: () => run('systemctl', ['is-enabled', '--quiet', unit]).ok,
+      holds: () => isEnabled(unit),
       perform: () => tell('enable'),
       undo: () => {
         tell('disable')
@@ -65,7 +73,7 @@ export class Systemd {
     }
     const restart: Step = {
       what: `systemctl restart ${unit}`,
-      holds: () => startedAt(unit) > newest(sources),
+      holds: done => noneRan(causes)(done) && startedAt(unit) > newest(sources),
       perform: () => tell('restart'),
       undo: () => {
         // Services that ran before are started again after their files were restored.
@@ -76,18 +84,14 @@ export class Systemd {
     return [this.#step(enable), this.#step(restart)]
   }
 
-  /**
-   * Stops and disables the unit.
-   * @param file the unit file
-   */
-  stop(unit: string, file: string): Step {
-    const enabled = () => run('systemctl', ['is-enabled', '--quiet', unit]).ok
+  /** Stops and disables the unit. */
+  stop(unit: string): Step {
     let back: string[] = []
     return this.#step({
       what: `systemctl disable --now ${unit}`,
-      holds: () => !existsSync(file),
+      holds: () => this.isTurnedOff(unit),
       perform: () => {
-        back = enabled() ? ['enable', '--now', unit] : ['start', unit]
+        back = isEnabled(unit) ? ['enable', '--now', unit] : ['start', unit]
         must('systemctl', ['disable', '--now', unit])
       },
       undo: () => {
@@ -104,9 +108,8 @@ export class Systemd {
 
 /** Time at which the unit became active, in ms since 1970; -Infinity if it is not active. */
 function startedAt(unit: string): number {
-  if (!run('systemctl', ['is-active', '--quiet', unit]).ok) return -Infinity
-  const wanted = ['show', '--value', '--property=ActiveEnterTimestampMonotonic', unit]
-  const sinceBootUs = Number(run('systemctl', wanted).text.trim())
+  if (!isActive(unit)) return -Infinity
+  const sinceBootUs = Number(propertyOf(unit, 'ActiveEnterTimestampMonotonic'))
   if (!(sinceBootUs > 0)) return -Infinity
   const agoMs = Number(process.hrtime.bigint() / 1_000_000n) - sinceBootUs / 1000
   return Date.now() - agoMs
@@ -114,4 +117,16 @@ function startedAt(unit: string): number {
 
 function newest(files: readonly string[]): number {
   return Math.max(...files.map(file => (existsSync(file) ? statSync(file).mtimeMs : Infinity)))
+}
+
+export function isActive(unit: string): boolean {
+  return run('systemctl', ['is-active', '--quiet', unit]).ok
+}
+
+function isEnabled(unit: string): boolean {
+  return run('systemctl', ['is-enabled', '--quiet', unit]).ok
+}
+
+export function propertyOf(unit: string, name: string): string {
+  return run('systemctl', ['show', '--value', `--property=${name}`, unit]).text.trim()
 }

@@ -3,25 +3,30 @@
  * test tools.
  */
 
-import { createHash } from 'node:crypto'
 import {
+  chmodSync,
   cpSync,
   existsSync,
   mkdirSync,
-  readdirSync,
   readFileSync,
+  realpathSync,
   renameSync,
   rmSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { join, relative } from 'node:path'
-import { ROOT } from '../layout.ts'
-import { removeStep, type Step } from './steps.ts'
+import { dirname, join, relative } from 'node:path'
+import { removeStep } from '../../agent/src/host/file-steps.ts'
+import type { Places } from '../../agent/src/host/places.ts'
+import { fingerprint } from '../../agent/src/host/program.ts'
+import { must } from '../../agent/src/host/programs.ts'
+import type { Step } from '../../agent/src/host/steps.ts'
+import { ROOT } from './layout.ts'
 
+const CLI = 'agent/dist/cli/raft-nginx.js'
 const FOLDERS = ['agent/dist', 'build', 'nginx']
 /** File in the installed package with a hash of its contents. */
-export const STAMP = '.installed'
+const STAMP = '.installed'
 /** Files of the database driver that are not needed at run time. Only its compiled module is. */
 const SOURCES =
   /^node_modules\/better-sqlite3\/(?:deps|src|build\/(?!Release(?:$|\/better_sqlite3\.node$)))/
@@ -74,7 +79,9 @@ function copyTo(folder: string): void {
     if (existsSync(from))
       cpSync(from, join(folder, name), { recursive: true, filter, dereference: true })
   }
-  mkdirSync(folder, { recursive: true })
+  chmodSync(join(folder, CLI), 0o755)
+  // The checkout may be readable by its owner only.
+  must('chmod', ['-R', 'a+rX', folder])
   symlinkSync('build/njs', join(folder, 'njs'))
   symlinkSync('nginx/examples', join(folder, 'examples'))
   writeFileSync(join(folder, STAMP), stamp())
@@ -92,14 +99,24 @@ function dependencies(): string[] {
 
 /** A hash of all files, to tell whether an installation is up to date. */
 function stamp(): string {
-  const hash = createHash('sha256').update(readFileSync(join(ROOT, 'package-lock.json')))
-  for (const folder of FOLDERS) {
-    const names = readdirSync(join(ROOT, folder), { recursive: true, withFileTypes: true })
-    const files = names
-      .filter(entry => entry.isFile())
-      .map(entry => join(entry.parentPath, entry.name))
-    for (const file of files.sort())
-      hash.update(`${relative(ROOT, file)}\0`).update(readFileSync(file))
+  return `${fingerprint(FOLDERS, ['package.json', 'package-lock.json'])}\n`
+}
+
+/** Links the command `raft-nginx` to the copy. */
+export function commandStep({ command, share }: Places): Step {
+  const target = join(share, CLI)
+  return {
+    what: `link ${command}`,
+    holds: () =>
+      [command, target].every(existsSync) && realpathSync(command) === realpathSync(target),
+    perform: () => {
+      mkdirSync(dirname(command), { recursive: true })
+      rmSync(command, { force: true })
+      symlinkSync(target, command)
+    },
+    undo: () => {
+      rmSync(command, { force: true })
+      return `remove ${command}`
+    },
   }
-  return `${hash.digest('hex')}\n`
 }

@@ -10,10 +10,9 @@ import {
   rmSync,
   statSync,
 } from 'node:fs'
-import { join } from 'node:path'
 import { type Places, USER } from './places.ts'
 import { must, run } from './programs.ts'
-import { actStep, type Step } from './steps.ts'
+import { actStep, checkStep, type Step } from './steps.ts'
 
 export function userStep(): Step {
   const args = ['--system', '--no-create-home', '--home-dir', '/var/lib/raft-nginx']
@@ -39,6 +38,26 @@ export function removeUserStep(): Step {
 
 function hasUser(): boolean {
   return run('id', [USER]).ok
+}
+
+/** Gives a file or directory to the agent's user. */
+export function ownerStep(path: string, owner: string): Step {
+  const stat = (format: string) => run('stat', ['-c', format, path]).text.trim()
+  // Links are not followed: the agent's user may have created them.
+  const give = (to: string) => must('chown', ['--no-dereference', to, path])
+  let before = ''
+  return {
+    what: `give ${path} to the user ${USER}`,
+    holds: () => stat('%U') === USER,
+    perform: () => {
+      before = stat('%u:%g')
+      give(owner)
+    },
+    undo: () => {
+      give(before)
+      return `restore the owner of ${path}`
+    },
+  }
 }
 
 interface Folder {
@@ -71,18 +90,20 @@ export function folderStep(folder: string, { mode, owner, keeps }: Folder): Step
   }
 }
 
-/** Process ids of installed agents and companions on this host, without those in containers. */
+const SERVICE_COMMAND = /agent\/dist\/main\.js |raft-nginx(?:\.js)? (?:agent|relay|companion)$/
+
+/** Process ids of the installed agent, relay and companion, without those in containers. */
 export function processesOf(places: Places): number[] {
   return readdirSync('/proc')
     .map(Number)
     .filter(pid => pid > 0 && pid !== process.pid && runs(pid, places))
 }
 
-function runs(pid: number, { share, command }: Places): boolean {
+function runs(pid: number, { config }: Places): boolean {
   try {
-    const [, program = '', verb] = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')
-    const ours = program === command && verb === 'companion'
-    if (!ours && !program.startsWith(join(share, 'agent/dist/'))) return false
+    const [, program, verb, ...rest] = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')
+    const hasConfig = [verb, ...rest].some(word => word?.replace('--config=', '') === config)
+    if (!hasConfig || !SERVICE_COMMAND.test(`${program} ${verb}`)) return false
     const [theirs, here] = [statSync(`/proc/${pid}/root/`), statSync('/')]
     return theirs.dev === here.dev && theirs.ino === here.ino
   } catch {
@@ -93,13 +114,13 @@ function runs(pid: number, { share, command }: Places): boolean {
 
 /** Fails while an agent or companion runs, because its files are about to be deleted. */
 export function endedStep(places: Places): Step {
-  return actStep(
+  return checkStep(
     'check that no agent runs',
     () => {
       const [pid] = processesOf(places)
       if (pid !== undefined)
         throw new Error(
-          `process ${pid} is still running the agent or its companion: stop it first (kill ${pid})`,
+          `process ${pid} is still running the agent, its relay or its companion: stop it first (kill ${pid})`,
         )
     },
     () => processesOf(places).length === 0,

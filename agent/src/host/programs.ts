@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 
 /** `text` is the output, or the reason why the program could not start. */
-export function run(program: string, args: readonly string[]) {
+export function run(program: string, args: readonly string[]): { ok: boolean; text: string } {
   const { status, stdout, stderr, error } = spawnSync(program, args, { encoding: 'utf8' })
   return { ok: status === 0, text: error?.message ?? `${stdout}${stderr}` }
 }

@@ -1,0 +1,120 @@
+/** `host refresh` and `host remove`, and the options of all commands that set a host up. */
+
+import type { Command } from 'commander'
+import { type Host, openHost } from '../host/host.ts'
+import { type Outcome, summaryOf } from '../host/outcome.ts'
+import { removeHost } from '../host/removal.ts'
+import { DEFAULT_WAIT_MS, refreshHost } from '../host/set-up.ts'
+import type { GivenSettings } from '../host/settings.ts'
+import { messageOf } from '../lib/error-message.ts'
+import { failure } from './command-error.ts'
+import {
+  type Context,
+  printResult,
+  secondsOption,
+  type WithContext,
+  withExamples,
+} from './context.ts'
+
+interface PlaceOptions {
+  readonly dryRun?: boolean
+  readonly root?: string
+  readonly nginx?: string
+}
+
+export interface SetUpOptions extends PlaceOptions, GivenSettings {
+  /** milliseconds */
+  readonly wait: number
+}
+
+export function addHostCommands(program: Command, withContext: WithContext): void {
+  const group = program.command('host').description('update or remove the node on this host')
+  const refresh = group
+    .command('refresh')
+    .description(
+      'apply a new version, an edited agent.json or other options; options that are not given stay as they are',
+    )
+    .action(
+      withContext((context, options: SetUpOptions) =>
+        report(context, options, host =>
+          refreshHost(host, { settings: options, waitMs: options.wait }),
+        ),
+      ),
+    )
+  withExamples(
+    withSetUpOptions(refresh),
+    'sudo raft-nginx host refresh',
+    'sudo raft-nginx host refresh --site /etc/nginx/sites-available/shop --server-name shop.example:443',
+  )
+  const remove = group
+    .command('remove')
+    .description('stop the services and take the gateway out of nginx; the node stays a member')
+    .option('--purge', 'also delete configuration, certificates, data and user')
+    .action(
+      withContext((context, options: PlaceOptions & { readonly purge?: boolean }) =>
+        report(context, options, host => removeHost(host, { purge: options.purge === true })),
+      ),
+    )
+  withExamples(withPlaceOptions(remove), 'sudo raft-nginx host remove --dry-run')
+}
+
+/** Adds the options of `SetUpOptions`. */
+export function withSetUpOptions(command: Command): Command {
+  command
+    .option(
+      '--listen <address>',
+      "[IP:]PORT of the store's own server in nginx, or off (default: port 8100 of the node's address if that is private, else of 127.0.0.1; off with --site)",
+    )
+    .option(
+      '--site <file>',
+      'serve the store from a server in this file of nginx; without tokens, all its visitors can write',
+    )
+    .option('--server-name <name>', 'which server of that file: NAME, NAME:PORT or :PORT')
+    .option('--write-mode <mode>', 'proxy or redirect (default: proxy)')
+    .option(
+      '--write-rate <count>',
+      'writes per second for each client; 0 = no limit (default: 1000)',
+    )
+    .option('--edge-reads <size>', "nginx's memory for reads, such as 64m, or off (default: auto)")
+    .option('--structure', 'run the companion, which turns keys into nginx configuration')
+    .option('--no-structure', 'do not run the companion')
+    .addOption(
+      secondsOption(
+        '--wait <seconds>',
+        'how long to wait until the agent is ready',
+        DEFAULT_WAIT_MS,
+      ),
+    )
+  return withPlaceOptions(command)
+}
+
+function withPlaceOptions(command: Command): Command {
+  return command
+    .option('--dry-run', 'only print what would be done')
+    .option('--root <directory>', 'work below this directory; creates no user and starts nothing')
+    .option('--nginx <file>', 'path of the nginx program (default: /usr/sbin/nginx)')
+}
+
+/** The host prints each step, except with `--json`. @throws Error if the caller may not change it */
+export function hostOf(
+  { json, stdout }: Context,
+  { root, nginx, dryRun = false }: PlaceOptions,
+): Host {
+  const say = (line: string) => {
+    if (!json) stdout.write(`${line}\n`)
+  }
+  return openHost({ root, nginx, dryRun, say })
+}
+
+async function report(
+  context: Context,
+  options: PlaceOptions,
+  change: (host: Host) => Promise<Outcome>,
+): Promise<void> {
+  try {
+    const outcome = await change(hostOf(context, options))
+    printResult(context, outcome, summaryOf(outcome, options.dryRun === true))
+  } catch (error) {
+    throw failure(messageOf(error))
+  }
+}

@@ -1,0 +1,138 @@
+/** Steps for the files and directories of the agent. */
+
+import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
+import { dirname, isAbsolute, join } from 'node:path'
+import { type Config, loadConfig } from '../config/config.ts'
+import { messageOf } from '../lib/error-message.ts'
+import { codeOf, decodeText } from '../os/files.ts'
+import { folderStep, ownerStep } from './account.ts'
+import { fileStep } from './file-steps.ts'
+import type { Host } from './host.ts'
+import { isWithin, USER } from './places.ts'
+import { HIDDEN } from './program.ts'
+import type { Step } from './steps.ts'
+import { serviceVariables } from './units.ts'
+
+export interface HostFile {
+  /** relative to the directory of agent.json */
+  readonly name: string
+  readonly content: string | Uint8Array
+  /** default: 0o600 */
+  readonly mode?: number
+  /** the file is not given to the agent's user */
+  readonly rootOnly?: boolean
+}
+
+export interface AgentFiles {
+  readonly config: Config
+  /** text of agent.json */
+  readonly text: string
+  readonly files: readonly HostFile[]
+  /** group of nginx's workers */
+  readonly group: string
+}
+
+export interface AgentFileSteps {
+  readonly contents: readonly Step[]
+  /** directories and owners */
+  readonly access: readonly Step[]
+  /** directories that the agent writes to, besides those for data and sockets */
+  readonly writable: readonly string[]
+}
+
+/** @throws Error that names the file */
+export function readConfigText(file: string): string {
+  try {
+    return decodeText(readFileSync(file))
+  } catch (error) {
+    throw new Error(
+      `${file}: ${codeOf(error) === 'ENOENT' ? 'there is no such file' : messageOf(error)}`,
+    )
+  }
+}
+
+/** The configuration as the service would read it from `file`. @throws Error with all its faults */
+export function parseConfig({ places }: Host, text: string, file: string = places.config): Config {
+  const result = loadConfig({ file, text, env: serviceVariables(places), overrides: {} })
+  if (result.kind === 'faults') throw new Error(result.faults.join('\n'))
+  return result.config
+}
+
+/** The files by which the agents authenticate each other. */
+export function credentialsOf({ peers }: Config): string[] {
+  if (peers === null) return []
+  return peers.kind === 'secret' ? [peers.file] : [peers.ca, peers.cert, peers.key]
+}
+
+/** @throws Error if the agent would lack a file or could not use a directory */
+export function agentFileSteps(
+  host: Host,
+  { config, text, files, group }: AgentFiles,
+): AgentFileSteps {
+  const { places } = host
+  const folder = dirname(places.config)
+  const pathOf = ({ name }: HostFile) => join(folder, name)
+  checkNamedFiles(host, config, files.map(pathOf))
+  const owner = host.root === '' ? `${USER}:${group}` : null
+  const credentials = credentialsOf(config).filter(file => isWithin(file, folder))
+  // The agent replaces certificates when it renews them. It must not replace agent.json, which root reads too.
+  const renewed =
+    config.peers?.kind === 'certificates'
+      ? credentials.map(dirname).filter(each => each !== folder)
+      : []
+  const logs = logFolders(host, config)
+  const owned = new Set([
+    ...renewed,
+    ...credentials,
+    ...files.filter(file => !file.rootOnly).map(pathOf),
+    ...logs,
+  ])
+  const isInstalled = existsSync(places.config) && isSameText(places.config, text)
+  return {
+    contents: [
+      { ...fileStep(places.config, text), holds: () => isInstalled },
+      ...files.map(file => fileStep(pathOf(file), file.content, file.mode ?? 0o600)),
+    ],
+    access: [
+      ...[places.data, ...logs].map(each => folderStep(each, { mode: 0o700, owner, keeps: true })),
+      folderStep(places.run, { mode: 0o750, owner, keeps: false }),
+      ...(owner === null ? [] : [...owned, places.run].map(path => ownerStep(path, owner))),
+    ],
+    writable: [...new Set([...renewed, ...logs])],
+  }
+}
+
+/** Whether the file has this text, in whatever encoding. */
+export function isSameText(file: string, text: string): boolean {
+  try {
+    return readConfigText(file) === text
+  } catch {
+    return false
+  }
+}
+
+function checkNamedFiles({ root, systemd }: Host, config: Config, coming: readonly string[]): void {
+  const named = [...credentialsOf(config), ...[config.machine].filter(isAbsolute)]
+  const missing = named.find(
+    file => isWithin(file, root) && !coming.includes(file) && !existsSync(file),
+  )
+  if (missing !== undefined)
+    throw new Error(`${missing} does not exist, but the configuration names it`)
+  const hidden = [...named, config.log.dir].find(path => HIDDEN.test(path))
+  if (systemd.runs && hidden !== undefined)
+    throw new Error(
+      `the configuration names ${hidden}, but the agent's service cannot see home and temporary directories`,
+    )
+}
+
+/** `log.log_dir`, if it is outside of the data directory. */
+function logFolders({ root, places }: Host, { log: { dir } }: Config): string[] {
+  if (isWithin(dir, places.data) || !isWithin(dir, root)) return []
+  if (!existsSync(dir)) return [dir]
+  const folder = realpathSync(dir)
+  const isOurs = root !== '' || ownerStep(folder, USER).holds([])
+  if (isOurs || readdirSync(folder).every(name => name === 'lost+found')) return [folder]
+  throw new Error(
+    `log.log_dir ${dir} is not empty and does not belong to the user ${USER}: name a directory of its own, or change the owner`,
+  )
+}

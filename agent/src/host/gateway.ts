@@ -1,0 +1,171 @@
+/** Steps that put the gateway into the operator's nginx. */
+
+import { existsSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, relative } from 'node:path'
+import { renderDropIn } from '../gateway/render-main.ts'
+import { messageOf } from '../lib/error-message.ts'
+import { parseHostPort } from '../os/sockets.ts'
+import { bytesAsText, fileStep, filesBelow, isFile, takeFileStep } from './file-steps.ts'
+import type { Host } from './host.ts'
+import { isAmong, mainFileOf, reloadSteps, runningNginx, testNginx } from './nginx.ts'
+import { isPrivate, ownServerText } from './own-server.ts'
+import { CONF, isWithin, OWN_SERVER, SNIPPETS } from './places.ts'
+import { fingerprint, type Program } from './program.ts'
+import type { HostSettings } from './settings.ts'
+import { withInclude } from './site.ts'
+import { checkStep, performAll, type Step } from './steps.ts'
+
+export interface GatewayInput {
+  readonly settings: HostSettings
+  readonly program: Program
+  /** text of agent.json */
+  readonly config: string
+}
+
+export interface GatewaySteps {
+  /** comes first: it reloads nginx after all files were restored, scripts included */
+  readonly revert: Step
+  /** write and test nginx's files */
+  readonly write: readonly Step[]
+  readonly reload: readonly Step[]
+  readonly hasEdgeReads: boolean
+}
+
+/** @throws Error if a setting is invalid */
+export async function gatewaySteps(host: Host, input: GatewayInput): Promise<GatewaySteps> {
+  const { listen, site, serverName } = input.settings
+  const files = await renderFiles(host, input)
+  const ownServer = join(host.places.nginx, OWN_SERVER)
+  const changes = [
+    renderStep(host, files),
+    ...(listen === 'off'
+      ? [ownServer].filter(existsSync).map(takeFileStep)
+      : [fileStep(ownServer, ownServerText(listen))]),
+    ...(site === undefined ? [] : [siteStep(host, site, serverName)]),
+  ]
+  // If a run is interrupted between writing and reloading, this file tells the next one.
+  const pending = join(host.places.run, 'reload-pending')
+  const isCurrent = !existsSync(pending) && changes.every(step => step.holds([]))
+  const { revert, reload } = reloadSteps(host, () => isCurrent)
+  const quietly = (step: Step): Step => ({
+    ...checkStep('', step.perform, () => isCurrent),
+    undo: async () => {
+      await step.undo()
+      return null
+    },
+  })
+  const test = checkStep(
+    'test nginx',
+    () => checkIncluded(host),
+    () => isCurrent,
+  )
+  return {
+    revert,
+    write: [quietly(fileStep(pending, '')), ...changes, test],
+    reload: [reload, quietly(takeFileStep(pending))],
+    hasEdgeReads: files.has(`${SNIPPETS}/edge-http.conf`),
+  }
+}
+
+async function renderFiles(
+  { places, nginx }: Host,
+  { settings, program, config }: GatewayInput,
+): Promise<Map<string, string>> {
+  // agent.json is not installed yet.
+  const folder = mkdtempSync(join(tmpdir(), 'raft-nginx-render-'))
+  const options = {
+    config: join(folder, 'agent.json'),
+    'drop-in': places.nginx,
+    nginx,
+    socket: places.agentSocket,
+    'edge-socket': places.edgeSocket,
+    bundle: join(program.root, 'build/njs/gateway.js'),
+    'write-mode': settings.writeMode,
+    'write-rate': settings.writeRate,
+    'edge-reads': settings.edgeReads,
+    ...(places.cache === null ? {} : { cache: places.cache }),
+  }
+  try {
+    writeFileSync(options.config, config)
+    const files = await renderDropIn(
+      Object.entries(options).map(([name, value]) => `--${name}=${value}`),
+    )
+    return files.set(CONF, `${files.get(CONF)}# Scripts: ${fingerprint(['build/njs'])}\n`)
+  } finally {
+    rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+/** Writes the rendered files, and deletes those that only an earlier rendering had. */
+function renderStep({ places: { nginx, caches } }: Host, files: ReadonlyMap<string, string>): Step {
+  const outdated = filesBelow(join(nginx, SNIPPETS)).filter(
+    file => !files.has(relative(nginx, file)),
+  )
+  // nginx creates its cache even when it only tests its configuration.
+  const newCaches = caches.filter(cache => !existsSync(cache))
+  // CONF comes last, because it includes the others.
+  const sorted = [...files].sort(([a], [b]) => Number(a === CONF) - Number(b === CONF))
+  const parts = [
+    ...sorted.map(([name, text]) => fileStep(join(nginx, name), text)),
+    ...outdated.map(takeFileStep),
+  ]
+  const names = `${nginx}/${CONF} and ${SNIPPETS}/`
+  let done: Step[] = []
+  return {
+    what: `render ${names}`,
+    holds: () => parts.every(part => part.holds([])),
+    perform: async () => {
+      done = await performAll(parts, { dryRun: false, say: () => {} })
+    },
+    undo: async () => {
+      for (const part of done.reverse()) await part.undo()
+      for (const cache of newCaches) rmSync(cache, { recursive: true, force: true })
+      return `${existsSync(join(nginx, CONF)) ? 'restore' : 'remove'} ${names}`
+    },
+  }
+}
+
+/** @throws Error unless the file has exactly one server that fits */
+export function siteStep({ root }: Host, site: string, serverName: string | undefined): Step {
+  try {
+    if (!isFile(site)) throw new Error('there is no such file')
+    const file = realpathSync(site)
+    if (!isWithin(file, root)) throw new Error(`${file} is outside of --root ${root}`)
+    const bytes = Buffer.from(withInclude(bytesAsText(file), serverName), 'latin1')
+    return { ...fileStep(file, bytes), what: `add the gateway's include line to ${site}` }
+  } catch (error) {
+    throw new Error(`--site ${site}: ${messageOf(error)}`)
+  }
+}
+
+async function checkIncluded(host: Host): Promise<void> {
+  const { nginx } = host.places
+  const files = await testNginx(host)
+  // Below --root, nginx.conf may have the absolute paths of the host that the directory is made for.
+  if (!files.every(file => isWithin(file, host.root))) return
+  const ours = [CONF, OWN_SERVER].map(name => join(nginx, name)).filter(existsSync)
+  const unread = ours.find(file => !isAmong(file, files))
+  if (unread !== undefined)
+    throw new Error(
+      `nginx does not read ${unread}: add "include ${nginx}/conf.d/*.conf;" to the http block of ${mainFileOf(host)}`,
+    )
+}
+
+/** What the operator has to know about the ways by which clients reach the store. */
+export function gatewayNotes(host: Host, { listen, site }: HostSettings): string[] {
+  const address = parseHostPort(listen)
+  const exposed = [
+    ...(site === undefined ? [] : [`the site in ${site}`]),
+    ...(address === null || isPrivate(address.host) ? [] : [listen]),
+  ]
+  return [
+    ...exposed.map(
+      where =>
+        `WARNING: ANYBODY who reaches ${where} can read and write all keys, unless the cluster requires tokens. To require them: raft-nginx acl bootstrap`,
+    ),
+    ...(runningNginx(host) === null
+      ? ['nginx does not run: start it, so that clients reach the store']
+      : []),
+  ]
+}

@@ -1,0 +1,83 @@
+/** The nginx server that serves only the store. By default it listens where the internet cannot reach it. */
+
+import { lookup } from 'node:dns/promises'
+import { BlockList, createServer, isIP, isIPv6 } from 'node:net'
+import { parseAddress } from '../gateway/render/input.ts'
+import { bracketed } from '../gateway/render/render.ts'
+import { codeOf } from '../os/files.ts'
+import { listen, parseHostPort } from '../os/sockets.ts'
+import { SNIPPETS } from './places.ts'
+
+const DEFAULT_PORT = 8100
+
+/** Loopback, RFC 1918, the shared space of RFC 6598 that overlay networks use, and unique local IPv6 addresses. */
+const PRIVATE = [
+  '127.0.0.0/8',
+  '10.0.0.0/8',
+  '172.16.0.0/12',
+  '192.168.0.0/16',
+  '100.64.0.0/10',
+  '::1/128',
+  'fc00::/7',
+]
+
+export function isPrivate(address: string): boolean {
+  const familyOf = (ip: string) => (isIPv6(ip) ? 'ipv6' : 'ipv4')
+  const networks = new BlockList()
+  for (const [network = '', bits] of PRIVATE.map(each => each.split('/')))
+    networks.addSubnet(network, Number(bits), familyOf(network))
+  return networks.check(address, familyOf(address))
+}
+
+/** @param nodeHost IP address or name by which the other nodes reach this one */
+export async function defaultListen(
+  nodeHost: string,
+  port: number = DEFAULT_PORT,
+): Promise<string> {
+  const found = await lookup(nodeHost, { all: true }).catch(() => [])
+  const addresses = found.map(({ address }) => address).sort((a, b) => isIP(a) - isIP(b))
+  return `${bracketed(addresses.find(isPrivate) ?? '127.0.0.1')}:${port}`
+}
+
+/**
+ * @param given `off`, `port` or `address:port`
+ * @returns `off` or `address:port`
+ */
+export async function parseListen(given: string, nodeHost: string): Promise<string> {
+  if (given === 'off') return given
+  const address = parseAddress(
+    /^\d+$/.test(given) ? await defaultListen(nodeHost, Number(given)) : given,
+  )
+  if (address?.isIp) return `${bracketed(address.host)}:${address.port}`
+  throw new Error(
+    `--listen ${JSON.stringify(given)}: must be a port, an IP address with a port such as 10.0.0.1:8100, or off`,
+  )
+}
+
+/** `nginx -t` does not notice a port that is in use, and nginx would then fail at its next start. */
+export async function checkPortIsFree(address: string): Promise<void> {
+  const server = createServer(socket => socket.destroy())
+  try {
+    await listen(server, { ...parseHostPort(address) })
+    await new Promise(resolve => server.close(resolve))
+  } catch (error) {
+    const code = codeOf(error)
+    // A dry run may lack the right to low ports.
+    if (code === 'EACCES') return
+    const problem =
+      code === 'EADDRINUSE' ? 'the port is in use' : 'this host does not have that address'
+    throw new Error(
+      `the gateway cannot listen on ${address}: ${problem}. Choose another with --listen`,
+    )
+  }
+}
+
+export function ownServerText(address: string): string {
+  return `# Written by raft-nginx. To change it: raft-nginx host refresh --listen ADDRESS:PORT
+server {
+    listen ${address};
+    include ${SNIPPETS}/server.conf;
+    location / { return 404; }
+}
+`
+}

@@ -1,0 +1,86 @@
+/** Paths of an installation. */
+
+import { join } from 'node:path'
+
+export interface Places {
+  /** where scripts/install copies the package: programs, bundles, templates, examples */
+  readonly share: string
+  readonly command: string
+  /** the agent's configuration file */
+  readonly config: string
+  /** the options with which the host was set up */
+  readonly settings: string
+  readonly data: string
+  /**
+   * directory of the sockets of the agent and nginx; only the agent and nginx's group may enter it
+   */
+  readonly run: string
+  readonly agentSocket: string
+  readonly edgeSocket: string
+  readonly nginx: string
+  /** nginx's cache directory; null: the renderer's default */
+  readonly cache: string | null
+  /** all directories that may be the cache */
+  readonly caches: readonly string[]
+  /** directory of this host's own systemd units */
+  readonly units: string
+  /** directories of the units that packages bring */
+  readonly packagedUnits: readonly string[]
+  /** directory in which the companion keeps releases of nginx's configuration */
+  readonly structure: string
+  /** link to the current release */
+  readonly structureLink: string
+  readonly tmpfiles: string
+  /** drop-in for nginx's own unit */
+  readonly nginxUnit: string
+}
+
+/** Default cache directories of Debian's nginx and of nginx.org's. */
+const CACHES = ['/var/lib/nginx/raft', '/var/cache/nginx/raft']
+
+/** @param root '' for this host; otherwise all paths are below this directory */
+export function placesIn(root: string): Places {
+  const at = (path: string) => (root === '' ? path : join(root, path))
+  const cache = root === '' ? null : at('/run/raft-nginx-cache')
+  return {
+    share: at('/usr/share/raft-nginx'),
+    command: at('/usr/bin/raft-nginx'),
+    config: at('/etc/raft-nginx/agent.json'),
+    settings: at('/etc/raft-nginx/host.json'),
+    data: at('/var/lib/raft-nginx'),
+    run: at('/run/raft-nginx'),
+    agentSocket: at('/run/raft-nginx/agent.sock'),
+    edgeSocket: at('/run/raft-nginx/edge.sock'),
+    nginx: at('/etc/nginx'),
+    caches: [...CACHES.map(at), ...(cache === null ? [] : [cache])],
+    cache,
+    units: at('/etc/systemd/system'),
+    packagedUnits: ['/usr/lib/systemd/system', '/lib/systemd/system'].map(at),
+    structure: at('/var/lib/raft-nginx-structure'),
+    structureLink: at('/etc/nginx/raft-structure'),
+    tmpfiles: at('/etc/tmpfiles.d/raft-nginx.conf'),
+    nginxUnit: at('/etc/systemd/system/nginx.service.d/raft-nginx.conf'),
+  }
+}
+
+/**
+ * User of the agent. Its group is that of nginx's workers, so that both can open each other's
+ * sockets.
+ */
+export const USER = 'raft-nginx'
+
+export const UNIT = 'raft-nginx.service'
+export const COMPANION_UNIT = 'raft-nginx-companion.service'
+export const RELAY_UNIT = 'raft-nginx-relay.service'
+export const UNITS = [UNIT, RELAY_UNIT, COMPANION_UNIT] as const
+export type Unit = (typeof UNITS)[number]
+
+/** The gateway's files, relative to the directory of nginx.conf. */
+export const CONF = 'conf.d/raft-nginx.conf'
+export const OWN_SERVER = 'conf.d/raft-nginx-server.conf'
+export const SNIPPETS = 'snippets/raft-nginx'
+
+/** Whether `path` is `folder` or lies below it. */
+export function isWithin(path: string, folder: string): boolean {
+  return path === folder || path.startsWith(`${folder}/`)
+}

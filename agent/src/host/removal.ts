@@ -1,0 +1,184 @@
+/** Takes a node off its host, and leaves nginx's directory as it was before. */
+
+import { existsSync, realpathSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { readConfig } from '../config/config.ts'
+import { messageOf } from '../lib/error-message.ts'
+import { endedStep, removeUserStep } from './account.ts'
+import { dependentsOf } from './dependents.ts'
+import {
+  bytesAsText,
+  fileStep,
+  filesBelow,
+  isFile,
+  isThere,
+  removeEmptyStep,
+  removeStep,
+  takeFileStep,
+} from './file-steps.ts'
+import type { Host } from './host.ts'
+import { reloadSteps, testNginx } from './nginx.ts'
+import { type Outcome, outcomeOf } from './outcome.ts'
+import {
+  COMPANION_UNIT,
+  CONF,
+  isWithin,
+  OWN_SERVER,
+  RELAY_UNIT,
+  SNIPPETS,
+  UNIT,
+  UNITS,
+  USER,
+} from './places.ts'
+import { runningProgram } from './program.ts'
+import { dropInOf, enablingLink, writtenFiles } from './services.ts'
+import { currentSettings } from './set-up.ts'
+import { settingsStep } from './settings.ts'
+import { withoutInclude } from './site.ts'
+import { checkStep, noneRan, performAll, performEach, type Step } from './steps.ts'
+import { serviceVariables } from './units.ts'
+
+export interface Removal {
+  /** also remove configuration, data and user */
+  readonly purge: boolean
+  /** a further file with the include line; those in nginx's configuration are found anyway */
+  readonly site?: string | undefined
+  /** steps that delete the copy of the program that scripts/install has made */
+  readonly copy?: readonly Step[]
+}
+
+/** nginx's configuration before the removal. */
+interface Before {
+  readonly files: readonly string[]
+  /** why nginx rejects it or cannot be run; null if it is valid */
+  readonly fault: string | null
+}
+
+/** @throws Error if nginx cannot do without our files; nothing has changed then */
+export async function removeHost(host: Host, removal: Removal): Promise<Outcome> {
+  const before: Before = await testNginx(host).then(
+    files => ({ files, fault: null }),
+    error => ({ files: [], fault: messageOf(error) }),
+  )
+  checkNoDependents(host, removal, before)
+  const logs = separateLog(host)
+  const done = await performAll(retreat(host, removal, before), host)
+  done.push(...(await performEach(cleaning(host, removal), host)))
+  const kept = [
+    ...[...stateOf(host), host.places.structureLink].filter(existsSync),
+    ...(host.root === '' ? [`the user ${USER}`] : []),
+  ]
+  return outcomeOf(done, [
+    ...(removal.purge || host.installed === null
+      ? []
+      : [`kept (use --purge to remove): ${kept.join(', ')}`]),
+    ...(removal.purge
+      ? logs.map(dir => `kept log.log_dir ${dir}: empty it before this host becomes a node again`)
+      : []),
+  ])
+}
+
+/** What only a purge deletes. */
+function stateOf({ places }: Host): string[] {
+  return [dirname(places.config), places.data, places.structure]
+}
+
+/** A log outside of our own directories is not deleted: the operator has chosen the place, and may keep more there. */
+function separateLog(host: Host): string[] {
+  const result = readConfig({
+    file: host.places.config,
+    env: serviceVariables(host.places),
+    overrides: {},
+  })
+  if (result.kind === 'faults') return []
+  const { dir } = result.config.log
+  return stateOf(host).some(folder => isWithin(dir, folder)) ? [] : [dir]
+}
+
+function checkNoDependents(host: Host, { purge, copy }: Removal, { files }: Before): void {
+  const { nginx, share, structureLink } = host.places
+  const doomed = [
+    ...[CONF, OWN_SERVER, SNIPPETS].map(name => join(nginx, name)),
+    share,
+    ...(copy === undefined
+      ? ['build', 'nginx'].map(name => join(runningProgram().root, name))
+      : []),
+    ...(purge ? [...stateOf(host), structureLink] : []),
+  ]
+  const dependents = dependentsOf({ folder: nginx, files }, doomed)
+  if (dependents.length > 0)
+    throw new Error(
+      [
+        'nginx would not start without raft-nginx, so nothing was removed. Take these out of its configuration first:',
+        ...dependents,
+      ].join('\n  '),
+    )
+}
+
+/** First part: disconnects nginx and stops the services. nginx's configuration never refers to missing files. */
+function retreat(host: Host, { purge, site }: Removal, { files, fault }: Before): Step[] {
+  const { places, systemd } = host
+  const settings = currentSettings(host)
+  const candidates = [site ?? '', settings?.site ?? '', ...files, ...filesBelow(places.nginx)]
+  const sites = new Set(candidates.filter(isFile).map(file => realpathSync(file)))
+  // The operator's servers may live in the companion's last release.
+  const keepsLink =
+    !purge && (fault !== null || files.some(file => isWithin(file, places.structureLink)))
+  const changes = [
+    ...[...sites].filter(file => isWithin(file, host.root)).flatMap(removeLineSteps),
+    ...[
+      join(places.nginx, OWN_SERVER),
+      join(places.nginx, CONF),
+      ...(keepsLink ? [] : [places.structureLink]),
+    ]
+      .filter(isThere)
+      .map(takeFileStep),
+  ]
+  const { revert, reload } = reloadSteps(host, noneRan(changes))
+  const test = checkStep('test nginx', async () => void (await testNginx(host)), noneRan(changes))
+  return [
+    ...(systemd.runs ? [] : [endedStep(places)]),
+    revert,
+    ...(settings === null || purge ? [] : [settingsStep(places, settings)]),
+    systemd.stop(COMPANION_UNIT),
+    ...changes,
+    ...[test, reload].map(step =>
+      fault === null ? step : { ...step, leftOut: `even before, ${fault}` },
+    ),
+    systemd.stop(UNIT),
+    systemd.stop(RELAY_UNIT),
+    ...(systemd.runs ? [endedStep(places)] : []),
+  ]
+}
+
+function removeLineSteps(file: string): Step[] {
+  const text = bytesAsText(file)
+  const without = withoutInclude(text)
+  const what = `remove the gateway's include line from ${file}`
+  return without === text ? [] : [{ ...fileStep(file, Buffer.from(without, 'latin1')), what }]
+}
+
+/** Second part: deletes what nothing uses any more. */
+function cleaning(host: Host, { purge, copy = [] }: Removal): Step[] {
+  const { places, systemd, installed } = host
+  const files = [
+    join(places.nginx, SNIPPETS),
+    ...UNITS.flatMap(unit => [enablingLink(places, unit), ...writtenFiles(places, unit)]),
+    places.nginxUnit,
+    places.tmpfiles,
+    places.run,
+    ...places.caches,
+  ]
+  const folders = [
+    ...(installed?.created ?? []).map(name => join(places.nginx, name)),
+    ...[places.nginxUnit, ...UNITS.map(unit => dropInOf(places, unit))].map(dirname),
+  ]
+  return [
+    ...files.filter(isThere).map(removeStep),
+    ...folders.filter(isThere).map(removeEmptyStep),
+    systemd.reload(),
+    ...copy,
+    ...(purge ? stateOf(host).map(removeStep) : []),
+    ...(purge && host.root === '' ? [removeUserStep()] : []),
+  ]
+}

@@ -1,0 +1,210 @@
+/** Makes a host a node, or brings it up to date. An overview is in host.ts. */
+
+import { existsSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import type { Config } from '../config/config.ts'
+import { parseHostPort } from '../os/sockets.ts'
+import { userStep } from './account.ts'
+import {
+  type AgentFileSteps,
+  agentFileSteps,
+  type HostFile,
+  parseConfig,
+  readConfigText,
+} from './agent-files.ts'
+import { bytesAsText, fileStep } from './file-steps.ts'
+import { type GatewaySteps, gatewayNotes, gatewaySteps, siteStep } from './gateway.ts'
+import type { Host } from './host.ts'
+import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
+import { type Outcome, outcomeOf } from './outcome.ts'
+import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
+import { COMPANION_UNIT, CONF, OWN_SERVER, RELAY_UNIT, UNIT, UNITS, type Unit } from './places.ts'
+import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
+import { waitUntilReady } from './readiness.ts'
+import { type ServiceInput, serviceSteps, startAdvice } from './services.ts'
+import { type GivenSettings, type HostSettings, mergeSettings, settingsStep } from './settings.ts'
+import { withoutInclude } from './site.ts'
+import { checkStep, noneRan, performAll, type Step } from './steps.ts'
+import { nginxUnitText, tmpfilesText } from './units.ts'
+
+export const DEFAULT_WAIT_MS = 30_000
+
+export interface SetUp {
+  /** text of agent.json; default: the installed one */
+  readonly config?: string | undefined
+  /** certificates and the like */
+  readonly files?: readonly HostFile[]
+  readonly settings?: GivenSettings
+  /** how long to wait for the agent to become ready */
+  readonly waitMs?: number | undefined
+  /** a copy of the running program that the services run instead, and the steps that make it */
+  readonly copy?: { readonly program: Program; readonly steps: readonly Step[] }
+  /** write files and reload nginx, but start no service */
+  readonly staysStopped?: boolean
+}
+
+/**
+ * An agent that runs but is not ready is no failure: the first node of three has to wait for a second.
+ * @throws Error if a step fails or the agent exits; all changes have been undone then
+ */
+export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
+  const { places, systemd } = host
+  const { settings, files, gateway, services } = await prepare(host, request)
+  const relay = serviceSteps(host, RELAY_UNIT, services)
+  const agent = serviceSteps(host, UNIT, services)
+  const companion = serviceSteps(host, COMPANION_UNIT, services)
+  let readiness: Partial<Outcome> = {}
+  const wait = checkStep('wait until the agent is ready', async () => {
+    const reason = await waitUntilReady(places.agentSocket, request.waitMs ?? DEFAULT_WAIT_MS)
+    readiness = { ready: reason === null, reason }
+  })
+  // In this order nginx always has somebody to ask: the old agent, then the relay, then the new agent.
+  const start = [
+    ...relay.start,
+    ...gateway.reload,
+    ...agent.start,
+    ...(systemd.runs ? [wait] : []),
+    ...companion.start,
+  ]
+  const steps = [
+    systemd.remember(UNITS),
+    gateway.revert,
+    ...(host.root === '' ? [userStep()] : []),
+    ...services.causes,
+    settingsStep(places, settings),
+    ...files.access,
+    fileStep(places.tmpfiles, tmpfilesText(places, services.group)),
+    fileStep(places.nginxUnit, nginxUnitText(places)),
+    ...gateway.write,
+    ...[agent, relay, companion].flatMap(service => service.write),
+    systemd.reload(),
+    ...(request.staysStopped ? gateway.reload : start),
+  ]
+  const done = await performAll(steps, host)
+  const notes = gatewayNotes(host, settings)
+  if (!systemd.runs && !host.dryRun)
+    notes.push(startAdvice(services, !noneRan([...services.causes, ...agent.write])(done)))
+  if (request.staysStopped) notes.push(`${UNIT} is disabled, so it was not started`)
+  const url = settings.listen === 'off' ? null : `http://${settings.listen}`
+  return { ...outcomeOf(done, notes), ...readiness, gateway: url }
+}
+
+/** Applies a new version, an edited agent.json or other settings. Does nothing on a host that was never set up. */
+export async function refreshHost(
+  host: Host,
+  request: Pick<SetUp, 'settings' | 'waitMs'>,
+): Promise<Outcome> {
+  if (host.installed === null || !existsSync(host.places.config))
+    return outcomeOf(
+      [],
+      ['this host is not a node yet: run "raft-nginx init" or "raft-nginx join"'],
+    )
+  // An upgrade must not bring back a node that the operator has turned off.
+  const staysStopped = hasGateway(host) && host.systemd.isTurnedOff(UNIT)
+  return await setUpHost(host, { ...request, staysStopped })
+}
+
+interface Plan {
+  readonly settings: HostSettings
+  readonly files: AgentFileSteps
+  readonly gateway: GatewaySteps
+  readonly services: ServiceInput
+}
+
+/** Checks all input, and changes nothing. */
+async function prepare(host: Host, request: SetUp): Promise<Plan> {
+  const { places, nginx } = host
+  const text = request.config ?? readConfigText(places.config)
+  const config = parseConfig(host, text)
+  const program = request.copy?.program ?? runningProgram()
+  const own = config.nodes.find(node => node.id === config.nodeId)
+  const nodeHost = parseHostPort(own?.address ?? '')?.host ?? 'localhost'
+  const settings = await checkHost(host, request.settings ?? {}, nodeHost, program)
+  const group = workerGroup(host)
+  const files = agentFileSteps(host, { config, text, files: request.files ?? [], group })
+  const gateway = await gatewaySteps(host, { settings, program, config: text })
+  const services = {
+    places,
+    program,
+    nginx,
+    group,
+    hasEdgeReads: gateway.hasEdgeReads,
+    writable: files.writable,
+    fingerprint: fingerprint(['agent/dist'], ['package.json']),
+    units: unitsOf(config, settings),
+    causes: [...(request.copy?.steps ?? []), ...files.contents],
+  }
+  return { settings, files, gateway, services }
+}
+
+function unitsOf({ peers }: Config, { structure }: HostSettings): Unit[] {
+  const isWanted = { [UNIT]: true, [RELAY_UNIT]: peers !== null, [COMPANION_UNIT]: structure }
+  return UNITS.filter(unit => isWanted[unit])
+}
+
+/**
+ * Checks what can be checked without a configuration of the agent, and changes nothing.
+ * @param nodeHost IP address or name by which the other nodes reach this one
+ * @returns the given settings, completed by the installed ones and the defaults
+ * @throws Error if the host cannot be set up like this
+ */
+export async function checkHost(
+  host: Host,
+  given: GivenSettings,
+  nodeHost: string,
+  program: Program = runningProgram(),
+): Promise<HostSettings> {
+  if (host.root === '') checkProgram(program)
+  checkNginx(host)
+  const settings = await completeSettings(host, given, nodeHost)
+  const { listen, site, serverName } = settings
+  // Our own files may be what nginx rejects, for example after the program has moved. They are about to be replaced.
+  const read = await testNginx(host).catch(error =>
+    hasGateway(host) ? null : Promise.reject(error),
+  )
+  if (site !== undefined) siteStep(host, site, serverName)
+  if (given.site !== undefined && read !== null && !isAmong(given.site, read))
+    host.say(
+      `WARNING: nginx does not read ${site}: enable that site, so that clients reach the store`,
+    )
+  const isListening =
+    listen === host.installed?.listen && existsSync(join(host.places.nginx, OWN_SERVER))
+  if (listen !== 'off' && !isListening && host.root === '') await checkPortIsFree(listen)
+  return settings
+}
+
+async function completeSettings(
+  host: Host,
+  given: GivenSettings,
+  nodeHost: string,
+): Promise<HostSettings> {
+  if (given.serverName !== undefined && given.site === undefined)
+    throw new Error('--server-name chooses a server in the file of --site, which is missing')
+  const installed = currentSettings(host)
+  const listen =
+    given.listen ??
+    installed?.listen ??
+    (given.site === undefined ? await defaultListen(nodeHost) : 'off')
+  const missing = ['conf.d', 'snippets'].filter(name => !existsSync(join(host.places.nginx, name)))
+  const earlier =
+    given.site === undefined ? { ...installed } : { ...installed, serverName: undefined }
+  return mergeSettings(earlier, given, {
+    listen: await parseListen(listen, nodeHost),
+    site: given.site === undefined ? undefined : resolve(given.site),
+    nginx: host.nginx,
+    created: hasGateway(host) ? undefined : missing,
+  })
+}
+
+/** The installed settings, without a site that the operator has deleted, or taken our line out of. */
+export function currentSettings(host: Host): HostSettings | null {
+  const { installed } = host
+  if (installed?.site === undefined) return installed
+  const text = bytesAsText(installed.site)
+  const isKept = hasGateway(host) ? withoutInclude(text) !== text : text !== ''
+  return isKept ? installed : { ...installed, site: undefined, serverName: undefined }
+}
+
+function hasGateway({ places }: Host): boolean {
+  return existsSync(join(places.nginx, CONF))
+}

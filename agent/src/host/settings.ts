@@ -1,0 +1,72 @@
+/** The options with which a host was set up. They are kept in host.json, so that an upgrade need not repeat them. */
+
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { z } from 'zod'
+import { messageOf } from '../lib/error-message.ts'
+import { decodeText } from '../os/files.ts'
+import { bytesAsText, fileStep } from './file-steps.ts'
+import { COMPANION_UNIT, CONF, type Places, SNIPPETS, UNIT } from './places.ts'
+import type { Step } from './steps.ts'
+
+const schema = z.object({
+  /** `address:port` of the store's own server, or `off` */
+  listen: z.string().default('off'),
+  /** the operator's file that has the include line */
+  site: z.string().optional(),
+  /** which of its servers: `name`, `name:port` or `:port` */
+  serverName: z.string().optional(),
+  writeMode: z.string().default('proxy'),
+  writeRate: z.string().default('1000'),
+  edgeReads: z.string().default('auto'),
+  /** whether the companion runs */
+  structure: z.boolean().default(false),
+  nginx: z.string().optional(),
+  /** directories of nginx that did not exist before */
+  created: z.array(z.enum(['conf.d', 'snippets'])).default([]),
+})
+
+export type HostSettings = Readonly<z.infer<typeof schema>>
+
+/** What is missing stays as it is installed, or gets its default. */
+export type GivenSettings = {
+  readonly [Name in Exclude<keyof HostSettings, 'nginx' | 'created'>]?:
+    | HostSettings[Name]
+    | undefined
+}
+
+/** Later sources take precedence. Other fields than settings are dropped. */
+export function mergeSettings(...sources: readonly object[]): HostSettings {
+  const entries = sources.flatMap(source => Object.entries(source))
+  return schema.parse(Object.fromEntries(entries.filter(([, value]) => value !== undefined)))
+}
+
+export function settingsStep(places: Places, settings: HostSettings): Step {
+  return fileStep(places.settings, `${JSON.stringify(settings, null, 2)}\n`)
+}
+
+/** @throws Error if host.json is damaged */
+export function installedSettings(places: Places): HostSettings | null {
+  if (!existsSync(places.settings)) return settingsOfFirstRelease(places)
+  try {
+    return schema.parse(JSON.parse(decodeText(readFileSync(places.settings))))
+  } catch (error) {
+    const reason = error instanceof z.ZodError ? z.prettifyError(error) : messageOf(error)
+    throw new Error(`${places.settings} is invalid; correct or delete it: ${reason}`)
+  }
+}
+
+/** Version 1.0 wrote no host.json, so its options are read from the files that it rendered. */
+function settingsOfFirstRelease({ nginx, units }: Places): HostSettings | null {
+  if (!existsSync(join(units, UNIT)) || !existsSync(join(nginx, CONF))) return null
+  const find = (name: string, pattern: RegExp) => pattern.exec(bytesAsText(join(nginx, name)))?.[1]
+  const hasEdgeReads = find(CONF, /^(include) \S+edge-http\.conf/m) !== undefined
+  return mergeSettings({
+    writeMode: find(`${SNIPPETS}/server.conf`, /^set \$raft_write_mode (\w+);/m),
+    writeRate: find(CONF, /zone=raft_writes:\w+ rate=(\d+)/) ?? '0',
+    edgeReads: hasEdgeReads
+      ? find(`${SNIPPETS}/edge-http.conf`, /^js_shared_dict_zone zone=\w+:(\d+m)/m)
+      : 'off',
+    structure: existsSync(join(units, COMPANION_UNIT)),
+  })
+}
