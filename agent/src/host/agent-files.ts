@@ -91,6 +91,7 @@ export function agentFileSteps(
   return {
     contents: [
       { ...fileStep(places.config, text), holds: () => isInstalled },
+      ...[...new Set(renewed)].map(each => folderStep(each, { mode: 0o700, owner, keeps: false })),
       ...files.map(file => fileStep(pathOf(file), file.content, file.mode ?? 0o600)),
     ],
     access: [

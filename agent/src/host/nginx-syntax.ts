@@ -21,7 +21,7 @@ export function parseDirectives(text: string): Directive[] {
   const open: Directive[][] = []
   let words: string[] = []
   for (const match of text.matchAll(TOKEN)) {
-    const [token, doubleQuoted, singleQuoted] = match
+    const [token, doubleQuoted = token, word = doubleQuoted] = match
     if (token === '}') {
       open.pop()
       words = []
@@ -31,7 +31,7 @@ export function parseDirectives(text: string): Directive[] {
       const parent = open.at(-1) ?? top
       parent.push({ name, args, end: match.index + 1, block })
       if (block !== null) open.push(block)
-    } else if (!token.startsWith('#')) words.push(doubleQuoted ?? singleQuoted ?? token)
+    } else if (!token.startsWith('#')) words.push(word)
   }
   return top
 }

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join, relative, resolve } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { PACKAGE_ROOT } from '../os/package-files.ts'
 import { filesBelow } from './file-steps.ts'
 
 export interface Program {
@@ -13,13 +13,11 @@ export interface Program {
   readonly root: string
 }
 
-const ROOT = resolve(fileURLToPath(new URL('../../..', import.meta.url)))
-
 /** Directories that the services cannot see, because of ProtectHome and PrivateTmp in their units. */
 export const HIDDEN = /^\/(?:root|home|run\/user|tmp|var\/tmp)\//
 
 export function runningProgram(): Program {
-  return { node: process.execPath, root: ROOT }
+  return { node: process.execPath, root: resolve(PACKAGE_ROOT) }
 }
 
 /** @throws Error if the agent's user cannot run this program */
@@ -38,9 +36,10 @@ export function checkProgram({ node, root }: Program): void {
 export function fingerprint(folders: readonly string[], files: readonly string[] = []): string {
   const hash = createHash('sha256')
   const all = [
-    ...files.map(name => join(ROOT, name)),
-    ...folders.flatMap(name => filesBelow(join(ROOT, name))),
+    ...files.map(name => join(PACKAGE_ROOT, name)),
+    ...folders.flatMap(name => filesBelow(join(PACKAGE_ROOT, name))),
   ]
-  for (const file of all) hash.update(`${relative(ROOT, file)}\0`).update(readFileSync(file))
+  for (const file of all)
+    hash.update(`${relative(PACKAGE_ROOT, file)}\0`).update(readFileSync(file))
   return hash.digest('hex').slice(0, 16)
 }

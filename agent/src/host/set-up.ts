@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
-import type { Config } from '../config/config.ts'
+import { messageOf } from '../lib/error-message.ts'
 import { parseHostPort } from '../os/sockets.ts'
 import { userStep } from './account.ts'
 import {
@@ -18,7 +18,7 @@ import type { Host } from './host.ts'
 import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
 import { type Outcome, outcomeOf } from './outcome.ts'
 import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
-import { COMPANION_UNIT, CONF, OWN_SERVER, RELAY_UNIT, UNIT, UNITS, type Unit } from './places.ts'
+import { COMPANION_UNIT, CONF, OWN_SERVER, RELAY_UNIT, UNIT, UNITS } from './places.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
 import { waitUntilReady } from './readiness.ts'
 import { type ServiceInput, serviceSteps, startAdvice } from './services.ts'
@@ -41,6 +41,15 @@ export interface SetUp {
   readonly copy?: { readonly program: Program; readonly steps: readonly Step[] }
   /** write files and reload nginx, but start no service */
   readonly staysStopped?: boolean
+  /** undo nothing once the agent was started: a node that has joined may be needed for a majority */
+  readonly keepsStarted?: boolean
+}
+
+/** With `keepsStarted`: the host is set up and stays so, but a service has failed. */
+export class FailedAfterStart extends Error {}
+
+function failAfterStart(error: unknown): never {
+  throw new FailedAfterStart(messageOf(error))
 }
 
 /**
@@ -58,13 +67,13 @@ export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
     const reason = await waitUntilReady(places.agentSocket, request.waitMs ?? DEFAULT_WAIT_MS)
     readiness = { ready: reason === null, reason }
   })
+  const started = [...(systemd.runs ? [wait] : []), ...companion.start]
   // In this order nginx always has somebody to ask: the old agent, then the relay, then the new agent.
   const start = [
     ...relay.start,
     ...gateway.reload,
     ...agent.start,
-    ...(systemd.runs ? [wait] : []),
-    ...companion.start,
+    ...(request.keepsStarted ? [] : started),
   ]
   const steps = [
     systemd.remember(UNITS),
@@ -81,6 +90,7 @@ export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
     ...(request.staysStopped ? gateway.reload : start),
   ]
   const done = await performAll(steps, host)
+  if (request.keepsStarted) done.push(...(await performAll(started, host).catch(failAfterStart)))
   const notes = gatewayNotes(host, settings)
   if (!systemd.runs && !host.dryRun)
     notes.push(startAdvice(services, !noneRan([...services.causes, ...agent.write])(done)))
@@ -131,15 +141,10 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     hasEdgeReads: gateway.hasEdgeReads,
     writable: files.writable,
     fingerprint: fingerprint(['agent/dist'], ['package.json']),
-    units: unitsOf(config, settings),
+    units: UNITS.filter(unit => unit !== COMPANION_UNIT || settings.structure),
     causes: [...(request.copy?.steps ?? []), ...files.contents],
   }
   return { settings, files, gateway, services }
-}
-
-function unitsOf({ peers }: Config, { structure }: HostSettings): Unit[] {
-  const isWanted = { [UNIT]: true, [RELAY_UNIT]: peers !== null, [COMPANION_UNIT]: structure }
-  return UNITS.filter(unit => isWanted[unit])
 }
 
 /**
