@@ -1,0 +1,112 @@
+/** A simulated host (hosts.ts) with files and processes of its own: Debian 13, in which systemd has started nginx. */
+
+import { type ChildProcess, execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { copyFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { makeRoot, ROOTS } from '../lib/matrix.ts'
+import { childrenOf } from '../lib/processes.ts'
+import { run, withSbin } from './tools.ts'
+
+const BOOT_MS_MAX = 60_000
+const ENVIRONMENT = ['HOME=/root', 'PATH=/usr/sbin:/usr/bin', 'DEBIAN_FRONTEND=noninteractive']
+
+const INSTALL = `set -e
+base=$1 root=$2
+shift 2
+[ ! -e "$root" ] || exit 0
+rm -rf "$root.new"
+cp -a "$base" "$root.new"
+cp /etc/resolv.conf /etc/hosts "$root.new/etc"
+in_root() { unshare --mount --pid --fork --mount-proc --root="$root.new" env -u TMPDIR ${ENVIRONMENT.join(' ')} "$@"; }
+in_root apt-get update -q
+in_root apt-get install -qy --no-install-recommends -o Dpkg::Options::=--force-unsafe-io "$@"
+# The hosts cannot reach a mirror, and no timer of apt shall hold its lock during a test.
+in_root systemctl mask apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer
+find "$root.new/var/lib/apt/lists" -type f -delete
+mv "$root.new" "$root"
+`
+
+/**
+ * Creates the root file system that hosts boot from, unless it exists. Needs the real network.
+ * @param packages installed in addition
+ */
+export async function makeBootableRoot(packages: readonly string[]): Promise<string> {
+  makeRoot('trixie')
+  const root = join(ROOTS, ['trixie-bootable', ...packages].join('+'))
+  const args = [join(ROOTS, 'trixie'), root, 'systemd', 'dbus', 'sudo', 'curl', ...packages]
+  await run('flock', [`${root}.lock`, 'sh', '-c', INSTALL, 'sh', ...args])
+  return root
+}
+
+export class SystemdHost {
+  readonly name: string
+  readonly #supervisor: ChildProcess
+  readonly #ended: Promise<unknown>
+  #errors = ''
+
+  /** Begins to boot. @param name also that of its network namespace */
+  constructor(name: string, root: string) {
+    const args = [`--net=/run/netns/${name}`, join(import.meta.dirname, 'boot-host'), root, name]
+    this.name = name
+    this.#supervisor = spawn('nsenter', args, {
+      stdio: ['ignore', 'ignore', 'pipe'],
+      env: withSbin(),
+    })
+    this.#ended = once(this.#supervisor, 'exit')
+    this.#supervisor.stderr?.on('data', chunk => {
+      this.#errors += chunk
+    })
+  }
+
+  /** @throws Error if systemd cannot run on this machine */
+  async booted(): Promise<void> {
+    const deadline = performance.now() + BOOT_MS_MAX
+    while (this.#supervisor.exitCode === null && performance.now() < deadline) {
+      // The name shows that the host has left this machine's files behind.
+      const state = await this.run(
+        `grep -qx ${this.name} /etc/hostname && systemctl is-system-running || true`,
+      ).catch(() => '')
+      if (/^(?:running|degraded)/.test(state)) return
+      await sleep(200)
+    }
+    throw new Error(`systemd does not start on ${this.name}: ${this.#errors.trim()}`)
+  }
+
+  /**
+   * Runs shell commands as root, in root's home directory.
+   * @returns their stdout
+   * @throws Error with all their output if one of them fails
+   */
+  run(commands: string): Promise<string> {
+    return new Promise((resolve, reject) => {
+      const shell = ['env', '-i', ...ENVIRONMENT, 'bash', '-ec', `cd; ${commands}`]
+      const args = ['--all', `--target=${this.#systemdPid()}`, ...shell]
+      execFile('nsenter', args, { maxBuffer: 2 ** 26 }, (error, stdout, stderr) => {
+        if (error === null) resolve(stdout)
+        else
+          reject(
+            new Error(`${this.name}: ${commands}: exit status ${error.code}\n${stdout}${stderr}`),
+          )
+      }).stdin?.end()
+    })
+  }
+
+  /** Copies a file to root's home directory. */
+  upload(file: string): void {
+    copyFileSync(file, `/proc/${this.#systemdPid()}/root/root/${basename(file)}`)
+  }
+
+  async powerOff(): Promise<void> {
+    this.#supervisor.kill()
+    await this.#ended
+  }
+
+  #systemdPid(): number {
+    const { pid } = this.#supervisor
+    const [systemd] = pid === undefined ? [] : childrenOf(pid).flatMap(childrenOf)
+    if (systemd === undefined) throw new Error(`${this.name} is not running`)
+    return systemd
+  }
+}

@@ -1,0 +1,60 @@
+/** Builds the Debian package: see `USAGE`. */
+
+import { existsSync, statSync } from 'node:fs'
+import { resolve } from 'node:path'
+import { VERSION } from '../agent/src/os/package-files.ts'
+import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
+import { buildDebianPackage } from './packaging/debian-package.ts'
+import { isNodeSelfContained } from './packaging/node-binary.ts'
+import { copyProgram } from './packaging/program-files.ts'
+
+const USAGE = `Builds the Debian package for this host's processor, and prints its path. Needs no root.
+
+usage: scripts/package [options]
+
+  --out DIR          where to put it (default: the current directory)
+  --system-node      a small package that depends on the package nodejs, in this host's major version.
+                     Otherwise this host's Node.js is included, unless it consists of shared libraries, as Debian's does
+  --as-version V     the version to give it (default: that of package.json)
+  --uncompressed     quick to build and to install, but four times as large
+  --tree DIR         no package: copy only the program to the new directory DIR, as for a container image
+
+Exit status: 0 built, 1 failed, 2 bad usage.`
+
+process.exitCode = await runProgram('package', () => {
+  const { values } = parseLine({
+    options: {
+      out: { type: 'string', default: '.' },
+      'system-node': { type: 'boolean', default: false },
+      'as-version': { type: 'string', default: VERSION },
+      uncompressed: { type: 'boolean', default: false },
+      tree: { type: 'string' },
+      help: { type: 'boolean', short: 'h' },
+    },
+  })
+  if (values.help) {
+    console.log(USAGE)
+    return 0
+  }
+  const version = values['as-version']
+  if (!/^\d+\.\d+\.\d+(?:[+~][0-9A-Za-z.]+)?$/.test(version)) {
+    throw new UsageError(`the version must look like 1.2.3 or 1.2.3+local1, not "${version}"`)
+  }
+  process.umask(0o022)
+  if (values.tree !== undefined) {
+    if (existsSync(values.tree)) throw new Error(`${values.tree} exists already`)
+    copyProgram(resolve(values.tree), version)
+    return 0
+  }
+  const includesNode = !values['system-node'] && isNodeSelfContained()
+  const { file, depends } = buildDebianPackage({
+    directory: resolve(values.out),
+    version,
+    includesNode,
+    isCompressed: !values.uncompressed,
+  })
+  const node = includesNode ? `with Node.js ${process.versions.node}` : 'without Node.js'
+  console.error(`package: ${(statSync(file).size / 1e6).toFixed(1)} MB, ${node}; needs ${depends}`)
+  console.log(file)
+  return 0
+})

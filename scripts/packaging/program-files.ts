@@ -1,0 +1,80 @@
+/** The files that the built program needs at run time: the same in the Debian package and the Docker image. */
+
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { dirname, join, relative } from 'node:path'
+import { buildSync } from 'esbuild'
+import { PACKAGE_ROOT } from '../../agent/src/os/package-files.ts'
+import { DRIVERS, licencesOf, packagesOfFiles } from './libraries.ts'
+
+/** Compiled into the driver of LevelDB. SQLite is in the public domain. */
+const LEVEL_LICENCES = { LevelDB: 'leveldb/leveldb-1.20/LICENSE', Snappy: 'snappy/snappy/COPYING' }
+
+/** Copies the program to `target`, with the licences of all its parts in the file LICENSE. */
+export function copyProgram(target: string, version: string): void {
+  const modules = unbundledModules()
+  const packages = packagesOfFiles(modules)
+  const files = [
+    ...filesIn(PACKAGE_ROOT, 'agent/dist').filter(file => file.endsWith('.js')),
+    ...['build/njs', 'build/qjs', 'nginx'].flatMap(folder => filesIn(PACKAGE_ROOT, folder)),
+    ...modules,
+    ...packages.map(folder => `${folder}/package.json`),
+    ...compiledModules(),
+  ]
+  for (const file of files) putFile(join(target, file), read(file))
+  const { name, type, exports } = JSON.parse(`${read('package.json')}`) as Record<string, unknown>
+  putFile(join(target, 'package.json'), JSON.stringify({ name, version, type, exports }, null, 2))
+  const level = Object.entries(LEVEL_LICENCES).map(
+    ([library, file]) => `==== ${library}\n\n${read(`node_modules/classic-level/deps/${file}`)}`,
+  )
+  const licences = [
+    read('LICENSE'),
+    read('agent/dist/LICENSES.txt'),
+    licencesOf(packages),
+    ...level,
+  ]
+  putFile(join(target, 'LICENSE'), licences.join('\n'))
+}
+
+/** Writes a file and creates its directory. Scripts become executable. */
+export function putFile(path: string, content: string | Buffer): void {
+  mkdirSync(dirname(path), { recursive: true })
+  writeFileSync(path, content, { mode: `${content.slice(0, 2)}` === '#!' ? 0o755 : 0o644 })
+}
+
+/** The regular files below a folder, relative to `root`. */
+export function filesIn(root: string, folder: string): string[] {
+  return readdirSync(join(root, folder), { recursive: true, withFileTypes: true })
+    .filter(entry => entry.isFile())
+    .map(entry => relative(root, join(entry.parentPath, entry.name)))
+    .sort()
+}
+
+function read(file: string): Buffer {
+  return readFileSync(join(PACKAGE_ROOT, file))
+}
+
+/** Every JavaScript file that the drivers load, and the example state machines, which import hono. */
+function unbundledModules(): string[] {
+  const { metafile } = buildSync({
+    absWorkingDir: PACKAGE_ROOT,
+    entryPoints: [...DRIVERS, 'hono'],
+    bundle: true,
+    platform: 'node',
+    preserveSymlinks: true,
+    metafile: true,
+    outdir: 'unused',
+    write: false,
+  })
+  return Object.keys(metafile.inputs)
+}
+
+/** Loads the drivers, to see which of their binaries fit this host. */
+function compiledModules(): string[] {
+  const require = createRequire(import.meta.url)
+  require('classic-level')
+  require('better-sqlite3')(':memory:').close()
+  return Object.keys(require.cache)
+    .filter(file => file.endsWith('.node'))
+    .map(file => file.slice(file.lastIndexOf('node_modules/')))
+}
