@@ -48,12 +48,12 @@ export class Client {
   readonly endpoints: readonly Endpoint[]
   /** sent with every request; null: none */
   readonly token: string | null
-  readonly #timeoutMs: number
+  readonly timeoutMs: number
 
   constructor({ endpoints, timeoutMs }: ClientOptions) {
     this.endpoints = endpoints
     this.token = endpoints[0]?.token ?? null
-    this.#timeoutMs = timeoutMs
+    this.timeoutMs = timeoutMs
   }
 
   /**
@@ -61,7 +61,7 @@ export class Client {
    * @throws CommandError with exit status 3 if there is no final answer in time
    */
   async send(request: ClientRequest): Promise<Answer> {
-    const deadline = performance.now() + this.#timeoutMs
+    const deadline = performance.now() + this.timeoutMs
     for (;;) {
       const attempts: Unsettled[] = []
       for (const endpoint of this.endpoints) {

@@ -1,7 +1,8 @@
 import type { Command } from 'commander'
+import type { Config } from '../config/config.ts'
 import type { ConfigSyncStatus } from '../http/gateway-status.ts'
 import { parseHostPort } from '../os/sockets.ts'
-import { type Client, jsonRequest, parseBody } from './client.ts'
+import { Client, jsonRequest, parseBody } from './client.ts'
 import { usageError } from './command-error.ts'
 import {
   type Context,
@@ -11,6 +12,7 @@ import {
   withExamples,
 } from './context.ts'
 import { type Answer, fetchAnswer, parseEndpoint } from './endpoint.ts'
+import { localAddress, requireConfig, sendAsNode } from './local-agent.ts'
 
 interface Member {
   readonly id: string
@@ -53,6 +55,7 @@ export function addClusterCommands(program: Command, withContext: WithContext): 
   program
     .command('status')
     .description('ask every member for its role, term, log position and readiness')
+    .option('--config <file>', 'ask the agent with this configuration (default: the installed one)')
     .action(withContext(status))
   program
     .command('members')
@@ -88,19 +91,38 @@ export function addClusterCommands(program: Command, withContext: WithContext): 
   withExamples(transferCommand, 'raft-nginx transfer', 'raft-nginx transfer node1')
 }
 
-/** Asks one endpoint for the members, and then each member for its own status. */
+/**
+ * Asks one endpoint for the members, and then each member for its own status.
+ * @param local a node on this host. If this user can read its key, no token is needed
+ */
 export async function fetchMemberStatuses(
   client: Client,
+  local: Config | null = null,
 ): Promise<{ readonly first: Status; readonly nodes: readonly MemberStatus[] }> {
-  const answer = await client.expect({ method: 'GET', path: '/status', repeatable: true })
-  const first = parseBody<Status>(answer)
+  const request = { method: 'GET', path: '/status', repeatable: true } as const
+  const first =
+    (local && (await fetchStatusAsNode(local))) ?? parseBody<Status>(await client.expect(request))
+  const ask = async (member: Member) =>
+    (local && (await fetchStatusAsNode(local, member.raftBind))) ?? fetchStatus(client, member)
   const nodes = await Promise.all(
     first.members.map(async member => ({
       id: member.id,
-      status: member.id === first.me.id ? first : await fetchStatus(client, member),
+      status: member.id === first.me.id ? first : await ask(member),
     })),
   )
   return { first, nodes }
+}
+
+/** Asks on the agents' encrypted port. Null without an answer, or if this user cannot read the node's key. */
+export async function fetchStatusAsNode(
+  local: Config,
+  raftBind = localAddress(local.transport.listen),
+): Promise<Status | null> {
+  const request = { method: 'GET', path: '/status', signal: AbortSignal.timeout(STATUS_MS) }
+  const answer = await sendAsNode(local)?.({ address: raftBind, raftBind }, request, '').catch(
+    () => null,
+  )
+  return answer?.status === 200 ? (JSON.parse(answer.body) as Status) : null
 }
 
 /** Null if the member does not answer. */
@@ -118,8 +140,14 @@ async function fetchStatus(
   }
 }
 
-async function status(context: Context): Promise<void> {
-  const { first, nodes } = await fetchMemberStatuses(context.client)
+async function status(context: Context, { config }: { readonly config?: string }): Promise<void> {
+  const local = config === undefined ? context.installed : requireConfig(config)
+  const { token, timeoutMs } = context.client
+  const endpoints =
+    local === null
+      ? context.client.endpoints
+      : [parseEndpoint(localAddress(local.server.listen), token)]
+  const { first, nodes } = await fetchMemberStatuses(new Client({ endpoints, timeoutMs }), local)
   const leader = first.leader.id === '' ? null : first.leader.id
   const rows = nodes.map(({ id, status }) =>
     status === null
@@ -139,9 +167,16 @@ async function status(context: Context): Promise<void> {
   const columns = ['node', 'role', 'term', 'commit', 'applied', 'staleness', 'ready', 'version']
   const hasConfigSync = nodes.some(({ status }) => status?.structure)
   const header = [...columns, hasConfigSync ? 'config-sync' : '']
-  const title = `leader: ${leader ?? 'unknown'} (according to ${first.me.id})`
+  const title = `leader: ${leader ?? 'unknown'} (according to ${first.me.id}); ${votersText(first, nodes)}`
   const text = `${title}\n${formatTable([header, ...rows])}`
   printResult(context, { asked: first.me.id, leader, nodes }, text)
+}
+
+/** Such as `3 voters, 2 ready`. */
+function votersText({ members }: Status, nodes: readonly MemberStatus[]): string {
+  const voters = members.filter(({ role }) => role === 'voter').map(({ id }) => id)
+  const ready = nodes.filter(({ id, status }) => voters.includes(id) && status?.ready)
+  return `${voters.length} ${voters.length === 1 ? 'voter' : 'voters'}, ${ready.length} ready`
 }
 
 /**

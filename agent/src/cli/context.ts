@@ -1,6 +1,7 @@
 /** What all commands share: their context, output, and the parsers of their options. */
 import type { Readable } from 'node:stream'
 import { type Command, InvalidArgumentError, Option } from 'commander'
+import type { Config } from '../config/config.ts'
 import type { Client } from './client.ts'
 
 /** The parts of the process that commands use. Tests replace them. */
@@ -15,6 +16,10 @@ export interface ProcessIo {
 
 export interface Context extends ProcessIo {
   readonly client: Client
+  /** configuration of the agent that is installed on this host; null if there is none, or if an endpoint was named */
+  readonly installed: Config | null
+  /** what `--token` or its alternatives gave, if it is meant as a join token; `client` never sends it */
+  readonly joinToken: string | null
   /** whether results are printed as JSON */
   readonly json: boolean
 }

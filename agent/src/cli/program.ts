@@ -14,7 +14,9 @@
 
 import { readFileSync } from 'node:fs'
 import { Command, CommanderError, InvalidArgumentError, Option } from 'commander'
+import { placesIn } from '../host/places.ts'
 import { messageOf } from '../lib/error-message.ts'
+import { looksLikeJoinToken } from '../ops/enrolment/join-token.ts'
 import { decodeText } from '../os/files.ts'
 import { addAclCommands } from './acl-commands.ts'
 import { addBackupCommands } from './backup-commands.ts'
@@ -35,7 +37,9 @@ import {
 import { dev } from './dev.ts'
 import { parseEndpoint } from './endpoint.ts'
 import { addHostCommands } from './host-commands.ts'
+import { addEnrolCommands } from './enrol/commands.ts'
 import { addKvCommands } from './kv-commands.ts'
+import { configOrNull, localAddress } from './local-agent.ts'
 import { addTlsCommands } from './tls-commands.ts'
 
 const DEFAULT_ENDPOINT = 'http://127.0.0.1:8185'
@@ -129,7 +133,7 @@ function addGlobalOptions(program: Command, io: ProcessIo, version: string): voi
     .helpOption('-h, --help', 'show this help')
     .option(
       '-e, --endpoint <url>',
-      `agents to connect to, separated by commas (default: $${ENDPOINT_VARIABLE}, or ${DEFAULT_ENDPOINT})`,
+      `agents to connect to, separated by commas (default: $${ENDPOINT_VARIABLE}, the agent installed on this host, or ${DEFAULT_ENDPOINT})`,
       parseList,
     )
     .option(
@@ -158,6 +162,7 @@ function addCommands(program: Command, io: ProcessIo, options: ProgramOptions): 
   program.commandsGroup('Keys:')
   addKvCommands(program, withContext)
   program.commandsGroup('Cluster:')
+  addEnrolCommands(program, withContext)
   addClusterCommands(program, withContext)
   addBackupCommands(program, withContext)
   program.commandsGroup('Security:')
@@ -205,14 +210,14 @@ function addAgentCommands(program: Command, io: ProcessIo, { startAgent }: Progr
 
 function createContext(io: ProcessIo, options: GlobalOptions): Context {
   const { endpoint, timeout, json } = options
-  const token = readToken(io, options)
-  const fromEnvironment = parseList(io.env[ENDPOINT_VARIABLE] ?? '')
-  const names = [endpoint ?? [], fromEnvironment, [DEFAULT_ENDPOINT]].find(
-    ({ length }) => length > 0,
-  )
-  const endpoints = (names ?? []).map(name => parseEndpoint(name, token))
+  const given = readToken(io, options)
+  const [token, joinToken] = looksLikeJoinToken(given ?? '') ? [null, given] : [given, null]
+  const named = endpoint?.length ? endpoint : parseList(io.env[ENDPOINT_VARIABLE] ?? '')
+  const installed = named.length > 0 ? null : configOrNull(placesIn('').config)
+  const own = installed === null ? DEFAULT_ENDPOINT : localAddress(installed.server.listen)
+  const endpoints = (named.length > 0 ? named : [own]).map(name => parseEndpoint(name, token))
   const client = new Client({ endpoints, timeoutMs: timeout })
-  return { ...io, client, json: json === true }
+  return { ...io, client, installed, joinToken, json: json === true }
 }
 
 /** Null: no token was given. @throws CommandError if it cannot be a token */

@@ -144,7 +144,7 @@ function peerFaults(settings: Partial<Settings>): readonly Fault[] {
 }
 
 /** Whether only this host can connect to `host`. A host name other than localhost could resolve to anything. */
-function isLoopback(host: string): boolean {
+export function isLoopback(host: string): boolean {
   if (host === 'localhost') return true
   if (isIPv4(host)) return host.startsWith('127.')
   return isIPv6(host) && /^(?:0{0,4}:){2,7}0{0,3}1$/.test(host)

@@ -27,6 +27,11 @@ export function createJoinToken(authority: Authority, expires: Date): string {
   return PREFIX + Buffer.concat([id, tokenWithId(authority, id).secret]).toString('base64url')
 }
 
+/** True also for a token that was copied incompletely. */
+export function looksLikeJoinToken(text: string): boolean {
+  return text.startsWith(PREFIX)
+}
+
 /** Null if the text does not have the form of a join token. */
 export function parseJoinToken(text: string): JoinToken | null {
   if (!TOKEN.test(text)) return null

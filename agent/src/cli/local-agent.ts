@@ -1,0 +1,38 @@
+/** The agent that is installed on this host, as commands find it. */
+import type { Socket } from 'node:net'
+import { type Config, readConfig } from '../config/config.ts'
+import { type SendToAgent, sendToPeerPort } from '../ops/agent-client.ts'
+import { parsedOrNull } from '../ops/enrolment/messages.ts'
+import type { HostPort } from '../os/sockets.ts'
+import { readCredentials } from '../peers/credentials.ts'
+import { TlsConnector } from '../peers/tls-connector.ts'
+import { failure } from './command-error.ts'
+
+/** @throws CommandError with all errors of the file */
+export function requireConfig(file: string): Config {
+  const result = readConfig({ file, env: {}, overrides: {} })
+  if (result.kind === 'faults') throw failure(result.faults.join('\n'))
+  return result.config
+}
+
+/** Null if there is no valid file that this user can read. */
+export function configOrNull(file: string): Config | null {
+  return parsedOrNull(() => requireConfig(file))
+}
+
+/** Where this host reaches a listener: by loopback if that listens on all interfaces. */
+export function localAddress(listen: string): string {
+  return listen.replace(/^(?:0\.0\.0\.0)?:/, '127.0.0.1:').replace(/^\[::\]/, '[::1]')
+}
+
+/** Sends requests to the agents' encrypted port in the name of this node. Null if this user cannot read its key. */
+export function sendAsNode({ peers, clusterName: clusterId, nodeId }: Config): SendToAgent | null {
+  const owner = { clusterId, nodeId }
+  const credentials = peers && parsedOrNull(() => readCredentials(peers, owner))
+  if (credentials === null) return null
+  const connector = new TlsConnector(credentials, owner)
+  return sendToPeerPort((to: HostPort, onOpen): Socket => {
+    const socket = connector.dial({ to, peer: null, protocol: 'http' }, () => onOpen(socket))
+    return socket
+  }, [])
+}
