@@ -96,6 +96,8 @@ module.exports = {
       'raft/types\\.ts$',
       'gateway/render-main\\.ts$',
       'gateway/sync/',
+      // root asks for the status with the certificate of its node
+      'peers/(?:connector|credentials|tls-connector)\\.ts$',
       'http/gateway-status\\.ts$',
       'main\\.ts$',
     ),

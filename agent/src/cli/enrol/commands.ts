@@ -4,10 +4,11 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { z } from 'zod'
 import { settings } from '../../config/settings.ts'
 import { placesIn } from '../../host/places.ts'
+import { FailedAfterStart } from '../../host/set-up.ts'
 import { parseDuration } from '../../lib/duration.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { codeOf } from '../../os/files.ts'
-import { CommandError, failure } from '../command-error.ts'
+import { CommandError, EXIT, failure } from '../command-error.ts'
 import { type Context, printResult, type WithContext, withExamples } from '../context.ts'
 import { withSetUpOptions } from '../host-commands.ts'
 import { requireConfig } from '../local-agent.ts'
@@ -28,6 +29,8 @@ export function addEnrolCommands(program: Command, withContext: WithContext): vo
         await action(context, ...args)
       } catch (error) {
         if (error instanceof CommandError) throw error
+        if (error instanceof FailedAfterStart)
+          throw new CommandError(EXIT.unsettled, error.message, null)
         throw failure(messageOf(error) + (codeOf(error) === 'EACCES' ? '; run this with sudo' : ''))
       }
     })

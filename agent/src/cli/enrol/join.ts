@@ -1,5 +1,6 @@
 import type { Config } from '../../config/config.ts'
 import type { Host } from '../../host/host.ts'
+import { FailedAfterStart } from '../../host/set-up.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { createNodeKey, keyText, readCertificates } from '../../ops/enrolment/authority.ts'
 import { type JoinToken, namesAuthority, parseJoinToken } from '../../ops/enrolment/join-token.ts'
@@ -108,7 +109,7 @@ async function enrol(
     )
     return { ...outcome, steps: [step, ...outcome.steps] }
   } catch (error) {
-    if (host.dryRun) throw error
+    if (host.dryRun || error instanceof FailedAfterStart) throw error
     await apply(contact, { ...application, step: 'withdraw' }).catch(() => {
       const advice = `${node} is still listed as a member. Run on another one: raft-nginx remove ${node}`
       throw new CommandError(EXIT.unsettled, `${messageOf(error)}\n${advice}`, null)

@@ -120,7 +120,13 @@ export async function setUpNewNode(
     ...(caKey === undefined ? [] : [{ name: FILES.ca_key, content: keyText(caKey) }]),
   ]
   const config = `${JSON.stringify(settings, null, 2)}\n`
-  const outcome = await setUpHost(host, { config, files, settings: options, waitMs: options.wait })
+  const outcome = await setUpHost(host, {
+    config,
+    files,
+    keepsStarted: true,
+    settings: options,
+    waitMs: options.wait,
+  })
   return { cluster, node, ...outcome }
 }
 
