@@ -100,6 +100,7 @@ module.exports = {
       'peers/(?:connector|credentials|tls-connector)\\.ts$',
       'http/gateway-status\\.ts$',
       'main\\.ts$',
+      'relay\\.ts$',
     ),
   ],
   options: {

@@ -23,7 +23,7 @@ import type { Config } from './config/config.ts'
 import { startHttp } from './http/server.ts'
 import { type AgentContext, type AgentNode, startNode } from './main/agent-node.ts'
 import { startEnrolment } from './main/enrolment.ts'
-import { createPeerConnections, startForwarding } from './main/peer-connections.ts'
+import { createPeerConnections, publishMembers, startForwarding } from './main/peer-connections.ts'
 import { configFromCommandLine, errorMessage, plannedCrash, version } from './main/process.ts'
 import { withLowDiskGuard } from './main/storage.ts'
 import { sendToOperatorPort, startJoining } from './ops/agent-client.ts'
@@ -87,6 +87,7 @@ async function runAgent(
   })
   peers.attachHttp(http)
   logServing(config, agent, logger)
+  publishMembers(config, node, context)
   const stopServingData = () => {
     http.endWatches()
     void cacheFiller?.stopAndClear()

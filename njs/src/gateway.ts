@@ -5,16 +5,26 @@
  *     @raft_write asks the agent on this host who leads; the answer is cached for 1 s
  *       leader has an upstream, body length is known -> @raft_forward, without njs
  *       otherwise -> write() -> @raft_forward, or 307 to the leader's gateway
+ *       the agent is away -> write() asks the relay instead -> @raft_forward
  *     @raft_forward sends the write to the leader
  *       421, not the leader any more -> relearn(): asks again, forwards once more, three times at most
- *       no answer -> lost(): forwards once more if no byte was sent, otherwise answers 504
+ *       no answer -> lost(): forwards once more if no byte was sent or the write has an Idempotency-Key, else 504
  *
- * A write must never be sent twice if the first attempt may have reached an agent: it could be committed twice.
+ * A write without such a key must never be sent again if it may have reached an agent: it could be committed twice.
  * Example: the leader commits `counter = 5` and its host loses power before it answers. Another client then writes 6.
  * If nginx repeated the first write now, it would overwrite 6 with 5.
  */
 
-import { parseBriefStatus, routeWrite, type WriteRoute, wasNotSent } from './write-route.ts'
+import {
+  AGENT_DOWN,
+  type BriefStatus,
+  parseBriefStatus,
+  routeByRelay,
+  routeWrite,
+  type WriteRoute,
+  waitLimit,
+  wasNotSent,
+} from './write-route.ts'
 
 const TITLES: Record<number, string> = { 503: 'Service Unavailable', 504: 'Gateway Timeout' }
 
@@ -70,6 +80,7 @@ function sendProblem(r: NginxHTTPRequest, problem: Problem): void {
 }
 
 const FRESH_STATUS = '/_raft/status_fresh'
+const RELAY_STATUS = '/_raft/status_relay'
 
 /**
  * Routes a write if the configuration cannot: in redirect mode, with no known leader, with a leader that has no
@@ -88,34 +99,63 @@ async function relearn(r: NginxHTTPRequest): Promise<void> {
 }
 
 /**
- * A forwarded write got no answer. It is repeated only if no byte of it was sent. Otherwise it may have been
- * committed, and only the client can know whether repeating it is safe.
+ * A forwarded write got no answer. It is repeated if no byte of it was sent, or if its Idempotency-Key makes it take effect
+ * once. Otherwise only the client can know whether repeating it is safe.
  */
 async function lost(r: NginxHTTPRequest): Promise<void> {
-  if (wasNotSent(r.variables.upstream_bytes_sent)) {
-    await routeAgain(r, 'cannot connect to the leader; the write was not applied')
-    return
+  if (!wasNotSent(r.variables.upstream_bytes_sent)) {
+    if (!r.headersIn['Idempotency-Key'] || isRenderedForOlderRelease(r)) {
+      sendUnknown(r)
+      return
+    }
+    r.variables.raft_in_doubt = '1'
   }
+  await routeAgain(r, 'cannot connect to the leader; the write was not applied')
+}
+
+/** Such a configuration has neither the relay nor @raft_repeat. */
+function isRenderedForOlderRelease(r: NginxHTTPRequest): boolean {
+  return r.variables.raft_in_doubt === undefined
+}
+
+function sendUnknown(r: NginxHTTPRequest): void {
   const detail =
     'the leader did not answer: the write may or may not have been applied. Repeat it with its Idempotency-Key, or read the key first'
   sendProblem(r, { status: 504, code: 'COMMIT_UNKNOWN', detail: detail })
 }
 
+/** 503 promises that the write was not applied, so a write in doubt gets 504 instead. */
+function giveUp(r: NginxHTTPRequest, code: Problem['code'], detail: string): void {
+  if (r.variables.raft_in_doubt) sendUnknown(r)
+  else sendProblem(r, { status: 503, code: code, detail: detail })
+}
+
 /**
- * The agent on this host accepts no connections. Sends the read again once it does, which takes about a second if it
- * restarts. The agent may have held a blocking query for minutes before, so the wait begins now.
+ * Neither the agent on this host nor the relay has answered a read. Sends it again once one of them can. The agent may have
+ * held a blocking query for minutes before, so the wait begins now.
  */
 async function awaitAgent(r: NginxHTTPRequest): Promise<void> {
   const begin = ageOf(r)
-  for (let attempt = 0; mayWait(r, begin); attempt++) {
-    const reply = await r.subrequest(FRESH_STATUS)
-    if (reply.status === 200) {
-      r.internalRedirect('@raft_reread')
+  if (!mayRepeatRead(r)) {
+    agentDown(r)
+    return
+  }
+  while (!(await askStatus(r, FRESH_STATUS)) && !(await askRelay(r))) {
+    if (!mayWait(r, begin, 1)) {
+      agentDown(r)
       return
     }
-    await pause(attempt)
+    await pause(r, begin)
   }
-  agentDown(r)
+  if (r.variables.raft_min_index) r.variables.raft_reread_index = r.variables.raft_min_index
+  r.internalRedirect('@raft_reread')
+}
+
+/** Not a health check, which is about the agent on this host, nor a read that has used up its timeout. */
+function mayRepeatRead(r: NginxHTTPRequest): boolean {
+  const isWatch = /^\/v1\/watch(?:\?|$)/.test(r.variables.request_uri || '')
+  const hasTimedOut = (r.variables.upstream_status || '').includes('504')
+  return (isWatch || !!r.variables.raft_uri) && !hasTimedOut && countReroute(r)
 }
 
 /**
@@ -147,25 +187,29 @@ function agentDown(r: NginxHTTPRequest): void {
     r.return(200, 'retry: 2000\n\n')
     return
   }
-  const detail = 'the agent on this host did not answer'
-  sendProblem(r, { status: 503, code: 'AGENT_DOWN', detail: detail })
+  sendProblem(r, { status: 503, code: 'AGENT_DOWN', detail: AGENT_DOWN })
 }
 
 /**
- * How often a write is routed again: during an election the old leader, this host's agent and a new leader that is followed
+ * How often a request is routed again: during an election the old leader, this host's agent and a new leader that is followed
  * by another one may refuse it in turn. Each time takes two internal redirects, and nginx allows ten for one request.
  */
 const REROUTES_MAX = 3
 
+function reroutesOf(r: NginxHTTPRequest): number {
+  return Number(r.variables.raft_relearned || 0)
+}
+
+/** Returns false if the request has been routed too often. */
+function countReroute(r: NginxHTTPRequest): boolean {
+  r.variables.raft_relearned = String(reroutesOf(r) + 1)
+  return reroutesOf(r) <= REROUTES_MAX
+}
+
 /** @param detail why the write fails if it has been routed too often */
 async function routeAgain(r: NginxHTTPRequest, detail: string): Promise<void> {
-  const reroutes = Number(r.variables.raft_relearned || 0)
-  if (reroutes >= REROUTES_MAX) {
-    sendProblem(r, { status: 503, code: 'NO_LEADER', detail: detail })
-    return
-  }
-  r.variables.raft_relearned = String(reroutes + 1)
-  await route(r, FRESH_STATUS, 'proxy', r.variables.raft_leader || '')
+  if (countReroute(r)) await route(r, FRESH_STATUS, 'proxy', r.variables.raft_leader || '')
+  else giveUp(r, 'NO_LEADER', detail)
 }
 
 /** @param failed the node that has just failed as leader: waits until the agent knows better. Empty: none */
@@ -175,16 +219,24 @@ async function route(
   mode: string,
   failed: string,
 ): Promise<void> {
+  const begin = ageOf(r)
   let target = await chooseRoute(r, statusUri, mode)
-  for (let attempt = 0; isHopeless(target, failed) && mayWait(r, 0); attempt++) {
-    await pause(attempt)
+  while (shouldWait(r, target, failed)) {
+    await pause(r, begin)
     target = await chooseRoute(r, FRESH_STATUS, mode)
   }
   // Never redirect on a cached answer: two gateways with outdated answers would redirect the client to each other.
   if (target.kind === 'redirect') target = await chooseRoute(r, FRESH_STATUS, mode)
+  // After the client's time is up, only another leader is worth one more attempt.
+  const isNewLeader = target.kind === 'upstream' && target.to !== '' && target.to !== failed
+  if (r.variables.raft_in_doubt && !mayWait(r, 0, 1) && !isNewLeader) sendUnknown(r)
+  else follow(r, target)
+}
+
+function follow(r: NginxHTTPRequest, target: WriteRoute): void {
   switch (target.kind) {
     case 'none':
-      sendProblem(r, { status: 503, code: target.code, detail: target.detail })
+      giveUp(r, target.code, target.detail)
       return
     case 'redirect':
       // 307, since clients may turn 301 and 302 into GET, and browsers cache 308 although the leader can change.
@@ -195,13 +247,20 @@ async function route(
     case 'upstream':
       r.variables.raft_upstream = target.name
       r.variables.raft_leader = target.to
+      if (r.variables.raft_in_doubt) r.internalRedirect('@raft_repeat')
       // A configuration that an older release has rendered lacks the variable.
-      r.internalRedirect(`@raft_${r.variables.raft_forward || 'forward'}`)
+      else r.internalRedirect(`@raft_${r.variables.raft_forward || 'forward'}`)
   }
 }
 
-function isHopeless(target: WriteRoute, failed: string): boolean {
-  return target.kind === 'none' || (target.kind === 'upstream' && !!failed && target.to === failed)
+/**
+ * A leader that has just failed may be well, and only a connection to it lost. So it is tried again after a 25th of the time
+ * that the write may wait, then after a fifth, and at the end.
+ */
+function shouldWait(r: NginxHTTPRequest, target: WriteRoute, failed: string): boolean {
+  if (target.kind === 'none') return mayWait(r, 0, 1)
+  const hasFailed = target.kind === 'upstream' && failed !== '' && target.to === failed
+  return hasFailed && mayWait(r, 0, 5 ** (reroutesOf(r) - REROUTES_MAX))
 }
 
 /** Seconds since the request began. */
@@ -209,18 +268,34 @@ function ageOf(r: NginxHTTPRequest): number {
   return Number(r.variables.request_time)
 }
 
-/** @param begin age of the request when its wait began */
-function mayWait(r: NginxHTTPRequest, begin: number): boolean {
-  return (ageOf(r) - begin) * 1000 < Number(r.variables.raft_agent_wait)
+/**
+ * @param begin age of the request when its wait began
+ * @param share of the time that the request may wait in all
+ */
+function mayWait(r: NginxHTTPRequest, begin: number, share: number): boolean {
+  const limitMs = waitLimit(Number(r.variables.raft_agent_wait), r.headersIn.Prefer)
+  return (ageOf(r) - begin) * 1000 < limitMs * share
 }
 
+const PAUSE_MS_MIN = 20
 const PAUSE_MS_MAX = 500
 
-/** Waits longer after each attempt. */
-function pause(attempt: number): Promise<void> {
+/** Waits an eighth of the time since `begin`: a quick election is noticed at once, and a long outage costs few attempts. */
+function pause(r: NginxHTTPRequest, begin: number): Promise<void> {
+  const ms = Math.round(((ageOf(r) - begin) * 1000) / 8)
   return new Promise(resolve => {
-    setTimeout(resolve, Math.min(PAUSE_MS_MAX, 50 * 2 ** attempt))
+    setTimeout(resolve, Math.max(PAUSE_MS_MIN, Math.min(PAUSE_MS_MAX, ms)))
   })
+}
+
+async function askStatus(r: NginxHTTPRequest, uri: string): Promise<BriefStatus | null> {
+  const reply = await r.subrequest(uri)
+  return parseBriefStatus(reply.status, reply.responseText)
+}
+
+/** Null: no relay runs, or it reaches no agent. */
+async function askRelay(r: NginxHTTPRequest): Promise<BriefStatus | null> {
+  return isRenderedForOlderRelease(r) ? null : askStatus(r, RELAY_STATUS)
 }
 
 /** @param statusUri internal location that asks the agent on this host who leads */
@@ -229,9 +304,10 @@ async function chooseRoute(
   statusUri: string,
   mode: string,
 ): Promise<WriteRoute> {
-  const reply = await r.subrequest(statusUri)
+  const status = await askStatus(r, statusUri)
+  if (!status) return askRelay(r).then(routeByRelay)
   return routeWrite({
-    status: parseBriefStatus(reply.status, reply.responseText),
+    status: status,
     mode: mode,
     members: r.variables.raft_members || '',
     target: r.variables.request_uri || '',

@@ -16,14 +16,13 @@ export interface BriefStatus {
 }
 
 export type WriteRoute =
-  /** `name`: an upstream in nginx's configuration, or `host:port`. `to`: id of the leader; empty while nobody leads */
+  /** `name`: an upstream in nginx's configuration, or `host:port`. `to`: id of the leader; empty if the receiver finds it */
   | { readonly kind: 'upstream'; readonly name: string; readonly to: string }
   | { readonly kind: 'redirect'; readonly url: string }
-  | { readonly kind: 'none'; readonly code: 'AGENT_DOWN'; readonly detail: string }
+  | { readonly kind: 'none'; readonly code: 'AGENT_DOWN' | 'NO_LEADER'; readonly detail: string }
 
 export interface RoutingInput {
-  /** null: the agent did not answer */
-  readonly status: BriefStatus | null
+  readonly status: BriefStatus
   /** `proxy` or `redirect` */
   readonly mode: string
   /** members that have an upstream in nginx's configuration: `id=host:port`, separated by commas */
@@ -31,6 +30,8 @@ export interface RoutingInput {
   /** the request target as received, not decoded */
   readonly target: string
 }
+
+export const AGENT_DOWN = 'the agent on this host did not answer'
 
 const ID = /^[A-Za-z0-9._-]{1,64}$/
 const HOST_PORT = /^[A-Za-z0-9.:[\]-]+:[0-9]{1,5}$/
@@ -67,9 +68,6 @@ export function parseBriefStatus(status: number, text: string | undefined): Brie
 
 export function routeWrite(input: RoutingInput): WriteRoute {
   const status = input.status
-  if (!status) {
-    return { kind: 'none', code: 'AGENT_DOWN', detail: 'the agent on this host did not answer' }
-  }
   const leader = status.leader
   // The agent holds the write until the election is over. Then it applies it, or answers 421 if another node leads.
   if (!leader) return upstream('raft_local', '')
@@ -82,6 +80,21 @@ export function routeWrite(input: RoutingInput): WriteRoute {
   const rendered = `,${input.members},`.indexOf(`,${leader.id}=${leader.http},`) >= 0
   // A leader that joined or moved after the configuration was rendered is reached by its address, without keepalive.
   return upstream(rendered ? `raft_to_${leader.id}` : leader.http, leader.id)
+}
+
+/** Where a write goes while the agent on this host is away. @param status the relay's answer; null: it reaches no agent */
+export function routeByRelay(status: BriefStatus | null): WriteRoute {
+  if (!status) return { kind: 'none', code: 'AGENT_DOWN', detail: AGENT_DOWN }
+  // The relay follows a change of leader by itself.
+  if (status.leader) return upstream('raft_away', '')
+  const detail = 'the cluster has no leader at the moment; nothing was changed. Try again'
+  return { kind: 'none', code: 'NO_LEADER', detail: detail }
+}
+
+/** How long a request may wait, ms: `limitMs`, or less if its header `Prefer` has `wait=<seconds>` (RFC 7240). */
+export function waitLimit(limitMs: number, prefer: string | undefined): number {
+  const match = /(?:^|,)\s*wait\s*=\s*"?([0-9]+)"?\s*(?:[,;]|$)/i.exec(prefer || '')
+  return match ? Math.min(limitMs, Number(match[1]) * 1000) : limitMs
 }
 
 function upstream(name: string, to: string): WriteRoute {

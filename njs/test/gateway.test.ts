@@ -31,7 +31,7 @@ class Request {
    * @param fresh leader in the answer to a new status request
    */
   constructor(leader: unknown, variables: Record<string, string> = {}, fresh = leader) {
-    const members = { raft_members: 'node1=10.0.0.1:1', request_uri: '/key?x' }
+    const members = { raft_members: 'node1=10.0.0.1:1', request_uri: '/key?x', raft_uri: 'post' }
     this.variables = { ...members, raft_write_mode: 'proxy', ...variables }
     this.#cached = replyOf(leader)
     this.#fresh = replyOf(fresh)

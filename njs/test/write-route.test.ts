@@ -3,6 +3,7 @@ import {
   type BriefStatus,
   parseBriefStatus,
   type RoutingInput,
+  routeByRelay,
   routeWrite,
   wasNotSent,
 } from '../src/write-route.ts'
@@ -67,7 +68,7 @@ t.test('while nobody leads, the agent on this host gets the write and holds it',
 })
 
 t.test('without an agent there is no route', async t => {
-  t.match(routeWrite(input({ status: null })), { kind: 'none', code: 'AGENT_DOWN' })
+  t.match(routeByRelay(null), { kind: 'none', code: 'AGENT_DOWN' })
 })
 
 t.test('the agent’s brief status is parsed, unknown fields are ignored', async t => {

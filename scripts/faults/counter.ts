@@ -130,7 +130,7 @@ async function run(
   const shape = { nodes, machine: subject.machine() }
   const disks = power ? await makeDisks(directory, nodes) : null
   lifetime.teardown(() => disks?.close())
-  const cluster = await startCluster(lifetime, shape, SETTINGS, directory)
+  const cluster = await startCluster(lifetime, { ...shape, relay: true }, SETTINGS, directory)
   await prepare(cluster, subject)
   const env: Record<string, string> = options.planted
     ? { NODE_OPTIONS: `--require=${FORGETFUL}` }

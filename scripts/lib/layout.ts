@@ -25,6 +25,8 @@ export interface Shape {
   readonly writeMode: WriteMode
   readonly inMemory: boolean
   readonly nginx: boolean
+  /** whether each nginx has a relay, which asks other agents while its own is away */
+  readonly relay: boolean
   /** name of a built-in state machine, or absolute path of a module */
   readonly machine: string
   /** a restored cluster gets a new name */
@@ -55,6 +57,7 @@ export const DEFAULT_SHAPE: Shape = {
   writeMode: 'proxy',
   inMemory: false,
   nginx: true,
+  relay: true,
   machine: 'sqlite-kv',
   clusterName: 'raft-nginx',
   network: null,

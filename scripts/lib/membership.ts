@@ -27,6 +27,7 @@ import { operate } from './operator.ts'
 import { Patience, QUIET_MS } from './patience.ts'
 import { endServer } from './processes.ts'
 import { type Awaited, awaitReady } from './ready.ts'
+import { relayServer, startRelay } from './relay-server.ts'
 
 const POLL_MS = 50
 const DEADLINE_MS = 30_000
@@ -72,6 +73,7 @@ export async function add(place: Place, id: string, options: AddOptions = {}): P
       begun.push({ node, part: 'nginx', started: await startGateway(node) })
     }
     await awaitReady(next, { begun, only: node, signal: null })
+    await startRelay(next, node)
     await hasRole(node, edge ? 'edge' : 'voter')
   } catch (error) {
     await end(node)
@@ -118,6 +120,7 @@ function numberOf(id: string): Shape['nodes'] {
 async function end(node: NodePlace): Promise<void> {
   // nginx stops first, so that no client reaches a gateway without its agent.
   await endServer(gatewayServer(node), GRACE_MS)
+  await endServer(relayServer(node), GRACE_MS)
   await endServer(agentServer(node), GRACE_MS)
 }
 

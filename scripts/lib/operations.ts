@@ -28,6 +28,7 @@ import {
   signalGroup,
 } from './processes.ts'
 import { type Awaited, awaitReady, type Refused } from './ready.ts'
+import { lacksRelay, relayServer, startRelay } from './relay-server.ts'
 
 /** A clean shutdown takes less than 2 s. */
 export const GRACE_MS = 4_000
@@ -65,14 +66,17 @@ export async function up(place: Place, options: UpOptions = {}): Promise<Up> {
   for (const node of idle) writeAgentConfig(place, node, extra(node))
   await Promise.all(closed.map(node => renderGateway(place, node)))
   const begun: Awaited[] = []
+  const relays = place.nodes.filter(node => lacksRelay(place, node))
   try {
     for (const node of idle) begun.push({ node, part: 'agent', started: await startAgent(node) })
     for (const node of closed)
       begun.push({ node, part: 'nginx', started: await startGateway(node) })
     const refused = await awaitReady(place, { begun, signal: options.signal ?? null })
-    return { began: begun.length > 0, refused }
+    await Promise.all(relays.map(node => startRelay(place, node)))
+    return { began: begun.length + relays.length > 0, refused }
   } catch (error) {
     await Promise.all(begun.map(({ node, part }) => endServer(serverOf(node, part), GRACE_MS)))
+    await Promise.all(relays.map(node => endServer(relayServer(node), GRACE_MS)))
     throw error
   }
 }
@@ -86,11 +90,12 @@ export async function down(directory: string): Promise<number> {
   const nodes = place?.nodes ?? []
   // nginx stops first, so that no client reaches a gateway without its agent.
   const gateways = await Promise.all(nodes.map(node => endServer(gatewayServer(node), GRACE_MS)))
+  const relays = await Promise.all(nodes.map(node => endServer(relayServer(node), GRACE_MS)))
   const agents = await Promise.all(nodes.map(node => endServer(agentServer(node), GRACE_MS)))
   const strays = processesUsing(directory).filter(pid => isOurs(commandLine(pid)))
   for (const pid of strays) process.kill(pid, 'SIGKILL')
   for (const pid of strays) await groupEnds(pid, GRACE_MS)
-  return [...gateways, ...agents].filter(end => end !== 'none').length + strays.length
+  return [...gateways, ...relays, ...agents].filter(end => end !== 'none').length + strays.length
 }
 
 /**
@@ -164,7 +169,7 @@ export function killGateway(node: NodePlace): Promise<boolean> {
 export async function startNginx(place: Place, node: NodePlace): Promise<boolean> {
   if (gatewayPid(node) !== null) return false
   await checkPorts([], [node])
-  await renderGateway(place, node)
+  await Promise.all([renderGateway(place, node), startRelay(place, node)])
   const begun: Awaited = { node, part: 'nginx', started: await startGateway(node) }
   await awaitReady(place, { begun: [begun], only: node, merelyAlive: true, signal: null })
   return true
@@ -173,7 +178,7 @@ export async function startNginx(place: Place, node: NodePlace): Promise<boolean
 /** Renders and tests the configuration, then reloads nginx. Open requests are not interrupted. */
 export async function reloadGateway(place: Place, node: NodePlace): Promise<void> {
   const pid = pidOr(gatewayPid(node), `the nginx of ${node.id}`)
-  await renderGateway(place, node)
+  await Promise.all([renderGateway(place, node), startRelay(place, node)])
   process.kill(pid, 'SIGHUP')
   // nginx does not report the end of a reload. Another reload right away would pile up worker
   // processes.
@@ -190,7 +195,10 @@ function serverOf(node: NodePlace, part: Awaited['part']) {
 
 /** Editors and "tail -f" may also have files below the directory open. They are left alone. */
 function isOurs(commandLine: string): boolean {
-  return commandLine.startsWith('nginx: ') || commandLine.includes('agent/dist/main.js --config ')
+  return (
+    commandLine.startsWith('nginx: ') ||
+    /agent\/dist\/(?:main|relay)\.js --config /.test(commandLine)
+  )
 }
 
 function pidOr(pid: number | null, what: string): number {

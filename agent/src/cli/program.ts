@@ -86,6 +86,8 @@ export interface ProgramOptions {
   readonly version: string
   /** Runs the agent in this process. It keeps running after `runProgram` has returned. */
   readonly startAgent: (args: readonly string[]) => Promise<void>
+  /** The same for the relay. */
+  readonly startRelay: (args: readonly string[]) => Promise<void>
 }
 
 /** All commands with their options. */
@@ -172,11 +174,21 @@ function addCommands(program: Command, io: ProcessIo, options: ProgramOptions): 
   addNginxCommands(program)
   addConfigSyncCommands(program, withContext)
   addCompanionCommand(program, withContext)
+  addRelayCommand(program, options)
   program.commandsGroup('Agents:')
   addHostCommands(program, withContext)
   addConfigCommands(program, withContext)
   addAgentCommands(program, io, options)
   program.commandsGroup('Help:').helpCommand('help [command]', 'describe a command')
+}
+
+function addRelayCommand(program: Command, { startRelay }: ProgramOptions): void {
+  const relay = program
+    .command('relay')
+    .description("pass nginx's requests to other members while this host's agent is away")
+    .requiredOption('-c, --config <file>', 'configuration of the agent on this host')
+    .action(({ config }: { config: string }) => startRelay(['--config', config]))
+  withExamples(relay, 'raft-nginx relay --config /etc/raft-nginx/agent.json')
 }
 
 function addAgentCommands(program: Command, io: ProcessIo, { startAgent }: ProgramOptions): void {

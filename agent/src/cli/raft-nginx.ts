@@ -37,6 +37,10 @@ process.exitCode = await runProgram(
   },
   {
     version: VERSION,
+    startRelay: async args => {
+      process.argv.splice(2, process.argv.length, ...args)
+      await import('../relay.ts')
+    },
     startAgent: async args => {
       process.argv.splice(2, process.argv.length, ...args)
       await import('../main.ts')

@@ -8,8 +8,14 @@ const NAME = 'identity.json'
 const LOCK = 'identity.lock'
 /** This file exists while a backup is being restored into the directory. */
 export const UNFINISHED_RESTORE = 'restore-unfinished'
-/** Files that a new data directory may contain; `lost+found` is created with a volume. */
-const HARMLESS: readonly string[] = [LOCK, `${NAME}.tmp`, 'lost+found']
+/** Files that a new data directory may contain; `lost+found` is created with a volume, `members.json` is a hint for the relay. */
+const HARMLESS: readonly string[] = [
+  LOCK,
+  `${NAME}.tmp`,
+  'lost+found',
+  'members.json',
+  'members.json.tmp',
+]
 const MAX_BYTES = 4096
 
 /** Cluster and node name from the configuration file. */

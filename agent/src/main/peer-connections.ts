@@ -5,6 +5,7 @@ import type { Logger } from 'pino'
 import { Gauge } from 'prom-client'
 import type { Config } from '../config/config.ts'
 import { type Forwarder, startForwarder } from '../gateway/forward/forwarder.ts'
+import { keepMemberFile } from '../gateway/relay/member-file.ts'
 import type { HttpServer } from '../http/server.ts'
 import type { NodeApi, NodeStatus } from '../node/node-api.ts'
 import { type SendToAgent, sendToPeerPort } from '../ops/agent-client.ts'
@@ -16,6 +17,7 @@ import { StreamMultiplexer } from '../peers/stream-multiplexer.ts'
 import { StreamPool } from '../peers/stream-pool.ts'
 import { TlsConnector } from '../peers/tls-connector.ts'
 import { asNodeId, NODE_ID, type NodeId } from '../raft/types.ts'
+import { memberFileOf } from './member-file-path.ts'
 import { errorMessage } from './process.ts'
 
 interface Shared {
@@ -180,6 +182,12 @@ function acceptStreams(
   })
   socket.once('close', cancel)
   return multiplexer
+}
+
+/** Lists the members for the relay of this host, if the node has an nginx. */
+export function publishMembers(config: Config, node: StatusSource, shared: Shared): void {
+  if (config.server.socket === null) return
+  keepMemberFile(memberFileOf(config), () => membersOf(node), shared)
 }
 
 type StatusSource = Pick<NodeApi<never, unknown>, 'status'>

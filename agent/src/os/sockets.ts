@@ -33,6 +33,11 @@ export function forwarderSocketPath(socket: string): string {
   return `${socket}${FORWARDER_SUFFIX}`
 }
 
+/** The socket on which the relay takes requests from nginx while the agent is away. No longer than the forwarder's. */
+export function relaySocketPath(socket: string): string {
+  return `${socket}.away`
+}
+
 /** `server.listen` as a promise, which rejects if the address cannot be used. */
 export function listen(server: Server, where: ListenOptions): Promise<void> {
   return new Promise((resolve, reject) => {
@@ -124,9 +129,12 @@ export async function acceptBacklog(server: Server): Promise<void> {
   server.off('connection', count)
 }
 
-/** nginx takes 421 as proof that a request was not executed, and sends it elsewhere. */
+/**
+ * nginx takes 421 as proof that a request was not executed, and sends it elsewhere. It intercepts no status of a read, which
+ * would hide the agent's own errors, so X-Accel-Redirect names the location that repeats reads.
+ */
 export const MISDIRECTED =
-  'HTTP/1.1 421 Misdirected Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n'
+  'HTTP/1.1 421 Misdirected Request\r\nX-Accel-Redirect: @raft_wait\r\nContent-Length: 0\r\nConnection: close\r\n\r\n'
 
 /**
  * Makes nginx close an idle keepalive connection. The caller must execute nothing that still arrives on it.

@@ -35,7 +35,7 @@ export async function run(args: readonly string[], given: Given = {}): Promise<R
       stderr: { write: chunk => err.push(Buffer.from(chunk)) },
       interrupt: () => interrupted ?? new AbortController().signal,
     },
-    { version: '1.2.3', startAgent: async () => {} },
+    { version: '1.2.3', startAgent: async () => {}, startRelay: async () => {} },
   )
   return { code, stdout: Buffer.concat(out).toString(), stderr: Buffer.concat(err).toString() }
 }

@@ -105,7 +105,7 @@ t.test('nginx and the agent survive a crash of each other', async t => {
   const nginx = gatewayPid(node)
   await kill(node)
   const read = await cluster.gateway(node).get('/key/a')
-  t.equal(read.status, 503, 'the gateway answers 503 for a dead agent')
+  t.equal(read.status, 503, 'a gateway without a relay answers 503 for a dead agent')
   t.match(JSON.parse(read.body), { code: 'AGENT_DOWN' })
   t.ok(read.headers['retry-after'])
   await start(cluster.place, node)

@@ -168,7 +168,7 @@ export class TestCluster {
 
 /**
  * Starts a cluster and waits until it is ready. It is stopped at the end of the test, and a
- * temporary directory is deleted.
+ * temporary directory is deleted. It has relays only if `shape` asks for them: they take time to start.
  */
 export async function startCluster(
   owner: Owner,
@@ -176,7 +176,7 @@ export async function startCluster(
   settings: Settings = {},
   directory: string = temporaryDirectory(owner),
 ): Promise<TestCluster> {
-  const whole = { ...DEFAULT_SHAPE, ...shape }
+  const whole = { ...DEFAULT_SHAPE, relay: false, ...shape }
   const place = placeOf(directory, { ...whole, basePort: await freeBasePort(whole) })
   const cluster = new TestCluster(owner, place)
   owner.teardown(async () => {

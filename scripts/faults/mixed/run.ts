@@ -237,7 +237,7 @@ class MixedRun {
     const certificates = able.has('certificates')
       ? await certificatesFor(directory, { ids: places.map(({ id }) => id), clocks })
       : null
-    const cluster = await startCluster(lifetime, shape, SETTINGS, directory)
+    const cluster = await startCluster(lifetime, { ...shape, relay: true }, SETTINGS, directory)
     const agents = new Agents({
       cluster,
       env: node => ({ ...clocks?.env(node), ...(this.#options.planted ? PLANTED : {}) }),

@@ -13,7 +13,7 @@
 
 import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
-import { forwarderSocketPath } from '../../os/sockets.ts'
+import { forwarderSocketPath, relaySocketPath } from '../../os/sockets.ts'
 import {
   type GatewayMember,
   parseAddress,
@@ -86,7 +86,8 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ...importsOf(options),
     ['cache', options.cache],
     ['socket', options.socket],
-    ['relay', forwarderSocketPath(options.socket)],
+    ['forwarder', forwarderSocketPath(options.socket)],
+    ['relay', relaySocketPath(options.socket)],
     ['keepalive', String(options.keepalive)],
     ['upstreams', [...peers].map(([id, server]) => upstream(id, server, options)).join('\n')],
     ['leaders', [...localRules(input.self), ...[...peers.keys()].map(peerRule)].join('\n    ')],

@@ -50,7 +50,8 @@ const TOO_MANY_REPAIRS = `Not repaired, since ${DAMAGED_DIRECTORY}/ already cont
 const SNAPSHOTS = 'snapshots'
 const LOG = 'log'
 /** Files that stay where they are when everything else is set aside: they contain nothing of the node's state. */
-const STATELESS_FILES = /^(?:damaged|repair\.json(?:\.tmp)?|lost\+found|flight-.*|.*\.lock)$/
+const STATELESS_FILES =
+  /^(?:damaged|(?:repair|members)\.json(?:\.tmp)?|lost\+found|flight-.*|.*\.lock)$/
 
 export interface RepairPaths {
   readonly dataDir: string

@@ -1,0 +1,94 @@
+/** Builds the relay from the agent's configuration: its socket, the members that it asks, and how it connects to them. */
+
+import type { Config } from '../config/config.ts'
+import { type AgentLink, authenticatedLink, plainLink } from '../gateway/relay/agent-link.ts'
+import { type KnownMember, type MemberFile, readMemberFile } from '../gateway/relay/member-file.ts'
+import { type Relay, startRelay } from '../gateway/relay/relay-server.ts'
+import { messageOf } from '../lib/error-message.ts'
+import type { Logger } from '../lib/logger.ts'
+import { SystemClock } from '../os/clock.ts'
+import { parseHostPort, relaySocketPath } from '../os/sockets.ts'
+import { type CredentialOwner, readCredentials } from '../peers/credentials.ts'
+import { StreamPool } from '../peers/stream-pool.ts'
+import { TlsConnector } from '../peers/tls-connector.ts'
+import { memberFileOf } from './member-file-path.ts'
+
+/** The part of the configuration that the relay uses. */
+export interface RelaySettings extends Pick<Config, 'file' | 'nodes' | 'peers'> {
+  readonly owner: CredentialOwner
+  readonly path: string
+  readonly mode: number
+  readonly memberFile: MemberFile
+}
+
+/** @throws Error for the operator if this node has no nginx */
+export function relaySettingsOf(config: Config): RelaySettings {
+  const { file, nodes, peers, server, clusterName: clusterId, nodeId } = config
+  if (server.socket === null) {
+    throw new Error(`${file}: server.socket is not set; the relay listens for nginx beside it`)
+  }
+  const socket = { path: relaySocketPath(server.socket), mode: server.socketMode }
+  const owner = { clusterId, nodeId }
+  return { file, nodes, peers, owner, ...socket, memberFile: memberFileOf(config) }
+}
+
+export interface PreparedRelay {
+  readonly settings: RelaySettings
+  /** configuration and credentials */
+  readonly files: readonly string[]
+  start(): Promise<Relay>
+  /** If the new credentials are invalid, the current ones stay in use. */
+  reloadCredentials(): void
+}
+
+/** @throws Error for the operator if the credentials are invalid */
+export function prepareRelay(settings: RelaySettings, logger: Logger): PreparedRelay {
+  const { file, peers, owner, path, mode } = settings
+  const connector = peers && new TlsConnector(readCredentials(peers, owner), owner)
+  const linkTo = (member: KnownMember) =>
+    connector === null ? plainLink(member) : peerLink(member, connector, logger)
+  return {
+    settings,
+    files: [file, ...credentialPaths(peers)],
+    async start() {
+      const members = () => membersOf(settings)
+      const relay = await startRelay({ path, mode, logger, linkTo, members })
+      logger.info({ socket: path, peers: peers?.kind ?? 'unproven' }, 'standing by')
+      return relay
+    },
+    reloadCredentials() {
+      if (peers === null) return
+      try {
+        connector?.replaceCredentials(readCredentials(peers, owner))
+        logger.info({}, 'read again the credentials for peers')
+      } catch (error) {
+        logger.error({}, `the credentials for peers stay as they were: ${messageOf(error)}`)
+      }
+    },
+  }
+}
+
+function credentialPaths(peers: Config['peers']): readonly string[] {
+  if (peers === null) return []
+  return peers.kind === 'secret' ? [peers.file] : [peers.ca, peers.cert, peers.key]
+}
+
+/** The configuration may list nodes that were removed since. It may also know better where a member has moved. */
+async function membersOf({ memberFile, nodes }: RelaySettings): Promise<readonly KnownMember[]> {
+  const listed = await readMemberFile(memberFile)
+  if (listed === null) return nodes
+  return [...listed, ...nodes.filter(node => listed.some(({ id }) => id === node.id))]
+}
+
+function peerLink(member: KnownMember, connector: TlsConnector, logger: Logger): AgentLink {
+  const pool = new StreamPool({
+    connector,
+    clock: new SystemClock(),
+    addressOf: () => parseHostPort(member.raftBind),
+    log: (level, line) => logger[level]({}, line),
+  })
+  return authenticatedLink({
+    open: () => new Promise(resolve => pool.openStream(member.id, resolve)),
+    close: () => pool.close(),
+  })
+}

@@ -1,0 +1,48 @@
+/** Starts and finds the relay of one node. */
+
+import { existsSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { relaySocketPath } from '../../agent/src/os/sockets.ts'
+import { buildOf } from './builds.ts'
+import type { NodePlace, Place } from './layout.ts'
+import { tailOf } from './log-tail.ts'
+import { runningPid, type Server, startServer } from './processes.ts'
+
+const RELAY_PROGRAM = 'agent/dist/relay.js'
+const POLL_MS = 20
+const START_MS = 60_000
+
+export function relayServer({ directory, configFile }: NodePlace): Server {
+  return { pidFile: join(directory, 'relay.pid'), mark: `${RELAY_PROGRAM} --config ${configFile}` }
+}
+
+/** Whether the node should have a relay, and none runs. Builds of 1.0 have none. */
+export function lacksRelay({ shape }: Place, node: NodePlace): boolean {
+  const isWanted = shape.nginx && shape.relay && existsSync(join(buildOf(node), RELAY_PROGRAM))
+  return isWanted && runningPid(relayServer(node)) === null
+}
+
+/**
+ * Starts the relay if the node lacks one, and waits until it listens.
+ * @throws Error with the end of its log
+ */
+export async function startRelay(place: Place, node: NodePlace): Promise<void> {
+  if (!lacksRelay(place, node)) return
+  const socket = relaySocketPath(node.socket)
+  const logFile = join(node.directory, 'relay.log')
+  rmSync(socket, { force: true })
+  const started = await startServer(relayServer(node), {
+    program: process.execPath,
+    args: [join(buildOf(node), RELAY_PROGRAM), '--config', node.configFile],
+    logFile,
+    namespace: node.namespace,
+  })
+  const deadline = performance.now() + START_MS
+  while (!existsSync(socket)) {
+    if (started.ended() !== null || performance.now() > deadline) {
+      throw new Error(`the relay of ${node.id} does not start\n${tailOf(logFile)}`)
+    }
+    await sleep(POLL_MS)
+  }
+}
