@@ -141,7 +141,7 @@ async function awaitAgent(r: NginxHTTPRequest): Promise<void> {
     return
   }
   while (!(await askStatus(r, FRESH_STATUS)) && !(await askRelay(r))) {
-    if (!mayWait(r, begin, 1)) {
+    if (r.variables.raft_fallback || !mayWait(r, begin, 1)) {
       agentDown(r)
       return
     }
