@@ -106,9 +106,8 @@ export interface PeerConnections {
   /**
    * Creates the pool of streams on which requests are forwarded to other nodes. Null if agents do not authenticate each
    * other.
-   * @param members returns the current members of the cluster
    */
-  createStreamPool(members: () => NodeStatus['members']): StreamPool | null
+  createStreamPool(node: StatusSource): StreamPool | null
 }
 
 type PeerHttp = Pick<HttpServer, 'acceptPeer' | 'acceptForwarded'>
@@ -149,10 +148,10 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
     attachHttp: server => {
       http = server
     },
-    createStreamPool: members => {
+    createStreamPool: node => {
       if (tls === null) return null
       const addressOf = (peer: NodeId): HostPort | null => {
-        const known = [...members(), ...config.nodes].find(
+        const known = [...clusterOf(node).members, ...config.nodes].find(
           ({ id, raftBind }) => id === peer && raftBind !== '',
         )
         return parseHostPort(known?.raftBind ?? '')
@@ -161,6 +160,7 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
         connector,
         clock,
         addressOf,
+        isReplaced: peer => (clusterOf(node).leader ?? peer) !== peer,
         log: (level, line) => logger[level](line),
       })
     },
@@ -187,7 +187,7 @@ function acceptStreams(
 /** Lists the members for the relay of this host, if the node has an nginx. */
 export function publishMembers(config: Config, node: StatusSource, shared: Shared): void {
   if (config.server.socket === null) return
-  keepMemberFile(memberFileOf(config), () => membersOf(node), shared)
+  keepMemberFile(memberFileOf(config), () => clusterOf(node).members, shared)
 }
 
 type StatusSource = Pick<NodeApi<never, unknown>, 'status'>
@@ -201,7 +201,7 @@ export async function startForwarding(
   peers: PeerConnections,
   node: StatusSource,
 ): Promise<Forwarder | null> {
-  const pool = socket === null ? null : peers.createStreamPool(() => membersOf(node))
+  const pool = socket === null ? null : peers.createStreamPool(node)
   if (socket === null || pool === null) return null
   const forwarder = await startForwarder({
     path: forwarderSocketPath(socket),
@@ -220,10 +220,10 @@ export async function startForwarding(
 }
 
 /** No members while the node has no status yet; addresses are then taken from the configuration. */
-function membersOf(node: StatusSource): NodeStatus['members'] {
+function clusterOf(node: StatusSource): Pick<NodeStatus, 'members' | 'leader'> {
   try {
-    return node.status().members
+    return node.status()
   } catch {
-    return []
+    return { members: [], leader: null }
   }
 }

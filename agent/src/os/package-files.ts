@@ -7,6 +7,7 @@ import { fileURLToPath } from 'node:url'
 /** Modules of agent/src that Node starts or users import. The bundle has a file for each of them. */
 export const ENTRY_POINTS = [
   'main',
+  'relay',
   'cli/raft-nginx',
   'gateway/render-main',
   'machine/author',

@@ -13,6 +13,8 @@ export interface StreamPoolOptions {
   /** Where a node accepts its peers; null if the node is not known. */
   readonly addressOf: (peer: NodeId) => HostPort | null
   readonly log: TransportLog
+  /** Whether another node has taken this one's place. Its connection is then closed after one missed ping. */
+  readonly isReplaced?: (peer: NodeId) => boolean
 }
 
 /** Time for connecting and for the TLS handshake. */
@@ -20,6 +22,9 @@ const OPEN_MS = 1_000
 /** Interval of checks for idle connections. One without streams in `IDLE_CHECKS_MAX` checks in a row is closed. */
 const IDLE_CHECK_MS = 30_000
 const IDLE_CHECKS_MAX = 2
+/** Pings come once a second. Checks are counted and not timed, so that a stall of this process closes no connection. */
+const SILENCE_CHECK_MS = 100
+const SILENT_CHECKS_MAX = 12
 
 /** Receives a stream to a node; null if the node cannot be reached, in which case nothing was sent. */
 type OnStream = (stream: Duplex | null) => void
@@ -32,10 +37,21 @@ interface PooledConnection {
   /** callers that wait for the connection to open */
   readonly waiting: OnStream[]
   idleChecks: number
+  /** of the socket at the last check for silence */
+  bytesRead: number
+  silentChecks: number
 }
 
 function newConnection(peer: NodeId): PooledConnection {
-  return { peer, socket: null, multiplexer: null, waiting: [], idleChecks: 0 }
+  return {
+    peer,
+    socket: null,
+    multiplexer: null,
+    waiting: [],
+    idleChecks: 0,
+    bytesRead: 0,
+    silentChecks: 0,
+  }
 }
 
 /** Opens streams to other nodes, on one connection for each. The connection is opened for the first stream. */
@@ -52,10 +68,11 @@ export class StreamPool {
 
   constructor(options: StreamPoolOptions) {
     this.#options = options
-    const { connector, clock } = options
+    const { connector, clock, isReplaced } = options
     this.#cancels = [
       connector.onCredentialsChange(() => this.#recheckCredentials()),
       clock.every(IDLE_CHECK_MS, () => this.#closeIdle()),
+      ...(isReplaced ? [clock.every(SILENCE_CHECK_MS, () => this.#closeSilent(isReplaced))] : []),
     ]
   }
 
@@ -179,6 +196,17 @@ export class StreamPool {
 
   #closeIfUnused({ multiplexer, socket }: PooledConnection): void {
     if (multiplexer?.size === 0) socket?.destroySoon()
+  }
+
+  /** A host that has lost power closes no connection, and the requests to it would wait for five more pings. */
+  #closeSilent(isReplaced: (peer: NodeId) => boolean): void {
+    for (const connection of this.#connections.values()) {
+      const { socket, peer, bytesRead, silentChecks } = connection
+      if (socket === null) continue
+      connection.silentChecks = socket.bytesRead === bytesRead ? silentChecks + 1 : 0
+      connection.bytesRead = socket.bytesRead
+      if (connection.silentChecks >= SILENT_CHECKS_MAX && isReplaced(peer)) socket.destroy()
+    }
   }
 
   /** Also replaces connections with old TLS keys. */

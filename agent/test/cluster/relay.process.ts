@@ -27,7 +27,7 @@ function indexOf({ headers }: Answer): string {
 }
 
 async function watchUntil(node: NodePlace, since: string, wanted: string): Promise<string> {
-  const { body } = await fetch(`${gatewayUrl(node)}/v1/watch?since=${since}`)
+  const { body } = await fetch(`${gatewayUrl(node)}/v1/watch?prefix=${wanted}&since=${since}`)
   let events = ''
   for await (const chunk of body ?? []) {
     events += Buffer.from(chunk)

@@ -12,15 +12,21 @@
  * What must never happen: a write is sent twice, or reported as not applied although it was. Example: node0 forwards `a
  * = 1` to the leader node1, which commits it on node2 as well and then fails. If the forwarder sent the write to the
  * new leader node2, it would be applied again and could undo a later write. So once bytes have left, a lost stream
- * closes nginx's connection: nginx answers 504 COMMIT_UNKNOWN. Only if no byte has left does the forwarder answer 421,
+ * closes nginx's connection: nginx treats the outcome as unknown. Only if no byte has left does the forwarder answer 421,
  * on which nginx asks again who leads.
  */
 
 import { chmod } from 'node:fs/promises'
 import { createServer, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { clearSocketPath, listen, waitUntilEmpty } from '../../os/sockets.ts'
+import {
+  clearSocketPath,
+  closeListener,
+  dismiss,
+  listen,
+  MISDIRECTED,
+  waitUntilEmpty,
+} from '../../os/sockets.ts'
 import { parseRequestHead, RequestFraming, type RequestHead } from './request-framing.ts'
 
 /**
@@ -35,10 +41,6 @@ export type OpenStream = (nodeId: string, onOpen: (stream: AgentStream | null) =
  */
 export type AgentStream = Duplex & { readonly isRetired?: boolean }
 
-/** nginx takes 421 as proof that the write was not applied, and asks again who leads. */
-const MISDIRECTED =
-  'HTTP/1.1 421 Misdirected Request\r\nContent-Length: 0\r\nConnection: close\r\n\r\n'
-
 /** One of nginx's connections. Requests follow each other; nginx does not pipeline them. */
 class ForwardedConnection {
   readonly #nginx: Socket
@@ -52,7 +54,6 @@ class ForwardedConnection {
   #buffered: Buffer = Buffer.alloc(0)
   #isOpeningStream = false
   #isRejected = false
-  #rejectsNewRequests = false
   #closesWhenAnswered = false
 
   constructor(nginx: Socket, openStream: OpenStream) {
@@ -64,15 +65,10 @@ class ForwardedConnection {
     nginx.on('close', () => this.#closeStream())
   }
 
-  /** Answers 421 to requests that begin from now on. */
-  rejectNewRequests(): void {
-    this.#rejectsNewRequests = true
-  }
-
-  /** Closes the connection after the current response, or at once if there is no request. */
+  /** Has nginx close the connection after the current response, or at once if there is no request. */
   closeWhenAnswered(): void {
     this.#closesWhenAnswered = true
-    if (this.#framing === null && this.#buffered.length === 0) this.destroy()
+    if (this.#framing === null && this.#buffered.length === 0) this.#closeIfRequested()
   }
 
   destroy(): void {
@@ -113,7 +109,7 @@ class ForwardedConnection {
       return
     }
     if (head === null) return
-    if (this.#rejectsNewRequests) {
+    if (this.#closesWhenAnswered) {
       this.#reject()
       return
     }
@@ -182,7 +178,10 @@ class ForwardedConnection {
   }
 
   #closeIfRequested(): void {
-    if (this.#closesWhenAnswered) this.#nginx.destroySoon()
+    if (!this.#closesWhenAnswered || this.#isRejected) return
+    this.#isRejected = true
+    this.#closeStream()
+    dismiss(this.#nginx)
   }
 
   /** Closing nginx's connection also marks the end of a response without Content-Length. */
@@ -229,24 +228,25 @@ export interface ForwarderOptions {
 }
 
 export interface Forwarder {
-  /** Rejects new requests, waits up to 650 ms for responses in progress, then closes all connections. */
+  /** Rejects new requests, waits up to 1.2 s for responses in progress, then closes all connections. */
   close(): Promise<void>
 }
 
 /** More than all nginx workers together open. */
 const CONNECTIONS_MAX = 4096
-/** The same times as for the agent's HTTP server. */
-const CLOSE_DRAIN_MS = 150
-const CLOSE_GRACE_MS = 500
+/** An agent exits within 2 s of its signal. */
+const CLOSE_GRACE_MS = 1_200
 
 /** @throws Error if the path is too long for a unix socket, or another process listens on it */
 export async function startForwarder(options: ForwarderOptions): Promise<Forwarder> {
   const { path, mode, openStream } = options
   const open = new Set<ForwardedConnection>()
+  let isClosing = false
   const server = createServer(nginx => {
     const connection = new ForwardedConnection(nginx, openStream)
     open.add(connection)
     nginx.on('close', () => open.delete(connection))
+    if (isClosing) connection.closeWhenAnswered()
   })
   server.maxConnections = CONNECTIONS_MAX
   await clearSocketPath(path)
@@ -254,10 +254,9 @@ export async function startForwarder(options: ForwarderOptions): Promise<Forward
   await chmod(path, mode)
   return {
     async close() {
-      server.close()
-      for (const connection of open) connection.rejectNewRequests()
-      await sleep(open.size > 0 ? CLOSE_DRAIN_MS : 0)
+      isClosing = true
       for (const connection of open) connection.closeWhenAnswered()
+      await closeListener(server)
       await waitUntilEmpty(open, CLOSE_GRACE_MS)
       for (const connection of open) connection.destroy()
     },

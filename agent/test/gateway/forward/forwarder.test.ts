@@ -317,8 +317,9 @@ t.test(
     t.equal(status(await late.answer()), 421)
     finish(held, 'still')
     t.match(await waiting.answer(), { status: 200 })
+    t.equal(status(await waiting.answer()), 421, 'unasked, which makes nginx close the connection')
     await closed
-    t.ok(waiting.closed)
+    t.equal(await waiting.answer(), 'closed')
   },
 )
 
