@@ -238,6 +238,9 @@ if [ "${1-}" = --with-tests ]; then
   if [ "$(id -u)" = 0 ] && ! has debootstrap && may_install; then
     (apt_install debootstrap) || say 'without debootstrap the tests that need Debian 13 are skipped'
   fi
+  if ! { has dpkg-shlibdeps && has lintian; } && may_install; then
+    (apt_install dpkg-dev lintian) || say 'without dpkg-dev and lintian the tests of the Debian package are skipped'
+  fi
   if ! has faketime && may_install; then
     (apt_install faketime) || say 'without faketime the tests with wrong clocks are skipped'
   fi

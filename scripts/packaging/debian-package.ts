@@ -81,10 +81,11 @@ function addProgram(root: string, { version, includesNode }: PackageOptions): st
     putFile(join(root, NODE), readFileSync(process.execPath))
     chmodSync(join(root, NODE), 0o755)
   } else link(NODE, '/usr/bin/node')
-  const command = `${PROGRAM}/agent/dist/cli/raft-nginx.js`
-  const script = readFileSync(join(root, command), 'utf8')
-  putFile(join(root, command), script.replace(/^#!.*/, `#!${NODE}`))
-  link('/usr/bin/raft-nginx', command)
+  // Its first line would start whichever node is in the PATH.
+  const command = join(root, PROGRAM, 'agent/dist/cli/raft-nginx.js')
+  putFile(command, readFileSync(command, 'utf8').replace(/^#!.*/, ''))
+  chmodSync(command, 0o644)
+  putFile(join(root, 'usr/bin/raft-nginx'), debianFile('raft-nginx'))
   for (const [name, target] of Object.entries(LINKS)) {
     link(`/usr/share/raft-nginx/${name}`, join(PROGRAM, target))
   }
@@ -107,11 +108,10 @@ function addDocuments(root: string, { version, includesNode }: PackageOptions): 
     '/usr/share/bash-completion/completions/raft-nginx': bashCompletion(commands),
     '/usr/share/zsh/vendor-completions/_raft-nginx': zshCompletion(commands),
     '/usr/share/lintian/overrides/raft-nginx': debianFile('lintian-overrides'),
-    [`${DOCS}/copyright`]: [
-      debianFile('copyright'),
-      readFileSync(licences),
-      includesNode ? nodeLicence() : '',
-    ].join('\n'),
+    [`${DOCS}/copyright`]: `${readFileSync(join(PACKAGE_ROOT, 'LICENSE'))}\n${debianFile('copyright')}`,
+    [`${DOCS}/all-licences.gz`]: [readFileSync(licences), includesNode ? nodeLicence() : ''].join(
+      '\n',
+    ),
     [`${DOCS}/NEWS.gz`]: readFileSync(join(PACKAGE_ROOT, 'CHANGELOG.md')),
     [`${DOCS}/changelog.gz`]: `raft-nginx (${version}) stable; urgency=medium
 

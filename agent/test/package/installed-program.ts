@@ -1,0 +1,91 @@
+/** Tries each part of an installed `raft-nginx` that needs further files of its package. */
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Test } from 'tap'
+import { DEFAULT_SHAPE } from '../../../scripts/lib/layout.ts'
+import { run } from '../../../scripts/net/tools.ts'
+import { Client } from '../cluster/client.ts'
+import { freeBasePort, temporaryDirectory, until } from '../cluster/harness.ts'
+
+/** @param root the folder of its package.json, outside of this checkout */
+export async function tryInstalledProgram(t: Test, root: string): Promise<void> {
+  const program = join(root, 'agent/dist/cli/raft-nginx.js')
+  const directory = temporaryDirectory(t)
+  const port = await freeBasePort(DEFAULT_SHAPE)
+  const address = `127.0.0.1:${port + 85}`
+  const client = new Client(`http://${address}`, { keepAlive: false })
+  const command = (...args: string[]): Promise<string> =>
+    run(process.execPath, [program, '-e', address, ...args])
+  const post = async (path: string, body: string): Promise<string> =>
+    (await client.ask({ method: 'POST', path, body })).body
+
+  async function whileRunning(args: readonly string[], check: () => Promise<void>): Promise<void> {
+    const child = spawn(process.execPath, [program, ...args], {
+      cwd: directory,
+      stdio: ['ignore', 'ignore', 'inherit'],
+    })
+    const ended = once(child, 'exit')
+    try {
+      await until(
+        `${args.join(' ')} is ready`,
+        async () => (await client.get('/readyz')).status === 200,
+      )
+      await check()
+    } finally {
+      child.kill()
+      await ended
+    }
+  }
+
+  function configuration(name: string, machine = name): string {
+    const file = join(directory, `${name}.json`)
+    const nodes = [{ id: 'a', address, raft_bind: `127.0.0.1:${port + 86}` }]
+    writeFileSync(file, JSON.stringify({ node_id: 'a', nodes, machine, raft_dir: name }))
+    return file
+  }
+
+  await whileRunning(
+    ['dev', '--nodes', '1', '--base-port', `${port}`, '--data', 'dev'],
+    async () => {
+      await command('kv', 'put', 'user1', 'batman')
+      t.equal(await command('kv', 'get', 'user1'), 'batman', 'dev')
+      await t.resolves(
+        command('backup', join(directory, 'backup')),
+        'a backup, made by a worker thread',
+      )
+    },
+  )
+  await whileRunning(['agent', '--config', configuration('sql')], async () => {
+    t.match(
+      await post('/fsm/sql/query', '{"sql":"SELECT 6 * 7"}'),
+      '[[42]]',
+      'a query in a child process',
+    )
+  })
+  await whileRunning(['agent', '--config', configuration('level-kv')], async () => {
+    t.pass('the driver of LevelDB loads')
+  })
+  const config = configuration('counter', join(root, 'agent/dist/examples/2-counter/counter.js'))
+  await whileRunning(['agent', '--config', config], async () => {
+    t.equal(Number(await post('/fsm/counter/increment', '')), 1, 'a state machine from a module')
+  })
+
+  t.match(
+    await command('tls', 'init', '--config', config, '--dir', join(directory, 'tls')),
+    'a.pem',
+  )
+  const prefix = join(directory, 'nginx')
+  const gateway = [
+    '--prefix',
+    prefix,
+    '--listen',
+    `127.0.0.1:${port}`,
+    '--socket',
+    join(directory, 'agent.sock'),
+  ]
+  await command('nginx', 'render', '--config', config, ...gateway)
+  t.match(readFileSync(join(prefix, 'nginx.conf'), 'utf8'), `127.0.0.1:${port}`, 'nginx render')
+}
