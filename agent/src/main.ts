@@ -29,6 +29,7 @@ import { withLowDiskGuard } from './main/storage.ts'
 import { sendToOperatorPort, startJoining } from './ops/agent-client.ts'
 import { SystemClock } from './os/clock.ts'
 import { createFilesPrivately } from './os/files.ts'
+import { journalHooks } from './os/journal.ts'
 import type { NodeAddresses } from './peers/transport.ts'
 
 /** Long enough for another member to take over, which needs a few round trips. */
@@ -48,7 +49,11 @@ async function main(): Promise<void> {
   // The agent listens on the first address of a name, such as localhost. nginx connects to the IPv4 one.
   setDefaultResultOrder('ipv4first')
   const reach = plannedCrash()
-  const logger = pino({ level: config.log.level, base: { node: config.nodeId } })
+  const logger = pino({
+    level: config.log.level,
+    hooks: journalHooks(),
+    base: { node: config.nodeId },
+  })
   try {
     await runAgent(config, { logger, reach })
   } catch (error) {

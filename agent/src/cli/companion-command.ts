@@ -15,6 +15,7 @@ import {
 import { UpstreamAddresses } from '../gateway/sync/upstream-addresses.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { lockFile } from '../os/file-lock.ts'
+import { withPriority } from '../os/journal.ts'
 import { parseHostPort } from '../os/sockets.ts'
 import { failure, usageError } from './command-error.ts'
 import { LocalAgent } from './config-sync-agent.ts'
@@ -113,8 +114,9 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
     onCrashPoint: plannedCrash(crashPlan),
     onChange: () => {
       const { state, index, tried, error } = configSync.report()
-      const reason = error ? `: ${error}` : ''
-      log(`${state}: index ${tried ?? '-'}, running ${index ?? 'none'}${reason}`)
+      const line = `${state}: index ${tried ?? '-'}, running ${index ?? 'none'}`
+      if (error) context.stderr.write(withPriority('error', `companion: ${line}: ${error}\n`))
+      else log(line)
       changes.notify()
     },
   })

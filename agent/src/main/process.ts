@@ -12,6 +12,7 @@ import { encodeFlightLog, type FlightLog, type Recording } from '../node/flight-
 import { isStateMachineDamage } from '../ops/repair/repair.ts'
 import { recordDamage } from '../ops/repair/repair-files.ts'
 import { codeOf } from '../os/files.ts'
+import { withPriority } from '../os/journal.ts'
 import { VERSION } from '../os/package-files.ts'
 
 const USAGE = `Runs the agent of one raft-nginx node.
@@ -50,7 +51,8 @@ export function configFromCommandLine(): Config {
   const overrides = inmem ? { in_memory: true } : {}
   const result = readConfig({ file, env: process.env, overrides })
   const lines = result.kind === 'config' ? result.warnings : result.faults
-  for (const line of lines) process.stderr.write(`${line}\n`)
+  const level = result.kind === 'config' ? 'warning' : 'error'
+  for (const line of lines) process.stderr.write(withPriority(level, `${line}\n`))
   return result.kind === 'config' ? result.config : process.exit(2)
 }
 
