@@ -4,8 +4,6 @@
  */
 
 import {
-  chmodSync,
-  cpSync,
   existsSync,
   mkdirSync,
   readFileSync,
@@ -15,21 +13,18 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { dirname, join, relative } from 'node:path'
+import { dirname, join } from 'node:path'
 import { removeStep } from '../../agent/src/host/file-steps.ts'
 import type { Places } from '../../agent/src/host/places.ts'
 import { fingerprint } from '../../agent/src/host/program.ts'
-import { must } from '../../agent/src/host/programs.ts'
 import type { Step } from '../../agent/src/host/steps.ts'
-import { ROOT } from './layout.ts'
+import { VERSION } from '../../agent/src/os/package-files.ts'
+import { copyProgram } from '../packaging/program-files.ts'
 
 const CLI = 'agent/dist/cli/raft-nginx.js'
-const FOLDERS = ['agent/dist', 'build', 'nginx']
+const FOLDERS = ['agent/dist', 'build/njs', 'build/qjs', 'nginx']
 /** File in the installed package with a hash of its contents. */
 const STAMP = '.installed'
-/** Files of the database driver that are not needed at run time. Only its compiled module is. */
-const SOURCES =
-  /^node_modules\/better-sqlite3\/(?:deps|src|build\/(?!Release(?:$|\/better_sqlite3\.node$)))/
 
 /** Copies the package to a new directory, then renames it into place. */
 export function packageStep(share: string): Step {
@@ -72,34 +67,15 @@ export function forgetOldPackage(share: string): void {
 }
 
 function copyTo(folder: string): void {
-  const filter = (source: string) => !SOURCES.test(relative(ROOT, source))
-  for (const name of [...FOLDERS, 'package.json', ...dependencies()]) {
-    const from = join(ROOT, name)
-    // Optional packages may be missing on this platform.
-    if (existsSync(from))
-      cpSync(from, join(folder, name), { recursive: true, filter, dereference: true })
-  }
-  chmodSync(join(folder, CLI), 0o755)
-  // The checkout may be readable by its owner only.
-  must('chmod', ['-R', 'a+rX', folder])
+  copyProgram(folder, VERSION)
   symlinkSync('build/njs', join(folder, 'njs'))
   symlinkSync('nginx/examples', join(folder, 'examples'))
   writeFileSync(join(folder, STAMP), stamp())
 }
 
-/** Directories of the production dependencies, from the lock file. */
-function dependencies(): string[] {
-  const { packages } = JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8')) as {
-    readonly packages: Readonly<Record<string, { readonly dev?: boolean }>>
-  }
-  return Object.entries(packages).flatMap(([path, { dev = false }]) =>
-    path === '' || dev ? [] : [path],
-  )
-}
-
-/** A hash of all files, to tell whether an installation is up to date. */
+/** Tells whether a copy is up to date: a hash of all files, and the Node.js ABI for which the drivers are compiled. */
 function stamp(): string {
-  return `${fingerprint(FOLDERS, ['package.json', 'package-lock.json'])}\n`
+  return `${fingerprint(FOLDERS, ['package.json', 'package-lock.json'])} ${process.versions.modules}\n`
 }
 
 /** Links the command `raft-nginx` to the copy. */

@@ -2,13 +2,14 @@
 
 import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { dirname, isAbsolute, join } from 'node:path'
+import { parseEnv } from 'node:util'
 import { type Config, loadConfig } from '../config/config.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { codeOf, decodeText } from '../os/files.ts'
 import { folderStep, ownerStep } from './account.ts'
-import { fileStep } from './file-steps.ts'
+import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
-import { isWithin, USER } from './places.ts'
+import { isWithin, type Places, USER } from './places.ts'
 import { HIDDEN } from './program.ts'
 import type { Step } from './steps.ts'
 import { serviceVariables } from './units.ts'
@@ -51,9 +52,13 @@ export function readConfigText(file: string): string {
   }
 }
 
+export function serviceEnvironment(places: Places): Record<string, string | undefined> {
+  return { ...serviceVariables(places), ...parseEnv(bytesAsText(places.environment)) }
+}
+
 /** The configuration as the service would read it from `file`. @throws Error with all its faults */
 export function parseConfig({ places }: Host, text: string, file: string = places.config): Config {
-  const result = loadConfig({ file, text, env: serviceVariables(places), overrides: {} })
+  const result = loadConfig({ file, text, env: serviceEnvironment(places), overrides: {} })
   if (result.kind === 'faults') throw new Error(result.faults.join('\n'))
   return result.config
 }
@@ -74,7 +79,8 @@ export function agentFileSteps(
   const pathOf = ({ name }: HostFile) => join(folder, name)
   checkNamedFiles(host, config, files.map(pathOf))
   const owner = host.root === '' ? `${USER}:${group}` : null
-  const credentials = credentialsOf(config).filter(file => isWithin(file, folder))
+  const caKeys = config.caKey === undefined ? [] : [config.caKey]
+  const credentials = [...credentialsOf(config), ...caKeys].filter(file => isWithin(file, folder))
   // The agent replaces certificates when it renews them. It must not replace agent.json, which root reads too.
   const renewed =
     config.peers?.kind === 'certificates'
@@ -83,16 +89,17 @@ export function agentFileSteps(
   const logs = logFolders(host, config)
   const owned = new Set([
     ...renewed,
-    ...credentials,
+    ...credentials.filter(existsSync),
     ...files.filter(file => !file.rootOnly).map(pathOf),
     ...logs,
   ])
   const isInstalled = existsSync(places.config) && isSameText(places.config, text)
   return {
     contents: [
-      { ...fileStep(places.config, text), holds: () => isInstalled },
       ...[...new Set(renewed)].map(each => folderStep(each, { mode: 0o700, owner, keeps: false })),
       ...files.map(file => fileStep(pathOf(file), file.content, file.mode ?? 0o600)),
+      // Last, because this file says that the host is a node.
+      { ...fileStep(places.config, text), holds: () => isInstalled },
     ],
     access: [
       ...[places.data, ...logs].map(each => folderStep(each, { mode: 0o700, owner, keeps: true })),
@@ -101,6 +108,27 @@ export function agentFileSteps(
     ],
     writable: [...new Set([...renewed, ...logs])],
   }
+}
+
+/** Settings that do not work under the service as their author may expect. */
+export function configNotes({ places }: Host, config: Config, text: string): string[] {
+  const { raft_dir: raftDir = config.raftDir } = JSON.parse(text) as { raft_dir?: string }
+  const folder = dirname(places.config)
+  const renewed =
+    config.caKey !== undefined && config.peers?.kind === 'certificates'
+      ? [config.peers.cert, config.caKey]
+      : []
+  return [
+    ...(raftDir === config.raftDir
+      ? []
+      : [`raft_dir "${raftDir}" is ignored: the service keeps its data in ${config.raftDir}`]),
+    ...renewed
+      .filter(file => !dirname(file).startsWith(`${folder}/`))
+      .map(
+        file =>
+          `WARNING: the agent cannot write ${file}, so it cannot renew its certificate: use ${folder}/tls`,
+      ),
+  ]
 }
 
 /** Whether the file has this text, in whatever encoding. */

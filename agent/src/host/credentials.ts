@@ -16,13 +16,15 @@ import { isWithin } from './places.ts'
  */
 export function credentialFiles(given: Config, installed: Config): HostFile[] {
   const folder = dirname(installed.file)
-  const sources = credentialsOf(given)
+  const filesOf = (config: Config) => credentialsOf(config).concat(config.caKey ?? [])
+  const sources = filesOf(given)
   const renewed = renewedFiles(given, installed)
-  return credentialsOf(installed).flatMap((target, at) => {
+  return filesOf(installed).flatMap((target, at) => {
     const source = sources[at] ?? target
     if (source === target || renewed.includes(target)) return []
     if (!existsSync(source)) {
-      if (existsSync(target)) return []
+      // Not every node has the key of the certificate authority.
+      if (existsSync(target) || target === installed.caKey) return []
       throw new Error(`${source} does not exist, but the configuration names it`)
     }
     if (!isWithin(target, folder))

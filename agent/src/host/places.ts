@@ -10,6 +10,8 @@ export interface Places {
   readonly config: string
   /** the options with which the host was set up */
   readonly settings: string
+  /** the operator's variables for the services */
+  readonly environment: string
   readonly data: string
   /**
    * directory of the sockets of the agent and nginx; only the agent and nginx's group may enter it
@@ -47,6 +49,7 @@ export function placesIn(root: string): Places {
     command: at('/usr/bin/raft-nginx'),
     config: at('/etc/raft-nginx/agent.json'),
     settings: at('/etc/raft-nginx/host.json'),
+    environment: at('/etc/default/raft-nginx'),
     data: at('/var/lib/raft-nginx'),
     run: at('/run/raft-nginx'),
     agentSocket: at('/run/raft-nginx/agent.sock'),

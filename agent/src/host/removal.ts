@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import { readConfig } from '../config/config.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { endedStep, removeUserStep } from './account.ts'
+import { serviceEnvironment } from './agent-files.ts'
 import { dependentsOf } from './dependents.ts'
 import {
   bytesAsText,
@@ -36,7 +37,6 @@ import { currentSettings } from './set-up.ts'
 import { settingsStep } from './settings.ts'
 import { withoutInclude } from './site.ts'
 import { checkStep, noneRan, performAll, performEach, type Step } from './steps.ts'
-import { serviceVariables } from './units.ts'
 
 export interface Removal {
   /** also remove configuration, data and user */
@@ -87,7 +87,7 @@ function stateOf({ places }: Host): string[] {
 function separateLog(host: Host): string[] {
   const result = readConfig({
     file: host.places.config,
-    env: serviceVariables(host.places),
+    env: serviceEnvironment(host.places),
     overrides: {},
   })
   if (result.kind === 'faults') return []

@@ -1,5 +1,6 @@
 /** Steps that write and start the services of a node. */
 
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { processesOf } from './account.ts'
 import { bytesAsText, fileStep, takeFileStep } from './file-steps.ts'
@@ -55,7 +56,14 @@ export function serviceSteps(
     ...replaced.map(takeFileStep),
     fileStep(file, (isPackaged ? dropInText : unitText)(unit, input)),
   ]
-  return { write, start: systemd.start(unit, [places.config, file], [...input.causes, ...write]) }
+  return {
+    write,
+    start: systemd.start(
+      unit,
+      [places.config, file, ...[places.environment].filter(existsSync)],
+      [...input.causes, ...write],
+    ),
+  }
 }
 
 /** How to start the services on a host without systemd. */

@@ -8,6 +8,7 @@ import { userStep } from './account.ts'
 import {
   type AgentFileSteps,
   agentFileSteps,
+  configNotes,
   type HostFile,
   parseConfig,
   readConfigText,
@@ -58,7 +59,7 @@ function failAfterStart(error: unknown): never {
  */
 export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
   const { places, systemd } = host
-  const { settings, files, gateway, services } = await prepare(host, request)
+  const { settings, files, gateway, services, notes } = await prepare(host, request)
   const relay = serviceSteps(host, RELAY_UNIT, services)
   const agent = serviceSteps(host, UNIT, services)
   const companion = serviceSteps(host, COMPANION_UNIT, services)
@@ -91,7 +92,6 @@ export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
   ]
   const done = await performAll(steps, host)
   if (request.keepsStarted) done.push(...(await performAll(started, host).catch(failAfterStart)))
-  const notes = gatewayNotes(host, settings)
   if (!systemd.runs && !host.dryRun)
     notes.push(startAdvice(services, !noneRan([...services.causes, ...agent.write])(done)))
   if (request.staysStopped) notes.push(`${UNIT} is disabled, so it was not started`)
@@ -119,6 +119,7 @@ interface Plan {
   readonly files: AgentFileSteps
   readonly gateway: GatewaySteps
   readonly services: ServiceInput
+  readonly notes: string[]
 }
 
 /** Checks all input, and changes nothing. */
@@ -144,7 +145,8 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     units: UNITS.filter(unit => unit !== COMPANION_UNIT || settings.structure),
     causes: [...(request.copy?.steps ?? []), ...files.contents],
   }
-  return { settings, files, gateway, services }
+  const notes = [...configNotes(host, config, text), ...gatewayNotes(host, settings)]
+  return { settings, files, gateway, services, notes }
 }
 
 /**
@@ -201,13 +203,18 @@ async function completeSettings(
   })
 }
 
-/** The installed settings, without a site that the operator has deleted, or taken our line out of. */
+/** The installed settings, with what the operator has since changed by hand: a site's line, or the companion's unit. */
 export function currentSettings(host: Host): HostSettings | null {
-  const { installed } = host
-  if (installed?.site === undefined) return installed
-  const text = bytesAsText(installed.site)
-  const isKept = hasGateway(host) ? withoutInclude(text) !== text : text !== ''
-  return isKept ? installed : { ...installed, site: undefined, serverName: undefined }
+  const { installed, systemd, isPackaged } = host
+  if (installed === null) return null
+  const text = bytesAsText(installed.site ?? '')
+  const hasSite = hasGateway(host) ? withoutInclude(text) !== text : text !== ''
+  const hasUnit = systemd.runs && hasGateway(host) && (installed.structure || isPackaged)
+  return {
+    ...installed,
+    ...(!hasSite && { site: undefined, serverName: undefined }),
+    ...(hasUnit && { structure: !systemd.isTurnedOff(COMPANION_UNIT) }),
+  }
 }
 
 function hasGateway({ places }: Host): boolean {

@@ -80,7 +80,7 @@ ${execStart(unit, input)}
 ${environmentOf(unit, places)
   .map(setting => `Environment=${quoted(setting)}`)
   .join('\n')}
-EnvironmentFile=-/etc/default/raft-nginx
+EnvironmentFile=-${places.environment}
 SyslogIdentifier=${unit.replace('.service', '')}
 NoNewPrivileges=yes
 ${isCompanion ? companionLines(places) : confinedLines(places)}
