@@ -4,7 +4,8 @@ import { resolve } from 'node:path'
 import { clusterCommand } from './lib/advice.ts'
 import { agentPid } from './lib/agent-server.ts'
 import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
-import { type NodePlace, nodeOf, type Place } from './lib/layout.ts'
+import { placeToReset, startDemo } from './lib/demo.ts'
+import { DEFAULT_SHAPE, type NodePlace, nodeOf, type Place } from './lib/layout.ts'
 import { add, anyNodeOf, remove } from './lib/membership.ts'
 import {
   deleteCluster,
@@ -18,7 +19,6 @@ import {
   start,
   startNginx,
   stop,
-  up,
   wipe,
 } from './lib/operations.ts'
 import {
@@ -35,9 +35,9 @@ const USAGE = `Manages a raft-nginx cluster on this host. Its nodes are node0, n
 
 usage: cluster up [options]         start everything that does not run, and wait until the cluster is ready
        cluster down [--data DIR]    stop all processes; the data stays
-       cluster reset [--data DIR] [--yes]
-                                    delete all data and saved options, to start over with an empty cluster;
-                                    --yes also stops a running cluster
+       cluster reset [options] [--stop]
+                                    delete all data and saved options; a cluster that was running starts anew on
+                                    the same ports, unless --stop (or --yes) is given
        cluster status [--data DIR] [--json]
        cluster kill NODE            send SIGKILL to the agent
        cluster stop NODE            send SIGTERM to the agent
@@ -55,6 +55,9 @@ ${SHAPE_HELP}
 
 Exit status: 0 success, 1 failure, 2 bad usage.
 `
+
+/** option → the only command that has it */
+const OWN_OPTIONS = { edge: 'add', stop: 'reset', yes: 'reset' }
 
 type Values = ReturnType<typeof parse>['values']
 type Command = (place: Place, id: string, values: Values) => Promise<string> | string
@@ -109,7 +112,7 @@ const NODE_COMMANDS: Readonly<Record<string, Command>> = {
 }
 
 const CLUSTER_COMMANDS: Readonly<Record<string, (values: Values) => Promise<string>>> = {
-  up: bringUp,
+  up: values => bringUp(wantedPlace(values)),
   down: end,
   reset,
   status: async ({ data, json }) => {
@@ -128,8 +131,10 @@ async function perform(): Promise<string> {
   if (values.help) return USAGE
   const [name = '', nodeId, ...more] = positionals
   if (more.length > 0) throw new UsageError(`unexpected arguments: ${more.join(' ')}`)
-  if (values.edge && name !== 'add') throw new UsageError('--edge can only be used with add')
-  if (values.yes && name !== 'reset') throw new UsageError('--yes can only be used with reset')
+  const misplaced = Object.entries(OWN_OPTIONS).find(
+    ([option, of]) => option in values && of !== name,
+  )
+  if (misplaced) throw new UsageError(`--${misplaced[0]} can only be used with ${misplaced[1]}`)
   const command = Object.hasOwn(NODE_COMMANDS, name) ? NODE_COMMANDS[name] : undefined
   if (command !== undefined) {
     if (nodeId === undefined) throw new UsageError(`${name} needs a node, such as node0`)
@@ -147,19 +152,19 @@ function parse() {
     ...SHAPE_OPTIONS,
     json: { type: 'boolean' },
     edge: { type: 'boolean' },
+    stop: { type: 'boolean' },
     yes: { type: 'boolean' },
     help: { type: 'boolean', short: 'h' },
   } as const
   return parseLine({ options, allowPositionals: true })
 }
 
-async function bringUp(values: Values): Promise<string> {
-  const place = wantedPlace(values)
+async function bringUp(place: Place): Promise<string> {
   const interrupt = new AbortController()
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => interrupt.abort(new Error(`interrupted by ${signal}`)))
   }
-  const { began, refused } = await up(place, { signal: interrupt.signal })
+  const { began, refused } = await startDemo(place, interrupt.signal)
   const strangers = refused.map(
     ({ node: { id }, reason }) =>
       `${id} may not take part: ${reason}\nTo add it as a new node:\n${steps(place, [`remove ${id}`, `wipe ${id}`, `add ${id}`])}\n`,
@@ -187,17 +192,21 @@ async function end({ data }: Values): Promise<string> {
     : `stopped ${count} processes; the data is in ${directory}`
 }
 
-async function reset({ data, yes = false }: Values): Promise<string> {
-  const place = existingPlace(data)
-  const { directory } = place
-  if (isRunning(place) && !yes) {
-    throw new Error(
-      `the cluster in ${directory} is running: --yes stops it and deletes its data; nothing was changed`,
-    )
-  }
-  await down(directory)
+async function reset(values: Values): Promise<string> {
+  const directory = existingDirectory(values.data)
+  const place = directory === null ? null : placeToReset(directory)
+  const hasOptions = Object.keys(SHAPE_OPTIONS).some(name => name !== 'data' && name in values)
+  if (place === null)
+    return hasOptions ? bringUp(wantedPlace(values)) : 'there is no cluster to reset'
+  // Before anything is deleted, because the options may be wrong.
+  const next = wantedPlace(values, { ...DEFAULT_SHAPE, basePort: place.shape.basePort })
+  const startsAnew = (isRunning(place) || hasOptions) && !values.stop && !values.yes
+  await down(place.directory)
   deleteCluster(place)
-  return `the data in ${directory} is deleted; the next start creates an empty cluster`
+  const deleted = `the data in ${directory} is deleted`
+  if (!startsAnew) return `${deleted}; the next start creates an empty cluster`
+  console.log(`${deleted}; starting an empty cluster`)
+  return bringUp(next)
 }
 
 async function stopped(node: NodePlace): Promise<string> {

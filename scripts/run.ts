@@ -2,9 +2,10 @@
 
 import { alreadyRunning, clusterCommand } from './lib/advice.ts'
 import { parseLine, runProgram } from './lib/command-line.ts'
+import { startDemo } from './lib/demo.ts'
 import { followCluster } from './lib/follow.ts'
 import { agentUrl, gatewayUrl, type Place } from './lib/layout.ts'
-import { down, isRunning, up } from './lib/operations.ts'
+import { down, isRunning } from './lib/operations.ts'
 import { SHAPE_HELP, SHAPE_OPTIONS, wantedPlace } from './lib/options.ts'
 
 const USAGE = `Starts a raft-nginx cluster on this host and runs in the foreground. Ctrl-C stops all processes. The data stays for
@@ -36,9 +37,9 @@ async function runCluster(place: Place): Promise<number> {
     // Ignores further signals, so that this process does not exit before the cluster has stopped.
     process.on(signal, () => interrupt.abort(new Error('interrupted while starting')))
   }
-  console.log(`starting ${place.nodes.length} nodes`)
+  console.log(`starting ${place.nodes.length} nodes, and waiting until they have elected a leader`)
   try {
-    const { refused } = await up(place, { signal: interrupt.signal })
+    const { refused } = await startDemo(place, interrupt.signal)
     for (const { node, reason } of refused) console.log(`${node.id} may not take part: ${reason}`)
     console.log(welcome(place))
     await followCluster(place, interrupt.signal)

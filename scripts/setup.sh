@@ -185,7 +185,7 @@ compile_database() {
 
 ensure_database() {
   database_loads && return
-  say "downloading the database driver"
+  say 'downloading the database driver: at most a minute'
   (cd node_modules/better-sqlite3 && timeout 60 npx --no-install prebuild-install) >/dev/null 2>&1 || true
   database_loads || compile_database
   database_loads || fail "the database driver does not load: $(node -e 'require("better-sqlite3")(":memory:")' 2>&1 | grep -m1 Error)"
@@ -203,7 +203,7 @@ ensure_packages() {
   packages_fit && return
   # `npm ci` first deletes the content of node_modules. Behind a link, another checkout may use it.
   [ ! -L node_modules ] || fail "node_modules is a link to $(readlink node_modules), whose packages differ from package-lock.json: remove the link, or run this script there."
-  say 'installing npm packages: npm ci'
+  say 'installing npm packages (npm ci): about 20 seconds'
   # Without install scripts: `ensure_database` compiles the database driver only if its binary cannot be downloaded.
   npm ci --ignore-scripts --loglevel=error || fail 'npm ci failed: see above.'
 }
@@ -212,7 +212,7 @@ ensure_build() {
   local inputs=(agent/src agent/examples njs/src agent/tsconfig.json agent/tsconfig.base.json scripts/build-*.ts package-lock.json)
   if [ -e build/.built ] && [ -e agent/dist/main.js ] && [ -e build/njs/gateway.js ] &&
     [ -z "$(find "${inputs[@]}" -newer build/.built -print -quit)" ]; then return; fi
-  say 'building'
+  say 'building: checking types and bundling, up to half a minute'
   local log started
   log=$(mktemp)
   started=$(mktemp)

@@ -2,6 +2,8 @@
 
 import { existsSync, statSync } from 'node:fs'
 import { basename, join, relative, resolve } from 'node:path'
+import { BUILT_IN_MACHINES } from '../../agent/src/machine/built-in-names.ts'
+import { UsageError } from './command-line.ts'
 import { ROOT } from './layout.ts'
 
 const EXAMPLES = join(ROOT, 'agent/examples')
@@ -13,7 +15,11 @@ const COMPILED = join(ROOT, 'agent/dist/examples')
  * @throws Error if the file does not exist
  */
 export function machineOf(given: string): string {
-  if (!/\/|\.[cm]?[jt]s$/.test(given)) return given
+  if (BUILT_IN_MACHINES.some(name => name === given)) return given
+  if (!/\/|\.[cm]?[jt]s$/.test(given))
+    throw new UsageError(
+      `--machine must be ${BUILT_IN_MACHINES.join(', ')} or a path, not "${given}"`,
+    )
   const source = moduleOf(resolve(given))
   if (!source.startsWith(`${EXAMPLES}/`)) return existing(source)
   return existing(join(COMPILED, relative(EXAMPLES, source)).replace(/\.ts$/, '.js'))

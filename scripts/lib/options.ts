@@ -22,6 +22,8 @@ export const SHAPE_OPTIONS = {
   'base-port': { type: 'string' },
   'in-memory': { type: 'boolean' },
   'no-nginx': { type: 'boolean' },
+  'on-disk': { type: 'boolean' },
+  'with-nginx': { type: 'boolean' },
   tls: { type: 'boolean' },
   machine: { type: 'string' },
 } as const
@@ -32,8 +34,8 @@ export const SHAPE_HELP = `  --data DIR          directory of the cluster (defau
                       redirect answers 307 with the leader's address
   --base-port P       first port (default 8100): gateways use P, P+100, ..., agents P+85, P+185, ... for HTTP
                       and P+86, P+186, ... for Raft
-  --in-memory         keep nothing on disk
-  --no-nginx          start agents only
+  --in-memory         keep nothing on disk; --on-disk turns this off again
+  --no-nginx          start agents only; --with-nginx turns this off again
   --tls               agents authenticate each other by certificates, which are created in DIR
   --machine WHICH     state machine: a built-in name (default sqlite-kv), the path of a module, or the
                       directory of an example
@@ -51,6 +53,8 @@ export interface ShapeValues {
   readonly 'base-port'?: string | undefined
   readonly 'in-memory'?: boolean | undefined
   readonly 'no-nginx'?: boolean | undefined
+  readonly 'on-disk'?: boolean | undefined
+  readonly 'with-nginx'?: boolean | undefined
   readonly tls?: boolean | undefined
   readonly machine?: string | undefined
 }
@@ -58,12 +62,12 @@ export interface ShapeValues {
 const NODES_MAX = 9
 
 /**
- * Combines the options with those of the last start.
+ * Combines the options with `defaults`, or else with those of the last start.
  * @throws UsageError
  */
-export function wantedPlace(values: ShapeValues): Place {
+export function wantedPlace(values: ShapeValues, defaults?: Shape): Place {
   const directory = clusterDirectory(values.data ?? defaultDirectory())
-  const last = savedPlace(directory)?.shape ?? DEFAULT_SHAPE
+  const last = defaults ?? savedPlace(directory)?.shape ?? DEFAULT_SHAPE
   const shape: Shape = {
     ...last,
     nodes: whole(values.nodes, last.nodes, { name: '--nodes', min: 1, max: NODES_MAX }),
@@ -73,8 +77,8 @@ export function wantedPlace(values: ShapeValues): Place {
       max: 64_000,
     }),
     writeMode: writeMode(values['write-mode'] ?? last.writeMode),
-    inMemory: values['in-memory'] ?? last.inMemory,
-    nginx: values['no-nginx'] === undefined ? last.nginx : !values['no-nginx'],
+    inMemory: values['in-memory'] ?? (last.inMemory && !values['on-disk']),
+    nginx: !values['no-nginx'] && (values['with-nginx'] ?? last.nginx),
     peers: values.tls === undefined ? last.peers : 'tls',
     machine: values.machine === undefined ? last.machine : machineOf(values.machine),
   }

@@ -47,7 +47,12 @@ export async function restoreCluster(wanted: Place, file: string): Promise<Place
   writeAgentConfig(place, first)
   const args = [PROGRAM, 'restore', '--from', file, '--config', first.configFile]
   const ran = spawnSync(process.execPath, args, { encoding: 'utf8' })
-  if (ran.status !== 0) throw new Error(`cannot restore node0: ${ran.stderr}`)
+  if (ran.status !== 0) {
+    const saved = savedPlace(directory)
+    const member = saved?.nodes.find(node => node.id === first.id)
+    if (saved && member) writeAgentConfig(saved, member)
+    throw new Error(`cannot restore node0: ${ran.stderr.trim()}`)
+  }
   savePlace(place)
   await up(place)
   for (const id of ids.slice(1)) place = await add(place, id)

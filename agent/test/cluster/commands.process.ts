@@ -184,8 +184,17 @@ t.test(
     const on = ['--data', data]
     writeFileSync(join(data, 'notes'), 'of the user')
     const one = ['--base-port', String(basePort), '--nodes', '1', '--no-nginx']
-    t.match(cluster('up', ...on, ...one, '--machine', 'sql'), { code: 0 })
-    t.match(cluster('reset', ...on), { code: 1, stderr: /is running: --yes stops it/ })
+    const broken = join(temporaryDirectory(t), 'broken.mjs')
+    writeFileSync(broken, 'export default 1')
+    t.match(cluster('up', ...on, ...one, '--machine', broken), { code: 1 })
+    t.match(cluster('up', ...on, ...one), { code: 0 }, 'options that have failed are not saved')
+    t.match(cluster('up', ...on, '--machine', 'sql'), { code: 1, stderr: /cluster reset/ })
+    t.match(cluster('reset', ...on, '--machine', 'sqll'), { code: 2 })
+    t.match(cluster('up', ...on), { code: 0, stdout: /running already/ })
+    t.match(cluster('reset', ...on, ...one.slice(2), '--machine', 'sql'), {
+      code: 0,
+      stdout: /\nready\n/,
+    })
     t.match(cluster('down', ...on), { code: 0 })
     const other = cluster('up', ...on, '--machine', 'sqlite-kv')
     t.match(other, {
