@@ -11,6 +11,7 @@ import { type Config, readConfig } from './config/config.ts'
 import { messageOf } from './lib/error-message.ts'
 import { type PreparedRelay, prepareRelay, relaySettingsOf } from './main/relay-setup.ts'
 import { createFilesPrivately } from './os/files.ts'
+import { journalHooks } from './os/journal.ts'
 
 const WATCH_MS = 1_000
 
@@ -18,7 +19,11 @@ createFilesPrivately()
 // Agents listen on the first address of a name, in this order.
 setDefaultResultOrder('ipv4first')
 const initial = initialConfig()
-const logger = pino({ level: initial.log.level, base: { node: initial.nodeId, process: 'relay' } })
+const logger = pino({
+  level: initial.log.level,
+  hooks: journalHooks(),
+  base: { node: initial.nodeId, process: 'relay' },
+})
 await run().catch(fail)
 
 async function run(): Promise<void> {

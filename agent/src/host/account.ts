@@ -90,7 +90,8 @@ export function folderStep(folder: string, { mode, owner, keeps }: Folder): Step
   }
 }
 
-const SERVICE_COMMAND = /agent\/dist\/main\.js |raft-nginx(?:\.js)? (?:agent|relay|companion)$/
+const SERVICE_COMMAND =
+  /agent\/dist\/(?:main|relay)\.js |raft-nginx(?:\.js)? (?:agent|relay|companion)$/
 
 /** Process ids of the installed agent, relay and companion, without those in containers. */
 export function processesOf(places: Places): number[] {

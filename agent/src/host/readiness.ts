@@ -4,8 +4,10 @@ import { get } from 'node:http'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { UNIT, type Unit } from './places.ts'
+import { relaySocketPath } from '../os/sockets.ts'
+import { RELAY_UNIT, UNIT, type Unit } from './places.ts'
 import { run } from './programs.ts'
+import { checkStep, type Step } from './steps.ts'
 import { isActive, propertyOf } from './systemd.ts'
 
 const POLL_MS = 200
@@ -30,8 +32,14 @@ export async function waitUntilReady(socket: string, waitMs: number): Promise<st
   }
 }
 
+export function relayStep(agentSocket: string): Step {
+  return checkStep('wait until the relay listens', () =>
+    waitUntilListening(RELAY_UNIT, relaySocketPath(agentSocket)),
+  )
+}
+
 /** Gives up silently if the service is slow. @throws Error with its last words if it exits */
-export async function waitUntilListening(unit: Unit, socket: string): Promise<void> {
+async function waitUntilListening(unit: Unit, socket: string): Promise<void> {
   const deadline = performance.now() + START_MS
   const checkRuns = watch(unit)
   while (!(await accepts(socket)) && performance.now() < deadline) {

@@ -21,7 +21,7 @@ import { type Outcome, outcomeOf } from './outcome.ts'
 import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
 import { COMPANION_UNIT, CONF, OWN_SERVER, RELAY_UNIT, UNIT, UNITS } from './places.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
-import { waitUntilReady } from './readiness.ts'
+import { relayStep, waitUntilReady } from './readiness.ts'
 import { type ServiceInput, serviceSteps, startAdvice } from './services.ts'
 import { type GivenSettings, type HostSettings, mergeSettings, settingsStep } from './settings.ts'
 import { withoutInclude } from './site.ts'
@@ -72,6 +72,7 @@ export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
   // In this order nginx always has somebody to ask: the old agent, then the relay, then the new agent.
   const start = [
     ...relay.start,
+    ...(systemd.runs ? [relayStep(places.agentSocket)] : []),
     ...gateway.reload,
     ...agent.start,
     ...(request.keepsStarted ? [] : started),

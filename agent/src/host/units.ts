@@ -128,8 +128,8 @@ function hostPart(unit: Unit, input: HostUnitInput): string {
 function commandOf(unit: Unit, { places, program: { node, root }, nginx }: UnitInput): string[] {
   const config = ['--config', places.config]
   if (unit === UNIT) return [node, join(root, 'agent/dist/main.js'), ...config]
+  if (unit === RELAY_UNIT) return [node, join(root, 'agent/dist/relay.js'), ...config]
   const cli = [node, join(root, 'agent/dist/cli/raft-nginx.js')]
-  if (unit === RELAY_UNIT) return [...cli, 'relay', ...config]
   const main = join(places.nginx, 'nginx.conf')
   return [
     ...cli,
