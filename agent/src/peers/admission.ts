@@ -172,6 +172,8 @@ export class Admission {
   readonly #identities: PeerIdentities
   #members: ReadonlyMap<NodeId, TransportMember> = new Map()
   #mayBeStale = false
+  /** Raft address at which each name was last identified, also after its removal */
+  readonly #lastAddresses = new Map<NodeId, string>()
 
   constructor(self: NodeId, identities: PeerIdentities) {
     this.#self = self
@@ -191,6 +193,9 @@ export class Admission {
     const peers = members.filter(member => member.id !== this.#self)
     this.#members = new Map(peers.map(member => [member.id, member]))
     this.#mayBeStale = mayBeStale
+    for (const { id, incarnation, raftBind } of peers) {
+      if (incarnation !== '') this.#lastAddresses.set(id, raftBind)
+    }
     // A list that may be out of date does not show that a node was removed.
     if (mayBeStale) return
     const stayed = [...this.#members.keys()].filter(id => removed?.has(id) !== true)
@@ -204,9 +209,16 @@ export class Admission {
   /**
    * Why a node with this id is refused, whatever its incarnation; null if that depends on `verify`.
    * @param provisionalMembers how many are connected already
+   * @param raftBind the address that the node announces, if it has just connected
    */
-  rejectionReason(id: NodeId, provisionalMembers: number): string | null {
-    if (this.#members.has(id)) return null
+  rejectionReason(id: NodeId, provisionalMembers: number, raftBind = ''): string | null {
+    const member = this.#members.get(id)
+    if (member !== undefined) {
+      // A removed node that still runs would connect first, and take the place of a new one with its name.
+      const awaitsAnother = member.incarnation === '' && member.raftBind !== raftBind
+      if (!awaitsAnother || this.#lastAddresses.get(id) !== raftBind) return null
+      return `${id} at ${raftBind} was removed; the name now belongs to the node at ${member.raftBind}`
+    }
     if (!this.#mayBeStale) return `${id} is not a member in the configuration of ${this.#self}`
     if (provisionalMembers < PROVISIONAL_MEMBERS_MAX) return null
     return `${this.#self} does not know ${id} and has accepted too many other unknown nodes`

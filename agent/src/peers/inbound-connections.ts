@@ -319,7 +319,7 @@ export class InboundConnections {
       return
     }
     const reason = greetingRejectionReason(hello, self, id =>
-      admission.rejectionReason(id, provisionalMembers()),
+      admission.rejectionReason(id, provisionalMembers(), hello.raftBind),
     )
     // Lines about peers of other clusters do not count by node: they could flood the log with invented ids.
     const named = hello.clusterId === self.clusterId ? hello.from : null

@@ -26,7 +26,8 @@ export class EnrolledHost {
     this.#root = temporaryDirectory(owner)
     this.places = placesIn(this.#root)
     owner.teardown(() => this.stop())
-    mkdirSync(this.places.nginx, { recursive: true })
+    for (const folder of ['etc/nginx', 'run', 'var/lib'])
+      mkdirSync(join(this.#root, folder), { recursive: true })
     this.configureNginx('')
   }
 

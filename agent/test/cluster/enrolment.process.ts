@@ -222,11 +222,21 @@ t.test('a removed node does not renew, not even when its name is in use again', 
   const name = first.config.nodeId
   await first.stop()
   t.match(await second.ask('remove', name, '--token', admin), { code: 0 })
+  for (const host of [second, third]) {
+    await host.until('it knows of the removal', async () => {
+      const { code, stdout } = await host.ask('members', '--token', admin)
+      return code === 0 && !stdout.includes(first.address)
+    })
+  }
+  await first.until('a repeated join says so', async () =>
+    (await first.setUp('join', second.address, '--token', token)).stderr.includes('has removed it'),
+  )
   await restartWith(100, first)
   await first.until('it is refused', () => /not renewed yet.*is not a member/.test(first.log))
   t.match(await successor.setUp('join', second.address, '--token', token, '--node', name), {
     code: 0,
   })
+  await first.until('it cannot take that place', () => /the name now belongs/.test(first.log))
   successor.start()
   await successor.settled()
   await first.until('it is refused again', () => /another key or data directory/.test(first.log))

@@ -6,6 +6,7 @@ import { createNodeKey, keyText, readCertificates } from '../../ops/enrolment/au
 import { type JoinToken, namesAuthority, parseJoinToken } from '../../ops/enrolment/join-token.ts'
 import type { Welcome } from '../../ops/enrolment/messages.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
+import { fetchStatusAsNode } from '../cluster-commands.ts'
 import { CommandError, EXIT, usageError } from '../command-error.ts'
 import type { Context } from '../context.ts'
 import { hostOf } from '../host-commands.ts'
@@ -49,6 +50,7 @@ export async function join(
     outcome = await enrol(host, contact, options.address ?? routed, options)
   } else {
     checkSameCluster(installed, token, options)
+    await checkStillMember(installed, member)
     outcome = await setUpAgain(host, installed, options)
   }
   reportNode(context, host, await waitUntilVoter(host, outcome, options.wait))
@@ -72,6 +74,14 @@ function checkSameCluster(config: Config, token: JoinToken, { edge = false }: Jo
     throw alreadyANode(config, 'did not make this token')
   const votes = config.join?.voter ?? true
   if (votes === edge) throw alreadyANode(config, `it joined ${votes ? 'without' : 'with'} --edge`)
+}
+
+/** Goes on without an answer: repeating the command must work while that member is down. */
+async function checkStillMember(config: Config, member: HostPort): Promise<void> {
+  const status = await fetchStatusAsNode(config, addressText(raftAddress(member)))
+  if (status?.ready && status.members.every(({ id }) => id !== config.nodeId)) {
+    throw alreadyANode(config, 'has removed it')
+  }
 }
 
 async function enrol(

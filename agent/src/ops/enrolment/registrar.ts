@@ -108,8 +108,10 @@ export class Registrar {
       node,
       authorities: readCertificates(config).authorities.map(String),
       certificate: applied.step === 'join' ? await this.#admit(node, applied, authority) : '',
+      // The new agent asks them in this order, and this node is known to run.
       members: members()
         .filter(({ address }) => address !== '')
+        .sort((a, b) => Number(b.id === config.nodeId) - Number(a.id === config.nodeId))
         .map(({ id, address, raftBind }) => ({ id, address, raftBind })),
       settings: sharedSettings(config),
     }
