@@ -237,8 +237,10 @@ t.test('a removed node does not renew, not even when its name is in use again', 
     code: 0,
   })
   await first.until('it cannot take that place', () => /the name now belongs/.test(first.log))
+  await first.stop()
   successor.start()
   await successor.settled()
+  first.start()
   await first.until('it is refused again', () => /another key or data directory/.test(first.log))
   t.equal(first.daysLeft, 100)
 })
