@@ -25,7 +25,10 @@ export function helpOfCommands(): CommandHelp[] {
     throw new Error('commands are only described here')
   }
   const io = { env: {}, stdin, stdout, stderr, interrupt: refuse }
-  return describe(createProgram(io, { version: '', startAgent: refuse }), 'raft-nginx')
+  return describe(
+    createProgram(io, { version: '', startAgent: refuse, startRelay: refuse }),
+    'raft-nginx',
+  )
 }
 
 function describe(command: Command, path: string): CommandHelp[] {
