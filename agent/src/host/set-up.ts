@@ -100,18 +100,21 @@ export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
   return { ...outcomeOf(done, notes), ...readiness, gateway: url }
 }
 
-/** Applies a new version, an edited agent.json or other settings. Does nothing on a host that was never set up. */
+/** Applies a new version, an edited agent.json or other settings. */
 export async function refreshHost(
   host: Host,
   request: Pick<SetUp, 'settings' | 'waitMs'>,
 ): Promise<Outcome> {
-  if (host.installed === null || !existsSync(host.places.config))
+  if (!existsSync(host.places.config))
     return outcomeOf(
       [],
       ['this host is not a node yet: run "raft-nginx init" or "raft-nginx join"'],
     )
+  // Installing the package must not take over an agent that the operator runs in another way.
+  if (host.installed === null && (request.settings?.listen ?? request.settings?.site) === undefined)
+    return outcomeOf([], [`to run ${host.places.config} as a service: raft-nginx host refresh --listen 8100`])
   // An upgrade must not bring back a node that the operator has turned off.
-  const staysStopped = hasGateway(host) && host.systemd.isTurnedOff(UNIT)
+  const staysStopped = host.installed !== null && hasGateway(host) && host.systemd.isTurnedOff(UNIT)
   return await setUpHost(host, { ...request, staysStopped })
 }
 

@@ -1,0 +1,128 @@
+/** Sets up and removes a node below a temporary root, with a real nginx. */
+
+import { chmodSync, chownSync, existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import t, { type Test } from 'tap'
+import { freePort, NGINX, Nginx, temporaryFolder } from '../../../njs/test/gateway/mock-cluster.ts'
+import { findJsModule } from '../../src/gateway/nginx-binary.ts'
+import { openHost } from '../../src/host/host.ts'
+import { checkPortIsFree, parseListen } from '../../src/host/own-server.ts'
+import { removeHost } from '../../src/host/removal.ts'
+import { refreshHost, setUpHost } from '../../src/host/set-up.ts'
+import type { GivenSettings } from '../../src/host/settings.ts'
+
+const nodes = [{ id: 'a', address: '127.0.0.1:9185', raft_bind: '127.0.0.1:9186' }]
+const IS_ROOT = process.getuid?.() === 0
+
+/** An nginx without conf.d and snippets, whose site is Latin-1 and belongs to another user. */
+async function createHost(t: Test, pidFile?: string) {
+  const root = temporaryFolder(t)
+  const folder = join(root, 'etc/nginx')
+  const port = await freePort()
+  const put = (name: string, text: string): string => {
+    mkdirSync(dirname(join(root, name)), { recursive: true })
+    writeFileSync(join(root, name), text, 'latin1')
+    return join(root, name)
+  }
+  const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(name => `${name}_temp_path ${root}/${name};`)
+  put('etc/nginx/nginx.conf', `load_module ${findJsModule(NGINX)}; ${IS_ROOT ? 'user root;' : ''}
+    pid ${pidFile ?? `${root}/pid`}; error_log ${put('etc/nginx/logs/error.log', '')}; events {}
+    http { access_log off; ${temporary.join(' ')} include conf.d/*.conf; include enabled*; }`)
+  const file = put('etc/nginx/shop', `# caf\xe9\r\nserver { listen 127.0.0.1:${port}; }`)
+  chmodSync(file, 0o640)
+  if (IS_ROOT) chownSync(file, 1234, 4321)
+  const site = join(folder, 'enabled')
+  symlinkSync('shop', site)
+  const open = () => openHost({ root, nginx: NGINX, dryRun: false, say: () => {} })
+  return {
+    ...{ root, folder, port, site, put },
+    setUp: (settings: GivenSettings) => setUpHost(open(), { config: JSON.stringify({ nodes }), settings }),
+    refresh: (settings: GivenSettings = {}) => refreshHost(open(), { settings }),
+    remove: () => removeHost(open(), { purge: false }),
+    read: (name: string) => readFileSync(join(folder, name), 'latin1'),
+  }
+}
+
+/** Names, owners, modes and bytes. */
+function snapshot(folder: string): string[] {
+  const names = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter(name => !name.startsWith('logs'))
+  return names.sort().map(name => {
+    const stats = lstatSync(join(folder, name))
+    const bytes = stats.isFile() ? readFileSync(join(folder, name), 'latin1') : ''
+    return `${name} ${stats.uid}:${stats.gid} ${stats.mode} ${bytes}`
+  })
+}
+
+t.test('nginx is reloaded only after a change, and is as before after the removal', async t => {
+  const { root, folder, port, site, put, setUp, refresh, remove, read } = await createHost(t)
+  const nginx = await Nginx.start(folder, port)
+  t.teardown(() => nginx.stop())
+  const before = snapshot(folder)
+  t.match(await refresh(), { changed: false, notes: [/not a node yet/] })
+  const first = await setUp({ site, writeRate: '77' })
+  t.match(first, { changed: true, gateway: null, notes: [/WARNING: ANYBODY.*tokens/] })
+  t.equal(first.steps.at(-1), 'reload nginx')
+  const installed = snapshot(folder)
+  t.equal((await refresh()).changed, false)
+  put('run/raft-nginx/reload-pending', '')
+  t.strictSame((await refresh()).steps, ['reload nginx'], 'after an interrupted run')
+  await t.rejects(checkPortIsFree(`127.0.0.1:${port}`), /the port is in use/)
+
+  const image = await createHost(t, join(root, 'pid'))
+  const { steps } = await image.setUp({ listen: 'off' })
+  t.notOk(steps.includes('reload nginx'), '--root leaves an nginx with the same pid file alone')
+
+  await remove()
+  t.strictSame(snapshot(folder), before)
+  t.equal((await remove()).changed, false)
+  await refresh()
+  t.strictSame(snapshot(folder), installed, 'the options outlive a removal')
+  put('etc/nginx/shop', `server { listen 127.0.0.1:${port}; }`)
+  await refresh()
+  t.notMatch(read('shop'), 'include', 'a line that the operator has deleted stays away')
+})
+
+t.test('by default the store has a private server of its own', async t => {
+  const { folder, setUp, refresh, read } = await createHost(t)
+  const before = snapshot(folder)
+  await t.rejects(setUp({ listen: '80; root /' }), /--listen "80; root \/": must be/)
+  await t.rejects(setUp({ writeMode: 'guess' }), /must be proxy or redirect/)
+  await t.rejects(setUp({ site: join(folder, 'none') }), /none: there is no such file/)
+  t.strictSame(snapshot(folder), before)
+  const outcome = await setUp({})
+  t.equal(outcome.gateway, 'http://127.0.0.1:8100')
+  t.notMatch(outcome.notes.join(), 'WARNING')
+  t.match(read('conf.d/raft-nginx-server.conf'), 'listen 127.0.0.1:8100;')
+  await refresh({ listen: 'off' })
+  t.notOk(existsSync(join(folder, 'conf.d/raft-nginx-server.conf')))
+  const addresses = { '10.1.2.3': '10.1.2.3:81', 'fd00::1': '[fd00::1]:81', '203.0.113.7': '127.0.0.1:81' }
+  for (const [node, listen] of Object.entries(addresses)) t.equal(await parseListen('81', node), listen)
+})
+
+t.test('nothing is removed while nginx needs it', async t => {
+  const { folder, put, setUp, remove } = await createHost(t)
+  await setUp({ listen: 'off' })
+  const script = put('usr/share/raft-nginx/njs/kv.js', 'export default {}')
+  const own = put('srv/own.js', "import kv from 'kv.js';\nexport default {}")
+  const needs: Record<string, RegExp> = {
+    [`js_import kv from "${script}";`]: /enabled-too: "js_import kv .* needs .*kv\.js/,
+    [`js_path ${dirname(script)}; js_import ${own};`]: /own\.js" needs .*kv\.js/,
+    'log_format mine $raft_leader;': /unknown "raft_leader" variable/,
+  }
+  for (const [text, reason] of Object.entries(needs)) {
+    put('etc/nginx/enabled-too', text)
+    const before = snapshot(folder)
+    await t.rejects(remove(), reason)
+    t.strictSame(snapshot(folder), before)
+  }
+  put('etc/nginx/enabled-too', `# js_import ${script};`)
+  t.equal((await remove()).changed, true)
+})
+
+t.test('an installation of version 1.0, which has no host.json, keeps its options', async t => {
+  const { root, site, setUp, refresh } = await createHost(t)
+  await setUp({ site, writeMode: 'redirect', writeRate: '0', structure: true })
+  const file = join(root, 'etc/raft-nginx/host.json')
+  rmSync(file)
+  t.strictSame((await refresh()).steps, [`write ${file}`])
+})
