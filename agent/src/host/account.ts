@@ -69,11 +69,12 @@ interface Folder {
 }
 
 export function folderStep(folder: string, { mode, owner, keeps }: Folder): Step {
+  let topmost = folder
   return {
     what: `create ${folder}`,
     holds: () => existsSync(folder),
     perform: () => {
-      mkdirSync(folder, { recursive: true })
+      topmost = mkdirSync(folder, { recursive: true }) ?? folder
       try {
         chmodSync(folder, mode)
         if (owner !== null) must('chown', [owner, folder])
@@ -84,8 +85,8 @@ export function folderStep(folder: string, { mode, owner, keeps }: Folder): Step
     },
     undo: () => {
       if (keeps && readdirSync(folder).length > 0) return `keep ${folder}, because it contains data`
-      rmSync(folder, { recursive: true, force: true })
-      return `remove ${folder}`
+      rmSync(topmost, { recursive: true, force: true })
+      return `remove ${topmost}`
     },
   }
 }

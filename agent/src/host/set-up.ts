@@ -112,7 +112,10 @@ export async function refreshHost(
     )
   // Installing the package must not take over an agent that the operator runs in another way.
   if (host.installed === null && (request.settings?.listen ?? request.settings?.site) === undefined)
-    return outcomeOf([], [`to run ${host.places.config} as a service: raft-nginx host refresh --listen 8100`])
+    return outcomeOf(
+      [],
+      [`to run ${host.places.config} as a service: raft-nginx host refresh --listen 8100`],
+    )
   // An upgrade must not bring back a node that the operator has turned off.
   const staysStopped = host.installed !== null && hasGateway(host) && host.systemd.isTurnedOff(UNIT)
   return await setUpHost(host, { ...request, staysStopped })

@@ -1,6 +1,17 @@
 /** Sets up and removes a node below a temporary root, with a real nginx. */
 
-import { chmodSync, chownSync, existsSync, lstatSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  chownSync,
+  existsSync,
+  lstatSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { freePort, NGINX, Nginx, temporaryFolder } from '../../../njs/test/gateway/mock-cluster.ts'
@@ -24,10 +35,15 @@ async function createHost(t: Test, pidFile?: string) {
     writeFileSync(join(root, name), text, 'latin1')
     return join(root, name)
   }
-  const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(name => `${name}_temp_path ${root}/${name};`)
-  put('etc/nginx/nginx.conf', `load_module ${findJsModule(NGINX)}; ${IS_ROOT ? 'user root;' : ''}
+  const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(
+    name => `${name}_temp_path ${root}/${name};`,
+  )
+  put(
+    'etc/nginx/nginx.conf',
+    `load_module ${findJsModule(NGINX)}; ${IS_ROOT ? 'user root;' : ''}
     pid ${pidFile ?? `${root}/pid`}; error_log ${put('etc/nginx/logs/error.log', '')}; events {}
-    http { access_log off; ${temporary.join(' ')} include conf.d/*.conf; include enabled*; }`)
+    http { access_log off; ${temporary.join(' ')} include conf.d/*.conf; include enabled*; }`,
+  )
   const file = put('etc/nginx/shop', `# caf\xe9\r\nserver { listen 127.0.0.1:${port}; }`)
   chmodSync(file, 0o640)
   if (IS_ROOT) chownSync(file, 1234, 4321)
@@ -36,7 +52,8 @@ async function createHost(t: Test, pidFile?: string) {
   const open = () => openHost({ root, nginx: NGINX, dryRun: false, say: () => {} })
   return {
     ...{ root, folder, port, site, put },
-    setUp: (settings: GivenSettings) => setUpHost(open(), { config: JSON.stringify({ nodes }), settings }),
+    setUp: (settings: GivenSettings) =>
+      setUpHost(open(), { config: JSON.stringify({ nodes }), settings }),
     refresh: (settings: GivenSettings = {}) => refreshHost(open(), { settings }),
     remove: () => removeHost(open(), { purge: false }),
     read: (name: string) => readFileSync(join(folder, name), 'latin1'),
@@ -45,7 +62,9 @@ async function createHost(t: Test, pidFile?: string) {
 
 /** Names, owners, modes and bytes. */
 function snapshot(folder: string): string[] {
-  const names = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter(name => !name.startsWith('logs'))
+  const names = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter(
+    name => !name.startsWith('logs'),
+  )
   return names.sort().map(name => {
     const stats = lstatSync(join(folder, name))
     const bytes = stats.isFile() ? readFileSync(join(folder, name), 'latin1') : ''
@@ -95,8 +114,13 @@ t.test('by default the store has a private server of its own', async t => {
   t.match(read('conf.d/raft-nginx-server.conf'), 'listen 127.0.0.1:8100;')
   await refresh({ listen: 'off' })
   t.notOk(existsSync(join(folder, 'conf.d/raft-nginx-server.conf')))
-  const addresses = { '10.1.2.3': '10.1.2.3:81', 'fd00::1': '[fd00::1]:81', '203.0.113.7': '127.0.0.1:81' }
-  for (const [node, listen] of Object.entries(addresses)) t.equal(await parseListen('81', node), listen)
+  const addresses = {
+    '10.1.2.3': '10.1.2.3:81',
+    'fd00::1': '[fd00::1]:81',
+    '203.0.113.7': '127.0.0.1:81',
+  }
+  for (const [node, listen] of Object.entries(addresses))
+    t.equal(await parseListen('81', node), listen)
 })
 
 t.test('nothing is removed while nginx needs it', async t => {

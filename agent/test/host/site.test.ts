@@ -24,8 +24,14 @@ t.test('the line goes into the server that serves, and leaves no trace', async t
     redirect: [`server { return 301 https://$host$request_uri; }\n${SHOP}`, 1],
     rewrite: [`server { rewrite ^(.*)$ https://$host$1 permanent; }\n${SHOP}`, 1],
     'catch-all': [`server { listen 80 default_server; return 444; } ${ADMIN}`, 1],
-    ACME: [`server { location /.well-known/ { root /a; } location / { return 308 /; } }\n${SHOP}`, 1],
-    'conditional redirect': ['server { if ($a) { return 301 /; } rewrite ^/old /new permanent; }', 0],
+    ACME: [
+      `server { location /.well-known/ { root /a; } location / { return 308 /; } }\n${SHOP}`,
+      1,
+    ],
+    'conditional redirect': [
+      'server { if ($a) { return 301 /; } rewrite ^/old /new permanent; }',
+      0,
+    ],
   }
   for (const [name, [text, server]] of Object.entries(files)) {
     const edited = withInclude(text)
@@ -41,7 +47,10 @@ t.test('one of several servers is chosen by name and port', async t => {
   const choices = { 'Shop.example': 1, 'www.shop.example:443': 1, ':8443': 2, 'admin.example': 2 }
   for (const [wanted, server] of Object.entries(choices))
     t.strictSame(including(withInclude(text, wanted)), [server], wanted)
-  t.throws(() => withInclude(text), /more than one .*--server-name.*\n.*redirects.*\n {2}line 2: server_name shop/)
+  t.throws(
+    () => withInclude(text),
+    /more than one .*--server-name.*\n.*redirects.*\n {2}line 2: server_name shop/,
+  )
   t.throws(() => withInclude(text, 'shop.example:80'), /none of its servers matches/)
   t.throws(() => withInclude('gzip on;'), /no server block/)
 })
