@@ -73,7 +73,7 @@ export function hasMemory(): boolean {
 }
 
 /** `NGINX_PROGRAM`, else the installed nginx. The PATH of ordinary users often lacks /usr/sbin. */
-function nginxProgram(): string {
+export function nginxProgram(): string {
   const { NGINX_PROGRAM: given } = process.env
   if (given) return given
   return existsSync('/usr/sbin/nginx') ? '/usr/sbin/nginx' : 'nginx'

@@ -4,7 +4,15 @@
  */
 
 import { spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { findJsModule, hasSharedDict } from '../../agent/src/gateway/nginx-binary.ts'
 import { messageOf } from '../../agent/src/lib/error-message.ts'
@@ -87,4 +95,16 @@ function scriptOf(staged: string, root: string): string {
   const libraries = folders.map(name => join(root, 'usr/lib', name)).join(':')
   const nginx = join(root, 'usr/sbin/nginx')
   return `#!/bin/sh\nexec ${join(root, loader)} --library-path ${libraries} ${nginx} "$@"\n`
+}
+
+/**
+ * For a binary upgrade nginx executes its first argument, which under a wrapper is a binary that needs another loader.
+ * @returns the program itself, or a copy of its wrapper in `folder` that passes its own name
+ */
+export function upgradableNginx(program: string, folder: string): string {
+  if (!program.endsWith(PROGRAM)) return program
+  const copy = join(folder, 'nginx-here')
+  const script = readFileSync(program, 'utf8').replace('--library-path', `--argv0 ${copy} $&`)
+  writeFileSync(copy, script, { mode: 0o755 })
+  return copy
 }

@@ -92,7 +92,7 @@ function requestsOf(port: number): MemberRequests {
   }
 }
 
-function base64(text: string): string {
+export function base64(text: string): string {
   return Buffer.from(text).toString('base64')
 }
 

@@ -34,11 +34,11 @@ export function writeDocs(run: Run, folder: string): void {
 }
 
 /** Replaces the text between the markers of a page. */
-export function withFigures(name: string, page: string, figures: string): string {
-  const begin = page.indexOf(BEGIN)
-  const end = page.indexOf(END)
-  if (begin < 0 || end < begin) throw new Error(`${name} has no lines ${BEGIN} and ${END}`)
-  return `${page.slice(0, begin + BEGIN.length)}\n\n${figures.trim()}\n\n${page.slice(end)}`
+export function withFigures(name: string, page: string, figures: string, marker = BEGIN): string {
+  const begin = page.indexOf(marker)
+  const end = page.indexOf(END, begin)
+  if (begin < 0 || end < begin) throw new Error(`${name} has no lines ${marker} and ${END}`)
+  return `${page.slice(0, begin + marker.length)}\n\n${figures.trim()}\n\n${page.slice(end)}`
 }
 
 function resultsText(run: Run): string {
@@ -57,6 +57,6 @@ function resultsText(run: Run): string {
 }
 
 /** Markdown joins lines that do not end with two spaces. */
-function lineBreaks(text: string): string {
+export function lineBreaks(text: string): string {
   return text.replaceAll('\n', '  \n')
 }

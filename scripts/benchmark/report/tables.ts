@@ -143,7 +143,7 @@ export function table(rows: readonly (readonly string[])[]): string {
   return lines.join('\n')
 }
 
-function thousands(value: number): string {
+export function thousands(value: number): string {
   return Math.round(value).toLocaleString('en-US')
 }
 

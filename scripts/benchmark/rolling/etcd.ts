@@ -1,0 +1,109 @@
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Cluster, Member } from '../cluster.ts'
+import { base64, type EtcdOptions, startEtcd } from '../peers/etcd.ts'
+import {
+  type Call,
+  type Fleet,
+  type FleetOptions,
+  type Host,
+  PREFIX,
+  type StoreApi,
+} from './fleet.ts'
+import { Nginx } from './nginx.ts'
+
+interface WatchLine {
+  readonly result?: { readonly events?: readonly { kv: { value: string; mod_revision: string } }[] }
+}
+
+const post = (path: string, body: object): Call => ({
+  method: 'POST',
+  path,
+  body: JSON.stringify(body),
+})
+
+/** etcd's JSON gateway. Its serializable read is both the local and the stale one. */
+const API: StoreApi = {
+  write: (key, value) => post('/v3/kv/put', { key: base64(key), value: base64(value) }),
+  read: (key, kind) =>
+    post('/v3/kv/range', { key: base64(key), serializable: kind !== 'linearizable read' }),
+  blockingQuery: null,
+  watch(after) {
+    const range = { key: base64(PREFIX), range_end: base64(`${PREFIX}~`) }
+    return post('/v3/watch', {
+      create_request: { ...range, start_revision: after === 0 ? 0 : after + 1 },
+    })
+  },
+  changesIn(line) {
+    const { events = [] } = (JSON.parse(line || '{}') as WatchLine).result ?? {}
+    const last = events.at(-1)
+    if (last === undefined) return null
+    return { position: Number(last.kv.mod_revision), values: events.map(({ kv }) => kv.value) }
+  },
+}
+
+/** Three members of etcd with default settings, each behind an nginx. */
+export async function startEtcdFleet(
+  { directory, basePort, nginx, teardown }: FleetOptions,
+  etcd: Pick<EtcdOptions, 'program' | 'env'>,
+): Promise<Fleet> {
+  const cluster = await startEtcd({ ...etcd, directory, basePort: basePort + 10, nodes: 3 })
+  teardown(() => cluster.stop())
+  const members = cluster.members()
+  const hosts = members.map((member, at) => {
+    const prefix = join(directory, `nginx${at}`)
+    for (const folder of ['run', 'logs']) mkdirSync(join(prefix, folder), { recursive: true })
+    writeFileSync(join(prefix, 'nginx.conf'), nginxConfig(basePort + at, member, members))
+    return hostOf(cluster, member, new Nginx(nginx, prefix, basePort + at))
+  })
+  teardown(() => Promise.all(hosts.map(host => host.nginx.stop())))
+  for (const host of hosts) await host.nginx.start()
+  const leader = async () => hosts[members.indexOf(await cluster.leader())] as Host
+  return { name: 'etcd', api: API, hosts, leader, upgrade: null }
+}
+
+function hostOf(cluster: Cluster, member: Member, nginx: Nginx): Host {
+  return {
+    nginx,
+    stopMember: signal => member.end(signal),
+    stopHelpers: async () => {},
+    start() {
+      member.startAgain()
+      return cluster.ready()
+    },
+    freeze: () => process.kill(member.pid, 'SIGSTOP'),
+  }
+}
+
+/** nginx prefers its own member. It repeats a failed read or watch at another one, and a write that it could not send. */
+function nginxConfig(port: number, own: Member, members: readonly Member[]): string {
+  const servers = members.map(
+    each => `server 127.0.0.1:${each.port} max_fails=0${each === own ? '' : ' backup'};`,
+  )
+  const folders = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map(
+    name => `${name}_temp_path run/${name};`,
+  )
+  return `worker_processes auto;
+worker_shutdown_timeout 30s;
+pid run/nginx.pid;
+error_log logs/error.log;
+events { worker_connections 4096; }
+http {
+  access_log off;
+  ${folders.join(' ')}
+  upstream etcd { ${servers.join(' ')} keepalive 64; }
+  server {
+    listen 127.0.0.1:${port};
+    proxy_http_version 1.1;
+    proxy_set_header Connection "";
+    proxy_connect_timeout 500ms;
+    proxy_buffering off;
+    location = /v3/kv/put { proxy_pass http://etcd; }
+    location / {
+      proxy_next_upstream error timeout http_500 http_503 non_idempotent;
+      proxy_pass http://etcd;
+    }
+  }
+}
+`
+}
