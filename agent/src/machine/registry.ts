@@ -5,10 +5,8 @@ import { BUILT_IN_MACHINES } from './built-in-names.ts'
 import type { ChangeFeed } from './kv/change-feed.ts'
 import { KvStateMachine } from './kv/kv-state-machine.ts'
 import type { KvAnswer, KvQuery } from './kv/query.ts'
-import { LevelStateMachine } from './level/level-state-machine.ts'
 import type { PlugInAnswer, PlugInPlace, Routes } from './plugin/api.ts'
 import { asStateMachine, createPlugIn, importModule } from './plugin/module.ts'
-import { SqlStateMachine } from './sql/sql-state-machine.ts'
 import type { StateMachine } from './state-machine.ts'
 
 /** The state machine of this node. */
@@ -42,11 +40,14 @@ const BUILT_IN: Readonly<Record<(typeof BUILT_IN_MACHINES)[number], Create>> = {
     const machine = new KvStateMachine({ file })
     return { kind: 'keys', name: 'sqlite-kv', machine, changes: machine.changes }
   },
-  sql: place => {
+  // Loaded only where they are used, so that other agents start sooner.
+  sql: async place => {
+    const { SqlStateMachine } = await import('./sql/sql-state-machine.ts')
     const machine = new SqlStateMachine(place)
     return { kind: 'plug-in', name: machine.name, machine, routes: machine.routes }
   },
-  'level-kv': place => {
+  'level-kv': async place => {
+    const { LevelStateMachine } = await import('./level/level-state-machine.ts')
     const machine = new LevelStateMachine(place)
     return { kind: 'plug-in', name: machine.name, machine, routes: machine.routes }
   },

@@ -143,14 +143,27 @@ function readChange(reader: ByteReader, modifyIndex: number): Change {
     throw new DecodeError(`unknown kind of change ${kind} in the change feed`)
   }
   const [value, createIndex] = [reader.bytes(), reader.f64()]
-  const common = { value, createIndex, modifyIndex }
+  // No spreading: it is ten times slower, and a start decodes the whole feed.
   if (kind === CHANGE_KIND.simple) {
-    const row = { ...common, lockIndex: 0, flags: 0n, session: '', contentType: '' }
+    const row = {
+      value,
+      createIndex,
+      modifyIndex,
+      lockIndex: 0,
+      flags: 0n,
+      session: '',
+      contentType: '',
+    }
     return { key, value, flags: 0n, row }
   }
   const lockIndex = reader.f64()
   const [flags, session, contentType] = [readFlags(reader), readText(reader), readText(reader)]
-  return { key, value, flags, row: { ...common, lockIndex, flags, session, contentType } }
+  return {
+    key,
+    value,
+    flags,
+    row: { value, createIndex, modifyIndex, lockIndex, flags, session, contentType },
+  }
 }
 
 function readFastSetChange(reader: ByteReader, modifyIndex: number, isLocked: boolean): Change {

@@ -15,7 +15,7 @@ const DECODED_SEGMENTS = 2
 export interface RecentChanges {
   /** `entries` contain every change after this index */
   readonly since: number
-  readonly entries: readonly EntryChanges[]
+  readonly entries: Iterable<EntryChanges>
 }
 
 export interface EncodedRecentChanges {

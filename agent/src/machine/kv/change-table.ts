@@ -59,13 +59,12 @@ export class ChangeTable {
   load(applied: number): void {
     const table = this.#db.prepare('SELECT 1 FROM sqlite_schema WHERE name = ?')
     this.#statements = table.get('kv_changes') === undefined ? null : prepare(this.#db)
-    const saved = this.#read(applied)
-    this.#feed.reset(applied, saved ?? undefined)
+    this.#stale = !this.#fillFeed(applied)
+    if (this.#stale) this.#feed.reset(applied)
     this.#savedIndex = applied
     this.#savedBytes = this.#feed.publishedBytes
     this.#since = this.#feed.since
     this.#unsavedUpTo = this.#since
-    this.#stale = saved === null
   }
 
   /** Size of the changes that were published since the last `save`. */
@@ -100,6 +99,18 @@ export class ChangeTable {
     return this.#statements
   }
 
+  /** False if the table is of no use. The feed may then hold a part of it, of which no listener was told. */
+  #fillFeed(applied: number): boolean {
+    try {
+      const saved = this.#read(applied)
+      if (saved !== null) this.#feed.reset(applied, saved)
+      return saved !== null
+    } catch (error) {
+      if (error instanceof DecodeError) return false
+      throw error
+    }
+  }
+
   /**
    * Returns null if the table does not belong to the state, for example because an earlier version
    * wrote to the database after the table was saved.
@@ -107,17 +118,10 @@ export class ChangeTable {
   #read(applied: number): RecentChanges | null {
     const [range, ...rows] = this.#statements?.all.all() ?? []
     if (range?.upto !== RANGE_ROW) return applied === 0 ? { since: 0, entries: [] } : null
-    try {
-      const reader = new ByteReader(range.body)
-      const [since, savedIndex] = [reader.f64(), reader.f64()]
-      if (savedIndex !== applied || since > savedIndex) return null
-      const entries = rows.flatMap(({ body }) => decodeEntryChanges(body))
-      requireAscending(entries, applied)
-      return { since, entries: entries.filter(({ index }) => index > since) }
-    } catch (error) {
-      if (error instanceof DecodeError) return null
-      throw error
-    }
+    const reader = new ByteReader(range.body)
+    const [since, savedIndex] = [reader.f64(), reader.f64()]
+    if (savedIndex !== applied || since > savedIndex) return null
+    return { since, entries: entriesOf(rows, since, applied) }
   }
 }
 
@@ -129,12 +133,23 @@ function prepare(db: Database): Statements {
   }
 }
 
-function requireAscending(entries: readonly EntryChanges[], applied: number): void {
+/** Decodes one row at a time, so that the objects are collected young. @throws DecodeError */
+function* entriesOf(
+  rows: readonly ChangesRow[],
+  since: number,
+  applied: number,
+): Iterable<EntryChanges> {
   let last = 0
-  for (const { index } of entries) {
-    if (index <= last || index > applied) {
-      throw new DecodeError(`changes of entry ${index} after entry ${last}, ${applied} is applied`)
+  for (const { body } of rows) {
+    for (const entry of decodeEntryChanges(body)) {
+      const { index } = entry
+      if (index <= last || index > applied) {
+        throw new DecodeError(
+          `changes of entry ${index} after entry ${last}, ${applied} is applied`,
+        )
+      }
+      last = index
+      if (index > since) yield entry
     }
-    last = index
   }
 }
