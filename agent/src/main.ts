@@ -8,6 +8,7 @@
  * 3. the forwarder, on which nginx sends writes to the leader, and the HTTP API (`http/`)
  * 4. the copy of keys in nginx's shared memory (`gateway/cache/`)
  * 5. with the setting `join`: requests to the agents of the cluster to add this node
+ * 6. if a relay serves nginx meanwhile: the socket for nginx, once the node has caught up (`main/catch-up.ts`)
  *
  * On SIGTERM and SIGINT a leader first lets another node take over. Then the agent answers the requests that it has, while
  * gateways send new ones elsewhere (`http/shutdown.ts`). The node stops last, because those requests need it.
@@ -22,6 +23,7 @@ import { collectDefaultMetrics } from 'prom-client'
 import type { Config } from './config/config.ts'
 import { startHttp } from './http/server.ts'
 import { type AgentContext, type AgentNode, startNode } from './main/agent-node.ts'
+import { catchUp, hasRelay } from './main/catch-up.ts'
 import { startEnrolment } from './main/enrolment.ts'
 import { createPeerConnections, publishMembers, startForwarding } from './main/peer-connections.ts'
 import { configFromCommandLine, errorMessage, plannedCrash, version } from './main/process.ts'
@@ -77,11 +79,12 @@ async function runAgent(
   collectDefaultMetrics()
   const forwarder = await startForwarding(config, peers, node)
   const enrolment = startEnrolment(config, context, agent)
+  const lateSocket = (await hasRelay(config)) ? config.server.socket : null
   const http = await startHttp({
     ...agent.http,
     node: withLowDiskGuard(config, agent.http.node, { clock, logger }),
     forwardsWrites: forwarder !== null,
-    server: config.server,
+    server: lateSocket === null ? config.server : { ...config.server, socket: null },
     limits: config.limits,
     version,
     log: logger,
@@ -119,6 +122,9 @@ async function runAgent(
     await Promise.race([cacheFiller?.stop(), deadline])
     await node.stop()
   })
+  if (lateSocket === null) return
+  await catchUp(() => node.status())
+  await http.openSocket(lateSocket)
 }
 
 function logServing(

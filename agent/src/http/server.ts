@@ -97,6 +97,8 @@ export interface HttpOptions {
 export interface HttpServer {
   /** the TCP port that it listens on */
   readonly port: number
+  /** Listens on a unix socket too, like `server.socket` but later. */
+  openSocket(path: string): Promise<void>
   /** Serves a connection whose other end has authenticated as the agent of `peer`. */
   acceptPeer(socket: Socket, peer: NodeId): void
   /**
@@ -141,16 +143,19 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
     listeners.push({ server, fastPath })
     return server
   }
+  const openSocket = async (path: string): Promise<void> => {
+    await clearSocketPath(path)
+    if (closing()) return
+    await open({ path })
+    await chmod(path, server.socketMode)
+  }
   try {
     if (typeof backup?.directory === 'string') await removeLeftoverCopies(backup.directory)
     const tcp = await open(listenOptions(server.listen))
-    if (server.socket !== null) {
-      await clearSocketPath(server.socket)
-      await open({ path: server.socket })
-      await chmod(server.socket, server.socketMode)
-    }
+    if (server.socket !== null) await openSocket(server.socket)
     return {
       port: (tcp.address() as AddressInfo).port,
+      openSocket,
       acceptPeer(socket, peer) {
         if (closing()) {
           socket.destroy()

@@ -1,36 +1,34 @@
-/** Tables for slicing-by-8: `tables[k][b]` is the checksum of byte `b` followed by `k` zero bytes. */
-const tables: readonly Uint32Array[] = makeTables()
+/** Bytes that one step of the fast loop takes. */
+const STEP_BYTES = 16
+/** For shorter input, creating a `DataView` costs more than it saves. */
+const LONG_BYTES = 64
 
-function makeTables(): Uint32Array[] {
-  const first = new Uint32Array(256)
-  for (let byte = 0; byte < 256; byte++) {
+/** For slicing-by-16: `TABLE[0x100 * k + b]` is the checksum of byte `b` followed by `k` zero bytes. */
+const TABLE = makeTable()
+
+function makeTable(): Int32Array {
+  const table = new Int32Array(0x100 * STEP_BYTES)
+  for (let byte = 0; byte < 0x100; byte++) {
     let crc = byte
     for (let bit = 0; bit < 8; bit++) crc = crc & 1 ? (crc >>> 1) ^ 0x82f63b78 : crc >>> 1
-    first[byte] = crc >>> 0
+    table[byte] = crc
   }
-  const all = [first]
-  for (let slice = 1; slice < 8; slice++) {
-    const previous = all[slice - 1] as Uint32Array
-    const table = new Uint32Array(256)
-    for (let byte = 0; byte < 256; byte++) {
-      const crc = previous[byte] as number
-      table[byte] = (crc >>> 8) ^ (first[crc & 0xff] as number)
-    }
-    all.push(table)
+  for (let at = 0x100; at < table.length; at++) {
+    const crc = table[at - 0x100] as number
+    table[at] = (crc >>> 8) ^ (table[crc & 0xff] as number)
   }
-  return all
+  return table
 }
 
-const [t0, t1, t2, t3, t4, t5, t6, t7] = tables as unknown as readonly [
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-  Uint32Array,
-]
+/** The checksum of four bytes, little-endian, followed by `zeros` zero bytes. */
+function ofWord(table: Int32Array, word: number, zeros: number): number {
+  return (
+    (table[0x100 * (zeros + 3) + (word & 0xff)] as number) ^
+    (table[0x100 * (zeros + 2) + ((word >>> 8) & 0xff)] as number) ^
+    (table[0x100 * (zeros + 1) + ((word >>> 16) & 0xff)] as number) ^
+    (table[0x100 * zeros + (word >>> 24)] as number)
+  )
+}
 
 /**
  * CRC-32C (Castagnoli, RFC 3720 appendix B.4), which detects every burst of up to 32 changed bits.
@@ -39,25 +37,20 @@ const [t0, t1, t2, t3, t4, t5, t6, t7] = tables as unknown as readonly [
  * @param end last byte, exclusive
  */
 export function crc32c(bytes: Uint8Array, start = 0, end = bytes.length): number {
+  const table = TABLE
+  // Signed 32-bit arithmetic: V8 would allocate a heap number per step for unsigned values.
   let crc = -1
   let at = start
-  // Signed 32-bit arithmetic, inlined: V8 would allocate a heap number per step for unsigned values.
-  for (; at + 8 <= end; at += 8) {
-    crc ^=
-      (bytes[at] as number) |
-      ((bytes[at + 1] as number) << 8) |
-      ((bytes[at + 2] as number) << 16) |
-      ((bytes[at + 3] as number) << 24)
-    crc =
-      (t7[crc & 0xff] as number) ^
-      (t6[(crc >>> 8) & 0xff] as number) ^
-      (t5[(crc >>> 16) & 0xff] as number) ^
-      (t4[crc >>> 24] as number) ^
-      (t3[bytes[at + 4] as number] as number) ^
-      (t2[bytes[at + 5] as number] as number) ^
-      (t1[bytes[at + 6] as number] as number) ^
-      (t0[bytes[at + 7] as number] as number)
+  if (end - start >= LONG_BYTES && end <= bytes.length) {
+    const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+    for (; at + STEP_BYTES <= end; at += STEP_BYTES) {
+      crc =
+        ofWord(table, view.getInt32(at + 12, true), 0) ^
+        ofWord(table, view.getInt32(at + 8, true), 4) ^
+        ofWord(table, view.getInt32(at + 4, true), 8) ^
+        ofWord(table, view.getInt32(at, true) ^ crc, 12)
+    }
   }
-  for (; at < end; at++) crc = (crc >>> 8) ^ (t0[(crc ^ (bytes[at] as number)) & 0xff] as number)
+  for (; at < end; at++) crc = (crc >>> 8) ^ (table[(crc ^ (bytes[at] as number)) & 0xff] as number)
   return ~crc >>> 0
 }

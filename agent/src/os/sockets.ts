@@ -70,7 +70,7 @@ export async function clearSocketPath(path: string): Promise<void> {
   await unlink(path).catch(nullIfMissing)
 }
 
-function hasListener(path: string): Promise<boolean> {
+export function hasListener(path: string): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const probe = connect(path)
     probe.on('connect', () => {

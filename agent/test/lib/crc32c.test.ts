@@ -18,3 +18,17 @@ t.test('the checksum of a range equals that of a copy, at every length and offse
     }
   }
 })
+
+t.test('long input has the checksum that a division bit by bit gives', async t => {
+  const all = Uint8Array.from({ length: 300 }, (_, i) => i * i + 37 * i).subarray(3)
+  let crc = -1
+  const expected = Array.from(all.subarray(2), byte => {
+    crc ^= byte
+    for (let bit = 0; bit < 8; bit++) crc = (crc >>> 1) ^ (crc & 1 ? 0x82f63b78 : 0)
+    return ~crc >>> 0
+  })
+  t.strictSame(
+    expected.map((_, last) => crc32c(all, 2, 3 + last)),
+    expected,
+  )
+})

@@ -22,7 +22,7 @@ export async function send(
   })
   if (response.statusCode === 200) return response
   const problem = await text(response)
-  const reason = /"(?:code|error)":"([^"]+)"|<title>\d+ ([^<]+)/.exec(problem)
+  const reason = /"(?:code|message)": ?"([^",]+)|<title>\d+ ([^<]+)/.exec(problem)
   throw new Error(
     `${response.statusCode} ${(reason?.[1] ?? reason?.[2] ?? problem).trim().slice(0, 60)}`,
   )

@@ -24,6 +24,7 @@ const post = (path: string, body: object): Call => ({
 
 /** etcd's JSON gateway. Its serializable read is both the local and the stale one. */
 const API: StoreApi = {
+  hasOnceOnlyWrites: false,
   write: (key, value) => post('/v3/kv/put', { key: base64(key), value: base64(value) }),
   read: (key, kind) =>
     post('/v3/kv/range', { key: base64(key), serializable: kind !== 'linearizable read' }),

@@ -21,7 +21,8 @@ export const PREFIX = 'rolling-'
 
 /** The HTTP API of a store. */
 export interface StoreApi {
-  /** @param once with an `Idempotency-Key`, if the store has such a thing */
+  readonly hasOnceOnlyWrites: boolean
+  /** @param once with an `Idempotency-Key` */
   write(key: string, value: string, once: boolean): Call
   read(key: string, kind: ReadKind): Call
   /** Null: the store has no blocking queries. */

@@ -20,6 +20,7 @@ import { Nginx } from './nginx.ts'
 const READS = { read: '', 'linearizable read': '?consistent', 'stale read': '?stale' }
 
 const API: StoreApi = {
+  hasOnceOnlyWrites: true,
   write: (key, value, once) => ({
     method: 'POST',
     path: '/key',

@@ -138,7 +138,8 @@ class Traffic {
   }
 
   async #measure(number: number, dueAt: number): Promise<void> {
-    const kind = MIX[number % MIX.length] as Kind
+    const next = MIX[number % MIX.length] as Kind
+    const kind = next === 'once-only write' && !this.#api.hasOnceOnlyWrites ? 'write' : next
     this.#requests++
     await this.#ask(kind, number).catch(error => this.#count(kind, messageOf(error)))
     this.#waitsMs.push(performance.now() - dueAt)
