@@ -24,9 +24,14 @@ export async function runProgram(
     return await main()
   } catch (error) {
     const isUsage = error instanceof UsageError
-    console.error(`${name}: ${messageOf(error)}${isUsage ? '; see --help' : ''}`)
+    console.error(`${name}: ${sentenceOf(error)}${isUsage ? '; see --help' : ''}`)
     return isUsage ? 2 : 1
   }
+}
+
+/** Node's "ENOENT: no such file or directory, open 'x'" becomes "x: no such file or directory". */
+function sentenceOf(error: unknown): string {
+  return messageOf(error).replace(/^E[A-Z]+: ([^,]+), \w+ '([^']+)'$/, '$2: $1')
 }
 
 /** @throws UsageError */

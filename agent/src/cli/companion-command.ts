@@ -114,9 +114,9 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
     onCrashPoint: plannedCrash(crashPlan),
     onChange: () => {
       const { state, index, tried, error } = configSync.report()
-      const line = `${state}: index ${tried ?? '-'}, running ${index ?? 'none'}`
-      if (error) context.stderr.write(withPriority('error', `companion: ${line}: ${error}\n`))
-      else log(line)
+      const reason = error ? `: ${error}` : ''
+      const line = `companion: ${state}: index ${tried ?? '-'}, running ${index ?? 'none'}${reason}\n`
+      context.stderr.write(error && state !== 'pending' ? withPriority('warning', line) : line)
       changes.notify()
     },
   })

@@ -2,6 +2,7 @@
 
 import { lookup } from 'node:dns/promises'
 import { BlockList, createServer, isIP, isIPv6 } from 'node:net'
+import { networkInterfaces } from 'node:os'
 import { parseAddress } from '../gateway/render/input.ts'
 import { bracketed } from '../gateway/render/render.ts'
 import { codeOf } from '../os/files.ts'
@@ -29,6 +30,12 @@ export function isPrivate(address: string): boolean {
   return networks.check(address, familyOf(address))
 }
 
+/** Behind NAT, the node's address is not. */
+function isOfThisHost(address: string): boolean {
+  const own = Object.values(networkInterfaces()).flat()
+  return address.startsWith('127.') || own.some(each => each?.address === address)
+}
+
 /** @param nodeHost IP address or name by which the other nodes reach this one */
 export async function defaultListen(
   nodeHost: string,
@@ -36,7 +43,7 @@ export async function defaultListen(
 ): Promise<string> {
   const found = await lookup(nodeHost, { all: true }).catch(() => [])
   const addresses = found.map(({ address }) => address).sort((a, b) => isIP(a) - isIP(b))
-  return `${bracketed(addresses.find(isPrivate) ?? '127.0.0.1')}:${port}`
+  return `${bracketed(addresses.filter(isOfThisHost).find(isPrivate) ?? '127.0.0.1')}:${port}`
 }
 
 /**

@@ -92,8 +92,8 @@ WantedBy=multi-user.target
 
 function confinedLines({ run }: Places): string {
   return `User=${USER}
-# Reads the certificates again.
-ExecReload=/bin/kill -HUP $MAINPID
+# Reads the certificates again. A minimal system has no /bin/kill.
+ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
 Restart=on-failure
 RestartSec=1
 # The process limits its own shutdown to less than this.
@@ -111,6 +111,8 @@ ReadWritePaths=${quoted(run)}`
 function companionLines({ config }: Places): string {
   return `# If the cluster requires tokens: RAFT_NGINX_TOKEN=…, readable by root only.
 EnvironmentFile=-${join(dirname(config), 'companion.env')}
+# SIGTERM must not reach a running "nginx -t": its release would count as rejected.
+KillMode=mixed
 Restart=always
 RestartSec=2`
 }

@@ -8,10 +8,15 @@ t.test('in a fresh clone, --help of every script installs nothing and exits with
   const clone = t.testdir()
   const folder = join(clone, 'scripts')
   cpSync(join(ROOT, 'scripts'), folder, { recursive: true })
-  const scripts = readdirSync(folder).filter(name => !name.endsWith('.ts') && !name.endsWith('.json') && statSync(join(folder, name)).isFile())
+  const scripts = readdirSync(folder).filter(
+    name =>
+      !name.endsWith('.ts') && !name.endsWith('.json') && statSync(join(folder, name)).isFile(),
+  )
   t.ok(scripts.includes('install'))
   for (const name of scripts) {
-    const { status, stdout, stderr } = spawnSync(join(folder, name), ['--help'], { encoding: 'utf8' })
+    const { status, stdout, stderr } = spawnSync(join(folder, name), ['--help'], {
+      encoding: 'utf8',
+    })
     t.strictSame({ status, stderr }, { status: 0, stderr: '' }, name)
     t.match(stdout, /^usage: /im)
   }

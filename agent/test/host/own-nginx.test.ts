@@ -17,7 +17,7 @@ import t, { type Test } from 'tap'
 import { freePort, NGINX, Nginx, temporaryFolder } from '../../../njs/test/gateway/mock-cluster.ts'
 import { findJsModule } from '../../src/gateway/nginx-binary.ts'
 import { openHost } from '../../src/host/host.ts'
-import { checkPortIsFree, parseListen } from '../../src/host/own-server.ts'
+import { checkPortIsFree, isPrivate, parseListen } from '../../src/host/own-server.ts'
 import { removeHost } from '../../src/host/removal.ts'
 import { refreshHost, setUpHost } from '../../src/host/set-up.ts'
 import type { GivenSettings } from '../../src/host/settings.ts'
@@ -114,9 +114,13 @@ t.test('by default the store has a private server of its own', async t => {
   t.match(read('conf.d/raft-nginx-server.conf'), 'listen 127.0.0.1:8100;')
   await refresh({ listen: 'off' })
   t.notOk(existsSync(join(folder, 'conf.d/raft-nginx-server.conf')))
+  t.strictSame(['172.31.0.1', 'fd00::1', '172.32.0.1', '0.0.0.0', '::'].filter(isPrivate), [
+    '172.31.0.1',
+    'fd00::1',
+  ])
   const addresses = {
-    '10.1.2.3': '10.1.2.3:81',
-    'fd00::1': '[fd00::1]:81',
+    '127.1.2.3': '127.1.2.3:81',
+    'fd12:3456::789': '127.0.0.1:81',
     '203.0.113.7': '127.0.0.1:81',
   }
   for (const [node, listen] of Object.entries(addresses))
