@@ -59,6 +59,11 @@ export function findJsModule(binary: string): string | null {
   return null
 }
 
+/** Names of the optional HTTP modules that are built into this binary: `sub` for `--with-http_sub_module`. */
+export function optionalModules(binary: string): string[] {
+  return runNginx(binary, ['-V']).text.match(/(?<=--with-http_)\w+(?=_module(?!=))/g) ?? []
+}
+
 /** Whether this nginx supports `js_shared_dict_zone`. Tests a configuration that contains nothing else. */
 export function hasSharedDict(binary: string, jsModule: string | null): boolean {
   const folder = mkdtempSync(path.join(tmpdir(), 'raft-nginx-probe-'))

@@ -9,7 +9,13 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { messageWithCauses } from '../lib/error-message.ts'
 import { codeOf } from '../os/files.ts'
 import { entryFile, PACKAGE_ROOT } from '../os/package-files.ts'
-import { findJsModule, hasSharedDict, type NginxResult, runNginx } from './nginx-binary.ts'
+import {
+  findJsModule,
+  hasSharedDict,
+  type NginxResult,
+  optionalModules,
+  runNginx,
+} from './nginx-binary.ts'
 import {
   type CommandLine,
   type MemberFile,
@@ -133,6 +139,7 @@ async function inputFrom(line: CommandLine, binary: string): Promise<RenderInput
     engine,
     bundle,
     jsModule,
+    modules: optionalModules(binary),
     user: workerUser(line),
     workers: line.workers === 'auto' ? 'auto' : Number(line.workers),
     writeRate: writeRateOf(line['write-rate'] ?? (isDropIn ? '1000' : '0')),

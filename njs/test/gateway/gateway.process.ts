@@ -9,10 +9,12 @@ import t from 'tap'
 import { attacks } from './attacks.ts'
 import { bodies } from './bodies.ts'
 import { forwarding } from './forwarding.ts'
+import { inherited } from './inherited.ts'
 import { keys } from './keys.ts'
 import { paths } from './paths.ts'
 import { reloads } from './reload.ts'
 import { rendering } from './rendering.ts'
+import { repeats } from './repeats.ts'
 import { writes } from './writes.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
@@ -26,5 +28,7 @@ bodies(t)
 paths(t)
 attacks(t)
 forwarding(t)
+repeats(t)
+inherited(t)
 reloads(t)
 rendering(t)

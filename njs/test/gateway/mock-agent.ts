@@ -71,6 +71,8 @@ export class MockAgent {
   statusRequests = 0
   status: AgentStatus
   behaviour: Behaviour = answerApplied
+  /** answers nothing, not even who leads */
+  hangs = false
   readonly port: number
   readonly #socket: string
   #servers: http.Server[]
@@ -126,12 +128,23 @@ export class MockAgent {
     })
   }
 
+  /** Answers the relay's questions about this agent and its leader; false for other requests. */
+  #answersRelay(target: string, response: http.ServerResponse): boolean {
+    if (target !== '/readyz?noleader' && target !== '/v1/status/leader') return false
+    const { me, leader, term } = this.status
+    if (leader !== null) response.setHeader('X-Raft-Leader', leader.id)
+    response.writeHead(200, { 'X-Raft-Node': me.id, 'X-Raft-Term': term, 'X-Raft-Index': 1 })
+    response.end(JSON.stringify(leader?.http ?? ''))
+    return true
+  }
+
   #answer(
     request: http.IncomingMessage,
     body: Buffer,
     { via, response }: { via: Via; response: http.ServerResponse },
   ): void {
     const target = request.url ?? ''
+    if (this.hangs || (via === 'port' && this.#answersRelay(target, response))) return
     if (target === '/status?brief=1') {
       this.statusRequests += 1
       response.setHeader('Content-Type', 'application/json')

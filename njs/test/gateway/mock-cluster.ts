@@ -7,7 +7,12 @@ import net from 'node:net'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { pino } from 'pino'
+import { plainLink } from '../../../agent/src/gateway/relay/agent-link.ts'
+import { startRelay } from '../../../agent/src/gateway/relay/relay-server.ts'
 import { main } from '../../../agent/src/gateway/render-main.ts'
+import { relaySocketPath } from '../../../agent/src/os/sockets.ts'
+import { asNodeId } from '../../../agent/src/raft/types.ts'
 import { MockAgent } from './mock-agent.ts'
 
 /** nginx of this host, or one of another Debian release (scripts/lib/matrix.ts). */
@@ -82,6 +87,27 @@ export async function startMockCluster(t: TestScope, ...args: string[]): Promise
   return { folder, port, nginx, localAgent, agent1, agent2, setLeader, requestCount, render }
 }
 
+/** Starts a real relay beside nginx. @param known the members that it knows at first */
+export async function startRelayOf(
+  t: TestScope,
+  { folder, agent1, agent2 }: MockCluster,
+  known = [agent1, agent2],
+): Promise<void> {
+  const relay = await startRelay({
+    path: relaySocketPath(path.join(folder, 'node0.sock')),
+    mode: 0o600,
+    logger: pino({ level: 'silent' }),
+    linkTo: plainLink,
+    members: async () =>
+      known.map(({ status, address }) => ({
+        id: asNodeId(status.me.id),
+        address,
+        raftBind: address,
+      })),
+  })
+  t.teardown(() => relay.close())
+}
+
 export function leaderStatus(agent: MockAgent): {
   id: string
   http: string
@@ -143,6 +169,8 @@ export class Nginx {
 
   /** Resolves when the last old worker has exited. */
   async reload(): Promise<void> {
+    // nginx listens before it has started them.
+    await until('workers run', () => this.workers().length > 0)
     const before = this.workers()
     this.#master.kill('SIGHUP')
     await until('old workers ended', () => {

@@ -1,5 +1,5 @@
 /**
- * What a reload of nginx guarantees:
+ * What a reload or a binary upgrade (USR2) of nginx guarantees:
  * - listening sockets stay open, and running requests are completed;
  * - idle keepalive connections are closed, and so are new ones that an old worker had accepted;
  * - a request that is sent while its connection closes gets a reset and no answer. It has reached no agent, so it is
@@ -7,9 +7,12 @@
  *   to send again, also a write.
  */
 
+import { execFileSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
 import http from 'node:http'
 import type { Test } from 'tap'
-import { type MockCluster, startMockCluster, until } from './mock-cluster.ts'
+import { commandLine } from '../../../scripts/lib/processes.ts'
+import { type MockCluster, NGINX, startMockCluster, until } from './mock-cluster.ts'
 
 const RELOADS = 3
 const CLIENTS = 8
@@ -24,23 +27,30 @@ interface Sent {
 export function reloads(t: Test): void {
   t.test('during three reloads under load every request is answered or safe to repeat', async t => {
     const cluster = await startMockCluster(t)
-    cluster.localAgent.behaviour = cluster.agent1.behaviour = (arrival, response) => {
-      // Different delays, so that some requests are always in progress.
-      setTimeout(() => response.end(arrival.target), arrival.target.length % 7)
-    }
-    const log: Sent[] = []
-    const load = { stopped: false }
-    const clients = Array.from({ length: CLIENTS }, (_, at) => client(cluster, load, { at, log }))
-    for (let reload = 0; reload < RELOADS; reload++) {
-      const before = log.length
-      await until('200 requests have been answered', () => log.length > before + 200)
-      await cluster.nginx.reload()
-    }
-    const before = log.length
-    await until('200 more requests have been answered', () => log.length > before + 200)
-    load.stopped = true
-    await Promise.all(clients)
-    judge(t, cluster, log)
+    await underLoad(t, cluster, () => cluster.nginx.reload())
+  })
+
+  const skip = process.env.GATEWAY_TEST_NGINX
+    ? 'this nginx cannot execute itself without its loader'
+    : false
+  t.test('the same holds during three binary upgrades', { skip }, async t => {
+    const cluster = await startMockCluster(t)
+    await cluster.nginx.stop()
+    await underLoad(t, cluster, await startDaemon(t, cluster.nginx.prefix))
+  })
+
+  t.test('a write that waits for a leader outlives a reload', async t => {
+    const cluster = await startMockCluster(t, '--agent-wait', '60000')
+    const { localAgent, nginx } = cluster
+    await cluster.agent1.stop()
+    const waiting = once(cluster, { method: 'POST', path: '/key', agent: false })
+    await until('the write waits', () => localAgent.statusRequests > 2)
+    const reloaded = nginx.reload()
+    const isEnding = (pid: number) => commandLine(pid).includes('shutting down')
+    await until('its worker is told to end', () => nginx.workers().some(isEnding))
+    cluster.setLeader(cluster.agent2)
+    t.equal((await waiting).status, 200)
+    await reloaded
   })
 
   t.test('a reload applies newly rendered files', async t => {
@@ -52,6 +62,68 @@ export function reloads(t: Test): void {
       )
     })
   })
+}
+
+async function underLoad(
+  t: Test,
+  cluster: MockCluster,
+  replaceWorkers: () => Promise<void>,
+): Promise<void> {
+  cluster.localAgent.behaviour = cluster.agent1.behaviour = (arrival, response) => {
+    // Different delays, so that some requests are always in progress.
+    setTimeout(() => response.end(arrival.target), arrival.target.length % 7)
+  }
+  const log: Sent[] = []
+  const load = { stopped: false }
+  const clients = Array.from({ length: CLIENTS }, (_, at) => client(cluster, load, { at, log }))
+  const goesOn = (from = log.length) => until('200 more answers', () => log.length > from + 200)
+  try {
+    for (let reload = 0; reload < RELOADS; reload++) {
+      await goesOn()
+      await replaceWorkers()
+    }
+    await goesOn()
+  } finally {
+    load.stopped = true
+    await Promise.all(clients)
+  }
+  judge(t, cluster, log)
+}
+
+/** Starts nginx as a daemon, since it ignores USR2 while its parent runs. @returns upgrades its binary */
+async function startDaemon(t: Test, prefix: string): Promise<() => Promise<void>> {
+  const masters = new Set<number>()
+  const nextMaster = () =>
+    until('a new master runs', () => {
+      const pid = pidIn(`${prefix}/run/nginx.pid`)
+      const isNew = pid > 0 && !masters.has(pid)
+      if (isNew) masters.add(pid)
+      return isNew
+    })
+  const end = async (pid: number, signal: NodeJS.Signals) => {
+    process.kill(pid, signal)
+    await until('the master has ended', () => commandLine(pid) === '')
+    masters.delete(pid)
+  }
+  t.teardown(() => Promise.all([...masters].map(pid => end(pid, 'SIGTERM'))))
+  execFileSync(NGINX, ['-p', prefix, '-c', 'nginx.conf'], { stdio: 'ignore' })
+  await nextMaster()
+  return async () => {
+    const [old] = masters
+    if (old === undefined) throw new Error('nginx does not run')
+    process.kill(old, 'SIGUSR2')
+    await nextMaster()
+    await end(old, 'SIGQUIT')
+  }
+}
+
+/** 0 while nginx replaces the file. */
+function pidIn(file: string): number {
+  try {
+    return Number(readFileSync(file, 'utf8'))
+  } catch {
+    return 0
+  }
 }
 
 function judge(t: Test, cluster: MockCluster, log: readonly Sent[]): void {

@@ -29,6 +29,8 @@ export interface RenderOptions {
   readonly bundle: string
   /** path of `ngx_http_js_module.so`; null: built into nginx, or already loaded */
   readonly jsModule: string | null
+  /** optional HTTP modules that are built into nginx, such as `sub` */
+  readonly modules: readonly string[]
   /** user of the workers; null: nginx is not started by root, so it cannot change the user */
   readonly user: string | null
   readonly workers: number | 'auto'

@@ -37,6 +37,7 @@ export const DEFAULTS = {
   agentWaitMs: 7_000,
   accessLog: false,
   pageOrigins: [],
+  modules: [],
   resolvers: [],
   resolveIpv6: false,
   addresses: new Map<string, string>(),
@@ -47,6 +48,12 @@ export const DEFAULTS = {
 /** Bundles in the directory of edge.js: one receives the agent's batches, the other records acknowledged writes. */
 const FILL_BUNDLE = 'edge-fill.js'
 const WROTE_BUNDLE = 'edge-wrote.js'
+
+/** Optional modules that edit bodies. They have no switch, so they are limited to a content type that no answer has. */
+const BODY_FILTERS_OFF = new Map([
+  ['sub', 'sub_filter_types application/x-none;'],
+  ['addition', 'addition_types application/x-none;'],
+])
 
 /** Templates that are needed only for edge reads. */
 const EDGE_ONLY = /(?:^|\/)edge-[^/]*$/
@@ -100,6 +107,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ],
     ['pages', [...new Set(options.pageOrigins)].map(pageRule).join('\n    ')],
     ['quiet', `error_log ${options.errorLog} alert;`],
+    ['body_filters', options.modules.flatMap(name => BODY_FILTERS_OFF.get(name) ?? []).join('\n')],
     ['write_mode', options.writeMode],
     ['agent_wait', String(options.agentWaitMs)],
     ['forward_timeout', `${options.forwardTimeoutMs}ms`],
@@ -232,5 +240,5 @@ function limitZoneOf(options: RenderOptions): string {
 
 function limitOf(options: RenderOptions): string {
   if (options.writeRate === null) return '# no limit per client: rendered without --write-rate'
-  return `limit_req zone=raft_writes burst=${2 * options.writeRate} nodelay; limit_req_status 429; limit_req_log_level info;`
+  return `limit_req zone=raft_writes burst=${2 * options.writeRate} nodelay; limit_req_dry_run off; limit_req_status 429; limit_req_log_level info;`
 }

@@ -1,0 +1,93 @@
+/** Which requests nginx and the relay send a second time, and which they never do. */
+
+import type { Test } from 'tap'
+import { MISDIRECTED } from '../../../agent/src/os/sockets.ts'
+import { answerApplied, answerNotLeader, type Behaviour, closeUnanswered } from './mock-agent.ts'
+import { type MockCluster, startMockCluster, startRelayOf } from './mock-cluster.ts'
+import { type RawAnswer, request, send } from './raw-client.ts'
+
+const KEY = 'Idempotency-Key: one'
+
+/** The last behaviour stays. */
+function inTurn(...behaviours: Behaviour[]): Behaviour {
+  return (...args) => (behaviours.length > 1 ? behaviours.shift() : behaviours[0])?.(...args)
+}
+
+const answerOverloaded: Behaviour = (_, response) => response.writeHead(503).end('overloaded')
+const answerStopping: Behaviour = (_, response) => response.socket?.end(MISDIRECTED)
+
+function post({ port }: MockCluster, target: string, ...headers: string[]): Promise<RawAnswer> {
+  return send(port, `${request('POST', target, 'Content-Length: 2', ...headers)}{}`)
+}
+
+async function checkWrites(t: Test, cluster: MockCluster): Promise<void> {
+  const outcome = async (behaviour: Behaviour, ...headers: string[]) => {
+    cluster.agent1.behaviour = behaviour
+    const before = cluster.requestCount()
+    const { status } = await post(cluster, '/key', ...headers)
+    return { status, sent: cluster.requestCount() - before }
+  }
+  t.same(await outcome(inTurn(closeUnanswered, answerApplied)), { status: 504, sent: 1 })
+  t.same(await outcome(inTurn(closeUnanswered, answerApplied), KEY), { status: 200, sent: 2 })
+  t.same(await outcome(inTurn(answerStopping, answerApplied)), { status: 200, sent: 2 })
+  t.equal((await outcome(answerOverloaded, KEY)).status, 503)
+  for (const refusal of [answerOverloaded, answerNotLeader]) {
+    const { status } = await outcome(inTurn(closeUnanswered, refusal), KEY, 'Prefer: wait=1')
+    t.equal(status, 504, 'a write that may have been applied is never reported as not applied')
+  }
+}
+
+export function repeats(t: Test): void {
+  t.test('a write is repeated if it was refused or has an Idempotency-Key', async t => {
+    await checkWrites(t, await startMockCluster(t))
+  })
+
+  t.test('the same holds through the relay', async t => {
+    const cluster = await startMockCluster(t)
+    await startRelayOf(t, cluster)
+    await cluster.localAgent.stop()
+    await checkWrites(t, cluster)
+    t.ok(cluster.agent1.requests.every(({ headers }) => headers['x-raft-hop'] === '1'))
+  })
+
+  t.test('the relay finds a leader that it does not know, and leaves one that hangs', async t => {
+    const cluster = await startMockCluster(t)
+    const { localAgent, agent1, agent2 } = cluster
+    await startRelayOf(t, cluster, [agent2])
+    await localAgent.stop()
+    agent1.behaviour = () => {
+      agent1.hangs = true
+      cluster.setLeader(agent2)
+    }
+    t.equal((await post(cluster, '/key', KEY)).status, 200)
+    t.strictSame([agent1.requests.length, agent2.requests.length], [1, 1])
+  })
+
+  t.test('a read that a stopping agent refuses is repeated as it was', async t => {
+    const cluster = await startMockCluster(t)
+    const { localAgent, port } = cluster
+    const index = 'X-Raft-Min-Index: 7'
+    for (const target of ['/key/a%2Fb', '/v1/kv/a?index=1', '/v1/watch?prefix=a']) {
+      localAgent.behaviour = inTurn(answerStopping, closeUnanswered, answerApplied)
+      t.equal((await send(port, request('GET', target, index))).status, 200, target)
+      t.hasStrict(localAgent.requests.at(-1), { target, headers: { 'x-raft-min-index': '7' } })
+    }
+    localAgent.behaviour = inTurn(answerStopping, answerApplied)
+    t.equal((await post(cluster, '/fsm/sql/query')).status, 200)
+    t.hasStrict(localAgent.requests.at(-1), { method: 'POST', body: Buffer.from('{}') })
+    localAgent.behaviour = answerStopping
+    for (const target of ['/key/a', '/readyz']) {
+      t.match(await send(port, request('GET', target)), { status: 503, body: /AGENT_DOWN/ })
+    }
+  })
+
+  t.test('with Prefer: wait=0 nginx does not wait for its agent', async t => {
+    // Longer than `send` waits.
+    const cluster = await startMockCluster(t, '--agent-wait', '60000')
+    await cluster.localAgent.stop()
+    for (const method of ['GET', 'DELETE']) {
+      const impatient = request(method, '/key/a', 'Prefer: respond-async, wait=0')
+      t.equal((await send(cluster.port, impatient)).status, 503, method)
+    }
+  })
+}
