@@ -51,7 +51,7 @@ export function prepareRelay(settings: RelaySettings, logger: Logger): PreparedR
     settings,
     files: [file, ...credentialPaths(peers)],
     async start() {
-      const members = () => membersOf(settings)
+      const members = memberSource(settings)
       const relay = await startRelay({ path, mode, logger, linkTo, members })
       logger.info({ socket: path, peers: peers?.kind ?? 'unproven' }, 'standing by')
       return relay
@@ -74,10 +74,13 @@ function credentialPaths(peers: Config['peers']): readonly string[] {
 }
 
 /** The configuration may list nodes that were removed since. It may also know better where a member has moved. */
-async function membersOf({ memberFile, nodes }: RelaySettings): Promise<readonly KnownMember[]> {
-  const listed = await readMemberFile(memberFile)
-  if (listed === null) return nodes
-  return [...listed, ...nodes.filter(node => listed.some(({ id }) => id === node.id))]
+function memberSource({ memberFile, nodes }: RelaySettings): () => Promise<readonly KnownMember[]> {
+  let listed: readonly KnownMember[] = nodes
+  return async () => {
+    // The last list outlives the loss of the agent's disk.
+    listed = (await readMemberFile(memberFile)) ?? listed
+    return [...listed, ...nodes.filter(node => listed.some(({ id }) => id === node.id))]
+  }
 }
 
 function peerLink(member: KnownMember, connector: TlsConnector, logger: Logger): AgentLink {

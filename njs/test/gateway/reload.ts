@@ -95,14 +95,14 @@ async function startDaemon(t: Test, prefix: string): Promise<() => Promise<void>
   const masters = new Set<number>()
   const nextMaster = () =>
     until('a new master runs', () => {
-      const pid = pidIn(`${prefix}/run/nginx.pid`)
+      const pid = Number(textOf(`${prefix}/run/nginx.pid`))
       const isNew = pid > 0 && !masters.has(pid)
       if (isNew) masters.add(pid)
       return isNew
     })
   const end = async (pid: number, signal: NodeJS.Signals) => {
     process.kill(pid, signal)
-    await until('the master has ended', () => commandLine(pid) === '')
+    await until('the master has ended', () => hasEnded(pid))
     masters.delete(pid)
   }
   t.teardown(() => Promise.all([...masters].map(pid => end(pid, 'SIGTERM'))))
@@ -117,12 +117,17 @@ async function startDaemon(t: Test, prefix: string): Promise<() => Promise<void>
   }
 }
 
-/** 0 while nginx replaces the file. */
-function pidIn(file: string): number {
+/** Gone, or a zombie: its children have a new parent by then. */
+function hasEnded(pid: number): boolean {
+  return !/^State:\s+[^ZX\s]/m.test(textOf(`/proc/${pid}/status`))
+}
+
+/** Empty if there is no such file. */
+function textOf(file: string): string {
   try {
-    return Number(readFileSync(file, 'utf8'))
+    return readFileSync(file, 'utf8')
   } catch {
-    return 0
+    return ''
   }
 }
 

@@ -7,6 +7,7 @@
  */
 
 import { EventEmitter, once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { AgentLink } from './agent-link.ts'
 import { MemberAgent, type Report } from './member-agent.ts'
 import type { KnownMember } from './member-file.ts'
@@ -20,6 +21,8 @@ export interface AgentFinderOptions {
 /** Interval of probes while there are requests, and while one of them waits for an agent. */
 const PROBE_MS = 250
 const URGENT_PROBE_MS = 20
+/** Interval at which an idle relay reads the list of members. */
+const LIST_MS = 10_000
 
 export class AgentFinder {
   readonly #options: AgentFinderOptions
@@ -27,14 +30,16 @@ export class AgentFinder {
   readonly #agents = new Map<string, MemberAgent>()
   readonly #events = new EventEmitter().setMaxListeners(0)
   readonly #ticks = setInterval(() => this.#watchRequests(), PROBE_MS)
+  readonly #listings = setInterval(() => void this.#listMembers(), LIST_MS)
   #wakeUp: NodeJS.Timeout | null = null
   /** a leader that another agent has named: it may have joined while the agent on this host was away */
   #namedLeader: KnownMember | null = null
   #listed: Promise<void> = Promise.resolve()
-  #listedAt = Number.NEGATIVE_INFINITY
+  #listAgainAt = 0
 
   constructor(options: AgentFinderOptions) {
     this.#options = options
+    void this.#listMembers()
   }
 
   /** Null if no agent can take the request within that time; at once if all of them refuse connections. */
@@ -59,6 +64,7 @@ export class AgentFinder {
 
   close(): void {
     clearInterval(this.#ticks)
+    clearInterval(this.#listings)
     for (const agent of this.#all()) agent.close()
   }
 
@@ -114,11 +120,15 @@ export class AgentFinder {
     for (const agent of this.#all()) if (agent.isSilent) agent.abandonRequests()
   }
 
+  /** The list is on the agent's disk. If that hangs, requests go on with the members that are known. */
   #listMembers(): Promise<void> {
-    if (performance.now() - this.#listedAt >= PROBE_MS) {
-      this.#listedAt = performance.now()
-      this.#listed = this.#options.members().then(members => this.#setMembers(members))
-    }
+    if (performance.now() < this.#listAgainAt) return this.#listed
+    this.#listAgainAt = Number.POSITIVE_INFINITY
+    const listing = this.#options.members().then(members => {
+      this.#setMembers(members)
+      this.#listAgainAt = performance.now() + PROBE_MS
+    })
+    this.#listed = this.#agents.size === 0 ? listing : Promise.race([listing, sleep(PROBE_MS)])
     return this.#listed
   }
 
