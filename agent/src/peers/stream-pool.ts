@@ -156,7 +156,7 @@ export class StreamPool {
       cancelTimeout()
       const reason = describeError(error)
       if (this.#loggedErrors.get(peer) !== reason) {
-        log('warn', `cannot forward writes to ${peer}: ${reason}`)
+        log('warn', `cannot forward requests to ${peer}: ${reason}`)
       }
       this.#loggedErrors.set(peer, reason)
       callbacks.onFailed()

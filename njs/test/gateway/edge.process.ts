@@ -9,6 +9,8 @@ await withEdgeNginx('edge reads', async t => {
   const { edgeReads } = await import('./edge-reads.ts')
   const { edgeFailures } = await import('./edge-failures.ts')
   const { edgeAgent } = await import('./edge-agent.ts')
+  const { inheritedByEdgeReads } = await import('./inherited.ts')
+  inheritedByEdgeReads(t)
   edgeAgent(t)
   edgeReads(t)
   edgeFailures(t)

@@ -5,6 +5,7 @@ import path from 'node:path'
 import type { Test } from 'tap'
 import { answerNotLeader, closeUnanswered } from './mock-agent.ts'
 import { type MockCluster, startMockCluster, startRelayOf, until } from './mock-cluster.ts'
+import { startMockEdgeCluster } from './mock-edge-cluster.ts'
 import { request, send } from './raw-client.ts'
 
 function directives(folder: string): string {
@@ -102,5 +103,18 @@ export function inherited(t: Test): void {
       t.equal((await send(cluster.port, request(method, '/key/a'))).status, 403, method)
     }
     t.equal(cluster.requestCount(), 0)
+  })
+}
+
+export function inheritedByEdgeReads(t: Test): void {
+  t.test('directives in http {} neither stop the copy nor change its answers', async t => {
+    const cluster = await startMockEdgeCluster(t)
+    const rules = 'satisfy any; allow 127.0.0.1; deny all; auth_request /v1/cluster;'
+    await inherit(cluster, directives(cluster.folder) + rules)
+    cluster.store.write(['a', 'node'])
+    await cluster.untilCached()
+    const { body, headers } = await cluster.read('a')
+    t.equal(body, '{"a":"node"}')
+    t.notOk(headers.has('expires'))
   })
 }

@@ -130,6 +130,7 @@ export class MockAgent {
 
   /** Answers the relay's questions about this agent and its leader; false for other requests. */
   #answersRelay(target: string, response: http.ServerResponse): boolean {
+    if (response.req.method !== 'GET') return false
     if (target !== '/readyz?noleader' && target !== '/v1/status/leader') return false
     const { me, leader, term } = this.status
     if (leader !== null) response.setHeader('X-Raft-Leader', leader.id)

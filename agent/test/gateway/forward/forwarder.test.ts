@@ -119,7 +119,7 @@ t.test(
     client.sendRequest('/key', 'x')
     t.equal(status(await client.answer()), 421)
     await until(() => client.closed, 'the connection is closed')
-    t.match(strange.log, [/cannot forward writes to node1: .*secret/])
+    t.match(strange.log, [/cannot forward requests to node1: .*secret/])
     t.equal(far.arrived.length, 0)
     const near = await startForwarderHost(t, SECRET, far.port)
     const lost = near.connect()
