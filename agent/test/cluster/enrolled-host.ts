@@ -34,9 +34,13 @@ export class EnrolledHost {
   configureNginx(http: string): void {
     const { nginx } = this.places
     const main = `load_module ${findJsModule(SYSTEM_NGINX)}; pid ${this.#root}/nginx.pid; error_log stderr; events {}`
+    // `nginx -t` changes the owner of these directories, so they must not be the system's.
+    const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
+      .map(name => `${name}_temp_path ${this.#root}/nginx.${name};`)
+      .join(' ')
     writeFileSync(
       join(nginx, 'nginx.conf'),
-      `${main}\nhttp { access_log off; ${http}\ninclude ${nginx}/conf.d/*.conf; }\n`,
+      `${main}\nhttp { access_log off; ${temporary} ${http}\ninclude ${nginx}/conf.d/*.conf; }\n`,
     )
   }
 
@@ -56,10 +60,10 @@ export class EnrolledHost {
     return join(this.places.config, '../tls', name)
   }
 
-  /** The names of all files, except the one that `nginx -t` creates. */
+  /** The names of all files, except those that `nginx -t` creates. */
   files(): readonly string[] {
     return readdirSync(this.#root, { recursive: true, encoding: 'utf8' })
-      .filter(name => name !== 'nginx.pid')
+      .filter(name => !name.startsWith('nginx.'))
       .sort()
   }
 

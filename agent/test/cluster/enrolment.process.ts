@@ -1,6 +1,6 @@
 /** `init`, `join` and the renewal of certificates, with real agents. The tests are the life of one cluster, in order. */
 import { createPrivateKey } from 'node:crypto'
-import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { appendFileSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
@@ -40,7 +40,7 @@ function authority(): Authority {
   return found
 }
 
-/** Restarts agents with certificates that end in so many days. */
+/** Restarts agents with certificates that end in so many days, each in one file with its key. */
 async function restartWith(daysLeft: number, ...hosts: readonly EnrolledHost[]): Promise<void> {
   await Promise.all(hosts.map(host => host.stop()))
   for (const host of hosts) {
@@ -55,6 +55,7 @@ async function restartWith(daysLeft: number, ...hosts: readonly EnrolledHost[]):
       host.tls('node.pem'),
       await certify(authority(), subject, Date.now() + (daysLeft - 365) * DAY_MS),
     )
+    appendFileSync(host.tls('node.pem'), readFileSync(host.tls('node.key')))
     host.start()
   }
 }
@@ -171,6 +172,7 @@ t.test('without the first host, a host joins and certificates are renewed', asyn
   await restartWith(200, replica, second)
   for (const host of [replica, second]) {
     await host.until('it has renewed', () => host.daysLeft === 365)
+    t.match(readFileSync(host.tls('node.pem'), 'utf8'), 'PRIVATE KEY', 'the rest of the file stays')
     t.ok(host.certificate.checkHost('gw.example') && host.certificate.checkIP('fd00::1'))
   }
 })

@@ -31,6 +31,7 @@ const POLL_MS = 250
 const CHECK_MS = 3_600_000
 const RETRY_MS_MAX = 60_000
 const ANSWER_MS = 5_000
+const FIRST_CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/
 
 const pemAnswer = z.object({ pem: z.string() })
 
@@ -101,7 +102,8 @@ async function renewIfDue(options: UpkeepOptions): Promise<void> {
   const pem = (await maySignItself(options))
     ? check(await registrar.renew(request))
     : await askVoters({ ...options, send: onAnyPort }, RENEWAL_PATH, request, check)
-  await replaceDurably(files.cert, pem)
+  // The file may also hold intermediate certificates, or the private key.
+  await replaceDurably(files.cert, own.cert.replace(FIRST_CERTIFICATE, pem.trimEnd()))
   options.reload()
   const expires = new Date(endOf(new X509Certificate(pem)))
   log.info({ expires }, 'renewed the certificate of this node')
