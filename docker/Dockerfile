@@ -1,4 +1,4 @@
-# One image with both parts of a node: the nginx gateway and its agent.
+# One image with all parts of a node: the nginx gateway, its agent and the relay.
 #   docker build -f docker/Dockerfile -t raft-nginx:1.1.0 .
 
 # Another Debian-based image works if its packages include Node 20 or later and, for edge reads, njs 0.8 or later.
@@ -10,18 +10,14 @@ RUN apt-get update \
 WORKDIR /src
 # Compiles the SQLite driver against the headers of Debian's nodejs. This layer is rebuilt only when these files change.
 COPY package.json package-lock.json .npmrc ./
-RUN npm_config_nodedir=/usr npm ci
+RUN npm ci --ignore-scripts && npm_config_nodedir=/usr npm rebuild better-sqlite3
 COPY agent agent
 COPY njs njs
 COPY scripts scripts
-RUN npx tsc -b agent && npx tsx scripts/build-njs.ts && npm prune --omit=dev
-# Removes the driver's sources and all type declarations and source maps, then checks that the driver still loads.
-RUN cd node_modules \
- && mv better-sqlite3/build/Release/better_sqlite3.node /tmp/ \
- && rm -rf better-sqlite3/build better-sqlite3/deps better-sqlite3/src \
- && install -D -t better-sqlite3/build/Release /tmp/better_sqlite3.node \
- && find . ../agent/dist -type f \( -name '*.ts' -o -name '*.cts' -o -name '*.mts' -o -name '*.map' -o -name '*.tsbuildinfo' \) -delete \
- && node -e "new (require('better-sqlite3'))(':memory:').close()"
+COPY nginx nginx
+COPY LICENSE ./
+# The same files as in the Debian package.
+RUN npm run bundle && npx tsx scripts/package.ts --tree /opt/raft-nginx
 
 FROM $BASE
 # `nginx -t` opens its built-in log file before it reads the configuration, so every user must be able to write to that
@@ -38,14 +34,11 @@ RUN apt-get update \
  && install -d -o raft-nginx -g raft-nginx /var/lib/raft-nginx/data /run/raft-nginx \
  && install -d -m 0700 -o raft-nginx -g raft-nginx /var/lib/raft-nginx/secret
 WORKDIR /opt/raft-nginx
-COPY --from=build /src/node_modules node_modules
-COPY --from=build /src/package.json ./
-COPY --from=build /src/agent/dist agent/dist
-COPY --from=build /src/build build
-COPY nginx nginx
+COPY --from=build /opt/raft-nginx ./
 # The path from which nginx/examples and your own configuration import the scripts.
 RUN install -d /usr/share/raft-nginx /etc/raft-nginx/sites \
- && ln -s /opt/raft-nginx/build/njs /opt/raft-nginx/nginx/examples /usr/share/raft-nginx/
+ && ln -s /opt/raft-nginx/build/njs /opt/raft-nginx/nginx/examples /usr/share/raft-nginx/ \
+ && ln -s /opt/raft-nginx/agent/dist/cli/raft-nginx.js /usr/local/bin/raft-nginx
 COPY docker/agent.json /etc/raft-nginx/agent.json
 COPY docker/entrypoint docker/healthcheck /usr/local/libexec/raft-nginx/
 # Neither nginx nor the agent needs root. A numeric user lets Kubernetes verify that (runAsNonRoot).
