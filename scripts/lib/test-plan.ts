@@ -36,7 +36,8 @@ const GATEWAY = 'njs/test/gateway/'
  * Simulations use all cores, benchmarks measure, and fault runs must not see faults caused by load, nor must databases
  * lose their leases. HashiCorp's tests take ports of their own choice.
  */
-const ALONE = /\b(?:seeds|bench|nemesis|upgrade|consul-programs|consul-go-client)\.process\.ts$/
+const ALONE =
+  /\b(?:seeds|bench|nemesis|upgrade|three-hosts|consul-programs|consul-go-client)\.process\.ts$/
 const FOLDERS = ['agent/test', 'njs/test']
 /** Beside the checkout, where it exists: data that the released version stored, and a program that reads it back. */
 const RELEASED = join(ROOT, '../shared/released/open.sh')

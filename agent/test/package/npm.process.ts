@@ -1,0 +1,53 @@
+/** `npm pack` of sources that were never built, then `npm install -g` of the file. */
+
+import { execFileSync } from 'node:child_process'
+import { cpSync, existsSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { ROOT } from '../../../scripts/lib/layout.ts'
+import { VERSION } from '../../src/os/package-files.ts'
+import { temporaryDirectory } from '../cluster/harness.ts'
+import { tryInstalledProgram } from './installed-program.ts'
+
+const DRIVER = 'node_modules/better-sqlite3/build/Release/better_sqlite3.node'
+const SOURCES = [
+  'package.json',
+  'package-lock.json',
+  '.gitignore',
+  'agent',
+  'nginx',
+  'njs',
+  'scripts',
+]
+const TIMEOUT_MS = 600_000
+
+t.setTimeout(TIMEOUT_MS)
+
+function output(cwd: string, program: string, ...args: string[]): string {
+  const env = { ...process.env, npm_config_prefer_offline: 'true', npm_config_audit: 'false' }
+  return execFileSync(program, args, { cwd, env, encoding: 'utf8', stdio: 'pipe' }).trim()
+}
+
+t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, async t => {
+  const [clone, prefix] = [temporaryDirectory(t), temporaryDirectory(t)]
+  const filter = (path: string): boolean => path !== join(ROOT, 'agent/dist')
+  for (const name of SOURCES)
+    cpSync(join(ROOT, name), join(clone, name), { recursive: true, filter })
+  output(clone, 'npm', 'pack')
+  // Without scripts, which could compile SQLite for minutes. The binary of this checkout stands in.
+  const file = join(clone, `raft-nginx-${VERSION}.tgz`)
+  output(prefix, 'npm', 'install', '-g', '--ignore-scripts', '--prefix', prefix, file)
+  const root = join(prefix, 'lib/node_modules/raft-nginx')
+  cpSync(join(ROOT, DRIVER), join(root, DRIVER))
+
+  t.equal(output(prefix, join(prefix, 'bin/raft-nginx'), '--version'), VERSION)
+  const script =
+    "import('raft-nginx/machine').then(module => console.log(typeof module.Divergence))"
+  t.equal(
+    output(join(prefix, 'lib'), process.execPath, '-e', script),
+    'function',
+    'raft-nginx/machine',
+  )
+  t.ok(existsSync(join(root, 'agent/dist/machine/author.d.ts')), 'with its types')
+  await tryInstalledProgram(t, root)
+})

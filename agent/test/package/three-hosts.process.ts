@@ -1,0 +1,234 @@
+/**
+ * The life of the Debian package on three hosts with systemd: the commands of deploy.md as they stand there, an upgrade
+ * under load, removal and purge. Needs root.
+ */
+
+import { readFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import t, { type Test } from 'tap'
+import { ROOT } from '../../../scripts/lib/layout.ts'
+import { Hosts } from '../../../scripts/net/hosts.ts'
+import { inside, isInside, whyNoMachine } from '../../../scripts/net/inside.ts'
+import { makeBootableRoot, SystemdHost } from '../../../scripts/net/systemd-host.ts'
+import { isNodeSelfContained } from '../../../scripts/packaging/node-binary.ts'
+import { messageOf } from '../../src/lib/error-message.ts'
+import { VERSION } from '../../src/os/package-files.ts'
+import { Client } from '../cluster/client.ts'
+import { temporaryDirectory, until } from '../cluster/harness.ts'
+import { buildPackage, NO_DEBIAN_TOOLS } from './build.ts'
+import { startTraffic } from './traffic.ts'
+
+type Three = readonly [SystemdHost, SystemdHost, SystemdHost]
+
+const timeout = 600_000
+const NEWER = `${VERSION}+next`
+const GATEWAYS = [1, 2, 3].map(number => `http://10.0.0.${number}:8100`)
+const NGINX_FILES = `find /etc/nginx -printf '%p %y %u:%g %m %l\\n' -type f -exec sha256sum {} + | sort`
+const OWN_FILE = '/etc/nginx/conf.d/own.conf'
+const PROCESS_IDS = 'systemctl show --value -p MainPID raft-nginx raft-nginx-relay'
+
+t.setTimeout(timeout)
+
+if (isInside()) {
+  t.test('the package on three hosts', { timeout }, t => tryPackage(t, String(process.argv[2])))
+} else {
+  const root = await prepareMachine().catch(error => skip(t, error))
+  if (root !== undefined) {
+    process.exitCode = await inside('machine', [
+      process.execPath,
+      ...process.execArgv,
+      import.meta.filename,
+      root,
+    ])
+  }
+}
+
+function skip(t: Test, reason: unknown): undefined {
+  t.pass('not run', { skip: messageOf(reason).replaceAll('\n', ' ') })
+}
+
+/** @returns the root file system of the hosts @throws Error if this machine cannot simulate them */
+async function prepareMachine(): Promise<string> {
+  const obstacle = NO_DEBIAN_TOOLS || (await whyNoMachine())
+  if (obstacle !== null) throw new Error(obstacle)
+  if (isNodeSelfContained()) return makeBootableRoot([])
+  if (
+    process.execPath === '/usr/bin/node' &&
+    /trixie/.test(readFileSync('/etc/os-release', 'utf8'))
+  ) {
+    return makeBootableRoot(['nodejs'])
+  }
+  throw new Error("this Node.js can neither be included in the package, nor is it Debian 13's")
+}
+
+async function tryPackage(t: Test, root: string): Promise<void> {
+  const hosts = await boot(t, root).catch(error => skip(t, error))
+  if (hosts === undefined) return
+  const directory = temporaryDirectory(t)
+  const [current, newer] = await Promise.all([
+    buildPackage(directory, '--uncompressed'),
+    buildPackage(directory, '--uncompressed', '--as-version', NEWER),
+  ])
+  for (const host of hosts) for (const file of [current, newer]) host.upload(file)
+  const before = await hosts[0].run(NGINX_FILES)
+  const installNewer = `apt install ./${basename(newer)}`
+
+  const steps: Record<string, (t: Test) => Promise<void>> = {
+    'the commands of the page make a cluster': t => deploy(t, hosts),
+    'an upgrade under load': t => upgrade(t, hosts, installNewer),
+    'the unit': t => tryUnit(t, hosts[1]),
+    'remove keeps the data': t => removeAndReturn(t, hosts[2], installNewer, before),
+    'purge leaves nothing': t => purge(t, hosts, before),
+  }
+  for (const [name, step] of Object.entries(steps)) {
+    if (t.passing()) await t.test(name, { timeout }, step)
+  }
+  if (t.passing()) return
+  for (const host of hosts) {
+    t.comment(await host.run("journalctl -n 40 -u 'raft-nginx*'; tail /var/log/nginx/error.log"))
+  }
+}
+
+async function boot(t: Test, root: string): Promise<Three> {
+  const network = await Hosts.make('10.0.0')
+  const start = async (number: number): Promise<SystemdHost> => {
+    await network.add(`gw${number}`, number)
+    const host = new SystemdHost(`gw${number}`, root)
+    t.teardown(() => host.powerOff())
+    return host
+  }
+  const hosts = [await start(1), await start(2), await start(3)] as const
+  await Promise.all(hosts.map(host => host.booted()))
+  return hosts
+}
+
+/** The first command in deploy.md that begins so. */
+function fromPage(beginning: string): string {
+  const lines = readFileSync(join(ROOT, 'agent/docs/deploy.md'), 'utf8').split('\n')
+  const command = lines
+    .map(line => line.replace(/^\$ /, ''))
+    .find(line => line.startsWith(beginning))
+  if (command === undefined) throw new Error(`deploy.md has no command "${beginning} …"`)
+  return command
+}
+
+async function deploy(t: Test, hosts: Three): Promise<void> {
+  const [first, ...others] = hosts
+  const install = fromPage('sudo apt install ./').replace('amd64', '$(dpkg --print-architecture)')
+  await Promise.all(hosts.map(host => host.run(install)))
+  const printed = await first.run(fromPage('sudo raft-nginx init'))
+  const [token = ''] = /--token \S+/.exec(printed) ?? []
+  const joining = fromPage('sudo raft-nginx join').replace(/--token \S+.*/, token)
+  t.match(printed, joining, 'init prints the next line')
+  for (const host of others) await host.run(joining)
+  for (const host of hosts) {
+    const status = await host.run(fromPage('raft-nginx status'))
+    t.match(status, '3 voters, 3 ready', `status on ${host.name}`)
+    t.equal(await readiness(host), '200')
+  }
+  await first.run(fromPage('curl 10.0.0.2'))
+  const read = (): Promise<string> => first.run(fromPage('curl 10.0.0.3'))
+  await until('the value is read', async () => (await read()).includes('batman'))
+}
+
+async function upgrade(t: Test, hosts: Three, install: string): Promise<void> {
+  await hosts[1].run('echo "# my note" >>/etc/default/raft-nginx')
+  const traffic = startTraffic(GATEWAYS)
+  t.teardown(() => traffic.stop())
+  for (const host of hosts) {
+    const old = (await host.run(PROCESS_IDS)).trim().split(/\s+/)
+    await host.run(install)
+    t.equal(await readiness(host), '200', `${host.name} is ready when apt returns`)
+    const now = (await host.run(PROCESS_IDS)).trim().split(/\s+/)
+    t.strictSame(
+      now.filter(pid => [...old, '0'].includes(pid)),
+      [],
+      'with a new agent and relay',
+    )
+    t.equal(await host.run('raft-nginx --version'), `${NEWER}\n`)
+    const count = traffic.acknowledged.length
+    await until('writes go on', () => traffic.acknowledged.length > count + 30)
+  }
+  t.comment(await traffic.stop())
+  t.strictSame(traffic.errors, [], 'no request has failed at any gateway')
+  for (const url of GATEWAYS) {
+    const { body } = await new Client(url, { keepAlive: false }).get('/v1/kv/load-?keys&consistent')
+    const stored = new Set<string>(JSON.parse(body))
+    t.strictSame(
+      traffic.acknowledged.filter(key => !stored.has(key)),
+      [],
+      `${url} has every write`,
+    )
+  }
+  t.match(
+    await hosts[1].run('cat /etc/default/raft-nginx'),
+    '# my note',
+    'a changed conffile is kept',
+  )
+}
+
+async function tryUnit(t: Test, host: SystemdHost): Promise<void> {
+  const before = await host.run(PROCESS_IDS)
+  await host.run('systemctl reload raft-nginx raft-nginx-relay; dpkg-reconfigure raft-nginx')
+  t.equal(
+    await host.run(PROCESS_IDS),
+    before,
+    'neither a reload nor the same version restarts anything',
+  )
+  t.equal(await host.run('systemctl show --value -p StartLimitIntervalUSec raft-nginx'), '0\n')
+  const warnings = await host.run('journalctl -t raft-nginx -p warning')
+  t.match(warnings, 'link to gw', 'warnings have their priority in the journal')
+  t.notMatch(warnings, '"level":30')
+
+  await host.run(`systemctl stop raft-nginx
+    mv /var/lib/raft-nginx/log /srv/log
+    sed -i '1s|{|{ "log": { "log_dir": "/srv/log" },|' /etc/raft-nginx/agent.json
+    echo RAFT_NGINX_LOG__LEVEL=debug >>/etc/default/raft-nginx
+    raft-nginx host refresh`)
+  t.equal(await readiness(host), '200', 'the log may be in a directory of its own')
+  const environment = 'cat /proc/$(systemctl show --value -p MainPID raft-nginx)/environ'
+  t.match(await host.run(environment), 'RAFT_NGINX_LOG__LEVEL=debug', 'the conffile is read')
+}
+
+async function removeAndReturn(
+  t: Test,
+  host: SystemdHost,
+  install: string,
+  before: string,
+): Promise<void> {
+  await host.run(`echo 'js_import own from /usr/share/raft-nginx/njs/raft-kv.js;' >${OWN_FILE}`)
+  await t.rejects(
+    host.run('apt remove -y raft-nginx'),
+    /own\.conf/,
+    'not while nginx needs the package',
+  )
+  t.equal(await readiness(host), '200')
+
+  await host.run(`rm ${OWN_FILE}; apt remove -y raft-nginx`)
+  t.equal(await host.run(NGINX_FILES), before, '/etc/nginx is as before, with owners and modes')
+  t.match(await host.run(PROCESS_IDS), /^0\s+0\s$/, 'the services have stopped')
+  t.match(await host.run('ls /var/lib/raft-nginx'), 'kv.sqlite')
+  await host.run(install)
+  t.equal(await readiness(host), '200', 'installing again brings the node back')
+}
+
+async function purge(t: Test, hosts: Three, before: string): Promise<void> {
+  const traces = `find /etc /usr /var /run -ignore_readdir_race \\( -name 'raft*' -o -nouser \\) -not -path '/run/systemd/*'
+    grep raft /etc/passwd /etc/group || true`
+  const [dependent, ...others] = hosts
+  await dependent.run(
+    `echo 'proxy_ssl_trusted_certificate /etc/raft-nginx/tls/ca.pem;' >${OWN_FILE}`,
+  )
+  await Promise.all(hosts.map(host => host.run('apt purge -y raft-nginx')))
+  t.match(await dependent.run('ls /etc/raft-nginx/tls'), 'ca.pem', 'except what nginx still uses')
+  for (const host of others) {
+    t.equal(await host.run(traces), '', host.name)
+    t.equal(await host.run(NGINX_FILES), before)
+    t.match(await host.run('systemctl restart nginx; curl -s 127.0.0.1'), 'Welcome to nginx')
+  }
+}
+
+/** The status of /readyz at the host's gateway. */
+function readiness(host: SystemdHost): Promise<string> {
+  return host.run(`curl -so /dev/null -w '%{http_code}' 10.0.0.${host.name.at(-1)}:8100/readyz`)
+}
