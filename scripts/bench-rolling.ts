@@ -36,7 +36,8 @@ usage: scripts/bench rolling [options]
   --keep           keep the data directory with all logs
   --base-port N    first of 300 loopback ports (default 19700)
 
-Exit status: 0 no request to raft-nginx failed, except writes of unknown outcome in a crash; 1 otherwise; 2 wrong usage.
+Exit status: 0 no request to raft-nginx failed, except writes of unknown outcome in a crash and the 503 and 504 of
+stopping agents of 1.0.0; 1 otherwise; 2 wrong usage.
 `
 
 const OPTIONS = {
@@ -153,7 +154,7 @@ async function measureEvents(fleet: Fleet, { events, rate, repeat }: Options): P
       interrupted.signal.throwIfAborted()
       const noticed = await underLoad(fleet, rate, balancer => runEvent(event, fleet, balancer))
       const row = { ...noticed, store: fleet.name, event }
-      console.error(errorsText(row))
+      console.error(`${errorsText(row)} (the load was up to ${Math.round(row.lateMs)} ms late)`)
       rows.push(row)
     }
   }

@@ -11,10 +11,15 @@ export interface Row extends Noticed {
 
 /** The only error that a crash may cause: sending such a write again could apply it twice. */
 const UNKNOWN_OUTCOME = 'write: 504 COMMIT_UNKNOWN'
+/** Agents of 1.0.0 cause these when they stop. */
+const FROM_OLD_AGENT = /: 50[34] /
 
 /** Whether raft-nginx has failed a request that it should have served. */
 export function missesAim({ store, event, errors }: Row): boolean {
-  const isExcused = (error: string) => 'isCrash' in EVENTS[event] && error === UNKNOWN_OUTCOME
+  const isExcused = (error: string) =>
+    event === 'upgrade'
+      ? FROM_OLD_AGENT.test(error)
+      : 'isCrash' in EVENTS[event] && error === UNKNOWN_OUTCOME
   return store === 'raft-nginx' && !Object.keys(errors).every(isExcused)
 }
 

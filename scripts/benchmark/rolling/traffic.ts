@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../agent/src/lib/error-message.ts'
 import { waitUntil } from '../child-process.ts'
 import { quantile } from '../statistics.ts'
@@ -35,6 +35,8 @@ export interface Noticed {
   readonly p99Ms: number
   /** longest time without an acknowledged write */
   readonly writeGapMs: number
+  /** longest delay of the load generator itself, which the waits include */
+  readonly lateMs: number
 }
 
 /**
@@ -67,6 +69,7 @@ class Traffic {
   #requests = 0
   #acknowledgedAt = 0
   #writeGapMs = 0
+  #lateMs = 0
   #isOver = false
 
   constructor({ api, hosts }: Fleet) {
@@ -118,6 +121,7 @@ class Traffic {
       longestMs: quantile(this.#waitsMs, 1),
       p99Ms: quantile(this.#waitsMs, 0.99),
       writeGapMs: this.#writeGapMs,
+      lateMs: this.#lateMs,
     }
   }
 
@@ -128,11 +132,12 @@ class Traffic {
   async #keepSchedule(rate: number): Promise<void> {
     const begin = performance.now()
     const requests: Promise<void>[] = []
-    for (let number = 0; !this.#isOver; number++) {
-      const dueAt = begin + (number * 1000) / rate
-      if (dueAt > performance.now()) await sleep(dueAt - performance.now())
-      else await nextTurn()
-      requests.push(this.#measure(number, Math.min(dueAt, performance.now())))
+    const nextDueAt = () => begin + (requests.length * 1000) / rate
+    while (!this.#isOver) {
+      const now = performance.now()
+      this.#lateMs = Math.max(this.#lateMs, now - nextDueAt())
+      while (nextDueAt() <= now) requests.push(this.#measure(requests.length, nextDueAt()))
+      await sleep(Math.max(1, nextDueAt() - performance.now()))
     }
     await Promise.all(requests)
   }
