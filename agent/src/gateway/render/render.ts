@@ -225,7 +225,7 @@ function importsOf({ engine, bundle, edge }: RenderOptions): [string, string][] 
   return [
     ['js', importOf('raft', bundle)],
     ['js_edge', edge === null ? '' : importOf('raft_edge', edge.bundle)],
-    ['js_fill', `include snippets/raft-nginx/edge-fill.conf; ${fill}`],
+    ['js_fill', fill],
     ['edge_wrote', edge === null ? '' : `${wrote} js_header_filter raft_wrote.wrote;`],
   ]
 }
