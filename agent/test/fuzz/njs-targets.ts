@@ -56,6 +56,7 @@ function bytesOf(texts: readonly string[]): Uint8Array[] {
 /** Whatever the agent answers, nginx must never get text that could end a header or an address. */
 function takeBrief(bytes: Uint8Array): void {
   const status = parseBriefStatus(200, Buffer.from(bytes).toString())
+  if (status === null) return
   for (const mode of ['proxy', 'redirect']) {
     const question = { status, mode, members: 'node1=10.0.0.1:8185', target: '/key/a%2Fb' }
     const route = routeWrite(question)

@@ -15,13 +15,15 @@ import { relaySocketPath } from '../../../agent/src/os/sockets.ts'
 import { asNodeId } from '../../../agent/src/raft/types.ts'
 import { MockAgent } from './mock-agent.ts'
 
+const { GATEWAY_TEST_NGINX, GATEWAY_TEST_ENGINE = 'njs' } = process.env
+
 /** nginx of this host, or one of another Debian release (scripts/lib/matrix.ts). */
 export const NGINX =
-  process.env.GATEWAY_TEST_NGINX ?? (existsSync('/usr/sbin/nginx') ? '/usr/sbin/nginx' : 'nginx')
+  GATEWAY_TEST_NGINX ?? (existsSync('/usr/sbin/nginx') ? '/usr/sbin/nginx' : 'nginx')
 
 const PORTS = { first: 31_100, count: 540 }
 /** GATEWAY_TEST_ENGINE=qjs selects QuickJS. */
-export const ENGINE = ['--js-engine', process.env.GATEWAY_TEST_ENGINE ?? 'njs']
+export const ENGINE = ['--js-engine', GATEWAY_TEST_ENGINE]
 
 /** The part of tap's test object that the helpers use. */
 export interface TestScope {
