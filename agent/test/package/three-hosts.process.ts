@@ -15,6 +15,7 @@ import { messageOf } from '../../src/lib/error-message.ts'
 import { VERSION } from '../../src/os/package-files.ts'
 import { Client } from '../cluster/client.ts'
 import { temporaryDirectory, until } from '../cluster/harness.ts'
+import { tryRefresh } from '../host/services.ts'
 import { buildPackage, NO_DEBIAN_TOOLS } from './build.ts'
 import { startTraffic } from './traffic.ts'
 
@@ -77,6 +78,7 @@ async function tryPackage(t: Test, root: string): Promise<void> {
     'the commands of the page make a cluster': t => deploy(t, hosts),
     'an upgrade under load': t => upgrade(t, hosts, installNewer),
     'the unit': t => tryUnit(t, hosts[1]),
+    'a refresh with a failing or disabled agent': t => tryRefresh(t, hosts[1]),
     'remove keeps the data': t => removeAndReturn(t, hosts[2], installNewer, before),
     'purge leaves nothing': t => purge(t, hosts, before),
   }
