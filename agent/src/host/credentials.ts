@@ -35,15 +35,16 @@ export function credentialFiles(given: Config, installed: Config): HostFile[] {
   })
 }
 
-/** The installed certificate and key, if they were issued after the operator's copy, which must not replace them. */
+/** The installed certificate if it is a renewal of the operator's copy: same key, same authority, later end. */
 function renewedFiles({ peers: given }: Config, { peers: installed }: Config): string[] {
   if (given?.kind !== 'certificates' || installed?.kind !== 'certificates') return []
   const read = (file: string) => new X509Certificate(decodeAsciiText(readFileSync(file)))
   try {
     const [copy, current] = [read(given.cert), read(installed.cert)]
-    const isSuccessor = current.subject === copy.subject && current.verify(read(given.ca).publicKey)
-    return isSuccessor && Date.parse(current.validFrom) > Date.parse(copy.validFrom)
-      ? [installed.cert, installed.key]
+    const isSuccessor =
+      current.publicKey.equals(copy.publicKey) && current.verify(read(given.ca).publicKey)
+    return isSuccessor && Date.parse(current.validTo) > Date.parse(copy.validTo)
+      ? [installed.cert]
       : []
   } catch {
     // None is installed yet. If one is invalid, the agent says why.
