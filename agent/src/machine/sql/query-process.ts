@@ -11,6 +11,8 @@ const CHILD = 'machine/sql/query-child'
 const MEMORY_KIB = 384 * 1024
 /** Node cannot set a limit for a process that it starts. */
 const WITH_MEMORY_LIMIT = ['-c', `ulimit -d ${MEMORY_KIB}; exec "$@"`, 'sh']
+/** Newer versions reserve 512 MiB for compiled JavaScript in each thread, which would count against the limit. */
+const NODE_FLAGS = Number.parseInt(process.versions.node, 10) > 22 ? ['--jitless'] : []
 /** How Node ends if an allocation fails that is not SQLite's. */
 const OUT_OF_MEMORY_SIGNALS: ReadonlySet<string | null> = new Set(['SIGABRT', 'SIGILL', 'SIGTRAP'])
 
@@ -94,7 +96,7 @@ export class QueryProcess {
   }
 
   #start(): ChildProcess {
-    const command = [process.execPath, ...nodeArguments(CHILD), this.#file]
+    const command = [process.execPath, ...NODE_FLAGS, ...nodeArguments(CHILD), this.#file]
     const child = spawn('/bin/sh', [...WITH_MEMORY_LIMIT, ...command], {
       // NODE_OPTIONS of this process could load modules there.
       env: {},
