@@ -5,6 +5,7 @@
 interface NginxHTTPRequest {
   readonly headersIn: Readonly<Record<string, string | undefined>>
   readonly status: number
+  readonly uri: string
   readonly headersOut: Record<string, string>
   readonly variables: Record<string, string | undefined>
   subrequest(uri: string): Promise<{ status: number; responseText?: string }>
