@@ -26,7 +26,7 @@ usage: scripts/bench rolling [options]
 
   --only LIST      some of: upgrade, quiet, agents, nginx, hosts, reload, usr2, kill-follower, kill-leader, lost-host, start
   --repeat N       how often each event happens, except the upgrade (default 1)
-  --rate N         reads and writes per second, a quarter of them writes (default 400)
+  --rate N         reads and writes per second, a quarter of them writes (default 200)
   --keys N         size of the large database whose start is timed (default 1000000)
   --open-peers     agents without certificates: nginx sends writes to the leader itself
   --no-etcd        measure only raft-nginx
@@ -113,7 +113,7 @@ function readOptions() {
     events: events.filter(name => only.includes(name)),
     sizes: new Set(only.includes('start') ? [KEYS_PER_WRITE, keys] : []),
     repeat: whole(values.repeat, 1, { name: '--repeat', min: 1, max: 1_000 }),
-    rate: whole(values.rate, 400, { name: '--rate', min: 10, max: 5_000 }),
+    rate: whole(values.rate, 200, { name: '--rate', min: 10, max: 5_000 }),
     basePort: whole(values['base-port'], 19_700, { name: '--base-port', min: 1_024, max: 65_000 }),
   }
 }
