@@ -1,7 +1,7 @@
-/** `npm pack` of sources that were never built, then `npm install -g` of the file. */
+/** `npm pack` of sources without the bundle and the scripts for nginx, then `npm install -g` of the file. */
 
 import { execFileSync } from 'node:child_process'
-import { cpSync, existsSync } from 'node:fs'
+import { cpSync, existsSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
@@ -30,9 +30,15 @@ function output(cwd: string, program: string, ...args: string[]): string {
 
 t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, async t => {
   const [clone, prefix] = [temporaryDirectory(t), temporaryDirectory(t)]
-  const filter = (path: string): boolean => path !== join(ROOT, 'agent/dist')
+  // The build tools and the output of tsc are borrowed, which saves a minute.
+  symlinkSync(join(ROOT, 'node_modules'), join(clone, 'node_modules'))
+  const filter = (path: string): boolean => !/agent\/dist\/(?!examples).*\.js$/.test(path)
   for (const name of SOURCES)
-    cpSync(join(ROOT, name), join(clone, name), { recursive: true, filter })
+    cpSync(join(ROOT, name), join(clone, name), {
+      recursive: true,
+      preserveTimestamps: true,
+      filter,
+    })
   output(clone, 'npm', 'pack')
   // Without scripts, which could compile SQLite for minutes. The binary of this checkout stands in.
   const file = join(clone, `raft-nginx-${VERSION}.tgz`)
