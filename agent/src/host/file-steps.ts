@@ -22,6 +22,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
+import { codeOf } from '../os/files.ts'
 import { actStep, type Step } from './steps.ts'
 
 /**
@@ -63,10 +64,27 @@ export function takeFileStep(file: string): Step {
   }
 }
 
-/** Deletes a file or directory for good, without undo. */
+/** Deletes a file or directory for good, without undo. A mount point is emptied. */
 export function removeStep(path: string): Step {
-  const perform = () => rmSync(path, { recursive: true, force: true })
-  return actStep(`remove ${path}`, perform, () => !isThere(path))
+  return actStep(
+    `remove ${path}`,
+    () => removeTree(path),
+    () => !isThere(path),
+  )
+}
+
+function removeTree(path: string): void {
+  if (!lstatSync(path, { throwIfNoEntry: false })?.isDirectory()) {
+    rmSync(path, { force: true })
+    return
+  }
+  // A recursive rmSync gives up at a mount point, before it has deleted anything in it.
+  for (const name of readdirSync(path)) rmSync(join(path, name), { recursive: true, force: true })
+  try {
+    rmdirSync(path)
+  } catch (error) {
+    if (codeOf(error) !== 'EBUSY') throw error
+  }
 }
 
 export function removeEmptyStep(folder: string): Step {

@@ -9,7 +9,7 @@ import { parseHostPort } from '../os/sockets.ts'
 import { bytesAsText, fileStep, filesBelow, isFile, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { isAmong, mainFileOf, reloadSteps, runningNginx, testNginx } from './nginx.ts'
-import { isPrivate, ownServerText } from './own-server.ts'
+import { isPrivate, overlaps, ownServerText } from './own-server.ts'
 import { CONF, isWithin, OWN_SERVER, SNIPPETS } from './places.ts'
 import { fingerprint, type Program } from './program.ts'
 import type { HostSettings } from './settings.ts'
@@ -167,5 +167,18 @@ export function gatewayNotes(host: Host, { listen, site }: HostSettings): string
     ...(runningNginx(host) === null
       ? ['nginx does not run: start it, so that clients reach the store']
       : []),
+  ]
+}
+
+/** agent.json is the operator's, so `--listen` does not change it. @param url the setting `gateway` of this node */
+export function movedGatewayNotes(
+  { installed, places }: Host,
+  { listen }: HostSettings,
+  url: string | null,
+): string[] {
+  const earlier = installed?.listen ?? listen
+  if (listen === 'off' || url !== `http://${earlier}` || overlaps(earlier, listen)) return []
+  return [
+    `WARNING: "gateway" in ${places.config} is still ${url}: correct it, and run "raft-nginx host refresh"`,
   ]
 }

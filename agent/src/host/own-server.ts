@@ -3,6 +3,7 @@
 import { lookup } from 'node:dns/promises'
 import { BlockList, createServer, isIP, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { isLoopback } from '../config/cross-checks.ts'
 import { parseAddress } from '../gateway/render/input.ts'
 import { bracketed } from '../gateway/render/render.ts'
 import { codeOf } from '../os/files.ts'
@@ -61,8 +62,28 @@ export async function parseListen(given: string, nodeHost: string): Promise<stri
   )
 }
 
-/** `nginx -t` does not notice a port that is in use, and nginx would then fail at its next start. */
-export async function checkPortIsFree(address: string): Promise<void> {
+export function isWildcard(ip: string): boolean {
+  return ip === '0.0.0.0' || ip === '::'
+}
+
+/** Whether nginx can listen there only while a network interface has that address. */
+export function needsAddress(address: string): boolean {
+  const ip = parseHostPort(address)?.host
+  return ip !== undefined && !isWildcard(ip) && !isLoopback(ip)
+}
+
+/** Whether two listeners, each `address:port` or `off`, would compete for connections. */
+export function overlaps(first: string, second: string): boolean {
+  const [a, b] = [parseHostPort(first), parseHostPort(second)]
+  if (a === null || b === null || a.port !== b.port) return false
+  return a.host === b.host || isWildcard(a.host) || isWildcard(b.host)
+}
+
+/**
+ * `nginx -t` does not notice a port that is in use, and nginx would then fail at its next start.
+ * @param current where the store's own server listens now
+ */
+export async function checkPortIsFree(address: string, current = 'off'): Promise<void> {
   const server = createServer(socket => socket.destroy())
   try {
     await listen(server, { ...parseHostPort(address) })
@@ -71,6 +92,12 @@ export async function checkPortIsFree(address: string): Promise<void> {
     const code = codeOf(error)
     // A dry run may lack the right to low ports.
     if (code === 'EACCES') return
+    if (code === 'EADDRINUSE' && overlaps(address, current)) {
+      if (address === current) return
+      throw new Error(
+        `a reload cannot move nginx from ${current} to ${address}: first run "raft-nginx host refresh --listen off"`,
+      )
+    }
     const problem =
       code === 'EADDRINUSE' ? 'the port is in use' : 'this host does not have that address'
     throw new Error(

@@ -35,6 +35,8 @@ export interface Places {
   readonly tmpfiles: string
   /** drop-in for nginx's own unit */
   readonly nginxUnit: string
+  /** a second one, named so that the operator's override.conf takes precedence */
+  readonly nginxRetry: string
 }
 
 /** Default cache directories of Debian's nginx and of nginx.org's. */
@@ -63,6 +65,7 @@ export function placesIn(root: string): Places {
     structureLink: at('/etc/nginx/raft-structure'),
     tmpfiles: at('/etc/tmpfiles.d/raft-nginx.conf'),
     nginxUnit: at('/etc/systemd/system/nginx.service.d/raft-nginx.conf'),
+    nginxRetry: at('/etc/systemd/system/nginx.service.d/10-raft-nginx-retry.conf'),
   }
 }
 

@@ -165,6 +165,7 @@ function cleaning(host: Host, { purge, copy = [] }: Removal): Step[] {
     join(places.nginx, SNIPPETS),
     ...UNITS.flatMap(unit => [enablingLink(places, unit), ...writtenFiles(places, unit)]),
     places.nginxUnit,
+    places.nginxRetry,
     places.tmpfiles,
     places.run,
     ...places.caches,

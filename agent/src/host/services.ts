@@ -5,9 +5,18 @@ import { join } from 'node:path'
 import { processesOf } from './account.ts'
 import { bytesAsText, fileStep, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
+import { needsAddress } from './own-server.ts'
 import type { Places, Unit } from './places.ts'
 import type { Step } from './steps.ts'
-import { commandByHand, dropInText, type HostUnitInput, SIGNATURE, unitText } from './units.ts'
+import {
+  commandByHand,
+  dropInText,
+  type HostUnitInput,
+  NGINX_RETRY_TEXT,
+  nginxUnitText,
+  SIGNATURE,
+  unitText,
+} from './units.ts'
 
 export interface ServiceSteps {
   readonly write: readonly Step[]
@@ -64,6 +73,14 @@ export function serviceSteps(
       [...input.causes, ...write],
     ),
   }
+}
+
+/** The drop-ins for nginx's own unit. */
+export function nginxUnitSteps(places: Places, listen: string): Step[] {
+  const retry = needsAddress(listen)
+    ? [fileStep(places.nginxRetry, NGINX_RETRY_TEXT)]
+    : [places.nginxRetry].filter(existsSync).map(takeFileStep)
+  return [fileStep(places.nginxUnit, nginxUnitText(places)), ...retry]
 }
 
 /** How to start the services on a host without systemd. */

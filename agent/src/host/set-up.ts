@@ -14,7 +14,13 @@ import {
   readConfigText,
 } from './agent-files.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
-import { type GatewaySteps, gatewayNotes, gatewaySteps, siteStep } from './gateway.ts'
+import {
+  type GatewaySteps,
+  gatewayNotes,
+  gatewaySteps,
+  movedGatewayNotes,
+  siteStep,
+} from './gateway.ts'
 import type { Host } from './host.ts'
 import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
 import { type Outcome, outcomeOf } from './outcome.ts'
@@ -22,11 +28,11 @@ import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
 import { COMPANION_UNIT, CONF, OWN_SERVER, RELAY_UNIT, UNIT, UNITS } from './places.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
 import { relayStep, waitUntilReady } from './readiness.ts'
-import { type ServiceInput, serviceSteps, startAdvice } from './services.ts'
+import { nginxUnitSteps, type ServiceInput, serviceSteps, startAdvice } from './services.ts'
 import { type GivenSettings, type HostSettings, mergeSettings, settingsStep } from './settings.ts'
 import { withoutInclude } from './site.ts'
 import { checkStep, noneRan, performAll, type Step } from './steps.ts'
-import { nginxUnitText, tmpfilesText } from './units.ts'
+import { tmpfilesText } from './units.ts'
 
 export const DEFAULT_WAIT_MS = 30_000
 
@@ -85,7 +91,7 @@ export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
     settingsStep(places, settings),
     ...files.access,
     fileStep(places.tmpfiles, tmpfilesText(places, services.group)),
-    fileStep(places.nginxUnit, nginxUnitText(places)),
+    ...nginxUnitSteps(places, settings.listen),
     ...gateway.write,
     ...[agent, relay, companion].flatMap(service => service.write),
     systemd.reload(),
@@ -152,7 +158,11 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     units: UNITS.filter(unit => unit !== COMPANION_UNIT || settings.structure),
     causes: [...(request.copy?.steps ?? []), ...files.contents],
   }
-  const notes = [...configNotes(host, config, text), ...gatewayNotes(host, settings)]
+  const notes = [
+    ...configNotes(host, config, text),
+    ...gatewayNotes(host, settings),
+    ...movedGatewayNotes(host, settings, own?.gateway ?? null),
+  ]
   return { settings, files, gateway, services, notes }
 }
 
@@ -181,9 +191,10 @@ export async function checkHost(
     host.say(
       `WARNING: nginx does not read ${site}: enable that site, so that clients reach the store`,
     )
-  const isListening =
-    listen === host.installed?.listen && existsSync(join(host.places.nginx, OWN_SERVER))
-  if (listen !== 'off' && !isListening && host.root === '') await checkPortIsFree(listen)
+  const current = existsSync(join(host.places.nginx, OWN_SERVER))
+    ? host.installed?.listen
+    : undefined
+  if (listen !== 'off' && host.root === '') await checkPortIsFree(listen, current)
   return settings
 }
 

@@ -189,3 +189,10 @@ export function tmpfilesText({ run }: Places, group: string): string {
 export function nginxUnitText({ edgeSocket }: Places): string {
   return `${HEAD}\n[Service]\nExecStartPre=-/bin/rm -f ${edgeSocket}\n`
 }
+
+export const NGINX_RETRY_TEXT = `${HEAD}
+# nginx cannot start before the host has the store's address, which a VPN or DHCP may bring late.
+[Service]
+Restart=on-failure
+RestartSec=5
+`

@@ -22,7 +22,14 @@ import { removeHost } from '../../src/host/removal.ts'
 import { refreshHost, setUpHost } from '../../src/host/set-up.ts'
 import type { GivenSettings } from '../../src/host/settings.ts'
 
-const nodes = [{ id: 'a', address: '127.0.0.1:9185', raft_bind: '127.0.0.1:9186' }]
+const nodes = [
+  {
+    id: 'a',
+    address: '127.0.0.1:9185',
+    raft_bind: '127.0.0.1:9186',
+    gateway: 'http://127.0.0.1:8100',
+  },
+]
 const IS_ROOT = process.getuid?.() === 0
 
 /** An nginx without conf.d and snippets, whose site is Latin-1 and belongs to another user. */
@@ -86,6 +93,8 @@ t.test('nginx is reloaded only after a change, and is as before after the remova
   put('run/raft-nginx/reload-pending', '')
   t.strictSame((await refresh()).steps, ['reload nginx'], 'after an interrupted run')
   await t.rejects(checkPortIsFree(`127.0.0.1:${port}`), /the port is in use/)
+  await t.resolves(checkPortIsFree(`127.0.0.1:${port}`, `127.0.0.1:${port}`))
+  await t.rejects(checkPortIsFree(`0.0.0.0:${port}`, `127.0.0.1:${port}`), /--listen off/)
 
   const image = await createHost(t, join(root, 'pid'))
   const { steps } = await image.setUp({ listen: 'off' })
@@ -112,6 +121,7 @@ t.test('by default the store has a private server of its own', async t => {
   t.equal(outcome.gateway, 'http://127.0.0.1:8100')
   t.notMatch(outcome.notes.join(), 'WARNING')
   t.match(read('conf.d/raft-nginx-server.conf'), 'listen 127.0.0.1:8100;')
+  t.match((await refresh({ listen: '8101' })).notes.join(), /"gateway" in .* is still/)
   await refresh({ listen: 'off' })
   t.notOk(existsSync(join(folder, 'conf.d/raft-nginx-server.conf')))
   t.strictSame(['172.31.0.1', 'fd00::1', '172.32.0.1', '0.0.0.0', '::'].filter(isPrivate), [

@@ -1,10 +1,13 @@
 /** The steps of `scripts/install` and their undoing, and its calls of `systemctl`, which a fake program records. */
 
-import { existsSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { folderStep } from '../../src/host/account.ts'
 import { fileStep, removeStep, takeFileStep } from '../../src/host/file-steps.ts'
+import { placesIn } from '../../src/host/places.ts'
+import { run } from '../../src/host/programs.ts'
+import { nginxUnitSteps } from '../../src/host/services.ts'
 import { actStep, afterUndo, performAll, performEach, type Step } from '../../src/host/steps.ts'
 import { Systemd } from '../../src/host/systemd.ts'
 import { messageOf } from '../../src/lib/error-message.ts'
@@ -214,4 +217,28 @@ t.test('without systemd `systemctl` is not called', async t => {
     'fail',
   ])
   t.strictSame(recorded(), [])
+})
+
+t.test('nginx retries its start only if the store needs an address that may come late', async t => {
+  const places = placesIn(t.testdir())
+  for (const listen of ['off', '127.0.0.1:8100', '[::]:8100']) {
+    await perform(nginxUnitSteps(places, '10.0.0.1:8100'))
+    t.match(readFileSync(places.nginxRetry, 'utf8'), 'Restart=on-failure')
+    await perform(nginxUnitSteps(places, listen))
+    t.notOk(existsSync(places.nginxRetry), listen)
+  }
+})
+
+t.test('a purge empties a directory that is a disk of its own', async t => {
+  const disk = t.testdir()
+  if (!run('mount', ['-t', 'tmpfs', 'tmpfs', disk]).ok) {
+    t.pass('mount', { skip: 'this user cannot mount' })
+    return
+  }
+  try {
+    t.equal((await perform([fileStep(join(disk, 'log/1'), 'data'), removeStep(disk)])).error, null)
+    t.strictSame(readdirSync(disk), [])
+  } finally {
+    run('umount', [disk])
+  }
 })
