@@ -239,7 +239,7 @@ function readToken({ env }: ProcessIo, { token, tokenFile }: GlobalOptions): str
   if (text === '') return null
   if (/^[!-~]+$/.test(text)) return text
   throw usageError(
-    'the access token contains spaces or characters outside ASCII; pass only the secret itself',
+    'the token contains spaces or characters outside ASCII; pass only the secret itself',
   )
 }
 

@@ -5,6 +5,7 @@ import { networkInterfaces } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { DEFAULT_SHAPE, placeOf } from '../../../scripts/lib/layout.ts'
+import { joiningAddress } from '../../src/cli/enrol/addresses.ts'
 import { sendAsNode } from '../../src/cli/local-agent.ts'
 import { assert } from '../../src/lib/assert.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../src/ops/agent-client.ts'
@@ -82,6 +83,10 @@ t.test('init has a dry run, can be repeated, and does not replace a node', async
   t.equal(Math.round((Date.parse(again.expires) - Date.now()) / 600_000), 6, 'valid for an hour')
   token = again.token
   t.match(await first.setUp('init', '--name', 'other'), { code: 1, stderr: /already the node/ })
+  t.match(await first.setUp('init', '--name', 'edge', '--address', second.address), {
+    code: 1,
+    stderr: /To move it/,
+  })
   const settings = JSON.parse(readFileSync(first.places.config, 'utf8'))
   writeFileSync(
     first.places.config,
@@ -102,11 +107,17 @@ t.test('a refused or failed join changes neither the host nor the cluster', asyn
     [[createJoinToken(authority(), new Date())], 1, /expired at .*join-token/],
     [[token, '--node', first.config.nodeId], 1, /is the name of a member/],
     [[token, '--address', first.address], 1, /in use/],
+    [[token, '--listen', second.address], 1, /the agent needs the ports/],
     [[token, '--dry-run'], 0, /^$/],
   ]
   for (const [args, code, stderr] of cases) {
     t.match(await second.setUp('join', first.address, '--token', ...args), { code, stderr })
   }
+  const gateway = await speaker(t, (_, answer) => answer(403, '{"code":"FORBIDDEN"}'))
+  const wrongPorts = [[gateway.name], [first.config.transport.listen, '--timeout', '1']]
+  for (const args of wrongPorts)
+    t.match((await second.setUp('join', ...args, '--token', token)).stderr, /usually 8185/)
+  t.throws(() => joiningAddress({ host: 'localhost', port: 8185 }, '10.0.0.2'), /cannot reach/)
   t.notMatch(first.log, /issuing a certificate/)
   second.configureNginx(`upstream raft_local { server ${second.address}; }`)
   t.match(await second.setUp('join', first.address, '--token', token), {

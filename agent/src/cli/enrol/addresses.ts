@@ -37,8 +37,11 @@ export function raftAddress({ host, port }: HostPort): HostPort {
   return { host, port: port + 1 }
 }
 
-/** @throws CommandError unless an agent could listen on this address and on the next port */
-export async function checkOwnAddress(own: HostPort): Promise<void> {
+/**
+ * @returns the address with its name resolved
+ * @throws CommandError unless an agent could listen on it and on the next port
+ */
+export async function checkOwnAddress(own: HostPort): Promise<HostPort> {
   const refusal = (problem: string) => failure(`${problem}. Choose another one with --address`)
   // The agent resolves its name in the same order.
   const { address: host } = await lookup(own.host, { order: 'ipv4first' }).catch(error => {
@@ -55,6 +58,15 @@ export async function checkOwnAddress(own: HostPort): Promise<void> {
     })
     await once(server.close(), 'close')
   }
+  return { host, port: own.port }
+}
+
+/** The address of a host that joins. @param routed the one from which it reaches the cluster */
+export function joiningAddress(given: HostPort | undefined, routed: string): HostPort {
+  if (given === undefined) return { host: routed, port: DEFAULT_PORT }
+  if (isLoopback(given.host) && !isLoopback(routed))
+    throw failure(`other hosts cannot reach ${given.host}: leave --address out to use ${routed}`)
+  return given
 }
 
 /** The address from which this host reaches another one. @throws CommandError if it does not */

@@ -11,8 +11,13 @@ import {
   welcome,
 } from '../../ops/enrolment/messages.ts'
 import { answerError, Client, jsonRequest, parseBody } from '../client.ts'
-import { failure } from '../command-error.ts'
+import { CommandError, failure } from '../command-error.ts'
 import { type Answer, parseEndpoint } from '../endpoint.ts'
+import { DEFAULT_PORT } from './addresses.ts'
+
+const PORT_ADVICE = `name the HTTP port of an agent, usually ${DEFAULT_PORT}`
+/** Error codes of a web server, a gateway or an older agent. */
+const NO_ENROLMENT = ['', 'NOT_FOUND', 'FORBIDDEN', 'PROVE_PEER', 'OPERATORS_ONLY']
 
 export interface Contact {
   /** `host:port` of a voter */
@@ -32,12 +37,18 @@ export async function apply(
     proof: tokenProof(token, message),
   })
   const client = new Client({ endpoints: [parseEndpoint(member)], timeoutMs })
-  const answer = await client.send({ ...request, repeatable: true })
+  const answer = await client.send({ ...request, repeatable: true }).catch(error => {
+    if (application.step !== 'check' || !(error instanceof CommandError)) throw error
+    // A check has no effect, even if its answer is lost.
+    const [reason] = error.message.split('\n')
+    const advice = member.endsWith(`:${DEFAULT_PORT}`) ? '' : ` Did you ${PORT_ADVICE}?`
+    throw new CommandError(error.exitCode, `${reason}. Nothing was changed.${advice}`, null)
+  })
   if (answer.status !== 200) {
     const error = answerError(answer)
-    if (!['', 'NOT_FOUND', 'PROVE_PEER', 'OPERATORS_ONLY'].includes(error.code)) throw error
+    if (!NO_ENROLMENT.includes(error.code)) throw error
     throw failure(
-      `${member} takes no join tokens (HTTP ${answer.status}): name an agent's own port, usually 8185, and check that the agent is up to date`,
+      `${member} takes no join tokens (HTTP ${answer.status}): ${PORT_ADVICE}, and check that the agent is up to date`,
     )
   }
   const verified = parsedOrNull(() => verify(answer, token, message))

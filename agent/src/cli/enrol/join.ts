@@ -13,8 +13,8 @@ import { hostOf } from '../host-commands.ts'
 import {
   addressText,
   addressTowards,
-  DEFAULT_PORT,
   defaultNames,
+  joiningAddress,
   raftAddress,
 } from './addresses.ts'
 import { apply, type Contact } from './apply.ts'
@@ -45,9 +45,9 @@ export async function join(
   const installed = installedNode(host, options)
   let outcome: NodeOutcome
   if (installed === null) {
-    const routed = { host: await addressTowards(member), port: DEFAULT_PORT }
+    const address = joiningAddress(options.address, await addressTowards(member))
     const contact = { member: addressText(member), token, timeoutMs: context.client.timeoutMs }
-    outcome = await enrol(host, contact, options.address ?? routed, options)
+    outcome = await enrol(host, contact, address, options)
   } else {
     checkSameCluster(installed, token, options)
     await checkStillMember(installed, member)

@@ -7,6 +7,7 @@ import { isLoopback } from '../../config/cross-checks.ts'
 import type { RawSettings } from '../../config/overrides.ts'
 import type { Host } from '../../host/host.ts'
 import { type Outcome, summaryOf } from '../../host/outcome.ts'
+import { isWildcard, overlaps } from '../../host/own-server.ts'
 import { checkHost, setUpHost } from '../../host/set-up.ts'
 import { keyText } from '../../ops/enrolment/authority.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
@@ -54,7 +55,9 @@ export function installedNode(
   if (!existsSync(places.config)) return null
   const config = requireConfig(places.config)
   if (address && addressText(address) !== ownAddress(config))
-    throw alreadyANode(config, 'has another address')
+    throw failure(
+      `this host is already the node ${config.nodeId}, at ${ownAddress(config)}. To move it, change its addresses in ${config.file} and run: sudo raft-nginx host refresh --listen 8100`,
+    )
   if (node && node !== config.nodeId) throw alreadyANode(config, 'cannot be renamed')
   if (gateway && config.nodes.every(each => each.gateway !== gateway.replace(/\/+$/, ''))) {
     throw failure(`to change "gateway", edit ${config.file} and run: sudo raft-nginx host refresh`)
@@ -84,13 +87,18 @@ export async function checkNewHost(
   if (existsSync(data) && readdirSync(data).some(name => name !== 'lost+found')) {
     throw failure(`${data} is not empty: it may hold an earlier node. ${START_ANEW}`)
   }
-  await checkOwnAddress(address)
+  const own = await checkOwnAddress(address)
   // The set-up repeats this check, and prints its warnings.
   const { listen } = await checkHost({ ...host, say: () => {} }, options, address.host)
+  if ([own, raftAddress(own)].some(each => overlaps(addressText(each), listen))) {
+    throw failure(
+      `the agent needs the ports ${own.port} and ${raftAddress(own).port}, so nginx cannot listen on ${listen}. Change the port of --address (agent) or of --listen (nginx)`,
+    )
+  }
   const bound = parseHostPort(listen)
   if (bound === null || (isLoopback(bound.host) && !isLoopback(address.host)))
     return options.gateway
-  const reached = ['0.0.0.0', '::'].includes(bound.host) ? address.host : bound.host
+  const reached = isWildcard(bound.host) ? address.host : bound.host
   return options.gateway ?? `http://${addressText({ host: reached, port: bound.port })}`
 }
 
