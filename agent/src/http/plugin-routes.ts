@@ -8,6 +8,7 @@ import { awaitConsistency, idempotencyOf, patienceOf } from './read-write.ts'
 import {
   isRefusal,
   notServingProblem,
+  OUTCOME_PROBLEMS,
   outcomeReply,
   problemReply,
   raftHeaders,
@@ -21,6 +22,8 @@ interface PluginExchange {
   readonly exchange: Exchange<IncomingMessage>
   /** index of the newest log entry that the response shows */
   shown: number
+  /** a command of this request has been applied */
+  hasWritten: boolean
 }
 
 type PluginExchanges = WeakMap<Request, PluginExchange>
@@ -70,7 +73,11 @@ async function serve(pluginApp: PluginApp, exchange: Exchange<IncomingMessage>):
     headers: headersOf(exchange),
     ...(hasNoBody ? {} : { body }),
   })
-  const pluginExchange: PluginExchange = { exchange, shown: api.node.status().appliedIndex }
+  const pluginExchange: PluginExchange = {
+    exchange,
+    shown: api.node.status().appliedIndex,
+    hasWritten: false,
+  }
   exchanges.set(request, pluginExchange)
   const response = await app.fetch(request)
   const headers = new Headers(response.headers)
@@ -108,8 +115,9 @@ function hostOf(api: Api, exchanges: PluginExchanges): MachineHost {
       )
       if (outcome.kind === 'applied') pluginExchange.shown = outcome.position.index
       if (outcome.kind !== 'applied' || outcome.result.kind !== 'done') {
-        throw unserved(outcomeReply(outcome, api.node.status()))
+        throw failure(api, pluginExchange, outcomeReply(outcome, api.node.status()))
       }
+      pluginExchange.hasWritten = true
       return new Uint8Array(outcome.result.value ?? [])
     },
     async query(request, query) {
@@ -121,9 +129,9 @@ function hostOf(api: Api, exchanges: PluginExchanges): MachineHost {
         minIndex: head.minIndex,
         maxStaleMs: null,
       })
-      if (problem !== null) throw unserved(problem)
+      if (problem !== null) throw failure(api, pluginExchange, problem)
       if (api.plugin === null) throw new TypeError('this cluster runs no plugin')
-      const { applied, value } = await api.plugin.query(query).catch(notServed(api))
+      const { applied, value } = await api.plugin.query(query).catch(notServed(api, pluginExchange))
       pluginExchange.shown = applied.index
       return new Uint8Array(value)
     },
@@ -135,11 +143,19 @@ function hostOf(api: Api, exchanges: PluginExchanges): MachineHost {
 }
 
 /** Turns the error of a quarantined node into one that Hono answers with its reason. */
-function notServed(api: Api): (error: unknown) => never {
+function notServed(api: Api, pluginExchange: PluginExchange): (error: unknown) => never {
   return error => {
     if (!(error instanceof NotServing)) throw error
-    throw unserved(problemReply(notServingProblem(error.message), api.node.status()))
+    const reply = problemReply(notServingProblem(error.message), api.node.status())
+    throw failure(api, pluginExchange, reply)
   }
+}
+
+/** 421 and 503 promise that nothing was changed, so gateways and clients would send a request again that has written. */
+function failure(api: Api, { hasWritten }: PluginExchange, reply: TextReply): Unserved {
+  if (!hasWritten || (reply.status !== 421 && reply.status !== 503)) return unserved(reply)
+  const detail = 'a command of this request was applied, but this node could not finish the request'
+  return unserved(problemReply({ ...OUTCOME_PROBLEMS.unknown, detail }, api.node.status()))
 }
 
 function unserved(reply: TextReply): Unserved {

@@ -117,17 +117,21 @@ export async function readStateMachine<Query extends KvQuery>(
   return answer as AnswerTo<Query>
 }
 
-/** Appends a command to the log and waits until it is applied. With an `Idempotency-Key` it is applied only once. */
+/**
+ * Appends a command to the log and waits until it is applied. With an `Idempotency-Key` it is applied only once.
+ * @param requested what the client has asked for, if another leader would make another command of the same request
+ */
 export function propose(
   api: Api,
   exchange: Pick<Exchange, 'head' | 'caller' | 'incoming'>,
   command: Uint8Array,
+  requested: Uint8Array = command,
 ): Promise<WriteOutcome> {
   const { idempotencyKey } = exchange.head
   const author = idempotencyKey === null ? null : accessorOf(exchange)
   return api.node.propose(
     command,
-    idempotencyOf(idempotencyKey, command, author),
+    idempotencyOf(idempotencyKey, requested, author),
     patienceOf(exchange),
   )
 }

@@ -22,6 +22,11 @@ function post(client: Client, path: string, body: object, key = randomBytes(8).t
   return client.ask({ method: 'POST', path, body: JSON.stringify(body), headers })
 }
 
+function createSession(client: Client): Promise<Answer> {
+  const headers = { 'Idempotency-Key': 'session' }
+  return client.ask({ method: 'PUT', path: '/v1/session/create', body: '{}', headers })
+}
+
 function indexOf({ headers }: Answer): string {
   return String(headers['x-raft-index'])
 }
@@ -55,6 +60,7 @@ t.test('with certificates, all kinds of requests are answered without the agent'
   const away = await cluster.leader()
   const gateway = cluster.gateway(away)
   const first = indexOf(await post(gateway, '/key', { a: '1' }, 'first'))
+  const session = await createSession(gateway)
   const blocked = gateway.get(`/v1/kv/a?raw&index=${first}&wait=20s`)
   await kill(away)
 
@@ -63,6 +69,7 @@ t.test('with certificates, all kinds of requests are answered without the agent'
   t.match(await blocked, { status: 200, body: /^2$/ }, 'a blocking query outlives its agent')
   t.equal((await post(gateway, '/key', { a: '1' }, 'first')).status, 200)
   t.equal((await gateway.get('/key/a?consistent')).body, '{"a":"2"}', 'a write takes effect once')
+  t.match(await createSession(gateway), { status: 200, body: session.body }, 'so does a session')
   const headers = { 'X-Raft-Min-Index': indexOf(second) }
   t.equal((await gateway.ask({ path: '/key/a?stale', headers })).body, '{"a":"2"}')
 

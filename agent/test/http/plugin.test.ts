@@ -161,6 +161,24 @@ t.test('failed writes get the same errors as on the key routes', async t => {
   t.equal(node.sum, 0)
 })
 
+t.test('a request that has written is never answered "nothing was changed"', async t => {
+  const one = Buffer.from('1')
+  const { ask, node }: Served = await serve(t, host =>
+    new Hono().post('/:next', async c => {
+      node.leader = 'node0'
+      await host.propose(c.req.raw, one)
+      node.leader = 'node1'
+      node.cutOff = c.req.param('next') === 'read'
+      return c.body(
+        await (node.cutOff ? host.query(c.req.raw, NONE) : host.propose(c.req.raw, one)),
+      )
+    }),
+  )
+  t.equal(codeOf(await ask('POST /fsm/sum/write')), '504 COMMIT_UNKNOWN')
+  t.equal(codeOf(await ask('POST /fsm/sum/read?consistent')), '504 COMMIT_UNKNOWN')
+  t.equal(node.sum, 2)
+})
+
 t.test('X-Raft-Min-Index waits, or gets 504', async t => {
   const { ask } = await serve(t)
   await ask('POST /fsm/sum/add', '1')

@@ -26,13 +26,14 @@ export type WriteResult =
 
 const NO_ROWS: KvOutcome = { kind: 'rows', rows: [] }
 
-/** Sends a command through the Raft log and waits until this node has its result. */
+/** Sends a command through the Raft log and waits until this node has its result. @param requested see `propose` */
 export async function proposeCommand(
   api: Api,
   exchange: Pick<Exchange, 'head' | 'caller' | 'incoming'>,
   command: KvCommand,
+  requested?: Uint8Array,
 ): Promise<WriteResult> {
-  const outcome = await propose(api, exchange, encodeCommand(command))
+  const outcome = await propose(api, exchange, encodeCommand(command), requested)
   if (outcome.kind === 'applied' && outcome.result.kind === 'done') {
     const { value } = outcome.result
     const answer = value === null ? NO_ROWS : decodeOutcome(value)

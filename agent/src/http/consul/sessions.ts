@@ -1,7 +1,7 @@
 import { createHash, randomUUID } from 'node:crypto'
 import { z } from 'zod'
 import { DURATION_PATTERN, parseDuration } from '../../lib/duration.ts'
-import type { NewSession, Session } from '../../machine/kv/command.ts'
+import { encodeCommand, type NewSession, type Session } from '../../machine/kv/command.ts'
 import {
   checkSessionOwner,
   checkSessionUse,
@@ -190,12 +190,15 @@ export const createSession: Handler = async (api, exchange) => {
   const uuid = head.idempotencyKey === null ? randomUUID() : uuidFromKey(head.idempotencyKey)
   const id = withOwnerTag(uuid, sessionOwnerTag(exchange))
   const status = api.node.status()
-  const parsed = parseSession(body.text, { id, node: status.id })
+  const parsed = parseSession(body.text, { id, node: '' })
   if (isRefusal(parsed)) return parsed
-  const node = nodeNamed(parsed.node, [status.id, ...status.members.map(member => member.id)])
+  const members = [status.id, ...status.members.map(member => member.id)]
+  const node = nodeNamed(parsed.node || status.id, members)
   if (node === null) return refuse(500, 'NO_NODE', 'Missing node registration')
-  const session = { ...parsed, node }
-  const written = await proposeCommand(api, exchange, { kind: 'create-session', session })
+  const command = { kind: 'create-session', session: { ...parsed, node } } as const
+  // The default node is the leader, which may be another one when the request is repeated.
+  const requested = encodeCommand({ ...command, session: parsed })
+  const written = await proposeCommand(api, exchange, command, requested)
   if (written.kind === 'failed') return written.reply
   return jsonReply(api.node.status(), {
     text: JSON.stringify({ ID: id }),
