@@ -28,7 +28,9 @@ export class SourceCopy {
     for (const part of ['src', 'test']) {
       cpSync(join(AGENT, part), join(this.agent, part), { recursive: true })
     }
-    cpSync(join(AGENT, '../scripts'), join(this.#root, 'scripts'), { recursive: true })
+    for (const part of ['scripts', 'package.json']) {
+      cpSync(join(AGENT, '..', part), join(this.#root, part), { recursive: true })
+    }
   }
 
   /**
