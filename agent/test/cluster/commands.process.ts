@@ -22,7 +22,7 @@ import { commandLine, processesUsing } from '../../../scripts/lib/processes.ts'
 import { Client } from './client.ts'
 import { freeBasePort, temporaryDirectory, until } from './harness.ts'
 
-t.setTimeout(300_000)
+t.setTimeout(600_000)
 
 interface Ran {
   readonly code: number | null

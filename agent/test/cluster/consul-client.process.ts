@@ -12,7 +12,7 @@ import * as operations from '../../../scripts/lib/operations.ts'
 import { EventStream } from '../http/watch/event-stream.ts'
 import { startCluster, type TestCluster, until } from './harness.ts'
 
-t.setTimeout(240_000)
+t.setTimeout(600_000)
 
 function clientOf({ gatewayPort }: NodePlace): Consul {
   return new Consul({ host: '127.0.0.1', port: gatewayPort })

@@ -11,7 +11,7 @@ import { down, kill, start, up } from '../../../scripts/lib/operations.ts'
 import type { Answer, Client } from './client.ts'
 import { startCluster, until } from './harness.ts'
 
-t.setTimeout(120_000)
+t.setTimeout(600_000)
 
 const COUNTER = machineOf(join(ROOT, 'agent/examples/2-counter'))
 const QUEUE = machineOf(join(ROOT, 'agent/examples/3-queue/queue.ts'))

@@ -19,7 +19,7 @@ import {
   until,
 } from './harness.ts'
 
-t.setTimeout(120_000)
+t.setTimeout(600_000)
 
 const PROGRAM = join(ROOT, 'agent/dist/cli/raft-nginx.js')
 

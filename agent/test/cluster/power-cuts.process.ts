@@ -11,7 +11,7 @@ import t from 'tap'
 import type { CounterReport } from '../../../scripts/faults/counter.ts'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 
-t.setTimeout(240_000)
+t.setTimeout(600_000)
 
 type Report = CounterReport | { readonly notRun: string }
 

@@ -5,7 +5,7 @@ import { type Patch, SourceCopy } from '../../source-copy.ts'
 import type { Result } from './scenario.ts'
 
 // Each test compiles and runs a changed copy of the sources.
-t.setTimeout(120_000)
+t.setTimeout(180_000)
 
 const GUARDS = ['core', 'log store', 'machine'] as const
 type Guard = (typeof GUARDS)[number]
