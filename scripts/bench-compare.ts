@@ -59,7 +59,7 @@ function built(directory: string, commit: string): string {
   const lock = (folder: string) => readFileSync(join(folder, 'package-lock.json'), 'utf8')
   if (lock(root) === lock(ROOT)) symlinkSync(join(ROOT, 'node_modules'), join(root, 'node_modules'))
   else run('npm', ['ci', '--no-audit', '--no-fund'], root)
-  run(join(root, 'node_modules/.bin/tsc'), ['-b', 'agent'], root)
+  run('npm', ['run', 'build'], root)
   return root
 }
 
