@@ -1,0 +1,82 @@
+/** What a kind of rule provides. `kinds.ts` lists the kinds. */
+import { z } from 'zod'
+import type { CommonFields } from './api-types.ts'
+
+export interface RuleKind<Rule extends CommonFields = CommonFields> {
+  /** Lower-case letters. Also the name of its head row in nginx's memory. */
+  readonly name: string
+  /** Checks an id and gives it its one spelling. */
+  readonly id: z.ZodType<string>
+  /** A strict object with `COMMON_FIELDS`. Its output is stored, so it must accept its own output. */
+  readonly schema: z.ZodType<Rule>
+  /** What the rule does, in one line. */
+  summary(rule: Rule, id: string): string
+  /** Fills in fields that the leader chooses. `serial` is greater for each later change. */
+  complete?(rule: Rule, context: { readonly old: Rule | undefined; readonly serial: number }): Rule
+  /** Why the rule does not fit its id; null if it does. */
+  fault?(rule: Rule, id: string): string | null
+  /** Why a write is refused, given all rules as they would be after it; null if it is not. `rule` null: a removal. */
+  conflict?(id: string, rule: Rule | null, after: RuleView): string | null
+  /** Names of other kinds whose changes make this kind compile again. */
+  readonly uses?: readonly string[]
+  compiler(): Compiler<Rule>
+}
+
+/** The valid rules that have not expired. */
+export interface RuleView {
+  /** By id. */
+  all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule>
+}
+
+/**
+ * Changes of rows in nginx's memory; null deletes a row. The row that is named like the kind is its head: nginx runs the
+ * kind's step only while that row exists. The names of its other rows begin with the name of the kind, too.
+ */
+export type RowChanges = Iterable<readonly [name: string, text: string | null]>
+
+/** Turns the rules of one kind into rows. */
+export interface Compiler<Rule> {
+  /** Called for each rule that has changed; null: it is gone. */
+  update(id: string, rule: Rule | null): void
+  /** The rows that may have changed since the last call. */
+  compile(view: RuleView): RowChanges
+}
+
+/** A compiler for kinds with few rules: `rowsOf` returns all rows. Without rules it is not called, and there are no rows. */
+export function wholeCompiler<Rule>(
+  rowsOf: (rules: ReadonlyMap<string, Rule>, view: RuleView) => ReadonlyMap<string, string>,
+): Compiler<Rule> {
+  const rules = new Map<string, Rule>()
+  let names: readonly string[] = []
+  return {
+    update(id, rule) {
+      if (rule === null) rules.delete(id)
+      else rules.set(id, rule)
+    },
+    compile(view) {
+      // Sorted, so that every agent makes the same rows, in whichever order it has read the rules.
+      const sorted = new Map([...rules].sort(([a], [b]) => (a < b ? -1 : 1)))
+      const rows = rules.size === 0 ? new Map<string, string>() : rowsOf(sorted, view)
+      const gone = names.filter(name => !rows.has(name)).map(name => [name, null] as const)
+      names = [...rows.keys()]
+      return [...rows, ...gone]
+    },
+  }
+}
+
+/** One line of text. */
+export const LINE = z.string().regex(/^[^\p{Cc}\p{Cs}]*$/u, 'must not contain control characters')
+
+/** An id that the operator chooses. */
+export const RULE_NAME = z
+  .string()
+  .regex(
+    /^[A-Za-z0-9][\w.-]{0,63}$/,
+    'must be 1 to 64 letters, digits, dots, dashes or underscores',
+  )
+
+export const COMMON_FIELDS = {
+  dryRun: z.boolean().optional(),
+  expires: z.iso.datetime({ offset: true }).optional(),
+  reason: LINE.max(200).optional(),
+}
