@@ -5,8 +5,8 @@
 
 import { existsSync, realpathSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
+import { flatten, parseDirectives } from '../lib/nginx-syntax.ts'
 import { bytesAsText, isFile } from './file-steps.ts'
-import { flatten, parseDirectives } from './nginx-syntax.ts'
 import { isWithin } from './places.ts'
 import { withoutInclude } from './site.ts'
 

@@ -3,7 +3,7 @@
  * removing the line gives exactly the text from before.
  */
 
-import { type Directive, lineOf, named, parseDirectives } from './nginx-syntax.ts'
+import { type Directive, lineOf, named, parseDirectives } from '../lib/nginx-syntax.ts'
 import { SNIPPETS } from './places.ts'
 
 const SERVER_SNIPPET = `${SNIPPETS}/server.conf`
