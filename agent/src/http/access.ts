@@ -42,8 +42,17 @@ export class PeerSockets {
  * Whether nginx sent the request. The nginx on this host uses the unix socket, which has no remote address. The nginx of
  * another node adds `X-Raft-Hop`; clients cannot remove that header, only add it.
  */
-export function cameThroughGateway({ socket, headers }: IncomingRequest): boolean {
-  return socket.remoteAddress === undefined || headers['x-raft-hop'] !== undefined
+export function cameThroughGateway(incoming: IncomingRequest): boolean {
+  const { socket, headers } = incoming
+  const isFromNginx = socket.remoteAddress === undefined || headers['x-raft-hop'] !== undefined
+  return isFromNginx && !operatorRequests.has(incoming)
+}
+
+const operatorRequests = new WeakSet<IncomingRequest>()
+
+/** Lets a request through a gateway count as one to the agent's own port: see `ui/ui-api.ts`. */
+export function treatAsOperator(incoming: IncomingRequest): void {
+  operatorRequests.add(incoming)
 }
 
 const UNTRUSTED = refuse(

@@ -27,6 +27,7 @@ import { type Head, readHead } from './head.ts'
 import { checkParameters } from './parameters.ts'
 import { isRefusal, type Problem, problemReply, type Refusal, type Reply, refuse } from './reply.ts'
 import { parseTarget } from './target.ts'
+import { checkPageRequest, UI_API, withForwarding } from './ui/ui-api.ts'
 
 /** Parses and checks a request that Node has read. */
 export function receiveRequest(
@@ -35,9 +36,14 @@ export function receiveRequest(
 ): Exchange<IncomingMessage> | Refusal {
   const head = readHead(incoming, api.limits.headBytesMax)
   if (isRefusal(head)) return head
-  const target = parseTarget(incoming.url ?? '', api.limits)
+  const { url = '' } = incoming
+  const isFromPage = url.startsWith(`${UI_API}/`)
+  const target = parseTarget(isFromPage ? url.slice(UI_API.length) : url, api.limits)
   if (isRefusal(target)) return target
-  return admitRequest(api, incoming, { head, target })
+  const parsed = { head, target }
+  if (!isFromPage) return admitRequest(api, incoming, parsed)
+  const exchange = checkPageRequest(api, incoming, parsed) ?? admitRequest(api, incoming, parsed)
+  return isRefusal(exchange) ? exchange : withForwarding(exchange)
 }
 
 const OPERATORS_ONLY = refuse(
@@ -100,7 +106,7 @@ function isSensitive(route: Route, endpoint: Endpoint, method: string): boolean 
 function keysOf({ route, key, query }: Target): readonly KeyScope[] {
   const { parameter } = route
   if (parameter !== 'key-segment' && parameter !== 'key-path') return []
-  const isPrefix = parameter === 'key-path' && (query.has('recurse') || query.has('keys'))
+  const isPrefix = route.name === 'kv' && (query.has('recurse') || query.has('keys'))
   return [{ kind: isPrefix ? 'prefix' : 'key', bytes: key }]
 }
 

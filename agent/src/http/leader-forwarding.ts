@@ -6,43 +6,66 @@ import { problemReply, type Reply, raftHeaders } from './reply.ts'
 const FORWARDED_HEADER = 'X-Raft-Passed-On'
 
 const FORWARDED_REPLY_HEADERS = ['Content-Type', 'Cache-Control', 'Retry-After', 'Allow'] as const
+/** With the index of its write, the client can wait for this node to apply it. */
+const VALUE_REPLY_HEADERS = [...FORWARDED_REPLY_HEADERS, 'ETag', 'X-Raft-Index']
 
 /**
  * Sends an operator's request to the leader's agent, and returns its answer. Null if that is impossible, because no leader
  * is known or the request was forwarded already: the client then has to go to the leader itself.
+ * @param body JSON, or the value of a key
  */
 export async function forwardToLeader(
   api: Api,
   exchange: Exchange,
-  body: string,
+  body: string | Uint8Array,
 ): Promise<Reply | null> {
   const { leader, members } = api.node.status()
   const to = members.find(member => member.id === leader)
   const { forwarded, token } = exchange.head
   if (forwarded || to === undefined || to.address === '') return null
   const { method = 'POST' } = exchange.incoming
+  const isValue = typeof body !== 'string'
   try {
     const response = await api.peers.send(
       to,
       {
         method,
         path: exchange.target.path + exchange.target.search,
-        headers: { [FORWARDED_HEADER]: '1', ...(token !== null && { 'X-Consul-Token': token }) },
+        headers: {
+          [FORWARDED_HEADER]: '1',
+          ...(isValue && valueHeaders(exchange)),
+          ...(token !== null && { 'X-Consul-Token': token }),
+        },
         signal: AbortSignal.timeout(api.limits.leaderAnswerMs),
       },
       body,
     )
-    return replyOf(api, response)
+    return replyOf(api, response, isValue ? VALUE_REPLY_HEADERS : FORWARDED_REPLY_HEADERS)
   } catch (error) {
     api.log.warn({ err: error, leader }, 'the leader did not answer a forwarded request')
     return unknownReply(api)
   }
 }
 
-/** Status, body and some headers are the leader's; the `X-Raft-` headers are this node's, as in every reply. */
-function replyOf(api: Api, { status, headers: received, body }: AgentResponse): Reply {
+function valueHeaders({ head }: Exchange): Record<string, string> {
+  const { contentType, contentEncoding, ifMatch, ifNoneMatch, idempotencyKey } = head
+  return {
+    ...(contentType !== null && { 'Content-Type': contentType }),
+    ...(contentEncoding !== null && { 'Content-Encoding': contentEncoding }),
+    ...(ifMatch !== null && { 'If-Match': ifMatch }),
+    ...(ifNoneMatch !== null && { 'If-None-Match': ifNoneMatch }),
+    ...(idempotencyKey !== null && { 'Idempotency-Key': idempotencyKey }),
+  }
+}
+
+/** Status, body and the named headers are the leader's; other `X-Raft-` headers are this node's, as in every reply. */
+function replyOf(
+  api: Api,
+  { status, headers: received, body }: AgentResponse,
+  names: readonly string[],
+): Reply {
   const headers = raftHeaders(api.node.status())
-  for (const name of FORWARDED_REPLY_HEADERS) {
+  for (const name of names) {
     const value = received[name.toLowerCase()]
     if (typeof value === 'string') headers[name] = value
   }

@@ -66,6 +66,8 @@ import { getMetrics } from './prometheus.ts'
 import { refusalReply, refuse } from './reply.ts'
 import { type RouteEntry, routeOf } from './route-entry.ts'
 import { getLivez, getRaft, getReadyz, getStatus, putStructure } from './status-routes.ts'
+import { getUiFile } from './ui/ui-files.ts'
+import { getHistory } from './watch/history-route.ts'
 import { serveWatch } from './watch/watch-route.ts'
 
 const MEMBER_ID = /^[A-Za-z0-9._-]{1,64}$/
@@ -205,6 +207,14 @@ const ENTRIES: readonly RouteEntry[] = [
     GET: { handler: listSessions, fast: ALONE, doc: SESSION_DOCS.list },
   },
   { ...KEYS, name: 'watch', path: '/v1/watch', GET: { stream: serveWatch, doc: KEY_DOCS.watch } },
+  {
+    ...KEYS,
+    name: 'history',
+    path: '/v1/history/{key}',
+    parameter: 'key-path',
+    operatorsOnly: true,
+    GET: { handler: getHistory, doc: KEY_DOCS.history },
+  },
   {
     name: 'status',
     path: '/status',
@@ -346,6 +356,7 @@ const ENTRIES: readonly RouteEntry[] = [
     POST: { handler: postAclBootstrap, doc: ACL_DOCS.bootstrap },
   },
   // Everything else. The first pattern that matches the path counts.
+  { name: 'ui', path: /^\/ui(?:\/|$)/, permission: 'open', GET: { handler: getUiFile } },
   // A plugin's own routes: `listener.ts` passes them on. Such a cluster has no keys, and so no tokens.
   { name: 'fsm', path: /^\/fsm\//, permission: 'open', anyMethod: {} },
   {

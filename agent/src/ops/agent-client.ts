@@ -41,7 +41,7 @@ export type AgentRequest = Pick<RequestOptions, 'method' | 'path' | 'headers'> &
 export type SendToAgent = (
   to: AgentAddress,
   request: AgentRequest,
-  body: string,
+  body: string | Uint8Array,
 ) => Promise<AgentResponse>
 
 export const sendToOperatorPort: SendToAgent = ({ address }, { headers, ...options }, body) =>
@@ -93,13 +93,13 @@ export function sendToPeerPort(
   }
 }
 
-function bodyHeaders(body: string): Record<string, string | number> {
-  const type = body === '' ? {} : { 'Content-Type': 'application/json' }
+function bodyHeaders(body: string | Uint8Array): Record<string, string | number> {
+  const type = body === '' || typeof body !== 'string' ? {} : { 'Content-Type': 'application/json' }
   return { ...type, 'Content-Length': Buffer.byteLength(body) }
 }
 
 /** Sends the body and reads the whole response. */
-function complete(outgoing: ClientRequest, body: string): Promise<AgentResponse> {
+function complete(outgoing: ClientRequest, body: string | Uint8Array): Promise<AgentResponse> {
   return new Promise((resolve, reject) => {
     outgoing.on('error', reject)
     outgoing.on('response', incoming => {

@@ -19,6 +19,19 @@ import {
 
 const KEY = inPath('key', 'The key, percent-encoded; a slash is written %2F.')
 
+const version = z.strictObject({
+  index,
+  value: z.string().nullable().describe('Base64; null: the key was deleted.'),
+  flags: z.string(),
+  contentType: z.string(),
+})
+
+const history = z.strictObject({
+  index,
+  current: version.extend({ session: z.string(), ttlMs: z.number() }).nullable(),
+  versions: z.array(version),
+})
+
 export const KEY_DOCS = {
   set: {
     tag: 'keys',
@@ -115,6 +128,24 @@ export const KEY_DOCS = {
     examples: [
       { name: 'new changes below a prefix', target: '/v1/watch?prefix=app%2F', status: 200 },
       { name: 'an invalid index', target: '/v1/watch?since=x', status: 400 },
+    ],
+  },
+  history: {
+    tag: 'keys',
+    summary:
+      'Read a key and its last 20 changes, as far as this node still keeps them for watches.',
+    parameters: [
+      inPath('key', 'The key, percent-encoded.'),
+      query('since', 'Only changes after this log index.', index),
+      MIN_INDEX,
+    ],
+    answers: {
+      200: { description: 'The newest change is first.', content: jsonContent(history) },
+      400: { description: 'The key or the index is not valid.' },
+    },
+    examples: [
+      { name: 'a key', target: '/v1/history/user1', status: 200 },
+      { name: 'an invalid index', target: '/v1/history/user1?since=x', status: 400 },
     ],
   },
 } satisfies Record<string, OperationDoc>
