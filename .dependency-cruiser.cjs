@@ -27,10 +27,11 @@ module.exports = {
     {
       name: 'core is alone',
       severity: 'error',
-      from: { path: '^agent/src/(lib|raft)/' },
+      from: { path: '^agent/src/(lib|raft|client)/' },
       to: { dependencyTypes: ['core', 'npm'] },
     },
     layer('lib'),
+    layer('client'),
     layer('os', 'lib/'),
     layer('raft', 'lib/'),
     layer('log', 'raft/', 'lib/', 'os/'),
@@ -88,6 +89,7 @@ module.exports = {
     // The command line speaks HTTP to agents, and starts them.
     layer(
       'cli',
+      'client/',
       'host/',
       'lib/',
       'os/',

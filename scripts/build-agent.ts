@@ -45,6 +45,21 @@ const { outputFiles, metafile } = await build({
   logLevel: 'warning',
 })
 
+// One file without imports, which a browser can load as it is.
+const client = await build({
+  absWorkingDir: PACKAGE_ROOT,
+  entryPoints: ['agent/src/client/client.ts'],
+  outdir: join(DIST, 'client'),
+  bundle: true,
+  minify: true,
+  // Node prints the whole line of an uncaught error.
+  lineLimit: 200,
+  platform: 'neutral',
+  target: 'es2022',
+  write: false,
+})
+outputFiles.push(...client.outputFiles)
+
 for (const { path, text } of outputFiles) replaceFile(path, text)
 replaceFile(join(DIST, 'LICENSES.txt'), licencesOf(packagesOfFiles(Object.keys(metafile.inputs))))
 removeEarlierBuilds(new Set(outputFiles.map(file => file.path)))

@@ -1,0 +1,57 @@
+import { decodeText } from './encoding.ts'
+import type { Answer } from './transport.ts'
+
+interface Details {
+  readonly code: string
+  readonly status?: number
+  readonly inDoubt?: boolean
+}
+
+/** A request was refused, or got no final answer. */
+export class ClientError extends Error {
+  override readonly name = 'ClientError'
+  /**
+   * The API's error code; empty on Consul's routes, which have none. The client's own codes are `UNAVAILABLE` (no final answer in
+   * time), `BAD_ANSWER` and `LOCK_LOST`.
+   */
+  readonly code: string
+  /** HTTP status; null without a final answer */
+  readonly status: number | null
+  /** An attempt was left unanswered, so a write may have taken effect, or still may. False: it has not, and never will. */
+  readonly inDoubt: boolean
+
+  constructor(message: string, { code, status, inDoubt = false }: Details) {
+    super(message)
+    this.code = code
+    this.status = status ?? null
+    this.inDoubt = inDoubt
+  }
+}
+
+/** The error for an answer, whose body is JSON (`{"code","detail"}`) or, on Consul's routes, plain text. */
+export function refusalOf({ status, headers, body, inDoubt }: Answer): ClientError {
+  const type = headers['content-type'] ?? ''
+  const text = type.includes('html') ? '' : decodeText(body).trim()
+  const { code, detail } = type.includes('json') ? parseProblem(text) : { code: '', detail: text }
+  return new ClientError(detail || `HTTP ${status}`, { code, status, inDoubt })
+}
+
+function parseProblem(text: string): { code: string; detail: string } {
+  try {
+    const { code, detail } = JSON.parse(text) as { code?: unknown; detail?: unknown }
+    return { code: String(code ?? ''), detail: String(detail ?? '') }
+  } catch {
+    return { code: '', detail: text }
+  }
+}
+
+/** @throws ClientError unless the status is 2xx */
+export function expectSuccess(answer: Answer): Answer {
+  if (answer.status < 200 || answer.status > 299) throw refusalOf(answer)
+  return answer
+}
+
+export function foreignAnswer(status: number): ClientError {
+  const message = `unexpected answer with status ${status}; is the endpoint an agent or a gateway?`
+  return new ClientError(message, { code: 'BAD_ANSWER', status })
+}

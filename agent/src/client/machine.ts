@@ -1,0 +1,39 @@
+/** Calls to the routes of a state machine, checked against types that its author declares. */
+import { expectSuccess } from './errors.ts'
+import { bodyOf, type RequestOptions, type Requests } from './requests.ts'
+import type { Method } from './transport.ts'
+
+type Input<Route> = Omit<Route, 'reply'> & Omit<RequestOptions, 'json' | 'body' | keyof Route>
+
+/**
+ * `Routes` has a field for each route, with any of `params`, `query`, `json`, `body` and `reply`:
+ *
+ *     interface Routes {
+ *       'PUT /items/:id': { params: { id: string }; json: Item; reply: { count: number } }
+ *     }
+ */
+export type Machine<Routes> = <Name extends keyof Routes & `${Method} /${string}`>(
+  route: Name,
+  ...input: object extends Input<Routes[Name]> ? [Input<Routes[Name]>?] : [Input<Routes[Name]>]
+) => Promise<Routes[Name] extends { reply: infer Reply } ? Reply : unknown>
+
+interface AnyInput extends RequestOptions {
+  readonly params?: Readonly<Record<string, string | number>>
+}
+
+export function machineOf<Routes>(requests: Requests, name: string): Machine<Routes> {
+  const call = async (route: string, input: AnyInput = {}): Promise<unknown> => {
+    const [method, pattern] = route.split(' ')
+    if (!pattern?.startsWith('/'))
+      throw new TypeError(`the route "${route}" must be like "GET /items"`)
+    const path = pattern.replace(/\/:(\w+)/g, (_, parameter: string) => {
+      const value = input.params?.[parameter]
+      if (value === undefined) throw new TypeError(`${route} needs params.${parameter}`)
+      return `/${encodeURIComponent(value)}`
+    })
+    return bodyOf(
+      expectSuccess(await requests.send(method as Method, `/fsm/${name}${path}`, input)),
+    )
+  }
+  return call as Machine<Routes>
+}
