@@ -63,7 +63,7 @@ export interface AgentNode {
   /** How the node joins an existing cluster; null: it formed one, or is a member already. */
   readonly join: Config['join']
   readonly storage: Storage
-  readonly transport: Pick<TcpTransport, 'stopAccepting'>
+  readonly transport: Pick<TcpTransport, 'stopAccepting' | 'notify' | 'onNotice'>
 }
 
 /** Starts the node. If its disk is damaged, repairs it and tries again, as the setting `repair` allows. */

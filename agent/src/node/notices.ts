@@ -8,4 +8,7 @@ export const NOTICE = {
   stateHashQuestion: 3,
   stateHashAnswer: 4,
   address: 5,
+  limitCosts: 6,
+  limitDebts: 7,
+  ruleHits: 8,
 } as const

@@ -89,6 +89,7 @@ export class TcpTransport implements Transport {
   /** see `addAddress`; the newest first */
   readonly #otherAddresses = new Map<NodeId, readonly string[]>()
   readonly #linkHandler: LinkHandler
+  readonly #noticeListeners: TransportHandler['onNotice'][] = []
   #handler: TransportHandler | null = null
   #cancelTicks: Cancel = () => {}
   #cancelCredentialChecks: Cancel = () => {}
@@ -121,7 +122,10 @@ export class TcpTransport implements Transport {
     this.#inbound = new InboundConnections(this.#context, {
       onMessages: messages => this.#handler?.onMessages(messages),
       onChunk: (from, chunk) => this.#onChunk(from, chunk),
-      onNotice: (from, notice) => this.#handler?.onNotice(from, notice),
+      onNotice: (from, notice) => {
+        this.#handler?.onNotice(from, notice)
+        for (const listener of this.#noticeListeners) listener(from, notice)
+      },
       onAccepted: peer => this.#onAccepted(peer),
       onHttp: options.onHttp ?? (socket => socket.destroy()),
       onDisconnected: peer => this.#onDisconnected(peer),
@@ -180,6 +184,11 @@ export class TcpTransport implements Transport {
 
   notify(to: NodeId, notice: Uint8Array): void {
     this.#links.get(to)?.notify(notice)
+  }
+
+  /** Passes all notices to a part of the agent outside the node, too. */
+  onNotice(listener: TransportHandler['onNotice']): void {
+    this.#noticeListeners.push(listener)
   }
 
   links(): readonly PeerLink[] {
