@@ -79,6 +79,7 @@ module.exports = {
       // what a gateway reports to the agent
       'http/gateway-status\\.ts$',
       'ops/tokens/',
+      'ops/rules/',
       'node/',
       kvInterface,
       'raft/types\\.ts$',

@@ -6,7 +6,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { type BuildOptions, build } from 'esbuild'
+import { type BuildOptions, build, type Plugin } from 'esbuild'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 
@@ -18,7 +18,7 @@ const common: BuildOptions = {
   logLevel: 'warning',
 }
 
-const scripts = ['gateway', 'edge', 'edge-fill', 'edge-wrote', 'raft-kv']
+const scripts = ['gateway', 'edge', 'edge-fill', 'edge-wrote', 'raft-kv', 'rules', 'rules-fill']
 
 const targets: Record<string, BuildOptions> = {
   // The classic engine supports ES5 and a few later features. esbuild converts the syntax that it
@@ -41,10 +41,37 @@ for (const [engine, options] of Object.entries(targets)) {
   mkdirSync(join(root, 'build', engine), { recursive: true })
   for (const script of scripts) {
     const file = `build/${engine}/${script}.js`
-    const entryPoints = [`njs/src/${script}.ts`]
-    const { outputFiles } = await build({ ...common, ...options, entryPoints })
-    writeFileSync(join(root, file), withDefaultExport(outputFiles?.[0]?.text ?? ''))
+    // The rules run on the engine of the operator's server, whichever that is.
+    const target = script.startsWith('rules') ? { ...targets.njs } : options
+    writeFileSync(join(root, file), await bundle(join(root, `njs/src/${script}.ts`), target))
     console.log(`built ${file}`)
+  }
+}
+
+async function bundle(entry: string, target: BuildOptions): Promise<string> {
+  const plugins = [lazyHandlers(entry, target)]
+  const { outputFiles } = await build({ ...common, ...target, entryPoints: [entry], plugins })
+  return withDefaultExport(outputFiles?.[0]?.text ?? '')
+}
+
+/**
+ * Moves each file of rules/handlers, with all that it imports, into a function that runs at its first call. The classic
+ * engine creates every top-level function of a script anew for each request: 60 of them cost about 5 µs.
+ */
+function lazyHandlers(entry: string, target: BuildOptions): Plugin {
+  const load = async ({ path }: { readonly path: string }) => {
+    if (path === entry) return undefined
+    const body = (await bundle(path, target)).replace(/export default (\w+);\n$/, 'return $1;')
+    const contents = `var handler;
+      export default function (first, second) {
+        if (handler === undefined) handler = (function () { ${body} })();
+        return handler(first, second);
+      }`
+    return { contents }
+  }
+  return {
+    name: 'lazy handlers',
+    setup: on => on.onLoad({ filter: /src\/rules\/handlers\// }, load),
   }
 }
 

@@ -27,6 +27,7 @@ import { catchUp, hasRelay } from './main/catch-up.ts'
 import { startEnrolment } from './main/enrolment.ts'
 import { createPeerConnections, publishMembers, startForwarding } from './main/peer-connections.ts'
 import { configFromCommandLine, errorMessage, plannedCrash, version } from './main/process.ts'
+import { startRules } from './main/rules.ts'
 import { withLowDiskGuard } from './main/storage.ts'
 import { sendToOperatorPort, startJoining } from './ops/agent-client.ts'
 import { SystemClock } from './os/clock.ts'
@@ -76,12 +77,14 @@ async function runAgent(
   const agent = await startNode(config, context)
   const { node, expirer, cacheFiller } = agent
   expirer?.start()
+  const stopRules = startRules(config, context, agent)
   collectDefaultMetrics()
   const forwarder = await startForwarding(config, peers, node)
   const enrolment = startEnrolment(config, context, agent)
   const lateSocket = (await hasRelay(config)) ? config.server.socket : null
   const http = await startHttp({
     ...agent.http,
+    rules: agent.rules,
     node: withLowDiskGuard(config, agent.http.node, { clock, logger }),
     forwardsWrites: forwarder !== null,
     server: lateSocket === null ? config.server : { ...config.server, socket: null },
@@ -107,6 +110,7 @@ async function runAgent(
   const stopJoining = joinCluster(config, context, agent)
   stopOnSignal(context, async () => {
     stopJoining()
+    stopRules()
     enrolment.stop()
     expirer?.stop()
     const deadline = pause(FINISH_TIMEOUT_MS)

@@ -38,7 +38,7 @@ export function printResult(context: Context, value: unknown, text: string): voi
 export function formatTable(rows: readonly (readonly string[])[]): string {
   const columns = rows[0]?.length ?? 0
   const widths = Array.from({ length: columns }, (_, at) =>
-    Math.max(...rows.map(row => row[at]?.length ?? 0)),
+    rows.reduce((width, row) => Math.max(width, row[at]?.length ?? 0), 0),
   )
   const line = (row: readonly string[]) =>
     row.map((cell, at) => cell.padEnd(widths[at] ?? 0)).join('  ')

@@ -40,6 +40,7 @@ import { addEnrolCommands } from './enrol/commands.ts'
 import { addHostCommands } from './host-commands.ts'
 import { addKvCommands } from './kv-commands.ts'
 import { configOrNull, localAddress } from './local-agent.ts'
+import { addRuleCommands } from './rules/commands.ts'
 import { addTlsCommands } from './tls-commands.ts'
 
 const DEFAULT_ENDPOINT = 'http://127.0.0.1:8185'
@@ -163,6 +164,8 @@ function addCommands(program: Command, io: ProcessIo, options: ProgramOptions): 
     }
   program.commandsGroup('Keys:')
   addKvCommands(program, withContext)
+  program.commandsGroup('Rules for all gateways:')
+  addRuleCommands(program, withContext)
   program.commandsGroup('Cluster:')
   addEnrolCommands(program, withContext)
   addClusterCommands(program, withContext)

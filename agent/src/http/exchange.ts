@@ -12,6 +12,7 @@ import type { PlugInAnswer, Routes } from '../machine/plugin/api.ts'
 import { type NodeApi, type NodeStatus, NotServing } from '../node/node-api.ts'
 import type { BackupWriter } from '../ops/backup/backup-writer.ts'
 import type { Registrar } from '../ops/enrolment/registrar.ts'
+import type { RuleBook } from '../ops/rules/rule-book.ts'
 import type { Acl } from '../ops/tokens/acl.ts'
 import type { PeerSockets } from './access.ts'
 import type { Caller, Permission } from './acl/permissions.ts'
@@ -62,6 +63,8 @@ export interface Api {
   readonly forwardsWrites: boolean
   /** Null if nginx keeps no copy of the keys. */
   readonly edgeCache: (() => EdgeCacheStatus) | null
+  /** The rules that all gateways share; null with a plugin. */
+  readonly rules: RuleBook | null
   /** Null if no keys become nginx configuration. */
   readonly configSync: ConfigSyncTracker | null
   /** Only operators may read and write keys with this prefix; null: there are no such keys. */

@@ -61,10 +61,12 @@ import { getOpenApi } from './openapi/document.ts'
 import { ENROLMENT_DOCS } from './openapi/enrolment.ts'
 import { HEALTH_DOCS } from './openapi/health.ts'
 import { KEY_DOCS } from './openapi/keys.ts'
+import { RULE_DOCS } from './openapi/rules.ts'
 import { SESSION_DOCS } from './openapi/sessions.ts'
 import { getMetrics } from './prometheus.ts'
 import { refusalReply, refuse } from './reply.ts'
 import { type RouteEntry, routeOf } from './route-entry.ts'
+import { getRules, postRules } from './rule-routes.ts'
 import { getLivez, getRaft, getReadyz, getStatus, putStructure } from './status-routes.ts'
 import { getUiFile } from './ui/ui-files.ts'
 import { getHistory } from './watch/history-route.ts'
@@ -323,6 +325,13 @@ const ENTRIES: readonly RouteEntry[] = [
     name: 'ca-key',
     path: CA_KEY_PATH,
     POST: { handler: postCaKey, provenByBody: true, doc: ENROLMENT_DOCS.caKey },
+  },
+  {
+    ...TOKEN_ADMIN,
+    name: 'rules',
+    path: '/v1/rules',
+    POST: { handler: postRules, doc: RULE_DOCS.change },
+    GET: { handler: getRules, permission: 'monitor', doc: RULE_DOCS.list },
   },
   {
     ...TOKEN_ADMIN,

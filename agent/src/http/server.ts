@@ -66,6 +66,8 @@ export interface HttpOptions {
   /** Default null. */
   readonly edgeCache?: Api['edgeCache']
   /** Default null. */
+  readonly rules?: Api['rules']
+  /** Default null. */
   readonly configSync?: Api['configSync']
   /** Default null. */
   readonly reservedPrefix?: Api['reservedPrefix']
@@ -207,6 +209,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     acl: new Acl(acl),
     forwardsWrites,
     edgeCache,
+    rules: options.rules ?? null,
     configSync,
     reservedPrefix,
     backups: backup === null ? null : new BackupWriter(backup),

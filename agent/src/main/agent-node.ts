@@ -17,6 +17,7 @@ import { joinSetting } from '../ops/enrolment/known-members.ts'
 import { Expirer } from '../ops/expiry.ts'
 import { createRepair } from '../ops/repair/repair.ts'
 import { QuarantineFile } from '../ops/repair/repair-files.ts'
+import { RuleBook } from '../ops/rules/rule-book.ts'
 import { aclSource } from '../ops/tokens/acl.ts'
 import type { Clock } from '../os/clock.ts'
 import { TcpTransport } from '../peers/tcp-transport.ts'
@@ -60,6 +61,8 @@ export interface AgentNode {
   readonly expirer: Expirer | null
   /** Copies keys into the shared memory of nginx; null if `edge.socket` is not set. */
   readonly cacheFiller: CacheFiller | null
+  /** The rules that all gateways share; null if the state machine has no keys. */
+  readonly rules: RuleBook | null
   /** How the node joins an existing cluster; null: it formed one, or is a member already. */
   readonly join: Config['join']
   readonly storage: Storage
@@ -168,7 +171,7 @@ function createTransport(
   return transport
 }
 
-type Parts = Pick<AgentNode, 'node' | 'http' | 'expirer' | 'cacheFiller'>
+type Parts = Pick<AgentNode, 'node' | 'http' | 'expirer' | 'cacheFiller' | 'rules'>
 
 /** For a state machine of keys and values: with tokens, expiring keys and the copy in nginx's shared memory. */
 function keyValueParts(
@@ -204,7 +207,7 @@ function keyValueParts(
         })
   const edgeCache = cacheFiller && (() => cacheFiller.status())
   const http = { node, changeFeed: feed, acl, edgeCache }
-  return { node, http, expirer: new Expirer(shared), cacheFiller }
+  return { node, http, expirer: new Expirer(shared), cacheFiller, rules: new RuleBook(shared) }
 }
 
 /** For any other state machine, which brings its own HTTP routes. */
@@ -219,5 +222,6 @@ function pluginParts(
     http: { node: withoutKeyQueries(node), plugin },
     expirer: null,
     cacheFiller: null,
+    rules: null,
   }
 }

@@ -36,6 +36,8 @@ export interface ClusterOptions {
   readonly edge?: (at: number) => Readonly<Record<string, unknown>>
   /** public URLs of the gateways; default: none */
   readonly gateways?: readonly string[]
+  /** workers of each nginx; default: 2 */
+  readonly workers?: readonly number[]
   /** added to the renderer's command line */
   readonly args?: readonly string[]
 }
@@ -77,7 +79,8 @@ export async function startAgentCluster(t: TestScope, options: ClusterOptions = 
       edge: { socket: path.join(prefix, 'run/edge.sock'), ...edge(at) },
     }
     writeFileSync(config, JSON.stringify(own))
-    const listen = ['--listen', `127.0.0.1:${port}`, '--edge-reads', '4m', '--workers', '2']
+    const workers = String(options.workers?.[at] ?? 2)
+    const listen = ['--listen', `127.0.0.1:${port}`, '--edge-reads', '4m', '--workers', workers]
     const where = ['--config', config, '--prefix', prefix, '--nginx', NGINX]
     if ((await render([...where, ...listen, ...ENGINE, ...args])) !== 0) {
       throw new Error('the rendered configuration was refused')

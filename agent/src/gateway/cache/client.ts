@@ -12,18 +12,21 @@ export class CacheClient {
   readonly #socket: string
   readonly #timeoutMs: number
   readonly #agent = new Agent({ keepAlive: true, maxSockets: 1 })
+  readonly #onClose: () => void
 
-  constructor(socket: string, timeoutMs: number) {
+  /** @param onClose called when a connection has ended, as at a reload of nginx */
+  constructor(socket: string, timeoutMs: number, onClose: () => void = () => {}) {
+    this.#onClose = onClose
     this.#socket = socket
     this.#timeoutMs = timeoutMs
   }
 
   /** Never rejects. */
-  post(body: string): Promise<CacheResponse> {
+  post(body: string, path = '/apply'): Promise<CacheResponse> {
     return new Promise(resolve => {
       const outgoing = request({
         socketPath: this.#socket,
-        path: '/apply',
+        path,
         method: 'POST',
         agent: this.#agent,
         headers: { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(body) },
@@ -38,6 +41,7 @@ export class CacheClient {
       }
       const onError = (error: Error) => settle({ kind: 'unreachable', why: error.message })
       outgoing.on('error', onError)
+      outgoing.on('socket', socket => socket.off('close', this.#onClose).on('close', this.#onClose))
       outgoing.on('response', incoming => {
         let text = ''
         incoming.setEncoding('utf8')

@@ -55,8 +55,8 @@ const BODY_FILTERS_OFF = new Map([
   ['addition', 'addition_types application/x-none;'],
 ])
 
-/** Templates that are needed only for edge reads. */
-const EDGE_ONLY = /(?:^|\/)edge-[^/]*$/
+/** Templates that need shared dictionaries. */
+const EDGE_ONLY = /(?:^|\/)(?:edge-|rules)[^/]*$/
 
 export function render(input: RenderInput): Rendering {
   const faults = validateInput(input)
@@ -205,6 +205,7 @@ function edgeValues(edge: RenderOptions['edge']): [string, string][] {
     ['edge_read', include('read')],
     ['edge_read_kv', include('read-kv')],
     ['edge_server', include('server')],
+    ['njs_dir', dirname(edge?.bundle ?? '')],
     ['edge_size', edge?.size ?? ''],
     ['edge_socket', edge?.socket ?? ''],
     ['edge_stale_max_ms', String(edge?.staleMaxMs ?? 0)],

@@ -2,6 +2,8 @@
 
 /** Fields that every kind of rule has. */
 export interface CommonFields {
+  /** The rule is kept, but gateways do not get it. */
+  readonly off?: boolean | undefined
   /** The rule counts its hits and changes no answer. */
   readonly dryRun?: boolean | undefined
   /** When the rule ends, ISO 8601. */

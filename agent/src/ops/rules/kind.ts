@@ -1,5 +1,6 @@
 /** What a kind of rule provides. `kinds.ts` lists the kinds. */
 import { z } from 'zod'
+import { messageOf } from '../../lib/error-message.ts'
 import type { CommonFields } from './api-types.ts'
 
 export interface RuleKind<Rule extends CommonFields = CommonFields> {
@@ -22,7 +23,7 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   compiler(): Compiler<Rule>
 }
 
-/** The valid rules that have not expired. */
+/** The valid rules that are neither expired nor switched off. */
 export interface RuleView {
   /** By id. */
   all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule>
@@ -76,7 +77,23 @@ export const RULE_NAME = z
   )
 
 export const COMMON_FIELDS = {
+  off: z.boolean().optional(),
   dryRun: z.boolean().optional(),
   expires: z.iso.datetime({ offset: true }).optional(),
   reason: LINE.max(200).optional(),
+}
+
+/** For kinds that are imported: the list from which a rule came. Its next import removes the rules that it no longer has. */
+export const SOURCE = RULE_NAME.optional().describe('name of the imported list that has the rule')
+
+/** A text in the spelling that `parse` returns. An error of `parse` says why the text is refused. */
+export function parsedBy(parse: (text: string) => string): z.ZodType<string> {
+  return LINE.max(2000).transform((text, context) => {
+    try {
+      return parse(text)
+    } catch (error) {
+      context.issues.push({ code: 'custom', message: messageOf(error), input: text })
+      return z.NEVER
+    }
+  })
 }

@@ -1,0 +1,51 @@
+/** Starts the parts of the agent that work on rules. An overview is in ops/rules/rule-book.ts. */
+import type { Config } from '../config/config.ts'
+import { RuleFiller } from '../gateway/rules/filler.ts'
+import { KINDS } from '../ops/rules/kinds.ts'
+import type { RuleBook } from '../ops/rules/rule-book.ts'
+import type { Cancel } from '../os/clock.ts'
+import type { AgentContext, AgentNode } from './agent-node.ts'
+
+/** A node that has not caught up after this time gives an empty nginx the rules from its own disk. */
+const CATCH_UP_MS = 5_000
+const POLL_MS = 25
+
+export function startRules(config: Config, context: AgentContext, agent: AgentNode): Cancel {
+  const { rules, node } = agent
+  if (rules === null) return () => {}
+  const { socket } = config.edge
+  const stops: Cancel[] = []
+  if (socket !== null) stops.push(fillNginx(socket, context, { rules, node }))
+  stops.push(rules.start())
+  return () => {
+    for (const stop of stops) stop()
+  }
+}
+
+function fillNginx(
+  socket: string,
+  { clock, logger }: AgentContext,
+  { rules, node }: { readonly rules: RuleBook; readonly node: AgentNode['node'] },
+): Cancel {
+  const filler = new RuleFiller({ socket, kinds: KINDS.map(({ name }) => name), clock, logger })
+  rules.inNginx = () => filler.status()
+  rules.onChange((_, rows) => filler.update(rows))
+  // A new node has no data. While it replays the log, it passes through states that are long over.
+  let fallbackAt = node.status().appliedIndex > 0 ? clock.now() + CATCH_UP_MS : null
+  const poll = async (): Promise<void> => {
+    const { ready } = node.status()
+    const isDue = ready || (fallbackAt !== null && clock.now() >= fallbackAt)
+    // The rule book logs why it cannot read.
+    if (isDue && (await rules.current().catch(() => null)) !== null) {
+      filler.trust(ready ? 'current' : 'stored')
+      fallbackAt = null
+      if (ready) return
+    }
+    stopPolling = clock.after(POLL_MS, () => void poll())
+  }
+  let stopPolling = clock.after(0, () => void poll())
+  return () => {
+    stopPolling()
+    filler.stop()
+  }
+}

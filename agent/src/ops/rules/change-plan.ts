@@ -1,0 +1,95 @@
+/** Turns the changes of one request into the rules to store. */
+import { z } from 'zod'
+import type { CommonFields, RuleChange, RulesChanged } from './api-types.ts'
+import type { RuleKind, RuleView } from './kind.ts'
+import type { RuleSet } from './rule-set.ts'
+import { badRule, kindNamed, parseId, parseRule } from './validation.ts'
+
+/** One log entry is applied without a pause, so it must be short. */
+export const CHANGES_MAX = 1000
+
+export const ruleChange = z.strictObject({
+  kind: z.string(),
+  id: z.string(),
+  rule: z
+    .record(z.string(), z.unknown())
+    .nullable()
+    .describe('See `raft-nginx rules schema`. null removes the rule.'),
+  merge: z.boolean().optional().describe('Change only the given fields; null removes a field.'),
+  index: z.int().min(0).optional().describe('The index that the rule must have; 0: none exists.'),
+})
+export const ruleChanges = z.strictObject({ changes: z.array(ruleChange).max(CHANGES_MAX) })
+
+export class ChangePlan implements RuleView {
+  /** by `kind/id`; null deletes */
+  readonly writes = new Map<string, CommonFields | null>()
+  /** A rule no longer has the `index` that its change names. */
+  isOutdated = false
+  /** of the next change */
+  serial: number
+  readonly #rules: RuleSet
+  readonly #nowMs: number
+  readonly #planned: { kind: RuleKind; id: string; rule: CommonFields | null }[] = []
+  #unchanged = 0
+
+  constructor(rules: RuleSet, serial: number, nowMs: number) {
+    this.#rules = rules
+    this.#nowMs = nowMs
+    // Based on the time, so that a cluster that was restored from a backup uses no generation of a cache again.
+    this.serial = Math.max(serial, nowMs * CHANGES_MAX)
+  }
+
+  /** @throws BadRule */
+  add(change: RuleChange): void {
+    const givenName = `${change.kind}/${change.id}`
+    if (change.rule === null && this.#rules.faults.has(givenName)) {
+      this.writes.set(givenName, null)
+      return
+    }
+    const kind = kindNamed(change.kind)
+    const id = parseId(kind, change.id)
+    const name = `${kind.name}/${id}`
+    const stored = this.#rules.stored(kind).get(id)
+    if (change.index !== undefined && change.index !== (stored?.index ?? 0)) this.isOutdated = true
+    const old = (this.writes.has(name) ? this.writes.get(name) : stored?.rule) ?? undefined
+    const rule = change.rule && this.#ruleAfter(kind, { ...change, id }, old)
+    if (JSON.stringify(rule) === JSON.stringify(old ?? null)) {
+      this.#unchanged += 1
+      return
+    }
+    this.writes.set(name, rule)
+    this.#planned.push({ kind, id, rule: rule?.off ? null : rule })
+  }
+
+  /** Checks the changes against all other rules. @throws BadRule */
+  finish(): RulesChanged {
+    for (const { kind, id, rule } of this.#planned) {
+      const conflict = kind.conflict?.(id, rule, this) ?? null
+      if (conflict !== null) throw badRule(kind, id, conflict)
+    }
+    const removed = [...this.writes.values()].filter(rule => rule === null).length
+    return { written: this.writes.size - removed, removed, unchanged: this.#unchanged }
+  }
+
+  all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
+    const after = new Map(this.#rules.all(kind))
+    for (const { id, rule } of this.#planned.filter(each => each.kind === kind)) {
+      if (rule === null) after.delete(id)
+      else after.set(id, rule as Rule)
+    }
+    return after
+  }
+
+  #ruleAfter(kind: RuleKind, change: RuleChange, old: CommonFields | undefined): CommonFields {
+    const { id, merge } = change
+    if (merge && old === undefined) throw badRule(kind, id, 'there is no such rule')
+    const merged = () =>
+      Object.entries({ ...old, ...change.rule }).filter(field => field[1] !== null)
+    const rule = parseRule(kind, id, merge ? Object.fromEntries(merged()) : change.rule)
+    if (rule.expires !== undefined && Date.parse(rule.expires) <= this.#nowMs) {
+      const now = new Date(this.#nowMs).toISOString()
+      throw badRule(kind, id, `it expires at ${rule.expires}, but the leader's clock shows ${now}`)
+    }
+    return kind.complete?.(rule, { old, serial: this.serial++ }) ?? rule
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * The deny list and the allow list. njs/src/rules/addresses.ts reads their rows.
+ *
+ * A row holds the networks whose prefix ends in the same byte, after the same bytes. It lists each value of that byte
+ * that they cover, and how many of its bits count. For 203.0.112.0/23:
+ *
+ *     deny4cb00   ,707,717      after cb 00 (203.0): the values 70 and 71, by 7 bits. A dry run has A to I for 0 to 8.
+ *     deny        c             which depths have rows, deepest first: a to d for IPv4, A to P for IPv6
+ *
+ * So an IPv4 address needs at most four reads, however long the list is, and a change rewrites one row.
+ */
+import { z } from 'zod'
+import type { CommonFields } from '../api-types.ts'
+import {
+  COMMON_FIELDS,
+  type Compiler,
+  parsedBy,
+  type RowChanges,
+  type RuleKind,
+  SOURCE,
+} from '../kind.ts'
+import { formatNetwork, parseNetwork } from '../network.ts'
+import { Tally } from '../tally.ts'
+
+/** The last byte of a prefix. */
+interface Entry {
+  readonly first: number
+  readonly bits: number
+  readonly isDry: boolean
+}
+
+class AddressCompiler implements Compiler<CommonFields> {
+  readonly #kind: string
+  readonly #rows = new Map<string, readonly Entry[]>()
+  readonly #changed = new Set<string>()
+  readonly #depths = new Tally<string>()
+
+  constructor(kind: string) {
+    this.#kind = kind
+  }
+
+  update(id: string, rule: CommonFields | null): void {
+    const network = parseNetwork(id)
+    const isIpv4 = network.bytes.length === 4
+    const depth = Math.max(0, Math.ceil(network.bits / 8) - 1)
+    const [first, bits] = [network.bytes[depth] ?? 0, network.bits - 8 * depth]
+    const name =
+      this.#kind + (isIpv4 ? 4 : 6) + Buffer.from(network.bytes).toString('hex', 0, depth)
+    const before = this.#rows.get(name) ?? []
+    const after = before
+      .filter(entry => entry.first !== first || entry.bits !== bits)
+      .concat(rule === null ? [] : { first, bits, isDry: rule.dryRun === true })
+    if (after.length === 0) this.#rows.delete(name)
+    else this.#rows.set(name, after)
+    this.#depths.add((isIpv4 ? 'abcd' : LETTERS).charAt(depth), after.length - before.length)
+    this.#changed.add(name)
+  }
+
+  *compile(): RowChanges {
+    for (const name of this.#changed) yield [name, rowOf(this.#rows.get(name) ?? []) || null]
+    this.#changed.clear()
+    yield [this.#kind, this.#depths.values().sort().reverse().join('') || null]
+  }
+}
+
+const LETTERS = 'ABCDEFGHIJKLMNOP'
+
+/** The smallest network gets the hit, but a dry run never hides a rule that is in force. */
+function rowOf(entries: readonly Entry[]): string {
+  const cells = new Map<number, string>()
+  const weakestFirst = [...entries].sort(
+    (a, b) => Number(b.isDry) - Number(a.isDry) || a.bits - b.bits,
+  )
+  for (const { first, bits, isDry } of weakestFirst) {
+    for (let byte = first; byte < first + (256 >> bits); byte++) {
+      cells.set(byte, `,${byte.toString(16).padStart(2, '0')}${isDry ? LETTERS[bits] : bits}`)
+    }
+  }
+  return [...cells.values()].join('')
+}
+
+function addressList(name: string, summary: string): RuleKind {
+  return {
+    name,
+    id: parsedBy(text => formatNetwork(parseNetwork(text))).describe('an address or a network'),
+    schema: z.strictObject({
+      ...COMMON_FIELDS,
+      source: SOURCE,
+    }),
+    summary: () => summary,
+    compiler: () => new AddressCompiler(name),
+  }
+}
+
+export const DENY = addressList('deny', 'refused with 403')
+export const ALLOW = addressList('allow', 'let through')

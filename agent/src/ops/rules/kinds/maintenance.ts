@@ -1,0 +1,30 @@
+/** Closes one host name, or all (`*`). njs/src/rules/handlers/maintenance.ts reads the rows. */
+import { z } from 'zod'
+import { parseHost } from '../host-name.ts'
+import { COMMON_FIELDS, LINE, parsedBy, type RuleKind, wholeCompiler } from '../kind.ts'
+
+const schema = z.strictObject({
+  ...COMMON_FIELDS,
+  retryAfter: z.int().min(1).max(604_800).default(60).describe('seconds, for Retry-After'),
+  except: z
+    .array(LINE.max(200).regex(/^\/[^*?]*\*?$/, 'must be a path such as /health or /status/*'))
+    .max(32)
+    .default([])
+    .describe('paths that stay open'),
+})
+
+export const MAINTENANCE: RuleKind<z.output<typeof schema>> = {
+  name: 'maintenance',
+  id: parsedBy(text => (text === '*' ? text : parseHost(text))).describe('a host name, or *'),
+  schema,
+  summary: ({ except }) =>
+    `closed with 503${except.length > 0 ? `, except ${except.join(' ')}` : ''}`,
+  compiler: () =>
+    wholeCompiler(rules => {
+      const rows = new Map([['maintenance', rules.has('*') ? '*' : 'hosts']])
+      for (const [host, { retryAfter, except, dryRun }] of rules) {
+        rows.set(`maintenance ${host}`, JSON.stringify({ retryAfter, except, dryRun }))
+      }
+      return rows
+    }),
+}

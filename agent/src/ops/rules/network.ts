@@ -1,0 +1,54 @@
+/** IPv4 and IPv6 networks in CIDR notation. */
+import { isIPv4, isIPv6 } from 'node:net'
+
+export interface Network {
+  /** 4 or 16 */
+  readonly bytes: readonly number[]
+  /** length of the prefix */
+  readonly bits: number
+}
+
+/** `::ffff:0:0/96`, in which IPv6 sockets show IPv4 clients */
+const MAPPED = '0,0,0,0,0,0,0,0,0,0,255,255'
+
+/** An address alone is a network of one. @throws Error */
+export function parseNetwork(text: string): Network {
+  const [, address = '', length] = /^([^/%]+)(?:\/(\d{1,3}))?$/.exec(text) ?? []
+  const bytes = bytesOf(address)
+  const bits = length === undefined ? bytes.length * 8 : Number(length)
+  if (bits > bytes.length * 8)
+    throw new Error(`the prefix can have at most ${bytes.length * 8} bits`)
+  const masked = bytes.map((byte, at) => byte & (0xff00 >> Math.min(8, Math.max(0, bits - 8 * at))))
+  // `203.0.113.7/2` is far more often a typing error than a quarter of the internet.
+  if (masked.some((byte, at) => byte !== bytes[at])) {
+    const network = formatNetwork({ bytes: masked, bits })
+    throw new Error(`has bits beyond its prefix; write ${address} or ${network}`)
+  }
+  const isMapped = bits >= 96 && bytes.slice(0, 12).join() === MAPPED
+  return isMapped ? { bytes: bytes.slice(12), bits: bits - 96 } : { bytes, bits }
+}
+
+/** The shortest spelling (RFC 5952), without the length if it is one address. */
+export function formatNetwork({ bytes, bits }: Network): string {
+  const groups = () =>
+    Buffer.from(bytes)
+      .toString('hex')
+      .replace(/.{4}(?!$)/g, '$&:')
+  const address = bytes.length === 4 ? bytes.join('.') : shortIpv6(groups())
+  return bits === bytes.length * 8 ? address : `${address}/${bits}`
+}
+
+function shortIpv6(address: string): string {
+  return new URL(`http://[${address}]`).hostname.slice(1, -1)
+}
+
+function bytesOf(address: string): number[] {
+  if (isIPv4(address)) return address.split('.').map(Number)
+  if (!isIPv6(address)) {
+    throw new Error('must be an address or a network, such as 203.0.113.0/24 or 2001:db8::/32')
+  }
+  const [front = '', back = ''] = shortIpv6(address)
+    .split('::')
+    .map(half => half.replace(/(\w+):?/g, (_, group: string) => group.padStart(4, '0')))
+  return [...Buffer.from(front + back.padStart(32 - front.length, '0'), 'hex')]
+}

@@ -1,0 +1,130 @@
+/** The parsed rules in an agent's memory, and their compilation into rows for nginx. */
+import { messageOf } from '../../lib/error-message.ts'
+import type { Work } from '../../lib/work.ts'
+import type { CommonFields, RuleFault } from './api-types.ts'
+import type { Compiler, RuleKind, RuleView } from './kind.ts'
+import { KINDS } from './kinds.ts'
+import { jsonOf, type NamedRow } from './storage.ts'
+import { kindNamed, parseId, parseRule } from './validation.ts'
+
+export interface StoredRule {
+  readonly rule: CommonFields
+  /** log index of its last change */
+  readonly index: number
+}
+
+interface OfKind {
+  readonly stored: Map<string, StoredRule>
+  /** those that are not switched off */
+  readonly active: Map<string, CommonFields>
+  readonly compiler: Compiler<CommonFields>
+}
+
+export class RuleSet implements RuleView {
+  /** Rules that are left out, by `kind/id`. A newer agent may have written them. */
+  readonly faults = new Map<string, RuleFault>()
+  /** No rule expires before this time, Unix ms. */
+  nextExpiryMs = Number.POSITIVE_INFINITY
+  readonly #kinds = new Map<string, OfKind>()
+  /** Unix ms, by `kind/id` */
+  readonly #expiries = new Map<string, number>()
+  #changedKinds = new Set<string>()
+
+  all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
+    return this.#of(kind).active as Map<string, Rule>
+  }
+
+  /** By id, with the rules that are switched off. */
+  stored(kind: RuleKind): ReadonlyMap<string, StoredRule> {
+    return this.#of(kind).stored
+  }
+
+  /** `kind/id` of all rules, valid or not. */
+  names(): Set<string> {
+    const names = new Set(this.faults.keys())
+    for (const [kind, { stored }] of this.#kinds) {
+      for (const id of stored.keys()) names.add(`${kind}/${id}`)
+    }
+    return names
+  }
+
+  put([name, row]: NamedRow): void {
+    const kindName = name.slice(0, name.indexOf('/'))
+    const id = name.slice(kindName.length + 1)
+    this.#remove(kindName, id)
+    if (row === null) return
+    try {
+      const kind = kindNamed(kindName)
+      const rule = parseRule(kind, parseId(kind, id), jsonOf(row))
+      const { stored, active, compiler } = this.#of(kind)
+      if (!rule.off) {
+        compiler.update(id, rule)
+        active.set(id, rule)
+        this.#changedKinds.add(kindName)
+      }
+      stored.set(id, { rule, index: row.modifyIndex })
+      if (rule.expires !== undefined) this.#expireAt(name, Date.parse(rule.expires))
+    } catch (error) {
+      this.faults.set(name, { kind: kindName, id, fault: messageOf(error) })
+    }
+  }
+
+  /** Drops expired rules. Each agent does so by its own clock, so a ban ends on a node that is cut off, too. */
+  *expire(nowMs: number): Work<void> {
+    if (nowMs < this.nextExpiryMs) return
+    this.nextExpiryMs = Number.POSITIVE_INFINITY
+    for (const [name, atMs] of this.#expiries) {
+      if (atMs > nowMs) {
+        this.nextExpiryMs = Math.min(this.nextExpiryMs, atMs)
+        continue
+      }
+      this.put([name, null])
+      yield 1
+    }
+  }
+
+  /** The kinds and rows that have changed since the last call. A kind that fails to compile keeps its rows. */
+  *compile(): Work<{ kinds: ReadonlySet<string>; rows: ReadonlyMap<string, string | null> }> {
+    const kinds = this.#changedKinds
+    this.#changedKinds = new Set()
+    const rows = new Map<string, string | null>()
+    for (const kind of KINDS) {
+      if (![kind.name, ...(kind.uses ?? [])].some(name => kinds.has(name))) continue
+      this.faults.delete(`${kind.name}/`)
+      try {
+        for (const [name, text] of this.#of(kind).compiler.compile(this)) {
+          rows.set(name, text)
+          yield 1
+        }
+      } catch (error) {
+        const fault = `cannot compile the rules of kind ${kind.name}: ${messageOf(error)}`
+        this.faults.set(`${kind.name}/`, { kind: kind.name, id: '', fault })
+      }
+    }
+    return { kinds, rows }
+  }
+
+  #expireAt(name: string, atMs: number): void {
+    this.#expiries.set(name, atMs)
+    this.nextExpiryMs = Math.min(this.nextExpiryMs, atMs)
+  }
+
+  #remove(kind: string, id: string): void {
+    this.faults.delete(`${kind}/${id}`)
+    const rules = this.#kinds.get(kind)
+    if (!rules?.stored.delete(id)) return
+    this.#expiries.delete(`${kind}/${id}`)
+    if (!rules.active.delete(id)) return
+    rules.compiler.update(id, null)
+    this.#changedKinds.add(kind)
+  }
+
+  #of(kind: RuleKind): OfKind {
+    let rules = this.#kinds.get(kind.name)
+    if (rules === undefined) {
+      rules = { stored: new Map(), active: new Map(), compiler: kind.compiler() }
+      this.#kinds.set(kind.name, rules)
+    }
+    return rules
+  }
+}

@@ -1,0 +1,62 @@
+/** Checks one rule: before the command line sends it, before the leader stores it, and when an agent reads it. */
+import type { z } from 'zod'
+import { meantBy } from '../../lib/nearest.ts'
+import type { CommonFields } from './api-types.ts'
+import type { RuleKind } from './kind.ts'
+import { KINDS } from './kinds.ts'
+
+/** The message names the rule and its mistake. */
+export class BadRule extends Error {
+  override readonly name = 'BadRule'
+}
+
+const SHOWN_CHARS_MAX = 100
+
+function shown(value: unknown): string {
+  const text = JSON.stringify(value)
+  return text.length > SHOWN_CHARS_MAX ? `${text.slice(0, SHOWN_CHARS_MAX)}…` : text
+}
+
+export function badRule(kind: RuleKind, id: string, fault: string): BadRule {
+  return new BadRule(`${kind.name} ${shown(id)}: ${fault}`)
+}
+
+/** @throws BadRule */
+export function kindNamed(name: string): RuleKind {
+  const kind = KINDS.find(each => each.name === name)
+  if (kind !== undefined) return kind
+  const names = KINDS.map(each => each.name).sort()
+  throw new BadRule(`${shown(name)} is no kind of rule; the kinds are ${names.join(', ')}`)
+}
+
+/** The id in its one spelling. @throws BadRule */
+export function parseId(kind: RuleKind, id: string): string {
+  const parsed = kind.id.safeParse(id)
+  if (parsed.success) return parsed.data
+  throw badRule(kind, id, parsed.error.issues[0]?.message ?? 'invalid id')
+}
+
+/** The rule with its defaults. @throws BadRule */
+export function parseRule(kind: RuleKind, id: string, fields: unknown): CommonFields {
+  const parsed = kind.schema.safeParse(fields)
+  if (!parsed.success) {
+    const { error = parsed.error } = kind.schema.safeParse(fields, { reportInput: true })
+    throw badRule(kind, id, error.issues.map(issue => issueText(kind, issue)).join('; '))
+  }
+  const fault = kind.fault?.(parsed.data, id) ?? null
+  if (fault !== null) throw badRule(kind, id, fault)
+  return parsed.data
+}
+
+function issueText({ schema }: RuleKind, issue: z.core.$ZodIssue): string {
+  const field = issue.path.join('.')
+  if (issue.code === 'unrecognized_keys') {
+    const [name = ''] = issue.keys
+    const meant = meantBy(name, 'shape' in schema ? Object.keys(schema.shape as object) : [])
+    return `unknown field ${shown(name)}${meant === null ? '' : `, did you mean ${meant}?`}`
+  }
+  if (field === '') return issue.message
+  if (issue.code === 'invalid_key') return `${shown(issue.input)}: ${issue.issues[0]?.message}`
+  if (issue.input === undefined) return `${field} is missing`
+  return `${field} ${shown(issue.input)}: ${issue.message}`
+}

@@ -1,0 +1,59 @@
+/**
+ * Applies the rules that all gateways share. nginx calls these functions through the variables in rules-base.conf.
+ *
+ * They are one script because a request can use only the imports of the place at which it first runs njs. The classic
+ * engine runs a script's top level for each request, so keep this file short: a file in rules/handlers costs nothing
+ * until it is called (see scripts/build-njs.ts).
+ */
+import allowed from './rules/handlers/allowed.ts'
+import deny from './rules/handlers/deny.ts'
+import maintenance from './rules/handlers/maintenance.ts'
+import { row, type Step } from './rules/memory.ts'
+
+/** Runs a step if its kind has rules. Returns true if it has decided the answer. */
+function run(r: NginxHTTPRequest, kinds: string, kind: string, step: Step): boolean {
+  const head = kinds.indexOf(kind) < 0 ? undefined : row(kind)
+  if (head === undefined) return false
+  try {
+    const status = step(r, head)
+    if (status === 0) return false
+    r.variables.raft_verdict = String(status)
+    r.variables.raft_rule = kind
+    return true
+  } catch (error) {
+    r.error(`raft-nginx: the ${kind} rules were skipped: ${error}`)
+    return false
+  }
+}
+
+/** nginx has no rules yet. The site may be closed, or the client denied. */
+function unknown(r: NginxHTTPRequest): void {
+  if (r.variables.raft_without_rules === 'pass') return
+  r.headersOut['Retry-After'] = '1'
+  r.headersOut['Cache-Control'] = 'no-store'
+  r.variables.raft_verdict = '503'
+  r.variables.raft_rule = 'unknown'
+}
+
+function all(r: NginxHTTPRequest): string {
+  const kinds = row('#')
+  if (kinds === undefined) unknown(r)
+  else if (kinds !== ',') {
+    run(r, kinds, 'deny', deny) || run(r, kinds, 'maintenance', maintenance)
+  }
+  return ''
+}
+
+function only(r: NginxHTTPRequest, kind: string, step: Step): string {
+  const kinds = row('#')
+  if (kinds === undefined) unknown(r)
+  else run(r, kinds, kind, step)
+  return ''
+}
+
+export default {
+  all,
+  allowed,
+  deny: (r: NginxHTTPRequest) => only(r, 'deny', deny),
+  maintenance: (r: NginxHTTPRequest) => only(r, 'maintenance', maintenance),
+}

@@ -1,0 +1,8 @@
+import { isListed } from '../addresses.ts'
+
+export default function deny(r: NginxHTTPRequest, head: string): number {
+  if (!isListed(r, 'deny', head) || r.variables.raft_allowed === '1') return 0
+  // A cache in front of nginx must not give this answer to other clients.
+  r.headersOut['Cache-Control'] = 'no-store'
+  return 403
+}
