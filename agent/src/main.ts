@@ -25,6 +25,7 @@ import { startHttp } from './http/server.ts'
 import { type AgentContext, type AgentNode, startNode } from './main/agent-node.ts'
 import { catchUp, hasRelay } from './main/catch-up.ts'
 import { startEnrolment } from './main/enrolment.ts'
+import { hourFileOf } from './main/hour-file-path.ts'
 import { createPeerConnections, publishMembers, startForwarding } from './main/peer-connections.ts'
 import { configFromCommandLine, errorMessage, plannedCrash, version } from './main/process.ts'
 import { startRules } from './main/rules.ts'
@@ -89,6 +90,8 @@ async function runAgent(
     forwardsWrites: forwarder !== null,
     server: lateSocket === null ? config.server : { ...config.server, socket: null },
     limits: config.limits,
+    clusterName: config.clusterName,
+    hourFile: hourFileOf(config),
     version,
     log: logger,
     sendToAgent: peers.sendToAgent,

@@ -19,6 +19,7 @@ import type { Caller, Permission } from './acl/permissions.ts'
 import { type BodyLimits, discardBody, type IncomingRequest } from './body.ts'
 import { CONSUL_PATHS, consulRefusal } from './consul/client-errors.ts'
 import { textReply } from './consul/consul-reply.ts'
+import type { FleetView } from './fleet/fleet-view.ts'
 import type { AllowedPages } from './foreign-pages.ts'
 import type { ConfigSyncTracker, EdgeCacheStatus } from './gateway-status.ts'
 import type { Head } from './head.ts'
@@ -51,6 +52,7 @@ export interface Api {
   /** for long response bodies, until the client has read them */
   readonly replyBudget: MemoryBudget
   readonly metrics: HttpMetrics
+  readonly fleet: FleetView
   /** version of this agent */
   readonly version: string
   readonly log: Logger

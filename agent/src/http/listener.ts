@@ -79,7 +79,7 @@ export function createListener({ api, connections, closing }: ListenerOptions): 
     // `writeHead` adds them to every response, whoever writes it.
     if (cors !== null) outgoing.setHeaders(new Map(Object.entries(cors)))
     const exchange = receiveRequest(api, incoming)
-    measure(api, outgoing, isRefusal(exchange) ? 'refused' : exchange.target.route.name)
+    measure(api, outgoing, isRefusal(exchange) ? null : exchange)
     if (isRefusal(exchange)) {
       send(incoming, outgoing, refuseRequest(api, incoming, exchange))
       return
@@ -100,10 +100,13 @@ export function createListener({ api, connections, closing }: ListenerOptions): 
 
 /** Counts the request when its response has been sent, or when the client has disconnected. */
 function measure(
-  { metrics, bodyBudget, replyBudget }: Api,
+  { metrics, fleet, bodyBudget, replyBudget }: Api,
   outgoing: ServerResponse,
-  route: string,
+  exchange: Exchange | null,
 ): void {
+  const route = exchange?.target.route.name ?? 'refused'
+  const { host = '', 'x-raft-gateway': gateway = '', 'x-raft-hop': hop } = outgoing.req.headers
+  const entrance = { host, gateway: String(gateway), hasHop: hop !== undefined }
   const startedAt = performance.now()
   metrics.inFlight++
   outgoing.once('close', () => {
@@ -113,6 +116,7 @@ function measure(
     const code = outgoing.headersSent ? outgoing.statusCode : CLIENT_LEFT
     const seconds = (performance.now() - startedAt) / 1000
     metrics.requestEnded(route, outgoing.req.method ?? '', { code, seconds })
+    if (exchange !== null) fleet.recorder.traffic.count(exchange, entrance, code, seconds)
   })
 }
 

@@ -4,6 +4,7 @@ import type { Histogram as Counts } from '../lib/histogram.ts'
 import type { NodeMetrics } from '../node/metrics.ts'
 import type { NodeStatus } from '../node/node-api.ts'
 import { type Api, type Handler, statusOrNull } from './exchange.ts'
+import type { Tally } from './fleet/traffic.ts'
 import {
   CONFIG_SYNC_STATES,
   type ConfigSyncStatus,
@@ -136,6 +137,8 @@ function registerMetrics(into: Metrics, api: Api): void {
     registerSnapshots(into, status, metrics)
   }
   registerHttp(into, api)
+  registerTraffic(into, 'gateway', api.fleet.recorder.traffic.gateways.byName)
+  registerTraffic(into, 'host', api.fleet.recorder.traffic.hosts.byName)
   if (api.plugin === null) registerWatches(into, api)
   if (api.edgeCache !== null) registerEdgeCache(into, api.edgeCache())
   if (api.configSync !== null) registerConfigSync(into, api.configSync.status())
@@ -287,6 +290,25 @@ function registerHttp(
   into.gauge('http_reply_bytes', replies, api.replyBudget.heldBytes)
   const refused = 'Connections closed at once, because too many were open.'
   into.counter('http_connections_refused_total', refused, connectionsRefused)
+}
+
+function registerTraffic(into: Metrics, label: string, tallies: ReadonlyMap<string, Tally>): void {
+  const help = `Reads and writes of clients that this agent has answered, by ${label}.`
+  into.histograms(
+    { name: `${label}_request_duration_seconds`, help, labels: [label, 'kind'] },
+    [...tallies].flatMap(([name, { reads, writes }]) => [
+      [reads, { [label]: name, kind: 'read' }] as const,
+      [writes, { [label]: name, kind: 'write' }] as const,
+    ]),
+  )
+  into.counters(
+    {
+      name: `${label}_errors_total`,
+      help: `Reads and writes with a 5xx status, by ${label}.`,
+      labels: [label],
+    },
+    [...tallies].map(([name, { errors }]) => [errors, { [label]: name }]),
+  )
 }
 
 function registerWatches(

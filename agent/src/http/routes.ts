@@ -53,6 +53,7 @@ import { putTxn } from './consul/txn.ts'
 import { postCaKey, postEnrolment, postRenewal } from './enrolment-routes.ts'
 import { type Handler, type Route, statusOrNull } from './exchange.ts'
 import { ALONE, READ_KEY, READ_KV, WRITE, WRITE_JSON, WRITE_VALUE } from './fast/pipelining.ts'
+import { FLEET_ROUTES } from './fleet/fleet-routes.ts'
 import { deleteKey, getKey, postPairs } from './key-routes.ts'
 import { ACL_DOCS } from './openapi/acl.ts'
 import { CLUSTER_DOCS } from './openapi/cluster.ts'
@@ -249,6 +250,7 @@ const ENTRIES: readonly RouteEntry[] = [
     operatorsOnly: true,
     GET: { handler: getMetrics, doc: HEALTH_DOCS.metrics },
   },
+  ...FLEET_ROUTES,
   {
     name: 'openapi',
     path: '/openapi.json',

@@ -43,6 +43,7 @@ import { PeerSockets } from './access.ts'
 import { Connections } from './connections.ts'
 import type { Api } from './exchange.ts'
 import { startFastPath } from './fast/fast-path.ts'
+import { FleetView } from './fleet/fleet-view.ts'
 import { HttpMetrics } from './http-metrics.ts'
 import { HTTP_LIMITS, type HttpLimits } from './limits.ts'
 import { createListener, type Listener } from './listener.ts'
@@ -83,6 +84,10 @@ export interface HttpOptions {
   /** Replaces some of `HTTP_LIMITS`. */
   readonly limits: Partial<HttpLimits>
   readonly version: string
+  /** Default: empty. */
+  readonly clusterName?: string
+  /** Keeps the figures of the last hour over a restart. Default null: none. */
+  readonly hourFile?: string | null
   readonly log: Logger
   /** Sends a request to another agent over an authenticated connection. Default null: agents are not authenticated. */
   readonly sendToAgent?: SendToAgent | null
@@ -121,7 +126,7 @@ export interface HttpServer {
 export async function startHttp(options: HttpOptions): Promise<HttpServer> {
   const { backup = null, server, fast = true } = options
   const [closes, closed] = [new AbortController(), new AbortController()]
-  setMaxListeners(0, closed.signal)
+  setMaxListeners(0, closes.signal, closed.signal)
   const api = apiOf(options, { closing: closes.signal, closed: closed.signal })
   const { watches, limits } = api
   const connections = new Connections()
@@ -134,6 +139,7 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
     watches.close()
     const endBlockingQueries = () => closed.abort()
     await shutDown({ listeners, connections, streams, limits, endBlockingQueries })
+    await api.fleet.recorder.stop()
   }
   const open = async (where: ListenOptions): Promise<Server> => {
     const server = createNodeServer(api, listener)
@@ -154,6 +160,7 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
   try {
     if (typeof backup?.directory === 'string') await removeLeftoverCopies(backup.directory)
     const tcp = await open(listenOptions(server.listen))
+    api.fleet.recorder.start(options.hourFile ?? null)
     if (server.socket !== null) await openSocket(server.socket)
     return {
       port: (tcp.address() as AddressInfo).port,
@@ -193,6 +200,8 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     allowedPages = { origins: [], hosts: [] },
   } = options
   const limits = { ...HTTP_LIMITS, ...options.limits }
+  const peers = new PeerSockets(sendToAgent, peerInsecure)
+  const names = { cluster: options.clusterName ?? '', machine: plugin?.name ?? 'kv' }
   return {
     node,
     plugin,
@@ -204,6 +213,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     bodyBudget: new MemoryBudget(limits.bodiesBytesMax),
     replyBudget: new MemoryBudget(limits.repliesBytesMax),
     metrics: new HttpMetrics(),
+    fleet: new FleetView({ ...names, node, version, edgeCache, configSync, send: peers.send }),
     ...signals,
     watches: new Watches(changeFeed),
     acl: new Acl(acl),
@@ -213,7 +223,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     configSync,
     reservedPrefix,
     backups: backup === null ? null : new BackupWriter(backup),
-    peers: new PeerSockets(sendToAgent, peerInsecure),
+    peers,
     registrar: options.registrar ?? null,
     allowedPages,
   }

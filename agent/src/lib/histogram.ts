@@ -30,6 +30,11 @@ export class Histogram {
     this.#sum += value
   }
 
+  /** Observations in each bucket, not cumulative. */
+  counts(): number[] {
+    return Array.from(this.#counts)
+  }
+
   view(): HistogramView {
     let count = 0
     const buckets = Array.from(this.#counts, (own, at) => {
@@ -38,4 +43,20 @@ export class Histogram {
     })
     return { buckets, sum: this.#sum }
   }
+}
+
+/**
+ * Estimates a quantile as Prometheus' `histogram_quantile` does: linearly within its bucket. Null without observations.
+ * @param counts observations in each bucket of `LATENCY_BOUNDS_SECONDS`, not cumulative
+ */
+export function quantileOf(quantile: number, counts: readonly number[]): number | null {
+  let rank = quantile * counts.reduce((sum, count) => sum + count, 0)
+  for (const [at, count] of counts.entries()) {
+    if (count > 0 && rank <= count) {
+      const lower = LATENCY_BOUNDS_SECONDS[at - 1] ?? 0
+      return lower + (((LATENCY_BOUNDS_SECONDS[at] ?? lower) - lower) * rank) / count
+    }
+    rank -= count
+  }
+  return null
 }

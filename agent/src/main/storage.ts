@@ -19,7 +19,7 @@ import { foreignFileNames } from '../ops/repair/repair.ts'
 import { type Rejoin, readRejoin } from '../ops/repair/repair-files.ts'
 import { newestSetAside } from '../ops/repair/set-aside.ts'
 import type { Clock } from '../os/clock.ts'
-import { freeSpace } from '../os/files.ts'
+import { type FreeSpace, freeSpace } from '../os/files.ts'
 import {
   FilePeerIdentities,
   MemoryPeerIdentities,
@@ -115,7 +115,7 @@ export function withLowDiskGuard<Query, Answer>(
   const diskSpace = new DiskSpaceMonitor({
     directories: [...new Set([config.raftDir, config.log.dir])],
     clock,
-    measure: freeSpace,
+    measure: publishingFreeSpace(),
     onChange: (isLow, reason) => {
       if (isLow) {
         logger.error(
@@ -136,4 +136,26 @@ export function withLowDiskGuard<Query, Answer>(
   diskSpace.start()
   guarded.start()
   return guarded
+}
+
+/** `freeSpace`, which also publishes the fullest of the disks that it has measured. */
+function publishingFreeSpace(): (directory: string) => Promise<FreeSpace> {
+  const disks = new Map<string, FreeSpace>()
+  const free = new Gauge({
+    name: 'raft_nginx_disk_free_bytes',
+    help: 'Free space on the disk of the Raft log or of the data, whichever has less.',
+  })
+  const size = new Gauge({ name: 'raft_nginx_disk_size_bytes', help: 'Size of that disk.' })
+  // No sample before the first measurement: 0 would look like a full disk.
+  free.remove()
+  size.remove()
+  return async directory => {
+    const space = await freeSpace(directory)
+    const fullest = [...disks.set(directory, space).values()].reduce((a, b) =>
+      b.free < a.free ? b : a,
+    )
+    free.set(fullest.free)
+    size.set(fullest.whole)
+    return space
+  }
 }

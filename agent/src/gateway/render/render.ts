@@ -108,6 +108,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['pages', [...new Set(options.pageOrigins)].map(pageRule).join('\n    ')],
     ['quiet', `error_log ${options.errorLog} alert;`],
     ['body_filters', options.modules.flatMap(name => BODY_FILTERS_OFF.get(name) ?? []).join('\n')],
+    ['node', input.self],
     ['write_mode', options.writeMode],
     ['agent_wait', String(options.agentWaitMs)],
     ['forward_timeout', `${options.forwardTimeoutMs}ms`],

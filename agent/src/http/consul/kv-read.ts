@@ -15,10 +15,11 @@ import {
   textReply,
   withIndexHeaders,
 } from './consul-reply.ts'
+import { parsePage, readFilteredPage, splitPage } from './key-pages.ts'
 import { conditionalStatus } from './preconditions.ts'
 import { readOptions } from './read-options.ts'
 
-type KeysAnswer = AnswerTo<Extract<KvQuery, { kind: 'keys' }>>
+type KeysQuery = Extract<KvQuery, { kind: 'keys' }>
 
 /** `GET /v1/kv/<key>`; with `?recurse` all keys below a prefix, with `?keys` only their names. */
 export const getKv: Handler = async (api, exchange) => {
@@ -42,7 +43,7 @@ export const getKv: Handler = async (api, exchange) => {
   if (deniedSince !== null) return deniedSince
   const reply =
     answer.kind === 'keys'
-      ? await keysReply(api, exchange, answer)
+      ? await keysReply(api, query as KeysQuery, answer)
       : await rowsReply(api, exchange, answer.rows)
   const indexes = { index: answer.index, applied: answer.applied.index }
   return withIndexHeaders(reply, api.node.status(), indexes)
@@ -66,6 +67,7 @@ async function readVisible(
   const readable = readableKeyFilter(exchange)
   if (readable === null) return readStateMachine(api, query)
   if (query.kind === 'keys') {
+    if (query.page !== undefined) return readFilteredPage(api, exchange, query, query.page)
     // Filter whole keys before cutting them at the separator: the folder `secret/` reveals that it holds keys.
     const whole = await readStateMachine(api, { ...query, separator: new Uint8Array(0) })
     const keys = whole.keys === null ? null : readableNames(whole.keys, readable, query)
@@ -107,7 +109,9 @@ function parseQuery({ target }: Exchange): ReadQuery | Refusal {
   if (query.has('keys')) {
     // Old clients know the parameter by its first, misspelt name.
     const separator = query.get('separator') || query.get('seperator') || ''
-    return { kind: 'keys', prefix: key, separator: Buffer.from(separator) }
+    const paging = parsePage(query)
+    if (isRefusal(paging)) return paging
+    return { kind: 'keys', prefix: key, separator: Buffer.from(separator), ...paging }
   }
   if (query.has('recurse')) return { kind: 'rows', scope: { kind: 'prefix', bytes: key } }
   if (key.length === 0) return refuse(400, 'MISSING_KEY', 'Missing key name')
@@ -115,11 +119,18 @@ function parseQuery({ target }: Exchange): ReadQuery | Refusal {
 }
 
 /** As in Consul: an empty store is `[]`, but a prefix without keys is 404. */
-async function keysReply(api: Api, { target }: Exchange, { keys }: KeysAnswer): Promise<Reply> {
+async function keysReply(
+  api: Api,
+  { prefix, page }: KeysQuery,
+  { keys }: AnswerTo<KeysQuery>,
+): Promise<Reply> {
   if (keys === null) return textReply(KEYS_TOO_LARGE, api.node.status())
-  if (keys.length === 0 && target.key.length > 0) return missing(api)
-  const text = await arrayJson(keys, keyJson)
-  return jsonReply(api.node.status(), { text })
+  if (keys.length === 0 && prefix.length > 0) return missing(api)
+  const { names, next } = splitPage(keys, page)
+  const text = await arrayJson(names, keyJson)
+  const reply = jsonReply(api.node.status(), { text })
+  if (next !== null) reply.headers['X-Raft-Next'] = next
+  return reply
 }
 
 const ROWS_TOO_LARGE = {
@@ -129,7 +140,7 @@ const ROWS_TOO_LARGE = {
 
 const KEYS_TOO_LARGE = {
   status: 413,
-  detail: `the names of the keys with this prefix have more than ${KEY_LIST_BYTES_MAX} bytes; add a ?separator, or request longer prefixes`,
+  detail: `the names of the keys with this prefix have more than ${KEY_LIST_BYTES_MAX} bytes; add a ?separator or a ?limit, or request longer prefixes`,
 }
 
 async function rowsReply(

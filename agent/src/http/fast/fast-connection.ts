@@ -2,7 +2,7 @@ import { Socket } from 'node:net'
 import { cameThroughGateway } from '../access.ts'
 import type { Api } from '../exchange.ts'
 import { CLIENT_LEFT } from '../http-metrics.ts'
-import type { Reply } from '../reply.ts'
+import { isRefusal, type Reply } from '../reply.ts'
 import {
   type FastRequest,
   isRefusedByHead,
@@ -362,12 +362,14 @@ export class FastConnection {
   }
 
   /** Counts a request that has ended, with a response or without. */
-  #count({ request, route, startedAt, code }: FastRequest, now: number): void {
-    const { metrics, bodyBudget, replyBudget } = this.#context.api
+  #count({ request, route, exchange, entrance, startedAt, code }: FastRequest, now: number): void {
+    const { metrics, fleet, bodyBudget, replyBudget } = this.#context.api
     metrics.inFlight--
     bodyBudget.release(request)
     replyBudget.release(request)
-    metrics.requestEnded(route, request.method, { code, seconds: (now - startedAt) / 1000 })
+    const seconds = (now - startedAt) / 1000
+    metrics.requestEnded(route, request.method, { code, seconds })
+    if (!isRefusal(exchange)) fleet.recorder.traffic.count(exchange, entrance, code, seconds)
   }
 }
 

@@ -10,6 +10,7 @@ import {
   refuseRequest,
   type Target,
 } from '../exchange.ts'
+import type { Entrance } from '../fleet/traffic.ts'
 import { type Head, type HeaderName, headFromStrict } from '../head.ts'
 import { CLIENT_LEFT } from '../http-metrics.ts'
 import { isRefusal, type Refusal, type Reply, type ReplyHeaders } from '../reply.ts'
@@ -34,6 +35,7 @@ export interface FastRequest {
   readonly request: BufferedRequest
   /** label of the metrics */
   readonly route: string
+  readonly entrance: Entrance
   /** monotonic ms */
   readonly startedAt: number
   readonly pipelining: Pipelining
@@ -82,6 +84,7 @@ export function startFastRequest(
   return {
     request,
     route: isRefusal(exchange) ? 'refused' : exchange.target.route.name,
+    entrance: strictHead,
     startedAt,
     pipelining,
     bytes: strictHead.bytes + body.length,

@@ -5,6 +5,7 @@
  * Works on bytes, without regular expressions or slices: it runs for every request.
  */
 import { BROWSER_AGENT, type HeaderName } from '../head.ts'
+import { repeatedText } from './repeated-text.ts'
 
 /** Lower than all limits for heads, targets and single headers, so that those need not be checked here. */
 const HEAD_BYTES_MAX = 4096
@@ -58,6 +59,7 @@ type Treatment =
   | 'type'
   | 'connection'
   | 'hop'
+  | 'gateway'
   | 'api'
   | 'page'
   | 'agent'
@@ -71,6 +73,7 @@ type ProtocolHeader =
   | 'te'
   | 'trailer'
   | 'x-raft-hop'
+  | 'x-raft-gateway'
   | 'user-agent'
   | 'accept-language'
 /** A header that the API reads and that is missing here does not compile. All other headers are skipped. */
@@ -80,6 +83,7 @@ const TREATMENTS: Readonly<Record<HeaderName | ProtocolHeader, Treatment>> = {
   'content-type': 'type',
   connection: 'connection',
   'x-raft-hop': 'hop',
+  'x-raft-gateway': 'gateway',
   'content-encoding': 'api',
   'x-raft-min-index': 'api',
   'idempotency-key': 'api',
@@ -144,15 +148,15 @@ export class StrictHead {
   contentType: string | null = null
   /** `X-Raft-Hop`: the nginx of another node sent the request. */
   hasHop = false
+  /** `X-Raft-Gateway`: the node of that nginx, for the metrics */
+  gateway = ''
+  host = ''
   /** `Host`; null if no browser sent the request. */
   browserHost: string | null = null
   /** The other headers that this API reads; null: there are none. */
   apiHeaders: Map<HeaderName, string> | null = null
   /** bits of the headers that must not be repeated */
   #seen = 0
-  /** where the value of `Host` is */
-  #hostFrom = 0
-  #hostTo = 0
 
   /** Reads the head that starts at `from`. */
   read(bytes: Buffer, from = 0): HeadResult {
@@ -166,7 +170,7 @@ export class StrictHead {
     this.bytes = at + 2 - from
     const isFromBrowser =
       (this.#seen & PAGE_SEEN) !== 0 || (this.#seen & BROWSER_SEEN) === BROWSER_SEEN
-    if (isFromBrowser) this.browserHost = latin1(bytes, this.#hostFrom, this.#hostTo)
+    if (isFromBrowser) this.browserHost = this.host
     const hasBody = this.method === 'POST' || this.method === 'PUT'
     const isValid = (this.#seen & HOST_SEEN) !== 0 && ((this.#seen & LENGTH_SEEN) !== 0) === hasBody
     return isValid ? 'complete' : 'unsupported'
@@ -208,8 +212,7 @@ export class StrictHead {
   #take({ name, treatment }: KnownHeader, bytes: Buffer, { from, to }: Range): boolean {
     switch (treatment) {
       case 'host':
-        this.#hostFrom = from
-        this.#hostTo = to
+        this.host = repeatedText(bytes, from, to)
         return this.#isFirst(HOST_SEEN) && isHost(bytes, from, to)
       case 'length':
         this.contentLength = parseLength(bytes, from, to)
@@ -219,6 +222,9 @@ export class StrictHead {
         return this.#isFirst(TYPE_SEEN)
       case 'hop':
         this.hasHop = true
+        return true
+      case 'gateway':
+        this.gateway = repeatedText(bytes, from, to)
         return true
       case 'connection':
         return (

@@ -1,4 +1,5 @@
 import { z } from 'zod'
+import { PAGE_NAMES_MAX } from '../consul/key-pages.ts'
 import { BASE64_PATTERN, flagsSchema, transactionBody } from '../consul/txn.ts'
 import {
   BLOCKING,
@@ -135,6 +136,12 @@ export const CONSUL_DOCS = {
         'With keys: cut names after this text, so that each folder is listed once.',
       ),
       query(
+        'limit',
+        'With keys: names in a page. The header X-Raft-Next says that more follow.',
+        z.int().min(1).max(PAGE_NAMES_MAX),
+      ),
+      query('cursor', 'With keys: the X-Raft-Next of the page before.'),
+      query(
         'raw',
         'Only the value, with the Content-Type with which it was written. Has no value.',
       ),
@@ -159,6 +166,7 @@ export const CONSUL_DOCS = {
     examples: [
       { name: 'a key', target: '/v1/kv/app/colour', status: 200 },
       { name: 'all keys with a prefix', target: '/v1/kv/app/?recurse&stale', status: 200 },
+      { name: 'a page of names', target: '/v1/kv/?keys&limit=100', status: 200 },
       { name: 'folders and keys at the top', target: '/v1/kv/?keys&separator=/', status: 200 },
       {
         name: 'data that is at most a second old',

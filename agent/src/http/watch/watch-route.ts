@@ -36,7 +36,7 @@ export function serveWatch(
   return null
 }
 
-const EVENT_STREAM = {
+export const EVENT_STREAM = {
   'Content-Type': 'text/event-stream',
   'Cache-Control': 'no-store',
   // nginx must not hold events back.

@@ -205,6 +205,10 @@ export function* answerInSteps(
       return { kind: 'rows', applied, index, rows }
     }
     case 'keys': {
+      if (query.page !== undefined) {
+        const keys = yield* table.keyListing.page(query.prefix, query.separator, query.page)
+        return { kind: 'keys', applied, index: applied.index, keys }
+      }
       const listed = yield* table.keyListing.list(query.prefix, query.separator)
       if (listed === null) return { kind: 'keys', applied, index: applied.index, keys: null }
       const deleted = table.tombstones.lastDeletionIn({ kind: 'prefix', bytes: query.prefix })

@@ -6,7 +6,7 @@
 import type { Database, Statement } from 'better-sqlite3'
 import { rowCost, type Work } from '../../lib/work.ts'
 import { bufferOf } from '../../os/buffers.ts'
-import type { KeyScope } from './query.ts'
+import type { KeyPage, KeyScope } from './query.ts'
 import { FIRST_CLIENT_KEY, KEY_LIST_BYTES_MAX, listedKeyBytes } from './row.ts'
 
 /**
@@ -60,8 +60,12 @@ export class PrefixScan<Row extends { readonly key: Uint8Array; readonly value?:
    * Passes each row to `visit`, until that returns false. The statement is closed during a pause,
    * so the connection can be used for anything else.
    */
-  *visit(prefix: Uint8Array, visit: (row: Row) => boolean): Work<void> {
-    let from: Uint8Array | null = prefixStart(prefix)
+  *visit(
+    prefix: Uint8Array,
+    visit: (row: Row) => boolean,
+    start: Uint8Array = prefixStart(prefix),
+  ): Work<void> {
+    let from: Uint8Array | null = start
     while (from !== null) {
       let cost = 0
       let last: Uint8Array | null = null
@@ -144,6 +148,26 @@ export class KeyListing {
     return { keys, lastChange: yield* this.#lastChangeOf(prefix) }
   }
 
+  /** A part of `list`, without a look at any other key. */
+  *page(
+    prefix: Uint8Array,
+    separator: Uint8Array,
+    { after, limit }: KeyPage,
+  ): Work<Uint8Array[] | null> {
+    const keys: Uint8Array[] = []
+    let bytes = 0
+    const add = (name: Uint8Array): boolean => {
+      if (Buffer.compare(name, after) <= 0) return true
+      bytes += listedKeyBytes(name)
+      return keys.push(name) < limit && bytes <= KEY_LIST_BYTES_MAX
+    }
+    // Whatever `after` is, the page never begins among the reserved keys.
+    const start = Buffer.compare(after, prefixStart(prefix)) > 0 ? after : prefixStart(prefix)
+    if (separator.length === 0) yield* this.#all.visit(prefix, ({ key }) => add(key), start)
+    else yield* this.#visitFolders(prefix, separator, add, start)
+    return bytes > KEY_LIST_BYTES_MAX ? null : keys
+  }
+
   /** The highest modify index of the keys with a prefix; 0 if there are none. */
   *#lastChangeOf(prefix: Uint8Array): Work<number> {
     let highest = 0
@@ -159,8 +183,9 @@ export class KeyListing {
     prefix: Uint8Array,
     separator: Uint8Array,
     visit: (name: Uint8Array) => boolean,
+    start: Uint8Array = prefixStart(prefix),
   ): Work<void> {
-    let from: Uint8Array | null = prefixStart(prefix)
+    let from: Uint8Array | null = start
     while (from !== null) {
       const key: Uint8Array | undefined = this.#next.get(from)?.key
       if (key === undefined || !startsWith(key, prefix)) return

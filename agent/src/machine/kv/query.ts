@@ -9,6 +9,12 @@ export interface KeyScope {
   readonly bytes: Uint8Array
 }
 
+/** At most `limit` names, beginning behind the name `after`, which is empty for the first page. */
+export interface KeyPage {
+  readonly after: Uint8Array
+  readonly limit: number
+}
+
 export type KvQuery =
   | { readonly kind: 'get'; readonly key: Uint8Array }
   | { readonly kind: 'rows'; readonly scope: KeyScope }
@@ -17,7 +23,12 @@ export type KvQuery =
    * behind the prefix, so each folder is returned once: `a/` and `b` for the keys `a/1`, `a/2` and
    * `b`.
    */
-  | { readonly kind: 'keys'; readonly prefix: Uint8Array; readonly separator: Uint8Array }
+  | {
+      readonly kind: 'keys'
+      readonly prefix: Uint8Array
+      readonly separator: Uint8Array
+      readonly page?: KeyPage
+    }
   /** a transaction whose operations only read */
   | { readonly kind: 'transaction'; readonly operations: readonly Operation[] }
   /** null: all sessions */

@@ -1,0 +1,72 @@
+/** The conditions of `agent/docs/alerts.yml` that a member can tell by itself. A test compares the limits. */
+import type { AlertName } from './fleet-types.ts'
+import type { Condition } from './report.ts'
+
+export const ALERT_LIMITS = {
+  leaderChanges: 3,
+  leaderChangesMinutes: 15,
+  persistSeconds: 0.1,
+  persistMinutes: 5,
+  certificateDays: 14,
+  configSyncStates: 'rejected|blocked|stopped|lost|none',
+} as const
+
+/** Version 1.0 does not tell the optional ones. */
+export interface Facts {
+  readonly notReady: string
+  readonly quarantine: string | null
+  readonly check: { readonly verdict: string } | null
+  readonly structure: { readonly state: string } | null
+  readonly isDiskShort?: boolean
+  readonly leaderChanges?: number
+  readonly persistP99?: number
+  readonly certificateDays?: number
+}
+
+/** @param before a condition that held then keeps its `since` */
+export function conditionsOf(facts: Facts, before: readonly Condition[], now: number): Condition[] {
+  return detailsOf(facts).flatMap(([alert, holds, detail]) => {
+    const since = before.find(condition => condition.alert === alert)?.since ?? now
+    return holds ? [{ alert, since, detail }] : []
+  })
+}
+
+function detailsOf(facts: Facts): readonly (readonly [AlertName, boolean, string])[] {
+  const {
+    notReady,
+    quarantine,
+    check,
+    structure,
+    isDiskShort = false,
+    leaderChanges = 0,
+    persistP99 = 0,
+  } = facts
+  const { certificateDays: days = Number.POSITIVE_INFINITY } = facts
+  const sync = structure?.state ?? ''
+  return [
+    ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
+    ['RaftNginxDataUndecided', check?.verdict === 'undecided', 'no majority has the same data'],
+    ['RaftNginxDiskNearlyFull', isDiskShort, 'its disk is nearly full'],
+    ['RaftNginxNotReady', notReady !== '' && quarantine === null, notReady],
+    [
+      'RaftNginxLeaderChanges',
+      leaderChanges > ALERT_LIMITS.leaderChanges,
+      `${leaderChanges} changes of the leader in ${ALERT_LIMITS.leaderChangesMinutes} minutes`,
+    ],
+    [
+      'RaftNginxSlowDisk',
+      persistP99 > ALERT_LIMITS.persistSeconds,
+      `a write to its log takes ${Math.round(persistP99 * 1000)} ms (p99)`,
+    ],
+    [
+      'RaftNginxCertificateExpires',
+      days < ALERT_LIMITS.certificateDays,
+      `its certificate for peers ${days < 0 ? 'has expired' : `expires in ${days.toFixed(1)} days`}`,
+    ],
+    [
+      'RaftNginxConfigSync',
+      ALERT_LIMITS.configSyncStates.split('|').includes(sync),
+      `the state of config sync is "${sync}"`,
+    ],
+  ]
+}

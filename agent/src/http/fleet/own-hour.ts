@@ -1,0 +1,74 @@
+import { type FileHandle, open, readFile, rm } from 'node:fs/promises'
+import { HOUR_MS, ofLastHour, type Recording, recording, STEP_MS } from './report.ts'
+
+/** Old elections are kept too: they tell that a term which a restarted member sees for the first time is not new. */
+const MARKS_MAX = 100
+/** After so many lines the file is written anew, without the old steps. */
+const LINES_MAX = HOUR_MS / STEP_MS
+
+/**
+ * The last hour of this member. A file of JSON lines carries it over a restart or a crash. The file is a convenience: it is never
+ * synced, and errors and damaged lines are ignored.
+ */
+export class OwnHour {
+  recording: Recording = { steps: [], marks: [] }
+  /** resolves when the file has been read, and everything was added */
+  settled: Promise<void> = Promise.resolve()
+  readonly #path: string | null
+  #file: FileHandle | null = null
+  #lines = 0
+
+  constructor(path: string | null) {
+    this.#path = path
+    if (path !== null) this.#enqueue(() => this.#load(path))
+  }
+
+  add(added: Recording): void {
+    this.#enqueue(async () => {
+      this.#merge(added)
+      if (this.#file !== null && ++this.#lines < LINES_MAX)
+        await this.#file.appendFile(lineOf(added))
+      else if (this.#path !== null) await this.#rewrite(this.#path)
+    })
+  }
+
+  close(): Promise<void> {
+    this.#enqueue(async () => this.#file?.close())
+    return this.settled
+  }
+
+  #enqueue(task: () => Promise<void>): void {
+    this.settled = this.settled.then(task).catch(() => {})
+  }
+
+  #merge({ steps, marks }: Recording): void {
+    this.recording = {
+      steps: ofLastHour([...this.recording.steps, ...steps], Date.now()),
+      marks: [...this.recording.marks, ...marks].slice(-MARKS_MAX),
+    }
+  }
+
+  async #load(path: string): Promise<void> {
+    for (const line of (await readFile(path, 'utf8')).split('\n')) {
+      try {
+        if (line !== '') this.#merge(recording.parse(JSON.parse(line)))
+      } catch {
+        // cut off by a crash or a full disk
+      }
+    }
+  }
+
+  async #rewrite(path: string): Promise<void> {
+    await this.#file?.close()
+    this.#file = null
+    this.#lines = 0
+    await rm(path, { force: true })
+    // `x` follows no link that another user may have put into the socket's folder.
+    this.#file = await open(path, 'ax', 0o600)
+    await this.#file.appendFile(lineOf(this.recording))
+  }
+}
+
+function lineOf(part: Recording): string {
+  return `${JSON.stringify(part)}\n`
+}

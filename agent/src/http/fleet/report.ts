@@ -1,0 +1,74 @@
+/** What a member tells the others about itself: `GET /v1/fleet/self`. Times are Unix ms by its own clock. */
+import { z } from 'zod'
+import type { AlertName, MemberState } from './fleet-types.ts'
+
+export const STEP_MS = 10_000
+export const HOUR_MS = 3_600_000
+
+/** Requests in each bucket of `LATENCY_BOUNDS_SECONDS`; zeros at the end are left out. */
+const buckets = z.array(z.number())
+const namedCounts = z.object({
+  name: z.string(),
+  reads: buckets,
+  writes: buckets,
+  errors: z.number(),
+})
+/** The requests from `at` to the next multiple of `STEP_MS`. */
+const step = z.object({
+  at: z.number(),
+  gateways: z.array(namedCounts),
+  hosts: z.array(namedCounts),
+})
+const mark = z.union([
+  z.object({ kind: z.literal('election'), at: z.number(), node: z.string(), term: z.number() }),
+  z.object({ kind: z.literal('restart'), at: z.number(), node: z.string() }),
+])
+
+export const recording = z.object({ steps: z.array(step), marks: z.array(mark) })
+
+const part = z.object({ state: z.string(), index: z.number().nullable() }).nullable().default(null)
+
+/** The fields that `/status` has too, in every version. */
+export const sharedState = z.object({
+  role: z.enum(['leader', 'follower', 'candidate']),
+  term: z.number(),
+  commitIndex: z.number(),
+  appliedIndex: z.number(),
+  stalenessMs: z.number().nullable(),
+  ready: z.boolean(),
+  version: z.string(),
+  edge: part,
+  structure: part,
+})
+
+export const memberState = sharedState.extend({
+  leader: z.string().nullable(),
+  startedAt: z.number(),
+  disk: z.object({ freeBytes: z.number(), sizeBytes: z.number() }).nullable(),
+  nginx: z.enum(['up', 'down', 'stuck', 'unknown']),
+  hosts: z.array(z.string()),
+}) satisfies z.ZodType<MemberState>
+
+/** Any name is accepted: a newer member may know more alerts. */
+const alert = z.string() as z.ZodType<string> as z.ZodType<AlertName>
+
+export const condition = z.object({ alert, since: z.number(), detail: z.string() })
+
+export const report = recording.extend({
+  node: z.string(),
+  now: z.number(),
+  status: memberState,
+  conditions: z.array(condition),
+  lags: z.array(z.object({ peer: z.string(), lag: z.number() })),
+})
+
+export type Counts = Omit<z.infer<typeof namedCounts>, 'name'>
+export type Step = z.infer<typeof step>
+export type Recording = z.infer<typeof recording>
+export type Condition = z.infer<typeof condition>
+export type Report = z.infer<typeof report>
+
+/** Also drops steps of the future, after a clock was set back. */
+export function ofLastHour(steps: readonly Step[], now: number): Step[] {
+  return steps.filter(({ at }) => at >= now - HOUR_MS - 2 * STEP_MS && at <= now)
+}
