@@ -92,6 +92,7 @@ async function runAgent(
     limits: config.limits,
     clusterName: config.clusterName,
     hourFile: hourFileOf(config),
+    gateway: addresses.gateway,
     version,
     log: logger,
     sendToAgent: peers.sendToAgent,

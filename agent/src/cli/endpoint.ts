@@ -1,6 +1,13 @@
 import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import { request as httpsRequest } from 'node:https'
 import { buffer } from 'node:stream/consumers'
+import {
+  type HeaderMap,
+  type HttpRequest,
+  NotConnected,
+  type Transport,
+} from '../client/transport.ts'
+import { messageOf } from '../lib/error-message.ts'
 import { usageError } from './command-error.ts'
 
 /** An agent or a gateway to which requests are sent. */
@@ -30,11 +37,6 @@ export interface Answer {
   readonly status: number
   readonly headers: IncomingHttpHeaders
   readonly body: Buffer
-}
-
-/** No connection was made, so the request was certainly not sent. */
-export class NotConnected extends Error {
-  override readonly name = 'NotConnected'
 }
 
 /** The request was sent, but no complete answer came. It may have taken effect. */
@@ -75,7 +77,7 @@ const PRECISE_STATUS = { 'X-Raft-Min-Index': 0 }
  */
 export function openRequest(
   endpoint: Endpoint,
-  { method, path, headers = {}, body }: Request,
+  { method, path, headers = {}, body }: HttpRequest,
   signal: AbortSignal,
 ): Promise<IncomingMessage> {
   const send = endpoint.secure ? httpsRequest : httpRequest
@@ -137,5 +139,31 @@ export async function fetchAnswer(
     return await readAnswer(incoming)
   } catch {
     throw new AnswerLost(signal.aborted ? 'no answer in time' : 'the answer is incomplete')
+  }
+}
+
+/** For the client's `Sender`. The token of the first endpoint also goes to a leader that is not among them. */
+export function transportTo(endpoints: readonly Endpoint[]): Transport {
+  return async (name, request, signal) => {
+    try {
+      const endpoint =
+        endpoints.find(known => known.name === name) ?? parseEndpoint(name, endpoints[0]?.token)
+      const incoming = await openRequest(endpoint, request, signal)
+      return {
+        status: incoming.statusCode ?? 0,
+        headers: incoming.headers as HeaderMap,
+        chunks: chunksOf(incoming),
+      }
+    } catch (error) {
+      throw error instanceof AnswerLost ? error : new NotConnected(messageOf(error))
+    }
+  }
+}
+
+async function* chunksOf(incoming: IncomingMessage): AsyncGenerator<Uint8Array> {
+  try {
+    yield* incoming
+  } catch {
+    throw new AnswerLost('the answer is incomplete')
   }
 }

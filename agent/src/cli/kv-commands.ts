@@ -1,7 +1,7 @@
-import { randomUUID } from 'node:crypto'
 import { buffer } from 'node:stream/consumers'
 import { Argument, type Command } from 'commander'
-import { answerError, type ClientRequest, parseBody } from './client.ts'
+import type { Entry, Written } from '../client/keys.ts'
+import { bufferOf } from '../os/buffers.ts'
 import { failure } from './command-error.ts'
 import {
   type Context,
@@ -12,22 +12,12 @@ import {
 } from './context.ts'
 import { watchKeys } from './kv-watch.ts'
 
-/** A row of `GET /v1/kv/<key>`. */
-interface RowJson {
-  readonly Key: string
-  /** base64; null for an empty value */
-  readonly Value: string | null
-  readonly Flags: number
-  readonly CreateIndex: number
-  readonly ModifyIndex: number
-}
-
 interface ReadOptions {
   readonly stale?: boolean
 }
 
 interface WriteOptions {
-  readonly cas?: string
+  readonly cas?: number
   readonly ttl?: string
 }
 
@@ -76,7 +66,7 @@ function addReadCommands(kv: Command, withContext: WithContext): void {
     .option(
       '--since <index>',
       'begin with the changes after this log index (default: only new changes)',
-      parseIntegerText,
+      parseIndex,
     )
     .action(withContext(watchKeys))
   withExamples(watchCommand, 'raft-nginx kv watch users/')
@@ -91,7 +81,7 @@ function addWriteCommands(kv: Command, withContext: WithContext): void {
     .option(
       '--cas <index>',
       'write only if the key still has this modify index; 0 means that it must not exist',
-      parseIntegerText,
+      parseIndex,
     )
     .option('--ttl <duration>', 'delete the key after this time, such as 30s or 2h')
     .action(withContext(put))
@@ -107,24 +97,20 @@ function addWriteCommands(kv: Command, withContext: WithContext): void {
     .description('delete a key; succeeds even if it does not exist')
     .argument('<key>')
     .option('--recurse', 'delete all keys that begin with <key>')
-    .option('--cas <index>', 'delete only if the key still has this modify index', parseIntegerText)
+    .option('--cas <index>', 'delete only if the key still has this modify index', parseIndex)
     .action(withContext(remove))
   withExamples(deleteCommand, 'raft-nginx kv delete user1', 'raft-nginx kv delete users/ --recurse')
 }
 
 async function get(context: Context, key: string, { stale }: ReadOptions): Promise<void> {
-  const path = `${pathOf(key)}${stale ? '?stale' : ''}`
-  const answer = await context.client.send(readRequest(path))
-  if (answer.status === 404) throw failure(`there is no key ${JSON.stringify(key)}`)
-  if (answer.status !== 200) throw answerError(answer)
-  const [row] = parseBody<RowJson[]>(answer)
-  if (row === undefined) throw failure('the answer contains no key; is the endpoint an agent?')
-  if (context.json) printResult(context, resultOf(row), '')
-  else printValue(context, valueBytes(row))
+  const entry = await context.client.withKeys(keys => keys.get(key, { stale }))
+  if (entry === null) throw failure(`there is no key ${JSON.stringify(key)}`)
+  if (context.json) printResult(context, resultOf(entry), '')
+  else printValue(context, bufferOf(entry.bytes))
 }
 
 /** Writes the exact bytes, so that a redirected file is identical. On a terminal a line end follows. */
-function printValue({ stdout }: Context, value: Buffer): void {
+function printValue({ stdout }: Context, value: Uint8Array): void {
   stdout.write(value)
   if (stdout.isTTY === true && value.at(-1) !== 0x0a) stdout.write('\n')
 }
@@ -138,30 +124,29 @@ async function put(
   const isStdin = value === undefined || value === '-'
   const body = isStdin ? await buffer(context.stdin) : Buffer.from(value)
   const { cas, ttl } = options
-  await write(context, key, { method: 'PUT', path: pathOf(key) + queryOf({ cas, ttl }), body })
+  const written = await context.client.withKeys(keys =>
+    cas === undefined ? keys.put(key, body, { ttl }) : keys.cas(key, body, cas, { ttl }),
+  )
+  printWritten(context, key, written)
 }
 
 async function remove(
   context: Context,
   key: string,
-  { cas, recurse }: { readonly cas?: string; readonly recurse?: boolean },
+  { cas, recurse }: { readonly cas?: number; readonly recurse?: boolean },
 ): Promise<void> {
-  const query = queryOf({ cas, recurse: recurse ? '' : undefined })
-  await write(context, key, { method: 'DELETE', path: pathOf(key) + query })
+  printWritten(
+    context,
+    key,
+    await context.client.withKeys(keys => keys.delete(key, { cas, recurse })),
+  )
 }
 
-async function write(
-  context: Context,
-  key: string,
-  request: Omit<ClientRequest, 'repeatable'>,
-): Promise<void> {
-  const headers = { 'Idempotency-Key': randomUUID() }
-  const answer = await context.client.expect({ ...request, headers, repeatable: true })
-  if (answer.body.toString('utf8').trim() === 'false') {
+function printWritten(context: Context, key: string, written: Written | null): void {
+  if (written === null) {
     throw failure(`${JSON.stringify(key)} has another modify index than --cas; nothing was changed`)
   }
-  const index = Number(answer.headers['x-raft-index'])
-  if (context.json) printResult(context, { index }, '')
+  if (context.json) printResult(context, { index: written.index }, '')
 }
 
 async function list(
@@ -169,40 +154,23 @@ async function list(
   prefix: string,
   { separator, stale }: ReadOptions & { readonly separator?: string },
 ): Promise<void> {
-  const query = queryOf({ keys: '', separator, stale: stale ? '' : undefined })
-  const answer = await context.client.send(readRequest(pathOf(prefix) + query))
-  if (answer.status !== 200 && answer.status !== 404) throw answerError(answer)
-  const keys = answer.status === 404 ? [] : parseBody<string[]>(answer)
+  const { keys } = await context.client.withKeys(store => store.keys(prefix, { separator, stale }))
   if (context.json || keys.length > 0) printResult(context, keys, keys.join('\n'))
 }
 
-function readRequest(path: string): ClientRequest {
-  return { method: 'GET', path, repeatable: true }
-}
-
-/** Slashes are encoded too, so that no proxy can interpret a key such as `a/../b` as a path. */
-function pathOf(key: string): string {
-  return `/v1/kv/${encodeURIComponent(key)}`
-}
-
-/** Leaves out undefined parameters; an empty one has only its name. */
-function queryOf(parameters: Readonly<Record<string, string | undefined>>): string {
-  const parts = Object.entries(parameters).flatMap(([name, value]) => {
-    if (value === undefined) return []
-    return [value === '' ? name : `${name}=${encodeURIComponent(value)}`]
-  })
-  return parts.length === 0 ? '' : `?${parts.join('&')}`
-}
-
-function valueBytes({ Value }: RowJson): Buffer {
-  return Buffer.from(Value ?? '', 'base64')
+function parseIndex(text: string): number {
+  return Number(parseIntegerText(text))
 }
 
 /** The result for `--json`. `value` is null if the bytes are not UTF-8 text. */
-function resultOf(row: RowJson): object {
-  const bytes = valueBytes(row)
-  const text = bytes.toString('utf8')
-  const { Key: key, Flags: flags, CreateIndex: createIndex, ModifyIndex: modifyIndex } = row
+function resultOf({ key, value: text, bytes, flags, createIndex, modifyIndex }: Entry): object {
   const value = Buffer.from(text).equals(bytes) ? text : null
-  return { key, value, base64: bytes.toString('base64'), flags, createIndex, modifyIndex }
+  return {
+    key,
+    value,
+    base64: bufferOf(bytes).toString('base64'),
+    flags: Number(flags),
+    createIndex,
+    modifyIndex,
+  }
 }

@@ -44,6 +44,7 @@ import { Connections } from './connections.ts'
 import type { Api } from './exchange.ts'
 import { startFastPath } from './fast/fast-path.ts'
 import { FleetView } from './fleet/fleet-view.ts'
+import type { Surroundings } from './fleet/recorder.ts'
 import { HttpMetrics } from './http-metrics.ts'
 import { HTTP_LIMITS, type HttpLimits } from './limits.ts'
 import { createListener, type Listener } from './listener.ts'
@@ -54,7 +55,7 @@ import { type Listening, shutDown } from './shutdown.ts'
 import { Watches } from './watch/watches.ts'
 
 /** `Api` in `exchange.ts` explains the fields that both have. */
-export interface HttpOptions {
+export interface HttpOptions extends Partial<Surroundings> {
   readonly node: Api['node']
   /** Default null: a cluster that stores keys. */
   readonly plugin?: Api['plugin']
@@ -86,8 +87,6 @@ export interface HttpOptions {
   readonly version: string
   /** Default: empty. */
   readonly clusterName?: string
-  /** Keeps the figures of the last hour over a restart. Default null: none. */
-  readonly hourFile?: string | null
   readonly log: Logger
   /** Sends a request to another agent over an authenticated connection. Default null: agents are not authenticated. */
   readonly sendToAgent?: SendToAgent | null
@@ -160,7 +159,7 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
   try {
     if (typeof backup?.directory === 'string') await removeLeftoverCopies(backup.directory)
     const tcp = await open(listenOptions(server.listen))
-    api.fleet.recorder.start(options.hourFile ?? null)
+    api.fleet.recorder.start(options)
     if (server.socket !== null) await openSocket(server.socket)
     return {
       port: (tcp.address() as AddressInfo).port,

@@ -6,6 +6,7 @@ import type { AllowedPages } from '../../src/http/foreign-pages.ts'
 import type { ConfigSyncTracker, EdgeCacheStatus } from '../../src/http/gateway-status.ts'
 import type { HttpLimits } from '../../src/http/limits.ts'
 import { type HttpServer, startHttp } from '../../src/http/server.ts'
+import type { SendToAgent } from '../../src/ops/agent-client.ts'
 import type { BackupSource } from '../../src/ops/backup/backup-writer.ts'
 import { aclSource } from '../../src/ops/tokens/acl.ts'
 import { SimulatedNode } from './simulated-node.ts'
@@ -25,6 +26,8 @@ export interface Harness {
 }
 
 interface Settings {
+  /** stands in for the other members */
+  readonly sendToAgent?: SendToAgent
   readonly fast?: boolean
   readonly limits?: Partial<HttpLimits>
   readonly backup?: BackupSource
@@ -44,7 +47,7 @@ export async function serve(
 ): Promise<Harness> {
   const { fast = true, limits = {}, wallMs = () => 0 } = settings
   const { backup, edgeCache, forwardsWrites = false, configSync, reservedPrefix } = settings
-  const { allowedPages } = settings
+  const { allowedPages, sendToAgent = null } = settings
   const directory = mkdtempSync(join(tmpdir(), 'raft-http-'))
   const socket = join(directory, 'agent.sock')
   const node = new SimulatedNode()
@@ -61,6 +64,7 @@ export async function serve(
       directory,
     }),
     forwardsWrites,
+    sendToAgent,
     ...(backup && { backup }),
     ...(edgeCache && { edgeCache }),
     ...(configSync && { configSync }),

@@ -55,5 +55,12 @@ t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, 
     'raft-nginx/machine',
   )
   t.ok(existsSync(join(root, 'agent/dist/machine/author.d.ts')), 'with its types')
+  const client = "import('raft-nginx/client').then(module => console.log(typeof module.connect))"
+  t.equal(
+    output(join(prefix, 'lib'), process.execPath, '-e', client),
+    'function',
+    'raft-nginx/client',
+  )
+  t.ok(existsSync(join(root, 'agent/dist/client/client.d.ts')), 'with its types')
   await tryInstalledProgram(t, root)
 })

@@ -20,7 +20,7 @@ export interface Fleet {
 
 export interface FleetMember {
   readonly id: string
-  readonly membership: 'voter' | 'learner' | 'edge'
+  readonly membership: 'voter' | 'learner' | 'edge' | 'leaving'
   /** its agent's own port */
   readonly address: string
   /** the URL of its nginx; null if its configuration names none */

@@ -16,6 +16,14 @@ export interface RecorderOptions {
   readonly configSync: ConfigSyncTracker | null
 }
 
+/** What only an agent with a configuration has. */
+export interface Surroundings {
+  /** keeps the last hour over a restart; null: none */
+  readonly hourFile: string | null
+  /** URL of this node's nginx; null: none */
+  readonly gateway: string | null
+}
+
 const TICK_MS = 500
 /** Time limit of a connection to nginx, and how long its result is reused. */
 const PROBE_MS = 250
@@ -37,6 +45,7 @@ export class Recorder {
   unlinkedSince: ReadonlyMap<string, number> = new Map()
   readonly #options: RecorderOptions
   #hour = new OwnHour(null)
+  #gateway = ''
   #timer: NodeJS.Timeout | undefined
   #stepBeganAt = Date.now()
   /** the last term in which a leader was seen; null before the first look */
@@ -49,9 +58,9 @@ export class Recorder {
     this.#options = options
   }
 
-  /** @param file keeps the last hour over a restart; null: none */
-  start(file: string | null): void {
-    this.#hour = new OwnHour(file)
+  start({ hourFile = null, gateway = null }: Partial<Surroundings>): void {
+    this.#hour = new OwnHour(hourFile)
+    this.#gateway = gateway ?? ''
     this.#timer = setInterval(() => void this.#observe(), TICK_MS).unref()
   }
 
@@ -166,8 +175,7 @@ export class Recorder {
     const edge = this.#options.edgeCache?.().state
     if (edge === 'stuck') return 'stuck'
     if (edge === 'following' || edge === 'copying') return 'up'
-    const { id, members } = this.#options.node.status()
-    const gateway = members.find(member => member.id === id)?.gateway ?? ''
+    const gateway = this.#gateway
     if (!URL.canParse(gateway)) return edge === 'unreachable' ? 'down' : 'unknown'
     if (this.#probe === null || performance.now() - this.#probe.at > PROBE_MS) {
       this.#probe = { at: performance.now(), state: probe(new URL(gateway)) }

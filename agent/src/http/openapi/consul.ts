@@ -166,7 +166,7 @@ export const CONSUL_DOCS = {
     examples: [
       { name: 'a key', target: '/v1/kv/app/colour', status: 200 },
       { name: 'all keys with a prefix', target: '/v1/kv/app/?recurse&stale', status: 200 },
-      { name: 'a page of names', target: '/v1/kv/?keys&limit=100', status: 200 },
+      { name: 'a page of names', target: '/v1/kv/?keys&separator=/&limit=100', status: 200 },
       { name: 'folders and keys at the top', target: '/v1/kv/?keys&separator=/', status: 200 },
       {
         name: 'data that is at most a second old',

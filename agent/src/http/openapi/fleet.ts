@@ -12,7 +12,7 @@ const fleet = z.object({
   members: z.array(
     z.object({
       id: z.string(),
-      membership: z.enum(['voter', 'learner', 'edge']),
+      membership: z.enum(['voter', 'learner', 'edge', 'leaving']),
       address: z.string(),
       gateway: z.string().nullable(),
       lag: z.number().nullable().describe('Log entries that it has not confirmed to the leader.'),

@@ -46,6 +46,10 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET snapshot': 'rwa',
   'GET openapi': 'nrwma',
   'GET metrics': 'ma',
+  'GET fleet': 'ma',
+  'GET fleet-history': 'ma',
+  'GET fleet-events': 'ma',
+  'GET fleet-self': 'ma',
   'GET members': 'ma',
   'POST members': 'a',
   'POST join': 'a',
@@ -72,6 +76,9 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET unknown': 'nrwma',
   'GET fsm': 'nrwma',
 }
+
+const sendToAgent = (): Promise<never> =>
+  Promise.reject(new Error('the other members do not exist'))
 
 interface Request {
   readonly target: string
@@ -130,7 +137,7 @@ async function isAllowed(
   const request = REQUESTS.get(name.replace('HEAD', 'GET'))
   if (request === undefined) throw new Error(`there is no example request for ${name}`)
   const { target, body } = request
-  if (name === 'GET watch') {
+  if (name === 'GET watch' || name === 'GET fleet-events') {
     const stream = new EventStream(tcp, target, token === null ? {} : { 'X-Consul-Token': token })
     while (stream.status === null) await new Promise(resolve => setImmediate(resolve))
     stream.close()
@@ -156,7 +163,7 @@ async function roles(h: Harness): Promise<Record<string, string | null>> {
 }
 
 t.test('each role may use exactly the methods and routes in the table', async t => {
-  const h = await serve(t)
+  const h = await serve(t, { sendToAgent })
   h.node.outcome = { kind: 'unchanged' }
   const tokens = await roles(h)
   for (const { name, method } of ENDPOINTS) {
@@ -183,7 +190,7 @@ t.test('the table contains no route that does not exist', async t => {
 })
 
 t.test('while tokens are off, every route can be used without one', async (t: Test) => {
-  const h = await serve(t)
+  const h = await serve(t, { sendToAgent })
   h.node.outcome = { kind: 'unchanged' }
   // The routes of tokens are left out, since the first token would switch them on.
   for (const { name } of ENDPOINTS.filter(({ resource }) => !resource.startsWith('acl-'))) {
