@@ -63,10 +63,15 @@ export class LocalAgent implements SyncAgent {
       await sleep(REFUSED_PAUSE_MS, undefined, { signal: this.#options.signal }).catch(() => {})
       throw new Error(this.#refusal)
     }
-    const block = after === null || waitMs <= 0 ? '' : `&index=${after}&wait=${Math.ceil(waitMs)}ms`
+    const [prefix, waits, ms] = [this.#prefix, after !== null && waitMs > 0, Math.ceil(waitMs)]
     const { endpoint, signal } = this.#options
     const client = new Client({ endpoints: [endpoint], timeoutMs: waitMs * 1.1 + EXTRA_WAIT_MS })
-    const keys = await readPrefix(client, this.#prefix, { block, signal })
+    const path = `/v1/structure/release${waits ? `?after=${after}&wait_ms=${ms}` : ''}`
+    const answer = await client.send({ method: 'GET', path, repeatable: true, signal })
+    // An agent of version 1.0 lacks this route, and has no canary pushes.
+    const block = waits ? `&index=${after}&wait=${ms}ms` : ''
+    const keys =
+      answer.status === 404 ? await readPrefix(client, prefix, { block, signal }) : rowsOf(answer)
     // If the token has lost a right meanwhile, `keys` may be incomplete. The agent then refuses this report.
     if (this.#latestReport !== null) await this.sendReport(this.#latestReport)
     return keys
@@ -114,7 +119,10 @@ export async function readPrefix(
 ): Promise<{ readonly index: number; readonly rows: readonly KvRow[] }> {
   const path = `/v1/kv/${encodeURIComponent(prefix)}?recurse${block}`
   const request = { method: 'GET', path, repeatable: true } as const
-  const answer = await client.send({ ...request, ...(signal && { signal }) })
+  return rowsOf(await client.send({ ...request, ...(signal && { signal }) }))
+}
+
+function rowsOf(answer: Answer): { readonly index: number; readonly rows: readonly KvRow[] } {
   if (answer.status !== 200 && answer.status !== 404) throw answerError(answer)
   const rows = answer.status === 404 ? [] : parseBody<RowJson[]>(answer)
   return {

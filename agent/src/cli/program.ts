@@ -25,7 +25,7 @@ import { addClusterCommands } from './cluster-commands.ts'
 import { CommandError, EXIT, type ExitCode, usageError } from './command-error.ts'
 import { addCompanionCommand } from './companion-command.ts'
 import { addConfigCommands, addNginxCommands } from './config-commands.ts'
-import { addConfigSyncCommands } from './config-sync-commands.ts'
+import { addConfigSyncCommands } from './config-sync/commands.ts'
 import {
   type Context,
   type ProcessIo,

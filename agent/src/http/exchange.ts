@@ -11,6 +11,7 @@ import type { KvAnswer, KvQuery } from '../machine/kv/query.ts'
 import type { PlugInAnswer, Routes } from '../machine/plugin/api.ts'
 import { type NodeApi, type NodeStatus, NotServing } from '../node/node-api.ts'
 import type { BackupWriter } from '../ops/backup/backup-writer.ts'
+import type { ConfigHistory } from '../ops/config-history/history.ts'
 import type { Registrar } from '../ops/enrolment/registrar.ts'
 import type { RuleBook } from '../ops/rules/rule-book.ts'
 import type { Acl } from '../ops/tokens/acl.ts'
@@ -69,6 +70,7 @@ export interface Api {
   readonly rules: RuleBook | null
   /** Null if no keys become nginx configuration. */
   readonly configSync: ConfigSyncTracker | null
+  readonly configHistory: ConfigHistory | null
   /** Only operators may read and write keys with this prefix; null: there are no such keys. */
   readonly reservedPrefix: Uint8Array | null
   /** Null if this agent makes no backups. */

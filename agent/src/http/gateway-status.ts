@@ -92,6 +92,8 @@ export interface ConfigSyncStatus extends Omit<ConfigSyncReport, 'state'> {
   readonly state: (typeof CONFIG_SYNC_STATES)[number]
   /** age of the last report in ms; null: there was none */
   readonly toldMs: number | null
+  /** missing unless the companion asks for canary pushes */
+  readonly runsCanaries?: true
 }
 
 /** After this long without a report its sender counts as lost: three times the usual interval. */
@@ -103,6 +105,7 @@ export class ConfigSyncTracker {
   readonly prefix: string
   readonly #now: () => number
   #last: { readonly report: ConfigSyncReport; readonly at: number } | null = null
+  #runsCanaries = false
 
   /** @param now monotonic ms */
   constructor(prefix: string, now: () => number = () => performance.now()) {
@@ -114,6 +117,10 @@ export class ConfigSyncTracker {
     this.#last = { report, at: this.#now() }
   }
 
+  noteCanarySupport(): void {
+    this.#runsCanaries = true
+  }
+
   status(): ConfigSyncStatus {
     const { prefix } = this
     if (this.#last === null) {
@@ -122,6 +129,7 @@ export class ConfigSyncTracker {
     }
     const { report, at } = this.#last
     const toldMs = Math.round(this.#now() - at)
-    return { ...report, prefix, state: toldMs > LOST_MS ? 'lost' : report.state, toldMs }
+    const state = toldMs > LOST_MS ? 'lost' : report.state
+    return { ...report, prefix, state, toldMs, ...(this.#runsCanaries && { runsCanaries: true }) }
   }
 }

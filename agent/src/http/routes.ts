@@ -69,6 +69,7 @@ import { refusalReply, refuse } from './reply.ts'
 import { type RouteEntry, routeOf } from './route-entry.ts'
 import { getRules, postRules } from './rule-routes.ts'
 import { getLivez, getRaft, getReadyz, getStatus, putStructure } from './status-routes.ts'
+import { STRUCTURE_ROUTES } from './structure-routes.ts'
 import { getUiFile } from './ui/ui-files.ts'
 import { getHistory } from './watch/history-route.ts'
 import { serveWatch } from './watch/watch-route.ts'
@@ -304,6 +305,7 @@ const ENTRIES: readonly RouteEntry[] = [
     operatorsOnly: true,
     PUT: { handler: putStructure, doc: CLUSTER_DOCS.configSync },
   },
+  ...STRUCTURE_ROUTES,
   {
     ...ADMIN,
     name: 'leadership',

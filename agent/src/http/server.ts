@@ -52,6 +52,7 @@ import { answerMalformedRequests } from './malformed-requests.ts'
 import { MemoryBudget } from './memory-budget.ts'
 import { ROUTES } from './routes.ts'
 import { type Listening, shutDown } from './shutdown.ts'
+import { startHistory } from './structure-routes.ts'
 import { Watches } from './watch/watches.ts'
 
 /** `Api` in `exchange.ts` explains the fields that both have. */
@@ -220,6 +221,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     edgeCache,
     rules: options.rules ?? null,
     configSync,
+    configHistory: startHistory({ node, plugin, configSync, peers, changeFeed, log, ...signals }),
     reservedPrefix,
     backups: backup === null ? null : new BackupWriter(backup),
     peers,

@@ -154,7 +154,7 @@ function json(value: object, status: NodeStatus): Reply {
   return contentReply({ type: 'application/json', text: JSON.stringify(value) }, status)
 }
 
-const CONFIG_SYNC_OFF = refuse(
+export const CONFIG_SYNC_OFF = refuse(
   409,
   'STRUCTURE_OFF',
   'structure.enabled is false on this agent, so no keys become nginx configuration. Enable it here first',

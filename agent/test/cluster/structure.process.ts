@@ -4,7 +4,7 @@
  * Run it directly with `npx tsx agent/test/cluster/structure.process.ts`.
  */
 
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
 import { mkdirSync, readFileSync, realpathSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createServer, request } from 'node:http'
@@ -13,15 +13,15 @@ import { join } from 'node:path'
 import { connect } from 'node:tls'
 import t, { type Test } from 'tap'
 import { gatewayPid } from '../../../scripts/lib/gateway-server.ts'
-import { agentUrl, gatewayUrl, type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
+import { agentUrl, gatewayUrl, type NodePlace } from '../../../scripts/lib/layout.ts'
 import { kill, killGateway, start, startNginx } from '../../../scripts/lib/operations.ts'
 import { childrenOf, commandLine } from '../../../scripts/lib/processes.ts'
+import { type Ran, run } from '../cli/harness.ts'
+import { CLI, CompanionProcess, NGINX } from './companion-process.ts'
 import { startCluster, type TestCluster, temporaryDirectory, until } from './harness.ts'
 
 t.setTimeout(300_000)
 
-const CLI = join(ROOT, 'agent/dist/cli/raft-nginx.js')
-const { NGINX_PROGRAM: NGINX = '/usr/sbin/nginx' } = process.env
 const HOST = 'one.example'
 
 interface Structure {
@@ -29,12 +29,6 @@ interface Structure {
   readonly index: number | null
   readonly tried: number | null
   readonly error: string | null
-}
-
-interface Ran {
-  readonly code: number | null
-  readonly stdout: string
-  readonly stderr: string
 }
 
 const sitePort = ({ gatewayPort }: NodePlace) => gatewayPort + 20
@@ -50,35 +44,6 @@ function prepare(node: NodePlace): void {
   writeFileSync(join(node.prefix, 'sites/structure.conf'), 'include raft-structure/http.conf;\n')
   writeFileSync(join(node.prefix, 'listen.conf'), `listen 127.0.0.1:${sitePort(node)};\n`)
   writeFileSync(join(node.prefix, 'listen-tls.conf'), `listen 127.0.0.1:${tlsPort(node)} ssl;\n`)
-}
-
-class CompanionProcess {
-  readonly #child: ChildProcess
-  said = ''
-
-  constructor(owner: Test, node: NodePlace, env: Readonly<Record<string, string>> = {}) {
-    const place = ['--dir', join(node.directory, 'structure'), '--nginx', NGINX]
-    const nginx = ['--main', join(node.prefix, 'nginx.conf'), '--prefix', node.prefix]
-    const args = ['--endpoint', agentUrl(node), 'companion', ...place, ...nginx, '--retry', '1']
-    this.#child = spawn(process.execPath, [CLI, ...args], { env: { ...process.env, ...env } })
-    this.#child.stderr?.setEncoding('utf8').on('data', (text: string) => {
-      this.said += text
-    })
-    owner.teardown(() => this.end('SIGKILL'))
-  }
-
-  get hasEnded(): boolean {
-    return this.#child.exitCode !== null || this.#child.signalCode !== null
-  }
-
-  get exitCode(): number | null {
-    return this.#child.exitCode
-  }
-
-  async end(signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
-    this.#child.kill(signal)
-    await until('the companion ends', () => this.hasEnded)
-  }
 }
 
 async function structureOf(node: NodePlace, url = agentUrl(node)): Promise<Structure | null> {
@@ -193,6 +158,7 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
   const companions = new Map(cluster.nodes.map(node => [node.id, new CompanionProcess(t, node)]))
   const directory = temporaryDirectory(t)
   const [blue, green] = [await backend(t, 'blue'), await backend(t, 'green')]
+  const sync = (...args: string[]) => run(['-e', agentUrl(follower), 'config-sync', ...args])
   const push = (...more: string[]) =>
     cli('--endpoint', agentUrl(follower), 'structure', 'push', directory, '--wait', ...more)
 
@@ -240,6 +206,8 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
       }`,
     })
     for (const name of ['a.pem', 'a.key']) rmSync(join(directory, name))
+    t.match(await push(), { code: 1, stderr: /app\.json: revision \d, written as a key/ })
+    t.equal((await sync('pull', directory)).code, 0)
     const ran = await push()
     t.equal(ran.code, 0, ran.stderr)
     for (const node of cluster.nodes) {
@@ -275,12 +243,54 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
       t.match(shown, { state: 'rejected', error: /own port/ }, 'clients do not see the reason')
     }
     t.equal((await cli('--endpoint', agentUrl(leader), 'structure', 'status')).code, 1)
+    t.match(await sync('rollback', '--wait'), { code: 0, stderr: /rollback to/ })
     write(directory, { 'http.d/site.conf': site('two') })
-    t.equal((await push()).code, 0)
+    t.equal((await push('--force')).code, 0)
     for (const node of cluster.nodes) t.equal(await answered(node), '200 two')
     t.equal((await cli('--endpoint', agentUrl(leader), 'structure', 'status')).code, 0)
     const brief = await cli('--endpoint', agentUrl(leader), 'status')
     t.match(brief.stdout, /config-sync\n.*ok \d+/)
+  })
+
+  await t.test("a push that takes a name of a host's own site is undone", async t => {
+    const server = (text: string) => site(text).replace(HOST, 'own.example')
+    writeFileSync(join(other.prefix, 'sites/zz-own.conf'), server('own'))
+    write(directory, { 'http.d/taker.conf': server('pushed') })
+    t.match(await sync('push', directory, '--wait'), {
+      code: 1,
+      stderr: /taker\.conf: own\.example is a name .*zz-own\.conf.*\nThe push was undone/,
+    })
+    write(directory, {
+      'http.d/taker.conf': `# raft-nginx: takes own.example\n${server('pushed')}`,
+    })
+    t.match(await sync('push', directory, '--wait'), { code: 0 })
+  })
+
+  await t.test('a canary push reaches the others only if it is healthy', async t => {
+    const probe = `http://${HOST}:${sitePort(other)}/probe`
+    const args = ['push', directory, '--canary', other.id, '--probe', probe, '--healthy-for']
+    const answering = (status: number) =>
+      site('two').replace('location', `location /probe { return ${status} "new"; } location`)
+    const before = await structureOf(leader)
+    write(directory, { 'http.d/site.conf': answering(500) })
+    t.match(await sync(...args, '60'), { code: 1, stderr: /was withdrawn.*probe answers 500/ })
+    t.equal((await structureOf(leader))?.index, before?.index)
+    await everywhere(cluster, '/probe', '200 two')
+
+    write(directory, { 'http.d/site.conf': answering(200) })
+    const command = spawn(process.execPath, [
+      CLI,
+      '-e',
+      agentUrl(leader),
+      'structure',
+      ...args,
+      '1',
+    ])
+    t.teardown(() => command.kill('SIGKILL'))
+    await until('the canary runs it', async () => (await answered(other, '/probe')) === '200 new')
+    command.kill('SIGKILL')
+    await everywhere(cluster, '/probe', '200 new')
+    t.match((await sync('log', '-n', '1')).stdout, `first on ${other.id}`)
   })
 
   await t.test('clients may not write these keys', async t => {

@@ -46,6 +46,7 @@ export async function realAgent(
     node,
     acl: aclSource({ stateMachine, feed: stateMachine.changes, wallMs: Date.now, directory: null }),
     backup: { snapshot: () => stateMachine.snapshot(), directory: null, clusterId: 'test' },
+    changeFeed: stateMachine.changes,
     configSync: new ConfigSyncTracker('nginx/'),
     server: { listen: '127.0.0.1:0', socket: null, socketMode: 0o660 },
     limits: { closeGraceMs: 100, closeDrainMs: 0 },

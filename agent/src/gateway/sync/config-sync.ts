@@ -8,6 +8,7 @@
  *       upstream-addresses.ts   replaces host names by addresses, so that nginx starts without DNS
  *       release-store.ts   writes releases to disk, switches the link
  *       nginx-control.ts   tests a release with nginx -T, reloads nginx
+ *       taken-names.ts     finds servers that would take a name of this host's own sites
  *
  * How a change gets into nginx: an operator writes the key `nginx/http.d/shop.conf`. All keys as of that log index are
  * laid out as files and written to a new directory, a release. nginx tests its whole configuration with this release.
@@ -176,10 +177,31 @@ export class ConfigSync {
       await this.#onCheckFailed(index, { check, release, current })
       return
     }
+    const taken = await this.#newlyTakenNames(check, release, current)
+    if (taken.length > 0) {
+      this.#reportRejected(index, firstErrors(taken))
+      return
+    }
     onCrashPoint('checked')
     this.#checkWarning = check.warning
     const warning = unresolved ?? check.warning
     await this.#activate(release, { index, previous: current, warning })
+  }
+
+  /** A name that the current release has taken already must not hold up other changes. */
+  async #newlyTakenNames(
+    check: CheckResult,
+    release: Release,
+    current: Release | null,
+  ): Promise<string[]> {
+    const messagesOf = (result: CheckResult, of: Release) =>
+      ((result.kind === 'passed' && result.takenNames) || []).map(line =>
+        this.#withKeyNames(line, of),
+      )
+    const taken = messagesOf(check, release)
+    if (taken.length === 0 || current === null) return taken
+    const before = messagesOf(await this.#options.nginx.check(current.directory), current)
+    return taken.filter(line => !before.includes(line))
   }
 
   /** Allows the next keys to have a lower index than the running ones, after the store was restored. */

@@ -21,6 +21,7 @@ import {
 import { basename, dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { mirrorDirectory, runNginx, runNginxAsync } from '../nginx-binary.ts'
+import { takenNames } from './taken-names.ts'
 
 export interface NginxPaths {
   readonly binary: string
@@ -37,7 +38,12 @@ export interface NginxPaths {
 }
 
 export type CheckResult =
-  | { readonly kind: 'passed'; readonly warning: string | null }
+  | {
+      readonly kind: 'passed'
+      readonly warning: string | null
+      /** a message for each server name that the release takes from this host's own sites */
+      readonly takenNames?: readonly string[]
+    }
   | { readonly kind: 'refused'; readonly message: string }
   /** nginx's configuration does not include the release */
   | { readonly kind: 'unincluded' }
@@ -94,7 +100,11 @@ export class NginxControl {
     // `nginx -T` prints the name of each file that it has read.
     if (!stdout.includes(`# configuration file ${mirror}/${linkName}/`))
       return { kind: 'unincluded' }
-    return { kind: 'passed', warning: linesMatching(output, /\[warn\]/) }
+    const taken = takenNames(stdout, directory).map(line =>
+      line.replaceAll(`${mirror}/`, `${original}/`),
+    )
+    const warning = linesMatching(output, /\[warn\]/)
+    return { kind: 'passed', warning, ...(taken.length > 0 && { takenNames: taken }) }
   }
 
   /** Process id of nginx's master; null: nginx is not running. */

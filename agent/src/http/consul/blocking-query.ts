@@ -10,6 +10,8 @@ interface BlockingQuery {
   readonly block: ReadOptions['block']
   /** The wait ends when the client closes this request's connection. */
   readonly incoming: IncomingRequest
+  /** Its functions are called when something other than `target` has changed the answer. */
+  readonly otherListeners?: Set<() => void>
 }
 
 /** As in Consul: up to 1/16 is added to each wait, so that queries that began together do not all end together. */
@@ -25,16 +27,17 @@ const JITTER_DIVISOR = 16
  */
 export async function blockingRead<Answer extends { readonly index: number }>(
   api: Api,
-  { target, block, incoming }: BlockingQuery,
+  query: BlockingQuery,
   read: () => Promise<Answer>,
 ): Promise<Answer | null> {
+  const { block, incoming } = query
   if (block === null) return read()
   if (api.changeFeed.listenerCount >= api.limits.watchersMax) return null
   const jitterMs = randomInt(0, Math.max(1, Math.floor(block.waitMs / JITTER_DIVISOR)))
   const deadline = performance.now() + block.waitMs + jitterMs
   for (;;) {
     // Listen before reading: a change in between would be missed otherwise.
-    const change = listenForChange(api, target, incoming)
+    const change = listenForChange(api, query)
     try {
       const answer = await read()
       if (answer.index > block.index || incoming.socket.destroyed) return answer
@@ -51,7 +54,10 @@ interface PendingChange {
   stopListening(): void
 }
 
-function listenForChange(api: Api, target: WatchTarget, incoming: IncomingRequest): PendingChange {
+function listenForChange(
+  api: Api,
+  { target, incoming, otherListeners }: BlockingQuery,
+): PendingChange {
   const { socket } = incoming
   let settle = (_changed: boolean): void => {}
   const changed = new Promise<boolean>(resolve => {
@@ -61,7 +67,9 @@ function listenForChange(api: Api, target: WatchTarget, incoming: IncomingReques
   const hangUp = (): void => {
     socket.destroy()
   }
-  const unsubscribe = api.changeFeed.listen(target, () => settle(true))
+  const onChange = (): void => settle(true)
+  const unsubscribe = api.changeFeed.listen(target, onChange)
+  otherListeners?.add(onChange)
   socket.once('close', giveUp)
   if (api.closed.aborted) hangUp()
   else api.closed.addEventListener('abort', hangUp)
@@ -74,6 +82,7 @@ function listenForChange(api: Api, target: WatchTarget, incoming: IncomingReques
     stopListening() {
       if (timer !== null) clearTimeout(timer)
       unsubscribe()
+      otherListeners?.delete(onChange)
       api.closed.removeEventListener('abort', hangUp)
       socket.off('close', giveUp)
     },

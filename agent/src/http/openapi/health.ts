@@ -51,6 +51,7 @@ const status = z.looseObject({
       prefix: z.string().describe('Prefix of the configuration keys.'),
       state: z.enum(CONFIG_SYNC_STATES),
       toldMs: index.nullable().describe('Age of the last report in ms.'),
+      runsCanaries: z.literal(true).optional().describe('The companion can run a canary push.'),
     })
     .nullable()
     .describe(

@@ -39,6 +39,8 @@ export interface Revision {
 export interface Canary {
   readonly id: string
   readonly node: string
+  /** log index from which that gateway has its present configuration */
+  readonly index: number
   readonly state: 'running' | 'promoted' | 'withdrawn'
   /** why it was withdrawn */
   readonly reason: string | null

@@ -58,6 +58,12 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'PUT voters': 'a',
   'POST leadership': 'a',
   'PUT structure': 'rwa',
+  'POST structure-push': 'wa',
+  'POST structure-rollback': 'wa',
+  'GET structure-status': 'rwma',
+  'GET structure-log': 'rwma',
+  'GET structure-diff': 'rwa',
+  'GET structure-release': 'rwa',
   'GET backup': 'a',
   // These check a proof in the body instead.
   'POST enrolment': 'nrwma',

@@ -1,0 +1,78 @@
+/** What clients may ask of the history, and how it refuses. */
+
+import { z } from 'zod'
+
+const count = z.int().min(0)
+const line = (max: number) =>
+  z
+    .string()
+    .max(max)
+    .regex(/^[^\n\r]*$/, 'must be a single line')
+
+const signed = z.strictObject({
+  id: line(64)
+    .min(1)
+    .optional()
+    .describe('A random value. A request that is repeated with it takes effect once.'),
+  author: line(200).default(''),
+  message: z.string().max(2_000).default(''),
+})
+
+export const pushRequest = signed.extend({
+  files: z
+    .array(z.strictObject({ name: z.string().min(1), content: z.base64().nullable() }))
+    .describe('The files to write. A content of null deletes the file.'),
+  base: z
+    .strictObject({
+      index: count,
+      files: z
+        .array(z.strictObject({ name: z.string(), sha256: z.string() }))
+        .optional()
+        .describe('The versions that the client knew. Default: those of the index.'),
+    })
+    .optional()
+    .describe('The state from which the client started.'),
+  directory: z.string().max(4_096).default('').describe('Where the author keeps the files.'),
+  force: z.boolean().default(false).describe('Also undo what others have changed since the base.'),
+  dryRun: z.boolean().default(false),
+  canary: z
+    .strictObject({
+      node: z.string().optional().describe('Default: a gateway whose nginx is running.'),
+      healthyForMs: z.int().min(1).max(3_600_000),
+      probes: z
+        .array(z.url({ protocol: /^https?$/, error: 'must be an http:// or https:// URL' }))
+        .max(16)
+        .default([]),
+    })
+    .optional(),
+})
+
+export const rollbackRequest = signed.extend({
+  to: count
+    .optional()
+    .describe('Default: withdraw a running canary push, or else undo the newest revision.'),
+  newest: count.optional().describe('Only if this still is the newest revision.'),
+})
+
+export type PushRequest = z.infer<typeof pushRequest>
+export type RollbackRequest = z.infer<typeof rollbackRequest>
+
+/** The client of a request. */
+export interface Requester {
+  /** name or accessor of its token */
+  readonly tokenName: string | null
+  /** for requests to other agents on its behalf */
+  readonly secret: string | null
+  mayWrite(name: string): boolean
+}
+
+/** A request that has changed nothing. The message is for the operator. */
+export class HistoryRefusal extends Error {
+  override readonly name = 'HistoryRefusal'
+  readonly code: 'CONFLICT' | 'NO_REVISION' | 'FORBIDDEN'
+
+  constructor(code: HistoryRefusal['code'], message: string) {
+    super(message)
+    this.code = code
+  }
+}
