@@ -18,7 +18,16 @@ const common: BuildOptions = {
   logLevel: 'warning',
 }
 
-const scripts = ['gateway', 'edge', 'edge-fill', 'edge-wrote', 'raft-kv', 'rules', 'rules-fill']
+const scripts = [
+  'gateway',
+  'edge',
+  'edge-fill',
+  'edge-wrote',
+  'raft-kv',
+  'rules',
+  'rules-fill',
+  'rules-tunnels',
+]
 
 const targets: Record<string, BuildOptions> = {
   // The classic engine supports ES5 and a few later features. esbuild converts the syntax that it

@@ -1,6 +1,6 @@
 /**
  * The relay process of one host: `raft-nginx relay --config FILE`, or `node agent/dist/relay.js --config FILE`. It uses the
- * agent's configuration and credentials, and writes no file. `gateway/relay/relay-server.ts` explains what it does.
+ * agent's configuration and credentials. `gateway/relay/relay-server.ts` and `gateway/tunnels/tunnel-server.ts` explain what it does.
  */
 
 import { setDefaultResultOrder } from 'node:dns'

@@ -8,6 +8,9 @@
 import allowed from './rules/handlers/allowed.ts'
 import deny from './rules/handlers/deny.ts'
 import maintenance from './rules/handlers/maintenance.ts'
+import poolChoose from './rules/handlers/pool-choose.ts'
+import poolRetry from './rules/handlers/pool-retry.ts'
+import poolTarget from './rules/handlers/pool-target.ts'
 import { row, type Step } from './rules/memory.ts'
 
 /** Runs a step if its kind has rules. Returns true if it has decided the answer. */
@@ -54,6 +57,9 @@ function only(r: NginxHTTPRequest, kind: string, step: Step): string {
 export default {
   all,
   allowed,
+  poolChoose,
+  poolTarget,
+  poolRetry,
   deny: (r: NginxHTTPRequest) => only(r, 'deny', deny),
   maintenance: (r: NginxHTTPRequest) => only(r, 'maintenance', maintenance),
 }

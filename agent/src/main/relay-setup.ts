@@ -4,6 +4,7 @@ import type { Config } from '../config/config.ts'
 import { type AgentLink, authenticatedLink, plainLink } from '../gateway/relay/agent-link.ts'
 import { type KnownMember, type MemberFile, readMemberFile } from '../gateway/relay/member-file.ts'
 import { type Relay, startRelay } from '../gateway/relay/relay-server.ts'
+import { startTunnels } from '../gateway/tunnels/tunnel-server.ts'
 import { messageOf } from '../lib/error-message.ts'
 import type { Logger } from '../lib/logger.ts'
 import { SystemClock } from '../os/clock.ts'
@@ -16,6 +17,8 @@ import { memberFileOf } from './member-file-path.ts'
 /** The part of the configuration that the relay uses. */
 export interface RelaySettings extends Pick<Config, 'file' | 'nodes' | 'peers'> {
   readonly owner: CredentialOwner
+  /** the agent's socket */
+  readonly socket: string
   readonly path: string
   readonly mode: number
   readonly memberFile: MemberFile
@@ -27,7 +30,11 @@ export function relaySettingsOf(config: Config): RelaySettings {
   if (server.socket === null) {
     throw new Error(`${file}: server.socket is not set; the relay listens for nginx beside it`)
   }
-  const socket = { path: relaySocketPath(server.socket), mode: server.socketMode }
+  const socket = {
+    socket: server.socket,
+    path: relaySocketPath(server.socket),
+    mode: server.socketMode,
+  }
   const owner = { clusterId, nodeId }
   return { file, nodes, peers, owner, ...socket, memberFile: memberFileOf(config) }
 }
@@ -53,8 +60,13 @@ export function prepareRelay(settings: RelaySettings, logger: Logger): PreparedR
     async start() {
       const members = memberSource(settings)
       const relay = await startRelay({ path, mode, logger, linkTo, members })
+      const tunnels = await startTunnels({ socket: settings.socket, mode, logger })
       logger.info({ socket: path, peers: peers?.kind ?? 'unproven' }, 'standing by')
-      return relay
+      return {
+        async close() {
+          await Promise.all([relay.close(), tunnels.close()])
+        },
+      }
     },
     reloadCredentials() {
       if (peers === null) return

@@ -1,6 +1,8 @@
 /** Starts the parts of the agent that work on rules. An overview is in ops/rules/rule-book.ts. */
 import type { Config } from '../config/config.ts'
 import { RuleFiller } from '../gateway/rules/filler.ts'
+import { startAnnouncingTunnels } from '../gateway/tunnels/announcer.ts'
+import { type HealthCheckerOptions, startHealthChecks } from '../ops/pools/health-checker.ts'
 import { KINDS } from '../ops/rules/kinds.ts'
 import type { RuleBook } from '../ops/rules/rule-book.ts'
 import type { Cancel } from '../os/clock.ts'
@@ -16,10 +18,21 @@ export function startRules(config: Config, context: AgentContext, agent: AgentNo
   const { socket } = config.edge
   const stops: Cancel[] = []
   if (socket !== null) stops.push(fillNginx(socket, context, { rules, node }))
+  stops.push(...startPools(config, context, { book: rules, node: agent.http.node }))
   stops.push(rules.start())
   return () => {
     for (const stop of stops) stop()
   }
+}
+
+function startPools(
+  { server: { socket: agentSocket }, edge: { socket: edgeSocket } }: Config,
+  { clock, logger }: AgentContext,
+  { book, node }: Pick<HealthCheckerOptions, 'book' | 'node'>,
+): Cancel[] {
+  const stopChecks = startHealthChecks({ book, node, clock, logger })
+  if (agentSocket === null || edgeSocket === null) return [stopChecks]
+  return [stopChecks, startAnnouncingTunnels({ book, agentSocket, edgeSocket, clock, logger })]
 }
 
 function fillNginx(

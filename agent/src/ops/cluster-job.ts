@@ -36,6 +36,8 @@ export interface JobLease {
   readonly signal: AbortSignal
   /** Fencing token: each new holder has a higher one. */
   readonly token: number
+  /** Fails a transaction if the lock is lost; for writes that do not go through `write`. */
+  readonly guard: Operation
   /**
    * Executes a transaction if this member still holds the lock.
    * @throws if the lock is lost, or if the transaction is not known to be committed
@@ -121,7 +123,7 @@ async function runLocked(options: ClusterJobOptions, lost: AbortController): Pro
       return { kind: 'failures', failures }
     }
     lost.signal.throwIfAborted()
-    await options.run({ signal: lost.signal, token, write })
+    await options.run({ signal: lost.signal, token, guard, write })
   } finally {
     stopRenewing()
     // Otherwise the next holder ends the session, or it expires.

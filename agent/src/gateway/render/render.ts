@@ -14,6 +14,7 @@
 import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
 import { forwarderSocketPath, relaySocketPath } from '../../os/sockets.ts'
+import { tunnelUpstreams } from '../tunnels/slots.ts'
 import {
   type GatewayMember,
   parseAddress,
@@ -56,7 +57,7 @@ const BODY_FILTERS_OFF = new Map([
 ])
 
 /** Templates that need shared dictionaries. */
-const EDGE_ONLY = /(?:^|\/)(?:edge-|rules)[^/]*$/
+const EDGE_ONLY = /(?:^|\/)(?:edge-|rules|pool)[^/]*$/
 
 export function render(input: RenderInput): Rendering {
   const faults = validateInput(input)
@@ -95,6 +96,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['socket', options.socket],
     ['forwarder', forwarderSocketPath(options.socket)],
     ['relay', relaySocketPath(options.socket)],
+    ['tunnels', tunnelUpstreams(options.socket)],
     ['keepalive', String(options.keepalive)],
     ['upstreams', [...peers].map(([id, server]) => upstream(id, server, options)).join('\n')],
     ['leaders', [...localRules(input.self), ...[...peers.keys()].map(peerRule)].join('\n    ')],

@@ -1,10 +1,15 @@
 import type { RuleKind } from './kind.ts'
 import { ALLOW, DENY } from './kinds/address-lists.ts'
+import { HEALTH } from './kinds/health.ts'
 import { MAINTENANCE } from './kinds/maintenance.ts'
+import { CANARY, POOL } from './kinds/pool.ts'
 
 /** Every kind of rule. If nginx's memory is too small for all rules, the last kinds lose theirs. */
 export const KINDS: readonly RuleKind[] = [
   MAINTENANCE,
+  POOL,
+  CANARY,
+  HEALTH,
   // These kinds may have very many rules.
   ALLOW,
   DENY,

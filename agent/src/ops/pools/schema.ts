@@ -1,0 +1,59 @@
+/** Pools and canaries as they are stored. */
+import { z } from 'zod'
+import { COMMON_FIELDS, RULE_NAME } from '../rules/kind.ts'
+import { SERVER_ADDRESS } from './address.ts'
+
+const server = z.strictObject({
+  address: SERVER_ADDRESS,
+  weight: z.int().min(1).max(1000).default(1),
+  state: z.enum(['up', 'drain', 'down']).default('up'),
+})
+
+const check = z.strictObject({
+  path: z
+    .string()
+    .regex(/^(?:tcp|\/[!-~]{0,1000})$/, 'must be a path without spaces, such as /health, or tcp'),
+  host: z
+    .string()
+    .regex(/^[\w.-]{1,253}(?::[0-9]{1,5})?$/, 'must be a host name')
+    .optional(),
+  tls: z.boolean().optional(),
+  status: z.int().min(200).max(599).optional().describe('without it, 200 to 399 pass'),
+  intervalMs: z.int().min(100).max(3_600_000).default(1_000),
+  timeoutMs: z.int().min(100).max(60_000).default(2_000),
+  fall: z.int().min(1).max(100).default(3),
+  rise: z.int().min(1).max(100).default(2),
+})
+
+export const poolSchema = z.strictObject({
+  ...COMMON_FIELDS,
+  servers: z.array(server).min(1).max(256),
+  check: check.optional(),
+  relay: z.boolean().optional().describe('false: nginx always connects to the servers itself'),
+  previous: z
+    .array(server)
+    .optional()
+    .describe('set by the agent: these serve until new host names are looked up'),
+})
+
+const MATCH = z
+  .string()
+  .regex(/^[\w.-]{1,64}(?:=[ -~]{1,200})?$/, 'must be NAME or NAME=VALUE, in ASCII')
+
+export const canarySchema = z.strictObject({
+  ...COMMON_FIELDS,
+  to: RULE_NAME,
+  percent: z.number().min(0).max(100).multipleOf(0.01).optional(),
+  header: MATCH.optional(),
+  cookie: MATCH.optional(),
+  sticky: z.boolean().optional(),
+  by: z
+    .string()
+    .regex(/^(?:ip|(?:header|cookie):[\w.-]{1,64})$/, 'must be ip, header:NAME or cookie:NAME')
+    .optional(),
+})
+
+export type Pool = z.infer<typeof poolSchema>
+export type PoolServer = z.infer<typeof server>
+export type Check = z.infer<typeof check>
+export type Canary = z.infer<typeof canarySchema>

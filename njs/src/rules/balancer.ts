@@ -1,0 +1,40 @@
+/** Chooses a server of a pool. */
+import { type PoolRow, poolState } from './pool.ts'
+
+/** How long this nginx avoids a server that it could not reach. */
+const AVOID_MS = 5000
+/** The fractions of its multiples are spread evenly. */
+const GOLDEN_SECTION = 0.6180339887
+
+/** Weighted round robin over all workers. The pool must have servers. */
+export function nextServer(name: string, pool: PoolRow): string {
+  const servers = pool.servers
+  if (servers.length === 1) return servers[0] as string
+  const turn = poolState().incr(`turn ${name}`, 1, 0)
+  const server = serverAt(servers, pool.weights, ((turn % pool.total) * pool.stride) % pool.total)
+  return hasFailed(server) ? otherServer(name, pool, []) : server
+}
+
+/** Another server by weight, if possible one that has not failed lately. Empty if all were tried. */
+export function otherServer(name: string, pool: PoolRow, tried: readonly string[]): string {
+  const untried = pool.servers.filter(server => tried.indexOf(server) < 0)
+  const working = untried.filter(server => !hasFailed(server))
+  const servers = working.length > 0 ? working : untried
+  const weights = servers.map(server => pool.weights[pool.servers.indexOf(server)] as number)
+  const fraction = (poolState().incr(`detour ${name}`, 1, 0) * GOLDEN_SECTION) % 1
+  return serverAt(servers, weights, fraction * weights.reduce((a, b) => a + b, 0))
+}
+
+function serverAt(servers: readonly string[], weights: readonly number[], place: number): string {
+  let end = 0
+  for (let at = 0; at < servers.length; at++) {
+    end += weights[at] as number
+    if (place < end) return servers[at] as string
+  }
+  return ''
+}
+
+function hasFailed(server: string): boolean {
+  const time = poolState().get(`failed ${server}`)
+  return time !== undefined && Math.abs(Date.now() - time) < AVOID_MS
+}
