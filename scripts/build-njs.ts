@@ -27,6 +27,7 @@ const scripts = [
   'rules',
   'rules-fill',
   'rules-tunnels',
+  'rules-counts',
 ]
 
 const targets: Record<string, BuildOptions> = {
@@ -52,7 +53,10 @@ for (const [engine, options] of Object.entries(targets)) {
     const file = `build/${engine}/${script}.js`
     // The rules run on the engine of the operator's server, whichever that is.
     const target = script.startsWith('rules') ? { ...targets.njs } : options
-    writeFileSync(join(root, file), await bundle(join(root, `njs/src/${script}.ts`), target))
+    const text = await bundle(join(root, `njs/src/${script}.ts`), target)
+    // A handler ends up inside a function, so it cannot import a module of njs itself.
+    const imports = text.includes('njsCrypto') ? "import njsCrypto from 'crypto';\n" : ''
+    writeFileSync(join(root, file), imports + text)
     console.log(`built ${file}`)
   }
 }

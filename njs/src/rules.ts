@@ -7,6 +7,7 @@
  */
 import allowed from './rules/handlers/allowed.ts'
 import deny from './rules/handlers/deny.ts'
+import limit from './rules/handlers/limit.ts'
 import maintenance from './rules/handlers/maintenance.ts'
 import poolChoose from './rules/handlers/pool-choose.ts'
 import poolRetry from './rules/handlers/pool-retry.ts'
@@ -42,7 +43,9 @@ function all(r: NginxHTTPRequest): string {
   const kinds = row('#')
   if (kinds === undefined) unknown(r)
   else if (kinds !== ',') {
-    run(r, kinds, 'deny', deny) || run(r, kinds, 'maintenance', maintenance)
+    run(r, kinds, 'deny', deny) ||
+      run(r, kinds, 'maintenance', maintenance) ||
+      run(r, kinds, 'limit', limit)
   }
   return ''
 }
@@ -61,5 +64,6 @@ export default {
   poolTarget,
   poolRetry,
   deny: (r: NginxHTTPRequest) => only(r, 'deny', deny),
+  limit: (r: NginxHTTPRequest) => only(r, 'limit', limit),
   maintenance: (r: NginxHTTPRequest) => only(r, 'maintenance', maintenance),
 }

@@ -7,6 +7,7 @@ import { KINDS } from '../ops/rules/kinds.ts'
 import type { RuleBook } from '../ops/rules/rule-book.ts'
 import type { Cancel } from '../os/clock.ts'
 import type { AgentContext, AgentNode } from './agent-node.ts'
+import { startCounts } from './counts.ts'
 
 /** A node that has not caught up after this time gives an empty nginx the rules from its own disk. */
 const CATCH_UP_MS = 5_000
@@ -19,6 +20,7 @@ export function startRules(config: Config, context: AgentContext, agent: AgentNo
   const stops: Cancel[] = []
   if (socket !== null) stops.push(fillNginx(socket, context, { rules, node }))
   stops.push(...startPools(config, context, { book: rules, node: agent.http.node }))
+  stops.push(startCounts(config, context, agent, rules))
   stops.push(rules.start())
   return () => {
     for (const stop of stops) stop()

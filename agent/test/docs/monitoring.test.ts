@@ -6,6 +6,9 @@ import { pino } from 'pino'
 import { collectDefaultMetrics } from 'prom-client'
 import t, { type Test } from 'tap'
 import { type Config, loadConfig } from '../../src/config/config.ts'
+import { FleetBuckets } from '../../src/gateway/counts/fleet-buckets.ts'
+import { HitCounts } from '../../src/gateway/counts/hit-counts.ts'
+import { publishCounts } from '../../src/gateway/counts/metrics.ts'
 import { ConfigSyncTracker, type EdgeCacheStatus } from '../../src/http/gateway-status.ts'
 import { createPeerConnections } from '../../src/main/peer-connections.ts'
 import { withLowDiskGuard } from '../../src/main/storage.ts'
@@ -48,6 +51,9 @@ async function scrapeAll(t: Test): Promise<Scrape> {
   const config = await configWithCertificates(directory)
   const shared = { clock: stoppedClock, logger: pino({ level: 'silent' }) }
   collectDefaultMetrics()
+  const hits = new HitCounts(() => ({}))
+  hits.addOwn([['limit login', 1]])
+  publishCounts({ hits, buckets: new FleetBuckets(), silentMembers: [] })
   withLowDiskGuard(config, node, shared)
   createPeerConnections(config, shared)
   await request(tcp, 'POST /key', { body: '{"a":"b"}' })

@@ -1,4 +1,4 @@
-/** Counts how often each rule was hit. The agent takes the counts out of the zone (counts.ts). */
+/** Counts how often each rule was hit. The agent takes the counts out of the zone (../rules-counts.ts). */
 
 export function countHit(kind: string, id: string): void {
   try {

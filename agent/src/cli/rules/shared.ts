@@ -146,6 +146,15 @@ export async function printRules(context: Context, query: Query): Promise<void> 
   })
   const table = formatTable([['KIND', 'ID', 'RULE', 'MODE', 'HITS', 'EXPIRES', 'REASON'], ...rows])
   printResult(context, rules, rules.length === 0 ? 'no rules' : table)
+  if (rules.some(({ kind }) => kind === 'limit')) await warnOfSilentMembers(context)
+}
+
+async function warnOfSilentMembers(context: Context): Promise<void> {
+  const names = (await rulePage(context, { limit: '0' })).silentMembers.join(', ')
+  if (names === '') return
+  context.stderr.write(
+    `warning: the rate limits of this gateway count without ${names}: no counts arrive from there\n`,
+  )
 }
 
 /** Fails if none of the rules exists. */

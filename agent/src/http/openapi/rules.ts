@@ -14,6 +14,9 @@ const ruleList = z.strictObject({
     .array(z.strictObject({ ...named, fault: z.string() }))
     .describe('Rules that are left out.'),
   nginx: z.strictObject({ state: z.string(), detail: z.string() }),
+  silentMembers: z
+    .array(z.string())
+    .describe('Members whose requests the rate limits of this gateway do not count at the moment.'),
 })
 const FORBIDDEN = {
   description: 'The request came through a gateway, or its token lacks the role.',

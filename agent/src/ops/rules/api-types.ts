@@ -72,4 +72,6 @@ export interface RuleList {
   readonly counts: Readonly<Record<string, number>>
   readonly faults: readonly RuleFault[]
   readonly nginx: RulesInNginx
+  /** Members whose requests the rate limits of this gateway do not count at the moment. */
+  readonly silentMembers: readonly string[]
 }

@@ -1,6 +1,7 @@
 import type { RuleKind } from './kind.ts'
 import { ALLOW, DENY } from './kinds/address-lists.ts'
 import { HEALTH } from './kinds/health.ts'
+import { LIMIT } from './kinds/limit.ts'
 import { MAINTENANCE } from './kinds/maintenance.ts'
 import { CANARY, POOL } from './kinds/pool.ts'
 
@@ -10,6 +11,7 @@ export const KINDS: readonly RuleKind[] = [
   POOL,
   CANARY,
   HEALTH,
+  LIMIT,
   // These kinds may have very many rules.
   ALLOW,
   DENY,

@@ -42,7 +42,14 @@ export async function listRules(book: RuleBook, query: RuleQuery): Promise<RuleL
   }
   const counts = Object.fromEntries(KINDS.map(kind => [kind.name, current.stored(kind).size]))
   const faults = [...current.faults.values()].slice(0, FAULTS_MAX)
-  return { rules, total, counts, faults, nginx: book.inNginx() }
+  return {
+    rules,
+    total,
+    counts,
+    faults,
+    nginx: book.inNginx(),
+    silentMembers: book.silentMembers(),
+  }
 }
 
 function* matchingIds(

@@ -55,6 +55,7 @@ const LEADER_WAIT_MS = 5_000
 
 export class RuleBook implements RuleView {
   hitsOf: (kind: string, id: string) => number = () => 0
+  silentMembers: () => readonly string[] = () => []
   inNginx: () => RulesInNginx = () => ({
     state: 'off',
     detail: 'the agent has no edge.socket; rules need edge reads, and njs 0.8 or later',

@@ -1,0 +1,105 @@
+import type { NodeId } from '../../raft/types.ts'
+import type { Count } from './report.ts'
+
+export interface RuleHits {
+  readonly kind: string
+  /** empty: the sum of the rules that have no series of their own */
+  readonly id: string
+  readonly dryRun: boolean
+  readonly hits: number
+}
+
+/** Undefined if there is no such rule. */
+export type FindRule = (
+  kind: string,
+  id: string,
+) => { readonly dryRun?: boolean | undefined } | undefined
+
+/** A list may have 100,000 entries, which are too many series for Prometheus. */
+const SERIES_PER_KIND = 200
+
+/** Hits by rule, of each gateway since the start of its agent. Keys are `KIND ID`. */
+export class HitCounts {
+  readonly #find: FindRule
+  readonly #own = new Map<string, number>()
+  readonly #peers = new Map<NodeId, Map<string, number>>()
+  readonly #unsent = new Set<string>()
+  /** by kind and id */
+  readonly #series = new Map<string, Map<string, { applied: number; dry: number }>>()
+
+  constructor(find: FindRule) {
+    this.#find = find
+  }
+
+  addOwn(counts: readonly Count[]): void {
+    for (const [key, hits] of counts) {
+      const [kind, id] = split(key)
+      const rule = this.#find(kind, id)
+      if (rule === undefined) continue
+      this.#own.set(key, (this.#own.get(key) ?? 0) + hits)
+      this.#unsent.add(key)
+      const ofKind = this.#series.get(kind) ?? new Map<string, { applied: number; dry: number }>()
+      const label = ofKind.has(id) || ofKind.size < SERIES_PER_KIND ? id : ''
+      const series = ofKind.get(label) ?? { applied: 0, dry: 0 }
+      series[rule.dryRun ? 'dry' : 'applied'] += hits
+      this.#series.set(kind, ofKind.set(label, series))
+    }
+  }
+
+  setPeer(peer: NodeId, counts: readonly Count[]): void {
+    const totals = this.#peers.get(peer) ?? new Map<string, number>()
+    for (const [key, hits] of counts) totals.set(key, hits)
+    this.#peers.set(peer, totals)
+  }
+
+  /** The sum of all gateways. */
+  ofFleet(kind: string, id: string): number {
+    const key = `${kind} ${id}`
+    let sum = this.#own.get(key) ?? 0
+    for (const totals of this.#peers.values()) sum += totals.get(key) ?? 0
+    return sum
+  }
+
+  /** The own totals that have changed since the last call. */
+  takeUnsent(countMax: number): Count[] {
+    const counts: Count[] = []
+    for (const key of this.#unsent) {
+      if (counts.length === countMax) break
+      this.#unsent.delete(key)
+      counts.push([key, this.#own.get(key) ?? 0])
+    }
+    return counts
+  }
+
+  sendAllAgain(): void {
+    for (const key of this.#own.keys()) this.#unsent.add(key)
+  }
+
+  /** The own hits, for the metrics. */
+  series(): RuleHits[] {
+    return [...this.#series]
+      .flatMap(([kind, ofKind]) =>
+        [...ofKind].flatMap(([id, { applied, dry }]) => [
+          { kind, id, dryRun: false, hits: applied },
+          { kind, id, dryRun: true, hits: dry },
+        ]),
+      )
+      .filter(({ hits }) => hits > 0)
+  }
+
+  forgetRemovedRules(): void {
+    for (const totals of [this.#own, ...this.#peers.values()]) {
+      for (const key of totals.keys()) {
+        const [kind, id] = split(key)
+        if (this.#find(kind, id) !== undefined) continue
+        totals.delete(key)
+        this.#series.get(kind)?.delete(id)
+      }
+    }
+  }
+}
+
+function split(key: string): readonly [kind: string, id: string] {
+  const space = key.indexOf(' ')
+  return [key.slice(0, space), key.slice(space + 1)]
+}
