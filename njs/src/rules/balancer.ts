@@ -3,6 +3,8 @@ import { type PoolRow, poolState } from './pool.ts'
 
 /** How long this nginx avoids a server that it could not reach. */
 const AVOID_MS = 5000
+/** A request has few attempts, so its later ones avoid such a server for longer. */
+const SUSPECT_MS = 600000
 /** The fractions of its multiples are spread evenly. */
 const GOLDEN_SECTION = 0.6180339887
 
@@ -12,14 +14,15 @@ export function nextServer(name: string, pool: PoolRow): string {
   if (servers.length === 1) return servers[0] as string
   const turn = poolState().incr(`turn ${name}`, 1, 0)
   const server = serverAt(servers, pool.weights, ((turn % pool.total) * pool.stride) % pool.total)
-  return hasFailed(server) ? otherServer(name, pool, []) : server
+  return hasFailed(server, AVOID_MS) ? otherServer(name, pool, []) : server
 }
 
 /** Another server by weight, if possible one that has not failed lately. Empty if all were tried. */
 export function otherServer(name: string, pool: PoolRow, tried: readonly string[]): string {
   const untried = pool.servers.filter(server => tried.indexOf(server) < 0)
-  const working = untried.filter(server => !hasFailed(server))
-  const servers = working.length > 0 ? working : untried
+  const working = untried.filter(server => !hasFailed(server, AVOID_MS))
+  const steady = tried.length > 0 ? working.filter(server => !hasFailed(server, SUSPECT_MS)) : []
+  const servers = [steady, working].find(some => some.length > 0) || untried
   const weights = servers.map(server => pool.weights[pool.servers.indexOf(server)] as number)
   const fraction = (poolState().incr(`detour ${name}`, 1, 0) * GOLDEN_SECTION) % 1
   return serverAt(servers, weights, fraction * weights.reduce((a, b) => a + b, 0))
@@ -34,7 +37,7 @@ function serverAt(servers: readonly string[], weights: readonly number[], place:
   return ''
 }
 
-function hasFailed(server: string): boolean {
+function hasFailed(server: string, withinMs: number): boolean {
   const time = poolState().get(`failed ${server}`)
-  return time !== undefined && Math.abs(Date.now() - time) < AVOID_MS
+  return time !== undefined && Math.abs(Date.now() - time) < withinMs
 }

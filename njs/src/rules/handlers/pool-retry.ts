@@ -29,7 +29,8 @@ export default function (r: NginxHTTPRequest): string {
   if (next === null) return failure.status
   variables.raft_pool_next = JSON.stringify(next)
   if (next.uri !== r.uri) variables.raft_pool_uri = next.uri
-  if (next.args !== (variables.args || '')) variables.args = next.args
+  // njs-types does not know that nginx lets $args be set.
+  if (next.args !== (variables.args || '')) (variables as { args: string }).args = next.args
   return 'retry'
 }
 
