@@ -19,6 +19,7 @@
 import { chmod } from 'node:fs/promises'
 import { createServer, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { AcceptBurst } from '../../os/accept-burst.ts'
 import {
   clearSocketPath,
   closeListener,
@@ -56,10 +57,13 @@ class ForwardedConnection {
   #isRejected = false
   #closesWhenAnswered = false
 
-  constructor(nginx: Socket, openStream: OpenStream) {
+  constructor(nginx: Socket, openStream: OpenStream, burst: AcceptBurst) {
     this.#nginx = nginx
     this.#openStream = openStream
-    nginx.on('data', this.#onRequestData)
+    nginx.on('data', (chunk: Buffer) => {
+      if (burst.isUnderWay) burst.hold(() => this.#onRequestData(chunk))
+      else this.#onRequestData(chunk)
+    })
     nginx.on('drain', () => this.#stream?.resume())
     nginx.on('error', ignoreError)
     nginx.on('close', () => this.#closeStream())
@@ -76,7 +80,7 @@ class ForwardedConnection {
   }
 
   readonly #onRequestData = (chunk: Buffer): void => {
-    if (this.#isRejected) return
+    if (this.#isRejected || this.#nginx.destroyed) return
     // nginx sends the next request only after the whole response. So if the response may be complete, this is a new
     // request.
     if (this.#framing?.mayBeComplete) this.#endRequest()
@@ -242,8 +246,10 @@ export async function startForwarder(options: ForwarderOptions): Promise<Forward
   const { path, mode, openStream } = options
   const open = new Set<ForwardedConnection>()
   let isClosing = false
+  const burst = new AcceptBurst()
   const server = createServer(nginx => {
-    const connection = new ForwardedConnection(nginx, openStream)
+    burst.onAccepted()
+    const connection = new ForwardedConnection(nginx, openStream, burst)
     open.add(connection)
     nginx.on('close', () => open.delete(connection))
     if (isClosing) connection.closeWhenAnswered()

@@ -1,4 +1,5 @@
 import { Socket } from 'node:net'
+import type { AcceptBurst } from '../../os/accept-burst.ts'
 import { cameThroughGateway } from '../access.ts'
 import type { Api } from '../exchange.ts'
 import { CLIENT_LEFT } from '../http-metrics.ts'
@@ -15,41 +16,7 @@ import {
 import { type PipelinedCount, RequestQueue } from './request-queue.ts'
 import type { ResponseWriter } from './response-writer.ts'
 import { StrictHead } from './strict-head.ts'
-
-const NOTHING = Buffer.alloc(0)
-
-/** Received bytes that belong to no request that was started. */
-class UnreadBytes {
-  #chunks: Buffer[] = []
-  #bytes = 0
-
-  get bytes(): number {
-    return this.#bytes
-  }
-
-  push(chunk: Buffer): void {
-    this.#chunks.push(chunk)
-    this.#bytes += chunk.length
-  }
-
-  /** Returns all bytes without removing them. */
-  peekAll(): Buffer {
-    if (this.#chunks.length > 1) this.#chunks = [Buffer.concat(this.#chunks, this.#bytes)]
-    return this.#chunks[0] ?? NOTHING
-  }
-
-  /** Removes and returns the first bytes. @param bytes at most as many as there are */
-  take(bytes: number): Buffer {
-    const all = this.peekAll()
-    this.#chunks = bytes < all.length ? [all.subarray(bytes)] : []
-    this.#bytes -= bytes
-    return all.subarray(0, bytes)
-  }
-
-  takeAll(): Buffer {
-    return this.take(this.#bytes)
-  }
-}
+import { UnreadBytes } from './unread-bytes.ts'
 
 /** With more unread bytes than this, reading pauses until the running requests are answered. */
 const UNREAD_BYTES_MAX = 16 * 1024
@@ -59,6 +26,7 @@ export interface FastPathContext {
   readonly api: Api
   readonly writer: ResponseWriter
   readonly pipelined: PipelinedCount
+  readonly burst: AcceptBurst
   /** Whether the server is closing, so that responses must end their connections. */
   closing(): boolean
   /**
@@ -92,6 +60,8 @@ export class FastConnection {
   #flushScheduled = false
   /** `#advance` will run in the next event-loop tick. */
   #advanceScheduled = false
+  /** `#advance` will run after a burst of new connections. */
+  #isHeld = false
   #idleSince = this.openedAt
   #hasAnswered = false
   /** The first request came from an nginx, and `retireIfIdleGateway` has not taken the connection. */
@@ -168,8 +138,18 @@ export class FastConnection {
   readonly #onData = (chunk: Buffer): void => {
     const fits = !this.#awaitsBody || this.#context.api.bodyBudget.reserve(this, chunk.length)
     this.#unread.push(chunk)
-    if (fits) this.#advance()
-    else this.handOver()
+    if (!fits) this.handOver()
+    // Further bytes end the wait, so that the limits for unread bytes apply.
+    else if (this.#isHeld || !this.#context.burst.isUnderWay) this.#advance()
+    else {
+      this.#isHeld = true
+      this.#context.burst.hold(this.#onReleased)
+    }
+  }
+
+  readonly #onReleased = (): void => {
+    this.#isHeld = false
+    if (!this.#isGone) this.#advance()
   }
 
   /** Starts all requests that may run now. */
@@ -348,6 +328,12 @@ export class FastConnection {
 
   /** The client sends no more. Like Node's HTTP server, this closes the connection even if responses are missing. */
   readonly #onEnd = (): void => {
+    if (this.#isHeld) {
+      // Its request gets the same chance of an answer as outside a burst.
+      this.#onReleased()
+      setImmediate(() => (this.#isGone ? this.socket.end() : this.#onEnd()))
+      return
+    }
     this.#flush()
     if (this.#isWaiting) this.handOver(true)
     else this.socket.end()

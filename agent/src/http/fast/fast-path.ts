@@ -18,6 +18,7 @@
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import { assert } from '../../lib/assert.ts'
+import { AcceptBurst } from '../../os/accept-burst.ts'
 import type { Connections } from '../connections.ts'
 import type { Api } from '../exchange.ts'
 import type { HttpLimits } from '../limits.ts'
@@ -95,6 +96,7 @@ export function startFastPath(server: Server, options: FastPathOptions): FastPat
     api,
     writer: new ResponseWriter(limits.keepAliveMs),
     pipelined: { count: 0 },
+    burst: new AcceptBurst(),
     closing,
     handOver(connection, bytes, ended) {
       const { socket, hasAnswered, openedAt } = connection
@@ -112,7 +114,10 @@ export function startFastPath(server: Server, options: FastPathOptions): FastPat
     for (const connection of open) checkTimeouts(connection, limits, now)
     firstRequests.check(now)
   }
-  server.on('connection', socket => open.add(new FastConnection(socket, context)))
+  server.on('connection', socket => {
+    context.burst.onAccepted()
+    open.add(new FastConnection(socket, context))
+  })
   const timer = setInterval(check, checkEveryMs).unref()
   server.once('close', () => clearInterval(timer))
   return {

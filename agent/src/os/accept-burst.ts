@@ -1,0 +1,49 @@
+/** Requests wait for a burst of connections at most so long at a time. */
+const HOLD_MS_MAX = 20
+
+/**
+ * Lets a busy server accept many new connections quickly.
+ *
+ * Node accepts one connection in each turn of the event loop. Under load a turn takes several milliseconds, so the last of 200
+ * connections that nginx opens at once would wait for a second. While connections arrive turn after turn, the server therefore
+ * starts no requests, which keeps the turns short.
+ */
+export class AcceptBurst {
+  readonly #now: () => number
+  /** consecutive turns with a new connection, up to the last one */
+  #turns = 0
+  #hasAccepted = false
+  #held: (() => void)[] = []
+  #heldSince = 0
+
+  /** @param now monotonic ms */
+  constructor(now: () => number = () => performance.now()) {
+    this.#now = now
+  }
+
+  /** A single connection is no burst. */
+  get isUnderWay(): boolean {
+    return this.#turns > 1
+  }
+
+  onAccepted(): void {
+    if (this.#turns === 0 && !this.#hasAccepted) setImmediate(this.#onTurnEnd)
+    this.#hasAccepted = true
+  }
+
+  /** Postpones work, in the order of the calls. Only while a burst is under way. */
+  hold(work: () => void): void {
+    if (this.#held.length === 0) this.#heldSince = this.#now()
+    this.#held.push(work)
+  }
+
+  readonly #onTurnEnd = (): void => {
+    this.#turns = this.#hasAccepted ? this.#turns + 1 : 0
+    this.#hasAccepted = false
+    if (this.#turns > 0) setImmediate(this.#onTurnEnd)
+    if (this.#turns > 0 && this.#now() - this.#heldSince < HOLD_MS_MAX) return
+    const held = this.#held
+    this.#held = []
+    for (const work of held) work()
+  }
+}
