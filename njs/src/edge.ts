@@ -70,23 +70,30 @@ interface Route {
 }
 
 function serve(r: NginxHTTPRequest, route: Route): void {
-  const header = r.headersIn['X-Raft-Min-Index']
+  const headers = r.headersIn
+  const header = headers['X-Raft-Min-Index']
   const requested = header !== undefined && INDEX.test(header) ? Number(header) : 0
   const written = highestPending(pendingZone())
-  if ((header !== undefined && requested === 0) || !isPlainRead(r)) {
+  if ((header !== undefined && requested === 0) || !isPlainRead(r.method, headers)) {
     askAgent(r, header)
     return
   }
-  const target = r.variables.request_uri as string
-  const encodedKey = canonicalKey(target.slice(route.path.length, target.indexOf('?')))
-  const maxAgeMs = Number(route.maxAge)
+  const encodedKey =
+    r.variables.raft_plain_key || keyOfTarget(r.variables.request_uri as string, route)
+  const maxAgeMs = +(route.maxAge as string)
   const need = { maxAgeMs: maxAgeMs, minIndex: requested, now: Date.now() }
   const found = readCached(storeZone(), encodedKey, need)
-  const isAllowed = found !== null && mayAnswer(found.open, encodedKey, sendsToken(r.headersIn))
+  const isAllowed =
+    found !== null &&
+    (found.open === null || mayAnswer(found.open, encodedKey, sendsToken(headers)))
   const isUsable = isAllowed && (found.index >= written || isLastResort(r, route))
   const body = isUsable ? route.answer(r, encodedKey, found) : null
   if (body === null) askAgent(r, String(Math.max(requested, written, cachedIndex())))
   else r.return(200, body)
+}
+
+function keyOfTarget(target: string, route: Route): string {
+  return canonicalKey(target.slice(route.path.length, target.indexOf('?')))
 }
 
 /** Whether the request has come back because no agent answers. The first time, this arranges for it to come back. */
@@ -114,13 +121,13 @@ function cachedIndex(): number {
   return hasAllRows(mark) ? watermarkIndex(mark) : 0
 }
 
-function isPlainRead(r: NginxHTTPRequest): boolean {
-  if (r.method !== 'GET' && r.method !== 'HEAD') return false
+function isPlainRead(method: string, headers: NginxHeadersIn): boolean {
+  if (method !== 'GET' && method !== 'HEAD') return false
   // The agent knows which pages of other origins may see the answer.
-  if (r.headersIn.Origin !== undefined) return false
+  if (headers.Origin !== undefined) return false
   // The agent decides what to do with a read that has a body.
-  const length = r.headersIn['Content-Length']
-  return (length === undefined || length === '0') && r.headersIn['Transfer-Encoding'] === undefined
+  const length = headers['Content-Length']
+  return (length === undefined || length === '0') && headers['Transfer-Encoding'] === undefined
 }
 
 /** Must equal the agent's answer byte for byte. A missing key is answered with an empty value. */

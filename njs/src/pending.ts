@@ -9,7 +9,7 @@
  * Few exist at any time, because a greater index replaces the smaller ones.
  */
 
-import { type Dict, isSettled, WATERMARK_KEY, watermarkIndex } from './shared-dict.ts'
+import { type Dict, WATERMARK_KEY } from './shared-dict.ts'
 
 /** The part of nginx's shared dict (`type=number`) that is used. */
 export interface PendingWrites {
@@ -19,7 +19,6 @@ export interface PendingWrites {
 }
 
 const COUNT_MAX = 1000
-const INDEX = /^[0-9]{1,15}$/
 
 /** The zone with the cached rows and their watermark, as named in edge-http.conf. */
 export function storeZone(): Dict {
@@ -42,7 +41,7 @@ export function highestPending(pending: PendingWrites): number {
 /** @throws if the zone is full */
 export function addPending(pending: PendingWrites, index: number): void {
   const keys = pending.keys(COUNT_MAX)
-  for (let at = 0; at < keys.length; at++) if (Number(keys[at]) >= index) return
+  for (let at = 0; at < keys.length; at++) if (+(keys[at] as string) >= index) return
   pending.add(String(index), 1)
   for (let at = 0; at < keys.length; at++) pending.delete(keys[at] as string)
 }
@@ -58,12 +57,9 @@ export function clearPending(pending: PendingWrites, cachedIndex: number): void 
 
 /** Header filter of every forwarded write: records its log index before the client receives the answer. */
 export function recordWrite(r: NginxHTTPRequest): void {
-  if (r.status < 200 || r.status > 299) return
-  const text = r.headersOut['X-Raft-Index']
-  if (typeof text !== 'string' || !INDEX.test(text)) return
-  const index = Number(text)
-  const mark = storeZone().get(WATERMARK_KEY)
-  if (isSettled(mark) && watermarkIndex(mark) >= index) return
+  const status = r.status
+  const index = +(r.headersOut['X-Raft-Index'] as string)
+  if (status < 200 || status > 299 || !(index > 0)) return
   try {
     addPending(pendingZone(), index)
   } catch {

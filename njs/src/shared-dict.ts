@@ -76,9 +76,13 @@ export interface CachedRead {
 }
 
 /** First word of the watermark: ready to read, a batch is being written, or a full copy is being received. */
-const READY = `${CACHE_FORMAT}R`
-const CHANGING = `${CACHE_FORMAT}C`
-const COPYING = `${CACHE_FORMAT}F`
+type State = `${typeof CACHE_FORMAT}${'R' | 'C' | 'F'}`
+// Literals, because the njs engine would compute them for every request.
+const READY: State = '4R'
+const CHANGING: State = '4C'
+const COPYING: State = '4F'
+/** End of the first line if all keys are cached, and readable without a token. */
+const UNRESTRICTED = '  *\n'
 const DIGITS = '000000000000000'
 /** Positions of the fields in the watermark's first line. */
 const INDEX_AT = 3
@@ -129,26 +133,21 @@ export function hasAllRows(text: string | undefined): text is string {
   return state === READY || state === CHANGING
 }
 
-/** Whether the rows are exactly the state of the store after the watermark's index. */
-export function isSettled(text: string | undefined): text is string {
-  return text !== undefined && stateOf(text) === READY
-}
-
 function stateOf(text: string): string {
   return text.slice(0, 2)
 }
 
 export function watermarkIndex(text: string): number {
-  return Number(text.slice(INDEX_AT, INDEX_END))
+  return +text.slice(INDEX_AT, INDEX_END)
 }
 
 export function watermarkKnownAt(text: string): number {
-  return Number(text.slice(KNOWN_AT, KNOWN_END))
+  return +text.slice(KNOWN_AT, KNOWN_END)
 }
 
 /** The last three fields of the first line: node, cached prefixes, prefixes readable without a token. */
 function wordsOf(text: string): [string, string, string] {
-  return text.slice(WORDS_AT, text.indexOf('\n')).split(' ') as [string, string, string]
+  return text.slice(WORDS_AT, text.indexOf('\n', WORDS_AT)).split(' ') as [string, string, string]
 }
 
 function splitList(word: string): string[] {
@@ -199,6 +198,10 @@ function checkFreshness(
   const ageMs = need.now - watermarkKnownAt(mark)
   // A negative age means that the clock was set back, so the real age is unknown.
   if (index < need.minIndex || !(ageMs >= 0 && ageMs <= need.maxAgeMs)) return null
+  const nodeEnd = mark.indexOf(' ', WORDS_AT)
+  if (mark.slice(nodeEnd, nodeEnd + UNRESTRICTED.length) === UNRESTRICTED) {
+    return { node: mark.slice(WORDS_AT, nodeEnd), index: index, ageMs: ageMs, open: null, row: row }
+  }
   const words = wordsOf(mark)
   if (!hasCachedPrefix(encodedKey, words[1])) return null
   return { node: words[0], index: index, ageMs: ageMs, open: decodePublic(words[2]), row: row }
@@ -229,5 +232,5 @@ export function canonicalKey(raw: string): string {
 
 /** The value of a stored row; undefined if it is not text. */
 export function textValue(row: string): string | undefined {
-  return row.charAt(0) === 'u' ? row.slice(row.indexOf('\n') + 1) : undefined
+  return row[0] === 'u' ? row.slice(row.indexOf('\n') + 1) : undefined
 }

@@ -67,6 +67,10 @@ export interface FillerOptions {
 const HEARTBEAT_MS = 250
 /** Changes within this time are sent in one batch. */
 const GAP_MS = 5
+/** The same while many keys change: a request to nginx costs as much CPU time as some dozen changes in it. */
+const BUSY_GAP_MS = 25
+/** A batch with so many log entries shows that. */
+const BUSY_ENTRIES_MIN = 16
 const FULL_RETRY_MS = 30_000
 /** nginx counts as stuck after this number of batches in a row without an answer. */
 const MISSED_MAX = 3
@@ -102,6 +106,7 @@ export class CacheFiller {
   /** A failed batch is retried at once, but only the first time: reset when a batch is accepted. */
   #hasRetriedAtOnce = false
   #hasWarnedOfMemory = false
+  #gapMs = GAP_MS
   #isStopped = false
   #running: Promise<void> | null = null
 
@@ -183,7 +188,7 @@ export class CacheFiller {
         const copy = this.#copy
         const isBehind = copy.kind === 'valid' && copy.index < this.#options.source.lastApplied()
         const isIdle = copy.kind === 'valid' && !isBehind
-        return { minMs: GAP_MS, maxMs: isIdle ? HEARTBEAT_MS : 2 * GAP_MS }
+        return { minMs: this.#gapMs, maxMs: isIdle ? HEARTBEAT_MS : 2 * GAP_MS }
       }
     }
   }
@@ -225,6 +230,7 @@ export class CacheFiller {
       return
     }
     const { to, parts } = buildDelta(entries, header.only, { last, atLeast: next })
+    this.#gapMs = to === last && to - index >= BUSY_ENTRIES_MIN ? BUSY_GAP_MS : GAP_MS
     if (to === last) this.#knownAt = this.#currentAt()
     const knownAt = this.#knownAt
     const access = source.publicAccess()

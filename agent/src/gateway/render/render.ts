@@ -87,6 +87,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['load_module', options.jsModule === null ? '' : `load_module ${options.jsModule};`],
     ['user', options.user === null ? '' : `user ${options.user};`],
     ['workers', String(options.workers)],
+    ['multi_accept', options.workers === 1 ? 'on' : 'off'],
     ['prefix', options.prefix],
     ['sites', options.sites],
     ['access_log', accessLogOf(options)],
