@@ -68,21 +68,22 @@ function killGroup({ pid }: ChildProcess): void {
 
 /**
  * Polls `check` until it returns true; an error counts as false.
- * @throws Error with the last log lines if a server exits or 30 s pass
+ * @throws Error with the last log lines if a server exits or the time is over
  */
 export async function waitUntil(
   what: string,
   servers: readonly RunningServer[],
   check: () => Promise<boolean>,
+  withinMs = 30_000,
 ): Promise<void> {
-  const deadlineMs = performance.now() + 30_000
+  const deadlineMs = performance.now() + withinMs
   for (;;) {
     if (await check().catch(() => false)) return
     const ended = servers.find(server => !isAlive(server.child))
     const late = performance.now() > deadlineMs
     if (ended !== undefined || late) {
       const shown = ended ?? servers[0]
-      const why = ended === undefined ? 'not ready in 30 s' : 'a server exited'
+      const why = ended === undefined ? `not ready in ${withinMs / 1000} s` : 'a server exited'
       throw new Error(`${what}: ${why}\n${shown === undefined ? '' : tailOf(shown.logFile)}`)
     }
     await sleep(POLL_MS)

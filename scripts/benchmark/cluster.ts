@@ -60,12 +60,14 @@ export const TARGETS = [
   'compared',
   'etcd',
   'etcd-conns',
+  'nginx-etcd',
+  'nginx-answer',
   'nginx-file',
 ] as const
 export type Target = (typeof TARGETS)[number]
 
 /** The group of servers that a target belongs to. */
-export type Peer = 'ours' | 'compared' | 'etcd' | 'nginx-file'
+export type Peer = 'ours' | 'compared' | 'etcd' | 'nginx-answer' | 'nginx-file'
 
 interface TargetSpec {
   readonly peer: Peer
@@ -120,6 +122,14 @@ export const TARGET_SPECS: Readonly<Record<Target, TargetSpec>> = {
   'etcd-conns': {
     ...{ peer: 'etcd', loads: null, connectionEach: true },
     text: 'like etcd, but with one connection per client',
+  },
+  'nginx-etcd': {
+    ...{ peer: 'etcd', loads: null },
+    text: "nginx before the HTTP gateway of etcd's leader, with kept connections",
+  },
+  'nginx-answer': {
+    ...{ peer: 'nginx-answer', loads: null },
+    text: 'nginx before a server that answers at once: the upper limit for every store behind nginx',
   },
   'nginx-file': {
     ...{ peer: 'nginx-file', loads: ['local-reads'] },

@@ -7,7 +7,7 @@ export type Load = 'writes' | 'reads' | 'mixed'
 export type Freshness = 'linearizable' | 'local' | 'edge'
 
 /** The API that requests use. */
-export type Dialect = 'raft-nginx' | 'etcd-grpc'
+export type Dialect = 'raft-nginx' | 'etcd-grpc' | 'etcd-json'
 
 export type Endpoint =
   | { readonly kind: 'tcp'; readonly host: string; readonly port: number }

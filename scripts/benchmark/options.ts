@@ -3,8 +3,9 @@ import { messageOf } from '../../agent/src/lib/error-message.ts'
 import { parseLine } from '../lib/command-line.ts'
 import { TARGET_SPECS, TARGETS, type Target } from './cluster.ts'
 import { LOAD_NAMES, LOAD_SPECS, type LoadName } from './loads.ts'
-import { QUICK_SCENARIOS, QUICK_TARGETS } from './quick.ts'
+import { QUICK_SCENARIOS, selectionOf, targetsOf } from './quick.ts'
 import { SCENARIO_NAMES, SCENARIO_TEXTS, type ScenarioName } from './scenarios/names.ts'
+import { hasWrk } from './wrk.ts'
 
 /** All targets except the one that needs `--compare`. */
 const DEFAULT_TARGETS: readonly Target[] = TARGETS.filter(target => target !== 'compared')
@@ -12,10 +13,12 @@ const DEFAULT_TARGETS: readonly Target[] = TARGETS.filter(target => target !== '
 export const USAGE = `Compares raft-nginx with etcd on this host. Only compare figures of the same run: the host's speed varies between runs.
 
 usage: scripts/bench [options]
-       scripts/bench edge|limits|snapshots|overload|rolling|rules|steady [options]   other benchmarks, each with its own --help
+       scripts/bench edge|limits|snapshots|overload|rolling|rules|steady|scale [options]   other benchmarks, each with its own --help
        scripts/bench compare BASE HEAD [options]                compare two commits of this repository
 
   --quick               measure only writes, reads and failover against etcd, in less than 5 minutes
+  --nginx               measure only what clients of nginx see, beside nginx before etcd; 5 repetitions, about 10 minutes
+  --wrk                 send HTTP loads with wrk (apt install wrk); its latencies include opening the connections
   --json                print the results as one JSON object on the last line
   --output FILE         also write every single measurement to FILE as JSON
   --write-docs          write the tables and the chart into agent/docs/benchmark*
@@ -56,6 +59,8 @@ ${SCENARIO_NAMES.map(name => `  ${name.padEnd(22)}${SCENARIO_TEXTS[name]}`).join
 
 export interface Options {
   readonly quick: boolean
+  readonly nginx: boolean
+  readonly wrk: boolean
   readonly json: boolean
   readonly output: string | null
   readonly writeDocs: boolean
@@ -92,6 +97,7 @@ export type Parsed =
 export function parseOptions(args: readonly string[]): Parsed {
   try {
     const values = parse(args)
+    if (values.wrk && !hasWrk()) throw new Error('--wrk: wrk is not installed')
     return values.help ? { kind: 'help' } : { kind: 'options', options: read(values) }
   } catch (error) {
     return { kind: 'refused', reason: messageOf(error) }
@@ -103,6 +109,8 @@ function parse(args: readonly string[]) {
   const flag = { type: 'boolean', default: false } as const
   const options = {
     quick: flag,
+    nginx: flag,
+    wrk: flag,
     json: flag,
     output: text,
     'write-docs': flag,
@@ -111,7 +119,7 @@ function parse(args: readonly string[]) {
     scenarios: text,
     concurrency: { type: 'string', default: '1,16,64,256' },
     seconds: text,
-    repetitions: { type: 'string', default: '3' },
+    repetitions: text,
     failovers: text,
     million: { type: 'string', default: '1000000' },
     idle: { type: 'string', default: '60' },
@@ -132,18 +140,16 @@ function parse(args: readonly string[]) {
 }
 
 function read(values: ReturnType<typeof parse>): Options {
-  const { quick, compare, targets } = values
-  const usual = quick ? QUICK_TARGETS : DEFAULT_TARGETS
-  const chosen = targets === undefined ? usual : members('targets', targets, TARGETS)
+  const { quick, nginx, wrk, compare } = values
   return {
-    ...{ quick, json: values.json, writeDocs: values['write-docs'] },
+    ...{ quick, nginx, wrk, json: values.json, writeDocs: values['write-docs'] },
     output: values.output ?? null,
-    targets: compare === undefined ? chosen : [...new Set([...chosen, 'compared' as const])],
+    targets: chosenTargets(values),
     loads: someOf('loads', values.loads, LOAD_NAMES),
-    scenarios: scenariosOf(values.scenarios, quick),
+    scenarios: scenariosOf(values.scenarios, quick || nginx),
     concurrency: values.concurrency.split(',').map(one => whole('concurrency', one, 4096)),
     seconds: positive('seconds', values.seconds ?? (quick ? '1.25' : '2')),
-    repetitions: whole('repetitions', values.repetitions, 1000),
+    repetitions: whole('repetitions', values.repetitions ?? (nginx ? '5' : '3'), 1000),
     failovers: whole('failovers', values.failovers ?? (quick ? '5' : '10'), 1000),
     idle: positive('idle', values.idle),
     million: whole('million', values.million, 10_000_000),
@@ -159,6 +165,13 @@ function read(values: ReturnType<typeof parse>): Options {
     compare: compare === undefined ? null : resolve(compare),
     nodeArgs: values['node-args'].split(' ').filter(Boolean),
   }
+}
+
+function chosenTargets(values: ReturnType<typeof parse>): readonly Target[] {
+  const { targets, compare } = values
+  const usual = targetsOf(selectionOf(values)) ?? DEFAULT_TARGETS
+  const chosen = targets === undefined ? usual : members('targets', targets, TARGETS)
+  return compare === undefined ? chosen : [...new Set([...chosen, 'compared' as const])]
 }
 
 function scenariosOf(list: string | undefined, quick: boolean): readonly ScenarioName[] {

@@ -1,7 +1,7 @@
 import { serves, type Target } from './cluster.ts'
 import type { LoadName } from './loads.ts'
 import type { Options } from './options.ts'
-import { QUICK } from './quick.ts'
+import { selectionOf } from './quick.ts'
 import type { Point } from './summary.ts'
 
 /**
@@ -11,9 +11,11 @@ import type { Point } from './summary.ts'
 export type Group = readonly Point[]
 
 export function groupsOf(options: Options, targets: readonly Target[]): Group[] {
-  const wanted = options.quick
-    ? QUICK.map(one => ({ ...one, targets: one.targets.filter(each => targets.includes(each)) }))
-    : options.loads.map(load => ({ load, concurrency: options.concurrency, targets }))
+  const wanted =
+    selectionOf(options)?.map(one => ({
+      ...one,
+      targets: one.targets.filter(each => targets.includes(each)),
+    })) ?? options.loads.map(load => ({ load, concurrency: options.concurrency, targets }))
   const groups = new Map<string, Point[]>()
   for (const { load, concurrency, targets } of wanted) {
     for (const each of concurrency) {

@@ -2,6 +2,9 @@ import { readFileSync } from 'node:fs'
 
 /** USER_HZ is 100 on every Linux that Node runs on. */
 const TICK_US = 10_000
+/** Places of the user time in /proc/PID/stat, after the name. The system time follows it. */
+const OWN_FIELD = 11
+const CHILDREN_FIELD = 13
 
 /** CPU time used up to one moment, microseconds. */
 export interface CpuReading {
@@ -40,7 +43,12 @@ export function othersShare(before: CpuReading, after: CpuReading, ownUs: number
   return allUs > 0 ? Math.max(0, (busyUs - ownUs) / allUs) : 0
 }
 
-function processTicks(pid: number): number | null {
+/** CPU time of all children of this process that have exited. */
+export function childrenUs(): number {
+  return (processTicks(process.pid, CHILDREN_FIELD) ?? 0) * TICK_US
+}
+
+function processTicks(pid: number, field = OWN_FIELD): number | null {
   let stat: string
   try {
     stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
@@ -50,7 +58,7 @@ function processTicks(pid: number): number | null {
   // The second field is the process name in parentheses. It may contain spaces, so fields are
   // counted from its end.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-  return Number(fields[11]) + Number(fields[12])
+  return Number(fields[field]) + Number(fields[field + 1])
 }
 
 /**

@@ -2,12 +2,15 @@ import type { Target } from './cluster.ts'
 import type { LoadName } from './loads.ts'
 import type { ScenarioName } from './scenarios/names.ts'
 
-/** What `--quick` measures. */
-export const QUICK: readonly {
+/** A fixed choice of measurements, in place of all combinations. */
+type Selection = readonly {
   readonly load: LoadName
   readonly concurrency: readonly number[]
   readonly targets: readonly Target[]
-}[] = [
+}[]
+
+/** What `--quick` measures. */
+const QUICK: Selection = [
   { load: 'writes', concurrency: [1, 16, 64, 256], targets: ['agent-pipelined', 'etcd'] },
   { load: 'writes', concurrency: [64, 256], targets: ['agent', 'gateway', 'etcd-conns'] },
   {
@@ -21,9 +24,32 @@ export const QUICK: readonly {
   { load: 'edge-reads', concurrency: [64], targets: ['edge-pipelined', 'edge'] },
 ]
 
-/** All targets of `--quick`. */
-export const QUICK_TARGETS: readonly Target[] = [
-  ...new Set(QUICK.flatMap(({ targets }) => targets)),
+const BEHIND_NGINX = ['gateway', 'nginx-etcd', 'nginx-answer'] as const
+
+/** What `--nginx` measures. */
+const THROUGH_NGINX: Selection = [
+  { load: 'writes', concurrency: [1, 64, 256], targets: BEHIND_NGINX },
+  {
+    load: 'writes',
+    concurrency: [64, 256],
+    targets: ['gateway-follower', 'agent-pipelined', 'agent', 'etcd', 'etcd-conns'],
+  },
+  { load: 'linearizable-reads', concurrency: [64], targets: BEHIND_NGINX },
+  { load: 'local-reads', concurrency: [64], targets: [...BEHIND_NGINX, 'nginx-file'] },
+  { load: 'edge-reads', concurrency: [64], targets: ['edge'] },
 ]
+
+/** Null: all combinations are measured. */
+export function selectionOf(flags: {
+  readonly quick: boolean
+  readonly nginx: boolean
+}): Selection | null {
+  if (flags.nginx) return THROUGH_NGINX
+  return flags.quick ? QUICK : null
+}
+
+export function targetsOf(selection: Selection | null): readonly Target[] | null {
+  return selection && [...new Set(selection.flatMap(({ targets }) => targets))]
+}
 
 export const QUICK_SCENARIOS: readonly ScenarioName[] = ['disk', 'failover']

@@ -39,6 +39,7 @@ const BESIDE_ETCD: Partial<Record<Target, string>> = {
 /** The compared figures. Of operations per second more is better, of latency and CPU time less. */
 const FIGURES = [
   { suffix: '', of: rateOf },
+  { suffix: '-p50', of: ({ p50Ms }: Measurement['result']) => p50Ms },
   { suffix: '-p99', of: ({ p99Ms }: Measurement['result']) => p99Ms },
   { suffix: '-cpu', of: serverCpuOf },
 ] as const
@@ -57,17 +58,27 @@ interface Goal {
 export const GOALS: readonly Goal[] = [
   { ratio: 'writes/c1/etcd', bound: 'at least', value: 1.2 },
   { ratio: 'writes/c16/etcd', bound: 'at least', value: 1.2 },
-  { ratio: 'writes/c64/etcd', bound: 'at least', value: 2 },
-  { ratio: 'writes/c256/etcd', bound: 'at least', value: 2 },
+  { ratio: 'writes/c64/etcd', bound: 'at least', value: 3 },
+  { ratio: 'writes/c256/etcd', bound: 'at least', value: 3 },
   { ratio: 'writes-nginx/c64/etcd', bound: 'at least', value: 1.5 },
   { ratio: 'writes-nginx/c256/etcd', bound: 'at least', value: 1.5 },
   { ratio: 'writes-p99/c64/etcd', bound: 'at most', value: 1 },
-  { ratio: 'writes-cpu/c64/etcd', bound: 'at most', value: 0.5 },
-  { ratio: 'writes-cpu/c256/etcd', bound: 'at most', value: 0.5 },
+  { ratio: 'writes-cpu/c64/etcd', bound: 'at most', value: 0.35 },
+  { ratio: 'writes-cpu/c256/etcd', bound: 'at most', value: 0.35 },
   { ratio: 'linearizable-reads/c64/etcd', bound: 'at least', value: 2 },
   { ratio: 'local-reads-nginx/c64/etcd', bound: 'at least', value: 2 },
   { ratio: 'edge-reads/c64/etcd', bound: 'at least', value: 5 },
   { ratio: 'edge-reads-cpu/c64/nginx-file', bound: 'at most', value: 1.5 },
+  { ratio: 'edge-reads/c64/nginx-file', bound: 'at least', value: 0.9 },
+  { ratio: 'writes-nginx/c64/nginx-etcd', bound: 'at least', value: 3 },
+  { ratio: 'writes-nginx/c256/nginx-etcd', bound: 'at least', value: 3 },
+  { ratio: 'writes-nginx-follower/c64/nginx-etcd', bound: 'at least', value: 3 },
+  { ratio: 'writes-nginx-follower/c256/nginx-etcd', bound: 'at least', value: 3 },
+  { ratio: 'writes-nginx-p50/c1/nginx-etcd', bound: 'at most', value: 0.7 },
+  { ratio: 'writes-nginx-p99/c64/nginx-etcd', bound: 'at most', value: 0.6 },
+  { ratio: 'writes-nginx-p99/c256/nginx-etcd', bound: 'at most', value: 0.6 },
+  { ratio: 'linearizable-reads-nginx/c64/nginx-etcd', bound: 'at least', value: 4 },
+  { ratio: 'local-reads-nginx/c64/nginx-etcd', bound: 'at least', value: 4 },
   { ratio: 'failover/etcd', bound: 'at most', value: 0.6 },
   { ratio: 'memory-1m/etcd', bound: 'at most', value: 1 },
 ]
@@ -81,6 +92,8 @@ export interface GoalResult extends Goal {
    * influence on `reached`
    */
   readonly crossed: number | null
+  /** what nginx before a server that answers at once would reach in our place; null: not through nginx, or not measured */
+  readonly limit: number | null
   readonly reached: boolean
 }
 
@@ -122,8 +135,15 @@ export function goalsOf(ratios: Readonly<Record<string, number>>): GoalResult[] 
     const { bound, value } = goal
     const reached = against.every(one => (bound === 'at least' ? one >= value : one <= value))
     const crossed = ratios[crossedName(goal.ratio)] ?? null
-    return [{ ...goal, measured, ownConnections, crossed, reached }]
+    const limit = limitOf(goal.ratio, ratios)
+    return [{ ...goal, measured, ownConnections, crossed, limit, reached }]
   })
+}
+
+function limitOf(name: string, ratios: Readonly<Record<string, number>>): number | null {
+  const [ours, toLimit] = [ratios[name], ratios[name.replace(/[^/]+$/, 'nginx-answer')]]
+  const isProxied = /^[^/]*-nginx/.test(name)
+  return isProxied && ours !== undefined && toLimit ? rounded(ours / toLimit, 3) : null
 }
 
 /** Inserts `-conns`, as in `writes-conns-p99/c64/etcd`. */

@@ -60,6 +60,8 @@ function writeRequest(dialect: Dialect, key: string, value: string): Buffer {
       const fields = [protobufBytes(1, Buffer.from(key)), protobufBytes(2, Buffer.from(value))]
       return grpcMessage(Buffer.concat(fields))
     }
+    case 'etcd-json':
+      return etcdRequest('put', { key: btoa(key), value: btoa(value) })
     default: {
       const text = JSON.stringify({ [key]: value })
       return httpRequest('POST /key', { type: 'application/json', text })
@@ -68,7 +70,9 @@ function writeRequest(dialect: Dialect, key: string, value: string): Buffer {
 }
 
 function readRequest({ dialect, query, freshness = 'local' }: Job, key: string): Buffer {
-  if (dialect === 'etcd-grpc') return rangeRequest(key, freshness !== 'linearizable')
+  const serializable = freshness !== 'linearizable'
+  if (dialect === 'etcd-grpc') return rangeRequest(key, serializable)
+  if (dialect === 'etcd-json') return etcdRequest('range', { key: btoa(key), serializable })
   return httpRequest(`GET /key/${key}${query ?? QUERIES[freshness]}`, null)
 }
 
@@ -76,6 +80,14 @@ const QUERIES: Readonly<Record<Freshness, string>> = {
   linearizable: '?consistent',
   local: '',
   edge: '?stale',
+}
+
+/** For etcd's HTTP gateway. */
+function etcdRequest(call: string, body: object): Buffer {
+  return httpRequest(`POST /v3/kv/${call}`, {
+    type: 'application/json',
+    text: JSON.stringify(body),
+  })
 }
 
 function httpRequest(

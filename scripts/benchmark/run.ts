@@ -10,6 +10,7 @@ import type { Peers } from './peers/clusters.ts'
 import { type Group, groupsOf, pointsOf } from './plan.ts'
 import { progressText } from './report/tables.ts'
 import type { Measurement, Point } from './summary.ts'
+import { runWrk } from './wrk.ts'
 
 const PREPARE_CONCURRENCY = 64
 const PREPARE_MS = 1_000
@@ -81,8 +82,15 @@ export async function measurePoint(bench: Bench, point: Point, extent: Extent): 
   spawnSync('sync')
   const { concurrency } = point
   const { connectionEach = false, pipelined = false } = TARGET_SPECS[point.target]
-  const job = jobOf(options, point.load)
-  return load.run({ ...aim, ...job, concurrency, connectionEach, pipelined, extent })
+  const job = {
+    ...aim,
+    ...jobOf(options, point.load),
+    concurrency,
+    connectionEach,
+    pipelined,
+    extent,
+  }
+  return (options.wrk ? runWrk(job) : null) ?? load.run(job)
 }
 
 function jobOf({ keys, valueBytes, rate }: Options, name: LoadName) {

@@ -114,23 +114,23 @@ t.test('ratios of scenarios compare medians', async t => {
 })
 
 t.test('a goal is a lower or an upper bound', async t => {
-  const [writes, failing] = goalsOf({ 'writes/c64/etcd': 2, 'failover/etcd': 0.7 })
-  t.match(writes, { ratio: 'writes/c64/etcd', reached: true, measured: 2 })
+  const [writes, failing] = goalsOf({ 'writes/c64/etcd': 3, 'failover/etcd': 0.7 })
+  t.match(writes, { ratio: 'writes/c64/etcd', reached: true, measured: 3 })
   t.match(failing, { ratio: 'failover/etcd', bound: 'at most', reached: false })
   t.same(goalsOf({ 'writes/c64/base': 9 }), [], 'a ratio without a goal')
 })
 
 t.test('a goal against etcd must be reached with shared and with own connections', async t => {
   const [slow, p99] = goalsOf({
-    'writes/c64/etcd': 2.5,
+    'writes/c64/etcd': 3.5,
     'writes/c64/etcd-conns': 1.9,
     'writes-conns/c64/etcd': 1.4,
     'writes-p99/c64/etcd': 0.9,
     'writes-conns-p99/c64/etcd': 1.2,
   })
-  t.match(slow, { measured: 2.5, ownConnections: 1.9, crossed: 1.4, reached: false })
+  t.match(slow, { measured: 3.5, ownConnections: 1.9, crossed: 1.4, reached: false })
   t.match(p99, { measured: 0.9, ownConnections: null, crossed: 1.2, reached: true })
-  const [fast] = goalsOf({ 'writes/c64/etcd': 2.5, 'writes/c64/etcd-conns': 2.1 })
+  const [fast] = goalsOf({ 'writes/c64/etcd': 3.5, 'writes/c64/etcd-conns': 3.1 })
   t.equal(fast?.reached, true)
   const [file] = goalsOf({ 'edge-reads-cpu/c64/nginx-file': 1.2 })
   t.match(
@@ -138,6 +138,18 @@ t.test('a goal against etcd must be reached with shared and with own connections
     { ownConnections: null, reached: true },
     'only etcd is measured with two kinds of clients',
   )
+})
+
+t.test('beside a goal through nginx stands what nginx itself allows', async t => {
+  const measurements = [
+    measured('writes', 'gateway', { rate: 200, p99Ms: 10 }),
+    measured('writes', 'nginx-etcd', { rate: 100, p99Ms: 20 }),
+    measured('writes', 'nginx-answer', { rate: 800, p99Ms: 2 }),
+  ]
+  t.match(goalsOf(ratiosOf(measurements, [])), [
+    { ratio: 'writes-nginx/c64/nginx-etcd', measured: 2, limit: 8, reached: false },
+    { ratio: 'writes-nginx-p99/c64/nginx-etcd', measured: 0.5, limit: 0.1, reached: true },
+  ])
 })
 
 t.test('a summary has the median of all repetitions and the sum of their errors', async t => {

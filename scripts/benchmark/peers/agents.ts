@@ -90,11 +90,18 @@ export class AgentCluster implements Cluster {
     const { nodes, learners } = this.#options
     for (let at = 0; at < nodes; at += 1) this.nodes.push(this.#startNode(at))
     await this.ready()
-    for (let at = nodes; at < nodes + learners; at += 1) {
-      this.nodes.push(this.#startNode(at))
+    for (let count = 0; count < learners; count += 1) {
+      this.addLearner()
       await this.ready()
     }
     for (const node of this.nodes.slice(0, nodes)) await this.#startGateways(node)
+  }
+
+  /** Starts a non-voting member, without waiting for it. @returns its HTTP port */
+  addLearner(): number {
+    const node = this.#startNode(this.nodes.length)
+    this.nodes.push(node)
+    return node.httpPort
   }
 
   /** @throws Error unless all agents report ready within 30 s */

@@ -7,12 +7,15 @@ import { AgentCluster, ROOT } from './agents.ts'
 import { startEtcd } from './etcd.ts'
 import { findNginx, type NginxProgram } from './gateways.ts'
 import { environmentOf, findEtcd, versionOf } from './programs.ts'
+import { startAnswering, withNginx } from './proxies.ts'
 import { startStaticFiles } from './static-files.ts'
 
 /** First port of each server group, counted from `--base-port`. */
-const PORT_OFFSETS: Readonly<Record<Peer, number>> = {
+const PORT_OFFSETS: Readonly<Record<Peer | 'nginx-etcd', number>> = {
   ours: 0,
   etcd: 200,
+  'nginx-etcd': 260,
+  'nginx-answer': 280,
   'nginx-file': 290,
   compared: 300,
 }
@@ -58,8 +61,7 @@ export async function startPeers(options: Options, directory: string): Promise<P
         clusters.set('etcd', etcd)
       }
     }
-    if (wanted.has('nginx-file') && nginx !== null)
-      clusters.set('nginx-file', await startFiles(options, directory, nginx))
+    if (nginx !== null) await startOtherNginx(clusters, options, directory, nginx)
   } catch (error) {
     await stop()
     throw error
@@ -94,20 +96,27 @@ function startCompared(options: Options, directory: string): Promise<AgentCluste
   })
 }
 
-function startFiles(
-  { basePort, keys, valueBytes }: Options,
+/** Starts the nginx of each target that is not ours, and adds it to `clusters`. */
+async function startOtherNginx(
+  clusters: Map<Peer, Cluster>,
+  options: Options,
   directory: string,
   { program }: NginxProgram,
-): Promise<Cluster> {
-  const port = basePort + PORT_OFFSETS['nginx-file']
-  return startStaticFiles({
-    ...{ program, port, keys, valueBytes },
-    directory: join(directory, 'nginx-file'),
-  })
+): Promise<void> {
+  const etcd = clusters.get('etcd')
+  for (const target of ['nginx-etcd', 'nginx-answer', 'nginx-file'] as const) {
+    if (!options.targets.includes(target)) continue
+    const port = options.basePort + PORT_OFFSETS[target]
+    const place = { program, port, directory: join(directory, target) }
+    if (target === 'nginx-file') clusters.set(target, await startStaticFiles(place, options))
+    else if (target === 'nginx-answer')
+      clusters.set(target, await startAnswering(place, options.valueBytes))
+    else if (etcd !== undefined) clusters.set('etcd', await withNginx(etcd, place))
+  }
 }
 
 function isThroughNginx(target: Target): boolean {
-  return target.startsWith('edge') || target === 'nginx-file' || target.startsWith('gateway')
+  return /^(?:edge|nginx|gateway)/.test(target)
 }
 
 /** @returns null if the target is available */

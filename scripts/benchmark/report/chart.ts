@@ -34,6 +34,8 @@ const COLOURS: Readonly<Record<Target, string>> = {
   compared: '#a78bfa',
   etcd: '#f59e0b',
   'etcd-conns': '#d97706',
+  'nginx-etcd': '#8a5a44',
+  'nginx-answer': '#b8b8b8',
   'nginx-file': '#737373',
 }
 

@@ -11,7 +11,7 @@ const HEAD = ['target', 'c', 'op/s', 'range', 'p50 ms', 'p99 ms', 'CPU µs/op']
 
 /** If other processes use more of the CPU than this, not even ratios are reliable. */
 const OTHERS_PERCENT_MAX = 10
-const GOALS_HEAD = ['ratio', 'goal', 'measured', 'with own connections', '']
+const GOALS_HEAD = ['ratio', 'goal', 'measured', 'with own connections', "nginx's limit", '']
 
 /** Host and versions of a run. */
 export function setupText({ machine, versions }: Pick<Run, 'machine' | 'versions'>): string {
@@ -79,11 +79,12 @@ function spread(result: ScenarioSummary | undefined): string {
 
 export function goalsText(goals: readonly GoalResult[]): string {
   if (goals.length === 0) return ''
-  const rows = goals.map(({ ratio, bound, value, measured, ownConnections, reached }) => [
+  const rows = goals.map(({ ratio, bound, value, measured, ownConnections, limit, reached }) => [
     ratio,
     `${bound === 'at least' ? '≥' : '≤'} ${value}`,
     measured.toFixed(2),
     ownConnections?.toFixed(2) ?? '',
+    limit?.toFixed(2) ?? '',
     reached ? 'reached' : 'not reached',
   ])
   return `### Goals\n\n${table([GOALS_HEAD, ...rows])}\n`

@@ -23,7 +23,13 @@ export type ShapedScenario = keyof typeof SHAPES
 
 /** Measures writes with the cluster size of the scenario. */
 export async function writesOfShape(name: string, bench: Bench): Promise<Sample[]> {
-  const options = { ...bench.options, quick: false, loads: ['writes'], concurrency: [64] } as const
+  const options = {
+    ...bench.options,
+    quick: false,
+    nginx: false,
+    loads: ['writes'],
+    concurrency: [64],
+  } as const
   const measurements = await measureLoads({ ...bench, options })
   return measurements.flatMap(({ target, repetition, result }) => {
     const sample = samplesOf(name, whose(target), repetition)
