@@ -3,6 +3,7 @@
  * event loop never waits for their fsync. `Checkpointer` starts it and sends one request at a time.
  */
 
+import { closeSync, fdatasyncSync, openSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
 import Database from 'better-sqlite3'
 
@@ -50,6 +51,8 @@ interface Connections {
 
 /** Null until the first request, and after one that could not open the file. */
 let connections: Connections | null = null
+/** Of the database. It outlives the connections: closing any descriptor of a file releases SQLite's locks on it. */
+let descriptor: number | null = null
 
 function opened(): Connections {
   connections ??= open()
@@ -80,6 +83,9 @@ const actions: Readonly<Record<CheckpointRequest, () => CheckpointResult>> = {
   copy() {
     const { frames } = checkpoint('PASSIVE')
     unpin()
+    // SQLite syncs the database only when the whole WAL is moved, which is while writes wait.
+    descriptor ??= openSync(file, 'r')
+    fdatasyncSync(descriptor)
     return { complete: false, frames }
   },
   restart() {
@@ -97,6 +103,7 @@ const actions: Readonly<Record<CheckpointRequest, () => CheckpointResult>> = {
   close() {
     connections?.pin.close()
     connections?.db.close()
+    if (descriptor !== null) closeSync(descriptor)
     return NOTHING_MOVED
   },
 }

@@ -51,6 +51,8 @@ const FLUSHED_ROWS_PER_ENTRY = 8
 const ROWS_AT_ONCE = 1024
 /** Without new entries, this many rows are flushed in each event-loop tick. */
 const FLUSHED_ROWS_PER_TICK = 256
+/** How often a checkpoint copies pages beside the writes, before it blocks them for the rest. */
+const COPY_PASSES_MAX = 3
 
 /** Exists between `open` and `close`. A database in memory has no lock, checkpointer or verifier. */
 interface OpenState<Query, Answer> {
@@ -295,13 +297,18 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     const { store, checkpointer, verifier } = this.#opened()
     const isDone = store.position === this.#durable
     if (checkpointer === null || verifier === null || isDone) return this.#durable
-    await this.#flushForCommit()
-    store.commit()
-    // SQLite copies no page that changed after the oldest read began.
-    await this.#longReads.exclude(() => checkpointer.pin())
-    await verifier.record()
-    await checkpointer.copyToDatabase()
-    if (this.#views.size > 0) return this.#durable
+    // Each pass leaves only what was written meanwhile.
+    for (let pass = 0; pass < COPY_PASSES_MAX; pass++) {
+      await this.#flushForCommit()
+      store.commit()
+      const { position } = store
+      // SQLite copies no page that changed after the oldest read began.
+      await this.#longReads.exclude(() => checkpointer.pin())
+      await verifier.record()
+      await checkpointer.copyToDatabase()
+      if (this.#views.size > 0) return this.#durable
+      if (store.position === position) break
+    }
     return this.#longReads.exclude(() => this.#finishCheckpoint(store, checkpointer, verifier))
   }
 

@@ -26,7 +26,8 @@ export interface WalState {
 const HEADER_BYTES = 32
 const FRAME_HEADER_BYTES = 24
 /** Read and verified at once; between two chunks the event loop is free. */
-const CHUNK_BYTES = 256 * 1024
+const CHUNK_BYTES_MIN = 256 * 1024
+const CHUNK_BYTES_MAX = 16 * 1024 * 1024
 const MAGIC = 0x377f0682
 const HOST_IS_LITTLE = endianness() === 'LE'
 const NO_WAL = { id: null, frames: 0, pages: 0 } as const
@@ -114,13 +115,16 @@ export class WalReader {
       this.#checksum = initial
     }
     const frameBytes = FRAME_HEADER_BYTES + this.#pageBytes
-    const chunkFrames = Math.ceil(CHUNK_BYTES / frameBytes)
-    const chunk = Buffer.allocUnsafe(chunkFrames * frameBytes)
+    const chunks = new Chunks(frameBytes)
     const little = header.readUInt32BE(0) === MAGIC
     const parser = new FrameParser(salts, little, this.#checksum)
-    for (let next = this.#state.frames; ; ) {
+    // What is written from now on is left for the next call, or this one might never end.
+    const { size } = await handle.stat()
+    for (let next = this.#state.frames; HEADER_BYTES + next * frameBytes < size; ) {
       const at = HEADER_BYTES + next * frameBytes
+      const chunk = chunks.next()
       const frames = await this.#fill(handle, { chunk, frameBytes, at })
+      chunks.onFilled()
       if (frames === 0) return
       for (let frame = 0; frame < frames; frame++) {
         const bytes = chunk.subarray(frame * frameBytes, (frame + 1) * frameBytes)
@@ -161,6 +165,38 @@ export class WalReader {
     if (header.readUInt32BE(8) !== this.#pageBytes) return null
     const sum = checksum(header.subarray(0, 24), magic === MAGIC, [0, 0])
     return sum[0] === header.readUInt32BE(24) && sum[1] === header.readUInt32BE(28) ? sum : null
+  }
+}
+
+/**
+ * Sizes the reads so that verifying them takes a quarter to half as long as the rest of a turn of the event loop. With a fixed
+ * size, a writer that adds more than that in each turn would make every checkpoint longer than the one before, and
+ * WAL and Raft log would fill the disk.
+ */
+class Chunks {
+  readonly #frameBytes: number
+  #bytes = CHUNK_BYTES_MIN
+  #buffer = Buffer.alloc(0)
+  #askedAt = 0
+  #filledAt = 0
+
+  constructor(frameBytes: number) {
+    this.#frameBytes = frameBytes
+  }
+
+  next(): Buffer {
+    const now = performance.now()
+    const [waitedMs, workedMs] = [this.#filledAt - this.#askedAt, now - this.#filledAt]
+    if (waitedMs > 4 * workedMs) this.#bytes = Math.min(this.#bytes * 2, CHUNK_BYTES_MAX)
+    else if (waitedMs < 2 * workedMs) this.#bytes = Math.max(this.#bytes / 2, CHUNK_BYTES_MIN)
+    this.#askedAt = now
+    const length = Math.ceil(this.#bytes / this.#frameBytes) * this.#frameBytes
+    if (length > this.#buffer.length) this.#buffer = Buffer.allocUnsafe(length)
+    return this.#buffer.subarray(0, length)
+  }
+
+  onFilled(): void {
+    this.#filledAt = performance.now()
   }
 }
 
