@@ -21,7 +21,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { pino } from 'pino'
 import { collectDefaultMetrics } from 'prom-client'
 import type { Config } from './config/config.ts'
-import { startHttp } from './http/server.ts'
+import { type HttpServer, startHttp } from './http/server.ts'
 import { type AgentContext, type AgentNode, startNode } from './main/agent-node.ts'
 import { catchUp, hasRelay } from './main/catch-up.ts'
 import { startEnrolment } from './main/enrolment.ts'
@@ -30,6 +30,7 @@ import { createPeerConnections, publishMembers, startForwarding } from './main/p
 import { configFromCommandLine, errorMessage, plannedCrash, version } from './main/process.ts'
 import { startRules } from './main/rules.ts'
 import { withLowDiskGuard } from './main/storage.ts'
+import { startTracing } from './main/tracing.ts'
 import { sendToOperatorPort, startJoining } from './ops/agent-client.ts'
 import { SystemClock } from './os/clock.ts'
 import { createFilesPrivately } from './os/files.ts'
@@ -82,6 +83,7 @@ async function runAgent(
   collectDefaultMetrics()
   const forwarder = await startForwarding(config, peers, node)
   const enrolment = startEnrolment(config, context, agent)
+  const tracer = await startTracing(config, context, agent)
   const lateSocket = (await hasRelay(config)) ? config.server.socket : null
   const http = await startHttp({
     ...agent.http,
@@ -95,6 +97,7 @@ async function runAgent(
     gateway: addresses.gateway,
     version,
     log: logger,
+    tracer,
     sendToAgent: peers.sendToAgent,
     registrar: enrolment.registrar,
     peerInsecure: config.peersOpen,
@@ -103,14 +106,7 @@ async function runAgent(
   peers.attachHttp(http)
   logServing(config, agent, logger)
   publishMembers(config, node, context)
-  const stopServingData = () => {
-    http.endWatches()
-    void cacheFiller?.stopAndClear()
-  }
-  quarantine.signal.addEventListener('abort', stopServingData)
-  // A node that was quarantined before a restart still is.
-  if (node.status().quarantine === null) cacheFiller?.start()
-  else stopServingData()
+  serveUntilQuarantine(agent, http, quarantine.signal)
   const stopJoining = joinCluster(config, context, agent)
   stopOnSignal(context, async () => {
     stopJoining()
@@ -127,12 +123,27 @@ async function runAgent(
     ])
     node.stopAwaitingLeader()
     await Promise.race([finished, deadline])
-    await Promise.race([cacheFiller?.stop(), deadline])
+    await Promise.race([Promise.all([cacheFiller?.stop(), tracer?.flush()]), deadline])
     await node.stop()
   })
   if (lateSocket === null) return
   await catchUp(() => node.status())
   await http.openSocket(lateSocket)
+}
+
+function serveUntilQuarantine(
+  { node, cacheFiller }: AgentNode,
+  http: HttpServer,
+  quarantine: AbortSignal,
+): void {
+  const stopServingData = () => {
+    http.endWatches()
+    void cacheFiller?.stopAndClear()
+  }
+  quarantine.addEventListener('abort', stopServingData)
+  // A node that was quarantined before a restart still is.
+  if (node.status().quarantine === null) cacheFiller?.start()
+  else stopServingData()
 }
 
 function logServing(

@@ -1,7 +1,7 @@
 /** Renders, starts and finds the nginx of one node. */
 
 import { execFile } from 'node:child_process'
-import { existsSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { findJsModule, hasSharedDict } from '../../agent/src/gateway/nginx-binary.ts'
 import { buildOf, RENDER_PROGRAM } from './builds.ts'
@@ -18,7 +18,10 @@ export function gatewayServer({ nginxPidFile, prefix }: NodePlace): Server {
  */
 export async function renderGateway(place: Place, node: NodePlace): Promise<void> {
   const list = join(node.directory, 'members.json')
-  writeFileSync(list, `${JSON.stringify(memberList(place, node), null, 2)}\n`)
+  const { tracing }: { tracing?: object } = existsSync(node.configFile)
+    ? JSON.parse(readFileSync(node.configFile, 'utf8'))
+    : {}
+  writeFileSync(list, `${JSON.stringify({ nodes: memberList(place, node), tracing }, null, 2)}\n`)
   const members = ['--members', list, '--node', node.id, '--socket', node.socket]
   const listen = ['--listen', `${node.host}:${node.gatewayPort}`]
   const mode = ['--write-mode', node.writeMode]

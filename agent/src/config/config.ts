@@ -112,6 +112,8 @@ export interface Config {
     /** empty: all keys */
     readonly prefixes: readonly string[]
   }
+  /** missing: tracing is off */
+  readonly tracing?: { readonly endpoint: string; readonly perSecondMax: number }
   readonly structure: {
     readonly enabled: boolean
     readonly prefix: string
@@ -225,7 +227,7 @@ function toConfig(valid: Settings, file: string): Config {
   const own = nodes.find(node => valid.node_id === undefined || node.id === valid.node_id)
   assert(own !== undefined, 'a checked configuration lists its own node')
   const raftDir = resolve(directory, valid.raft_dir)
-  const { snapshot, log, transport, server, edge, structure, limits } = valid
+  const { snapshot, log, transport, server, edge, structure, limits, tracing } = valid
   return {
     file,
     clusterName: valid.cluster_name,
@@ -266,6 +268,9 @@ function toConfig(valid: Settings, file: string): Config {
       socket: edge.socket === undefined ? null : resolve(directory, edge.socket),
       prefixes: edge.prefixes,
     },
+    ...(tracing.endpoint !== undefined && {
+      tracing: { endpoint: tracing.endpoint, perSecondMax: tracing.per_second_max },
+    }),
     structure: {
       enabled: structure.enabled,
       prefix: structure.prefix,

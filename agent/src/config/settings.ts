@@ -8,6 +8,7 @@ import { z } from 'zod'
 import { BUILT_IN_MACHINES, MODULE_PATH } from '../machine/built-in-names.ts'
 import { AGENT_SOCKET_BYTES_MAX, parseHostPort } from '../os/sockets.ts'
 import { NODE_ID } from '../raft/types.ts'
+import { tracing } from './tracing-settings.ts'
 
 const flag = z.boolean()
 const whole = (min: number, max: number) => z.int().min(min).max(max)
@@ -350,6 +351,7 @@ export const settings = z.strictObject({
   server: server.prefault({}).describe('The HTTP API of this agent.'),
   edge: edge.prefault({}).describe('Reads that nginx answers from its own memory.'),
   structure: structure.prefault({}).describe('Keys that become the configuration of nginx.'),
+  tracing: tracing.prefault({}).describe('OpenTelemetry traces of writes.'),
   limits: limits.prefault({}).describe('Size limits of requests.'),
 })
 

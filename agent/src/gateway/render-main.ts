@@ -149,6 +149,7 @@ async function inputFrom(line: CommandLine, binary: string): Promise<RenderInput
     agentWaitMs: Number(line['agent-wait']),
     accessLog: line['access-log'],
     pageOrigins: file.pageOrigins,
+    tracing: file.tracing,
     errorLog: isDropIn
       ? mainErrorLog(path.resolve(line['drop-in'] ?? '', MAIN_FILE), binary)
       : path.join(prefix, 'logs/error.log'),

@@ -5,6 +5,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { KeyScope } from '../machine/kv/query.ts'
 import { NotServing } from '../node/node-api.ts'
+import type { Tracer } from '../ops/tracing/tracer.ts'
 import { cameThroughGateway, checkClusterAccess, checkReservedKeys } from './access.ts'
 import { callerOf, checkPermission } from './acl/permissions.ts'
 import { checkBodyLength, type IncomingRequest } from './body.ts'
@@ -168,8 +169,23 @@ export function runHandler(api: Api, handler: Handler, exchange: Exchange): Prom
 
 function startHandler(api: Api, handler: Handler, exchange: Exchange): ReturnType<Handler> {
   try {
-    return handler(api, exchange)
+    return api.tracer === null
+      ? handler(api, exchange)
+      : startTraced(api, api.tracer, handler, exchange)
   } catch (error) {
     return Promise.reject(error)
   }
+}
+
+/** Apart from `startHandler`, which would otherwise allocate the closure's context for every request. */
+function startTraced(
+  api: Api,
+  tracer: Tracer,
+  handler: Handler,
+  exchange: Exchange,
+): ReturnType<Handler> {
+  const { path, name } = exchange.target.route
+  return tracer.serve(exchange.incoming, typeof path === 'string' ? path : name, () =>
+    handler(api, exchange),
+  )
 }

@@ -15,6 +15,7 @@ import type { ConfigHistory } from '../ops/config-history/history.ts'
 import type { Registrar } from '../ops/enrolment/registrar.ts'
 import type { RuleBook } from '../ops/rules/rule-book.ts'
 import type { Acl } from '../ops/tokens/acl.ts'
+import type { Tracer } from '../ops/tracing/tracer.ts'
 import type { PeerSockets } from './access.ts'
 import type { Caller, Permission } from './acl/permissions.ts'
 import { type BodyLimits, discardBody, type IncomingRequest } from './body.ts'
@@ -53,6 +54,8 @@ export interface Api {
   /** for long response bodies, until the client has read them */
   readonly replyBudget: MemoryBudget
   readonly metrics: HttpMetrics
+  /** Null: tracing is off. */
+  readonly tracer: Tracer | null
   readonly fleet: FleetView
   /** version of this agent */
   readonly version: string

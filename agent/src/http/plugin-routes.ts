@@ -45,7 +45,8 @@ export function createPluginHandler(
   return async exchange => {
     if (!exchange.target.path.startsWith(prefix)) return missing(api, exchange)
     try {
-      return await serve({ api, app, exchanges, prefix }, exchange)
+      const handle = () => serve({ api, app, exchanges, prefix }, exchange)
+      return await (api.tracer?.serve(exchange.incoming, prefix, handle) ?? handle())
     } catch (error) {
       return error instanceof Unserved ? error.getResponse() : toResponse(failureReply(api, error))
     }
@@ -108,11 +109,9 @@ function hostOf(api: Api, exchanges: PluginExchanges): MachineHost {
     async propose(request, command, requested = command) {
       const pluginExchange = exchangeOf(request)
       const idempotency = idempotencyOf(pluginExchange.exchange.head.idempotencyKey, requested)
-      const outcome = await api.node.propose(
-        command,
-        idempotency,
-        patienceOf(pluginExchange.exchange),
-      )
+      const proposal = api.node.propose(command, idempotency, patienceOf(pluginExchange.exchange))
+      api.tracer?.proposed(pluginExchange.exchange.incoming, proposal)
+      const outcome = await proposal
       if (outcome.kind === 'applied') pluginExchange.shown = outcome.position.index
       if (outcome.kind !== 'applied' || outcome.result.kind !== 'done') {
         throw failure(api, pluginExchange, outcomeReply(outcome, api.node.status()))

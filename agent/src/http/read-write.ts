@@ -129,11 +129,13 @@ export function propose(
 ): Promise<WriteOutcome> {
   const { idempotencyKey } = exchange.head
   const author = idempotencyKey === null ? null : accessorOf(exchange)
-  return api.node.propose(
+  const outcome = api.node.propose(
     command,
     idempotencyOf(idempotencyKey, requested, author),
     patienceOf(exchange),
   )
+  api.tracer?.proposed(exchange.incoming, outcome)
+  return outcome
 }
 
 export function patienceOf({ head, incoming }: Pick<Exchange, 'head' | 'incoming'>): Patience {

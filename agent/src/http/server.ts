@@ -95,6 +95,8 @@ export interface HttpOptions extends Partial<Surroundings> {
   readonly peerInsecure?: boolean
   /** Default null. */
   readonly registrar?: Api['registrar']
+  /** Default null. */
+  readonly tracer?: Api['tracer']
   /** Default: none. */
   readonly allowedPages?: Api['allowedPages']
   /** Default true. False: Node's HTTP server reads all connections. For tests and measurements. */
@@ -225,6 +227,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     reservedPrefix,
     backups: backup === null ? null : new BackupWriter(backup),
     peers,
+    tracer: options.tracer ?? null,
     registrar: options.registrar ?? null,
     allowedPages,
   }

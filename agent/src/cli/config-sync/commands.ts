@@ -135,11 +135,7 @@ function addHistoryCommands(configSync: Command, withContext: WithContext): void
 function withChangeOptions(command: Command): Command {
   return command
     .option('-m, --message <text>', 'the reason, for the log')
-    .addOption(
-      new Option('--author <name>', 'your name in the log (default: user@host)').env(
-        'RAFT_NGINX_AUTHOR',
-      ),
-    )
+    .option('--author <name>', 'your name in the log (default: user@host)')
     .option(
       '--wait',
       'wait until every nginx runs the configuration, and show what has happened where',

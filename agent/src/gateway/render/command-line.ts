@@ -14,7 +14,7 @@ usage: raft-nginx nginx render --config agent.json --prefix DIR --listen PORT [o
 
 Input:
   --config FILE        the agent's configuration: node_id, nodes, server.socket, edge.socket,
-                       server.allowed_origins
+                       server.allowed_origins, tracing.endpoint
   --members FILE       instead of --config, only the members: [{"id", "address"}] or {"nodes": [...]}
   --node ID            this node (default: node_id in the file, or its only member)
   --socket PATH        unix socket of the agent on this host (default: server.socket in the file)
@@ -116,6 +116,7 @@ export interface MemberFile {
   readonly edgeSocket: string | null
   /** `server.allowed_origins`, and the origins of the members' gateways */
   readonly pageOrigins: readonly string[]
+  readonly tracing: boolean
 }
 
 /** @throws Error that names the file and the missing or wrong field */
@@ -140,6 +141,10 @@ export function readMemberFile(file: string): MemberFile {
     members,
     socket: resolvePath(stringOf(field(field(value, 'server'), 'socket'))),
     edgeSocket: resolvePath(stringOf(field(field(value, 'edge'), 'socket'))),
+    tracing: Boolean(
+      field(process.env, 'RAFT_NGINX_TRACING__ENDPOINT') ||
+        field(field(value, 'tracing'), 'endpoint'),
+    ),
     pageOrigins: [
       ...stringsOf(field(field(value, 'server'), 'allowed_origins')),
       ...stringsOf(nodes.map((node: unknown) => field(node, 'gateway'))).flatMap(originOf),

@@ -47,6 +47,8 @@ export interface RenderOptions {
   readonly accessLog: boolean
   /** origins of web pages that may see nginx's own errors, such as `https://admin.example`; `*`: all */
   readonly pageOrigins: readonly string[]
+  /** whether writes tell the leader when they reached this gateway */
+  readonly tracing: boolean
   /** target of nginx's main `error_log`, as written in its configuration */
   readonly errorLog: string
   /** DNS servers for members given by name: `IP` or `IP:port` */

@@ -38,6 +38,7 @@ export const DEFAULTS = {
   agentWaitMs: 7_000,
   accessLog: false,
   pageOrigins: [],
+  tracing: false,
   modules: [],
   resolvers: [],
   resolveIpv6: false,
@@ -109,6 +110,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
         .join(','),
     ],
     ['pages', [...new Set(options.pageOrigins)].map(pageRule).join('\n    ')],
+    ['tracing', options.tracing ? tracingHeader(input.self) : ''],
     ['quiet', `error_log ${options.errorLog} alert;`],
     ['body_filters', options.modules.flatMap(name => BODY_FILTERS_OFF.get(name) ?? []).join('\n')],
     ['node', input.self],
@@ -150,6 +152,11 @@ function upstreamsOf(input: RenderInput): ReadonlyMap<string, string> {
  */
 function localRules(self: string): readonly string[] {
   return [`"~^(?:yes)? ${escapeDots(self)}$" raft_local;`, '"~^yes [A-Za-z0-9._-]+$" raft_relay;']
+}
+
+/** For the span `gateway`: see `ops/tracing/tracer.ts`. */
+function tracingHeader(self: string): string {
+  return `proxy_set_header X-Raft-Gateway "${self} $msec $request_time";`
 }
 
 function peerRule(id: string): string {

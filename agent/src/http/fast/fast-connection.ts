@@ -217,8 +217,10 @@ export class FastConnection {
     this.#next = null
     if (this.#awaitsBody) api.bodyBudget.release(this)
     this.#awaitsBody = false
-    const body = this.#unread.take(bytes + contentLength).subarray(bytes)
-    this.#start(startFastRequest(api, this.socket, next, body))
+    const received = this.#unread.take(bytes + contentLength)
+    const started = startFastRequest(api, this.socket, next, received.subarray(bytes))
+    api.tracer?.readHead(started.request, received.subarray(0, bytes))
+    this.#start(started)
     return true
   }
 

@@ -5,7 +5,7 @@ import { type SettingShape, settingShape } from '../../config/settings.ts'
 
 /** The settings that a new node takes over from a member, as they are written in `agent.json`. None is secret. */
 export function sharedSettings(config: Config): RawSettings {
-  const { allowedPages, structure, limits, snapshot } = config
+  const { allowedPages, structure, limits, snapshot, tracing } = config
   const values = {
     machine: config.machine,
     election_timeout_ms: config.electionTimeoutMs,
@@ -25,6 +25,9 @@ export function sharedSettings(config: Config): RawSettings {
     transport: { timeout_sec: config.transport.timeoutSec },
     server: { allowed_origins: allowedPages.origins, allowed_hosts: allowedPages.hosts },
     edge: { prefixes: config.edge.prefixes },
+    ...(tracing && {
+      tracing: { endpoint: tracing.endpoint, per_second_max: tracing.perSecondMax },
+    }),
     structure: {
       enabled: structure.enabled,
       prefix: structure.prefix,

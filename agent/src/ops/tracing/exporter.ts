@@ -1,0 +1,138 @@
+/**
+ * Sends spans to a collector: OTLP over HTTP, as JSON (https://opentelemetry.io/docs/specs/otlp/). OpenTelemetry's own
+ * exporter no longer runs on Node.js 20. A slow or absent collector loses spans, and never delays a write.
+ */
+
+import { messageOf } from '../../lib/error-message.ts'
+import type { Logger } from '../../lib/logger.ts'
+
+export type Attributes = Readonly<Record<string, string | number>>
+
+export interface Span {
+  readonly service: 'raft-nginx' | 'raft-nginx-gateway'
+  readonly node: string
+  readonly traceId: string
+  readonly spanId: string
+  readonly parentSpanId: string
+  readonly name: string
+  readonly kind: keyof typeof KINDS
+  /** Unix ms, with fractions */
+  readonly start: number
+  readonly end: number
+  /** numbers are whole */
+  readonly attributes: Attributes
+  readonly failed: boolean
+}
+
+const KINDS = { internal: 1, server: 2 } as const
+const STATUS_ERROR = 2
+const BATCH_MS = 500
+const REQUEST_MS = 5_000
+const QUEUE_MAX = 4_096
+/** After other statuses, OTLP forbids sending the same spans again. */
+const RETRYABLE: ReadonlySet<number> = new Set([429, 502, 503, 504])
+const RETRY_MS = 5_000
+
+export class SpanExporter {
+  readonly #url: URL
+  readonly #cluster: string
+  readonly #log: Logger
+  #queue: Span[] = []
+  #isScheduled = false
+  #lastError: string | null = null
+
+  /** @param endpoint without a path, OTLP's default `/v1/traces` is added */
+  constructor(endpoint: string, cluster: string, log: Logger) {
+    this.#url = new URL(endpoint)
+    if (this.#url.pathname === '/') this.#url.pathname = '/v1/traces'
+    this.#cluster = cluster
+    this.#log = log
+  }
+
+  add(span: Span): void {
+    if (this.#queue.length < QUEUE_MAX) this.#queue.push(span)
+    this.#schedule()
+  }
+
+  /** Sends the waiting spans. Never rejects. */
+  async flush(): Promise<void> {
+    const spans = this.#queue.splice(0)
+    if (spans.length === 0) return
+    const { error, mayRetry } = await this.#post(spans)
+    if (mayRetry) this.#queue = [...spans, ...this.#queue].slice(-QUEUE_MAX)
+    if (error !== null && error !== this.#lastError) {
+      this.#log.warn({ collector: this.#url.origin }, `cannot send traces: ${error}`)
+    }
+    this.#lastError = error
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled || this.#queue.length === 0) return
+    this.#isScheduled = true
+    const send = async () => {
+      await this.flush()
+      this.#isScheduled = false
+      this.#schedule()
+    }
+    setTimeout(send, this.#lastError === null ? BATCH_MS : RETRY_MS).unref()
+  }
+
+  async #post(spans: readonly Span[]): Promise<{ error: string | null; mayRetry: boolean }> {
+    try {
+      const { ok, status, body } = await fetch(this.#url, {
+        method: 'POST',
+        headers: { 'Content-Type': 'application/json' },
+        body: JSON.stringify(encode(spans, this.#cluster)),
+        signal: AbortSignal.timeout(REQUEST_MS),
+      })
+      await body?.cancel()
+      return {
+        error: ok ? null : `the collector answers ${status}`,
+        mayRetry: RETRYABLE.has(status),
+      }
+    } catch (error) {
+      return { error: messageOf((error as Error).cause ?? error), mayRetry: true }
+    }
+  }
+}
+
+function encode(spans: readonly Span[], cluster: string): object {
+  const sources = new Map<
+    string,
+    { resource: object; scopeSpans: [{ scope: object; spans: object[] }] }
+  >()
+  for (const { service, node, kind, start, end, attributes, failed, ...names } of spans) {
+    const key = `${service} ${node}`
+    const source = sources.get(key) ?? {
+      resource: {
+        attributes: keyValues({
+          'service.name': service,
+          'service.namespace': cluster,
+          'service.instance.id': node,
+        }),
+      },
+      scopeSpans: [{ scope: { name: 'raft-nginx' }, spans: [] }],
+    }
+    sources.set(key, source)
+    source.scopeSpans[0].spans.push({
+      ...names,
+      kind: KINDS[kind],
+      startTimeUnixNano: nanoseconds(start),
+      endTimeUnixNano: nanoseconds(end),
+      attributes: keyValues(attributes),
+      ...(failed && { status: { code: STATUS_ERROR } }),
+    })
+  }
+  return { resourceSpans: [...sources.values()] }
+}
+
+function keyValues(attributes: Attributes): object[] {
+  return Object.entries(attributes).map(([key, value]) => ({
+    key,
+    value: typeof value === 'string' ? { stringValue: value } : { intValue: String(value) },
+  }))
+}
+
+function nanoseconds(ms: number): string {
+  return `${Math.round(ms * 1000)}000`
+}

@@ -1,0 +1,214 @@
+/**
+ * OpenTelemetry traces of writes whose `traceparent` (https://www.w3.org/TR/trace-context/) is sampled:
+ *
+ *     gateway                  from nginx's first byte of the request, which it tells in `X-Raft-Gateway`
+ *       PUT /v1/kv/{key}       the agent's handler
+ *         commit               from the proposal until the entry is applied
+ *           disk               write and fsync of the batch that contains the entry
+ *           majority           from then until a majority has it, and it is applied
+ *
+ * The agent that answers makes all spans, so neither the log nor Raft's messages carry anything for them. Spans contain no
+ * keys, values or tokens. Without `tracing.endpoint` this file is not loaded, and callers have null in its place.
+ */
+
+import { randomBytes } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { LogStore } from '../../log/log-store.ts'
+import type { WriteOutcome } from '../../node/node-api.ts'
+import type { Span, SpanExporter } from './exporter.ts'
+
+/** Later versions may append fields. */
+const TRACEPARENT =
+  /^(?!ff|00.{53}-)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f][13579bdf](?:-|$)/
+/** node, nginx's `$msec` and `$request_time` */
+const GATEWAY = /^([\w.-]{1,64}) (\d{10}\.\d{3}) (\d{1,5}\.\d{3})$/
+const HEADERS = /^(traceparent|x-raft-gateway): (.*)$/gim
+const WRITES: ReadonlySet<string | undefined> = new Set(['POST', 'PUT', 'PATCH', 'DELETE'])
+/** More batches than a leader writes while one waits for its majority, as a rule. */
+const DISK_WRITES_KEPT = 512
+/** The next write to the log begins within a few ticks after the last one. */
+const NEXT_WRITE_MS = 20
+
+type Headers = Readonly<Record<string, string | string[] | undefined>>
+
+interface Request {
+  readonly method?: string | undefined
+  readonly headers: Headers
+}
+
+/** The parent of further spans. */
+interface Parent {
+  readonly traceId: string
+  readonly spanId: string
+  /** turns monotonic times into Unix ms */
+  readonly offset: number
+}
+
+interface DiskWrite {
+  readonly first: number
+  readonly count: number
+  readonly start: number
+  readonly end: Promise<number>
+}
+
+export class Tracer {
+  readonly #exporter: SpanExporter
+  readonly #node: string
+  readonly #perSecondMax: number
+  readonly #fastHeaders = new WeakMap<Request, Headers>()
+  readonly #traced = new WeakMap<Request, Parent>()
+  readonly #diskWrites: DiskWrite[] = []
+  #second = 0
+  #inSecond = 0
+
+  constructor(exporter: SpanExporter, node: string, perSecondMax: number) {
+    this.#exporter = exporter
+    this.#node = node
+    this.#perSecondMax = perSecondMax
+  }
+
+  /** Times the writes of this log from now on, by wrapping its `persist`. */
+  observe(log: LogStore): void {
+    const persist = log.persist.bind(log)
+    const now = () => performance.now()
+    log.persist = batch => {
+      const start = now()
+      const written = persist(batch)
+      const [first, count] = [batch.entries[0]?.index ?? 0, batch.entries.length]
+      this.#diskWrites.push({ first, count, start, end: written.then(now, now) })
+      if (this.#diskWrites.length > DISK_WRITES_KEPT) this.#diskWrites.shift()
+      return written
+    }
+  }
+
+  /** For the fast path, whose parser skips these headers. */
+  readHead(request: Request, head: Buffer): void {
+    if (!WRITES.has(request.method)) return
+    const headers: Record<string, string> = {}
+    for (const [, given = '', value = ''] of head.toString('latin1').matchAll(HEADERS)) {
+      const name = given.toLowerCase()
+      headers[name] = name in headers ? '' : value
+    }
+    if ('traceparent' in headers) this.#fastHeaders.set(request, headers)
+  }
+
+  /** Runs the handler of a request. @param route its path without keys or IDs */
+  serve<Answer extends { readonly status: number }>(
+    request: Request,
+    route: string,
+    handle: () => Promise<Answer>,
+  ): Promise<Answer> {
+    const { method = '' } = request
+    if (!WRITES.has(method)) return handle()
+    const { traceparent = '', 'x-raft-gateway': via } =
+      this.#fastHeaders.get(request) ?? request.headers
+    const [, traceId, spanId] = TRACEPARENT.exec(String(traceparent)) ?? []
+    if (traceId === undefined || spanId === undefined || !this.#admit()) return handle()
+    const start = performance.now()
+    const client = { traceId, spanId, offset: Date.now() - start }
+    const [, node, sentAt, spent] = GATEWAY.exec(String(via)) ?? []
+    const [gateway, own] = [node === undefined ? client : childOf(client), childOf(client)]
+    this.#traced.set(request, own)
+    const finish = ({ status }: { readonly status: number }) => {
+      const attributes = {
+        'http.request.method': method,
+        'http.route': route,
+        'http.response.status_code': status,
+      }
+      const span = {
+        kind: 'server',
+        attributes,
+        failed: status >= 500,
+        end: performance.now(),
+      } as const
+      this.#emit(gateway, { ...span, spanId: own.spanId, name: `${method} ${route}`, start })
+      if (node === undefined) return
+      // The clock of the gateway's host may be ahead.
+      const received = Math.min(start, Number(sentAt) * 1000 - client.offset) - Number(spent) * 1000
+      const source = { service: 'raft-nginx-gateway', node, name: 'gateway' } as const
+      this.#emit(client, { ...span, ...source, spanId: gateway.spanId, start: received })
+    }
+    const answer = handle()
+    answer.then(finish, () => finish({ status: 500 }))
+    return answer
+  }
+
+  /** The handler of the request has just proposed a command. */
+  proposed(request: Request, outcome: Promise<WriteOutcome>): void {
+    const parent = this.#traced.get(request)
+    if (parent === undefined) return
+    const start = performance.now()
+    // The handler deals with a rejection.
+    outcome.then(result => this.#emitCommit(parent, start, result)).catch(() => {})
+  }
+
+  flush(): Promise<void> {
+    return this.#exporter.flush()
+  }
+
+  async #emitCommit(parent: Parent, start: number, outcome: WriteOutcome): Promise<void> {
+    const [commit, end] = [childOf(parent), performance.now()]
+    const position = outcome.kind === 'applied' ? outcome.position : null
+    const attributes = {
+      'raft.outcome': outcome.kind,
+      ...(position && { 'raft.index': position.index, 'raft.term': position.term }),
+    }
+    this.#emit(parent, {
+      spanId: commit.spanId,
+      name: 'commit',
+      start,
+      end,
+      attributes,
+      failed: !position,
+    })
+    if (position === null) return
+    const write = await this.#diskWriteOf(position.index)
+    // A repeated request gets the position of the first one.
+    if (write === undefined || write.start < start) return
+    const durable = await write.end
+    const batch = { 'raft.batch.entries': write.count }
+    this.#emit(commit, { name: 'disk', start: write.start, end: durable, attributes: batch })
+    if (durable < end) this.#emit(commit, { name: 'majority', start: durable, end })
+  }
+
+  /** Followers may commit an entry while it still waits behind a slow write of the leader. */
+  async #diskWriteOf(index: number): Promise<DiskWrite | undefined> {
+    const find = () =>
+      this.#diskWrites.findLast(({ first, count }) => first <= index && index < first + count)
+    if (find() === undefined) {
+      await this.#diskWrites.at(-1)?.end
+      await sleep(NEXT_WRITE_MS)
+    }
+    return find()
+  }
+
+  #emit(parent: Parent, span: Pick<Span, 'name' | 'start' | 'end'> & Partial<Span>): void {
+    this.#exporter.add({
+      ...({
+        service: 'raft-nginx',
+        node: this.#node,
+        kind: 'internal',
+        attributes: {},
+        failed: false,
+      } as const),
+      ...span,
+      traceId: parent.traceId,
+      parentSpanId: parent.spanId,
+      spanId: span.spanId ?? childOf(parent).spanId,
+      start: span.start + parent.offset,
+      end: span.end + parent.offset,
+    })
+  }
+
+  /** Any client can ask for a trace, so their number is limited. */
+  #admit(): boolean {
+    const second = Math.floor(performance.now() / 1000)
+    if (second !== this.#second) this.#inSecond = 0
+    this.#second = second
+    return ++this.#inSecond <= this.#perSecondMax
+  }
+}
+
+function childOf(parent: Parent): Parent {
+  return { ...parent, spanId: randomBytes(8).toString('hex') }
+}
