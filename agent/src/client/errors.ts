@@ -17,7 +17,7 @@ export class ClientError extends Error {
   readonly code: string
   /** HTTP status; null without a final answer */
   readonly status: number | null
-  /** An attempt was left unanswered, so a write may have taken effect, or still may. False: it has not, and never will. */
+  /** An attempt was left unanswered or got a 500, so a write may have taken effect, or still may. False: it has not, and never will. */
   readonly inDoubt: boolean
 
   constructor(message: string, { code, status, inDoubt = false }: Details) {
@@ -33,7 +33,11 @@ export function refusalOf({ status, headers, body, inDoubt }: Answer): ClientErr
   const type = headers['content-type'] ?? ''
   const text = type.includes('html') ? '' : decodeText(body).trim()
   const { code, detail } = type.includes('json') ? parseProblem(text) : { code: '', detail: text }
-  return new ClientError(detail || `HTTP ${status}`, { code, status, inDoubt })
+  return new ClientError(detail || `HTTP ${status}`, {
+    code,
+    status,
+    inDoubt: inDoubt || status === 500,
+  })
 }
 
 function parseProblem(text: string): { code: string; detail: string } {

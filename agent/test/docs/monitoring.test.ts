@@ -84,7 +84,7 @@ t.test('all metrics and labels on the page, in the alerts and in the dashboard e
     [...samples.keys()].flatMap(sample => sample.match(/[a-z_]+(?==")/g) ?? []),
   )
   // added by Prometheus itself
-  for (const label of ['job', 'instance']) labels.add(label)
+  for (const label of ['job', 'instance', 'alertname']) labels.add(label)
   const dashboard = JSON.parse(read('grafana-dashboard.json'))
   const expressions: readonly string[] = dashboard.panels.flatMap(
     (panel: { targets?: { expr: string }[] }) => (panel.targets ?? []).map(({ expr }) => expr),
@@ -93,7 +93,9 @@ t.test('all metrics and labels on the page, in the alerts and in the dashboard e
   const texts = {
     'monitoring.md': read('monitoring.md'),
     'alerts.yml': read('alerts.yml'),
-    'grafana-dashboard.json': expressions.join('\n'),
+    'grafana-dashboard.json': ['gateway', 'host']
+      .map(by => expressions.join('\n').replace(/\$\{by\}/g, by))
+      .join('\n'),
   }
   for (const [name, text] of Object.entries(texts)) {
     const unknown = [...metricsIn(text)].filter(

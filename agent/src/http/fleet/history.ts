@@ -30,8 +30,9 @@ export function historyOf(
       }),
     )
   const marks = marksOf(members)
-  const first = Math.floor(((marks[0]?.at ?? start) - start) / STEP_MS)
+  const firstMark = Math.floor(((marks[0]?.at ?? start) - start) / STEP_MS)
   const gateways = place('gateways')
+  const first = gateways.reduce((lowest, { position }) => Math.min(lowest, position), firstMark)
   const named = ([name, placed]: [string, Placed[]]): NamedCurves => ({
     name,
     ...curvesOf(placed, first),
@@ -92,9 +93,7 @@ function curvesOf(all: readonly Placed[], first: number): Curves {
     step.errors += errors
   }
   const rates = (count: (step: Counts) => number) =>
-    steps
-      .map(count)
-      .map((found, at) => (found === 0 && at < first ? null : found / (STEP_MS / 1000)))
+    steps.map(count).map((found, at) => (at < first ? null : found / (STEP_MS / 1000)))
   const percentiles = (kind: 'reads' | 'writes', quantile: number) =>
     steps
       .map(step => quantileOf(quantile, step[kind]))

@@ -83,9 +83,13 @@ class Tallies {
     return this.#bySpelling.get(spelling) ?? this.#find(spelling)
   }
 
+  get #isFull(): boolean {
+    return this.byName.size - (this.byName.has(OTHER) ? 1 : 0) >= this.#namesMax
+  }
+
   #find(spelling: string): Tally {
     const wanted = this.#nameOf(spelling)
-    const name = this.byName.size < this.#namesMax || this.byName.has(wanted) ? wanted : OTHER
+    const name = !this.#isFull || this.byName.has(wanted) ? wanted : OTHER
     const tally = this.byName.get(name) ?? new Tally()
     this.byName.set(name, tally)
     if (this.#bySpelling.size < SPELLINGS_MAX) this.#bySpelling.set(spelling, tally)
@@ -94,7 +98,7 @@ class Tallies {
 
   take(): Step['hosts'] {
     this.#bySpelling.clear()
-    const isFull = this.byName.size >= this.#namesMax
+    const isFull = this.#isFull
     const taken: Step['hosts'] = []
     for (const [name, tally] of this.byName) {
       const counts = tally.take()

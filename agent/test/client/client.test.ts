@@ -1,0 +1,191 @@
+/** The client against a scripted `fetch`: the failures that a real cluster rarely shows. */
+import { getEventListeners } from 'node:events'
+import { mock } from 'node:test'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import t from 'tap'
+import { type ConnectOptions, connect, type Machine } from '../../src/client/client.ts'
+
+type Reply = (signal: AbortSignal) => Response | Promise<Response>
+
+const answer =
+  (status: number, body = '', headers: Record<string, string> = {}): Reply =>
+  () =>
+    new Response(body, { status, headers })
+const written = answer(200, 'true', { 'x-raft-index': '7', etag: 'W/"7"' })
+const json =
+  (value: unknown): Reply =>
+  () =>
+    Response.json(value)
+const stream = (text: string): Reply => answer(200, text, { 'content-type': 'text/event-stream' })
+const change = (id: number): string =>
+  `id: ${id}\nevent: change\ndata: {"index":${id},"changes":[]}\n\n`
+const refused: Reply = () =>
+  Promise.reject(new TypeError('failed', { cause: { code: 'ECONNREFUSED' } }))
+const silent: Reply = signal => new Promise((_, reject) => signal.addEventListener('abort', reject))
+
+/** Endpoints `a` and `b` give these replies in turn, and repeat the last one. */
+function scripted(replies: readonly Reply[], options: ConnectOptions = {}) {
+  const urls: string[] = []
+  const headers: Headers[] = []
+  const fetch: typeof globalThis.fetch = async (url, init) => {
+    const reply = (replies[urls.length] ?? replies.at(-1)) as Reply
+    urls.push(String(url).replace('http://', ''))
+    headers.push(new Headers(init?.headers))
+    return reply(init?.signal as AbortSignal)
+  }
+  const sent = (name: string) => headers.map(each => each.get(name))
+  return { store: connect('a, b', { timeoutMs: 120_000, ...options, fetch }), urls, sent }
+}
+
+t.test(
+  'a write leaves a silent endpoint with the same key; later calls stay away from it',
+  async t => {
+    const { store, urls, sent } = scripted([silent, written], {
+      attemptMs: 10,
+      token: 'secret\r\n',
+    })
+    const { signal } = new AbortController()
+    t.strictSame(await store.put('k', 'v', { signal }), { index: 7, modifyIndex: 7 })
+    await store.put('k', 'v')
+    t.strictSame(urls, ['a/v1/kv/k', 'b/v1/kv/k', 'b/v1/kv/k'])
+    const [first, repeated, next] = sent('idempotency-key')
+    t.ok(first === repeated && first !== next)
+    t.equal(sent('x-consul-token')[0], 'secret')
+    t.strictSame(getEventListeners(signal, 'abort'), [])
+  },
+)
+
+t.test('an error is in doubt exactly if an attempt may have taken effect', async t => {
+  const put = (replies: Reply[], timeoutMs?: number) =>
+    scripted(replies).store.put('k', '', { timeoutMs })
+  await t.rejects(put([refused], 100), {
+    code: 'UNAVAILABLE',
+    inDoubt: false,
+    message: /a: ECONNREFUSED/,
+  })
+  await t.rejects(put([silent], 10), { code: 'UNAVAILABLE', inDoubt: true })
+  await t.rejects(put([answer(503), answer(429), answer(403)]), { status: 403, inDoubt: false })
+  await t.rejects(put([answer(504), answer(503), answer(403)]), { status: 403, inDoubt: true })
+  const { store, urls } = scripted([answer(504)])
+  await t.rejects(store.request('POST', '/v1/cluster/leader'), { inDoubt: true })
+  t.equal(urls.length, 1, "an operator's write is not repeated")
+})
+
+t.test(
+  'the leader is remembered until it fails, and is not followed if that is forbidden',
+  async t => {
+    const found = scripted([
+      answer(421),
+      json({ leader: { http: 'c' } }),
+      written,
+      refused,
+      written,
+    ])
+    await found.store.put('k', '')
+    await found.store.put('k', '')
+    t.equal(found.urls.map(url => url[0]).join(''), 'aaccb')
+    const bound = scripted([answer(421), written], { followLeader: false })
+    await bound.store.put('k', '')
+    t.strictSame(bound.urls, ['a/v1/kv/k', 'b/v1/kv/k'])
+  },
+)
+
+t.test(
+  'stale reads ask for the newest index seen, until the cluster turns out to be restored',
+  async t => {
+    const { store, sent } = scripted([written, answer(200, '[]', { 'x-raft-index': '3' })])
+    await store.put('k', '')
+    for (const stale of [true, true, false, true]) await store.get('k', { stale })
+    t.strictSame(sent('x-raft-min-index'), ['0', '7', '7', '0', '3'])
+  },
+)
+
+t.test('wrong arguments are refused before anything is sent', async t => {
+  for (const endpoints of [
+    '',
+    [],
+    'ftp://a',
+    'a:port',
+    'unix:/a',
+    'http://user:pw@a',
+    undefined as never,
+  ]) {
+    t.throws(() => connect(endpoints), /endpoint/)
+  }
+  t.throws(() => connect('a', { timeoutMs: Number.NaN }), /timeoutMs/)
+  const { store, urls } = scripted([written])
+  await t.rejects(store.delete('.', { recurse: true }), /no segment/)
+  await t.rejects(store.get(undefined as never), /key must be a string/)
+  await t.rejects(
+    store.txn([{ verb: 'delete-tree', key: undefined as never }]),
+    /key must be a string/,
+  )
+  await t.rejects(store.put('k', {} as never), /JSON.stringify/)
+  await t.rejects(store.lock('k', { ttlMs: 15 }), /ttlMs/)
+  t.strictSame(urls, [])
+})
+
+t.test('another web server is not taken for an empty store', async t => {
+  await t.rejects(scripted([answer(404, '<html>')]).store.get('k'), { code: 'BAD_ANSWER' })
+  const { store } = scripted([answer(200, '<html>')])
+  await t.rejects(store.put('k', ''), { code: 'BAD_ANSWER' })
+  await t.rejects(store.watch('').next(), { code: 'BAD_ANSWER' })
+})
+
+t.test(
+  'a watch resumes behind its last whole event, and ends only if no node has the next one',
+  async t => {
+    const gone = stream('event: dropped\ndata: {"reason":"compacted"}\n\n')
+    const { store, urls } = scripted([
+      stream(change(5) + change(6).slice(0, -5)),
+      answer(410),
+      stream(change(6)),
+      gone,
+    ])
+    const watch = store.watch('p', { since: 0 })
+    t.strictSame([(await watch.next()).value?.index, (await watch.next()).value?.index], [5, 6])
+    await t.rejects(watch.next(), { code: 'COMPACTED' })
+    t.equal(urls.map(url => url.at(-1)).join(''), '055666')
+  },
+)
+
+t.test('a watch leaves a node that is silent, or cut off from the leader', async t => {
+  const idle = stream('id: 4\nevent: bookmark\ndata: {}\n\n'.repeat(2) + change(99))
+  const { store, urls } = scripted([silent, idle, answer(503), stream(change(5))])
+  const watch = store.watch('p', { silenceMs: 10 })
+  t.equal((await watch.next()).value?.index, 5)
+  await watch.return()
+  t.strictSame(urls.slice(2), ['b/readyz', 'a/v1/watch?prefix=p&since=4'])
+})
+
+t.test('a lock that cannot be renewed is given up after one TTL', async t => {
+  mock.timers.enable({ apis: ['setTimeout'] })
+  const clock = mock.method(performance, 'now', () => 0)
+  const { store, urls } = scripted([json({ ID: 's' }), written, silent], { attemptMs: 60_000 })
+  const { signal, token } = await store.lock('k')
+  mock.timers.tick(14_999)
+  await nextTurn()
+  const wasHeld = !signal.aborted
+  mock.timers.tick(1)
+  await nextTurn()
+  mock.timers.reset()
+  clock.mock.restore()
+  t.strictSame([token, wasHeld, signal.reason.code], [7, true, 'LOCK_LOST'])
+  t.strictSame(urls.slice(3), ['a/v1/session/renew/s', 'a/v1/session/destroy/s'])
+})
+
+t.test("a state machine's routes have the types of its author", async t => {
+  interface Routes {
+    'PUT /items/:id': { params: { id: string }; json: { size: number }; reply: { count: number } }
+  }
+  type Accepts<Input> = ['PUT /items/:id', Input] extends Parameters<Machine<Routes>> ? true : false
+  true satisfies Accepts<{ params: { id: string }; json: { size: number } }>
+  false satisfies Accepts<{ params: { id: string }; json: { size: string } }>
+  false satisfies Accepts<{ json: { size: number } }>
+  const { store, urls } = scripted([json({ count: 1 })])
+  const { count } = await store.machine<Routes>('shop')('PUT /items/:id', {
+    params: { id: 'a/b' },
+    json: { size: 2 },
+  })
+  t.strictSame([count satisfies number, urls], [1, ['a/fsm/shop/items/a%2Fb']])
+})

@@ -1,0 +1,31 @@
+/** Runs the examples of `agent/docs/client.md` with the built client. A comment behind `console.log` is its output. */
+import { readFileSync } from 'node:fs'
+import { format } from 'node:util'
+import { transformSync } from 'esbuild'
+import type { Test } from 'tap'
+
+export const BUNDLE = new URL('../../dist/client/client.js', import.meta.url)
+
+const PAGE = readFileSync(new URL('../../docs/client.md', import.meta.url), 'utf8')
+export const [OPENING = '', ...EXAMPLES] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(
+  ([, code = '']) => code,
+)
+
+export async function runExample(
+  t: Test,
+  example: string,
+  endpoints: readonly string[],
+): Promise<void> {
+  const opening = OPENING.replace('raft-nginx/client', BUNDLE.href).replace(
+    /\[.*\]/,
+    JSON.stringify(endpoints),
+  )
+  const { code } = transformSync(`${opening}\nexport async function run(console) {\n${example}}`, {
+    loader: 'ts',
+  })
+  const { run } = await import(`data:text/javascript,${encodeURIComponent(code)}`)
+  const printed: string[] = []
+  await run({ log: (...values: unknown[]) => printed.push(format(...values)) })
+  const promised = [...example.matchAll(/console\.log.* \/\/ (.*)/g)].map(([, line]) => line)
+  t.strictSame(printed, promised, `example ${EXAMPLES.indexOf(example) + 1}`)
+}
