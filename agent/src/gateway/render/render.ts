@@ -156,7 +156,7 @@ function localRules(self: string): readonly string[] {
 
 /** For the span `gateway`: see `ops/tracing/tracer.ts`. */
 function tracingHeader(self: string): string {
-  return `proxy_set_header X-Raft-Gateway "${self} $msec $request_time";`
+  return `proxy_set_header X-Raft-Trace "${self} $msec $request_time";`
 }
 
 function peerRule(id: string): string {

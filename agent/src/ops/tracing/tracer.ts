@@ -1,7 +1,7 @@
 /**
  * OpenTelemetry traces of writes whose `traceparent` (https://www.w3.org/TR/trace-context/) is sampled:
  *
- *     gateway                  from nginx's first byte of the request, which it tells in `X-Raft-Gateway`
+ *     gateway                  from nginx's first byte of the request, which it tells in `X-Raft-Trace`
  *       PUT /v1/kv/{key}       the agent's handler
  *         commit               from the proposal until the entry is applied
  *           disk               write and fsync of the batch that contains the entry
@@ -22,7 +22,7 @@ const TRACEPARENT =
   /^(?!ff|00.{53}-)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-(?!0{16})([0-9a-f]{16})-[0-9a-f][13579bdf](?:-|$)/
 /** node, nginx's `$msec` and `$request_time` */
 const GATEWAY = /^([\w.-]{1,64}) (\d{10}\.\d{3}) (\d{1,5}\.\d{3})$/
-const HEADERS = /^(traceparent|x-raft-gateway): (.*)$/gim
+const HEADERS = /^(traceparent|x-raft-trace): (.*)$/gim
 const WRITES: ReadonlySet<string | undefined> = new Set(['POST', 'PUT', 'PATCH', 'DELETE'])
 /** More batches than a leader writes while one waits for its majority, as a rule. */
 const DISK_WRITES_KEPT = 512
@@ -100,7 +100,7 @@ export class Tracer {
   ): Promise<Answer> {
     const { method = '' } = request
     if (!WRITES.has(method)) return handle()
-    const { traceparent = '', 'x-raft-gateway': via } =
+    const { traceparent = '', 'x-raft-trace': via } =
       this.#fastHeaders.get(request) ?? request.headers
     const [, traceId, spanId] = TRACEPARENT.exec(String(traceparent)) ?? []
     if (traceId === undefined || spanId === undefined || !this.#admit()) return handle()
