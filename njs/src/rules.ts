@@ -7,11 +7,15 @@
  */
 import allowed from './rules/handlers/allowed.ts'
 import deny from './rules/handlers/deny.ts'
+import generation from './rules/handlers/generation.ts'
+import header from './rules/handlers/header.ts'
 import limit from './rules/handlers/limit.ts'
 import maintenance from './rules/handlers/maintenance.ts'
+import noteTags from './rules/handlers/note-tags.ts'
 import poolChoose from './rules/handlers/pool-choose.ts'
 import poolRetry from './rules/handlers/pool-retry.ts'
 import poolTarget from './rules/handlers/pool-target.ts'
+import redirect from './rules/handlers/redirect.ts'
 import { row, type Step } from './rules/memory.ts'
 
 /** Runs a step if its kind has rules. Returns true if it has decided the answer. */
@@ -43,9 +47,11 @@ function all(r: NginxHTTPRequest): string {
   const kinds = row('#')
   if (kinds === undefined) unknown(r)
   else if (kinds !== ',') {
-    run(r, kinds, 'deny', deny) ||
+    run(r, kinds, 'header', header) ||
+      run(r, kinds, 'deny', deny) ||
       run(r, kinds, 'maintenance', maintenance) ||
-      run(r, kinds, 'limit', limit)
+      run(r, kinds, 'limit', limit) ||
+      run(r, kinds, 'redirect', redirect)
   }
   return ''
 }
@@ -60,6 +66,10 @@ function only(r: NginxHTTPRequest, kind: string, step: Step): string {
 export default {
   all,
   allowed,
+  generation,
+  noteTags,
+  header: (r: NginxHTTPRequest) => only(r, 'header', header),
+  redirect: (r: NginxHTTPRequest) => only(r, 'redirect', redirect),
   poolChoose,
   poolTarget,
   poolRetry,

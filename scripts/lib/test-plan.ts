@@ -31,7 +31,7 @@ export const GROUPS: ReadonlyMap<Group, number> = new Map([
 ])
 
 const MINUTE_MS = 60_000
-const GATEWAY = 'njs/test/gateway/'
+const GATEWAY = 'njs/test/'
 /**
  * Simulations use all cores, benchmarks measure, and fault runs must not see faults caused by load, nor must databases
  * lose their leases. HashiCorp's tests take ports of their own choice.

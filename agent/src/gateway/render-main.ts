@@ -36,6 +36,9 @@ const MAIN_FILE = 'nginx.conf'
 const DEFAULT_EDGE_SIZE = '64m'
 const DNS_TIMEOUT_MS = 1_000
 
+export const LEFT_OUT =
+  "Left out, because this nginx has no njs 0.8 or later: reads from nginx's memory, and all rules (limits, address lists, pools, canaries, redirects, headers, cache purge, maintenance)."
+
 /** Returns the exit code. */
 export async function main(args: readonly string[]): Promise<number> {
   const line = parseCommandLine(args)
@@ -52,6 +55,13 @@ export async function main(args: readonly string[]): Promise<number> {
   }
   const result = await install(line, { binary, files: rendering.files, edge: input.options.edge })
   process.stderr.write(result.text)
+  if (input.options.edge === null && !hasSharedDict(binary, input.options.jsModule)) {
+    process.stderr.write(`${LEFT_OUT}\n`)
+  } else if (input.options.edge === null && result.text.includes('raft-nginx/rules')) {
+    process.stderr.write(
+      'The snippets for rules are rendered only with --edge-reads auto, or a size.\n',
+    )
+  }
   return result.ok ? 0 : 1
 }
 

@@ -36,6 +36,8 @@ export interface ClusterOptions {
   readonly edge?: (at: number) => Readonly<Record<string, unknown>>
   /** public URLs of the gateways; default: none */
   readonly gateways?: readonly string[]
+  /** the agents keep their data, so they can be restarted */
+  readonly onDisk?: boolean
   /** workers of each nginx; default: 2 */
   readonly workers?: readonly number[]
   /** added to the renderer's command line */
@@ -74,7 +76,8 @@ export async function startAgentCluster(t: TestScope, options: ClusterOptions = 
     const own = {
       nodes: members,
       node_id: `node${at}`,
-      in_memory: true,
+      in_memory: options.onDisk !== true,
+      raft_dir: path.join(folder, `data${at}`),
       server: { socket: path.join(folder, `agent${at}.sock`) },
       edge: { socket: path.join(prefix, 'run/edge.sock'), ...edge(at) },
     }

@@ -1,15 +1,23 @@
+/**
+ * Tests agent/docs/rules.md with real agents and real nginxes. Prints TAP. With `--long` the imports have 100,000 rules.
+ * Needs an nginx with `js_shared_dict_zone`.
+ */
 import { withEdgeNginx } from '../gateway/edge-nginx.ts'
 
 await withEdgeNginx('rules', async t => {
-  const { startFleet } = await import('./fleet.ts')
-  t.test('a rule reaches every gateway', async t => {
-    const site = (port: number) =>
-      `server { listen 127.0.0.1:${port}; include snippets/raft-nginx/rules.conf; return 200; }`
-    const fleet = await startFleet(t, { site })
-    await fleet.change({ kind: 'deny', id: '127.0.8.0/23', rule: {} })
-    await fleet.untilAll('/', { from: '127.0.9.1' }, ({ status }) => status === 403)
-    t.equal((await fleet.get(0, '/')).status, 200)
-    t.match(await fleet.cli('maintenance', 'on', '*'), { code: 0 })
-    await fleet.untilAll('/', {}, ({ status }) => status === 503)
+  const { startSites } = await import('./sites.ts')
+  const cases = [...(await import('./kinds.ts')).CASES, ...(await import('./frame.ts')).CASES]
+  t.test('rules on three gateways', async t => {
+    const sites = await startSites(t)
+    for (const [name, run] of cases) {
+      await sites.clear()
+      await t.test(name, t => run(t, sites))
+    }
+    for (const { nginx } of sites.nodes) {
+      t.strictSame(
+        nginx.loggedErrors().filter(line => !line.includes('.sock')),
+        [],
+      )
+    }
   })
 })

@@ -26,6 +26,8 @@ export interface Page {
 export interface FleetOptions {
   /** configuration at http level for the gateway `at` */
   readonly site: (port: number, at: number) => string
+  /** the agents keep their data, so they can be restarted */
+  readonly onDisk?: boolean
   /** added to the renderer's command line */
   readonly args?: readonly string[]
 }
@@ -34,11 +36,11 @@ export interface FleetOptions {
 const WORKERS = [1, 4, 2]
 
 /** Resolves when every nginx knows that there are no rules. */
-export async function startFleet(t: TestScope, { site, args = [] }: FleetOptions) {
+export async function startFleet(t: TestScope, { site, args = [], onDisk = false }: FleetOptions) {
   const ports = [await freePort(), await freePort(), await freePort()]
   const engine = ENGINE.includes('qjs') ? 'js_engine qjs;\n' : ''
   const sites = (at: number) => new Map([['site.conf', engine + site(ports[at] ?? 0, at)]])
-  const { nodes } = await startAgentCluster(t, { sites, args, workers: WORKERS })
+  const { nodes } = await startAgentCluster(t, { sites, args, workers: WORKERS, onDisk })
   const agents = nodes.map(({ httpPort }) => `http://127.0.0.1:${httpPort}`)
   const get = (at: number, path: string, visit: Visit = {}) =>
     fetchPage(ports[at] ?? 0, path, visit)

@@ -43,9 +43,14 @@ export function withCommonOptions(command: Command): Command {
     .option('--dry-run', 'store the rule and count its hits, but change no answer')
 }
 
+/** Like `parseDuration`, but also reads days: `7d`, `1d12h`. */
+export function parseDays(text: string): number | null {
+  return parseDuration(text.replace(/^(\d+)d/, (_, days: string) => `${24 * Number(days)}h`))
+}
+
 /** Returns milliseconds. */
 export function parseLifetime(text: string): number {
-  const ms = parseDuration(text.replace(/^(\d+)d/, (_, days: string) => `${24 * Number(days)}h`))
+  const ms = parseDays(text)
   if (ms !== null && ms >= 1000 && ms <= 3650 * DAY_MS) return ms
   throw new InvalidArgumentError('It must be a duration from 1s to 3650d, such as 30m, 2h or 7d.')
 }
@@ -177,6 +182,15 @@ export async function removeRules(
   )
 }
 
+export function addListCommand(parent: Command, kind: string, withContext: WithContext): void {
+  const list = parent
+    .command('list')
+    .description('list the rules with their hits')
+    .argument('[text]', 'only rules that contain this text')
+    .action(withContext((context, search?: string) => printRules(context, { kind, search })))
+  withExamples(list, `raft-nginx ${parent.name()} list`)
+}
+
 /** Adds `list` and `remove` to the command of a kind. @param example an id, for the help */
 export function addListAndRemove(
   parent: Command,
@@ -184,12 +198,7 @@ export function addListAndRemove(
   withContext: WithContext,
   example = 'NAME',
 ): void {
-  const list = parent
-    .command('list')
-    .description('list the rules with their hits')
-    .argument('[text]', 'only rules that contain this text')
-    .action(withContext((context, search?: string) => printRules(context, { kind, search })))
-  withExamples(list, `raft-nginx ${parent.name()} list`)
+  addListCommand(parent, kind, withContext)
   const remove = parent
     .command('remove')
     .description('remove rules')

@@ -20,6 +20,14 @@ export const ruleChange = z.strictObject({
 })
 export const ruleChanges = z.strictObject({ changes: z.array(ruleChange).max(CHANGES_MAX) })
 
+/** A rule may end while a long import is under way. An earlier end is a mistake, or shows a wrong clock. */
+const JUST_ENDED_MS = 300_000
+
+/** Serials follow the time, so that a cluster that was restored from a backup uses no generation of a cache again. */
+export function serialAt(unixMs: number): number {
+  return unixMs * CHANGES_MAX
+}
+
 export class ChangePlan implements RuleView {
   /** by `kind/id`; null deletes */
   readonly writes = new Map<string, CommonFields | null>()
@@ -35,8 +43,7 @@ export class ChangePlan implements RuleView {
   constructor(rules: RuleSet, serial: number, nowMs: number) {
     this.#rules = rules
     this.#nowMs = nowMs
-    // Based on the time, so that a cluster that was restored from a backup uses no generation of a cache again.
-    this.serial = Math.max(serial, nowMs * CHANGES_MAX)
+    this.serial = Math.max(serial, serialAt(nowMs))
   }
 
   /** @throws BadRule */
@@ -86,7 +93,7 @@ export class ChangePlan implements RuleView {
     const merged = () =>
       Object.entries({ ...old, ...change.rule }).filter(field => field[1] !== null)
     const rule = parseRule(kind, id, merge ? Object.fromEntries(merged()) : change.rule)
-    if (rule.expires !== undefined && Date.parse(rule.expires) <= this.#nowMs) {
+    if (rule.expires !== undefined && Date.parse(rule.expires) < this.#nowMs - JUST_ENDED_MS) {
       const now = new Date(this.#nowMs).toISOString()
       throw badRule(kind, id, `it expires at ${rule.expires}, but the leader's clock shows ${now}`)
     }

@@ -84,7 +84,10 @@ export const COMMON_FIELDS = {
 }
 
 /** For kinds that are imported: the list from which a rule came. Its next import removes the rules that it no longer has. */
-export const SOURCE = RULE_NAME.optional().describe('name of the imported list that has the rule')
+export const SOURCE = LINE.min(1)
+  .max(200)
+  .optional()
+  .describe('name of the imported list that has the rule')
 
 /** A text in the spelling that `parse` returns. An error of `parse` says why the text is refused. */
 export function parsedBy(parse: (text: string) => string): z.ZodType<string> {

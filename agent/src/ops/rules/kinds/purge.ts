@@ -1,0 +1,63 @@
+/**
+ * Cache purges. A purge deletes no file: it gives its URLs a new generation, which is part of nginx's cache key
+ * (njs/src/rules/handlers/generation.ts). Besides the rows of patterns:
+ *
+ *     purge tag:products    the generation of a tag
+ *     purge                 the head of the patterns, then the newest generation of any tag
+ */
+import { z } from 'zod'
+import { COMMON_FIELDS, type Compiler, parsedBy, type RowChanges, type RuleKind } from '../kind.ts'
+import { parsePattern } from '../pattern.ts'
+import { PatternCompiler } from '../pattern-compiler.ts'
+
+const TAG = 'tag:'
+
+const schema = z.strictObject({
+  ...COMMON_FIELDS,
+  generation: z.int().min(0).default(0).describe('chosen by the leader at each write'),
+})
+type Purge = z.output<typeof schema>
+
+function parseScope(text: string): string {
+  if (!text.startsWith(TAG)) return parsePattern(/[/~]/.test(text) ? text : `http://${text}/*`).id
+  if (/^tag:[!-+\--~]{1,200}$/.test(text)) return text.toLowerCase()
+  throw new Error('a tag has 1 to 200 ASCII characters, without spaces and commas')
+}
+
+class PurgeCompiler implements Compiler<Purge> {
+  readonly #patterns = new PatternCompiler('purge', ({ generation }: Purge) => generation)
+  readonly #tags = new Map<string, number>()
+  readonly #changedTags = new Map<string, string | null>()
+
+  update(id: string, rule: Purge | null): void {
+    if (!id.startsWith(TAG)) {
+      this.#patterns.update(id, rule)
+      return
+    }
+    if (rule === null) this.#tags.delete(id)
+    else this.#tags.set(id, rule.generation)
+    this.#changedTags.set(`purge ${id}`, rule && String(rule.generation))
+  }
+
+  *compile(): RowChanges {
+    yield* this.#changedTags
+    this.#changedTags.clear()
+    const newest = [...this.#tags.values()].reduce((a, b) => Math.max(a, b), 0)
+    for (const [name, text] of this.#patterns.compile()) {
+      yield [name, name === 'purge' && this.#tags.size > 0 ? `${text ?? '000000'}${newest}` : text]
+    }
+  }
+}
+
+export const PURGE: RuleKind<Purge> = {
+  name: 'purge',
+  id: parsedBy(parseScope).describe('a host name, a pattern as for redirects, or tag:NAME'),
+  schema,
+  summary: ({ generation }) => (generation === 0 ? 'not purged' : `generation ${generation}`),
+  // A dry run keeps the generation: an older one would bring purged pages back.
+  complete: (rule, { old, serial }) => ({
+    ...rule,
+    generation: rule.dryRun ? (old?.generation ?? 0) : serial,
+  }),
+  compiler: () => new PurgeCompiler(),
+}

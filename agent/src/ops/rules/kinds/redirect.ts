@@ -1,0 +1,60 @@
+/** Redirects. njs/src/rules/handlers/redirect-to.ts builds the `Location`. */
+import { z } from 'zod'
+import { parsedBy, type RuleKind } from '../kind.ts'
+import { captureFault, escapeUrl, PATTERN, type Pattern, parsePattern } from '../pattern.ts'
+import { ORDERED_FIELDS, PatternCompiler, withOrder } from '../pattern-compiler.ts'
+
+/** Scheme and host, if any, and the rest. nginx gets them apart, so that no capture can change the host. */
+function splitTarget(target: string): [origin: string, rest: string] {
+  const [origin = ''] = /^https?:\/\/[^/?#$\\]*/i.exec(target) ?? []
+  return [origin, target.slice(origin.length)]
+}
+
+function parseTarget(target: string): string {
+  const [origin, rest] = splitTarget(target)
+  const [variable] = /\$[a-z_{]\w*/i.exec(rest) ?? []
+  if (variable !== undefined) {
+    throw new Error(`${variable} is not supported; use $0 to $9, or %24 for a dollar sign`)
+  }
+  if (origin === '') {
+    if (/^(?:\/(?!\/)|\$\d)/.test(rest)) return escapeUrl(rest)
+    throw new Error('must begin with one / or with https://')
+  }
+  if (/[/.:-]$/.test(origin) || origin.includes('@') || !URL.canParse(origin)) {
+    throw new Error('must have a valid host name, without captures')
+  }
+  return new URL(origin).origin + escapeUrl(rest)
+}
+
+const schema = z.strictObject({
+  to: parsedBy(parseTarget).describe('a path or URL; $1 to $9 are captures, $0 is the whole path'),
+  status: z.literal([301, 302, 303, 307, 308], 'must be 301, 302, 303, 307 or 308').default(301),
+  dropQuery: z.boolean().optional().describe("do not pass the request's query on"),
+  ...ORDERED_FIELDS,
+})
+type Redirect = z.output<typeof schema>
+
+/** `/docs/*` to `/docs/v2/$1` would make the path longer for ever. */
+function loopFault({ type, text }: Pattern, { to, dropQuery }: Redirect): string | null {
+  const grows = type === 'prefix' && to.startsWith(text) && /\$\d/.test(to)
+  const stays = type === 'exact' && !dropQuery && (to === text || to.startsWith(`${text}?`))
+  return grows || stays ? `the target ${to} matches the rule again` : null
+}
+
+export const REDIRECT: RuleKind<Redirect> = {
+  name: 'redirect',
+  id: PATTERN,
+  schema,
+  summary: ({ status, to }) => `${status} to ${to}`,
+  complete: withOrder,
+  fault(rule, id) {
+    const pattern = parsePattern(id)
+    return captureFault(pattern, rule.to) ?? loopFault(pattern, rule)
+  },
+  compiler: () =>
+    new PatternCompiler('redirect', ({ status, to, dropQuery }: Redirect) => [
+      status,
+      ...splitTarget(to),
+      dropQuery ? 1 : 0,
+    ]),
+}

@@ -1,0 +1,35 @@
+import { tagGeneration } from '../cache-tags.ts'
+import { countHit } from '../hits.ts'
+import { row } from '../memory.ts'
+import { matchesOf } from '../patterns.ts'
+
+/** `$raft_cache_generation`: that of the newest purge of this URL, a dot, and that of its tags. */
+export default function generation(r: NginxHTTPRequest): string {
+  // Any page may have been purged, so this key finds none.
+  if (row('#') === undefined) return r.variables.request_id as string
+  const head = row('purge')
+  if (head === undefined) return '0.0'
+  let newest = 0
+  matchesOf<number>(r, 'purge', head, requestedPath(r))?.forEach(match => {
+    countHit('purge', match.id)
+    if (match.action > newest) newest = match.action
+  })
+  return `${newest}.${head.length > 6 ? tagGeneration(r, head.slice(6)) : 0}`
+}
+
+/** The path that the client asked for, normalised. `$uri` may have been rewritten by now, to /index.php for example. */
+function requestedPath(r: NginxHTTPRequest): string {
+  const target = r.variables.request_uri as string
+  const end = target.indexOf('?')
+  const path = end < 0 ? target : target.slice(0, end)
+  if (path.indexOf('%') < 0 && path.indexOf('/.') < 0 && path.indexOf('//') < 0) return path
+  const decode = (escapes: string) => Buffer.from(escapes.replace(/%/g, ''), 'hex').toString()
+  const segments = path.replace(/(?:%[\da-f]{2})+/gi, decode).split('/')
+  const kept: string[] = []
+  segments.forEach((segment, at) => {
+    if (segment === '..') kept.pop()
+    if (!/^\.{0,2}$/.test(segment)) kept.push(segment)
+    else if (at === segments.length - 1) kept.push('')
+  })
+  return `/${kept.join('/')}`
+}

@@ -1,0 +1,78 @@
+import { encodePath, type Match, queryOf } from '../match.ts'
+
+type Entry<Action> = readonly [
+  order: number,
+  id: string,
+  offset: number,
+  flags: number,
+  action: Action,
+]
+
+interface Search {
+  /** lists of entries in JSON, each after a comma */
+  readonly rows: string
+  readonly path: string
+  readonly encoded: string
+}
+
+const PREFIX = 1
+const EXPRESSION = 2
+const IGNORE_CASE = 4
+const QUERY = 8
+const ENCODED = 16
+const DRY_RUN = 32
+
+/** The entries that match, in their order; null if there are none. */
+export default function tryEntries<Action>(
+  r: NginxHTTPRequest,
+  search: Search,
+): Match<Action>[] | null {
+  const matches: Match<Action>[] = []
+  const tryEntry = (entry: Entry<Action>) => {
+    const flags = entry[3]
+    try {
+      const captures = capturesOf(r, search, entry[1].slice(entry[2]), flags)
+      if (captures === null) return
+      const isDry = (flags & DRY_RUN) > 0
+      const hasQuery = (flags & QUERY) > 0
+      matches[matches.length] = {
+        order: entry[0],
+        id: entry[1],
+        isDry,
+        hasQuery,
+        captures,
+        action: entry[4],
+      }
+    } catch (error) {
+      r.error(`raft-nginx: the rule ${entry[1]} was skipped: ${error}`)
+    }
+  }
+  const rows = JSON.parse(`[${search.rows.slice(1)}]`) as Entry<Action>[][]
+  for (let at = 0; at < rows.length; at++) rows[at]?.forEach(tryEntry)
+  if (matches.length > 1) matches.sort((a, b) => a.order - b.order || (a.id < b.id ? -1 : 1))
+  return matches.length === 0 ? null : matches
+}
+
+function capturesOf(
+  r: NginxHTTPRequest,
+  search: Search,
+  text: string,
+  flags: number,
+): string[] | null {
+  let subject = flags & ENCODED ? search.encoded : search.path
+  if (flags & QUERY && r.variables.args) subject += `?${queryOf(r)}`
+  if (flags & EXPRESSION) {
+    const groups = groupsOf(subject, text, flags)
+    return groups && [search.encoded].concat(groups)
+  }
+  const given = flags & PREFIX ? `${subject.slice(0, text.length - 1)}*` : subject
+  const isEqual =
+    given === text || (flags & IGNORE_CASE && given.toLowerCase() === text.toLowerCase())
+  return isEqual ? [search.encoded, subject.slice(text.length - 1)] : null
+}
+
+function groupsOf(subject: string, source: string, flags: number): string[] | null {
+  const found = new RegExp(source, flags & IGNORE_CASE ? 'i' : '').exec(subject)
+  if (found === null) return null
+  return found.slice(1).map(group => (flags & ENCODED ? group : encodePath(group ?? '')) ?? '')
+}
