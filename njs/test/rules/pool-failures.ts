@@ -27,6 +27,7 @@ export async function refusingServer(t: Test, fleet: PoolFleet): Promise<void> {
       t.equal(await (await post('/', body)).text(), 'a')
       t.ok(a.seen.at(-1) === `POST 127.0.0.1 / ${body}`, 'the body arrives whole')
     }
+    t.equal(await (await post('/limited', 'x')).text(), 'a', 'with limit_except')
     const body = 'x'.repeat(30_000)
     const { status } = await post('/streamed', body)
     t.ok(
@@ -57,7 +58,7 @@ export async function droppingServer(t: Test, fleet: PoolFleet): Promise<void> {
 export async function restarts(t: Test, fleet: PoolFleet): Promise<void> {
   await fleet.untilTunnelled(0)
   await fleet.stopRelay(0, 'SIGKILL')
-  t.equal(await fleet.answers(0, 4, '/', { method: 'POST' }), 'aabb', 'without the relay')
+  t.match(await fleet.answers(0, 4, '/', { method: 'POST' }), /^[ab]{4}$/, 'without the relay')
   fleet.startRelay(0)
   await fleet.untilTunnelled(0)
   const { nginx, prefix, port } = fleet.nodes[1] as AgentNode

@@ -81,6 +81,8 @@ function sites(port: number, fallback: Backend): string {
       location /streamed { ${pool('shop')} proxy_request_buffering off; }
       location /guarded { auth_request /guard; ${pool('shop')} }
       location = /guard { internal; ${pool('guard')} }
+      set $raft_pool shop;
+      location /limited { limit_except GET { allow all; } include snippets/raft-nginx/pool.conf; }
       location /files { try_files /none @app; }
       location @app { ${pool('shop')} }
       location /moving { set $raft_pool_fallback old; ${pool('moving')} }

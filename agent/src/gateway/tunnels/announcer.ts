@@ -1,7 +1,7 @@
 /** The agent's part of `tunnel-server.ts`: asks the relay for slots and passes them to nginx. Idle while there is no pool. */
 
 import type { Logger } from '../../lib/logger.ts'
-import { resolvedServers } from '../../ops/pools/servers.ts'
+import { resolvedServers, servingServers } from '../../ops/pools/servers.ts'
 import { HEALTH } from '../../ops/rules/kinds/health.ts'
 import { POOL } from '../../ops/rules/kinds/pool.ts'
 import type { RuleBook } from '../../ops/rules/rule-book.ts'
@@ -27,8 +27,11 @@ export function startAnnouncingTunnels(options: AnnouncerOptions): Cancel {
   const relay = new CacheClient(tunnelControlPath(options.agentSocket), ANSWER_MS)
   const nginx = new CacheClient(options.edgeSocket, ANSWER_MS)
   let [isBusy, isStopped, hadPools, lastProblem] = [false, false, false, '']
+  /** The rules may have changed during the running announcement. */
+  let isOutdated = false
   const announce = async (): Promise<void> => {
     const hasPools = book.all(POOL).size > 0
+    isOutdated = isBusy
     if (isBusy || !(hasPools || hadPools)) return
     isBusy = true
     hadPools = hasPools
@@ -41,10 +44,13 @@ export function startAnnouncingTunnels(options: AnnouncerOptions): Cancel {
     lastProblem = problem
     await nginx.post(JSON.stringify({ names, slots }), '/tunnels')
     isBusy = false
+    if (isOutdated && !isStopped) void announce()
   }
   const stops = [
     clock.every(REPEAT_MS, () => void announce()),
-    book.onChange(() => void announce()),
+    book.onChange(kinds => {
+      if (kinds.has(POOL.name) || kinds.has(HEALTH.name)) void announce()
+    }),
   ]
   return () => {
     isStopped = true
@@ -59,7 +65,11 @@ function namesIn(book: RuleBook): { names: string[]; tunnelled: string[] } {
   const [names, tunnelled] = [new Set<string>(), new Set<string>()]
   for (const [name, pool] of book.all(POOL)) {
     names.add(name)
-    for (const { address } of resolvedServers(pool, book.all(HEALTH).get(name)?.names)) {
+    const health = book.all(HEALTH).get(name)
+    for (const { address } of [
+      ...servingServers(pool, health),
+      ...resolvedServers(pool, health?.names),
+    ]) {
       names.add(address)
       if (pool.relay !== false) tunnelled.add(address)
     }

@@ -9,8 +9,8 @@ interface Failure {
   readonly status: '502' | '504'
   /** whether the server may have seen the request */
   readonly wasSent: boolean
-  /** The relay did not take the connection, which says nothing about the server. */
-  readonly isRelayAway: boolean
+  /** The relay did not take the connection, or a TLS handshake through it failed. The server may be well. */
+  readonly isTunnelAtFault: boolean
 }
 
 /** Decides what follows a failed attempt. @returns `retry`, or the status of the answer */
@@ -20,11 +20,14 @@ export default function (r: NginxHTTPRequest): string {
   const failure = failureOf(r)
   const failed = failedAttempt(r)
   if (failed === null) return failure.status
-  if (failure.isRelayAway) poolState().delete(`tunnel ${failed.server}`)
+  if (failure.isTunnelAtFault) poolState().delete(`tunnel ${failed.server}`)
   else if (!failure.wasSent || failure.status === '504') {
     poolState().set(`failed ${failed.server}`, Date.now())
   }
-  const isSafe = !failure.wasSent || /^(?:GET|HEAD|OPTIONS)$/.test(r.method)
+  // After an error_page of the site, a retry would pass through the location that had the request before.
+  const isFirstLocation =
+    (variables.upstream_addr || '').split(' : ').length === failed.tried.split(',').length
+  const isSafe = (!failure.wasSent && isFirstLocation) || /^(?:GET|HEAD|OPTIONS)$/.test(r.method)
   const next = isSafe && hasWholeBody(r) ? nextAttempt(failed, failure) : null
   if (next === null) return failure.status
   variables.raft_pool_next = JSON.stringify(next)
@@ -53,7 +56,7 @@ function failureOf(r: NginxHTTPRequest): Failure {
   return {
     status: (unreachable || last('upstream_status')) === '504' ? '504' : '502',
     wasSent: !isUnsent && !unreachable,
-    isRelayAway: isTunnel && isUnsent && !unreachable,
+    isTunnelAtFault: isTunnel && isUnsent && !unreachable,
   }
 }
 
@@ -90,13 +93,16 @@ function nextAttempt(failed: Attempt, failure: Failure): Attempt | null {
   const tried = `${failed.tried}${failed.server}`.split(',')
   if (tried.length >= ATTEMPTS_MAX) return null
   const again = { ...failed, tried: `${tried.join(',')},` }
-  if (failure.isRelayAway) return again
-  // The last attempt of a canary's request goes to the stable pool.
-  const isLast = tried.length === ATTEMPTS_MAX - 1
-  const others = (isLast ? [failed.home, failed.pool] : [failed.pool, failed.home]).map(name => {
+  const otherIn = (name: string): Attempt => {
     const pool = poolRow(name)
     return { ...again, pool: name, server: pool === null ? '' : otherServer(name, pool, tried) }
-  })
+  }
+  // The attempt counts, but the server may be tried again.
+  if (failure.isTunnelAtFault)
+    return { ...again, tried: ',', server: otherIn(failed.pool).server || failed.server }
+  // The last attempt of a canary's request goes to the stable pool.
+  const isLast = tried.length === ATTEMPTS_MAX - 1
+  const others = (isLast ? [failed.home, failed.pool] : [failed.pool, failed.home]).map(otherIn)
   const other = others.find(attempt => attempt.server !== '')
   // The pool's only server may just have closed a kept connection.
   const mayBeClosed = failure.wasSent && failure.status === '502' && tried.length === 1

@@ -1,11 +1,17 @@
 import { type Attempt, type PoolRequest, poolState } from '../pool.ts'
 import { pathOf } from '../request.ts'
+import choose from './pool-choose.ts'
 
 /** What follows `http://` in `proxy_pass`. */
 export default function (r: PoolRequest): string {
+  // `limit_except` and `break` skip the choice in the rewrite phase.
+  const isLate = r.raftAttempt === undefined
+  if (isLate) choose(r)
   const attempt = r.raftAttempt
   if (attempt === undefined) {
-    r.error('raft-nginx: no server was chosen; include pool.conf before "break" or "rewrite"')
+    r.error(
+      'raft-nginx: no server of a pool; with "limit_except" or "break", set $raft_pool in the server',
+    )
     return ''
   }
   const variables = r.variables
@@ -13,6 +19,8 @@ export default function (r: PoolRequest): string {
   variables.raft_pool_server = attempt.server
   // Cheaper than JSON. nginx allows no NUL in a URI.
   variables.raft_pool_attempt = `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}`
+  // No retry: the rewritten URI may belong to another location.
+  if (isLate && r.internal && attempt.tried === '') variables.raft_pool_attempt = ''
   return attempt.tried === '' ? upstreamOf(r, attempt) : upstreamOf(r, attempt) + rawTarget(r)
 }
 
