@@ -8,6 +8,7 @@ import { lineBreaks, withFigures } from './benchmark/report/docs.ts'
 import { setupText } from './benchmark/report/tables.ts'
 import { measureCost } from './benchmark/rules/cost.ts'
 import { measureLimitError } from './benchmark/rules/limit-error.ts'
+import { measurePoolWays } from './benchmark/rules/pool-ways.ts'
 import { parseLine, positive, runProgram, UsageError, whole } from './lib/command-line.ts'
 import { clusterDirectory, defaultDirectory, ROOT } from './lib/layout.ts'
 
@@ -16,12 +17,12 @@ a rate limit. Each part takes a little over a minute.
 
 usage: scripts/bench rules [options]
 
-  --only PART        cost or error
+  --only PART        cost or error; or pools, which compares the ways to the servers of a pool
   --entries N        cost: addresses on the list, and redirects (default 100000)
   --seconds N        cost: measured time per row (default 0.5)
   --repetitions N    cost: how often each row is measured (default 5)
   --gateways LIST    error: sizes of the fleets (default 3,10)
-  --write-docs       write the tables into agent/docs/rate-limits.md
+  --write-docs       write the tables into agent/docs/rate-limits.md and pools.md
   --base-port N      first of 100 loopback ports for each gateway (default 21000)
 
 Environment:
@@ -52,8 +53,8 @@ async function main(): Promise<number> {
     return 0
   }
   const { only } = values
-  if (only !== undefined && only !== 'cost' && only !== 'error') {
-    throw new UsageError(`--only takes cost or error, not "${only}"`)
+  if (only !== undefined && !['cost', 'error', 'pools'].includes(only)) {
+    throw new UsageError(`--only takes cost, error or pools, not "${only}"`)
   }
   const extent = {
     entries: whole(values.entries, 100_000, { name: '--entries', min: 1, max: 100_000 }),
@@ -82,12 +83,16 @@ async function main(): Promise<number> {
     machine: describeMachine(directory),
     versions: describeVersions(nginx.program),
   })
-  const publish = (part: string, figures: string): void => {
+  const publish = (part: string, figures: string, page = PAGE): void => {
     const report = `${figures}\n\n${lineBreaks(setup)}\n`
     console.log(report)
     const marker = `<!-- figures: scripts/bench rules --only ${part} --write-docs -->`
     if (values['write-docs'])
-      writeFileSync(PAGE, withFigures(PAGE, readFileSync(PAGE, 'utf8'), report, marker))
+      writeFileSync(page, withFigures(page, readFileSync(page, 'utf8'), report, marker))
+  }
+  if (only === 'pools') {
+    publish('pools', await measurePoolWays(setting, extent), join(ROOT, 'agent/docs/pools.md'))
+    return 0
   }
   if (only !== 'error') publish('cost', await measureCost(setting, extent))
   if (only !== 'cost') publish('error', await measureLimitError(setting, sizes))

@@ -16,20 +16,20 @@ import { median } from '../statistics.ts'
 import { CASES, limitBy, rulesOf, siteOf } from './cost-cases.ts'
 import { type Setting, withFleet, writeRules } from './fleet.ts'
 
-interface Extent {
+export interface Extent {
   readonly entries: number
   readonly seconds: number
   readonly repetitions: number
 }
 
-interface Sample {
+export interface Sample {
   readonly perSecond: number
   readonly nginxUs: number
   readonly helpersUs: number
 }
 
 const CONCURRENCY = 32
-const PAGE = 'x'.repeat(1000)
+export const PAGE = 'x'.repeat(1000)
 /** Ample time for a changed limit to reach nginx. */
 const SETTLE_MS = 200
 
@@ -58,7 +58,7 @@ export function measureCost(setting: Setting, extent: Extent): Promise<string> {
   )
 }
 
-function portOf({ gatewayPort }: NodePlace, caseAt: number): number {
+export function portOf({ gatewayPort }: NodePlace, caseAt: number): number {
   return gatewayPort + 1 + caseAt
 }
 
@@ -105,7 +105,7 @@ async function measureAll(
   return samples.map(ofCase => ofCase.slice(1))
 }
 
-async function measure(
+export async function measure(
   load: LoadProcess,
   node: NodePlace,
   caseAt: number,

@@ -1,5 +1,5 @@
 /** `raft-nginx pool list` and `pool upstreams` */
-import { POOL_KEEPALIVE } from '../../gateway/tunnels/slots.ts'
+import { declaredUpstreams } from '../../gateway/tunnels/slots.ts'
 import type { Pool, PoolServer } from '../../ops/pools/schema.ts'
 import { resolvedServers, servingServers } from '../../ops/pools/servers.ts'
 import type { Health } from '../../ops/rules/kinds/health.ts'
@@ -70,15 +70,6 @@ export async function printUpstreams(context: Context): Promise<void> {
   const reports = await readPools(context)
   const servers = reports.flatMap(({ pool, health }) => resolvedServers(pool, health?.names))
   const addresses = [...new Set(servers.map(server => server.address))].sort()
-  const text = [
-    '# From "raft-nginx pool upstreams", for the http level. Pools may change without this file.',
-    ...addresses.map(
-      (address, at) => `upstream raft_server_${at} { server ${address}; ${POOL_KEEPALIVE} }`,
-    ),
-    'map $raft_pool_server $raft_pool_upstream {',
-    '    volatile;',
-    ...addresses.map((address, at) => `    ${address} raft_server_${at};`),
-    '}',
-  ].join('\n')
+  const text = declaredUpstreams(addresses)
   printResult(context, { text }, text)
 }

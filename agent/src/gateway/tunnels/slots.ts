@@ -4,7 +4,7 @@
 export const TUNNEL_SLOTS = 128
 
 /** Settings of each upstream that stands for one server of a pool. */
-export const POOL_KEEPALIVE = 'keepalive 64; keepalive_requests 100000;'
+const POOL_KEEPALIVE = 'keepalive 64; keepalive_requests 100000;'
 
 /** @param socket the agent's socket */
 export function tunnelPath(socket: string, slot: number): string {
@@ -21,4 +21,18 @@ export function tunnelUpstreams(socket: string): string {
   const block = (slot: number): string =>
     `upstream raft_tunnel_${slot} { server unix:${tunnelPath(socket, slot)}; ${POOL_KEEPALIVE} }`
   return Array.from({ length: TUNNEL_SLOTS }, (_, slot) => block(slot)).join('\n')
+}
+
+/** Configuration by which nginx keeps its connections to these servers without a tunnel. */
+export function declaredUpstreams(addresses: readonly string[]): string {
+  return [
+    '# From "raft-nginx pool upstreams", for the http level. Pools may change without this file.',
+    ...addresses.map(
+      (address, at) => `upstream raft_server_${at} { server ${address}; ${POOL_KEEPALIVE} }`,
+    ),
+    'map $raft_pool_server $raft_pool_upstream {',
+    '    volatile;',
+    ...addresses.map((address, at) => `    ${address} raft_server_${at};`),
+    '}',
+  ].join('\n')
 }
