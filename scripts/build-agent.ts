@@ -7,6 +7,7 @@ import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync
 import { dirname, join } from 'node:path'
 import { build, type Plugin } from 'esbuild'
 import { ENTRY_POINTS, PACKAGE_ROOT } from '../agent/src/os/package-files.ts'
+import { buildUi } from './build-ui.ts'
 import { DRIVERS, licencesOf, packagesOfFiles } from './packaging/libraries.ts'
 
 const DIST = join(PACKAGE_ROOT, 'agent/dist')
@@ -58,18 +59,20 @@ const client = await build({
   target: 'es2022',
   write: false,
 })
-outputFiles.push(...client.outputFiles)
+const ui = await buildUi()
+outputFiles.push(...client.outputFiles, ...ui.outputFiles)
+const inputs = [...Object.keys(metafile.inputs), ...ui.inputs]
 
-for (const { path, text } of outputFiles) replaceFile(path, text)
-replaceFile(join(DIST, 'LICENSES.txt'), licencesOf(packagesOfFiles(Object.keys(metafile.inputs))))
+for (const { path, contents } of outputFiles) replaceFile(path, Buffer.from(contents))
+replaceFile(join(DIST, 'LICENSES.txt'), licencesOf(packagesOfFiles(inputs)))
 removeEarlierBuilds(new Set(outputFiles.map(file => file.path)))
 console.log('built agent/dist')
 
 /** An agent that starts meanwhile never reads half a file. */
-function replaceFile(path: string, text: string): void {
+function replaceFile(path: string, content: string | Buffer): void {
   const draft = `${path}.${process.pid}`
   mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(draft, text, { mode: text.startsWith('#!') ? 0o755 : 0o644 })
+  writeFileSync(draft, content, { mode: `${content.slice(0, 2)}` === '#!' ? 0o755 : 0o644 })
   renameSync(draft, path)
 }
 

@@ -77,6 +77,7 @@ In another terminal:
 raft-nginx is ready.
 
 ${gateways.join('\n')}
+  page  ${nodes.map(agentUrl)[0]}/ui/
   data  ${directory}${shape.inMemory ? ' (in memory: lost at the end)' : ''}
 
 ${KEY_MACHINES.includes(shape.machine) ? keyCommands : otherMachine}

@@ -209,7 +209,7 @@ ensure_packages() {
 }
 
 ensure_build() {
-  local inputs=(agent/src agent/examples njs/src agent/tsconfig.json agent/tsconfig.base.json scripts/build-*.ts package-lock.json)
+  local inputs=(agent/src agent/ui agent/examples njs/src agent/tsconfig.json agent/tsconfig.base.json scripts/build-*.ts package-lock.json)
   if [ -e build/.built ] && [ -e agent/dist/main.js ] && [ -e build/njs/gateway.js ] &&
     [ -z "$(find "${inputs[@]}" -newer build/.built -print -quit)" ]; then return; fi
   say 'building: checking types and bundling, up to half a minute'
@@ -240,6 +240,9 @@ if [ "${1-}" = --with-tests ]; then
   fi
   if ! { has dpkg-shlibdeps && has lintian; } && may_install; then
     (apt_install dpkg-dev lintian) || say 'without dpkg-dev and lintian the tests of the Debian package are skipped'
+  fi
+  if ! has chromium && may_install; then
+    (apt_install chromium) || say 'without chromium the tests of the web page are skipped'
   fi
   if ! has faketime && may_install; then
     (apt_install faketime) || say 'without faketime the tests with wrong clocks are skipped'

@@ -15,7 +15,9 @@ export function copyProgram(target: string, version: string): void {
   const modules = unbundledModules()
   const packages = packagesOfFiles(modules)
   const files = [
-    ...filesIn(PACKAGE_ROOT, 'agent/dist').filter(file => file.endsWith('.js')),
+    ...filesIn(PACKAGE_ROOT, 'agent/dist').filter(
+      file => file.endsWith('.js') || file.startsWith('agent/dist/ui/'),
+    ),
     ...['build/njs', 'build/qjs', 'nginx'].flatMap(folder => filesIn(PACKAGE_ROOT, folder)),
     ...modules,
     ...packages.map(folder => `${folder}/package.json`),

@@ -1,0 +1,161 @@
+/**
+ * The web page that agents serve at `/ui/`.
+ *
+ *     app.tsx, frame.tsx        the bar, signing in, and which view is shown
+ *     fleet/ keys/ gateway/     the views
+ *     parts/                    tables, dialogs, notices
+ *     lib/                      requests through `raft-nginx/client`, the fleet's event stream, polling
+ *
+ * It has no logic that the command line lacks: each change is one request of the API.
+ *
+ * What must never happen: text of users becomes markup or shell syntax; old data look live; a change overwrites another
+ * one that the reader has not seen.
+ */
+import 'uplot/dist/uPlot.min.css'
+import './styles/base.css'
+import './styles/parts.css'
+import './styles/shell.css'
+import './styles/views.css'
+import { type JSX, render } from 'preact'
+import { useEffect, useMemo } from 'preact/hooks'
+import { FleetView } from './fleet/fleet-view.tsx'
+import { Problems } from './fleet/problems.tsx'
+import { Bar, ConnectionLost, SignIn } from './frame.tsx'
+import { CertificatesView } from './gateway/certificates-view.tsx'
+import { ConfigurationView } from './gateway/configuration-view.tsx'
+import { RulesView } from './gateway/rules-view.tsx'
+import { KeysView } from './keys/keys-view.tsx'
+import { codeOf, statusOf } from './lib/api.ts'
+import { connection, fleetNow, startFollowing } from './lib/connection.ts'
+import { linkTo, place } from './lib/location.ts'
+import { useStore } from './lib/store.ts'
+import { Overlays } from './parts/actions.tsx'
+import { Empty, Failure, Heading } from './parts/basics.tsx'
+
+const VIEWS = [
+  { name: 'fleet', title: 'Fleet', Content: FleetView },
+  { name: 'keys', title: 'Keys', Content: KeysView },
+  { name: 'rules', title: 'Rules', Content: RulesView },
+  { name: 'certificates', title: 'Certificates', Content: CertificatesView },
+  { name: 'configuration', title: 'Configuration', Content: ConfigurationView },
+] as const
+
+type View = (typeof VIEWS)[number]
+
+function App(): JSX.Element {
+  const wanted = useStore(place).view
+  const view = VIEWS.find(({ name }) => name === wanted) ?? VIEWS[0]
+  const fleet = useStore(fleetNow)
+  const isLost = useStore(connection).kind === 'lost'
+  useEffect(() => {
+    document.title = [view.title, fleet?.cluster ?? 'raft-nginx'].join(' · ')
+  }, [view, fleet?.cluster])
+  return (
+    <>
+      <Bar>
+        {VIEWS.map(({ name, title }, at) => (
+          <a
+            key={name}
+            href={linkTo(name)}
+            aria-current={name === view.name && 'page'}
+            aria-keyshortcuts={String(at + 1)}
+          >
+            {title}
+          </a>
+        ))}
+      </Bar>
+      <main class={isLost ? 'stack outdated' : 'stack'}>
+        <Main view={view} />
+      </main>
+      <Overlays />
+    </>
+  )
+}
+
+function Main({ view }: { readonly view: View }): JSX.Element {
+  const state = useStore(connection)
+  const fleet = useStore(fleetNow)
+  // The same element each time, so that an event of the fleet does not render the view again.
+  const content = useMemo(() => <view.Content />, [view])
+  if (state.kind === 'connecting') return <p class="loading">Connecting…</p>
+  if (state.kind === 'refused') {
+    if (statusOf(state.error) === 401 || state.error instanceof TypeError)
+      return <SignIn error={state.error} />
+    return view.name === 'keys' && codeOf(state.error) === 'FORBIDDEN' ? (
+      content
+    ) : (
+      <Refused view={view} error={state.error} />
+    )
+  }
+  const machine = fleet?.machine ?? 'kv'
+  return (
+    <>
+      {state.kind === 'lost' ? (
+        <ConnectionLost since={state.since} fleet={fleet} />
+      ) : (
+        fleet && <Problems fleet={fleet} isBrief={view.name !== 'fleet'} />
+      )}
+      {machine === 'kv' || view.name === 'fleet' ? (
+        content
+      ) : (
+        <OtherMachine view={view} machine={machine} />
+      )}
+    </>
+  )
+}
+
+function Refused({ view, error }: { readonly view: View; readonly error: unknown }): JSX.Element {
+  return (
+    <>
+      <Heading title={view.title} />
+      {codeOf(error) === 'FORBIDDEN' ? (
+        <div class="card">
+          <Empty
+            title="This token is for keys only"
+            commands={['raft-nginx acl create --name page --role monitor']}
+          >
+            This view needs a token with the role monitor or admin.
+          </Empty>
+        </div>
+      ) : (
+        <Failure error={error} />
+      )}
+    </>
+  )
+}
+
+function OtherMachine({
+  view,
+  machine,
+}: {
+  readonly view: View
+  readonly machine: string
+}): JSX.Element {
+  return (
+    <>
+      <Heading title={view.title} />
+      <div class="card">
+        <Empty title={`This cluster runs the state machine ${machine}`}>
+          This view needs the default one, <code>sqlite-kv</code>. The routes of this cluster's data
+          are under <code>/fsm/{machine}/</code>.
+        </Empty>
+      </div>
+    </>
+  )
+}
+
+/** 1 to 5 choose a view, and / the search field. */
+function handleShortcut(event: KeyboardEvent): void {
+  const isBusy = document.querySelector('dialog[open], :is(input, textarea, select):focus') !== null
+  if (isBusy || event.ctrlKey || event.metaKey || event.altKey) return
+  const view = VIEWS[Number(event.key) - 1]
+  if (view !== undefined) location.hash = linkTo(view.name)
+  const search = document.querySelector<HTMLElement>('input[type=search]')
+  if (event.key !== '/' || search === null) return
+  event.preventDefault()
+  search.focus()
+}
+
+addEventListener('keydown', handleShortcut)
+render(<App />, document.body)
+startFollowing()

@@ -1,0 +1,124 @@
+/** What to do about each problem. A test checks that every sentence stands in the named section of the manual. */
+import type { AlertName, FleetProblem } from '../../src/http/fleet/fleet-types.ts'
+
+export interface Advice {
+  /** `…` stands for the member */
+  readonly title: string
+  readonly tone: 'warn' | 'bad'
+  readonly remedy: string
+  readonly command?: string
+  /** page and heading */
+  readonly manual: readonly [string, string]
+}
+
+const NOT_READY = {
+  title: '… is not ready',
+  tone: 'warn',
+  manual: ['Troubleshooting', 'A node is not ready'],
+} as const
+
+export const ADVICE: Readonly<Record<AlertName, Advice>> = {
+  RaftNginxNoLeader: {
+    title: 'No leader: writes fail',
+    tone: 'bad',
+    remedy:
+      'Start the missing agents. Writes work again as soon as a majority of the voters is connected: two of three, three of five. Nothing else is needed, and the order does not matter.',
+    manual: ['Troubleshooting', 'No majority'],
+  },
+  RaftNginxQuarantined: {
+    title: '… is in quarantine',
+    tone: 'bad',
+    remedy:
+      "It has other data than the majority, so it has stopped answering reads, does not lead, and has emptied nginx's memory. It still votes and keeps the log. Restart this agent. It then fetches all data again. If it is quarantined again, replace the node.",
+    command: 'sudo systemctl restart raft-nginx',
+    manual: ['Troubleshooting', 'Different data'],
+  },
+  RaftNginxDataUndecided: {
+    title: 'The data of the voters differ, and none has a majority',
+    tone: 'bad',
+    remedy:
+      'Stop writing, take a backup of each node, and compare them. All nodes go on, since nobody can tell which one is right. Then make a new cluster of the right one.',
+    manual: ['Troubleshooting', 'Different data'],
+  },
+  RaftNginxDiskNearlyFull: {
+    title: 'The disk of … is nearly full',
+    tone: 'bad',
+    remedy:
+      'Make room, or enlarge the disk. raft_dir/damaged/ and flight-*.json may be deleted, nothing else there. The agents notice new room by themselves.',
+    command: 'df -h /var/lib/raft-nginx',
+    manual: ['Troubleshooting', 'A full disk'],
+  },
+  RaftNginxAgentDown: {
+    title: '… does not answer',
+    tone: 'bad',
+    remedy: 'Start that agent. If it runs, open raft_bind in the firewall.',
+    command: 'sudo systemctl start raft-nginx',
+    manual: ['Troubleshooting', 'Agents refuse each other'],
+  },
+  RaftNginxNotReady: { ...NOT_READY, remedy: 'Wait. Gateways of the other nodes still work.' },
+  RaftNginxLeaderChanges: {
+    title: 'The leader changes often',
+    tone: 'warn',
+    remedy:
+      'The disks or the network are slower than election_timeout_ms allows. Find the slow one.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxSlowDisk: {
+    title: 'The disk of … is slow',
+    tone: 'warn',
+    remedy:
+      'Find out what else uses the disk, give the log a disk of its own (log.log_dir), or raise election_timeout_ms to ten times this value.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxCertificateExpires: {
+    title: 'The certificate of the agent … expires soon',
+    tone: 'warn',
+    remedy: 'Issue a new certificate, and send the agent SIGHUP.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxConfigSync: {
+    title: '… may not run the newest nginx configuration',
+    tone: 'warn',
+    remedy: 'raft-nginx config-sync status shows the error.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+}
+
+/** Causes for which the advice of their alert would not help, by words of the problem's detail. */
+export const SPECIAL_CAUSES: Readonly<Record<string, Advice>> = {
+  'nginx is stuck': {
+    ...NOT_READY,
+    tone: 'bad',
+    remedy:
+      "Stop nginx's master with SIGTERM and its workers with SIGKILL, then start nginx. A worker was killed while it held the lock of the shared memory.",
+  },
+  'no leader known': {
+    ...NOT_READY,
+    remedy: 'If all agents run and there is still no leader, they do not reach each other.',
+    command: 'raft-nginx status',
+    manual: ['Troubleshooting', 'No majority'],
+  },
+  'waits to be added': {
+    ...NOT_READY,
+    remedy:
+      'The log says not joined: … with the answers of the agents in join. Start one of them, or correct join.',
+  },
+  'another data directory': {
+    ...NOT_READY,
+    remedy:
+      'The disk of that node was wiped or replaced, so it may not vote. Put its own raft_dir back, or replace the node.',
+    manual: ['Troubleshooting', 'Agents refuse each other'],
+  },
+  'refused:': {
+    ...NOT_READY,
+    remedy: 'Each agent logs why it does not connect.',
+    command: 'journalctl -u raft-nginx',
+    manual: ['Troubleshooting', 'Agents refuse each other'],
+  },
+}
+
+export function adviceFor({ alert, detail }: FleetProblem): Advice {
+  const mayBeSpecial = alert === 'RaftNginxNotReady' || alert === 'RaftNginxAgentDown'
+  const special = Object.entries(SPECIAL_CAUSES).find(([words]) => detail.includes(words))
+  return mayBeSpecial && special !== undefined ? special[1] : ADVICE[alert]
+}

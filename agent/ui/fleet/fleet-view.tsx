@@ -1,0 +1,174 @@
+import { Fragment, type JSX } from 'preact'
+import { FIGURES } from '../../src/http/fleet/figures.ts'
+import type { Fleet, FleetMember, MemberState } from '../../src/http/fleet/fleet-types.ts'
+import { fleetNow } from '../lib/connection.ts'
+import {
+  formatBytes,
+  formatMs,
+  formatNumber,
+  formatSpan,
+  formatTime,
+  NONE,
+  plural,
+} from '../lib/format.ts'
+import { useStore } from '../lib/store.ts'
+import { ask } from '../parts/actions.tsx'
+import { Button, Heading, Notice, State, type Tone } from '../parts/basics.tsx'
+import { type Column, Table } from '../parts/table.tsx'
+import { AddMember, askToRemove, askToTransfer, spareVoters } from './member-actions.tsx'
+import { Traffic } from './traffic.tsx'
+
+const TERMS = {
+  [FIGURES.leader]:
+    'Puts all writes in one order. The voters elect it, and each election begins a new term.',
+  'Learner, edge':
+    'Both receive all data. A learner votes once it has caught up, an edge never does.',
+  [FIGURES.lag]: 'Log entries that the member has not confirmed to the leader.',
+  [FIGURES.staleness]: 'How old the data of the member can be at most.',
+  Quarantine:
+    'The members compare hashes of their data. One that differs from the majority stops answering reads, by itself; nobody can order or lift that. Restart its agent, and it fetches all data again.',
+}
+
+const NGINX_TONES: Readonly<Record<MemberState['nginx'], Tone>> = {
+  up: 'good',
+  down: 'bad',
+  stuck: 'bad',
+  unknown: 'idle',
+}
+
+export function FleetView(): JSX.Element {
+  return (
+    <>
+      <Members />
+      <Traffic />
+    </>
+  )
+}
+
+function Members(): JSX.Element | null {
+  const fleet = useStore(fleetNow)
+  if (fleet === null) return null
+  return (
+    <>
+      <Heading title="Fleet" summary={summarize(fleet)}>
+        <Button onClick={() => ask(<AddMember />)}>Add member</Button>
+      </Heading>
+      {!fleet.members.some(({ id }) => id === fleet.node) && (
+        <Notice
+          tone="warn"
+          title={`${fleet.node} serves this page but is not a member, so its data may be old. Open the page of a member.`}
+        />
+      )}
+      <section class="card" aria-label="Members">
+        <Table columns={columnsOf(fleet)} rows={fleet.members} keyOf={({ id }) => id} />
+        <details class="footnote">
+          <summary>What roles, lag, staleness and quarantine mean</summary>
+          <dl>
+            {Object.entries(TERMS).map(([term, meaning]) => (
+              <Fragment key={term}>
+                <dt>{term}</dt>
+                <dd>{meaning}</dd>
+              </Fragment>
+            ))}
+          </dl>
+        </details>
+      </section>
+    </>
+  )
+}
+
+function summarize({ leader, members, now }: Fleet): string {
+  const ready = `${members.filter(({ status }) => status?.ready).length} of ${plural(members.length, 'member')} ready`
+  if (leader === null) return `Nobody leads · ${ready}`
+  const spare = spareVoters(members)
+  const reserve = spare > 0 ? `survives the loss of ${plural(spare, 'voter')}` : 'no voter to spare'
+  return `${leader.id} has led since ${formatTime(leader.since)} (${formatSpan(now - leader.since)}) · ${ready} · ${reserve}`
+}
+
+function columnsOf(fleet: Fleet): Column<FleetMember>[] {
+  return [
+    {
+      title: 'Member',
+      kind: 'text',
+      cell: ({ id, address, status }) => (
+        <span title={address}>
+          <State tone={status ? (status.ready ? 'good' : 'warn') : 'bad'}>{id}</State>
+        </span>
+      ),
+    },
+    { title: 'Role', cell: member => roleOf(fleet, member) },
+    { title: FIGURES.term, kind: 'number', cell: ({ status }) => status?.term ?? NONE },
+    { title: FIGURES.lag, kind: 'number', cell: ({ lag }) => formatNumber(lag) },
+    {
+      title: FIGURES.staleness,
+      kind: 'number',
+      cell: ({ status }) => formatMs(status?.stalenessMs ?? null),
+    },
+    {
+      title: FIGURES.disk,
+      kind: 'number',
+      cell: ({ status }) =>
+        status?.disk ? (
+          <span title={`of ${formatBytes(status.disk.sizeBytes)}`}>
+            {formatBytes(status.disk.freeBytes)}
+          </span>
+        ) : (
+          NONE
+        ),
+    },
+    { title: FIGURES.version, cell: ({ status }) => status?.version ?? NONE },
+    {
+      title: 'nginx',
+      cell: ({ status }) =>
+        status ? <State tone={NGINX_TONES[status.nginx]}>{status.nginx}</State> : NONE,
+    },
+    { title: 'Serves', kind: 'text', cell: servedBy },
+    { title: 'Actions', kind: 'actions', cell: member => actionsOf(fleet, member) },
+  ]
+}
+
+function roleOf({ problems, leader }: Fleet, { id, membership, status }: FleetMember): JSX.Element {
+  if (status === null) return <span class="tag bad">no answer</span>
+  if (problems.some(({ alert, node }) => alert === 'RaftNginxQuarantined' && node === id))
+    return <span class="tag bad">quarantined</span>
+  return (
+    <span class={id === leader?.id ? 'tag accent' : 'tag'}>
+      {membership === 'voter' ? status.role : membership}
+    </span>
+  )
+}
+
+function servedBy({ gateway, status }: FleetMember): JSX.Element | string {
+  if (status === null) return NONE
+  const { hosts, edge, structure } = status
+  const names = hosts.slice(0, 2).join(', ') + (hosts.length > 2 ? ` +${hosts.length - 2}` : '')
+  const parts = [
+    edge && `keys in memory: ${edge.state}`,
+    structure && `configuration: ${structure.state}`,
+  ]
+  return (
+    <span title={hosts.join('\n')}>
+      {names || gateway || NONE}
+      <small>{parts.filter(Boolean).join(' · ')}</small>
+    </span>
+  )
+}
+
+function actionsOf(fleet: Fleet, member: FleetMember): JSX.Element {
+  const { id, membership, status } = member
+  const canLead = membership === 'voter' && status?.ready && id !== fleet.leader?.id
+  return (
+    <>
+      {canLead && (
+        <Button kind="quiet" label={`Make leader: ${id}`} onClick={() => askToTransfer(id)}>
+          Make leader
+        </Button>
+      )}
+      {fleet.members.length > 1 && (
+        <Button kind="quiet" label={`Remove ${id}`} onClick={() => askToRemove(fleet, member)}>
+          Remove
+        </Button>
+      )}
+    </>
+  )
+}

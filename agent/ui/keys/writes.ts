@@ -1,0 +1,68 @@
+/** Every write names the version that it replaces, so that nobody's change is overwritten unseen. */
+
+import { keyPath } from '../../src/client/encoding.ts'
+import { writtenOf } from '../../src/client/keys.ts'
+import type { CurrentVersion, KeyVersion } from '../../src/http/watch/history-types.ts'
+import { send } from '../lib/api.ts'
+import { commandLine } from '../lib/format.ts'
+import type { Done } from '../parts/actions.tsx'
+import { type Bytes, classify, decodeValue } from './values.ts'
+
+export interface Content extends Pick<KeyVersion, 'flags' | 'contentType'> {
+  readonly bytes: Bytes
+}
+
+export interface KeyChange {
+  readonly key: string
+  /** null: the key must not exist */
+  readonly from: CurrentVersion | null
+  /** null: deletes the key */
+  readonly to: Content | null
+}
+
+export function contentOf(version: KeyVersion | null): Content | null {
+  if (version === null || version.value === null) return null
+  const { value, flags, contentType } = version
+  return { bytes: decodeValue(value).bytes, flags, contentType }
+}
+
+/** @throws an error with status 412 if the key is no longer at `from` */
+export async function changeKey({ key, from, to }: KeyChange): Promise<Done> {
+  const ttlMs = from?.ttlMs ?? 0
+  const written = await write(key, from?.index ?? 0, to, ttlMs)
+  return {
+    message: `${to === null ? 'Deleted' : 'Saved'} ${key}`,
+    undo: () => write(key, written, contentOf(from), ttlMs),
+  }
+}
+
+/** @returns the key's new index. Like `index`, it is 0 for a key that does not exist. */
+async function write(
+  key: string,
+  index: number,
+  to: Content | null,
+  ttlMs: number,
+): Promise<number> {
+  const path = keyPath(key)
+  const guard: Record<string, string> =
+    index === 0 ? { 'If-None-Match': '*' } : { 'If-Match': `"${index}"` }
+  if (to === null) {
+    await send('DELETE', path, { headers: guard })
+    return 0
+  }
+  const query = `?flags=${to.flags}${ttlMs > 0 ? `&ttl=${ttlMs}ms` : ''}`
+  const headers = { ...guard, ...(to.contentType !== '' && { 'Content-Type': to.contentType }) }
+  const answer = await send('PUT', path + query, { headers, body: to.bytes })
+  return writtenOf(answer)?.modifyIndex ?? 0
+}
+
+const INLINE_BYTES_MAX = 120
+
+export function commandOf({ key, from, to }: KeyChange): string {
+  const guard = `--cas ${from?.index ?? 0}`
+  if (to === null) return commandLine(`kv delete ${guard}`, key)
+  const words = `kv put ${guard}${from?.ttlMs ? ` --ttl ${from.ttlMs / 1000}s` : ''}`
+  const value = to.bytes.length > INLINE_BYTES_MAX ? null : classify(to.bytes)
+  const isInline = value !== null && value.kind !== 'binary' && !/^-$|[\r\n\t]/.test(value.text)
+  return isInline ? commandLine(words, key, value.text) : `${commandLine(words, key)} < FILE`
+}

@@ -1,0 +1,65 @@
+/** Requests to the page's own origin: see `agent/src/http/ui/ui-api.ts`. */
+import {
+  type Answer,
+  type Client,
+  ClientError,
+  connect,
+  type Method,
+  type RequestOptions,
+} from '../../src/client/client.ts'
+import { expectSuccess } from '../../src/client/errors.ts'
+import { indexOf } from '../../src/client/requests.ts'
+import { capitalize } from './format.ts'
+import { Store } from './store.ts'
+
+const ENDPOINT = new URL('api', location.href).href.replace(/\/\/[^/]*@/, '//')
+const READ_MS = 6_000
+
+/** Empty: none. It lasts as long as the tab. */
+export const token: Store<string> = Store.kept('sessionStorage', 'raft-nginx token')
+
+/** A follower may not have applied the page's last write yet, so reads wait for it for a while. */
+let lastWrite = { index: 0, until: 0 }
+
+export function client(): Client {
+  const index = performance.now() < lastWrite.until ? lastWrite.index : 0
+  const send: typeof fetch = (url, init) => {
+    const headers = new Headers(init?.headers)
+    headers.set('X-Raft-Min-Index', String(index))
+    return fetch(url, { ...init, headers })
+  }
+  return connect([ENDPOINT], { token: token.value, followLeader: false, fetch: send })
+}
+
+export function getJson<Data>(path: string, signal: AbortSignal): Promise<Data> {
+  return client().request('GET', path, { signal, timeoutMs: READ_MS })
+}
+
+export function postJson<Data>(path: string, json: unknown): Promise<Data> {
+  return client().request('POST', path, { json })
+}
+
+/** Sends a change. @throws ClientError unless it succeeds */
+export async function send(method: Method, path: string, options: RequestOptions): Promise<Answer> {
+  const answer = expectSuccess(await client().send(method, path, options))
+  lastWrite = { index: indexOf(answer), until: performance.now() + READ_MS }
+  return answer
+}
+
+export function statusOf(error: unknown): number | null {
+  return error instanceof ClientError ? error.status : null
+}
+
+export function codeOf(error: unknown): string {
+  return error instanceof ClientError ? error.code : ''
+}
+
+export function describeError(error: unknown): string {
+  if (statusOf(error) === 412)
+    return 'Somebody has changed this key meanwhile; nothing was written.'
+  if (codeOf(error) === 'PROVE_PEER') {
+    return 'This change needs a token, since you are on another host. Run the command on a host of the cluster, or turn tokens on there with “raft-nginx acl bootstrap”.'
+  }
+  const message = error instanceof Error ? error.message : String(error)
+  return capitalize(message.replaceAll(`${ENDPOINT}: `, '').replace(/\.?\n/g, '. '))
+}

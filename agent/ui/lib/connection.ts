@@ -1,0 +1,52 @@
+/** Follows the fleet's event stream. A hidden tab lets go of it, since browsers open only six connections to a server. */
+import type { Fleet, FleetHistory } from '../../src/http/fleet/fleet-types.ts'
+import { client, token } from './api.ts'
+import { Store } from './store.ts'
+
+export type Connection =
+  | { readonly kind: 'connecting' | 'live' }
+  | { readonly kind: 'lost'; readonly since: number }
+  | { readonly kind: 'refused'; readonly error: unknown }
+
+export const connection = new Store<Connection>({ kind: 'connecting' })
+export const fleetNow = new Store<Fleet | null>(null)
+export const lastHour = new Store<FleetHistory | null>(null)
+
+const SILENCE_MS = 5_000
+
+let following = new AbortController()
+
+export function startFollowing(): void {
+  const restart = (): void => {
+    following.abort()
+    following = new AbortController()
+    if (!document.hidden) void follow(following.signal)
+  }
+  token.listen(restart)
+  document.addEventListener('visibilitychange', restart)
+  restart()
+}
+
+async function follow(signal: AbortSignal): Promise<void> {
+  let heardAt = Date.now()
+  let failures = 0
+  const onRetry = (): void => {
+    failures += 1
+    const isLost = failures > 1 || Date.now() - heardAt >= SILENCE_MS
+    if (isLost && connection.value.kind !== 'lost') connection.set({ kind: 'lost', since: heardAt })
+  }
+  const options = { signal, onRetry, silenceMs: SILENCE_MS, timeoutMs: Number.POSITIVE_INFINITY }
+  try {
+    for await (const { event, data } of client().events('/v1/fleet/events', options)) {
+      heardAt = Date.now()
+      failures = 0
+      if (event === 'history') lastHour.set(JSON.parse(data))
+      if (event !== 'fleet') continue
+      fleetNow.set(JSON.parse(data))
+      if (connection.value.kind !== 'live') connection.set({ kind: 'live' })
+    }
+  } catch (error) {
+    fleetNow.set(null)
+    connection.set({ kind: 'refused', error })
+  }
+}

@@ -1,0 +1,27 @@
+/** What the page shows is in the URL's fragment, such as `#/keys?key=a`: links work, and no server logs it. */
+import { Store } from './store.ts'
+
+export interface Place {
+  readonly view: string
+  readonly query: URLSearchParams
+}
+
+export const place = new Store<Place>(readPlace())
+addEventListener('hashchange', () => place.set(readPlace()))
+
+function readPlace(): Place {
+  const [, view = '', query = ''] = /^#\/([^?]*)\??(.*)$/.exec(location.hash) ?? []
+  return { view, query: new URLSearchParams(query) }
+}
+
+/** Leaves out empty parameters. */
+export function linkTo(view: string, parameters: Readonly<Record<string, string>> = {}): string {
+  const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value !== ''))
+  return `#/${view}${query.size === 0 ? '' : '?'}${String(query).replaceAll('%2F', '/')}`
+}
+
+/** Goes to a link without a new entry in the browser's history. */
+export function replacePlace(link: string): void {
+  history.replaceState(null, '', link)
+  place.set(readPlace())
+}

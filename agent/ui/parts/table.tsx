@@ -1,0 +1,47 @@
+import type { ComponentChildren, JSX } from 'preact'
+
+export interface Column<Row> {
+  readonly title: string
+  /** `text` may be long, and wraps */
+  readonly kind?: 'number' | 'text' | 'actions'
+  readonly cell: (row: Row) => ComponentChildren
+}
+
+interface TableProps<Row> {
+  /** The first one names the row. */
+  readonly columns: readonly Column<Row>[]
+  readonly rows: readonly Row[]
+  readonly keyOf: (row: Row) => string | number
+}
+
+/** On a narrow screen each row becomes a block of labelled cells. */
+export function Table<Row>({ columns, rows, keyOf }: TableProps<Row>): JSX.Element {
+  const [first, ...others] = columns
+  return (
+    <table>
+      <thead>
+        <tr>
+          {columns.map(({ title, kind }) => (
+            <th key={title} scope="col" class={kind}>
+              <span class={kind === 'actions' ? 'unseen' : undefined}>{title}</span>
+            </th>
+          ))}
+        </tr>
+      </thead>
+      <tbody>
+        {rows.map(row => (
+          <tr key={keyOf(row)}>
+            <th scope="row" class={first?.kind}>
+              {first?.cell(row)}
+            </th>
+            {others.map(({ title, kind, cell }) => (
+              <td key={title} class={kind} data-label={title}>
+                {cell(row)}
+              </td>
+            ))}
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  )
+}
