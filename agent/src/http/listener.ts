@@ -104,7 +104,9 @@ function measure(
   outgoing: ServerResponse,
   exchange: Exchange | null,
 ): void {
-  const route = exchange?.target.route.name ?? 'refused'
+  // The page polls. Those requests must not appear in the curves that it shows.
+  const isPoll = outgoing.req.method === 'GET' && outgoing.req.url?.startsWith('/ui/') === true
+  const route = isPoll ? 'ui' : (exchange?.target.route.name ?? 'refused')
   const { host = '', 'x-raft-gateway': gateway = '', 'x-raft-hop': hop } = outgoing.req.headers
   const entrance = { host, gateway: String(gateway), hasHop: hop !== undefined }
   const startedAt = performance.now()
@@ -116,7 +118,7 @@ function measure(
     const code = outgoing.headersSent ? outgoing.statusCode : CLIENT_LEFT
     const seconds = (performance.now() - startedAt) / 1000
     metrics.requestEnded(route, outgoing.req.method ?? '', { code, seconds })
-    if (exchange !== null) fleet.recorder.traffic.count(exchange, entrance, code, seconds)
+    if (exchange !== null && !isPoll) fleet.recorder.traffic.count(exchange, entrance, code, seconds)
   })
 }
 

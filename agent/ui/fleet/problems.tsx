@@ -39,17 +39,12 @@ export function Problems({ fleet, isBrief }: ProblemsProps): JSX.Element | null 
   )
 }
 
-/** The worst first. That a member is not ready goes without saying if it is quarantined, or nobody leads. */
+/** The worst first. While nobody leads, it goes without saying that no member knows a leader. */
 function rootCauses(problems: readonly FleetProblem[]): FleetProblem[] {
-  const isExplained = ({ node, detail }: FleetProblem): boolean =>
-    problems.some(other =>
-      other.alert === 'RaftNginxNoLeader'
-        ? detail === 'no leader known'
-        : other.alert === 'RaftNginxQuarantined' && other.node === node,
-    )
+  const isLeaderless = problems.some(({ alert }) => alert === 'RaftNginxNoLeader')
   const order = Object.keys(ADVICE)
   return problems
-    .filter(problem => problem.alert !== 'RaftNginxNotReady' || !isExplained(problem))
+    .filter(({ node, detail }) => !(isLeaderless && node !== null && detail === 'no leader known'))
     .sort((one, other) => order.indexOf(one.alert) - order.indexOf(other.alert))
 }
 
