@@ -118,7 +118,8 @@ function measure(
     const code = outgoing.headersSent ? outgoing.statusCode : CLIENT_LEFT
     const seconds = (performance.now() - startedAt) / 1000
     metrics.requestEnded(route, outgoing.req.method ?? '', { code, seconds })
-    if (exchange !== null && !isPoll) fleet.recorder.traffic.count(exchange, entrance, code, seconds)
+    if (exchange !== null && !isPoll)
+      fleet.recorder.traffic.count(exchange, entrance, code, seconds)
   })
 }
 

@@ -33,7 +33,13 @@ const COLUMNS: readonly Column<ListedRule>[] = [
   {
     title: 'State',
     cell: ({ rule }) =>
-      rule.dryRun ? <State tone="idle">dry run</State> : <State tone="good">on</State>,
+      rule.off ? (
+        <State tone="idle">off</State>
+      ) : rule.dryRun ? (
+        <State tone="warn">dry run</State>
+      ) : (
+        <State tone="good">on</State>
+      ),
   },
   { title: 'Hits', kind: 'number', cell: ({ hits }) => formatNumber(hits) },
   { title: 'Ends', cell: ({ rule }) => (rule.expires ? formatTime(rule.expires) : NONE) },
