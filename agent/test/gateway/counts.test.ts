@@ -57,7 +57,7 @@ t.test('a bucket decides as limit_req with nodelay does', async t => {
   const prng = new Prng(1)
   for (const burst of [0, 1, 5]) {
     const bucket = new OneBucket()
-    const request = { key: 'a', costMs: 100, capacityMs: 100 * (burst + 1) }
+    const rate = [100, 100 * (burst + 1)] as const
     // nginx's state: excess requests in thousandths, at 10 requests a second
     let state = { excess: 0, at: -Infinity }
     let differences = 0
@@ -66,7 +66,7 @@ t.test('a bucket decides as limit_req with nodelay does', async t => {
       const excess = Math.max(0, state.excess - 10 * (bucket.now - state.at) + 1000)
       const passes = excess <= burst * 1000
       if (passes) state = { excess, at: bucket.now }
-      if (passes !== charge(bucket, request, bucket.now) <= request.capacityMs) differences++
+      if (passes !== charge(bucket, 'a', rate, bucket.now) <= rate[1]) differences++
     }
     t.equal(differences, 0, `burst ${burst}`)
   }
@@ -74,11 +74,11 @@ t.test('a bucket decides as limit_req with nodelay does', async t => {
 
 t.test('two workers at once', async t => {
   const bucket = new OneBucket()
-  const request = { key: 'a', costMs: 100, capacityMs: 300 }
+  const rate = [100, 300] as const
   const together = (): number[] => {
     const debts: number[] = []
-    bucket.other = () => debts.push(charge(bucket, request, bucket.now))
-    debts.push(charge(bucket, request, bucket.now))
+    bucket.other = () => debts.push(charge(bucket, 'a', rate, bucket.now))
+    debts.push(charge(bucket, 'a', rate, bucket.now))
     return debts
   }
   t.strictSame(together(), [100, 200], 'both count in a new bucket')
@@ -87,7 +87,7 @@ t.test('two workers at once', async t => {
   t.equal(bucket.value, 300, 'the other costs nothing')
   bucket.now = 10_000
   t.strictSame(together(), [100, 200], 'one starts an empty bucket again')
-  refund(bucket, request, bucket.now)
+  refund(bucket, 'a', rate, bucket.now)
   t.equal(bucket.value, 10_100)
 })
 

@@ -17,22 +17,18 @@ export interface Buckets {
   incr(key: string, delta: number, initial: number, timeoutMs: number): number
 }
 
-export interface Charge {
-  readonly key: string
-  readonly costMs: number
-  /** the greatest debt that is allowed, this request included */
-  readonly capacityMs: number
-}
+/** The capacity is the greatest debt that is allowed, this request included. */
+type Rate = readonly [costMs: number, capacityMs: number, ...unknown[]]
 
 /** The debt that this request would leave; less than its cost if the bucket is empty. Changes nothing. */
-export function debtWith(buckets: Buckets, request: Charge, now: number): number {
-  return (buckets.get(request.key) ?? now) + request.costMs - now
+export function debtWith(buckets: Buckets, key: string, rate: Rate, now: number): number {
+  return (buckets.get(key) ?? now) + rate[0] - now
 }
 
 /** @returns the debt with this request. If that exceeds the capacity, the request is refused and costs nothing. */
-export function charge(buckets: Buckets, request: Charge, now: number): number {
-  const key = request.key
-  const cost = request.costMs
+export function charge(buckets: Buckets, key: string, rate: Rate, now: number): number {
+  const cost = rate[0]
+  const capacity = rate[1]
   const emptyAt = buckets.get(key)
   if (emptyAt === undefined) {
     if (buckets.add(key, now + cost, cost + 1)) return cost
@@ -42,16 +38,16 @@ export function charge(buckets: Buckets, request: Charge, now: number): number {
     return cost
   }
   const expected = (emptyAt ?? now) + cost - now
-  if (expected > request.capacityMs) return expected
+  if (expected > capacity) return expected
   const debt = buckets.incr(key, cost, now, expected + 1) - now
   // Another worker came between. Correct the timeout, and take the cost back if that worker got the last place.
-  if (debt > request.capacityMs) buckets.incr(key, -cost, now, debt - cost + 1)
+  if (debt > capacity) buckets.incr(key, -cost, now, debt - cost + 1)
   else if (debt > expected) buckets.incr(key, 0, now, debt + 1)
   return debt
 }
 
 /** Takes a charge back, because another limit has refused the request. */
-export function refund(buckets: Buckets, request: Charge, now: number): void {
-  const debt = (buckets.get(request.key) ?? now) - now
-  buckets.incr(request.key, -request.costMs, now, Math.max(0, debt - request.costMs) + 1)
+export function refund(buckets: Buckets, key: string, rate: Rate, now: number): void {
+  const debt = (buckets.get(key) ?? now) - now
+  buckets.incr(key, -rate[0], now, Math.max(0, debt - rate[0]) + 1)
 }

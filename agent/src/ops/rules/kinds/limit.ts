@@ -1,7 +1,7 @@
 /**
  * Rate limits. njs/src/rules/handlers/limit.ts applies them, and gateway/counts/ shares their counts.
  *
- * Each row is a JSON list of limits. A request reads three rows at most, however many limits there are:
+ * A row holds limits as JSON, each after a comma. A request reads three rows at most, however many limits there are:
  *
  *     `limit shop.example`   the limits that name this host
  *     `limit /login`         the other limits whose paths begin with this segment
@@ -90,21 +90,27 @@ function isPlainPath(path: string): boolean {
 }
 
 function rowsOf(limits: ReadonlyMap<string, Limit>): ReadonlyMap<string, string> {
-  const lists = new Map<string, string[]>()
+  const lists = new Map<string, string>()
   for (const [id, limit] of limits) {
     const conditions = conditionsOf(limit)
-    const text = JSON.stringify(compile(id, limit, conditions))
     for (const place of new Set(placesOf(conditions))) {
-      lists.set(place, [...(lists.get(place) ?? []), text])
+      const implied = place.startsWith('/') ? '/' : 'host'
+      const open = [...conditions].filter(
+        ([name, values]) => name !== implied || place === '' || !values.includes(place),
+      )
+      lists.set(
+        place,
+        `${lists.get(place) ?? ''},${JSON.stringify(compile(id, limit, new Map(open)))}`,
+      )
     }
   }
-  const general = lists.get('')
+  const general = lists.get('') ?? ''
   lists.delete('')
   const places = [...lists.keys()]
   const hosts = places.some(place => !place.startsWith('/')) ? 'h' : '-'
   const paths = places.some(place => place.startsWith('/')) ? 'p' : '-'
-  const rows = new Map([...lists].map(([place, list]) => [`limit ${place}`, `[${list}]`]))
-  return rows.set('limit', `${hosts}${paths}${general === undefined ? '' : `[${general}]`}`)
+  const rows = new Map([...lists].map(([place, list]) => [`limit ${place}`, list]))
+  return rows.set('limit', `${hosts}${paths}${general}`)
 }
 
 /** By nginx variable, or `/` for the path: the values of which the request must have one. */
@@ -136,11 +142,12 @@ function variableOf(field: string): string {
 /** The hosts or first path segments under which a limit is found; empty text: the head row. */
 function placesOf(conditions: Conditions): readonly string[] {
   const segments = conditions.get('/')?.map(path => path.split('/', 2).join('/'))
-  const isExact = (place: string) => place !== '' && !place.includes('*')
-  return [conditions.get('host'), segments].find(places => places?.every(isExact)) ?? ['']
+  const isExact = (place: string) => /^[^*]+$/.test(place)
+  const hosts = conditions.get('host')
+  return [hosts, segments].find(places => places?.every(isExact)) ?? ['']
 }
 
-/** `CompiledLimit` of njs/src/rules/limit-match.ts. */
+/** `CompiledLimit` of njs/src/rules/limit-memory.ts. */
 function compile(id: string, limit: Limit, conditions: Conditions): readonly unknown[] {
   const { rate, by, burst, serial, dryRun = false, headers = false } = limit
   const { count, seconds } = parseRate(rate)
@@ -151,5 +158,16 @@ function compile(id: string, limit: Limit, conditions: Conditions): readonly unk
   const prefix = hash.digest('base64url').slice(0, 16)
   const visitor = by.includes(':') ? `$${variableOf(by)}` : by
   const tests = [...conditions].map(([variable, values]) => [variable, ...values])
-  return [tests, prefix, visitor, costMs, burst, id, count, seconds, dryRun, headers]
+  return [
+    costMs,
+    costMs * (burst + 1),
+    prefix,
+    visitor,
+    tests.length === 0 ? 0 : tests,
+    headers,
+    dryRun,
+    id,
+    count,
+    seconds,
+  ]
 }
