@@ -51,7 +51,8 @@ export class Histogram {
  */
 export function quantileOf(quantile: number, counts: readonly number[]): number | null {
   let rank = quantile * counts.reduce((sum, count) => sum + count, 0)
-  for (const [at, count] of counts.entries()) {
+  for (let at = 0; at < counts.length; at++) {
+    const count = counts[at] as number
     if (count > 0 && rank <= count) {
       const lower = LATENCY_BOUNDS_SECONDS[at - 1] ?? 0
       return lower + (((LATENCY_BOUNDS_SECONDS[at] ?? lower) - lower) * rank) / count

@@ -25,7 +25,7 @@ const getFleet: Handler = async (api, { head }) => {
 
 const getFleetHistory: Handler = async (api, { head }) => {
   await api.fleet.refresh(head.token)
-  return json(api, api.fleet.historyJson())
+  return json(api, await api.fleet.historyJson())
 }
 
 const getFleetSelf: Handler = async (api, { target }) => {
@@ -76,9 +76,10 @@ async function sendEvents(
   while (!outgoing.destroyed && !outgoing.writableEnded) {
     if (checkPermission(caller, endpoint.permission, target.query) !== null) return
     if (!outgoing.writableNeedDrain) {
-      const history = fleet.historyJson()
       outgoing.write(`event: fleet\ndata: ${JSON.stringify(fleet.fleet())}\n\n`)
-      if (history !== sentHistory) outgoing.write(`event: history\ndata: ${history}\n\n`)
+      const history = await fleet.historyJson()
+      if (history !== sentHistory && !outgoing.writableEnded)
+        outgoing.write(`event: history\ndata: ${history}\n\n`)
       sentHistory = history
       sentAt = performance.now()
     } else if (performance.now() - sentAt > BLOCKED_MS_MAX) outgoing.destroy()

@@ -15,6 +15,7 @@
 import { messageOf } from '../../lib/error-message.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
 import type { SendToAgent } from '../../ops/agent-client.ts'
+import { finishInTurns } from '../../os/turns.ts'
 import { askMember, type MemberAnswer } from './ask-member.ts'
 import type { AlertName, Fleet, FleetHistory, FleetMember, FleetProblem } from './fleet-types.ts'
 import { historyOf, marksOf } from './history.ts'
@@ -54,7 +55,7 @@ export class FleetView {
   viewers = 0
   readonly #options: FleetOptions
   readonly #known = new Map<string, Known>()
-  #history: { readonly key: string; readonly json: string } | null = null
+  #history: { readonly key: string; readonly json: Promise<string> } | null = null
 
   constructor(options: FleetOptions) {
     this.#options = options
@@ -139,7 +140,7 @@ export class FleetView {
   }
 
   /** `FleetHistory`. The same string until there is a new step or mark. */
-  historyJson(): string {
+  historyJson(): Promise<string> {
     const end = Math.floor((Date.now() - SETTLE_MS) / STEP_MS) * STEP_MS
     const received = this.#received()
     const ids = this.#options.node.status().members.map(({ id }) => id)
@@ -150,8 +151,10 @@ export class FleetView {
     ])
     const key = JSON.stringify([end, incomplete, versions])
     if (this.#history?.key !== key) {
-      const history: FleetHistory = { ...historyOf(received, end), incomplete }
-      this.#history = { key, json: JSON.stringify(history) }
+      const json = finishInTurns(historyOf(received, end)).then(curves =>
+        JSON.stringify({ ...curves, incomplete } satisfies FleetHistory),
+      )
+      this.#history = { key, json }
     }
     return this.#history.json
   }

@@ -1,7 +1,8 @@
 /** Adds the members' steps up to curves. Percentiles come from the sum of the buckets, as in Prometheus. */
 import { quantileOf } from '../../lib/histogram.ts'
+import type { Work } from '../../lib/work.ts'
 import type { Curves, FleetHistory, Mark, NamedCurves } from './fleet-types.ts'
-import { type Counts, HOUR_MS, type Recording, STEP_MS } from './report.ts'
+import { type Counts, HOUR_MS, type Recording, STEP_MS, type Step } from './report.ts'
 import { HOSTS_MAX, OTHER } from './traffic.ts'
 
 export interface MemberRecording extends Recording {
@@ -9,40 +10,48 @@ export interface MemberRecording extends Recording {
   readonly offsetMs: number
 }
 
-/** Counts, and the position of their step on the curve. */
-type Placed = Counts & { readonly name: string; readonly position: number }
+/** The sums of one curve, by the position of their step; undefined: no requests. */
+type Series = (Counts | undefined)[]
 
 const STEPS = HOUR_MS / STEP_MS
+const NO_REQUESTS: Counts = { reads: [], writes: [], errors: 0 }
 
-/** @param end a multiple of `STEP_MS` */
-export function historyOf(
+/** With pauses: a busy hour is too much work for one turn of a leader's event loop. @param end a multiple of `STEP_MS` */
+export function* historyOf(
   members: readonly MemberRecording[],
   end: number,
-): Omit<FleetHistory, 'incomplete'> {
+): Work<Omit<FleetHistory, 'incomplete'>> {
   const start = end - HOUR_MS
-  const place = (kind: 'gateways' | 'hosts'): Placed[] =>
-    members.flatMap(({ steps, offsetMs }) =>
-      steps.flatMap(step => {
-        const position = Math.floor((step.at - start) / STEP_MS) + Math.round(offsetMs / STEP_MS)
-        return position >= 0 && position < STEPS
-          ? step[kind].map(counts => ({ ...counts, position }))
-          : []
-      }),
+  const placed = members
+    .flatMap(({ steps, offsetMs }) =>
+      steps.map(step => ({
+        step,
+        position: Math.floor((step.at - start) / STEP_MS) + Math.round(offsetMs / STEP_MS),
+      })),
     )
+    .filter(({ position }) => position >= 0 && position < STEPS)
   const marks = marksOf(members)
-  const firstMark = Math.floor(((marks[0]?.at ?? start) - start) / STEP_MS)
-  const gateways = place('gateways')
-  const first = gateways.reduce((lowest, { position }) => Math.min(lowest, position), firstMark)
-  const named = ([name, placed]: [string, Placed[]]): NamedCurves => ({
-    name,
-    ...curvesOf(placed, first),
-  })
+  let first = Math.floor(((marks[0]?.at ?? start) - start) / STEP_MS)
+  const total: Series = []
+  const gateways = new Map<string, Series>()
+  const busiest = yield* busiestHosts(placed.map(({ step }) => step))
+  const hosts = new Map(busiest.map((name): [string, Series] => [name, []]))
+  for (const { step, position } of placed) {
+    first = Math.min(first, position)
+    for (const counts of step.gateways) {
+      add(total, position, counts)
+      add(seriesOf(gateways, counts.name), position, counts)
+    }
+    for (const counts of step.hosts)
+      add(hosts.get(counts.name) ?? seriesOf(hosts, OTHER), position, counts)
+    yield step.gateways.length + step.hosts.length
+  }
   return {
     stepMs: STEP_MS,
     times: Array.from({ length: STEPS }, (_, position) => start + position * STEP_MS),
-    total: curvesOf(gateways, first),
-    gateways: [...byName(gateways)].sort(([a], [b]) => (a < b ? -1 : 1)).map(named),
-    hosts: busiest(place('hosts')).map(named),
+    total: curvesOf(total, first),
+    gateways: (yield* namedCurves(gateways, first)).sort((a, b) => (a.name < b.name ? -1 : 1)),
+    hosts: yield* namedCurves(hosts, first),
     marks: marks.filter(({ at }) => at >= start),
   }
 }
@@ -56,42 +65,44 @@ export function marksOf(members: readonly MemberRecording[]): readonly Mark[] {
     .filter(mark => mark.kind !== 'election' || (!terms.has(mark.term) && terms.add(mark.term)))
 }
 
-function byName(all: readonly Placed[]): Map<string, Placed[]> {
-  const groups = new Map<string, Placed[]>()
-  for (const placed of all) {
-    const group = groups.get(placed.name) ?? []
-    group.push(placed)
-    groups.set(placed.name, group)
+function* busiestHosts(steps: readonly Step[]): Work<readonly string[]> {
+  const requests = new Map<string, number>()
+  for (const { hosts } of steps) {
+    for (const { name, reads, writes } of hosts)
+      requests.set(name, (requests.get(name) ?? 0) + sum(reads) + sum(writes))
+    yield hosts.length
   }
-  return groups
+  requests.delete(OTHER)
+  const ranked = [...requests].sort(([, a], [, b]) => b - a)
+  return ranked.slice(0, HOSTS_MAX).map(([name]) => name)
 }
 
-function busiest(all: readonly Placed[]): [string, Placed[]][] {
-  const groups = new Map(
-    [...byName(all)]
-      .filter(([name]) => name !== OTHER)
-      .map(group => ({
-        group,
-        requests: sum(group[1].map(({ reads, writes }) => sum(reads) + sum(writes))),
-      }))
-      .sort((a, b) => b.requests - a.requests)
-      .slice(0, HOSTS_MAX)
-      .map(({ group }) => group),
-  )
-  const rest = all.filter(({ name }) => !groups.has(name))
-  if (rest.length > 0) groups.set(OTHER, rest)
-  return [...groups]
+function seriesOf(all: Map<string, Series>, name: string): Series {
+  const series = all.get(name) ?? []
+  all.set(name, series)
+  return series
+}
+
+function add(series: Series, position: number, { reads, writes, errors }: Counts): void {
+  const sums = series[position] ?? { reads: [], writes: [], errors: 0 }
+  series[position] = sums
+  addTo(sums.reads, reads)
+  addTo(sums.writes, writes)
+  sums.errors += errors
+}
+
+function* namedCurves(all: ReadonlyMap<string, Series>, first: number): Work<NamedCurves[]> {
+  const named: NamedCurves[] = []
+  for (const [name, series] of all) {
+    named.push({ name, ...curvesOf(series, first) })
+    yield STEPS
+  }
+  return named
 }
 
 /** @param first position of the first step in which an agent is known to have run */
-function curvesOf(all: readonly Placed[], first: number): Curves {
-  const steps = Array.from({ length: STEPS }, (): Counts => ({ reads: [], writes: [], errors: 0 }))
-  for (const { position, reads, writes, errors } of all) {
-    const step = steps[position] as Counts
-    addTo(step.reads, reads)
-    addTo(step.writes, writes)
-    step.errors += errors
-  }
+function curvesOf(series: Series, first: number): Curves {
+  const steps = Array.from({ length: STEPS }, (_, position) => series[position] ?? NO_REQUESTS)
   const rates = (count: (step: Counts) => number) =>
     steps.map(count).map((found, at) => (at < first ? null : found / (STEP_MS / 1000)))
   const percentiles = (kind: 'reads' | 'writes', quantile: number) =>
@@ -110,7 +121,7 @@ function curvesOf(all: readonly Placed[], first: number): Curves {
 }
 
 function addTo(sums: number[], counts: readonly number[]): void {
-  for (const [at, count] of counts.entries()) sums[at] = (sums[at] ?? 0) + count
+  for (let at = 0; at < counts.length; at++) sums[at] = (sums[at] ?? 0) + (counts[at] as number)
 }
 
 function sum(numbers: readonly number[]): number {

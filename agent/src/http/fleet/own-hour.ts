@@ -1,10 +1,14 @@
 import { type FileHandle, open, readFile, rm } from 'node:fs/promises'
+import type { Work } from '../../lib/work.ts'
+import { finishInTurns } from '../../os/turns.ts'
 import { HOUR_MS, ofLastHour, type Recording, recording, STEP_MS } from './report.ts'
 
 /** Old elections are kept too: they tell that a term which a restarted member sees for the first time is not new. */
 const MARKS_MAX = 100
 /** After so many lines the file is written anew, without the old steps. */
 const LINES_MAX = HOUR_MS / STEP_MS
+/** Reading a line is as much `Work` as so many rows. */
+const LINE_COST = 16
 
 /**
  * The last hour of this member. A file of JSON lines carries it over a restart or a crash. The file is a convenience: it is never
@@ -20,7 +24,8 @@ export class OwnHour {
 
   constructor(path: string | null) {
     this.#path = path
-    if (path !== null) this.#enqueue(() => this.#load(path))
+    if (path !== null)
+      this.#enqueue(async () => finishInTurns(this.#load(await readFile(path, 'utf8'))))
   }
 
   add(added: Recording): void {
@@ -48,8 +53,9 @@ export class OwnHour {
     }
   }
 
-  async #load(path: string): Promise<void> {
-    for (const line of (await readFile(path, 'utf8')).split('\n')) {
+  *#load(text: string): Work<void> {
+    for (const line of text.split('\n')) {
+      yield LINE_COST
       try {
         if (line !== '') this.#merge(recording.parse(JSON.parse(line)))
       } catch {
@@ -65,7 +71,9 @@ export class OwnHour {
     await rm(path, { force: true })
     // `x` follows no link that another user may have put into the socket's folder.
     this.#file = await open(path, 'ax', 0o600)
-    await this.#file.appendFile(lineOf(this.recording))
+    const { steps, marks } = this.recording
+    const parts = [{ steps: [], marks }, ...steps.map(step => ({ steps: [step], marks: [] }))]
+    await this.#file.appendFile(parts.map(lineOf).join(''))
   }
 }
 

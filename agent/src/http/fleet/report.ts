@@ -5,8 +5,14 @@ import type { AlertName, MemberState } from './fleet-types.ts'
 export const STEP_MS = 10_000
 export const HOUR_MS = 3_600_000
 
-/** Requests in each bucket of `LATENCY_BOUNDS_SECONDS`; zeros at the end are left out. */
-const buckets = z.array(z.number())
+/**
+ * Requests in each bucket of `LATENCY_BOUNDS_SECONDS`; zeros at the end are left out. An hour has up to 300,000 of
+ * them: too many for a schema each.
+ */
+const buckets = z
+  .unknown()
+  .refine(value => Array.isArray(value) && value.every(Number.isFinite))
+  .meta({ type: 'array', items: { type: 'number' } }) as z.ZodType<number[]>
 const namedCounts = z.object({
   name: z.string(),
   reads: buckets,

@@ -90,7 +90,7 @@ t.test('a member with a wrong clock that then dies, and a member of version 1.0'
     { alert: 'RaftNginxAgentDown', node: 'node1', since: NOW, detail: 'gone' },
     { alert: 'RaftNginxNotReady', node: 'node2', since: NOW, detail: 'no leader known' },
   ])
-  const { total, hosts, marks, incomplete }: FleetHistory = JSON.parse(view.historyJson())
+  const { total, hosts, marks, incomplete }: FleetHistory = JSON.parse(await view.historyJson())
   const last = [total.writes, total.errors, total.writeP50, total.writeP99, total.readP50].map(
     curve => curve.at(-1),
   )
