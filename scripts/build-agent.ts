@@ -34,6 +34,8 @@ const { outputFiles, metafile } = await build({
   target: 'node20.19',
   format: 'esm',
   external: [...DRIVERS],
+  // acme-client uses our version, in place of an older copy of its own.
+  alias: { '@peculiar/x509': '@peculiar/x509' },
   preserveSymlinks: true,
   // Libraries written in CommonJS load Node's own modules with `require`.
   banner: {

@@ -20,6 +20,8 @@ const common: BuildOptions = {
 
 const scripts = [
   'gateway',
+  'certificates',
+  'certificates-fill',
   'edge',
   'edge-fill',
   'edge-wrote',

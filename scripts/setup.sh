@@ -244,6 +244,9 @@ if [ "${1-}" = --with-tests ]; then
   if ! has chromium && may_install; then
     (apt_install chromium) || say 'without chromium the tests of the web page are skipped'
   fi
+  if ! has pebble && may_install; then
+    (apt_install pebble) || say 'without pebble the tests with an ACME authority are skipped'
+  fi
   if ! has faketime && may_install; then
     (apt_install faketime) || say 'without faketime the tests with wrong clocks are skipped'
   fi

@@ -59,3 +59,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "nginx beside {{ $labels.instance }} does not run the newest configuration: {{ $labels.state }}"
+      - alert: RaftNginxSiteCertificateExpires
+        # A sixth of the lifetime, 30 days at most: 15 days of 90, one day of 6.
+        expr: raft_nginx_site_certificate_expiry_timestamp_seconds - time() < clamp_max(raft_nginx_site_certificate_lifetime_seconds / 6, 30 * 86400)
+        labels: { severity: critical }
+        annotations:
+          summary: "The certificate of {{ $labels.name }} expires in {{ $value | humanizeDuration }}"
+      - alert: RaftNginxSiteCertificateFails
+        expr: raft_nginx_site_certificate_failures > 0 or raft_nginx_site_certificate_served == 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.name }} cannot be ordered, or nginx beside {{ $labels.instance }} lacks it"

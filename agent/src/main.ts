@@ -24,6 +24,7 @@ import type { Config } from './config/config.ts'
 import { type HttpServer, startHttp } from './http/server.ts'
 import { type AgentContext, type AgentNode, startNode } from './main/agent-node.ts'
 import { catchUp, hasRelay } from './main/catch-up.ts'
+import { startCertificates } from './main/certificates.ts'
 import { startEnrolment } from './main/enrolment.ts'
 import { hourFileOf } from './main/hour-file-path.ts'
 import { createPeerConnections, publishMembers, startForwarding } from './main/peer-connections.ts'
@@ -84,6 +85,7 @@ async function runAgent(
   const forwarder = await startForwarding(config, peers, node)
   const enrolment = startEnrolment(config, context, agent)
   const tracer = await startTracing(config, context, agent)
+  const certificates = startCertificates(config, context, agent)
   const lateSocket = (await hasRelay(config)) ? config.server.socket : null
   const http = await startHttp({
     ...agent.http,
@@ -100,6 +102,7 @@ async function runAgent(
     tracer,
     sendToAgent: peers.sendToAgent,
     registrar: enrolment.registrar,
+    certificates,
     peerInsecure: config.peersOpen,
     allowedPages: config.allowedPages,
   })
@@ -112,6 +115,7 @@ async function runAgent(
     stopJoining()
     stopRules()
     enrolment.stop()
+    certificates?.stop()
     expirer?.stop()
     const deadline = pause(FINISH_TIMEOUT_MS)
     await node.resignLeadership(RESIGN_TIMEOUT_MS)

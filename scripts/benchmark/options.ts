@@ -13,7 +13,7 @@ const DEFAULT_TARGETS: readonly Target[] = TARGETS.filter(target => target !== '
 export const USAGE = `Compares raft-nginx with etcd on this host. Only compare figures of the same run: the host's speed varies between runs.
 
 usage: scripts/bench [options]
-       scripts/bench edge|limits|snapshots|overload|rolling|rules|steady|scale [options]   other benchmarks, each with its own --help
+       scripts/bench edge|handshakes|limits|snapshots|overload|rolling|rules|steady|scale [options]   other benchmarks, each with its own --help
        scripts/bench compare BASE HEAD [options]                compare two commits of this repository
 
   --quick               measure only writes, reads and failover against etcd, in less than 5 minutes

@@ -7,7 +7,7 @@ import { clusterCommand } from './advice.ts'
 import { AGENT_PROGRAM, buildOf } from './builds.ts'
 import { hasMemory } from './gateway-server.ts'
 import { agentSettings, agentUrl, type NodePlace, type Place } from './layout.ts'
-import { peerSettings } from './peers.ts'
+import { peerSettings, sharedKeyFile } from './peers.ts'
 import { probe } from './probe.ts'
 import { runningPid, type Server, type Started, startServer } from './processes.ts'
 
@@ -58,7 +58,7 @@ export async function startAgent(
     program: process.execPath,
     args: [main, '--config', node.configFile],
     logFile: node.agentLog,
-    env,
+    env: { ...sharedKeyFile(node), ...env },
     namespace: node.namespace,
   })
 }

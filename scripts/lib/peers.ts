@@ -3,8 +3,9 @@
 import { spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { existsSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { type NodePlace, type Place, ROOT } from './layout.ts'
+import { dirname, join } from 'node:path'
+import { buildOf } from './builds.ts'
+import { type NodePlace, type Place, ROOT, savedPlace } from './layout.ts'
 
 const PROGRAM = join(ROOT, 'agent/dist/cli/raft-nginx.js')
 
@@ -34,6 +35,14 @@ export function peerSettings(place: Place, node: NodePlace): Record<string, unkn
       // The network of the namespaces cannot be reached from outside this host.
       return shape.network === null ? {} : { peer_insecure: true }
   }
+}
+
+/** Agents send the key for certificates over encrypted connections only. Without those, they share one file. */
+export function sharedKeyFile(node: NodePlace): Record<string, string> {
+  const directory = dirname(node.directory)
+  // Older builds do not have the setting.
+  if (savedPlace(directory)?.shape.peers !== 'open' || buildOf(node) !== ROOT) return {}
+  return { RAFT_NGINX_CERTIFICATES__KEY_FILE: join(directory, 'certificates.key') }
 }
 
 function makeCertificate(place: Place, { id }: NodePlace): void {

@@ -17,6 +17,8 @@ import { messageOf } from '../lib/error-message.ts'
 import { lockFile } from '../os/file-lock.ts'
 import { withPriority } from '../os/journal.ts'
 import { parseHostPort } from '../os/sockets.ts'
+import { WithCertificateFiles } from './cert/companion-files.ts'
+import { Client } from './client.ts'
 import { failure, usageError } from './command-error.ts'
 import { LocalAgent } from './config-sync-agent.ts'
 import { type Context, secondsOption, type WithContext } from './context.ts'
@@ -101,7 +103,8 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
   const signal = context.interrupt()
   const { store, nginx } = openNginx(options)
   const log = (line: string) => context.stderr.write(`companion: ${line}\n`)
-  const agent = new LocalAgent({ endpoint: localEndpoint(context, options), signal })
+  const endpoint = localEndpoint(context, options)
+  const agent = new LocalAgent({ endpoint, signal })
   const changes = changeNotifier()
   const directory = resolve(options.dir)
   const configSync = new ConfigSync({
@@ -131,8 +134,11 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
     })
     if (options.acceptOlder) configSync.acceptOlderIndex()
     const { interval: reloadGapMs, retry: retryMs } = options
+    const client = new Client({ endpoints: [endpoint], timeoutMs: context.client.timeoutMs })
+    const running = () => (nginx.masterPid() === null ? null : (store.active()?.directory ?? null))
     const loop: SyncLoopOptions = {
-      ...{ configSync, agent, log, signal },
+      ...{ configSync, log, signal },
+      agent: new WithCertificateFiles({ agent, client, running, signal }),
       intervals: { ...DEFAULT_INTERVALS, reloadGapMs, retryMs },
       drainingWorkers: () => nginx.drainingWorkers(),
     }

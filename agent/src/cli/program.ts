@@ -20,6 +20,7 @@ import { looksLikeJoinToken } from '../ops/enrolment/join-token.ts'
 import { decodeText } from '../os/files.ts'
 import { addAclCommands } from './acl-commands.ts'
 import { addBackupCommands } from './backup-commands.ts'
+import { addCertCommands } from './cert/commands.ts'
 import { Client } from './client.ts'
 import { addClusterCommands } from './cluster-commands.ts'
 import { CommandError, EXIT, type ExitCode, usageError } from './command-error.ts'
@@ -175,6 +176,7 @@ function addCommands(program: Command, io: ProcessIo, options: ProgramOptions): 
   addTlsCommands(program, withContext)
   program.commandsGroup('nginx:')
   addNginxCommands(program)
+  addCertCommands(program, withContext)
   addConfigSyncCommands(program, withContext)
   addCompanionCommand(program, withContext)
   addRelayCommand(program, options)

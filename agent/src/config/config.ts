@@ -119,6 +119,12 @@ export interface Config {
     readonly prefix: string
     readonly gatewayAccess: boolean
   }
+  readonly certificates: {
+    /** may not exist yet */
+    readonly keyFile: string
+    readonly dnsHook: string | null
+    readonly files: boolean
+  }
   readonly limits: {
     readonly keyBytesMax: number
     readonly valueBytesMax: number
@@ -276,11 +282,23 @@ function toConfig(valid: Settings, file: string): Config {
       prefix: structure.prefix,
       gatewayAccess: structure.gateway_access,
     },
+    certificates: certificateSettings(valid, directory),
     limits: {
       keyBytesMax: limits.key_bytes_max,
       valueBytesMax: limits.value_bytes_max,
       bodyBytesMax: limits.body_bytes_max,
     },
+  }
+}
+
+function certificateSettings(valid: Settings, directory: string): Config['certificates'] {
+  const { key_file: keyFile, dns_hook: hook, files } = valid.certificates
+  const caKey = valid.peer_tls?.ca_key
+  const writable = caKey === undefined ? valid.raft_dir : dirname(caKey)
+  return {
+    keyFile: resolve(directory, keyFile ?? join(writable, 'certificates.key')),
+    dnsHook: hook === undefined ? null : resolve(directory, hook),
+    files,
   }
 }
 

@@ -214,6 +214,24 @@ const structure = z.strictObject({
     ),
 })
 
+const certificates = z.strictObject({
+  key_file: path
+    .optional()
+    .describe(
+      'File with the key that encrypts private keys in the store, mode 600. A missing file is fetched from the other members. Default: certificates.key beside peer_tls.ca_key, or else in raft_dir.',
+    ),
+  dns_hook: path
+    .optional()
+    .describe(
+      'Program that creates and deletes TXT records, for wildcards. Every voter needs it. Default: none.',
+    ),
+  files: flag
+    .default(false)
+    .describe(
+      'Whether the companion writes certificates to files even though this nginx can serve them from memory.',
+    ),
+})
+
 const limits = z.strictObject({
   key_bytes_max: whole(1, 65_536)
     .default(512)
@@ -352,6 +370,7 @@ export const settings = z.strictObject({
   edge: edge.prefault({}).describe('Reads that nginx answers from its own memory.'),
   structure: structure.prefault({}).describe('Keys that become the configuration of nginx.'),
   tracing: tracing.prefault({}).describe('OpenTelemetry traces of writes.'),
+  certificates: certificates.prefault({}).describe('TLS certificates of your sites.'),
   limits: limits.prefault({}).describe('Size limits of requests.'),
 })
 

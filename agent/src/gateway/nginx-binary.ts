@@ -64,6 +64,12 @@ export function optionalModules(binary: string): string[] {
   return runNginx(binary, ['-V']).text.match(/(?<=--with-http_)\w+(?=_module(?!=))/g) ?? []
 }
 
+/** Whether this nginx has `ssl_certificate_cache`. */
+export function hasCertificateCache(binary: string): boolean {
+  const version = /\bnginx\/([\d.]+)/.exec(runNginx(binary, ['-v']).text)?.[1] ?? '0'
+  return version.localeCompare('1.27.4', 'en', { numeric: true }) >= 0
+}
+
 /** Whether this nginx supports `js_shared_dict_zone`. Tests a configuration that contains nothing else. */
 export function hasSharedDict(binary: string, jsModule: string | null): boolean {
   const folder = mkdtempSync(path.join(tmpdir(), 'raft-nginx-probe-'))

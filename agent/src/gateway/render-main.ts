@@ -11,6 +11,7 @@ import { codeOf } from '../os/files.ts'
 import { entryFile, PACKAGE_ROOT } from '../os/package-files.ts'
 import {
   findJsModule,
+  hasCertificateCache,
   hasSharedDict,
   type NginxResult,
   optionalModules,
@@ -201,6 +202,7 @@ function edgeOptionsFrom(line: CommandLine, defaults: EdgeDefaults): RenderOptio
     socket: path.resolve(line['edge-socket'] ?? defaultSocket),
     bundle: path.resolve(line['edge-bundle'] ?? defaultBundle),
     staleMaxMs: Number(line['edge-stale-max']) * 1000,
+    cachesCertificates: hasCertificateCache(defaults.binary),
   }
 }
 

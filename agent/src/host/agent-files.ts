@@ -90,6 +90,7 @@ export function agentFileSteps(
   const owned = new Set([
     ...renewed,
     ...credentials.filter(existsSync),
+    ...[config.certificates.keyFile].filter(file => isWithin(file, folder) && existsSync(file)),
     ...files.filter(file => !file.rootOnly).map(pathOf),
     ...logs,
   ])

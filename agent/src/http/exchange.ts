@@ -11,6 +11,7 @@ import type { KvAnswer, KvQuery } from '../machine/kv/query.ts'
 import type { PlugInAnswer, Routes } from '../machine/plugin/api.ts'
 import { type NodeApi, type NodeStatus, NotServing } from '../node/node-api.ts'
 import type { BackupWriter } from '../ops/backup/backup-writer.ts'
+import type { Certificates } from '../ops/certificates/certificates.ts'
 import type { ConfigHistory } from '../ops/config-history/history.ts'
 import type { Registrar } from '../ops/enrolment/registrar.ts'
 import type { RuleBook } from '../ops/rules/rule-book.ts'
@@ -81,6 +82,8 @@ export interface Api {
   readonly peers: PeerSockets
   /** Null if this agent issues no certificates. */
   readonly registrar: Registrar | null
+  /** Those of sites. Null if the state machine has no keys. */
+  readonly certificates: Certificates | null
   readonly allowedPages: AllowedPages
   /** Aborted when the server begins to close. Streams of changes then end. */
   readonly closing: AbortSignal

@@ -3,6 +3,7 @@ import { Counter, Gauge, Histogram, Registry, register } from 'prom-client'
 import type { Histogram as Counts } from '../lib/histogram.ts'
 import type { NodeMetrics } from '../node/metrics.ts'
 import type { NodeStatus } from '../node/node-api.ts'
+import { certificateGauges } from './certificate-metrics.ts'
 import { type Api, type Handler, statusOrNull } from './exchange.ts'
 import type { Tally } from './fleet/traffic.ts'
 import {
@@ -139,6 +140,8 @@ function registerMetrics(into: Metrics, api: Api): void {
   registerHttp(into, api)
   registerTraffic(into, 'gateway', api.fleet.recorder.traffic.gateways.byName)
   registerTraffic(into, 'host', api.fleet.recorder.traffic.hosts.byName)
+  for (const gauge of api.certificates ? certificateGauges(api.certificates) : [])
+    into.gauges(...gauge)
   if (api.plugin === null) registerWatches(into, api)
   if (api.edgeCache !== null) registerEdgeCache(into, api.edgeCache())
   if (api.configSync !== null) registerConfigSync(into, api.configSync.status())

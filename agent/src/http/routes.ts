@@ -18,6 +18,7 @@ import {
   putToken,
 } from './acl/token-routes.ts'
 import { serveBackup } from './backup/backup-route.ts'
+import { CERTIFICATE_ROUTES } from './certificate-routes.ts'
 import {
   deleteMember,
   getMembers,
@@ -368,6 +369,7 @@ const ENTRIES: readonly RouteEntry[] = [
     permission: 'open',
     POST: { handler: postAclBootstrap, doc: ACL_DOCS.bootstrap },
   },
+  ...CERTIFICATE_ROUTES,
   // Everything else. The first pattern that matches the path counts.
   { name: 'ui', path: /^\/ui(?:\/|$)/, permission: 'open', GET: { handler: getUiFile } },
   // A plugin's own routes: `listener.ts` passes them on. Such a cluster has no keys, and so no tokens.

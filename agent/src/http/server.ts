@@ -97,6 +97,8 @@ export interface HttpOptions extends Partial<Surroundings> {
   readonly registrar?: Api['registrar']
   /** Default null. */
   readonly tracer?: Api['tracer']
+  /** Default null. */
+  readonly certificates?: Api['certificates']
   /** Default: none. */
   readonly allowedPages?: Api['allowedPages']
   /** Default true. False: Node's HTTP server reads all connections. For tests and measurements. */
@@ -229,6 +231,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     peers,
     tracer: options.tracer ?? null,
     registrar: options.registrar ?? null,
+    certificates: options.certificates ?? null,
     allowedPages,
   }
 }

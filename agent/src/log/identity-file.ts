@@ -10,6 +10,7 @@ const LOCK = 'identity.lock'
 export const UNFINISHED_RESTORE = 'restore-unfinished'
 /** Files that a new data directory may contain; `lost+found` is created with a volume, `members.json` is a hint for the relay. */
 const HARMLESS: readonly string[] = [
+  'certificates.key',
   LOCK,
   `${NAME}.tmp`,
   'lost+found',

@@ -164,6 +164,10 @@ t.test('one token makes three voters of hosts with one name, with client tokens 
   for (const host of [second, third]) {
     await host.settled()
     t.equal(statSync(host.tls('ca.key')).mode & 0o777, 0o600)
+    const [own, founders] = [host, first].map(each =>
+      readFileSync(each.config.certificates.keyFile, 'utf8'),
+    )
+    t.equal(own, founders, 'it has the key file for the certificates of sites')
   }
   await third.until('status shows them, without a token', async () =>
     (await run(['status', '--config', third.places.config])).stdout.includes('3 voters, 3 ready'),

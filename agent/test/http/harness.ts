@@ -9,6 +9,7 @@ import { type HttpServer, startHttp } from '../../src/http/server.ts'
 import type { SendToAgent } from '../../src/ops/agent-client.ts'
 import type { BackupSource } from '../../src/ops/backup/backup-writer.ts'
 import { aclSource } from '../../src/ops/tokens/acl.ts'
+import { idleCertificates } from '../certificates/fixtures.ts'
 import { SimulatedNode } from './simulated-node.ts'
 
 export interface Harness {
@@ -57,6 +58,7 @@ export async function serve(
   const http = await startHttp({
     node,
     changeFeed: node.machine.changes,
+    certificates: idleCertificates(node, node.machine.changes, directory),
     acl: aclSource({
       stateMachine: node.machine,
       feed: node.machine.changes,

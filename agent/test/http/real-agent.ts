@@ -6,6 +6,7 @@ import { RaftNode } from '../../src/node/node.ts'
 import { aclSource } from '../../src/ops/tokens/acl.ts'
 import { SystemClock } from '../../src/os/clock.ts'
 import { asNodeId } from '../../src/raft/types.ts'
+import { idleCertificates } from '../certificates/fixtures.ts'
 import { eventually } from '../node/in-process-cluster.ts'
 import { uncompacted } from '../node/uncompacted.ts'
 import { MemoryNetwork } from '../peers/memory-transport.ts'
@@ -47,6 +48,7 @@ export async function realAgent(
     acl: aclSource({ stateMachine, feed: stateMachine.changes, wallMs: Date.now, directory: null }),
     backup: { snapshot: () => stateMachine.snapshot(), directory: null, clusterId: 'test' },
     changeFeed: stateMachine.changes,
+    certificates: idleCertificates(node, stateMachine.changes),
     configSync: new ConfigSyncTracker('nginx/'),
     server: { listen: '127.0.0.1:0', socket: null, socketMode: 0o660 },
     limits: { closeGraceMs: 100, closeDrainMs: 0 },

@@ -6,6 +6,7 @@ import { basename, dirname, join, resolve } from 'node:path'
 import { NginxControl } from '../../gateway/sync/nginx-control.ts'
 import type { ReleaseLayout } from '../../gateway/sync/release-files.ts'
 import { ReleaseStore } from '../../gateway/sync/release-store.ts'
+import { withStoredCertificates } from '../cert/companion-files.ts'
 import { failure } from '../command-error.ts'
 import { type Context, printResult } from '../context.ts'
 import { layoutOf, readFiles } from './directory.ts'
@@ -37,7 +38,8 @@ async function testWithNginx(
   try {
     const store = new ReleaseStore(work, join(work, 'link'))
     store.open()
-    const release = store.write(files, { index: 0, digest })
+    const all = withStoredCertificates(files, join(dirname(main), link))
+    const release = store.write(all, { index: 0, digest })
     const paths = {
       ...{ binary: nginx, mainFile: main, prefix: null, pidFile: null },
       ...{ linkName: link, workDirectory: work },

@@ -1,5 +1,6 @@
 import type { Config } from '../../config/config.ts'
 import type { Host } from '../../host/host.ts'
+import { StoreKey } from '../../ops/certificates/key-file.ts'
 import { certify, createNodeKey, newAuthority } from '../../ops/enrolment/authority.ts'
 import type { HostPort } from '../../os/sockets.ts'
 import { asNodeId } from '../../raft/types.ts'
@@ -57,6 +58,7 @@ async function create(host: Host, options: InitOptions): Promise<NodeOutcome> {
     certificate,
     key,
     caKey: authority.key,
+    keyFile: new StoreKey().line(),
   }
   const settings = { machine, ...(structure && { structure: { enabled: true } }) }
   const outcome = await setUpNewNode(

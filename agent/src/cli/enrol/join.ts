@@ -2,6 +2,7 @@ import type { Config } from '../../config/config.ts'
 import type { Host } from '../../host/host.ts'
 import { FailedAfterStart } from '../../host/set-up.ts'
 import { messageOf } from '../../lib/error-message.ts'
+import { unwrapKeyFile } from '../../ops/certificates/key-envelope.ts'
 import { createNodeKey, keyText, readCertificates } from '../../ops/enrolment/authority.ts'
 import { type JoinToken, namesAuthority, parseJoinToken } from '../../ops/enrolment/join-token.ts'
 import type { Welcome } from '../../ops/enrolment/messages.ts'
@@ -112,9 +113,10 @@ async function enrol(
     ...welcome.settings,
   }
   try {
+    const keyFile = welcome.keyFile ? unwrapKeyFile(welcome.keyFile, key) : null
     const outcome = await setUpNewNode(
       host,
-      { ...welcome, address, gateway, settings, key },
+      { ...welcome, address, gateway, settings, key, keyFile },
       options,
     )
     return { ...outcome, steps: [step, ...outcome.steps] }

@@ -40,6 +40,8 @@ export interface NewNode {
   readonly certificate: string
   readonly key: KeyObject
   readonly caKey?: KeyObject
+  /** text of `certificates.key_file` */
+  readonly keyFile: string | null
 }
 
 export interface NodeOutcome extends Outcome {
@@ -107,7 +109,7 @@ export async function setUpNewNode(
   created: NewNode,
   options: NodeOptions,
 ): Promise<NodeOutcome> {
-  const { cluster, node, address, gateway, caKey } = created
+  const { cluster, node, address, gateway, caKey, keyFile } = created
   const own = {
     id: node,
     address: addressText(address),
@@ -126,6 +128,7 @@ export async function setUpNewNode(
     { name: FILES.cert, content: created.certificate },
     { name: FILES.key, content: keyText(created.key) },
     ...(caKey === undefined ? [] : [{ name: FILES.ca_key, content: keyText(caKey) }]),
+    ...(keyFile === null ? [] : [{ name: 'tls/certificates.key', content: keyFile }]),
   ]
   const config = `${JSON.stringify(settings, null, 2)}\n`
   const outcome = await setUpHost(host, {

@@ -71,6 +71,8 @@ export interface EdgeOptions {
   readonly bundle: string
   /** maximum age of an answer to `?stale` */
   readonly staleMaxMs: number
+  /** whether nginx has `ssl_certificate_cache` */
+  readonly cachesCertificates?: boolean
 }
 
 export interface RenderInput {

@@ -15,6 +15,7 @@ import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
 import { forwarderSocketPath, relaySocketPath } from '../../os/sockets.ts'
 import { tunnelUpstreams } from '../tunnels/slots.ts'
+import { certificateValues } from './certificates.ts'
 import {
   type GatewayMember,
   parseAddress,
@@ -58,7 +59,7 @@ const BODY_FILTERS_OFF = new Map([
 ])
 
 /** Templates that need shared dictionaries. */
-const EDGE_ONLY = /(?:^|\/)(?:edge-|rules|pool)[^/]*$/
+const EDGE_ONLY = /(?:^|\/)(?:edge-|rules|pool|certificates)[^/]*$/
 
 export function render(input: RenderInput): Rendering {
   const faults = validateInput(input)
@@ -122,6 +123,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['limit', limitOf(options)],
     ['writes_in_flight', String(options.writesInFlight)],
     ...edgeValues(options.edge),
+    ...certificateValues(options),
   ])
 }
 

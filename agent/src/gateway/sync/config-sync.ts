@@ -30,6 +30,8 @@ import type { UpstreamAddresses } from './upstream-addresses.ts'
 export interface ConfigKeys {
   readonly index: number
   readonly rows: readonly ConfigKey[]
+  /** Changes with the rows that come from the certificate store, which `index` does not cover. */
+  readonly certificates?: string
 }
 
 /** The nginx on this host. */

@@ -58,6 +58,7 @@ export interface SyncLoopOptions {
 export async function runSyncLoop(options: SyncLoopOptions): Promise<void> {
   const { configSync, intervals, signal } = options
   let lastIndex: number | null = null
+  let lastCertificates: string | undefined
   let triedAt = Number.NEGATIVE_INFINITY
   while (!signal.aborted) {
     const isRetryDue = () =>
@@ -70,11 +71,12 @@ export async function runSyncLoop(options: SyncLoopOptions): Promise<void> {
       triedAt = Number.NEGATIVE_INFINITY
       continue
     }
-    if (keys.index === lastIndex && !isRetryDue()) continue
-    const newest: ConfigKeys =
-      keys.index === lastIndex ? keys : await waitForTurn(options, keys, triedAt)
+    const isSame: boolean = keys.index === lastIndex && keys.certificates === lastCertificates
+    if (isSame && !isRetryDue()) continue
+    const newest: ConfigKeys = isSame ? keys : await waitForTurn(options, keys, triedAt)
     if (signal.aborted) return
     lastIndex = newest.index
+    lastCertificates = newest.certificates
     await applyKeys(configSync, newest)
     triedAt = performance.now()
   }

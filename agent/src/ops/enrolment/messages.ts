@@ -42,6 +42,8 @@ export const welcome = z.object({
   /** PEM; empty unless the step was `join` */
   certificate: z.string(),
   members: z.array(z.object({ id: z.string(), address: z.string(), raftBind: z.string() })),
+  /** `certificates.key_file`, encrypted for the applicant; only in the step `join` */
+  keyFile: z.object({ publicKey: z.string(), encrypted: z.string() }).nullish(),
   /** for `agent.json` */
   settings: z.record(z.string(), z.unknown()),
 })

@@ -9,7 +9,8 @@
  *     upkeep.ts          ── over mutual TLS ────────────────────────────────►    shareKey
  *     upkeep.ts, later   ── its certificate; signed by its key ─────────────►    renew
  *
- * `enrol` and `renew` work over plain HTTP, since their callers have no valid certificate. Their messages hold no secret.
+ * `enrol` and `renew` work over plain HTTP, since their callers have no valid certificate. Their only secret, the key file
+ * for the certificates of sites, is encrypted for the new host.
  *
  * What must never happen: a certificate for the name of a member goes to another host, or the CA's key to anybody but a
  * voter. A name does not prove membership: gw2 may have been removed, and another host may have joined as gw2. So a member
@@ -26,6 +27,7 @@ import { nodeInCertificate } from '../../peers/credentials.ts'
 import type { Member } from '../../raft/configuration.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
 import { problemDetail, type SendToAgent } from '../agent-client.ts'
+import { wrapKeyFile } from '../certificates/key-envelope.ts'
 import {
   type Authority,
   certify,
@@ -114,6 +116,11 @@ export class Registrar {
         .sort((a, b) => Number(b.id === config.nodeId) - Number(a.id === config.nodeId))
         .map(({ id, address, raftBind }) => ({ id, address, raftBind })),
       settings: sharedSettings(config),
+      // Without it, the new agent fetches the key when it needs it.
+      keyFile:
+        applied.step === 'join'
+          ? parsedOrNull(() => wrapKeyFile(config.certificates.keyFile, applied.publicKey))
+          : null,
     }
     const message = JSON.stringify(answer)
     return { message, proof: signatureOf(['welcome', request.message, message], authority.key) }

@@ -18,7 +18,10 @@ const PANELS: readonly { title: string; targets: { expr: string }[] }[] = JSON.p
 ).panels
 
 /** Alerts whose subject has a view of its own on the page. */
-const NOT_OF_FLEET: readonly string[] = []
+const NOT_OF_FLEET: readonly string[] = [
+  'RaftNginxSiteCertificateExpires',
+  'RaftNginxSiteCertificateFails',
+]
 
 /** What a panel shows for the series with this label, if all samples were counted within one step. */
 function panelValue({ samples }: Scrape, title: string, by = '', name = ''): number | null {

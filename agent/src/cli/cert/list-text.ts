@@ -1,0 +1,29 @@
+import type { CertificateInfo, CertificateList } from '../../ops/certificates/api-types.ts'
+import { formatTable } from '../context.ts'
+
+const HEAD = ['names', 'state', 'issuer', 'days left', 'next order', 'served by']
+const NAMES_SHOWN = 4
+
+/** A table, and below it everything that needs attention. */
+export function listText({ certificates, gateways, lists }: CertificateList): string {
+  return [
+    certificates.length === 0 ? 'no certificates' : formatTable([HEAD, ...certificates.map(rowOf)]),
+    ...certificates.flatMap(({ name, error }) => (error === null ? [] : `${name}: ${error}`)),
+    ...gateways.flatMap(({ node, problem }) => (problem === null ? [] : `${node}: ${problem}`)),
+    ...lists.map(({ key, faults }) => [`following the key ${key}`, ...faults].join('\n  ')),
+  ].join('\n')
+}
+
+function rowOf(certificate: CertificateInfo): string[] {
+  const { names, state, issuer, daysLeft, ordering, nextOrder, servedBy } = certificate
+  const more = names.length > NAMES_SHOWN ? ` and ${names.length - NAMES_SHOWN} more` : ''
+  const planned = nextOrder === null ? 'never' : `${nextOrder.slice(0, 16)}Z`
+  return [
+    names.slice(0, NAMES_SHOWN).join(' ') + more,
+    state,
+    issuer ?? '-',
+    String(daysLeft ?? '-'),
+    ordering ? 'now' : planned,
+    servedBy.join(' ') || '-',
+  ]
+}

@@ -1,0 +1,182 @@
+/** `/v1/certificates`, and the answers to ACME challenges. `ops/certificates/certificates.ts` has the overview. */
+import type { z } from 'zod'
+import { messageOf } from '../lib/error-message.ts'
+import type { Certificates } from '../ops/certificates/certificates.ts'
+import {
+  CERTIFICATES_PATH,
+  FILES_PATH,
+  filesRequest,
+  GATEWAY_PATH,
+  importRequest,
+  issueRequest,
+  removeRequest,
+  renewRequest,
+  STORE_KEY_PATH,
+} from '../ops/certificates/messages.ts'
+import { type Action, importPair, issue, remove, renew } from '../ops/certificates/requests.ts'
+import type { Write } from '../ops/certificates/store.ts'
+import { checkReadAll } from './acl/permissions.ts'
+import { CONFLICT, forwardAclChange, proposeOperations } from './acl/token-writes.ts'
+import { readJsonBody } from './body.ts'
+import type { Api, Exchange, Handler } from './exchange.ts'
+import { CERTIFICATE_DOCS as DOCS } from './openapi/certificates.ts'
+import { awaitConsistency } from './read-write.ts'
+import { contentReply, isRefusal, noStore, type Refusal, type Reply, refuse } from './reply.ts'
+import type { RouteEntry } from './route-entry.ts'
+
+const BARRIER_MS = 1_000
+const LINEARIZABLE = { consistent: true, minIndex: null, maxStaleMs: null }
+
+/** `GET /v1/certificates`. Without a leader it shows what this node knows. */
+const getCertificates: Handler = withCertificates(async (certificates, api) => {
+  await api.node.readBarrier(BARRIER_MS)
+  return jsonReply(api, await certificates.list())
+})
+
+/** `GET /v1/certificates/gateway` */
+const getGatewayReport: Handler = withCertificates(async ({ gateway }, api, { target }) => {
+  const index = target.query.get('index') ?? '0'
+  if (!/^\d{1,15}$/.test(index)) return refuse(400, 'BAD_INDEX', 'index must be a whole number')
+  return jsonReply(api, await gateway.reportAt(Number(index)))
+})
+
+/** `POST /v1/certificates/store-key` */
+const postStoreKey: Handler = withCertificates(async ({ store, gateway }, api, { incoming }) => {
+  const peer = api.peers.peerOf(incoming.socket)
+  if (api.node.status().members.every(({ id }) => id !== peer)) {
+    return refuse(403, 'NOT_A_MEMBER', "only members get this key, on the agents' encrypted port")
+  }
+  await store.read()
+  try {
+    return jsonReply(api, { key: gateway.storeKey().line() })
+  } catch (error) {
+    return refused(error)
+  }
+})
+
+/** `POST /v1/certificates/files` */
+const postFiles: Handler = withCertificates(async ({ gateway }, api, exchange) => {
+  const prefix = Buffer.from(api.configSync?.prefix ?? '')
+  const body = checkReadAll(exchange, prefix) ?? (await parse(api, exchange, filesRequest))
+  if (isRefusal(body)) return body
+  if (api.configSync === null) return refuse(409, 'STRUCTURE_OFF', 'config sync is off')
+  return jsonReply(api, await gateway.files(body.value))
+})
+
+/** `GET /.well-known/acme-challenge/<token>` */
+const getChallenge: Handler = withCertificates(async ({ gateway }, api, { target }) => {
+  const text = await gateway.challenge(target.path.split('/').at(-1) ?? '')
+  if (text === null) return refuse(404, 'NOT_FOUND', 'there is no such challenge')
+  return noStore(contentReply({ type: 'text/plain; charset=utf-8', text }, api.node.status()))
+})
+
+const ADMIN = {
+  name: 'certificates',
+  permission: 'admin',
+  operatorsOnly: true,
+  needsKeys: true,
+} as const
+
+/** Part of the table in `routes.ts`. */
+export const CERTIFICATE_ROUTES: readonly RouteEntry[] = [
+  {
+    ...ADMIN,
+    path: CERTIFICATES_PATH,
+    permission: 'monitor',
+    GET: { handler: getCertificates, doc: DOCS.list },
+  },
+  {
+    ...ADMIN,
+    path: `${CERTIFICATES_PATH}/issue`,
+    POST: { handler: onLeader(issueRequest, issue), doc: DOCS.issue },
+  },
+  {
+    ...ADMIN,
+    path: `${CERTIFICATES_PATH}/import`,
+    POST: { handler: onLeader(importRequest, importPair), doc: DOCS.import },
+  },
+  {
+    ...ADMIN,
+    path: `${CERTIFICATES_PATH}/renew`,
+    POST: { handler: onLeader(renewRequest, renew), doc: DOCS.renew },
+  },
+  {
+    ...ADMIN,
+    path: `${CERTIFICATES_PATH}/remove`,
+    POST: { handler: onLeader(removeRequest, remove), doc: DOCS.remove },
+  },
+  // Agents have no token, and the report has no names.
+  {
+    ...ADMIN,
+    path: GATEWAY_PATH,
+    permission: 'open',
+    GET: { handler: getGatewayReport, doc: DOCS.gateway },
+  },
+  {
+    ...ADMIN,
+    path: STORE_KEY_PATH,
+    POST: { handler: postStoreKey, forPeers: true, doc: DOCS.storeKey },
+  },
+  { ...ADMIN, path: FILES_PATH, permission: 'keys', POST: { handler: postFiles, doc: DOCS.files } },
+  {
+    name: 'acme-challenge',
+    path: '/.well-known/acme-challenge/{token}',
+    parameter: /^[\w-]{1,128}$/,
+    permission: 'open',
+    needsKeys: true,
+    GET: { handler: getChallenge, doc: DOCS.challenge },
+  },
+]
+
+function withCertificates(
+  handle: (certificates: Certificates, api: Api, exchange: Exchange) => ReturnType<Handler>,
+): Handler {
+  return async (api, exchange) =>
+    api.certificates === null
+      ? refuse(501, 'NO_KEYS', 'this agent stores no certificates')
+      : handle(api.certificates, api, exchange)
+}
+
+function onLeader<Body>(schema: z.ZodType<Body>, act: Action<Body>): Handler {
+  return withCertificates(async (certificates, api, exchange) => {
+    const body = await parse(api, exchange, schema)
+    if (isRefusal(body)) return body
+    const early =
+      (await awaitConsistency(api, LINEARIZABLE)) ??
+      (await forwardAclChange(api, exchange, JSON.stringify(body.value)))
+    if (early !== null) return early
+    let failedWrite: Reply | Refusal | null = null
+    const write: Write = async operations => {
+      const problem = await proposeOperations(api, operations)
+      if (problem === null || problem === CONFLICT) return problem === null
+      failedWrite = problem
+      throw new Error('the write has failed')
+    }
+    return act(certificates, write, body.value).then(
+      name => jsonReply(api, { name }),
+      error => failedWrite ?? refused(error),
+    )
+  })
+}
+
+async function parse<Body>(
+  api: Api,
+  { incoming }: Exchange,
+  schema: z.ZodType<Body>,
+): Promise<{ readonly value: Body } | Refusal> {
+  const body = await readJsonBody(api, incoming)
+  if (isRefusal(body)) return body
+  const result = schema.safeParse(body.value)
+  if (result.success) return { value: result.data }
+  const { path = [], message = '' } = result.error.issues[0] ?? {}
+  return refuse(400, 'BAD_BODY', [...path.slice(0, 1), message].join(': '))
+}
+
+function refused(error: unknown): Refusal {
+  return refuse(409, 'CERTIFICATE_REFUSED', messageOf(error))
+}
+
+function jsonReply(api: Api, value: object): Reply {
+  const text = JSON.stringify(value)
+  return noStore(contentReply({ type: 'application/json', text }, api.node.status()))
+}

@@ -1,0 +1,50 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { messageOf } from '../../lib/error-message.ts'
+import type { Challenge } from './records.ts'
+
+const HOOK_MS = 600_000
+const OUTPUT_CHARS = 300
+
+export const NO_DNS_HOOK =
+  'wildcards and --dns need the setting certificates.dns_hook in the configuration of every voter'
+
+/**
+ * Runs `HOOK present|cleanup _acme-challenge.shop.example. VALUE`, without a shell.
+ * @param hook from this host's configuration. Never from the store: whoever could write it would run commands.
+ */
+export async function runDnsHook(
+  hook: string | null,
+  action: 'present' | 'cleanup',
+  { at, value }: Challenge,
+  signal: AbortSignal,
+): Promise<void> {
+  if (hook === null) throw new Error(NO_DNS_HOOK)
+  const child = spawn(hook, [action, at, value], {
+    stdio: ['ignore', 'ignore', 'pipe'],
+    timeout: HOOK_MS,
+    killSignal: 'SIGKILL',
+    signal,
+  })
+  let output = ''
+  child.stderr.on('data', chunk => {
+    output = `${output}${chunk}`.slice(-OUTPUT_CHARS)
+  })
+  const problem = await problemOf(child)
+  child.stderr.destroy()
+  if (problem !== null) throw new Error(`${hook} ${action} ${at} ${problem} ${output}`.trim())
+}
+
+async function problemOf(child: ChildProcess): Promise<string | null> {
+  const closed = new Promise(resolve => child.on('close', resolve))
+  try {
+    const [status] = await once(child, 'exit')
+    if (status === 0) return null
+    // A process that the hook has left behind may keep its output open.
+    await Promise.race([closed, sleep(1_000)])
+    return status === null ? 'was killed, or took over 10 minutes.' : `exited with ${status}.`
+  } catch (error) {
+    return `could not run: ${messageOf(error)}`
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * The key file of a host, which encrypts private keys before they enter the Raft log. Each line is a key for AES-256-GCM
+ * in base64. Lines are only ever added: an older key may be all that opens a backup.
+ */
+import { createCipheriv, createDecipheriv, createHash, randomBytes } from 'node:crypto'
+import { existsSync, readFileSync, statSync } from 'node:fs'
+import { mkdir } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { decodeAsciiText, replaceDurably } from '../../os/files.ts'
+
+const KEY_LINE = /^[A-Za-z0-9+/]{43}=$/
+const IV_BYTES = 12
+const TAG_BYTES = 16
+
+export class StoreKey {
+  /** public; tells keys apart */
+  readonly id: string
+  readonly #bytes: Buffer
+
+  /** @param line of a key file; default: a new key */
+  constructor(line: string = randomBytes(32).toString('base64')) {
+    this.#bytes = Buffer.from(line, 'base64')
+    this.id = createHash('sha256').update(this.#bytes).digest('hex').slice(0, 16)
+  }
+
+  line(): string {
+    return `${this.#bytes.toString('base64')}\n`
+  }
+
+  encrypt(text: string): string {
+    const iv = randomBytes(IV_BYTES)
+    const cipher = createCipheriv('aes-256-gcm', this.#bytes, iv)
+    const parts = [iv, cipher.update(text), cipher.final(), cipher.getAuthTag()]
+    return Buffer.concat(parts).toString('base64')
+  }
+
+  /** @throws Error if another key has encrypted it */
+  decrypt(encrypted: string): string {
+    const bytes = Buffer.from(encrypted, 'base64')
+    const cipher = createDecipheriv('aes-256-gcm', this.#bytes, bytes.subarray(0, IV_BYTES))
+    cipher.setAuthTag(bytes.subarray(-TAG_BYTES))
+    const parts = [cipher.update(bytes.subarray(IV_BYTES, -TAG_BYTES)), cipher.final()]
+    return Buffer.concat(parts).toString()
+  }
+}
+
+/** Empty if there is no such file. @throws Error for the operator */
+export function readKeyFile(file: string): StoreKey[] {
+  if (!existsSync(file)) return []
+  // The agent's group is that of nginx's workers.
+  if ((statSync(file).mode & 0o077) !== 0) {
+    throw new Error(`other users of this host can read ${file}: run chmod 600 on it`)
+  }
+  const lines: string[] = decodeAsciiText(readFileSync(file)).match(/\S+/g) ?? []
+  if (lines.every(line => KEY_LINE.test(line))) return lines.map(line => new StoreKey(line))
+  throw new Error(`${file} is not a key file: each line must be 32 bytes in base64`)
+}
+
+/** @throws Error for the operator unless the file has this key */
+export function keyFromFile(file: string, id: string): StoreKey {
+  const key = readKeyFile(file).find(each => each.id === id)
+  if (key !== undefined) return key
+  throw new Error(
+    `the key that encrypts the certificates is not in ${file}: copy that file from another member, or from the cluster that made the backup`,
+  )
+}
+
+export function addToKeyFile(file: string, key: StoreKey): Promise<void> {
+  return inTurn(() =>
+    writeKeyFile(file, [key, ...readKeyFile(file).filter(({ id }) => id !== key.id)]),
+  )
+}
+
+/** The first key of the file, which is created if it is missing. */
+export function ownKey(file: string): Promise<StoreKey> {
+  return inTurn(async () => {
+    const [found] = readKeyFile(file)
+    const key = found ?? new StoreKey()
+    if (found === undefined) await writeKeyFile(file, [key])
+    return key
+  })
+}
+
+let lastChange: Promise<unknown> = Promise.resolve()
+
+/** Of two changes at the same time, one would lose its key. */
+function inTurn<T>(change: () => Promise<T>): Promise<T> {
+  const result = lastChange.then(change, change)
+  lastChange = result
+  return result
+}
+
+async function writeKeyFile(file: string, keys: readonly StoreKey[]): Promise<void> {
+  await mkdir(dirname(file), { recursive: true })
+  await replaceDurably(file, keys.map(key => key.line()).join(''))
+}

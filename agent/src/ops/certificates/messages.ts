@@ -1,0 +1,76 @@
+/** Bodies of the requests about certificates, from operators, other agents and the companion. */
+import { z } from 'zod'
+import { hostName, hostNames } from './names.ts'
+
+export const CERTIFICATES_PATH = '/v1/certificates'
+export const GATEWAY_PATH = `${CERTIFICATES_PATH}/gateway`
+export const FILES_PATH = `${CERTIFICATES_PATH}/files`
+export const STORE_KEY_PATH = `${CERTIFICATES_PATH}/store-key`
+
+const listKey = z.string().regex(/^\P{Cc}{1,512}$/u, 'must be a key of 1 to 512 characters')
+
+export const issueRequest = z
+  .strictObject({
+    names: hostNames.optional(),
+    list: listKey.optional().describe('In place of names: a key whose value lists them.'),
+    directory: z
+      .url({ protocol: /^https$/, error: 'must be an https:// URL' })
+      .max(400)
+      .optional(),
+    ca: z.string().max(65_536).optional().describe("PEM: roots of the directory's certificate."),
+    email: z.email({ pattern: z.regexes.html5Email }).max(254).optional(),
+    agreeToTerms: z.boolean().optional(),
+    binding: z
+      .strictObject({
+        kid: z.string().min(1),
+        hmacKey: z.string().regex(/^[\w+/-]+=*$/, 'must be in base64url'),
+      })
+      .optional(),
+    dns: z.boolean().optional(),
+    keyType: z.enum(['ecdsa', 'rsa']).optional(),
+    profile: z.string().min(1).max(100).optional(),
+  })
+  .refine(({ names, list }) => !names !== !list, 'give either names or a key that lists them')
+export type IssueRequest = z.infer<typeof issueRequest>
+
+export const importRequest = z.strictObject({
+  pem: z.string().describe('The certificate, its intermediates and its private key.'),
+})
+
+export const renewRequest = z.strictObject({ name: hostName })
+
+export const removeRequest = z
+  .strictObject({ name: hostName.optional(), list: listKey.optional() })
+  .refine(({ name, list }) => !name !== !list, 'give either a name or a key that lists names')
+export type RemoveRequest = z.infer<typeof removeRequest>
+
+export const gatewayReport = z.object({
+  hasKey: z.boolean(),
+  served: z.array(z.string()).describe('Fingerprints of the certificates that nginx has.'),
+  problem: z.string().nullable(),
+})
+export type GatewayReport = z.infer<typeof gatewayReport>
+
+export const filesRequest = z.strictObject({
+  known: z.string().describe('The digest of the last answer.'),
+  served: gatewayReport.shape.served,
+})
+export type FilesRequest = z.infer<typeof filesRequest>
+
+export const filesAnswer = z.object({
+  digest: z.string(),
+  keyFile: z.string(),
+  keyId: z.string(),
+  certificates: z
+    .array(
+      z.object({
+        name: z.string(),
+        fingerprint: z.string(),
+        chain: z.string(),
+        encryptedKey: z.string(),
+      }),
+    )
+    .nullable()
+    .describe('null: they have not changed.'),
+})
+export type FilesAnswer = z.infer<typeof filesAnswer>

@@ -1,0 +1,116 @@
+/** Keys that list names: one certificate for each line, or for each element of a JSON array. */
+import { isDeepStrictEqual } from 'node:util'
+import { messageOf } from '../../lib/error-message.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import { decodeText } from '../../os/files.ts'
+import { hostNames } from './names.ts'
+import type { Certificate, NameList, Wanted } from './records.ts'
+import { emptyCertificate, renewalTime, withWanted } from './schedule.ts'
+import { CERTIFICATES_MAX, type CertificateStore, put, type State } from './store.ts'
+
+const CHANGES_MAX = 20
+const FAULTS_MAX = 10
+
+export interface Listed {
+  /** by first name */
+  readonly names: ReadonlyMap<string, readonly string[]>
+  readonly faults: readonly string[]
+}
+
+export class NameLists {
+  readonly #store: CertificateStore
+  readonly #parsed = new Map<string, Listed & { readonly index: number }>()
+  /** a state that needs no changes */
+  #settled: State | null = null
+
+  constructor(store: CertificateStore) {
+    this.#store = store
+  }
+
+  /** Reads the keys that have changed. */
+  async refresh({ lists }: State): Promise<void> {
+    for (const key of lists.keys()) {
+      const row = await this.#store.row(Buffer.from(key))
+      const index = row?.modifyIndex ?? 0
+      if (this.#parsed.get(key)?.index === index) continue
+      const listed = row === null ? unreadable('there is no such key') : parseNameList(row.value)
+      this.#parsed.set(key, { ...listed, index })
+      this.#settled = null
+    }
+  }
+
+  faultsOf(key: string, { certificates }: State): readonly string[] {
+    const { names, faults } = this.#parsed.get(key) ?? unreadable('it has not been read yet')
+    const isCut =
+      certificates.size >= CERTIFICATES_MAX && [...names.keys()].some(n => !certificates.has(n))
+    return isCut ? [...faults, `a cluster has at most ${CERTIFICATES_MAX} certificates`] : faults
+  }
+
+  /** The next writes that bring the certificates in line with the lists. */
+  changes(state: State): Operation[] {
+    if (state === this.#settled) return []
+    const dropped = [...state.certificates.values()]
+      .filter(certificate => this.#isDropped(certificate, state))
+      .map(({ name, issued }) =>
+        put('certificates', name, issued && { ...emptyCertificate(name), issued }),
+      )
+    let room = CERTIFICATES_MAX - state.certificates.size
+    const added = [...state.lists.values()]
+      .flatMap(list => this.#requestsOf(list, state))
+      .filter(({ name }) => state.certificates.has(name) || room-- > 0)
+      .map(certificate => put('certificates', certificate.name, certificate))
+    if (dropped.length + added.length === 0) this.#settled = state
+    return [...dropped, ...added].slice(0, CHANGES_MAX)
+  }
+
+  /** A list with a mistake ends no renewal: the mistake may hide the name. */
+  #isDropped({ name, wanted }: Certificate, { lists }: State): boolean {
+    if (!wanted?.list) return false
+    const listed = this.#parsed.get(wanted.list)
+    return !lists.has(wanted.list) || (listed?.faults.length === 0 && !listed.names.has(name))
+  }
+
+  #requestsOf({ key, settings }: NameList, { certificates }: State): Certificate[] {
+    return [...(this.#parsed.get(key)?.names ?? [])].flatMap(([name, names]) => {
+      const before = certificates.get(name) ?? emptyCertificate(name)
+      const wanted = { names, settings, list: key }
+      const hasOtherOwner = before.wanted !== null && before.wanted.list !== key
+      if (hasOtherOwner || isDeepStrictEqual(before.wanted, wanted)) return []
+      return before.wanted === null ? adopted(before, wanted) : withWanted(before, wanted)
+    })
+  }
+}
+
+export function parseNameList(value: Uint8Array): Listed {
+  let lines: string[]
+  try {
+    const text = decodeText(value)
+    lines = /^\s*\[/.test(text) ? JSON.parse(text).map(String) : text.split(/\r\n?|\n/)
+  } catch (error) {
+    return unreadable(error instanceof SyntaxError ? 'it is not valid JSON' : messageOf(error))
+  }
+  const names = new Map<string, readonly string[]>()
+  const faults: string[] = []
+  for (const [at, line] of lines.entries()) {
+    const words = line.replace(/#.*/, '').match(/[^\s,]+/g)
+    if (words === null) continue
+    const { data, error } = hostNames.safeParse(words.slice(0, 101))
+    if (data === undefined) faults.push(`line ${at + 1}: ${error.issues[0]?.message}`)
+    else names.set(data[0] ?? '', data)
+    if (names.size + faults.length > CERTIFICATES_MAX) {
+      return unreadable(`it has more than ${CERTIFICATES_MAX} lines`)
+    }
+  }
+  return { names, faults: faults.slice(0, FAULTS_MAX) }
+}
+
+/** A name that comes back into a list keeps its certificate until the usual time of renewal. */
+function adopted(before: Certificate, wanted: Wanted): Certificate {
+  const { issued } = before
+  const covers = issued !== null && wanted.names.every(name => issued.names.includes(name))
+  return { ...withWanted(before, wanted), orderAt: covers ? renewalTime(issued) : 0 }
+}
+
+function unreadable(fault: string): Listed {
+  return { names: new Map(), faults: [fault] }
+}

@@ -1,0 +1,120 @@
+/** Checks a certificate and its key before they are stored: nginx would notice a mistake only in a client's handshake. */
+import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
+import { createSecureContext } from 'node:tls'
+import { messageOf } from '../../lib/error-message.ts'
+import { keyText } from '../enrolment/authority.ts'
+import type { StoreKey } from './key-file.ts'
+import { normalName } from './names.ts'
+import type { Issued } from './records.ts'
+
+const BLOCK = /-----BEGIN ([A-Z0-9 ]{1,40})-----([^-]*)-----END \1-----/g
+const CHAIN_BYTES_MAX = 32 * 1024
+const TLS_CURVES = ['prime256v1', 'secp384r1', 'secp521r1']
+
+export interface KeyPair extends Omit<Issued, 'encryptedKey' | 'storedAt' | 'origin'> {
+  readonly key: KeyObject
+}
+
+/**
+ * @param text PEM blocks in any order, with any text between them
+ * @throws Error for the operator, which quotes nothing of the key
+ */
+export function readKeyPair(text: string): KeyPair {
+  const all = certificatesIn(text)
+  const key = privateKeyIn(text)
+  const leaf = all.find(certificate => certificate.checkPrivateKey(key))
+  if (leaf === undefined) throw new Error('the private key does not belong to the certificate')
+  const chain = chainOf(leaf, all).join('')
+  checkUsable(chain, key)
+  const field = (name: string) => new RegExp(`^${name}=(.*)`, 'm').exec(leaf.issuer)?.[1] ?? []
+  return {
+    names: namesIn(leaf),
+    chain,
+    key,
+    fingerprint: fingerprintOf(leaf),
+    issuer: ['O', 'CN'].flatMap(field).join(' '),
+    serial: leaf.serialNumber,
+    notBefore: Date.parse(leaf.validFrom),
+    notAfter: Date.parse(leaf.validTo),
+  }
+}
+
+export function encryptKeyPair(
+  { key, ...rest }: KeyPair,
+  storeKey: StoreKey,
+  origin: Issued['origin'],
+): Issued {
+  return { ...rest, encryptedKey: storeKey.encrypt(keyText(key)), storedAt: Date.now(), origin }
+}
+
+function fingerprintOf({ fingerprint256 }: X509Certificate): string {
+  return fingerprint256.replaceAll(':', '').slice(0, 24)
+}
+
+/** @throws Error if there is none, or one is damaged */
+export function certificatesIn(text: string): X509Certificate[] {
+  const blocks = blocksIn(text, 'CERTIFICATE')
+  if (blocks.length < text.split('BEGIN CERTIFICATE-').length - 1) {
+    throw new Error('a certificate is incomplete: its END line is missing')
+  }
+  if (blocks.length === 0) throw new Error('there is no certificate (BEGIN CERTIFICATE)')
+  return blocks.map((block, at) => {
+    try {
+      return new X509Certificate(block)
+    } catch {
+      throw new Error(`certificate ${at + 1} of ${blocks.length} is damaged`)
+    }
+  })
+}
+
+function privateKeyIn(text: string): KeyObject {
+  if (/BEGIN ENCRYPTED|Proc-Type: 4,ENCRYPTED/.test(text)) {
+    throw new Error('the private key has a passphrase. Remove it with: openssl pkey -in FILE')
+  }
+  const [block] = blocksIn(text, 'PRIVATE KEY')
+  if (block === undefined) throw new Error('there is no private key (BEGIN PRIVATE KEY)')
+  try {
+    return createPrivateKey(block)
+  } catch {
+    throw new Error('the private key is damaged')
+  }
+}
+
+/** Rewraps the blocks: copies from web pages and YAML files are indented, or have lost their line breaks. */
+function blocksIn(text: string, kind: string): string[] {
+  return [...text.matchAll(BLOCK)].flatMap(([, label = '', body = '']) => {
+    const lines = body.replace(/\s/g, '').replace(/.{1,64}/g, '$&\n')
+    return label.endsWith(kind) ? `-----BEGIN ${label}-----\n${lines}-----END ${label}-----\n` : []
+  })
+}
+
+/** The leaf, then its issuers in order. Unrelated certificates are left out. */
+function chainOf(leaf: X509Certificate, all: readonly X509Certificate[]): X509Certificate[] {
+  const chain = new Map([[leaf.fingerprint256, leaf]])
+  for (const child of chain.values()) {
+    for (const each of all) if (child.checkIssued(each)) chain.set(each.fingerprint256, each)
+  }
+  return [...chain.values()]
+}
+
+function checkUsable(chain: string, key: KeyObject): void {
+  if (chain.length > CHAIN_BYTES_MAX) throw new Error('the chain is larger than 32 KiB')
+  const { namedCurve } = key.asymmetricKeyDetails ?? {}
+  if (namedCurve !== undefined && !TLS_CURVES.includes(namedCurve)) {
+    throw new Error(`TLS clients do not support the curve ${namedCurve}`)
+  }
+  try {
+    // The security level of Debian's OpenSSL: RSA from 2048 bits, no SHA-1.
+    createSecureContext({ cert: chain, key: keyText(key), ciphers: 'DEFAULT:@SECLEVEL=2' })
+  } catch (error) {
+    throw new Error(`nginx would refuse this certificate: ${messageOf(error).split(':').at(-1)}`)
+  }
+}
+
+function namesIn({ subjectAltName, subject }: X509Certificate): string[] {
+  const found: string[] =
+    subjectAltName?.match(/(?<=(?:^|, )DNS:)[^,]+/g) ?? subject?.match(/(?<=^CN=).*/m) ?? []
+  const names = new Set(found.flatMap(name => normalName(name) ?? []))
+  if (names.size === 0) throw new Error('the certificate has no host name')
+  return [...names]
+}

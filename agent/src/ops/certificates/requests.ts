@@ -1,0 +1,206 @@
+/** What operators ask for. Runs on the leader. All functions throw errors that are meant for the operator. */
+import { createHash } from 'node:crypto'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import { createNodeKey, keyText } from '../enrolment/authority.ts'
+import type { Certificates } from './certificates.ts'
+import { NO_DNS_HOOK } from './dns-hook.ts'
+import { ownKey, type StoreKey } from './key-file.ts'
+import type { IssueRequest, RemoveRequest } from './messages.ts'
+import { parseNameList } from './name-lists.ts'
+import { isWildcard } from './names.ts'
+import { certificatesIn, encryptKeyPair, readKeyPair } from './pem.ts'
+import type { Authority, Certificate, OrderSettings, Secrets } from './records.ts'
+import { dueNow, emptyCertificate, withWanted } from './schedule.ts'
+import { CERTIFICATES_MAX, put, type State, secretsOf, type Write } from './store.ts'
+
+const LETS_ENCRYPT = 'https://acme-v02.api.letsencrypt.org/directory'
+/** Less than a follower waits for the leader's answer. */
+const AUTHORITY_MS = 11_000
+const CLOCK_SKEW_MS = 60_000
+
+/** @returns the name of the certificate or list that it has changed */
+export type Action<Body> = (certificates: Certificates, write: Write, body: Body) => Promise<string>
+
+export const issue: Action<IssueRequest> = async (certificates, write, request) => {
+  const { store, options } = certificates
+  const { list, names = [] } = request
+  const [name = ''] = names
+  const before = await store.read()
+  const earlier = list ? before.lists.get(list) : before.certificates.get(name)?.wanted
+  const settings = settingsOf(request, earlier?.settings, before)
+  if ((settings.dns || names.some(isWildcard)) && options.settings.dnsHook === null) {
+    throw new Error(NO_DNS_HOOK)
+  }
+  if (list) await checkList(certificates, list)
+  const authority = await register(certificates, write, { ...request, ...settings })
+  await store.change(write, state => [
+    put('authorities', authority.directory, authority),
+    list
+      ? put('lists', list, { key: list, settings })
+      : put('certificates', name, withWanted(slot(state, name), { names, settings, list: null })),
+  ])
+  return list ?? name
+}
+
+export const importPair: Action<{ pem: string }> = async (certificates, write, { pem }) => {
+  const pair = readKeyPair(pem)
+  const { names, notBefore, notAfter } = pair
+  if (notAfter <= Date.now()) throw new Error(`the certificate expired at ${time(notAfter)}`)
+  if (notBefore > Date.now() + CLOCK_SKEW_MS) {
+    throw new Error(`the certificate is not valid before ${time(notBefore)}`)
+  }
+  const issued = encryptKeyPair(pair, await sharedKey(certificates, write), 'imported')
+  const name = nameForImport(certificates.store.state, names)
+  await certificates.store.change(write, state => [
+    put('certificates', name, { ...emptyCertificate(slot(state, name).name), issued }),
+  ])
+  return name
+}
+
+export const renew: Action<{ name: string }> = async ({ store }, write, { name }) => {
+  await store.change(write, state => {
+    const certificate = existing(state, name)
+    if (certificate.wanted !== null) return [put('certificates', name, dueNow(certificate))]
+    throw new Error(`${name} has no authority: import a newer certificate, or use "cert issue"`)
+  })
+  return name
+}
+
+export const remove: Action<RemoveRequest> = async ({ store }, write, { name = '', list }) => {
+  await store.change(write, state => [
+    list ? listRemoval(state, list) : certificateRemoval(state, name),
+  ])
+  return list ?? name
+}
+
+function listRemoval({ lists }: State, key: string): Operation {
+  if (!lists.has(key)) throw new Error(`no certificates are issued from the key ${key}`)
+  return put('lists', key, null)
+}
+
+function certificateRemoval(state: State, name: string): Operation {
+  const key = existing(state, name).wanted?.list
+  if (key && state.lists.has(key)) throw new Error(`first take ${name} out of the key ${key}`)
+  return put('certificates', name, null)
+}
+
+/** The name of the certificate that the imported one replaces, or else its own first name. */
+function nameForImport({ certificates }: State, names: readonly string[]): string {
+  const replaces = (name: string) =>
+    certificates.get(name)?.issued?.names.every(each => names.includes(each))
+  const [first = ''] = names
+  return certificates.has(first) ? first : (names.find(replaces) ?? first)
+}
+
+/** What the request leaves out stays as it was. */
+function settingsOf(
+  request: IssueRequest,
+  earlier: OrderSettings | undefined,
+  { authorities }: State,
+): OrderSettings {
+  const [lastUsed] = [...authorities.values()].sort((a, b) => b.usedAt - a.usedAt)
+  const directory = request.directory ?? (earlier ?? lastUsed)?.directory ?? LETS_ENCRYPT
+  return {
+    directory,
+    dns: request.dns ?? earlier?.dns ?? false,
+    keyType: request.keyType ?? earlier?.keyType ?? 'ecdsa',
+    profile: request.profile ?? (earlier?.directory === directory ? earlier.profile : null),
+  }
+}
+
+async function checkList({ store }: Certificates, key: string): Promise<void> {
+  const row = await store.row(Buffer.from(key))
+  if (row === null) throw new Error(`there is no key ${key}: first store the names in it`)
+  const [fault] = parseNameList(row.value).faults
+  if (fault !== undefined) throw new Error(`${key}: ${fault}`)
+}
+
+/** Creates the account now: mistakes show at once, and the secret of a binding need not be stored. */
+async function register(
+  certificates: Certificates,
+  write: Write,
+  request: Omit<IssueRequest, keyof OrderSettings> & OrderSettings,
+): Promise<Authority> {
+  const { directory, profile, email, ca, binding } = request
+  const roots = ca === undefined ? null : certificatesIn(ca).join('')
+  const storeKey = await sharedKey(certificates, write)
+  const { state } = certificates.store
+  const known = state.authorities.get(directory)
+  const authority: Authority = {
+    directory,
+    email: email ?? known?.email ?? null,
+    ca: roots ?? known?.ca ?? null,
+    usedAt: Date.now(),
+    pausedUntil: known?.pausedUntil ?? 0,
+  }
+  const isSame = known?.email === authority.email && known.ca === authority.ca
+  if (isSame && !binding && !profile) return authority
+  const { Acme } = await import('./acme.ts')
+  const accountKey = storeKey.decrypt(secretsOf(state)?.encryptedKey ?? '')
+  const signal = AbortSignal.timeout(AUTHORITY_MS)
+  const acme = new Acme({ authority, accountKey, binding, signal })
+  const { termsOfService, profiles } = (await acme.directory()).meta
+  if (termsOfService && !known && !request.agreeToTerms) {
+    throw new Error(`read the authority's terms at ${termsOfService} and add --agree-tos`)
+  }
+  checkProfile(profile, Object.keys(profiles ?? {}))
+  await acme.signIn()
+  if (known && known.email !== authority.email) await acme.updateContact()
+  return authority
+}
+
+function checkProfile(profile: string | null, offered: readonly string[]): void {
+  if (profile === null || offered.includes(profile)) return
+  throw new Error(`the authority has no profile ${profile}; it has ${offered.join(', ') || 'none'}`)
+}
+
+/** The cluster's key, once a majority has it: data is only as durable as the key that opens it. */
+async function sharedKey(certificates: Certificates, write: Write): Promise<StoreKey> {
+  const { store, gateway } = certificates
+  if ((await store.read()).certificates.size > 0) return gateway.storeKey()
+  const own = await gateway.reportAt(0)
+  if (!own.hasKey) await createSecrets(certificates, write)
+  const voters = (await certificates.reports()).filter(({ member }) => member.role === 'voter')
+  const lacking = voters.filter(({ hasKey }) => !hasKey)
+  if (2 * lacking.length < voters.length) return gateway.storeKey()
+  const reasons = lacking.map(({ member, problem }) => `${member.id}: ${problem}`)
+  throw new Error(`too few members have the key file. ${reasons.join('. ')}`)
+}
+
+/** Only while there are no certificates. So a cluster that has lost its key can remove them and start anew. */
+async function createSecrets({ store, options }: Certificates, write: Write): Promise<void> {
+  const key = await ownKey(options.settings.keyFile)
+  const { publicKey, privateKey } = createNodeKey()
+  const { crv, kty, x, y } = publicKey.export({ format: 'jwk' })
+  const secrets: Secrets = {
+    keyId: key.id,
+    encryptedKey: key.encrypt(keyText(privateKey)),
+    thumbprint: createHash('sha256').update(JSON.stringify({ crv, kty, x, y })).digest('base64url'),
+  }
+  await store.change(write, state =>
+    state.certificates.size > 0 || secretsOf(state)?.keyId === key.id
+      ? []
+      : [put('secrets', '', secrets)],
+  )
+}
+
+/** The record that a request changes: the stored one, or a new one. */
+function slot({ certificates }: State, name: string): Certificate {
+  const found = certificates.get(name)
+  if (found || certificates.size < CERTIFICATES_MAX) return found ?? emptyCertificate(name)
+  throw new Error(`a cluster has at most ${CERTIFICATES_MAX} certificates`)
+}
+
+function existing({ certificates }: State, name: string): Certificate {
+  const found = certificates.get(name)
+  if (found !== undefined) return found
+  const other = [...certificates.values()].find(({ issued, wanted }) =>
+    (issued ?? wanted)?.names.includes(name),
+  )
+  const advice = other ? `it is a further name of ${other.name}` : 'see "raft-nginx cert list"'
+  throw new Error(`there is no certificate ${name}: ${advice}`)
+}
+
+function time(ms: number): string {
+  return new Date(ms).toISOString()
+}

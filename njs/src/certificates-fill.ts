@@ -1,0 +1,46 @@
+/** Receives the rows of `certificates.ts` from the agent. Nothing can be read back. */
+
+interface Batch {
+  /** Stored by the batch that `begins`. If the zone lacks it later, the agent has to send everything again. */
+  readonly stamp: string
+  readonly begins?: boolean
+  readonly set?: readonly (readonly [key: string, value: string])[]
+  /** all other rows are deleted */
+  readonly keep?: readonly string[]
+  readonly isCurrent?: boolean
+}
+
+const ROWS_MAX = 1_000_000
+
+function apply(r: NginxHTTPRequest): void {
+  const zone = ngx.shared.raft_certificates as NgxSharedDict<string>
+  const batch = JSON.parse(r.requestText as string) as Batch
+  try {
+    r.return(applyTo(zone, batch) ? 200 : 409, '\n')
+  } catch {
+    r.return(507, '\n')
+  }
+}
+
+function applyTo(zone: NgxSharedDict<string>, batch: Batch): boolean {
+  if (batch.begins) zone.set('#stamp', batch.stamp)
+  if (zone.get('#stamp') !== batch.stamp) return false
+  batch.set?.forEach(row => {
+    zone.set(row[0], row[1])
+  })
+  if (batch.keep) deleteOthers(zone, batch.keep)
+  if (batch.isCurrent) zone.set('#current', String(Date.now()))
+  return true
+}
+
+function deleteOthers(zone: NgxSharedDict<string>, keys: readonly string[]): void {
+  const kept: Record<string, boolean> = { '#stamp': true, '#current': true }
+  keys.forEach(key => {
+    kept[key] = true
+  })
+  zone.keys(ROWS_MAX).forEach(key => {
+    if (!kept[key]) zone.delete(key)
+  })
+}
+
+export default { apply }

@@ -1,0 +1,17 @@
+import {
+  type CertificateAndKey,
+  createAuthority,
+  issueNodeCertificate,
+} from '../../agent/src/ops/tls/certificate-authority.ts'
+import { asNodeId } from '../../agent/src/raft/types.ts'
+
+/** A certificate for 30 days from an authority of its own, for tests and benchmarks. */
+export async function siteCertificate(
+  hosts: readonly string[],
+  from: Date = new Date(),
+): Promise<CertificateAndKey & { readonly ca: string }> {
+  const request = { cluster: 'sites', from, days: 30 }
+  const authority = await createAuthority(request)
+  const pair = await issueNodeCertificate(authority, { ...request, node: asNodeId('site'), hosts })
+  return { ...pair, ca: authority.certificate }
+}
