@@ -85,7 +85,8 @@ export function sendToPeerPort(
     ) => {
       const socket = connect(host, open => created(null, open))
       socket.once('error', error => created(error, socket))
-      signal.addEventListener('abort', () => socket.destroy())
+      // A request that has no socket yet fails only by this error.
+      signal.addEventListener('abort', () => socket.destroy(signal.reason))
       return undefined
     }
     const allHeaders = { ...headers, ...bodyHeaders(body) }

@@ -91,3 +91,10 @@ t.test('a host that does not authenticate gets no request', async t => {
   await t.rejects(response, /not a raft-nginx agent/)
   t.strictSame(impostor.requests, [])
 })
+
+t.test('a request times out while the other agent does not authenticate', async t => {
+  const { address } = await serve(t, 200, '')
+  const send = sendToPeerPort(({ host, port }) => connect(port, host), [])
+  const request = { ...join(), signal: AbortSignal.timeout(20) }
+  await t.rejects(send({ address, raftBind: address }, request, ''), /abort/)
+})
