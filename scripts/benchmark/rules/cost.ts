@@ -23,6 +23,7 @@ export interface Extent {
 }
 
 export interface Sample {
+  readonly requests: number
   readonly perSecond: number
   readonly nginxUs: number
   readonly helpersUs: number
@@ -125,6 +126,7 @@ export async function measure(
   })
   if (result.errors > 0) throw new Error(`${CASES[caseAt]?.name}: ${result.firstError}`)
   return {
+    requests: result.operations,
     perSecond: result.operations / result.seconds,
     nginxUs: result.serverCpuUs / result.operations,
     helpersUs: processesUs(before, readCpu(helpers)) / result.operations,

@@ -50,8 +50,7 @@ export function measurePoolWays(setting: Setting, extent: Extent): Promise<strin
           const before = await serial()
           const sample = await measure(load, node, way, extent.seconds)
           const connections = (await serial()) - before - 1
-          const requests = sample.perSecond * extent.seconds
-          ofWay.push({ ...sample, connectionsPerThousand: (1000 * connections) / requests })
+          ofWay.push({ ...sample, connectionsPerThousand: (1000 * connections) / sample.requests })
         }
       }
     } finally {
