@@ -80,6 +80,7 @@ module.exports = {
       'http/gateway-status\\.ts$',
       'ops/tokens/',
       'ops/rules/',
+      'ops/pools/servers\\.ts$',
       'node/',
       kvInterface,
       'raft/types\\.ts$',
@@ -99,6 +100,7 @@ module.exports = {
       'raft/types\\.ts$',
       'gateway/render-main\\.ts$',
       'gateway/sync/',
+      'gateway/tunnels/slots\\.ts$',
       // root asks for the status with the certificate of its node
       'peers/(?:connector|credentials|tls-connector)\\.ts$',
       'http/gateway-status\\.ts$',

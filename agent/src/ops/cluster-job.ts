@@ -86,15 +86,6 @@ export function startClusterJob(options: ClusterJobOptions): Cancel {
   }
 }
 
-/** The member that holds the lock of a job, according to this node; null: none. */
-export async function jobHolder(
-  node: Pick<JobNode, 'query'>,
-  name: string,
-): Promise<string | null> {
-  const lock = await readLock(node, name)
-  return lock === null ? null : Buffer.from(lock.value).toString()
-}
-
 async function runLocked(options: ClusterJobOptions, lost: AbortController): Promise<void> {
   const { name, node, clock } = options
   const id = randomUUID()

@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import t, { type Test } from 'tap'
 import { operation } from '../../src/machine/kv/transaction.ts'
-import { type JobLease, jobHolder, startClusterJob } from '../../src/ops/cluster-job.ts'
+import { type JobLease, startClusterJob } from '../../src/ops/cluster-job.ts'
 import { SimulatedNode } from '../http/simulated-node.ts'
 import { ManualClock } from '../node/manual-clock.ts'
 
@@ -39,7 +39,7 @@ t.test('the lock is held only while there is work', async t => {
   t.equal(node.proposals, 0)
   member.isWanted = true
   await member.tick()
-  t.equal(await jobHolder(node, 'job'), 'node0')
+  t.match(node.machine.query({ kind: 'sessions', id: null }).sessions, [{ node: 'node0' }])
   t.same(await member.leases[0]?.write([operation('get', KEY)]), {
     kind: 'failures',
     failures: [{ operationIndex: 0, reason: 'no-key' }],
@@ -47,7 +47,6 @@ t.test('the lock is held only while there is work', async t => {
   member.isWanted = false
   member.finish()
   await member.tick()
-  t.equal(await jobHolder(node, 'job'), null)
   t.same(node.machine.query({ kind: 'sessions', id: null }).sessions, [])
 })
 

@@ -66,7 +66,7 @@ export async function restarts(t: Test, fleet: PoolFleet): Promise<void> {
   t.equal(await fleet.answers(1, 4), 'aabb', 'after a reload')
   await nginx.stop()
   const restarted = await Nginx.start(prefix, port)
-  t.parent?.teardown(() => restarted.stop())
+  fleet.scope.teardown(() => restarted.stop())
   await fleet.untilTunnelled(1)
   t.equal(await fleet.answers(1, 4), 'aabb', 'after a restart')
 }

@@ -113,6 +113,7 @@ export async function startPoolFleet(t: TestScope) {
   }
   return {
     ...fleet,
+    scope: t,
     a,
     b,
     c,

@@ -105,8 +105,11 @@ export async function canaries(t: Test, fleet: PoolFleet): Promise<void> {
   await run(`pool set next ${b.address}`)
   await run('canary set shop --to next --percent 100 --sticky --dry-run')
   t.match(await visit(0), { body: 'a', headers: { 'set-cookie': { length: 1 } } }, 'a dry run')
-  await until('the dry run has counted its hit', async () =>
-    /dry run +[1-9]/.test((await fleet.cli('canary', 'list')).stdout),
+  await until(
+    'the dry run has counted its hit',
+    async () =>
+      (await visit(0)).body === 'a' &&
+      /dry run +[1-9]/.test((await fleet.cli('canary', 'list')).stdout),
   )
   await run('canary set shop --percent 50')
   t.equal(await sides(1, 'Cookie', visitors), 'bbbba')

@@ -59,7 +59,11 @@ export class Tunnel {
       server.destroy()
       client.resume().end(unreachable(status))
     }
-    const timer = setTimeout(giveUp, CONNECT_MS, 504)
+    const onTimeout = (): void => {
+      if (server.connecting) giveUp(504)
+    }
+    // After a pause of this process, timers run before the news that the connection is there.
+    const timer = setTimeout(() => setImmediate(onTimeout), CONNECT_MS)
     const onRefusal = (): void => giveUp(502)
     this.#links.set(client, link)
     client.on('error', () => server.destroy())

@@ -20,7 +20,7 @@ export default function (r: PoolRequest): string {
   // Cheaper than JSON. nginx allows no NUL in a URI.
   variables.raft_pool_attempt = `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}`
   // No retry: the rewritten URI may belong to another location.
-  if (isLate && r.internal && attempt.tried === '') variables.raft_pool_attempt = ''
+  if (isLate && rawTarget(r) === '') variables.raft_pool_attempt = ''
   return attempt.tried === '' ? upstreamOf(r, attempt) : upstreamOf(r, attempt) + rawTarget(r)
 }
 
