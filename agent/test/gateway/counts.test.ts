@@ -124,6 +124,8 @@ t.test('a flood of visitors is bounded, and frees no heavy visitor', async t => 
   t.ok(buckets.size <= 100)
   t.equal(buckets.evicted, 1_001 - buckets.size)
   t.strictSame(buckets.greatestDebts(1, 1_000), [['heavy', 59_000]])
+  const costs = ['v999', 'heavy', 'v998'].map((key): Count => [key, 6_000])
+  t.strictSame(buckets.fullest(costs, 1), [['heavy', 6_000]], 'it is the first to be shared')
   buckets.sweep(70_000)
   t.equal(buckets.size, 0)
 })

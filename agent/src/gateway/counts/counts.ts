@@ -47,6 +47,8 @@ const RETRY_MS = 100
 const SWEEP_MS = 5_000
 /** Counts in one request to nginx, and in one heartbeat. */
 const BATCH_MAX = 2_000
+/** Costs that all agents together send. Each agent handles them all, and a flood of visitors must leave it time for Raft. */
+const FLEET_COSTS_PER_MS = 40
 /** Debts for an agent that is back: 500 kB at most, which Raft's messages wait behind. */
 const CATCH_UP_MAX = 10_000
 
@@ -58,6 +60,7 @@ export class Counts {
   #run = 0
   #running: AbortController | null = null
   #startedAt = 0
+  #budgetUsedUntil = 0
   #hasLimits = false
   #mayHaveRemovedRules = false
   #isRaising = false
@@ -170,8 +173,12 @@ export class Counts {
 
   #take({ costs, hits, periodMs, isNew }: Collected): void {
     const now = this.#options.clock.now()
-    if (costs.length > 0) this.#send(this.#peers, 'limitCosts', costs, periodMs)
     this.buckets.add({ costs, since: now - periodMs, isLocal: true }, now)
+    const perMs = FLEET_COSTS_PER_MS / (this.#peers.length + 1)
+    this.#budgetUsedUntil = Math.max(this.#budgetUsedUntil, now - HEARTBEAT_MS)
+    const shared = this.buckets.fullest(costs, Math.floor((now - this.#budgetUsedUntil) * perMs))
+    this.#budgetUsedUntil += shared.length / perMs
+    if (shared.length > 0) this.#send(this.#peers, 'limitCosts', shared, periodMs)
     this.hits.addOwn(hits)
     if (isNew) this.buckets.markChanged()
     void this.#raise()

@@ -74,6 +74,16 @@ export class FleetBuckets {
     this.#makeRoom(at)
   }
 
+  /** Those of the costs whose buckets are the fullest. */
+  fullest(costs: readonly Count[], countMax: number): readonly Count[] {
+    if (costs.length <= countMax) return costs
+    return costs
+      .map(cost => ({ cost, emptyAt: this.#buckets.get(cost[0])?.emptyAt ?? 0 }))
+      .sort((a, b) => b.emptyAt - a.emptyAt)
+      .slice(0, Math.max(0, countMax))
+      .map(({ cost }) => cost)
+  }
+
   /** Leaves out debts so short that reports on their way may be most of them. */
   greatestDebts(countMax: number, now: number): Count[] {
     const least = Math.max(now + LATE_MS, this.#emptyAtOfRank(countMax))
