@@ -106,7 +106,9 @@ export function deleteCluster(place: Place): void {
   const { directory } = place
   const own = readdirSync(directory).filter(name => /^node[0-9]+$/.test(name))
   const shared = [certificateDirectory(place), join(directory, 'peer-secret'), shapeFile(directory)]
-  for (const path of [...own.map(name => join(directory, name)), ...shared]) {
+  // beside the sockets, which may be outside the directory
+  const hours = place.nodes.map(({ socket }) => `${socket}.hour`)
+  for (const path of [...own.map(name => join(directory, name)), ...shared, ...hours]) {
     rmSync(path, { recursive: true, force: true })
   }
 }

@@ -119,7 +119,7 @@ async function tryNumbers(
   const found = new Map<string, number>()
   if (example === undefined) return found
   for (const value of NUMBERS) {
-    const query = `${name}=${encodeURIComponent(value)}&wait=1ms`
+    const query = `${name}=${encodeURIComponent(value)}&wait=1ms${name === 'limit' ? '&keys' : ''}`
     const target = where === 'query' ? withQuery(example.target, query) : example.target
     const headers = { ...example.headers, ...(where === 'header' && { [name]: value }) }
     const answer = await send(base, method, { ...example, headers, target })

@@ -140,7 +140,7 @@ const ROWS_TOO_LARGE = {
 
 const KEYS_TOO_LARGE = {
   status: 413,
-  detail: `the names of the keys with this prefix have more than ${KEY_LIST_BYTES_MAX} bytes; add a ?separator or a ?limit, or request longer prefixes`,
+  detail: `the names of the keys with this prefix have more than ${KEY_LIST_BYTES_MAX} bytes; add a ?separator, or request longer prefixes, or pages with ?limit`,
 }
 
 async function rowsReply(
