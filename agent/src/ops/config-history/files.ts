@@ -69,9 +69,9 @@ export function hasPrivateKey(name: string, content: Buffer): boolean {
 }
 
 function whyHidden(name: string, content: Buffer): FileDiff['hidden'] {
+  if (content.length > SHOWN_BYTES_MAX) return 'large'
   if (hasPrivateKey(name, content)) return 'private key'
-  if (/[\0\ufffd]/.test(decodeAsciiText(content))) return 'binary'
-  return content.length > SHOWN_BYTES_MAX ? 'large' : null
+  return /[\0\ufffd]/.test(decodeAsciiText(content)) ? 'binary' : null
 }
 
 async function patchOf(before: string, after: string): Promise<string> {
