@@ -33,6 +33,9 @@ import {
 import { installDropIn, installPrefix } from './render/install.ts'
 import { bracketed, render } from './render/render.ts'
 
+/** In a container, the agent's settings often come from the environment. */
+const { RAFT_NGINX_TRACING__ENDPOINT: TRACING_ENDPOINT } = process.env
+
 const MAIN_FILE = 'nginx.conf'
 const DEFAULT_EDGE_SIZE = '64m'
 const DNS_TIMEOUT_MS = 1_000
@@ -160,7 +163,7 @@ async function inputFrom(line: CommandLine, binary: string): Promise<RenderInput
     agentWaitMs: Number(line['agent-wait']),
     accessLog: line['access-log'],
     pageOrigins: file.pageOrigins,
-    tracing: file.tracing,
+    tracing: file.tracing ?? Boolean(TRACING_ENDPOINT),
     errorLog: isDropIn
       ? mainErrorLog(path.resolve(line['drop-in'] ?? '', MAIN_FILE), binary)
       : path.join(prefix, 'logs/error.log'),

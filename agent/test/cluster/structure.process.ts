@@ -92,7 +92,9 @@ async function cli(...args: string[]): Promise<Ran> {
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     stderr += text
   })
-  return new Promise(resolve => child.once('close', code => resolve({ code, stdout, stderr })))
+  return new Promise(resolve =>
+    child.once('close', code => resolve({ code: code ?? -1, stdout, stderr })),
+  )
 }
 
 function site(text: string): string {

@@ -14,7 +14,12 @@ import {
   withEdits,
 } from '../../ops/config-history/files.ts'
 import type { PushRequest } from '../../ops/config-history/requests.ts'
-import type { ChangeResult, FileDiff, Revision } from '../../ops/config-history/types.ts'
+import type {
+  ChangeResult,
+  FileDiff,
+  Revision,
+  StructureStatus,
+} from '../../ops/config-history/types.ts'
 import type { MemberStatus } from '../cluster-commands.ts'
 import { failure, usageError } from '../command-error.ts'
 import { readPrefix } from '../config-sync-agent.ts'
@@ -55,7 +60,8 @@ interface Plan {
   readonly edits: Edits
   readonly diff: readonly FileDiff[]
   readonly base: Base | null
-  readonly hasHistory: boolean
+  /** null: the endpoint keeps no history */
+  readonly status: StructureStatus | null
 }
 
 export async function push(
@@ -112,19 +118,19 @@ async function makePlan(context: Context, directory: string, options: PushOption
     edits: editsBetween(stored.files, wanted),
     diff: await diffFiles(stored.files, wanted),
     base: readBase(directory, status?.history ?? null),
-    hasHistory: status !== null,
+    status,
   }
 }
 
 async function send(context: Context, plan: Plan): Promise<ChangeResult> {
   const { options, stored, edits } = plan
   const result =
-    plan.hasHistory && (await askHistory<ChangeResult>(context, 'push', requestOf(context, plan)))
+    plan.status && (await askHistory<ChangeResult>(context, 'push', requestOf(context, plan)))
   if (result) return result
   if (options.canary !== undefined || options.base !== undefined) throw failure(NO_HISTORY)
   context.stderr.write(`not checked against the changes of others: ${NO_HISTORY}\n`)
   if (!options.dryRun) await writeKeys(context.client, stored, edits)
-  return { history: null, revision: null, canary: null }
+  return { history: plan.status?.history ?? null, revision: null, canary: null }
 }
 
 function requestOf(context: Context, { directory, options, edits, base }: Plan): PushRequest {
@@ -186,7 +192,7 @@ async function awaitNameCheck(
   const mayTakeName = plan.diff.some(({ patch }) =>
     /^\+.*\b(?:server_name|listen|include)\b/m.test(patch),
   )
-  if (!mayTakeName || !plan.hasHistory) return []
+  if (!mayTakeName || plan.status === null) return []
   return awaitResults(context, { index, timeoutMs: NAME_CHECK_MS, skipsAbsent: true })
 }
 

@@ -116,7 +116,8 @@ export interface MemberFile {
   readonly edgeSocket: string | null
   /** `server.allowed_origins`, and the origins of the members' gateways */
   readonly pageOrigins: readonly string[]
-  readonly tracing: boolean
+  /** missing without `tracing.endpoint` */
+  readonly tracing?: true
 }
 
 /** @throws Error that names the file and the missing or wrong field */
@@ -141,10 +142,7 @@ export function readMemberFile(file: string): MemberFile {
     members,
     socket: resolvePath(stringOf(field(field(value, 'server'), 'socket'))),
     edgeSocket: resolvePath(stringOf(field(field(value, 'edge'), 'socket'))),
-    tracing: Boolean(
-      field(process.env, 'RAFT_NGINX_TRACING__ENDPOINT') ||
-        field(field(value, 'tracing'), 'endpoint'),
-    ),
+    ...(stringOf(field(field(value, 'tracing'), 'endpoint')) !== null && { tracing: true }),
     pageOrigins: [
       ...stringsOf(field(field(value, 'server'), 'allowed_origins')),
       ...stringsOf(nodes.map((node: unknown) => field(node, 'gateway'))).flatMap(originOf),

@@ -1,8 +1,8 @@
 import fc from 'fast-check'
 import t from 'tap'
-import { type Change, changesOf } from '../../../src/cli/config-sync-commands.ts'
 import { type ConfigKey, LIMITS, layOutRelease } from '../../../src/gateway/sync/release-files.ts'
 import { upstreamBlock } from '../../../src/gateway/sync/upstream.ts'
+import { editsBetween, type Files, withEdits } from '../../../src/ops/config-history/files.ts'
 
 const PEM = '-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n'
 const KEY = '-----BEGIN PRIVATE KEY-----\nAA==\n-----END PRIVATE KEY-----\n'
@@ -184,20 +184,12 @@ t.test(
   },
 )
 
-t.test(
-  'a push changes only different keys, each on the condition that it has not changed since it was read',
-  async t => {
-    const before = [
-      { key: 'nginx/files/a', value: Buffer.from('1'), modifyIndex: 5 },
-      { key: 'nginx/files/b', value: Buffer.from('1'), modifyIndex: 6 },
-      { key: 'nginx/files/c', value: Buffer.from('1'), modifyIndex: 7 },
-    ]
-    const wanted = [row('files/a', '1'), row('files/b', '2'), row('files/d', '3')]
-    const brief = (changes: readonly Change[]) =>
-      changes.map(({ kind, key, index }) => `${kind} ${key} at ${index}`)
-    const set = ['set nginx/files/b at 6', 'set nginx/files/d at 0']
-    t.strictSame(brief(changesOf(wanted, before, false)), set)
-    t.strictSame(brief(changesOf(wanted, before, true)), [...set, 'delete nginx/files/c at 7'])
-    t.strictSame(changesOf(wanted, [], false).length, 3)
-  },
-)
+t.test('a push changes only the files that differ', async t => {
+  const files = (texts: Record<string, string>): Files =>
+    new Map(Object.entries(texts).map(([name, text]) => [name, Buffer.from(text)]))
+  const [stored, local] = [files({ a: '1', b: '1', c: '1' }), files({ a: '1', b: '2', d: '3' })]
+  const edits = (wanted: Files) =>
+    [...editsBetween(stored, wanted)].map(([name, content]) => `${name}=${content}`)
+  t.strictSame(edits(withEdits(stored, local)), ['b=2', 'd=3'])
+  t.strictSame(edits(local), ['b=2', 'c=null', 'd=3'])
+})
