@@ -126,7 +126,8 @@ export async function measure(
   })
   if (result.errors > 0) throw new Error(`${CASES[caseAt]?.name}: ${result.firstError}`)
   return {
-    requests: result.operations,
+    // with those that were under way at the end
+    requests: result.operations + CONCURRENCY,
     perSecond: result.operations / result.seconds,
     nginxUs: result.serverCpuUs / result.operations,
     helpersUs: processesUs(before, readCpu(helpers)) / result.operations,

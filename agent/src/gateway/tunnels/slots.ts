@@ -30,7 +30,7 @@ export function declaredUpstreams(addresses: readonly string[]): string {
     ...addresses.map(
       (address, at) => `upstream raft_server_${at} { server ${address}; ${POOL_KEEPALIVE} }`,
     ),
-    'map $raft_pool_server $raft_pool_upstream {',
+    'map $raft_pool_addr $raft_declared {',
     '    volatile;',
     ...addresses.map((address, at) => `    ${address} raft_server_${at};`),
     '}',

@@ -22,7 +22,7 @@ export default function (r: PoolRequest): string {
   const chosen = pool !== null && pool.total > 0 ? nextServer(name, pool) : ''
   const server = chosen || variables.raft_pool_fallback
   if (!server) {
-    variables.raft_pool_attempt = 'none'
+    variables.raft_pool_try = 'none'
     return '1'
   }
   r.raftAttempt = {

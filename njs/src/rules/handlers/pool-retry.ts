@@ -16,7 +16,7 @@ interface Failure {
 /** Decides what follows a failed attempt. @returns `retry`, or the status of the answer */
 export default function (r: NginxHTTPRequest): string {
   const variables = r.variables
-  if (variables.raft_pool_attempt === 'none') return withoutServer(r)
+  if (variables.raft_pool_try === 'none') return withoutServer(r)
   const failure = failureOf(r)
   const failed = failedAttempt(r)
   if (failed === null) return failure.status
@@ -62,13 +62,13 @@ function failureOf(r: NginxHTTPRequest): Failure {
 
 /** Null after the operator's fallback, or if a parallel subrequest has overwritten the variables. */
 function failedAttempt(r: NginxHTTPRequest): Attempt | null {
-  const fields = (r.variables.raft_pool_attempt || '').split('\0')
-  const pool = r.variables.raft_pool_chosen
+  const fields = (r.variables.raft_pool_try || '').split('\0')
+  const pool = r.variables.raft_pool_name
   if (!pool || fields[0] !== r.uri) return null
   return {
     home: fields[1] as string,
     pool,
-    server: r.variables.raft_pool_server as string,
+    server: r.variables.raft_pool_addr as string,
     // A kept connection may have been the cause, so the next attempt makes a new one.
     mayTunnel: false,
     tried: fields[2] as string,

@@ -15,19 +15,19 @@ export default function (r: PoolRequest): string {
     return ''
   }
   const variables = r.variables
-  variables.raft_pool_chosen = attempt.pool
-  variables.raft_pool_server = attempt.server
+  variables.raft_pool_name = attempt.pool
+  variables.raft_pool_addr = attempt.server
   // Cheaper than JSON. nginx allows no NUL in a URI.
-  variables.raft_pool_attempt = `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}`
+  variables.raft_pool_try = `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}`
   // No retry: the rewritten URI may belong to another location.
-  if (isLate && rawTarget(r) === '') variables.raft_pool_attempt = ''
+  if (isLate && rawTarget(r) === '') variables.raft_pool_try = ''
   return attempt.tried === '' ? upstreamOf(r, attempt) : upstreamOf(r, attempt) + rawTarget(r)
 }
 
 function upstreamOf(r: PoolRequest, attempt: Attempt): string {
   const server = attempt.server
   // Declared by the file that `raft-nginx pool upstreams` prints.
-  const declared = r.variables.raft_pool_upstream
+  const declared = r.variables.raft_declared
   if (declared) return declared
   // A WebSocket has its connection to itself, and should outlive the relay.
   if (!attempt.mayTunnel || r.variables.http_upgrade) return server
