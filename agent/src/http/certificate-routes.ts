@@ -35,7 +35,7 @@ const getCertificates: Handler = withCertificates(async (certificates, api) => {
 
 /** `GET /v1/certificates/gateway` */
 const getGatewayReport: Handler = withCertificates(async ({ gateway }, api, { target }) => {
-  const index = target.query.get('index') ?? '0'
+  const index = target.query.get('index') || '0'
   if (!/^\d{1,15}$/.test(index)) return refuse(400, 'BAD_INDEX', 'index must be a whole number')
   return jsonReply(api, await gateway.reportAt(Number(index)))
 })
@@ -71,7 +71,6 @@ const getChallenge: Handler = withCertificates(async ({ gateway }, api, { target
 })
 
 const ADMIN = {
-  name: 'certificates',
   permission: 'admin',
   operatorsOnly: true,
   needsKeys: true,
@@ -81,43 +80,56 @@ const ADMIN = {
 export const CERTIFICATE_ROUTES: readonly RouteEntry[] = [
   {
     ...ADMIN,
+    name: 'certificates',
     path: CERTIFICATES_PATH,
     permission: 'monitor',
     GET: { handler: getCertificates, doc: DOCS.list },
   },
   {
     ...ADMIN,
+    name: 'certificates-issue',
     path: `${CERTIFICATES_PATH}/issue`,
     POST: { handler: onLeader(issueRequest, issue), doc: DOCS.issue },
   },
   {
     ...ADMIN,
+    name: 'certificates-import',
     path: `${CERTIFICATES_PATH}/import`,
     POST: { handler: onLeader(importRequest, importPair), doc: DOCS.import },
   },
   {
     ...ADMIN,
+    name: 'certificates-renew',
     path: `${CERTIFICATES_PATH}/renew`,
     POST: { handler: onLeader(renewRequest, renew), doc: DOCS.renew },
   },
   {
     ...ADMIN,
+    name: 'certificates-remove',
     path: `${CERTIFICATES_PATH}/remove`,
     POST: { handler: onLeader(removeRequest, remove), doc: DOCS.remove },
   },
   // Agents have no token, and the report has no names.
   {
     ...ADMIN,
+    name: 'certificates-gateway',
     path: GATEWAY_PATH,
     permission: 'open',
     GET: { handler: getGatewayReport, doc: DOCS.gateway },
   },
   {
     ...ADMIN,
+    name: 'certificates-store-key',
     path: STORE_KEY_PATH,
     POST: { handler: postStoreKey, forPeers: true, doc: DOCS.storeKey },
   },
-  { ...ADMIN, path: FILES_PATH, permission: 'keys', POST: { handler: postFiles, doc: DOCS.files } },
+  {
+    ...ADMIN,
+    name: 'certificates-files',
+    path: FILES_PATH,
+    permission: 'keys',
+    POST: { handler: postFiles, doc: DOCS.files },
+  },
   {
     name: 'acme-challenge',
     path: '/.well-known/acme-challenge/{token}',

@@ -338,6 +338,7 @@ const ENTRIES: readonly RouteEntry[] = [
     POST: { handler: postRules, doc: RULE_DOCS.change },
     GET: { handler: getRules, permission: 'monitor', doc: RULE_DOCS.list },
   },
+  ...CERTIFICATE_ROUTES,
   {
     ...TOKEN_ADMIN,
     name: 'acl-switch',
@@ -369,7 +370,6 @@ const ENTRIES: readonly RouteEntry[] = [
     permission: 'open',
     POST: { handler: postAclBootstrap, doc: ACL_DOCS.bootstrap },
   },
-  ...CERTIFICATE_ROUTES,
   // Everything else. The first pattern that matches the path counts.
   { name: 'ui', path: /^\/ui(?:\/|$)/, permission: 'open', GET: { handler: getUiFile } },
   // A plugin's own routes: `listener.ts` passes them on. Such a cluster has no keys, and so no tokens.

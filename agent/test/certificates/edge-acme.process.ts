@@ -2,7 +2,8 @@
  * Three gateways get certificates from pebble, which refuses a quarter of all nonces, and serve them from memory.
  * `--long` makes its validations slow too. `PEBBLE_PROGRAM` and `NGINX_PROGRAM` choose other versions.
  */
-import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { spawnSync } from 'node:child_process'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { hasMemory } from '../../../scripts/lib/gateway-server.ts'
@@ -258,15 +259,10 @@ test('no file and no route has a private key', async (t, node) => {
   const { directory } = cluster.place
   await must('backup', join(directory, 'backup'))
   const storeKey = readFileSync(join(node.dataDirectory, 'certificates.key'), 'utf8').trim()
-  const holding = (secret: string) =>
-    readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter(name => {
-      const file = join(directory, name)
-      return (
-        !name.includes('/cache/') &&
-        statSync(file, { throwIfNoEntry: false })?.isFile() &&
-        readFileSync(file).includes(secret)
-      )
-    })
+  const holding = (secret: string): string[] =>
+    spawnSync('grep', ['-rlFe', secret], { cwd: directory, encoding: 'utf8' }).stdout.match(
+      /.+/g,
+    ) ?? []
   t.ok(holding('BEGIN CERTIFICATE').includes('backup'))
   t.strictSame([...holding('PRIVATE KEY'), ...holding(BINDING.key)], [])
   t.strictSame(

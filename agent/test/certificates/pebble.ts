@@ -87,7 +87,7 @@ export async function startPebble(
     const { 'content-length': _, ...kept } = answer.headers
     return { status: answer.statusCode, headers: kept, body: await text(answer) }
   }
-  const proxy = createServer({ cert, key }, (incoming, outgoing) => {
+  const proxy = createServer({ cert, key, keepAliveTimeout: 0 }, (incoming, outgoing) => {
     text(incoming)
       .then(body => pebble.intercept(incoming.url ?? '', () => forward(incoming, body)))
       .then(({ status, headers, body }) => outgoing.writeHead(status, headers).end(body))

@@ -57,6 +57,11 @@ t.test('the smallest configuration has every default, and absolute paths', async
       allowedPages: { origins: [], hosts: [] },
       edge: { socket: null, prefixes: [] },
       structure: { enabled: false, prefix: 'nginx/', gatewayAccess: false },
+      certificates: {
+        keyFile: '/etc/raft/raft-data/certificates.key',
+        dnsHook: null,
+        files: false,
+      },
       limits: { keyBytesMax: 512, valueBytesMax: 524_288, bodyBytesMax: 1_048_576 },
     },
   })

@@ -39,6 +39,9 @@ Each nginx needs two lines, once:
   server { listen 80;      include snippets/raft-nginx/acme-challenge.conf; }
   server { listen 443 ssl; include snippets/raft-nginx/certificates.conf; }
 
+Save the file certificates.key of one host, usually in /etc/raft-nginx/tls: the
+private keys in a backup cannot be read without it.
+
 Examples:
   raft-nginx cert issue shop.example www.shop.example --email me@shop.example --agree-tos
   raft-nginx cert list`

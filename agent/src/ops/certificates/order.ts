@@ -24,7 +24,7 @@ import type { Challenge, Order, Wanted } from './records.ts'
 
 /** After this long other certificates get their turn. The order is kept. */
 const PATIENCE_MS = 120_000
-const POLL_MS = { first: 250, max: 5_000 }
+const POLL_MS = { first: 100, max: 5_000 }
 const LOST_ORDER_REQUESTS = 50
 
 interface Resource {
@@ -220,6 +220,7 @@ async function waitWhile(
   states: readonly string[],
 ): Promise<RemoteOrder> {
   const deadline = performance.now() + PATIENCE_MS
+  await sleep(POLL_MS.first, undefined, { signal })
   for (let pauseMs = POLL_MS.first; ; pauseMs = Math.min(2 * pauseMs, POLL_MS.max)) {
     const response = await acme.post<RemoteOrder>(url)
     const { status } = response.data
