@@ -1,0 +1,103 @@
+import t from 'tap'
+import { readAddresses } from '../../../src/cli/rules/address-files.ts'
+import { readRedirects } from '../../../src/cli/rules/pattern-files.ts'
+import { finish } from '../../../src/lib/work.ts'
+import { literalStart } from '../../../src/ops/rules/expression.ts'
+import { RuleSet } from '../../../src/ops/rules/rule-set.ts'
+import { kindNamed, parseId, parseRule } from '../../../src/ops/rules/validation.ts'
+
+t.test('each id has one spelling', async t => {
+  for (const [kind, given, id] of [
+    ['deny', '192.0.2.1/32', '192.0.2.1'],
+    ['deny', '::FFFF:192.0.2.0/120', '192.0.2.0/24'],
+    ['deny', '2001:0DB8:0:0::/64', '2001:db8::/64'],
+    ['redirect', 'HTTPS://Bücher.example./a//b/../%63 ä', 'xn--bcher-kva.example/a/c%20%C3%A4'],
+    ['redirect', '/100%', '/100%25'],
+    ['redirect', '/a/.*', '/a/.*'],
+    ['purge', 'Shop.example', 'shop.example/*'],
+    ['purge', 'intranet', 'http://intranet/*'],
+  ] as const) {
+    t.strictSame([given, id].map(text => parseId(kindNamed(kind), text)), [id, id])
+  }
+})
+
+t.test('a mistake is refused with its cause', async t => {
+  const to = '/new'
+  for (const [name, id, rule, cause] of [
+    ['deny', '203.0.113.7/2', {}, /write 203.0.113.7 or 192.0.0.0\/2/],
+    ['deny', '10.0.0.0/33', {}, /at most 32/],
+    ['deny', '010.0.0.1', {}, /must be an address/],
+    ['redirect', 'blog/old', { to }, /must begin with/],
+    ['redirect', '/a/*/b', { to }, /only end a prefix/],
+    ['redirect', '~^/(a', { to }, /Unterminated group/],
+    ['redirect', '~^/(\\w+-?)*$', { to }, /stall nginx/],
+    ['redirect', '~\\A/a', { to }, /\\A is not supported/],
+    ['redirect', '/a', {}, /to is missing/],
+    ['redirect', '/a', { to: '/$1' }, /no such capture/],
+    ['redirect', '/a/*', { to: '/a/b/$1' }, /matches the rule again/],
+    ['redirect', '/a/*', { to: 'https://$1/' }, /without captures/],
+    ['redirect', '/a', { to: '//other.example' }, /one \//],
+    ['redirect', '/a', { to: '/b\r\nX: 1' }, /control characters/],
+    ['header', '/a', { headers: { 'Content-Length': '1' } }, /Content-Length.*only nginx/],
+    ['header', '/a', { headers: { X: 'a\r\nY: 1' } }, /printable/],
+    ['maintenance', '*.example', {}, /no host name/],
+  ] as const) {
+    const kind = kindNamed(name)
+    t.throws(() => parseRule(kind, parseId(kind, id), rule), cause)
+  }
+  t.doesNotThrow(() => parseId(kindNamed('redirect'), '~^/a(/[^/]+)*/?$'))
+})
+
+t.test('an expression is indexed only by text that every match has', async t => {
+  const starts = { '^/a\\.b/(c|d)': '/a.b/', '^/ab?': '/a', '^/ab{0,2}': '/a', '^/a|/b': '', '/a': '', '^/a\\d': '/a' }
+  t.strictSame(Object.keys(starts).map(literalStart), Object.values(starts))
+})
+
+t.test('a stored rule that cannot be read leaves the others in force', async t => {
+  const rules = new RuleSet()
+  const row = { createIndex: 1, modifyIndex: 1, lockIndex: 0, flags: 0n, session: '', contentType: '' }
+  const stored = { 'deny/192.0.2.1': '{', 'future/x': '{}', 'deny/192.0.2.2': '{}', 'redirect/~(': '{"to":"/"}' }
+  for (const [name, json] of Object.entries(stored)) rules.put([name, { ...row, value: Buffer.from(json) }])
+  t.strictSame(Object.fromEntries(finish(rules.compile()).rows), { deny4c00002: ',028', deny: 'd' })
+  t.strictSame([...rules.faults.keys()], ['deny/192.0.2.1', 'future/x', 'redirect/~('])
+})
+
+t.test('files of redirects', async t => {
+  for (const text of [
+    '/a,/b#c,302',
+    '# moved\n\n/a   /b#c 302\n',
+    'sep=;\n/a;/b#c;302;\n;;;\n',
+    'Our redirects\n\nStatus Code\tNew URL\tOld URL\n302\t"/b#c"\t/a\n',
+  ]) {
+    const read = (await readRedirects(text)).map(({ id, rule, fault }) => [id, rule, fault])
+    t.strictSame(read, [['/a', { to: '/b#c', status: 302 }, undefined]], JSON.stringify(text))
+  }
+  t.match(await readRedirects('from,to\n/a,/b,c\n'), [{ place: 'line 2', fault: /double quotes/ }])
+  const map = 'map $request_uri $to {\n default "";\n "~(?i)^/(a)/(?P<n>\\d{2})" /$n$is_args$args;\n /b /c\n /d /e;\n /f /g\n}'
+  t.match(await readRedirects(map), [
+    { place: 'line 5', fault: /semicolon/ },
+    { id: '/f', rule: { to: '/g', ignoreCase: true } },
+    { place: 'line 3', id: '~*^/(a)/(\\d{2})', rule: { to: /^\/\$2$/ } },
+  ])
+})
+
+t.test('files of addresses', async t => {
+  const read = (text: string) => readAddresses(text, 'deny')
+  t.match(await read('; list\n192.0.2.0/24 ; SBL1\ndeny fe80::1; # scan\n192.0.2.1 - 192.0.2.9'), [
+    { id: '192.0.2.0/24', rule: { reason: 'SBL1' } },
+    { id: 'fe80::1', rule: { reason: 'scan' } },
+    { fault: /one address/ },
+  ])
+  const ban = { value: 'fe80::1', scope: 'Ip', type: 'ban', duration: '3h59m1.5s', scenario: 'ssh', simulated: true }
+  const decisions = [ban, { ...ban, scope: 'Country' }, { ...ban, type: 'captcha' }, { ...ban, duration: '-1s' }]
+  const csv = decisions.map(one => `7,${one.scope}:${one.value},ssh,${one.type},${one.duration},true`)
+  for (const text of [
+    JSON.stringify([{ decisions }]),
+    JSON.stringify({ new: decisions, deleted: null }),
+    ['id,ip,reason,action,expiration,simulated', ...csv].join('\n'),
+  ]) {
+    const [first, ...skipped] = await read(text)
+    t.match(first, { id: /^fe80::1$/, rule: { reason: 'ssh', dryRun: true, expires: /Z$/ } })
+    t.strictSame(skipped, [null, null, null])
+  }
+})
