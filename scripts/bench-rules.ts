@@ -6,6 +6,7 @@ import { describeMachine, describeVersions } from './benchmark/machine.ts'
 import { findNginx } from './benchmark/peers/gateways.ts'
 import { lineBreaks, withFigures } from './benchmark/report/docs.ts'
 import { setupText } from './benchmark/report/tables.ts'
+import { measureChanges } from './benchmark/rules/changes.ts'
 import { measureCost } from './benchmark/rules/cost.ts'
 import { measureLimitError } from './benchmark/rules/limit-error.ts'
 import { measurePoolWays } from './benchmark/rules/pool-ways.ts'
@@ -17,12 +18,13 @@ a rate limit. Each part takes a little over a minute.
 
 usage: scripts/bench rules [options]
 
-  --only PART        cost or error; or pools, which compares the ways to the servers of a pool
+  --only PART        cost or error; or pools, which compares the ways to the servers of a pool;
+                     or changes, which times an import and purges
   --entries N        cost: addresses on the list, and redirects (default 100000)
   --seconds N        cost: measured time per row (default 0.5)
   --repetitions N    cost: how often each row is measured (default 5)
   --gateways LIST    error: sizes of the fleets (default 3,10)
-  --write-docs       write the tables into agent/docs/rate-limits.md and pools.md
+  --write-docs       write the tables into agent/docs/rate-limits.md, pools.md and rules.md
   --base-port N      first of 100 loopback ports for each gateway (default 21000)
 
 Environment:
@@ -53,8 +55,8 @@ async function main(): Promise<number> {
     return 0
   }
   const { only } = values
-  if (only !== undefined && !['cost', 'error', 'pools'].includes(only)) {
-    throw new UsageError(`--only takes cost, error or pools, not "${only}"`)
+  if (only !== undefined && !['cost', 'error', 'pools', 'changes'].includes(only)) {
+    throw new UsageError(`--only takes cost, error, pools or changes, not "${only}"`)
   }
   const extent = {
     entries: whole(values.entries, 100_000, { name: '--entries', min: 1, max: 100_000 }),
@@ -89,6 +91,10 @@ async function main(): Promise<number> {
     const marker = `<!-- figures: scripts/bench rules --only ${part} --write-docs -->`
     if (values['write-docs'])
       writeFileSync(page, withFigures(page, readFileSync(page, 'utf8'), report, marker))
+  }
+  if (only === 'changes') {
+    publish('changes', await measureChanges(setting, extent), join(ROOT, 'agent/docs/rules.md'))
+    return 0
   }
   if (only === 'pools') {
     publish('pools', await measurePoolWays(setting, extent), join(ROOT, 'agent/docs/pools.md'))

@@ -8,8 +8,6 @@ interface Request {
   readonly to: string
   /** `[name]` deletes, `[name, text]` stores */
   readonly rows: readonly (readonly [string, string?])[]
-  /** leave a tenth of the memory free */
-  readonly sparing: boolean
 }
 
 const MARK = '#mark'
@@ -28,22 +26,27 @@ function apply(r: NginxHTTPRequest): void {
 
 /** Returns the names of the rows for which there is no room. */
 function write(dict: NgxSharedDict<string>, request: Request): string[] {
-  const reserve = request.sparing ? dict.capacity / 10 : RESERVE_BYTES
   const withoutRoom: string[] = []
   request.rows.forEach(row => {
     const text = row[1]
     if (text === undefined) dict.delete(row[0])
-    else if (!store(dict, row[0], text, reserve)) withoutRoom.push(row[0])
+    else if (!store(dict, row[0], text)) withoutRoom.push(row[0])
   })
   dict.set(MARK, request.to)
   return withoutRoom
 }
 
-function store(dict: NgxSharedDict<string>, name: string, text: string, reserve: number): boolean {
+/** Imported kinds leave room: for a ban after too many redirects, and for a purge or a pool after too many addresses. */
+function reserveOf(name: string, capacity: number): number {
+  if (/^(?:redirect|header)./.test(name)) return capacity / 10
+  return /^(?:deny|allow)./.test(name) ? capacity / 20 : RESERVE_BYTES
+}
+
+function store(dict: NgxSharedDict<string>, name: string, text: string): boolean {
   const old = dict.get(name)
   if (old === text) return true
   const grows = old === undefined || text.length > old.length
-  if (grows && dict.freeSpace() - text.length < reserve) return false
+  if (grows && dict.freeSpace() - text.length < reserveOf(name, dict.capacity)) return false
   try {
     dict.set(name, text)
     return true

@@ -8,9 +8,15 @@ interface NginxHTTPRequest {
   readonly uri: string
   readonly headersOut: Record<string, string>
   readonly variables: Record<string, string | undefined>
+  readonly rawVariables: Record<string, Buffer | undefined>
   subrequest(uri: string): Promise<{ status: number; responseText?: string }>
   internalRedirect(uri: string): void
   return(status: number, body?: string): void
+}
+
+interface NgxSharedDict<Value> {
+  get(key: string): Value | undefined
+  incr(key: string, delta: number, initial: number): number
 }
 
 declare const ngx: { readonly shared: Readonly<Record<string, unknown>> }

@@ -2,6 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
+import { LEFT_OUT } from '../gateway/render-main.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { parseHostPort } from '../os/sockets.ts'
 import { userStep } from './account.ts'
@@ -162,6 +163,7 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     ...configNotes(host, config, text),
     ...gatewayNotes(host, settings),
     ...movedGatewayNotes(host, settings, own?.gateway ?? null),
+    ...(gateway.hasEdgeReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
   ]
   return { settings, files, gateway, services, notes }
 }

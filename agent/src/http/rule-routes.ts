@@ -15,7 +15,8 @@ const LEADER_WAIT_MS = 1_000
 
 export const getRules: Handler = async (api, { target }) => {
   assert(api.rules !== null, 'a cluster with keys has rules')
-  const query = ruleQuery.safeParse(Object.fromEntries(target.query))
+  const given = Object.keys(ruleQuery.shape).map(name => [name, target.query.get(name)])
+  const query = ruleQuery.safeParse(Object.fromEntries(given))
   if (!query.success) return refuse(400, 'BAD_QUERY', firstIssue(query.error))
   await api.node.readBarrier(LEADER_WAIT_MS)
   try {

@@ -3,6 +3,7 @@ import { type HttpServer, startHttp } from '../../src/http/server.ts'
 import { MemoryLogStore } from '../../src/log/memory-log-store.ts'
 import { KvStateMachine } from '../../src/machine/kv/kv-state-machine.ts'
 import { RaftNode } from '../../src/node/node.ts'
+import { RuleBook } from '../../src/ops/rules/rule-book.ts'
 import { aclSource } from '../../src/ops/tokens/acl.ts'
 import { SystemClock } from '../../src/os/clock.ts'
 import { asNodeId } from '../../src/raft/types.ts'
@@ -47,6 +48,12 @@ export async function realAgent(
     node,
     acl: aclSource({ stateMachine, feed: stateMachine.changes, wallMs: Date.now, directory: null }),
     backup: { snapshot: () => stateMachine.snapshot(), directory: null, clusterId: 'test' },
+    rules: new RuleBook({
+      node,
+      feed: stateMachine.changes,
+      clock: new SystemClock(),
+      logger: silent,
+    }),
     changeFeed: stateMachine.changes,
     certificates: idleCertificates(node, stateMachine.changes),
     configSync: new ConfigSyncTracker('nginx/'),

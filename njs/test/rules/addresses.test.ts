@@ -21,24 +21,35 @@ function idOf({ bytes, bits }: Network): string {
   return formatNetwork({ bytes: kept.map(byte => Number.parseInt(byte, 2)), bits })
 }
 
-for (const [family, length] of [['ipv4', 4], ['ipv6', 16]] as const) {
+for (const [family, length] of [
+  ['ipv4', 4],
+  ['ipv6', 16],
+] as const) {
   t.test(`${family}: the smallest network that covers the client gets the hit`, async t => {
-    const bytes = fc.array(fc.constantFrom(0, 0, 0, 1, 200), { minLength: length, maxLength: length })
+    const bytes = fc.array(fc.constantFrom(0, 0, 0, 1, 200), {
+      minLength: length,
+      maxLength: length,
+    })
     const networks = fc.array(fc.record({ bytes, bits: fc.nat(8 * length) }))
     const agrees = (listed: Network[], other: number[]) => {
       const compiler = DENY.compiler()
       for (const network of listed) compiler.update(idOf(network), {})
       rows.clear()
-      for (const [name, text] of compiler.compile({ all: () => new Map() })) rows.set(name, text ?? undefined)
+      for (const [name, text] of compiler.compile({ all: () => new Map() }))
+        rows.set(name, text ?? undefined)
       return [other, ...listed.map(network => network.bytes)].every(client => {
-        const smallest = [...listed].sort((a, b) => b.bits - a.bits).find(network => {
-          const list = new BlockList()
-          list.addSubnet(addressOf(network.bytes), network.bits, family)
-          return list.check(addressOf(client), family)
-        })
+        const smallest = [...listed]
+          .sort((a, b) => b.bits - a.bits)
+          .find(network => {
+            const list = new BlockList()
+            list.addSubnet(addressOf(network.bytes), network.bits, family)
+            return list.check(addressOf(client), family)
+          })
         const r = { rawVariables: { binary_remote_addr: Buffer.from(client) } }
         const isFound = isListed(r as unknown as NginxHTTPRequest, 'deny', rows.get('deny') ?? '')
-        return smallest === undefined ? !isFound : isFound && hits.pop() === `deny ${idOf(smallest)}`
+        return smallest === undefined
+          ? !isFound
+          : isFound && hits.pop() === `deny ${idOf(smallest)}`
       })
     }
     t.doesNotThrow(() => fc.assert(fc.property(networks, bytes, agrees), { seed: 1, numRuns: 200 }))

@@ -75,7 +75,7 @@ function lines(count: number, line: (at: number) => string): string {
 }
 
 async function fullMemory(t: Test, { run, cli, visit }: Sites): Promise<void> {
-  const file = lines(IS_LONG ? 17_000 : 1_100, at => `/${at},X-Long,${'x'.repeat(2100)}`)
+  const file = lines(IS_LONG ? 33_000 : 550, at => `/${at},X-Long,${'x'.repeat(2100)}`)
   await run('header import - --source long', file)
   await until('the check fails', async () =>
     /do not fit.*--edge-reads/.test((await cli('rules', 'check')).stderr),

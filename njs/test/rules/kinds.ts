@@ -1,5 +1,6 @@
 /** What each kind of rule does to requests. */
 import type { Test } from 'tap'
+import { until } from '../gateway/mock-cluster.ts'
 import { pasted } from './fleet.ts'
 import type { Case, Sites } from './sites.ts'
 
@@ -14,7 +15,10 @@ export const CASES: readonly Case[] = [
   ['maintenance', maintenance],
 ]
 
-async function addressLists(t: Test, { run, runPasted, visit, untilAll }: Sites): Promise<void> {
+async function addressLists(
+  t: Test,
+  { run, runPasted, visit, untilAll, list }: Sites,
+): Promise<void> {
   await runPasted('lists')
   await run('deny add 198.51.100.9 192.0.2.0/25 --dry-run')
   const expected = {
@@ -33,6 +37,9 @@ async function addressLists(t: Test, { run, runPasted, visit, untilAll }: Sites)
   t.equal((await visit('lists/admin/')).status, 403)
   t.equal((await visit('open/', '198.51.100.1')).status, 200)
   t.equal((await visit('open/guarded', '198.51.100.1')).status, 403, 'in one location')
+  await until('the dry run has counted', async () =>
+    (await list('deny')).some(({ id, hits }) => id === '192.0.2.0/25' && hits > 0),
+  )
   await run('rules on deny 192.0.2.0/25\nrules off deny 2001:DB8:0::/32')
   t.equal((await visit('lists/', '192.0.2.1')).status, 403)
   t.equal((await visit('lists/', '2001:db8::1')).status, 200)

@@ -63,7 +63,7 @@ export async function startSites(t: Test) {
   const whole = (Object.keys(HEADINGS) as Site[]).map(site => section(site, 'nginx')).join('') + OWN
   const fleet = await startFleet(t, {
     onDisk: true,
-    args: ['--edge-reads', IS_LONG ? '64m' : '4m'],
+    args: ['--edge-reads', IS_LONG ? '64m' : '1m'],
     site: port =>
       whole
         .replaceAll(':9001', `:${upstream}`)

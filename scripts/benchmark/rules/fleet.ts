@@ -21,7 +21,8 @@ export interface FleetShape {
   readonly site: (node: NodePlace, at: number) => string
 }
 
-const CHANGES_MAX = 1_000
+/** As the command line sends them. */
+const CHANGES_MAX = 250
 
 export async function withFleet<Result>(
   { directory: parent, basePort, signal }: Setting,

@@ -78,8 +78,7 @@ function addChangeCommands(parent: Command, withContext: WithContext): void {
 async function checkStored(context: Context): Promise<void> {
   const { total, counts, faults, nginx } = await rulePage(context, { limit: '0' })
   const problems = faults.map(({ kind, id, fault }) => `left out: ${kind} ${id} (${fault})`)
-  if (nginx.detail !== '')
-    problems.unshift(`rules are not in force on this agent's nginx: ${nginx.detail}`)
+  if (nginx.detail !== '') problems.unshift(`this agent's nginx lacks rules: ${nginx.detail}`)
   if (problems.length > 0) throw failure(faultLines(problems))
   const state = nginx.state === 'following' ? 'has' : 'is receiving'
   printResult(
@@ -89,7 +88,9 @@ async function checkStored(context: Context): Promise<void> {
   )
 }
 
-function isCurrent({ rule }: RuleChange): boolean {
+/** The results of health checks are listed like rules, but only the checks write them. */
+function isCurrent({ kind, rule }: RuleChange): boolean {
+  if (kind === 'health') return false
   return rule?.expires === undefined || Date.parse(rule.expires) > Date.now()
 }
 

@@ -8,7 +8,6 @@ import type {
   RuleList,
   RulesChanged,
 } from '../../ops/rules/api-types.ts'
-import { CHANGES_MAX } from '../../ops/rules/change-plan.ts'
 import { PAGE_RULES_MAX } from '../../ops/rules/listing.ts'
 import { jsonRequest, parseBody } from '../client.ts'
 import { CommandError, EXIT, failure } from '../command-error.ts'
@@ -21,6 +20,8 @@ import {
 } from '../context.ts'
 
 const RULES = '/v1/rules'
+/** An agent does nothing else while it applies one batch. */
+const CHANGES_MAX = 250
 /** Half of what an agent accepts. */
 const BATCH_BYTES_MAX = 512 * 1024
 const DAY_MS = 86_400_000
@@ -90,7 +91,7 @@ async function warnOfNginx(context: Context): Promise<void> {
   const list = await rulePage(context, { limit: '0' }).catch(() => null)
   if (!list?.nginx.detail) return
   context.stderr.write(
-    `warning: stored, but not in force on this agent's nginx: ${list.nginx.detail}\n`,
+    `warning: stored, but this agent's nginx lacks rules: ${list.nginx.detail}\n`,
   )
 }
 

@@ -219,6 +219,7 @@ function edgeValues(edge: RenderOptions['edge']): [string, string][] {
     ['edge_read_kv', include('read-kv')],
     ['edge_server', include('server')],
     ['njs_dir', dirname(edge?.bundle ?? '')],
+    ['rules_size', `${2 * Number.parseInt(edge?.size ?? '0', 10)}m`],
     ['edge_size', edge?.size ?? ''],
     ['edge_socket', edge?.socket ?? ''],
     ['edge_stale_max_ms', String(edge?.staleMaxMs ?? 0)],

@@ -10,8 +10,10 @@
 import { randomUUID } from 'node:crypto'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
+import type { Work } from '../../lib/work.ts'
 import type { RulesInNginx } from '../../ops/rules/api-types.ts'
 import type { Clock } from '../../os/clock.ts'
+import { finishInTurns } from '../../os/turns.ts'
 import { splitUpdates } from '../cache/batch.ts'
 import { CacheClient } from '../cache/client.ts'
 import type { RowUpdate } from '../cache/rows.ts'
@@ -40,14 +42,14 @@ const TIMEOUT_MS = 5_000
 const RETRY_MS = 100
 /** For an nginx that refuses batches, or has no room. */
 const SLOW_RETRY_MS = 10_000
-/** Larger changes leave a tenth of the memory free, so that a ban or a purge still fits after a huge import. */
-const SMALL_CHANGE_ROWS = 100
+/** Compared with reading a row from the database. */
+const ROW_COST = 0.05
 
 export class RuleFiller {
   readonly #options: RuleFillerOptions
   readonly #client: CacheClient
   readonly #rows = new Map<string, string>([[KINDS_ROW, ',']])
-  readonly #unsent = new Set<string>()
+  #unsent = new Set<string>()
   readonly #withoutRoom = new Set<string>()
   #knowledge: Knowledge = 'none'
   /** null: nginx's rows are unknown */
@@ -92,7 +94,8 @@ export class RuleFiller {
     if (text === (this.#rows.get(name) ?? null)) return
     if (text === null) this.#rows.delete(name)
     else this.#rows.set(name, text)
-    this.#unsent.add(name)
+    // The first batches are a whole copy anyway.
+    if (this.#knowledge !== 'none') this.#unsent.add(name)
   }
 
   async #run(): Promise<void> {
@@ -139,37 +142,42 @@ export class RuleFiller {
     const { names } = await this.#post({ list: true })
     if (this.#knowledge === 'stored' && names.includes(KINDS_ROW)) return false
     this.#setStatus('copying', '')
-    for (const name of names) this.#unsent.add(name)
-    for (const name of this.#rows.keys()) this.#unsent.add(name)
+    await finishInTurns(this.#addUnsent(names))
+    await finishInTurns(this.#addUnsent(this.#rows.keys()))
     return true
   }
 
-  async #sendRows(mark: string): Promise<void> {
-    const isLarge = this.#unsent.size > SMALL_CHANGE_ROWS
-    const { rows, heads, deleted } = this.#takeUnsent()
-    let from = mark
-    const send = async (updates: readonly RowUpdate[], sparing: boolean) => {
-      for (const part of updates.length === 0 ? [] : splitUpdates(updates)) {
-        const to = randomUUID()
-        const answer = await this.#post({ from, to, rows: part, sparing })
-        if (answer.mark !== to) throw new Error('nginx has lost its rules')
-        for (const name of answer.names) this.#withoutRoom.add(name)
-        from = to
-      }
+  *#addUnsent(names: Iterable<string>): Work<void> {
+    for (const name of names) {
+      this.#unsent.add(name)
+      yield ROW_COST
     }
+  }
+
+  async #sendRows(mark: string): Promise<void> {
+    const updates = await finishInTurns(this.#takeUnsent())
+    let from = mark
     this.#mark = null
-    // No head refers to a row that is not there.
-    if (isLarge) await send(rows, true)
-    await send([...(isLarge ? [] : rows), ...heads, ...deleted], false)
+    for (const rows of updates.length === 0 ? [] : splitUpdates(updates)) {
+      const to = randomUUID()
+      const answer = await this.#post({ from, to, rows })
+      if (answer.mark !== to) throw new Error('nginx has lost its rules')
+      for (const name of answer.names) this.#withoutRoom.add(name)
+      from = to
+    }
     this.#mark = from
   }
 
-  #takeUnsent(): Record<'rows' | 'heads' | 'deleted', RowUpdate[]> {
+  /** Rows come before heads, and deletions last, so that no head refers to a row that is not there. */
+  *#takeUnsent(): Work<RowUpdate[]> {
     const { kinds } = this.#options
     const byKind = kinds.map((): RowUpdate[] => [])
     const heads: RowUpdate[] = []
     const deleted: RowUpdate[] = []
-    for (const name of this.#unsent) {
+    const names = this.#unsent
+    this.#unsent = new Set()
+    for (const name of names) {
+      yield ROW_COST
       this.#withoutRoom.delete(name)
       const text = this.#rows.get(name)
       if (text === undefined) deleted.push([name])
@@ -177,8 +185,7 @@ export class RuleFiller {
       else if (kinds.includes(name)) heads.unshift([name, text])
       else byKind.at(kinds.findIndex(kind => name.startsWith(kind)))?.push([name, text])
     }
-    this.#unsent.clear()
-    return { rows: byKind.flat(), heads, deleted }
+    return byKind.flat().concat(heads, deleted)
   }
 
   async #post(request: object): Promise<Answer> {

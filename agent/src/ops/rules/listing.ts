@@ -28,12 +28,13 @@ export async function listRules(book: RuleBook, query: RuleQuery): Promise<RuleL
   let total = 0
   for (const kind of query.kind ? [kindNamed(query.kind)] : KINDS) {
     const stored = current.stored(kind)
-    const ids = await finishInTurns(matchingIds(kind, stored, query))
+    const found = await finishInTurns(matchingIds(kind, stored, query))
+    const count = found?.length ?? stored.size
     const first = Math.max(0, query.offset - total)
     const room = query.limit - rules.length
-    total += ids.length
-    if (room === 0 || first >= ids.length) continue
-    for (const id of ids.sort().slice(first, first + room)) {
+    total += count
+    if (room === 0 || first >= count) continue
+    for (const id of (found?.sort() ?? current.sortedIds(kind)).slice(first, first + room)) {
       const { rule, index = 0 } = stored.get(id) ?? {}
       if (rule === undefined) continue
       const [summary, hits] = [kind.summary(rule, id), book.hitsOf(kind.name, id)]
@@ -52,14 +53,15 @@ export async function listRules(book: RuleBook, query: RuleQuery): Promise<RuleL
   }
 }
 
+/** Null: all match. */
 function* matchingIds(
   kind: RuleKind,
   stored: ReadonlyMap<string, StoredRule>,
   query: RuleQuery,
-): Work<string[]> {
+): Work<string[] | null> {
   if (query.id)
     return [query.kind ? parseId(kind, query.id) : query.id].filter(id => stored.has(id))
-  if (!query.search) return [...stored.keys()]
+  if (!query.search) return null
   const ids = new Set<string>()
   for (const [id, { rule }] of stored) {
     const text = `${id} ${kind.summary(rule, id)} ${rule.reason ?? ''}`

@@ -2,8 +2,8 @@
  * Indexes rules by their patterns, so that a request reads only those that can match. njs/src/rules/patterns.ts reads the
  * rows. Their names are in lower case; the entries decide about case.
  *
- *     redirect=shop.example/old    [entry, …]   exact
- *     redirect^/blog/20            [entry, …]   prefixes and expressions that begin with this text
+ *     redirect=shop.example/old    entry, …     exact
+ *     redirect^/blog/20            entry, …     prefixes and expressions that begin with this text
  *     redirect:/blog/              [8]          lengths of those texts that end in this directory
  *     redirect                     002100       for every host, then for named hosts: whether there are exact paths, whether
  *                                               there are some with a query, and how many directories to look into
@@ -70,8 +70,8 @@ function flagsOf({ type, text, id, host }: Pattern, { ignoreCase, dryRun }: Orde
 export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule> {
   readonly #kind: string
   readonly #actionOf: (rule: Rule) => unknown
-  /** id and rule, by the name of their row */
-  readonly #entries = new Map<string, (readonly [string, Rule])[]>()
+  /** By the name of their row. As its text, with one entry on each line, they need the least memory. */
+  readonly #entries = new Map<string, string>()
   readonly #lengths = new Map<string, Tally<number>>()
   readonly #head = Array.from({ length: 6 }, () => new Tally<number>())
   readonly #changed = new Set<string>()
@@ -87,12 +87,12 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
     const { host, type, text } = pattern
     const firstDigit = host === '' ? 0 : 3
     if (type === 'exact') {
-      const added = this.#put(`${this.#kind}=${host}${text.toLowerCase()}`, id, rule)
+      const added = this.#put(`${this.#kind}=${host}${text.toLowerCase()}`, pattern, rule)
       this.#head[firstDigit + Number(text.includes('?'))]?.add(1, added)
       return
     }
     const start = startOf(pattern)
-    const added = this.#put(`${this.#kind}^${host}${start}`, id, rule)
+    const added = this.#put(`${this.#kind}^${host}${start}`, pattern, rule)
     const directory = `${this.#kind}:${host}${start.slice(0, start.lastIndexOf('/') + 1)}`
     const lengths = this.#lengths.get(directory) ?? new Tally()
     lengths.add(start.length, added)
@@ -104,9 +104,8 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
 
   *compile(): RowChanges {
     for (const name of this.#changed) {
-      const entries = this.#entries.get(name)?.map(([id, rule]) => this.#entryOf(id, rule))
-      const list = entries ?? this.#lengths.get(name)?.values()
-      yield [name, list === undefined ? null : JSON.stringify(list)]
+      const lengths = this.#lengths.get(name)?.values()
+      yield [name, lengths ? JSON.stringify(lengths) : (this.#entries.get(name) ?? null)]
     }
     this.#changed.clear()
     const head = this.#head.map(digit => Math.max(0, ...digit.values())).join('')
@@ -114,18 +113,26 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
   }
 
   /** `[order, id, where the path or expression begins in the id, flags, action]` */
-  #entryOf(id: string, rule: Rule): unknown[] {
-    const pattern = parsePattern(id)
-    const offset = id.length - pattern.text.length - Number(pattern.type === 'prefix')
-    return [rule.order ?? 0, id, offset, flagsOf(pattern, rule), this.#actionOf(rule)]
+  #entryOf(pattern: Pattern, rule: Rule): string {
+    const { id, text, type } = pattern
+    const offset = id.length - text.length - Number(type === 'prefix')
+    return JSON.stringify([
+      rule.order ?? 0,
+      id,
+      offset,
+      flagsOf(pattern, rule),
+      this.#actionOf(rule),
+    ])
   }
 
   /** Returns by how many entries the row has grown. */
-  #put(name: string, id: string, rule: Rule | null): number {
-    const before = this.#entries.get(name) ?? []
-    const after = before.filter(entry => entry[0] !== id).concat(rule === null ? [] : [[id, rule]])
+  #put(name: string, pattern: Pattern, rule: Rule | null): number {
+    const before = this.#entries.get(name)?.split(',\n') ?? []
+    const id = JSON.stringify(pattern.id)
+    const after = before.filter(entry => !entry.startsWith(id, entry.indexOf(',') + 1))
+    if (rule !== null) after.push(this.#entryOf(pattern, rule))
     if (after.length === 0) this.#entries.delete(name)
-    else this.#entries.set(name, after)
+    else this.#entries.set(name, after.join(',\n'))
     this.#changed.add(name)
     return after.length - before.length
   }

@@ -26,8 +26,16 @@ export const PATTERN = parsedBy(text => parsePattern(text).id).describe(
   '[host]/path, [host]/prefix* or [host]~expression',
 )
 
+/** The checks and the compiler ask for the same pattern one after the other. */
+let last: Pattern | null = null
+
 /** @throws Error */
 export function parsePattern(given: string): Pattern {
+  if (last?.id !== given) last = parse(given)
+  return last
+}
+
+function parse(given: string): Pattern {
   const bare = given.replace(/^https?:\/\/([^/?]+)\/?/i, '$1/')
   const [, name = '', rest] = /^([^/~]*)([/~].*)$/s.exec(bare) ?? []
   // `blog/old` lacks its first slash, and is not meant for the host `blog`.
@@ -61,6 +69,7 @@ export function escapeUrl(url: string): string {
 
 /** The path as nginx normalises it, encoded as by `encodePath` in njs/src/rules/match.ts. */
 function normalPath(path: string): string {
+  if (/^(?:\/[\w-][\w.-]*)*\/?$/.test(path)) return path
   let decoded: string
   try {
     decoded = path.replace(/(?:%[\da-f]{2})+/gi, decodeURIComponent)

@@ -26,8 +26,9 @@ import {
   type Head,
   type RuleNode,
   readAll,
-  readChanged,
   readHead,
+  readJournal,
+  readNamed,
   writeOperations,
 } from './storage.ts'
 import { BadRule } from './validation.ts'
@@ -51,6 +52,7 @@ type Listener = (kinds: ReadonlySet<string>, rows: ReadonlyMap<string, string | 
 
 /** How often expired rules are dropped, and a failed read is repeated. */
 const TICK_MS = 500
+const RULES_PER_TURN = 125
 const LEADER_WAIT_MS = 5_000
 
 export class RuleBook implements RuleView {
@@ -105,7 +107,7 @@ export class RuleBook implements RuleView {
   }
 
   /** The rules, with every change that this node has applied. */
-  current(): Promise<Pick<RuleSet, 'stored' | 'faults'>> {
+  current(): Promise<Pick<RuleSet, 'stored' | 'sortedIds' | 'faults'>> {
     const read = this.#reading.then(() => this.#read())
     this.#reading = read.catch(() => {})
     return read.then(() => this.#rules)
@@ -167,14 +169,17 @@ export class RuleBook implements RuleView {
 
   /** False if the journal does not lead from the known version to this one. */
   async #readJournal({ version: last }: Head): Promise<boolean> {
+    const { node } = this.#options
     for (let version = this.#head.version + 1; version <= last; version++) {
-      const rows = await readChanged(this.#options.node, version)
-      if (rows === null) return false
-      for (const row of rows) this.#rules.put(row)
-      if (version === last) return true
-      await nextTurn()
+      const names = await readJournal(node, version)
+      if (names === null) return false
+      while (names.length > 0) {
+        for (const row of await readNamed(node, names.splice(0, RULES_PER_TURN)))
+          this.#rules.put(row)
+        await nextTurn()
+      }
     }
-    return false
+    return last > this.#head.version
   }
 
   async #readAll(): Promise<void> {

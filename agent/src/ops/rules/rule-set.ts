@@ -5,7 +5,7 @@ import type { CommonFields, RuleFault } from './api-types.ts'
 import type { Compiler, RuleKind, RuleView } from './kind.ts'
 import { KINDS } from './kinds.ts'
 import { jsonOf, type NamedRow } from './storage.ts'
-import { kindNamed, parseId, parseRule } from './validation.ts'
+import { kindNamed, parseRule } from './validation.ts'
 
 export interface StoredRule {
   readonly rule: CommonFields
@@ -18,6 +18,8 @@ interface OfKind {
   /** those that are not switched off */
   readonly active: Map<string, CommonFields>
   readonly compiler: Compiler<CommonFields>
+  /** the ids at the last listing, and those that have changed since */
+  listed?: { readonly ids: readonly string[]; readonly changed: Set<string> } | undefined
 }
 
 export class RuleSet implements RuleView {
@@ -39,6 +41,22 @@ export class RuleSet implements RuleView {
     return this.#of(kind).stored
   }
 
+  /** Sorting 100,000 ids takes long, but not if nearly all are in order from the last time. */
+  sortedIds(kind: RuleKind): readonly string[] {
+    const rules = this.#of(kind)
+    const { ids, changed } = rules.listed ?? { ids: [], changed: rules.stored }
+    if (changed.size === 0) return ids
+    const added = [...changed.keys()].filter(id => rules.stored.has(id))
+    rules.listed = {
+      ids: ids
+        .filter(id => !changed.has(id))
+        .concat(added)
+        .sort(),
+      changed: new Set(),
+    }
+    return rules.listed.ids
+  }
+
   /** `kind/id` of all rules, valid or not. */
   names(): Set<string> {
     const names = new Set(this.faults.keys())
@@ -55,7 +73,7 @@ export class RuleSet implements RuleView {
     if (row === null) return
     try {
       const kind = kindNamed(kindName)
-      const rule = parseRule(kind, parseId(kind, id), jsonOf(row))
+      const rule = parseRule(kind, id, jsonOf(row))
       const { stored, active, compiler } = this.#of(kind)
       if (!rule.off) {
         compiler.update(id, rule)
@@ -112,6 +130,8 @@ export class RuleSet implements RuleView {
   #remove(kind: string, id: string): void {
     this.faults.delete(`${kind}/${id}`)
     const rules = this.#kinds.get(kind)
+    if (rules?.listed && rules.listed.changed.add(id).size > rules.stored.size)
+      rules.listed = undefined
     if (!rules?.stored.delete(id)) return
     this.#expiries.delete(`${kind}/${id}`)
     if (!rules.active.delete(id)) return

@@ -19,7 +19,7 @@ import type { CommonFields } from './api-types.ts'
 const PREFIX = '\0rules/'
 const HEAD_KEY = Buffer.from('\0rules-head')
 const JOURNAL_LENGTH = 64
-const PAGE_BYTES = 32 * 1024
+const PAGE_BYTES = 16 * 1024
 
 export type RuleNode = Pick<NodeApi<KvQuery, KvAnswer>, 'query' | 'propose' | 'readBarrier'>
 
@@ -32,10 +32,12 @@ export interface Head {
   readonly index: number
 }
 
-/** `kind/id` and its row; null: deleted. */
-export type NamedRow = readonly [name: string, row: KvRow | null]
+type RuleRow = Pick<KvRow, 'value' | 'modifyIndex'>
 
-export function jsonOf<Value>({ value }: KvRow): Value {
+/** `kind/id` and its row; null: deleted. */
+export type NamedRow = readonly [name: string, row: RuleRow | null]
+
+export function jsonOf<Value>({ value }: RuleRow): Value {
   return JSON.parse(bufferOf(value).toString()) as Value
 }
 
@@ -55,14 +57,23 @@ function journalKey(version: number): Uint8Array {
   return Buffer.from(`\0rules-journal/${version % JOURNAL_LENGTH}`)
 }
 
-/** The rules that one write has changed, as they are now. Null if the journal no longer has that version. */
-export async function readChanged(node: RuleNode, version: number): Promise<NamedRow[] | null> {
+/** Names of the rules that one write has changed. Null if the journal no longer has that version. */
+export async function readJournal(node: RuleNode, version: number): Promise<string[] | null> {
   const row = await readRow(node, journalKey(version))
   const entry = row && jsonOf<{ version: number; names: string[] }>(row)
-  if (entry?.version !== version) return null
-  const rows: NamedRow[] = []
-  for (const name of entry.names) rows.push([name, await readRow(node, Buffer.from(PREFIX + name))])
-  return rows
+  return entry?.version === version ? entry.names : null
+}
+
+/** Reads by a transaction, which does not push the keys of clients out of the row cache. */
+export async function readNamed(node: RuleNode, names: readonly string[]): Promise<NamedRow[]> {
+  const operations = names.map(name => operation('get-or-empty', Buffer.from(PREFIX + name)))
+  const answer = await node.query({ kind: 'transaction', operations })
+  assert(answer.kind === 'transaction' && answer.outcome.kind === 'rows', 'rules can be read')
+  const rows = new Map<string, RuleRow | null>(names.map(name => [name, null]))
+  for (const { key, value, modifyIndex } of answer.outcome.rows) {
+    rows.set(bufferOf(key).toString('utf8', PREFIX.length), value && { value, modifyIndex })
+  }
+  return [...rows]
 }
 
 /** All rules, page by page. */

@@ -45,6 +45,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET catalog': 'rwma',
   'GET snapshot': 'rwa',
   'GET openapi': 'nrwma',
+  'GET rules': 'ma',
+  'POST rules': 'a',
   'GET metrics': 'ma',
   'GET fleet': 'ma',
   'GET fleet-history': 'ma',

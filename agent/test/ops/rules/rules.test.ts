@@ -17,7 +17,10 @@ t.test('each id has one spelling', async t => {
     ['purge', 'Shop.example', 'shop.example/*'],
     ['purge', 'intranet', 'http://intranet/*'],
   ] as const) {
-    t.strictSame([given, id].map(text => parseId(kindNamed(kind), text)), [id, id])
+    t.strictSame(
+      [given, id].map(text => parseId(kindNamed(kind), text)),
+      [id, id],
+    )
   }
 })
 
@@ -49,17 +52,39 @@ t.test('a mistake is refused with its cause', async t => {
 })
 
 t.test('an expression is indexed only by text that every match has', async t => {
-  const starts = { '^/a\\.b/(c|d)': '/a.b/', '^/ab?': '/a', '^/ab{0,2}': '/a', '^/a|/b': '', '/a': '', '^/a\\d': '/a' }
+  const starts = {
+    '^/a\\.b/(c|d)': '/a.b/',
+    '^/ab?': '/a',
+    '^/ab{0,2}': '/a',
+    '^/a|/b': '',
+    '/a': '',
+    '^/a\\d': '/a',
+  }
   t.strictSame(Object.keys(starts).map(literalStart), Object.values(starts))
 })
 
 t.test('a stored rule that cannot be read leaves the others in force', async t => {
   const rules = new RuleSet()
-  const row = { createIndex: 1, modifyIndex: 1, lockIndex: 0, flags: 0n, session: '', contentType: '' }
-  const stored = { 'deny/192.0.2.1': '{', 'future/x': '{}', 'deny/192.0.2.2': '{}', 'redirect/~(': '{"to":"/"}' }
-  for (const [name, json] of Object.entries(stored)) rules.put([name, { ...row, value: Buffer.from(json) }])
+  const stored = {
+    'deny/192.0.2.1': '{',
+    'future/x': '{}',
+    'deny/192.0.2.2': '{}',
+    'redirect/~(': '{"to":"/"}',
+  }
+  for (const [name, json] of Object.entries(stored))
+    rules.put([name, { modifyIndex: 1, value: Buffer.from(json) }])
   t.strictSame(Object.fromEntries(finish(rules.compile()).rows), { deny4c00002: ',028', deny: 'd' })
   t.strictSame([...rules.faults.keys()], ['deny/192.0.2.1', 'future/x', 'redirect/~('])
+})
+
+t.test('the listing follows changes', async t => {
+  const rules = new RuleSet()
+  const row = { modifyIndex: 1, value: Buffer.from('{}') }
+  for (const last of [5, 3, 9, 7]) rules.put([`deny/::${last}`, row])
+  t.equal(rules.sortedIds(kindNamed('deny')).join(), '::3,::5,::7,::9')
+  for (const last of [4, 9]) rules.put([`deny/::${last}`, row])
+  rules.put(['deny/::5', null])
+  t.equal(rules.sortedIds(kindNamed('deny')).join(), '::3,::4,::7,::9')
 })
 
 t.test('files of redirects', async t => {
@@ -73,7 +98,8 @@ t.test('files of redirects', async t => {
     t.strictSame(read, [['/a', { to: '/b#c', status: 302 }, undefined]], JSON.stringify(text))
   }
   t.match(await readRedirects('from,to\n/a,/b,c\n'), [{ place: 'line 2', fault: /double quotes/ }])
-  const map = 'map $request_uri $to {\n default "";\n "~(?i)^/(a)/(?P<n>\\d{2})" /$n$is_args$args;\n /b /c\n /d /e;\n /f /g\n}'
+  const map =
+    'map $request_uri $to {\n default "";\n "~(?i)^/(a)/(?P<n>\\d{2})" /$n$is_args$args;\n /b /c\n /d /e;\n /f /g\n}'
   t.match(await readRedirects(map), [
     { place: 'line 5', fault: /semicolon/ },
     { id: '/f', rule: { to: '/g', ignoreCase: true } },
@@ -88,9 +114,23 @@ t.test('files of addresses', async t => {
     { id: 'fe80::1', rule: { reason: 'scan' } },
     { fault: /one address/ },
   ])
-  const ban = { value: 'fe80::1', scope: 'Ip', type: 'ban', duration: '3h59m1.5s', scenario: 'ssh', simulated: true }
-  const decisions = [ban, { ...ban, scope: 'Country' }, { ...ban, type: 'captcha' }, { ...ban, duration: '-1s' }]
-  const csv = decisions.map(one => `7,${one.scope}:${one.value},ssh,${one.type},${one.duration},true`)
+  const ban = {
+    value: 'fe80::1',
+    scope: 'Ip',
+    type: 'ban',
+    duration: '3h59m1.5s',
+    scenario: 'ssh',
+    simulated: true,
+  }
+  const decisions = [
+    ban,
+    { ...ban, scope: 'Country' },
+    { ...ban, type: 'captcha' },
+    { ...ban, duration: '-1s' },
+  ]
+  const csv = decisions.map(
+    one => `7,${one.scope}:${one.value},ssh,${one.type},${one.duration},true`,
+  )
   for (const text of [
     JSON.stringify([{ decisions }]),
     JSON.stringify({ new: decisions, deleted: null }),

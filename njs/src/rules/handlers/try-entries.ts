@@ -9,7 +9,7 @@ type Entry<Action> = readonly [
 ]
 
 interface Search {
-  /** lists of entries in JSON, each after a comma */
+  /** entries in JSON, each after a comma */
   readonly rows: string
   readonly path: string
   readonly encoded: string
@@ -28,11 +28,13 @@ export default function tryEntries<Action>(
   search: Search,
 ): Match<Action>[] | null {
   const matches: Match<Action>[] = []
-  const tryEntry = (entry: Entry<Action>) => {
+  const entries = JSON.parse(`[${search.rows.slice(1)}]`) as Entry<Action>[]
+  for (let at = 0; at < entries.length; at++) {
+    const entry = entries[at] as Entry<Action>
     const flags = entry[3]
     try {
       const captures = capturesOf(r, search, entry[1].slice(entry[2]), flags)
-      if (captures === null) return
+      if (captures === null) continue
       const isDry = (flags & DRY_RUN) > 0
       const hasQuery = (flags & QUERY) > 0
       matches[matches.length] = {
@@ -47,8 +49,6 @@ export default function tryEntries<Action>(
       r.error(`raft-nginx: the rule ${entry[1]} was skipped: ${error}`)
     }
   }
-  const rows = JSON.parse(`[${search.rows.slice(1)}]`) as Entry<Action>[][]
-  for (let at = 0; at < rows.length; at++) rows[at]?.forEach(tryEntry)
   if (matches.length > 1) matches.sort((a, b) => a.order - b.order || (a.id < b.id ? -1 : 1))
   return matches.length === 0 ? null : matches
 }
