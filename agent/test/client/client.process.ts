@@ -58,7 +58,7 @@ async function checkValues(t: Test, store: Client): Promise<void> {
     break
   }
   t.equal(await store.delete(key, { cas: 1 }), null)
-  await t.rejects(store.cas(key, '', undefined as never), { status: 400 })
+  await t.rejects(store.cas(key, '', undefined as never), { name: 'ClientError', status: 400 })
 }
 
 async function checkLock(t: Test, store: Client): Promise<void> {

@@ -64,10 +64,21 @@ t.test('an error is in doubt exactly if an attempt may have taken effect', async
     message: /a: ECONNREFUSED/,
   })
   await t.rejects(put([silent], 10), { code: 'UNAVAILABLE', inDoubt: true })
-  await t.rejects(put([answer(503), answer(429), answer(403)]), { status: 403, inDoubt: false })
-  await t.rejects(put([answer(504), answer(503), answer(403)]), { status: 403, inDoubt: true })
+  await t.rejects(put([answer(503), answer(429), answer(403)]), {
+    name: 'ClientError',
+    status: 403,
+    inDoubt: false,
+  })
+  await t.rejects(put([answer(504), answer(503), answer(403)]), {
+    name: 'ClientError',
+    status: 403,
+    inDoubt: true,
+  })
   const { store, urls } = scripted([answer(504)])
-  await t.rejects(store.request('POST', '/v1/cluster/leader'), { inDoubt: true })
+  await t.rejects(store.request('POST', '/v1/cluster/leader'), {
+    name: 'ClientError',
+    inDoubt: true,
+  })
   t.equal(urls.length, 1, "an operator's write is not repeated")
 })
 

@@ -71,7 +71,9 @@ function contents(root: string): ReadonlyMap<string, string> {
   const entries = readdirSync(root, { recursive: true, withFileTypes: true })
   const files = entries.filter(entry => entry.isFile() && !/usr\/share/.test(entry.parentPath))
   const names = files.map(entry => path.join(entry.parentPath, entry.name)).sort()
-  const kept = names.filter(name => !/logs\/|nginx\.pid$|raft-nginx-cache|data\/|lib\//.test(name))
+  const kept = names.filter(
+    name => !/logs\/|nginx\.pid$|\.hour$|raft-nginx-cache|data\/|lib\//.test(name),
+  )
   return new Map(kept.map(name => [path.relative(root, name), readFileSync(name, 'utf8')]))
 }
 
