@@ -163,7 +163,7 @@ async function inputFrom(line: CommandLine, binary: string): Promise<RenderInput
     agentWaitMs: Number(line['agent-wait']),
     accessLog: line['access-log'],
     pageOrigins: file.pageOrigins,
-    tracing: file.tracing ?? Boolean(TRACING_ENDPOINT),
+    tracing: [file.tracing, TRACING_ENDPOINT].some(Boolean),
     errorLog: isDropIn
       ? mainErrorLog(path.resolve(line['drop-in'] ?? '', MAIN_FILE), binary)
       : path.join(prefix, 'logs/error.log'),
