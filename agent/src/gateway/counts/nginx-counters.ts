@@ -13,7 +13,8 @@ export interface Collected {
   readonly isNew: boolean
 }
 
-const TIMEOUT_MS = 3_000
+/** Long, because the counts in an answer that comes too late are lost. */
+const TIMEOUT_MS = 10_000
 
 /** Calls njs/src/rules-counts.ts in the nginx of this host. */
 export class NginxCounters {

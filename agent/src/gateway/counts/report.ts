@@ -7,8 +7,7 @@
  */
 
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts'
-import { NOTICE } from '../../node/notices.ts'
-import { NOTICE_BYTES_MAX } from '../../peers/transport.ts'
+import { NOTICE, NOTICE_BYTES_MAX } from '../../node/notices.ts'
 
 export type Count = readonly [key: string, amount: number]
 
