@@ -19,7 +19,6 @@ import './styles/views.css'
 import { type JSX, render } from 'preact'
 import { useEffect, useMemo } from 'preact/hooks'
 import { FleetView } from './fleet/fleet-view.tsx'
-import { Problems } from './fleet/problems.tsx'
 import { Bar, ConnectionLost, SignIn } from './frame.tsx'
 import { CertificatesView } from './gateway/certificates-view.tsx'
 import { ConfigurationView } from './gateway/configuration-view.tsx'
@@ -90,11 +89,7 @@ function Main({ view }: { readonly view: View }): JSX.Element {
   const machine = fleet?.machine ?? 'kv'
   return (
     <>
-      {state.kind === 'lost' ? (
-        <ConnectionLost since={state.since} fleet={fleet} />
-      ) : (
-        fleet && <Problems fleet={fleet} isBrief={view.name !== 'fleet'} />
-      )}
+      {state.kind === 'lost' && <ConnectionLost since={state.since} fleet={fleet} />}
       {machine === 'kv' || view.name === 'fleet' ? (
         content
       ) : (

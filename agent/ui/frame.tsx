@@ -2,6 +2,7 @@
 import type { JSX } from 'preact'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { Fleet } from '../src/http/fleet/fleet-types.ts'
+import { ProblemsLink } from './fleet/problems.tsx'
 import { codeOf, token } from './lib/api.ts'
 import { connection, fleetNow } from './lib/connection.ts'
 import { formatTime } from './lib/format.ts'
@@ -28,6 +29,7 @@ export function Bar({ children }: Parent): JSX.Element {
         {children}
       </nav>
       <div class="session row muted">
+        {kind === 'live' && fleet && <ProblemsLink fleet={fleet} />}
         {kind === 'live' && (
           <State tone="good">
             Live<span class="wide-only"> from {fleet?.node}</span>

@@ -2,17 +2,17 @@
 import type { AlertName, FleetProblem } from '../../src/http/fleet/fleet-types.ts'
 
 export interface Advice {
-  /** `…` stands for the member */
+  /** `…` stands for the members */
   readonly title: string
   readonly tone: 'warn' | 'bad'
+  /** with code in backticks */
   readonly remedy: string
-  readonly command?: string
   /** page and heading */
   readonly manual: readonly [string, string]
 }
 
 const NOT_READY = {
-  title: '… is not ready',
+  title: 'Not ready: …',
   tone: 'warn',
   manual: ['Troubleshooting', 'A node is not ready'],
 } as const
@@ -26,11 +26,10 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     manual: ['Troubleshooting', 'No majority'],
   },
   RaftNginxQuarantined: {
-    title: '… is in quarantine',
+    title: 'In quarantine: …',
     tone: 'bad',
     remedy:
       "It has other data than the majority, so it has stopped answering reads, does not lead, and has emptied nginx's memory. It still votes and keeps the log. Restart this agent. It then fetches all data again. If it is quarantined again, replace the node.",
-    command: 'sudo systemctl restart raft-nginx',
     manual: ['Troubleshooting', 'Different data'],
   },
   RaftNginxDataUndecided: {
@@ -41,37 +40,36 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     manual: ['Troubleshooting', 'Different data'],
   },
   RaftNginxDiskNearlyFull: {
-    title: 'The disk of … is nearly full',
+    title: 'Disk nearly full on …',
     tone: 'bad',
     remedy:
-      'Make room, or enlarge the disk. raft_dir/damaged/ and flight-*.json may be deleted, nothing else there. The agents notice new room by themselves.',
-    command: 'df -h /var/lib/raft-nginx',
+      'Make room, or enlarge the disk. `raft_dir/damaged/` and `flight-*.json` may be deleted, nothing else there. The agents notice new room by themselves.',
     manual: ['Troubleshooting', 'A full disk'],
   },
   RaftNginxAgentDown: {
-    title: '… does not answer',
+    title: 'No answer from …',
     tone: 'bad',
-    remedy: 'Start that agent. If it runs, open raft_bind in the firewall.',
-    command: 'sudo systemctl start raft-nginx',
-    manual: ['Troubleshooting', 'Agents refuse each other'],
+    remedy:
+      'Start the agent: `sudo systemctl start raft-nginx` on its host, or `scripts/cluster start NAME` in the demo. If it runs, open `raft_bind` in the firewall.',
+    manual: ['Troubleshooting', 'A member does not answer'],
   },
   RaftNginxNotReady: { ...NOT_READY, remedy: 'Wait. Gateways of the other nodes still work.' },
   RaftNginxLeaderChanges: {
     title: 'The leader changes often',
     tone: 'warn',
     remedy:
-      'The disks or the network are slower than election_timeout_ms allows. Find the slow one.',
+      'The disks or the network are slower than `election_timeout_ms` allows. Find the slow one.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxSlowDisk: {
-    title: 'The disk of … is slow',
+    title: 'Slow disk on …',
     tone: 'warn',
     remedy:
-      'Find out what else uses the disk, give the log a disk of its own (log.log_dir), or raise election_timeout_ms to ten times this value.',
+      'Find out what else uses the disk, give the log a disk of its own (`log.log_dir`), or raise `election_timeout_ms` to ten times this value.',
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxCertificateExpires: {
-    title: 'The certificate of the agent … expires soon',
+    title: 'The certificate for peers expires soon on …',
     tone: 'warn',
     remedy: 'Issue a new certificate, and send the agent SIGHUP.',
     manual: ['Monitoring', 'Alerts'],
@@ -79,9 +77,17 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
   RaftNginxConfigSync: {
     title: '… may not run the newest nginx configuration',
     tone: 'warn',
-    remedy: 'raft-nginx config-sync status shows the error.',
+    remedy: '`raft-nginx config-sync status` shows the error.',
     manual: ['Monitoring', 'Alerts'],
   },
+}
+
+export const NGINX_DOWN: Advice = {
+  title: 'nginx is down on …',
+  tone: 'bad',
+  remedy:
+    'Start nginx on that host; `sudo nginx -t` says why it does not start. If it runs, check that the agent can reach the URL in `gateway`.',
+  manual: ['Troubleshooting', 'A member does not answer'],
 }
 
 /** Causes for which the advice of their alert would not help, by words of the problem's detail. */
@@ -95,24 +101,22 @@ export const SPECIAL_CAUSES: Readonly<Record<string, Advice>> = {
   'no leader known': {
     ...NOT_READY,
     remedy: 'If all agents run and there is still no leader, they do not reach each other.',
-    command: 'raft-nginx status',
     manual: ['Troubleshooting', 'No majority'],
   },
   'waits to be added': {
     ...NOT_READY,
     remedy:
-      'The log says not joined: … with the answers of the agents in join. Start one of them, or correct join.',
+      'The log says `not joined: …` with the answers of the agents in `join`. Start one of them, or correct `join`.',
   },
   'another data directory': {
     ...NOT_READY,
     remedy:
-      'The disk of that node was wiped or replaced, so it may not vote. Put its own raft_dir back, or replace the node.',
+      'The disk of that node was wiped or replaced, so it may not vote. Put its own `raft_dir` back, or replace the node.',
     manual: ['Troubleshooting', 'Agents refuse each other'],
   },
   'refused:': {
     ...NOT_READY,
     remedy: 'Each agent logs why it does not connect.',
-    command: 'journalctl -u raft-nginx',
     manual: ['Troubleshooting', 'Agents refuse each other'],
   },
 }

@@ -16,6 +16,7 @@ import { ask } from '../parts/actions.tsx'
 import { Button, Heading, Notice, State, type Tone } from '../parts/basics.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 import { AddMember, askToRemove, askToTransfer, spareVoters } from './member-actions.tsx'
+import { Problems } from './problems.tsx'
 import { Traffic } from './traffic.tsx'
 
 const TERMS = {
@@ -53,6 +54,7 @@ function Members(): JSX.Element | null {
       <Heading title="Fleet" summary={summarize(fleet)}>
         <Button onClick={() => ask(<AddMember />)}>Add member</Button>
       </Heading>
+      <Problems fleet={fleet} />
       {!fleet.members.some(({ id }) => id === fleet.node) && (
         <Notice
           tone="warn"
@@ -141,15 +143,25 @@ function roleOf({ problems, leader }: Fleet, { id, membership, status }: FleetMe
 function servedBy({ gateway, status }: FleetMember): JSX.Element | string {
   if (status === null) return NONE
   const { hosts, edge, structure } = status
-  const names = hosts.slice(0, 2).join(', ') + (hosts.length > 2 ? ` +${hosts.length - 2}` : '')
-  const parts = [
-    edge && `keys in memory: ${edge.state}`,
-    structure && `configuration: ${structure.state}`,
-  ]
+  const [name = gateway?.replace(/^https?:..|:\d+$/g, '') ?? NONE, ...more] = hosts
   return (
-    <span title={hosts.join('\n')}>
-      {names || gateway || NONE}
-      <small>{parts.filter(Boolean).join(' · ')}</small>
+    <span class="row">
+      <span title={hosts.join(', ')}>
+        {name}
+        {more.length > 0 && ` +${more.length}`}
+      </span>
+      {edge && featureTag('edge reads', edge.state, 'following')}
+      {structure && featureTag('config sync', structure.state, 'ok')}
+    </span>
+  )
+}
+
+function featureTag(name: string, state: string, usual: string): JSX.Element {
+  return state === usual ? (
+    <span class="tag">{name}</span>
+  ) : (
+    <span class="tag warn">
+      {name}: {state}
     </span>
   )
 }

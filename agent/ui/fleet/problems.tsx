@@ -1,42 +1,51 @@
+/** What is wrong, since when, and what to do. */
 import type { JSX } from 'preact'
 import type { Fleet, FleetProblem } from '../../src/http/fleet/fleet-types.ts'
-import { formatSpan, formatTime } from '../lib/format.ts'
+import { fleetNow } from '../lib/connection.ts'
+import { formatSpan, formatTime, plural } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
-import { Command, Notice } from '../parts/basics.tsx'
-import { ADVICE, adviceFor } from './advice.ts'
+import { Notice } from '../parts/basics.tsx'
+import { ADVICE, type Advice, adviceFor, NGINX_DOWN } from './advice.ts'
 
-interface ProblemsProps {
-  readonly fleet: Fleet
-  /** one line, for the views that are not about the fleet */
-  readonly isBrief: boolean
+/** One problem, on one member or several. */
+interface Finding {
+  readonly advice: Advice
+  readonly title: string
+  readonly since: number
+  readonly details: readonly string[]
 }
 
-/** What is wrong, since when, and what to do. */
-export function Problems({ fleet, isBrief }: ProblemsProps): JSX.Element | null {
-  const problems = rootCauses(fleet.problems)
-  const [worst] = problems
-  if (worst === undefined) return null
-  if (isBrief) {
-    const more = problems.length > 1 ? `, and ${problems.length - 1} more` : ''
-    return (
-      <Notice
-        tone={adviceFor(worst).tone}
-        title={titleOf(worst) + more}
-        aside={<a href={linkTo('fleet')}>What to do</a>}
-      />
-    )
-  }
-  return (
-    <>
-      {problems.map(problem => (
-        <Problem
-          key={`${problem.alert} ${problem.node} ${problem.since}`}
-          problem={problem}
-          now={fleet.now}
-        />
-      ))}
-    </>
-  )
+/** When this page first saw the nginx of a member down. Agents check that only while somebody looks. */
+const nginxDownSince = new Map<string, number>()
+
+fleetNow.listen(() => {
+  const { members = [], now = 0 } = fleetNow.value ?? {}
+  const before = new Map(nginxDownSince)
+  nginxDownSince.clear()
+  for (const { id, status } of members)
+    if (status?.nginx === 'down') nginxDownSince.set(id, before.get(id) ?? now)
+})
+
+function findingsOf({ problems }: Fleet): Finding[] {
+  const causes = rootCauses(problems)
+  const findings = [...new Set(causes.map(adviceFor))].map(advice => {
+    const same = causes.filter(problem => adviceFor(problem) === advice)
+    return {
+      advice,
+      title: advice.title.replace('…', same.map(({ node }) => node).join(', ')),
+      since: Math.min(...same.map(({ since }) => since)),
+      details: [
+        ...new Set([...same.map(({ detail }) => detail), ...same.map(({ alert }) => alert)]),
+      ],
+    }
+  })
+  if (nginxDownSince.size === 0) return findings
+  const title = NGINX_DOWN.title.replace('…', [...nginxDownSince.keys()].join(', '))
+  const details = ['it may have stopped before this page was opened']
+  return [
+    ...findings,
+    { advice: NGINX_DOWN, title, since: Math.min(...nginxDownSince.values()), details },
+  ]
 }
 
 /** The worst first. While nobody leads, it goes without saying that no member knows a leader. */
@@ -48,33 +57,36 @@ function rootCauses(problems: readonly FleetProblem[]): FleetProblem[] {
     .sort((one, other) => order.indexOf(one.alert) - order.indexOf(other.alert))
 }
 
-function titleOf(problem: FleetProblem): string {
-  return adviceFor(problem).title.replace('…', problem.node ?? 'the cluster')
+/** For the bar, where it moves nothing when it appears. */
+export function ProblemsLink({ fleet }: { readonly fleet: Fleet }): JSX.Element | null {
+  const findings = findingsOf(fleet)
+  if (findings.length === 0) return null
+  const tone = findings.some(({ advice }) => advice.tone === 'bad') ? 'bad' : 'warn'
+  return (
+    <a
+      class={`tag ${tone}`}
+      href={linkTo('fleet')}
+      title={findings.map(({ title }) => title).join('\n')}
+    >
+      {fleet.leader === null ? 'No leader' : plural(findings.length, 'problem')}
+    </a>
+  )
 }
 
-function Problem({
-  problem,
-  now,
-}: {
-  readonly problem: FleetProblem
-  readonly now: number
-}): JSX.Element {
-  const { alert, node, since, detail } = problem
-  const { tone, remedy, command, manual } = adviceFor(problem)
+export function Problems({ fleet }: { readonly fleet: Fleet }): JSX.Element {
   return (
-    <Notice
-      tone={tone}
-      title={titleOf(problem)}
-      aside={`since ${formatTime(since)} (${formatSpan(now - since)})`}
-    >
-      <div class="row">
-        <p>
-          {remedy}
-          {command && node && ' On its host:'}
-        </p>
-        {command && <Command line={command} />}
-      </div>
-      <small>{[detail, manual.join(' › '), alert].filter(Boolean).join(' · ')}</small>
-    </Notice>
+    <>
+      {findingsOf(fleet).map(({ advice: { tone, remedy, manual }, title, since, details }) => (
+        <Notice
+          key={remedy}
+          tone={tone}
+          title={title}
+          aside={`since ${formatTime(since)} (${formatSpan(fleet.now - since)})`}
+        >
+          <p>{remedy.split('`').map((text, at) => (at % 2 === 1 ? <code>{text}</code> : text))}</p>
+          <small>{[...details, `Manual: ${manual.join(' › ')}`].filter(Boolean).join(' · ')}</small>
+        </Notice>
+      ))}
+    </>
   )
 }

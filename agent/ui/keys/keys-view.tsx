@@ -18,7 +18,7 @@ export function KeysView(): JSX.Element {
   }
   return (
     <>
-      <Heading title="Keys" summary="An edit never overwrites a change that you have not seen.">
+      <Heading title="Keys" summary="The same data on every member">
         <Button onClick={toggleWatch}>{watch ? 'Stop watching' : 'Watch live'}</Button>
         <Button kind="primary" onClick={() => ask(<NewKey prefix={prefix} />)}>
           New key

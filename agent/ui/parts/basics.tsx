@@ -37,11 +37,9 @@ interface HeadingProps extends Parent {
 export function Heading({ title, summary, children }: HeadingProps): JSX.Element {
   return (
     <div class="heading">
-      <div>
-        <h1>{title}</h1>
-        <p class="muted">{summary}</p>
-      </div>
+      <h1>{title}</h1>
       <div class="row">{children}</div>
+      <p class="muted">{summary}</p>
     </div>
   )
 }

@@ -1,4 +1,5 @@
 import type { ComponentChildren, JSX } from 'preact'
+import { NONE } from '../lib/format.ts'
 
 export interface Column<Row> {
   readonly title: string
@@ -34,11 +35,14 @@ export function Table<Row>({ columns, rows, keyOf }: TableProps<Row>): JSX.Eleme
             <th scope="row" class={first?.kind}>
               {first?.cell(row)}
             </th>
-            {others.map(({ title, kind, cell }) => (
-              <td key={title} class={kind} data-label={title}>
-                {cell(row)}
-              </td>
-            ))}
+            {others.map(({ title, kind, cell }) => {
+              const content = cell(row)
+              return (
+                <td key={title} class={kind} data-label={title} data-none={content === NONE}>
+                  {content}
+                </td>
+              )
+            })}
           </tr>
         ))}
       </tbody>

@@ -1,0 +1,147 @@
+import { execFileSync } from 'node:child_process'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Test } from 'tap'
+import { pasted } from '../../../njs/test/rules/fleet.ts'
+import { gatewayUrl, nodeOf } from '../../../scripts/lib/layout.ts'
+import { kill, reloadGateway } from '../../../scripts/lib/operations.ts'
+import { startRelay } from '../../../scripts/lib/relay-server.ts'
+import { until } from '../cluster/harness.ts'
+import { SITE } from './browser.ts'
+import type { Scene } from './scene.ts'
+
+export async function rules(t: Test, { tab, open, shell }: Scene): Promise<void> {
+  const node = await open('rules')
+  await tab.sees('No rules yet')
+  await tab.inspect(t, 'empty')
+  for (const line of await tab.page.locator('.empty code').allInnerTexts()) {
+    // The cluster checks the health of a pool's servers, so they must be its own.
+    await shell(
+      line
+        .replace(/(?:10\.0\.0\.\d:80 )+/, `127.0.0.1:${node.gatewayPort} `)
+        .replace('/health', '/livez'),
+    )
+  }
+  await tab.sees('scan', tab.row('203.0.113.0/24'))
+  await tab.row('shop').waitFor()
+  await tab.button('Turn off limit login').click()
+  t.equal(await tab.confirm(/^off$/), 'raft-nginx rules off limit login')
+  await tab.inspect(t, 'rules')
+  await tab.button('Undo').click()
+  await tab.sees(/^on$/, tab.row('login'))
+  const remove = tab.button('Remove deny 203.0.113.0/24')
+  await remove.click()
+  const command = await tab.confirm('Removed deny')
+  await remove.waitFor({ state: 'detached' })
+  await tab.button('Undo').click()
+  await tab.sees('scan', tab.row('203.0.113.0/24'))
+  await shell(command)
+  await remove.waitFor({ state: 'detached' })
+  await tab.page.getByRole('searchbox').fill('nothing')
+  await tab.sees('No rule matches')
+}
+
+export async function certificates(t: Test, { tab, cluster, open, shell }: Scene): Promise<void> {
+  await open('certificates')
+  await tab.sees('No certificates yet')
+  const request =
+    'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -keyout shop.key -out shop.pem -subj /CN=shop.example -addext subjectAltName=DNS:shop.example,DNS:www.shop.example'
+  execFileSync('openssl', request.split(' '), { cwd: cluster.place.directory, stdio: 'pipe' })
+  await shell((await tab.page.getByText('cert import').textContent()) ?? '')
+  await tab.page.reload()
+  await tab.sees(/^(29|30)$/, tab.row('shop.example'))
+  await tab.inspect(t, 'certificates')
+  await tab.button('Remove shop.example').click()
+  t.equal(await tab.confirm('No certificates yet'), 'raft-nginx cert remove shop.example')
+}
+
+export async function configuration(
+  t: Test,
+  { tab, cluster, store, open, shell }: Scene,
+): Promise<void> {
+  await open('configuration')
+  const push = (await tab.page.getByText('config-sync push').textContent()) ?? ''
+  const folder = join(cluster.place.directory, 'sites/http.d')
+  mkdirSync(folder, { recursive: true })
+  for (const name of ['shop', 'store']) {
+    writeFileSync(
+      join(folder, 'shop.conf'),
+      `server {\n    listen 127.0.0.1:${cluster.place.shape.basePort + 2};\n    server_name ${name}.example;\n}\n`,
+    )
+    await shell(push)
+  }
+  await tab.sees('+ server_name store.example;')
+  await tab.inspect(t, 'configuration')
+  await tab.button('Undo last push').click()
+  await tab.sees('- server_name store.example;')
+  t.match(await tab.confirm('Rolled back'), /^raft-nginx config-sync rollback \d$/)
+  t.match((await store.get('nginx/http.d/shop.conf'))?.value, 'shop.example')
+}
+
+/** Turns tokens on, and leaves node0 dead. */
+export async function throughGateway(t: Test, { tab, cluster, store }: Scene): Promise<void> {
+  const { page } = tab
+  const { place } = cluster
+  const node = nodeOf(place, 'node0')
+  const port = node.gatewayPort + 1
+  const statusOf = async (url: string, token = '', method = 'GET'): Promise<number> => {
+    const answer = await fetch(url, { method, headers: token ? { 'X-Consul-Token': token } : {} })
+    await answer.body?.cancel()
+    return answer.status
+  }
+  t.equal(await statusOf(`${gatewayUrl(node)}/ui/`), 404, 'a gateway has no page by default')
+  const site = pasted('ui.md', 'Through a gateway')
+    .replace('443 ssl', `127.0.0.1:${port}`)
+    .replace(/^ *ssl_.*$/gm, '')
+  mkdirSync(join(node.prefix, 'sites'), { recursive: true })
+  writeFileSync(join(node.prefix, 'sites/ops.conf'), site)
+  await reloadGateway(place, node)
+  const api = `http://127.0.0.1:${port}/ui/api/v1`
+  await until('nginx listens', () => statusOf(api).then(Boolean, () => false))
+  await page.goto(`http://${SITE}:${port}/ui`)
+  await tab.sees('raft-nginx acl bootstrap')
+  t.equal(
+    await statusOf(`${api}/cluster/leader`, 'invented', 'POST'),
+    403,
+    'closed while tokens are off',
+  )
+
+  type Created = { readonly secret: string }
+  const { secret: admin } = await store.request<Created>('POST', '/v1/cluster/acl/bootstrap')
+  const create = (json: object): Promise<Created> =>
+    store.request('POST', '/v1/cluster/acl/tokens', { json, headers: { 'X-Consul-Token': admin } })
+  const { secret: writer } = await create({ rules: [{ prefix: '', access: 'write' }] })
+  const { secret: monitor } = await create({ role: 'monitor' })
+  await until(
+    'node0 knows the last token',
+    async () => (await statusOf(`${api}/fleet`, monitor)) === 200,
+  )
+  const statuses = (path: string, method?: string): Promise<number[]> =>
+    Promise.all(['', writer, monitor, admin].map(token => statusOf(api + path, token, method)))
+  t.strictSame(await statuses('/fleet'), [401, 403, 200, 200])
+  t.strictSame(await statuses('/kv/nginx/none?stale'), [401, 403, 403, 404])
+  t.strictSame(await statuses('/rules', 'POST'), [401, 403, 403, 400])
+  t.strictSame(await statuses('/cluster/acl/tokens'), [404, 404, 404, 404])
+  t.strictSame(await statuses('/cluster/backup'), [404, 404, 404, 404])
+
+  await page.reload()
+  for (const [secret, text] of [
+    ['wrong', 'unknown, revoked or expired'],
+    [admin, 'members ready'],
+  ] as const) {
+    await page.getByLabel('Token').fill(secret)
+    await page.keyboard.press('Enter')
+    await tab.sees(text)
+    if (secret !== admin) await tab.inspect(t, 'sign-in')
+  }
+  await startRelay({ ...place, shape: { ...place.shape, relay: true } }, node)
+  await kill(node)
+  await tab.sees(/node[12] has led since/)
+  await tab.sees('No answer from node0')
+  await tab.link('Keys').click()
+  await tab.button('New key').click()
+  await tab.field('Key').fill('relayed')
+  await tab.confirm('Saved relayed')
+  await tab.button('Sign out').click()
+  await tab.sees('This cluster needs a token')
+}

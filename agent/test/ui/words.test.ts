@@ -1,0 +1,39 @@
+import { readFileSync } from 'node:fs'
+import fc from 'fast-check'
+import t from 'tap'
+import { ADVICE, NGINX_DOWN, SPECIAL_CAUSES } from '../../ui/fleet/advice.ts'
+import { classify, indentJson, lineEndOf } from '../../ui/keys/values.ts'
+
+t.test('the page gives advice in the words of the manual', async t => {
+  for (const { remedy, manual } of Object.values({ ...ADVICE, ...SPECIAL_CAUSES, NGINX_DOWN })) {
+    const [page, heading] = manual
+    const whole = readFileSync(
+      new URL(`../../docs/${page.toLowerCase()}.md`, import.meta.url),
+      'utf8',
+    )
+    const section = whole.split(`## ${heading}\n`)[1]?.split('\n## ')[0] ?? ''
+    const plain = section
+      .replace(/\]\([^)]*\)|\[/g, '')
+      .replace(/\s+/g, ' ')
+      .toLowerCase()
+    for (const sentence of remedy.slice(0, -1).split('. ')) {
+      t.ok(plain.includes(sentence.toLowerCase()), `${heading}: ${sentence}`)
+    }
+  }
+})
+
+t.test('values are shown as what they are', async t => {
+  const kindOf = (text: string): string => classify(Buffer.from(text)).kind
+  t.strictSame([' [1]', '{"a":', '\uFEFF键\r\n', '', 'a\0'].map(kindOf), [
+    'JSON',
+    'text',
+    'text',
+    'text',
+    'binary',
+  ])
+  t.equal(classify(Uint8Array.of(0xe4)).kind, 'binary', 'an edit would damage Latin-1')
+  t.strictSame(['a\n', 'a\r\n', 'a\r\nb\n', 'a\r'].map(lineEndOf), ['\n', '\r\n', null, null])
+  const values = fc.sample(fc.jsonValue({ maxDepth: 4 }), { seed: 1, numRuns: 300 })
+  const indented = [...indentJson(JSON.stringify(values))].map(({ text }) => text).join('')
+  t.equal(indented, JSON.stringify(values, null, 2))
+})
