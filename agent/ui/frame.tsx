@@ -99,7 +99,8 @@ export function ConnectionLost({ since, fleet }: LostProps): JSX.Element {
         What you see is from that time. The page keeps trying; the cluster works as long as a
         majority runs.
       </p>
-      {others.length > 0 && (
+      {/* Their ports have no TLS: a reader who came with TLS is not led there with a token. */}
+      {others.length > 0 && location.protocol === 'http:' && (
         <p class="row">
           Open the page of another member:
           {others.map(({ id, address }) => (

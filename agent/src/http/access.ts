@@ -45,7 +45,7 @@ export class PeerSockets {
 export function cameThroughGateway(incoming: IncomingRequest): boolean {
   const { socket, headers } = incoming
   const isFromNginx = socket.remoteAddress === undefined || headers['x-raft-hop'] !== undefined
-  return isFromNginx && !operatorRequests.has(incoming)
+  return isFromNginx && !isTreatedAsOperator(incoming)
 }
 
 const operatorRequests = new WeakSet<IncomingRequest>()
@@ -53,6 +53,10 @@ const operatorRequests = new WeakSet<IncomingRequest>()
 /** Lets a request through a gateway count as one to the agent's own port: see `ui/ui-api.ts`. */
 export function treatAsOperator(incoming: IncomingRequest): void {
   operatorRequests.add(incoming)
+}
+
+export function isTreatedAsOperator(incoming: IncomingRequest): boolean {
+  return operatorRequests.has(incoming)
 }
 
 const UNTRUSTED = refuse(

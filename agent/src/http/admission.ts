@@ -6,7 +6,12 @@ import type { IncomingMessage } from 'node:http'
 import type { KeyScope } from '../machine/kv/query.ts'
 import { NotServing } from '../node/node-api.ts'
 import type { Tracer } from '../ops/tracing/tracer.ts'
-import { cameThroughGateway, checkClusterAccess, checkReservedKeys } from './access.ts'
+import {
+  cameThroughGateway,
+  checkClusterAccess,
+  checkReservedKeys,
+  isTreatedAsOperator,
+} from './access.ts'
 import { callerOf, checkPermission } from './acl/permissions.ts'
 import { checkBodyLength, type IncomingRequest } from './body.ts'
 import { checkPlace, forConsulClient } from './consul/client-errors.ts'
@@ -89,7 +94,9 @@ export function admitRequest<From extends IncomingRequest>(
 function checkBrowser(api: Api, incoming: IncomingRequest, { browser }: Head): Refusal | null {
   if (browser === null) return null
   const members = statusOrNull(api)?.members ?? []
-  return checkPage({ allowed: api.allowedPages, members }, incoming, browser)
+  const refusal = checkPage({ allowed: api.allowedPages, members }, incoming, browser)
+  // A relay brings the page's requests to agents that do not know the gateway's name. A stranger's page has no token.
+  return refusal?.code === 'UNKNOWN_HOST' && isTreatedAsOperator(incoming) ? null : refusal
 }
 
 /** Null: the route does not have this method. */

@@ -52,6 +52,7 @@ export async function tryInstalledProgram(t: Test, root: string): Promise<void> 
     async () => {
       await command('kv', 'put', 'user1', 'batman')
       t.equal(await command('kv', 'get', 'user1'), 'batman', 'dev')
+      t.match((await client.get('/ui/')).body, '<title>raft-nginx', 'the web page')
       await t.resolves(
         command('backup', join(directory, 'backup')),
         'a backup, made by a worker thread',

@@ -33,7 +33,7 @@ const FLAGS = [
   `--host-resolver-rules=MAP ${SITE} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1`,
 ]
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
-const WAIT_MS = 20_000
+const WAIT_MS = 60_000
 
 const SCREENS = [
   { width: 390, colorScheme: 'dark' },

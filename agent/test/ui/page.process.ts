@@ -10,7 +10,7 @@ import { type Scene, sceneOf } from './scene.ts'
 
 const TIMEOUT_MS = 14 * 60_000
 /** The browser takes the processor from the agents; that must not cause elections. */
-const SETTINGS = { structure: { enabled: true }, election_timeout_ms: 2_000 }
+const SETTINGS = { structure: { enabled: true }, election_timeout_ms: 1_500 }
 
 const FLOWS: Readonly<Record<string, (t: Test, scene: Scene) => Promise<void>>> = {
   'files and their headers': serving,

@@ -8,6 +8,8 @@ import { usePolled } from '../lib/polling.ts'
 import { Pager, Progress } from '../parts/basics.tsx'
 
 const PAGE_SIZE = 100
+/** The API refuses such a prefix, although keys such as `.env` begin with it. */
+const DOT_SEGMENT = /(?:^|\/)\.\.?$/
 
 interface TreeProps {
   /** what the reader searches for */
@@ -22,7 +24,11 @@ interface LevelProps extends TreeProps {
 export function Tree(props: TreeProps): JSX.Element {
   return (
     <nav class="tree" aria-label="Key tree" onKeyDown={moveFocus}>
-      <Level key={props.search} {...props} prefix={props.search} />
+      {DOT_SEGMENT.test(props.search) ? (
+        <p class="footnote">Type one more character.</p>
+      ) : (
+        <Level key={props.search} {...props} prefix={props.search} />
+      )}
     </nav>
   )
 }
@@ -46,6 +52,7 @@ function Level({ prefix, search, selected }: LevelProps): JSX.Element {
   const labelOf = (name: string): string => name.slice(prefix.lastIndexOf('/') + 1) || name
   return (
     <>
+      {prefix === search && <Progress of={polled} />}
       <Pager
         onPrevious={earlier.length === 0 ? null : () => setCursors(earlier.slice(0, -1))}
         onNext={next === null ? null : () => setCursors([...earlier, next])}
@@ -64,6 +71,7 @@ function Level({ prefix, search, selected }: LevelProps): JSX.Element {
               <a
                 class="entry"
                 href={linkTo('keys', { prefix: search, key: name })}
+                title={name}
                 aria-current={name === selected}
               >
                 {labelOf(name)}

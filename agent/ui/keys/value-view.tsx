@@ -6,7 +6,7 @@ import { hexDump, indentJson, type Value } from './values.ts'
 
 const DUMP_BYTES_MAX = 4096
 /** More elements than these would make the page slow. */
-const COLOURED_TOKENS_MAX = 5_000
+const TOKENS_MAX = 5_000
 
 export function ValueView({ value }: { readonly value: Value }): JSX.Element {
   return <Listing>{useMemo(() => layOut(value), [value])}</Listing>
@@ -20,7 +20,10 @@ function layOut({ kind, bytes, text }: Value): ComponentChildren {
     const rest = bytes.length - DUMP_BYTES_MAX
     return rest > 0 ? `${dump}\n… and ${formatBytes(rest)} more in the download` : dump
   }
-  const tokens = [...indentJson(text)]
-  if (tokens.length > COLOURED_TOKENS_MAX) return tokens.map(token => token.text).join('')
-  return tokens.map(token => <span class={`json-${token.kind}`}>{token.text}</span>)
+  const spans: JSX.Element[] = []
+  for (const token of indentJson(text)) {
+    if (spans.length === TOKENS_MAX) return [spans, '\n… Edit and Download have the rest']
+    spans.push(<span class={`json-${token.kind}`}>{token.text}</span>)
+  }
+  return spans
 }

@@ -1,4 +1,5 @@
 /** Tells JSON, text and binary values apart, and lays them out. */
+import { contentOf } from '../../src/client/encoding.ts'
 
 export type Bytes = Uint8Array<ArrayBuffer>
 
@@ -13,7 +14,7 @@ const UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 const CONTROL = /[^\P{Cc}\t\n\r]/u
 
 export function decodeValue(base64: string): Value {
-  return classify(Uint8Array.from(atob(base64), char => char.charCodeAt(0)))
+  return classify(contentOf(base64, 0).bytes as Bytes)
 }
 
 export function classify(bytes: Bytes): Value {
