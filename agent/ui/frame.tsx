@@ -3,7 +3,7 @@ import type { JSX } from 'preact'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { Fleet } from '../src/http/fleet/fleet-types.ts'
 import { ProblemsLink } from './fleet/problems.tsx'
-import { codeOf, token } from './lib/api.ts'
+import { codeOf, statusOf, token } from './lib/api.ts'
 import { connection, fleetNow } from './lib/connection.ts'
 import { formatTime } from './lib/format.ts'
 import { useStore } from './lib/store.ts'
@@ -13,8 +13,10 @@ import { Button, Command, Failure, Notice, type Parent, State } from './parts/ba
 /** Its children are the links to the views. */
 export function Bar({ children }: Parent): JSX.Element {
   const fleet = useStore(fleetNow)
-  const { kind } = useStore(connection)
-  const hasToken = useStore(token) !== ''
+  const state = useStore(connection)
+  const { kind } = state
+  const isSignedIn =
+    useStore(token) !== '' && !(kind === 'refused' && statusOf(state.error) === 401)
   const isDark = useStore(theme) === 'dark'
   return (
     <header class="bar">
@@ -36,7 +38,7 @@ export function Bar({ children }: Parent): JSX.Element {
           </State>
         )}
         {kind === 'lost' && <State tone="bad">Offline</State>}
-        {hasToken && (
+        {isSignedIn && (
           <Button kind="quiet" onClick={() => token.set('')}>
             Sign out
           </Button>

@@ -68,7 +68,7 @@ export async function failures(t: Test, { tab, cluster, store, open }: Scene): P
   await tab.field('Value').fill('edited')
 
   await kill(third)
-  await tab.link('No leader').click()
+  await tab.link('No leader').press('Enter')
   await tab.sees('Start the missing agents')
   await tab.sees(/No answer from node\d, node\d/)
   await tab.inspect(t, 'no-majority')

@@ -1,4 +1,3 @@
-import { execFileSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Test } from 'tap'
@@ -6,6 +5,7 @@ import { pasted } from '../../../njs/test/rules/fleet.ts'
 import { gatewayUrl, nodeOf } from '../../../scripts/lib/layout.ts'
 import { kill, reloadGateway } from '../../../scripts/lib/operations.ts'
 import { startRelay } from '../../../scripts/lib/relay-server.ts'
+import { siteCertificate } from '../../../scripts/lib/site-certificate.ts'
 import { until } from '../cluster/harness.ts'
 import { SITE } from './browser.ts'
 import type { Scene } from './scene.ts'
@@ -23,7 +23,7 @@ export async function rules(t: Test, { tab, open, shell }: Scene): Promise<void>
     )
   }
   await tab.sees('scan', tab.row('203.0.113.0/24'))
-  await tab.row('shop').waitFor()
+  await tab.sees('health (1)')
   await tab.button('Turn off limit login').click()
   t.equal(await tab.confirm(/^off$/), 'raft-nginx rules off limit login')
   await tab.inspect(t, 'rules')
@@ -44,14 +44,14 @@ export async function rules(t: Test, { tab, open, shell }: Scene): Promise<void>
 export async function certificates(t: Test, { tab, cluster, open, shell }: Scene): Promise<void> {
   await open('certificates')
   await tab.sees('No certificates yet')
-  const request =
-    'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 30 -keyout shop.key -out shop.pem -subj /CN=shop.example -addext subjectAltName=DNS:shop.example,DNS:www.shop.example'
-  execFileSync('openssl', request.split(' '), { cwd: cluster.place.directory, stdio: 'pipe' })
+  const { certificate, key } = await siteCertificate(['shop.example', 'www.shop.example'])
+  writeFileSync(join(cluster.place.directory, 'shop.pem'), certificate)
+  writeFileSync(join(cluster.place.directory, 'shop.key'), key)
   await shell((await tab.page.getByText('cert import').textContent()) ?? '')
   await tab.page.reload()
   await tab.sees(/^(29|30)$/, tab.row('shop.example'))
   await tab.inspect(t, 'certificates')
-  await tab.button('Remove shop.example').click()
+  await tab.button('Remove shop.example').press('Enter')
   t.equal(await tab.confirm('No certificates yet'), 'raft-nginx cert remove shop.example')
 }
 
@@ -122,6 +122,7 @@ export async function throughGateway(t: Test, { tab, cluster, store }: Scene): P
   t.strictSame(await statuses('/kv/nginx/none?stale'), [401, 403, 403, 404])
   t.strictSame(await statuses('/rules', 'POST'), [401, 403, 403, 400])
   t.strictSame(await statuses('/cluster/acl/tokens'), [404, 404, 404, 404])
+  t.strictSame(await statuses('/structure/push', 'POST'), [404, 404, 404, 404])
   t.strictSame(await statuses('/cluster/backup'), [404, 404, 404, 404])
 
   await page.reload()

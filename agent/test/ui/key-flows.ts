@@ -18,6 +18,7 @@ export async function browsing(t: Test, { tab, store, open }: Scene): Promise<vo
   await store.put('app/settings', '{"currency":"USD"}')
   await store.put('app/settings', SETTINGS)
   await open('keys')
+  await tab.button('app/').waitFor()
   await tab.button('users/').click()
   await tab.button('Next').click()
   await tab.link(nameOf(199)).waitFor()

@@ -30,21 +30,22 @@ const COLUMNS: readonly Column<ListedRule>[] = [
       </>
     ),
   },
+  { title: 'State', cell: stateOf },
   {
-    title: 'State',
-    cell: ({ rule }) =>
-      rule.off ? (
-        <State tone="idle">off</State>
-      ) : rule.dryRun ? (
-        <State tone="warn">dry run</State>
-      ) : (
-        <State tone="good">on</State>
-      ),
+    title: 'Hits',
+    kind: 'number',
+    cell: ({ kind, hits }) => (kind === 'health' ? NONE : formatNumber(hits)),
   },
-  { title: 'Hits', kind: 'number', cell: ({ hits }) => formatNumber(hits) },
   { title: 'Ends', cell: ({ rule }) => (rule.expires ? formatTime(rule.expires) : NONE) },
   { title: 'Actions', kind: 'actions', cell: rule => <RuleActions {...rule} /> },
 ]
+
+function stateOf({ kind, rule }: ListedRule): JSX.Element | string {
+  // A result of health checks: green would read as healthy.
+  if (kind === 'health') return NONE
+  if (rule.off) return <State tone="idle">off</State>
+  return rule.dryRun ? <State tone="warn">dry run</State> : <State tone="good">on</State>
+}
 
 interface Filter {
   readonly kind: string
@@ -132,7 +133,7 @@ function Rules({
                 pressed={kind === name}
                 onClick={() => show({ kind: name, search, offset: 0 })}
               >
-                {name} {formatNumber(count)}
+                {name} ({formatNumber(count)})
               </Button>
             ))}
         </div>

@@ -17,9 +17,14 @@ import { isRefusal, outcomeReply, type Refusal, refuse } from '../reply.ts'
 
 export const UI_API = '/ui/api'
 
-/** Not tokens, backups or enrolment. */
-const PAGE_PATHS =
-  /^\/v1\/(?:kv|history|watch|fleet|rules|certificates|structure|cluster\/(?:members|leader))(?:\/|$)/
+/** Only what the page calls: not tokens, backups, enrolment or the keys of certificates. */
+const PAGE_PATHS: readonly RegExp[] = [
+  /^\/v1\/(?:kv|history)\//,
+  /^\/v1\/(?:watch|rules|fleet|fleet\/events)$/,
+  /^\/v1\/certificates(?:\/renew|\/remove)?$/,
+  /^\/v1\/structure\/(?:status|log|diff|rollback)$/,
+  /^\/v1\/cluster\/(?:leader|members(?:\/[^/]+)?)$/,
+]
 
 const NOT_FOR_PAGE = refuse(404, 'NOT_FOUND', 'the page has no route with this path')
 const TOKENS_OFF = refuse(
@@ -34,7 +39,7 @@ export function checkPageRequest(
   incoming: IncomingMessage,
   { head, target }: Pick<Exchange, 'head' | 'target'>,
 ): Refusal | null {
-  if (!PAGE_PATHS.test(target.path)) return NOT_FOR_PAGE
+  if (!PAGE_PATHS.some(pattern => pattern.test(target.path))) return NOT_FOR_PAGE
   if (!cameThroughGateway(incoming)) return null
   const caller = callerOf(api.acl, head, target)
   const denied = checkPermission(caller, isRead(incoming) ? 'monitor' : 'admin', target.query)
