@@ -32,7 +32,7 @@ const scripts = [
   'rules-counts',
 ]
 
-const targets: Record<string, BuildOptions> = {
+const targets: Record<'njs' | 'qjs', BuildOptions> = {
   // The classic engine supports ES5 and a few later features. esbuild converts the syntax that it
   // can, and reports an error for the rest.
   njs: {
@@ -54,7 +54,7 @@ for (const [engine, options] of Object.entries(targets)) {
   for (const script of scripts) {
     const file = `build/${engine}/${script}.js`
     // The rules run on the engine of the operator's server, whichever that is.
-    const target = script.startsWith('rules') ? { ...targets.njs } : options
+    const target = script.startsWith('rules') ? targets.njs : options
     const text = await bundle(join(root, `njs/src/${script}.ts`), target)
     // A handler ends up inside a function, so it cannot import a module of njs itself.
     const imports = text.includes('njsCrypto') ? "import njsCrypto from 'crypto';\n" : ''

@@ -43,6 +43,7 @@ t.test('a mistake is refused with its cause', async t => {
     ['redirect', '/a', { to: '/b\r\nX: 1' }, /control characters/],
     ['header', '/a', { headers: { 'Content-Length': '1' } }, /Content-Length.*only nginx/],
     ['header', '/a', { headers: { X: 'a\r\nY: 1' } }, /printable/],
+    ['purge', '/a', { off: true }, /pages back/],
     ['maintenance', '*.example', {}, /no host name/],
   ] as const) {
     const kind = kindNamed(name)

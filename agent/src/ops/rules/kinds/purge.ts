@@ -54,6 +54,7 @@ export const PURGE: RuleKind<Purge> = {
   id: parsedBy(parseScope).describe('a host name, a pattern as for redirects, or tag:NAME'),
   schema,
   summary: ({ generation }) => (generation === 0 ? 'not purged' : `generation ${generation}`),
+  fault: ({ off }) => (off ? 'switching a purge off would bring the purged pages back' : null),
   // A dry run keeps the generation: an older one would bring purged pages back.
   complete: (rule, { old, serial }) => ({
     ...rule,
