@@ -236,7 +236,8 @@ function visiblePart(revision: Revision, exchange: Exchange, history: ConfigHist
   if (checkMonitor(exchange) === null) return revision
   const mayRead = isReadable(exchange, history)
   const forced = revision.forced.filter(name => mayRead({ name }))
-  return { ...revision, forced, changes: revision.changes.filter(mayRead) }
+  const replaced = revision.replaced.filter(mayRead)
+  return { ...revision, forced, replaced, changes: revision.changes.filter(mayRead) }
 }
 
 function json({ node }: Api, value: object): Reply {

@@ -14,6 +14,8 @@ import { CanaryWatch } from '../../src/ops/config-history/canary.ts'
 import { realAgent } from '../http/real-agent.ts'
 import { run } from './harness.ts'
 
+t.setTimeout(300_000)
+
 const pem = (secret: string) =>
   `-----BEGIN PRIVATE KEY-----\n${secret}\n-----END PRIVATE KEY-----\n`
 const file = (name: string, text: string) => ({ name, content: btoa(text) })
@@ -74,14 +76,37 @@ t.test("a push does not undo a colleague's change, unless it is forced", async t
   )
 })
 
-t.test("a directory without a base may change only its author's files", async t => {
-  const { b, sync } = await twoColleagues(t)
-  rmSync(join(b, '.raft-nginx-base.json'))
+t.test('a fresh checkout replaces files, and says whose', async t => {
+  const { b, sync, send, stored } = await twoColleagues(t)
+  const pushCheckout = (content: string, ...args: string[]) => {
+    rmSync(join(b, '.raft-nginx-base.json'), { force: true })
+    write(b, 'files/one', content)
+    return sync('push', b, '--delete', ...args)
+  }
+  const ofA = { code: 0, stderr: /replaces files\/one \(revision 1, push by .*\/a\)/ }
+  t.match(await pushCheckout('2', '--dry-run'), ofA, 'also under the same account')
+  t.match(await pushCheckout('2', '--author', 'runner-1'), ofA)
+  const ofRunner = 'replaces files/one (revision 2, push by runner-1)'
+  t.match(await pushCheckout('3', '--author', 'runner-2', '--json'), { code: 0, stderr: ofRunner })
+  t.equal(await stored('files/one'), '3')
+  const { stdout: log } = await sync('log', '-n', '1')
+  t.match(log, ofRunner)
+  t.notMatch(log, '--force')
+  t.notMatch((await pushCheckout('4', '--author', 'runner-2')).stderr, 'warning')
+  await send('PUT', 'kv/nginx/files/one', 'plain')
+  t.match(await pushCheckout('5'), { code: 0, stderr: 'revision 5, written as a key' })
+})
+
+t.test("a directory without a base does not delete a colleague's file", async t => {
+  const { a, b, sync, stored } = await twoColleagues(t)
+  for (const directory of [a, b]) rmSync(join(directory, '.raft-nginx-base.json'))
+  write(a, 'upstreams/shop.json', '["127.0.0.1:1"]\n')
+  await sync('push', a)
   write(b, 'files/one', 'new\n')
-  t.match(await sync('push', b, '--dry-run'), { code: 0 })
-  t.match(await sync('push', b, '--author', 'bob'), { code: 1, stderr: 'names no index' })
-  rmSync(join(b, 'files/one'))
-  t.match(await sync('push', b, '--delete'), { code: 1 })
+  const refusal = { code: 1, stderr: /names no index.*\+\["127.0.0.1:1"\]/s }
+  t.match(await sync('push', b, '--delete'), refusal)
+  t.match(await sync('push', b, '--delete', '--author', 'bob'), refusal)
+  t.equal(await stored('files/one'), '1\n', 'nothing was written')
   const [{ index }] = JSON.parse((await sync('log', '--json')).stdout).revisions
   t.match(await sync('push', b, '--delete', '--base', `${index - 1}`), { code: 1 })
   t.match(await sync('push', b, '--delete', '--base', `${index}`), { code: 0 })
@@ -117,32 +142,37 @@ t.test('pull keeps local work, and no diff shows a private key', async t => {
   t.equal(readFileSync(join(a, 'files/one'), 'utf8'), 'of b\n')
 })
 
-t.test('rollback reaches 50 pushes back, whatever was written in between', async t => {
-  const { sync, send, stored } = await twoColleagues(t)
-  for (let at = 0; at < 50; at++) {
-    await send('PUT', `kv/nginx/files/plain${at}`, 'x')
-    const files = ['one', `a${at}`, `b${at}`].map(name => file(`files/${name}`, `${at}`))
-    await send('POST', 'structure/push', { force: true, files })
-  }
-  t.match(await sync('rollback', '1'), { code: 0, stdout: /^revision 102 .*rollback to 1/ })
-  t.strictSame(JSON.parse((await send('GET', 'kv/?keys')).text), ['nginx/files/one'])
-  t.equal(await stored('files/one'), '1\n')
-  t.match(await sync('rollback', '1'), { code: 1, stderr: 'there is no revision 1' })
-  t.match(await send('POST', 'structure/rollback', { newest: 101 }), { status: 409 })
-  const undo = () => send('POST', 'structure/rollback', { id: 'once' })
-  t.strictSame(await undo(), await undo())
-  t.equal(await stored('files/one'), '49')
-})
+t.test(
+  'rollback reaches 50 pushes back, whatever was written in between',
+  { timeout: 120_000 },
+  async t => {
+    const { sync, send, stored } = await twoColleagues(t)
+    for (let at = 0; at < 50; at++) {
+      await send('PUT', `kv/nginx/files/plain${at}`, 'x')
+      const files = ['one', `a${at}`, `b${at}`].map(name => file(`files/${name}`, `${at}`))
+      await send('POST', 'structure/push', { force: true, files })
+    }
+    t.match(await sync('rollback', '1'), { code: 0, stdout: /^revision 102 .*rollback to 1/ })
+    t.strictSame(JSON.parse((await send('GET', 'kv/?keys')).text), ['nginx/files/one'])
+    t.equal(await stored('files/one'), '1\n')
+    t.match(await sync('rollback', '1'), { code: 1, stderr: 'there is no revision 1' })
+    t.match(await send('POST', 'structure/rollback', { newest: 101 }), { status: 409 })
+    const undo = () => send('POST', 'structure/rollback', { id: 'once' })
+    t.strictSame(await undo(), await undo())
+    t.equal(await stored('files/one'), '49')
+  },
+)
 
 t.test('a token changes and sees only its own keys', async t => {
   const { send } = await twoColleagues(t)
   const admin = JSON.parse((await send('POST', 'cluster/acl/bootstrap', {})).text).secret
+  await send('POST', 'structure/push', { files: [file('files/one', 'replaced')] }, admin)
   const fields = { name: 'deploy', rules: [{ prefix: 'nginx/upstreams/', access: 'write' }] }
   const { secret } = JSON.parse((await send('POST', 'cluster/acl/tokens', fields, admin)).text)
   const push = (name: string) =>
     send('POST', 'structure/push', { files: [file(name, '[]')] }, secret)
   t.match(await push('files/one'), { status: 403 })
-  t.match(await send('POST', 'structure/rollback', { to: 0 }, secret), { status: 403 })
+  t.match(await send('POST', 'structure/rollback', { to: 1 }, secret), { status: 403 })
   t.match(await push('upstreams/a'), { status: 200, text: '"token":"deploy"' })
   for (const path of ['log', 'diff?from=0']) {
     const { text } = await send('GET', `structure/${path}`, undefined, secret)

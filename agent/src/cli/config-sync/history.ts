@@ -4,6 +4,7 @@ import { diffFiles, formatDiff, printable } from '../../ops/config-history/files
 import type {
   FileDiff,
   GatewayState,
+  ReplacedChange,
   Revision,
   StructureDiff,
   StructureLog,
@@ -47,11 +48,20 @@ function revisionText(revision: Revision, gateways: readonly GatewayState[]): st
     `revision ${number}  ${new Date(time).toISOString().slice(0, 19)}Z  index ${index}  ${how}`,
     ...message.split('\n'),
     forced.length > 0 && `--force overwrote changes of others in ${forced.join(', ')}`,
+    ...replacedLines(revision.replaced),
     ...changes.slice(0, FILES_SHOWN).map(({ kind, name }) => `${kind} ${name}`),
     changes.length > FILES_SHOWN && `and ${changes.length - FILES_SHOWN} more files`,
     running.length > 0 && `running on ${running.map(({ id }) => id).join(', ')}`,
   ]
   return printable(lines.filter(Boolean).join('\n    '))
+}
+
+/** One line for each earlier change. */
+export function replacedLines(replaced: readonly ReplacedChange[]): string[] {
+  return [...new Set(replaced.map(({ origin }) => origin))].map(origin => {
+    const names = replaced.filter(each => each.origin === origin).map(({ name }) => name)
+    return printable(`replaces ${names.join(', ')} (${origin})`)
+  })
 }
 
 export async function diff(

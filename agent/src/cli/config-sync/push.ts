@@ -15,8 +15,8 @@ import {
 } from '../../ops/config-history/files.ts'
 import type { PushRequest } from '../../ops/config-history/requests.ts'
 import type {
-  ChangeResult,
   FileDiff,
+  PushResult,
   Revision,
   StructureStatus,
 } from '../../ops/config-history/types.ts'
@@ -34,7 +34,7 @@ import {
   sendRollback,
 } from './cluster.ts'
 import { type Base, layoutOf, readBase, readFiles, writeBase } from './directory.ts'
-import type { ChangeOptions } from './history.ts'
+import { type ChangeOptions, replacedLines } from './history.ts'
 import { writeKeys } from './plain-push.ts'
 import { awaitResults, followCanary, reportResults } from './progress.ts'
 
@@ -73,6 +73,8 @@ export async function push(
   const { prefix } = plan.stored
   const result = await send(context, plan)
   describe(context, plan)
+  for (const line of replacedLines(result.replaced))
+    context.stderr.write(`warning: this push ${line}\n`)
   const changes = [...plan.edits].map(([name, content]) => ({
     key: prefix + name,
     kind: content === null ? 'delete' : 'set',
@@ -122,15 +124,15 @@ async function makePlan(context: Context, directory: string, options: PushOption
   }
 }
 
-async function send(context: Context, plan: Plan): Promise<ChangeResult> {
+async function send(context: Context, plan: Plan): Promise<PushResult> {
   const { options, stored, edits } = plan
   const result =
-    plan.status && (await askHistory<ChangeResult>(context, 'push', requestOf(context, plan)))
+    plan.status && (await askHistory<PushResult>(context, 'push', requestOf(context, plan)))
   if (result) return result
   if (options.canary !== undefined || options.base !== undefined) throw failure(NO_HISTORY)
   context.stderr.write(`not checked against the changes of others: ${NO_HISTORY}\n`)
   if (!options.dryRun) await writeKeys(context.client, stored, edits)
-  return { history: plan.status?.history ?? null, revision: null, canary: null }
+  return { history: plan.status?.history ?? null, revision: null, canary: null, replaced: [] }
 }
 
 function requestOf(context: Context, { directory, options, edits, base }: Plan): PushRequest {

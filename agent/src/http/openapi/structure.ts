@@ -6,6 +6,9 @@ const text = z.string()
 const time = index.describe('Unix ms.')
 const change = z.strictObject({ name: text, kind: z.enum(['added', 'changed', 'deleted']) })
 const history = text.nullable().describe('Tells the histories of different clusters apart.')
+const replaced = z
+  .array(z.strictObject({ name: text, origin: text }))
+  .describe('Whose changes a push has overwritten, by force or because it had no base.')
 
 const revision = z.strictObject({
   number: index,
@@ -15,7 +18,8 @@ const revision = z.strictObject({
   author: text,
   token: text.nullable().describe("Name or accessor of the client's token."),
   message: text,
-  forced: z.array(text).describe('Files in which changes of others were overwritten.'),
+  forced: z.array(text).describe('Files in which changes of others were overwritten by force.'),
+  replaced,
   restored: index.nullable().describe('The revision to which a rollback went.'),
   canary: text.nullable().describe('The gateway that ran it first.'),
   changes: z.array(change),
@@ -60,7 +64,12 @@ const NOT_KEPT = { 404: { description: 'The revision is not kept.' } }
 const CHANGE_ANSWERS = {
   ...answers(
     'Stored. `revision` is null if no key was changed.',
-    z.strictObject({ history, revision: revision.nullable(), canary }),
+    z.strictObject({
+      history,
+      revision: revision.nullable(),
+      canary,
+      replaced: replaced.optional(),
+    }),
   ),
   400: { description: 'The body does not match the schema.' },
   409: {

@@ -3,6 +3,7 @@
 import { diffFiles, type Edits, formatDiff, type Manifest, manifestOf, printable } from './files.ts'
 import { HistoryRefusal, type PushRequest } from './requests.ts'
 import type { Draft, HistoryStore, LastChange, State } from './store.ts'
+import type { Revision } from './types.ts'
 
 export interface Push {
   readonly state: State
@@ -11,8 +12,31 @@ export interface Push {
   readonly base: PushRequest['base']
 }
 
+/**
+ * What the revision has to say about changes that its author has not seen.
+ *
+ * A push without a base, such as that of a pipeline's fresh checkout, cannot tell an edit from an outdated file. It may
+ * replace files, as in version 1.0, but not delete them.
+ * @throws HistoryRefusal
+ */
+export async function checkConflicts(
+  store: HistoryStore,
+  push: Push,
+  isForced: boolean,
+): Promise<Pick<Revision, 'forced' | 'replaced'>> {
+  const { state, edits, base } = push
+  const unseen = await findUnseen(store, push)
+  const refused = unseen.filter(name => base !== undefined || edits.get(name) === null)
+  if (refused.length > 0 && !isForced) throw await conflictRefusal(store, push, refused)
+  const lastChanges = new Map(state.head.lastChanges)
+  return {
+    forced: isForced ? unseen : [],
+    replaced: unseen.map(name => ({ name, origin: describe(lastChanges.get(name)) })),
+  }
+}
+
 /** Names of the edited files whose stored version the author has not seen. */
-export async function findConflicts(store: HistoryStore, push: Push): Promise<string[]> {
+async function findUnseen(store: HistoryStore, push: Push): Promise<string[]> {
   const { state, draft, edits, base } = push
   const known = await knownVersions(store, base)
   const stored = manifestOf(state.files)
@@ -21,12 +45,9 @@ export async function findConflicts(store: HistoryStore, push: Push): Promise<st
     const last = lastChanges.get(name)
     const isOwn = last?.kind === 'push' && hasSameAuthor(last, draft)
     if (last?.kind === 'initial' && !known?.has(name)) return false
+    // Two people may share an account, so the directory counts too.
     const isFromHere = isOwn && last.directory === draft.directory
-    if (known === null) {
-      // Two people may share an account, so only the directory that has pushed a file may delete it.
-      const mayEdit = edits.get(name) === null ? isFromHere : isOwn
-      return last !== undefined && !mayEdit
-    }
+    if (known === null) return last !== undefined && !isFromHere
     // A command that was killed has not noted its own push in its directory.
     const isUnnoted = isFromHere && draft.directory !== '' && base?.files !== undefined
     return known.get(name) !== stored.get(name) && !isUnnoted
@@ -38,7 +59,7 @@ function hasSameAuthor(last: LastChange, { author, token }: Draft): boolean {
 }
 
 /** Says who has changed the files, and how. */
-export async function conflictRefusal(
+async function conflictRefusal(
   store: HistoryStore,
   { state, edits, base }: Push,
   names: readonly string[],
@@ -54,7 +75,7 @@ export async function conflictRefusal(
   const lastChanges = new Map(state.head.lastChanges)
   const lines = [
     base === undefined
-      ? 'this push names no index that it started from, and would undo these changes:'
+      ? 'this push names no index that it started from, and would delete these files of others:'
       : `this push started from index ${base.index}, and would undo these changes of others:`,
     ...names.map(name => printable(`  ${name}: ${describe(lastChanges.get(name))}`)),
     formatDiff(await diffFiles(before, only(state.files))),

@@ -17,7 +17,7 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { assert } from '../../lib/assert.ts'
-import { conflictRefusal, findConflicts } from './conflicts.ts'
+import { checkConflicts } from './conflicts.ts'
 import {
   changesBetween,
   diffFiles,
@@ -42,13 +42,20 @@ import {
   type StoredRevision,
   WriteFailed,
 } from './store.ts'
-import type { Canary, ChangeResult, Revision, StructureDiff, StructureStatus } from './types.ts'
+import type {
+  Canary,
+  ChangeResult,
+  PushResult,
+  Revision,
+  StructureDiff,
+  StructureStatus,
+} from './types.ts'
 
 const LEADER_WAIT_MS = 5_000
 const RECORD_WAIT_MS = 1_500
 const UNSIGNED = {
   ...{ id: '', author: '', token: null, directory: '', message: '' },
-  ...{ forced: [], restored: null, canary: null },
+  ...{ forced: [], replaced: [], restored: null, canary: null },
 } as const
 
 export class ConfigHistory {
@@ -110,7 +117,7 @@ export class ConfigHistory {
     return this.#change(async () => {})
   }
 
-  push(request: PushRequest, requester: Requester): Promise<ChangeResult> {
+  async push(request: PushRequest, requester: Requester): Promise<PushResult> {
     const { id = randomUUID(), author, message, directory, base, canary } = request
     const given: Edits = new Map(
       request.files.map(({ name, content }) => [
@@ -118,27 +125,29 @@ export class ConfigHistory {
         content === null ? null : Buffer.from(content, 'base64'),
       ]),
     )
-    return this.#changeOnce(id, async state => {
+    let replaced: PushResult['replaced'] = []
+    const result = await this.#changeOnce(id, async state => {
       this.#requireRights(given, requester)
       refuseDuringCanary(state)
       const edits = editsBetween(state.files, withEdits(state.files, given))
       const token = requester.tokenName
       const signed: Draft = { ...UNSIGNED, kind: 'push', id, author, token, directory, message }
       const push = { state, draft: signed, edits, base }
-      const forced = await findConflicts(this.store, push)
-      if (forced.length > 0 && !request.force) throw await conflictRefusal(this.store, push, forced)
+      const draft = { ...signed, ...(await checkConflicts(this.store, push, request.force)) }
+      replaced = draft.replaced
       if (edits.size === 0 || request.dryRun) return
-      if (canary === undefined) return this.store.commit(state, { ...signed, forced }, edits, null)
+      if (canary === undefined) return this.store.commit(state, draft, edits, null)
       const node = await this.gateways.chooseCanary(canary.node, requester.secret)
       const started: StoredCanary = {
         ...{ ...canary, id, node, author, message, time: Date.now(), base: state.head.newest },
         state: 'running',
         reason: null,
-        draft: { ...signed, forced, canary: node },
+        draft: { ...draft, canary: node },
       }
       this.canarySecret = requester.secret
       await this.store.setCanary(state, started, edits)
     })
+    return { ...result, replaced: result.revision?.replaced ?? replaced }
   }
 
   rollback(request: RollbackRequest, requester: Requester): Promise<ChangeResult> {

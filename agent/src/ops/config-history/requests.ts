@@ -31,7 +31,9 @@ export const pushRequest = signed.extend({
         .describe('The versions that the client knew. Default: those of the index.'),
     })
     .optional()
-    .describe('The state from which the client started.'),
+    .describe(
+      'The state from which the client started. Without it, files of others are replaced but not deleted.',
+    ),
   directory: z.string().max(4_096).default('').describe('Where the author keeps the files.'),
   force: z.boolean().default(false).describe('Also undo what others have changed since the base.'),
   dryRun: z.boolean().default(false),

@@ -12,6 +12,13 @@ export interface FileDiff extends FileChange {
   readonly hidden: 'private key' | 'binary' | 'large' | null
 }
 
+/** A change that a push has overwritten although it had not started from it. */
+export interface ReplacedChange {
+  readonly name: string
+  /** for people: `revision 4, push by ann` */
+  readonly origin: string
+}
+
 /** One state of all configuration keys, and how it came about. */
 export interface Revision {
   /** counts from 1 */
@@ -28,6 +35,8 @@ export interface Revision {
   readonly message: string
   /** files in which a forced push has overwritten the changes of others */
   readonly forced: readonly string[]
+  /** by force, or because the push had no base */
+  readonly replaced: readonly ReplacedChange[]
   /** the revision to which a rollback went */
   readonly restored: number | null
   /** the gateway that ran it first */
@@ -85,11 +94,17 @@ export interface StructureDiff {
   readonly files: readonly FileDiff[]
 }
 
-/** The answer of `POST /v1/structure/push` and `/rollback`. */
+/** The answer of `POST /v1/structure/rollback`. */
 export interface ChangeResult {
   readonly history: string | null
   /** null: no key was changed */
   readonly revision: Revision | null
   /** the canary push that the request has started or withdrawn */
   readonly canary: Canary | null
+}
+
+/** The answer of `POST /v1/structure/push`. */
+export interface PushResult extends ChangeResult {
+  /** as in the revision, which a dry run or a canary push does not have */
+  readonly replaced: readonly ReplacedChange[]
 }
