@@ -1,6 +1,6 @@
 /**
- * The life of the Debian package on three hosts with systemd: the commands of deploy.md as they stand there, an upgrade
- * under load, removal and purge. Needs root.
+ * The life of the Debian package on three hosts with systemd: the commands of deploy.md as they stand there, a site, an
+ * upgrade under load, removal and purge. Needs root.
  */
 
 import { readFileSync } from 'node:fs'
@@ -17,6 +17,7 @@ import { Client } from '../cluster/client.ts'
 import { temporaryDirectory, until } from '../cluster/harness.ts'
 import { tryRefresh } from '../host/services.ts'
 import { buildPackage, NO_DEBIAN_TOOLS } from './build.ts'
+import { openShop, reopenShop } from './shop.ts'
 import { startTraffic } from './traffic.ts'
 
 type Three = readonly [SystemdHost, SystemdHost, SystemdHost]
@@ -76,7 +77,9 @@ async function tryPackage(t: Test, root: string): Promise<void> {
 
   const steps: Record<string, (t: Test) => Promise<void>> = {
     'the commands of the page make a cluster': t => deploy(t, hosts),
+    'a certificate, a rule, a pool and the web page': t => openShop(t, hosts[0], hosts[1]),
     'an upgrade under load': t => upgrade(t, hosts, installNewer),
+    'the site after the upgrade and a restart of nginx': t => reopenShop(t, hosts[0], hosts[1]),
     'the unit': t => tryUnit(t, hosts[1]),
     'a refresh with a failing or disabled agent': t => tryRefresh(t, hosts[1]),
     'remove keeps the data': t => removeAndReturn(t, hosts[2], installNewer, before),
