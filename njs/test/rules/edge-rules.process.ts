@@ -4,6 +4,9 @@
  */
 import { withEdgeNginx } from '../gateway/edge-nginx.ts'
 
+/** nginx logs that it cannot reach an agent, or cannot answer one that was killed or has stopped waiting. */
+const AGENT_AWAY = /\.sock|failed to send response|-(?:fill|counts)\.js/
+
 await withEdgeNginx('rules', async t => {
   const { startSites } = await import('./sites.ts')
   const cases = [...(await import('./kinds.ts')).CASES, ...(await import('./frame.ts')).CASES]
@@ -15,7 +18,7 @@ await withEdgeNginx('rules', async t => {
     }
     for (const { nginx } of sites.nodes) {
       t.strictSame(
-        nginx.loggedErrors().filter(line => !line.includes('.sock')),
+        nginx.loggedErrors().filter(line => !AGENT_AWAY.test(line)),
         [],
       )
     }
