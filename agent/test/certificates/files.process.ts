@@ -7,6 +7,7 @@ import type { NodePlace } from '../../../scripts/lib/layout.ts'
 import { down, wipe } from '../../../scripts/lib/operations.ts'
 import { restoreCluster } from '../../../scripts/lib/restoration.ts'
 import { siteCertificate } from '../../../scripts/lib/site-certificate.ts'
+import { run, speaker } from '../cli/harness.ts'
 import { CompanionProcess, NGINX } from '../cluster/companion-process.ts'
 import { startCluster, temporaryDirectory, until } from '../cluster/harness.ts'
 import { HAS_PEBBLE, startPebble } from './pebble.ts'
@@ -60,6 +61,33 @@ t.test('an issued one replaces it', { skip: !HAS_PEBBLE && 'needs pebble' }, asy
   const authority = ['--directory', directory, '--directory-ca', caFile, '--agree-tos', ...binding]
   t.match(await succeed(nodes, 'cert', 'issue', 'shop.test', ...authority), /issued +Pebble/)
   await untilServed((await listed(nodes, 'shop.test'))?.serial)
+  const old = ['old.pem', 'old.key'].map(name => join(folder, name))
+  t.match(await cli(nodes, 'cert', 'import', ...old), { code: 0, stderr: 'is no longer renewed' })
+})
+
+t.test('an import loses no name and no certificate silently', async t => {
+  const save = async (...names: string[]): Promise<string> => {
+    const { certificate, key } = await siteCertificate(names)
+    const file = join(folder, `${names.length}.pem`)
+    writeFileSync(file, `${certificate}\n${key}`)
+    return file
+  }
+  const [wide, narrow] = [await save('blog.test', 'www.blog.test'), await save('blog.test')]
+  const importing = (...files: string[]) => cli(nodes, 'cert', 'import', ...files)
+  t.match(await importing(wide, narrow), { code: 1, stderr: 'several private keys' })
+  t.match(await importing(wide, wide), { code: 0, stderr: /^$/ })
+  t.match(await importing(narrow), { code: 0, stderr: 'no longer covers www.blog.test\n' })
+})
+
+t.test("during an election, a private key is not sent to the leader's plain port", async t => {
+  const leader = await speaker(t, (_seen, answer) => answer(200, '{}'))
+  const body = JSON.stringify({ leader: { http: leader.name }, certificates: [], gateways: [] })
+  let imports = 0
+  const local = await speaker(t, ({ line }, answer) =>
+    answer(line.startsWith('POST') && imports++ === 0 ? 421 : 200, body),
+  )
+  t.match(await run(['-e', local.name, 'cert', 'import', join(folder, 'old.key')]), { code: 0 })
+  t.strictSame([imports, leader.seen], [2, []])
 })
 
 t.test('a restored cluster needs the key file', async t => {

@@ -1,8 +1,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Command, Option } from 'commander'
+import { Sender } from '../../client/sender.ts'
 import type { CertificateList } from '../../ops/certificates/api-types.ts'
 import { CERTIFICATES_PATH, type IssueRequest } from '../../ops/certificates/messages.ts'
-import { Client, jsonRequest, parseBody } from '../client.ts'
+import { bufferOf } from '../../os/buffers.ts'
+import { answerError, commandErrorOf, jsonRequest, parseBody } from '../client.ts'
 import { CommandError, EXIT, failure, usageError } from '../command-error.ts'
 import {
   type Context,
@@ -12,7 +14,7 @@ import {
   withExamples,
 } from '../context.ts'
 import { readPem, readText } from './input-files.ts'
-import { listText } from './list-text.ts'
+import { listText, lossesText } from './list-text.ts'
 
 const POLL_MS = 300
 const WITHIN_MS = 180_000
@@ -120,8 +122,14 @@ async function issue(context: Context, names: string[], options: IssueOptions): 
 }
 
 async function importFiles(context: Context, files: string[]): Promise<void> {
-  const name = await change(context, 'import', { pem: files.map(readPem).join('\n') })
-  print(context, await fetchOne(context, name))
+  const pem = files.map(readPem).join('\n')
+  const { certificates } = await fetchList(context)
+  const name = await change(context, 'import', { pem })
+  const list = await fetchOne(context, name)
+  print(context, list)
+  const before = certificates.find(each => each.name === name)
+  const [after] = list.certificates
+  if (before && after) context.stderr.write(lossesText(before, after))
 }
 
 async function renew(context: Context, name: string, options: WaitOptions): Promise<void> {
@@ -156,10 +164,21 @@ async function showOrder(context: Context, name: string, options: WaitOptions): 
 /** @returns the name as the cluster writes it */
 async function change({ client }: Context, action: string, body: object): Promise<string> {
   const timeoutMs = Math.max(client.timeoutMs, CHANGE_MS)
-  const answer = await new Client({ endpoints: client.endpoints, timeoutMs }).expect({
-    ...jsonRequest('POST', `${CERTIFICATES_PATH}/${action}`, body),
-    repeatable: action === 'issue' || action === 'import',
+  // The body may hold a secret. The agent passes it on encrypted, whereas the leader's own port is plain HTTP.
+  const sender = new Sender({
+    ...client.sender.options,
+    timeoutMs,
+    attemptMs: timeoutMs,
+    followLeader: false,
   })
+  const sent = await sender
+    .send({
+      ...jsonRequest('POST', `${CERTIFICATES_PATH}/${action}`, body),
+      repeatable: action === 'issue' || action === 'import',
+    })
+    .catch(error => Promise.reject(commandErrorOf(error)))
+  const answer = { ...sent, body: bufferOf(sent.body) }
+  if (answer.status !== 200) throw answerError(answer)
   return parseBody<{ name: string }>(answer).name
 }
 

@@ -14,6 +14,20 @@ export function listText({ certificates, gateways, lists }: CertificateList): st
   ].join('\n')
 }
 
+/** Warns of what an imported certificate lacks, compared with the one that it has replaced. */
+export function lossesText(before: CertificateInfo, after: CertificateInfo): string {
+  const isCovered = (name: string) =>
+    after.names.includes(name) || after.names.includes(name.replace(/^[^.]+/, '*'))
+  const lost = before.names.filter(name => !isCovered(name))
+  const losses = [
+    lost.length > 0 && `no longer covers ${lost.join(', ')}`,
+    before.nextOrder !== null &&
+      after.nextOrder === null &&
+      'is no longer renewed, unless a key lists it or you run "cert issue" again',
+  ]
+  return losses.map(loss => (loss ? `warning: ${after.name} ${loss}\n` : '')).join('')
+}
+
 function rowOf(certificate: CertificateInfo): string[] {
   const { names, state, issuer, daysLeft, ordering, nextOrder, servedBy } = certificate
   const more = names.length > NAMES_SHOWN ? ` and ${names.length - NAMES_SHOWN} more` : ''

@@ -71,8 +71,13 @@ function privateKeyIn(text: string): KeyObject {
   if (/BEGIN ENCRYPTED|Proc-Type: 4,ENCRYPTED/.test(text)) {
     throw new Error('the private key has a passphrase. Remove it with: openssl pkey -in FILE')
   }
-  const [block] = blocksIn(text, 'PRIVATE KEY')
-  if (block === undefined) throw new Error('there is no private key (BEGIN PRIVATE KEY)')
+  const [key, ...others] = blocksIn(text, 'PRIVATE KEY').map(parsePrivateKey)
+  if (key === undefined) throw new Error('there is no private key (BEGIN PRIVATE KEY)')
+  if (others.every(other => keyText(other) === keyText(key))) return key
+  throw new Error('there are several private keys: import one certificate at a time')
+}
+
+function parsePrivateKey(block: string): KeyObject {
   try {
     return createPrivateKey(block)
   } catch {
