@@ -46,7 +46,7 @@ async function twoColleagues(t: Test) {
     })
   t.match(await sync('push', a), { code: 0, stdout: /^1 changes, index \d+\n$/, stderr: /^\+1$/m })
   cpSync(a, b, { recursive: true })
-  return { a, b, sync, send, stored, report }
+  return { base, a, b, sync, send, stored, report }
 }
 
 function write(directory: string, name: string, content: string | Buffer): void {
@@ -178,6 +178,23 @@ t.test('a token changes and sees only its own keys', async t => {
     const { text } = await send('GET', `structure/${path}`, undefined, secret)
     t.strictSame([text.includes('upstreams/a'), text.includes('files/one')], [true, false])
   }
+})
+
+t.test('a dry run needs only the right to read', async t => {
+  const { base, a, send } = await twoColleagues(t)
+  const admin = JSON.parse((await send('POST', 'cluster/acl/bootstrap', {})).text).secret
+  const fields = { name: 'preview', role: 'monitor', rules: [{ prefix: 'nginx/', access: 'read' }] }
+  const { secret } = JSON.parse((await send('POST', 'cluster/acl/tokens', fields, admin)).text)
+  const push = (...args: string[]) =>
+    run(['-e', base, 'structure', 'push', a, ...args], { env: { RAFT_NGINX_TOKEN: secret } })
+  t.match(await push(), { code: 0, stdout: '0 changes' })
+  write(a, 'files/one', 'new\n')
+  t.match(await push('--dry-run'), {
+    code: 0,
+    stdout: 'set nginx/files/one',
+    stderr: 'not checked',
+  })
+  t.match(await push(), { code: 1, stderr: 'Permission denied' })
 })
 
 t.test('a canary push leaves the keys alone; a stopped nginx is not done', async t => {

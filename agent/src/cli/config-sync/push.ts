@@ -21,7 +21,7 @@ import type {
   StructureStatus,
 } from '../../ops/config-history/types.ts'
 import type { MemberStatus } from '../cluster-commands.ts'
-import { failure, usageError } from '../command-error.ts'
+import { CommandError, failure, usageError } from '../command-error.ts'
 import { readPrefix } from '../config-sync-agent.ts'
 import { type Context, printResult } from '../context.ts'
 import {
@@ -126,13 +126,27 @@ async function makePlan(context: Context, directory: string, options: PushOption
 
 async function send(context: Context, plan: Plan): Promise<PushResult> {
   const { options, stored, edits } = plan
-  const result =
-    plan.status && (await askHistory<PushResult>(context, 'push', requestOf(context, plan)))
-  if (result) return result
+  const unchecked = (reason: string): PushResult => {
+    context.stderr.write(`not checked against the changes of others: ${reason}\n`)
+    return { history: plan.status?.history ?? null, revision: null, canary: null, replaced: [] }
+  }
+  try {
+    const result =
+      plan.status && (await askHistory<PushResult>(context, 'push', requestOf(context, plan)))
+    if (result) return result
+  } catch (error) {
+    // A push that writes nothing needs only the right to read.
+    if (isDenied(error) && (options.dryRun || edits.size === 0))
+      return unchecked('that needs the right to write these keys')
+    throw error
+  }
   if (options.canary !== undefined || options.base !== undefined) throw failure(NO_HISTORY)
-  context.stderr.write(`not checked against the changes of others: ${NO_HISTORY}\n`)
   if (!options.dryRun) await writeKeys(context.client, stored, edits)
-  return { history: plan.status?.history ?? null, revision: null, canary: null, replaced: [] }
+  return unchecked(NO_HISTORY)
+}
+
+function isDenied(error: unknown): boolean {
+  return error instanceof CommandError && (error.status === 401 || error.status === 403)
 }
 
 function requestOf(context: Context, { directory, options, edits, base }: Plan): PushRequest {
