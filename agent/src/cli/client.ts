@@ -1,8 +1,9 @@
+import { keyPath } from '../client/encoding.ts'
 import { ClientError, refusalOf } from '../client/errors.ts'
 import { Keys } from '../client/keys.ts'
 import { Requests } from '../client/requests.ts'
 import { Sender } from '../client/sender.ts'
-import type { HeaderMap } from '../client/transport.ts'
+import { DOT_SEGMENT, type HeaderMap } from '../client/transport.ts'
 import { bufferOf } from '../os/buffers.ts'
 import { CommandError, EXIT } from './command-error.ts'
 import { type Answer, type Endpoint, type Request, transportTo } from './endpoint.ts'
@@ -69,8 +70,13 @@ export class Client {
     throw answerError(answer)
   }
 
-  /** Reads or writes keys. @throws CommandError */
-  withKeys<Result>(use: (keys: Keys) => Promise<Result>): Promise<Result> {
+  /** Reads or writes a key, or those with this prefix. @throws CommandError */
+  async withKeys<Result>(key: string, use: (keys: Keys) => Promise<Result>): Promise<Result> {
+    // An agent would say the same, but nginx may pass such a request to another location.
+    if (DOT_SEGMENT.test(keyPath(key))) {
+      const message = 'the path contains the segment "." or ".."'
+      throw new CommandError(EXIT.failed, message, { status: 400, code: '' })
+    }
     return use(new Keys(new Requests(this.sender))).catch(error =>
       Promise.reject(commandErrorOf(error)),
     )

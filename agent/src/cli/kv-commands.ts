@@ -103,7 +103,7 @@ function addWriteCommands(kv: Command, withContext: WithContext): void {
 }
 
 async function get(context: Context, key: string, { stale }: ReadOptions): Promise<void> {
-  const entry = await context.client.withKeys(keys => keys.get(key, { stale }))
+  const entry = await context.client.withKeys(key, keys => keys.get(key, { stale }))
   if (entry === null) throw failure(`there is no key ${JSON.stringify(key)}`)
   if (context.json) printResult(context, resultOf(entry), '')
   else printValue(context, bufferOf(entry.bytes))
@@ -124,7 +124,7 @@ async function put(
   const isStdin = value === undefined || value === '-'
   const body = isStdin ? await buffer(context.stdin) : Buffer.from(value)
   const { cas, ttl } = options
-  const written = await context.client.withKeys(keys =>
+  const written = await context.client.withKeys(key, keys =>
     cas === undefined ? keys.put(key, body, { ttl }) : keys.cas(key, body, cas, { ttl }),
   )
   printWritten(context, key, written)
@@ -138,7 +138,7 @@ async function remove(
   printWritten(
     context,
     key,
-    await context.client.withKeys(keys => keys.delete(key, { cas, recurse })),
+    await context.client.withKeys(key, keys => keys.delete(key, { cas, recurse })),
   )
 }
 
@@ -154,7 +154,9 @@ async function list(
   prefix: string,
   { separator, stale }: ReadOptions & { readonly separator?: string },
 ): Promise<void> {
-  const { keys } = await context.client.withKeys(store => store.keys(prefix, { separator, stale }))
+  const { keys } = await context.client.withKeys(prefix, store =>
+    store.keys(prefix, { separator, stale }),
+  )
   if (context.json || keys.length > 0) printResult(context, keys, keys.join('\n'))
 }
 

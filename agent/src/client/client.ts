@@ -23,6 +23,7 @@ import {
   baseUrl,
   fetchTransport,
   type HeaderMap,
+  isHttps,
   type Method,
   type Transport,
 } from './transport.ts'
@@ -66,7 +67,7 @@ export interface ConnectOptions {
   readonly attemptMs?: number | undefined
   /**
    * Whether a write that a follower's own port refuses goes to the leader's, even if that is not an endpoint. Default: unless an
-   * endpoint uses HTTPS, since that port does not.
+   * endpoint uses HTTPS, since that port does not. False also forbids a redirect from HTTPS to HTTP.
    */
   readonly followLeader?: boolean | undefined
   /** sent with every request */
@@ -93,7 +94,7 @@ export function connect(
     transport: transportOf(options),
     timeoutMs: checkTime('timeoutMs', timeoutMs),
     attemptMs: checkTime('attemptMs', attemptMs),
-    followLeader: options.followLeader ?? !urls.some(url => /^https/i.test(url)),
+    followLeader: options.followLeader ?? !urls.some(isHttps),
     interactive: false,
   })
   return new Client(new Requests(sender))

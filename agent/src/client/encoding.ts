@@ -62,7 +62,7 @@ export function checkKey(key: string): string {
   return key
 }
 
-/** Slashes are encoded too, so that no proxy can interpret a key such as `a/../b` as a path. */
+/** Slashes are encoded too, so that no proxy merges those of a key such as `a//b`. */
 export function keyPath(key: string): string {
   return `/v1/kv/${encodeURIComponent(checkKey(key))}`
 }

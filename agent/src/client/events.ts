@@ -50,7 +50,7 @@ export class EventStream {
       for (const endpoint of this.#sender.endpoints) {
         const failure = yield* this.#read(endpoint)
         if (signal?.aborted) return
-        if (isFinal(failure)) throw failure
+        if (isFinal(failure, this.#sender.options.interactive)) throw failure
         this.#failures.set(endpoint, failure)
         this.#options.onRetry?.(`${endpoint}: ${failure.message}`)
       }
@@ -115,8 +115,9 @@ function statusOf(error: Error): number | null {
 }
 
 /** Whether every endpoint would say the same. After 410 another node may still have the changes. */
-function isFinal(error: Error): boolean {
+function isFinal(error: Error, interactive: boolean): boolean {
   const status = statusOf(error)
   if (status === null) return error instanceof TypeError || error instanceof URIError
-  return status === 501 || (status < 500 && status !== GONE && status !== 429)
+  if (status === 429) return interactive
+  return status === 501 || (status < 500 && status !== GONE)
 }

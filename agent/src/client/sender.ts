@@ -4,6 +4,7 @@ import { Deadline, pause } from './timers.ts'
 import {
   type Answer,
   type HttpRequest,
+  isHttps,
   NotConnected,
   readWhole,
   type Transport,
@@ -190,7 +191,9 @@ export class Sender {
     if (status === 307) {
       const { location = '' } = headers
       const { origin, pathname, search } = new URL(location)
-      return { endpoint: origin, path: pathname + search }
+      // Token and value never leave HTTPS unasked.
+      const mayFollow = this.options.followLeader || isHttps(origin) || !isHttps(endpoint)
+      return mayFollow ? { endpoint: origin, path: pathname + search } : null
     }
     if (!this.options.followLeader) return null
     const answer = await this.attempt(endpoint, { method: 'GET', path: '/status?brief=1' }, signal)

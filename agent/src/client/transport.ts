@@ -39,8 +39,11 @@ export class NotConnected extends Error {
 
 /** Node's codes. Browsers do not say why a request failed. */
 const NOT_CONNECTED = /^(?:ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/
-/** `fetch` would resolve it: deleting the prefix `.` would delete all keys. */
-const DOT_SEGMENT = /^[^?]*\/(?:\.|%2e){1,2}(?:[/?]|$)/i
+/**
+ * `fetch` would resolve it: deleting the prefix `.` would delete all keys. nginx does so even between encoded slashes: the key
+ * `../../shop` would take value and token to another location.
+ */
+export const DOT_SEGMENT: RegExp = /^[^?]*(?:\/|%2f)(?:\.|%2e){1,2}(?:[/?]|%2f|$)/i
 
 export function fetchTransport(send: typeof fetch): Transport {
   return async (endpoint, { method, path, headers = {}, body }, signal) => {
@@ -98,6 +101,10 @@ export function baseUrl(endpoint: string): string {
   throw new TypeError(
     `endpoint "${endpoint}": must be host:port, http://host:port or https://host:port`,
   )
+}
+
+export function isHttps(url: string): boolean {
+  return /^https/i.test(url)
 }
 
 /** Not every browser can iterate over a stream. */

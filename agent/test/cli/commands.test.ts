@@ -190,6 +190,18 @@ t.test('kv watch fails if it reads more slowly than the node discards changes', 
   t.match(got.stderr, 'the node has discarded changes')
 })
 
+t.test('kv watch fails at once if the node has too many watches', async t => {
+  const { name, seen } = await speaker(t, (_, answer) => answer(429, 'too many watches'))
+  const { code } = await run(['-e', name, 'kv', 'watch'])
+  t.strictSame([code, seen.length], [1, 1])
+})
+
+t.test('a key that nginx would take for another path is not sent', async t => {
+  const { name, seen } = await speaker(t, (_, answer) => answer(200, 'true'))
+  const { code } = await run(['-e', name, 'kv', 'put', '../../shop', 'x'])
+  t.strictSame([code, seen.length], [1, 0])
+})
+
 t.test('SseParser returns the same events however the text is split', async t => {
   const text =
     ': hello\n\nid: 1\nevent: set\ndata: one\ndata: two\n\r\nid:2\r\ndata:three\r\n\r\ndata: rest'

@@ -24,7 +24,7 @@ const refused: Reply = () =>
 const silent: Reply = signal => new Promise((_, reject) => signal.addEventListener('abort', reject))
 
 /** Endpoints `a` and `b` give these replies in turn, and repeat the last one. */
-function scripted(replies: readonly Reply[], options: ConnectOptions = {}) {
+function scripted(replies: readonly Reply[], options: ConnectOptions = {}, endpoints = 'a, b') {
   const urls: string[] = []
   const headers: Headers[] = []
   const fetch: typeof globalThis.fetch = async (url, init) => {
@@ -34,7 +34,7 @@ function scripted(replies: readonly Reply[], options: ConnectOptions = {}) {
     return reply(init?.signal as AbortSignal)
   }
   const sent = (name: string) => headers.map(each => each.get(name))
-  return { store: connect('a, b', { timeoutMs: 120_000, ...options, fetch }), urls, sent }
+  return { store: connect(endpoints, { timeoutMs: 120_000, ...options, fetch }), urls, sent }
 }
 
 t.test(
@@ -111,6 +111,20 @@ t.test(
   },
 )
 
+t.test('a redirect does not take the token from HTTPS to HTTP', async t => {
+  const to = (origin: string): Reply => answer(307, '', { location: `${origin}/v1/kv/k` })
+  const { store, urls } = scripted(
+    [to('http://c'), to('https://d'), written],
+    {},
+    'https://a, https://b',
+  )
+  await store.put('k', '')
+  t.strictSame(
+    urls,
+    ['a', 'b', 'd'].map(host => `https://${host}/v1/kv/k`),
+  )
+})
+
 t.test('wrong arguments are refused before anything is sent', async t => {
   for (const endpoints of [
     '',
@@ -126,6 +140,8 @@ t.test('wrong arguments are refused before anything is sent', async t => {
   t.throws(() => connect('a', { timeoutMs: Number.NaN }), /timeoutMs/)
   const { store, urls } = scripted([written])
   await t.rejects(store.delete('.', { recurse: true }), /no segment/)
+  for (const key of ['../../shop', 'a/./b', 'a/..'])
+    await t.rejects(store.put(key, ''), /no segment/)
   await t.rejects(store.get(undefined as never), /key must be a string/)
   await t.rejects(
     store.txn([{ verb: 'delete-tree', key: undefined as never }]),
@@ -134,6 +150,7 @@ t.test('wrong arguments are refused before anything is sent', async t => {
   await t.rejects(store.put('k', {} as never), /JSON.stringify/)
   await t.rejects(store.lock('k', { ttlMs: 15 }), /ttlMs/)
   t.strictSame(urls, [])
+  await t.resolves(store.put('.env/.../a..%2F..', ''))
 })
 
 t.test('another web server is not taken for an empty store', async t => {
