@@ -1,4 +1,4 @@
-/** `GET /v1/kv/<prefix>?keys&limit=100`: one page of names. It costs the same however many keys there are. */
+/** `GET /v1/kv/<prefix>?keys&limit=100`: one page of names. Its cost grows only with the hidden keys that it has to skip. */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { AnswerTo, KeyPage, KvQuery } from '../../machine/kv/query.ts'
@@ -57,7 +57,7 @@ export async function readFilteredPage(
   const keys: Uint8Array[] = []
   const { applied } = await readStateMachine(api, { ...query, page: { ...page, limit: 1 } })
   const { prefix, separator } = query
-  for await (const name of namesOf(api, query, page.after)) {
+  for await (const name of namesOf(api, exchange, query, page.after)) {
     const isFolder =
       separator.length > 0 && bufferOf(name).includes(bufferOf(separator), prefix.length)
     const isVisible = isFolder
@@ -72,15 +72,27 @@ export async function readFilteredPage(
 async function hasReadableKey(api: Api, exchange: Exchange, prefix: Uint8Array): Promise<boolean> {
   if (checkReadAll(exchange, prefix) === null) return true
   if (checkReadAny(exchange, prefix) !== null) return false
-  for await (const key of namesOf(api, { kind: 'keys', prefix, separator: NOTHING }, NOTHING)) {
+  for await (const key of namesOf(
+    api,
+    exchange,
+    { kind: 'keys', prefix, separator: NOTHING },
+    NOTHING,
+  )) {
     if (checkRead(exchange, key) === null) return true
   }
   return false
 }
 
-async function* namesOf(api: Api, query: KeysQuery, start: Uint8Array): AsyncGenerator<Uint8Array> {
+/** Ends early if the client has left: there may be millions of hidden keys. */
+async function* namesOf(
+  api: Api,
+  { incoming }: Exchange,
+  query: KeysQuery,
+  start: Uint8Array,
+): AsyncGenerator<Uint8Array> {
   for (let after: Uint8Array | undefined = start; after !== undefined; ) {
     await nextTurn()
+    if (incoming.socket.destroyed) return
     const page: KeyPage = { after, limit: FILTERED_KEYS }
     const { keys } = await readStateMachine(api, { ...query, page })
     yield* keys ?? []

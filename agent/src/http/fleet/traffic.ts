@@ -17,6 +17,7 @@ const DATA_ROUTES: ReadonlySet<string> = new Set(['key', 'keys', 'kv', 'txn', 'f
 
 /** The parts of an `Exchange` that tell reads from writes. */
 interface Served {
+  readonly head: { readonly forwarded: boolean }
   readonly incoming: { readonly method?: string | undefined }
   readonly target: {
     readonly route: { readonly name: string }
@@ -118,10 +119,17 @@ export class Traffic {
   }
 
   /** Leaves out a 421, which is counted at the leader, and blocking queries, which are slow on purpose. */
-  count({ target, incoming }: Served, entrance: Entrance, code: number, seconds: number): void {
+  count(
+    { target, incoming, head }: Served,
+    entrance: Entrance,
+    code: number,
+    seconds: number,
+  ): void {
     const { route, query, path } = target
     const { method } = incoming
     if (!DATA_ROUTES.has(route.name) || code === 421 || method === 'OPTIONS') return
+    // The follower that forwards a write of the page counts it.
+    if (head.forwarded && !entrance.hasHop) return
     const isQuery = route.name === 'fsm' && method === 'POST' && path.endsWith('/query')
     const isRead = method === 'GET' || method === 'HEAD' || isQuery
     if (query.size > 0 && route.name === 'kv' && isRead && Number(query.get('index')) > 0) return

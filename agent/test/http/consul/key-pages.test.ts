@@ -1,5 +1,7 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { type Client, connect, type KeysOptions } from '../../../src/client/client.ts'
+import { until } from '../../cluster/harness.ts'
 import { bootstrap, create } from '../acl/acl-requests.ts'
 import { serve } from '../harness.ts'
 
@@ -66,4 +68,26 @@ t.test('the pages together are the whole list, also for a token that sees few ke
   )
   for (const limit of [0, 1.5, 10_001]) await t.rejects(admin.keys('', { limit }), /Invalid limit/)
   await t.rejects(admin.keys('', { cursor: 'a/b' }), /Invalid cursor/)
+})
+
+t.test('the search through hidden keys ends when its client leaves', async t => {
+  const { tcp, http, node } = await serve(t)
+  const { secret } = await bootstrap(tcp)
+  const reader = await create(tcp, secret, { rules: [{ prefix: 'z', access: 'read' }] })
+  const leave = new AbortController()
+  const query = node.query.bind(node)
+  let pages = 0
+  node.query = async asked => {
+    const answer = await query(asked)
+    if (answer.kind !== 'keys') return answer
+    if (++pages === 3) leave.abort()
+    return { ...answer, keys: MANY.map(key => Buffer.from(key)) }
+  }
+  const store = connect(`127.0.0.1:${http.port}`, { token: reader.secret })
+  await t.rejects(store.keys('', { limit: 1, signal: leave.signal }), { name: 'AbortError' })
+  await until('no more pages are read', async () => {
+    const before = pages
+    await sleep(20)
+    return pages === before
+  })
 })

@@ -50,6 +50,15 @@ t.test('invented names share one tally, and idle names make room', async t => {
   t.ok(hosts.byName.has('new.example'))
 })
 
+t.test('a write that a follower has forwarded is not counted again', async t => {
+  const traffic = new Traffic(() => true)
+  const target = { route: { name: 'kv' }, path: '/v1/kv/a', query: new Map() }
+  const served = { target, incoming: { method: 'PUT' }, head: { forwarded: true } }
+  traffic.count(served, { host: 'follower', gateway: '', hasHop: false }, 200, 0)
+  traffic.count(served, { host: 'client', gateway: 'node0', hasHop: true }, 200, 0)
+  t.strictSame([...traffic.hosts.byName.keys()], ['client'])
+})
+
 t.test('a member with a wrong clock that then dies, and a member of version 1.0', async t => {
   const clock = mock.method(Date, 'now', () => NOW)
   t.teardown(() => clock.mock.restore())
