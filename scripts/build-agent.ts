@@ -62,12 +62,12 @@ const client = await build({
   write: false,
 })
 const ui = await buildUi()
-outputFiles.push(...client.outputFiles, ...ui.outputFiles)
+const files = [...outputFiles, ...client.outputFiles, ...ui.outputFiles]
 const inputs = [...Object.keys(metafile.inputs), ...ui.inputs]
 
-for (const { path, contents } of outputFiles) replaceFile(path, Buffer.from(contents))
+for (const { path, contents } of files) replaceFile(path, Buffer.from(contents))
 replaceFile(join(DIST, 'LICENSES.txt'), licencesOf(packagesOfFiles(inputs)))
-removeEarlierBuilds(new Set(outputFiles.map(file => file.path)))
+removeEarlierBuilds(new Set(files.map(file => file.path)))
 console.log('built agent/dist')
 
 /** An agent that starts meanwhile never reads half a file. */

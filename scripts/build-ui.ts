@@ -1,10 +1,15 @@
-/** Bundles the web page, agent/ui, into the five files that agents serve. `build-agent.ts` writes them. */
+/** Bundles the web page, agent/ui, into the files that agents serve. `build-agent.ts` writes them. */
 
+import { join } from 'node:path'
 import { build, type OutputFile } from 'esbuild'
 import { PACKAGE_ROOT } from '../agent/src/os/package-files.ts'
+import { licencesOf, packagesOfFiles } from './packaging/libraries.ts'
+
+const FOLDER = join(PACKAGE_ROOT, 'agent/dist/ui')
+const NOTICE = '/*! Licences of the libraries and the font: licences.txt */'
 
 export interface BuiltUi {
-  readonly outputFiles: readonly OutputFile[]
+  readonly outputFiles: readonly Pick<OutputFile, 'path' | 'contents'>[]
   /** relative to the checkout */
   readonly inputs: readonly string[]
 }
@@ -13,7 +18,7 @@ export async function buildUi(): Promise<BuiltUi> {
   const { outputFiles, metafile } = await build({
     absWorkingDir: PACKAGE_ROOT,
     entryPoints: ['app.tsx', 'index.html', 'icon.svg'].map(name => `agent/ui/${name}`),
-    outdir: 'agent/dist/ui',
+    outdir: FOLDER,
     loader: { '.html': 'copy', '.svg': 'copy', '.woff2': 'file' },
     assetNames: 'font',
     bundle: true,
@@ -22,9 +27,12 @@ export async function buildUi(): Promise<BuiltUi> {
     target: ['chrome123', 'firefox124', 'safari17.5'],
     preserveSymlinks: true,
     legalComments: 'none',
+    banner: { js: NOTICE, css: NOTICE },
     metafile: true,
     write: false,
     logLevel: 'warning',
   })
-  return { outputFiles, inputs: Object.keys(metafile.inputs) }
+  const inputs = Object.keys(metafile.inputs)
+  const contents = Buffer.from(licencesOf(packagesOfFiles(inputs)))
+  return { outputFiles: [...outputFiles, { path: join(FOLDER, 'licences.txt'), contents }], inputs }
 }

@@ -76,6 +76,15 @@ export async function configuration(
   await tab.sees('- server_name store.example;')
   t.match(await tab.confirm('Rolled back'), /^raft-nginx config-sync rollback \d$/)
   t.match((await store.get('nginx/http.d/shop.conf'))?.value, 'shop.example')
+
+  // The page still shows a canary push that has ended.
+  const status = await store.request<object>('GET', '/v1/structure/status')
+  const canary = { state: 'running', node: 'node0', time: 0 }
+  await tab.page.route(/structure\/status/, route => route.fulfill({ json: { ...status, canary } }))
+  await tab.button('Withdraw').press('Enter')
+  await tab.confirm('nothing was changed')
+  await tab.page.unrouteAll({ behavior: 'ignoreErrors' })
+  t.match((await store.get('nginx/http.d/shop.conf'))?.value, 'shop.example')
 }
 
 /** Turns tokens on, and leaves node0 dead. */

@@ -1,8 +1,10 @@
+import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import t from 'tap'
 import { ADVICE, NGINX_DOWN, SPECIAL_CAUSES } from '../../ui/fleet/advice.ts'
 import { classify, indentJson, lineEndOf } from '../../ui/keys/values.ts'
+import { shellWord } from '../../ui/lib/format.ts'
 
 t.test('the page gives advice in the words of the manual', async t => {
   for (const { remedy, manual } of Object.values({ ...ADVICE, ...SPECIAL_CAUSES, NGINX_DOWN })) {
@@ -20,6 +22,13 @@ t.test('the page gives advice in the words of the manual', async t => {
       t.ok(plain.includes(sentence.toLowerCase()), `${heading}: ${sentence}`)
     }
   }
+})
+
+t.test('a name in a command line has nothing that a terminal acts on', async t => {
+  const name = "it's\x03 1\x1b[201~\r\t\u202e$HOME\\\n"
+  const word = shellWord(name)
+  t.match(word, /^[ -~\n]+$/)
+  t.equal(execFileSync('sh', ['-c', `printf %s ${word}`], { encoding: 'utf8' }), name)
 })
 
 t.test('values are shown as what they are', async t => {

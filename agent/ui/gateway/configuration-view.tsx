@@ -87,13 +87,14 @@ function CanaryNotice({
 }): JSX.Element | null {
   const { state, node, time, reason, message } = canary
   if (state === 'promoted') return null
+  // Without a revision, the rollback would undo the last good push if this one has failed meanwhile.
   const withdraw = (): void =>
     ask(
       <Confirm
         title="Withdraw this push?"
         verb="Withdraw"
-        command="raft-nginx config-sync rollback"
-        run={() => rollBack({ newest })}
+        command={`raft-nginx config-sync rollback ${newest}`}
+        run={() => rollBack({ to: newest, newest })}
       >
         <p>{node} returns to the configuration that the other gateways run.</p>
       </Confirm>,
@@ -195,7 +196,7 @@ function Diff({ query }: { readonly query: string }): JSX.Element {
 }
 
 /** The agent refuses it if there is a later revision than `newest`. */
-async function rollBack(body: { readonly to?: number; readonly newest: number }): Promise<Done> {
+async function rollBack(body: { readonly to: number; readonly newest: number }): Promise<Done> {
   const { revision, canary } = await postJson<ChangeResult>('/v1/structure/rollback', {
     ...body,
     author: 'the web page',

@@ -76,7 +76,7 @@ export function RulesView(): JSX.Element {
   const count = Object.values(data?.counts ?? {}).reduce((sum, each) => sum + each, 0)
   return (
     <>
-      <Heading title="Rules" summary={data && `${plural(count, 'rule')} on all gateways`} />
+      <Heading title="Rules" summary={data && `${plural(count, 'rule')} for all gateways`} />
       <Progress of={polled} />
       {count > 0 && data?.nginx.detail && (
         <Notice tone="warn" title="The nginx of this member does not have all rules">

@@ -53,9 +53,18 @@ export function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
 }
 
+/** A terminal acts on these even between quotes: a pasted Ctrl-C starts a new command. A line feed is harmless there. */
+const CONTROLS = /(?:(?!\n)[\p{Cc}\p{Bidi_Control}])+/gu
+
 /** Quotes a word for a POSIX shell. */
 export function shellWord(word: string): string {
-  return /^[\w@%+:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+  if (/^[\w@%+:,./-]+$/.test(word)) return word
+  const quoted = `'${word.replaceAll("'", "'\\''")}'`
+  return quoted.replace(CONTROLS, found => `'"$(printf '${octal(found)}')"'`)
+}
+
+function octal(text: string): string {
+  return Array.from(new TextEncoder().encode(text), byte => `\\${byte.toString(8)}`).join('')
 }
 
 /**

@@ -15,6 +15,7 @@ const CONTENT_TYPES: ReadonlyMap<string, string> = new Map([
   ['app.css', 'text/css; charset=utf-8'],
   ['icon.svg', 'image/svg+xml'],
   ['font.woff2', 'font/woff2'],
+  ['licences.txt', 'text/plain; charset=utf-8'],
 ])
 
 /** With Trusted Types and no policy, the browser refuses to parse any string as HTML. */
