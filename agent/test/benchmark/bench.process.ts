@@ -86,6 +86,53 @@ t.test('a short run prints its results as JSON and leaves nothing behind', async
   t.same(serversIn(data), [], 'its servers were stopped')
 })
 
+t.test("nginx's own limits are measured without errors", async t => {
+  const data = mkdtempSync(join(tmpdir(), 'b-'))
+  t.teardown(() => rmSync(data, { recursive: true, force: true }))
+  const load = ['--loads', 'writes,local-reads', '--concurrency', '4', '--keys', '20']
+  const size = [
+    '--seconds',
+    '0.3',
+    '--repetitions',
+    '1',
+    '--scenarios',
+    '',
+    '--value-bytes',
+    '3000',
+  ]
+  const place = ['--data', data, '--base-port', '27100', '--json']
+  const { stdout } = await bench([
+    '--targets',
+    'nginx-answer,nginx-file',
+    ...load,
+    ...size,
+    ...place,
+  ])
+  t.match(JSON.parse(stdout.trimEnd().split('\n').at(-1) ?? '').results, [
+    { load: 'writes', target: 'nginx-answer', errors: 0 },
+    { load: 'local-reads', target: 'nginx-answer', errors: 0 },
+    { load: 'local-reads', target: 'nginx-file', errors: 0 },
+  ])
+  t.same(serversIn(data), [], 'its servers were stopped')
+})
+
+t.test('scale prints its table and leaves nothing behind', async t => {
+  const data = mkdtempSync(join(tmpdir(), 'b-'))
+  t.teardown(() => rmSync(data, { recursive: true, force: true }))
+  const { code, stdout, stderr } = await bench([
+    'scale',
+    '--keys',
+    '1000',
+    '--data',
+    data,
+    '--base-port',
+    '27100',
+  ])
+  t.equal(code, 0, stderr)
+  t.match(stdout, /\| new member, s +\| +[\d.]+ \|/)
+  t.same([readdirSync(data), serversIn(data)], [[], []])
+})
+
 t.test('Ctrl-C stops all processes of a benchmark', async t => {
   const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))
