@@ -47,6 +47,8 @@ async function addressLists(
   await untilAll('/', { from: '127.0.0.9' }, ({ status }) => status === 403)
   await run('deny add 127.0.0.9 --for 1s')
   await untilAll('/', { from: '127.0.0.9' }, ({ status }) => status === 200)
+  await run('deny add ::/0 --everyone')
+  t.equal((await visit('lists/', '2001:db9::')).status, 403)
 }
 
 async function sources(t: Test, { run, list, pipe }: Sites): Promise<void> {
@@ -59,6 +61,8 @@ async function sources(t: Test, { run, list, pipe }: Sites): Promise<void> {
     stderr: /no rules/,
   })
   t.match(await pipe('192.0.2.4\n192.0.2.256\n', 'deny', 'add', '-'), { code: 1, stderr: /line 2/ })
+  t.match(await pipe('192.0.2.4\n0.0.0.0/0\n', 'deny', 'import', '-'), { code: 1, stderr: /line 2.*every address/ })
+  t.match(await pipe('', 'deny', 'add', '192.0.2.1/32', '--dry-run'), { code: 1, stderr: /is in force/ })
   t.strictSame(
     (await list('deny')).map(({ id, rule }) => [id, rule]),
     [

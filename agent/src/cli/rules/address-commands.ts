@@ -10,6 +10,7 @@ import {
   commonFields,
   listRules,
   removeRules,
+  setRules,
   withCommonOptions,
 } from './shared.ts'
 
@@ -19,6 +20,10 @@ const LISTS = {
 }
 const ADDRESSES = 'IPv4 or IPv6, alone or as a network in CIDR notation'
 
+interface AddOptions extends ImportOptions {
+  readonly everyone?: boolean
+}
+
 /** `deny` and `allow`, each with `add`, `import`, `list`, `remove` */
 export function addAddressCommands(program: Command, withContext: WithContext): void {
   for (const [kind, description] of Object.entries(LISTS)) {
@@ -27,8 +32,9 @@ export function addAddressCommands(program: Command, withContext: WithContext): 
       .description('add addresses to the list')
       .argument('<address...>', `${ADDRESSES}; - reads a list from standard input`)
       .option('--source <name>', 'who adds them; longer-lasting entries of others are kept')
+      .option('--everyone', 'confirm that 0.0.0.0/0 or ::/0 is meant')
       .action(
-        withContext((context, ids: string[], options: ImportOptions) =>
+        withContext((context, ids: string[], options: AddOptions) =>
           addAddresses(context, kind, ids, options),
         ),
       )
@@ -75,16 +81,16 @@ async function addAddresses(
   context: Context,
   kind: string,
   ids: string[],
-  options: ImportOptions,
+  options: AddOptions,
 ): Promise<void> {
   if (ids.join() === '-') return importList(context, kind, '-', options)
-  const rule = { ...commonFields(options), source: options.source }
+  const rule = { ...commonFields(options), source: options.source, everyone: options.everyone }
   const changes: RuleChange[] = []
   for (const id of ids) {
     const [old] = options.source === undefined ? [] : await listRules(context, { kind, id })
     if (mayReplace(rule, old?.rule)) changes.push({ kind, id, rule })
   }
-  await changeAndReport(context, changes)
+  await setRules(context, changes)
 }
 
 async function removeOwn(
@@ -111,7 +117,7 @@ async function importList(
   const all = await readInput(context, file, text => readAddresses(text, kind))
   const entries = all.filter(entry => entry !== null)
   const others = all.length - entries.length
-  if (others > 0) context.stderr.write(`skipped ${others}: ended, or not a ban of addresses\n`)
+  if (others > 0) context.stderr.write(`skipped ${others}: ended, or not meant for the ${kind} list\n`)
   const combine = (first: RuleFields, second: RuleFields) =>
     outlasts(second, first) ? second : first
   await importRules(context, { kind, combine, arrange: withoutWeaker }, entries, options)

@@ -11,17 +11,20 @@ const TITLES = {
   simulated: /^simulated$/,
 }
 
+/** After an address: a second one, a mask, or a length that a space has cut off. */
+const MORE_THAN_A_NOTE = /^(?:[-–]|to|(?:net)?mask|deny|allow)?\s*(?:\d+(?:\.\d+){3}|\w{4}:\w*:)|^\/\s*\d/
+
 type Decision = Partial<Record<keyof typeof TITLES | 'scenario', unknown>>
 
-/** Null for each decision that is no ban of an address, or has ended. @param kind `deny` or `allow` */
+/** Null for each decision that is not about an address, is not for this list, or has ended. @param kind `deny` or `allow` */
 export async function readAddresses(text: string, kind: string): Promise<(Entry | null)[]> {
   if (/^\s*(?:[[{]|null\s*$)/.test(text)) {
-    return decisionsIn(JSON.parse(text)).map((decision, at) => entryOf(`entry ${at + 1}`, decision))
+    return decisionsIn(JSON.parse(text)).map((decision, at) => entryOf(`entry ${at + 1}`, decision, kind))
   }
   if (findTitles(text, TITLES) !== null) {
     const rows = await readTable(text, TITLES)
     return rows.map(({ place, cells, fault }) =>
-      fault ? { place, id: '', rule: {}, fault } : entryOf(place, cells),
+      fault ? { place, id: '', rule: {}, fault } : entryOf(place, cells, kind),
     )
   }
   const directive = new RegExp(`^${kind}\\s+`)
@@ -29,9 +32,10 @@ export async function readAddresses(text: string, kind: string): Promise<(Entry 
     const bare = line.trim().replace(directive, '').replaceAll('"', '')
     if (/^(?:[#;]|\/\/|[\s,]*$)/.test(bare)) return []
     const [, id = '', gap = '', note = ''] = /^([^\s,;#]*)([\s,;#]*)(.*)$/s.exec(bare) ?? []
-    const hasMore =
-      !gap.includes('#') && /^(?:-|deny|allow)?\s*(?:\d+(?:\.\d+){3}|\w{4}:\w*:)/.test(note)
-    const fault = hasMore ? 'write one address or network on each line' : undefined
+    const hasMore = !gap.includes('#') && MORE_THAN_A_NOTE.test(note)
+    const fault = hasMore
+      ? 'write one address or network on each line, such as 203.0.113.0/24'
+      : undefined
     return { place: `line ${at + 1}`, id, rule: reasonField(note), fault }
   })
 }
@@ -45,15 +49,13 @@ function decisionsIn(json: unknown): Decision[] {
   return 'new' in json ? decisionsIn(json.new) : [json]
 }
 
-function entryOf(place: string, decision: Decision): Entry | null {
+function entryOf(place: string, decision: Decision, kind: string): Entry | null {
   const { value = '', type, duration, reason, scenario, simulated } = decision
   // cscli writes `Ip:192.0.2.1` and `Country:FR`. The first group of an IPv6 address has no letter after f.
   const [, scope = decision.scope ?? 'ip', id = ''] =
     /^(?:([a-f]*[g-z][a-z]*):)?(.*)$/is.exec(String(value)) ?? []
-  if (
-    !/^(?:ip|range)$/i.test(String(scope)) ||
-    !/^(?:ban|deny|block)$/i.test(String(type ?? 'ban'))
-  )
+  const types = kind === 'allow' ? /^(?:allow|accept|permit)$/i : /^(?:ban|deny|block)$/i
+  if (!/^(?:ip|range)$/i.test(String(scope)) || !types.test(String(type ?? kind)))
     return null
   const rule = {
     ...reasonField(reason ?? scenario),

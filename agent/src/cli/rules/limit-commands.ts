@@ -3,7 +3,7 @@ import { type Context, type WithContext, withExamples } from '../context.ts'
 import {
   addListAndRemove,
   type CommonOptions,
-  changeAndReport,
+  setRules,
   commonFields,
   withCommonOptions,
 } from './shared.ts'
@@ -53,5 +53,5 @@ function parseBurst(text: string): number {
 function setLimit(context: Context, id: string, options: Options): Promise<void> {
   const { rate, burst, by, match, headers } = options
   const rule = { ...commonFields(options), rate, burst, by, match, headers }
-  return changeAndReport(context, [{ kind, id, rule }])
+  return setRules(context, [{ kind, id, rule }])
 }

@@ -2,7 +2,7 @@ import type { Command } from 'commander'
 import { type Context, parseList, type WithContext, withExamples } from '../context.ts'
 import {
   type CommonOptions,
-  changeAndReport,
+  setRules,
   commonFields,
   parseLifetime,
   printRules,
@@ -44,7 +44,7 @@ export function addMaintenanceCommands(program: Command, withContext: WithContex
 function close(context: Context, hosts: string[], options: Options): Promise<void> {
   const retryAfter = options.retryAfter && Math.round(options.retryAfter / 1000)
   const rule = { ...commonFields(options), except: options.except, retryAfter }
-  return changeAndReport(
+  return setRules(
     context,
     hosts.map(id => ({ kind, id, rule })),
   )

@@ -24,7 +24,7 @@ import { type Entry, readInput } from './input.ts'
 import { readHeaders, readRedirects } from './pattern-files.ts'
 import {
   addListAndRemove,
-  changeAndReport,
+  setRules,
   changeRules,
   commonFields,
   withCommonOptions,
@@ -162,7 +162,7 @@ function withOptions(
 function setRule(context: Context, kind: string, draft: Draft, options: Options): Promise<void> {
   const { id, rule } = withOptions(draft, options)
   const place = options.first && { order: -serialAt(Date.now()) }
-  return changeAndReport(context, [
+  return setRules(context, [
     { kind, id, rule: { ...commonFields(options), ...rule, ...place } },
   ])
 }

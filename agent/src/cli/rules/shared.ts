@@ -120,6 +120,18 @@ export async function changeAndReport(
   printResult(context, counts, text.join(', ') || 'nothing to change')
 }
 
+/** Like `changeAndReport`, but refuses a dry run that would replace a rule in force: that would change answers. */
+export async function setRules(context: Context, changes: readonly RuleChange[]): Promise<void> {
+  for (const { kind, id } of changes.filter(({ rule }) => rule?.dryRun)) {
+    const [old] = await listRules(context, { kind, id })
+    if (old === undefined || old.rule.dryRun || old.rule.off) continue
+    throw failure(
+      `the ${kind} rule ${id} is in force, and a dry run would replace it; if you mean that, first run "raft-nginx rules dry-run ${kind} '${id}'"`,
+    )
+  }
+  await changeAndReport(context, changes)
+}
+
 type Query = Partial<Record<'kind' | 'id' | 'search' | 'offset' | 'limit', string | undefined>>
 
 export async function rulePage({ client }: Context, query: Query): Promise<RuleList> {

@@ -29,6 +29,9 @@ t.test('a mistake is refused with its cause', async t => {
   for (const [name, id, rule, cause] of [
     ['deny', '203.0.113.7/2', {}, /write 203.0.113.7 or 192.0.0.0\/2/],
     ['deny', '10.0.0.0/33', {}, /at most 32/],
+    ['deny', '0.0.0.0/0', {}, /every address.*--everyone/],
+    ['deny', '::ffff:0:0/96', {}, /every address/],
+    ['allow', '::/00', {}, /every address/],
     ['deny', '010.0.0.1', {}, /must be an address/],
     ['redirect', 'blog/old', { to }, /must begin with/],
     ['redirect', '/a/*/b', { to }, /only end a prefix/],
@@ -78,6 +81,13 @@ t.test('a stored rule that cannot be read leaves the others in force', async t =
   t.strictSame([...rules.faults.keys()], ['deny/192.0.2.1', 'future/x', 'redirect/~('])
 })
 
+t.test('the dry run of a purge does not end an earlier purge', async t => {
+  const purge = kindNamed('purge')
+  const old = parseRule(purge, '/a', { generation: 7 })
+  const trial = { dryRun: true, expires: '2030-01-01T00:00:00Z' }
+  t.strictSame(purge.complete?.(trial, { old, serial: 8 }), { generation: 7 })
+})
+
 t.test('the listing follows changes', async t => {
   const rules = new RuleSet()
   const row = { modifyIndex: 1, value: Buffer.from('{}') }
@@ -115,6 +125,10 @@ t.test('files of addresses', async t => {
     { id: 'fe80::1', rule: { reason: 'scan' } },
     { fault: /one address/ },
   ])
+  for (const line of ['192.0.2.0 /24', '192.0.2.1 – 192.0.2.9', '192.0.2.0 mask 255.255.255.0'])
+    t.match(await read(line), [{ fault: /one address/ }], line)
+  const mixed = await readAddresses('ip,action\n192.0.2.1,deny\n192.0.2.2,allow\n', 'allow')
+  t.strictSame(mixed.map(entry => entry?.id), [undefined, '192.0.2.2'])
   const ban = {
     value: 'fe80::1',
     scope: 'Ip',

@@ -79,14 +79,22 @@ function rowOf(entries: readonly Entry[]): string {
   return [...cells.values()].join('')
 }
 
-function addressList(name: string, summary: string): RuleKind {
+const schema = z.strictObject({
+  ...COMMON_FIELDS,
+  source: SOURCE,
+  everyone: z.boolean().optional().describe('confirms that 0.0.0.0/0 or ::/0 is meant'),
+})
+
+function addressList(name: string, summary: string): RuleKind<z.output<typeof schema>> {
   return {
     name,
     id: parsedBy(text => formatNetwork(parseNetwork(text))).describe('an address or a network'),
-    schema: z.strictObject({
-      ...COMMON_FIELDS,
-      source: SOURCE,
-    }),
+    schema,
+    // One stray line in a downloaded list must not close all sites, or lift all bans and limits.
+    fault: ({ everyone }, id) =>
+      id.endsWith('/0') && !everyone
+        ? `covers every address; if you mean that, run "raft-nginx ${name} add ${id} --everyone"`
+        : null,
     summary: () => summary,
     compiler: () => new AddressCompiler(name),
   }

@@ -55,10 +55,10 @@ export const PURGE: RuleKind<Purge> = {
   schema,
   summary: ({ generation }) => (generation === 0 ? 'not purged' : `generation ${generation}`),
   fault: ({ off }) => (off ? 'switching a purge off would bring the purged pages back' : null),
-  // A dry run keeps the generation: an older one would bring purged pages back.
-  complete: (rule, { old, serial }) => ({
-    ...rule,
-    generation: rule.dryRun ? (old?.generation ?? 0) : serial,
-  }),
+  // A dry run leaves an earlier purge as it is: its end would bring purged pages back.
+  complete(rule, { old, serial }) {
+    if (!rule.dryRun) return { ...rule, generation: serial }
+    return old?.generation ? old : { ...rule, generation: 0 }
+  },
   compiler: () => new PurgeCompiler(),
 }
