@@ -1,3 +1,4 @@
+import { readdirSync, readFileSync } from 'node:fs'
 import t from 'tap'
 import { readAddresses } from '../../../src/cli/rules/address-files.ts'
 import { readRedirects } from '../../../src/cli/rules/pattern-files.ts'
@@ -128,7 +129,10 @@ t.test('files of addresses', async t => {
   for (const line of ['192.0.2.0 /24', '192.0.2.1 – 192.0.2.9', '192.0.2.0 mask 255.255.255.0'])
     t.match(await read(line), [{ fault: /one address/ }], line)
   const mixed = await readAddresses('ip,action\n192.0.2.1,deny\n192.0.2.2,allow\n', 'allow')
-  t.strictSame(mixed.map(entry => entry?.id), [undefined, '192.0.2.2'])
+  t.strictSame(
+    mixed.map(entry => entry?.id),
+    [undefined, '192.0.2.2'],
+  )
   const ban = {
     value: 'fe80::1',
     scope: 'Ip',
@@ -155,4 +159,17 @@ t.test('files of addresses', async t => {
     t.match(first, { id: /^fe80::1$/, rule: { reason: 'ssh', dryRun: true, expires: /Z$/ } })
     t.strictSame(skipped, [null, null, null])
   }
+})
+
+t.test("few variables have names that crowd nginx's variables_hash", async t => {
+  const directory = new URL('../../../../nginx/snippets/raft-nginx/', import.meta.url)
+  const long = readdirSync(directory)
+    .filter(file => /^(?:rules|pool)/.test(file))
+    .flatMap(file => readFileSync(new URL(file, directory), 'utf8').match(/\$raft_\w{10,}/g) ?? [])
+  t.strictSame([...new Set(long)].sort(), [
+    '$raft_cache_generation',
+    '$raft_cache_tags',
+    '$raft_pool_fallback',
+    '$raft_without_rules',
+  ])
 })
