@@ -19,8 +19,8 @@ import redirect from './rules/handlers/redirect.ts'
 import { row, type Step } from './rules/memory.ts'
 
 /** Runs a step if its kind has rules. Returns true if it has decided the answer. */
-function run(r: NginxHTTPRequest, kinds: string, kind: string, step: Step): boolean {
-  const head = kinds.indexOf(kind) < 0 ? undefined : row(kind)
+function run(r: NginxHTTPRequest, kind: string, step: Step): boolean {
+  const head = row(kind)
   if (head === undefined) return false
   try {
     const status = step(r, head)
@@ -47,19 +47,18 @@ function all(r: NginxHTTPRequest): string {
   const kinds = row('#')
   if (kinds === undefined) unknown(r)
   else if (kinds !== ',') {
-    run(r, kinds, 'header', header) ||
-      run(r, kinds, 'deny', deny) ||
-      run(r, kinds, 'maintenance', maintenance) ||
-      run(r, kinds, 'limit', limit) ||
-      run(r, kinds, 'redirect', redirect)
+    run(r, 'header', header) ||
+      run(r, 'deny', deny) ||
+      run(r, 'maintenance', maintenance) ||
+      run(r, 'limit', limit) ||
+      run(r, 'redirect', redirect)
   }
   return ''
 }
 
 function only(r: NginxHTTPRequest, kind: string, step: Step): string {
-  const kinds = row('#')
-  if (kinds === undefined) unknown(r)
-  else run(r, kinds, kind, step)
+  if (row('#') === undefined) unknown(r)
+  else run(r, kind, step)
   return ''
 }
 

@@ -5,18 +5,20 @@ import { row } from './memory.ts'
 /** In hexadecimal. Empty for the client of a unix socket. */
 function addressOf(r: NginxHTTPRequest): string {
   const hex = (r.rawVariables.binary_remote_addr as Buffer).toString('hex')
-  if (hex.length !== 32) return hex.length === 8 ? hex : ''
+  if (hex.length === 8) return hex
+  if (hex.length !== 32) return ''
   return hex.slice(0, 24) === '00000000000000000000ffff' ? hex.slice(24) : hex
 }
 
 /** Whether a rule that is in force covers the client. Counts its hit, and those of dry runs. */
 export function isListed(r: NginxHTTPRequest, kind: string, depths: string): boolean {
   const hex = addressOf(r)
-  const family = kind + (hex.length === 8 ? '4' : '6')
-  const firstLetter = hex.length === 8 ? 97 : 65
-  for (let at = 0; at < depths.length; at++) {
+  const length = hex.length
+  const family = kind + (length === 8 ? '4' : '6')
+  const firstLetter = length === 8 ? 97 : 65
+  for (let at = 0, count = depths.length; at < count; at++) {
     const digits = 2 * (depths.charCodeAt(at) - firstLetter)
-    if (digits < 0 || digits >= hex.length) continue
+    if (digits < 0 || digits >= length) continue
     const cells = row(family + hex.slice(0, digits))
     if (cells === undefined) continue
     const cell = cells.indexOf(`,${hex.slice(digits, digits + 2)}`)

@@ -17,16 +17,18 @@ export function canaryPool(r: NginxHTTPRequest, home: string, canary: CanaryRow)
 }
 
 function isForCanary(r: NginxHTTPRequest, canary: CanaryRow): boolean {
-  const isAsked = canary.matches.some(match => {
-    const value = r.variables[match[0]]
-    return match[1] === '' ? Boolean(value) : value === match[1]
-  })
+  const isAsked =
+    canary.matches.length > 0 &&
+    canary.matches.some(match => {
+      const value = r.variables[match[0]]
+      return match[1] === '' ? Boolean(value) : value === match[1]
+    })
   return isAsked || (canary.share > 0 && numberOf(r, canary) < canary.share)
 }
 
 function numberOf(r: NginxHTTPRequest, canary: CanaryRow): number {
   const kept = canary.cookie && r.variables[`cookie_${canary.cookie}`]
-  if (kept && /^[0-9]{1,4}$/.test(kept)) return Number(kept)
+  if (kept && +kept >= 0 && +kept < NUMBERS) return +kept
   const visitor = canary.by && r.variables[canary.by]
   // Not Math.random(): a request may come here twice, for example after `try_files`.
   const number = visitor

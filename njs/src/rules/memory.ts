@@ -1,8 +1,12 @@
 /** The rows into which the agent has compiled the rules. */
 
+/** Looking the zone up costs more than reading a row. */
+let zone: NgxSharedDict<string> | undefined
+
 /** Undefined if there is no such row. */
 export function row(name: string): string | undefined {
-  return (ngx.shared.raft_rules as NgxSharedDict<string>).get(name)
+  zone ||= ngx.shared.raft_rules as NgxSharedDict<string>
+  return zone.get(name)
 }
 
 /**

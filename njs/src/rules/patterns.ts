@@ -11,7 +11,7 @@ export function matchesOf<Action>(
 ): Match<Action>[] | null {
   const encoded = encodePath(path)
   const key = encoded.toLowerCase()
-  let rows = candidates(r, kind, head, key)
+  let rows = head.slice(0, 3) === '000' ? '' : candidates(r, kind, head, key)
   const ofHosts = head.slice(3, 6)
   if (ofHosts !== '000') rows += candidates(r, kind, ofHosts, r.variables.host + key)
   return rows === '' ? null : tryEntries<Action>(r, { rows, path, encoded })
@@ -27,16 +27,20 @@ function candidates(r: NginxHTTPRequest, kind: string, digits: string, key: stri
   }
   if (digits[0] === '1') add(`${kind}=${key}`)
   if (digits[1] === '1' && r.variables.args) add(`${kind}=${key}?${r.variables.args.toLowerCase()}`)
+  let left = +(digits[2] as string)
+  if (left === 0) return rows
   const root = key.indexOf('/')
-  for (let left = +(digits[2] as string), slash = root; left > 0 && slash >= 0; left--) {
+  for (let slash = root; left > 0 && slash >= 0; left--) {
     const next = key.indexOf('/', slash + 1)
     const end = next < 0 ? key.length : next
     const lengths = dict.get(`${kind}:${key.slice(0, slash + 1)}`)
     slash = next
     if (lengths === undefined) continue
-    ;(JSON.parse(lengths) as number[]).forEach(length => {
-      if (root + length <= end) add(`${kind}^${key.slice(0, root + length)}`)
-    })
+    const all = JSON.parse(lengths) as number[]
+    for (let at = all.length - 1; at >= 0; at--) {
+      const length = root + (all[at] as number)
+      if (length <= end) add(`${kind}^${key.slice(0, length)}`)
+    }
   }
   return rows
 }

@@ -1,5 +1,5 @@
 /**
- * Pools in nginx. The way of a request (pool-choice.conf, rules-pools.conf):
+ * Pools in nginx. The way of a request (pool-choice.conf, rules-pools-server.conf):
  *
  *     rewrite phase    pool-choose.ts   canary, then the server
  *     proxy_pass       pool-target.ts   the way to that server: an upstream of its own, a tunnel, or a new connection
@@ -59,7 +59,10 @@ export function poolRow(name: string): PoolRow | null {
   return text === undefined ? null : JSON.parse(text)
 }
 
+let state: NgxSharedDict<number> | undefined
+
 /** What only this nginx knows: `turn POOL` and `detour POOL` (counters), `failed SERVER` (a time), `tunnel SERVER` (a slot). */
 export function poolState(): NgxSharedDict<number> {
-  return ngx.shared.raft_pools as NgxSharedDict<number>
+  state ||= ngx.shared.raft_pools as NgxSharedDict<number>
+  return state
 }

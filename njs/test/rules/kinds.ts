@@ -61,8 +61,14 @@ async function sources(t: Test, { run, list, pipe }: Sites): Promise<void> {
     stderr: /no rules/,
   })
   t.match(await pipe('192.0.2.4\n192.0.2.256\n', 'deny', 'add', '-'), { code: 1, stderr: /line 2/ })
-  t.match(await pipe('192.0.2.4\n0.0.0.0/0\n', 'deny', 'import', '-'), { code: 1, stderr: /line 2.*every address/ })
-  t.match(await pipe('', 'deny', 'add', '192.0.2.1/32', '--dry-run'), { code: 1, stderr: /is in force/ })
+  t.match(await pipe('192.0.2.4\n0.0.0.0/0\n', 'deny', 'import', '-'), {
+    code: 1,
+    stderr: /line 2.*every address/,
+  })
+  t.match(await pipe('', 'deny', 'add', '192.0.2.1/32', '--dry-run'), {
+    code: 1,
+    stderr: /is in force/,
+  })
   t.strictSame(
     (await list('deny')).map(({ id, rule }) => [id, rule]),
     [

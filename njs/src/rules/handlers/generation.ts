@@ -1,5 +1,6 @@
 import { tagGeneration } from '../cache-tags.ts'
 import { countHit } from '../hits.ts'
+import type { Match } from '../match.ts'
 import { row } from '../memory.ts'
 import { matchesOf } from '../patterns.ts'
 
@@ -10,10 +11,12 @@ export default function generation(r: NginxHTTPRequest): string {
   const head = row('purge')
   if (head === undefined) return '0.0'
   let newest = 0
-  matchesOf<number>(r, 'purge', head, requestedPath(r))?.forEach(match => {
+  const matches = matchesOf<number>(r, 'purge', head, requestedPath(r)) ?? []
+  for (let at = matches.length - 1; at >= 0; at--) {
+    const match = matches[at] as Match<number>
     countHit('purge', match.id)
     if (match.action > newest) newest = match.action
-  })
+  }
   return `${newest}.${head.length > 6 ? tagGeneration(r, head.slice(6)) : 0}`
 }
 

@@ -12,10 +12,10 @@ import bucketOf from './limit-visitor.ts'
 export default function (r: NginxHTTPRequest, head: string): number {
   let limits = candidates(r, head)
   if (limits === null) return 0
-  if (limits.length > 1 || (limits[0] as CompiledLimit)[4] !== 0) {
+  if (limits[1] !== undefined || (limits[0] as CompiledLimit)[4] !== 0) {
     limits = limits.filter(limit => limit[4] === 0 || matches(r, limit[4]))
   }
-  if (limits.length > 1)
+  if (limits[1] !== undefined)
     return decide(
       r,
       limits.map(limit => ({ limit, key: bucketOf(r, limit), debtMs: 0 })),
