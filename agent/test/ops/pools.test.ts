@@ -4,6 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
+import { refuseUnknownNames } from '../../src/cli/rules/pool-names.ts'
 import { TUNNEL_SLOTS } from '../../src/gateway/tunnels/slots.ts'
 import { TunnelTable } from '../../src/gateway/tunnels/tunnel-server.ts'
 import { PoolMonitor } from '../../src/ops/pools/pool-monitor.ts'
@@ -77,4 +78,14 @@ t.test('a slot keeps its server over a restart, and rests before it gets another
   const [kept, added] = ['127.0.0.1:8', '127.0.0.2:1']
   t.same(await second.assign([added, kept], 0), { [kept]: 7 })
   t.same(await second.assign([added, kept], 3_600_000), { [added]: 0, [kept]: 7 })
+})
+
+t.test('the servers of a pool are not all replaced by unknown names', async t => {
+  const servers = (...addresses: string[]) => addresses.map(address => ({ address }))
+  const lookUp = async (name: string) => name === 'green:80' || Promise.reject(new Error('unknown'))
+  const old = servers('blue:80')
+  await t.rejects(refuseUnknownNames(old, servers('gren:80'), lookUp), /gren:80.*--force/)
+  await t.resolves(refuseUnknownNames([], servers('gren:80'), lookUp), 'a new pool')
+  for (const other of ['green:80', 'blue:80', '127.0.0.1:80'])
+    await t.resolves(refuseUnknownNames(old, servers('gren:80', other), lookUp), other)
 })

@@ -117,7 +117,8 @@ async function importList(
   const all = await readInput(context, file, text => readAddresses(text, kind))
   const entries = all.filter(entry => entry !== null)
   const others = all.length - entries.length
-  if (others > 0) context.stderr.write(`skipped ${others}: ended, or not meant for the ${kind} list\n`)
+  if (others > 0)
+    context.stderr.write(`skipped ${others}: ended, or not meant for the ${kind} list\n`)
   const combine = (first: RuleFields, second: RuleFields) =>
     outlasts(second, first) ? second : first
   await importRules(context, { kind, combine, arrange: withoutWeaker }, entries, options)

@@ -12,14 +12,17 @@ const TITLES = {
 }
 
 /** After an address: a second one, a mask, or a length that a space has cut off. */
-const MORE_THAN_A_NOTE = /^(?:[-–]|to|(?:net)?mask|deny|allow)?\s*(?:\d+(?:\.\d+){3}|\w{4}:\w*:)|^\/\s*\d/
+const MORE_THAN_A_NOTE =
+  /^(?:[-–]|to|(?:net)?mask|deny|allow)?\s*(?:\d+(?:\.\d+){3}|\w{4}:\w*:)|^\/\s*\d/
 
 type Decision = Partial<Record<keyof typeof TITLES | 'scenario', unknown>>
 
 /** Null for each decision that is not about an address, is not for this list, or has ended. @param kind `deny` or `allow` */
 export async function readAddresses(text: string, kind: string): Promise<(Entry | null)[]> {
   if (/^\s*(?:[[{]|null\s*$)/.test(text)) {
-    return decisionsIn(JSON.parse(text)).map((decision, at) => entryOf(`entry ${at + 1}`, decision, kind))
+    return decisionsIn(JSON.parse(text)).map((decision, at) =>
+      entryOf(`entry ${at + 1}`, decision, kind),
+    )
   }
   if (findTitles(text, TITLES) !== null) {
     const rows = await readTable(text, TITLES)
@@ -55,8 +58,7 @@ function entryOf(place: string, decision: Decision, kind: string): Entry | null 
   const [, scope = decision.scope ?? 'ip', id = ''] =
     /^(?:([a-f]*[g-z][a-z]*):)?(.*)$/is.exec(String(value)) ?? []
   const types = kind === 'allow' ? /^(?:allow|accept|permit)$/i : /^(?:ban|deny|block)$/i
-  if (!/^(?:ip|range)$/i.test(String(scope)) || !types.test(String(type ?? kind)))
-    return null
+  if (!/^(?:ip|range)$/i.test(String(scope)) || !types.test(String(type ?? kind))) return null
   const rule = {
     ...reasonField(reason ?? scenario),
     ...(/^true$/i.test(String(simulated)) && { dryRun: true }),

@@ -3,8 +3,8 @@ import { type Context, type WithContext, withExamples } from '../context.ts'
 import {
   addListAndRemove,
   type CommonOptions,
-  setRules,
   commonFields,
+  setRules,
   withCommonOptions,
 } from './shared.ts'
 

@@ -2,11 +2,11 @@ import type { Command } from 'commander'
 import { type Context, parseList, type WithContext, withExamples } from '../context.ts'
 import {
   type CommonOptions,
-  setRules,
   commonFields,
   parseLifetime,
   printRules,
   removeRules,
+  setRules,
   withCommonOptions,
 } from './shared.ts'
 

@@ -24,9 +24,9 @@ import { type Entry, readInput } from './input.ts'
 import { readHeaders, readRedirects } from './pattern-files.ts'
 import {
   addListAndRemove,
-  setRules,
   changeRules,
   commonFields,
+  setRules,
   withCommonOptions,
 } from './shared.ts'
 
@@ -162,9 +162,7 @@ function withOptions(
 function setRule(context: Context, kind: string, draft: Draft, options: Options): Promise<void> {
   const { id, rule } = withOptions(draft, options)
   const place = options.first && { order: -serialAt(Date.now()) }
-  return setRules(context, [
-    { kind, id, rule: { ...commonFields(options), ...rule, ...place } },
-  ])
+  return setRules(context, [{ kind, id, rule: { ...commonFields(options), ...rule, ...place } }])
 }
 
 function importPatterns(

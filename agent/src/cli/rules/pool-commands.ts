@@ -4,6 +4,7 @@ import { parseDuration } from '../../lib/duration.ts'
 import type { Pool, PoolServer } from '../../ops/pools/schema.ts'
 import { failure, usageError } from '../command-error.ts'
 import { type Context, parseCount, type WithContext, withExamples } from '../context.ts'
+import { refuseUnknownNames } from './pool-names.ts'
 import { printPools, printUpstreams } from './pool-reports.ts'
 import { type CommonOptions, commonFields, removeRules, withCommonOptions } from './shared.ts'
 import { existingRule, readRule, updateRules } from './update.ts'
@@ -20,6 +21,7 @@ interface SetOptions extends CommonOptions {
   readonly fall?: number
   readonly rise?: number
   readonly relay?: boolean
+  readonly force?: boolean
 }
 
 const SERVERS = 'HOST:PORT, or HOST:PORT*WEIGHT'
@@ -85,6 +87,7 @@ function withPoolOptions(command: Command): Command {
     .option('--rise <count>', 'passes in a row that bring it back (default: 2)', parseCount)
     .option('--relay', 'keep connections to the servers through the relay (default)')
     .option('--no-relay', 'let nginx connect to the servers itself')
+    .option('--force', 'replace all servers even by names that this host cannot look up')
 }
 
 function parseMs(text: string): number {
@@ -116,6 +119,7 @@ function setPool(
     const known = old?.servers ?? []
     const servers = words.length > 0 ? words.map(word => parseServer(word, known)) : known
     if (servers.length === 0) throw usageError(`the new pool ${id} needs servers: ${SERVERS}`)
+    if (!options.force) await refuseUnknownNames(known, servers)
     const kept = {
       check: checkOf(options, old),
       relay: options.relay ?? old?.relay,

@@ -46,7 +46,7 @@ async function refresh(name: string, entry: Entry): Promise<void> {
 }
 
 /** IPv6 only for a name without IPv4: many servers, such as those on `localhost`, listen on IPv4 alone. */
-async function addressesOf(name: string): Promise<string[]> {
+export async function addressesOf(name: string): Promise<string[]> {
   const { host, port } = parseHostPort(name) as HostPort
   const found = await lookup(host, { all: true })
   const ipv4 = found.filter(({ family }) => family === 4).map(({ address }) => address)

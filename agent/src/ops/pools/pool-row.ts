@@ -1,5 +1,6 @@
 /** Compiles a pool, its health and its canary into one row, so that nginx sees them change together. */
 import type { Health } from '../rules/kinds/health.ts'
+import { variableOf } from '../rules/request-field.ts'
 import type { Canary, Pool, PoolServer } from './schema.ts'
 import { servingServers } from './servers.ts'
 
@@ -51,11 +52,4 @@ function canaryPart(pool: string, canary: Canary): object {
     by: by && variableOf(by),
     dryRun,
   }
-}
-
-/** nginx's variable for `ip`, `header:NAME` or `cookie:NAME`. */
-function variableOf(source: string): string {
-  const [kind, name = ''] = source.toLowerCase().split(':')
-  if (kind === 'ip') return 'remote_addr'
-  return kind === 'cookie' ? `cookie_${name}` : `http_${name.replaceAll('-', '_')}`
 }

@@ -11,6 +11,7 @@
 import { createHash } from 'node:crypto'
 import { z } from 'zod'
 import { COMMON_FIELDS, LINE, RULE_NAME, type RuleKind, wholeCompiler } from '../kind.ts'
+import { variableOf } from '../request-field.ts'
 
 const PERIOD_SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400 }
 const RATE = /^([1-9]\d{0,9})r?\/([smhd])$/
@@ -24,13 +25,6 @@ const BY = new RegExp(`^(?:ip|key|account|all|${FIELD})$`)
 const CONDITION = new RegExp(
   `^(?:path:/[^*?\\s]*\\*?|host:(?:\\*\\.)?[\\w-]+(?:\\.[\\w-]+)*|method:[A-Za-z-]+|${FIELD}=.*)$`,
 )
-/** Prefixes of nginx's variables. */
-const VARIABLES: Readonly<Record<string, string>> = {
-  header: 'http_',
-  cookie: 'cookie_',
-  query: 'arg_',
-  var: '',
-}
 
 const condition = LINE.max(500)
   .regex(
@@ -131,12 +125,6 @@ function parseCondition(text: string): readonly [variable: string, value: string
   if (text.startsWith('method:')) return ['request_method', rest.toUpperCase()]
   const equals = text.indexOf('=')
   return [variableOf(text.slice(0, equals)), text.slice(equals + 1)]
-}
-
-/** `header:X-User` → `http_x_user` */
-function variableOf(field: string): string {
-  const [source = '', name = ''] = field.toLowerCase().split(':')
-  return VARIABLES[source] + (source === 'header' ? name.replaceAll('-', '_') : name)
 }
 
 /** The hosts or first path segments under which a limit is found; empty text: the head row. */
