@@ -107,7 +107,8 @@ export async function startPoolFleet(t: TestScope) {
   let marks = 0
   /** Waits until all gateways have every earlier change. */
   const settle = async (): Promise<void> => {
-    const id = `mark${marks++}`
+    // Pools that change together reach nginx in the order of their names.
+    const id = `z-mark${marks++}`
     await fleet.change({ kind: 'pool', id, rule: { servers: [{ address: c.address }] } })
     await fleet.untilAll(`/named?pool=${id}`, { host: 'other.example' }, page => page.body === 'c')
   }
