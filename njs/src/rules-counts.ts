@@ -1,5 +1,7 @@
 /** Gives the agent what this nginx has counted, and receives the debts of the whole fleet. Overview: agent/src/gateway/counts/counts.ts. */
 
+import { answerAgent } from './rules/answer-agent.ts'
+
 type Zone = NgxSharedDict<number>
 type Count = [key: string, amount: number]
 
@@ -38,7 +40,9 @@ function collect(r: NginxHTTPRequest): void {
     const answer = { costs, hits: drain(hits), periodMs: Math.max(0, now - since), hasMore, isNew }
     hits.set(COLLECTED_AT, hasMore ? since : now)
     hits.set(SHARED_UNTIL, now + request.sharedForMs)
-    r.return(200, JSON.stringify(answer))
+    if (answerAgent(r, answer)) return
+    putBack(usage, costs)
+    putBack(hits, answer.hits)
   }
   poll()
 }
@@ -49,6 +53,12 @@ function drain(zone: Zone): Count[] {
     .keys(BATCH_MAX)
     .filter(key => key[0] !== '#')
     .map(key => [key, zone.pop(key) ?? 0])
+}
+
+function putBack(zone: Zone, counts: readonly Count[]): void {
+  counts.forEach(count => {
+    zone.incr(count[0], count[1], 0)
+  })
 }
 
 /** `POST /counts/raise`: each bucket is empty no earlier than the given Unix time. Repeating it changes nothing. */
@@ -68,7 +78,7 @@ function raise(r: NginxHTTPRequest): void {
     if (emptyAt <= now) buckets.set(key, target, target - now + 1)
     else if (emptyAt < target) buckets.incr(key, target - emptyAt, emptyAt, target - now + 1)
   }
-  r.return(200, '{}')
+  answerAgent(r, {})
 }
 
 export default { collect, raise }

@@ -1,5 +1,7 @@
 /** Receives the compiled rules from the agent of this host: see agent/src/gateway/rules/filler.ts. */
 
+import { answerAgent } from './rules/answer-agent.ts'
+
 interface Request {
   /** asks for the names of all rows */
   readonly list?: boolean
@@ -21,7 +23,7 @@ function apply(r: NginxHTTPRequest): void {
   let names: string[] = []
   if (request.list) names = dict.keys(ALL_NAMES).filter(name => name !== MARK)
   else if (request.from === (dict.get(MARK) ?? '')) names = write(dict, request)
-  r.return(200, JSON.stringify({ mark: dict.get(MARK) ?? '', names }))
+  answerAgent(r, { mark: dict.get(MARK) ?? '', names })
 }
 
 /** Returns the names of the rows for which there is no room. */

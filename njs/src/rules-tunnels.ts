@@ -1,3 +1,4 @@
+import { answerAgent } from './rules/answer-agent.ts'
 import { poolState } from './rules/pool.ts'
 
 interface Announcement {
@@ -23,7 +24,7 @@ function apply(r: NginxHTTPRequest): void {
     const key = `tunnel ${server}`
     if (state.get(key) !== slots[server]) state.set(key, slots[server] as number)
   })
-  r.return(204)
+  answerAgent(r, {})
 }
 
 export default { apply }

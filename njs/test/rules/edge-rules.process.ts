@@ -4,8 +4,8 @@
  */
 import { withEdgeNginx } from '../gateway/edge-nginx.ts'
 
-/** nginx logs that it cannot reach an agent, or cannot answer one that was killed or has stopped waiting. */
-const AGENT_AWAY = /\.sock|failed to send response|-(?:fill|counts)\.js/
+/** nginx logs that it cannot reach an agent. */
+const AGENT_AWAY = /\.sock/
 
 await withEdgeNginx('rules', async t => {
   const { startSites } = await import('./sites.ts')
