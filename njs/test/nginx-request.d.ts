@@ -6,6 +6,7 @@ interface NginxHTTPRequest {
   readonly headersIn: Readonly<Record<string, string | undefined>>
   readonly status: number
   readonly uri: string
+  readonly requestText?: string
   readonly headersOut: Record<string, string>
   readonly variables: Record<string, string | undefined>
   readonly rawVariables: Record<string, Buffer | undefined>
@@ -16,7 +17,11 @@ interface NginxHTTPRequest {
 
 interface NgxSharedDict<Value> {
   get(key: string): Value | undefined
-  incr(key: string, delta: number, initial: number): number
+  pop(key: string): Value | undefined
+  keys(countMax: number): string[]
+  add(key: string, value: Value, timeoutMs?: number): boolean
+  set(key: string, value: Value, timeoutMs?: number): unknown
+  incr(key: string, delta: number, initial: number, timeoutMs?: number): number
 }
 
 declare const ngx: { readonly shared: Readonly<Record<string, unknown>> }
