@@ -115,14 +115,17 @@ function CanaryNotice({
   )
 }
 
-function describe({ message, kind, restored }: Revision): string {
+function describe({ message, kind, restored, forced, replaced }: Revision): string {
   const kinds = {
     push: 'Push',
     rollback: `Back to revision ${restored}`,
     keys: 'Written as keys',
     initial: 'Start of the history',
   }
-  return message || kinds[kind]
+  const text = message || kinds[kind]
+  if (replaced.length === 0) return text
+  const files = replaced.map(({ name, origin }) => `${name} (${origin})`).join(', ')
+  return `${text}; ${forced.length > 0 ? 'forced over' : 'replaces'} ${files}`
 }
 
 function Revisions({ newest }: { readonly newest: number }): JSX.Element {
