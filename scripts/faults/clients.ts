@@ -114,7 +114,9 @@ export class Clients {
       const answer = await this.#ask(prng, ask)
       if (answer.status === 200) return numberIn(subject, answer)
       if (endingOf(answer.status) === 'strange') {
-        tally.violation(`a request with an Idempotency-Key was answered ${answer.status}`)
+        tally.violation(
+          `a request with an Idempotency-Key was answered ${answer.status}: ${answer.body}`,
+        )
       }
       if (performance.now() > this.#patience) return undefined
       await sleep(RETRY_MS)

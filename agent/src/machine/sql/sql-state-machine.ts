@@ -1,4 +1,5 @@
 import { join } from 'node:path'
+import Database from 'better-sqlite3'
 import { type Context, Hono } from 'hono'
 import {
   type MachineHost,
@@ -11,6 +12,7 @@ import {
 import { SqliteStateMachine } from '../sqlite/sqlite-state-machine.ts'
 import {
   DECIDED_LEVEL,
+  type DecidedCommand,
   encodeCommand,
   encodeDecided,
   parseExecute,
@@ -28,6 +30,7 @@ const STATUS: Readonly<Record<string, 413 | 500 | 503>> = {
   QUERY_OUT_OF_MEMORY: 413,
   QUERY_TIMEOUT: 503,
   OVERLOADED: 503,
+  NOT_SERVING: 503,
 }
 
 /** `POST execute` goes through the Raft log; `POST query` reads this node. */
@@ -43,7 +46,8 @@ function sqlRoutes(
       if (refusal !== null) return refusal
       const requested = encodeCommand(command)
       const canDecide = (host.status().featureLevel ?? 0) >= DECIDED_LEVEL
-      const decided = canDecide ? engine().decide(command) : null
+      const decided = canDecide ? decideOrRefuse(c, engine(), command) : null
+      if (decided instanceof Response) return decided
       const logged = decided === null ? requested : encodeDecided(decided)
       return host.propose(c.req.raw, logged, requested).then(json, error => {
         const detail = error instanceof Unserved ? engine().refusalDetail(logged, error.code) : null
@@ -76,6 +80,21 @@ function refusalOf(c: Context, { statements, transaction }: SqlCommand): Respons
     if (detail !== null) return refused(c, 'SQLITE_ERROR', `statements.${at}: ${detail}`, 422)
   }
   return null
+}
+
+/** Deciding reads the database. If this host's disk fails, the command is not in the log, so the client may repeat it. */
+function decideOrRefuse(
+  c: Context,
+  engine: Pick<SqlEngine, 'decide'>,
+  command: SqlCommand,
+): DecidedCommand | Response | null {
+  try {
+    return engine.decide(command)
+  } catch (error) {
+    if (!(error instanceof Database.SqliteError)) throw error
+    const detail = `this node cannot read its database (${error.message}); nothing was changed`
+    return refused(c, 'NOT_SERVING', detail)
+  }
 }
 
 /** Replaces `detail` in a problem response. */

@@ -2,6 +2,7 @@ import Database from 'better-sqlite3'
 import t from 'tap'
 import { parseExecute } from '../../../src/machine/sql/command.ts'
 import { dateIndexProblem } from '../../../src/machine/sql/date-index.ts'
+import { Decider } from '../../../src/machine/sql/decision.ts'
 import { answerTo, answerToCode, RESULT_CODES } from '../../../src/machine/sql/result-codes.ts'
 import { SqlClient } from './sql-client.ts'
 
@@ -163,4 +164,14 @@ t.test('an index on a date function is refused with another way to index the dat
   }
   t.equal(dateIndexProblem('CREATE INDEX IF NOT EXISTS i ON t(date(x))'), null)
   t.equal(dateIndexProblem('SELECT date(x) FROM t'), null)
+})
+
+t.test('a write that meets a failed disk before it is in the log may be repeated', async t => {
+  const sql = await SqlClient.open(t)
+  t.capture(Decider.prototype, 'decide', () => {
+    throw new Database.SqliteError('disk I/O error', 'SQLITE_IOERR_READ')
+  })
+  const answer = await sql.refusal('CREATE TABLE t(n)')
+  t.match(answer, { status: 503, code: 'NOT_SERVING', detail: /disk I\/O error/, retryable: true })
+  t.equal(sql.machine.applied().index, 0)
 })
