@@ -1,5 +1,5 @@
 import { decodeConfiguration } from '../../src/raft/codec.ts'
-import { type Configuration, EMPTY_CONFIGURATION } from '../../src/raft/configuration.ts'
+import { type Configuration, EMPTY_CONFIGURATION, memberOf } from '../../src/raft/configuration.ts'
 import type { Entry, LogIndex, NodeId, Term } from '../../src/raft/types.ts'
 import type { SimulatedNode } from './node.ts'
 import { allVotersOf, hasMajority, majoritiesOverlap, voterHalvesOf } from './quorums.ts'
@@ -94,9 +94,12 @@ export class Memberships {
    * Whether the other nodes could still decide without this disk. Nothing is promised beyond that.
    */
   mayLose(node: SimulatedNode): boolean {
-    const gone = (id: NodeId): boolean =>
-      this.#nodes.some(each => each.id === id && (each === node || isGone(each)))
-    return this.possible().every(configuration => standsWithout(configuration, gone))
+    return this.possible().every(configuration => {
+      const gone = this.#nodes.filter(
+        each => each === node || isGone(each) || isReplacedSince(configuration, each),
+      )
+      return standsWithout(configuration, id => gone.some(each => each.id === id))
+    })
   }
 
   /** Whether the healthy nodes could decide under this configuration. */
@@ -120,6 +123,12 @@ export class Memberships {
 /** A node without a correct state machine votes, but cannot lead. So it counts as lost. */
 const isGone = ({ lost, disk, needsSnapshot, quarantined, machine }: SimulatedNode): boolean =>
   lost || disk.rotten || needsSnapshot || quarantined || machine.hasDiverged
+
+/** The configuration names a former disk of this node. The new one cannot vote in its place. */
+function isReplacedSince(configuration: Configuration, node: SimulatedNode): boolean {
+  const recorded = memberOf(configuration, node.id)?.incarnation
+  return Boolean(recorded) && recorded !== node.incarnation
+}
 
 /**
  * Less than half of each half is lost. Lost learners count as voters, since they may be promoted

@@ -15,6 +15,10 @@ t.test('a quarantined node that installs a snapshot is repaired before it has to
   t.equal(simulate(169474702).violation, null)
 })
 
+t.test('a replaced disk counts as lost until the voters know of its removal', async t => {
+  t.equal(simulate(208999033).violation, null)
+})
+
 t.test('the same seed gives the same run', async t => {
   for (let seed = 0; seed < 20; seed++) t.equal(simulate(seed).hash, simulate(seed).hash)
   t.not(simulate(0).hash, simulate(1).hash)
