@@ -18,7 +18,7 @@ import type { Write } from '../ops/certificates/store.ts'
 import { checkReadAll } from './acl/permissions.ts'
 import { CONFLICT, forwardAclChange, proposeOperations } from './acl/token-writes.ts'
 import { readJsonBody } from './body.ts'
-import type { Api, Exchange, Handler } from './exchange.ts'
+import { type Api, type Exchange, type Handler, uncachedJson } from './exchange.ts'
 import { CERTIFICATE_DOCS as DOCS } from './openapi/certificates.ts'
 import { awaitConsistency } from './read-write.ts'
 import { contentReply, isRefusal, noStore, type Refusal, type Reply, refuse } from './reply.ts'
@@ -30,14 +30,14 @@ const LINEARIZABLE = { consistent: true, minIndex: null, maxStaleMs: null }
 /** `GET /v1/certificates`. Without a leader it shows what this node knows. */
 const getCertificates: Handler = withCertificates(async (certificates, api) => {
   await api.node.readBarrier(BARRIER_MS)
-  return jsonReply(api, await certificates.list())
+  return uncachedJson(api, await certificates.list())
 })
 
 /** `GET /v1/certificates/gateway` */
 const getGatewayReport: Handler = withCertificates(async ({ gateway }, api, { target }) => {
   const index = target.query.get('index') || '0'
   if (!/^\d{1,15}$/.test(index)) return refuse(400, 'BAD_INDEX', 'index must be a whole number')
-  return jsonReply(api, await gateway.reportAt(Number(index)))
+  return uncachedJson(api, await gateway.reportAt(Number(index)))
 })
 
 /** `POST /v1/certificates/store-key` */
@@ -48,7 +48,7 @@ const postStoreKey: Handler = withCertificates(async ({ store, gateway }, api, {
   }
   await store.read()
   try {
-    return jsonReply(api, { key: gateway.storeKey().line() })
+    return uncachedJson(api, { key: gateway.storeKey().line() })
   } catch (error) {
     return refused(error)
   }
@@ -60,7 +60,7 @@ const postFiles: Handler = withCertificates(async ({ gateway }, api, exchange) =
   const body = checkReadAll(exchange, prefix) ?? (await parse(api, exchange, filesRequest))
   if (isRefusal(body)) return body
   if (api.configSync === null) return refuse(409, 'STRUCTURE_OFF', 'config sync is off')
-  return jsonReply(api, await gateway.files(body.value))
+  return uncachedJson(api, await gateway.files(body.value))
 })
 
 /** `GET /.well-known/acme-challenge/<token>` */
@@ -165,7 +165,7 @@ function onLeader<Body>(schema: z.ZodType<Body>, act: Action<Body>): Handler {
       throw new Error('the write has failed')
     }
     return act(certificates, write, body.value).then(
-      name => jsonReply(api, { name }),
+      name => uncachedJson(api, { name }),
       error => failedWrite ?? refused(error),
     )
   })
@@ -186,9 +186,4 @@ async function parse<Body>(
 
 function refused(error: unknown): Refusal {
   return refuse(409, 'CERTIFICATE_REFUSED', messageOf(error))
-}
-
-function jsonReply(api: Api, value: object): Reply {
-  const text = JSON.stringify(value)
-  return noStore(contentReply({ type: 'application/json', text }, api.node.status()))
 }

@@ -31,7 +31,9 @@ import type { HttpLimits } from './limits.ts'
 import type { MemoryBudget } from './memory-budget.ts'
 import type { OperationDoc } from './openapi/operation.ts'
 import {
+  contentReply,
   internalErrorReply,
+  noStore,
   notServingProblem,
   problemReply,
   type Refusal,
@@ -230,4 +232,10 @@ export function statusOrNull(api: Api): NodeStatus | null {
   } catch {
     return null
   }
+}
+
+/** A 200 with a JSON body and `Cache-Control: no-store`. */
+export function uncachedJson(api: Api, value: object): Reply {
+  const text = JSON.stringify(value)
+  return noStore(contentReply({ type: 'application/json', text }, api.node.status()))
 }

@@ -7,8 +7,8 @@ import { listRules, ruleQuery } from '../ops/rules/listing.ts'
 import { BadRule } from '../ops/rules/validation.ts'
 import { forwardAclChange } from './acl/token-writes.ts'
 import { readJsonBody } from './body.ts'
-import type { Api, Handler } from './exchange.ts'
-import { contentReply, isRefusal, noStore, outcomeReply, type Reply, refuse } from './reply.ts'
+import { type Handler, uncachedJson } from './exchange.ts'
+import { isRefusal, outcomeReply, refuse } from './reply.ts'
 
 /** Without a leader, a node lists the rules that it has: they are the ones that its gateway applies. */
 const LEADER_WAIT_MS = 1_000
@@ -20,7 +20,7 @@ export const getRules: Handler = async (api, { target }) => {
   if (!query.success) return refuse(400, 'BAD_QUERY', firstIssue(query.error))
   await api.node.readBarrier(LEADER_WAIT_MS)
   try {
-    return jsonReply(api, await listRules(api.rules, query.data))
+    return uncachedJson(api, await listRules(api.rules, query.data))
   } catch (error) {
     if (error instanceof BadRule) return refuse(400, 'BAD_QUERY', error.message)
     throw error
@@ -44,7 +44,7 @@ export const postRules: Handler = async (api, exchange) => {
   const written = await api.rules.write(changes, [], api.node)
   switch (written.kind) {
     case 'changed':
-      return jsonReply(api, written.counts)
+      return uncachedJson(api, written.counts)
     case 'refused':
       return refuse(400, 'BAD_RULE', written.why)
     case 'conflict':
@@ -60,9 +60,4 @@ export const postRules: Handler = async (api, exchange) => {
 
 function firstIssue({ issues: [issue] }: ZodError): string {
   return `${issue?.path.join('.') || 'the body'}: ${issue?.message}`
-}
-
-function jsonReply({ node }: Api, value: object): Reply {
-  const text = JSON.stringify(value)
-  return noStore(contentReply({ type: 'application/json', text }, node.status()))
 }

@@ -27,20 +27,11 @@ import {
 import { findToken, forwardAclChange } from './acl/token-writes.ts'
 import { checkBodyHeaders, readJsonBody } from './body.ts'
 import { blockingRead } from './consul/blocking-query.ts'
-import type { Api, Exchange, Handler } from './exchange.ts'
+import { type Api, type Exchange, type Handler, uncachedJson } from './exchange.ts'
 import { checkKey } from './key-names.ts'
 import { STRUCTURE_DOCS } from './openapi/structure.ts'
 import { awaitConsistency } from './read-write.ts'
-import {
-  contentReply,
-  isRefusal,
-  noStore,
-  outcomeReply,
-  quote,
-  type Refusal,
-  type Reply,
-  refuse,
-} from './reply.ts'
+import { isRefusal, outcomeReply, quote, type Refusal, type Reply, refuse } from './reply.ts'
 import type { RouteEntry } from './route-entry.ts'
 import { CONFIG_SYNC_OFF } from './status-routes.ts'
 
@@ -93,13 +84,13 @@ const checkWriter: Check = (exchange, prefix) =>
 const getStatus = withHistory(checkViewer, async (api, exchange, history) => {
   await api.node.readBarrier(FRESH_MS)
   const { newest, ...status } = await history.status(exchange.head.token)
-  return json(api, { ...status, newest: newest && visiblePart(newest, exchange, history) })
+  return uncachedJson(api, { ...status, newest: newest && visiblePart(newest, exchange, history) })
 })
 
 const getLog = withHistory(checkViewer, async (api, exchange, history) => {
   await api.node.readBarrier(FRESH_MS)
   const revisions = (await history.log()).map(each => visiblePart(each, exchange, history))
-  return json(api, { revisions })
+  return uncachedJson(api, { revisions })
 })
 
 const getDiff = withHistory(checkReadAny, async (api, exchange, history) => {
@@ -107,20 +98,20 @@ const getDiff = withHistory(checkReadAny, async (api, exchange, history) => {
   if (isRefusal(numbers)) return numbers
   await api.node.readBarrier(FRESH_MS)
   const diff = await history.diff(numbers[0] ?? null, numbers[1] ?? null)
-  return json(api, { ...diff, files: diff.files.filter(isReadable(exchange, history)) })
+  return uncachedJson(api, { ...diff, files: diff.files.filter(isReadable(exchange, history)) })
 })
 
 const postPush = withHistory(checkWriter, async (api, exchange, history) => {
   const body = await bodyOnLeader(api, exchange, pushRequest)
   if ('status' in body) return body
   const refusal = checkFiles(api, history, body)
-  return refusal ?? json(api, await history.push(body, requesterOf(api, exchange, history)))
+  return refusal ?? uncachedJson(api, await history.push(body, requesterOf(api, exchange, history)))
 })
 
 const postRollback = withHistory(checkWriter, async (api, exchange, history) => {
   const body = await bodyOnLeader(api, exchange, rollbackRequest)
   if ('status' in body) return body
-  return json(api, await history.rollback(body, requesterOf(api, exchange, history)))
+  return uncachedJson(api, await history.rollback(body, requesterOf(api, exchange, history)))
 })
 
 /** For the companion: like a blocking query of the configuration keys, with the canary push of this node on top. */
@@ -148,7 +139,7 @@ const getRelease = withHistory(checkReadAll, async (api, exchange, history) => {
     Key: history.prefix + name,
     Value: content.toString('base64'),
   }))
-  const reply = json(api, rows)
+  const reply = uncachedJson(api, rows)
   reply.headers['X-Consul-Index'] = String(release.index)
   return checkReadAll(exchange, bytes) ?? reply
 })
@@ -238,10 +229,4 @@ function visiblePart(revision: Revision, exchange: Exchange, history: ConfigHist
   const forced = revision.forced.filter(name => mayRead({ name }))
   const replaced = revision.replaced.filter(mayRead)
   return { ...revision, forced, replaced, changes: revision.changes.filter(mayRead) }
-}
-
-function json({ node }: Api, value: object): Reply {
-  return noStore(
-    contentReply({ type: 'application/json', text: JSON.stringify(value) }, node.status()),
-  )
 }

@@ -11,8 +11,8 @@ import {
   type StoredToken,
   type TokenFields,
 } from '../../ops/tokens/token.ts'
-import type { Api, Handler } from '../exchange.ts'
-import { contentReply, noStore, type Refusal, type Reply, refuse } from '../reply.ts'
+import { type Api, type Handler, uncachedJson } from '../exchange.ts'
+import { type Refusal, type Reply, refuse } from '../reply.ts'
 import {
   aclSwitchBody,
   CONFLICT,
@@ -102,7 +102,7 @@ export const postAclBootstrap: Handler = async (api, exchange) => {
 /** `GET /v1/cluster/acl/tokens`: all tokens without their secrets, which are not stored. */
 export const getTokens: Handler = async api => {
   const tokens = [...api.acl.tokens].sort((one, other) => one.createIndex - other.createIndex)
-  return json(api, { tokens: tokens.map(token => tokenJson(api.acl, token)) })
+  return uncachedJson(api, { tokens: tokens.map(token => tokenJson(api.acl, token)) })
 }
 
 /** `POST /v1/cluster/acl/tokens`: creates a token. Only this answer ever contains its secret. */
@@ -155,7 +155,7 @@ export const deleteToken: Handler = async (api, exchange) => {
   const accessor = accessorIn(exchange.target.path)
   if (isLastAdmin(api.acl, accessor)) return LAST_ADMIN
   const problem = await proposeOperations(api, [operation('delete', tokenKey(accessor))])
-  return problem ?? json(api, { deleted: accessor })
+  return problem ?? uncachedJson(api, { deleted: accessor })
 }
 
 /** `anonymous` before its first change: the rights of requests without a token. */
@@ -179,21 +179,19 @@ async function store(api: Api, write: Operation): Promise<Reply | Refusal | null
 
 function switchReply(api: Api): Reply {
   const { enabled, bootstrapped, tokens } = api.acl
-  return json(api, { enabled, bootstrapped, tokens: tokens.length })
+  return uncachedJson(api, { enabled, bootstrapped, tokens: tokens.length })
 }
 
 /** @param secret only for a token that this request has created */
 function tokenReply(api: Api, accessor: string, secret?: string): Reply | Refusal {
   const token = findToken(api, accessor)
   if (token === null) return NO_TOKEN
-  return json(api, { ...tokenJson(api.acl, token), ...(secret !== undefined && { secret }) })
+  return uncachedJson(api, {
+    ...tokenJson(api.acl, token),
+    ...(secret !== undefined && { secret }),
+  })
 }
 
 function accessorIn(path: string): string {
   return path.slice(path.lastIndexOf('/') + 1)
-}
-
-function json(api: Api, value: object): Reply {
-  const text = JSON.stringify(value)
-  return noStore(contentReply({ type: 'application/json', text }, api.node.status()))
 }
