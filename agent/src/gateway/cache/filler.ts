@@ -67,9 +67,9 @@ export interface FillerOptions {
 const HEARTBEAT_MS = 250
 /** Changes within this time are sent in one batch. */
 const GAP_MS = 5
-/** The same while many keys change: a request to nginx costs as much CPU time as some dozen changes in it. */
+/** Replaces `GAP_MS` while the store is busy: a request to nginx costs as much CPU time as some dozen changes in it. */
 const BUSY_GAP_MS = 25
-/** A batch with so many log entries shows that. */
+/** The store counts as busy after a batch with at least this many log entries. */
 const BUSY_ENTRIES_MIN = 16
 const FULL_RETRY_MS = 30_000
 /** nginx counts as stuck after this number of batches in a row without an answer. */

@@ -31,7 +31,7 @@ export interface Report {
 
 /** The length of a key, and an amount. */
 const COUNT_BYTES = 4 + 8
-/** A longer id of a rule does not fit into a notice. */
+/** Longest rule id that fits into one message between agents. */
 const KEY_BYTES_MAX = NOTICE_BYTES_MAX - 64
 const UTF8 = new TextDecoder()
 

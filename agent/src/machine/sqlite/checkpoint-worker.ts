@@ -51,7 +51,7 @@ interface Connections {
 
 /** Null until the first request, and after one that could not open the file. */
 let connections: Connections | null = null
-/** Of the database. It outlives the connections: closing any descriptor of a file releases SQLite's locks on it. */
+/** For syncing the database file. Closed last: closing any descriptor of a file releases SQLite's locks on it. */
 let descriptor: number | null = null
 
 function opened(): Connections {

@@ -92,7 +92,7 @@ function nameForImport({ certificates }: State, names: readonly string[]): strin
   return certificates.has(first) ? first : (names.find(replaces) ?? first)
 }
 
-/** What the request leaves out stays as it was. */
+/** Settings that the request omits keep their earlier values. */
 function settingsOf(
   request: IssueRequest,
   earlier: OrderSettings | undefined,

@@ -11,7 +11,7 @@ export function emptyCertificate(name: string): Certificate {
   return { name, wanted: null, issued: null, order: null, orderAt: 0, advice: null, failure: null }
 }
 
-/** The record after a request. A certificate that already meets the request is not ordered again. */
+/** Applies a request to a stored certificate. One that already meets the request is not ordered again. */
 export function withWanted(before: Certificate, wanted: Wanted): Certificate {
   if (isSameRequest(before.wanted, wanted)) {
     return { ...(before.failure === null ? before : dueNow(before)), wanted }

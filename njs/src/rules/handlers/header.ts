@@ -6,7 +6,7 @@ import { pathOf } from '../request.ts'
 /** name, value, name, value, … */
 type Headers = readonly string[]
 
-/** Every matching rule adds its headers. The first rule is applied last, so it wins a name that several have. */
+/** Every matching rule adds its headers. If several set the same header, the first rule wins: it is applied last. */
 export default function header(r: NginxHTTPRequest, head: string): number {
   const matches = matchesOf<Headers>(r, 'header', head, pathOf(r))
   if (matches === null) return 0
