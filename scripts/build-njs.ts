@@ -70,7 +70,7 @@ async function bundle(entry: string, target: BuildOptions): Promise<string> {
 }
 
 /**
- * Moves each file of rules/handlers, with all that it imports, into a function that runs at its first call. The classic
+ * Moves each file of a folder `handlers`, with all that it imports, into a function that runs at its first call. The classic
  * engine creates every top-level function of a script anew for each request: 60 of them cost about 5 µs.
  */
 function lazyHandlers(entry: string, target: BuildOptions): Plugin {
@@ -86,7 +86,7 @@ function lazyHandlers(entry: string, target: BuildOptions): Plugin {
   }
   return {
     name: 'lazy handlers',
-    setup: on => on.onLoad({ filter: /src\/rules\/handlers\// }, load),
+    setup: on => on.onLoad({ filter: /src\/\w+\/handlers\// }, load),
   }
 }
 

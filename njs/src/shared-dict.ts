@@ -78,18 +78,18 @@ export interface CachedRead {
 /** First word of the watermark: ready to read, a batch is being written, or a full copy is being received. */
 type State = `${typeof CACHE_FORMAT}${'R' | 'C' | 'F'}`
 // Literals, because the njs engine would compute them for every request.
-const READY: State = '4R'
+export const READY: State = '4R'
 const CHANGING: State = '4C'
 const COPYING: State = '4F'
 /** End of the first line if all keys are cached, and readable without a token. */
-const UNRESTRICTED = '  *\n'
+export const UNRESTRICTED = '  *\n'
 const DIGITS = '000000000000000'
 /** Positions of the fields in the watermark's first line. */
-const INDEX_AT = 3
-const INDEX_END = 18
-const KNOWN_AT = 19
-const KNOWN_END = 34
-const WORDS_AT = 35
+export const INDEX_AT = 3
+export const INDEX_END = 18
+export const KNOWN_AT = 19
+export const KNOWN_END = 34
+export const WORDS_AT = 35
 
 export function encodeWatermark(mark: Watermark): string {
   const state = !mark.whole ? COPYING : mark.index === mark.next ? READY : CHANGING
