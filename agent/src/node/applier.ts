@@ -36,7 +36,7 @@ export interface AppliedBatch {
 
 /** Feature level from which on the state hash includes data. */
 const CONTENT_LEVEL = 3
-/** One of so many checks includes data, on average: to read them may need a COMMIT first. */
+/** One of so many checks includes data, on average: writes wait while they are read. */
 const CHECKS_PER_CONTENT = 6
 
 /** Result of an entry that the operator has told the nodes to skip. */

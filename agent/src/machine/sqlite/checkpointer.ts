@@ -11,7 +11,8 @@ import { startWorkerThread } from './worker-files.ts'
 
 const WORKER = 'machine/sqlite/checkpoint-worker'
 const BUSY_MS = 200
-const WAL_KEPT_BYTES = 64 * 1024 * 1024
+/** More than a WAL usually reaches: writes would wait while it is truncated. */
+const WAL_KEPT_BYTES = 128 * 1024 * 1024
 
 /**
  * Runs the checkpoints of one database in a worker thread, which the first request starts. One call

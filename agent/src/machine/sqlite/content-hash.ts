@@ -37,7 +37,7 @@ export function hashRows(db: Database, tables: readonly string[], seed: number):
   hash.update(JSON.stringify(columns.map(({ name }) => name)))
   let bytes = 0
   for (const row of rowsFrom(db, quoteName(table), columns, random)) {
-    for (const cell of row) bytes += addCell(hash, cell)
+    bytes += addRow(hash, row)
     if (bytes >= BYTES_MAX) break
   }
   return hash.digest()
@@ -139,20 +139,29 @@ function between(low: Key, high: Key, random: Prng): Key {
   return bytes
 }
 
-/** @returns the number of bytes that were read, roughly */
-function addCell(hash: ReturnType<typeof createHash>, cell: Cell): number {
-  if (cell instanceof Uint8Array) {
-    hash.update(`blob ${cell.length} `).update(cell)
-    return cell.length
+/**
+ * Adjacent texts are hashed together, since each call of `update` costs a microsecond.
+ * @returns the number of bytes that were read, roughly
+ */
+function addRow(hash: ReturnType<typeof createHash>, row: readonly Cell[]): number {
+  let bytes = 0
+  let text = ''
+  for (const cell of row) {
+    bytes += cell instanceof Uint8Array || typeof cell === 'string' ? cell.length : 8
+    if (typeof cell === 'string') text += `text ${cell.length} ${cell}`
+    else if (typeof cell === 'bigint' || cell === null) text += `${cell} `
+    else {
+      if (typeof cell === 'number') hash.update(`${text}real `).update(bytesOfReal(cell))
+      else hash.update(`${text}blob ${cell.length} `).update(cell)
+      text = ''
+    }
   }
-  if (typeof cell === 'string') {
-    hash.update(`text ${cell.length} `).update(cell)
-    return cell.length
-  }
-  if (typeof cell === 'number') {
-    const bytes = Buffer.alloc(8)
-    bytes.writeDoubleBE(cell)
-    hash.update('real ').update(bytes)
-  } else hash.update(`${String(cell)} `)
-  return 8
+  hash.update(text)
+  return bytes
+}
+
+function bytesOfReal(value: number): Uint8Array {
+  const bytes = Buffer.alloc(8)
+  bytes.writeDoubleBE(value)
+  return bytes
 }

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import type { Worker } from 'node:worker_threads'
 import { messageOf } from '../../lib/error-message.ts'
+import { writeSynced } from '../../os/files.ts'
 import { asLogIndex, asTerm, type Identity } from '../../raft/types.ts'
 import { StateHash } from '../state-hash.ts'
 import {
@@ -10,7 +11,12 @@ import {
   MachineDamaged,
   type SnapshotView,
 } from '../state-machine.ts'
-import { appendTrailer, type ChecksumTrailer, verifyTrailer } from './checksums/checksum-trailer.ts'
+import {
+  appendTrailer,
+  type ChecksumTrailer,
+  verifyTrailer,
+  withTrailer,
+} from './checksums/checksum-trailer.ts'
 import { isDamageError } from './error-codes.ts'
 import type {
   ExpectedSnapshot,
@@ -64,6 +70,12 @@ export async function openSnapshotView(
     close,
   }
   return view
+}
+
+/** A view of a database in memory, which is small. @param content what its file would contain */
+export function memorySnapshot(applied: Applied, content: Buffer): SnapshotView {
+  const image = withTrailer(content)
+  return { applied, writeTo: file => writeSynced(file, image), release: () => undefined }
 }
 
 type UnverifiedSnapshot = Omit<ExpectedSnapshot, 'hasChecksums'>

@@ -1,7 +1,6 @@
 import { existsSync, readFileSync, statSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
 import { type FileLock, lockExclusively } from '../../os/file-lock.ts'
-import { writeSynced } from '../../os/files.ts'
 import { type Identity, type LogPosition, ZERO_POSITION } from '../../raft/types.ts'
 import {
   type Applied,
@@ -18,7 +17,6 @@ import {
   type ChecksumTrailer,
   verifyTrailer,
   withoutTrailer,
-  withTrailer,
 } from './checksums/checksum-trailer.ts'
 import { linkWal, unlinkWal } from './checksums/merged-wal.ts'
 import { PageVerifier } from './checksums/page-verifier.ts'
@@ -35,6 +33,7 @@ import {
   adoptFile,
   type FileSnapshotView,
   inspectFile,
+  memorySnapshot,
   openSnapshotView,
   requireUndamaged,
 } from './snapshots.ts'
@@ -79,7 +78,7 @@ interface OpenState<Query, Answer> {
  * How a write gets to disk:
  * 1. The node calls `apply` with committed entries. They run in the open transaction. Queries see
  *    them at once, and clients get their answers.
- * 2. COMMIT follows up to 2 seconds later, without an fsync.
+ * 2. COMMIT follows up to 2 seconds later, without waiting for an fsync (wal-syncer.ts).
  * 3. A checkpoint copies the WAL into the database and fsyncs it. `durablePosition` rises.
  *
  * So an acknowledged write may exist only in the memory of this process for 2 seconds. A crash does
@@ -178,6 +177,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
   }
 
   async hashContent(seed: number): Promise<Uint8Array> {
+    await this.#flushForCommit()
     while (this.#writeBlock !== null) await this.#writeBlock
     return this.#opened().store.hashContent(seed)
   }
@@ -214,7 +214,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     while (this.#writeBlock !== null) await this.#writeBlock
     const { store } = this.#opened()
     store.commit()
-    if (this.#file === null) return memorySnapshot(store)
+    if (this.#file === null) return memorySnapshot(store.applied(), store.serialize())
     const view = await openSnapshotView(this.#file, {
       verify: copy => this.#opened().verifier?.verifyCopy(copy) ?? Promise.resolve(),
       onClose: closed => void this.#views.delete(closed),
@@ -305,6 +305,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
       // SQLite copies no page that changed after the oldest read began.
       await this.#longReads.exclude(() => checkpointer.pin())
       await verifier.record()
+      await store.walSynced()
       await checkpointer.copyToDatabase()
       if (this.#views.size > 0) return this.#durable
       if (store.position === position) break
@@ -385,6 +386,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     open.store.commit()
     await open.verifier?.record()
     await open.store.closeReaders()
+    await open.store.walSynced()
     // A crash may leave the database without its WAL. It must then be a state that once existed.
     await open.checkpointer?.copyToDatabase()
     await open.checkpointer?.close()
@@ -439,12 +441,6 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     if (failure !== null) throw failure.cause
     return this.#open
   }
-}
-
-/** Serialises the whole database at once: in memory it is small. */
-function memorySnapshot(store: SqliteStore<unknown, unknown>): SnapshotView {
-  const [applied, image] = [store.applied(), withTrailer(store.serialize())]
-  return { applied, writeTo: file => writeSynced(file, image), release: () => undefined }
 }
 
 /** Resolves when `promise` is settled, also after an error. */

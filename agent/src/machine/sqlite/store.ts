@@ -4,75 +4,12 @@ import { asLogIndex, asTerm, type LogPosition } from '../../raft/types.ts'
 import { noteFailedEntry } from '../failed-entry.ts'
 import { StateHash, type StateHashMark } from '../state-hash.ts'
 import { type Applied, type CommittedEntry, countApplied, type Result } from '../state-machine.ts'
+import { CommitPolicy } from './commit-policy.ts'
 import { hashRows } from './content-hash.ts'
-import type { Engine, EngineDefinition, UncommittedChanges } from './engine.ts'
+import type { Engine, EngineDefinition } from './engine.ts'
 import { IdempotencyStore } from './idempotency-store.ts'
 import { schemaQuery } from './schema.ts'
-
-/** Limit for the entries of one transaction. After a crash they are applied again from the log. */
-const ENTRIES_MAX = 20_000
-/** Limit for data that is not in rows, such as the change feed. Part of it waits in memory. */
-const BYTES_MAX = 24 * 1024 * 1024
-/** Limit for the pages that COMMIT writes. Each blocks the event loop for some microseconds. */
-const PAGES_MAX = 2_048
-/** A checkpoint is due at this size: small changes all over a large table add a whole page each. */
-const WAL_BYTES_MAX = 128 * 1024 * 1024
-
-/**
- * Decides when to commit. Long transactions write fewer pages, because a page that changes many
- * times is written once. In a large database changes rarely share a page, so there the number of
- * rows is limited too.
- */
-export class CommitPolicy {
-  readonly #db: Database
-  readonly #pageBytes: number
-  #rowsMax = 0
-  #walFrames = 0
-  /**
-   * Frames that the last checkpoint left because of a reader. They are no reason for another
-   * checkpoint.
-   */
-  #framesLeft = 0
-
-  constructor(db: Database) {
-    this.#db = db
-    this.#pageBytes = this.#number('page_size')
-  }
-
-  /** Whether the WAL has grown long since the last checkpoint. */
-  get walIsLong(): boolean {
-    return (this.#walFrames - this.#framesLeft) * this.#pageBytes >= WAL_BYTES_MAX
-  }
-
-  /** @param entries number of entries since the last COMMIT */
-  isDue(entries: number, { rows, bytes }: UncommittedChanges): boolean {
-    return entries >= ENTRIES_MAX || rows >= this.#rowsMax || bytes >= BYTES_MAX
-  }
-
-  /** @param nonRowBytes size of the data in the database that is not in rows */
-  onCommit(nonRowBytes: number): void {
-    const pages = this.#number('page_count') - this.#number('freelist_count')
-    this.#rowsMax = rowsThatTouch(PAGES_MAX, pages - nonRowBytes / this.#pageBytes)
-    const [wal] = this.#db.pragma('wal_checkpoint(NOOP)') as [{ readonly log: number }]
-    this.#walFrames = wal.log
-    const hasStartedOver = wal.log < this.#framesLeft
-    if (hasStartedOver) this.#framesLeft = 0
-  }
-
-  /** Called after each checkpoint, complete or not. */
-  onCheckpoint(): void {
-    this.#framesLeft = this.#walFrames
-  }
-
-  #number(pragma: string): number {
-    return Number(this.#db.pragma(pragma, { simple: true }))
-  }
-}
-
-/** Expected number of random rows that touch `touched` different pages out of `pages`. */
-function rowsThatTouch(touched: number, pages: number): number {
-  return pages <= touched ? Number.POSITIVE_INFINITY : -pages * Math.log(1 - touched / pages)
-}
+import { WalSyncer } from './wal-syncer.ts'
 
 /** COMMIT may have to flush this many buffered rows. */
 const ROWS_LEFT_FOR_COMMIT = 256
@@ -127,6 +64,8 @@ export class SqliteStore<Query, Answer> {
   readonly #runInSavepoint: Transaction<RunBatch>
   readonly #stateHash: StateHash
   readonly #policy: CommitPolicy
+  /** null for a database in memory */
+  readonly #walSyncer: WalSyncer | null
   /** what queries see */
   #applied: Progress
   /** what the row of `_raft` holds; changes only after a COMMIT */
@@ -159,6 +98,7 @@ export class SqliteStore<Query, Answer> {
       this.#runBatch(entries, skipped),
     )
     this.#policy = new CommitPolicy(db)
+    this.#walSyncer = file === null ? null : new WalSyncer(file)
     const stored = this.#selectProgress.get()
     assert(stored !== undefined, 'table _raft has one row')
     const { index, term, configuration, chain, nowMs, idempotencyKeys } = stored
@@ -259,6 +199,12 @@ export class SqliteStore<Query, Answer> {
       this.#committed = this.#applied
       this.#policy.onCommit(this.#engine.nonRowBytes)
     })
+    this.#walSyncer?.onCommit(this.#policy.walBytes)
+  }
+
+  /** See `WalSyncer.settled`. */
+  async walSynced(): Promise<void> {
+    await this.#walSyncer?.settled()
   }
 
   /**
@@ -271,9 +217,9 @@ export class SqliteStore<Query, Answer> {
     return row.busy === 0 && row.log === row.checkpointed
   }
 
-  /** See `StateMachine.hashContent`. Commits first, because buffered rows are not in the tables. */
+  /** See `StateMachine.hashContent`. Flushes first, because buffered rows are not in the tables. */
   hashContent(seed: number): Uint8Array {
-    this.commit()
+    this.#runOrFail(() => this.#engine.flush(Number.POSITIVE_INFINITY))
     const { schemaOwner, checksummedTable } = this.#definition
     if (schemaOwner === 'program') {
       return hashRows(this.#db, checksummedTable === null ? [] : [checksummedTable], seed)

@@ -5,7 +5,7 @@
 
 import Database from 'better-sqlite3'
 import t from 'tap'
-import { CommitPolicy } from '../../../src/machine/sqlite/store.ts'
+import { CommitPolicy } from '../../../src/machine/sqlite/commit-policy.ts'
 
 function policyForDatabaseOf(mebibytes: number): CommitPolicy {
   const db = new Database(':memory:')
@@ -17,11 +17,11 @@ function policyForDatabaseOf(mebibytes: number): CommitPolicy {
   return policy
 }
 
-t.test('a transaction has at most 20,000 entries and 24 MiB of data outside rows', async t => {
+t.test('a transaction has at most 20,000 entries and 6 MiB of changes', async t => {
   const policy = policyForDatabaseOf(1)
   t.equal(policy.isDue(19_999, { rows: 1, bytes: 0 }), false)
   t.equal(policy.isDue(20_000, { rows: 1, bytes: 0 }), true)
-  t.equal(policy.isDue(1, { rows: 1, bytes: 24 * 1024 * 1024 }), true)
+  t.equal(policy.isDue(1, { rows: 1, bytes: 6 * 1024 * 1024 }), true)
   t.equal(
     policy.isDue(1, { rows: 1_000_000, bytes: 0 }),
     false,
