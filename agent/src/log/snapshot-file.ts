@@ -1,13 +1,10 @@
 import { createHash } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { crc32c } from '../lib/crc32c.ts'
 import { UnreadableFile } from '../os/files.ts'
 import type { Disk, DiskFile } from './disk.ts'
 
 /** Snapshot files are read, verified and sent in blocks of this size, each with its own checksum. */
 export const BLOCK_BYTES = 256 * 1024
-/** Pause after each block, so that a file of several GiB does not block the event loop. */
-const PAUSE_MS = 1
 
 /** Checksums of a file. */
 export interface FileChecksums {
@@ -45,7 +42,6 @@ export async function checksumFile(
         return { checksums: { bytes: at, blocks }, sha256: hash.digest('hex') }
       }
       signal?.throwIfAborted()
-      await sleep(PAUSE_MS)
     }
   })
 }
@@ -103,7 +99,6 @@ export async function verifyFile(
   const file = await VerifiedFile.open(disk, path, checksums)
   try {
     for (let at = 0; at < checksums.bytes; at += BLOCK_BYTES) {
-      if (at > 0) await sleep(PAUSE_MS)
       await onBlock(await file.read(at), at)
     }
   } finally {

@@ -5,17 +5,16 @@ import type { Transport } from '../peers/transport.ts'
 import type { Input } from '../raft/inputs-and-effects.ts'
 import type { State } from '../raft/state.ts'
 import type { LogIndex, NodeId, Term } from '../raft/types.ts'
+import { CatchUps } from './catch-ups.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { SnapshotCounters } from './metrics.ts'
 import type { SnapshotBuilder } from './snapshot-builder.ts'
 import { SnapshotTransfer, Throttle } from './snapshot-transfer.ts'
 
-/** Limit for all transfers together. Reading, verifying and sending at this rate takes a fifth of one CPU core. */
-const BYTES_PER_SECOND = 32 * 1024 * 1024
+/** Limit for all transfers together. It leaves almost half of a gigabit link to clients and to the log. */
+const BYTES_PER_SECOND = 64 * 1024 * 1024
 /** Pause after a failed transfer, since the Raft core asks for the next one at once. */
 const FAILURE_PAUSE_MS = 1_000
-/** After a transfer the log is kept for this time, so that the follower can continue from the snapshot. */
-const KEEP_LOG_MS = 60_000
 
 export interface SenderOptions {
   readonly self: NodeId
@@ -41,13 +40,6 @@ interface Transfer {
   done: Promise<void>
 }
 
-/** A snapshot that a follower has received and is installing. */
-interface ArrivedSnapshot {
-  readonly to: NodeId
-  readonly position: LogIndex
-  readonly until: number
-}
-
 /**
  * Sends snapshots to followers that need entries which are no longer in the log. One transfer per
  * follower at a time.
@@ -56,7 +48,7 @@ export class SnapshotSender {
   readonly #options: SenderOptions
   readonly #throttle: Throttle
   readonly #transfers = new Map<NodeId, Transfer>()
-  #arrived: readonly ArrivedSnapshot[] = []
+  readonly #catchUps = new CatchUps()
   #stopped = false
 
   constructor(options: SenderOptions) {
@@ -84,19 +76,14 @@ export class SnapshotSender {
       })
   }
 
-  /** Lowest snapshot position from which a follower will continue, so that it needs the log after it. Null: none. */
+  /** Lowest position from which the receiver of a snapshot will continue, so that it needs the log after it. Null: none. */
   lowestPosition(): LogIndex | null {
     const { clock, builder, state } = this.#options
-    const { role } = state()
-    const progress = role.kind === 'leader' ? role.progress : null
-    this.#arrived = this.#arrived.filter(({ to, position, until }) => {
-      const peer = progress?.get(to)
-      return peer !== undefined && peer.match < position && clock.now() < until
-    })
-    const positions = [builder.buildingPosition()]
-    for (const { position } of [...this.#transfers.values(), ...this.#arrived]) {
-      positions.push(position)
-    }
+    const positions = [
+      builder.buildingPosition(),
+      ...this.#catchUps.positions(state(), clock.now()),
+    ]
+    for (const { position } of this.#transfers.values()) positions.push(position)
     const known = positions.filter(position => position !== null)
     return known.sort((a, b) => a - b)[0] ?? null
   }
@@ -147,8 +134,7 @@ export class SnapshotSender {
       release()
     }
     counters.sent++
-    const until = clock.now() + KEEP_LOG_MS
-    this.#arrived = [...this.#arrived, { to, position: position.index, until }]
+    this.#catchUps.begin(to, position.index, { began, now: clock.now() })
     transport.send([{ kind: 'install-snapshot', from: self, to, term, header: snapshot.header }])
     const ms = Math.round(clock.now() - began)
     logger.info({ peer: to, position, bytes, ms }, 'snapshot sent')

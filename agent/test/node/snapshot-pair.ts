@@ -42,6 +42,7 @@ export class Lines {
 /** The parts of the Raft core's state that sender and receiver read. */
 export interface StateLike {
   term: number
+  commit: number
   leader: NodeId | null
   role: { kind: string; progress: Map<NodeId, ReturnType<typeof peerAt>> }
   install: { header: SnapshotHeader } | null
@@ -80,12 +81,14 @@ export class Pair {
   readonly clock = new ManualClock()
   readonly from = new Side({
     term: 5,
+    commit: 7,
     leader,
     role: { kind: 'leader', progress: new Map([[follower, peerAt(0)]]) },
     install: null,
   })
   readonly to = new Side({
     term: 5,
+    commit: 7,
     leader,
     role: { kind: 'follower', progress: new Map() },
     install: null,
