@@ -6,6 +6,7 @@ import type { Configuration } from '../raft/configuration.ts'
 import type { Effect, Persist } from '../raft/inputs-and-effects.ts'
 import type { Message } from '../raft/messages.ts'
 import { type AppliedBatch, Applier } from './applier.ts'
+import { CommitNotices } from './commit-notices.ts'
 import { LogWriter } from './log-writer.ts'
 import type { Membership } from './membership.ts'
 import { type NodeCounters, Stopwatch } from './metrics.ts'
@@ -36,8 +37,7 @@ export class EffectRunner {
   readonly #applier: Applier
   readonly snapshots: Snapshots
   #outgoing: Message[] = []
-  /** sent after this tick's responses to clients */
-  #lowPriority: Message[] = []
+  readonly #commitNotices: CommitNotices
 
   constructor(options: NodeOptions<never, unknown>, parts: NodeParts, core: CoreHandle) {
     this.#options = options
@@ -53,6 +53,7 @@ export class EffectRunner {
       reach,
     }
     this.snapshots = new Snapshots(options, core, install => this.#onInstalled(install))
+    this.#commitNotices = new CommitNotices(clock, notices => options.transport.send(notices))
     this.#logWriter = new LogWriter(log, events, stopwatch(persistSeconds))
     this.#applier = new Applier(log, machine, events, stopwatch(applySeconds))
   }
@@ -71,8 +72,11 @@ export class EffectRunner {
     const { requests } = this.#parts
     switch (effect.kind) {
       case 'send':
-        if (effect.lowPriority === true) this.#lowPriority.push(effect.message)
-        else this.#outgoing.push(effect.message)
+        if (effect.lowPriority === true) this.#commitNotices.add(effect.message)
+        else {
+          this.#commitNotices.onMessage(effect.message)
+          this.#outgoing.push(effect.message)
+        }
         break
       case 'persist':
         this.#logWriter.submit(effect)
@@ -116,11 +120,6 @@ export class EffectRunner {
     this.#logWriter.writeQueued(this.#core.state().applied)
     // Applying may block this thread, so messages and the write to the log are started first.
     if (this.#applier.hasQueued) queueMicrotask(() => this.#applier.applyQueued())
-    if (this.#lowPriority.length > 0) {
-      const messages = this.#lowPriority
-      this.#lowPriority = []
-      this.#options.clock.immediate(() => this.#options.transport.send(messages))
-    }
   }
 
   /** Waits for running work. Queued work is dropped. */
@@ -144,8 +143,9 @@ export class EffectRunner {
 
   /** The messages leave at once, not in the next tick: other nodes wait for them. */
   #onDurable(persists: readonly Persist[]): void {
-    const messages = persists.flatMap(({ whenDurable }) => whenDurable)
-    if (messages.length > 0) this.#options.transport.send(messages)
+    for (const { whenDurable } of persists) {
+      if (whenDurable.length > 0) this.#options.transport.send(whenDurable)
+    }
     // A receipt covers all writes before it.
     const receipt = persists.at(-1)?.receipt
     if (receipt !== undefined) this.#core.post({ kind: 'persisted', receipt })
