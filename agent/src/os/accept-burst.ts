@@ -1,5 +1,7 @@
 /** Requests wait for a burst of connections at most so long at a time. */
 const HOLD_MS_MAX = 20
+/** A turn counts at most so long. Longer ones still work on earlier requests, and would use up the time for one connection. */
+const TURN_MS_MAX = 2
 
 /**
  * Lets a busy server accept many new connections quickly.
@@ -14,7 +16,8 @@ export class AcceptBurst {
   #turns = 0
   #hasAccepted = false
   #held: (() => void)[] = []
-  #heldSince = 0
+  #heldMs = 0
+  #countedAt = 0
 
   /** @param now monotonic ms */
   constructor(now: () => number = () => performance.now()) {
@@ -33,7 +36,10 @@ export class AcceptBurst {
 
   /** Postpones work, in the order of the calls. Only while a burst is under way. */
   hold(work: () => void): void {
-    if (this.#held.length === 0) this.#heldSince = this.#now()
+    if (this.#held.length === 0) {
+      this.#heldMs = 0
+      this.#countedAt = this.#now()
+    }
     this.#held.push(work)
   }
 
@@ -41,7 +47,10 @@ export class AcceptBurst {
     this.#turns = this.#hasAccepted ? this.#turns + 1 : 0
     this.#hasAccepted = false
     if (this.#turns > 0) setImmediate(this.#onTurnEnd)
-    if (this.#turns > 0 && this.#now() - this.#heldSince < HOLD_MS_MAX) return
+    const now = this.#now()
+    this.#heldMs += Math.min(now - this.#countedAt, TURN_MS_MAX)
+    this.#countedAt = now
+    if (this.#turns > 0 && this.#heldMs < HOLD_MS_MAX) return
     const held = this.#held
     this.#held = []
     for (const work of held) work()

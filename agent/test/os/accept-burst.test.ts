@@ -41,3 +41,16 @@ t.test('connections that never stop coming hold work back for 20 ms', async t =>
   for (; now < 1100; now++) await acceptIn(burst, 1)
   t.equal(doneAt, 1020)
 })
+
+t.test('a long turn of earlier requests does not end the wait', async t => {
+  let now = 0
+  const burst = new AcceptBurst(() => now)
+  let isDone = false
+  await acceptIn(burst, 2)
+  burst.hold(() => {
+    isDone = true
+  })
+  now += 100
+  await acceptIn(burst, 50)
+  t.equal(isDone, false)
+})

@@ -139,8 +139,9 @@ export class FastConnection {
     const fits = !this.#awaitsBody || this.#context.api.bodyBudget.reserve(this, chunk.length)
     this.#unread.push(chunk)
     if (!fits) this.handOver()
-    // Further bytes end the wait, so that the limits for unread bytes apply.
-    else if (this.#isHeld || !this.#context.burst.isUnderWay) this.#advance()
+    // No limit for unread bytes applies during the wait.
+    else if (this.#isHeld) this.socket.pause()
+    else if (!this.#context.burst.isUnderWay) this.#advance()
     else {
       this.#isHeld = true
       this.#context.burst.hold(this.#onReleased)

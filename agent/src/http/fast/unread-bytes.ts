@@ -25,7 +25,7 @@ export class UnreadBytes {
     const all = this.peekAll()
     this.#chunks = bytes < all.length ? [all.subarray(bytes)] : []
     this.#bytes -= bytes
-    return all.subarray(0, bytes)
+    return bytes < all.length ? all.subarray(0, bytes) : all
   }
 
   takeAll(): Buffer {
