@@ -2,6 +2,7 @@
 
 /** The same memory as a `Buffer`; nothing is copied. */
 export function bufferOf(bytes: Uint8Array): Buffer {
+  if (bytes instanceof Buffer) return bytes
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }
 

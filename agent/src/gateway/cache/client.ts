@@ -23,13 +23,14 @@ export class CacheClient {
 
   /** Never rejects. */
   post(body: string, path = '/apply'): Promise<CacheResponse> {
+    const bytes = Buffer.from(body)
     return new Promise(resolve => {
       const outgoing = request({
         socketPath: this.#socket,
         path,
         method: 'POST',
         agent: this.#agent,
-        headers: { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(body) },
+        headers: { 'Content-Type': 'application/json', 'Content-Length': bytes.length },
       })
       const timer = setTimeout(() => {
         resolve({ kind: 'timeout' })
@@ -53,7 +54,7 @@ export class CacheClient {
           settle({ kind: 'answer', status: incoming.statusCode ?? 0, body: text }),
         )
       })
-      outgoing.end(body)
+      outgoing.end(bytes)
     })
   }
 

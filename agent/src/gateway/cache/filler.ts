@@ -69,8 +69,8 @@ const HEARTBEAT_MS = 250
 const GAP_MS = 5
 /** Replaces `GAP_MS` while the store is busy: a request to nginx costs as much CPU time as some dozen changes in it. */
 const BUSY_GAP_MS = 25
-/** The store counts as busy after a batch with at least this many log entries. */
-const BUSY_ENTRIES_MIN = 16
+/** The store counts as busy after a batch with more log entries than this for each millisecond of the gap. */
+const BUSY_ENTRIES_PER_MS = 0.4
 const FULL_RETRY_MS = 30_000
 /** nginx counts as stuck after this number of batches in a row without an answer. */
 const MISSED_MAX = 3
@@ -230,7 +230,8 @@ export class CacheFiller {
       return
     }
     const { to, parts } = buildDelta(entries, header.only, { last, atLeast: next })
-    this.#gapMs = to === last && to - index >= BUSY_ENTRIES_MIN ? BUSY_GAP_MS : GAP_MS
+    const isBusy = to - index > BUSY_ENTRIES_PER_MS * this.#gapMs
+    this.#gapMs = to === last && isBusy ? BUSY_GAP_MS : GAP_MS
     if (to === last) this.#knownAt = this.#currentAt()
     const knownAt = this.#knownAt
     const access = source.publicAccess()

@@ -47,6 +47,9 @@ export function encodeRow(value: Uint8Array, row: KvRow | null): string {
  */
 function encodeMetadata(row: KvRow): string {
   const { createIndex, modifyIndex, lockIndex, flags, session, contentType } = row
+  if (lockIndex === 0 && flags === 0n && session === '' && contentType === '') {
+    return createIndex === modifyIndex ? `${modifyIndex}` : `${modifyIndex},${createIndex}`
+  }
   if (!PRINTABLE.test(contentType) || !PRINTABLE.test(session) || session.includes(',')) return ''
   const created = createIndex === modifyIndex ? '' : String(createIndex)
   const locked = lockIndex === 0 ? '' : String(lockIndex)
