@@ -10,11 +10,12 @@ export interface Recording {
 /** Limits for one part of the recording. The recorder keeps the current part and the one before. */
 const INPUTS_MAX = 2_000
 const BYTES_MAX = 1024 * 1024
+/** Counted for each entry besides its payload. Under load, entries are then dropped before the garbage collector promotes them. */
+const ENTRY_BYTES = 8 * 1024
 
 /**
  * Records the last inputs of the Raft core, so that a failed assertion in production can be
- * replayed. It keeps references to the inputs, and copies the core's state once in a few thousand
- * inputs.
+ * replayed. It keeps references to the inputs, and copies the core's state once for each part.
  */
 export class FlightRecorder {
   #older: Recording | null = null
@@ -51,7 +52,7 @@ function payloadBytes(input: Input): number {
 
 function sum(parts: readonly { readonly payload: Uint8Array }[]): number {
   let bytes = 0
-  for (const { payload } of parts) bytes += payload.length
+  for (const { payload } of parts) bytes += ENTRY_BYTES + payload.length
   return bytes
 }
 

@@ -37,7 +37,7 @@ export interface RaftLogImage {
 }
 
 /** Entries that all peers have get this fraction of the cache. */
-const REPLICATED_CACHE_DIVISOR = 32
+const REPLICATED_CACHE_DIVISOR = 256
 
 /**
  * The core's view of the log:
