@@ -69,7 +69,9 @@ async function measureSize(run: Omit<ScaleRun, 'cluster'>, basePort: number): Pr
   const { directory } = run
   const cluster = await AgentCluster.start({
     ...{ root: ROOT, directory, basePort, nodes: 1, learners: 0 },
-    ...{ nginx: null, redirect: false, nodeArgs: [], settings: {} },
+    ...{ nginx: null, redirect: false, nodeArgs: [] },
+    // A short log, so that the new member gets a snapshot at every size.
+    settings: { log: { trailing_logs: 1024 } },
   })
   try {
     await measureScale({ ...run, cluster })

@@ -13,7 +13,6 @@ export const LOAD_NAMES = [
   'local-reads',
   'edge-reads',
   'mixed',
-  // Last, because they overwrite the values that the reads expect.
   'writes-1k',
   'writes-64k',
 ] as const

@@ -99,6 +99,8 @@ function jobOf({ keys, valueBytes, rate }: Options, name: LoadName) {
     load: spec.load,
     freshness: spec.freshness,
     keys: spec.keys ?? keys,
+    // Larger values must not replace those that the reads expect.
+    keySuffix: spec.valueBytes === null ? '' : `-${spec.valueBytes}`,
     valueBytes: spec.valueBytes ?? valueBytes,
     ...(rate === null ? {} : { ratePerSecond: rate }),
   }

@@ -51,6 +51,8 @@ export async function measureScale(run: ScaleRun): Promise<void> {
   // The leader's snapshot, and the new member's copy.
   requireRoom(directory, 2 * bytes)
   await besideWrites('new member', run, client, () => untilReady(cluster, cluster.addLearner()))
+  const memory = cluster.members().map(({ pid }) => memoryOf(pid).pss)
+  note('memory after that, larger of both members, MiB', Math.max(...memory))
 }
 
 /** @throws Error unless the disk has room for a tenth more than this */

@@ -70,7 +70,8 @@ export async function measureSteady(run: SteadyRun): Promise<Steady> {
       slices.push(slice)
       const elections = `${terms.changes.length} elections`
       const rate = `${rateOf(slice).toFixed(0)}/s, p99 ${slice.p99Ms.toFixed(0)} ms`
-      say(`${minutesSince(beganMs)} min: ${rate}, gap ${slice.gapMs.toFixed(0)} ms, ${elections}`)
+      const gap = `gap ${slice.gapMs.toFixed(0)} ms`
+      say(`${minutesSince(beganMs)} min: ${rate}, ${gap}, ${elections}, ${memory().join(' ')} MiB`)
     }
   } finally {
     await terms.stop()
