@@ -13,7 +13,7 @@ import { createFilesPrivately, syncDirectory } from '../os/files.ts'
 import { answerError } from './client.ts'
 import { CommandError, EXIT, failure, usageError } from './command-error.ts'
 import { type Context, parseCount, printResult, type WithContext, withExamples } from './context.ts'
-import { type Endpoint, fetchAnswer, openRequest, readAnswer } from './endpoint.ts'
+import { type Endpoint, fetchAnswer, openDownload, readAnswer } from './endpoint.ts'
 import { agentEnvironment } from './installed-service.ts'
 
 /**
@@ -112,8 +112,7 @@ async function startDownload({
   for (const endpoint of endpoints) {
     try {
       await fetchAnswer(endpoint, { method: 'GET', path: '/livez' }, HEALTH_CHECK_MS)
-      const timeout = AbortSignal.any([signal, AbortSignal.timeout(HEADERS_MS)])
-      const incoming = await openRequest(endpoint, { method: 'GET', path }, timeout)
+      const incoming = await openDownload(endpoint, path, { signal, headersMs: HEADERS_MS })
       if (incoming.statusCode === 200) return parseHeaders(endpoint.name, incoming)
       const answer = await readAnswer(incoming)
       if (!SKIPPED_STATUSES.includes(answer.status)) throw answerError(answer)

@@ -75,7 +75,7 @@ const PRECISE_STATUS = { 'X-Raft-Min-Index': 0 }
  * @param signal cancels the request, also while the body is read
  * @throws NotConnected | AnswerLost
  */
-export function openRequest(
+function openRequest(
   endpoint: Endpoint,
   { method, path, headers = {}, body }: HttpRequest,
   signal: AbortSignal,
@@ -106,6 +106,25 @@ export function openRequest(
     })
     outgoing.end(body)
   })
+}
+
+/** Like `openRequest`, for a GET whose body may take any time. Only the wait for the headers is limited. */
+export async function openDownload(
+  endpoint: Endpoint,
+  path: string,
+  { signal, headersMs }: { readonly signal: AbortSignal; readonly headersMs: number },
+): Promise<IncomingMessage> {
+  const late = new AbortController()
+  const timer = setTimeout(() => late.abort(), headersMs)
+  try {
+    return await openRequest(
+      endpoint,
+      { method: 'GET', path },
+      AbortSignal.any([signal, late.signal]),
+    )
+  } finally {
+    clearTimeout(timer)
+  }
 }
 
 const REASONS: Readonly<Record<string, string>> = {
