@@ -258,6 +258,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     if (this.#commitTimer !== null) clearTimeout(this.#commitTimer)
     if (this.#failure === null && open.store.failure === null) open.store.commit()
     await this.#longReads.abort()
+    await open.store.walSynced()
     // There is nothing to protect if somebody has removed the data directory.
     if (this.#file !== null && existsSync(this.#file)) await open.verifier?.record()
     await open.store.closeReaders()
@@ -331,6 +332,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
 
   async #restartWal(checkpointer: Checkpointer, verifier: PageVerifier): Promise<boolean> {
     await verifier.record()
+    await this.#opened().store.walSynced()
     const { complete, frames } = await checkpointer.restartWal()
     if (frames <= verifier.recordedFrames) return complete
     const problem = `frame ${verifier.recordedFrames + 1} of its WAL differs from its checksum`

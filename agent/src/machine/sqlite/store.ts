@@ -138,10 +138,10 @@ export class SqliteStore<Query, Answer> {
 
   /**
    * The error that rolled back more than one batch, or null. Clients already have the answers to
-   * the earlier batches, so the older state that is left must not be read.
+   * the earlier batches, so the older state that is left must not be read. Or a failed fsync of the WAL.
    */
   get failure(): { readonly cause: unknown } | null {
-    return this.#failure
+    return this.#failure ?? this.#walSyncer?.failure ?? null
   }
 
   /** See `StateMachine.apply`. An error rolls back the whole batch. */

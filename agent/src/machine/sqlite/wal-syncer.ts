@@ -12,20 +12,26 @@ export class WalSyncer {
   readonly #wal: string
   #syncedBytes = 0
   #running: Promise<void> | null = null
-  #failure: Error | null = null
+  #failure: { readonly cause: Error } | null = null
 
   constructor(database: string) {
     this.#wal = walOf(database)
   }
 
+  /** The error of a failed fsync. No further one is tried. */
+  get failure(): { readonly cause: Error } | null {
+    return this.#failure
+  }
+
   onCommit(walBytes: number): void {
+    if (this.#failure !== null) return
     const hasStartedOver = walBytes < this.#syncedBytes
     if (hasStartedOver) this.#syncedBytes = 0
     if (this.#running !== null || walBytes - this.#syncedBytes < UNSYNCED_BYTES_MAX) return
     this.#syncedBytes = walBytes
     this.#running = this.#sync()
       .catch(cause => {
-        this.#failure ??= new Error(`cannot write ${this.#wal} to the disk`, { cause })
+        this.#failure = { cause: new Error(`cannot write ${this.#wal} to the disk`, { cause }) }
       })
       .finally(() => {
         this.#running = null
@@ -38,7 +44,7 @@ export class WalSyncer {
    */
   async settled(): Promise<void> {
     await this.#running
-    if (this.#failure !== null) throw this.#failure
+    if (this.#failure !== null) throw this.#failure.cause
   }
 
   async #sync(): Promise<void> {
