@@ -40,6 +40,8 @@ function answerUsualRead(r: NginxHTTPRequest): boolean {
   const key = variables.raft_usual_key
   const zones = ngx.shared
   if (!key || (zones.raft_pending as NgxSharedDict).size() > 0) return false
+  // nginx's map cannot tell an empty header, which the agent refuses, from none.
+  if (variables.http_x_raft_min_index !== undefined) return false
   const store = zones.raft_kv as unknown as Dict
   const mark = store.get(WATERMARK_KEY)
   const row = store.get(ROW_PREFIX + key)

@@ -44,6 +44,20 @@ export function edgeReads(t: Test): void {
     t.strictSame(cluster.nginx.loggedErrors(), [])
   })
 
+  t.test('the short way for usual reads gives the answer of the general one', async t => {
+    const cluster = await startMockEdgeCluster(t)
+    cluster.store.write(['a/b', 'é"\n  *\n'])
+    await cluster.untilCached()
+    // Only the first key is spelled as in the zone.
+    const answers = [await cluster.read('a%2Fb'), await cluster.read('a%2fb')]
+    const [short, general] = answers.map(({ status, body, headers }) => {
+      const timeless = [...headers].map(line => (/date|staleness/.test(line[0]) ? line[0] : line))
+      return { status, body, timeless }
+    })
+    t.strictSame(short, general)
+    t.strictSame(answers.map(servedBy), ['nginx', 'nginx'])
+  })
+
   t.test('every Unicode character is encoded as the agent does', async t => {
     const cluster = await startMockEdgeCluster(t)
     const points: string[] = []
