@@ -58,7 +58,7 @@ async function main(): Promise<number> {
       console.log(`${thousands(keys)} keys: ${name}: ${figure(value)}`)
       rows.set(name, [...(rows.get(name) ?? [name]), figure(value)])
     }
-    requireRoom(directory, keys * valueBytes)
+    await requireRoom(directory, keys * valueBytes)
     await measureSize({ directory: join(directory, `${keys}`), keys, valueBytes, note }, basePort)
   }
   console.log(`\n${table([['keys', ...sizes.map(thousands)], ...rows.values()])}`)

@@ -90,7 +90,7 @@ async function bench(options: Options, directory: string): Promise<Run> {
 function show(run: Run): void {
   const { options, measurements, samples } = run
   const report = reportOf(run)
-  console.log(`\n${othersText(measurements)}\n\n${tablesText(summarize(measurements))}`)
+  console.log(`\n${othersText(measurements)}\n\n${tablesText(summarize(measurements), run)}`)
   console.log(`${scenariosText(summarizeScenarios(samples))}\n${goalsText(report.goals)}`)
   if (options.output !== null) {
     writeFileSync(options.output, `${JSON.stringify({ ...report, ...run }, null, 2)}\n`)

@@ -17,7 +17,7 @@ usage: scripts/bench [options]
        scripts/bench compare BASE HEAD [options]                compare two commits of this repository
 
   --quick               measure only writes, reads and failover against etcd, in less than 5 minutes
-  --nginx               measure only what clients of nginx see, beside nginx before etcd; 5 repetitions, about 7 minutes
+  --nginx               measure only what clients of nginx see, beside nginx before etcd; 5 repetitions, about 8 minutes
   --wrk                 send HTTP loads with wrk (apt install wrk); its latencies include opening the connections
   --json                print the results as one JSON object on the last line
   --output FILE         also write every single measurement to FILE as JSON

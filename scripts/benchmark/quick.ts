@@ -37,6 +37,8 @@ const THROUGH_NGINX: Selection = [
   { load: 'linearizable-reads', concurrency: [64], targets: BEHIND_NGINX },
   { load: 'local-reads', concurrency: [64], targets: [...BEHIND_NGINX, 'nginx-file'] },
   { load: 'edge-reads', concurrency: [64], targets: ['edge'] },
+  { load: 'writes-1k', concurrency: [64], targets: ['gateway', 'nginx-etcd'] },
+  { load: 'writes-64k', concurrency: [64], targets: ['gateway', 'nginx-etcd'] },
 ]
 
 /** Null: all combinations are measured. */

@@ -48,7 +48,7 @@ function resultsText(run: Run): string {
     othersText(measurements),
     ...[...skipped, ...failed].map(({ what, reason }) => `Not measured: ${what}: ${reason}.`),
     goalsText(reportOf(run).goals),
-    tablesText(summarize(measurements)),
+    tablesText(summarize(measurements), run),
     scenariosText(summarizeScenarios(samples)),
   ]
     .filter(part => part !== '')

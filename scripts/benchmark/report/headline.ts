@@ -13,7 +13,7 @@ const CONCURRENCY = 64
 interface LoadRow {
   readonly text: string
   readonly load: LoadName
-  /** Our target, and the one of etcd whose clients use as many connections. */
+  /** Our target, and the one of etcd that its clients reach in the same way. */
   readonly targets: readonly [Target, Target]
   /** name of the ratio: see ratios.ts */
   readonly ratio: string
@@ -21,8 +21,8 @@ interface LoadRow {
 
 const SHARED = ['agent-pipelined', 'etcd'] as const
 const OWN = ['agent', 'etcd-conns'] as const
-const NGINX = ['gateway', 'etcd-conns'] as const
-const EDGE = ['edge', 'etcd-conns'] as const
+const NGINX = ['gateway', 'nginx-etcd'] as const
+const EDGE = ['edge', 'nginx-etcd'] as const
 
 const reads = 'linearizable-reads'
 const LOAD_ROWS: readonly LoadRow[] = [
@@ -33,7 +33,11 @@ const LOAD_ROWS: readonly LoadRow[] = [
   },
   {
     ...{ text: 'writes/s through nginx', load: 'writes', targets: NGINX },
-    ratio: 'writes-nginx/c64/etcd-conns',
+    ratio: 'writes-nginx/c64/nginx-etcd',
+  },
+  {
+    ...{ text: 'p99 of writes through nginx, ms', load: 'writes', targets: NGINX },
+    ratio: 'writes-nginx-p99/c64/nginx-etcd',
   },
   { text: 'p99 of writes, ms', load: 'writes', targets: OWN, ratio: 'writes-p99/c64/etcd-conns' },
   {
@@ -46,12 +50,16 @@ const LOAD_ROWS: readonly LoadRow[] = [
     ratio: `${reads}/c64/etcd`,
   },
   {
+    ...{ text: 'linearizable reads/s through nginx', load: reads, targets: NGINX },
+    ratio: `${reads}-nginx/c64/nginx-etcd`,
+  },
+  {
     ...{ text: 'local reads/s through nginx', load: 'local-reads', targets: NGINX },
-    ratio: 'local-reads-nginx/c64/etcd-conns',
+    ratio: 'local-reads-nginx/c64/nginx-etcd',
   },
   {
     ...{ text: "local reads/s from nginx's memory", load: 'edge-reads', targets: EDGE },
-    ratio: 'edge-reads/c64/etcd-conns',
+    ratio: 'edge-reads/c64/nginx-etcd',
   },
 ]
 

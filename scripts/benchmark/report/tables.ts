@@ -2,6 +2,7 @@
 
 import { grouped } from '../../lib/grouped.ts'
 import { TARGET_SPECS } from '../cluster.ts'
+import { diskLimit } from '../disk-limit.ts'
 import type { Run } from '../findings.ts'
 import type { GoalResult } from '../ratios.ts'
 import { median, rounded } from '../statistics.ts'
@@ -33,17 +34,31 @@ export function headText(run: Omit<Run, 'measurements' | 'samples' | 'failed'>):
   ].join('\n')
 }
 
-/** One table per load. It has a column for errors only if there were any. */
-export function tablesText(results: readonly Summary[]): string {
+/** One table per load. It has a column for errors only if there were any, and one for the disk's limit if `run` has measured it. */
+export function tablesText(
+  results: readonly Summary[],
+  run?: Pick<Run, 'samples' | 'options'>,
+): string {
+  const limitCells = (result: Summary): string[] => {
+    const limit = run && diskLimit(result, run.samples, run.options.valueBytes)
+    return limit ? [thousands(limit)] : []
+  }
   const loads = [...new Set(results.map(({ load }) => load))]
   return loads
     .map(load => {
       const shown = results.filter(result => result.load === load)
       const hasErrors = shown.some(({ errors }) => errors > 0)
-      const rows = shown.map(result =>
-        hasErrors ? [...row(result), errorsOf(result)] : row(result),
-      )
-      const head = hasErrors ? [...HEAD, 'errors'] : HEAD
+      const hasLimits = shown.flatMap(limitCells).length > 0
+      const rows = shown.map(result => [
+        ...row(result),
+        ...limitCells(result),
+        ...(hasErrors ? [errorsOf(result)] : []),
+      ])
+      const head = [
+        ...HEAD,
+        ...(hasLimits ? ["disk's limit"] : []),
+        ...(hasErrors ? ['errors'] : []),
+      ]
       return `### ${load}\n\n${table([head, ...rows])}\n`
     })
     .join('\n')

@@ -2,7 +2,7 @@ import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Sample } from '../summary.ts'
 
-const SIZES = [
+export const APPEND_SIZES = [
   { name: '4k', bytes: 4 * 1024 },
   { name: '64k', bytes: 64 * 1024 },
   { name: '1m', bytes: 1024 * 1024 },
@@ -14,7 +14,7 @@ const EACH_MS = 500
  * second. No store on this disk can flush more often.
  */
 export function measureDisk(directory: string, repetition: number): Sample[] {
-  return SIZES.map(({ name, bytes }) => ({
+  return APPEND_SIZES.map(({ name, bytes }) => ({
     scenario: `disk-append-${name}`,
     ...{ target: 'disk', repetition, unit: '/s', value: appendsPerSecond(directory, bytes) },
   }))

@@ -3,6 +3,7 @@
 import { readdirSync, statfsSync, statSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { waitUntil } from '../child-process.ts'
 import type { AgentCluster } from '../peers/agents.ts'
 import { askText } from '../peers/probe.ts'
@@ -15,6 +16,8 @@ const PAIRS_MAX = 1_000
 const FILLERS = 3
 const READS = 2_000
 const LISTS = 50
+/** A file system may need this many seconds to free the space of a large file. */
+const FREEING_SECONDS = 60
 const PATIENCE_MS = 3_600_000
 /** A prime, which spreads consecutive numbers over all keys. */
 const STRIDE = 15_485_863
@@ -46,19 +49,22 @@ export async function measureScale(run: ScaleRun): Promise<void> {
     client.send(`/v1/kv/${keyOf((at * STRIDE) % keys).slice(0, -3)}?keys`)
   note('list of 1,000 keys, ms', median(await eachTimed(LISTS, list)))
   note('memory after start and reads, MiB', memoryOf(member.pid).pss)
-  requireRoom(directory, bytes)
+  await requireRoom(directory, bytes)
   await besideWrites('backup', run, client, () => client.send('/v1/cluster/backup'))
   // The leader's snapshot, and the new member's copy.
-  requireRoom(directory, 2 * bytes)
+  await requireRoom(directory, 2 * bytes)
   await besideWrites('new member', run, client, () => untilReady(cluster, cluster.addLearner()))
   const memory = cluster.members().map(({ pid }) => memoryOf(pid).pss)
   note('memory after that, larger of both members, MiB', Math.max(...memory))
 }
 
 /** @throws Error unless the disk has room for a tenth more than this */
-export function requireRoom(directory: string, bytes: number): void {
-  const { bavail, bsize } = statfsSync(directory)
-  if (bavail * bsize > 1.1 * bytes) return
+export async function requireRoom(directory: string, bytes: number): Promise<void> {
+  for (let waited = 0; waited < FREEING_SECONDS; waited++) {
+    const { bavail, bsize } = statfsSync(directory)
+    if (bavail * bsize > 1.1 * bytes) return
+    await sleep(1000)
+  }
   throw new Error(`${directory} has no room for ${Math.ceil(bytes / 1e9)} GB more`)
 }
 
