@@ -1,3 +1,4 @@
+import type { Progress } from '../raft/progress.ts'
 import type { State } from '../raft/state.ts'
 import type { LogIndex, NodeId } from '../raft/types.ts'
 
@@ -6,11 +7,19 @@ const PATIENCE_MS = 60_000
 /** A follower that lacks fewer committed entries has caught up. Even the largest ones fit the lag that the compactor allows. */
 const LAG_MIN = 128
 
+export interface CatchingUp {
+  readonly isInstalled: boolean
+  /** The follower needs the log after this entry. */
+  readonly position: LogIndex
+}
+
 interface CatchUp {
   /** of the snapshot */
   readonly position: LogIndex
   readonly patienceMs: number
   until: number
+  /** when it was last seen connected */
+  reachedAt: number
   /** the smallest lag since the installation, in entries */
   leastLag: number
 }
@@ -24,36 +33,51 @@ interface CatchUp {
 export class CatchUps {
   readonly #followers = new Map<NodeId, CatchUp>()
 
-  /** @param transfer its start and end, monotonic ms */
+  /** @param transfer how long the whole snapshot takes to send, and the time of its end; monotonic ms */
   begin(
     follower: NodeId,
     position: LogIndex,
-    transfer: { readonly began: number; readonly now: number },
+    transfer: { readonly ms: number; readonly now: number },
   ): void {
-    const patienceMs = PATIENCE_MS + transfer.now - transfer.began
+    const patienceMs = PATIENCE_MS + transfer.ms
     const until = transfer.now + patienceMs
+    const leastLag = Number.POSITIVE_INFINITY
     this.#followers.set(follower, {
       position,
       patienceMs,
       until,
-      leastLag: Number.POSITIVE_INFINITY,
+      reachedAt: transfer.now,
+      leastLag,
     })
   }
 
-  /** For each follower, the entry after which the log must be kept. Forgets those that have caught up or gain no ground. */
-  positions({ role, commit }: Readonly<State>, now: number): LogIndex[] {
-    const positions: LogIndex[] = []
+  /** Forgets followers that have caught up, gain no ground, or are gone. */
+  current({ role, commit }: Readonly<State>, now: number): CatchingUp[] {
+    const current: CatchingUp[] = []
     for (const [id, catchUp] of this.#followers) {
-      const match = role.kind === 'leader' ? role.progress.get(id)?.match : undefined
-      const isInstalled = match !== undefined && match >= catchUp.position
-      if (isInstalled && commit - match < catchUp.leastLag) {
-        catchUp.leastLag = commit - match
-        catchUp.until = now + catchUp.patienceMs
-      }
-      if (match === undefined || catchUp.leastLag < LAG_MIN || now >= catchUp.until) {
-        this.#followers.delete(id)
-      } else positions.push(isInstalled ? match : catchUp.position)
+      const peer = role.kind === 'leader' ? role.progress.get(id) : undefined
+      if (peer !== undefined && goesOn(catchUp, peer, commit, now)) {
+        const isInstalled = peer.match >= catchUp.position
+        current.push({ isInstalled, position: isInstalled ? peer.match : catchUp.position })
+      } else this.#followers.delete(id)
     }
-    return positions
+    return current
   }
+}
+
+/** Notes the follower's progress. @returns whether the log is still kept for it */
+function goesOn(
+  catchUp: CatchUp,
+  { match, reachable }: Progress,
+  commit: LogIndex,
+  now: number,
+): boolean {
+  if (reachable) catchUp.reachedAt = now
+  if (match >= catchUp.position && commit - match < catchUp.leastLag) {
+    catchUp.leastLag = commit - match
+    catchUp.until = now + catchUp.patienceMs
+  }
+  return (
+    catchUp.leastLag >= LAG_MIN && now < Math.min(catchUp.until, catchUp.reachedAt + PATIENCE_MS)
+  )
 }

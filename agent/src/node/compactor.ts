@@ -25,7 +25,7 @@ export interface CompactionInput {
   /** Last entry that a power loss cannot take from the state machine (rule E5). */
   readonly durable: LogIndex
   readonly followers: readonly FollowerProgress[]
-  /** Position of a snapshot on its way to a follower, which needs the entries after it; null: none. */
+  /** The receiver of a snapshot needs the entries after this one; null: there is none. */
   readonly sentSnapshot: LogIndex | null
   /** Size of the log entries after an index. */
   readonly bytesAfter: (index: LogIndex) => number
@@ -98,7 +98,7 @@ export interface CompactorOptions {
   readonly logger: Logger
   readonly reach: FaultPointHook
   readonly core: CoreHandle
-  /** Lowest position of a snapshot that was or is being sent to a follower; null: none. */
+  /** See `SnapshotSender.neededAfter`. */
   readonly lowestSentSnapshot: () => LogIndex | null
 }
 

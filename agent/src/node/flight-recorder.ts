@@ -23,7 +23,7 @@ export class FlightRecorder {
   #inputs: Input[] = []
   #bytes = 0
 
-  /** @param image returns the state of the core before `input`; rarely called */
+  /** @param image returns the state of the core before `input`; called once for each part */
   record(input: Input, image: () => CoreImage): void {
     if (this.#image === null || this.#inputs.length >= INPUTS_MAX || this.#bytes >= BYTES_MAX) {
       if (this.#image !== null) this.#older = { image: this.#image, inputs: this.#inputs }

@@ -5,7 +5,7 @@ import type { Transport } from '../peers/transport.ts'
 import type { Input } from '../raft/inputs-and-effects.ts'
 import type { State } from '../raft/state.ts'
 import type { LogIndex, NodeId, Term } from '../raft/types.ts'
-import { CatchUps } from './catch-ups.ts'
+import { type CatchingUp, CatchUps } from './catch-ups.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { SnapshotCounters } from './metrics.ts'
 import type { SnapshotBuilder } from './snapshot-builder.ts'
@@ -76,13 +76,20 @@ export class SnapshotSender {
       })
   }
 
-  /** Lowest position from which the receiver of a snapshot will continue, so that it needs the log after it. Null: none. */
+  /** Lowest position of a snapshot that is being built, sent or installed. Null: none. */
   lowestPosition(): LogIndex | null {
+    return this.#lowest(({ isInstalled }) => !isInstalled)
+  }
+
+  /** The receivers of snapshots need the log after this entry, until they have caught up. Null: there are none. */
+  neededAfter(): LogIndex | null {
+    return this.#lowest(() => true)
+  }
+
+  #lowest(counts: (follower: CatchingUp) => boolean): LogIndex | null {
     const { clock, builder, state } = this.#options
-    const positions = [
-      builder.buildingPosition(),
-      ...this.#catchUps.positions(state(), clock.now()),
-    ]
+    const arrived = this.#catchUps.current(state(), clock.now()).filter(counts)
+    const positions = [builder.buildingPosition(), ...arrived.map(({ position }) => position)]
     for (const { position } of this.#transfers.values()) positions.push(position)
     const known = positions.filter(position => position !== null)
     return known.sort((a, b) => a - b)[0] ?? null
@@ -134,9 +141,11 @@ export class SnapshotSender {
       release()
     }
     counters.sent++
-    this.#catchUps.begin(to, position.index, { began, now: clock.now() })
-    transport.send([{ kind: 'install-snapshot', from: self, to, term, header: snapshot.header }])
     const ms = Math.round(clock.now() - began)
+    // This transfer may only have finished an earlier one.
+    const wholeMs = Math.max(ms, (1000 * bytes) / BYTES_PER_SECOND)
+    this.#catchUps.begin(to, position.index, { ms: wholeMs, now: clock.now() })
+    transport.send([{ kind: 'install-snapshot', from: self, to, term, header: snapshot.header }])
     logger.info({ peer: to, position, bytes, ms }, 'snapshot sent')
   }
 

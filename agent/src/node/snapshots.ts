@@ -70,7 +70,7 @@ export class Snapshots {
         reach,
         core,
       },
-      lowestSentSnapshot: () => this.#sender.lowestPosition(),
+      lowestSentSnapshot: () => this.#sender.neededAfter(),
     })
     this.#installer = new SnapshotInstaller({
       ...{ log, machine, store, reach },

@@ -1,4 +1,4 @@
-/** Requests wait for a burst of connections at most so long at a time. */
+/** Requests wait for a burst of connections at most so long at a time, or for ten long turns. */
 const HOLD_MS_MAX = 20
 /** A turn counts at most so long. Longer ones still work on earlier requests, and would use up the time for one connection. */
 const TURN_MS_MAX = 2

@@ -53,7 +53,7 @@ export type RejectReason =
  * Where safety needs one effect to wait for another, a field such as `whenDurable` says so.
  */
 export type Effect =
-  /** Send a message at once. With `lowPriority`, messages that a client waits for may go first. */
+  /** Send a message at once. With `lowPriority` it may wait briefly, and later entries to the same peer replace it. */
   | { readonly kind: 'send'; readonly message: Message; readonly lowPriority?: true }
   | Persist
   /** Read entries from the disk for a peer: at least one, then up to `bytesMax` bytes of payload. */

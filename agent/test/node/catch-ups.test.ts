@@ -6,12 +6,14 @@ import { asLogIndex, type NodeId } from '../../src/raft/types.ts'
 const MINUTE = 60_000
 
 /** A snapshot at entry 1,000 has arrived at minute 10, after a transfer of 10 minutes. */
-function afterLongTransfer() {
+function afterLongTransfer(reachable = true) {
   const catchUps = new CatchUps()
-  catchUps.begin('n2' as NodeId, asLogIndex(1_000), { began: 0, now: 10 * MINUTE })
+  catchUps.begin('n2' as NodeId, asLogIndex(1_000), { ms: 10 * MINUTE, now: 10 * MINUTE })
   return (minute: number, match: number, commit: number, kind = 'leader') => {
-    const state = { commit, role: { kind, progress: new Map([['n2', { match }]]) } }
-    return catchUps.positions(state as unknown as State, minute * MINUTE)
+    const state = { commit, role: { kind, progress: new Map([['n2', { match, reachable }]]) } }
+    return catchUps
+      .current(state as unknown as State, minute * MINUTE)
+      .map(({ position }) => position)
   }
 }
 
@@ -26,6 +28,7 @@ t.test('the log is kept while the follower installs the snapshot and gains groun
 
 t.test('a follower that is silent or too slow does not fill the disk', async t => {
   t.strictSame(afterLongTransfer()(21, 0, 900_000), [])
+  t.strictSame(afterLongTransfer(false)(11, 0, 900_000), [], 'disconnected for a minute')
   const keptAt = afterLongTransfer()
   t.strictSame(keptAt(11, 2_000, 500_000), [2_000])
   t.strictSame(keptAt(21, 3_000, 900_000), [3_000])

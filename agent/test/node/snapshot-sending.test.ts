@@ -196,13 +196,17 @@ t.test('a new request replaces the running transfer, whose end is not reported',
   t.equal(pair.posted.length, 1)
 })
 
-t.test('keeps the log after a snapshot until the follower continues from there', async t => {
+t.test('keeps the log after a snapshot until the follower has caught up', async t => {
   const pair = await new Pair().open()
   pair.send()
   await pair.until(() => pair.posted.length > 0, 'sent')
   t.equal(pair.sender.lowestPosition(), 7)
+  pair.from.state.commit = 9_000
   pair.from.state.role.progress.set(follower, peerAt(7))
   t.equal(pair.sender.lowestPosition(), null)
+  t.equal(pair.sender.neededAfter(), 7, 'installed, but far behind')
+  pair.from.state.role.progress.set(follower, peerAt(9_000))
+  t.equal(pair.sender.neededAfter(), null)
 
   const silent = await new Pair().open()
   silent.send()
