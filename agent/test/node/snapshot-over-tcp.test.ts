@@ -65,6 +65,7 @@ async function end(t: Test, id: NodeId, state: StateLike, options: { clusterId?:
 
 const follows = (): StateLike => ({
   term: 2,
+  commit: 7,
   leader: node0,
   role: { kind: 'follower', progress: new Map() },
   install: null,
@@ -93,6 +94,7 @@ t.test('a follower catches up while writes go on, over a connection that breaks'
 
   const leads: StateLike = {
     term: 2,
+    commit: 7,
     leader: node0,
     role: { kind: 'leader', progress: new Map([[node1, peerAt(0)]]) },
     install: null,

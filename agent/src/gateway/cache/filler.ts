@@ -69,7 +69,8 @@ const HEARTBEAT_MS = 250
 const GAP_MS = 5
 /** Replaces `GAP_MS` while the store is busy: a request to nginx costs as much CPU time as some dozen changes in it. */
 const BUSY_GAP_MS = 25
-/** The store counts as busy after a batch with more log entries than this for each millisecond of the gap. */
+/** The store counts as busy once this many log entries in a row have come at more than this rate. */
+const BUSY_ENTRIES_MIN = 16
 const BUSY_ENTRIES_PER_MS = 0.4
 const FULL_RETRY_MS = 30_000
 /** nginx counts as stuck after this number of batches in a row without an answer. */
@@ -107,6 +108,7 @@ export class CacheFiller {
   #hasRetriedAtOnce = false
   #hasWarnedOfMemory = false
   #gapMs = GAP_MS
+  #busyEntries = 0
   #isStopped = false
   #running: Promise<void> | null = null
 
@@ -230,8 +232,9 @@ export class CacheFiller {
       return
     }
     const { to, parts } = buildDelta(entries, header.only, { last, atLeast: next })
-    const isBusy = to - index > BUSY_ENTRIES_PER_MS * this.#gapMs
-    this.#gapMs = to === last && isBusy ? BUSY_GAP_MS : GAP_MS
+    const isFast = to - index > BUSY_ENTRIES_PER_MS * this.#gapMs
+    this.#busyEntries = isFast ? this.#busyEntries + to - index : 0
+    this.#gapMs = to === last && this.#busyEntries >= BUSY_ENTRIES_MIN ? BUSY_GAP_MS : GAP_MS
     if (to === last) this.#knownAt = this.#currentAt()
     const knownAt = this.#knownAt
     const access = source.publicAccess()

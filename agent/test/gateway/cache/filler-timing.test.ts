@@ -124,3 +124,15 @@ t.test(
     await stop(made)
   },
 )
+
+t.test('1,000 writes a second are sent in about 40 batches', async t => {
+  const made = setUp()
+  for (let ms = 0; ms < 1_000; ms++) {
+    made.apply(true)
+    await made.pass(1)
+  }
+  await made.pass(30)
+  t.equal(made.cachedIndex(), 1_000)
+  t.ok(made.filler.status().batches < 50)
+  await stop(made)
+})
