@@ -161,13 +161,14 @@ export async function* fullCopy(
     const last = source.lastApplied()
     const entries = source.changesAfter(done)
     if (entries === null) return
-    if (hasAllPages && entries.length === 0) {
-      const { open } = source.publicAccess()
-      yield { kind: 'last', ...common, to: last, part: part + 1, knownAt: knownAt(), open }
-      return
-    }
+    // Taken together with `last`: further entries may be applied while the batches are sent.
+    const end = hasAllPages && { to: last, knownAt: knownAt(), open: source.publicAccess().open }
     const { parts } = buildDelta(entries, only, { last, atLeast: last })
     for (const ops of nonEmpty(parts)) yield fill(ops)
+    if (end) {
+      yield { kind: 'last', ...common, ...end, part: part + 1 }
+      return
+    }
     done = last
   }
 }

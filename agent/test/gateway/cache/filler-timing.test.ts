@@ -125,12 +125,13 @@ t.test(
   },
 )
 
-t.test('1,000 writes a second are sent in about 40 batches', async t => {
+t.test('under 1,000 writes a second the full copy ends, and about 40 batches follow', async t => {
   const made = setUp()
   for (let ms = 0; ms < 1_000; ms++) {
     made.apply(true)
     await made.pass(1)
   }
+  t.equal(made.filler.status().state, 'following')
   await made.pass(30)
   t.equal(made.cachedIndex(), 1_000)
   t.ok(made.filler.status().batches < 50)
