@@ -22,6 +22,8 @@ export class Freshness {
   readonly #intervalMs: number
   /** commit index when the current leader was first heard; null: not known yet */
   #committedAtStart: number | null = null
+  /** commit index in the latest answer to a proof or another linearizable read */
+  #latestCommit = 0
   /** when the last successful proof began, monotonic ms */
   #provenAt: number | null = null
   /** when the last proof began, successful or not */
@@ -40,9 +42,14 @@ export class Freshness {
   onMessage(message: Message): void {
     // Only AppendEntries has the leader's full commit index. In a heartbeat it is limited to what this node holds.
     if (message.kind === 'append-entries') this.#committedAtStart ??= message.commit
+    else if (message.kind === 'read-index-reply') this.#latestCommit = message.index
+    else if (message.kind === 'install-snapshot' && this.#committedAtStart !== null) {
+      // A large snapshot is many minutes old when it arrives.
+      this.#committedAtStart = Math.max(this.#committedAtStart, this.#latestCommit)
+    }
   }
 
-  /** Whether this node has applied everything that was committed when it first heard the current leader. */
+  /** Whether this node has applied everything that was committed when it first heard the current leader, or got a snapshot. */
   caughtUp(applied: LogIndex): boolean {
     return this.#committedAtStart !== null && applied >= this.#committedAtStart
   }

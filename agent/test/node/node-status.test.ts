@@ -96,3 +96,13 @@ t.test(
     t.notOk(freshness.caughtUp(index(7)))
   },
 )
+
+t.test('after a snapshot a node also needs what was committed during the transfer', async t => {
+  const freshness = new Freshness(100)
+  freshness.onMessage(append(7))
+  freshness.onMessage({ kind: 'read-index-reply', index: index(900) } as Message)
+  t.ok(freshness.caughtUp(index(7)), 'without a snapshot the target stays')
+  freshness.onMessage({ kind: 'install-snapshot' } as Message)
+  t.notOk(freshness.caughtUp(index(899)))
+  t.ok(freshness.caughtUp(index(900)))
+})
