@@ -38,8 +38,6 @@ export interface Job {
   readonly pipelined?: boolean
   /** number of different keys */
   readonly keys: number
-  /** appended to each key */
-  readonly keySuffix?: string
   readonly valueBytes: number
   /** consistency of reads; default `local` */
   readonly freshness?: Freshness

@@ -24,9 +24,20 @@ export interface Bench {
   readonly say: (line: string) => void
 }
 
+/** Finishes one size of values before the next: larger values replace those that reads expect, and enlarge the table. */
 export async function measureLoads(bench: Bench): Promise<Measurement[]> {
+  const all = groupsOf(bench.options, bench.peers.targets)
+  const sizeOf = ([first]: Group): number => (first && LOAD_SPECS[first.load].valueBytes) ?? 0
+  const measurements: Measurement[] = []
+  for (const size of [...new Set(all.map(sizeOf))].sort((a, b) => a - b)) {
+    const groups = all.filter(group => sizeOf(group) === size)
+    measurements.push(...(await measureGroups(bench, groups)))
+  }
+  return measurements
+}
+
+async function measureGroups(bench: Bench, groups: readonly Group[]): Promise<Measurement[]> {
   const { options, peers, say } = bench
-  const groups = groupsOf(options, peers.targets)
   for (const target of peers.targets) await prepare(bench, target, groups)
   const measurements: Measurement[] = []
   for (let repetition = 0; repetition < options.repetitions; repetition += 1) {
@@ -99,8 +110,6 @@ function jobOf({ keys, valueBytes, rate }: Options, name: LoadName) {
     load: spec.load,
     freshness: spec.freshness,
     keys: spec.keys ?? keys,
-    // Larger values must not replace those that the reads expect.
-    keySuffix: spec.valueBytes === null ? '' : `-${spec.valueBytes}`,
     valueBytes: spec.valueBytes ?? valueBytes,
     ...(rate === null ? {} : { ratePerSecond: rate }),
   }
