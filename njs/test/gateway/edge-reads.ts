@@ -124,6 +124,8 @@ export function edgeReads(t: Test): void {
       '1e1',
       'the agent decides on an invalid header',
     )
+    await asked('GET /key/a?stale', 'X-Raft-Min-Index:')
+    t.equal(cluster.localAgent.requests.at(-1)?.headers['x-raft-min-index'], '""')
     const own = await cluster.read('a', 'stale', 'X-Raft-Min-Index: 1')
     t.equal(servedBy(own), 'nginx', 'the cache includes the requested index')
     cluster.setLeader(cluster.localAgent)

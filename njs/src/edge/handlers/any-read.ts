@@ -65,7 +65,8 @@ function serve(r: NginxHTTPRequest, route: Route): void {
   const requested = header !== undefined && INDEX.test(header) ? Number(header) : 0
   const written = highestPending(pendingZone())
   if ((header !== undefined && requested === 0) || !isPlainRead(r.method, headers)) {
-    askAgent(r, header)
+    // nginx would drop an empty header, and the agent could not refuse it.
+    askAgent(r, header === '' ? '""' : header)
     return
   }
   const encodedKey =
