@@ -58,7 +58,8 @@ export class SimulatedAdmission {
       // accept its messages, since vote requests name the incarnation they mean. The real transport refuses
       // them: a lagging node there waits for another leader.
       const listens = this.#follows && !leads && !this.#isCurrent
-      const isGuest = lives && member.incarnation !== '' && listens
+      // Only initial voters may lack a recorded incarnation: others get their vote after it is recorded.
+      const isGuest = lives && listens && (member.incarnation !== '' || member.role !== 'voter')
       return isGuest ? null : 'wiped'
     }
     this.#knownPeers.set(peer, incarnation)

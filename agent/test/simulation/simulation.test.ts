@@ -19,6 +19,10 @@ t.test('a replaced disk counts as lost until the voters know of its removal', as
   t.equal(simulate(208999033).violation, null)
 })
 
+t.test('a lagging node follows a member that it last saw join again as a learner', async t => {
+  t.equal(simulate(162105011).violation, null)
+})
+
 t.test('the same seed gives the same run', async t => {
   for (let seed = 0; seed < 20; seed++) t.equal(simulate(seed).hash, simulate(seed).hash)
   t.not(simulate(0).hash, simulate(1).hash)
