@@ -59,8 +59,10 @@ export async function shutDown(parts: ServerParts): Promise<void> {
   const deadline = performance.now() + limits.closeGraceMs
   const remainingMs = (): number => Math.max(0, deadline - performance.now())
   await waitUntilEmpty(dismissed, remainingMs())
-  const stopped = listeners.map(listening => stopListening(listening, remainingMs()))
   parts.endBlockingQueries()
+  // `stopListening` closes idle streams too. A slow host may not have learnt of the shutdown yet, and send a write on one.
+  await waitUntilEmpty(streams, remainingMs() / 2)
+  const stopped = listeners.map(listening => stopListening(listening, remainingMs()))
   // Node's server waits only for the connections that it has accepted itself.
   await Promise.all([...stopped, waitUntilEmpty(streams, remainingMs())])
   clearInterval(checks)

@@ -1,6 +1,7 @@
 /** Connects this agent to the others: credentials, HTTP on the port for peers, and forwarding of nginx's writes. */
 
 import type { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
 import type { Logger } from 'pino'
 import { Gauge } from 'prom-client'
 import type { Config } from '../config/config.ts'
@@ -10,7 +11,13 @@ import type { HttpServer } from '../http/server.ts'
 import type { NodeApi, NodeStatus } from '../node/node-api.ts'
 import { type SendToAgent, sendToPeerPort } from '../ops/agent-client.ts'
 import type { Clock } from '../os/clock.ts'
-import { forwarderSocketPath, type HostPort, parseHostPort, waitUntilEmpty } from '../os/sockets.ts'
+import {
+  forwarderSocketPath,
+  type HostPort,
+  misdirect,
+  parseHostPort,
+  waitUntilEmpty,
+} from '../os/sockets.ts'
 import { type Connector, type PeerProtocol, PLAIN_TCP } from '../peers/connector.ts'
 import { type Credentials, readCredentials } from '../peers/credentials.ts'
 import { StreamMultiplexer } from '../peers/stream-multiplexer.ts'
@@ -94,7 +101,10 @@ export interface PeerConnections {
   readonly sendToAgent: SendToAgent | null
   /** Reads the files of the credentials again. @throws Error if they are invalid */
   readonly reloadCredentials: () => void
-  /** Handles a connection of another agent that carries HTTP; closes it until `attachHttp` was called. */
+  /**
+   * Handles a connection of another agent that carries HTTP. Before `attachHttp`, forwarded requests get 421: gateways cache
+   * the leader's name for longer than a leader needs to restart.
+   */
   onHttp(socket: Socket, peer: NodeId, protocol: PeerProtocol): void
   /** Serves HTTP to other agents from now on. */
   attachHttp(http: PeerHttp): void
@@ -124,6 +134,10 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
     multiplexer.socket.once('close', () => accepted.delete(multiplexer))
     if (isFinishing) multiplexer.renew()
   }
+  const onStream = (stream: Duplex): void => {
+    if (http === null) misdirect(stream)
+    else http.acceptForwarded(stream)
+  }
   const dial = (to: HostPort, onOpen: (socket: Socket) => void) => {
     const socket = connector.dial({ to, peer: null, protocol: 'http' }, () => onOpen(socket))
     return socket
@@ -136,8 +150,8 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
       if (files !== null) tls?.replaceCredentials(readCredentials(files, { clusterId, nodeId }))
     },
     onHttp: (socket, peer, protocol) => {
-      if (http === null) socket.destroy()
-      else if (protocol === 'gateway') track(acceptStreams(socket, http, { connector, clock }))
+      if (protocol === 'gateway') track(acceptStreams(socket, onStream, { connector, clock }))
+      else if (http === null) socket.destroy()
       else http.acceptPeer(socket, peer)
     },
     finishStreams: graceMs => {
@@ -170,13 +184,10 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
 /** Serves the requests that another agent forwards from its nginx, each on a stream of this connection. */
 function acceptStreams(
   socket: Socket,
-  http: PeerHttp,
+  onStream: (stream: Duplex) => void,
   { connector, clock }: { readonly connector: Connector; readonly clock: Clock },
 ): StreamMultiplexer {
-  const multiplexer = new StreamMultiplexer(socket, {
-    clock,
-    onStream: stream => http.acceptForwarded(stream),
-  })
+  const multiplexer = new StreamMultiplexer(socket, { clock, onStream })
   const cancel = connector.onCredentialsChange(() => {
     if (!connector.isTrusted(socket)) multiplexer.renew()
   })

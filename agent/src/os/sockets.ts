@@ -1,5 +1,6 @@
 import { lstat, unlink } from 'node:fs/promises'
 import { connect, type ListenOptions, type Server, type Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 
 /** A TCP address to listen on or to connect to. */
@@ -150,4 +151,10 @@ export function dismiss(socket: Socket): void {
     if (socket.writable) socket.end(MISDIRECTED)
   })
   socket.resume()
+}
+
+/** Answers the first request on a new stream with 421. Its sender closes the stream, since it may still be sending a body. */
+export function misdirect(stream: Duplex): void {
+  stream.once('data', () => stream.write(MISDIRECTED))
+  stream.once('end', () => stream.end())
 }

@@ -1,6 +1,8 @@
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { connect, type Socket } from 'node:net'
+import { connect } from 'node:net'
+import { Duplex, PassThrough, type Readable } from 'node:stream'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { serve, WAYS } from './harness.ts'
 import { request } from './raw-client.ts'
@@ -9,7 +11,7 @@ const HEAD = 'HTTP/1.1\r\nHost: a\r\nX-Raft-Hop: 1\r\n'
 const POST = `POST /key ${HEAD}Content-Length: 9\r\n\r\n{"a":"b"}`
 const limits = { closeDrainMs: 0, closeGraceMs: 60_000 }
 
-async function received(socket: Socket): Promise<string> {
+async function received(socket: Readable): Promise<string> {
   return String((await once(socket, 'data'))[0])
 }
 
@@ -35,6 +37,21 @@ for (const { way, fast } of WAYS) {
     const answers = Array.from({ length: 50 }, () => request(unix, 'DELETE /key/a'))
     await http.close()
     t.strictSame(new Set((await Promise.all(answers)).map(({ status }) => status)), new Set([200]))
+  })
+
+  t.test(`${way}: an idle stream stays open until its host closes it`, async t => {
+    const { http } = await serve(t, { fast, limits })
+    const [requests, responses] = [new PassThrough(), new PassThrough()]
+    const stream = Duplex.from({ readable: requests, writable: responses })
+    http.acceptForwarded(Object.assign(stream, { destroySoon: () => stream.end() }))
+    requests.write(POST)
+    t.match(await received(responses), /^HTTP\/1.1 200/)
+    const closed = http.close()
+    await sleep(100)
+    requests.write(POST)
+    t.match(await received(responses), /^HTTP\/1.1 200.*Connection: close/is)
+    requests.end()
+    await closed
   })
 
   t.test(`${way}: what a stopping agent cannot serve is left to another one`, async t => {
