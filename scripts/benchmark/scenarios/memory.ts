@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs'
+import { codeOf } from '../../../agent/src/os/files.ts'
 
 export interface Memory {
   /** resident set size, MiB */
@@ -10,6 +11,19 @@ export interface Memory {
 /** @throws Error if the process does not exist or belongs to another user */
 export function memoryOf(pid: number): Memory {
   return parseRollup(readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8'))
+}
+
+/** The PSS of these processes together, MiB. Those that have exited, such as nginx's cache loader, do not count. */
+export function totalPssOf(pids: readonly number[]): number {
+  let sum = 0
+  for (const pid of pids) {
+    try {
+      sum += memoryOf(pid).pss
+    } catch (error) {
+      if (codeOf(error) !== 'ENOENT' && codeOf(error) !== 'ESRCH') throw error
+    }
+  }
+  return sum
 }
 
 /** Parses /proc/PID/smaps_rollup, see proc_pid_smaps(5). */

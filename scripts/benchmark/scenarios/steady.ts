@@ -1,21 +1,24 @@
 /** Full load for a long time: throughput, pauses, memory, and elections that no fault explains. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Aim, Cluster } from '../cluster.ts'
+import type { Aim, Cluster, Target } from '../cluster.ts'
 import type { JobResult } from '../job.ts'
 import type { LoadProcess } from '../load-process.ts'
 import { askJson } from '../peers/probe.ts'
 import { median, rounded } from '../statistics.ts'
 import { rateOf, serverCpuOf } from '../summary.ts'
-import { memoryOf } from './memory.ts'
+import { memoryOf, totalPssOf } from './memory.ts'
 
 /** Length of one measurement, ms. Each is reported when it ends. */
 const SLICE_MS = 10_000
 /** Interval at which the term of every node is read, ms. */
 const ASK_EVERY_MS = 250
 const LEADER_TRIES = 120
+/** The report divides the run into this many periods, which show whether memory grows. */
+const PERIODS = 6
 
 export interface SteadyOptions {
+  readonly target: Target
   readonly minutes: number
   readonly concurrency: number
   readonly valueBytes: number
@@ -38,6 +41,15 @@ export interface TermChange {
   readonly to: number
 }
 
+/** One measurement, with the PSS of each agent and of all nginx processes after it, MiB. */
+export interface Slice extends JobResult {
+  readonly agentsMiB: readonly number[]
+  readonly nginxMiB: number
+}
+
+/** Consecutive measurements. Memory is their median. */
+export type Period = ReturnType<typeof inAll> & Pick<Slice, 'agentsMiB' | 'nginxMiB'>
+
 export interface Steady {
   readonly minutes: number
   readonly writes: number
@@ -53,6 +65,7 @@ export interface Steady {
   readonly termChanges: readonly TermChange[]
   /** PSS of each node, MiB */
   readonly memoryMiB: { readonly before: readonly number[]; readonly after: readonly number[] }
+  readonly periods: readonly Period[]
   /** share of the host's CPU that other processes used, median; 0 to 1 */
   readonly othersShare: number
 }
@@ -63,22 +76,49 @@ export async function measureSteady(run: SteadyRun): Promise<Steady> {
   const terms = new Terms(cluster)
   const before = memory()
   const beganMs = performance.now()
-  const slices: JobResult[] = []
+  const slices: Slice[] = []
   try {
     while (!stop.aborted && performance.now() - beganMs < options.minutes * 60_000) {
-      const slice = await sliceOf(run)
+      const aim = await aimOf(run)
+      const result = await measureSlice(run, aim)
+      const nginxPids = aim.serverPids.filter(pid =>
+        cluster.members().every(agent => agent.pid !== pid),
+      )
+      const slice = { ...result, agentsMiB: memory(), nginxMiB: totalPssOf(nginxPids) }
       slices.push(slice)
       const elections = `${terms.changes.length} elections`
       const rate = `${rateOf(slice).toFixed(0)}/s, p99 ${slice.p99Ms.toFixed(0)} ms`
       const gap = `gap ${slice.gapMs.toFixed(0)} ms`
-      say(`${minutesSince(beganMs)} min: ${rate}, ${gap}, ${elections}, ${memory().join(' ')} MiB`)
+      say(
+        `${minutesSince(beganMs)} min: ${rate}, ${gap}, ${elections}, ${slice.agentsMiB.join(' ')} MiB`,
+      )
     }
   } finally {
     await terms.stop()
   }
   const minutes = minutesSince(beganMs)
   const memoryMiB = { before, after: memory() }
-  return { minutes, ...inAll(slices), termChanges: terms.changes, memoryMiB }
+  return {
+    minutes,
+    ...inAll(slices),
+    termChanges: terms.changes,
+    memoryMiB,
+    periods: periodsOf(slices),
+  }
+}
+
+/** Divides the measurements into periods of about equal length. */
+export function periodsOf(slices: readonly Slice[]): Period[] {
+  const count = Math.min(PERIODS, slices.length)
+  const startOf = (period: number) => Math.round((period * slices.length) / count)
+  return Array.from({ length: count }, (_, period) => {
+    const own = slices.slice(startOf(period), startOf(period + 1))
+    const middle = (of: (slice: Slice) => number) => rounded(median(own.map(of)), 0)
+    const agentsMiB = (own[0]?.agentsMiB ?? []).map((_, at) =>
+      middle(slice => slice.agentsMiB[at] ?? 0),
+    )
+    return { ...inAll(own), agentsMiB, nginxMiB: middle(slice => slice.nginxMiB) }
+  })
 }
 
 /** Combines the results of all measurements. */
@@ -101,10 +141,10 @@ export function inAll(slices: readonly JobResult[]) {
   }
 }
 
-async function sliceOf({ cluster, load, options }: SteadyRun): Promise<JobResult> {
+function measureSlice({ load, options }: SteadyRun, aim: Aim): Promise<JobResult> {
   const { concurrency, keys, valueBytes } = options
   return load.run({
-    ...(await leaderOf(cluster)),
+    ...aim,
     ...{ load: 'writes', concurrency, keys, valueBytes },
     extent: { kind: 'timed', warmUpMs: 0, measureMs: SLICE_MS },
   })
@@ -114,10 +154,10 @@ async function sliceOf({ cluster, load, options }: SteadyRun): Promise<JobResult
  * Waits for a leader if there is none.
  * @throws Error after 30 s
  */
-async function leaderOf(cluster: Cluster): Promise<Aim> {
+async function aimOf({ cluster, options }: SteadyRun): Promise<Aim> {
   for (let tries = 1; ; tries += 1) {
     try {
-      return await cluster.aimAt('agent', 'writes')
+      return await cluster.aimAt(options.target, 'writes')
     } catch (error) {
       if (tries === LEADER_TRIES) throw error
       await sleep(ASK_EVERY_MS)
