@@ -22,7 +22,7 @@ export class Freshness {
   readonly #intervalMs: number
   /** commit index when the current leader was first heard; null: not known yet */
   #committedAtStart: number | null = null
-  /** commit index in the latest answer to a proof or another linearizable read */
+  /** newest commit index that a leader has sent, with entries or in the answer to a linearizable read */
   #latestCommit = 0
   /** when the last successful proof began, monotonic ms */
   #provenAt: number | null = null
@@ -41,8 +41,10 @@ export class Freshness {
 
   onMessage(message: Message): void {
     // Only AppendEntries has the leader's full commit index. In a heartbeat it is limited to what this node holds.
-    if (message.kind === 'append-entries') this.#committedAtStart ??= message.commit
-    else if (message.kind === 'read-index-reply') this.#latestCommit = message.index
+    if (message.kind === 'append-entries') {
+      this.#committedAtStart ??= message.commit
+      this.#latestCommit = Math.max(this.#latestCommit, message.commit)
+    } else if (message.kind === 'read-index-reply') this.#latestCommit = message.index
     else if (message.kind === 'install-snapshot' && this.#committedAtStart !== null) {
       // A large snapshot is many minutes old when it arrives.
       this.#committedAtStart = Math.max(this.#committedAtStart, this.#latestCommit)

@@ -106,3 +106,11 @@ t.test('after a snapshot a node also needs what was committed during the transfe
   t.notOk(freshness.caughtUp(index(899)))
   t.ok(freshness.caughtUp(index(900)))
 })
+
+t.test('so does a node without a state machine, which gets entries and makes no reads', async t => {
+  const freshness = new Freshness(100)
+  for (const commit of [7, 900, 0]) freshness.onMessage(append(commit))
+  freshness.onMessage({ kind: 'install-snapshot' } as Message)
+  t.notOk(freshness.caughtUp(index(899)))
+  t.ok(freshness.caughtUp(index(900)))
+})
