@@ -18,8 +18,8 @@ interface CatchUp {
   readonly position: LogIndex
   readonly patienceMs: number
   until: number
-  /** when it was last seen connected */
-  reachedAt: number
+  /** when it was first seen disconnected; null: it was connected at the last check */
+  lostAt: number | null
   /** the smallest lag since the installation, in entries */
   leastLag: number
 }
@@ -46,7 +46,7 @@ export class CatchUps {
       position,
       patienceMs,
       until,
-      reachedAt: transfer.now,
+      lostAt: null,
       leastLag,
     })
   }
@@ -72,12 +72,13 @@ function goesOn(
   commit: LogIndex,
   now: number,
 ): boolean {
-  if (reachable) catchUp.reachedAt = now
+  catchUp.lostAt = reachable ? null : (catchUp.lostAt ?? now)
   if (match >= catchUp.position && commit - match < catchUp.leastLag) {
     catchUp.leastLag = commit - match
     catchUp.until = now + catchUp.patienceMs
   }
   return (
-    catchUp.leastLag >= LAG_MIN && now < Math.min(catchUp.until, catchUp.reachedAt + PATIENCE_MS)
+    catchUp.leastLag >= LAG_MIN &&
+    now < Math.min(catchUp.until, (catchUp.lostAt ?? now) + PATIENCE_MS)
   )
 }

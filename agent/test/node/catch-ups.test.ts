@@ -28,7 +28,9 @@ t.test('the log is kept while the follower installs the snapshot and gains groun
 
 t.test('a follower that is silent or too slow does not fill the disk', async t => {
   t.strictSame(afterLongTransfer()(21, 0, 900_000), [])
-  t.strictSame(afterLongTransfer(false)(11, 0, 900_000), [], 'disconnected for a minute')
+  const disconnectedAt = afterLongTransfer(false)
+  t.strictSame(disconnectedAt(12, 0, 900_000), [1_000], 'it may only be reconnecting')
+  t.strictSame(disconnectedAt(13, 0, 900_000), [], 'disconnected for a minute')
   const keptAt = afterLongTransfer()
   t.strictSame(keptAt(11, 2_000, 500_000), [2_000])
   t.strictSame(keptAt(21, 3_000, 900_000), [3_000])
