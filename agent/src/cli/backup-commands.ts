@@ -114,6 +114,7 @@ async function startDownload({
       await fetchAnswer(endpoint, { method: 'GET', path: '/livez' }, HEALTH_CHECK_MS)
       const incoming = await openDownload(endpoint, path, { signal, headersMs: HEADERS_MS })
       if (incoming.statusCode === 200) return parseHeaders(endpoint.name, incoming)
+      incoming.setTimeout(STALL_MS, () => incoming.destroy())
       const answer = await readAnswer(incoming)
       if (!SKIPPED_STATUSES.includes(answer.status)) throw answerError(answer)
       problems.push(`${endpoint.name}: ${answerError(answer).message}`)
