@@ -7,7 +7,7 @@ import { LoadProcess } from './benchmark/load-process.ts'
 import { describeMachine, describeVersions } from './benchmark/machine.ts'
 import { AgentCluster, ROOT } from './benchmark/peers/agents.ts'
 import { findNginx } from './benchmark/peers/gateways.ts'
-import { figure, table, thousands } from './benchmark/report/tables.ts'
+import { figure, setupText, table, thousands } from './benchmark/report/tables.ts'
 import { measureSteady, type Period, type SteadyOptions } from './benchmark/scenarios/steady.ts'
 import { parseLine, positive, runProgram } from './lib/command-line.ts'
 
@@ -83,7 +83,9 @@ async function measure(
   if (nginx === null && options.target !== 'agent')
     throw new Error('--nginx: no nginx is installed')
   const versions = describeVersions(nginx?.program ?? null)
-  console.log(JSON.stringify({ machine, versions, options }))
+  console.log(
+    json ? JSON.stringify({ machine, versions, options }) : setupText({ machine, versions }),
+  )
   const cluster = await AgentCluster.start({
     ...{ root: ROOT, directory, basePort, nodes: 3, learners: 0 },
     ...{ nginx, redirect: false, nodeArgs: [], settings: {} },

@@ -88,9 +88,9 @@ export async function measureSteady(run: SteadyRun): Promise<Steady> {
       slices.push(slice)
       const elections = `${terms.changes.length} elections`
       const rate = `${rateOf(slice).toFixed(0)}/s, p99 ${slice.p99Ms.toFixed(0)} ms`
-      const gap = `gap ${slice.gapMs.toFixed(0)} ms`
+      const gap = `no answer for ${slice.gapMs.toFixed(0)} ms`
       say(
-        `${minutesSince(beganMs)} min: ${rate}, ${gap}, ${elections}, ${slice.agentsMiB.join(' ')} MiB`,
+        `${minutesSince(beganMs)} min: ${rate}, ${gap}, ${elections}, agents ${slice.agentsMiB.join(' ')} MiB`,
       )
     }
   } finally {
