@@ -60,7 +60,7 @@ export async function shutDown(parts: ServerParts): Promise<void> {
   const remainingMs = (): number => Math.max(0, deadline - performance.now())
   await waitUntilEmpty(dismissed, remainingMs())
   parts.endBlockingQueries()
-  // `stopListening` closes idle streams too. A slow host may not have learnt of the shutdown yet, and send a write on one.
+  // `stopListening` closes idle streams too. A slow peer may still be sending a write on one, which would then get 504.
   await waitUntilEmpty(streams, remainingMs() / 2)
   const stopped = listeners.map(listening => stopListening(listening, remainingMs()))
   // Node's server waits only for the connections that it has accepted itself.
