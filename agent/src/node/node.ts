@@ -145,6 +145,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#halt()
     await transport.close()
     await this.#effects.drained()
+    await this.#stateHashes.drained()
     await machine.close()
     await log.close()
   }

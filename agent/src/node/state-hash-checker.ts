@@ -38,6 +38,7 @@ export class StateHashChecker {
   readonly #detector: DivergenceDetector
   #verdict: Verdict['kind'] = 'open'
   #quarantined: Quarantine | null = null
+  #stored: Promise<void> = Promise.resolve()
   /** when the last check was proposed, monotonic ms */
   #proposedAt = Number.NEGATIVE_INFINITY
   /** divergent members in the last log line */
@@ -83,6 +84,11 @@ export class StateHashChecker {
     if (this.#quarantined === null) return
     this.#options.logger.error({ ...this.#quarantined }, describeQuarantine(this.#quarantined))
     this.#core.post({ kind: 'quarantine' })
+  }
+
+  /** Resolves when a quarantine that has just begun is on the disk, so that the next start repairs the node. */
+  drained(): Promise<void> {
+    return this.#stored
   }
 
   /** The last applied entry is a `check`. */
@@ -152,7 +158,7 @@ export class StateHashChecker {
     this.#core.post({ kind: 'quarantine' })
     this.#abandon()
     // If this fails, the node must stop: after a restart it would answer reads again.
-    this.#store.write(quarantined).catch(this.#core.fail)
+    this.#stored = this.#store.write(quarantined).catch(this.#core.fail)
     this.#options.onQuarantine?.()
   }
 

@@ -50,7 +50,9 @@ export function createMachine() {
       async () => (await quarantineOf(cluster, node)) !== null,
     )
     t.match(await quarantineOf(cluster, node), /^in quarantine: at entry \d+/)
-    t.ok(existsSync(join(node.dataDirectory, 'quarantine.json')))
+    await until('the quarantine is stored', async () =>
+      existsSync(join(node.dataDirectory, 'quarantine.json')),
+    )
     const read = await cluster.agent(node).get('/fsm/counter/')
     t.equal(read.status, 503)
     t.match(read.body, /"code":"NOT_SERVING".*in quarantine/)

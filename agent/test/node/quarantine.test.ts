@@ -1,6 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import type { CommittedEntry, Result } from '../../src/machine/state-machine.ts'
 import type { Quarantine, QuarantineStore } from '../../src/node/divergence.ts'
@@ -212,6 +213,28 @@ t.test(
     t.match(divergent.fatal, [{ message: 'EIO' }])
   },
 )
+
+t.test('a node that is stopped at once stores its quarantine first', async t => {
+  const events: string[] = []
+  const cluster = await InProcessCluster.start(3, {
+    machineOf: () => new DivergentStateMachine(),
+    checkIntervalMs: 50,
+    quarantineStoreOf: () => ({
+      read: () => Promise.resolve(null),
+      write: () => sleep(500).then(() => void events.push('stored')),
+    }),
+  })
+  t.teardown(() => cluster.stop())
+  const leader = await cluster.leader()
+  const divergent = cluster.replicas.find(each => each !== leader)
+  if (divergent === undefined) throw new Error('three nodes')
+  makeDivergent(divergent)
+  await cluster.write('a')
+  await eventually('the node is quarantined', () => divergent.node.status().quarantine ?? undefined)
+  await divergent.node.stop()
+  events.push('stopped')
+  t.strictSame(events, ['stored', 'stopped'])
+})
 
 t.test('a snapshot contains the state hash: a node that continues from it agrees', async t => {
   const directory = mkdtempSync(join(tmpdir(), 'chain-'))
