@@ -112,9 +112,9 @@ async function startDownload({
   for (const endpoint of endpoints) {
     try {
       await fetchAnswer(endpoint, { method: 'GET', path: '/livez' }, HEALTH_CHECK_MS)
-      const incoming = await openDownload(endpoint, path, { signal, headersMs: HEADERS_MS })
+      const limits = { signal, headersMs: HEADERS_MS, stallMs: STALL_MS }
+      const incoming = await openDownload(endpoint, path, limits)
       if (incoming.statusCode === 200) return parseHeaders(endpoint.name, incoming)
-      incoming.setTimeout(STALL_MS, () => incoming.destroy())
       const answer = await readAnswer(incoming)
       if (!SKIPPED_STATUSES.includes(answer.status)) throw answerError(answer)
       problems.push(`${endpoint.name}: ${answerError(answer).message}`)
@@ -152,7 +152,6 @@ async function* verifiedChunks({ body, bytes, sha256 }: BackupDownload): AsyncGe
   let received = 0
   const incomplete = () =>
     failure(`the connection ended after ${received} of ${bytes} bytes; no backup was made`)
-  body.socket.setTimeout(STALL_MS, () => body.destroy())
   try {
     for await (const chunk of body as AsyncIterable<Buffer>) {
       hash.update(chunk)

@@ -108,20 +108,29 @@ function openRequest(
   })
 }
 
-/** Like `openRequest`, for a GET whose body may take any time. Only the wait for the headers is limited. */
+interface DownloadLimits {
+  readonly signal: AbortSignal
+  /** longest wait for the headers */
+  readonly headersMs: number
+  /** longest pause within the body */
+  readonly stallMs: number
+}
+
+/** Like `openRequest`, for a GET whose body may take any time as long as bytes arrive. */
 export async function openDownload(
   endpoint: Endpoint,
   path: string,
-  { signal, headersMs }: { readonly signal: AbortSignal; readonly headersMs: number },
+  { signal, headersMs, stallMs }: DownloadLimits,
 ): Promise<IncomingMessage> {
   const late = new AbortController()
   const timer = setTimeout(() => late.abort(), headersMs)
   try {
-    return await openRequest(
+    const incoming = await openRequest(
       endpoint,
       { method: 'GET', path },
       AbortSignal.any([signal, late.signal]),
     )
+    return incoming.setTimeout(stallMs, () => incoming.destroy())
   } finally {
     clearTimeout(timer)
   }

@@ -15,9 +15,20 @@ t.test('the time limit of a download ends with its headers', async t => {
   t.teardown(() => server.close())
   await once(server, 'listening')
   const endpoint = parseEndpoint(`127.0.0.1:${(server.address() as AddressInfo).port}`)
-  const limits = { signal: new AbortController().signal, headersMs: 2_000 }
+  const limits = { signal: new AbortController().signal, headersMs: 2_000, stallMs: 60_000 }
   const body = text(await openDownload(endpoint, '/slow', limits))
   await t.rejects(openDownload(endpoint, '/silent', limits), /no answer in time/)
   finish()
   t.equal(await body, 'large backup')
 })
+
+for (const status of [200, 503]) {
+  t.test(`a body that stalls is given up (status ${status})`, async t => {
+    const server = createServer((_, response) => response.writeHead(status).write('half '))
+    t.teardown(() => server.close())
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const endpoint = parseEndpoint(`127.0.0.1:${(server.address() as AddressInfo).port}`)
+    const limits = { signal: new AbortController().signal, headersMs: 60_000, stallMs: 100 }
+    await t.rejects(text(await openDownload(endpoint, '/', limits)))
+  })
+}
