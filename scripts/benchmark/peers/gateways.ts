@@ -51,10 +51,14 @@ export function startGateway(place: GatewayPlace): RunningServer {
  * Finds the nginx to measure: `NGINX_PROGRAM` if set, else the first one that can answer from its
  * memory, else the installed one. As root, Debian 13's nginx is unpacked if no other can.
  * @returns null if there is no nginx
+ * @throws if `NGINX_PROGRAM` cannot be run
  */
 export function findNginx(): NginxProgram | null {
   const { NGINX_PROGRAM: given } = process.env
-  if (given) return described(given)
+  if (given) {
+    if (spawnSync(given, ['-v']).status !== 0) throw new Error(`NGINX_PROGRAM: cannot run ${given}`)
+    return described(given)
+  }
   const whyNot = ensureEdgeNginx()
   const programs = [SYSTEM_NGINX, nginxOf('trixie'), nginxOf('sid')].filter(
     program => program !== null,
