@@ -17,7 +17,7 @@ import { add } from '../../../scripts/lib/membership.ts'
 import { down, kill, start } from '../../../scripts/lib/operations.ts'
 import { restoreCluster } from '../../../scripts/lib/restoration.ts'
 import { Client } from './client.ts'
-import { startCluster, type TestCluster, temporaryDirectory, until } from './harness.ts'
+import { CALM, startCluster, type TestCluster, temporaryDirectory, until } from './harness.ts'
 
 t.setTimeout(240_000)
 
@@ -65,8 +65,15 @@ function keysIn(file: string): Map<string, { value: string; index: number }> {
 
 /** Every row with its indexes, as the API returns it. */
 async function rowsOf(url: string): Promise<ReturnType<typeof keysIn>> {
-  const answer = await fetch(`${url}/v1/kv/?recurse`)
-  const rows = (await answer.json()) as Row[]
+  const client = new Client(url, { keepAlive: false })
+  let body = ''
+  // After a node was added, nginx reloads. An old worker may then close a connection without a response.
+  await until(`${url} answers`, async () => {
+    const answer = await client.get('/v1/kv/?recurse')
+    body = answer.body
+    return answer.status !== 0
+  })
+  const rows = JSON.parse(body) as Row[]
   return new Map(
     rows.map(({ Key, Value, ModifyIndex }) => [
       Key,
@@ -118,7 +125,7 @@ async function restored(t: Test, cluster: TestCluster, file: string, nodes: numb
 t.test(
   'a cluster restored from a backup has all its data and refuses members of the old cluster',
   async t => {
-    const cluster = await startCluster(t)
+    const cluster = await startCluster(t, {}, CALM)
     const { file, index, cluster: former } = await backUp(t, cluster)
     t.equal(former, 'raft-nginx')
     for (const node of cluster.nodes) await kill(node)

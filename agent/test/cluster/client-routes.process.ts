@@ -11,7 +11,7 @@ import type { NodePlace, Shape } from '../../../scripts/lib/layout.ts'
 import * as operations from '../../../scripts/lib/operations.ts'
 import { type Api, type ClientCase, Interrupted } from '../http/client-cases/api.ts'
 import { CLIENT_CASES } from '../http/client-cases/index.ts'
-import { startCluster, type TestCluster, until } from './harness.ts'
+import { CALM, startCluster, type TestCluster, until } from './harness.ts'
 import { type Tally, UserClient } from './user-client.ts'
 
 t.setTimeout(240_000)
@@ -26,7 +26,7 @@ let runs = 0
 
 for (const writeMode of WRITE_MODES) {
   t.test(`write mode ${writeMode}`, async t => {
-    const cluster = await startCluster(t, { writeMode })
+    const cluster = await startCluster(t, { writeMode }, CALM)
     const quiet: Tally = { redirects: 0, redirectsMost: 0, repeated: 0, interrupted: 0 }
     for (const node of cluster.nodes) {
       for (const { name, run } of CLIENT_CASES) {
@@ -61,14 +61,19 @@ async function whileTheLeaderChanges(t: Test, cluster: TestCluster): Promise<voi
   const before = (await agentStatus(await cluster.leader()))?.term ?? 0
   for (let change = 0; change < CHANGES; change++) {
     const goal = done + CASES_BETWEEN
-    const leader = await cluster.leader()
     if (change === CHANGES / 2) {
+      const leader = await cluster.leader()
       await operations.kill(leader)
       await operations.start(cluster.place, leader)
     } else {
-      const to = cluster.others(leader)[change % 2] as NodePlace
-      const body = JSON.stringify({ id: to.id })
-      await cluster.agent(leader).ask({ method: 'POST', path: '/v1/cluster/leader', body })
+      // A leader gives up a transfer if its successor does not catch up in time.
+      await until('the leadership is transferred', async () => {
+        const leader = await cluster.leader()
+        const to = cluster.others(leader)[change % 2] as NodePlace
+        const body = JSON.stringify({ id: to.id })
+        const transfer = { method: 'POST', path: '/v1/cluster/leader', body }
+        return (await cluster.agent(leader).ask(transfer)).status === 200
+      })
     }
     await until('more cases have finished', () => done >= goal)
   }

@@ -5,14 +5,14 @@
  * Run it directly with `npx tsx agent/test/cluster/clock-jumps.process.ts`.
  */
 
-import { existsSync, readdirSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { agentStatus, startAgent } from '../../../scripts/lib/agent-server.ts'
 import type { NodePlace } from '../../../scripts/lib/layout.ts'
 import { stop } from '../../../scripts/lib/operations.ts'
 import type { Answer } from './client.ts'
-import { startCluster, type TestCluster, temporaryDirectory, until } from './harness.ts'
+import { CALM, startCluster, type TestCluster, temporaryDirectory, until } from './harness.ts'
 
 t.setTimeout(240_000)
 
@@ -45,7 +45,7 @@ class Clocks {
   }
 
   static async start(t: Test): Promise<Clocks> {
-    const cluster = await startCluster(t, { nginx: false })
+    const cluster = await startCluster(t, { nginx: false }, CALM)
     const clocks = new Clocks(cluster, temporaryDirectory(t))
     for (const node of cluster.nodes) {
       clocks.set(node, 0)
@@ -67,7 +67,10 @@ class Clocks {
 
   /** Sets the difference between the node's wall clock and the host's. */
   set(node: NodePlace, offsetS: number): void {
-    writeFileSync(this.#file(node), `${offsetS < 0 ? '' : '+'}${offsetS}\n`)
+    // The agent reads the file whenever it reads its clock, so the file must never be empty.
+    const file = this.#file(node)
+    writeFileSync(`${file}.new`, `${offsetS < 0 ? '' : '+'}${offsetS}\n`)
+    renameSync(`${file}.new`, file)
   }
 
   put(node: NodePlace, path: string, body = ''): Promise<Answer> {

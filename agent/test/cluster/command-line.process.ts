@@ -55,8 +55,12 @@ async function startDev(t: Test, directory: string, more: readonly string[] = []
   }
 }
 
+/** Also waits for the end of the output, which may arrive after the exit. */
 async function ended(child: ChildProcess): Promise<number | null> {
   if (child.exitCode === null && child.signalCode === null) await once(child, 'exit')
+  await until('the output has ended', () =>
+    [child.stdout, child.stderr].every(stream => stream?.readable !== true),
+  )
   return child.exitCode
 }
 

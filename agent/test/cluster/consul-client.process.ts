@@ -10,7 +10,7 @@ import t from 'tap'
 import { gatewayUrl, type NodePlace } from '../../../scripts/lib/layout.ts'
 import * as operations from '../../../scripts/lib/operations.ts'
 import { EventStream } from '../http/watch/event-stream.ts'
-import { startCluster, type TestCluster, until } from './harness.ts'
+import { CALM, startCluster, type TestCluster, until } from './harness.ts'
 
 t.setTimeout(600_000)
 
@@ -206,7 +206,7 @@ t.test('X-Raft-Staleness-Ms is correct after a pause and without a majority', as
 })
 
 t.test('redirect mode: writes of Consul’s API are redirected to the leader’s gateway', async t => {
-  const cluster = await startCluster(t, { writeMode: 'redirect' })
+  const cluster = await startCluster(t, { writeMode: 'redirect' }, CALM)
   const leader = await cluster.leader()
   const [follower] = cluster.others(leader) as [NodePlace]
   const put = { method: 'PUT', path: '/v1/kv/a%2Fb?cas=0', body: 'v' }

@@ -23,7 +23,11 @@ t.test(
     const leader = await cluster.leader()
     t.equal((await cluster.gateway(leader).write({ a: '1' })).status, 200)
     const found = readdirSync(leader.dataDirectory, { recursive: true, encoding: 'utf8' })
-    const modes = found.map(name => [name, statSync(join(leader.dataDirectory, name)).mode & 0o077])
+    const modes = found.flatMap(name => {
+      // The agent may have renamed a temporary file meanwhile.
+      const stats = statSync(join(leader.dataDirectory, name), { throwIfNoEntry: false })
+      return stats === undefined ? [] : [[name, stats.mode & 0o077]]
+    })
     for (const name of ['kv.sqlite', 'kv.sqlite-wal', 'kv.sqlite-shm']) t.ok(found.includes(name))
     t.strictSame(
       modes.filter(([, others]) => others !== 0),

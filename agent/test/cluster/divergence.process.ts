@@ -7,16 +7,16 @@ import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import t from 'tap'
-import { agentStatus, writeAgentConfig } from '../../../scripts/lib/agent-server.ts'
+import { agentStatus, startAgent, writeAgentConfig } from '../../../scripts/lib/agent-server.ts'
 import { type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { machineOf } from '../../../scripts/lib/machine-path.ts'
 import { start, stop } from '../../../scripts/lib/operations.ts'
-import { startCluster, type TestCluster, temporaryDirectory, until } from './harness.ts'
+import { CALM, startCluster, type TestCluster, temporaryDirectory, until } from './harness.ts'
 
 t.setTimeout(120_000)
 
 const COUNTER = machineOf(join(ROOT, 'agent/examples/2-counter'))
-const SETTINGS = { check_interval_sec: 1 }
+const SETTINGS = { ...CALM, check_interval_sec: 1 }
 
 t.test(
   'a node whose state machine returns other results quarantines itself and is repaired at its restart',
@@ -43,7 +43,12 @@ export function createMachine() {
 
     await stop(node)
     writeAgentConfig(cluster.place, node, { ...SETTINGS, machine: odd })
-    await start(cluster.place, node)
+    // The node applies its log again. A check in that log may quarantine it before it is seen ready.
+    await startAgent(node)
+    await until('the node is ready or in quarantine', async () => {
+      const status = await shown(cluster, node)
+      return status !== null && (status.ready || status.quarantine !== null)
+    })
     await counted(cluster, leader, 5)
     await until(
       'the node is in quarantine',
@@ -98,6 +103,7 @@ async function countOf(cluster: TestCluster, node: NodePlace): Promise<string> {
 }
 
 interface Shown {
+  readonly ready: boolean
   readonly quarantine: string | null
   readonly check: { readonly verdict: string } | null
 }

@@ -72,7 +72,8 @@ t.test(
         async () => (await servedBy(node, '/key/a?stale')) === 'nginx',
       )
     for (const node of cluster.nodes) await inNginx(node)
-    t.match(await edgeOf(first), { state: 'following' })
+    // nginx answers from its memory before the agent has nginx's confirmation of the copy.
+    await until('the agent follows', async () => (await edgeOf(first))?.state === 'following')
     t.equal(statSync(dirname(first.edgeSocket)).mode & 0o7, 0, 'not accessible to other users')
     await killGateway(second)
     await startNginx(cluster.place, second)

@@ -74,10 +74,10 @@ function tests(): void {
       }
       await until('a write is rejected', refusal)
       for (const node of cluster.nodes) {
-        t.equal(await cluster.agent(node).read('before'), 'there', node.id)
         const consistent = async () =>
           (await cluster.gateway(node).get('/key/before?consistent')).status === 200
         await until('a consistent read is answered', consistent)
+        t.equal(await cluster.agent(node).read('before'), 'there', node.id)
       }
       for (const node of cluster.nodes) rmSync(fillOf(node))
       const written = async () => (await client.write({ after: 'there' })).status === 200

@@ -17,13 +17,13 @@ import {
 } from '../../../scripts/lib/operations.ts'
 import { groupEnds } from '../../../scripts/lib/processes.ts'
 import type { Client } from './client.ts'
-import { startCluster, until } from './harness.ts'
+import { CALM, startCluster, until } from './harness.ts'
 import { statusesText } from './load.ts'
 
 t.setTimeout(300_000)
 
 t.test('the examples of the README work through every gateway', async t => {
-  const cluster = await startCluster(t)
+  const cluster = await startCluster(t, {}, CALM)
   const leader = await cluster.leader()
   for (const [at, node] of cluster.nodes.entries()) {
     const gateway = cluster.gateway(node)
@@ -47,7 +47,7 @@ t.test('the examples of the README work through every gateway', async t => {
 })
 
 t.test('redirect mode: followers redirect writes to the same path at the leader', async t => {
-  const cluster = await startCluster(t, { writeMode: 'redirect' })
+  const cluster = await startCluster(t, { writeMode: 'redirect' }, CALM)
   const leader = await cluster.leader()
   t.equal((await cluster.gateway(leader).write({ own: 'yes' })).status, 200)
   for (const node of cluster.others(leader)) {
@@ -110,12 +110,12 @@ t.test('nginx and the agent survive a crash of each other', async t => {
   t.ok(read.headers['retry-after'])
   await start(cluster.place, node)
   t.equal(gatewayPid(node), nginx, 'the same nginx')
-  t.equal(await cluster.gateway(node).read('a'), '1')
+  await seen(cluster.gateway(node), 'a', '1')
   t.equal((await cluster.gateway(node).write({ a: '2' })).status, 200)
 })
 
 t.test('no request fails during reloads of nginx', async t => {
-  const cluster = await startCluster(t)
+  const cluster = await startCluster(t, {}, CALM)
   const load = cluster.load({ prefix: 'reload', writersPerUrl: 4 })
   for (const node of cluster.nodes) {
     const before = load.acknowledged.size
@@ -130,7 +130,7 @@ t.test('no request fails during reloads of nginx', async t => {
 })
 
 t.test('operators can use the agents without nginx', async t => {
-  const cluster = await startCluster(t, { nginx: false })
+  const cluster = await startCluster(t, { nginx: false }, CALM)
   const leader = await cluster.leader()
   t.equal((await cluster.agent(leader).write({ a: 'b' })).status, 200)
   for (const node of cluster.others(leader)) {

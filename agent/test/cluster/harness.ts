@@ -38,6 +38,12 @@ const { TEST_LANE = '0' } = process.env
 /** Includes nodes that are added during a test. */
 const NODES_MAX = 6
 
+/**
+ * Settings for tests that need the leader to stay. With the default election timeout, a busy host
+ * can cause an election.
+ */
+export const CALM = { election_timeout_ms: 2_000 }
+
 /** What a cluster belongs to: a test, or a fault run. */
 export interface Owner {
   /** Registers a cleanup function. They run in reverse order. */

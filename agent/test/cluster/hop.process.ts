@@ -10,7 +10,7 @@ import { connect as connectTls } from 'node:tls'
 import t, { type Test } from 'tap'
 import type { NodePlace } from '../../../scripts/lib/layout.ts'
 import { kill, pause, resume, start } from '../../../scripts/lib/operations.ts'
-import { startCluster, type TestCluster, until } from './harness.ts'
+import { CALM, startCluster, type TestCluster, until } from './harness.ts'
 
 t.setTimeout(180_000)
 
@@ -78,7 +78,7 @@ async function tapped(t: Test, peers: 'secret' | 'tls') {
       gateway: `http://127.0.0.1:${basePort + 100 * at}`,
     }))
     ports.set(node.id, node.raftPort)
-    return { nodes, transport: { address: `127.0.0.1:${node.raftPort}` } }
+    return { ...CALM, nodes, transport: { address: `127.0.0.1:${node.raftPort}` } }
   }
   const cluster = await startCluster(t, { peers }, settings)
   const tapOf = ({ id }: NodePlace) => {

@@ -100,7 +100,7 @@ t.test('the queue gives a job to one worker, and to another if the first one is 
     client.ask({ method, path: `/fsm/queue/${path}`, body })
   t.match(codeOf(await ask(first, 'POST', 'take')), '422 NO_JOB')
   const { id } = JSON.parse((await ask(second, 'POST', '', 'work')).body) as { id: number }
-  t.equal((await ask(first, 'POST', 'take?seconds=1')).status, 200)
+  t.equal((await ask(first, 'POST', 'take?seconds=5')).status, 200)
   t.match(codeOf(await ask(second, 'POST', 'take?seconds=1')), '422 NO_JOB')
   let again: Answer | null = null
   await until('the job is handed out again', async () => {

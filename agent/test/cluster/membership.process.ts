@@ -141,9 +141,11 @@ t.test(
     const voters = cluster.nodes.filter(node => node !== edge)
     const left = first(voters)
     await Promise.all(voters.filter(node => node !== left).map(kill))
+    // A leader that has not noticed the loss yet appends the probe, and may commit it later.
     await until('the gateway of the edge node rejects writes', async () => {
-      return (await through.write({ late: 'no' })).status === 503
+      return (await through.write({ probe: 'x' })).status === 503
     })
+    t.equal((await through.write({ late: 'no' })).status, 503)
     await load.stop()
     t.equal((await through.get('/key/k')).body, '{"k":"19"}', 'it still answers reads')
     t.equal((await through.get('/key/k?consistent')).status, 503)

@@ -11,12 +11,13 @@ t.test('waits for a node as long as it receives data, and 30 s longer', async t 
   mkdirSync(node.dataDirectory, { recursive: true })
   const patience = new Patience({ quietMs: 200, lookMs: 10 })
   const begin = performance.now()
+  let stalled = begin
   while (performance.now() - begin < 600) {
+    stalled = performance.now()
     appendFileSync(join(node.dataDirectory, 'snapshot'), 'more')
     t.ok(await patience.lasts(node, 'node0'))
     await sleep(20)
   }
-  const stalled = performance.now()
   while (await patience.lasts(node, 'node0')) await sleep(20)
   t.ok(performance.now() - stalled > 150)
 })

@@ -12,6 +12,7 @@ import { type NodePlace, ROOT } from '../../../scripts/lib/layout.ts'
 import { kill, start, stop } from '../../../scripts/lib/operations.ts'
 import { certificateDirectory } from '../../../scripts/lib/peers.ts'
 import {
+  CALM,
   signalProcess,
   startCluster,
   type TestCluster,
@@ -55,7 +56,7 @@ async function allLinked({ nodes }: TestCluster): Promise<void> {
 t.test(
   'certificates: a new CA under load, kill -9, a new node, and a certificate of another CA',
   async t => {
-    const cluster = await startCluster(t, { peers: 'tls' })
+    const cluster = await startCluster(t, { peers: 'tls' }, CALM)
     const tls = certificateDirectory(cluster.place)
     const next = join(cluster.place.directory, 'next')
     const ids = cluster.nodes.map(({ id }) => id).join()

@@ -10,12 +10,9 @@ import { kill, start, stop } from '../../../scripts/lib/operations.ts'
 import { killServer } from '../../../scripts/lib/processes.ts'
 import { relayServer, startRelay } from '../../../scripts/lib/relay-server.ts'
 import type { Answer, Client } from './client.ts'
-import { signalProcess, startCluster, until } from './harness.ts'
+import { CALM, signalProcess, startCluster, type TestCluster, until } from './harness.ts'
 
 t.setTimeout(300_000)
-
-/** No election that the test has not caused, however busy the host is. */
-const CALM = { election_timeout_ms: 2_000 }
 
 function post(client: Client, path: string, body: object, key = randomBytes(8).toString('hex')) {
   const headers = { 'Idempotency-Key': key }
@@ -41,12 +38,19 @@ async function watchUntil(node: NodePlace, since: string, wanted: string): Promi
   return events
 }
 
-async function checkTokens(t: Test, gateway: Client, operator: Client): Promise<void> {
+async function checkTokens(t: Test, cluster: TestCluster, away: NodePlace): Promise<void> {
+  const gateway = cluster.gateway(away)
+  const operator = cluster.agent(await cluster.leader())
   const created = await operator.ask({ method: 'POST', path: '/v1/cluster/acl/bootstrap' })
   const headers = { 'X-Consul-Token': JSON.parse(created.body).secret }
   const body = '{"enabled":true}'
   const enabled = await operator.ask({ method: 'PUT', path: '/v1/cluster/acl', body, headers })
   t.equal(enabled.status, 200)
+  // The relay may ask a follower, which applies the change later than the leader.
+  for (const node of cluster.others(away)) {
+    const agent = cluster.agent(node)
+    await until(`${node.id} demands tokens`, async () => (await agent.get('/key/a')).status === 401)
+  }
   t.equal((await gateway.write({ a: 'without a token' })).status, 401)
   t.equal((await gateway.get('/key/a')).status, 401)
   t.equal((await gateway.ask({ path: '/key/a', headers })).status, 200)
@@ -83,7 +87,7 @@ t.test('with certificates, all kinds of requests are answered without the agent'
   for (const path of ['/readyz', '/livez', '/status']) {
     t.match(await gateway.get(path), { status: 503, body: /AGENT_DOWN/ }, `${path} is of this host`)
   }
-  await checkTokens(t, gateway, cluster.agent(await cluster.leader()))
+  await checkTokens(t, cluster, away)
 })
 
 t.test('a relay that starts without its agent finds a later member, and a new secret', async t => {

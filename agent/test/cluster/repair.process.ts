@@ -16,6 +16,7 @@ import {
 import { gatewayUrl, type NodePlace } from '../../../scripts/lib/layout.ts'
 import { kill, start, stop, up } from '../../../scripts/lib/operations.ts'
 import { Prng } from '../../src/lib/prng.ts'
+import { findFrameMagic } from '../../src/log/log-format.ts'
 import { startCluster, type TestCluster, until } from './harness.ts'
 import { type Load, statusesText } from './load.ts'
 
@@ -50,7 +51,13 @@ function damageLog(node: NodePlace): string {
       .at(-1) ?? ''
   const bytes = readFileSync(join(directory, segment))
   const used = bytes.findLastIndex(byte => byte !== 0)
-  return flip(join(directory, segment), 2_000, Math.floor(used * 0.8))
+  // Damage in the last frame counts as an interrupted write. That frame is large if the node has lagged.
+  let lastFrame = 0
+  for (let at = findFrameMagic(bytes, 0); at !== -1; at = findFrameMagic(bytes, at + 1)) {
+    lastFrame = at
+  }
+  const end = Math.min(Math.floor(used * 0.8), lastFrame)
+  return flip(join(directory, segment), Math.min(2_000, end - 1), end)
 }
 
 /** Damages the database at any position, because each page has a checksum. */

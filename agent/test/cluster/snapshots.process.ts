@@ -35,9 +35,9 @@ t.test(
     const load = cluster.load({ prefix: 'behind', writersPerUrl: 4 })
     await cluster.grows(load, 100)
     const behind = await follower(cluster)
-    const { lastIndex } = await statusOf(cluster, behind)
     await kill(behind)
-    await beyond(cluster, await cluster.leader(), lastIndex)
+    const { lastIndex } = await statusOf(cluster, await cluster.leader())
+    for (const node of cluster.others(behind)) await beyond(cluster, node, lastIndex)
     const returned = performance.now()
     t.equal(await start(cluster.place, behind), 'ready')
     t.comment(`ready after ${(performance.now() - returned).toFixed(0)} ms`)
@@ -84,6 +84,8 @@ t.test('a restart replays only the end of the log', async t => {
   for (const node of cluster.nodes) await beyond(cluster, node, 1_000)
   for (const end of [stop, kill]) {
     const node = await follower(cluster)
+    // A node that has just caught up has not compacted the entries that it had missed.
+    await beyond(cluster, node, (await statusOf(cluster, node)).lastIndex)
     await end(node)
     t.equal(await start(cluster.place, node), 'ready')
     const { base, last, replays } = linesOf(node).findLast(({ msg }) => msg === 'recovered') ?? {}
@@ -104,8 +106,8 @@ t.test(
     const rest = cluster.others(behind)
     const load = cluster.load({ prefix: 'memory', writersPerUrl: 2 })
     await cluster.grows(load, 50)
-    const { lastIndex } = await statusOf(cluster, behind)
     pause(behind)
+    const { lastIndex } = await statusOf(cluster, await cluster.leader())
     for (const node of rest) await beyond(cluster, node, lastIndex)
     resume(behind)
     await until(
@@ -147,7 +149,12 @@ async function installs(cluster: TestCluster, node: NodePlace): Promise<number> 
 /** Checks that all nodes have the same state hash, and that every log was compacted. */
 async function equal(t: Test, cluster: TestCluster): Promise<void> {
   await cluster.settled()
-  const all = await Promise.all(cluster.nodes.map(node => statusOf(cluster, node)))
+  let all: readonly LogStatus[] = []
+  // The leader may append a check entry at any time.
+  await until('all nodes show the hash of the same index', async () => {
+    all = await Promise.all(cluster.nodes.map(node => statusOf(cluster, node)))
+    return new Set(all.map(({ chain }) => chain.index)).size === 1
+  })
   t.equal(
     new Set(all.map(({ chain }) => `${chain.index} ${chain.hash}`)).size,
     1,

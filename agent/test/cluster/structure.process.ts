@@ -18,7 +18,7 @@ import { kill, killGateway, start, startNginx } from '../../../scripts/lib/opera
 import { childrenOf, commandLine } from '../../../scripts/lib/processes.ts'
 import { type Ran, run } from '../cli/harness.ts'
 import { CLI, CompanionProcess, NGINX } from './companion-process.ts'
-import { startCluster, type TestCluster, temporaryDirectory, until } from './harness.ts'
+import { CALM, startCluster, type TestCluster, temporaryDirectory, until } from './harness.ts'
 
 t.setTimeout(300_000)
 
@@ -152,7 +152,7 @@ function clients(cluster: TestCluster) {
 }
 
 t.test('keys become the configuration of three nginx, and an invalid one of none', async t => {
-  const cluster = await startCluster(t, {}, { structure: { enabled: true } })
+  const cluster = await startCluster(t, {}, { ...CALM, structure: { enabled: true } })
   const leader = await cluster.leader()
   const [follower, other] = cluster.others(leader)
   if (follower === undefined || other === undefined) throw new Error('there are three nodes')
@@ -355,13 +355,14 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
     const tested = new Set(['200 three'])
     let text = ''
     for (const point of ['written', 'checked', 'linked', 'reloaded', 'confirmed']) {
-      const dying = new CompanionProcess(t, other, {
-        RAFT_NGINX_FAIL: `structure:${point}:kill@1`,
-      })
       const next = `killed at ${point}`
       tested.add(`200 ${next}`)
       text = next
       t.equal(await put(leader, 'nginx/http.d/site.conf', site(next)), 200)
+      // Started after the write, or it could be killed while it applies the previous text.
+      const dying = new CompanionProcess(t, other, {
+        RAFT_NGINX_FAIL: `structure:${point}:kill@1`,
+      })
       await until(`the companion is killed at ${point}`, () => dying.hasEnded)
       const judged = spawnSync(NGINX, [
         '-t',

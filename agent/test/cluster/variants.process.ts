@@ -6,11 +6,16 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { agentPid, agentStatus, startAgent } from '../../../scripts/lib/agent-server.ts'
+import {
+  agentPid,
+  agentStatus,
+  startAgent,
+  writeAgentConfig,
+} from '../../../scripts/lib/agent-server.ts'
 import type { NodePlace } from '../../../scripts/lib/layout.ts'
 import { down, kill, start, stop, up, wipe } from '../../../scripts/lib/operations.ts'
 import { endServer } from '../../../scripts/lib/processes.ts'
-import { freeBasePort, startCluster, until } from './harness.ts'
+import { CALM, freeBasePort, startCluster, until } from './harness.ts'
 
 t.setTimeout(300_000)
 
@@ -63,8 +68,11 @@ t.test('all hosts get new addresses at once, and the cluster goes on', async t =
     writeFileSync(configFile, JSON.stringify(config))
   }
   for (const node of cluster.nodes) await startAgent(node)
-  const agent = cluster.agent(await cluster.leader())
-  await until('a write succeeds', async () => (await agent.write({ after: 'yes' })).status === 200)
+  let agent = cluster.agent(first(cluster.nodes))
+  await until('a write succeeds', async () => {
+    agent = cluster.agent(await cluster.leader())
+    return (await agent.write({ after: 'yes' })).status === 200
+  })
   t.equal(await agent.read('before'), 'yes')
   await until('the cluster has recorded all new addresses', async () => {
     const { body } = await agent.get('/v1/cluster/members')
@@ -73,12 +81,14 @@ t.test('all hosts get new addresses at once, and the cluster goes on', async t =
 })
 
 t.test('a wiped node is refused, and the others continue', async t => {
-  const cluster = await startCluster(t)
+  const cluster = await startCluster(t, {}, CALM)
   const leader = await cluster.leader()
   const wiped = first(cluster.others(leader))
   t.equal((await cluster.gateway(leader).write({ before: 'yes' })).status, 200)
   await wipe(wiped)
   t.notOk(existsSync(wiped.dataDirectory))
+  // With the default election timeout, it has time to disturb the leader if it can.
+  writeAgentConfig(cluster.place, wiped)
   await startAgent(wiped)
   await until('an agent logs that the node has lost its data', () =>
     cluster.nodes.some(node => /incarnation|stranger|wiped|lost its data/i.test(logOf(node))),
