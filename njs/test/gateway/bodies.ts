@@ -152,8 +152,6 @@ function headers(t: Test): void {
         )
         .join('\n'),
     )
-    // Answered by a worker: until one runs, the master process may miss the signal to reload.
-    await send(cluster.port, request('GET', '/livez'))
     await cluster.nginx.reload()
     for (const [host, origin, said] of [
       ['shop.example', 'http://shop.example', 'same-origin'],

@@ -1,6 +1,5 @@
 /** Checks every edge read against the history of the store, while it is written and nginx and agent suffer faults. */
 
-import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
 import { answerAsAgent } from './edge-reads.ts'
@@ -164,7 +163,7 @@ const FAULTS: readonly Fault[] = [
   {
     name: 'worker killed',
     happen: async cluster => {
-      const [worker] = workersOf(cluster)
+      const [worker] = await cluster.currentNginx().untilWorkers(2)
       if (worker !== undefined) process.kill(worker, 'SIGKILL')
     },
   },
@@ -180,7 +179,7 @@ const FAULTS: readonly Fault[] = [
   {
     name: 'worker suspended for 1.2 s',
     happen: async cluster => {
-      const worker = workersOf(cluster).at(-1)
+      const worker = (await cluster.currentNginx().untilWorkers(2)).at(-1)
       if (worker === undefined) return
       process.kill(worker, 'SIGSTOP')
       await sleep(1_200)
@@ -225,12 +224,4 @@ async function untilRecovered(run: Run): Promise<void> {
 
 function count({ faults }: Run, name: string): void {
   faults.set(name, (faults.get(name) ?? 0) + 1)
-}
-
-function workersOf(cluster: MockEdgeCluster): number[] {
-  const title = (pid: number) => readFileSync(`/proc/${pid}/cmdline`, 'latin1')
-  return cluster
-    .currentNginx()
-    .workers()
-    .filter(pid => title(pid).includes('worker process'))
 }

@@ -140,10 +140,9 @@ function nginxFailures(t: Test): void {
     const { copies } = cluster.filler().status()
     await cluster.nginx.reload()
     await check(t, cluster, 'reload')
-    const before = workers(cluster)
-    t.equal(before.length, 2)
+    const before = await cluster.nginx.untilWorkers(2)
     for (const worker of before) process.kill(worker, 'SIGKILL')
-    await until('nginx has started new workers', () => workers(cluster).length === 2)
+    await cluster.nginx.untilWorkers(2, before)
     cluster.store.write(['more', 'after'])
     await cluster.untilCached()
     await check(t, cluster, 'killed workers')
@@ -169,7 +168,7 @@ function nginxFailures(t: Test): void {
       const cluster = await startMockEdgeCluster(t)
       fill(cluster, 20)
       await cluster.untilCached()
-      const held = workers(cluster)
+      const held = await cluster.nginx.untilWorkers(2)
       for (const worker of held) process.kill(worker, 'SIGSTOP')
       for (let at = 0; at < 5; at++) cluster.store.write([`late${at}`, 'x'])
       await until('nginx is reported as stuck', () => cluster.filler().status().state === 'stuck')
@@ -184,7 +183,7 @@ function nginxFailures(t: Test): void {
     fill(cluster, 20)
     await cluster.untilCached()
     for (let round = 0; round < 3; round++) {
-      for (const worker of workers(cluster)) {
+      for (const worker of await cluster.nginx.untilWorkers(2)) {
         process.kill(worker, 'SIGSTOP')
         for (let at = 0; at < 50; at++) {
           cluster.store.write(['same', `${round} ${worker} ${at}`])
@@ -315,12 +314,6 @@ function sizes(t: Test): void {
     await cluster.untilCached()
     await check(t, cluster, 'fits again')
   })
-}
-
-/** Process ids of the workers, without nginx's cache manager. */
-function workers(cluster: MockEdgeCluster): number[] {
-  const title = (pid: number) => readFileSync(`/proc/${pid}/cmdline`, 'latin1')
-  return cluster.nginx.workers().filter(pid => title(pid).includes('worker process'))
 }
 
 function fill(cluster: MockEdgeCluster, count: number): void {

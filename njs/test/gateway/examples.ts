@@ -54,18 +54,15 @@ export function examples(t: Test): void {
     const sites = (at: number) =>
       new Map(NAMES.map(name => [`${name}.conf`, textOf(name, at)] as const))
     const { nodes, post, remove } = await startAgentCluster(t, { sites })
-    const workers = nodes.map(({ nginx }) => nginx.workers())
+    const allWorkers = () => Promise.all(nodes.map(({ nginx }) => nginx.untilWorkers(2)))
+    const workers = await allWorkers()
 
     const site = (name: Name): Site => ({ name, ports: ports[name], post, remove })
     await t.test('maintenance mode, feature flags', t => maintenance(t, site('maintenance')))
     await t.test('blue/green, canary', t => upstreams(t, site('upstreams')))
     await t.test('deny list, API keys', t => access(t, site('access')))
     await t.test('redirects, headers by host', t => hosts(t, site('hosts')))
-    t.strictSame(
-      nodes.map(({ nginx }) => nginx.workers()),
-      workers,
-      'no nginx was reloaded',
-    )
+    t.strictSame(await allWorkers(), workers, 'no nginx was reloaded')
     for (const { nginx } of nodes) {
       // nginx was started before its agent, and logs that it could not connect.
       const errors = nginx.loggedErrors().filter(line => !line.includes('.sock failed'))
@@ -119,9 +116,9 @@ async function upstreams(t: Test, site: Site): Promise<void> {
     const answers = await Promise.all(some.map(each => get(port, each)))
     return answers.map(({ body }) => body)
   }
-  await until('some visitors get the canary', async () =>
-    (await drawn(site.ports[2])).includes('blue'),
-  )
+  for (const port of site.ports) {
+    await until('not all visitors get the canary', async () => (await drawn(port)).includes('blue'))
+  }
   const first = await drawn(site.ports[0])
   const canaries = first.filter(body => body === 'green').length
   t.ok(canaries > 30 && canaries < 90, `${canaries} of 200 visitors get the canary at 30 %`)
@@ -214,7 +211,7 @@ async function withoutCopy(
 ): Promise<void> {
   if (node === undefined) throw new Error('the cluster has no nodes')
   await killAgent(node.agent)
-  const client = new CacheClient(path.join(node.prefix, 'run/edge.sock'), 1_000)
+  const client = new CacheClient(path.join(node.prefix, 'run/edge.sock'), 20_000)
   const defaults = { copy: '', part: 0, more: false, knownAt: 0, only: [], open: null, ops: [] }
   const reset = { format: CACHE_FORMAT, kind: 'reset', epoch: 'x', node: 'x', from: 0, to: 0 }
   const answer = await client.post(JSON.stringify({ ...defaults, ...reset }))

@@ -18,7 +18,7 @@ import { fileURLToPath } from 'node:url'
 import t, { type Test } from 'tap'
 import { findJsModule, hasSharedDict } from '../../../agent/src/gateway/nginx-binary.ts'
 import { killAgent, postKeys } from './agent-cluster.ts'
-import { freePort, NGINX, Nginx, temporaryFolder, until } from './mock-cluster.ts'
+import { freePort, hasEnded, NGINX, Nginx, temporaryFolder, until } from './mock-cluster.ts'
 import { request, send } from './raw-client.ts'
 
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
@@ -177,6 +177,7 @@ t.test('the gateway is installed into a running nginx and uninstalled again', as
   t.match(install('--uninstall'), { status: 1, text: /sites\/mine: "include snippets/ })
   rmSync(mine)
   t.strictSame(contents(root), kept, 'all files are back')
+  const oldWorkers = nginx.workers()
   const removed = install('--uninstall', '--purge')
   t.equal(removed.status, 0, removed.text)
   const left = new Map([...contents(root)].filter(([name]) => name !== 'other.json'))
@@ -187,6 +188,8 @@ t.test('the gateway is installed into a running nginx and uninstalled again', as
     'the gateway does not answer any more',
     async () => (await send(port, request('GET', '/key/a'))).status === 404,
   )
+  // An old worker that is told to end closes the connections that it has just accepted.
+  await until('the old workers have ended', () => oldWorkers.every(hasEnded))
   t.equal(await page(), 'page')
   t.equal(install('--uninstall').status, 0, 'a second uninstallation succeeds')
   const alerts = nginx.loggedErrors().filter(line => !line.includes('.sock failed'))

@@ -146,9 +146,10 @@ export class Nginx {
   static async start(prefix: string, port: number): Promise<Nginx> {
     const args = ['-p', prefix, '-c', 'nginx.conf', '-g', 'daemon off;']
     const nginx = new Nginx(prefix, spawn(NGINX, args, { stdio: ['ignore', 'ignore', 'pipe'] }))
-    await until('nginx listens', async () => {
+    // nginx listens before it writes its pid file and starts its workers.
+    await until('nginx listens and has a worker', async () => {
       if (nginx.#master.exitCode !== null) throw new Error(`nginx ended: ${nginx.#output}`)
-      return await accepts(port)
+      return nginx.workers().length > 0 && (await accepts(port))
     })
     return nginx
   }
@@ -158,8 +159,10 @@ export class Nginx {
     const workers = this.workers()
     this.#master.kill(signal)
     await once(this.#master, 'exit')
-    // The workers of a killed master keep running.
-    if (signal === 'SIGKILL') for (const worker of workers) process.kill(worker, signal)
+    if (signal !== 'SIGKILL') return
+    // The workers of a killed master keep running, and hold its listening sockets.
+    for (const worker of workers) process.kill(worker, signal)
+    await until('the workers have ended', () => workers.every(hasEnded))
   }
 
   /** Process ids of all workers, including old ones that still serve a client. */
@@ -169,10 +172,24 @@ export class Nginx {
     return children.split(' ').filter(Boolean).map(Number)
   }
 
+  /**
+   * Waits until exactly `count` workers run, and returns their process ids. The cache manager and the cache loader do
+   * not count.
+   * @param ending workers that were killed, and do not count either
+   */
+  async untilWorkers(count: number, ending: readonly number[] = []): Promise<number[]> {
+    const isWorker = (pid: number) =>
+      !ending.includes(pid) && textOf(`/proc/${pid}/cmdline`).includes('worker process')
+    let found: number[] = []
+    await until(`${count} workers run`, () => {
+      found = this.workers().filter(isWorker)
+      return found.length === count
+    })
+    return found
+  }
+
   /** Resolves when the last old worker has exited. */
   async reload(): Promise<void> {
-    // nginx listens before it has started them.
-    await until('workers run', () => this.workers().length > 0)
     const before = this.workers()
     this.#master.kill('SIGHUP')
     await until('old workers ended', () => {
@@ -189,6 +206,20 @@ export class Nginx {
   loggedErrors(): string[] {
     const lines = this.log('error').split('\n')
     return lines.filter(line => /\[(alert|emerg|crit)\]|js exception|js:/.test(line))
+  }
+}
+
+/** Gone, or a zombie: its sockets are closed and its children have a new parent by then. */
+export function hasEnded(pid: number): boolean {
+  return !/^State:\s+[^ZX\s]/m.test(textOf(`/proc/${pid}/status`))
+}
+
+/** Empty if there is no such file. */
+export function textOf(file: string): string {
+  try {
+    return readFileSync(file, 'utf8')
+  } catch {
+    return ''
   }
 }
 

@@ -8,11 +8,17 @@
  */
 
 import { execFileSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
 import http from 'node:http'
 import type { Test } from 'tap'
 import { commandLine } from '../../../scripts/lib/processes.ts'
-import { type MockCluster, NGINX, startMockCluster, until } from './mock-cluster.ts'
+import {
+  hasEnded,
+  type MockCluster,
+  NGINX,
+  startMockCluster,
+  textOf,
+  until,
+} from './mock-cluster.ts'
 
 const RELOADS = 3
 const CLIENTS = 8
@@ -114,20 +120,6 @@ async function startDaemon(t: Test, prefix: string): Promise<() => Promise<void>
     process.kill(old, 'SIGUSR2')
     await nextMaster()
     await end(old, 'SIGQUIT')
-  }
-}
-
-/** Gone, or a zombie: its children have a new parent by then. */
-function hasEnded(pid: number): boolean {
-  return !/^State:\s+[^ZX\s]/m.test(textOf(`/proc/${pid}/status`))
-}
-
-/** Empty if there is no such file. */
-function textOf(file: string): string {
-  try {
-    return readFileSync(file, 'utf8')
-  } catch {
-    return ''
   }
 }
 

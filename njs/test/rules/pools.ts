@@ -10,7 +10,7 @@ import type { PoolFleet } from './pool-fleet.ts'
 export async function weightsAndStates(t: Test, fleet: PoolFleet): Promise<void> {
   const { a, b, c, run, answers } = fleet
   t.match(await fleet.visit(0, '/'), { status: 503, body: 'sorry' }, 'no pool yet')
-  const workers = fleet.nodes[0]?.nginx.workers()
+  const workers = await fleet.nodes[0]?.nginx.untilWorkers(1)
   await run(`pool set shop ${a.address} ${b.address}*3`)
   for (const at of [0, 1, 2]) t.equal(await answers(at, 8), 'aabbbbbb')
   const running = Promise.all([1, 2, 3, 4].map(() => fleet.get(0, '/held')))
@@ -29,7 +29,7 @@ export async function weightsAndStates(t: Test, fleet: PoolFleet): Promise<void>
   t.equal(await answers(1, 3), 'bbb', 'a stays drained')
   await run(`pool set shop ${a.address.replace('127.0.0.1', 'localhost')}`)
   await fleet.untilAll('/', {}, page => page.body === 'a')
-  t.same(fleet.nodes[0]?.nginx.workers(), workers)
+  t.same(await fleet.nodes[0]?.nginx.untilWorkers(1), workers)
 }
 
 export async function keptConnections(t: Test, fleet: PoolFleet): Promise<void> {
