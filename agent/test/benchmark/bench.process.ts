@@ -10,7 +10,7 @@ import { childrenOf, commandLine, processIds } from '../../../scripts/lib/proces
 
 const BENCH = join(ROOT, 'scripts/bench')
 
-t.setTimeout(180_000)
+t.setTimeout(240_000)
 
 const SHORT = 'disk,failover,rolling-restart,watchers'
 
@@ -43,7 +43,8 @@ t.test('a short run prints its results as JSON and leaves nothing behind', async
   const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))
   const load = ['--loads', 'writes,linearizable-reads', '--concurrency', '8', '--keys', '200']
-  const size = ['--seconds', '0.3', '--repetitions', '1', '--failovers', '1', '--scenarios', SHORT]
+  // Longer than a slow fsync, so that some writes complete within the measured time.
+  const size = ['--seconds', '1', '--repetitions', '1', '--failovers', '1', '--scenarios', SHORT]
   const place = ['--data', data, '--base-port', '27100', '--etcd', '/nonexistent/etcd']
   const args = ['--targets', 'agent,agent-socket,etcd', ...load, ...size, ...place]
   const { code, stdout, stderr } = await bench([...args, '--json'])

@@ -45,8 +45,10 @@ export interface ClusterOptions {
 }
 
 const COUNT = 3
+/** A stall of a busy host must not cause an election: it would fail the writes that are under way. */
+const ELECTION_TIMEOUT_MS = 2_000
 
-/** Resolves when the cluster accepts writes. */
+/** Resolves when all agents are ready and the cluster accepts writes. */
 export async function startAgentCluster(t: TestScope, options: ClusterOptions = {}) {
   const {
     sites = () => new Map<string, string>(),
@@ -76,6 +78,7 @@ export async function startAgentCluster(t: TestScope, options: ClusterOptions = 
     const own = {
       nodes: members,
       node_id: `node${at}`,
+      election_timeout_ms: ELECTION_TIMEOUT_MS,
       in_memory: options.onDisk !== true,
       raft_dir: path.join(folder, `data${at}`),
       server: { socket: path.join(folder, `agent${at}.sock`) },
@@ -93,6 +96,12 @@ export async function startAgentCluster(t: TestScope, options: ClusterOptions = 
     const nginx = await Nginx.start(prefix, port)
     t.teardown(() => nginx.stop())
     nodes.push({ port, httpPort, prefix, nginx, agent })
+  }
+  for (const { httpPort } of nodes) {
+    await until(
+      'the agent is ready',
+      async () => (await send(httpPort, request('GET', '/readyz'))).status === 200,
+    )
   }
   const post = (pairs: Readonly<Record<string, string>>, at = 0) =>
     postKeys(portOf(nodes, at), pairs)

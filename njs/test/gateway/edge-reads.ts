@@ -154,19 +154,25 @@ function ages(t: Test): void {
     cluster.store.ageMs = 0
     await until('the age is low again', async () => ageOf(await cluster.read('a')) < 800)
     await cluster.filler().stop()
-    const stopped = Date.now()
+    const firstSent = Date.now()
     const first = ageOf(await cluster.read('a'))
+    const firstAnswered = Date.now()
     await sleep(1_000)
+    const secondSent = Date.now()
     const answer = await cluster.read('a')
+    const [least, most] = [secondSent - firstAnswered, Date.now() - firstSent]
     t.equal(servedBy(answer), 'nginx', 'nginx still answers without heartbeats')
     const grown = ageOf(answer) - first
-    t.ok(grown >= 1_000 && grown < 2_000, `the age has grown by ${grown} ms in a second`)
+    t.ok(
+      grown >= least && grown <= most,
+      `the age has grown by ${grown} ms in ${least} to ${most} ms`,
+    )
     t.equal(servedBy(await cluster.read('a', 'max_stale=500ms')), 'agent')
     await until(
       'the maximum age is reached',
       async () => servedBy(await cluster.read('a')) === 'agent',
     )
-    t.ok(Date.now() - stopped >= 2_000, 'not before --edge-stale-max')
+    t.ok(first + Date.now() - firstSent >= 3_000, 'not before --edge-stale-max')
     await cluster.localAgent.stop()
     const dead = await cluster.read('a')
     t.equal(dead.status, 503)

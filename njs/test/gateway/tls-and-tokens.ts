@@ -185,9 +185,10 @@ async function tokens(t: Test, { nodes, post }: AgentCluster, edge: boolean): Pr
   const writer = await make([{ prefix: 'public/', access: 'write' }])
   for (const { port, httpPort } of nodes) {
     await until('the node has applied the tokens', async () => {
+      // This read comes first: until tokens are on at this node, the other two succeed anyway.
+      const shut = await through(port, 'GET /key/private%2Fp?stale')
       const known = await through(httpPort, 'GET /key/public%2Fp', { token: writer })
       const open = await through(port, 'GET /key/public%2Fp?stale')
-      const shut = await through(port, 'GET /key/private%2Fp?stale')
       return known.status === 200 && shut.status === 401 && fromMemory(open)
     })
     const of = async (line: string, asking?: Asking) => (await through(port, line, asking)).status

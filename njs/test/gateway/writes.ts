@@ -187,7 +187,7 @@ function losses(t: Test): void {
       t.test(
         `if the leader ${what}, ${method} is not repeated and its result is reported as unknown`,
         async t => {
-          const cluster = await startMockCluster(t, '--forward-timeout', '700')
+          const cluster = await startMockCluster(t, '--forward-timeout', '2000')
           // By default nginx repeats requests on keepalive connections, so open one first.
           t.equal((await write(cluster, method)).status, 200)
           cluster.agent1.behaviour = behaviour
