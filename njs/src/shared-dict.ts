@@ -61,8 +61,8 @@ export interface Watermark {
 export interface Freshness {
   readonly maxAgeMs: number
   readonly minIndex: number
-  /** Unix ms */
-  readonly now: number
+  /** Returns Unix ms. Called after the watermark was read, since another worker may store a newer one at any time. */
+  readonly now: () => number
 }
 
 export interface CachedRead {
@@ -195,7 +195,7 @@ function checkFreshness(
 ): CachedRead | null {
   if (stateOf(mark) !== READY) return null
   const index = watermarkIndex(mark)
-  const ageMs = need.now - watermarkKnownAt(mark)
+  const ageMs = need.now() - watermarkKnownAt(mark)
   // A negative age means that the clock was set back, so the real age is unknown.
   if (index < need.minIndex || !(ageMs >= 0 && ageMs <= need.maxAgeMs)) return null
   const nodeEnd = mark.indexOf(' ', WORDS_AT)

@@ -31,7 +31,7 @@ function wholeDict(index = 7): MapDict {
   return dict
 }
 
-const anyAge = { maxAgeMs: 10_000, minIndex: 0, now: 1_500 }
+const anyAge = { maxAgeMs: 10_000, minIndex: 0, now: () => 1_500 }
 
 t.test('nginx normalises every spelling of a key to the agent’s encoding', async t => {
   const key = fc.uint8Array({ minLength: 1, maxLength: 40 })
@@ -61,12 +61,24 @@ t.test('a text value is read back unchanged', async t => {
   t.equal(textValue(encodeRow(new Uint8Array([0xc3]), null)), undefined)
 })
 
+t.test('a heartbeat that another worker stores during a read does not fail it', async t => {
+  const dict = wholeDict()
+  let time = 1_500
+  dict.get = key => {
+    dict.get = MapDict.prototype.get
+    time = 1_600
+    applyBatch(dict, batch({ kind: 'delta', from: 7, to: 7, knownAt: time }), () => 0)
+    return dict.get(key)
+  }
+  t.match(readCached(dict, 'a', { ...anyAge, now: () => time }), { ageMs: 0, row: 'uone' })
+})
+
 t.test('a read is answered only if the watermark is fresh enough', async t => {
   const dict = wholeDict()
   const found = (need: Partial<typeof anyAge>) => readCached(dict, 'a', { ...anyAge, ...need })
   t.match(found({}), { index: 7, ageMs: 500, row: 'uone', node: 'node0' })
   t.equal(found({ maxAgeMs: 499 }), null, 'too old')
-  t.equal(found({ now: 999 }), null, 'the clock was set back')
+  t.equal(found({ now: () => 999 }), null, 'the clock was set back')
   t.equal(found({ minIndex: 8 }), null)
   t.not(found({ minIndex: 7 }), null)
   t.equal(readCached(new MapDict(), 'a', anyAge), null)

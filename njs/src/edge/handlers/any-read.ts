@@ -72,7 +72,7 @@ function serve(r: NginxHTTPRequest, route: Route): void {
   const encodedKey =
     r.variables.raft_plain_key || keyOfTarget(r.variables.request_uri as string, route)
   const maxAgeMs = +(route.maxAge as string)
-  const need = { maxAgeMs: maxAgeMs, minIndex: requested, now: Date.now() }
+  const need = { maxAgeMs: maxAgeMs, minIndex: requested, now: Date.now }
   const found = readCached(storeZone(), encodedKey, need)
   const isAllowed =
     found !== null &&
