@@ -173,5 +173,7 @@ function whyNotReady(sources: StatusSources): string {
     return membership.members.length === 0 ? 'waits to be added to the cluster' : 'no leader known'
   }
   if (install !== null) return 'a snapshot from the leader is being installed'
-  return freshness.caughtUp(applied) ? '' : 'catching up with the leader'
+  // A new leader sends an old commit index until it has committed an entry of its own.
+  const isCurrent = freshness.caughtUp(applied) && raft.hasAppliedCurrentTerm
+  return isCurrent ? '' : 'catching up with the leader'
 }

@@ -118,6 +118,12 @@ export class Raft {
     return this.#core.log.durable
   }
 
+  /** Whether an entry of the current term is applied, and with it all that earlier leaders have committed. */
+  get hasAppliedCurrentTerm(): boolean {
+    const { log, state } = this.#core
+    return log.termAt(state.applied) === state.term
+  }
+
   /** Handles one input. The effects have to be started in the order given. */
   step(input: Input): Effect[] {
     const core = this.#core

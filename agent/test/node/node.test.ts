@@ -127,6 +127,30 @@ t.test('a node is ready when it has caught up with a known leader', async t => {
   )
 })
 
+t.test('no node is ready before a new leader has committed an entry', async t => {
+  const cluster = await InProcessCluster.start(3)
+  t.teardown(() => cluster.stop())
+  let resumeDisks = () => {}
+  const disks = new Promise<void>(resolve => {
+    resumeDisks = resolve
+  })
+  for (const { log } of cluster.replicas) {
+    const persist = log.persist.bind(log)
+    log.persist = async batch => {
+      if (batch.entries.length > 0) await disks
+      return persist(batch)
+    }
+  }
+  const statuses = () => cluster.replicas.map(({ node }) => node.status())
+  const waiting = await eventually('a follower has the first entry of the leader', () =>
+    statuses().find(
+      ({ role, lastIndex, commitIndex }) => role === 'follower' && lastIndex > commitIndex,
+    ),
+  ).finally(resumeDisks)
+  t.notOk(waiting.ready)
+  await eventually('all nodes are ready', () => statuses().every(({ ready }) => ready) || undefined)
+})
+
 t.test(
   'a linearizable read on any node shows all writes that were acknowledged before',
   async t => {
