@@ -27,9 +27,12 @@ import type { RouteEntry } from './route-entry.ts'
 const BARRIER_MS = 1_000
 const LINEARIZABLE = { consistent: true, minIndex: null, maxStaleMs: null }
 
-/** `GET /v1/certificates`. Without a leader it shows what this node knows. */
-const getCertificates: Handler = withCertificates(async (certificates, api) => {
-  await api.node.readBarrier(BARRIER_MS)
+/** `GET /v1/certificates`. Without a leader it shows what this node knows, unless `?consistent` is given. */
+const getCertificates: Handler = withCertificates(async (certificates, api, { target }) => {
+  if (target.query.has('consistent')) {
+    const refusal = await awaitConsistency(api, LINEARIZABLE)
+    if (refusal !== null) return refusal
+  } else await api.node.readBarrier(BARRIER_MS)
   return uncachedJson(api, await certificates.list())
 })
 

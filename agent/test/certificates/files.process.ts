@@ -90,6 +90,15 @@ t.test("during an election, a private key is not sent to the leader's plain port
   t.strictSame([imports, leader.seen], [2, []])
 })
 
+t.test('after a change, a follower that lags is not taken at its word', async t => {
+  const lagging = await speaker(t, ({ line }, answer) => {
+    if (line.endsWith('?consistent')) answer(503, '{"code":"NO_LEADER","retryable":true}')
+    else answer(200, JSON.stringify({ name: 'shop.test', certificates: [], gateways: [] }))
+  })
+  const renewed = await run(['-e', lagging.name, '--timeout', '1', 'cert', 'renew', 'shop.test'])
+  t.equal(renewed.code, 3, renewed.stderr)
+})
+
 t.test('a restored cluster needs the key file', async t => {
   const [backup, saved] = [join(folder, 'backup'), join(folder, 'saved.key')]
   const keyFile = join(place.directory, 'certificates.key')

@@ -182,13 +182,14 @@ async function change({ client }: Context, action: string, body: object): Promis
   return parseBody<{ name: string }>(answer).name
 }
 
-async function fetchList({ client }: Context): Promise<CertificateList> {
-  const request = { method: 'GET', path: CERTIFICATES_PATH, repeatable: true } as const
+async function fetchList({ client }: Context, query = ''): Promise<CertificateList> {
+  const request = { method: 'GET', path: CERTIFICATES_PATH + query, repeatable: true } as const
   return parseBody(await client.expect(request))
 }
 
+/** After a change: a follower that lags must not show the state before it. */
 async function fetchOne(context: Context, name: string): Promise<CertificateList> {
-  const { certificates, gateways } = await fetchList(context)
+  const { certificates, gateways } = await fetchList(context, '?consistent')
   return { certificates: certificates.filter(each => each.name === name), gateways, lists: [] }
 }
 

@@ -71,7 +71,11 @@ export const CERTIFICATE_DOCS = {
   list: {
     tag,
     summary: 'List the certificates of sites, and the gateways that serve them.',
-    answers: { 200: { description: 'Without private keys.', content: jsonContent(list) } },
+    parameters: [query('consistent', 'Show every change that was acknowledged. Has no value.')],
+    answers: {
+      200: { description: 'Without private keys.', content: jsonContent(list) },
+      503: { description: 'With `consistent`: there is no leader.' },
+    },
     examples: [{ name: 'all', status: 200 }],
   },
   issue: change('Have a certificate ordered and renewed, in the background.', issueRequest, {
