@@ -90,7 +90,7 @@ type Fault =
 /** Every answer from the cache must be the store's state at the index that it states. */
 function checkReaders(dict: Dict, store: Store): void {
   for (const key of KEYS) {
-    const need = { maxAgeMs: Number.MAX_SAFE_INTEGER, minIndex: 0, now: Date.now() + 60_000 }
+    const need = { maxAgeMs: Number.MAX_SAFE_INTEGER, minIndex: 0, now: () => Date.now() + 60_000 }
     const found = readCached(dict, key, need)
     if (found === null) continue
     const wanted = store.states[found.index]?.get(key)
@@ -175,12 +175,12 @@ async function run(faults: readonly Fault[], writes: readonly (readonly string[]
   const found = readCached(dict, 'a', {
     maxAgeMs: 1e15,
     minIndex: store.lastApplied(),
-    now: Date.now(),
+    now: Date.now,
   })
   notEqual(found, null, 'and serves reads')
   await filler.stopAndClear()
   for (const key of KEYS) {
-    const need = { maxAgeMs: 1e15, minIndex: 0, now: Date.now() }
+    const need = { maxAgeMs: 1e15, minIndex: 0, now: Date.now }
     equal(readCached(dict, key, need), null, 'after stopAndClear nothing is served')
   }
 }
@@ -325,7 +325,7 @@ t.test('while a node is quarantined its nginx has no cache', async t => {
     const before = pauses.length
     while (pauses.length < before + count) await new Promise(setImmediate)
   }
-  const shown = () => readCached(dict, 'a', { maxAgeMs: 1e15, minIndex: 0, now: Date.now() })
+  const shown = () => readCached(dict, 'a', { maxAgeMs: 1e15, minIndex: 0, now: Date.now })
   await turns(6)
   t.match(shown(), { index: 1 })
   store.trusted = false
