@@ -35,6 +35,7 @@ import { startTracing } from './main/tracing.ts'
 import { sendToOperatorPort, startJoining } from './ops/agent-client.ts'
 import { SystemClock } from './os/clock.ts'
 import { createFilesPrivately } from './os/files.ts'
+import { letSmallHeapGrow } from './os/heap-growth.ts'
 import { journalHooks } from './os/journal.ts'
 import type { NodeAddresses } from './peers/transport.ts'
 
@@ -82,6 +83,7 @@ async function runAgent(
   expirer?.start()
   const stopRules = startRules(config, context, agent)
   collectDefaultMetrics()
+  letSmallHeapGrow(clock)
   const forwarder = await startForwarding(config, peers, node)
   const enrolment = startEnrolment(config, context, agent)
   const tracer = await startTracing(config, context, agent)

@@ -1,0 +1,29 @@
+/**
+ * Makes full garbage collections rare while the heap is small.
+ *
+ * V8 starts one when the heap has grown by a factor of 1.1 to 4. It counts buffers as growth, but ignores them when it
+ * chooses the factor. With a heap of 20 MiB and values of 1 KiB, it would pause an agent about once a second.
+ */
+
+import { getHeapStatistics, setFlagsFromString } from 'node:v8'
+import type { Clock } from './clock.ts'
+
+/** The factor 4, which is the highest that V8 chooses by itself. */
+const GROWTH_PERCENT = 300
+/** V8 chooses the factor. */
+const V8_DEFAULT = 0
+/** A larger heap has room for the buffers with any factor, and four times its size would waste memory. */
+const SMALL_HEAP_BYTES = 96 * 1024 * 1024
+const INTERVAL_MS = 1_000
+
+/** Runs until the process ends. */
+export function letSmallHeapGrow(clock: Pick<Clock, 'every'>): void {
+  let percent = V8_DEFAULT
+  clock.every(INTERVAL_MS, () => {
+    const isSmall = getHeapStatistics().used_heap_size < SMALL_HEAP_BYTES
+    const wanted = isSmall ? GROWTH_PERCENT : V8_DEFAULT
+    if (wanted === percent) return
+    percent = wanted
+    setFlagsFromString(`--heap-growing-percent=${percent}`)
+  })
+}
