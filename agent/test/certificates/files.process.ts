@@ -95,8 +95,11 @@ t.test('after a change, a follower that lags is not taken at its word', async t 
     if (line.endsWith('?consistent')) answer(503, '{"code":"NO_LEADER","retryable":true}')
     else answer(200, JSON.stringify({ name: 'shop.test', certificates: [], gateways: [] }))
   })
-  const renewed = await run(['-e', lagging.name, '--timeout', '1', 'cert', 'renew', 'shop.test'])
-  t.equal(renewed.code, 3, renewed.stderr)
+  const cert = (...args: string[]) => run(['-e', lagging.name, '--timeout', '2', 'cert', ...args])
+  const stored = { code: 3, stderr: 'the change of shop.test is stored' }
+  t.match(await cert('import', join(folder, 'old.key')), stored)
+  t.match(await cert('renew', 'shop.test', '--no-wait'), stored)
+  t.match(await cert('renew', 'shop.test', '--within', '3'), { code: 3, stderr: 'being ordered' })
 })
 
 t.test('a restored cluster needs the key file', async t => {

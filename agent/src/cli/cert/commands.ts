@@ -126,6 +126,7 @@ async function importFiles(context: Context, files: string[]): Promise<void> {
   const { certificates } = await fetchList(context)
   const name = await change(context, 'import', { pem })
   const list = await fetchOne(context, name)
+  if (list === null) throw notShown(name)
   print(context, list)
   const before = certificates.find(each => each.name === name)
   const [after] = list.certificates
@@ -150,6 +151,8 @@ async function showOrder(context: Context, name: string, options: WaitOptions): 
   const deadline = performance.now() + options.within
   for (; performance.now() < deadline; await sleep(POLL_MS)) {
     const list = await fetchOne(context, name)
+    if (list === null && options.wait) continue
+    if (list === null) throw notShown(name)
     const [certificate] = list.certificates
     if (certificate === undefined) throw failure(`${name} was removed meanwhile`)
     const { ordering, error, nextOrder } = certificate
@@ -187,10 +190,20 @@ async function fetchList({ client }: Context, query = ''): Promise<CertificateLi
   return parseBody(await client.expect(request))
 }
 
-/** After a change: a follower that lags must not show the state before it. */
-async function fetchOne(context: Context, name: string): Promise<CertificateList> {
-  const { certificates, gateways } = await fetchList(context, '?consistent')
-  return { certificates: certificates.filter(each => each.name === name), gateways, lists: [] }
+/** After a change: a follower that lags must not show the state before it. Null: no node can answer that now. */
+async function fetchOne(context: Context, name: string): Promise<CertificateList | null> {
+  try {
+    const { certificates, gateways } = await fetchList(context, '?consistent')
+    return { certificates: certificates.filter(each => each.name === name), gateways, lists: [] }
+  } catch (error) {
+    if (error instanceof CommandError && error.exitCode === EXIT.unsettled) return null
+    throw error
+  }
+}
+
+function notShown(name: string): CommandError {
+  const message = `the change of ${name} is stored, but no node shows it now: see "raft-nginx cert list"`
+  return new CommandError(EXIT.unsettled, message, null)
 }
 
 function print(context: Context, list: CertificateList): void {
