@@ -86,7 +86,7 @@ export class StateHashChecker {
     this.#core.post({ kind: 'quarantine' })
   }
 
-  /** Resolves when a quarantine that has just begun is on the disk, so that the next start repairs the node. */
+  /** Resolves when a quarantine that has just begun is on the disk, or its write has failed. */
   drained(): Promise<void> {
     return this.#stored
   }
@@ -158,7 +158,11 @@ export class StateHashChecker {
     this.#core.post({ kind: 'quarantine' })
     this.#abandon()
     // If this fails, the node must stop: after a restart it would answer reads again.
-    this.#stored = this.#store.write(quarantined).catch(this.#core.fail)
+    this.#stored = this.#store.write(quarantined).catch(error => {
+      // `fail` says nothing if the node is stopping already.
+      this.#options.logger.error({ err: error }, 'the quarantine could not be stored')
+      this.#core.fail(error)
+    })
     this.#options.onQuarantine?.()
   }
 
