@@ -104,6 +104,6 @@ t.test('--help of raft-nginx and all its commands', async t => {
 t.test('a reader that ends early, such as head, causes no error message', async t => {
   // `true` closes the pipe at once, long before node writes to it.
   const line = `"${process.execPath}" "${PROGRAM}" kv --help | true; echo "\${PIPESTATUS[0]}"`
-  const { stdout, stderr } = spawnSync('bash', ['-c', line], { encoding: 'utf8' })
+  const { stdout, stderr } = spawnSync('bash', ['--norc', '-c', line], { encoding: 'utf8' })
   t.strictSame({ stdout, stderr }, { stdout: '141\n', stderr: '' })
 })

@@ -48,7 +48,11 @@ t.test('the Debian package', { skip: NO_DEBIAN_TOOLS, timeout }, async t => {
     'nginx render --drop': '--drop-in',
     '--token-file ': '',
   })) {
-    t.equal(await run('bash', ['-c', PRESS_TAB, completion, `raft-nginx ${typed}`]), offered, typed)
+    t.equal(
+      await run('bash', ['--norc', '-c', PRESS_TAB, completion, `raft-nginx ${typed}`]),
+      offered,
+      typed,
+    )
   }
 
   await tryInstalledProgram(t, join(root, 'usr/lib/raft-nginx'))
