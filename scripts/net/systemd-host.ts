@@ -81,7 +81,8 @@ export class SystemdHost {
    */
   run(commands: string): Promise<string> {
     return new Promise((resolve, reject) => {
-      const shell = ['env', '-i', ...ENVIRONMENT, 'bash', '-ec', `cd; ${commands}`]
+      // Until the host has its own files, .bashrc would be that of this machine.
+      const shell = ['env', '-i', ...ENVIRONMENT, 'bash', '--norc', '-ec', `cd; ${commands}`]
       const args = ['--all', `--target=${this.#systemdPid()}`, ...shell]
       execFile('nsenter', args, { maxBuffer: 2 ** 26 }, (error, stdout, stderr) => {
         if (error === null) resolve(stdout)
