@@ -192,37 +192,12 @@ t.test('a stored quarantine holds from the start, and the node never leads', asy
   await t.rejects(divergent.node.query(null), { name: 'NotServing' })
 })
 
-t.test(
-  'a node that cannot store its quarantine stops: after a restart it would answer reads',
-  async t => {
-    const cluster = await InProcessCluster.start(3, {
-      machineOf: () => new DivergentStateMachine(),
-      checkIntervalMs: 50,
-      quarantineStoreOf: () => ({
-        read: () => Promise.resolve(null),
-        write: () => Promise.reject(new Error('EIO')),
-      }),
-    })
-    t.teardown(() => cluster.stop())
-    const leader = await cluster.leader()
-    const divergent = cluster.replicas.find(each => each !== leader)
-    if (divergent === undefined) throw new Error('three nodes')
-    makeDivergent(divergent)
-    await cluster.write('a')
-    await eventually('the node has stopped', () => divergent.fatal[0])
-    t.match(divergent.fatal, [{ message: 'EIO' }])
-  },
-)
-
-t.test('a node that is stopped at once stores its quarantine first', async t => {
-  const events: string[] = []
+/** Returns a follower that has diverged and will store its quarantine with `write`. */
+async function divergentFollower(t: Test, write: QuarantineStore['write']): Promise<Replica> {
   const cluster = await InProcessCluster.start(3, {
     machineOf: () => new DivergentStateMachine(),
     checkIntervalMs: 50,
-    quarantineStoreOf: () => ({
-      read: () => Promise.resolve(null),
-      write: () => sleep(500).then(() => void events.push('stored')),
-    }),
+    quarantineStoreOf: () => ({ read: () => Promise.resolve(null), write }),
   })
   t.teardown(() => cluster.stop())
   const leader = await cluster.leader()
@@ -230,6 +205,24 @@ t.test('a node that is stopped at once stores its quarantine first', async t => 
   if (divergent === undefined) throw new Error('three nodes')
   makeDivergent(divergent)
   await cluster.write('a')
+  return divergent
+}
+
+t.test(
+  'a node that cannot store its quarantine stops: after a restart it would answer reads',
+  async t => {
+    const divergent = await divergentFollower(t, () => Promise.reject(new Error('EIO')))
+    await eventually('the node has stopped', () => divergent.fatal[0])
+    t.match(divergent.fatal, [{ message: 'EIO' }])
+  },
+)
+
+t.test('a node that is stopped at once stores its quarantine first', async t => {
+  const events: string[] = []
+  const divergent = await divergentFollower(t, async () => {
+    await sleep(500)
+    events.push('stored')
+  })
   await eventually('the node is quarantined', () => divergent.node.status().quarantine ?? undefined)
   await divergent.node.stop()
   events.push('stopped')

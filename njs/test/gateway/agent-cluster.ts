@@ -6,6 +6,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { main as render } from '../../../agent/src/gateway/render-main.ts'
+import { CALM } from '../../../agent/test/cluster/harness.ts'
 import {
   ENGINE,
   freePort,
@@ -45,8 +46,6 @@ export interface ClusterOptions {
 }
 
 const COUNT = 3
-/** A stall of a busy host must not cause an election: it would fail the writes that are under way. */
-const ELECTION_TIMEOUT_MS = 2_000
 
 /** Resolves when all agents are ready and the cluster accepts writes. */
 export async function startAgentCluster(t: TestScope, options: ClusterOptions = {}) {
@@ -78,7 +77,7 @@ export async function startAgentCluster(t: TestScope, options: ClusterOptions = 
     const own = {
       nodes: members,
       node_id: `node${at}`,
-      election_timeout_ms: ELECTION_TIMEOUT_MS,
+      ...CALM,
       in_memory: options.onDisk !== true,
       raft_dir: path.join(folder, `data${at}`),
       server: { socket: path.join(folder, `agent${at}.sock`) },

@@ -13,6 +13,7 @@ import { startRelay } from '../../../agent/src/gateway/relay/relay-server.ts'
 import { main } from '../../../agent/src/gateway/render-main.ts'
 import { relaySocketPath } from '../../../agent/src/os/sockets.ts'
 import { asNodeId } from '../../../agent/src/raft/types.ts'
+import { commandLine } from '../../../scripts/lib/processes.ts'
 import { MockAgent } from './mock-agent.ts'
 
 const { GATEWAY_TEST_NGINX, GATEWAY_TEST_ENGINE = 'njs' } = process.env
@@ -179,7 +180,7 @@ export class Nginx {
    */
   async untilWorkers(count: number, ending: readonly number[] = []): Promise<number[]> {
     const isWorker = (pid: number) =>
-      !ending.includes(pid) && textOf(`/proc/${pid}/cmdline`).includes('worker process')
+      !ending.includes(pid) && commandLine(pid).includes('worker process')
     let found: number[] = []
     await until(`${count} workers run`, () => {
       found = this.workers().filter(isWorker)

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { findJsModule, hasSharedDict } from '../../../agent/src/gateway/nginx-binary.ts'
+import { findJsModule, hasSharedDict, runNginx } from '../../../agent/src/gateway/nginx-binary.ts'
 import { ensureEdgeNginx, nginxOf, SYSTEM_NGINX } from '../../lib/matrix.ts'
 import { type RunningServer, startServer } from '../child-process.ts'
 
@@ -56,7 +56,7 @@ export function startGateway(place: GatewayPlace): RunningServer {
 export function findNginx(): NginxProgram | null {
   const { NGINX_PROGRAM: given } = process.env
   if (given) {
-    if (spawnSync(given, ['-v']).status !== 0) throw new Error(`NGINX_PROGRAM: cannot run ${given}`)
+    if (!runNginx(given, ['-v']).ok) throw new Error(`NGINX_PROGRAM: cannot run ${given}`)
     return described(given)
   }
   const whyNot = ensureEdgeNginx()
