@@ -159,7 +159,7 @@ export class StateHashChecker {
     this.#abandon()
     // If this fails, the node must stop: after a restart it would answer reads again.
     this.#stored = this.#store.write(quarantined).catch(error => {
-      // `fail` says nothing if the node is stopping already.
+      // `fail` ignores errors of a node that is already stopping, so log it here.
       this.#options.logger.error({ err: error }, 'the quarantine could not be stored')
       this.#core.fail(error)
     })

@@ -90,7 +90,7 @@ t.test("during an election, a private key is not sent to the leader's plain port
   t.strictSame([imports, leader.seen], [2, []])
 })
 
-t.test('after a change, a follower that lags is not taken at its word', async t => {
+t.test('after a change, commands do not print old data of a lagging follower', async t => {
   const lagging = await speaker(t, ({ line }, answer) => {
     if (line.endsWith('?consistent')) answer(503, '{"code":"NO_LEADER","retryable":true}')
     else answer(200, JSON.stringify({ name: 'shop.test', certificates: [], gateways: [] }))

@@ -67,7 +67,7 @@ class Clocks {
 
   /** Sets the difference between the node's wall clock and the host's. */
   set(node: NodePlace, offsetS: number): void {
-    // The agent reads the file whenever it reads its clock, so the file must never be empty.
+    // libfaketime reads this file at every clock call of the agent, so replace it atomically.
     const file = this.#file(node)
     writeFileSync(`${file}.new`, `${offsetS < 0 ? '' : '+'}${offsetS}\n`)
     renameSync(`${file}.new`, file)

@@ -43,7 +43,7 @@ export function createMachine() {
 
     await stop(node)
     writeAgentConfig(cluster.place, node, { ...SETTINGS, machine: odd })
-    // The node applies its log again. A check in that log may quarantine it before it is seen ready.
+    // The node replays its log. A `check` entry there may quarantine it before it reports ready.
     await startAgent(node)
     await until('the node is ready or in quarantine', async () => {
       const status = await shown(cluster, node)

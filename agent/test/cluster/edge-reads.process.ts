@@ -72,7 +72,7 @@ t.test(
         async () => (await servedBy(node, '/key/a?stale')) === 'nginx',
       )
     for (const node of cluster.nodes) await inNginx(node)
-    // nginx answers from its memory before the agent has nginx's confirmation of the copy.
+    // nginx may serve reads before its response to the last batch reaches the agent.
     await until('the agent follows', async () => (await edgeOf(first))?.state === 'following')
     t.equal(statSync(dirname(first.edgeSocket)).mode & 0o7, 0, 'not accessible to other users')
     await killGateway(second)

@@ -359,7 +359,7 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
       tested.add(`200 ${next}`)
       text = next
       t.equal(await put(leader, 'nginx/http.d/site.conf', site(next)), 200)
-      // Started after the write, or it could be killed while it applies the previous text.
+      // Start the companion after the write. Otherwise it could die while applying the previous site.conf.
       const dying = new CompanionProcess(t, other, {
         RAFT_NGINX_FAIL: `structure:${point}:kill@1`,
       })

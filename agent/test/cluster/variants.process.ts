@@ -87,7 +87,7 @@ t.test('a wiped node is refused, and the others continue', async t => {
   t.equal((await cluster.gateway(leader).write({ before: 'yes' })).status, 200)
   await wipe(wiped)
   t.notOk(existsSync(wiped.dataDirectory))
-  // With the default election timeout, it has time to disturb the leader if it can.
+  // Give the wiped node the shorter default election timeout, so that it tries elections during the test.
   writeAgentConfig(cluster.place, wiped)
   await startAgent(wiped)
   await until('an agent logs that the node has lost its data', () =>

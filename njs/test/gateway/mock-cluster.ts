@@ -176,7 +176,7 @@ export class Nginx {
   /**
    * Waits until exactly `count` workers run, and returns their process ids. The cache manager and the cache loader do
    * not count.
-   * @param ending workers that were killed, and do not count either
+   * @param ending process ids of killed workers to ignore; they may not have exited yet
    */
   async untilWorkers(count: number, ending: readonly number[] = []): Promise<number[]> {
     const isWorker = (pid: number) =>

@@ -185,7 +185,7 @@ async function tokens(t: Test, { nodes, post }: AgentCluster, edge: boolean): Pr
   const writer = await make([{ prefix: 'public/', access: 'write' }])
   for (const { port, httpPort } of nodes) {
     await until('the node has applied the tokens', async () => {
-      // This read comes first: until tokens are on at this node, the other two succeed anyway.
+      // Check the refusal first: the other two reads also succeed while this node does not require tokens yet.
       const shut = await through(port, 'GET /key/private%2Fp?stale')
       const known = await through(httpPort, 'GET /key/public%2Fp', { token: writer })
       const open = await through(port, 'GET /key/public%2Fp?stale')
