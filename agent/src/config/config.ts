@@ -112,6 +112,11 @@ export interface Config {
     /** empty: all keys */
     readonly prefixes: readonly string[]
   }
+  readonly rules: {
+    readonly reload: Settings['rules']['reload']
+    /** requests per second; 0: hits of headers and pools are always estimated */
+    readonly exactHitsBelow: number
+  }
   /** missing: tracing is off */
   readonly tracing?: { readonly endpoint: string; readonly perSecondMax: number }
   readonly structure: {
@@ -274,6 +279,7 @@ function toConfig(valid: Settings, file: string): Config {
       socket: edge.socket === undefined ? null : resolve(directory, edge.socket),
       prefixes: edge.prefixes,
     },
+    rules: { reload: valid.rules.reload, exactHitsBelow: valid.rules.exact_hits_below },
     ...(tracing.endpoint !== undefined && {
       tracing: { endpoint: tracing.endpoint, perSecondMax: tracing.per_second_max },
     }),

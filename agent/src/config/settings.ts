@@ -160,6 +160,20 @@ const edge = z.strictObject({
     ),
 })
 
+const rules = z.strictObject({
+  reload: z
+    .enum(['auto', 'manual'])
+    .default('manual')
+    .describe(
+      'Who reloads the nginx of this node after rules were compiled. auto: the compiler. manual: you, or `raft-nginx rules compile`; the files are written all the same.',
+    ),
+  exact_hits_below: whole(0, 1e9)
+    .default(500)
+    .describe(
+      'Requests per second below which this gateway counts every hit. Above it, hits of headers and pools are estimated, which is faster. 0: always estimated.',
+    ),
+})
+
 const structure = z.strictObject({
   enabled: flag
     .default(false)
@@ -347,6 +361,7 @@ export const settings = z.strictObject({
     ),
   server: server.prefault({}).describe('The HTTP API of this agent.'),
   edge: edge.prefault({}).describe('Reads that nginx answers from its own memory.'),
+  rules: rules.prefault({}).describe('Rules as configuration of the nginx of this node.'),
   structure: structure
     .prefault({})
     .describe('Config sync: keys that become the configuration of nginx.'),

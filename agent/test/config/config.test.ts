@@ -56,6 +56,7 @@ t.test('the smallest configuration has every default, and absolute paths', async
       server: { listen: 'localhost:8185', socket: null, socketMode: 0o660 },
       allowedPages: { origins: [], hosts: [] },
       edge: { socket: null, prefixes: [] },
+      rules: { reload: 'manual', exactHitsBelow: 500 },
       structure: { enabled: false, prefix: 'nginx/', gatewayAccess: false },
       certificates: {
         keyFile: '/etc/raft/raft-data/certificates.key',
