@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/log/identity-file.ts'
 import { clusterCommand } from './advice.ts'
 import { AGENT_PROGRAM, buildOf } from './builds.ts'
+import { wantsCompiler } from './compiler-server.ts'
 import { agentSettings, agentUrl, type NodePlace, type Place } from './layout.ts'
 import { hasMemory } from './matrix.ts'
 import { askAsNode, peerSettings, sharedKeyFile } from './peers.ts'
@@ -25,11 +26,13 @@ export function writeAgentConfig(
   for (const socket of [node.socket, node.edgeSocket]) makeFolderOf(socket)
   const memory = place.shape.nginx && hasMemory()
   const edge = memory ? { edge: { socket: node.edgeSocket } } : {}
+  const { rules } = extra as { readonly rules?: object }
   const settings = {
     ...agentSettings(place, node),
     ...peerSettings(place, node),
     ...edge,
     ...extra,
+    ...(wantsCompiler(place, node) ? { rules: { reload: place.shape.compiler, ...rules } } : {}),
   }
   writeFileSync(node.configFile, `${JSON.stringify(settings, null, 2)}\n`)
 }

@@ -29,6 +29,8 @@ export interface Shape {
   readonly nginx: boolean
   /** whether each nginx has a relay, which asks other agents while its own is down */
   readonly relay: boolean
+  /** whether each nginx has a compiler, and the setting `rules.reload` for it */
+  readonly compiler: 'auto' | 'manual' | 'none'
   /** name of a built-in state machine, or absolute path of a module */
   readonly machine: string
   /** a restored cluster gets a new name */
@@ -60,6 +62,7 @@ export const DEFAULT_SHAPE: Shape = {
   inMemory: false,
   nginx: true,
   relay: true,
+  compiler: 'auto',
   machine: 'sqlite-kv',
   clusterName: 'raft-nginx',
   network: null,

@@ -11,6 +11,7 @@ import {
   startAgent,
   writeAgentConfig,
 } from './agent-server.ts'
+import { compilerServer, startCompiler } from './compiler-server.ts'
 import { gatewayPid, gatewayServer, renderGateway, startGateway } from './gateway-server.ts'
 import {
   type NodePlace,
@@ -73,7 +74,7 @@ export async function add(place: Place, id: string, options: AddOptions = {}): P
       begun.push({ node, part: 'nginx', started: await startGateway(node) })
     }
     await awaitReady(next, { begun, only: node, signal: null })
-    await startRelay(next, node)
+    await Promise.all([startRelay(next, node), startCompiler(next, node)])
     await hasRole(node, edge ? 'edge' : 'voter')
   } catch (error) {
     await end(node)
@@ -118,7 +119,8 @@ function numberOf(id: string): Shape['nodes'] {
 }
 
 async function end(node: NodePlace): Promise<void> {
-  // nginx stops first, so that no client reaches a gateway without its agent.
+  await endServer(compilerServer(node), GRACE_MS)
+  // nginx stops before the agent, so that no client reaches a gateway without its agent.
   await endServer(gatewayServer(node), GRACE_MS)
   await endServer(relayServer(node), GRACE_MS)
   await endServer(agentServer(node), GRACE_MS)

@@ -14,6 +14,7 @@ import {
   wipeAgentData,
   writeAgentConfig,
 } from './agent-server.ts'
+import { compilerServer, lacksCompiler, startCompiler } from './compiler-server.ts'
 import { gatewayPid, gatewayServer, renderGateway, startGateway } from './gateway-server.ts'
 import { type NodePlace, type Place, savedPlace, savePlace, shapeFile, votersOf } from './layout.ts'
 import { certificateDirectory } from './peers.ts'
@@ -69,15 +70,21 @@ export async function up(place: Place, options: UpOptions = {}): Promise<Up> {
   await Promise.all(closed.map(node => renderGateway(place, node)))
   const begun: Awaited[] = []
   const relays = place.nodes.filter(node => lacksRelay(place, node))
+  const compilers = place.nodes.filter(node => lacksCompiler(place, node))
   try {
     for (const node of idle)
       begun.push({ node, part: 'agent', started: await startAgent(node, {}, options.nodeArgs) })
     for (const node of closed)
       begun.push({ node, part: 'nginx', started: await startGateway(node) })
     const refused = await awaitReady(place, { begun, signal: options.signal ?? null })
-    await Promise.all(relays.map(node => startRelay(place, node)))
-    return { began: begun.length + relays.length > 0, refused }
+    const serving = compilers.filter(node => !refused.some(each => each.node === node))
+    await Promise.all([
+      ...relays.map(node => startRelay(place, node)),
+      ...serving.map(node => startCompiler(place, node)),
+    ])
+    return { began: begun.length + relays.length + serving.length > 0, refused }
   } catch (error) {
+    await Promise.all(compilers.map(node => endServer(compilerServer(node), GRACE_MS)))
     await Promise.all(begun.map(({ node, part }) => endServer(serverOf(node, part), GRACE_MS)))
     await Promise.all(relays.map(node => endServer(relayServer(node), GRACE_MS)))
     throw error
@@ -91,14 +98,16 @@ export async function up(place: Place, options: UpOptions = {}): Promise<Up> {
 export async function down(directory: string): Promise<number> {
   const place = savedPlace(directory)
   const nodes = place?.nodes ?? []
-  // nginx stops first, so that no client reaches a gateway without its agent.
+  const compilers = await Promise.all(nodes.map(node => endServer(compilerServer(node), GRACE_MS)))
+  // nginx stops before the agent, so that no client reaches a gateway without its agent.
   const gateways = await Promise.all(nodes.map(node => endServer(gatewayServer(node), GRACE_MS)))
   const relays = await Promise.all(nodes.map(node => endServer(relayServer(node), GRACE_MS)))
   const agents = await Promise.all(nodes.map(node => endServer(agentServer(node), GRACE_MS)))
   const strays = processesUsing(directory).filter(pid => isOurs(commandLine(pid)))
   for (const pid of strays) process.kill(pid, 'SIGKILL')
   for (const pid of strays) await groupEnds(pid, GRACE_MS)
-  return [...gateways, ...relays, ...agents].filter(end => end !== 'none').length + strays.length
+  const ends = [...compilers, ...gateways, ...relays, ...agents]
+  return ends.filter(end => end !== 'none').length + strays.length
 }
 
 /**
@@ -202,7 +211,7 @@ function serverOf(node: NodePlace, part: Awaited['part']) {
 function isOurs(commandLine: string): boolean {
   return (
     commandLine.startsWith('nginx: ') ||
-    /agent\/dist\/(?:main|relay)\.js --config /.test(commandLine)
+    /agent\/dist\/(?:main\.js|relay\.js|cli\/raft-nginx\.js compiler) --config /.test(commandLine)
   )
 }
 

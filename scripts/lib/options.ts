@@ -24,6 +24,7 @@ export const SHAPE_OPTIONS = {
   'no-nginx': { type: 'boolean' },
   'on-disk': { type: 'boolean' },
   'with-nginx': { type: 'boolean' },
+  compiler: { type: 'string' },
   tls: { type: 'boolean' },
   machine: { type: 'string' },
 } as const
@@ -36,6 +37,8 @@ export const SHAPE_HELP = `  --data DIR          directory of the cluster (defau
                       and P+86, P+186, ... for Raft
   --in-memory         keep nothing on disk; --on-disk turns this off again
   --no-nginx          start agents only; --with-nginx turns this off again
+  --compiler HOW      auto compiles the rules into nginx's configuration and reloads nginx (default), manual
+                      reloads only for "raft-nginx rules compile", none starts no compiler
   --tls               agents authenticate each other by certificates, which are created in DIR
   --machine WHICH     state machine: a built-in name (default sqlite-kv), the path of a module, or the
                       directory of an example
@@ -55,6 +58,7 @@ export interface ShapeValues {
   readonly 'no-nginx'?: boolean | undefined
   readonly 'on-disk'?: boolean | undefined
   readonly 'with-nginx'?: boolean | undefined
+  readonly compiler?: string | undefined
   readonly tls?: boolean | undefined
   readonly machine?: string | undefined
 }
@@ -79,6 +83,7 @@ export function wantedPlace(values: ShapeValues, defaults?: Shape): Place {
     writeMode: writeMode(values['write-mode'] ?? last.writeMode),
     inMemory: values['in-memory'] ?? (last.inMemory && !values['on-disk']),
     nginx: !values['no-nginx'] && (values['with-nginx'] ?? last.nginx),
+    compiler: compilerMode(values.compiler ?? last.compiler),
     peers: values.tls === undefined ? last.peers : 'tls',
     machine: values.machine === undefined ? last.machine : machineOf(values.machine),
   }
@@ -99,6 +104,11 @@ export function existingPlace(given: string | undefined): Place {
   const wanted = directory ?? resolve(given ?? defaultDirectory())
   const command = clusterCommand(wanted, 'up')
   throw new Error(`there is no cluster in ${wanted}: create one with "${command}"`)
+}
+
+function compilerMode(text: string): Shape['compiler'] {
+  if (text === 'auto' || text === 'manual' || text === 'none') return text
+  throw new UsageError(`--compiler must be auto, manual or none, not "${text}"`)
 }
 
 function writeMode(text: string): Shape['writeMode'] {

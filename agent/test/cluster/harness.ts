@@ -173,7 +173,8 @@ export class TestCluster {
 
 /**
  * Starts a cluster and waits until it is ready. It is stopped at the end of the test, and a
- * temporary directory is deleted. It has relays only if `shape` asks for them: they take time to start.
+ * temporary directory is deleted. It has relays and compilers only if `shape` asks for them: they take
+ * time to start.
  */
 export async function startCluster(
   owner: Owner,
@@ -181,7 +182,7 @@ export async function startCluster(
   settings: Settings = {},
   directory: string = temporaryDirectory(owner),
 ): Promise<TestCluster> {
-  const whole = { ...DEFAULT_SHAPE, relay: false, ...shape }
+  const whole: Shape = { ...DEFAULT_SHAPE, relay: false, compiler: 'none', ...shape }
   const place = placeOf(directory, { ...whole, basePort: await freeBasePort(whole) })
   const cluster = new TestCluster(owner, place)
   owner.teardown(async () => {

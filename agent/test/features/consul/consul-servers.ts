@@ -89,7 +89,7 @@ export class ConsulServers {
   }
 }
 
-const SHAPE = { ...DEFAULT_SHAPE, nodes: 1, inMemory: true }
+const SHAPE = { ...DEFAULT_SHAPE, nodes: 1, inMemory: true, compiler: 'none' } as const
 
 function nodeOf(directory: string, { node_name: id, ports }: ServerConfig): NodePlace {
   const [node] = placeOf(directory, SHAPE).nodes as [NodePlace]

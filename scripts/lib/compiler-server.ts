@@ -1,0 +1,66 @@
+/** Starts and finds the compiler of one node, which turns the rules into configuration of its nginx. */
+
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import { buildOf } from './builds.ts'
+import type { NodePlace, Place } from './layout.ts'
+import { tailOf } from './log-tail.ts'
+import { nginxProgram } from './matrix.ts'
+import { runningPid, type Server, type Started, startServer } from './processes.ts'
+import { poll } from './until.ts'
+
+const CLI_PROGRAM = 'agent/dist/cli/raft-nginx.js'
+/** Missing in checkouts up to 1.1. */
+const COMPILER_SOURCE = 'agent/src/features/compiler/commands.ts'
+const START_MS = 60_000
+
+export function compilerServer({ directory, configFile }: NodePlace): Server {
+  const mark = `${CLI_PROGRAM} compiler --config ${configFile}`
+  return { pidFile: join(directory, 'compiler.pid'), mark }
+}
+
+export function compilerLog({ directory }: NodePlace): string {
+  return join(directory, 'compiler.log')
+}
+
+/** The link to the newest generation. */
+export function compiledLink({ prefix }: NodePlace): string {
+  return join(prefix, 'raft-compiled')
+}
+
+export function wantsCompiler({ shape }: Place, node: NodePlace): boolean {
+  const isAble = existsSync(join(buildOf(node), COMPILER_SOURCE))
+  return shape.nginx && shape.compiler !== 'none' && isAble
+}
+
+export function lacksCompiler(place: Place, node: NodePlace): boolean {
+  return wantsCompiler(place, node) && runningPid(compilerServer(node)) === null
+}
+
+/**
+ * Starts the compiler if the node lacks one, and waits until there is a generation. nginx may not run that yet.
+ * @throws Error with the end of its log
+ */
+export async function startCompiler(place: Place, node: NodePlace): Promise<void> {
+  if (!lacksCompiler(place, node)) return
+  const started = await launchCompiler(node)
+  const hasCompiled = () => existsSync(compiledLink(node))
+  await poll(() => hasCompiled() || started.ended(), START_MS)
+  if (!hasCompiled())
+    throw new Error(`the compiler of ${node.id} writes no files\n${tailOf(compilerLog(node))}`)
+}
+
+/** Starts the process without waiting for anything. */
+export function launchCompiler(node: NodePlace): Promise<Started> {
+  const { configFile, directory, prefix } = node
+  return startServer(compilerServer(node), {
+    program: process.execPath,
+    args: [
+      ...[join(buildOf(node), CLI_PROGRAM), 'compiler', '--config', configFile],
+      ...['--dir', join(directory, 'compiled'), '--main', join(prefix, 'nginx.conf')],
+      ...['--nginx', nginxProgram(), '--prefix', prefix, '--pid', join(prefix, 'run/nginx.pid')],
+    ],
+    logFile: compilerLog(node),
+    namespace: node.namespace,
+  })
+}
