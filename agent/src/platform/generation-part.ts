@@ -1,0 +1,43 @@
+/**
+ * Files that a feature adds to each generation, beside those of the rules. The agent has a `PartSource`; the compiler
+ * (features/compiler) gets its JSON, and turns it into files with a `PartRenderer`.
+ */
+import type { Cancel } from '../os/clock.ts'
+
+export interface PartContent {
+  /** Changes whenever `json` does. At most 200 characters. */
+  readonly digest: string
+  readonly json: unknown
+}
+
+export interface PartSource {
+  /** Null while the agent cannot be sure of the content: the compiler then keeps its files. Must be cheap. */
+  digest(): string | null
+  /** Called only if the compiler has another digest. */
+  content(): PartContent | Promise<PartContent>
+  /** The listener is called when the digest may have changed. */
+  onChange(listener: () => void): Cancel
+  /** @param digest of the content that nginx's workers run; null: none, or unknown */
+  setRunning(digest: string | null): void
+}
+
+export interface PartContext {
+  readonly reload: 'auto' | 'manual'
+  /** What `nginx -T` prints, without the files of the generation. Empty if nginx has refused its configuration so far. */
+  readonly dump: string
+  /** Path of agent.json. */
+  readonly configFile: string
+}
+
+export interface PartFiles {
+  /** name in the generation, which may have folders → text */
+  readonly files: ReadonlyMap<string, string>
+  /** Lines for the end of `http.conf`. Each `{{dir}}` becomes the generation's directory. */
+  readonly http: string
+}
+
+/**
+ * Runs as root, so it validates `json`. Called again when the digest or the context changes.
+ * @throws Error with a message for the operator; the part's previous files stay
+ */
+export type PartRenderer = (json: unknown, context: PartContext) => PartFiles
