@@ -1,10 +1,11 @@
-/** A simulated host (hosts.ts) with files and processes of its own: Debian 13, in which systemd has started nginx. */
+/** A simulated host (hosts.ts) with files and processes of its own: Debian, in which systemd has started nginx. */
 
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { copyFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { debianMirror } from '../lib/debian.ts'
 import { nginxOf, ROOTS } from '../lib/matrix.ts'
 import { childrenOf } from '../lib/processes.ts'
 import { run, withSbin } from './tools.ts'
@@ -13,11 +14,13 @@ const BOOT_MS_MAX = 60_000
 const ENVIRONMENT = ['HOME=/root', 'PATH=/usr/sbin:/usr/bin', 'DEBIAN_FRONTEND=noninteractive']
 
 const INSTALL = `set -e
-base=$1 root=$2
-shift 2
+base=$1 root=$2 suite=$3 mirror=$4
+shift 4
 [ ! -e "$root" ] || exit 0
 rm -rf "$root.new"
-cp -a "$base" "$root.new"
+if [ "$suite" = trixie ]; then cp -a "$base" "$root.new"; else
+  unshare --mount debootstrap --variant=minbase --include=nginx,libnginx-mod-http-js "$suite" "$root.new" "$mirror"
+fi
 cp /etc/resolv.conf /etc/hosts "$root.new/etc"
 in_root() { unshare --mount --pid --fork --mount-proc --root="$root.new" env -u TMPDIR ${ENVIRONMENT.join(' ')} "$@"; }
 in_root apt-get update -q
@@ -32,10 +35,14 @@ mv "$root.new" "$root"
  * Creates the root file system that hosts boot from, unless it exists. Needs the real network.
  * @param packages installed in addition
  */
-export async function makeBootableRoot(packages: readonly string[]): Promise<string> {
+export async function makeBootableRoot(
+  packages: readonly string[],
+  suite: 'bookworm' | 'trixie' = 'trixie',
+): Promise<string> {
   nginxOf('trixie')
-  const root = join(ROOTS, ['trixie-bootable', ...packages].join('+'))
-  const args = [join(ROOTS, 'trixie'), root, 'systemd', 'dbus', 'sudo', 'curl', ...packages]
+  const root = join(ROOTS, [`${suite}-bootable`, ...packages].join('+'))
+  const source = [join(ROOTS, 'trixie'), root, suite, debianMirror() ?? '']
+  const args = [...source, 'systemd', 'dbus', 'sudo', 'curl', ...packages]
   await run('flock', [`${root}.lock`, 'sh', '-c', INSTALL, 'sh', ...args])
   return root
 }
