@@ -1,6 +1,6 @@
 /**
  * The relay process of one host: `raft-nginx relay --config FILE`, or `node agent/dist/relay.js --config FILE`. It uses the
- * agent's configuration and credentials. `nginx/relay/relay-server.ts` and `features/pools/tunnels/tunnel-server.ts` explain what it does.
+ * agent's configuration and credentials. `nginx/relay/relay-server.ts` explains what it does.
  */
 
 import { setDefaultResultOrder } from 'node:dns'

@@ -1,7 +1,6 @@
 /** Builds the relay from the agent's configuration: its socket, the members that it asks, and how it connects to them. */
 
 import type { Config } from '../config/config.ts'
-import { startTunnels } from '../features/pools/tunnels/tunnel-server.ts'
 import { messageOf } from '../lib/error-message.ts'
 import type { Logger } from '../lib/logger.ts'
 import { type AgentLink, authenticatedLink, plainLink } from '../nginx/relay/agent-link.ts'
@@ -17,8 +16,6 @@ import { memberFileOf } from './member-file-path.ts'
 /** The part of the configuration that the relay uses. */
 export interface RelaySettings extends Pick<Config, 'file' | 'nodes' | 'peers'> {
   readonly owner: CredentialOwner
-  /** the agent's socket */
-  readonly socket: string
   readonly path: string
   readonly mode: number
   readonly memberFile: MemberFile
@@ -30,11 +27,7 @@ export function relaySettingsOf(config: Config): RelaySettings {
   if (server.socket === null) {
     throw new Error(`${file}: server.socket is not set; the relay listens for nginx beside it`)
   }
-  const socket = {
-    socket: server.socket,
-    path: relaySocketPath(server.socket),
-    mode: server.socketMode,
-  }
+  const socket = { path: relaySocketPath(server.socket), mode: server.socketMode }
   const owner = { clusterId, nodeId }
   return { file, nodes, peers, owner, ...socket, memberFile: memberFileOf(config) }
 }
@@ -60,13 +53,8 @@ export function prepareRelay(settings: RelaySettings, logger: Logger): PreparedR
     async start() {
       const members = memberSource(settings)
       const relay = await startRelay({ path, mode, logger, linkTo, members })
-      const tunnels = await startTunnels({ socket: settings.socket, mode, logger })
       logger.info({ socket: path, peers: peers?.kind ?? 'unproven' }, 'standing by')
-      return {
-        async close() {
-          await Promise.all([relay.close(), tunnels.close()])
-        },
-      }
+      return relay
     },
     reloadCredentials() {
       if (peers === null) return

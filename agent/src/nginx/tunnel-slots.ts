@@ -11,28 +11,9 @@ export function tunnelPath(socket: string, slot: number): string {
   return `${socket}.t${slot}`
 }
 
-/** The socket on which the relay learns from the agent which servers need a tunnel. */
-export function tunnelControlPath(socket: string): string {
-  return `${socket}.pool`
-}
-
 /** One `upstream` block for each slot. */
 export function tunnelUpstreams(socket: string): string {
   const block = (slot: number): string =>
     `upstream raft_tunnel_${slot} { server unix:${tunnelPath(socket, slot)}; ${POOL_KEEPALIVE} }`
   return Array.from({ length: TUNNEL_SLOTS }, (_, slot) => block(slot)).join('\n')
-}
-
-/** Configuration by which nginx keeps its connections to these servers without a tunnel. */
-export function declaredUpstreams(addresses: readonly string[]): string {
-  return [
-    '# From "raft-nginx pool upstreams", for the http level. Pools may change without this file.',
-    ...addresses.map(
-      (address, at) => `upstream raft_server_${at} { server ${address}; ${POOL_KEEPALIVE} }`,
-    ),
-    'map $raft_pool_addr $raft_declared {',
-    '    volatile;',
-    ...addresses.map((address, at) => `    ${address} raft_server_${at};`),
-    '}',
-  ].join('\n')
 }

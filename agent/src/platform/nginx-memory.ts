@@ -1,6 +1,6 @@
 /**
  * Fills nginx's shared memory. The agent posts JSON to the fill socket of this host's nginx, and an njs script stores it
- * (njs-types.ts). Rules, certificates and tunnels each give `MemoryFiller` a round: the requests that bring their zone up
+ * (njs-types.ts). Rules and certificates each give `MemoryFiller` a round: the requests that bring their zone up
  * to date. The filler decides when a round runs:
  *
  * - on request, one round at a time

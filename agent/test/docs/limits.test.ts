@@ -180,8 +180,6 @@ const RULES: Readonly<Record<string, string>> = {
   'servers of one pool': count(maximumOf('features/pools', 'servers')),
   'weight of a server': count(maximumOf('features/pools', 'weight')),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
-  'servers with a tunnel, on one gateway': count(constantIn('.', 'TUNNEL_SLOTS')),
-  "time until a removed server's tunnel is free": time(constantIn('features/pools', 'REST_MS')),
 }
 
 const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {

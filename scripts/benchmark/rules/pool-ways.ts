@@ -1,6 +1,6 @@
 /** Compares the ways from nginx to the servers of a pool, and counts the connections that the servers get. */
 
-import { declaredUpstreams } from '../../../agent/src/nginx/tunnel-slots.ts'
+import { declaredUpstreams } from '../../../agent/src/features/pools/cli/declared-upstreams.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import { until } from '../../lib/until.ts'
 import { figure, inRounds, median, table, thousands } from '../figures.ts'

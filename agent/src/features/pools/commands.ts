@@ -88,7 +88,7 @@ export function addPoolCommands(program: Command): void {
     .reads(showPool)
   command(
     'upstreams',
-    'print upstream blocks by which nginx has keepalive connections without tunnels',
+    'print an upstream block for each server; no longer needed, since compiled rules have their own',
     '> /etc/nginx/conf.d/raft-pools.conf',
   ).reads(printUpstreams)
   addCanaryCommands(program)
@@ -105,11 +105,8 @@ function withPoolOptions(command: Command): Command {
     .option('--check-timeout <duration>', 'time that a check may take (default: 2s)', parseMs)
     .option('--fall <count>', 'failures in a row that take a server out (default: 3)', parseCount)
     .option('--rise <count>', 'passes in a row that bring it back (default: 2)', parseCount)
-    .option(
-      '--relay',
-      'reach the servers through tunnels, which are keepalive connections (default)',
-    )
-    .option('--no-relay', 'let nginx connect to the servers itself')
+    .option('--relay', 'no longer needed: nginx always connects to the servers itself')
+    .option('--no-relay', 'no longer needed either')
     .option('--force', 'replace all servers even by names that this host cannot look up')
 }
 

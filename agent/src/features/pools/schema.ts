@@ -55,7 +55,10 @@ export const poolSchema = z.strictObject({
   ...COMMON_FIELDS,
   servers: z.array(server).min(1).max(256),
   check: check.optional(),
-  relay: z.boolean().optional().describe('false: nginx always connects to the servers itself'),
+  relay: z
+    .boolean()
+    .optional()
+    .describe('no longer needed: nginx always connects to the servers itself'),
   previous: z
     .array(server)
     .optional()

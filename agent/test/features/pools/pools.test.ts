@@ -1,15 +1,10 @@
-import { mkdtempSync, rmSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import t from 'tap'
 import { refuseUnknownNames } from '../../../src/features/pools/commands.ts'
 import { PoolMonitor } from '../../../src/features/pools/pool-monitor.ts'
 import { type Health, type Pool, poolSchema } from '../../../src/features/pools/schema.ts'
 import { servingServers, withPreviousServers } from '../../../src/features/pools/servers.ts'
-import { TunnelTable } from '../../../src/features/pools/tunnels/tunnel-server.ts'
-import { TUNNEL_SLOTS } from '../../../src/nginx/tunnel-slots.ts'
 import { listen } from '../../../src/os/sockets.ts'
 
 function poolOf(addresses: readonly string[], check?: object): Pool {
@@ -60,23 +55,6 @@ t.test('old servers serve until a new host name is looked up', async t => {
   const pool = withPreviousServers(poolOf(['green:2']), poolOf(['blue:1']))
   t.same(serving(pool, { names: { 'blue:1': ['127.0.0.1:1'] } }), ['127.0.0.1:1'])
   t.same(serving(pool, { names: { 'green:2': ['127.0.0.1:2'] } }), ['127.0.0.1:2'])
-})
-
-t.test('a slot keeps its server over a restart, and rests before it gets another', async t => {
-  const folder = mkdtempSync(join(tmpdir(), 'tunnels-'))
-  const logger = { info() {}, warn() {}, error() {} }
-  const options = { socket: join(folder, 'agent.sock'), mode: 0o600, logger }
-  const [first, second] = [new TunnelTable(options), new TunnelTable(options)]
-  t.teardown(() => second.close().then(() => rmSync(folder, { recursive: true })))
-  await first.assign(
-    Array.from({ length: TUNNEL_SLOTS }, (_, at) => `127.0.0.1:${at + 1}`),
-    0,
-  )
-  await first.close()
-  await second.restore()
-  const [kept, added] = ['127.0.0.1:8', '127.0.0.2:1']
-  t.same(await second.assign([added, kept], 0), { [kept]: 7 })
-  t.same(await second.assign([added, kept], 3_600_000), { [added]: 0, [kept]: 7 })
 })
 
 t.test('the servers of a pool are not all replaced by unknown names', async t => {

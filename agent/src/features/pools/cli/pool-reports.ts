@@ -2,10 +2,10 @@
 
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
-import { declaredUpstreams } from '../../../nginx/tunnel-slots.ts'
 import { listRules, modeOf } from '../../rules/commands.ts'
 import type { Health, Pool, PoolServer } from '../schema.ts'
 import { resolvedServers, servingServers } from '../servers.ts'
+import { declaredUpstreams } from './declared-upstreams.ts'
 
 interface PoolReport {
   readonly name: string
