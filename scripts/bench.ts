@@ -29,6 +29,7 @@ const BENCHMARKS = {
   rolling: () => import('./benchmark/rolling.ts'),
   rules: () => import('./benchmark/rules.ts'),
   scale: () => import('./benchmark/scale.ts'),
+  sites: () => import('./benchmark/sites.ts'),
   snapshots: () => import('./benchmark/snapshots.ts'),
   steady: () => import('./benchmark/steady.ts'),
   stores: () => import('./benchmark/stores.ts'),

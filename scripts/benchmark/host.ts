@@ -1,11 +1,21 @@
 /** What the host is, and what its processes use of CPU and memory. */
 
 import { spawnSync } from 'node:child_process'
-import { closeSync, fdatasyncSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs'
+import {
+  closeSync,
+  existsSync,
+  fdatasyncSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeSync,
+} from 'node:fs'
 import { cpus, release, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { codeOf } from '../../agent/src/os/files.ts'
 import { ROOT } from '../lib/layout.ts'
+import { childrenOf } from '../lib/processes.ts'
 import { median } from './figures.ts'
 import type { Session } from './session.ts'
 
@@ -140,18 +150,40 @@ export function processesUs(before: CpuReading, after: CpuReading): number {
 }
 
 /**
- * Share of the host's CPU that other processes used, 0 to 1. `ownUs` is the CPU time of servers and
+ * Share of the host's CPU that other processes used, 0 to 1. `oursUs` is the CPU time of servers and
  * load generator.
  */
-export function othersShare(before: CpuReading, after: CpuReading, ownUs: number): number {
+export function othersShare(before: CpuReading, after: CpuReading, oursUs: number): number {
   const busyUs = after.machine.busyUs - before.machine.busyUs
   const allUs = after.machine.allUs - before.machine.allUs
-  return allUs > 0 ? Math.max(0, (busyUs - ownUs) / allUs) : 0
+  return allUs > 0 ? Math.max(0, (busyUs - oursUs) / allUs) : 0
 }
 
 /** CPU time of all children of this process that have exited. */
 export function childrenUs(): number {
   return (processTicks(process.pid, CHILDREN_FIELD) ?? 0) * TICK_US
+}
+
+/** CPU time of the threads of a process so far, exact to a microsecond; 0 if it has exited. */
+export function ownUs(pid: number): number {
+  const threadUs = (thread: string): number =>
+    Number.parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'), 10) / 1000
+  try {
+    return readdirSync(`/proc/${pid}/task`).reduce((sum, thread) => sum + threadUs(thread), 0)
+  } catch (error) {
+    const hasEnded = codeOf(error) === 'ENOENT' || codeOf(error) === 'ESRCH'
+    if (!hasEnded || !existsSync('/proc/self/schedstat')) throw error
+    return existsSync(`/proc/${pid}`) ? ownUs(pid) : 0
+  }
+}
+
+/** Like `ownUs`, with all descendants. Those that have exited count in their parent, rounded down to `TICK_US`. */
+export function familyUs(pid: number): number {
+  const exited = processTicks(pid, CHILDREN_FIELD)
+  if (exited === null) return 0
+  const livingUs = childrenOf(pid).reduce((sum, child) => sum + familyUs(child), ownUs(pid))
+  // A child that was collected meanwhile would be missing.
+  return exited === processTicks(pid, CHILDREN_FIELD) ? livingUs + exited * TICK_US : familyUs(pid)
 }
 
 function processTicks(pid: number, field = OWN_FIELD): number | null {

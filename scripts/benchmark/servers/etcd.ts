@@ -4,7 +4,6 @@ import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { messageOf } from '../../../agent/src/lib/error-message.ts'
-import { debianMirror } from '../../lib/debian.ts'
 import { tailOf } from '../../lib/log-tail.ts'
 import { killServer, startServer } from '../../lib/processes.ts'
 import { until } from '../../lib/until.ts'
@@ -13,27 +12,10 @@ import { loopback } from '../load/job.ts'
 import { KNOWN } from '../load/requests.ts'
 import type { Session } from '../session.ts'
 import { type Cluster, type Member, memberOf, WRITTEN } from './cluster.ts'
+import { UNPACKED, unpackDebian } from './packages.ts'
 
-/** Unpacked packages stay here, so that later runs need no download. */
-const UNPACKED = '/var/tmp/raft-nginx-peers'
 /** A member's port for the other members, counted from that for clients. */
 const PEER_PORT = 10
-
-/** With package lists of its own: the system's apt state stays as it is. */
-const UNPACK = `set -e
-root=$1 mirror=$2 suite=$3 staged=$1.$$
-trap 'rm -rf "$staged"' EXIT
-mkdir -p "$staged/lists/partial" "$staged/cache/archives/partial" "$staged/parts"
-cd "$staged"
-echo "deb $mirror $suite main" >sources
-set -- -qq -o "Dir::Etc::sourcelist=$staged/sources" -o "Dir::Etc::sourceparts=$staged/parts" \\
-  -o "Dir::State::lists=$staged/lists" -o "Dir::Cache=$staged/cache" -o APT::Sandbox::User=root
-apt-get "$@" update
-apt-get "$@" download etcd-server
-dpkg-deb -x ./*.deb root
-rm -rf "$root"
-mv root "$root"
-`
 
 type Found = { readonly program: string; readonly version: string } | { readonly missing: string }
 
@@ -66,11 +48,9 @@ function unpacked(folder: string, suite: string): Found {
   const root = join(UNPACKED, folder)
   const program = join(root, 'usr/bin/etcd')
   if (existsSync(program)) return checked(program)
-  const refuse = (why?: string): Found => ({ missing: `etcd-server of Debian ${suite}: ${why}` })
-  const mirror = debianMirror()
-  if (mirror === null) return refuse('no Debian mirror in /etc/apt')
-  const ran = spawnSync('sh', ['-c', UNPACK, 'sh', root, mirror, suite], { encoding: 'utf8' })
-  return ran.status === 0 ? checked(program) : refuse(ran.stderr.trim().split('\n').at(-1))
+  const failure = unpackDebian('etcd-server', suite, root)
+  if (failure === null) return checked(program)
+  return { missing: `etcd-server of Debian ${suite}: ${failure}` }
 }
 
 export interface EtcdOptions {

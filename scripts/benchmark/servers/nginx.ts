@@ -79,7 +79,7 @@ export function proxyTo(name: string): string {
 }
 
 /** @param server directives of the server on `port` @param http further directives of the `http` block */
-async function startNginx(
+export async function startNginx(
   session: Session,
   port: number,
   server: string,
