@@ -7,7 +7,8 @@ import {
   parseConfig,
   readConfigText,
 } from '../agent/src/host/agent-files.ts'
-import { removeStep } from '../agent/src/host/file-steps.ts'
+import { withAutoReload } from '../agent/src/host/compiled-files.ts'
+import { bytesAsText, removeStep } from '../agent/src/host/file-steps.ts'
 import { type Host, openHost } from '../agent/src/host/host.ts'
 import { removeHost } from '../agent/src/host/removal.ts'
 import { DEFAULT_WAIT_MS, type SetUp, setUpHost } from '../agent/src/host/set-up.ts'
@@ -21,7 +22,8 @@ usage: install --config FILE [options]
        install --uninstall [--purge] [options]
 
   --config FILE     configuration of this node's agent, which is copied to /etc/raft-nginx/agent.json, with the
-                    certificates or the secret that it names; can be omitted if that file exists
+                    certificates or the secret that it names; can be omitted if that file exists. On a new host, a
+                    file without "rules" gets "rules": { "reload": "auto" }
   --replace-config  overwrite /etc/raft-nginx/agent.json if it differs from FILE
   --listen [IP:]PORT|off
                     where the store's own server in nginx listens (default: port 8100 of the node's address if
@@ -69,6 +71,8 @@ const OPTIONS = {
   nginx: { type: 'string' },
   help: { type: 'boolean', short: 'h', default: false },
 } as const
+
+const RELOADS = /"reload"\s*:\s*"auto"/
 
 type Line = ReturnType<typeof parse>
 
@@ -138,9 +142,12 @@ function sourceOf(host: Host, line: Line): Pick<SetUp, 'config' | 'files'> & { n
     if (existsSync(installed)) return {}
     throw new Error(`${installed} does not exist: give a configuration with --config FILE`)
   }
-  const config = readConfigText(line.config)
-  const given = parseConfig(host, config, line.config)
-  if (!existsSync(installed) || line['replace-config'] || isSameText(installed, config))
+  const text = readConfigText(line.config)
+  const given = parseConfig(host, text, line.config)
+  // As with "init", a new host reloads by itself. One that was installed earlier keeps what it does.
+  const isNew = !existsSync(installed)
+  const config = isNew || RELOADS.test(bytesAsText(installed)) ? withAutoReload(text) : text
+  if (isNew || line['replace-config'] || isSameText(installed, config))
     return { config, files: credentialFiles(given, parseConfig(host, config)) }
   return {
     notes: [

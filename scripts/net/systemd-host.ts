@@ -2,15 +2,18 @@
 
 import { type ChildProcess, execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { copyFileSync } from 'node:fs'
+import { copyFileSync, existsSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { debianMirror } from '../lib/debian.ts'
 import { nginxOf, ROOTS } from '../lib/matrix.ts'
 import { childrenOf } from '../lib/processes.ts'
+import { until } from '../lib/until.ts'
 import { run, withSbin } from './tools.ts'
 
 const BOOT_MS_MAX = 60_000
+/** The tmpfs that holds a host's files, in the mount namespace of its boot-host. */
+const DISK = '/sys/fs/cgroup/files'
 const ENVIRONMENT = ['HOME=/root', 'PATH=/usr/sbin:/usr/bin', 'DEBIAN_FRONTEND=noninteractive']
 
 const INSTALL = `set -e
@@ -104,6 +107,25 @@ export class SystemdHost {
   /** Copies a file to root's home directory. */
   upload(file: string): void {
     copyFileSync(file, `/proc/${this.#systemdPid()}/root/root/${basename(file)}`)
+  }
+
+  /** Returns when the host has booted again. Its files stay. */
+  async reboot(): Promise<void> {
+    const before = this.#systemdPid()
+    // The shutdown may end the command itself.
+    await this.run('systemctl reboot').catch(() => {})
+    await until(`${this.name} has shut down`, () => !existsSync(`/proc/${before}`))
+    await this.booted()
+  }
+
+  /** Leaves no free space on the host's disk. @returns a function that makes room again */
+  async fillDisk(): Promise<() => Promise<unknown>> {
+    const outside = (script: string) =>
+      run('nsenter', ['--mount', `--target=${this.#supervisor.pid}`, 'sh', '-c', script])
+    const resize = (size: string) => outside(`mount -o remount,size=${size} ${DISK}`)
+    await resize(`$(($(df -k --output=used ${DISK} | tail -n 1) + 4096))k`)
+    await this.run('cat /dev/zero >/var/filler || true')
+    return () => resize('50%').then(() => this.run('rm /var/filler'))
   }
 
   async powerOff(): Promise<void> {

@@ -6,6 +6,9 @@ const FILES = {
   '/etc/raft-nginx/': 'configuration and certificates, written by init or join',
   '/etc/default/raft-nginx': 'environment of the services',
   '/var/lib/raft-nginx/': 'the Raft log and the data',
+  '/var/lib/raft-nginx-compiled/':
+    'the rules as configuration of nginx, written by raft-nginx-compiler.service',
+  '/etc/nginx/raft-compiled': 'link to the newest generation of these files',
   '/usr/share/raft-nginx/': 'scripts and examples for your own nginx configuration',
   '/usr/share/doc/raft-nginx/manual/': 'the manual; begin with deploy.md',
 }

@@ -92,9 +92,9 @@ export function folderStep(folder: string, { mode, owner, keeps }: Folder): Step
 }
 
 const SERVICE_COMMAND =
-  /agent\/dist\/(?:main|relay)\.js |raft-nginx(?:\.js)? (?:agent|relay|companion)$/
+  /agent\/dist\/(?:main|relay)\.js |raft-nginx(?:\.js)? (?:agent|relay|compiler|companion)$/
 
-/** Process ids of the installed agent, relay and companion, without those in containers. */
+/** Process ids of the installed agent, relay, compiler and companion, without those in containers. */
 export function processesOf(places: Places): number[] {
   return readdirSync('/proc')
     .map(Number)
@@ -114,7 +114,7 @@ function runs(pid: number, { config }: Places): boolean {
   }
 }
 
-/** Fails while an agent or companion runs, because its files are about to be deleted. */
+/** Fails while one of the services runs, because its files are about to be deleted. */
 export function endedStep(places: Places): Step {
   return checkStep(
     'check that no agent runs',
@@ -122,7 +122,7 @@ export function endedStep(places: Places): Step {
       const [pid] = processesOf(places)
       if (pid !== undefined)
         throw new Error(
-          `process ${pid} is still running the agent, its relay or its companion: stop it first (kill ${pid})`,
+          `process ${pid} is still running the agent, its relay, its compiler or its companion: stop it first (kill ${pid})`,
         )
     },
     () => processesOf(places).length === 0,

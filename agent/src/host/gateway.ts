@@ -6,8 +6,10 @@ import { join, relative } from 'node:path'
 import { messageOf } from '../lib/error-message.ts'
 import { renderDropIn } from '../nginx/render-main.ts'
 import { parseHostPort } from '../os/sockets.ts'
+import { orWithoutGeneration } from './compiled-files.ts'
 import { bytesAsText, fileStep, filesBelow, isFile, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
+import { lateAddressOf } from './late-address.ts'
 import { isAmong, mainFileOf, reloadSteps, runningNginx, testNginx } from './nginx.ts'
 import { isPrivate, overlaps, ownServerText } from './own-server.ts'
 import { CONF, isWithin, OWN_SERVER, SNIPPETS } from './places.ts'
@@ -30,6 +32,8 @@ export interface GatewaySteps {
   readonly write: readonly Step[]
   readonly reload: readonly Step[]
   readonly hasEdgeReads: boolean
+  /** nginx runs these files already */
+  readonly isCurrent: boolean
 }
 
 /** @throws Error if a setting is invalid */
@@ -41,7 +45,7 @@ export async function gatewaySteps(host: Host, input: GatewayInput): Promise<Gat
     renderStep(host, files),
     ...(listen === 'off'
       ? [ownServer].filter(existsSync).map(takeFileStep)
-      : [fileStep(ownServer, ownServerText(listen))]),
+      : [fileStep(ownServer, ownServerText(listen, lateAddressOf(host.places, listen)?.file))]),
     ...(site === undefined ? [] : [siteStep(host, site, serverName)]),
   ]
   // If a run is interrupted between writing and reloading, this file tells the next one.
@@ -62,7 +66,8 @@ export async function gatewaySteps(host: Host, input: GatewayInput): Promise<Gat
   )
   return {
     revert,
-    write: [quietly(fileStep(pending, '')), ...changes, test],
+    isCurrent,
+    write: [quietly(fileStep(pending, '')), ...changes, orWithoutGeneration(host.places, test)],
     reload: [reload, quietly(takeFileStep(pending))],
     hasEdgeReads: files.has(`${SNIPPETS}/edge-http.conf`),
   }

@@ -2,10 +2,11 @@
  * Sets a host up as a node, keeps it up to date, and takes the node away again. `init`, `join`, `host refresh`,
  * `host remove` and scripts/install are thin layers over this directory.
  *
- *     set-up.ts        user -> files -> gateway -> relay -> reload of nginx -> agent -> ready? -> companion
+ *     set-up.ts        user -> files -> gateway -> relay -> reload of nginx -> agent -> ready? -> compiler -> companion
  *       agent-files.ts   agent.json, certificates, directories
  *       gateway.ts       nginx's files: rendered ones, own-server.ts, the include line of site.ts
  *       services.ts      systemd's files, with the texts of units.ts; waits for the agent, or finds out why it is not ready
+ *       compiled-files.ts   the compiler's link and directory
  *     removal.ts       the reverse, if nginx can do without our files
  *
  * Both first check their input and make a list of steps (steps.ts). A step knows whether it is needed and how to undo

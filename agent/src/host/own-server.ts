@@ -106,12 +106,14 @@ export async function checkPortIsFree(address: string, current = 'off'): Promise
   }
 }
 
-export function ownServerText(address: string): string {
+/** @param lateFile see late-address.ts */
+export function ownServerText(address: string, lateFile?: string): string {
+  const late = `# Exists if nginx has started before this host had that address.\ninclude ${lateFile}*;\n`
   return `# Written by raft-nginx. To change it: raft-nginx host refresh --listen ADDRESS:PORT
 server {
     listen ${address};
     include ${SNIPPETS}/server.conf;
     location / { return 404; }
 }
-`
+${lateFile === undefined ? '' : late}`
 }

@@ -32,6 +32,12 @@ export interface Places {
   readonly configSync: string
   /** link to the current release */
   readonly configSyncLink: string
+  /** directory in which the compiler keeps its generations */
+  readonly compiled: string
+  /** link to the newest generation */
+  readonly compiledLink: string
+  /** the scripts that nginx uses between the unpacking of a package and its `host refresh`; see its preinst */
+  readonly keptScripts: string
   readonly tmpfiles: string
   /** drop-in for nginx's own unit */
   readonly nginxUnit: string
@@ -63,6 +69,9 @@ export function placesIn(root: string): Places {
     packagedUnits: ['/usr/lib/systemd/system', '/lib/systemd/system'].map(at),
     configSync: at('/var/lib/raft-nginx-structure'),
     configSyncLink: at('/etc/nginx/raft-structure'),
+    compiled: at('/var/lib/raft-nginx-compiled'),
+    compiledLink: at('/etc/nginx/raft-compiled'),
+    keptScripts: at('/var/lib/raft-nginx-scripts'),
     tmpfiles: at('/etc/tmpfiles.d/raft-nginx.conf'),
     nginxUnit: at('/etc/systemd/system/nginx.service.d/raft-nginx.conf'),
     nginxRetry: at('/etc/systemd/system/nginx.service.d/10-raft-nginx-retry.conf'),
@@ -78,7 +87,8 @@ export const USER = 'raft-nginx'
 export const UNIT = 'raft-nginx.service'
 export const COMPANION_UNIT = 'raft-nginx-companion.service'
 export const RELAY_UNIT = 'raft-nginx-relay.service'
-export const UNITS = [UNIT, RELAY_UNIT, COMPANION_UNIT] as const
+export const COMPILER_UNIT = 'raft-nginx-compiler.service'
+export const UNITS = [UNIT, RELAY_UNIT, COMPILER_UNIT, COMPANION_UNIT] as const
 export type Unit = (typeof UNITS)[number]
 
 /** The gateway's files, relative to the directory of nginx.conf. */

@@ -18,9 +18,11 @@ import {
   takeFileStep,
 } from './file-steps.ts'
 import type { Host } from './host.ts'
+import { lateAddressOf } from './late-address.ts'
 import { reloadSteps, testNginx } from './nginx.ts'
 import {
   COMPANION_UNIT,
+  COMPILER_UNIT,
   CONF,
   isWithin,
   OWN_SERVER,
@@ -103,10 +105,12 @@ function separateLog(host: Host): string[] {
 }
 
 function checkNoDependents(host: Host, { purge, copy }: Removal, { files }: Before): void {
-  const { nginx, share, configSyncLink } = host.places
+  const { nginx, share, configSyncLink, compiled, compiledLink } = host.places
   const doomed = [
     ...[CONF, OWN_SERVER, SNIPPETS].map(name => join(nginx, name)),
     share,
+    compiledLink,
+    compiled,
     ...(copy === undefined
       ? ['build', 'nginx'].map(name => join(runningProgram().root, name))
       : []),
@@ -148,6 +152,7 @@ function retreat(host: Host, { purge, site }: Removal, { files, fault }: Before)
     revert,
     ...(settings === null || purge ? [] : [settingsStep(places, settings)]),
     systemd.stop(COMPANION_UNIT),
+    systemd.stop(COMPILER_UNIT),
     ...changes,
     ...[test, reload].map(step =>
       fault === null ? step : { ...step, leftOut: `even before, ${fault}` },
@@ -168,8 +173,13 @@ function removeLineSteps(file: string): Step[] {
 /** Second part: deletes what nothing uses any more. */
 function cleaning(host: Host, { purge, copy = [] }: Removal): Step[] {
   const { places, systemd, installed } = host
+  const late = lateAddressOf(places, installed?.listen ?? 'off')
   const files = [
     join(places.nginx, SNIPPETS),
+    places.compiledLink,
+    places.compiled,
+    places.keptScripts,
+    ...(late === null ? [] : [late.file]),
     ...UNITS.flatMap(unit => [enablingLink(places, unit), ...writtenFiles(places, unit)]),
     places.nginxUnit,
     places.nginxRetry,

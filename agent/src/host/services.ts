@@ -9,8 +9,8 @@ import { relaySocketPath } from '../os/sockets.ts'
 import { processesOf } from './account.ts'
 import { bytesAsText, fileStep, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
-import { needsAddress } from './own-server.ts'
-import { type Places, RELAY_UNIT, UNIT, type Unit } from './places.ts'
+import { lateAddressOf } from './late-address.ts'
+import { type Places, RELAY_UNIT, UNIT, type Unit, USER } from './places.ts'
 import { run } from './programs.ts'
 import { checkStep, type Step } from './steps.ts'
 import { isActive, propertyOf } from './systemd.ts'
@@ -83,10 +83,11 @@ export function serviceSteps(
 
 /** The drop-ins for nginx's own unit. */
 export function nginxUnitSteps(places: Places, listen: string): Step[] {
-  const retry = needsAddress(listen)
+  const late = lateAddressOf(places, listen)
+  const retry = late
     ? [fileStep(places.nginxRetry, NGINX_RETRY_TEXT)]
     : [places.nginxRetry].filter(existsSync).map(takeFileStep)
-  return [fileStep(places.nginxUnit, nginxUnitText(places)), ...retry]
+  return [fileStep(places.nginxUnit, nginxUnitText(places, late?.script ?? null)), ...retry]
 }
 
 /** How to start the services on a host without systemd. */
@@ -99,6 +100,7 @@ export function startAdvice(input: ServiceInput, isOutdated: boolean): string {
   return [
     `The agent was not started. With systemd, run: systemctl enable --now ${input.units.join(' ')}. Without, run as root:`,
     ...input.units.map(unit => `  ${commandByHand(unit, input)}`),
+    `After each boot, before nginx: install -d -m 750 -o ${USER} -g ${input.group} ${input.places.run}`,
   ].join('\n')
 }
 
@@ -128,6 +130,20 @@ export function relayStep(agentSocket: string): Step {
   return checkStep('wait until the relay listens', () =>
     waitUntilListening(RELAY_UNIT, relaySocketPath(agentSocket)),
   )
+}
+
+/** The relay of 1.1.0 passes responses of pools on through numbered sockets, and cuts them when it stops. */
+export function tunnelsStep(agentSocket: string, waitMs: number): Step {
+  // The state 03 is "connected".
+  const isIdle = () =>
+    !bytesAsText('/proc/net/unix')
+      .split('\n')
+      .some(line => / 03 +\d+ /.test(line) && line.includes(` ${agentSocket}.t`))
+  const wait = async () => {
+    const deadline = performance.now() + waitMs
+    while (!isIdle() && performance.now() < deadline) await sleep(POLL_MS)
+  }
+  return checkStep('wait until no response passes through the old relay', wait, isIdle)
 }
 
 /** Gives up silently if the service is slow. @throws Error with its last words if it exits */

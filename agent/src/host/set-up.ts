@@ -14,7 +14,8 @@ import {
   parseConfig,
   readConfigText,
 } from './agent-files.ts'
-import { bytesAsText, fileStep } from './file-steps.ts'
+import { forgetFirstRunStep, generationStep, reloadNotes } from './compiled-files.ts'
+import { bytesAsText, fileStep, removeStep } from './file-steps.ts'
 import {
   type GatewaySteps,
   gatewayNotes,
@@ -25,7 +26,15 @@ import {
 import type { Host } from './host.ts'
 import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
 import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
-import { COMPANION_UNIT, CONF, OWN_SERVER, RELAY_UNIT, UNIT, UNITS } from './places.ts'
+import {
+  COMPANION_UNIT,
+  COMPILER_UNIT,
+  CONF,
+  OWN_SERVER,
+  RELAY_UNIT,
+  UNIT,
+  UNITS,
+} from './places.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
 import {
   nginxUnitSteps,
@@ -33,11 +42,14 @@ import {
   type ServiceInput,
   serviceSteps,
   startAdvice,
+  tunnelsStep,
   waitUntilReady,
+  writtenFiles,
 } from './services.ts'
 import { type GivenSettings, type HostSettings, mergeSettings, settingsStep } from './settings.ts'
 import { withoutInclude } from './site.ts'
 import { checkStep, noneRan, type Outcome, outcomeOf, performAll, type Step } from './steps.ts'
+import { isActive } from './systemd.ts'
 import { tmpfilesText } from './units.ts'
 
 export const DEFAULT_WAIT_MS = 30_000
@@ -75,23 +87,35 @@ export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
   const relay = serviceSteps(host, RELAY_UNIT, services)
   const agent = serviceSteps(host, UNIT, services)
   const companion = serviceSteps(host, COMPANION_UNIT, services)
+  const compiler = serviceSteps(host, COMPILER_UNIT, {
+    ...services,
+    causes: [...services.causes, ...gateway.write],
+  })
+  const waitMs = request.waitMs ?? DEFAULT_WAIT_MS
   let readiness: Partial<Outcome> = {}
   const wait = checkStep('wait until the agent is ready', async () => {
-    const reason = await waitUntilReady(places.agentSocket, request.waitMs ?? DEFAULT_WAIT_MS)
+    const reason = await waitUntilReady(places.agentSocket, waitMs)
     readiness = { ready: reason === null, reason }
   })
-  const started = [...(systemd.runs ? [wait] : []), ...companion.start]
+  const startRelay = [...relay.start, ...(systemd.runs ? [relayStep(places.agentSocket)] : [])]
+  const started = [...(systemd.runs ? [wait] : []), ...compiler.start, ...companion.start]
   // In this order nginx always has somebody to ask: the old agent, then the relay, then the new agent.
-  const start = [
-    ...relay.start,
-    ...(systemd.runs ? [relayStep(places.agentSocket)] : []),
-    ...gateway.reload,
-    ...agent.start,
-    ...(request.keepsStarted ? [] : started),
+  const usualStart = [...startRelay, ...gateway.reload, ...agent.start]
+  // The one reload of this upgrade comes late, so that it brings compiled rules. The old relay stands in for the agent.
+  const firstCompilation = [
+    ...[...agent.start, wait, ...compiler.start],
+    { ...generationStep(places, waitMs), holds: () => readiness.ready === false },
+    ...[...gateway.reload, tunnelsStep(places.agentSocket, waitMs)],
+    ...[...startRelay, ...companion.start],
   ]
+  const start =
+    predatesCompiler(host) && !gateway.isCurrent && !request.keepsStarted
+      ? firstCompilation
+      : [...usualStart, ...(request.keepsStarted ? [] : started)]
   const steps = [
     systemd.remember(UNITS),
     gateway.revert,
+    forgetFirstRunStep(places),
     ...(host.root === '' ? [userStep()] : []),
     ...services.causes,
     settingsStep(places, settings),
@@ -99,11 +123,12 @@ export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
     fileStep(places.tmpfiles, tmpfilesText(places, services.group)),
     ...nginxUnitSteps(places, settings.listen),
     ...gateway.write,
-    ...[agent, relay, companion].flatMap(service => service.write),
+    ...[agent, relay, compiler, companion].flatMap(service => service.write),
     systemd.reload(),
     ...(request.staysStopped ? gateway.reload : start),
   ]
   const done = await performAll(steps, host)
+  done.push(...(await performAll([places.keptScripts].filter(existsSync).map(removeStep), host)))
   if (request.keepsStarted) done.push(...(await performAll(started, host).catch(failAfterStart)))
   if (!systemd.runs && !host.dryRun)
     notes.push(startAdvice(services, !noneRan([...services.causes, ...agent.write])(done)))
@@ -166,6 +191,7 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
   }
   const notes = [
     ...configNotes(host, config, text),
+    ...reloadNotes(host, config),
     ...gatewayNotes(host, settings),
     ...movedGatewayNotes(host, settings, own?.gateway ?? null),
     ...(gateway.hasEdgeReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
@@ -240,6 +266,11 @@ export function currentSettings(host: Host): HostSettings | null {
     ...(!hasSite && { site: undefined, serverName: undefined }),
     ...(hasUnit && { structure: !systemd.isTurnedOff(COMPANION_UNIT) }),
   }
+}
+
+/** Whether the host runs 1.1: it has a relay, but no compiler. */
+function predatesCompiler({ places, systemd }: Host): boolean {
+  return systemd.runs && isActive(RELAY_UNIT) && writtenFiles(places, COMPILER_UNIT).length === 0
 }
 
 function hasGateway({ places }: Host): boolean {

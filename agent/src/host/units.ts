@@ -6,6 +6,7 @@
 import { dirname, join } from 'node:path'
 import {
   COMPANION_UNIT,
+  COMPILER_UNIT,
   type Places,
   placesIn,
   RELAY_UNIT,
@@ -50,27 +51,30 @@ export function unitText(unit: Unit, input: HostUnitInput): string {
 
 /** Completes a unit of `packagedUnits`. */
 export function dropInText(unit: Unit, input: HostUnitInput): string {
-  // Only the companion's command depends on the host.
-  const command =
-    unit === COMPANION_UNIT ? `[Service]\nExecStart=\n${execStart(unit, input)}\n` : ''
+  // These commands name the host's nginx.
+  const command = runsAsRoot(unit) ? `[Service]\nExecStart=\n${execStart(unit, input)}\n` : ''
   return `${HEAD}\n${hostPart(unit, input)}${command}`
+}
+
+/** Compiler and companion write nginx's configuration, test it and reload nginx, which takes the rights of its master. */
+function runsAsRoot(unit: Unit): boolean {
+  return unit === COMPILER_UNIT || unit === COMPANION_UNIT
 }
 
 const DESCRIPTIONS: Readonly<Record<Unit, string>> = {
   [UNIT]: 'Raft agent beside nginx',
   [RELAY_UNIT]: 'Passes requests of nginx to other nodes while the Raft agent is down',
+  [COMPILER_UNIT]: 'Compiles the rules of raft-nginx into nginx configuration',
   [COMPANION_UNIT]: 'Renders keys of raft-nginx to nginx configuration',
 }
 
 function commonPart(unit: Unit, input: UnitInput): string {
   const { places } = input
-  const isCompanion = unit === COMPANION_UNIT
   return `${HEAD}
 [Unit]
 Description=${DESCRIPTIONS[unit]}
 Documentation=man:raft-nginx(1)
-After=network-online.target${isCompanion ? ` ${UNIT} nginx.service` : ''}
-Wants=network-online.target
+${orderOf(unit)}
 ConditionPathExists=${places.config}
 # Never give up: the cause of a failure, such as a full disk, may go away.
 StartLimitIntervalSec=0
@@ -83,11 +87,19 @@ ${environmentOf(unit, places)
 EnvironmentFile=-${places.environment}
 SyslogIdentifier=${unit.replace('.service', '')}
 NoNewPrivileges=yes
-${isCompanion ? companionLines(places) : confinedLines(places)}
+${runsAsRoot(unit) ? rootLines(unit, places) : confinedLines(places)}
 ${unit === UNIT ? 'StateDirectory=raft-nginx\nStateDirectoryMode=0700\n' : ''}
 [Install]
 WantedBy=multi-user.target
 `
+}
+
+function orderOf(unit: Unit): string {
+  // systemd delays the start of a unit while one that is ordered against it stops, in either direction.
+  if (unit === COMPILER_UNIT)
+    return '# Not ordered against nginx, which must never wait for this unit.'
+  const after = unit === COMPANION_UNIT ? ` ${UNIT} nginx.service` : ''
+  return `After=network-online.target${after}\nWants=network-online.target`
 }
 
 function confinedLines({ run }: Places): string {
@@ -107,11 +119,12 @@ PrivateDevices=yes
 ReadWritePaths=${quoted(run)}`
 }
 
-/** The companion runs as root, like nginx's master, and without a private view of the file system. */
-function companionLines({ config }: Places): string {
-  return `# If the cluster requires tokens: RAFT_NGINX_TOKEN=…, readable by root only.
-EnvironmentFile=-${join(dirname(config), 'companion.env')}
-# SIGTERM must not reach a running "nginx -t": its release would count as rejected.
+/** No private view of the file system: "nginx -t" must see what nginx sees. */
+function rootLines(unit: Unit, { config }: Places): string {
+  const token = `# If the cluster requires tokens: RAFT_NGINX_TOKEN=…, readable by root only.
+EnvironmentFile=-${join(dirname(config), 'companion.env')}`
+  return `${unit === COMPANION_UNIT ? token : 'TimeoutStopSec=10'}
+# SIGTERM must not reach a running "nginx -t": the files that it tests would count as rejected.
 KillMode=mixed
 Restart=always
 RestartSec=2`
@@ -121,7 +134,7 @@ function hostPart(unit: Unit, input: HostUnitInput): string {
   const lines = [`# Program: ${input.fingerprint}`]
   const writable = unit === UNIT ? input.writable.map(quoted).join(' ') : ''
   if (writable !== '') lines.push('[Unit]', `RequiresMountsFor=${writable}`)
-  if (unit !== COMPANION_UNIT) lines.push('[Service]', `Group=${input.group}`)
+  if (!runsAsRoot(unit)) lines.push('[Service]', `Group=${input.group}`)
   if (writable !== '') lines.push(`ReadWritePaths=${writable}`)
   lines.push(...edgeEnvironment(unit, input).map(setting => `Environment=${quoted(setting)}`))
   return `${lines.join('\n')}\n`
@@ -133,24 +146,16 @@ function commandOf(unit: Unit, { places, program: { node, root }, nginx }: UnitI
   if (unit === RELAY_UNIT) return [node, join(root, 'agent/dist/relay.js'), ...config]
   const cli = [node, join(root, 'agent/dist/cli/raft-nginx.js')]
   const main = join(places.nginx, 'nginx.conf')
-  return [
-    ...cli,
-    'companion',
-    ...config,
-    '--dir',
-    places.configSync,
-    '--main',
-    main,
-    '--nginx',
-    nginx,
-  ]
+  const [name, dir] =
+    unit === COMPILER_UNIT ? ['compiler', places.compiled] : ['companion', places.configSync]
+  return [...cli, name, ...config, '--dir', dir, '--main', main, '--nginx', nginx]
 }
 
 function execStart(unit: Unit, input: UnitInput): string {
   return `ExecStart=${commandOf(unit, input).map(quoted).join(' ')}`
 }
 
-/** The settings that the units give to the agent and the relay, in place of those in agent.json. */
+/** The settings that the units give to agent, relay and compiler, in place of those in agent.json. */
 export function serviceVariables({ data, agentSocket }: Places): Record<string, string> {
   return { RAFT_NGINX_RAFT_DIR: data, RAFT_NGINX_SERVER__SOCKET: agentSocket }
 }
@@ -174,8 +179,9 @@ function quoted(word: string): string {
 /** The command of a unit, for a root shell on a host without systemd. */
 export function commandByHand(unit: Unit, input: HostUnitInput): string {
   const environment = [...environmentOf(unit, input.places), ...edgeEnvironment(unit, input)]
+  const asRoot = unit === COMPILER_UNIT ? ['env', ...environment] : []
   const asUser = ['runuser', '-u', USER, '-g', input.group, '--', 'env', ...environment]
-  return [...(unit === COMPANION_UNIT ? [] : asUser), ...commandOf(unit, input)]
+  return [...(runsAsRoot(unit) ? asRoot : asUser), ...commandOf(unit, input)]
     .map(word => (PLAIN_WORD.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`))
     .join(' ')
 }
@@ -185,13 +191,29 @@ export function tmpfilesText({ run }: Places, group: string): string {
   return `${SIGNATURE}.\nd ${run} 0750 ${USER} ${group} -\n`
 }
 
-/** A killed nginx leaves its socket file, and the next nginx would not start because of it. */
-export function nginxUnitText({ edgeSocket }: Places): string {
-  return `${HEAD}\n[Service]\nExecStartPre=-/bin/rm -f ${edgeSocket}\n`
+/**
+ * Removes what could keep nginx from starting. `ExecCondition` runs before the `nginx -t` of nginx's own unit, and with
+ * the dash its result is ignored.
+ * @param addressScript see late-address.ts
+ */
+export function nginxUnitText(
+  { edgeSocket, run, tmpfiles }: Places,
+  addressScript: string | null,
+): string {
+  const address = `# The host may not have the store's address yet.
+ExecCondition=-/bin/sh -c "${addressScript}"
+`
+  return `${HEAD}
+[Service]
+# nginx has a socket in this directory.
+ExecCondition=-/bin/sh -c "test -d ${run} || systemd-tmpfiles --create ${tmpfiles}"
+${addressScript === null ? '' : address}# A killed nginx leaves that socket's file, and could not bind to it again.
+ExecStartPre=-/bin/rm -f ${edgeSocket}
+`
 }
 
 export const NGINX_RETRY_TEXT = `${HEAD}
-# nginx cannot start before the host has the store's address, which a VPN or DHCP may bring late.
+# nginx cannot start if the store's address goes away at that moment, or is missing while its port is taken on another.
 [Service]
 Restart=on-failure
 RestartSec=5

@@ -146,6 +146,12 @@ t.test('the gateway is installed into a running nginx and uninstalled again', as
     existsSync(path.join(folder, 'raft-structure')),
   )
   await companion.end()
+  const compiler = startUnit(root, 'raft-nginx-compiler.service')
+  t.teardown(() => compiler.end())
+  await until('the compiler has created its link', () =>
+    existsSync(path.join(folder, 'raft-compiled')),
+  )
+  await compiler.end('SIGTERM')
 
   const installed = contents(root)
   const again = install()
@@ -161,7 +167,11 @@ t.test('the gateway is installed into a running nginx and uninstalled again', as
   const other = path.join(root, 'other.json')
   writeFileSync(other, readFileSync(config, 'utf8').replace('error', 'warn'))
   t.match(install('--config', other).text, 'keeping')
-  t.strictSame(contents(root).get('etc/raft-nginx/agent.json'), readFileSync(config, 'utf8'))
+  t.strictSame(
+    JSON.parse(contents(root).get('etc/raft-nginx/agent.json') ?? ''),
+    { ...JSON.parse(readFileSync(config, 'utf8')), rules: { reload: 'auto' } },
+    'a new host reloads by itself',
+  )
 
   const kept = contents(root)
   const refused = install('--uninstall', '--purge')

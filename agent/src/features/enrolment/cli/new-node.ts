@@ -10,6 +10,7 @@ import type { Config } from '../../../config/config.ts'
 import { isLoopback } from '../../../config/cross-checks.ts'
 import type { RawSettings } from '../../../config/overrides.ts'
 import { printOutcome, type SetUpOptions } from '../../../host/commands.ts'
+import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
 import type { Host } from '../../../host/host.ts'
 import { isWildcard, overlaps } from '../../../host/own-server.ts'
 import { checkHost, setUpHost } from '../../../host/set-up.ts'
@@ -122,6 +123,7 @@ export async function setUpNewNode(
     node_id: node,
     nodes: [own],
     peer_tls: FILES,
+    ...AUTO_RELOAD,
     ...created.settings,
   }
   const files = [
