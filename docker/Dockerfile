@@ -1,4 +1,4 @@
-# One image with all parts of a node: the nginx gateway, its agent and the relay.
+# One image with all parts of a node: the nginx gateway, its agent, the relay and the compiler.
 #   docker build -f docker/Dockerfile -t raft-nginx:1.2.0 .
 
 # Another Debian-based image works if its packages include Node 20 or later and, for edge reads, njs 0.8 or later.
@@ -32,7 +32,7 @@ RUN apt-get update \
  && useradd --uid 8100 --gid 8100 --no-create-home --home-dir /var/lib/raft-nginx \
       --shell /usr/sbin/nologin raft-nginx \
  && install -d -o raft-nginx -g raft-nginx /var/lib/raft-nginx/data /run/raft-nginx \
- && install -d -m 0700 -o raft-nginx -g raft-nginx /var/lib/raft-nginx/secret
+ && install -d -m 0700 -o raft-nginx -g raft-nginx /var/lib/raft-nginx/secret /var/lib/raft-nginx/compiled
 WORKDIR /opt/raft-nginx
 COPY --from=build /opt/raft-nginx ./
 # The path from which nginx/examples and your own configuration import the scripts.
@@ -47,7 +47,7 @@ ENV NODE_ENV=production \
     RAFT_NGINX_RAFT_DIR=/var/lib/raft-nginx/data \
     RAFT_NGINX_SERVER__SOCKET=/run/raft-nginx/agent.sock \
     RAFT_NGINX_EDGE__SOCKET=/run/raft-nginx/edge.sock
-VOLUME /var/lib/raft-nginx/data
+VOLUME /var/lib/raft-nginx/data /var/lib/raft-nginx/compiled
 # 8100: clients. 8185: the agent's HTTP API, for operators. 8186: other agents (Raft, and writes forwarded to the
 # leader).
 EXPOSE 8100 8185 8186

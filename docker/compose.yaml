@@ -29,24 +29,36 @@ services:
     environment:
       [RAFT_NGINX_NODE_ID=node0, RAFT_NGINX_WRITE_MODE, RAFT_NGINX_LOG__LEVEL, *secret, *make]
     ports: ["8100:8100", "127.0.0.1:8185:8185"]
-    volumes: ["node0:/var/lib/raft-nginx/data", "secret:/var/lib/raft-nginx/secret"]
+    volumes:
+      - node0:/var/lib/raft-nginx/data
+      - node0-compiled:/var/lib/raft-nginx/compiled
+      - secret:/var/lib/raft-nginx/secret
   node1:
     <<: *node
     hostname: node1
     environment:
       [RAFT_NGINX_NODE_ID=node1, RAFT_NGINX_WRITE_MODE, RAFT_NGINX_LOG__LEVEL, *secret, *make]
     ports: ["8200:8100", "127.0.0.1:8285:8185"]
-    volumes: ["node1:/var/lib/raft-nginx/data", "secret:/var/lib/raft-nginx/secret"]
+    volumes:
+      - node1:/var/lib/raft-nginx/data
+      - node1-compiled:/var/lib/raft-nginx/compiled
+      - secret:/var/lib/raft-nginx/secret
   node2:
     <<: *node
     hostname: node2
     environment:
       [RAFT_NGINX_NODE_ID=node2, RAFT_NGINX_WRITE_MODE, RAFT_NGINX_LOG__LEVEL, *secret, *make]
     ports: ["8300:8100", "127.0.0.1:8385:8185"]
-    volumes: ["node2:/var/lib/raft-nginx/data", "secret:/var/lib/raft-nginx/secret"]
+    volumes:
+      - node2:/var/lib/raft-nginx/data
+      - node2-compiled:/var/lib/raft-nginx/compiled
+      - secret:/var/lib/raft-nginx/secret
 
 volumes:
   node0:
   node1:
   node2:
+  node0-compiled:
+  node1-compiled:
+  node2-compiled:
   secret:
