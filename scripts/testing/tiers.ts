@@ -33,6 +33,7 @@ export const LONG_ONLY: readonly string[] = [
   'rolling-restart.process.ts',
   'sqlite-versions.process.ts',
   'three-hosts.process.ts',
+  'package/independence.process.ts',
   'upgrade.process.ts',
   'variants.process.ts',
 ]
@@ -62,6 +63,7 @@ export const CALM: readonly string[] = [
   'consul-programs.process.ts',
   'nemesis.process.ts',
   'three-hosts.process.ts',
+  'package/independence.process.ts',
   'upgrade.process.ts',
 ]
 
@@ -74,6 +76,7 @@ export const NEEDS_NETWORK: readonly string[] = [
   'page.process.ts',
   'sqlite-versions.process.ts',
   'three-hosts.process.ts',
+  'package/independence.process.ts',
 ]
 
 /** Run through tsx and not as a bundle, because they load sources whose names are only known when they run. */

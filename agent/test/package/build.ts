@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs'
+import { existsSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { run } from '../../../scripts/net/tools.ts'
@@ -8,7 +8,18 @@ export const NO_DEBIAN_TOOLS: string | false =
   !existsSync('/usr/bin/dpkg-shlibdeps') && 'dpkg-dev is not installed'
 
 /** Runs scripts/package, without its set-up of the checkout. @returns the path of the package */
-export async function buildPackage(directory: string, ...options: string[]): Promise<string> {
-  const args = [join(ROOT, 'scripts/package.ts'), '--out', directory, ...options]
+export function buildPackage(directory: string, ...options: string[]): Promise<string> {
+  return buildPackageOf(ROOT, directory, ...options)
+}
+
+/** The same for another build, which gets the drivers of this checkout. */
+export async function buildPackageOf(
+  root: string,
+  directory: string,
+  ...options: string[]
+): Promise<string> {
+  const modules = join(root, 'node_modules')
+  if (!existsSync(modules)) symlinkSync(join(ROOT, 'node_modules'), modules)
+  const args = [join(root, 'scripts/package.ts'), '--out', directory, ...options]
   return (await run(process.execPath, [...process.execArgv, ...args])).trim()
 }

@@ -20,8 +20,8 @@ const SITE = `server {
         add_header X-Upstream $upstream_addr;
     }
 }`
-/** The pool's server is Debian's default site, and the unix socket is the relay's. */
-const SERVED = /^HTTP\/1.1 200 .*X-Upstream: unix:.*Welcome to nginx/s
+/** The pool's server is Debian's default site. */
+const SERVED = /^HTTP\/1.1 200 .*X-Upstream: 10\.0\.0\.3:80.*Welcome to nginx/s
 const DENIED = /^HTTP\/1.1 403 /
 
 /** @param first 10.0.0.1, which ran `init` @param joined 10.0.0.2, which serves the site */
@@ -36,7 +36,7 @@ export async function openShop(t: Test, first: SystemdHost, joined: SystemdHost)
   await joined.run(`echo '${SITE}' >${SITE_FILE}; systemctl reload nginx`)
   await first.run(`raft-nginx cert import shop.pem shop.key
     raft-nginx pool set shop 10.0.0.3:80 --check /`)
-  await expectAnswer(t, first, SERVED, 'the certificate is served, and the pool through the relay')
+  await expectAnswer(t, first, SERVED, 'the certificate is served, and the pool')
   await joined.run('raft-nginx deny add 10.0.0.1')
   await expectAnswer(t, first, DENIED, 'a denied address is refused')
 

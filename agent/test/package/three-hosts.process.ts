@@ -8,65 +8,26 @@ import { basename, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { Hosts } from '../../../scripts/net/hosts.ts'
-import { inside, isInside, whyNoMachine } from '../../../scripts/net/inside.ts'
-import { makeBootableRoot, SystemdHost } from '../../../scripts/net/systemd-host.ts'
-import { isNodeSelfContained } from '../../../scripts/packaging/node-binary.ts'
-import { messageOf } from '../../src/lib/error-message.ts'
+import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
 import { VERSION } from '../../src/os/package-files.ts'
 import { Client } from '../cluster/client.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
 import { tryRefresh } from '../host/services.ts'
-import { buildPackage, NO_DEBIAN_TOOLS } from './build.ts'
+import { buildPackage } from './build.ts'
+import { onThreeHosts, type Steps, type Three } from './machines.ts'
 import { openShop, reopenShop } from './shop.ts'
 import { startTraffic } from './traffic.ts'
 
-type Three = readonly [SystemdHost, SystemdHost, SystemdHost]
-
-const timeout = 600_000
 const NEWER = `${VERSION}+next`
 const GATEWAYS = [1, 2, 3].map(number => `http://10.0.0.${number}:8100`)
 const NGINX_FILES = `find /etc/nginx -printf '%p %y %u:%g %m %l\\n' -type f -exec sha256sum {} + | sort`
 const OWN_FILE = '/etc/nginx/conf.d/own.conf'
-const PROCESS_IDS = 'systemctl show --value -p MainPID raft-nginx raft-nginx-relay'
+const PROCESS_IDS =
+  'systemctl show --value -p MainPID raft-nginx raft-nginx-relay raft-nginx-compiler'
 
-t.setTimeout(timeout)
+await onThreeHosts(t, ['trixie', 'trixie', 'trixie'], stepsOf)
 
-if (isInside()) {
-  t.test('the package on three hosts', { timeout }, t => tryPackage(t, String(process.argv[2])))
-} else {
-  const root = await prepareMachine().catch(error => skip(t, error))
-  if (root !== undefined) {
-    process.exitCode = await inside('machine', [
-      process.execPath,
-      ...process.execArgv,
-      import.meta.filename,
-      root,
-    ])
-  }
-}
-
-function skip(t: Test, reason: unknown): undefined {
-  t.pass('not run', { skip: messageOf(reason).replaceAll('\n', ' ') })
-}
-
-/** @returns the root file system of the hosts @throws Error if this machine cannot simulate them */
-async function prepareMachine(): Promise<string> {
-  const obstacle = NO_DEBIAN_TOOLS || (await whyNoMachine())
-  if (obstacle !== null) throw new Error(obstacle)
-  if (isNodeSelfContained()) return makeBootableRoot([])
-  if (
-    process.execPath === '/usr/bin/node' &&
-    /trixie/.test(readFileSync('/etc/os-release', 'utf8'))
-  ) {
-    return makeBootableRoot(['nodejs'])
-  }
-  throw new Error("this Node.js can neither be included in the package, nor is it Debian 13's")
-}
-
-async function tryPackage(t: Test, root: string): Promise<void> {
-  const hosts = await boot(t, root).catch(error => skip(t, error))
-  if (hosts === undefined) return
+async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
   const directory = temporaryDirectory(t)
   const [current, newer] = await Promise.all([
     buildPackage(directory, '--uncompressed'),
@@ -76,7 +37,7 @@ async function tryPackage(t: Test, root: string): Promise<void> {
   const before = await hosts[0].run(NGINX_FILES)
   const installNewer = `apt install ./${basename(newer)}`
 
-  const steps: Record<string, (t: Test) => Promise<void>> = {
+  return {
     'the commands of the page make a cluster': t => deploy(t, hosts),
     'a certificate, a rule, a pool and the web page': t => openShop(t, hosts[0], hosts[1]),
     'an upgrade under load': t => upgrade(t, hosts, installNewer),
@@ -86,26 +47,6 @@ async function tryPackage(t: Test, root: string): Promise<void> {
     'remove keeps the data': t => removeAndReturn(t, hosts[2], installNewer, before),
     'purge leaves nothing': t => purge(t, hosts, before),
   }
-  for (const [name, step] of Object.entries(steps)) {
-    if (t.passing()) await t.test(name, { timeout }, step)
-  }
-  if (t.passing()) return
-  for (const host of hosts) {
-    t.comment(await host.run("journalctl -n 40 -u 'raft-nginx*'; tail /var/log/nginx/error.log"))
-  }
-}
-
-async function boot(t: Test, root: string): Promise<Three> {
-  const network = await Hosts.make('10.0.0')
-  const start = async (number: number): Promise<SystemdHost> => {
-    await network.add(`gw${number}`, number)
-    const host = new SystemdHost(`gw${number}`, root)
-    t.teardown(() => host.powerOff())
-    return host
-  }
-  const hosts = [await start(1), await start(2), await start(3)] as const
-  await Promise.all(hosts.map(host => host.booted()))
-  return hosts
 }
 
 /** The first command in deploy.md that begins so. */
@@ -149,7 +90,7 @@ async function upgrade(t: Test, hosts: Three, install: string): Promise<void> {
     t.strictSame(
       now.filter(pid => [...old, '0'].includes(pid)),
       [],
-      'with a new agent and relay',
+      'with a new agent, relay and compiler',
     )
     t.equal(await host.run('raft-nginx --version'), `${NEWER}\n`)
     const count = traffic.acknowledged.length
@@ -212,7 +153,7 @@ async function removeAndReturn(
 
   await host.run(`rm ${OWN_FILE}; apt remove -y raft-nginx`)
   t.equal(await host.run(NGINX_FILES), before, '/etc/nginx is as before, with owners and modes')
-  t.match(await host.run(PROCESS_IDS), /^0\s+0\s$/, 'the services have stopped')
+  t.match(await host.run(PROCESS_IDS), /^0\s+0\s+0\s$/, 'the services have stopped')
   t.match(await host.run('ls /var/lib/raft-nginx'), 'kv.sqlite')
   await host.run(install)
   t.equal(await readiness(host), '200', 'installing again brings the node back')

@@ -1,0 +1,207 @@
+/**
+ * nginx serves its sites whatever happens to our processes, on hosts with systemd: gw1 begins with the package of 1.1.0,
+ * gw2 runs Debian 12, gw3 Debian 13. Needs root.
+ */
+
+import { basename } from 'node:path'
+import t, { type Test } from 'tap'
+import { buildOfCommit, RELEASES } from '../../../scripts/lib/other-builds.ts'
+import { poll, until } from '../../../scripts/lib/until.ts'
+import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
+import { ip } from '../../../scripts/net/tools.ts'
+import { VERSION } from '../../src/os/package-files.ts'
+import { temporaryDirectory } from '../cluster/harness.ts'
+import { buildPackage, buildPackageOf } from './build.ts'
+import { addressOf, onThreeHosts, type Steps, type Three } from './machines.ts'
+import { Visitors, type Watched } from './visitors.ts'
+
+const OURS = 'raft-nginx raft-nginx-relay raft-nginx-compiler'
+const CONFIG = '/etc/raft-nginx/agent.json'
+const MASTER = '$(cat /run/nginx.pid)'
+const WORKERS = `cat /proc/${MASTER}/task/*/children`
+const GENERATION = 'readlink /etc/nginx/raft-compiled'
+const WHOLE = 'first half, second half'
+
+/** Commands that bring a failure about, and those that end it. */
+const FAILURES: Readonly<Record<string, readonly [string, string]>> = {
+  stopped: [`systemctl stop ${OURS}`, ''],
+  hanging: [`systemctl kill -s STOP ${OURS}`, `systemctl kill -s CONT ${OURS}`],
+  'killed, with a comma missing in agent.json': [
+    `cp ${CONFIG} good.json; sed -i '2s/,$//' ${CONFIG}; systemctl kill -s KILL ${OURS}`,
+    `cp good.json ${CONFIG}`,
+  ],
+  'stopped, and their directory of sockets is gone': [
+    `systemctl stop ${OURS} nginx; rm -r /run/raft-nginx; systemctl start nginx`,
+    '',
+  ],
+}
+
+let visitors: Visitors
+
+await onThreeHosts(t, ['trixie', 'bookworm', 'trixie'], async (t, hosts): Promise<Steps> => {
+  const directory = temporaryDirectory(t)
+  const files = await Promise.all([
+    buildPackageOf(buildOfCommit(RELEASES['1.1.0']), directory, '--uncompressed'),
+    buildPackage(directory, '--uncompressed'),
+    buildPackage(directory, '--uncompressed', '--as-version', `${VERSION}+next`),
+  ])
+  for (const host of hosts) for (const file of files) host.upload(file)
+  const [released = '', current = '', next = ''] = files.map(file => basename(file))
+  const [upgraded, ...fresh] = hosts
+  const onEach = fresh.flatMap((host): [string, Steps[string]][] => [
+    [`${host.name}: our processes fail`, t => withoutProcesses(t, host)],
+    [`${host.name}: a full disk`, t => withFullDisk(t, host)],
+    [`${host.name}: a package upgrade`, t => upgrade(t, host, next)],
+    [`${host.name}: a reboot`, t => reboot(t, host)],
+    [`${host.name}: the store's address comes late`, t => withoutAddress(t, host)],
+  ])
+  return {
+    'a cluster with sites': step => deploy(step, t, hosts, [released, current, current]),
+    'the upgrade from 1.1.0': t => upgradeRelease(t, upgraded, current),
+    'the upgraded host reloads when its operator says so': t => reloadByHand(t, upgraded),
+    ...Object.fromEntries(onEach),
+  }
+})
+
+async function deploy(t: Test, owner: Test, hosts: Three, files: string[]): Promise<void> {
+  const [first, ...others] = hosts
+  await Promise.all(hosts.map((host, at) => host.run(`apt install ./${files[at]}`)))
+  const [token] = /--token \S+/.exec(await first.run('raft-nginx init --address 10.0.0.1')) ?? []
+  for (const host of others) await host.run(`raft-nginx join 10.0.0.1 ${token} --wait 120`)
+  await Promise.all(hosts.map(Visitors.addSites))
+  visitors = await Visitors.prepare(owner, first)
+  for (const host of hosts) await servesSoon(t, host, `${host.name} follows the rules`)
+}
+
+async function upgradeRelease(t: Test, host: SystemdHost, file: string): Promise<void> {
+  await host.run(`dpkg --unpack ${file}`)
+  await host.run('systemctl restart nginx')
+  await servesSoon(t, host, 'nginx restarts with the files of 1.1.0 after the unpacking')
+  await until('the pool is reached through the relay', async () => {
+    await visitors.faults(host)
+    return / 03 .*agent\.sock\.t0/.test(await host.run('cat /proc/net/unix'))
+  })
+  const finish = await visitors.download(host)
+  const before = await host.run(WORKERS)
+  let printed = ''
+  const watched = await visitors.during(host, async () => {
+    const configuring = host.run('dpkg --configure raft-nginx')
+    await until('nginx is reloaded', async () => (await host.run(WORKERS)) !== before, 120_000)
+    t.equal(await finish(), WHOLE, 'a download through the old relay is not cut')
+    printed = await configuring
+  })
+  losesNothing(t, watched)
+  t.match(printed, '"reload": "auto"', 'the output says how to turn reloads on')
+  await host.run(`systemctl stop ${OURS}; systemctl restart nginx`)
+  t.strictSame(await visitors.faults(host), [], 'it has the files for its next start')
+  await recover(host)
+}
+
+async function reloadByHand(t: Test, host: SystemdHost): Promise<void> {
+  const [workers, generation] = [await host.run(WORKERS), await host.run(GENERATION)]
+  await host.run('raft-nginx deny add 192.0.2.1')
+  await until('new files are written', async () => (await host.run(GENERATION)) !== generation)
+  t.equal(await host.run(WORKERS), workers, 'a change reloads nothing')
+  await host.run('raft-nginx --timeout 120 rules compile')
+  t.not(await host.run(WORKERS), workers, '"rules compile" does')
+}
+
+async function withoutProcesses(t: Test, host: SystemdHost): Promise<void> {
+  for (const [name, [begin, end]] of Object.entries(FAILURES)) {
+    const finish = await visitors.download(host)
+    await host.run(begin)
+    if (begin.includes('systemctl start nginx')) await finish()
+    else t.equal(await finish(), WHOLE, `${name}: a download goes on`)
+    await survives(t, host, name)
+    await host.run(end)
+    await recover(host)
+  }
+}
+
+async function withFullDisk(t: Test, host: SystemdHost): Promise<void> {
+  const makeRoom = await host.fillDisk()
+  await host.run('raft-nginx --endpoint 10.0.0.1:8100 kv set full disk')
+  await host.run(`systemctl restart ${OURS}`)
+  await survives(t, host, 'full')
+  await makeRoom()
+  await recover(host)
+}
+
+async function upgrade(t: Test, host: SystemdHost, file: string): Promise<void> {
+  const finish = await visitors.download(host)
+  // Every test of the configuration reads all scripts.
+  const reloading = `dpkg --unpack ${file} & while kill -0 $! 2>/dev/null; do nginx -tq; done; wait $!`
+  losesNothing(t, await visitors.during(host, () => host.run(reloading)))
+  losesNothing(t, await visitors.during(host, () => host.run('dpkg --configure raft-nginx')))
+  t.equal(await finish(), WHOLE, 'a download is not cut')
+  t.equal(await host.run('ls -d /var/lib/raft-nginx-scripts 2>/dev/null || true'), '')
+  await host.run(`dpkg --unpack ${file}`)
+  await survives(t, host, 'unpacked')
+  await host.run('dpkg --configure raft-nginx')
+}
+
+async function reboot(t: Test, host: SystemdHost): Promise<void> {
+  const { wrong, lost, rounds } = await visitors.during(host, async () => {
+    await host.reboot()
+    await recover(host)
+  })
+  t.comment(`${rounds} rounds, lost: ${JSON.stringify(lost)}`)
+  t.strictSame(wrong, [], 'every response follows the rules')
+  const { plain = 0 } = lost
+  // nginx may stop, and start, between the requests of one round.
+  t.ok(
+    plain > 0 && Math.max(...Object.values(lost)) <= plain + 2,
+    'as many are lost as of the plain site',
+  )
+  const after = await host.run('systemctl show --value -p After -p Requires -p Wants nginx')
+  t.notMatch(after, 'raft-nginx', 'nginx waits for no unit of ours')
+}
+
+async function withoutAddress(t: Test, host: SystemdHost): Promise<void> {
+  const address = addressOf(host)
+  const status = (url: string) => `curl -so /dev/null -w '%{http_code}' ${url} || true`
+  await host.run(`systemctl stop nginx`)
+  await ip(`-n ${host.name} addr del ${address}/24 dev eth0`)
+  await host.run('systemctl start nginx; nginx -tq')
+  t.equal(await host.run(status('127.0.0.1')), '200', 'the other sites are served')
+  await ip(`-n ${host.name} addr add ${address}/24 dev eth0`)
+  await recover(host)
+  t.equal(
+    await host.run(status(`${address}:8100/livez`)),
+    '200',
+    'the store too, once the address is there',
+  )
+  t.equal(await host.run(status('127.0.0.1:8100/livez')), '000', 'but at no other address')
+  await host.run('systemctl restart nginx')
+  t.equal(await host.run("find /run -maxdepth 1 -name 'raft-nginx-listen*'"), '')
+}
+
+/** nginx serves from its first request after each way to begin anew. */
+async function survives(t: Test, host: SystemdHost, failure: string): Promise<void> {
+  const ways = {
+    'without a restart': 'true',
+    reloaded: `old=$(${WORKERS} | cut -d ' ' -f 1); systemctl reload nginx; timeout 30 tail --pid=$old -s 0.05 -f /dev/null`,
+    restarted: 'systemctl restart nginx',
+    'killed and started': 'systemctl kill -s KILL nginx; systemctl restart nginx',
+  }
+  for (const [way, commands] of Object.entries(ways)) {
+    await host.run(commands)
+    t.strictSame(await visitors.faults(host), [], `${failure}: ${way}`)
+  }
+}
+
+async function recover(host: SystemdHost): Promise<void> {
+  await host.run(`systemctl start ${OURS}`)
+  const readiness = `curl -so /dev/null -w '%{http_code}' ${addressOf(host)}:8100/readyz || true`
+  await until('the agent is ready', async () => (await host.run(readiness)) === '200', 120_000)
+}
+
+async function servesSoon(t: Test, host: SystemdHost, what: string): Promise<void> {
+  await poll(async () => (await visitors.faults(host)).length === 0, 60_000)
+  t.strictSame(await visitors.faults(host), [], what)
+}
+
+function losesNothing(t: Test, { rounds, wrong, lost }: Watched): void {
+  const missed = Object.entries(lost).filter(([, count]) => count > 0)
+  t.strictSame([...wrong, ...missed], [], `no request of ${rounds} rounds has failed`)
+}

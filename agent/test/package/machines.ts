@@ -1,0 +1,83 @@
+/** What the tests on hosts with systemd share. They need root, and are skipped where such hosts cannot run. */
+
+import { readFileSync } from 'node:fs'
+import type { Test } from 'tap'
+import { Hosts } from '../../../scripts/net/hosts.ts'
+import { inside, isInside, whyNoMachine } from '../../../scripts/net/inside.ts'
+import { makeBootableRoot, SystemdHost } from '../../../scripts/net/systemd-host.ts'
+import { isNodeSelfContained } from '../../../scripts/packaging/node-binary.ts'
+import { messageOf } from '../../src/lib/error-message.ts'
+import { NO_DEBIAN_TOOLS } from './build.ts'
+
+export type Three = readonly [SystemdHost, SystemdHost, SystemdHost]
+export type Steps = Readonly<Record<string, (t: Test) => Promise<void>>>
+type Suite = Parameters<typeof makeBootableRoot>[1]
+
+const timeout = 900_000
+
+/**
+ * Starts the test's file again in namespaces of its own. There it boots gw1 to gw3 at 10.0.0.1 to 10.0.0.3, and runs the
+ * steps until one fails.
+ */
+export async function onThreeHosts(
+  t: Test,
+  suites: readonly [Suite, Suite, Suite],
+  stepsOf: (t: Test, hosts: Three) => Promise<Steps>,
+): Promise<void> {
+  t.setTimeout(timeout)
+  if (isInside()) {
+    t.test('three hosts', { timeout }, async t => {
+      const hosts = await boot(t, process.argv.slice(2)).catch(error => skip(t, error))
+      if (hosts !== undefined) await takeSteps(t, hosts, await stepsOf(t, hosts))
+    })
+    return
+  }
+  const roots = await Promise.all(suites.map(rootOf)).catch(error => skip(t, error))
+  if (roots === undefined) return
+  const again = [process.execPath, ...process.execArgv, String(process.argv[1])]
+  process.exitCode = await inside('machine', [...again, ...roots])
+}
+
+function skip(t: Test, reason: unknown): undefined {
+  t.pass('not run', { skip: messageOf(reason).replaceAll('\n', ' ') })
+}
+
+/** @returns the root file system of a host @throws Error if this machine cannot simulate it */
+async function rootOf(suite: Suite): Promise<string> {
+  const obstacle = NO_DEBIAN_TOOLS || (await whyNoMachine())
+  if (obstacle !== null) throw new Error(obstacle)
+  if (isNodeSelfContained()) return makeBootableRoot([], suite)
+  const isTrixies =
+    process.execPath === '/usr/bin/node' && /trixie/.test(readFileSync('/etc/os-release', 'utf8'))
+  // A package without Node.js runs only on Debian 13, which then stands in for other releases.
+  if (isTrixies) return makeBootableRoot(['nodejs'])
+  throw new Error("this Node.js can neither be included in the package, nor is it Debian 13's")
+}
+
+async function boot(t: Test, roots: readonly string[]): Promise<Three> {
+  const network = await Hosts.make('10.0.0')
+  const start = async (number: number): Promise<SystemdHost> => {
+    await network.add(`gw${number}`, number)
+    const host = new SystemdHost(`gw${number}`, String(roots[number - 1]))
+    t.teardown(() => host.powerOff())
+    return host
+  }
+  const hosts = [await start(1), await start(2), await start(3)] as const
+  await Promise.all(hosts.map(host => host.booted()))
+  return hosts
+}
+
+async function takeSteps(t: Test, hosts: Three, steps: Steps): Promise<void> {
+  for (const [name, step] of Object.entries(steps)) {
+    if (t.passing()) await t.test(name, { timeout }, step)
+  }
+  if (t.passing()) return
+  for (const host of hosts) {
+    const logs = "journalctl -n 40 -u 'raft-nginx*' -u nginx; tail /var/log/nginx/error.log"
+    t.comment(await host.run(logs))
+  }
+}
+
+export function addressOf({ name }: SystemdHost): string {
+  return `10.0.0.${name.at(-1)}`
+}
