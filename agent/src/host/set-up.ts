@@ -191,10 +191,10 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
   }
   const notes = [
     ...configNotes(host, config, text),
-    ...reloadNotes(host, config),
     ...gatewayNotes(host, settings),
     ...movedGatewayNotes(host, settings, own?.gateway ?? null),
     ...(gateway.hasEdgeReads || settings.edgeReads === 'off' ? [] : [LEFT_OUT]),
+    ...reloadNotes(host, config),
   ]
   return { settings, files, gateway, services, notes }
 }
