@@ -8,10 +8,17 @@ import { folderStep } from '../../src/host/account.ts'
 import { orWithoutGeneration, withAutoReload } from '../../src/host/compiled-files.ts'
 import { fileStep, isThere, removeStep, takeFileStep } from '../../src/host/file-steps.ts'
 import { lateAddressOf } from '../../src/host/late-address.ts'
-import { placesIn, placesIn } from '../../src/host/places.ts'
+import { placesIn } from '../../src/host/places.ts'
 import { run } from '../../src/host/programs.ts'
 import { nginxUnitSteps } from '../../src/host/services.ts'
-import { actStep, afterUndo, checkStep, performAll, performEach, type Step } from '../../src/host/steps.ts'
+import {
+  actStep,
+  afterUndo,
+  checkStep,
+  performAll,
+  performEach,
+  type Step,
+} from '../../src/host/steps.ts'
 import { Systemd } from '../../src/host/systemd.ts'
 import { messageOf } from '../../src/lib/error-message.ts'
 
@@ -246,17 +253,25 @@ t.test('a purge empties a directory that is a disk of its own', async t => {
   }
 })
 
-t.test('a new agent.json gets the setting for reloads, unless it has settings for rules', async t => {
-  const added = '{\n  "rules": { "reload": "auto" },\n  "nodes": []\n}\n'
-  t.equal(withAutoReload('{\n  "nodes": []\n}\n'), added)
-  const chosen = '{"nodes":[],"rules":{"reload":"manual"}}'
-  t.equal(withAutoReload(chosen), chosen)
-})
+t.test(
+  'a new agent.json gets the setting for reloads, unless it has settings for rules',
+  async t => {
+    const added = '{\n  "rules": { "reload": "auto" },\n  "nodes": []\n}\n'
+    t.equal(withAutoReload('{\n  "nodes": []\n}\n'), added)
+    const chosen = '{"nodes":[],"rules":{"reload":"manual"}}'
+    t.equal(withAutoReload(chosen), chosen)
+  },
+)
 
 t.test('a generation is taken away only if nginx accepts the rest', async t => {
-  const places = placesIn(t.testdir({ etc: { nginx: { 'raft-compiled': t.fixture('symlink', '.') } } }))
+  const places = placesIn(
+    t.testdir({ etc: { nginx: { 'raft-compiled': t.fixture('symlink', '.') } } }),
+  )
   const testThat = (passes: () => boolean) =>
-    orWithoutGeneration(places, checkStep('test', () => assert(passes(), 'rejected')))
+    orWithoutGeneration(
+      places,
+      checkStep('test', () => assert(passes(), 'rejected')),
+    )
   const isLinked = () => isThere(places.compiledLink)
   await t.rejects(async () => testThat(() => false).perform(), /rejected/)
   t.ok(isLinked(), 'it stays if it is not the cause')
