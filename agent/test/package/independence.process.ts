@@ -66,7 +66,8 @@ await onThreeHosts(t, ['trixie', 'bookworm', 'trixie'], async (t, hosts): Promis
 async function deploy(t: Test, owner: Test, hosts: Three, files: string[]): Promise<void> {
   const [first, ...others] = hosts
   await Promise.all(hosts.map((host, at) => host.run(`apt install ./${files[at]}`)))
-  const [token] = /--token \S+/.exec(await first.run('raft-nginx init --address 10.0.0.1')) ?? []
+  const [token] =
+    /--token \S+/.exec(await first.run('raft-nginx init --name prod --address 10.0.0.1')) ?? []
   for (const host of others) await host.run(`raft-nginx join 10.0.0.1 ${token} --wait 120`)
   await Promise.all(hosts.map(Visitors.addSites))
   visitors = await Visitors.prepare(owner, first)

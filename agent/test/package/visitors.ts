@@ -47,7 +47,7 @@ const RULES = `raft-nginx cert import shop.pem shop.key
   raft-nginx deny add ${BANNED}
   raft-nginx redirect set /sale /offers
   raft-nginx header set 'shop.example/*' 'X-Shop: yes'
-  raft-nginx maintenance set closed.example
+  raft-nginx maintenance on closed.example
   raft-nginx limit set all --match host:shop.example --rate 5000/s --by ip --burst 5000`
 
 interface Visit {
