@@ -12,40 +12,32 @@ import {
   optional,
   positive,
   readOptions,
+  type Values,
   whole,
 } from './options.ts'
 import { measureChanges } from './rules/changes.ts'
-import { measureCost } from './rules/cost.ts'
 import { measureLimitError } from './rules/limit-error.ts'
-import { measurePoolWays } from './rules/pool-ways.ts'
-import { inSession, requireNginx, within } from './session.ts'
+import { inSession, requireNginx, type Session, within } from './session.ts'
+import { type RowName, showRows } from './sites.ts'
 
-export const USAGE = `Measures what rules cost a proxied page, beside nginx's own limit_req, geo and map; then how far a fleet exceeds
-a rate limit. Each part takes a little over a minute.
+export const USAGE = `Measures what rules cost a proxied page; then how far a fleet exceeds a rate limit. Each part takes about two minutes.
 
 usage: scripts/bench rules [options]
 
-  --only PART           cost or error; or pools, which compares the ways to the servers of a pool;
-                        or changes, which times an import and purges
-  --entries N           cost: addresses on the list, and redirects (default 100000)
-  --seconds N           cost: measured time per row (default 0.5)
-  --repetitions N       cost: how often each row is measured (default 5)
+  --only PART           error; changes, which times an import and purges;
+                        cost or pools, which are rows of "scripts/bench sites": pool,rules,limit and pool
+  --entries N           cost, changes: addresses on the list, and redirects (default 100000)
+  --seconds N           cost, pools: measured time per repetition (default 0.5)
+  --repetitions N       cost, pools: how many times that is measured (default 5)
   --gateways LIST       error: sizes of the fleets (default 3,10)
-  --write-docs          write the tables into agent/docs/benchmarks.md
-  --base-port N         first of 100 loopback ports for each gateway (default 21000)
+  --write-docs          write the tables into agent/docs/benchmarks.md; cost and pools then measure all rows
+  --base-port N         first of 100 loopback ports for each gateway, and 100 more (default 21000)
 ${COMMON_HELP}
 `
 
-const PARTS = {
-  cost: measureCost,
-  error: measureLimitError,
-  pools: measurePoolWays,
-  changes: measureChanges,
-}
-
 const OPTIONS = {
   ...commonOptions(21_000),
-  only: optional(oneOf(Object.keys(PARTS) as (keyof typeof PARTS)[])),
+  only: optional(oneOf(['cost', 'error', 'pools', 'changes'])),
   entries: option(whole(1, 100_000), 100_000),
   seconds: option(positive, 0.5),
   repetitions: option(whole(1, 100), 5),
@@ -53,14 +45,39 @@ const OPTIONS = {
   writeDocs: FLAG,
 }
 
+type Options = Values<typeof OPTIONS>
+
+const PARTS = {
+  cost: (session, options) => showSites(session, options, ['pool', 'rules', 'limit']),
+  pools: (session, options) => showSites(session, options, ['pool']),
+  error: (session, options) => show(session, options, 'error', measureLimitError),
+  changes: (session, options) => show(session, options, 'changes', measureChanges),
+} satisfies Record<string, (session: Session, options: Options) => Promise<void>>
+
 export function main(args: readonly string[]): Promise<number> {
   return inSession(readOptions(OPTIONS, args), async (session, options) => {
-    const setup = setupText(describeSetup(session, requireNginx({ withMemory: true })))
-    for (const part of options.only === null ? (['cost', 'error'] as const) : [options.only]) {
-      const figures = await within(session, part, own => PARTS[part](own, options))
-      const report = `${figures}\n\n${lineBreaks(setup)}\n`
-      console.log(report)
-      if (options.writeDocs) writeFigures(`scripts/bench rules --only ${part}`, report)
-    }
+    for (const part of options.only === null ? (['cost', 'error'] as const) : [options.only])
+      await within(session, part, own => PARTS[part](own, options))
   })
+}
+
+async function show(
+  session: Session,
+  options: Options,
+  part: string,
+  measure: (session: Session, options: Options) => Promise<string>,
+): Promise<void> {
+  const setup = setupText(describeSetup(session, requireNginx({ withMemory: true })))
+  const report = `${await measure(session, options)}\n\n${lineBreaks(setup)}\n`
+  console.log(report)
+  if (options.writeDocs) writeFigures(`scripts/bench rules --only ${part}`, report)
+}
+
+function showSites(
+  session: Session,
+  { entries, seconds, repetitions, writeDocs }: Options,
+  only: readonly RowName[],
+): Promise<void> {
+  const rows = writeDocs ? { writeDocs } : { only }
+  return showRows(session, { entries, seconds: seconds * repetitions, ...rows })
 }

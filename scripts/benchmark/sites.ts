@@ -14,9 +14,11 @@ import {
   option,
   positive,
   readOptions,
+  type Values,
   whole,
 } from './options.ts'
-import { inSession, requireNginx, within } from './session.ts'
+import { inSession, requireNginx, type Session, within } from './session.ts'
+import { measureFlatness, SERIES_NAMES } from './sites/flatness.ts'
 import { type Fleet, startFleet } from './sites/fleet.ts'
 import { measureManyServers } from './sites/many-servers.ts'
 import {
@@ -30,6 +32,7 @@ import {
 } from './sites/pages.ts'
 import { type Report, ratioText, rowsReport, weightsReport } from './sites/report.ts'
 import { installRivals, startRivals } from './sites/rivals.ts'
+import { soak } from './sites/soak/soak.ts'
 import { type Row, type Stage, startStage } from './sites/stage.ts'
 import { measureDownload, measureHandshakes, tlsSites } from './sites/streams.ts'
 
@@ -52,11 +55,15 @@ usage: scripts/bench sites [options]
                           servers        memory and reload time of 1,000 servers
                         or these, which run only if they are named:
                           resumed        a resumed TLS handshake
+                          flat           10 against many rules, compiled and live: about 8 minutes. Its parts are flat-entries,
+                                         flat-pools, and for limits flat-hosts, flat-wildcards, flat-paths and flat-headers
+                          soak           a ban every second, beside keepalive clients, WebSockets and downloads
+  --minutes N           length of the soak (default 60)
   --seconds N           time of each part of a measurement (default 3)
   --entries N           denied networks, and redirects (default 10000)
   --no-rivals           leave out HAProxy, Caddy and Traefik
   --install             only fetch these three, from Debian and with micromamba from conda-forge, to /var/tmp
-  --write-docs          write the tables into agent/docs/benchmarks.md
+  --write-docs          write the tables into agent/docs/benchmarks.md; not for a part of a table
   --base-port N         first of 400 loopback ports (default 22000)
 ${COMMON_HELP}
 `
@@ -90,7 +97,7 @@ const ROWS = {
   'worst-new': { reload: 'manual', measure: (stage, fleet) => measureWorst(stage, fleet, false) },
 } satisfies Record<string, RowKind>
 
-type RowName = keyof typeof ROWS
+export type RowName = keyof typeof ROWS
 
 /** In the order of the table. */
 const SHOWN: readonly RowName[] = [
@@ -106,9 +113,9 @@ const SHOWN: readonly RowName[] = [
   'snippet',
   'resumed',
 ]
-const NAMES = [...SHOWN, 'servers'] as const
+const NAMES = [...SHOWN, 'servers', 'flat', ...SERIES_NAMES, 'soak'] as const
 type Name = (typeof NAMES)[number]
-const USUAL: readonly Name[] = NAMES.filter(name => name !== 'resumed')
+const USUAL: readonly Name[] = [...SHOWN.filter(name => name !== 'resumed'), 'servers']
 const WITH_RIVALS: readonly Name[] = ['pool', 'rules', 'limit', 'worst', 'worst-new']
 
 const OPTIONS = {
@@ -116,35 +123,51 @@ const OPTIONS = {
   only: option(listOf(oneOf(NAMES)), USUAL),
   seconds: option(positive, 3),
   entries: option(whole(1, 100_000), 10_000),
+  minutes: option(whole(1, 600), 60),
   noRivals: FLAG,
   install: FLAG,
   writeDocs: FLAG,
 }
 
+type Options = Values<typeof OPTIONS>
+
 export async function main(args: readonly string[]): Promise<number> {
   const options = readOptions(OPTIONS, args)
-  const { only, writeDocs } = options
   if (options.install) return installRivals()
-  if (writeDocs && only !== USUAL)
-    throw new UsageError('--write-docs needs all rows: leave out --only')
-  return inSession(options, async session => {
-    const setup = describeSetup(session, requireNginx({ withMemory: true }))
-    const bare = await startStage(session, options)
-    const wantsRivals = !options.noRivals && only.some(name => WITH_RIVALS.includes(name))
-    const site = { servers: bare.origin.servers, entries: options.entries }
-    const stage = { ...bare, rivals: wantsRivals ? await startRivals(session, site) : [] }
-    const reports = await measureRows(stage, only)
-    if (only.includes('servers'))
-      reports.push(
-        await part(stage, 'servers', async own => weightsReport(await measureManyServers(own))),
-      )
-    const rivals = Object.fromEntries(stage.rivals.map(({ name, version }) => [name, version]))
-    const conditions = setupText({ ...setup, versions: { ...setup.versions, ...rivals } })
-    const text = [...reports.map(report => report.text), lineBreaks(conditions)].join('\n\n')
-    console.log(text)
-    if (writeDocs) writeFigures('scripts/bench sites', text)
-    return reports.every(report => report.holds) ? 0 : 1
-  })
+  if (options.writeDocs && markerOf(options.only) === null)
+    throw new UsageError('--write-docs needs a whole table: no --only, --only flat or --only soak')
+  return inSession(options, async session =>
+    (await show(session, options)).every(report => report.holds) ? 0 : 1,
+  )
+}
+
+/** For the benchmarks that are now rows of this one. @throws Error if a row could not be measured */
+export async function showRows(session: Session, options: Partial<Options>): Promise<void> {
+  const reports = await show(session, { ...readOptions(OPTIONS, []), ...options })
+  if (reports.some(report => report.hasFailed)) throw new Error('not all rows were measured')
+}
+
+/** The command whose figures benchmarks.md has, or null. */
+function markerOf(only: readonly Name[]): string | null {
+  if (only === USUAL) return 'scripts/bench sites'
+  return ['flat', 'soak'].includes(only.join()) ? `scripts/bench sites --only ${only[0]}` : null
+}
+
+async function show(session: Session, options: Options): Promise<Report[]> {
+  const { only, entries } = options
+  const setup = describeSetup(session, requireNginx({ withMemory: true }))
+  const bare = await startStage(session, options)
+  const wantsRivals = !options.noRivals && only.some(name => WITH_RIVALS.includes(name))
+  const site = { servers: bare.origin.servers, entries }
+  const stage = { ...bare, rivals: wantsRivals ? await startRivals(session, site) : [] }
+  const reports = [...(await measureRows(stage, only)), ...(await measureParts(stage, options))]
+  const rivals = Object.fromEntries(stage.rivals.map(({ name, version }) => [name, version]))
+  const conditions = setupText({ ...setup, versions: { ...setup.versions, ...rivals } })
+  const text = [...reports.map(report => report.text), lineBreaks(conditions)].join('\n\n')
+  console.log(text)
+  const marker = options.writeDocs ? markerOf(only) : null
+  if (marker !== null && !reports.some(report => report.hasFailed)) writeFigures(marker, text)
+  return reports
 }
 
 /** A row that fails is reported, and the others are still measured. */
@@ -174,17 +197,23 @@ async function measureRows(stage: Stage, only: readonly Name[]): Promise<Report[
   return rows.length === 0 ? failures : [rowsReport(rows), ...failures]
 }
 
-/** Runs a part that has a fleet and a table of its own. */
-function part(
-  stage: Stage,
-  name: string,
-  measure: (stage: Stage) => Promise<Report>,
-): Promise<Report> {
-  return within(stage.session, name, session => measure({ ...stage, session })).catch(error =>
-    failureOf(name, error),
-  )
+/** Those with a fleet and a table of their own. */
+async function measureParts(stage: Stage, options: Options): Promise<Report[]> {
+  const { only } = options
+  const series = SERIES_NAMES.filter(name => only.includes(name) || only.includes('flat'))
+  const parts: readonly (readonly [string, boolean, (own: Stage) => Promise<Report>])[] = [
+    ['servers', only.includes('servers'), own => measureManyServers(own).then(weightsReport)],
+    ['flat', series.length > 0, own => measureFlatness(own, series)],
+    ['soak', only.includes('soak'), own => soak(own.session, options)],
+  ]
+  const reports: Report[] = []
+  for (const [name, , measure] of parts.filter(([, isWanted]) => isWanted)) {
+    const measured = within(stage.session, name, session => measure({ ...stage, session }))
+    reports.push(await measured.catch(error => failureOf(name, error)))
+  }
+  return reports
 }
 
 function failureOf(name: string, error: unknown): Report {
-  return { text: `**${name} has failed**: ${messageOf(error)}`, holds: false }
+  return { text: `**${name} has failed**: ${messageOf(error)}`, holds: false, hasFailed: true }
 }

@@ -4,20 +4,21 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodePlace } from '../../lib/layout.ts'
 import { figure, median, table, thousands } from '../figures.ts'
 import { type Session, startCluster } from '../session.ts'
-import { rulesOf } from './cost.ts'
-import { portOf, type RulesOptions, writeRules } from './fleet.ts'
+import { pagePort } from '../sites/pages.ts'
+import { lists, paths } from '../sites/rule-sets.ts'
+import { type RulesOptions, writeRules } from './fleet.ts'
 
 const PURGES = 100
 
 function site(node: NodePlace): string {
   const rules = 'include snippets/raft-nginx/rules.conf;'
-  return `server { listen 127.0.0.1:${portOf(node, 0)}; ${rules} return 200 $raft_cache_generation; }`
+  return `server { listen 127.0.0.1:${pagePort(node)}; ${rules} return 200 $raft_cache_generation; }`
 }
 
 /** Asks until the gateway gives another response than this one, and returns it. */
 async function nextAnswer(node: NodePlace, path: string, old: string): Promise<string> {
   for (;;) {
-    const answer = await fetch(`http://127.0.0.1:${portOf(node, 0)}${path}`, { redirect: 'manual' })
+    const answer = await fetch(`http://127.0.0.1:${pagePort(node)}${path}`, { redirect: 'manual' })
     const text = await answer.text()
     if (answer.status !== 503 && text !== old) return text
     await sleep(1)
@@ -38,8 +39,7 @@ export async function measureChanges(session: Session, { entries }: RulesOptions
     return performance.now() - begin
   }
   const nodeAt = (turn: number) => nodes[turn % nodes.length] as NodePlace
-  const lists = rulesOf(entries, '').filter(({ kind }) => kind === 'deny' || kind === 'redirect')
-  const importMs = await timeMs(nodeAt(0), '/ready', lists)
+  const importMs = await timeMs(nodeAt(0), paths(entries).at(-1) ?? '', lists(entries))
   const purgesMs: number[] = []
   for (let turn = 0; turn < PURGES; turn++) {
     purgesMs.push(await timeMs(nodeAt(turn), '/img/a', [{ kind: 'purge', id: '/img/*', rule: {} }]))

@@ -10,6 +10,7 @@ import { agentServer, newestLeader } from '../../lib/agent-server.ts'
 import { compilerServer } from '../../lib/compiler-server.ts'
 import { gatewayServer } from '../../lib/gateway-server.ts'
 import { agentUrl, type NodePlace, ROOT } from '../../lib/layout.ts'
+import type { Settings } from '../../lib/operations.ts'
 import { childrenOf, commandLine, runningPid, type Server } from '../../lib/processes.ts'
 import { relayServer } from '../../lib/relay-server.ts'
 import { until } from '../../lib/until.ts'
@@ -18,7 +19,7 @@ import { type Session, startCluster } from '../session.ts'
 import { NO_SPOOL, pidOf } from './plain.ts'
 import { DENIED, MOVED, STRICT_PATH, TARGET } from './rule-sets.ts'
 import type { Side, Visitor } from './turns.ts'
-import { HOST, PAGE_PATH } from './visitors.ts'
+import { HOST, PAGE_PATH, type PageRequest } from './visitors.ts'
 
 export interface Fleet {
   readonly nodes: readonly NodePlace[]
@@ -49,11 +50,12 @@ export async function startFleet(
   session: Session,
   compiler: 'auto' | 'manual',
   site: (node: NodePlace, at: number) => string,
+  settings: Settings = {},
 ): Promise<Fleet> {
   const { NGINX_JS_ENGINE: engine } = process.env
   const withEngine = (node: NodePlace, at: number): string =>
     site(node, at).replaceAll('server {', engine === 'qjs' ? '$& js_engine qjs;' : '$&')
-  const { nodes } = await startCluster(session, { compiler, site: withEngine })
+  const { nodes } = await startCluster(session, { compiler, settings, site: withEngine })
   const leader = await newestLeader(nodes)
   return { nodes, node: nodes.find(each => each !== leader) ?? nodes[0] }
 }
@@ -98,13 +100,24 @@ export function sideOf(node: NodePlace, visitor: () => Visitor): Side {
 /** One request on a connection of its own. @param from an address on loopback */
 export function ask(
   port: number,
-  { path = PAGE_PATH, from = '127.0.0.1', host = HOST } = {},
+  {
+    path = PAGE_PATH,
+    from = '127.0.0.1',
+    host = HOST,
+    headers,
+  }: PageRequest & { from?: string } = {},
 ): Promise<Answer> {
-  const target = { host: '127.0.0.1', port, path, localAddress: from, headers: { host } }
+  const target = {
+    host: '127.0.0.1',
+    port,
+    path,
+    localAddress: from,
+    headers: { host, ...headers },
+  }
   return new Promise((resolve, reject) => {
     get({ ...target, agent: false, signal: AbortSignal.timeout(30_000) }, response => {
-      const { statusCode: status = 0, headers } = response
-      text(response).then(body => resolve({ status, location: headers.location, body }), reject)
+      const [status, { location }] = [response.statusCode ?? 0, response.headers]
+      text(response).then(body => resolve({ status, location, body }), reject)
     }).on('error', reject)
   })
 }

@@ -21,7 +21,7 @@ import {
   workersOf,
 } from './fleet.ts'
 import type { Work } from './plain.ts'
-import { bannedAddress, limitOnAll, POOL, poolOf, siteRules } from './rule-sets.ts'
+import { AMPLE_RATE, bannedAddress, limitOnAll, POOL, poolOf, siteRules } from './rule-sets.ts'
 import {
   againstPlain,
   controlOf,
@@ -33,8 +33,6 @@ import {
 } from './stage.ts'
 import type { Comparison } from './turns.ts'
 
-/** No gateway gets as many requests a second. */
-const AMPLE_RATE = 100_000
 /** The visitor gets ahead of this rate, which shows afterwards that its requests were counted. */
 const SLOW_RATE = 500
 /** Reloads are rare, so this row takes longer. */

@@ -9,7 +9,14 @@ import { HEADER, networks, paths, STRICT_PATH, TARGET } from './rule-sets.ts'
 import { DOWNLOAD, HOST, PAGE } from './visitors.ts'
 
 /** Counted from the base port. The cluster has the 300 below them. Each nginx also takes the port below its own. */
-export const PORTS = { origin: 301, plain: 311, control: 321, rival: 330, many: 341 } as const
+export const PORTS = {
+  origin: 301,
+  plain: 311,
+  control: 321,
+  rival: 330,
+  many: 341,
+  soak: 350,
+} as const
 
 export interface Origin {
   readonly pid: number

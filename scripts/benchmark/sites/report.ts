@@ -9,6 +9,8 @@ export interface Report {
   readonly text: string
   /** whether every "must" is met */
   readonly holds: boolean
+  /** nothing was measured; `text` says why */
+  readonly hasFailed?: true
 }
 
 const WEIGHTS = [

@@ -10,21 +10,19 @@ export const MOVED = '/shop/old-0'
 export const TARGET = '/new'
 /** Has a limit of one request a minute. */
 export const STRICT_PATH = '/login'
+/** No gateway gets as many requests a second. */
+export const AMPLE_RATE = 100_000
 export const BURST_MAX = 1_000_000
 
 export function poolOf(servers: readonly string[], { id = POOL, weight = 1 } = {}): RuleChange {
   return { kind: 'pool', id, rule: { servers: servers.map(address => ({ address, weight })) } }
 }
 
-/** Denied networks and redirects, from the entry `from` on. */
-export function lists(entries: number, from = 0): RuleChange[] {
+/** Denied networks and redirects. */
+export function lists(entries: number): RuleChange[] {
   return [
-    ...networks(entries)
-      .slice(from)
-      .map(id => ({ kind: 'deny', id, rule: {} })),
-    ...paths(entries)
-      .slice(from)
-      .map(id => ({ kind: 'redirect', id, rule: { to: TARGET } })),
+    ...networks(entries).map(id => ({ kind: 'deny', id, rule: {} })),
+    ...paths(entries).map(id => ({ kind: 'redirect', id, rule: { to: TARGET } })),
   ]
 }
 

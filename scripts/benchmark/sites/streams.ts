@@ -8,7 +8,7 @@ import type { Plain } from './plain.ts'
 import { poolOf } from './rule-sets.ts'
 import { againstPlain, controlOf, type Row, type Stage } from './stage.ts'
 import type { Visitor } from './turns.ts'
-import { downloadVisitor, HOST, handshakeVisitor } from './visitors.ts'
+import { downloadVisitor, HOST, handshakeVisitor, helloVisitor } from './visitors.ts'
 
 /** The steps of these loads are fewer and less alike than those of pages. */
 const LONGER = 2
@@ -56,7 +56,8 @@ export async function measureHandshakes(
   const visitorAt = (port: number): Visitor =>
     handshakeVisitor(port, stage.fingerprint, kind === 'resumed')
   const ofPlain = ({ ports }: Plain): Visitor => visitorAt(ports.tls)
-  const side = sideOf(node, () => visitorAt(node.gatewayPort + FORMS[form].offset))
+  const port = node.gatewayPort + FORMS[form].offset
+  const side = { ...sideOf(node, () => visitorAt(port)), flood: () => helloVisitor(port) }
   const ours = await againstPlain(stage, side, ofPlain)
   const label = `a ${kind} TLS handshake, ${FORMS[form].text}`
   return {

@@ -23,6 +23,8 @@ export interface Side {
   /** agent, relay and compiler, by name; each counts with its descendants */
   readonly helpers?: Readonly<Record<string, number>>
   visitor(): Visitor
+  /** for the full load, if `visitor` cannot keep the workers busy */
+  readonly flood?: () => Visitor
 }
 
 /** CPU time of one unit of work, microseconds. */
@@ -104,7 +106,7 @@ async function underFullLoad({ measured, seconds }: Turns): Promise<{
   readonly units: number
   readonly busy: number
 }> {
-  const visitors = Array.from({ length: VISITORS }, () => measured.visitor())
+  const visitors = Array.from({ length: VISITORS }, () => (measured.flood ?? measured.visitor)())
   const ofWorkers = workersMeter(measured)
   const meters = [
     ['master', meter(measured.pid, ownUs)] as const,

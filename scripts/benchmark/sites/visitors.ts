@@ -2,6 +2,7 @@
 
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
+import { Duplex } from 'node:stream'
 import { connect as connectTls, createSecureContext } from 'node:tls'
 import type { Visitor } from './turns.ts'
 
@@ -22,8 +23,7 @@ export interface PageRequest {
   readonly host?: string
   /** default: `PAGE_PATH` */
   readonly path?: string
-  /** further lines, each with its CRLF */
-  readonly lines?: string
+  readonly headers?: Readonly<Record<string, string>>
   /** the value of a header that each response must have */
   readonly expected?: string
 }
@@ -64,10 +64,13 @@ export function pageVisitor(port: number, request: PageRequest = {}): Visitor {
 /** As a browser does, it repeats a request if the server has closed an idle connection. */
 function pageConnection(
   port: number,
-  { host = HOST, path = PAGE_PATH, lines = '', expected }: PageRequest,
+  { host = HOST, path = PAGE_PATH, headers, expected }: PageRequest,
   onEnd: (fault: string | null) => void,
 ): { send(): void; close(): void } {
-  const request = Buffer.from(`GET ${path} HTTP/1.1\r\nHost: ${host}\r\n${lines}\r\n`)
+  const lines = Object.entries({ Host: host, ...headers }).map(
+    ([name, value]) => `${name}: ${value}\r\n`,
+  )
+  const request = Buffer.from(`GET ${path} HTTP/1.1\r\n${lines.join('')}\r\n`)
   const needle = expected === undefined ? '\r\n' : `: ${expected}\r\n`
   let socket: Socket | null = null
   let [isWaiting, isReused, text] = [false, false, '']
@@ -172,6 +175,28 @@ export function handshakeVisitor(port: number, fingerprint: string, resumes: boo
   }
   return {
     step: async () => (await Promise.all(Array.from({ length: HANDSHAKES }, shake))).length,
+    close: () => undefined,
+  }
+}
+
+/**
+ * Sends the first message of a handshake, and leaves after the server's answer, for which that has done most of its work. A
+ * client that completes handshakes is slower than nginx, and could not keep it busy.
+ */
+export function helloVisitor(port: number): Visitor {
+  const hello = new Promise<Buffer>(resolve => {
+    const socket = new Duplex({ read: () => undefined, write: resolve })
+    connectTls({ socket, servername: HOST })
+  })
+  const greet = async (): Promise<void> => {
+    const message = await hello
+    const socket = connect(port, '127.0.0.1')
+    socket.write(message)
+    await once(socket, 'data', { signal: AbortSignal.timeout(SILENCE_MS) })
+    socket.resetAndDestroy()
+  }
+  return {
+    step: async () => (await Promise.all(Array.from({ length: HANDSHAKES }, greet))).length,
     close: () => undefined,
   }
 }
