@@ -30,7 +30,7 @@ function requestedPath(r: NginxHTTPRequest): string {
   const kept: string[] = []
   segments.forEach((segment, at) => {
     if (segment === '..') kept.pop()
-    if (!/^\.{0,2}$/.test(segment)) kept.push(segment)
+    if (segment !== '' && segment !== '.' && segment !== '..') kept.push(segment)
     else if (at === segments.length - 1) kept.push('')
   })
   return `/${kept.join('/')}`
