@@ -24,6 +24,8 @@ export interface RulesResponse {
   readonly mark: string
   /** of the rows for which there was no room; or of all rows, if they were asked for */
   readonly names: readonly string[]
+  /** nginx runs a generation */
+  readonly isCompiled?: boolean
 }
 
 /** `POST /certificates`. The response is only a status. */

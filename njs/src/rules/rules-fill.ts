@@ -19,7 +19,8 @@ function apply(r: NginxHTTPRequest): void {
   let names: string[] = []
   if (request.list) names = dict.keys(ALL_NAMES).filter(name => name !== WATERMARK)
   else if (request.from === (dict.get(WATERMARK) ?? '')) names = write(dict, request)
-  answerAgent(r, { mark: dict.get(WATERMARK) ?? '', names } satisfies RulesResponse)
+  const isCompiled = Boolean(r.variables.raft_built)
+  answerAgent(r, { mark: dict.get(WATERMARK) ?? '', names, isCompiled } satisfies RulesResponse)
 }
 
 /** Returns the names of the rows for which there is no room. */

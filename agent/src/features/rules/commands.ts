@@ -42,6 +42,9 @@ export {
   commonFields,
   withCommonOptions,
 } from './cli/kind-commands.ts'
+// For the compiler.
+export { type RenderedRules, RuleFiles } from './compiled/rule-files.ts'
+export { PLAIN_SURROUNDINGS, surroundingsOf } from './compiled/surroundings.ts'
 
 type Kinds = readonly RuleKind[]
 

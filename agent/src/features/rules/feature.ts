@@ -3,13 +3,14 @@ import { refuse } from '../../http/reply.ts'
 import type { Cancel } from '../../os/clock.ts'
 import type { RuleKind } from '../../platform/rules/kind.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
-import { RuleFiller } from './filler.ts'
+import { Ways } from './compiled/ways.ts'
+import { type Knowledge, RuleFiller } from './filler.ts'
 import { ruleRoutes } from './routes.ts'
 import { RuleBook } from './rule-book.ts'
 
 export type { RuleBook }
 
-/** A node that has not caught up after this time gives an empty nginx the rules from its own disk. */
+/** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */
 const CATCH_UP_MS = 5_000
 const POLL_MS = 25
 
@@ -17,11 +18,10 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
   return {
     routes: ruleRoutes(kinds),
     start(agent) {
-      const { config, machine, node, clock, logger } = agent
+      const { machine, node, clock, logger } = agent
       if (machine.kind !== 'keys') return null
       const rules = new RuleBook({ kinds, node, feed: machine.changes, clock, logger })
-      if (config.edge.socket !== null)
-        untilStopping(agent, fillNginx(config.edge.socket, agent, rules))
+      untilStopping(agent, serveNginx(agent, rules))
       return rules
     },
     // Only now have the other features begun to listen for changes.
@@ -30,15 +30,36 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
   }
 }
 
-function fillNginx(socket: string, { node, clock, logger }: Agent, rules: RuleBook): Cancel {
-  const filler = new RuleFiller({
-    socket,
-    kinds: rules.kinds.map(({ name }) => name),
+function serveNginx({ config, node, clock, logger }: Agent, rules: RuleBook): Cancel {
+  const { socket } = config.edge
+  const kinds = rules.kinds.map(({ name }) => name)
+  const filler = socket === null ? null : new RuleFiller({ socket, kinds, clock, logger })
+  const ways = new Ways({
+    agentSocket: config.server.socket,
+    exactHitsBelow: filler === null ? 0 : config.rules.exactHitsBelow,
+    setRow: text => filler?.setVersions(text),
     clock,
     logger,
   })
-  rules.inNginx = () => filler.status()
-  rules.onChange((_, rows) => filler.update(rows))
+  let knowledge: Knowledge = 'none'
+  const publish = (): void => {
+    // The markers of an earlier agent stay, as the rows in nginx's memory do.
+    if (knowledge !== 'current') return
+    const isSampled = rules.kinds.some(kind => kind.isSampled && rules.all(kind).size > 0)
+    ways.setVersions(rules.versions, isSampled)
+  }
+  if (filler !== null) rules.inNginx = () => filler.status()
+  rules.nginx = {
+    isTrusted: () => knowledge === 'current',
+    filled: async () => filler?.filled(),
+    inForce: () => filler?.inForce ?? null,
+    setWorkers: workers => ways.setWorkers(workers),
+    countRequests: requests => ways.countRequests(requests),
+  }
+  rules.onChange((_, rows) => {
+    filler?.update(rows, rules.index)
+    publish()
+  })
   // A new node has no data. While it replays the log, it passes through states that are long over.
   let fallbackAt = node.status().appliedIndex > 0 ? clock.now() + CATCH_UP_MS : null
   const poll = async (): Promise<void> => {
@@ -46,7 +67,9 @@ function fillNginx(socket: string, { node, clock, logger }: Agent, rules: RuleBo
     const isDue = ready || (fallbackAt !== null && clock.now() >= fallbackAt)
     // The rule book logs why it cannot read.
     if (isDue && (await rules.current().catch(() => null)) !== null) {
-      filler.trust(ready ? 'current' : 'stored')
+      knowledge = ready ? 'current' : 'stored'
+      publish()
+      filler?.trust(knowledge)
       fallbackAt = null
       if (ready) return
     }
@@ -55,6 +78,7 @@ function fillNginx(socket: string, { node, clock, logger }: Agent, rules: RuleBo
   let stopPolling = clock.after(0, () => void poll())
   return () => {
     stopPolling()
-    filler.stop()
+    knowledge = 'none'
+    filler?.stop()
   }
 }

@@ -23,12 +23,14 @@ export interface RuleFillerOptions {
 }
 
 /** How far the rows can be trusted. `stored`: from this node's disk, so nginx may have newer ones. */
-type Knowledge = 'none' | 'stored' | 'current'
+export type Knowledge = 'none' | 'stored' | 'current'
 
 type Post = (request: RulesRequest) => Promise<RulesResponse>
 
 /** Lists the kinds that have a head row. Without this row nginx knows nothing. */
 const KINDS_ROW = '#'
+/** compiled/ways.ts describes it. */
+const VERSIONS_ROW = '#versions'
 const TIMEOUT_MS = 5_000
 /** Time until rows that did not fit are tried again. */
 const FULL_RETRY_MS = 10_000
@@ -49,6 +51,10 @@ export class RuleFiller {
     detail: 'the agent has not caught up with its cluster',
   }
   #retryAt = 0
+  /** log index of `#rows` */
+  #index = 0
+  /** Log index of the rules that nginx has; null: it has none, or lacks some. */
+  inForce: number | null = null
 
   constructor(options: RuleFillerOptions) {
     this.#options = options
@@ -58,7 +64,10 @@ export class RuleFiller {
       timeoutMs: TIMEOUT_MS,
       clock: options.clock,
       round: send => this.#round(send),
-      onProblem: problem => this.#setStatus('unreachable', problem),
+      onProblem: problem => {
+        this.inForce = null
+        this.#setStatus('unreachable', problem)
+      },
     })
   }
 
@@ -67,11 +76,22 @@ export class RuleFiller {
   }
 
   /** @param rows null deletes */
-  update(rows: ReadonlyMap<string, string | null>): void {
+  update(rows: ReadonlyMap<string, string | null>, index: number): void {
+    this.#index = index
     for (const [name, text] of rows) this.#setRow(name, text)
     const kinds = this.#options.kinds.filter(kind => this.#rows.has(kind))
     this.#setRow(KINDS_ROW, ['', ...kinds, ''].join(','))
+    void this.#filler.fill()
+  }
+
+  setVersions(text: string): void {
+    this.#setRow(VERSIONS_ROW, text)
     if (this.#unsent.size > 0) void this.#filler.fill()
+  }
+
+  /** Resolves when nginx has all rows so far, or cannot take them. */
+  filled(): Promise<unknown> {
+    return this.#filler.fill()
   }
 
   trust(knowledge: Knowledge): void {
@@ -102,8 +122,10 @@ export class RuleFiller {
     }
     const { mark: watermark } = await post({})
     if (watermark !== this.#watermark && !(await this.#beginCopy(post))) return null
+    const index = this.#index
     await this.#sendRows(post, watermark)
     const missing = this.#withoutRoom.size
+    this.inForce = missing === 0 ? index : null
     if (missing === 0) {
       this.#setStatus('following', '')
       return null
@@ -115,8 +137,8 @@ export class RuleFiller {
 
   /** Marks all rows of both sides as unsent. False if nginx has rules that may be newer than those of this node. */
   async #beginCopy(post: Post): Promise<boolean> {
-    const { names } = await post({ list: true })
-    if (this.#knowledge === 'stored' && names.includes(KINDS_ROW)) return false
+    const { names, isCompiled } = await post({ list: true })
+    if (this.#knowledge === 'stored' && (isCompiled || names.includes(KINDS_ROW))) return false
     this.#setStatus('copying', '')
     await finishInTurns(this.#addUnsent(names))
     await finishInTurns(this.#addUnsent(this.#rows.keys()))
@@ -144,7 +166,7 @@ export class RuleFiller {
     this.#watermark = from
   }
 
-  /** Rows come before heads, and deletions last, so that no head refers to a row that is not there. */
+  /** Rows come before heads, then deletions, so that no head refers to a row that is not there. The versions come last. */
   *#takeUnsent(): Work<RowUpdate[]> {
     const { kinds } = this.#options
     const byKind = kinds.map((): RowUpdate[] => [])
@@ -152,6 +174,8 @@ export class RuleFiller {
     const deleted: RowUpdate[] = []
     const names = this.#unsent
     this.#unsent = new Set()
+    const versions = names.delete(VERSIONS_ROW) ? [this.#updateOf(VERSIONS_ROW)] : []
+    this.#withoutRoom.delete(VERSIONS_ROW)
     for (const name of names) {
       yield ROW_COST
       this.#withoutRoom.delete(name)
@@ -161,11 +185,16 @@ export class RuleFiller {
       else if (kinds.includes(name)) heads.unshift([name, text])
       else byKind.at(kinds.findIndex(kind => name.startsWith(kind)))?.push([name, text])
     }
-    return byKind.flat().concat(heads, deleted)
+    return byKind.flat().concat(heads, deleted, versions)
+  }
+
+  #updateOf(name: string): RowUpdate {
+    const text = this.#rows.get(name)
+    return text === undefined ? [name] : [name, text]
   }
 
   #setStatus(state: RulesInNginx['state'], detail: string): void {
-    const isNews = state !== this.#status.state && this.#rows.size > 1
+    const isNews = state !== this.#status.state && this.#rows.size > 2
     this.#status = { state, detail }
     const level = detail === '' ? 'info' : 'warn'
     if (isNews) this.#options.logger[level]({ detail }, `rules in nginx: ${state}`)

@@ -110,7 +110,10 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
 
   *compile(): RowChanges {
     for (const name of this.#changed) {
-      const lengths = this.#lengths.get(name)?.values()
+      const lengths = this.#lengths
+        .get(name)
+        ?.values()
+        .sort((a, b) => a - b)
       yield [name, lengths ? JSON.stringify(lengths) : (this.#entries.get(name) ?? null)]
     }
     this.#changed.clear()
@@ -137,7 +140,7 @@ export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule>
     const after = before.filter(entry => !entry.startsWith(id, entry.indexOf(',') + 1))
     if (rule !== null) after.push(this.#entryOf(pattern, rule))
     if (after.length === 0) this.#entries.delete(name)
-    else this.#entries.set(name, after.join(',\n'))
+    else this.#entries.set(name, after.sort().join(',\n'))
     this.#changed.add(name)
     return after.length - before.length
   }

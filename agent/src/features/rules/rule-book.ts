@@ -4,9 +4,10 @@
  *
  *     POST /v1/rules ─► leader: change-plan.ts checks ─► Raft log ─► records on each node (storage.ts)
  *     each agent: rule-set.ts parses and compiles ─► filler.ts ─► nginx's memory
- *     each request: njs/src/rules/rules.ts runs the step of each kind ─► rules-answer.conf returns its status
+ *     each compiler: compiled/rule-files.ts ─► nginx's own configuration
+ *     a request that a rule may concern: njs/src/rules/steps.ts ─► rules-answer.conf returns its status
  *
- * The agent does the expensive work, once for each change. nginx reads a few rows for each request.
+ * The agent does the expensive work, once for each change. nginx reads a few rows for such a request.
  *
  * What must never happen: a client of a gateway changes a rule; one rule that cannot be read stops the others; a gateway
  * takes "I know nothing yet" for "there are no rules", and opens a site that is closed; a request passes although a step
@@ -33,8 +34,10 @@ import type {
   RulesChanged,
   RulesInNginx,
 } from '../../platform/rules/api-types.ts'
+import type { RulesSince, Workers } from '../../platform/rules/compiled.ts'
 import type { RuleKind, RuleView } from '../../platform/rules/kind.ts'
 import { ChangePlan } from './change-plan.ts'
+import { ChangeJournal } from './compiled/change-journal.ts'
 import { RuleSet } from './rule-set.ts'
 import { type Head, RULES, readHead, readJournal, writeOperations } from './storage.ts'
 import { BadRule } from './validation.ts'
@@ -60,6 +63,19 @@ type Listener = (kinds: ReadonlySet<string>, rows: ReadonlyMap<string, string | 
 /** How often expired rules are dropped. */
 const TICK_MS = 500
 const RULES_PER_TURN = 125
+const CHANGES_PER_PAGE = 2_000
+
+/** The nginx of this host, as feature.ts connects it. */
+export interface LocalNginx {
+  /** False while the rules of this node may be empty, or older than those that the gateway has. */
+  isTrusted(): boolean
+  /** Resolves when the changes so far were offered to nginx's memory. */
+  filled(): Promise<unknown>
+  /** Log index of the rules in nginx's memory; null: it has none, or lacks some. */
+  inForce(): number | null
+  setWorkers(workers: Workers): void
+  countRequests(requests: number): void
+}
 
 export class RuleBook implements RuleView {
   hitsOf: (kind: string, id: string) => number = () => 0
@@ -68,20 +84,58 @@ export class RuleBook implements RuleView {
     state: 'off',
     detail: 'the agent has no edge.socket; rules need edge reads, and njs 0.8 or later',
   })
+  nginx: LocalNginx | null = null
+  readonly #journal = new ChangeJournal()
   readonly #options: RuleBookOptions
   readonly #rules: RuleSet
   readonly #listeners = new Set<Listener>()
   #head: Head = { version: 0, serial: 0, index: 0 }
+  #compiled = { index: 0, versions: '' }
   readonly #reading = oneAtATime()
   readonly #writing = oneAtATime()
 
   constructor(options: RuleBookOptions) {
     this.#options = options
-    this.#rules = new RuleSet(options.kinds)
+    this.#rules = new RuleSet(options.kinds, (name, exists) => this.#journal.note(name, exists))
   }
 
   get kinds(): readonly RuleKind[] {
     return this.#options.kinds
+  }
+
+  /** Log index of the last write of rules that this node has read; 0: none. */
+  get index(): number {
+    return this.#compiled.index
+  }
+
+  /** Changes whenever a row does, also when a rule expires. */
+  get versions(): string {
+    return this.#compiled.versions
+  }
+
+  /** Log index of the rules in nginx's memory; null: it has no memory, no rules, or lacks some. */
+  inForce(): number | null {
+    return this.nginx?.inForce() ?? null
+  }
+
+  setWorkers(workers: Workers): void {
+    this.nginx?.setWorkers(workers)
+  }
+
+  /**
+   * For the compiler. nginx's memory gets each change first, so it is never older than a generation.
+   * @param cursor of the previous page
+   * @returns null while this node's rules cannot be trusted
+   */
+  async changesSince(cursor: string | null): Promise<RulesSince | null> {
+    if (!this.nginx?.isTrusted()) return null
+    const page = await this.#reading(async () => {
+      const { names, ...rest } = this.#journal.since(cursor, CHANGES_PER_PAGE)
+      const rules = names.map(name => [name, this.#rules.activeRule(name)] as const)
+      return { ...rest, rules, index: this.index }
+    })
+    if (!page.hasMore && page.cursor !== cursor) await this.nginx.filled()
+    return page
   }
 
   /** Follows the changes that this node applies. */
@@ -161,7 +215,9 @@ export class RuleBook implements RuleView {
     if (faults.size > faultsBefore) {
       logger.warn({ count: faults.size }, 'rules are left out; `raft-nginx rules check` lists them')
     }
-    if (kinds.size > 0) for (const listener of this.#listeners) listener(kinds, rows)
+    const isNewIndex = head.index !== this.index
+    this.#compiled = { index: head.index, versions: this.#rules.versions }
+    if (kinds.size > 0 || isNewIndex) for (const listener of this.#listeners) listener(kinds, rows)
   }
 
   /** False if the journal does not lead from the known version to this one. */

@@ -4,6 +4,7 @@ import type { Work } from '../../lib/work.ts'
 import type { Stored } from '../../platform/records.ts'
 import type { CommonFields, RuleFault } from '../../platform/rules/api-types.ts'
 import type { Compiler, RuleKind, RuleView } from '../../platform/rules/kind.ts'
+import { KindRows } from './compiled/versions.ts'
 import { kindNamed, parseRule } from './validation.ts'
 
 export interface StoredRule {
@@ -17,6 +18,7 @@ interface OfKind {
   /** those that are not switched off */
   readonly active: Map<string, CommonFields>
   readonly compiler: Compiler<CommonFields>
+  readonly rows: KindRows
   /** the ids at the last listing, and those that have changed since */
   listed?: { readonly ids: readonly string[]; readonly changed: Set<string> } | undefined
 }
@@ -32,8 +34,31 @@ export class RuleSet implements RuleView {
   readonly #expiries = new Map<string, number>()
   #changedKinds = new Set<string>()
 
-  constructor(kinds: readonly RuleKind[]) {
+  readonly #onPut: (name: string, isActive: boolean) => void
+
+  /** @param onPut called after each change of a rule, with its `kind/id` */
+  constructor(
+    kinds: readonly RuleKind[],
+    onPut: (name: string, isActive: boolean) => void = () => {},
+  ) {
     this.kinds = kinds
+    this.#onPut = onPut
+  }
+
+  /** As of the last `compile`: `deny=1f… pool=0 …` */
+  get versions(): string {
+    return this.kinds.map(kind => `${kind.name}=${this.rowsOf(kind).version}`).join(' ')
+  }
+
+  /** As of the last `compile`. */
+  rowsOf(kind: RuleKind): Pick<KindRows, 'rows' | 'version'> {
+    return this.#of(kind).rows
+  }
+
+  /** @param name `kind/id` @returns null unless it is in force */
+  activeRule(name: string): CommonFields | null {
+    const slash = name.indexOf('/')
+    return this.#byKind.get(name.slice(0, slash))?.active.get(name.slice(slash + 1)) ?? null
   }
 
   all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
@@ -71,7 +96,12 @@ export class RuleSet implements RuleView {
   }
 
   /** @param name `kind/id` @param record null: deleted */
-  put(name: string, record: Stored<CommonFields> | null): void {
+  put(name: string, record: Pick<Stored<CommonFields>, 'index' | 'json'> | null): void {
+    this.#put(name, record)
+    this.#onPut(name, this.activeRule(name) !== null)
+  }
+
+  #put(name: string, record: Pick<Stored<CommonFields>, 'index' | 'json'> | null): void {
     const kindName = name.slice(0, name.indexOf('/'))
     const id = name.slice(kindName.length + 1)
     this.#remove(kindName, id)
@@ -117,6 +147,7 @@ export class RuleSet implements RuleView {
       try {
         for (const [name, text] of this.#of(kind).compiler.compile(this)) {
           rows.set(name, text)
+          this.#of(kind).rows.set(name, text)
           yield 1
         }
       } catch (error) {
@@ -147,7 +178,12 @@ export class RuleSet implements RuleView {
   #of(kind: RuleKind): OfKind {
     let rules = this.#byKind.get(kind.name)
     if (rules === undefined) {
-      rules = { stored: new Map(), active: new Map(), compiler: kind.compiler() }
+      rules = {
+        stored: new Map(),
+        active: new Map(),
+        compiler: kind.compiler(),
+        rows: new KindRows(),
+      }
       this.#byKind.set(kind.name, rules)
     }
     return rules

@@ -5,6 +5,7 @@
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
 import type { CommonFields } from './api-types.ts'
+import type { NativePart, Surroundings } from './compiled.ts'
 
 export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** Lower-case letters. Also the name of its head row in nginx's memory. */
@@ -31,6 +32,16 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** Names of other kinds whose changes make this kind compile again. */
   readonly uses?: readonly string[]
   compiler(): Compiler<Rule>
+  /** The compiled way. It may depend only on what the rows express. Without it, the step runs for every request. */
+  native?(input: NativeInput<Rule>): NativePart
+  /** On the compiled way its rules act without njs, so a busy gateway counts their hits from a sample. */
+  readonly isSampled?: boolean
+}
+
+export interface NativeInput<Rule> {
+  readonly rules: ReadonlyMap<string, Rule>
+  readonly rows: ReadonlyMap<string, string>
+  readonly surroundings: Surroundings
 }
 
 /** The build derives the script and the snippets for nginx from this: see scripts/lib/rule-script.ts. */
@@ -41,6 +52,8 @@ interface Step {
   readonly statuses: readonly number[]
   /** The nginx variable that runs this step alone, without `$` and at most 14 characters. Default: `raft_do_NAME`. */
   readonly variable?: string
+  /** The row that the handler gets in place of the head, if it exists. */
+  readonly head?: string
 }
 
 /** The valid rules that are neither expired nor switched off. */
@@ -55,7 +68,7 @@ export interface RuleView {
  */
 export type RowChanges = Iterable<readonly [name: string, text: string | null]>
 
-/** Turns the rules of one kind into rows. */
+/** Turns the rules of one kind into rows, which must not depend on the order of the calls. */
 export interface Compiler<Rule> {
   /** Called for each rule that has changed; null: it is gone. */
   update(id: string, rule: Rule | null): void

@@ -76,7 +76,7 @@ function rowOf(entries: readonly Entry[]): string {
       cells.set(byte, `,${byte.toString(16).padStart(2, '0')}${isCountOnly ? LETTERS[bits] : bits}`)
     }
   }
-  return [...cells.values()].join('')
+  return [...cells.values()].sort().join('')
 }
 
 const schema = z.strictObject({

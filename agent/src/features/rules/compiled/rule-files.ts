@@ -1,0 +1,132 @@
+/**
+ * Turns rules into nginx's own configuration: the files of a generation. The compiler runs this as root, so it checks each
+ * rule again. Pure.
+ *
+ *     each kind's `native`   upstream blocks, `geo`, headers; and which requests its rules may concern
+ *     triggers.ts            `$raft_native`: the kinds that may concern this request. Empty for most, which then run no njs
+ *     native-tables.ts       the rows that njs reads for the other requests, the same as those in nginx's memory
+ *     versions.ts, ways.ts   whether the generation is still current, for each kind
+ *
+ * nginx/snippets/raft-nginx/rules-http.conf uses the variables that are defined here, and gives them their defaults.
+ *
+ * What must never happen: a request that a rule concerns passes without njs, or users' text becomes nginx's syntax.
+ */
+import type { CommonFields, RuleFault } from '../../../platform/rules/api-types.ts'
+import type { NativePart, Surroundings } from '../../../platform/rules/compiled.ts'
+import type { RuleKind } from '../../../platform/rules/kind.ts'
+import { rowTable } from '../../../platform/rules/native-tables.ts'
+import { RuleSet } from '../rule-set.ts'
+import { parseId } from '../validation.ts'
+import { compileTriggers } from './triggers.ts'
+import { digestOf, markerDirectory } from './versions.ts'
+
+export interface RenderRequest {
+  /** log index of the rules */
+  readonly index: number
+  /** `server.socket` of the agent; null: it has none */
+  readonly agentSocket: string | null
+  readonly surroundings: Surroundings
+  /** Changes with further files of the generation, and becomes part of its id. */
+  readonly extra?: string
+}
+
+export interface RenderedRules {
+  /** Equal for generations that behave alike, whatever their index. `GET /compiled` returns it, a space, and the index. */
+  readonly id: string
+  /** By name. `http.conf` includes the others, and only there `{{dir}}` stands for their directory. */
+  readonly files: ReadonlyMap<string, string>
+  /** If nginx has accepted one generation with this value, it accepts all. Address lists do not change it. */
+  readonly testKey: string
+  /** addresses of the servers of pools */
+  readonly servers: readonly string[]
+}
+
+/** Only these characters become part of a path in nginx's configuration. */
+const PLAIN_PATH = /^\/[\w./@+,=-]+$/
+
+export class RuleFiles {
+  #rules: RuleSet
+  /** The last result of each step, with what it depends on. */
+  readonly #results = new Map<string, { readonly from: string; readonly value: unknown }>()
+
+  constructor(kinds: readonly RuleKind[]) {
+    this.#rules = new RuleSet(kinds)
+  }
+
+  /** The rules that are left out. */
+  get faults(): readonly RuleFault[] {
+    return [...this.#rules.faults.values()]
+  }
+
+  /** @param name `kind/id` @param rule unchecked; null: it is gone */
+  put(name: string, rule: unknown): void {
+    const json = (): CommonFields => {
+      const kind = this.#rules.kinds.find(each => name.startsWith(`${each.name}/`))
+      const id = name.slice(name.indexOf('/') + 1)
+      if (kind && parseId(kind, id) !== id) throw new Error('its id has another spelling')
+      return rule as CommonFields
+    }
+    this.#rules.put(name, rule === null ? null : { index: 0, json })
+  }
+
+  clear(): void {
+    this.#rules = new RuleSet(this.#rules.kinds)
+  }
+
+  /** Takes time only for the kinds that have changed. @throws Error if the rules do not fit into nginx's syntax */
+  render({ index, agentSocket, surroundings, extra = '' }: RenderRequest): RenderedRules {
+    const rules = this.#rules
+    for (const work = rules.compile(); !work.next().done; );
+    const around = digestOf(JSON.stringify(surroundings))
+    const parts = rules.kinds.map(kind => {
+      const from = `${rules.rowsOf(kind).version} ${around}`
+      return { kind, from, ...this.#once(kind.name, from, () => this.#partOf(kind, surroundings)) }
+    })
+    const tabled = parts.filter(({ needsNoRows }) => !needsNoRows)
+    const from = tabled.map(part => part.from).join()
+    const triggers = this.#once('triggers', from, () =>
+      compileTriggers(
+        parts.flatMap(({ kind, triggers: own = [] }) =>
+          own.map(trigger => ({ ...(!surroundings.needsCaptures && trigger), kind: kind.name })),
+        ),
+      ),
+    )
+    const rows = () => tabled.flatMap(({ kind }) => [...rules.rowsOf(kind).rows])
+    const files = new Map([
+      ...parts.flatMap(({ kind, text }) => (text ? [[`${kind.name}.conf`, text] as const] : [])),
+      ['triggers.conf', triggers.text],
+      ['rows.conf', this.#once('rows', from, () => rowTable('raft_row', 'rn_r', rows()))],
+    ])
+    const { versions } = rules
+    const id = digestOf(`${versions} ${around} ${agentSocket} ${extra}`)
+    const look = [...parts.map(part => part.look ?? ''), triggers.look].join('')
+    const hasMarkers = PLAIN_PATH.test(agentSocket ?? '') && !surroundings.cachesFiles
+    const marker = hasMarkers ? `${markerDirectory(agentSocket ?? '', versions)}/$pid` : ''
+    const main = [
+      `# The rules of raft-nginx at index ${Math.trunc(index)}. Do not edit: change the rules instead.`,
+      `js_var $raft_compiled "${id} ${Math.trunc(index)}";`,
+      `js_var $raft_built "${versions}";`,
+      `js_var $raft_marker "${marker}";`,
+      `map "" $raft_native { volatile; default "${look}"; }`,
+      ...[...files.keys()].map(name => `include {{dir}}/${name};`),
+    ]
+    return {
+      id,
+      files: files.set('http.conf', `${main.join('\n')}\n`),
+      testKey: digestOf(`${from} ${extra}`),
+      servers: parts.flatMap(({ servers = [] }) => servers),
+    }
+  }
+
+  /** The step of a kind without `native` runs for every request. */
+  #partOf(kind: RuleKind, surroundings: Surroundings): NativePart {
+    const { rows } = this.#rules.rowsOf(kind)
+    if (kind.native) return kind.native({ rules: this.#rules.all(kind), rows, surroundings })
+    return kind.step && rows.size > 0 ? { triggers: [{}] } : {}
+  }
+
+  #once<Value>(step: string, from: string, make: () => Value): Value {
+    if (this.#results.get(step)?.from !== from) this.#results.set(step, { from, value: make() })
+    return this.#results.get(step)?.value as Value
+  }
+}

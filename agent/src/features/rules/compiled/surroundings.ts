@@ -1,0 +1,64 @@
+/** Reads from the operator's configuration what the compiled way must take care of. */
+import { readDump } from '../../../lib/nginx-dump.ts'
+import { type Directive, flatten, named } from '../../../lib/nginx-syntax.ts'
+import { COMPILED_LINK, type Surroundings } from '../../../platform/rules/compiled.ts'
+
+export const PLAIN_SURROUNDINGS: Surroundings = {
+  serversWithHeaders: [],
+  cachesFiles: false,
+  needsCaptures: false,
+}
+
+/** @param dump output of `nginx -T` */
+export function surroundingsOf(dump: string): Surroundings {
+  const isOurs = (pattern: string): boolean => pattern.startsWith(`${COMPILED_LINK}/`)
+  const http = named(readDump(dump, isOurs), 'http').flatMap(({ block }) => block ?? [])
+  const servers = named(http, 'server').filter(({ block }) => flatten(block ?? []).some(isStep))
+  const inServers = flatten(servers)
+  const withHeaders = servers.filter(({ block }) =>
+    flatten(block ?? []).some(({ name }) => name.startsWith('add_header')),
+  )
+  const names = named(http, 'add_header_inherit').length > 0 ? ['*'] : withHeaders.map(nameOf)
+  const withBase = named(http, 'server').filter(({ block }) => (block ?? []).some(isQuestion))
+  const caches = [http, ...withBase.map(({ block }) => block)].flatMap(block =>
+    named(block, 'open_file_cache'),
+  )
+  return {
+    serversWithHeaders: [...new Set(names)].sort(),
+    cachesFiles: caches.some(({ args }) => args[0] !== 'off'),
+    needsCaptures: inServers.some(needsCaptures),
+  }
+}
+
+function isQuestion({ name, args }: Directive): boolean {
+  return name === 'if' && args.some(word => word.includes('$raft_marker'))
+}
+
+function isStep({ name, args }: Directive): boolean {
+  return name === 'set' && args[0] === '$raft_look'
+}
+
+/** As `$server_name` has it. `*` if only nginx knows it. */
+function nameOf({ block }: Directive): string {
+  const name = named(block, 'server_name')[0]?.args[0] ?? ''
+  return /^[\w.*-]*$/.test(name) ? name.replace(/^\./, '').toLowerCase() : '*'
+}
+
+/** Whether a step may run between a match of the operator's and a use of its numbered captures. */
+function needsCaptures({ name, args, block }: Directive): boolean {
+  if (block === null) return false
+  const inner = flatten(block)
+  const at = block.findIndex(isStep)
+  const hasMatch =
+    (name === 'location' && args.some(word => word.startsWith('~'))) ||
+    named(block, 'server_name').some(line => line.args.some(word => word.startsWith('~'))) ||
+    block.slice(0, Math.max(0, at)).some(isOwnMatch)
+  const usesCapture = (line: Directive): boolean =>
+    !(line.name === 'rewrite' && line.args[0]?.includes('(')) &&
+    line.args.some(word => /\$\{?[1-9]/.test(word))
+  return hasMatch && inner.some(isStep) && inner.some(usesCapture)
+}
+
+function isOwnMatch({ name, args }: Directive): boolean {
+  return name === 'if' && args.some(word => /^!?~\*?$/.test(word))
+}

@@ -1,0 +1,91 @@
+/** What the agent, the compiler and the kinds of rules know of each other. features/rules/compiled/rule-files.ts has the overview. */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+import type { CommonFields } from './api-types.ts'
+
+/** The link to the newest generation, in the directory of nginx's main file. */
+export const COMPILED_LINK = 'raft-compiled'
+
+/** One page of the changes that bring the compiler's rules up to those of the agent. */
+export interface RulesSince {
+  /** asks for the changes after these */
+  readonly cursor: string
+  /** The given cursor is unknown, so this is the first page of all rules. */
+  readonly isReset: boolean
+  /** by `kind/id`; null: it is gone, switched off or expired */
+  readonly rules: readonly (readonly [name: string, rule: CommonFields | null])[]
+  /** Only after the last page are the rules those of `index`. */
+  readonly hasMore: boolean
+  /** log index of the last write of rules; 0: there was none */
+  readonly index: number
+}
+
+/** What the compiled way must know about the operator's own configuration. It is equal if its JSON is. */
+export interface Surroundings {
+  /** First names of the servers that have `add_header` lines, and so do not inherit ours. Sorted. `*`: all. */
+  readonly serversWithHeaders: readonly string[]
+  /** With `open_file_cache`, nginx would not notice that a marker is gone. */
+  readonly cachesFiles: boolean
+  /** `$1` is used after a snippet of ours, so no regular expression of ours may run. */
+  readonly needsCaptures: boolean
+}
+
+/** What the compiler has found out about nginx's workers. */
+export interface Workers {
+  /** Process ids of those whose configuration has the surroundings for which their generation was compiled. */
+  readonly verified: readonly number[]
+  /** The workers' configuration has other surroundings. All rules then take the live way, if there is one. */
+  readonly isMismatch: boolean
+}
+
+/** Some requests, among which are all that a rule concerns. Every given part must hold. */
+export interface Trigger {
+  /** a name, or `*.` and a name */
+  readonly host?: string | undefined
+  /** further nginx variables that exist in every configuration, each with its value */
+  readonly fields?: readonly (readonly [variable: string, value: string])[] | undefined
+  readonly path?: PathTrigger | undefined
+}
+
+export interface PathTrigger {
+  readonly type: 'exact' | 'prefix' | 'part'
+  /** decoded */
+  readonly text: string
+  readonly ignoreCase?: boolean | undefined
+}
+
+/** What one kind adds to a generation. */
+export interface NativePart {
+  /** The kind's step runs only for these requests. */
+  readonly triggers?: readonly Trigger[]
+  /** nginx text with variables. The step also runs if its value contains the kind's name. */
+  readonly look?: string
+  /** directives at http level */
+  readonly text?: string
+  /** The step reads variables of `text`, and no rows. */
+  readonly needsNoRows?: boolean
+  /** addresses for which `text` has upstream blocks */
+  readonly servers?: readonly string[]
+}
+
+const index = z.int().min(0).nullable()
+
+export const gatewayRules = z
+  .strictObject({
+    inForce: index.describe('Log index of the rules that visitors meet. null: none, or unknown.'),
+    compiled: index.describe('The same for the files that nginx runs.'),
+    written: index.describe('The same for the files with which nginx would start.'),
+    latest: index.describe('Log index of the newest rules that this agent knows.'),
+    isSettled: z.boolean().describe('nginx runs files with the newest rules and certificates.'),
+    hasMemory: z
+      .boolean()
+      .describe('false: a change needs a reload, limits count for each gateway, and no hits.'),
+    reload: z.enum(['auto', 'manual']).describe('The setting `rules.reload`.'),
+    compiler: z.enum(['running', 'absent']),
+    waiting: z.string().describe('Why nginx is not reloaded yet; empty if nothing waits.'),
+    problem: z.string().describe('Cause and remedy; empty if all is well.'),
+  })
+  .meta({ id: 'GatewayRules' })
+
+/** The rules on one gateway. */
+export type GatewayRules = Json<typeof gatewayRules>

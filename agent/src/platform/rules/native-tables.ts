@@ -1,0 +1,153 @@
+/**
+ * Tables of any size in nginx's own configuration.
+ *
+ * A `map` cannot be one: its keys ignore case and have at most 46 bytes, and nginx warns about a few hundred of them, unless
+ * directives that belong to the operator enlarge its hashes. So three `split_clients` hash the key to three bytes of an
+ * address, and a `geo` gives that address a value. Values of a `geo` have no variables, so users' text stays text.
+ *
+ * Different keys may have the same address. Each user of a table says what it does about that.
+ */
+
+/** nginx refuses a word of 4,096 bytes. Quoting may double each byte. */
+export const WORD_BYTES_MAX = 2_000
+/** Hashes with more places take longer, because nginx searches them from the first. */
+const PLACES_MAX = 256
+const ROW_PLACES = 64
+const PARTS_MAX = 256
+const ESCAPES: Readonly<Record<string, string>> = { '\t': 't', '\r': 'r', '\n': 'n' }
+
+/** One word of nginx's configuration. `$` keeps its meaning where nginx expands variables. */
+export function quoted(text: string): string {
+  return `"${text.replace(/[\\"\t\r\n]/g, mark => `\\${ESCAPES[mark] ?? mark}`)}"`
+}
+
+/** A regular expression for exactly the bytes of this text. */
+export function literal(text: string | Buffer): string {
+  const hex = (byte: string): string => `\\x${byte.charCodeAt(0).toString(16).padStart(2, '0')}`
+  return Buffer.from(text)
+    .toString('latin1')
+    .replace(/[^\w/-]/g, hex)
+}
+
+/** Makes nginx compute a variable at each use, whichever directive defines it afterwards. */
+export function uncached(variable: string): string {
+  return `map "" $${variable} { volatile; }`
+}
+
+/** The way from `$raft_key` to an address. */
+export class KeyHash {
+  readonly #name: string
+  readonly #salts: readonly string[]
+  /** in hundredths of a percent */
+  readonly #share: number
+  readonly #places: number
+
+  /**
+   * @param name of its variables: at most five characters, because longer ones crowd nginx's variables_hash
+   * @param addresses how many it should have; it has at most 2²⁴
+   * @param attempt another number gives other addresses
+   */
+  constructor(name: string, addresses: number, attempt = 0) {
+    this.#name = name
+    this.#places = Math.min(PLACES_MAX, Math.max(2, Math.ceil(Math.cbrt(addresses))))
+    this.#share = Math.floor(10_000 / this.#places)
+    this.#salts = ['a', 'bb', 'ccc'].map(salt => `${attempt || ''}${salt}`)
+  }
+
+  /** The first three bytes. */
+  addressOf(key: string | Buffer): string {
+    const bytes = Buffer.from(key)
+    const width = Math.floor((this.#share * 0xffffffff) / 10_000)
+    const placeOf = (salt: string): number =>
+      Math.min(this.#places - 1, Math.floor(murmur2(salt, bytes) / width))
+    return this.#salts.map(placeOf).join('.')
+  }
+
+  /**
+   * Defines `variable` as the value for `$raft_key`, or as empty.
+   * @param values by whole address
+   * @param last the last byte of the address, which may be a variable
+   */
+  table(variable: string, values: Iterable<readonly [string, string]>, last = '0'): string {
+    const name = this.#name
+    const percent = (this.#share / 100).toFixed(2)
+    const places = Array.from({ length: this.#places - 1 }, (_, at) => `${percent}% ${at};`)
+    const hashes = this.#salts.flatMap((salt, at) => [
+      uncached(`${name}${at}`),
+      `split_clients "${salt}$raft_key" $${name}${at} { ${places.join(' ')} * ${places.length}; }`,
+    ])
+    const lines = Array.from(values, ([at, value]) => `${at}-${at} ${quoted(value)};`)
+    return [
+      ...hashes,
+      `map "" $${name} { volatile; default $${name}0.$${name}1.$${name}2.${last}; }`,
+      uncached(variable),
+      `geo $${name} $${variable} {\nranges;\n${lines.join('\n')}\n}\n`,
+    ].join('\n')
+  }
+}
+
+/**
+ * Rows that njs reads by their names (njs/src/rules/table.ts). The rows of one address are one text, `\rNAME\tTEXT…`, in
+ * parts that are numbered by the last byte of the address. A part begins with `+` if another follows, else with `.`.
+ * @param variable the table, without `$`
+ * @param name see `KeyHash`
+ * @param rows without `\r` and `\t`
+ * @throws Error if a row is too long
+ */
+export function rowTable(
+  variable: string,
+  name: string,
+  rows: Iterable<readonly [name: string, text: string]>,
+): string {
+  const hash = new KeyHash(name, ROW_PLACES ** 3)
+  const texts = new Map<string, string>()
+  for (const [row, text] of rows) {
+    if (/[\r\t\0]/.test(row + text)) throw new Error(`the row ${row} has a control character`)
+    const address = hash.addressOf(row)
+    texts.set(address, `${texts.get(address) ?? ''}\r${row}\t${text}`)
+  }
+  const values = [...texts].flatMap(([address, text]) => {
+    const parts = partsOf(text)
+    if (parts.length > PARTS_MAX) {
+      const row = text.slice(1, text.indexOf('\t'))
+      throw new Error(`the rules at "${row}" take more than ${PARTS_MAX * WORD_BYTES_MAX} bytes`)
+    }
+    return parts.map(
+      (part, at) => [`${address}.${at}`, (at < parts.length - 1 ? '+' : '.') + part] as const,
+    )
+  })
+  return hash.table(variable, values, '$raft_part')
+}
+
+function partsOf(text: string): string[] {
+  if (Buffer.byteLength(text) <= WORD_BYTES_MAX) return [text]
+  const bytes = Buffer.from(text)
+  const parts: string[] = []
+  for (let start = 0, end = 0; start < bytes.length; start = end) {
+    end = start + WORD_BYTES_MAX
+    // Not within a character.
+    while (((bytes[end] ?? 0) & 0xc0) === 0x80) end--
+    parts.push(bytes.toString('utf8', start, end))
+  }
+  return parts
+}
+
+const MIX = 0x5bd1e995
+let scratch = Buffer.alloc(256)
+
+/** MurmurHash2 with the seed 0, as `split_clients` has it. */
+function murmur2(salt: string, key: Buffer): number {
+  const length = salt.length + key.length
+  if (scratch.length < length) scratch = Buffer.alloc(2 * length)
+  for (let at = 0; at < salt.length; at++) scratch[at] = salt.charCodeAt(at)
+  scratch.set(key, salt.length)
+  let hash = length
+  const whole = length - (length % 4)
+  for (let at = 0; at < whole; at += 4) {
+    const word = Math.imul(scratch.readInt32LE(at), MIX)
+    hash = Math.imul(hash, MIX) ^ Math.imul(word ^ (word >>> 24), MIX)
+  }
+  if (whole < length) hash = Math.imul(hash ^ scratch.readUIntLE(whole, length - whole), MIX)
+  hash = Math.imul(hash ^ (hash >>> 13), MIX)
+  return (hash ^ (hash >>> 15)) >>> 0
+}
