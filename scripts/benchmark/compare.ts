@@ -9,6 +9,7 @@ import { ROOT } from '../lib/layout.ts'
 import { main as measureStores, parseOptions } from './stores.ts'
 
 export const USAGE = `Compares two commits or built checkouts of this repository in one run. Each ratio is HEAD divided by BASE.
+Beside it stands that of a second cluster of BASE, which shows the error of the run.
 
 usage: scripts/bench compare BASE HEAD [options of scripts/bench]
 
@@ -18,6 +19,7 @@ Default: writes, linearizable reads and local reads of the leader's agent with 1
 --targets agent,gateway also compares them through nginx.
 `
 const USUAL = [
+  '--control',
   '--targets',
   'agent',
   '--loads',
@@ -33,7 +35,7 @@ export function main([base, head, ...options]: readonly string[]): Promise<numbe
     )
   }
   // A wrong option is refused before the builds, which take minutes.
-  parseOptions(options)
+  parseOptions(['--compare', ROOT, ...options])
   // Ctrl-C also reaches a running build, whose failure ends this process.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => undefined)
   const directory = mkdtempSync(join(tmpdir(), 'raft-nginx-compare-'))

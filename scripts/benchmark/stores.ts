@@ -81,6 +81,7 @@ usage: scripts/bench [options]
   --etcd PROGRAM        etcd to use (default: 3.5 unpacked from Debian's packages, else the installed one)
   --agent DIR           use the agents of another built checkout
   --compare DIR         add another built checkout as target "compared", and beside "gateway" as "compared-gateway"
+  --control             with --compare: add that checkout once more, as "control" and "control-gateway", to show the error
   --node-args ARGS      options for node that runs the agents, as in --node-args="--cpu-prof"; implies --keep
   --base-port N         first of 600 loopback ports (default 19000)
 ${COMMON_HELP}
@@ -116,6 +117,7 @@ const OPTIONS = {
   etcd: optional(String),
   agent: optional(path => resolve(path)),
   compare: optional(path => resolve(path)),
+  control: FLAG,
   nodeArgs: option((text): readonly string[] => text.split(' ').filter(Boolean), []),
 }
 
@@ -124,6 +126,7 @@ export type Options = Readonly<ReturnType<typeof parseOptions>>
 /** @throws UsageError */
 export function parseOptions(args: readonly string[]) {
   const given = readOptions(OPTIONS, args)
+  if (given.control && given.compare === null) throw new UsageError('--control needs --compare')
   if (given.wrk && !hasWrk()) throw new UsageError('--wrk: wrk is not installed')
   const selection = (['headline', 'nginx', 'quick'] as const).find(name => given[name]) ?? null
   const scenarios: readonly ScenarioName[] =
@@ -146,11 +149,14 @@ function targetsOf(
 ): readonly Target[] {
   const usual =
     selection === null
-      ? TARGETS.filter(target => !target.startsWith('compared'))
+      ? TARGETS.filter(target => !/^(?:compared|control)/.test(target))
       : SELECTIONS[selection].flatMap(({ targets }) => targets)
   const targets = new Set<Target>(given.targets ?? usual)
-  if (given.compare !== null) targets.add('compared')
-  if (given.compare !== null && targets.has('gateway')) targets.add('compared-gateway')
+  if (given.compare === null) return [...targets]
+  for (const peer of given.control ? (['compared', 'control'] as const) : (['compared'] as const)) {
+    targets.add(peer)
+    if (targets.has('gateway')) targets.add(`${peer}-gateway`)
+  }
   return [...targets]
 }
 

@@ -61,4 +61,7 @@ t.test('another checkout is compared on the same ways as this one', async t => {
   const targetsOf = (list: string) => optionsOf('--targets', list, '--compare', '/base').targets
   t.same(targetsOf('agent'), ['agent', 'compared'])
   t.same(targetsOf('agent,gateway'), ['agent', 'gateway', 'compared', 'compared-gateway'])
+  const { targets } = parseOptions(['--compare', '.', '--control', '--targets', 'agent'])
+  t.same(targets, ['agent', 'compared', 'control'])
+  t.throws(() => parseOptions(['--control']), /--control needs --compare/)
 })

@@ -83,6 +83,8 @@ export const TARGETS = [
   'edge',
   'compared',
   'compared-gateway',
+  'control',
+  'control-gateway',
   'etcd',
   'etcd-conns',
   'nginx-etcd',
@@ -92,7 +94,14 @@ export const TARGETS = [
 export type Target = (typeof TARGETS)[number]
 
 /** The group of servers that a target belongs to. */
-export type Peer = 'ours' | 'compared' | 'etcd' | 'nginx-etcd' | 'nginx-answer' | 'nginx-file'
+export type Peer =
+  | 'ours'
+  | 'compared'
+  | 'control'
+  | 'etcd'
+  | 'nginx-etcd'
+  | 'nginx-answer'
+  | 'nginx-file'
 
 interface TargetSpec {
   readonly peer: Peer
@@ -148,6 +157,8 @@ export const TARGET_SPECS: Readonly<Record<Target, TargetSpec>> = {
     peer: 'compared',
     text: 'like gateway, but of another checkout (--compare)',
   },
+  control: { peer: 'control', text: 'like compared, in a second cluster (--control)' },
+  'control-gateway': { peer: 'control', text: 'like compared-gateway, in that second cluster' },
   etcd: {
     peer: 'etcd',
     text: "etcd's leader, v3 API over gRPC, all clients on at most 4 connections",

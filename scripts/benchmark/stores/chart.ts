@@ -30,6 +30,8 @@ const COLOURS: Readonly<Record<Target, string>> = {
   edge: '#06b6d4',
   compared: '#a78bfa',
   'compared-gateway': '#c4b5fd',
+  control: '#a78bfa',
+  'control-gateway': '#c4b5fd',
   etcd: '#f59e0b',
   'etcd-conns': '#d97706',
   'nginx-etcd': '#8a5a44',

@@ -35,6 +35,8 @@ const SUFFIXES: Partial<Record<Target, string>> = {
   gateway: '-nginx',
   'gateway-follower': '-nginx-follower',
   'gateway-redirect': '-nginx-redirect',
+  control: '-control',
+  'control-gateway': '-nginx-control',
 }
 
 /**

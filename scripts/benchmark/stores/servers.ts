@@ -26,6 +26,7 @@ const PORT_OFFSETS: Readonly<Record<Peer, number>> = {
   'nginx-answer': 280,
   'nginx-file': 290,
   compared: 300,
+  control: 450,
 }
 
 export interface Servers {
@@ -69,9 +70,11 @@ export async function startServers(session: Session, options: Options): Promise<
     stores.set(OURS, cluster)
     return cluster
   })
-  await start('compared', basePort =>
-    AgentCluster.start(session, { ...agents, basePort, build: options.compare ?? ROOT }),
-  )
+  for (const peer of ['compared', 'control'] as const) {
+    await start(peer, basePort =>
+      AgentCluster.start(session, { ...agents, basePort, build: options.compare ?? ROOT }),
+    )
+  }
   if (etcd !== null) {
     const cluster = await startEtcd(session, { ...etcd, basePort: portOf('etcd'), nodes })
     stores.set('etcd', cluster)

@@ -104,14 +104,20 @@ export function comparisonText(
   const rows = results.flatMap(({ load, concurrency, target }) => {
     if (TARGET_SPECS[target].peer !== 'compared') return []
     const path = isThroughNginx(target) ? '-nginx' : ''
-    const cells = ['', '-p99', '-cpu'].map(
-      suffix =>
-        ratios[`${load}${path}${suffix}/c${concurrency}/${shownName(target)}`]?.toFixed(2) ?? '',
-    )
+    const cells = ['', '-p99', '-cpu'].map(suffix => {
+      const [own, control] = ['', '-control'].map(whose =>
+        ratios[`${load}${path}${whose}${suffix}/c${concurrency}/${shownName(target)}`]?.toFixed(2),
+      )
+      return `${own ?? ''}${control === undefined ? '' : ` (${control})`}`
+    })
     return [[`${load}${path && ' through nginx'}`, String(concurrency), ...cells]]
   })
   if (rows.length === 0) return ''
-  return `### Divided by base\n\n${table([['load', 'c', 'op/s', 'p99', 'CPU/op'], ...rows])}\n`
+  const hasControl = results.some(({ target }) => target === 'control')
+  const control = hasControl
+    ? 'In parentheses: a second cluster of the base. A ratio that is no further from 1 than these says nothing.\n\n'
+    : ''
+  return `### Divided by base\n\n${control}${table([['load', 'c', 'op/s', 'p99', 'CPU/op'], ...rows])}\n`
 }
 
 /** How much CPU other processes used. */
