@@ -33,9 +33,11 @@ const sources = [
   'edge-reads/edge-fill',
   'edge-reads/edge-wrote',
   'edge-reads/raft-kv',
+  'site',
+  // For configurations that 1.1.0 has rendered.
   'rules/rules',
-  'rules/rules-fill',
   'pools/rules-tunnels',
+  'rules/rules-fill',
   'limits/rules-counts',
 ]
 
@@ -62,10 +64,12 @@ for (const [engine, options] of Object.entries(targets)) {
     const script = basename(source)
     const file = `build/${engine}/${script}.js`
     // The rules run on the engine of the operator's server, whichever that is.
-    const target = script.startsWith('rules') ? targets.njs : options
-    const text = await bundle(join(root, `njs/src/${source}.ts`), target)
+    const target = /^(?:rules|site)/.test(script) ? targets.njs : options
+    const text = await bundle(join(root, `njs/src/${source}.ts`), target, true)
     // A handler ends up inside a function, so it cannot import a module of njs itself.
-    const imports = text.includes('njsCrypto') ? "import njsCrypto from 'crypto';\n" : ''
+    const imports = Object.entries({ njsCrypto: 'crypto', njsFs: 'fs' })
+      .map(([name, module]) => (text.includes(name) ? `import ${name} from '${module}';\n` : ''))
+      .join('')
     writeFileSync(join(root, file), imports + text)
     console.log(`built ${file}`)
   }
@@ -76,17 +80,17 @@ const draft = join(root, `build/rule-steps.${process.pid}`)
 writeFileSync(draft, `${JSON.stringify(steps)}\n`)
 renameSync(draft, RULE_STEPS_FILE)
 
-async function bundle(entry: string, target: BuildOptions): Promise<string> {
+async function bundle(entry: string, target: BuildOptions, isWhole = false): Promise<string> {
   const plugins = [lazyHandlers(entry, target)]
   const input = entry.endsWith('/rules/rules.ts')
-    ? { stdin: { contents: rulesEntry(steps), resolveDir: dirname(entry) } }
+    ? { stdin: { contents: rulesEntry(steps, isWhole), resolveDir: dirname(entry) } }
     : { entryPoints: [entry] }
   const { outputFiles } = await build({ ...common, ...target, ...input, plugins })
   return withDefaultExport(outputFiles?.[0]?.text ?? '')
 }
 
 /**
- * Moves each file of a folder `handlers`, with all that it imports, into a function that runs at its first call. The classic
+ * Moves rules.ts and each file of a folder `handlers`, with all that it imports, into a function that runs at its first call. The classic
  * engine creates every top-level function of a script anew for each request: 60 of them cost about 5 µs.
  */
 function lazyHandlers(entry: string, target: BuildOptions): Plugin {
@@ -94,15 +98,15 @@ function lazyHandlers(entry: string, target: BuildOptions): Plugin {
     if (path === entry) return undefined
     const body = (await bundle(path, target)).replace(/export default (\w+);\n$/, 'return $1;')
     const contents = `var handler;
-      export default function (first, second) {
+      export default function (first, second, third) {
         if (handler === undefined) handler = (function () { ${body} })();
-        return handler(first, second);
+        return handler(first, second, third);
       }`
     return { contents }
   }
   return {
     name: 'lazy handlers',
-    setup: on => on.onLoad({ filter: /src\/[\w-]+\/handlers\// }, load),
+    setup: on => on.onLoad({ filter: /src\/(?:[\w-]+\/handlers\/|rules\/rules\.ts$)/ }, load),
   }
 }
 

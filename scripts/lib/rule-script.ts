@@ -10,7 +10,17 @@ const SOURCES = join(PACKAGE_ROOT, 'njs/src')
 /** Two longer names do not fit into one bucket of nginx's variables_hash. */
 const VARIABLE = /^raft_\w{1,9}$/
 /** Functions of rules.js and snippets `rules-….conf` that are no steps. */
-const TAKEN_NAMES = ['agent', 'all', 'allowed', 'answer', 'base', 'generation', 'http']
+const TAKEN_NAMES = [
+  'agent',
+  'all',
+  'allowed',
+  'answer',
+  'ask',
+  'base',
+  'generation',
+  'http',
+  'request',
+]
 
 /** In the order in which they run. @throws Error that names the kind and its mistake */
 export function stepsOf(kinds: readonly RuleKind[]): RuleStep[] {
@@ -23,7 +33,7 @@ export function stepsOf(kinds: readonly RuleKind[]): RuleStep[] {
       kind.step ? { ...kind.step, kind: kind.name, variable: variableOf(kind) } : [],
     )
     .sort((a, b) => a.order - b.order)
-    .map(({ kind, variable, statuses }) => ({ kind, variable, statuses }))
+    .map(({ kind, variable, statuses, head = kind }) => ({ kind, variable, statuses, head }))
 }
 
 function variableOf({ name, step }: RuleKind): string {
@@ -58,18 +68,25 @@ function stepFault(kind: RuleKind, kinds: readonly RuleKind[]): string | null {
 /**
  * Source of the module that adds the steps to the functions of njs/src/rules/rules.ts. It has plain calls, because njs
  * would build a table of steps anew for each request.
+ * @param isWhole whether it is a script of its own, as a configuration of 1.1.0 imports it
  * @throws Error if a step has no handler
  */
-export function rulesEntry(steps: readonly RuleStep[]): string {
-  const call = ({ kind, statuses }: RuleStep) => `run(r, '${kind}', ${kind}Step, '${statuses}')`
-  const apply = (some: readonly RuleStep[]) =>
-    `r => { hasRules(r) && (${some.map(call).join(' || ')}); return '' }`
+export function rulesEntry(steps: readonly RuleStep[], isWhole: boolean): string {
+  const call = ({ kind, statuses, head }: RuleStep) =>
+    `((all.indexOf('${kind}') >= 0 || all.indexOf('${kind.toUpperCase()}') >= 0) &&
+      run(r, way, ${kind}Step, ['${kind}', '${head}', '${statuses}']))`
+  const apply = (some: readonly RuleStep[]) => `r => {
+    const way = wayOf(r), all = way && way[0] + way[1]
+    all && (${some.map(call).join(' || ')})
+    return ''
+  }`
   return [
-    "import script, { hasRules, run } from './rules.ts'",
+    "import functions, { run, wayOf } from './rules.ts'",
     ...steps.map(({ kind }) => `import ${kind}Step from '../${handlerOf(kind)}'`),
+    'const script = functions()',
     `script.all = ${apply(steps)}`,
     ...steps.map(step => `script.${step.kind} = ${apply([step])}`),
-    'export default script',
+    `export default ${isWhole ? 'script' : 'functions'}`,
   ].join('\n')
 }
 

@@ -12,7 +12,7 @@ import { installDropIn, installPrefix, removeStaleSocket } from './render/instal
 import { render } from './render/render.ts'
 
 export const LEFT_OUT =
-  "Left out, because this nginx has no njs 0.8 or later: reads from nginx's memory, and all rules (limits, address lists, pools, canaries, redirects, headers, cache purge, maintenance)."
+  "This nginx has no njs 0.8 or later. Reads from nginx's memory are left out, a change of rules needs a reload, and limits count for each gateway."
 
 /** What is about to be installed. */
 export interface Installation {
@@ -44,10 +44,6 @@ export async function main(
   process.stderr.write(result.text)
   if (input.options.edge === null && !hasSharedDict(binary, input.options.jsModule)) {
     process.stderr.write(`${LEFT_OUT}\n`)
-  } else if (input.options.edge === null && result.text.includes('raft-nginx/rules')) {
-    process.stderr.write(
-      'The snippets for rules are rendered only with --edge-reads auto, or a size.\n',
-    )
   }
   return result.ok ? 0 : 1
 }

@@ -40,14 +40,6 @@ export interface CertificatesRequest {
   readonly isCurrent?: boolean
 }
 
-/** `POST /tunnels` */
-export interface TunnelsRequest {
-  /** of all pools and servers */
-  readonly names: readonly string[]
-  /** by server */
-  readonly slots: Readonly<Record<string, number>>
-}
-
 /** The body of `POST /counts/raise` is a list of these: a bucket, and the Unix ms before which it is not empty. */
 export type Count = readonly [key: string, amount: number]
 
@@ -102,6 +94,9 @@ export type RedirectAction = readonly [
 /** name, value, name, value, … */
 export type HeaderAction = readonly string[]
 
+/** `$raft_fixed`: the headers of a request that only plain rules match, then the ids of those rules. */
+export type FixedHeaders = readonly [headers: HeaderAction, ...ids: string[]]
+
 export interface MaintenanceRow {
   readonly retryAfter: number
   readonly except: readonly string[]
@@ -125,6 +120,21 @@ export type CompiledLimit = readonly [
   windowSeconds: number,
 ]
 
+/** One way to find limits: a row is named by `row`, the values of the variables, and a beginning of the path. */
+export type LimitShape = readonly [
+  row: string,
+  /** 0, or the first variable is the host, of which only so many labels at the end count */
+  labels: number,
+  variables: readonly string[],
+  /** of the beginnings, ascending */
+  lengths: readonly number[],
+]
+
+export type LimitIndex = readonly [
+  withoutConditions: readonly CompiledLimit[],
+  shapes: readonly LimitShape[],
+]
+
 export interface PoolRow {
   /** only those that get requests */
   readonly servers: readonly string[]
@@ -135,7 +145,8 @@ export interface PoolRow {
   readonly stride: number
   /** All servers fail their checks. */
   readonly failing?: boolean | undefined
-  readonly relay?: boolean | undefined
+  /** The other servers. They have upstream blocks too, so they get keepalive connections as soon as they are back. */
+  readonly idle?: readonly string[] | undefined
   readonly canary?: CanaryRow | undefined
 }
 

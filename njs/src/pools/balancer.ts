@@ -13,7 +13,7 @@ const GOLDEN_SECTION = 0.6180339887
 export function nextServer(name: string, pool: PoolRow): string {
   const servers = pool.servers
   if (servers.length === 1) return servers[0] as string
-  const turn = poolState().incr(`turn ${name}`, 1, 0)
+  const turn = nextTurn(`turn ${name}`)
   const server = serverAt(servers, pool.weights, ((turn % pool.total) * pool.stride) % pool.total)
   return hasFailed(server, AVOID_MS) ? otherServer(name, pool, []) : server
 }
@@ -25,8 +25,13 @@ export function otherServer(name: string, pool: PoolRow, tried: readonly string[
   const steady = tried.length > 0 ? working.filter(server => !hasFailed(server, SUSPECT_MS)) : []
   const servers = [steady, working].find(some => some.length > 0) || untried
   const weights = servers.map(server => pool.weights[pool.servers.indexOf(server)] as number)
-  const fraction = (poolState().incr(`detour ${name}`, 1, 0) * GOLDEN_SECTION) % 1
+  const fraction = (nextTurn(`detour ${name}`) * GOLDEN_SECTION) % 1
   return serverAt(servers, weights, fraction * weights.reduce((a, b) => a + b, 0))
+}
+
+/** Without shared memory, the clock takes the place of turns. */
+function nextTurn(counter: string): number {
+  return poolState()?.incr(counter, 1, 0) ?? Date.now()
 }
 
 function serverAt(servers: readonly string[], weights: readonly number[], place: number): string {
@@ -39,6 +44,6 @@ function serverAt(servers: readonly string[], weights: readonly number[], place:
 }
 
 function hasFailed(server: string, withinMs: number): boolean {
-  const time = poolState().get(`failed ${server}`)
+  const time = poolState()?.get(`failed ${server}`)
   return time !== undefined && Math.abs(Date.now() - time) < withinMs
 }

@@ -1,8 +1,11 @@
 /**
- * Pools in nginx. The way of a request (pool-choice.conf, rules-pools-server.conf):
+ * Pools in nginx (pool-choice.conf, rules-pools-http.conf, rules-pools-server.conf).
+ *
+ * On the compiled way the first attempt needs no script: `$raft_chosen` names the pool, and its `upstream` block chooses
+ * the server. Canaries, subrequests, further attempts and the live way come here:
  *
  *     rewrite phase    pool-choose.ts   canary, then the server
- *     proxy_pass       pool-target.ts   the way to that server: an upstream of its own, a tunnel, or a new connection
+ *     proxy_pass       pool-target.ts   the way to that server: an upstream block of its own, or a new connection
  *     after an error   pool-retry.ts    another server, if that is safe; the request enters its location again
  *
  * Subrequests share their variables with the request, and `auth_request` runs between the first two steps. So the choice
@@ -10,15 +13,15 @@
  */
 
 import type { PoolRow } from '../../../agent/src/platform/njs-types.ts'
-import { row } from '../rules/memory.ts'
+import type { Rows } from '../rules/rows.ts'
 
 export interface Attempt {
   /** the pool that the location names */
   readonly home: string
   /** `home` or its canary; empty if `server` is the operator's fallback */
   readonly pool: string
+  /** empty: there is none */
   readonly server: string
-  readonly mayTunnel: boolean
   /** servers of earlier attempts, each followed by a comma */
   readonly tried: string
   /** the request as it entered the location */
@@ -26,17 +29,25 @@ export interface Attempt {
   readonly args: string
 }
 
-export type PoolRequest = NginxHTTPRequest & { raftAttempt?: Attempt }
+export type PoolRequest = NginxHTTPRequest & { raftAttempt?: Attempt; raftStatus?: number }
 
-export function poolRow(name: string): PoolRow | null {
-  const text = row(`pool ${name}`)
+export function poolRow(rows: Rows, name: string): PoolRow | null {
+  const text = rows(`pool ${name}`)
   return text === undefined ? null : JSON.parse(text)
 }
 
-let state: NgxSharedDict<number> | undefined
+/**
+ * What only this nginx knows: `turn POOL` and `detour POOL` (counters), `failed SERVER` (a time). Undefined without shared
+ * memory. The second zone is that of a configuration of 1.1.0.
+ */
+export function poolState(): NgxSharedDict<number> | undefined {
+  const zones = ngx.shared
+  return (zones?.raft_balancer ?? zones?.raft_pools) as NgxSharedDict<number> | undefined
+}
 
-/** What only this nginx knows: `turn POOL` and `detour POOL` (counters), `failed SERVER` (a time), `tunnel SERVER` (a slot). */
-export function poolState(): NgxSharedDict<number> {
-  state ||= ngx.shared.raft_pools as NgxSharedDict<number>
-  return state
+/** How a request that took the compiled way has entered its location. */
+export function entryOf(r: NginxHTTPRequest): Pick<Attempt, 'uri' | 'args'> {
+  const entry = r.variables.raft_entry as string
+  const end = entry.indexOf('\n')
+  return { args: entry.slice(0, end), uri: entry.slice(end + 1) }
 }

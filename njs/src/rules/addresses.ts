@@ -1,6 +1,6 @@
-/** Looks the client up in an address list. agent/src/features/rules/kinds/address-lists.ts describes the rows. */
+/** Looks the client up in an address list. agent/src/features/rules/kinds/address-lists.ts describes rows and variables. */
 import countNetwork from './handlers/count-network.ts'
-import { row } from './memory.ts'
+import { countHit, row } from './memory.ts'
 
 /** In hexadecimal. Empty for the client of a unix socket. */
 function addressOf(r: NginxHTTPRequest): string {
@@ -10,8 +10,12 @@ function addressOf(r: NginxHTTPRequest): string {
   return hex.slice(0, 24) === '00000000000000000000ffff' ? hex.slice(24) : hex
 }
 
-/** Whether a rule that is in force covers the client. Counts its hit, and those of count-only rules. */
+/**
+ * Whether a rule that is in force covers the client. Counts its hit, and those of count-only rules.
+ * @param depths the head row; `!`: the generation has looked the client up
+ */
 export function isListed(r: NginxHTTPRequest, kind: string, depths: string): boolean {
+  if (depths === '!') return isInGeo(r, kind)
   const hex = addressOf(r)
   const length = hex.length
   const family = kind + (length === 8 ? '4' : '6')
@@ -29,4 +33,10 @@ export function isListed(r: NginxHTTPRequest, kind: string, depths: string): boo
     if (code < 65) return true
   }
   return false
+}
+
+function isInGeo(r: NginxHTTPRequest, kind: string): boolean {
+  const words = (r.variables[`raft_in_${kind}`] as string).split(' ')
+  for (let at = 1; at < words.length; at++) countHit(kind, words[at] as string)
+  return words[0]?.endsWith('!') === true
 }

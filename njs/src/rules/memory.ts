@@ -1,21 +1,27 @@
-/** What rules exchange with the agent through nginx's memory: the compiled rows, and their hits. */
+/** What rules exchange with the agent through nginx's memory: the rows, and their hits. An nginx may have no such memory. */
 
 /** Looking the zone up costs more than reading a row. */
 let zone: NgxSharedDict<string> | undefined
 
 /** Undefined if there is no such row. */
 export function row(name: string): string | undefined {
-  zone ||= ngx.shared.raft_rules as NgxSharedDict<string>
-  return zone.get(name)
+  zone ||= ngx.shared?.raft_rules as NgxSharedDict<string> | undefined
+  return zone?.get(name)
 }
 
 /** The agent takes the counts out of the zone (../limits/rules-counts.ts). */
-export function countHit(kind: string, id: string): void {
+export function countHit(kind: string, id: string, hits?: number): void {
+  if (hits === 0) return
   try {
-    ;(ngx.shared.raft_hits as NgxSharedDict<number>).incr(`${kind} ${id}`, 1, 0)
+    ;(ngx.shared?.raft_hits as NgxSharedDict<number>)?.incr(`${kind} ${id}`, hits ?? 1, 0)
   } catch {
     // The zone is full, which nginx has logged. The rule must take effect all the same.
   }
+}
+
+/** For rules that act without njs: for how many requests this one counts. */
+export function weightOf(r: NginxHTTPRequest): number {
+  return +(r.variables.raft_weight ?? 1)
 }
 
 /** False if the agent has closed its connection, as it does when it stops. njs throws then, and nginx would log that. */

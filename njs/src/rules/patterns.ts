@@ -1,28 +1,33 @@
 /** Finds the rules whose pattern matches a request. agent/src/features/rules/pattern-compiler.ts describes the rows. */
 import tryEntries from './handlers/try-entries.ts'
 import { encodePath, type Match } from './request.ts'
+import type { Rows } from './rows.ts'
+
+/** The rules of one kind. */
+type Index = readonly [kind: string, head: string, rows: Rows]
 
 /** In the order of the rules. Null if none matches. @param path decoded and normalised */
 export function matchesOf<Action>(
   r: NginxHTTPRequest,
-  kind: string,
-  head: string,
+  index: Index,
   path: string,
 ): Match<Action>[] | null {
+  const head = index[1]
   const encoded = encodePath(path)
   const key = encoded.toLowerCase()
-  let rows = head.slice(0, 3) === '000' ? '' : candidates(r, kind, head, key)
+  let rows = head.slice(0, 3) === '000' ? '' : candidates(r, index, head, key)
   const ofHosts = head.slice(3, 6)
-  if (ofHosts !== '000') rows += candidates(r, kind, ofHosts, r.variables.host + key)
+  if (ofHosts !== '000') rows += candidates(r, index, ofHosts, r.variables.host + key)
   return rows === '' ? null : tryEntries<Action>(r, { rows, path, encoded })
 }
 
 /** The rows that may have a match, each after a comma. @param key lower-case path, with or without the host */
-function candidates(r: NginxHTTPRequest, kind: string, digits: string, key: string): string {
-  const dict = ngx.shared.raft_rules as NgxSharedDict<string>
+function candidates(r: NginxHTTPRequest, index: Index, digits: string, key: string): string {
+  const kind = index[0]
+  const row = index[2]
   let rows = ''
   const add = (name: string) => {
-    const entries = dict.get(name)
+    const entries = row(name)
     if (entries !== undefined) rows += `,${entries}`
   }
   if (digits[0] === '1') add(`${kind}=${key}`)
@@ -33,7 +38,7 @@ function candidates(r: NginxHTTPRequest, kind: string, digits: string, key: stri
   for (let slash = root; left > 0 && slash >= 0; left--) {
     const next = key.indexOf('/', slash + 1)
     const end = next < 0 ? key.length : next
-    const lengths = dict.get(`${kind}:${key.slice(0, slash + 1)}`)
+    const lengths = row(`${kind}:${key.slice(0, slash + 1)}`)
     slash = next
     if (lengths === undefined) continue
     const all = JSON.parse(lengths) as number[]

@@ -30,6 +30,8 @@ export interface CountsOptions {
   /** Null: this host has no nginx with rules. The agent still adds up the hits of the others. */
   readonly nginx: NginxCounters | null
   readonly findRule: FindRule
+  /** Gets the number of requests that the gateway's sites had since the last call. */
+  readonly onRequests?: (requests: number) => void
   /** the other members */
   readonly peers: () => readonly NodeId[]
   readonly notify: (to: NodeId, notice: Uint8Array) => void
@@ -180,6 +182,7 @@ export class Counts {
     this.#budgetUsedUntil += shared.length / perMs
     if (shared.length > 0) this.#send(this.#peers, 'limitCosts', shared, periodMs)
     this.hits.addOwn(hits)
+    this.#options.onRequests?.(hits.find(([key]) => key === 'request ')?.[1] ?? 0)
     if (isNew) this.buckets.markChanged()
     void this.#raise()
   }

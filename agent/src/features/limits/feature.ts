@@ -20,6 +20,7 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
         const kind = kinds.get(name)
         return kind && rules.all(kind).get(id)
       },
+      onRequests: requests => rules.nginx?.countRequests(requests),
       peers: () => node.status().members.flatMap(({ id }) => (id === config.nodeId ? [] : id)),
       notify: (to, notice) => peers.notify(to, notice),
       clock,

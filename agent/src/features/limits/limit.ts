@@ -1,12 +1,4 @@
-/**
- * Rate limits. njs/src/limits/handlers/limit.ts applies them, and counts.ts shares their counts.
- *
- * A row holds limits as JSON, each after a comma. A request reads three rows at most, however many limits there are:
- *
- *     `limit shop.example`   the limits that name this host
- *     `limit /login`         the other limits whose paths begin with this segment
- *     `limit`                all others, after two letters: `h` if there are rows of hosts, `p` of paths, else `-`
- */
+/** Rate limits. njs/src/limits/handlers/limit.ts applies them, rows.ts indexes them, and counts.ts shares their counts. */
 
 import { createHash } from 'node:crypto'
 import { z } from 'zod'
@@ -19,6 +11,8 @@ import {
   variableOf,
   wholeCompiler,
 } from '../../platform/rules/kind.ts'
+import { nativeLimits } from './native.ts'
+import { type Conditions, rowsOf } from './rows.ts'
 
 const PERIOD_SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400 }
 const RATE = /^([1-9]\d{0,9})r?\/([smhd])$/
@@ -73,11 +67,12 @@ export const LIMIT: RuleKind<Limit> = {
     id: 'LimitRule',
     description: 'Limits the rate of matching requests over all gateways.',
   }),
-  step: { order: 40, statuses: [429] },
+  step: { order: 40, statuses: [429], head: 'limit#' },
   summary: ({ rate, by, burst, match }) =>
     `${rate} by ${by}, burst ${burst}, for ${match.join(' ') || 'every request'}`,
   complete: (rule, { old, serial }) => ({ ...rule, serial: old?.serial ?? serial }),
-  compiler: () => wholeCompiler(rowsOf),
+  compiler: () => wholeCompiler(limits => rowsOf(compileAll(limits))),
+  native: ({ rules, rows }) => nativeLimits(compileAll(rules), rows),
 }
 
 function parseRate(rate: string): { readonly count: number; readonly seconds: number } {
@@ -94,32 +89,9 @@ function isPlainPath(path: string): boolean {
   }
 }
 
-function rowsOf(limits: ReadonlyMap<string, Limit>): ReadonlyMap<string, string> {
-  const lists = new Map<string, string>()
-  for (const [id, limit] of limits) {
-    const conditions = conditionsOf(limit)
-    for (const place of new Set(placesOf(conditions))) {
-      const implied = place.startsWith('/') ? '/' : 'host'
-      const open = [...conditions].filter(
-        ([name, values]) => name !== implied || place === '' || !values.includes(place),
-      )
-      lists.set(
-        place,
-        `${lists.get(place) ?? ''},${JSON.stringify(compile(id, limit, new Map(open)))}`,
-      )
-    }
-  }
-  const general = lists.get('') ?? ''
-  lists.delete('')
-  const places = [...lists.keys()]
-  const hosts = places.some(place => !place.startsWith('/')) ? 'h' : '-'
-  const paths = places.some(place => place.startsWith('/')) ? 'p' : '-'
-  const rows = new Map([...lists].map(([place, list]) => [`limit ${place}`, list]))
-  return rows.set('limit', `${hosts}${paths}${general}`)
+function compileAll(limits: ReadonlyMap<string, Limit>): CompiledLimit[] {
+  return [...limits].map(([id, limit]) => compile(id, limit, conditionsOf(limit)))
 }
-
-/** By nginx variable, or `/` for the path: the values of which the request must have one. */
-type Conditions = ReadonlyMap<string, readonly string[]>
 
 function conditionsOf({ match }: Limit): Conditions {
   const conditions = new Map<string, string[]>()
@@ -136,14 +108,6 @@ function parseCondition(text: string): readonly [variable: string, value: string
   if (text.startsWith('method:')) return ['request_method', rest.toUpperCase()]
   const equals = text.indexOf('=')
   return [variableOf(text.slice(0, equals)), text.slice(equals + 1)]
-}
-
-/** The hosts or first path segments under which a limit is found; empty text: the head row. */
-function placesOf(conditions: Conditions): readonly string[] {
-  const segments = conditions.get('/')?.map(path => path.split('/', 2).join('/'))
-  const isExact = (place: string) => /^[^*]+$/.test(place)
-  const hosts = conditions.get('host')
-  return [hosts, segments].find(places => places?.every(isExact)) ?? ['']
 }
 
 function compile(id: string, limit: Limit, conditions: Conditions): CompiledLimit {

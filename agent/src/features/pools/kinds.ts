@@ -5,6 +5,7 @@
 
 import type { CanaryRow, PoolRow } from '../../platform/njs-types.ts'
 import { RULE_NAME, type RuleKind, variableOf, wholeCompiler } from '../../platform/rules/kind.ts'
+import { nativePools } from './native.ts'
 import {
   type Canary,
   canarySchema,
@@ -14,7 +15,7 @@ import {
   type PoolServer,
   poolSchema,
 } from './schema.ts'
-import { servingServers, withPreviousServers } from './servers.ts'
+import { resolvedServers, servingServers, withPreviousServers } from './servers.ts'
 
 export const POOL: RuleKind<Pool> = {
   name: 'pool',
@@ -39,6 +40,8 @@ export const POOL: RuleKind<Pool> = {
     return user ? `a canary uses it; first run "raft-nginx canary remove ${user[0]}"` : null
   },
   uses: ['health', 'canary'],
+  native: nativePools,
+  isSampled: true,
   compiler: () =>
     wholeCompiler((pools, view) => {
       const rows = [...pools].map(([name, pool]) => {
@@ -107,6 +110,9 @@ function poolRow(
   { health, canary }: { readonly health: Health | undefined; readonly canary: Canary | undefined },
 ): string {
   const servers = pool.dryRun ? [] : servingServers(pool, health)
+  const idle = resolvedServers(pool, health?.names)
+    .map(({ address }) => address)
+    .filter(address => !servers.some(server => server.address === address))
   const total = servers.reduce((sum, server) => sum + server.weight, 0)
   const isFailing = ({ address }: PoolServer): boolean =>
     health?.servers[address]?.healthy === false
@@ -116,7 +122,7 @@ function poolRow(
     total,
     stride: strideFor(total),
     failing: (pool.check && servers.every(isFailing)) || undefined,
-    relay: pool.relay,
+    idle: idle.length > 0 ? idle : undefined,
     canary: canary && canaryPart(name, canary),
   } satisfies PoolRow)
 }

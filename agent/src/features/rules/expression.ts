@@ -42,14 +42,29 @@ export function literalStart(source: string): string {
     depth += Number(token === '(') - Number(token === ')')
     if (token === '|' && depth === 0) return ''
   }
-  const end = tokens.findIndex(
-    (token, at) =>
-      !/^(?:[\w/~,=@:-]|\\[./_+-])$/.test(token) || /^[?*{]/.test(tokens[at + 1] ?? ''),
-  )
+  const end = tokens.findIndex((token, at) => !isLiteral(token, tokens[at + 1]))
   return first === '^'
     ? tokens
         .slice(0, end < 0 ? undefined : end)
         .join('')
         .replaceAll('\\', '')
     : ''
+}
+
+/** The longest ASCII text outside of groups that every match contains: `.pdf` for `\.pdf$`. Empty if there is none. */
+export function literalPart(source: string): string {
+  const tokens = tokensOf(source)
+  let [depth, run, longest] = [0, '', '']
+  for (const [at, token] of tokens.entries()) {
+    depth += Number(token === '(') - Number(token === ')')
+    if (token === '|' && depth === 0) return ''
+    run = depth === 0 && isLiteral(token, tokens[at + 1]) ? run + token.at(-1) : ''
+    if (run.length > longest.length) longest = run
+  }
+  return longest
+}
+
+/** Whether a token stands for one plain character that cannot be left out. */
+function isLiteral(token: string, next = ''): boolean {
+  return /^(?:[\w/~,=@:-]|\\[./_+-])$/.test(token) && !/^[?*{]/.test(next)
 }

@@ -29,7 +29,7 @@ export const ORDERED_FIELDS = {
   order: z.int().optional().describe('the lowest matching rule wins; default: after all others'),
 }
 
-interface OrderedRule extends CommonFields {
+export interface OrderedRule extends CommonFields {
   readonly ignoreCase?: boolean | undefined
   readonly order?: number | undefined
 }
@@ -71,6 +71,14 @@ function flagsOf({ type, text, id, host }: Pattern, { ignoreCase, dryRun }: Orde
     (!isExpression || hasQuery || /%[\da-f]{2}/i.test(text) ? FLAGS.encoded : 0) |
     (dryRun ? FLAGS.countOnly : 0)
   )
+}
+
+export function comparisonOf(
+  pattern: Pattern,
+  rule: OrderedRule,
+): { readonly ignoreCase: boolean; readonly isEncoded: boolean } {
+  const flags = flagsOf(pattern, rule)
+  return { ignoreCase: (flags & FLAGS.ignoreCase) > 0, isEncoded: (flags & FLAGS.encoded) > 0 }
 }
 
 export class PatternCompiler<Rule extends OrderedRule> implements Compiler<Rule> {

@@ -15,7 +15,6 @@
 import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
 import { forwarderSocketPath, relaySocketPath } from '../../os/sockets.ts'
-import { tunnelUpstreams } from '../tunnel-slots.ts'
 import {
   type GatewayMember,
   parseAddress,
@@ -23,7 +22,7 @@ import {
   type RenderOptions,
   validateInput,
 } from './input.ts'
-import { ruleValues, STEP_SNIPPET } from './rule-steps.ts'
+import { ruleValues, STEP_SNIPPET, stepValues } from './rule-steps.ts'
 
 export type Rendering =
   | { readonly kind: 'rendered'; readonly files: ReadonlyMap<string, string> }
@@ -60,7 +59,7 @@ const BODY_FILTERS_OFF = new Map([
 ])
 
 /** Templates that need shared dictionaries. */
-const EDGE_ONLY = /(?:^|\/)(?:edge-|rules|pool|certificates)[^/]*$/
+const EDGE_ONLY = /(?:^|\/)(?:edge-|rules-agent|certificates)[^/]*$/
 
 export function render(input: RenderInput): Rendering {
   const faults = validateInput(input)
@@ -71,9 +70,8 @@ export function render(input: RenderInput): Rendering {
     if (input.options.edge === null && EDGE_ONLY.test(name)) continue
     if (name !== STEP_SNIPPET) files.set(name, fillTemplate(name, template, values))
     else {
-      for (const { kind, variable } of input.ruleSteps) {
-        const own = new Map(Object.entries({ kind, variable }))
-        files.set(name.replace('KIND', kind), fillTemplate(name, template, own))
+      for (const step of input.ruleSteps) {
+        files.set(name.replace('KIND', step.kind), fillTemplate(name, template, stepValues(step)))
       }
     }
   }
@@ -106,7 +104,6 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['socket', options.socket],
     ['forwarder', forwarderSocketPath(options.socket)],
     ['relay', relaySocketPath(options.socket)],
-    ['tunnels', tunnelUpstreams(options.socket)],
     ['keepalive', String(options.keepalive)],
     ['upstreams', [...peers].map(([id, server]) => upstream(id, server, options)).join('\n')],
     ['leaders', [...localRules(input.self), ...[...peers.keys()].map(peerRule)].join('\n    ')],
@@ -132,6 +129,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ...edgeValues(options.edge),
     ...certificateValues(options),
     ...ruleValues(input.ruleSteps),
+    ...siteValues(options),
   ])
 }
 
@@ -221,6 +219,16 @@ function resolverOf(options: RenderOptions): string {
   return `resolver ${servers} valid=5s ipv6=${ipv6}; resolver_timeout 2s;`
 }
 
+/** Without shared memory, limits count in a file. nginx creates the directories of temporary files for its workers' user. */
+function siteValues({ edge, bundle, cache }: RenderOptions): [string, string][] {
+  return [
+    ['njs_dir', dirname(edge?.bundle ?? bundle)],
+    ['counts', `${cache}-limits`],
+    ['counts_directory', edge === null ? `proxy_temp_path ${cache}-limits;` : ''],
+    ['sample', edge === null ? '* 0;' : '0.5% 200; * 0;'],
+  ]
+}
+
 function edgeValues(edge: RenderOptions['edge']): [string, string][] {
   const include = (name: string) =>
     edge === null ? '' : `include snippets/raft-nginx/edge-${name}.conf;`
@@ -229,7 +237,6 @@ function edgeValues(edge: RenderOptions['edge']): [string, string][] {
     ['edge_read', include('read')],
     ['edge_read_kv', include('read-kv')],
     ['edge_server', include('server')],
-    ['njs_dir', dirname(edge?.bundle ?? '')],
     ['rules_size', `${2 * Number.parseInt(edge?.size ?? '0', 10)}m`],
     ['edge_size', edge?.size ?? ''],
     ['edge_socket', edge?.socket ?? ''],

@@ -9,11 +9,13 @@ import { join } from 'node:path'
 import { PACKAGE_ROOT } from '../../os/package-files.ts'
 
 export interface RuleStep {
-  /** also the name of its function in rules.js */
+  /** also the name of its function in site.js */
   readonly kind: string
   /** Without `$`. Reading it runs the step. */
   readonly variable: string
   readonly statuses: readonly number[]
+  /** the row that its handler gets */
+  readonly head: string
 }
 
 export const RULE_STEPS_FILE: string = join(PACKAGE_ROOT, 'build/njs/rule-steps.json')
@@ -22,7 +24,7 @@ export const RULE_STEPS_FILE: string = join(PACKAGE_ROOT, 'build/njs/rule-steps.
 export const STEP_SNIPPET = 'snippets/raft-nginx/rules-KIND.conf'
 
 const REDIRECTS = [301, 302, 303, 307, 308]
-/** The last line of rules-answer.conf returns it. */
+/** For every verdict that has no line of its own: a request with a verdict never passes. */
 const FALLBACK_STATUS = 503
 
 export function readRuleSteps(): RuleStep[] {
@@ -30,13 +32,29 @@ export function readRuleSteps(): RuleStep[] {
 }
 
 export function ruleValues(steps: readonly RuleStep[]): [string, string][] {
-  const statuses = new Set(steps.flatMap(step => step.statuses))
-  statuses.delete(FALLBACK_STATUS)
-  const variables = steps.map(({ kind, variable }) => `js_set $${variable} raft_rules.${kind};`)
+  const variables = steps.flatMap(({ kind, variable }, at) => [
+    `js_set $rn_s${at} raft_site.more.${kind};`,
+    `map $raft_filter $${variable} { default ""; ? $rn_s${at}; ~*${kind} $rn_s${at}; }`,
+  ])
   return [
     ['rule_variables', variables.join('\n')],
-    ['rule_statuses', [...statuses].map(returnLine).join('\n')],
+    ['rule_statuses', returnLines(steps.flatMap(step => step.statuses))],
   ]
+}
+
+/** The values for `STEP_SNIPPET`. */
+export function stepValues({ kind, variable, statuses }: RuleStep): Map<string, string> {
+  // See rules.conf.
+  const run =
+    kind === 'header' ? `$raft_headers $${variable}$raft_cell` : `$raft_result $${variable}`
+  return new Map(Object.entries({ kind, run, statuses: returnLines(statuses) }))
+}
+
+/** Each `if` costs nginx 7 kB in each server. */
+function returnLines(statuses: readonly number[]): string {
+  const own = [...new Set(statuses)].filter(status => status !== FALLBACK_STATUS)
+  const others = `if ($raft_verdict) { set $raft_verdict ""; return ${FALLBACK_STATUS}; }`
+  return [...own.map(returnLine), others].join('\n')
 }
 
 function returnLine(status: number): string {

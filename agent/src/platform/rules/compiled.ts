@@ -58,12 +58,14 @@ export interface PathTrigger {
 export interface NativePart {
   /** The kind's step runs only for these requests. */
   readonly triggers?: readonly Trigger[]
-  /** nginx text with variables. The step also runs if its value contains the kind's name. */
+  /** nginx text with variables. The step also runs if its value contains the kind's name; if only in upper case, with the head `!`. */
   readonly look?: string
   /** directives at http level */
   readonly text?: string
-  /** The step reads variables of `text`, and no rows. */
-  readonly needsNoRows?: boolean
+  /** The rows that njs can read. Default: those of the kind. */
+  readonly rows?: readonly (readonly [name: string, text: string])[]
+  /** `text` is a list of checked addresses, which nginx always accepts, and the kind has neither triggers nor rows. */
+  readonly isOnlyAddresses?: boolean
   /** addresses for which `text` has upstream blocks */
   readonly servers?: readonly string[]
 }

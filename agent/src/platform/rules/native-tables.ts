@@ -34,48 +34,56 @@ export function uncached(variable: string): string {
   return `map "" $${variable} { volatile; }`
 }
 
-/** The way from `$raft_key` to an address. */
+/** Defines `variable` as one of the values, by the hash of `subject`. */
+export function split(subject: string, variable: string, values: readonly string[]): string {
+  const percent = (Math.floor(10_000 / values.length) / 100).toFixed(2)
+  const lines = values.map(
+    (value, at) => `${at < values.length - 1 ? `${percent}%` : '*'} ${value};`,
+  )
+  return `${uncached(variable)}\nsplit_clients "${subject}" $${variable} { ${lines.join(' ')} }`
+}
+
+/** Which of its values `split` gives for a subject of these two parts. */
+export function placeOf(salt: string, key: Buffer, places: number): number {
+  const width = Math.floor((Math.floor(10_000 / places) * 0xffffffff) / 10_000)
+  return Math.min(places - 1, Math.floor(murmur2(salt, key) / width))
+}
+
+/** The way from a key to an address. */
 export class KeyHash {
   readonly #name: string
+  readonly #key: string
   readonly #salts: readonly string[]
-  /** in hundredths of a percent */
-  readonly #share: number
   readonly #places: number
 
   /**
    * @param name of its variables: at most five characters, because longer ones crowd nginx's variables_hash
    * @param addresses how many it should have; it has at most 2²⁴
    * @param attempt another number gives other addresses
+   * @param key the variable that has it
    */
-  constructor(name: string, addresses: number, attempt = 0) {
+  constructor(name: string, addresses: number, attempt = 0, key = '$raft_key') {
+    this.#key = key
     this.#name = name
     this.#places = Math.min(PLACES_MAX, Math.max(2, Math.ceil(Math.cbrt(addresses))))
-    this.#share = Math.floor(10_000 / this.#places)
     this.#salts = ['a', 'bb', 'ccc'].map(salt => `${attempt || ''}${salt}`)
   }
 
   /** The first three bytes. */
   addressOf(key: string | Buffer): string {
     const bytes = Buffer.from(key)
-    const width = Math.floor((this.#share * 0xffffffff) / 10_000)
-    const placeOf = (salt: string): number =>
-      Math.min(this.#places - 1, Math.floor(murmur2(salt, bytes) / width))
-    return this.#salts.map(placeOf).join('.')
+    return this.#salts.map(salt => placeOf(salt, bytes, this.#places)).join('.')
   }
 
   /**
-   * Defines `variable` as the value for `$raft_key`, or as empty.
+   * Defines `variable` as the value for the key, or as empty.
    * @param values by whole address
    * @param last the last byte of the address, which may be a variable
    */
   table(variable: string, values: Iterable<readonly [string, string]>, last = '0'): string {
     const name = this.#name
-    const percent = (this.#share / 100).toFixed(2)
-    const places = Array.from({ length: this.#places - 1 }, (_, at) => `${percent}% ${at};`)
-    const hashes = this.#salts.flatMap((salt, at) => [
-      uncached(`${name}${at}`),
-      `split_clients "${salt}$raft_key" $${name}${at} { ${places.join(' ')} * ${places.length}; }`,
-    ])
+    const places = Array.from({ length: this.#places }, (_, at) => String(at))
+    const hashes = this.#salts.map((salt, at) => split(salt + this.#key, `${name}${at}`, places))
     const lines = Array.from(values, ([at, value]) => `${at}-${at} ${quoted(value)};`)
     return [
       ...hashes,

@@ -3,6 +3,7 @@
 import type { CompiledLimit } from '../../../../agent/src/platform/njs-types.ts'
 import { countHit } from '../../rules/memory.ts'
 import { type Buckets, charge, debtWith, recordUsage, refund } from '../bucket.ts'
+import fileBuckets from './file-buckets.ts'
 
 /** One limit, and the visitor's bucket in it. */
 interface Check {
@@ -13,7 +14,7 @@ interface Check {
 
 /** @returns 429 or 0 */
 export default function (r: NginxHTTPRequest, checks: readonly Check[]): number {
-  const buckets = ngx.shared.raft_limits as unknown as Buckets
+  const buckets = (ngx.shared?.raft_limits as unknown as Buckets | undefined) ?? fileBuckets(r)
   const now = Date.now()
   let refusal: Check | null = null
   // Look first, so that refused requests do not hold places in other buckets even for a moment.
@@ -48,10 +49,11 @@ function exceeded(r: NginxHTTPRequest, check: Check, refusal: Check | null): Che
 }
 
 function admit(r: NginxHTTPRequest, passed: readonly Check[]): number {
+  const usage = ngx.shared?.raft_limit_usage as NgxSharedDict<number> | undefined
   let fewest = Infinity
   for (let at = 0; at < passed.length; at++) {
     const check = passed[at] as Check
-    recordUsage(ngx.shared.raft_limit_usage as NgxSharedDict<number>, check.key, check.limit)
+    if (usage !== undefined) recordUsage(usage, check.key, check.limit)
     const isAnnounced = check.limit[5] && !check.limit[6]
     if (!isAnnounced) continue
     const remaining = Math.floor((check.limit[1] - check.debtMs) / check.limit[0])
@@ -66,7 +68,7 @@ function refuse(r: NginxHTTPRequest, check: Check, now: number): number {
   announce(r, check.limit, 0, seconds)
   r.headersOut['Retry-After'] = `${seconds}`
   // ../rules-counts.ts writes this time.
-  const sharedUntil = (ngx.shared.raft_hits as NgxSharedDict<number>).get('#shared') ?? 0
+  const sharedUntil = (ngx.shared?.raft_hits as NgxSharedDict<number>)?.get('#shared') ?? 0
   r.headersOut['X-Raft-Limit-Scope'] = sharedUntil > now ? 'cluster' : 'partial'
   return 429
 }

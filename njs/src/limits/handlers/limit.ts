@@ -3,46 +3,36 @@
  * in further handlers, because the classic engine pays for each function and object that a request loads.
  */
 
-import type { CompiledLimit } from '../../../../agent/src/platform/njs-types.ts'
-import { row } from '../../rules/memory.ts'
-import { pathOf } from '../../rules/request.ts'
+import type { LimitIndex } from '../../../../agent/src/platform/njs-types.ts'
+import type { Rows } from '../../rules/rows.ts'
 import { type Buckets, charge, recordUsage } from '../bucket.ts'
-import matches from './limit-conditions.ts'
+import { passesOnlyLimit } from '../only-limit.ts'
+import search from './limit-search.ts'
 import decide from './limit-verdict.ts'
 import bucketOf from './limit-visitor.ts'
 
-export default function (r: NginxHTTPRequest, head: string): number {
-  let limits = candidates(r, head)
-  if (limits === null) return 0
-  if (limits[1] !== undefined || (limits[0] as CompiledLimit)[4] !== 0) {
-    limits = limits.filter(limit => limit[4] === 0 || matches(r, limit[4]))
-  }
-  if (limits[1] !== undefined)
-    return decide(
-      r,
-      limits.map(limit => ({ limit, key: bucketOf(r, limit), debtMs: 0 })),
-    )
+export default function (r: NginxHTTPRequest, head: string, rows: Rows): number {
+  if (head === '!' && passesOnlyLimit(r)) return 0
+  const text = head === '!' ? (rows('limit#') as string) : head
+  const index = text[0] === '[' ? (JSON.parse(text) as LimitIndex) : text
+  const limits =
+    typeof index !== 'string' && index[1].length === 0 ? index[0] : search(r, index, rows)
   const limit = limits[0]
   if (limit === undefined) return 0
-  const address = r.remoteAddress
-  const key =
-    limit[3] === 'ip' && address.indexOf(':') < 0 ? limit[2] + address : bucketOf(r, limit)
-  const buckets = ngx.shared.raft_limits as unknown as Buckets
+  const zones = ngx.shared
+  const buckets = zones?.raft_limits as unknown as Buckets | undefined
   const hasHeaders = limit[5]
-  if (hasHeaders || charge(buckets, key, limit, Date.now()) > limit[1])
-    return decide(r, [{ limit, key, debtMs: 0 }])
-  recordUsage(ngx.shared.raft_limit_usage as NgxSharedDict<number>, key, limit)
-  return 0
-}
-
-/** The limits that apply if their conditions hold. agent/src/features/limits/limit.ts describes the rows. */
-function candidates(r: NginxHTTPRequest, head: string): CompiledLimit[] | null {
-  let text = head.slice(2)
-  if (head[0] === 'h') text += row(`limit ${r.variables.host}`) ?? ''
-  if (head[1] === 'p') {
-    const path = pathOf(r)
-    const end = path.indexOf('/', 1)
-    text += row(`limit ${end < 0 ? path : path.slice(0, end)}`) ?? ''
+  if (limits[1] === undefined && !hasHeaders && buckets !== undefined) {
+    const address = r.remoteAddress
+    const key =
+      limit[3] === 'ip' && address.indexOf(':') < 0 ? limit[2] + address : bucketOf(r, limit)
+    if (charge(buckets, key, limit, Date.now()) <= limit[1]) {
+      recordUsage(zones.raft_limit_usage as NgxSharedDict<number>, key, limit)
+      return 0
+    }
   }
-  return text === '' ? null : JSON.parse(`[${text.slice(1)}]`)
+  return decide(
+    r,
+    limits.map(each => ({ limit: each, key: bucketOf(r, each), debtMs: 0 })),
+  )
 }

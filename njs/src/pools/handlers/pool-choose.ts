@@ -1,51 +1,88 @@
 import type { CanaryRow, PoolRow } from '../../../../agent/src/platform/njs-types.ts'
-import { countHit } from '../../rules/memory.ts'
+import { countHit, weightOf } from '../../rules/memory.ts'
+import { isLive, type Rows, rowsOf } from '../../rules/rows.ts'
 import { nextServer } from '../balancer.ts'
-import { type PoolRequest, poolRow } from '../pool.ts'
+import { type Attempt, entryOf, type PoolRequest, poolRow } from '../pool.ts'
 
 const NUMBERS = 10000
 
-/** Chooses a server of the pool `$raft_pool`. @returns `1` if there is none */
-export default function (r: PoolRequest): string {
+/**
+ * Chooses a server of the pool `$raft_pool`, or leaves that to the pool's upstream block.
+ * @param isLate the rewrite phase is over
+ * @returns the new `$raft_chosen`; in a configuration of 1.1.0, `1` if there is no server
+ */
+export default function (r: PoolRequest, isLate?: boolean): string {
   const variables = r.variables
-  const retry = variables.raft_pool_next
-  const home = variables.raft_pool || ''
-  if (retry) {
-    variables.raft_pool_next = ''
-    r.raftAttempt = JSON.parse(retry)
-    if (r.raftAttempt?.home === home) return ''
-  }
-  const stable = poolRow(home)
-  const canary = stable?.canary
-  const next = canary && canaryPool(r, home, canary)
-  const name = next ? canary.to : home
-  const pool = next || stable
-  if (pool !== null) countHit('pool', name)
-  const chosen = pool !== null && pool.total > 0 ? nextServer(name, pool) : ''
-  const server = chosen || variables.raft_pool_fallback
-  if (!server) {
+  const stage = variables.raft_stage
+  const chosen = choose(r, isLate === true, stage === '')
+  if (stage !== undefined) {
+    variables.raft_chosen = chosen
+    if (!isLate) variables.raft_stage = 'done'
+  } else if (r.raftAttempt?.server === '') {
     variables.raft_pool_try = 'none'
     return '1'
   }
-  r.raftAttempt = {
-    home,
-    pool: chosen && name,
-    server,
-    mayTunnel: pool?.relay !== false,
-    tried: '',
-    uri: r.uri,
-    args: variables.args || '',
+  return chosen
+}
+
+/** A subrequest leaves `$raft_chosen` to the request. */
+function choose(r: PoolRequest, isLate: boolean, isFirst: boolean): string {
+  const variables = r.variables
+  const isSubrequest = variables.raft_is_sub === '1'
+  const chosen = isSubrequest || isLate ? (variables.raft_chosen ?? '') : ''
+  // The request has left the choice to an upstream block, but then a subrequest came here.
+  const isTakenOver = !isSubrequest && chosen !== ''
+  const home = isTakenOver ? chosen : variables.raft_pool || ''
+  if ((isLate || !isFirst) && isRetry(r, home)) return chosen
+  const mayBeCompiled = isFirst && !isSubrequest && !isLate && home !== ''
+  if (mayBeCompiled && !isLive(r, 'pool') && variables.raft_found === home) {
+    countHit('pool', home, weightOf(r))
+    return home
   }
-  return ''
+  r.raftAttempt = firstAttempt(r, home, isTakenOver)
+  return chosen
+}
+
+function isRetry(r: PoolRequest, home: string): boolean {
+  const retry = r.variables.raft_pool_next
+  if (!retry) return false
+  r.variables.raft_pool_next = ''
+  r.raftAttempt = JSON.parse(retry)
+  return r.raftAttempt?.home === home
+}
+
+function firstAttempt(r: PoolRequest, home: string, isTakenOver: boolean): Attempt {
+  const rows = rowsOf(r, 'pool')
+  const stable = poolRow(rows, home)
+  const canary = stable?.canary
+  const next = canary && canaryPool(r, rows, home, canary)
+  const name = next ? canary.to : home
+  const pool = next || stable
+  if (pool !== null && !isTakenOver) countHit('pool', name, weightOf(r))
+  const server = pool !== null && pool.total > 0 ? nextServer(name, pool) : ''
+  const entry = isTakenOver ? entryOf(r) : null
+  return {
+    home,
+    pool: server && name,
+    server: server || r.variables.raft_pool_fallback || '',
+    tried: '',
+    uri: entry ? entry.uri : r.uri,
+    args: entry ? entry.args : r.variables.args || '',
+  }
 }
 
 /**
  * The canary's pool; null if the pool `home` serves this request. Each visitor has a number below 10,000, and the canary
  * takes the numbers below its share. So raising the share only adds visitors, and lowering it only removes some.
  */
-function canaryPool(r: NginxHTTPRequest, home: string, canary: CanaryRow): PoolRow | null {
+function canaryPool(
+  r: NginxHTTPRequest,
+  rows: Rows,
+  home: string,
+  canary: CanaryRow,
+): PoolRow | null {
   if (!isForCanary(r, canary)) return null
-  const pool = poolRow(canary.to)
+  const pool = poolRow(rows, canary.to)
   if (pool === null || pool.total === 0 || pool.failing) return null
   countHit('canary', home)
   return canary.dryRun ? null : pool

@@ -1,6 +1,6 @@
-import { row } from '../../rules/memory.ts'
+import { knowsNothing, type Rows, rowsOf } from '../../rules/rows.ts'
 import { otherServer } from '../balancer.ts'
-import { type Attempt, poolRow, poolState } from '../pool.ts'
+import { type Attempt, entryOf, type PoolRequest, poolRow, poolState } from '../pool.ts'
 
 /** Each further attempt takes two of the ten internal redirects that nginx allows a request. */
 const ATTEMPTS_MAX = 3
@@ -9,26 +9,29 @@ interface Failure {
   readonly status: '502' | '504'
   /** whether the server may have seen the request */
   readonly wasSent: boolean
-  /** The relay did not take the connection, or a TLS handshake through it failed. The server may be well. */
-  readonly isTunnelAtFault: boolean
 }
 
 /** Decides what follows a failed attempt. @returns `retry`, or the status of the response */
-export default function (r: NginxHTTPRequest): string {
+export default function (r: PoolRequest): string {
+  const outcome = outcomeOf(r)
+  r.raftStatus = Number(outcome)
+  return outcome
+}
+
+function outcomeOf(r: NginxHTTPRequest): string {
   const variables = r.variables
   if (variables.raft_pool_try === 'none') return withoutServer(r)
   const failure = failureOf(r)
   const failed = failedAttempt(r)
   if (failed === null) return failure.status
-  if (failure.isTunnelAtFault) poolState().delete(`tunnel ${failed.server}`)
-  else if (!failure.wasSent || failure.status === '504') {
-    poolState().set(`failed ${failed.server}`, Date.now())
+  if (!failure.wasSent || failure.status === '504') {
+    poolState()?.set(`failed ${failed.server}`, Date.now())
   }
   // After an error_page of the site, a retry would pass through the location that had the request before.
   const isFirstLocation =
     (variables.upstream_addr || '').split(' : ').length === failed.tried.split(',').length
   const isSafe = (!failure.wasSent && isFirstLocation) || /^(?:GET|HEAD|OPTIONS)$/.test(r.method)
-  const next = isSafe && hasWholeBody(r) ? nextAttempt(failed, failure) : null
+  const next = isSafe && hasWholeBody(r) ? nextAttempt(rowsOf(r, 'pool'), failed, failure) : null
   if (next === null) return failure.status
   variables.raft_pool_next = JSON.stringify(next)
   if (next.uri !== r.uri) variables.raft_pool_uri = next.uri
@@ -39,38 +42,48 @@ export default function (r: NginxHTTPRequest): string {
 
 function withoutServer(r: NginxHTTPRequest): string {
   r.headersOut['Retry-After'] = '1'
-  if (row('#') === undefined) return '503'
+  if (knowsNothing(r)) return '503'
   const name = r.variables.raft_pool || ''
   const cause =
-    poolRow(name) === null ? 'does not exist' : 'has no server that is up, or is count-only'
+    poolRow(rowsOf(r, 'pool'), name) === null
+      ? 'does not exist'
+      : 'has no server that is up, or is count-only'
   r.error(`raft-nginx: the pool ${JSON.stringify(name)} ($raft_pool) ${cause}`)
   return '503'
 }
 
+/** These variables list all attempts. */
+function lastOf(r: NginxHTTPRequest, variable: string): string {
+  return (r.variables[variable] || '').split(/, | : /).pop() as string
+}
+
 function failureOf(r: NginxHTTPRequest): Failure {
-  // These variables list all attempts.
-  const last = (name: string): string => (r.variables[name] || '').split(/, | : /).pop() as string
-  const isTunnel = last('upstream_addr').startsWith('unix:')
-  const unreachable = isTunnel && r.variables.upstream_http_x_raft_unreachable
-  const isUnsent = last('upstream_bytes_sent') === '0'
   return {
-    status: (unreachable || last('upstream_status')) === '504' ? '504' : '502',
-    wasSent: !isUnsent && !unreachable,
-    isTunnelAtFault: isTunnel && isUnsent && !unreachable,
+    status: lastOf(r, 'upstream_status') === '504' ? '504' : '502',
+    wasSent: lastOf(r, 'upstream_bytes_sent') !== '0',
   }
 }
 
 /** Null after the operator's fallback, or if a parallel subrequest has overwritten the variables. */
 function failedAttempt(r: NginxHTTPRequest): Attempt | null {
-  const fields = (r.variables.raft_pool_try || '').split('\0')
-  const pool = r.variables.raft_pool_name
+  const variables = r.variables
+  const chosen = variables.raft_chosen
+  if (!variables.raft_pool_try && chosen) {
+    return {
+      ...entryOf(r),
+      home: chosen,
+      pool: chosen,
+      server: lastOf(r, 'upstream_addr'),
+      tried: '',
+    }
+  }
+  const fields = (variables.raft_pool_try || '').split('\0')
+  const pool = variables.raft_pool_name
   if (!pool || fields[0] !== r.uri) return null
   return {
     home: fields[1] as string,
     pool,
-    server: r.variables.raft_pool_addr as string,
-    // A keepalive connection may have been the cause, so the next attempt makes a new one.
-    mayTunnel: false,
+    server: variables.raft_pool_addr as string,
     tried: fields[2] as string,
     uri: fields[3] as string,
     args: fields[4] as string,
@@ -89,17 +102,14 @@ function hasWholeBody(r: NginxHTTPRequest): boolean {
   return (r.rawVariables.request_body?.length ?? 0) === Number(length)
 }
 
-function nextAttempt(failed: Attempt, failure: Failure): Attempt | null {
+function nextAttempt(rows: Rows, failed: Attempt, failure: Failure): Attempt | null {
   const tried = `${failed.tried}${failed.server}`.split(',')
   if (tried.length >= ATTEMPTS_MAX) return null
   const again = { ...failed, tried: `${tried.join(',')},` }
   const otherIn = (name: string): Attempt => {
-    const pool = poolRow(name)
+    const pool = poolRow(rows, name)
     return { ...again, pool: name, server: pool === null ? '' : otherServer(name, pool, tried) }
   }
-  // The attempt counts, but the server may be tried again.
-  if (failure.isTunnelAtFault)
-    return { ...again, tried: ',', server: otherIn(failed.pool).server || failed.server }
   // The last attempt of a canary's request goes to the stable pool.
   const isLast = tried.length === ATTEMPTS_MAX - 1
   const others = (isLast ? [failed.home, failed.pool] : [failed.pool, failed.home]).map(otherIn)

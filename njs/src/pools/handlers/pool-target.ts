@@ -1,38 +1,36 @@
 import { pathOf } from '../../rules/request.ts'
-import { type Attempt, type PoolRequest, poolState } from '../pool.ts'
+import { tableRow } from '../../rules/table.ts'
+import type { Attempt, PoolRequest } from '../pool.ts'
 import choose from './pool-choose.ts'
 
 /** What follows `http://` in `proxy_pass`. */
 export default function (r: PoolRequest): string {
-  // `limit_except` and `break` skip the choice in the rewrite phase.
-  const isLate = r.raftAttempt === undefined
-  if (isLate) choose(r)
-  const attempt = r.raftAttempt
-  if (attempt === undefined) {
-    r.error(
-      'raft-nginx: no server of a pool; with "limit_except" or "break", set $raft_pool in the server',
-    )
-    return ''
-  }
   const variables = r.variables
+  // `limit_except` and `break` skip the choice in the rewrite phase.
+  const isLate = r.raftAttempt === undefined && !variables.raft_chosen
+  if (r.raftAttempt === undefined) choose(r, true)
+  const attempt = r.raftAttempt as Attempt
+  if (attempt.server === '') {
+    variables.raft_pool_try = 'none'
+    return 'raft_no_server'
+  }
   variables.raft_pool_name = attempt.pool
   variables.raft_pool_addr = attempt.server
+  // No retry if the URI was rewritten before the choice: it may belong to another location.
+  const isOnly = isLate && rawTarget(r) === ''
   // Cheaper than JSON. nginx allows no NUL in a URI.
-  variables.raft_pool_try = `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}`
-  // No retry: the rewritten URI may belong to another location.
-  if (isLate && rawTarget(r) === '') variables.raft_pool_try = ''
-  return attempt.tried === '' ? upstreamOf(r, attempt) : upstreamOf(r, attempt) + rawTarget(r)
+  variables.raft_pool_try = isOnly
+    ? 'only'
+    : `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}`
+  // A keepalive connection may have been the cause of a failure, so a further attempt makes a new one.
+  return attempt.tried === '' ? upstreamOf(r, attempt.server) : attempt.server + rawTarget(r)
 }
 
-function upstreamOf(r: PoolRequest, attempt: Attempt): string {
-  const server = attempt.server
+/** nginx keeps only the connections of an upstream block. */
+function upstreamOf(r: PoolRequest, server: string): string {
+  const compiled = r.variables.raft_built && tableRow(r, 'raft_row', `pool@${server}`)
   // Declared by the file that `raft-nginx pool upstreams` prints.
-  const declared = r.variables.raft_declared
-  if (declared) return declared
-  // A WebSocket has its connection to itself, and should outlive the relay.
-  if (!attempt.mayTunnel || r.variables.http_upgrade) return server
-  const slot = poolState().get(`tunnel ${server}`)
-  return slot === undefined ? server : `raft_tunnel_${slot}`
+  return compiled || r.variables.raft_declared || server
 }
 
 /**

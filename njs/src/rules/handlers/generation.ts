@@ -1,22 +1,24 @@
 import { tagGeneration } from '../cache-tags.ts'
-import { countHit, row } from '../memory.ts'
+import { countHit } from '../memory.ts'
 import { matchesOf } from '../patterns.ts'
 import type { Match } from '../request.ts'
+import { knowsNothing, rowsOf } from '../rows.ts'
 
 /** `$raft_cache_generation`: that of the newest purge of this URL, a dot, and that of its tags. */
 export default function generation(r: NginxHTTPRequest): string {
   // Any page may have been purged, so this key finds none.
-  if (row('#') === undefined) return r.variables.request_id as string
-  const head = row('purge')
+  if (knowsNothing(r)) return r.variables.request_id as string
+  const rows = rowsOf(r, 'purge')
+  const head = rows('purge')
   if (head === undefined) return '0.0'
   let newest = 0
-  const matches = matchesOf<number>(r, 'purge', head, requestedPath(r)) ?? []
+  const matches = matchesOf<number>(r, ['purge', head, rows], requestedPath(r)) ?? []
   for (let at = matches.length - 1; at >= 0; at--) {
     const match = matches[at] as Match<number>
     countHit('purge', match.id)
     if (match.action > newest) newest = match.action
   }
-  return `${newest}.${head.length > 6 ? tagGeneration(r, head.slice(6)) : 0}`
+  return `${newest}.${head.length > 6 ? tagGeneration(r, rows, head.slice(6)) : 0}`
 }
 
 /** The path that the client asked for, normalised. `$uri` may have been rewritten by now, to /index.php for example. */

@@ -1,21 +1,18 @@
-import type { HeaderAction } from '../../../../agent/src/platform/njs-types.ts'
-import { countHit } from '../memory.ts'
-import { matchesOf } from '../patterns.ts'
-import { type Match, pathOf, withCaptures } from '../request.ts'
+import type { FixedHeaders, HeaderAction } from '../../../../agent/src/platform/njs-types.ts'
+import { countHit, weightOf } from '../memory.ts'
+import type { Rows } from '../rows.ts'
+import byPatterns from './header-patterns.ts'
 
-/** Every matching rule adds its headers. If several set the same header, the first rule wins: it is applied last. */
-export default function header(r: NginxHTTPRequest, head: string): number {
-  const matches = matchesOf<HeaderAction>(r, 'header', head, pathOf(r))
-  if (matches === null) return 0
-  for (let rule = matches.length - 1; rule >= 0; rule--) {
-    const match = matches[rule] as Match<HeaderAction>
-    countHit('header', match.id)
-    for (let at = 0; !match.isCountOnly && at < match.action.length; at += 2) {
-      r.headersOut[match.action[at] as string] = withCaptures(
-        match.action[at + 1] as string,
-        match.captures,
-      )
-    }
+export default function header(r: NginxHTTPRequest, head: string, rows: Rows): number {
+  // Otherwise the generation's `add_header` lines would add some of them again.
+  if (r.variables.raft_built) r.variables.raft_cell = ''
+  if (head !== '!') return byPatterns(r, head, rows)
+  const fixed = JSON.parse(r.variables.raft_fixed as string) as FixedHeaders
+  const headers: HeaderAction = fixed[0]
+  for (let at = 0; at < headers.length; at += 2) {
+    r.headersOut[headers[at] as string] = headers[at + 1] as string
   }
+  const weight = weightOf(r)
+  for (let at = 1; at < fixed.length; at++) countHit('header', fixed[at] as string, weight)
   return 0
 }

@@ -1,13 +1,15 @@
 import type { MaintenanceRow } from '../../../../agent/src/platform/njs-types.ts'
-import { countHit, row } from '../memory.ts'
+import { countHit } from '../memory.ts'
 import { isAcmeChallenge, pathOf } from '../request.ts'
+import type { Rows } from '../rows.ts'
 
-export default function maintenance(r: NginxHTTPRequest, head: string): number {
-  return closes(r, r.variables.host as string) || (head === '*' && closes(r, '*')) ? 503 : 0
+export default function maintenance(r: NginxHTTPRequest, head: string, rows: Rows): number {
+  const host = r.variables.host as string
+  return closes(r, rows, host) || (head === '*' && closes(r, rows, '*')) ? 503 : 0
 }
 
-function closes(r: NginxHTTPRequest, host: string): boolean {
-  const text = row(`maintenance ${host}`)
+function closes(r: NginxHTTPRequest, rows: Rows, host: string): boolean {
+  const text = rows(`maintenance ${host}`)
   if (text === undefined) return false
   const rule = JSON.parse(text) as MaintenanceRow
   const path = pathOf(r)

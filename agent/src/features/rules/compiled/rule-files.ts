@@ -82,16 +82,16 @@ export class RuleFiles {
       const from = `${rules.rowsOf(kind).version} ${around}`
       return { kind, from, ...this.#once(kind.name, from, () => this.#partOf(kind, surroundings)) }
     })
-    const tabled = parts.filter(({ needsNoRows }) => !needsNoRows)
+    const tabled = parts.filter(({ isOnlyAddresses }) => !isOnlyAddresses)
     const from = tabled.map(part => part.from).join()
     const triggers = this.#once('triggers', from, () =>
       compileTriggers(
         parts.flatMap(({ kind, triggers: own = [] }) =>
-          own.map(trigger => ({ ...(!surroundings.needsCaptures && trigger), kind: kind.name })),
+          own.map(trigger => ({ ...(surroundings.needsCaptures ? {} : trigger), kind: kind.name })),
         ),
       ),
     )
-    const rows = () => tabled.flatMap(({ kind }) => [...rules.rowsOf(kind).rows])
+    const rows = () => tabled.flatMap(part => part.rows ?? [...rules.rowsOf(part.kind).rows])
     const files = new Map([
       ...parts.flatMap(({ kind, text }) => (text ? [[`${kind.name}.conf`, text] as const] : [])),
       ['triggers.conf', triggers.text],

@@ -35,7 +35,7 @@ function isQuestion({ name, args }: Directive): boolean {
 }
 
 function isStep({ name, args }: Directive): boolean {
-  return name === 'set' && args[0] === '$raft_look'
+  return name === 'set' && args[1]?.startsWith('$raft_do_') === true
 }
 
 /** As `$server_name` has it. `*` if only nginx knows it. */

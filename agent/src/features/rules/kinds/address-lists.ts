@@ -20,6 +20,7 @@ import {
   SOURCE,
   Tally,
 } from '../../../platform/rules/kind.ts'
+import { nativeAddresses } from '../compiled/native-addresses.ts'
 import { formatNetwork, parseNetwork } from '../network.ts'
 
 /** The last byte of a prefix. */
@@ -97,6 +98,7 @@ function addressList(name: string): Omit<AddressList, 'schema' | 'summary'> {
       id.endsWith('/0') && !everyone
         ? `covers every address; if you mean that, run "raft-nginx ${name} add ${id} --everyone"`
         : null,
+    native: ({ rules }) => nativeAddresses(name, rules),
     compiler: () => new AddressCompiler(name),
   }
 }

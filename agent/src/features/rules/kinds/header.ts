@@ -3,6 +3,7 @@
 import { z } from 'zod'
 import type { HeaderAction } from '../../../platform/njs-types.ts'
 import type { RuleKind } from '../../../platform/rules/kind.ts'
+import { nativeHeaders } from '../compiled/native-headers.ts'
 import { captureFault, PATTERN, parsePattern } from '../pattern.ts'
 import { ORDERED_FIELDS, PatternCompiler, withOrder } from '../pattern-compiler.ts'
 
@@ -48,6 +49,8 @@ export const HEADER: RuleKind<HeaderRule> = {
       return `needs 1 to ${HEADERS_MAX} headers`
     return captureFault(parsePattern(id), values.join(' '))
   },
+  native: nativeHeaders,
+  isSampled: true,
   compiler: () =>
     new PatternCompiler(
       'header',

@@ -31,6 +31,9 @@ export const MAINTENANCE: RuleKind<z.output<typeof schema>> = {
   step: { order: 30, statuses: [503], variable: 'raft_do_close' },
   summary: ({ except }) =>
     `closed with 503${except.length > 0 ? `, except ${except.join(' ')}` : ''}`,
+  native: ({ rules }) => ({
+    triggers: [...rules.keys()].map(host => (host === '*' ? {} : { host })),
+  }),
   compiler: () =>
     wholeCompiler(rules => {
       const rows = new Map([['maintenance', rules.has('*') ? '*' : 'hosts']])

@@ -66,5 +66,6 @@ export const PURGE: RuleKind<Purge> = {
     if (!rule.dryRun) return { ...rule, generation: serial }
     return old?.generation ? old : { ...rule, generation: 0 }
   },
+  native: ({ rows }) => (rows.size === 0 ? { text: 'js_var $rn_pg 0.0;' } : {}),
   compiler: () => new PurgeCompiler(),
 }

@@ -3,6 +3,7 @@
 import { z } from 'zod'
 import type { RedirectAction } from '../../../platform/njs-types.ts'
 import { parsedBy, type RuleKind } from '../../../platform/rules/kind.ts'
+import { patternTrigger } from '../compiled/pattern-triggers.ts'
 import { captureFault, escapeUrl, PATTERN, type Pattern, parsePattern } from '../pattern.ts'
 import { ORDERED_FIELDS, PatternCompiler, withOrder } from '../pattern-compiler.ts'
 
@@ -57,6 +58,7 @@ export const REDIRECT: RuleKind<Redirect> = {
     const pattern = parsePattern(id)
     return captureFault(pattern, rule.to) ?? loopFault(pattern, rule)
   },
+  native: ({ rules }) => ({ triggers: [...rules].map(([id, rule]) => patternTrigger(id, rule)) }),
   compiler: () =>
     new PatternCompiler(
       'redirect',

@@ -1,0 +1,59 @@
+/** An address list on the compiled way: a `geo`. njs/src/rules/addresses.ts reads its value. */
+import type { CommonFields } from '../../../platform/rules/api-types.ts'
+import type { NativePart } from '../../../platform/rules/compiled.ts'
+import { formatNetwork, type Network, parseNetwork } from '../network.ts'
+
+/** `geo` takes the client of a unix socket for this address. */
+const NO_ADDRESS = '255.255.255.255'
+
+/**
+ * The value of `$raft_in_KIND` is the kind in upper case, `!` if a rule in force covers the client, and the ids of the rules
+ * that get a hit, with spaces between them.
+ */
+export function nativeAddresses(
+  kind: string,
+  rules: ReadonlyMap<string, CommonFields>,
+): NativePart {
+  if (rules.size === 0) return { isOnlyAddresses: true }
+  const word = kind.toUpperCase()
+  const hasCountOnly = [...rules.values()].some(({ dryRun }) => dryRun)
+  const lengths = hasCountOnly ? lengthsOf(rules) : []
+  const textOf = (id: string): string => {
+    if (!rules.get(id)?.dryRun) return `${word}! ${id}`
+    const hits = hitsIn(parseNetwork(id), rules, lengths)
+    return `${word}${rules.get(hits.at(-1) ?? '')?.dryRun ? '' : '!'} ${hits.join(' ')}`
+  }
+  const lines = [...rules.keys()].flatMap(id => (id === NO_ADDRESS ? [] : `${id} "${textOf(id)}";`))
+  return {
+    text: `geo $raft_in_${kind} {\n${NO_ADDRESS} "";\n${lines.join('\n')}\n}\n`,
+    look: kind === 'deny' ? `\${raft_in_deny}` : '',
+    isOnlyAddresses: true,
+  }
+}
+
+/** The lengths of all prefixes, the longest first. */
+function lengthsOf(rules: ReadonlyMap<string, CommonFields>): number[] {
+  const bitsOf = (id: string): number => Number(id.split('/')[1] ?? (id.includes(':') ? 128 : 32))
+  return [...new Set(Array.from(rules.keys(), bitsOf))].sort((a, b) => b - a)
+}
+
+/** As on the live way: for each byte of the prefix one rule, up to the first that is in force. */
+function hitsIn(
+  { bytes, bits }: Network,
+  rules: ReadonlyMap<string, CommonFields>,
+  lengths: readonly number[],
+): string[] {
+  const byDepth = new Map<number, string>()
+  for (const length of lengths.filter(each => each <= bits)) {
+    const masked = bytes.map(
+      (byte, at) => byte & (0xff00 >> Math.min(8, Math.max(0, length - 8 * at))),
+    )
+    const id = formatNetwork({ bytes: masked, bits: length })
+    const rule = rules.get(id)
+    const depth = Math.max(1, Math.ceil(length / 8))
+    if (rule === undefined || (rule.dryRun && byDepth.has(depth))) continue
+    byDepth.set(depth, id)
+    if (!rule.dryRun) break
+  }
+  return [...byDepth.values()]
+}

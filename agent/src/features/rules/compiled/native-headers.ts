@@ -1,0 +1,141 @@
+/**
+ * Headers on the compiled way. A few plain rules become `add_header` lines at http level, where they hide none of the operator's.
+ *
+ * Their hosts and paths divide all requests into cells, in each of which the same rules match. `$raft_cell` has the number
+ * of the cell, and each header has its value by that number. njs sets the same headers from `$raft_fixed` if it must count
+ * their hits, or if the server does not inherit those lines. It also applies all other rules.
+ */
+import type { FixedHeaders } from '../../../platform/njs-types.ts'
+import type { NativePart, Surroundings } from '../../../platform/rules/compiled.ts'
+import type { NativeInput } from '../../../platform/rules/kind.ts'
+import { KeyHash, literal, quoted, WORD_BYTES_MAX } from '../../../platform/rules/native-tables.ts'
+import { type Pattern, parsePattern } from '../pattern.ts'
+import type { OrderedRule } from '../pattern-compiler.ts'
+import { patternTrigger } from './pattern-triggers.ts'
+
+interface Rule extends OrderedRule {
+  readonly headers: Readonly<Record<string, string>>
+}
+
+interface Plain extends Pattern {
+  readonly rule: Rule
+}
+
+/** A request compares itself with each cell. */
+const CELLS_MAX = 24
+/** Each is a variable. */
+const NAMES_MAX = 12
+const CANDIDATES_MAX = 64
+const ID_BYTES_MAX = 200
+const ADDRESSES_PER_SERVER = 200
+
+export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): NativePart {
+  const plain = plainRules(rules, surroundings)
+  const ids = new Set(plain.map(({ id }) => id))
+  const others = [...rules].filter(([id]) => !ids.has(id))
+  const triggers = others.map(([id, rule]) => patternTrigger(id, rule))
+  if (plain.length === 0) return { triggers }
+  const cells = cellsOf(plain)
+  const fixed = cells.map(cell => fixedOf(plain, cell))
+  const byCell = (values: readonly (string | undefined)[]): string =>
+    values.map((value, at) => (value ? `${at + 1} ${quoted(value)};` : '')).join(' ')
+  const valueIn = ([pairs]: FixedHeaders, name: string): string | undefined =>
+    pairs.find((_, at) => at % 2 === 1 && pairs[at - 1]?.toLowerCase() === name.toLowerCase())
+  const lines = [
+    cellMap(cells),
+    // A subrequest must not add headers to the response of the request.
+    'map $raft_is_sub $raft_cell { 1 ""; default $rn_c; }',
+    `map $rn_c $raft_fixed { volatile; ${byCell(fixed.map(each => JSON.stringify(each)))} }`,
+    ...namesOf(plain).map((name, at) => {
+      const values = byCell(fixed.map(each => valueIn(each, name)))
+      return `map $raft_headers $rn_v${at} { volatile; ${values} }\nadd_header ${name} $rn_v${at} always;`
+    }),
+    ownServers(surroundings.serversWithHeaders),
+    'map $raft_weight $rn_cw { volatile; 0 $rn_co; default HEADER; }',
+    'map $rn_c $rn_cl { volatile; "" ""; 0 header; default $rn_cw; }',
+  ]
+  return { triggers, text: lines.join('\n'), look: `\${rn_cl}` }
+}
+
+/** The rules with the widest patterns, as many as fit. */
+function plainRules(rules: ReadonlyMap<string, Rule>, { needsCaptures }: Surroundings): Plain[] {
+  const candidates = [...rules]
+    .filter(([id, rule]) => isPlain(id, rule) && (id === '/*' || !needsCaptures))
+    .map(([id, rule]) => ({ ...parsePattern(id), rule }))
+    .filter(({ type }) => type !== 'expression')
+    .sort((a, b) => widthOf(b) - widthOf(a) || (a.id < b.id ? -1 : 1))
+  const plain: Plain[] = []
+  for (const candidate of candidates.slice(0, CANDIDATES_MAX)) {
+    if (fits([...plain, candidate])) plain.push(candidate)
+  }
+  return plain
+}
+
+function isPlain(id: string, { headers, dryRun, ignoreCase }: Rule): boolean {
+  const hasDollar = `${id}${Object.values(headers)}`.includes('$')
+  return !dryRun && !ignoreCase && !hasDollar && !id.includes('?') && id.length <= ID_BYTES_MAX
+}
+
+function widthOf({ type, text, host }: Pattern): number {
+  return type === 'exact' ? -2 * ID_BYTES_MAX : -text.length - (host === '' ? 0 : 0.5)
+}
+
+function fits(plain: readonly Plain[]): boolean {
+  const cells = cellsOf(plain)
+  const isShort = (cell: Cell): boolean =>
+    JSON.stringify(fixedOf(plain, cell)).length <= WORD_BYTES_MAX
+  return cells.length <= CELLS_MAX && namesOf(plain).length <= NAMES_MAX && cells.every(isShort)
+}
+
+function namesOf(plain: readonly Plain[]): string[] {
+  const names = plain.flatMap(({ rule }) => Object.keys(rule.headers))
+  return [...new Map(names.map(name => [name.toLowerCase(), name])).values()]
+}
+
+type Cell = Pick<Pattern, 'host' | 'type' | 'text'>
+
+/** The first cell that has a request is its own: named hosts come first, and among theirs the narrowest paths. */
+function cellsOf(plain: readonly Plain[]): Cell[] {
+  const hosts = [...new Set(plain.map(({ host }) => host))].sort().reverse()
+  return hosts.flatMap(host => {
+    const paths = plain.filter(each => each.host === '' || each.host === host)
+    const cells = new Map(paths.map(({ type, text }) => [type + text, { host, type, text }]))
+    return [...cells.values()].sort(
+      (a, b) => b.text.length - a.text.length || (a.type === 'exact' ? -1 : 1),
+    )
+  })
+}
+
+/** As njs/src/rules/handlers/header-patterns.ts does it: for each name, the first rule wins. */
+function fixedOf(plain: readonly Plain[], cell: Cell): FixedHeaders {
+  const covers = ({ host, type, text }: Plain): boolean =>
+    (host === '' || host === cell.host) &&
+    (type === 'prefix' ? cell.text.startsWith(text) : cell.type === type && cell.text === text)
+  const lastFirst = plain
+    .filter(covers)
+    .sort((a, b) => (b.rule.order ?? 0) - (a.rule.order ?? 0) || (a.id < b.id ? 1 : -1))
+  const pairs = lastFirst.flatMap(({ rule }) => Object.entries(rule.headers))
+  const winners = new Map(pairs.map(pair => [pair[0].toLowerCase(), pair]))
+  return [[...winners.values()].flat(), ...lastFirst.map(({ id }) => id)]
+}
+
+/** `$rn_c`: the cell; empty: none; 0: the path has `//`, which njs merges. */
+function cellMap(cells: readonly Cell[]): string {
+  const lines = cells.map(({ host, type, text }, at) => {
+    if (host === '' && type === 'prefix' && text === '/') return `default ${at + 1};`
+    const path = literal(decodeURIComponent(text)) + (type === 'exact' ? '\\z' : '')
+    return `${quoted(`~^${host === '' ? '[^/]*' : literal(host)}${path}`)} ${at + 1};`
+  })
+  if (lines.join() === 'default 1;') return 'js_var $rn_c 1;'
+  return `map $host$uri $rn_c {\nvolatile;\n~// 0;\n${lines.join('\n')}\n}`
+}
+
+/** `$rn_co`: `HEADER` in a server that may have `add_header` lines of its own. */
+function ownServers(names: readonly string[]): string {
+  if (names.length === 0 || names.includes('*')) {
+    return `js_var $rn_co "${names.length === 0 ? '' : 'HEADER'}";`
+  }
+  const keyHash = new KeyHash('rn_o', names.length * ADDRESSES_PER_SERVER, 0, '$server_name')
+  const values = new Map(names.map(name => [`${keyHash.addressOf(name)}.0`, 'HEADER']))
+  return keyHash.table('rn_co', values)
+}

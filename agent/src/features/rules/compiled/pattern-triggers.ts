@@ -1,0 +1,22 @@
+/** The requests that a redirect or header may match. */
+import type { PathTrigger, Trigger } from '../../../platform/rules/compiled.ts'
+import { literalPart, literalStart } from '../expression.ts'
+import { type Pattern, parsePattern } from '../pattern.ts'
+import { comparisonOf, type OrderedRule } from '../pattern-compiler.ts'
+
+export function patternTrigger(id: string, rule: OrderedRule): Trigger {
+  const pattern = parsePattern(id)
+  return { host: pattern.host || undefined, path: pathOf(pattern, rule) }
+}
+
+function pathOf(pattern: Pattern, rule: OrderedRule): PathTrigger | undefined {
+  const { type, text } = pattern
+  const { ignoreCase, isEncoded } = comparisonOf(pattern, rule)
+  if (type !== 'expression') {
+    return { type, text: decodeURIComponent(text.split('?', 1)[0] ?? ''), ignoreCase }
+  }
+  const start = literalStart(text)
+  if (start.length > 1) return { type: 'prefix', text: start, ignoreCase }
+  // nginx never gets the expression itself: it might refuse it.
+  return isEncoded ? undefined : { type: 'part', text: literalPart(text), ignoreCase }
+}
