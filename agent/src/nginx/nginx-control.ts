@@ -7,17 +7,18 @@
 
 import {
   closeSync,
+  existsSync,
   fstatSync,
   openSync,
-  readdirSync,
   readFileSync,
-  readlinkSync,
   readSync,
   statSync,
 } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { type FileLock, lockFile } from '../os/file-lock.ts'
 import { runNginx } from './nginx-binary.ts'
+import { commandLineOf, openFilesOf, workersOf } from './nginx-processes.ts'
 
 export interface NginxPaths {
   readonly binary: string
@@ -40,6 +41,8 @@ const POLL_MS = 25
 const RELOAD_MS = 20_000
 /** If an address is in use, nginx tries to bind to it five times, every 0.5 s. */
 const AFTER_ERROR_MS = 4_000
+/** Longer than a reload may take. A process that hangs with the lock holds up the other one only for this time. */
+const LOCK_MS = 30_000
 const LOG_BYTES_MAX = 64 * 1024
 export const SEVERE = /\[(?:emerg|alert|crit)\]/
 /** Ignored: old workers exit at any time, whether the reload succeeds or not. */
@@ -50,6 +53,8 @@ const BIND_FAILED = /bind\(\)/
 export class NginxControl {
   readonly #paths: NginxPaths
   readonly #reloadMs: number
+  /** output of `nginx -V` */
+  #build: string | undefined
 
   /** @param reloadMs how long to wait for a reload to succeed */
   constructor(paths: NginxPaths, reloadMs = RELOAD_MS) {
@@ -114,6 +119,33 @@ export class NginxControl {
     if (master !== null) process.kill(master, 'SIGHUP')
   }
 
+  /** Runs a task that reloads nginx, while no other process of ours does. */
+  async exclusively<Result>(task: () => Promise<Result>): Promise<Result> {
+    const lock = await this.#lock()
+    try {
+      return await task()
+    } finally {
+      lock?.release()
+    }
+  }
+
+  /** Null if the lock cannot be had, which must not keep a change from nginx. */
+  async #lock(): Promise<FileLock | null> {
+    const deadline = performance.now() + LOCK_MS
+    try {
+      const path = `${this.#pidFile()}.reload`
+      // Whoever can read the file can lock it.
+      if (!existsSync(path)) closeSync(openSync(path, 'a', 0o600))
+      for (; performance.now() < deadline; await sleep(POLL_MS)) {
+        const lock = lockFile(path)
+        if (lock !== null) return lock
+      }
+    } catch {
+      // The directory of the pid file may exist only while nginx runs.
+    }
+    return null
+  }
+
   /** From the options, the `pid` directive, or the values with which nginx was built. */
   #pidFile(): string {
     const { pidFile, mainFile, binary, prefix } = this.#paths
@@ -121,29 +153,13 @@ export class NginxControl {
     const directive = /^(?:[^#\n]*;)?[ \t]*pid[ \t]+["']?([^;"'\s]+)["']?[ \t]*;/m.exec(
       readFileSync(mainFile, 'utf8'),
     )
-    const build = directive === null || prefix === null ? runNginx(binary, ['-V']).text : ''
-    const buildOption = (name: string) => new RegExp(`--${name}=(\\S+)`).exec(build)?.[1]
+    const buildOption = (name: string) => {
+      this.#build ??= runNginx(binary, ['-V']).text
+      return new RegExp(`--${name}=(\\S+)`).exec(this.#build)?.[1]
+    }
     const file = directive?.[1] ?? buildOption('pid-path') ?? 'logs/nginx.pid'
     return resolve(prefix ?? buildOption('prefix') ?? '/', file)
   }
-}
-
-interface Worker {
-  readonly pid: number
-  /** still serves its clients, but accepts no new connections */
-  readonly isDraining: boolean
-}
-
-function workersOf(master: number): Worker[] {
-  return readOrEmpty(`/proc/${master}/task/${master}/children`)
-    .split(' ')
-    .filter(Boolean)
-    .flatMap(text => {
-      const pid = Number(text)
-      const commandLine = commandLineOf(pid)
-      if (!commandLine.includes('nginx: worker process')) return []
-      return [{ pid, isDraining: commandLine.includes('shutting down') }]
-    })
 }
 
 /** Numbers of new and old workers that accept connections. For about 0.1 s both do. */
@@ -153,18 +169,6 @@ function acceptingWorkers(master: number, before: ReadonlySet<number>) {
   return { started: accepting.length - remaining, remaining }
 }
 
-function commandLineOf(pid: number): string {
-  return readOrEmpty(`/proc/${pid}/cmdline`).replaceAll('\0', ' ')
-}
-
-function readOrEmpty(path: string): string {
-  try {
-    return readFileSync(path, 'utf8')
-  } catch {
-    return ''
-  }
-}
-
 /** A file that the master has open for writing, and its size before the reload. */
 interface Log {
   readonly path: string
@@ -172,15 +176,9 @@ interface Log {
 }
 
 function openLogsOf(master: number): Log[] {
-  const folder = `/proc/${master}/fd`
-  const paths = new Set<string>()
-  try {
-    for (const fd of readdirSync(folder)) paths.add(readlinkSync(join(folder, fd)))
-  } catch {
-    // The master runs as another user, so its log cannot be found.
-  }
+  const paths = new Set(openFilesOf(master).values())
   return [...paths].flatMap(path => {
-    const stats = path.startsWith('/') ? statSync(path, { throwIfNoEntry: false }) : undefined
+    const stats = statSync(path, { throwIfNoEntry: false })
     return stats?.isFile() ? [{ path, sizeBefore: stats.size }] : []
   })
 }

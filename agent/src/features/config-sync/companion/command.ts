@@ -8,12 +8,14 @@ import { type Context, secondsOption } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { readConfig } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
+import { PLAIN_PATH } from '../../../nginx/linked-directories.ts'
 import { lockFile } from '../../../os/file-lock.ts'
 import { withPriority } from '../../../os/journal.ts'
+import { plannedCrash } from '../../../os/planned-crash.ts'
 import { parseHostPort } from '../../../os/sockets.ts'
 import { LocalAgent } from './agent.ts'
 import { WithCertificateFiles } from './certificate-files.ts'
-import { ConfigSync, CRASH_POINTS, type CrashPoint } from './config-sync.ts'
+import { ConfigSync, CRASH_POINTS } from './config-sync.ts'
 import { ReleaseNginx } from './release-nginx.ts'
 import { ReleaseStore } from './release-store.ts'
 import { DEFAULT_INTERVALS, runReportLoop, runSyncLoop, type SyncLoopOptions } from './sync-loop.ts'
@@ -32,8 +34,6 @@ interface CompanionOptions {
   readonly acceptOlder?: boolean
 }
 
-/** Paths that need no quotes in nginx's configuration. */
-const PLAIN_PATH = /^[A-Za-z0-9._/@+,=-]+$/
 const LINK_NAME = /^[A-Za-z0-9_][A-Za-z0-9._-]*$/
 
 export const COMPANION_DEFAULTS = {
@@ -95,6 +95,8 @@ const lookupAll = async (name: string) =>
 
 async function companion(context: Context, options: CompanionOptions): Promise<void> {
   const { RAFT_NGINX_FAIL: crashPlan = '' } = context.env
+  const onCrashPoint = plannedCrash(crashPlan, 'structure', CRASH_POINTS)
+  if (typeof onCrashPoint === 'string') throw usageError(onCrashPoint)
   const signal = context.interrupt()
   const { store, nginx } = openNginx(options)
   const log = (line: string) => context.stderr.write(`companion: ${line}\n`)
@@ -109,7 +111,7 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
     nginx,
     linkName: options.link,
     now: () => Date.now(),
-    onCrashPoint: plannedCrash(crashPlan),
+    onCrashPoint,
     onChange: () => {
       const { state, index, tried, error } = configSync.report()
       const reason = error ? `: ${error}` : ''
@@ -188,23 +190,6 @@ function localEndpoint({ client }: Context, { config: file }: CompanionOptions) 
   const { host, port } = parseHostPort(result.config.server.listen) ?? { host: '', port: 0 }
   const own = ['', '0.0.0.0'].includes(host) ? '127.0.0.1' : host === '::' ? '::1' : host
   return parseEndpoint(own.includes(':') ? `[${own}]:${port}` : `${own}:${port}`, client.token)
-}
-
-/**
- * For crash tests: `RAFT_NGINX_FAIL=structure:linked:kill@2` kills this process when it reaches the point `linked` for
- * the second time.
- */
-function plannedCrash(text: string): (point: CrashPoint) => void {
-  const [, name, count] = /^structure:([a-z]+):kill@([1-9][0-9]{0,8})$/.exec(text) ?? []
-  if (text !== '' && !CRASH_POINTS.some(point => point === name)) {
-    throw usageError(
-      `RAFT_NGINX_FAIL: must be structure:POINT:kill@N with a POINT of ${CRASH_POINTS.join(', ')}, not ${text}`,
-    )
-  }
-  let reached = 0
-  return point => {
-    if (point === name && ++reached === Number(count)) process.kill(process.pid, 'SIGKILL')
-  }
 }
 
 /** `next()` resolves at the next `notify()`. */

@@ -40,6 +40,8 @@ export interface NginxProcess {
   check(directory: string): Promise<CheckResult>
   reload(): Promise<ReloadResult>
   signalReload(): void
+  /** Runs the task while the compiler does not reload nginx. */
+  exclusively?(task: () => Promise<void>): Promise<void>
   /** null: nginx does not run */
   masterPid(): number | null
 }
@@ -69,6 +71,13 @@ export interface ConfigSyncOptions {
   readonly onCrashPoint: (point: CrashPoint) => void
   /** called whenever `report()` has changed */
   readonly onChange: () => void
+}
+
+interface Activation {
+  readonly index: number
+  /** becomes active again if nginx cannot be reloaded with the new release */
+  readonly previous: Release | null
+  readonly warning: string | null
 }
 
 const ERRORS_SHOWN = 10
@@ -236,19 +245,13 @@ export class ConfigSync {
     this.#setReport({ state: 'blocked', tried: index, error: blocked })
   }
 
-  /** @param previous becomes active again if nginx cannot be reloaded with the new release */
-  async #activate(
-    release: Release,
-    {
-      index,
-      previous,
-      warning,
-    }: {
-      readonly index: number
-      readonly previous: Release | null
-      readonly warning: string | null
-    },
-  ): Promise<void> {
+  /** The compiler must not reload nginx with a release that may still be taken back. */
+  #activate(release: Release, activation: Activation): Promise<void> {
+    const task = () => this.#switchTo(release, activation)
+    return this.#options.nginx.exclusively?.(task) ?? task()
+  }
+
+  async #switchTo(release: Release, { index, previous, warning }: Activation): Promise<void> {
     const { store, nginx, onCrashPoint } = this.#options
     store.activate(release)
     onCrashPoint('linked')

@@ -1,0 +1,73 @@
+/**
+ * Tests nginx's whole configuration as if a link beside its main file led to another directory. nginx resolves relative
+ * names in the directory of its main file. So the test runs in a mirror of that directory, in which everything is linked
+ * to the original, except that one name.
+ */
+
+import { mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
+import { mirrorDirectory, type NginxOutput, runNginxAsync } from './nginx-binary.ts'
+import { type NginxPaths, SEVERE } from './nginx-control.ts'
+
+export interface LinkPaths extends NginxPaths {
+  /** name of the link, in the directory of the main file, which includes it by this name */
+  readonly linkName: string
+  /** directory for temporary files */
+  readonly workDirectory: string
+}
+
+export interface MirroredTest {
+  /** where the link leads */
+  readonly directory: string
+  /** `-T` also prints each file that nginx has read */
+  readonly flag: '-t' | '-T'
+  /** replaces the text of the main file */
+  readonly mainText?: string
+}
+
+/** Long, because nginx looks up host names while it tests, and each one that is not found takes a while. */
+const TEST_MS = 60_000
+
+/** The output names the original files. `isIncluded` needs `-T`: whether nginx has read a file through the link. */
+export async function testMirrored(
+  paths: LinkPaths,
+  { directory, flag, mainText }: MirroredTest,
+): Promise<NginxOutput & { readonly isIncluded: boolean }> {
+  const { mainFile, linkName, workDirectory } = paths
+  const mirror = join(workDirectory, 'check')
+  const original = dirname(mainFile)
+  const mirroredMain = join(mirror, basename(mainFile))
+  rmSync(mirror, { recursive: true, force: true })
+  try {
+    mkdirSync(mirror, { recursive: true })
+    symlinkSync(directory, join(mirror, linkName))
+    if (mainText !== undefined) writeFileSync(mirroredMain, mainText)
+    mirrorDirectory(original, mirror, name => name === linkName)
+    const { ok, stdout, stderr } = await testInPlace({ ...paths, mainFile: mirroredMain }, flag)
+    const restored = (text: string) => text.replaceAll(`${mirror}/`, () => `${original}/`)
+    const isIncluded = stdout.includes(`# configuration file ${mirror}/${linkName}/`)
+    return { ok, stdout: restored(stdout), stderr: restored(stderr), isIncluded }
+  } finally {
+    rmSync(mirror, { recursive: true, force: true })
+  }
+}
+
+/** Tests the configuration as it is. */
+export function testInPlace(
+  { binary, mainFile, prefix }: NginxPaths,
+  flag: MirroredTest['flag'],
+): Promise<NginxOutput> {
+  const prefixArgs = prefix === null ? [] : ['-p', prefix]
+  return runNginxAsync(binary, [flag, ...prefixArgs, '-c', mainFile], TEST_MS)
+}
+
+/** Why nginx has refused a configuration. */
+export function refusalOf({ stderr }: NginxOutput): string {
+  return linesMatching(stderr, SEVERE) ?? stderr
+}
+
+/** Returns the matching lines without nginx's name; null: there are none. */
+export function linesMatching(text: string, pattern: RegExp): string | null {
+  const lines = text.split('\n').filter(line => pattern.test(line))
+  return lines.length === 0 ? null : lines.map(line => line.replace(/^nginx: /, '')).join('\n')
+}

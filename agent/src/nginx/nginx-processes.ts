@@ -1,0 +1,83 @@
+/** What /proc says about nginx's processes. A process that has ended has no children, files or command line. */
+
+import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
+
+export interface Worker {
+  readonly pid: number
+  /** still serves its clients, but accepts no new connections */
+  readonly isDraining: boolean
+}
+
+/** Times in /proc count hundredths of a second, on all architectures that Node supports. */
+const TICK_MS = 10
+
+export function workersOf(master: number): Worker[] {
+  return childrenOf(master)
+    .split(' ')
+    .filter(Boolean)
+    .flatMap(text => {
+      const pid = Number(text)
+      const commandLine = commandLineOf(pid)
+      if (!commandLine.includes('nginx: worker process')) return []
+      return [{ pid, isDraining: commandLine.includes('shutting down') }]
+    })
+}
+
+/** Process ids, each followed by a space. */
+export function childrenOf(pid: number): string {
+  return readOrEmpty(`/proc/${pid}/task/${pid}/children`)
+}
+
+export function commandLineOf(pid: number): string {
+  return readOrEmpty(`/proc/${pid}/cmdline`).replaceAll('\0', ' ')
+}
+
+/** descriptor → path, without sockets and pipes. Empty if the process runs as another user. */
+export function openFilesOf(pid: number): Map<string, string> {
+  const files = new Map<string, string>()
+  try {
+    for (const fd of readdirSync(`/proc/${pid}/fd`)) {
+      const path = readlinkSync(`/proc/${pid}/fd/${fd}`)
+      if (path.startsWith('/')) files.set(fd, path)
+    }
+  } catch {
+    // It has closed a file meanwhile, or is not ours to look at.
+  }
+  return files
+}
+
+export interface ProcessTimes {
+  /** ms since the host has booted */
+  readonly startedAt: number
+  readonly cpuMs: number
+  /** of its children that have ended */
+  readonly childrenCpuMs: number
+}
+
+/** Null: there is no such process. */
+export function timesOf(pid: number): ProcessTimes | null {
+  const text = readOrEmpty(`/proc/${pid}/stat`)
+  if (text === '') return null
+  // proc(5) numbers the fields from 1. The second is the name, which may contain spaces.
+  const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
+  const ms = (field: number) => Number(fields[field - 3]) * TICK_MS
+  return { startedAt: ms(22), cpuMs: ms(14) + ms(15), childrenCpuMs: ms(16) + ms(17) }
+}
+
+/** ms since the host has booted */
+export function uptimeMs(): number {
+  return Math.round(Number.parseFloat(readOrEmpty('/proc/uptime')) * 1000)
+}
+
+/** Differs after each boot. */
+export function bootId(): string {
+  return readOrEmpty('/proc/sys/kernel/random/boot_id').trim()
+}
+
+function readOrEmpty(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch {
+    return ''
+  }
+}
