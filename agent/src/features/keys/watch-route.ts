@@ -8,6 +8,7 @@ import { checkReadAny, readableKeyFilter } from '../../http/permissions.ts'
 import { EVENT_STREAM, isRefusal, type Refusal, raftHeaders, refuse } from '../../http/reply.ts'
 import { FOR_KEYS, type Request, type RouteOf, route } from '../../http/route.ts'
 import { parseWholeNumber } from '../../http/values.ts'
+import { endWithWorker } from '../../nginx/old-workers.ts'
 import { percentDecode } from '../../os/buffers.ts'
 import type { Watches } from './watches.ts'
 
@@ -79,7 +80,7 @@ function isEventSource({ accept, 'cache-control': cache }: IncomingHttpHeaders):
 
 function startStream(
   watches: Watches,
-  exchange: Request,
+  exchange: Request & Exchange<IncomingMessage>,
   outgoing: ServerResponse,
 ): Refusal | null {
   const { api } = exchange
@@ -111,7 +112,8 @@ function startStream(
   else {
     const currentFilter = () =>
       checkReadAny(exchange, prefix) === null ? readableKeyFilter(exchange) : 'forbidden'
-    watches.add({ outgoing, prefix, after, currentFilter })
+    const end = watches.add({ outgoing, prefix, after, currentFilter })
+    endWithWorker(exchange.incoming, outgoing, end)
   }
   return null
 }

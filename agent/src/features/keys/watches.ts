@@ -207,8 +207,8 @@ export class Watches {
     this.#groups = Array.from({ length: BOOKMARK_GROUPS }, () => new Set())
   }
 
-  /** Serves one client until it disconnects. */
-  add(options: Omit<WatcherOptions, 'feed' | 'onDrop'>): void {
+  /** Serves one client until it disconnects. @returns ends the watch, so that the client resumes it */
+  add(options: Omit<WatcherOptions, 'feed' | 'onDrop'>): () => void {
     const onDrop = () => void this.dropped++
     const watcher = new Watcher({ ...options, feed: this.feed, onDrop })
     this.size++
@@ -226,6 +226,7 @@ export class Watches {
       this.#woken.delete(watcher)
     })
     watcher.start()
+    return () => watcher.end('closing')
   }
 
   /** Ends all watches because the server closes. Clients resume with their last event id, here or on another node. */

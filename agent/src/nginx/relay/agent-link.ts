@@ -82,9 +82,9 @@ function deliver(relayed: RelayedRequest, way: RequestOptions): Promise<Delivery
 const NOT_PASSED = /^(?:connection|keep-alive|transfer-encoding|te|upgrade|expect|x-raft-hop)$/i
 
 /** The headers of a request or response that are passed on. @param dropped one more name, in lower case */
-export function endToEndHeaders({ rawHeaders }: IncomingMessage, dropped = ''): string[] {
+export function endToEndHeaders({ rawHeaders }: IncomingMessage, ...dropped: string[]): string[] {
   return rawHeaders.filter((_, at) => {
     const name = rawHeaders[at - (at % 2)] ?? ''
-    return !NOT_PASSED.test(name) && name.toLowerCase() !== dropped
+    return !NOT_PASSED.test(name) && !dropped.includes(name.toLowerCase())
   })
 }

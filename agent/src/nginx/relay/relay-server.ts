@@ -23,6 +23,7 @@ import { buffer } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Logger } from '../../lib/logger.ts'
 import { clearSocketPath, closeListener, listen, waitUntilEmpty } from '../../os/sockets.ts'
+import { endWithWorker, WORKER_HEADER } from '../old-workers.ts'
 import { AgentFinder, type AgentFinderOptions } from './agent-finder.ts'
 import { type Delivery, endToEndHeaders, type RelayedRequest } from './agent-link.ts'
 
@@ -112,7 +113,8 @@ async function serve(
   const left = new AbortController()
   outgoing.once('close', () => incoming.socket.destroyed && left.abort())
   const body = length === '0' && method === 'GET' ? null : await buffer(incoming)
-  const request = { method, target, headers: endToEndHeaders(incoming, 'content-length'), body }
+  const headers = endToEndHeaders(incoming, 'content-length', WORKER_HEADER)
+  const request = { method, target, headers, body }
   const delivery = await sendToAnyAgent(finder, kind, request, left.signal)
   if (typeof delivery !== 'string') passResponse(delivery, outgoing)
   else if (kind === 'write' && delivery === 'unsent') outgoing.writeHead(421).end()
@@ -163,7 +165,10 @@ function passResponse(response: IncomingMessage, outgoing: ServerResponse): void
     return
   }
   outgoing.writeHead(response.statusCode ?? 502, endToEndHeaders(response))
-  if (isWatch(outgoing)) outgoing.flushHeaders()
+  if (isWatch(outgoing)) {
+    outgoing.flushHeaders()
+    endWithWorker(outgoing.req, outgoing, () => cut(outgoing))
+  }
   response.once('close', () => response.readableEnded || cut(outgoing))
   // An event may still arrive after `cut`.
   outgoing.on('error', () => {})
