@@ -3,6 +3,7 @@
 import { addBackupCommands } from '../features/backup/commands.ts'
 import { addCertCommands } from '../features/certificates/commands.ts'
 import { addClusterCommands } from '../features/cluster/commands.ts'
+import { addCompilerCommand } from '../features/compiler/commands.ts'
 import { addConfigSyncCommands } from '../features/config-sync/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../features/enrolment/commands.ts'
 import { addKvCommands } from '../features/keys/commands.ts'
@@ -37,6 +38,7 @@ export function addCommands(program: Command, services: Services): void {
   addNginxCommands(program)
   addCertCommands(program)
   addConfigSyncCommands(program)
+  addCompilerCommand(program)
   program.commandsGroup('Agents:')
   addHostCommands(program)
   addAgentCommands(program, services)

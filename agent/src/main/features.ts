@@ -3,6 +3,7 @@
 import { BACKUP } from '../features/backup/feature.ts'
 import { CERTIFICATES } from '../features/certificates/feature.ts'
 import { CLUSTER } from '../features/cluster/feature.ts'
+import { COMPILER } from '../features/compiler/feature.ts'
 import { CONFIG_SYNC, reservedPrefixOf } from '../features/config-sync/feature.ts'
 import { CONSUL } from '../features/consul/feature.ts'
 import { EDGE_READS } from '../features/edge-reads/feature.ts'
@@ -33,6 +34,7 @@ const FEATURES = {
   limits: LIMITS,
   pools: POOLS,
   certificates: CERTIFICATES,
+  compiler: COMPILER,
   tracing: TRACING,
   tokens: TOKENS,
 }
@@ -68,6 +70,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     enrolment: await start(ENROLMENT, undefined),
     tracing: await start(TRACING, undefined),
     certificates: await start(CERTIFICATES, undefined),
+    compiler: await start(COMPILER, { rules, certificates: null }),
     fleet: FLEET.start(agent, { edgeCache: edgeReads, configSync: configSync?.tracker ?? null }),
   }
 }

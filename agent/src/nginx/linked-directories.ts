@@ -14,7 +14,7 @@ import {
   mkdirSync,
   openSync,
   readdirSync,
-  readlinkSync,
+  realpathSync,
   renameSync,
   rmSync,
   symlinkSync,
@@ -70,7 +70,7 @@ export class LinkedDirectories {
   /** Name of the directory to which the link leads; null: there is none. */
   active(): string | null {
     try {
-      const name = basename(readlinkSync(this.#options.link))
+      const name = basename(realpathSync(this.#options.link))
       return this.has(name) ? name : null
     } catch (error) {
       if (codeOf(error) === 'ENOENT') return null
@@ -98,9 +98,8 @@ export class LinkedDirectories {
     syncDirectorySync(parent)
   }
 
-  /** Switches the link to this directory, atomically and durably. */
-  activate(name: string): void {
-    const { link } = this.#options
+  /** Switches the link, or a further one, to this directory, atomically and durably. */
+  activate(name: string, link = this.#options.link): void {
     const staged = temporaryName(link)
     symlinkSync(this.pathOf(name), staged)
     renameSync(staged, link)

@@ -24,7 +24,7 @@ export function workersOf(master: number): Worker[] {
 }
 
 /** Process ids, each followed by a space. */
-export function childrenOf(pid: number): string {
+function childrenOf(pid: number): string {
   return readOrEmpty(`/proc/${pid}/task/${pid}/children`)
 }
 
@@ -56,12 +56,21 @@ export interface ProcessTimes {
 
 /** Null: there is no such process. */
 export function timesOf(pid: number): ProcessTimes | null {
-  const text = readOrEmpty(`/proc/${pid}/stat`)
-  if (text === '') return null
-  // proc(5) numbers the fields from 1. The second is the name, which may contain spaces.
-  const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
-  const ms = (field: number) => Number(fields[field - 3]) * TICK_MS
+  const field = statOf(pid)
+  if (field === null) return null
+  const ms = (number: number) => field(number) * TICK_MS
   return { startedAt: ms(22), cpuMs: ms(14) + ms(15), childrenCpuMs: ms(16) + ms(17) }
+}
+
+export function parentOf(pid: number): number {
+  return statOf(pid)?.(4) ?? 0
+}
+
+/** The fields by their numbers in proc(5). The second is the name, which may contain spaces. */
+function statOf(pid: number): ((number: number) => number) | null {
+  const text = readOrEmpty(`/proc/${pid}/stat`)
+  const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
+  return text === '' ? null : number => Number(fields[number - 3])
 }
 
 /** ms since the host has booted */

@@ -17,8 +17,11 @@ export interface PartSource {
   content(): PartContent | Promise<PartContent>
   /** The listener is called when the digest may have changed. */
   onChange(listener: () => void): Cancel
-  /** @param digest of the content that nginx's workers run; null: none, or unknown */
-  setRunning(digest: string | null): void
+  /**
+   * @param digest of the content that nginx's workers run; null: none, or unknown
+   * @param report of the `PartFiles` that they run; unchecked
+   */
+  setRunning(digest: string | null, report: unknown): void
 }
 
 export interface PartContext {
@@ -27,13 +30,17 @@ export interface PartContext {
   readonly dump: string
   /** Path of agent.json. */
   readonly configFile: string
+  /** Text of a file of the part in the newest generation; null: there is none. */
+  previous(name: string): string | null
 }
 
 export interface PartFiles {
-  /** name in the generation, which may have folders → text */
+  /** name in the generation, which must have a folder → text */
   readonly files: ReadonlyMap<string, string>
   /** Lines for the end of `http.conf`. Each `{{dir}}` becomes the generation's directory. */
   readonly http: string
+  /** JSON for `setRunning`, at most 1 MB. A change of this alone causes no reload. */
+  readonly report?: unknown
 }
 
 /**

@@ -1,0 +1,1 @@
+export { addCompilerCommand } from './process/command.ts'

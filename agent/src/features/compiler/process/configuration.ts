@@ -1,0 +1,173 @@
+/** The operator's configuration of nginx as it is on disk. `nginx -T` runs again only after one of its files has changed. */
+import { createHash } from 'node:crypto'
+import { lstatSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import { filesOfDump, readDump } from '../../../lib/nginx-dump.ts'
+import { flatten, named, parseDirectives } from '../../../lib/nginx-syntax.ts'
+import {
+  type LinkPaths,
+  refusalOf,
+  testInPlace,
+  testMirrored,
+} from '../../../nginx/mirrored-test.ts'
+import type { NginxOutput } from '../../../nginx/nginx-binary.ts'
+import type { Surroundings } from '../../../platform/rules/compiled.ts'
+import { surroundingsOf } from '../../rules/commands.ts'
+import { MAIN } from './generations.ts'
+
+/** A configuration that nginx accepts, without the files of any generation. */
+export interface Survey {
+  readonly dump: string
+  /** of the whole dump */
+  readonly digest: string
+  /** by path */
+  readonly digests: Readonly<Record<string, string>>
+  /** of the patterns in `include` lines */
+  readonly folders: readonly string[]
+  readonly surroundings: Surroundings
+  readonly includesLink: boolean
+  /** whether a site includes a snippet for rules or pools */
+  readonly hasSites: boolean
+  /** null: nginx has no shared memory of ours */
+  readonly fillSocket: string | null
+  readonly hasMinTimeout: boolean
+}
+
+const SITE_SNIPPET = /\/snippets\/raft-nginx\/(?:rules(?:-base)?|pool(?:-choice)?)\.conf$/
+/** The cause of a refusal may lie outside the files: a name that DNS lacks, a missing certificate. */
+const RETRY_MS = 15_000
+/** File systems stamp files with a clock that lags by a tick. */
+const TICK_MS = 20
+
+export class Configuration {
+  /** The last one that nginx has accepted. */
+  survey: Survey | null = null
+  /** Why nginx refuses the present one; null if it does not. */
+  refusal: string | null = null
+  /** How long nginx has needed to read it. */
+  readMs = 0
+  readonly #paths: LinkPaths
+  #stamp: string | null = null
+  #surveyedAt = 0
+
+  constructor(paths: LinkPaths) {
+    this.#paths = paths
+  }
+
+  get fileCount(): number {
+    return this.#files().length
+  }
+
+  /** @param isUrgent a refused configuration is tried again now */
+  async refresh(isUrgent = false): Promise<void> {
+    const isRetry =
+      this.refusal !== null && (isUrgent || performance.now() > this.#surveyedAt + RETRY_MS)
+    if (!isRetry && this.#stamp === this.#takeStamp()) return
+    const [begin, beginWall] = [performance.now(), Date.now()]
+    const output = await this.#dump()
+    this.#surveyedAt = performance.now()
+    this.readMs = this.#surveyedAt - begin
+    this.refusal = output.ok ? null : refusalOf(output).trim()
+    if (output.ok) this.survey = surveyOf(output.stdout, this.#paths, this.survey)
+    const stamp = this.#takeStamp()
+    this.#stamp = this.changedAfter(beginWall - TICK_MS) === null ? stamp : null
+  }
+
+  /** A file or folder that was written after this Unix time in ms. A time in the future comes from a wrong clock. */
+  changedAfter(wallMs: number): string | null {
+    // The link lives in the main file's folder.
+    const folders = this.survey?.folders.filter(path => path !== dirname(this.#paths.mainFile))
+    const isLater = (time: number) => time > wallMs && time <= Date.now() + TICK_MS
+    return [...this.#files(), ...(folders ?? [])].find(path => timesOf(path).some(isLater)) ?? null
+  }
+
+  /** With an empty generation: the real one may be large, and may be what nginx refuses. */
+  async #dump(): Promise<NginxOutput> {
+    const directory = join(this.#paths.workDirectory, 'empty')
+    try {
+      mkdirSync(directory, { recursive: true })
+      writeFileSync(join(directory, MAIN), '')
+      const output = await testMirrored(this.#paths, { directory, flag: '-T' })
+      if (output.ok) return output
+    } catch {
+      // The disk is full.
+    }
+    return testInPlace(this.#paths, '-T')
+  }
+
+  #files(): string[] {
+    return this.survey === null ? [this.#paths.mainFile] : Object.keys(this.survey.digests)
+  }
+
+  #takeStamp(): string {
+    const isForeign = (name: string) => !name.startsWith(this.#paths.linkName)
+    const lists = this.survey?.folders.map(path => namesIn(path).filter(isForeign))
+    return JSON.stringify([this.#files().map(timesOf), lists])
+  }
+}
+
+/** The first file that only one of them has, or that differs. */
+export function differingFile(one: Survey['digests'], other: Survey['digests']): string | null {
+  const paths = [...Object.keys(one), ...Object.keys(other)]
+  return paths.find(path => one[path] !== other[path]) ?? null
+}
+
+export function digestOf(text: string): string {
+  return createHash('sha256').update(text).digest('base64url').slice(0, 22)
+}
+
+function surveyOf(output: string, paths: LinkPaths, last: Survey | null): Survey {
+  const root = dirname(paths.mainFile)
+  const ours = [join(root, paths.linkName), join(paths.workDirectory, 'generations')]
+  const isOurs = (path: string) =>
+    ours.some(folder => path.startsWith(`${folder}/`)) || path === reloadFileOf(paths)
+  const files = [...filesOfDump(output)].filter(([path]) => !isOurs(path))
+  const dump = files.map(([path, text]) => `# configuration file ${path}:\n${text}`).join('')
+  const digest = digestOf(dump)
+  if (digest === last?.digest) return last
+  const patterns = files
+    .filter(([, text]) => text.includes('include'))
+    .flatMap(([, text]) => named(flatten(parseDirectives(text)), 'include'))
+    .map(({ args }) => resolve(root, args[0] ?? ''))
+  const globs = patterns.filter(pattern => /[*?[]/.test(pattern) && !isOurs(pattern))
+  const edge = files.find(([path]) => path.endsWith('/snippets/raft-nginx/edge-http.conf'))
+  return {
+    dump,
+    digest,
+    digests: Object.fromEntries(files.map(([path, text]) => [path, digestOf(text)])),
+    folders: [...new Set(globs.map(glob => dirname(glob.replace(/[*?[].*/, '*'))))],
+    surroundings: surroundingsOf(dump),
+    includesLink: patterns.some(pattern => pattern.startsWith(join(root, paths.linkName, 'http'))),
+    hasSites: files.some(([path]) => SITE_SNIPPET.test(path)),
+    fillSocket: /^\s*listen unix:([^;\s]+);/m.exec(edge?.[1] ?? '')?.[1] ?? null,
+    hasMinTimeout: hasAtHttpLevel(dump, 'keepalive_min_timeout'),
+  }
+}
+
+function hasAtHttpLevel(dump: string, name: string): boolean {
+  if (!dump.includes(name)) return false
+  return named(readDump(dump), 'http').some(({ block }) => named(block, name).length > 0)
+}
+
+/** Directives that exist only while the compiler reloads nginx. Each generation includes the file if it is there. */
+export function reloadFileOf({ workDirectory }: LinkPaths): string {
+  return join(workDirectory, 'reloading.conf')
+}
+
+/** When the file has last changed, and the symbolic link if it is one. Empty if it is gone. */
+function timesOf(path: string): number[] {
+  try {
+    const own = lstatSync(path)
+    return own.isSymbolicLink() ? [own.ctimeMs, statSync(path).ctimeMs] : [own.ctimeMs]
+  } catch {
+    return []
+  }
+}
+
+function namesIn(folder: string): string[] {
+  try {
+    return readdirSync(folder).filter(name => !name.startsWith('.'))
+  } catch {
+    return []
+  }
+}

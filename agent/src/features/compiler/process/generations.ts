@@ -1,0 +1,254 @@
+/**
+ * Generations on disk, readable only by the user of nginx's master:
+ *
+ *   /etc/nginx/raft-compiled -> /var/lib/raft-nginx-compiled/generations/17-<id>/
+ *                                 http.conf         includes the other files
+ *                                 generation.json   what it was made from
+ *                                 certificates -> ../../parts/<key>/certificates
+ *
+ * The certificates are thousands of files that seldom change, so generations share them by a link. `current`, beside
+ * `generations`, leads to the newest one too: a container's /etc/nginx does not outlast a restart.
+ */
+import { linkSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { LinkedDirectories, writeDurable } from '../../../nginx/linked-directories.ts'
+import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
+import { bootId, uptimeMs } from '../../../nginx/nginx-processes.ts'
+import type { Surroundings } from '../../../platform/rules/compiled.ts'
+
+/** Steps after which a crash must do no harm. Tests end the process there. */
+export const CRASH_POINTS = ['writing', 'written', 'checked', 'linked', 'reloading'] as const
+export type CrashPoint = (typeof CRASH_POINTS)[number]
+
+/** The files of the certificates. */
+export interface Part {
+  /** of what the agent has sent; null: nothing yet */
+  readonly digest: string | null
+  /** digest of the files; empty: there are none */
+  readonly key: string
+  readonly http: string
+  readonly report?: unknown
+}
+
+/** `id`, `testKey` and `servers` are those of `RenderedRules`. */
+export interface Description {
+  readonly id: string
+  readonly index: number
+  readonly testKey: string
+  readonly servers: readonly string[]
+  readonly surroundings: Surroundings
+  readonly part: Part
+}
+
+export interface Generation extends Description {
+  readonly name: string
+  /** ms since the host has booted */
+  readonly linkedAt: number
+}
+
+interface StoredDescription extends Omit<Description, 'part'> {
+  readonly partKey: string
+  readonly names: readonly string[]
+  readonly boot: string
+  readonly writtenAt: number
+}
+
+/** name → text. In `http.conf`, `{{dir}}` stands for the directory. */
+export type Files = ReadonlyMap<string, string>
+
+export const MAIN = 'http.conf'
+const DESCRIPTION = 'generation.json'
+const NAME = /^[0-9]+-[\w-]+$/
+const PART = 'part.json'
+const PART_KEY = /^[\w-]+$/
+const PART_FILE = /^(?:[^./\0][^/\0]*\/)+[^./\0][^/\0]*$/
+export const NO_PART: Part = { digest: null, key: '', http: '' }
+/** An nginx that has read `http.conf` just before the link was switched still needs the other files. */
+const KEPT_MS = 20_000
+
+export class Generations {
+  /** Null: the link leads nowhere, or to a damaged generation. */
+  active: Generation | null = null
+  /** Those of `active`, without `http.conf`. */
+  activeFiles: Files = new Map()
+  readonly #directories: LinkedDirectories
+  readonly #parts: LinkedDirectories
+  readonly #link: string
+  readonly #current: string
+  readonly #onCrashPoint: (point: CrashPoint) => void
+  /** In the order in which they were linked. */
+  #linked: Generation[] = []
+  #serial = 0
+
+  constructor(paths: LinkPaths, onCrashPoint: (point: CrashPoint) => void) {
+    this.#link = join(dirname(paths.mainFile), paths.linkName)
+    this.#onCrashPoint = onCrashPoint
+    const parent = join(paths.workDirectory, 'generations')
+    const link = this.#link
+    this.#directories = new LinkedDirectories({ parent, link, names: NAME, mode: 0o700 })
+    this.#current = join(paths.workDirectory, 'current')
+    this.#parts = new LinkedDirectories({
+      ...{ parent: join(paths.workDirectory, 'parts'), link: this.#current },
+      ...{ names: PART_KEY, mode: 0o700 },
+    })
+  }
+
+  /** Reads what is on disk, and removes what a crash has left. @throws Error if something else has the link's name */
+  open(): void {
+    const directories = this.#directories
+    if (!directories.open()) {
+      throw new Error(`${this.#link} exists and is not a symbolic link: move it away`)
+    }
+    this.#parts.open()
+    const active = directories.active()
+    const names = directories.names().sort((a, b) => serialOf(a) - serialOf(b))
+    this.#serial = serialOf(names.at(-1) ?? '0')
+    this.#linked = []
+    this.active = null
+    this.activeFiles = new Map()
+    for (const name of names) {
+      const wasLinked = active !== null && serialOf(name) <= serialOf(active)
+      if (!(wasLinked && this.#read(name, name === active)) && name !== active) this.discard(name)
+    }
+    this.#pruneParts()
+  }
+
+  /** Whether somebody else has removed or switched the link. */
+  get isDisturbed(): boolean {
+    return this.active !== null && this.#directories.active() !== this.active.name
+  }
+
+  get all(): readonly Generation[] {
+    return this.#linked
+  }
+
+  pathOf(name: string): string {
+    return this.#directories.pathOf(name)
+  }
+
+  /** Does nothing if it is there already. Call `write` next, or `prune` removes it. */
+  writePart(part: Part, files: Files): void {
+    if (part.key === '' || this.#parts.has(part.key)) return
+    this.#parts.write(part.key, staged => {
+      for (const [file, text] of files) {
+        if (!PART_FILE.test(file)) throw new Error(`${JSON.stringify(file)} is not a file name`)
+        this.#add(staged, file, text, this.activeText(file) === text)
+      }
+      writeDurable(join(staged, PART), JSON.stringify(part), 0o600)
+    })
+  }
+
+  /** Reads a file of the active generation; null: it has none of that name. */
+  activeText(file: string): string | null {
+    try {
+      return this.active && readFileSync(join(this.pathOf(this.active.name), file), 'utf8')
+    } catch {
+      return null
+    }
+  }
+
+  /** Writes a whole generation or nothing, and returns its name. Files that `active` has are hard links. */
+  write(description: Description, files: Files): string {
+    const name = `${++this.#serial}-${description.id.replace(/[^\w-]/g, '_')}`
+    const names = [...files.keys()].filter(file => file !== MAIN)
+    const { part, ...rest } = description
+    const times = { boot: BOOT, writtenAt: uptimeMs() }
+    const stored: StoredDescription = { ...rest, partKey: part.key, names, ...times }
+    this.#directories.write(name, staged => {
+      for (const [file, text] of files) {
+        if (file !== MAIN) this.#add(staged, file, text, this.activeFiles.get(file) === text)
+      }
+      for (const folder of part.key === '' ? [] : readdirSync(this.#parts.pathOf(part.key))) {
+        if (folder !== PART) symlinkSync(`../../parts/${part.key}/${folder}`, join(staged, folder))
+      }
+      this.#onCrashPoint('writing')
+      const main = (files.get(MAIN) ?? '').replaceAll('{{dir}}', this.pathOf(name))
+      writeDurable(join(staged, MAIN), main, 0o600)
+      writeDurable(join(staged, DESCRIPTION), JSON.stringify(stored), 0o600)
+    })
+    this.#onCrashPoint('written')
+    return name
+  }
+
+  link(name: string, description: Description, files: Files): void {
+    this.#onCrashPoint('checked')
+    const linkedAt = uptimeMs()
+    this.#directories.activate(name)
+    this.active = { ...description, name, linkedAt }
+    this.activeFiles = new Map([...files].filter(([file]) => file !== MAIN))
+    this.#linked.push(this.active)
+    this.#onCrashPoint('linked')
+    this.#directories.activate(name, this.#current)
+  }
+
+  /** Does nothing if the link leads there. */
+  discard(name: string): void {
+    if (name !== this.#directories.active()) this.#directories.remove(name)
+  }
+
+  /** Removes those that were replaced a while ago. @param running stays, to describe nginx's workers after a restart */
+  prune(running: Generation | null, keptMs = KEPT_MS): void {
+    if (this.#linked.every(each => each === this.active || each === running)) return
+    const before = uptimeMs() - keptMs
+    this.#linked = this.#linked.filter((generation, at, all) => {
+      const replacedAt = all[at + 1]?.linkedAt ?? Number.POSITIVE_INFINITY
+      if (generation === running || replacedAt > before) return true
+      this.discard(generation.name)
+      return false
+    })
+    this.#pruneParts()
+  }
+
+  #pruneParts(): void {
+    // A damaged description does not tell which part the link needs.
+    if (this.active === null && this.#directories.active() !== null) return
+    for (const key of this.#parts.names()) {
+      if (!this.#linked.some(({ part }) => part.key === key)) this.#parts.remove(key)
+    }
+  }
+
+  #add(staged: string, file: string, text: string, isUnchanged: boolean): void {
+    const path = join(staged, file)
+    if (this.active !== null && isUnchanged) {
+      try {
+        if (file.includes('/')) mkdirSync(dirname(path), { recursive: true })
+        linkSync(join(this.pathOf(this.active.name), file), path)
+        return
+      } catch {
+        // Somebody has removed it, or the file system has no hard links.
+      }
+    }
+    writeDurable(path, text, 0o600)
+  }
+
+  /** False if it is damaged. */
+  #read(name: string, isActive: boolean): boolean {
+    const read = (file: string) => readFileSync(join(this.pathOf(name), file), 'utf8')
+    try {
+      const { names, partKey, boot, writtenAt, ...description }: StoredDescription = JSON.parse(
+        read(DESCRIPTION),
+      )
+      const linkedAt = boot === BOOT ? writtenAt : Number.NEGATIVE_INFINITY
+      const part: Part =
+        partKey === ''
+          ? NO_PART
+          : JSON.parse(readFileSync(join(this.#parts.pathOf(partKey), PART), 'utf8'))
+      const generation = { ...description, part, name, linkedAt }
+      if (isActive) {
+        read(MAIN)
+        this.activeFiles = new Map(names.map(file => [file, read(file)]))
+        this.active = generation
+      }
+      this.#linked.push(generation)
+      return true
+    } catch {
+      return false
+    }
+  }
+}
+
+const BOOT = bootId()
+
+function serialOf(name: string): number {
+  return Number.parseInt(name, 10)
+}

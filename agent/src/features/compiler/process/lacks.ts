@@ -1,0 +1,42 @@
+/** What nginx's workers lack of the newest generation, and since when. Pure; all times are in ms. */
+import type { Description } from './generations.ts'
+import type { Lack, Situation } from './reload-policy.ts'
+
+const BY_URGENCY: readonly Lack[] = ['addresses', 'rules', 'urgent']
+
+/** Null: nothing. @param running null: no generation, or an unknown one */
+export function lackOf(running: Description | null, newest: Description): Lack | null {
+  if (running === null) return 'urgent'
+  if (running.id === newest.id) return null
+  if (running.testKey === newest.testKey) return 'addresses'
+  const servers = new Set(running.servers)
+  const isUrgent =
+    running.part.key !== newest.part.key ||
+    JSON.stringify(running.surroundings) !== JSON.stringify(newest.surroundings) ||
+    newest.servers.some(server => !servers.has(server))
+  return isUrgent ? 'urgent' : 'rules'
+}
+
+/** A stream of bans must not prolong the quiet period of a more urgent change, so each sort has its own times. */
+export class LackTimes {
+  readonly #times = new Map<Lack, Pick<Situation, 'since' | 'changedAt'>>()
+
+  /** A generation differs from the one before it by this, because of changes that have arrived from `at` on. */
+  note(change: Lack, at: number): void {
+    for (const lack of BY_URGENCY.slice(0, BY_URGENCY.indexOf(change) + 1)) {
+      this.#times.set(lack, { since: this.#times.get(lack)?.since ?? at, changedAt: at })
+    }
+  }
+
+  /** A lack without a change, as after a restart, begins now. */
+  of(lack: Lack, now: number): Pick<Situation, 'since' | 'changedAt'> {
+    const times = this.#times.get(lack) ?? { since: now, changedAt: now }
+    this.#times.set(lack, times)
+    return times
+  }
+
+  /** nginx has caught up. */
+  clear(): void {
+    this.#times.clear()
+  }
+}

@@ -1,0 +1,191 @@
+/** The agent's side: gives the compiler the changes, and knows from its reports what nginx runs. */
+import { randomUUID } from 'node:crypto'
+import type { NodeApi } from '../../node/node-api.ts'
+import type { Clock } from '../../os/clock.ts'
+import type { PartSource } from '../../platform/generation-part.ts'
+import type { GatewayRules } from '../../platform/rules/compiled.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import { type News, POLL_MS, type Poll, type Report, type RunningPart } from './protocol.ts'
+
+export interface CompilerServiceOptions {
+  readonly rules: Pick<
+    RuleBook,
+    'index' | 'versions' | 'changesSince' | 'current' | 'inForce' | 'inNginx' | 'setWorkers'
+  >
+  readonly part: PartSource | null
+  readonly node: Pick<NodeApi<never, unknown>, 'status'>
+  readonly reload: 'auto' | 'manual'
+  /** Why no compiler can connect; null if one can. */
+  readonly noSocket: () => string | null
+  readonly clock: Clock
+}
+
+/** A compiler that has not asked for this long hangs. */
+const SILENT_MS = 3 * POLL_MS
+/** A compiler finds an agent that has started within this time. */
+const CONNECT_MS = 2_000
+/** For conditions of which nobody gives notice. */
+const RECHECK_MS = 50
+
+const ABSENT =
+  'no compiler runs on this host, so the files of nginx do not follow the rules: start raft-nginx-compiler.service, or "raft-nginx compiler"'
+const BEHIND = 'the agent has not caught up with its cluster'
+
+export class CompilerService {
+  readonly #options: CompilerServiceOptions
+  readonly #run = randomUUID()
+  readonly #sleepers = new Set<() => void>()
+  readonly #startedAt: number
+  #report: Report | null = null
+  #hasSites: boolean | null = null
+  #heardAt = 0
+  #isTrusted = false
+  #lastOrder = 0
+  #orderers = 0
+
+  constructor(options: CompilerServiceOptions) {
+    this.#options = options
+    this.#startedAt = options.clock.now()
+  }
+
+  state(): GatewayRules {
+    const { rules, reload, noSocket } = this.#options
+    const report = this.#freshReport()
+    const hasMemory = rules.inNginx().state !== 'off' && report?.hasMemory !== false
+    const compiled = report?.compiled ?? null
+    const inMemory = hasMemory && report?.isNginxRunning !== false ? rules.inForce() : null
+    const isBehind = report !== null && !this.#isTrusted
+    return {
+      inForce: inMemory ?? compiled,
+      compiled,
+      written: report?.written ?? null,
+      latest: rules.index,
+      isSettled: report?.settled === this.#stamp(),
+      hasMemory,
+      reload,
+      compiler: report === null ? 'absent' : 'running',
+      waiting: isBehind ? BEHIND : (report?.waiting ?? ''),
+      problem: report?.problem ?? noSocket() ?? ABSENT,
+    }
+  }
+
+  /** Whether a site of this nginx includes a snippet for rules or pools. Null: no compiler has said so far. */
+  hasSites(): boolean | null {
+    return this.#hasSites
+  }
+
+  /**
+   * Resolves when nginx runs a generation with all that this node has applied up to `index`, when that has failed, or on
+   * the signal. `problem` or `waiting` then say why.
+   */
+  async compileNow(index: number, signal: AbortSignal): Promise<GatewayRules> {
+    const { node, rules, clock } = this.#options
+    const isHopeless = () =>
+      signal.aborted || (!this.#freshReport() && clock.now() > this.#startedAt + CONNECT_MS)
+    while (node.status().appliedIndex < index) {
+      if (isHopeless()) return { ...this.state(), isSettled: false, waiting: BEHIND }
+      await this.#sleep(RECHECK_MS, signal)
+    }
+    // The rule book logs why it cannot read.
+    await rules.current().catch(() => {})
+    const order = ++this.#lastOrder
+    this.#orderers++
+    this.wake()
+    while (this.#lastDone() < order && !isHopeless()) await this.#sleep(RECHECK_MS, signal)
+    this.#orderers--
+    this.wake()
+    return this.state()
+  }
+
+  /** Resolves as soon as there is something that the compiler lacks. */
+  async poll(known: Poll, signal: AbortSignal): Promise<News> {
+    const { rules, clock } = this.#options
+    this.#heardAt = clock.now()
+    const deadline = known.waits ? clock.now() + POLL_MS : 0
+    for (;;) {
+      // Taken first, so that the page is at least as new.
+      const [stamp, order] = [this.#stamp(), this.#order()]
+      const page = await rules.changesSince(known.cursor)
+      this.#isTrusted = page !== null
+      const isNew = page?.cursor !== known.cursor || stamp !== known.stamp || order !== known.order
+      if ((page !== null && isNew) || clock.now() >= deadline || signal.aborted) {
+        const part = page?.hasMore === false ? await this.#partAfter(known.partDigest) : null
+        return { ...this.#settings(), page, stamp, part, order }
+      }
+      if (stamp !== this.#stamp() || order !== this.#order()) continue
+      await this.#sleep(page === null ? RECHECK_MS : deadline - clock.now(), signal)
+    }
+  }
+
+  takeReport(report: Report): void {
+    const { rules, clock } = this.#options
+    this.#report = report
+    this.#hasSites = report.hasSites ?? this.#hasSites
+    this.#heardAt = clock.now()
+    rules.setWorkers(report.workers)
+    if (this.#orderers > 0) this.wake()
+  }
+
+  takePart({ digest, report }: RunningPart): void {
+    this.#options.part?.setRunning(digest, report)
+  }
+
+  /** The compiler has closed its connections. The workers that it has verified stay what they are. */
+  forgetReport(): void {
+    this.#report = null
+  }
+
+  /** Something has changed. */
+  wake(): void {
+    for (const wake of [...this.#sleepers]) wake()
+  }
+
+  #settings(): Pick<News, 'reload' | 'fillsMemory' | 'turn' | 'hasReport'> {
+    const { rules, node, reload } = this.#options
+    const { id, members } = node.status()
+    return {
+      reload,
+      fillsMemory: !['off', 'full'].includes(rules.inNginx().state),
+      turn: members.filter(member => member.id < id).length / Math.max(1, members.length),
+      hasReport: this.#report !== null,
+    }
+  }
+
+  async #partAfter(known: string | null): Promise<News['part']> {
+    const { part } = this.#options
+    const digest = part?.digest() ?? null
+    return part === null || digest === null || digest === known ? null : part.content()
+  }
+
+  #stamp(): string {
+    const { rules, part } = this.#options
+    return `${rules.index} ${rules.versions} ${part?.digest()}`
+  }
+
+  #order(): string | null {
+    return this.#orderers === 0 ? null : `${this.#run} ${this.#lastOrder}`
+  }
+
+  #lastDone(): number {
+    const [run, order] = this.#report?.done?.split(' ') ?? []
+    return run === this.#run ? Number(order) : 0
+  }
+
+  #freshReport(): Report | null {
+    return this.#options.clock.now() - this.#heardAt < SILENT_MS ? this.#report : null
+  }
+
+  #sleep(ms: number, signal: AbortSignal): Promise<void> {
+    return new Promise(resolve => {
+      const wake = (): void => {
+        cancel()
+        signal.removeEventListener('abort', wake)
+        this.#sleepers.delete(wake)
+        resolve()
+      }
+      const cancel = this.#options.clock.after(ms, wake)
+      signal.addEventListener('abort', wake)
+      this.#sleepers.add(wake)
+    })
+  }
+}

@@ -1,0 +1,52 @@
+/** The socket on which the agent serves its compiler. Only the agent's user and root can connect, so it needs no token. */
+import { chmod } from 'node:fs/promises'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { messageOf } from '../../lib/error-message.ts'
+import { readResponse } from '../../os/http-request.ts'
+import { clearSocketPath, listen } from '../../os/sockets.ts'
+import { PART_PATH, POLL_PATH, poll, REPORT_PATH, report, runningPart } from './protocol.ts'
+import type { CompilerService } from './service.ts'
+
+const BODY_BYTES_MAX = 2 * 1024 * 1024
+const CONNECTIONS_MAX = 8
+
+/** @returns closes the socket @throws Error if the path cannot be used */
+export async function serveCompiler(path: string, service: CompilerService): Promise<() => void> {
+  const server = createServer({ keepAliveTimeout: 0 }, (incoming, outgoing) => {
+    respond(service, incoming, outgoing).then(
+      body => outgoing.end(body),
+      (error: unknown) => outgoing.writeHead(400).end(messageOf(error)),
+    )
+  })
+  server.maxConnections = CONNECTIONS_MAX
+  let connections = 0
+  server.on('connection', socket => {
+    connections++
+    socket.once('close', () => --connections === 0 && service.forgetReport())
+  })
+  await clearSocketPath(path)
+  await listen(server, { path })
+  await chmod(path, 0o600)
+  return () => {
+    server.close()
+    server.closeAllConnections()
+  }
+}
+
+async function respond(
+  service: CompilerService,
+  incoming: IncomingMessage,
+  outgoing: ServerResponse,
+): Promise<string> {
+  const left = new AbortController()
+  outgoing.once('close', () => outgoing.writableEnded || left.abort())
+  const { body } = await readResponse(incoming, BODY_BYTES_MAX)
+  const json: unknown = JSON.parse(body.toString())
+  if (incoming.url === POLL_PATH) {
+    return JSON.stringify(await service.poll(poll.parse(json), left.signal))
+  }
+  if (incoming.url === REPORT_PATH) service.takeReport(report.parse(json))
+  else if (incoming.url === PART_PATH) service.takePart(runningPart.parse(json))
+  else throw new Error(`unknown request ${incoming.url}`)
+  return ''
+}
