@@ -27,7 +27,6 @@ const common: BuildOptions = {
 /** Sources below `njs/src`. nginx's configuration names each bundle by the last part, so that never changes. */
 const sources = [
   'gateway',
-  'certificates/certificates',
   'certificates/certificates-fill',
   'edge-reads/edge',
   'edge-reads/edge-fill',
@@ -35,6 +34,7 @@ const sources = [
   'edge-reads/raft-kv',
   'site',
   // For configurations that 1.1.0 has rendered.
+  'certificates/certificates',
   'rules/rules',
   'pools/rules-tunnels',
   'rules/rules-fill',

@@ -48,6 +48,7 @@ export const ALSO_OLDEST: readonly string[] = [
 
 /** The same, only with `--long`. */
 export const ALSO_OLDEST_LONG: readonly string[] = [
+  'certificates/compiled.process.ts',
   'config-sync.process.ts',
   'install.process.ts',
   'tls-and-tokens.process.ts',

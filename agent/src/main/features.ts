@@ -56,6 +56,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
   const edgeReads = await start(EDGE_READS, { tokens: tokens.source, excludedPrefix })
   const configSync = await start(CONFIG_SYNC, { tokens })
   const rules = await start(FEATURES.rules, undefined)
+  const certificates = await start(CERTIFICATES, undefined)
   return {
     tokens,
     edgeReads,
@@ -69,8 +70,11 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     backup: await start(BACKUP, undefined),
     enrolment: await start(ENROLMENT, undefined),
     tracing: await start(TRACING, undefined),
-    certificates: await start(CERTIFICATES, undefined),
-    compiler: await start(COMPILER, { rules, certificates: null }),
+    certificates,
+    compiler: await start(COMPILER, {
+      rules,
+      certificates: certificates?.certificates.gateway.source ?? null,
+    }),
     fleet: FLEET.start(agent, { edgeCache: edgeReads, configSync: configSync?.tracker ?? null }),
   }
 }

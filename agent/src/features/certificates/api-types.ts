@@ -24,6 +24,11 @@ const certificate = z
   })
   .meta({ id: 'Certificate' })
 
+export const neededReload = z
+  .enum(['due', 'manual'])
+  .optional()
+  .describe('Visitors get the last change with a reload: by the compiler, or by an operator.')
+
 export const certificateList = z
   .strictObject({
     certificates: z.array(certificate),
@@ -31,6 +36,7 @@ export const certificateList = z
       z.strictObject({
         node: z.string(),
         problem: textOrNull.describe('Why its nginx may lack certificates.'),
+        reload: neededReload,
       }),
     ),
     lists: z

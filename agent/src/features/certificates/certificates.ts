@@ -3,8 +3,8 @@
  *
  *     raft-nginx cert ──► requests.ts ────┐
  *     a key with names ─► name-lists.ts ──┼─► store.ts ─► local-gateway.ts ─► filler.ts ─► nginx's memory
- *     CA ◄─► order.ts ◄─► orderer.ts ─────┘               (on every member) └► the companion ─► files
- *            (on the member that holds the lock)
+ *     CA ◄─► order.ts ◄─► orderer.ts ─────┘               (on every member) ├► compiled/ ─► the compiler ─► a generation
+ *            (on the member that holds the lock)                          └► the companion ─► files of config sync
  *
  * A request only stores that a certificate is wanted. The holder of the lock orders what is due, one at a time.
  *
@@ -26,7 +26,7 @@ import type { Orderer } from './orderer.ts'
 import { nextOrderAt } from './schedule.ts'
 import { type Certificate, CertificateStore, type State } from './store.ts'
 
-/** A restarted nginx is without certificates for at most this long. */
+/** A restarted nginx has only its compiled certificates for at most this long. */
 const UPDATE_MS = 100
 const REPORT_MS = 3_000
 const CUT_OFF_MS = 1_700
@@ -84,10 +84,15 @@ export class Certificates {
   async list(): Promise<CertificateList> {
     const state = await this.store.read()
     await this.#lists.refresh(state)
-    const reports = state.certificates.size === 0 ? [] : await this.reports()
+    const all = state.version === 0 ? [] : await this.reports()
+    const reports = all.filter(({ reload }) => reload !== undefined || state.certificates.size > 0)
     return {
       certificates: [...state.certificates.values()].map(each => describe(each, state, reports)),
-      gateways: reports.map(({ member, problem }) => ({ node: member.id, problem })),
+      gateways: reports.map(({ member, problem, reload }) => ({
+        node: member.id,
+        problem,
+        ...(reload && { reload }),
+      })),
       lists: [...state.lists.keys()].map(key => ({
         key,
         faults: this.#lists.faultsOf(key, state),

@@ -16,8 +16,11 @@ import {
   previewIssue,
   previewRemoval,
 } from './cli/preview.ts'
+import { awaitReloads, checkReloaded } from './cli/reloads.ts'
 import { CERTIFICATES_PATH, type IssueRequest } from './messages.ts'
 
+// For the compiler.
+export { renderCertificateFiles } from './compiled/files.ts'
 // For the companion of config sync.
 export { FILES_PATH, type FilesReply } from './messages.ts'
 
@@ -45,6 +48,7 @@ const EPILOGUE = `
 Each nginx needs two lines, once:
   server { listen 80;      include snippets/raft-nginx/acme-challenge.conf; }
   server { listen 443 ssl; include snippets/raft-nginx/certificates.conf; }
+The page "Certificates" of the manual has a form with faster handshakes.
 
 Save the file certificates.key of one host, usually in /etc/raft-nginx/tls: the
 private keys in a backup cannot be read without it.
@@ -142,7 +146,7 @@ async function issue(context: Context, names: string[], options: IssueOptions): 
     const text = `the names in ${name} get certificates from now on: see "raft-nginx cert list"`
     return reportChange(context, { summary: [text], json: { list: name } })
   }
-  const list = await awaitOrder(context, name, { wait, within })
+  const list = await awaitServed(context, name, { wait, within })
   const old = before?.certificates.find(each => each.name === name)
   const [now] = list.certificates
   const isSame = old && now && !now.ordering && old.serial === now.serial
@@ -150,6 +154,7 @@ async function issue(context: Context, names: string[], options: IssueOptions): 
     ? `unchanged: ${name} has its certificate, which is renewed when it is due`
     : orderText(context, now?.names ?? [name], old)
   report(context, line, list)
+  if (wait) checkReloaded(list)
 }
 
 async function importFiles(context: Context, files: string[]): Promise<void> {
@@ -157,14 +162,16 @@ async function importFiles(context: Context, files: string[]): Promise<void> {
   const { certificates } = await fetchList(context)
   if (context.preview) return previewImport(context, certificates, pem)
   const name = await change(context, 'import', { pem })
-  const list = await fetchOne(context, name)
-  if (list === null) throw notShown(name)
+  const stored = await fetchOne(context, name)
+  if (stored === null) throw notShown(name)
+  const list = await awaitReloads(stored, () => fetchOne(context, name))
   const [after] = list.certificates
   // Another client has removed it already.
   if (after === undefined) return report(context, `imported a certificate for ${name}`, list)
   const before = certificates.find(each => each.name === name)
   report(context, importText(context, before, after), list)
   if (before) context.stderr.write(lossesText(before, after))
+  checkReloaded(list)
 }
 
 async function show(context: Context, name: string): Promise<void> {
@@ -182,11 +189,9 @@ async function renew(context: Context, name: string, options: WaitOptions): Prom
     checkRenewal(await fetchList(context), name)
     return reportChange(context, { summary: [line] })
   }
-  report(
-    context,
-    line,
-    await awaitOrder(context, await change(context, 'renew', { name }), options),
-  )
+  const list = await awaitServed(context, await change(context, 'renew', { name }), options)
+  report(context, line, list)
+  if (options.wait) checkReloaded(list)
 }
 
 async function remove(
@@ -202,6 +207,17 @@ async function remove(
     ? `${did(context, 'stop')} following the key ${removed}; its certificates stay, unrenewed`
     : `${did(context, 'remove')} the certificate ${removed} and its private key`
   reportChange(context, { summary: [line], json: { removed } })
+  const stored = context.preview || list ? null : await fetchOne(context, removed)
+  if (stored) checkReloaded(await awaitReloads(stored, () => fetchOne(context, removed)))
+}
+
+async function awaitServed(
+  context: Context,
+  name: string,
+  options: WaitOptions,
+): Promise<CertificateList> {
+  const list = await awaitOrder(context, name, options)
+  return options.wait ? awaitReloads(list, () => fetchOne(context, name)) : list
 }
 
 async function awaitOrder(

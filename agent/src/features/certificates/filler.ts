@@ -1,18 +1,17 @@
 /**
  * The rows of nginx's zone `raft_certificates`, and how they get there. On the other side, njs/src/certificates/
- * has certificates-fill.ts, which stores them, and certificates.ts, which reads them and lists their kinds.
+ * has certificates-fill.ts, which stores them, and rows.ts, which reads them and lists their kinds.
  */
 import { randomUUID } from 'node:crypto'
 import type { Clock } from '../../os/clock.ts'
 import type { StoreKey } from '../../platform/key-file.ts'
 import { FillRefused, MemoryFiller, type Send, splitUpdates } from '../../platform/nginx-memory.ts'
 import type { CertificatesRequest } from '../../platform/njs-types.ts'
-import { type Issued, type State, secretsOf } from './store.ts'
+import { chooseByHost } from './choice.ts'
+import { accountOf, type Issued, issuedIn, type State } from './store.ts'
 
-/** null: this host cannot decrypt the row, so nginx keeps what it has */
+/** null: this host cannot decrypt the row, so nginx keeps what it has, or uses its compiled table */
 export type NginxRows = ReadonlyMap<string, string | null>
-
-type NamedIssued = Issued & { readonly name: string }
 
 const TIMEOUT_MS = 2_000
 /** Far below the size at which nginx would write a body, and so private keys, to a temporary file. */
@@ -87,38 +86,32 @@ function requestsFor(
   return [...batches.map(set => ({ set })), { keep: [...rows.keys()], isCurrent }]
 }
 
-export function issuedIn({ certificates }: State): NamedIssued[] {
-  return [...certificates.values()].flatMap(({ name, issued }) =>
-    issued ? { ...issued, name } : [],
-  )
-}
-
-export function nginxRows(state: State, key: StoreKey | null, now: number): NginxRows {
+/** @param isComplete whether `state` is known to be recent, so that nginx may ignore its compiled table from now on */
+export function nginxRows(
+  state: State,
+  key: StoreKey | null,
+  now: number,
+  isComplete: boolean,
+): NginxRows {
   const rows = new Map<string, string | null>()
   const all = issuedIn(state)
-  for (const { name, chain, encryptedKey } of all) {
-    rows.set(`pair ${name}`, key && `${chain}|${key.decrypt(encryptedKey)}`)
-  }
+  for (const each of all) rows.set(`pair ${each.name}`, key && pairRow(each, key))
   for (const [host, { name }] of chooseByHost(all, now)) rows.set(`host ${host}`, name)
   for (const [token, value] of httpChallenges(state)) rows.set(`token ${token}`, value)
-  if (state.authorities.size > 0) rows.set('account', secretsOf(state)?.thumbprint ?? null)
-  return rows
+  if (state.authorities.size > 0) rows.set('account', accountOf(state))
+  // Rows are sent in this order.
+  return rows.set('#complete', isComplete ? '1' : null)
+}
+
+function pairRow({ chain, encryptedKey }: Issued, key: StoreKey): string | null {
+  try {
+    return `${chain}|${key.decrypt(encryptedKey)}`
+  } catch {
+    return null
+  }
 }
 
 export function httpChallenges({ certificates }: State): Map<string, string> {
   const all = [...certificates.values()].flatMap(({ order }) => order?.challenges ?? [])
   return new Map(all.filter(({ type }) => type === 'http-01').map(({ at, value }) => [at, value]))
-}
-
-/** For each name the newest certificate that has not expired. An expired one also gives way to a wildcard. */
-function chooseByHost(all: readonly NamedIssued[], now: number): Map<string, NamedIssued> {
-  const isValid = (issued: Issued | undefined) => (issued?.notAfter ?? 0) > now
-  const bestLast = [...all].sort(
-    (a, b) => Number(isValid(a)) - Number(isValid(b)) || a.storedAt - b.storedAt,
-  )
-  const chosen = new Map(bestLast.flatMap(each => each.names.map(host => [host, each] as const)))
-  for (const [host, issued] of chosen) {
-    if (!isValid(issued) && isValid(chosen.get(host.replace(/^[^.]*/, '*')))) chosen.delete(host)
-  }
-  return chosen
 }

@@ -1,4 +1,4 @@
-/** Brings the certificates to the nginx of this host: into its memory, or through the companion into files. */
+/** Brings the certificates to the nginx of this host: into its memory, and through compiler and companion into files. */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import type { Config } from '../../config/config.ts'
@@ -11,14 +11,16 @@ import type { SendToAgent } from '../../platform/agent-client.ts'
 import { addToKeyFile, keyFromFile, readKeyFile, StoreKey } from '../../platform/key-file.ts'
 import { askAgent } from '../../platform/members.ts'
 import { asLogIndex } from '../../raft/types.ts'
-import { httpChallenges, issuedIn, type NginxRows, nginxRows } from './filler.ts'
+import { CertificateSource } from './compiled/source.ts'
+import { httpChallenges, type NginxRows, nginxRows } from './filler.ts'
 import {
   type FilesReply,
   type FilesRequest,
   type GatewayReport,
   STORE_KEY_PATH,
 } from './messages.ts'
-import { type CertificateStore, type State, secretsOf } from './store.ts'
+import { servedBy } from './served.ts'
+import { type CertificateStore, issuedIn, type State, secretsOf } from './store.ts'
 
 const KEY_REQUEST_MS = 3_000
 const KEY_RETRY_MS = 1_000
@@ -41,6 +43,7 @@ export interface LocalOptions {
 }
 
 export class LocalGateway {
+  readonly source: CertificateSource
   readonly #options: LocalOptions
   readonly #store: CertificateStore
   #key: StoreKey | null = null
@@ -48,7 +51,8 @@ export class LocalGateway {
   #keyTried = { id: '', at: 0 }
   #built: { readonly from: string; readonly rows: NginxRows } = { from: '', rows: new Map() }
   /** what nginx's memory holds */
-  #filled: State | null = null
+  #filled: { readonly state: State; readonly rows: NginxRows } | null = null
+  #wasCurrent = false
   #problem: string | null = null
   #companion = { served: [] as string[], at: Number.NEGATIVE_INFINITY }
   #running: Promise<void> | null = null
@@ -56,6 +60,7 @@ export class LocalGateway {
   constructor(options: LocalOptions, store: CertificateStore) {
     this.#options = options
     this.#store = store
+    this.source = new CertificateSource(options.settings.keyFile)
   }
 
   /** @throws Error for the operator */
@@ -90,18 +95,18 @@ export class LocalGateway {
   report(): GatewayReport {
     const { fill, clock } = this.#options
     const hasKey = this.#key !== null && this.#key.id === secretsOf(this.#store.state)?.keyId
-    if (fill !== null) {
-      const held = this.#filled !== null && hasKey ? issuedIn(this.#filled) : []
-      return { hasKey, served: held.map(each => each.fingerprint), problem: this.#problem }
-    }
+    const held = this.#filled === null ? [] : issuedIn(this.#filled.state)
+    const readable = held.filter(({ name }) => this.#filled?.rows.get(`pair ${name}`))
     const { served, at } = this.#companion
-    if (clock.now() - at < COMPANION_LOST_MS) return { hasKey, served, problem: this.#problem }
-    const problem =
-      this.#problem ?? 'nginx needs edge reads (njs 0.8), or config sync with its companion'
-    return { hasKey, served: [], problem }
+    const found = servedBy({
+      memory: fill && readable.map(({ fingerprint }) => fingerprint),
+      companion: clock.now() - at < COMPANION_LOST_MS ? served : null,
+      generation: this.source.running(),
+    })
+    return { ...found, hasKey, problem: this.#problem ?? found.problem }
   }
 
-  /** For an nginx without shared memory; njs/src/certificates/certificates.ts does the same for the others. */
+  /** For an nginx without shared memory; njs/src/certificates/rows.ts does the same for the others. */
   async challenge(token: string): Promise<string | null> {
     const state = await this.#store.read()
     const isCutOff = state.authorities.size > 0 && !this.#isCurrent()
@@ -124,19 +129,24 @@ export class LocalGateway {
 
   async #update(): Promise<void> {
     const { fill, clock } = this.#options
+    // Until then, the store of a restarted or emptied node may be older than the files that nginx has.
+    this.#wasCurrent ||= this.#isCurrent()
     const state = await this.#store.read()
     const id = secretsOf(state)?.keyId
-    if (id === undefined) return
-    await this.#keepKey(id)
-    if (fill === null) return
+    if (id !== undefined) await this.#keepKey(id)
     const key = this.#key?.id === id ? this.#key : null
-    const from = `${state.version} ${key?.id} ${Math.floor(clock.now() / REBUILD_MS)}`
+    const hasKeyFile = this.#keyProblem === null
+    const minute = Math.floor(clock.now() / REBUILD_MS)
+    const from = `${state.version} ${key?.id} ${hasKeyFile} ${this.#wasCurrent} ${minute}`
     if (from !== this.#built.from) {
-      this.#built = { from, rows: nginxRows(state, key, clock.wallMs()) }
+      const now = clock.wallMs()
+      this.#built = { from, rows: fill ? nginxRows(state, key, now, this.#wasCurrent) : new Map() }
+      if (this.#wasCurrent) this.source.offer(state, hasKeyFile, now)
     }
+    if (fill === null || id === undefined) return
     try {
       await fill(this.#built.rows, this.#isCurrent())
-      this.#filled = state
+      this.#filled = { state, rows: this.#built.rows }
     } catch (error) {
       this.#filled = null
       throw error

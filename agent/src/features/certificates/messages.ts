@@ -1,5 +1,6 @@
 /** Bodies of the requests about certificates, from operators, other agents and the companion. */
 import { z } from 'zod'
+import { neededReload } from './api-types.ts'
 import { hostName, hostNames } from './names.ts'
 
 export const CERTIFICATES_PATH = '/v1/certificates'
@@ -48,6 +49,7 @@ export const gatewayReport = z.object({
   hasKey: z.boolean(),
   served: z.array(z.string()).describe('Fingerprints of the certificates that nginx has.'),
   problem: z.string().nullable(),
+  reload: neededReload,
 })
 export type GatewayReport = z.infer<typeof gatewayReport>
 

@@ -196,6 +196,17 @@ export function secretsOf({ secrets }: State): RecordKinds['secrets'] | null {
   return secrets.get('') ?? null
 }
 
+/** The thumbprint from which responses to challenges are computed. Null: the cluster has no CA. */
+export function accountOf(state: State): string | null {
+  return (state.authorities.size > 0 && secretsOf(state)?.thumbprint) || null
+}
+
+export function issuedIn({ certificates }: State): (Issued & { readonly name: string })[] {
+  return [...certificates.values()].flatMap(({ name, issued }) =>
+    issued ? { ...issued, name } : [],
+  )
+}
+
 function stateOf(records: readonly Stored<unknown>[], version: number): State {
   const all = <Kind extends keyof RecordKinds>(kind: Kind): Map<string, RecordKinds[Kind]> =>
     new Map(

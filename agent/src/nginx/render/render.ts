@@ -59,7 +59,7 @@ const BODY_FILTERS_OFF = new Map([
 ])
 
 /** Templates that need shared dictionaries. */
-const EDGE_ONLY = /(?:^|\/)(?:edge-|rules-agent|certificates)[^/]*$/
+const EDGE_ONLY = /(?:^|\/)(?:edge-|rules-agent)[^/]*$/
 
 export function render(input: RenderInput): Rendering {
   const faults = validateInput(input)
@@ -285,14 +285,16 @@ const CERTIFICATE_CACHE = 'ssl_certificate_cache max=2000 inactive=10m valid=10m
 /** Values for the templates that serve certificates and ACME challenges. */
 function certificateValues(options: RenderOptions): [string, string][] {
   const { edge, engine, bundle } = options
-  const file = (name: string) => join(dirname(edge?.bundle ?? bundle), name)
-  const content = (name: string, script: string, handler: string) =>
-    `${jsImport(engine, name, file(script))} js_content ${name}.${handler};`
-  const fromMemory = `include snippets/raft-nginx/plain.conf; ${content('raft_acme', 'certificates.js', 'challenge')}`
+  const fill = jsImport(
+    engine,
+    'raft_certificates_fill',
+    join(dirname(edge?.bundle ?? bundle), 'certificates-fill.js'),
+  )
+  const byScript = 'include snippets/raft-nginx/acme-script.conf;'
   return [
-    ['certificates_bundle', file('certificates.js')],
-    ['certificates_fill', content('raft_certificates_fill', 'certificates-fill.js', 'apply')],
+    ['certificates_fill', `${fill} js_content raft_certificates_fill.apply;`],
     ['certificate_cache', edge?.cachesCertificates ? CERTIFICATE_CACHE : ''],
-    ['acme_answer', edge === null ? 'include snippets/raft-nginx/acme-agent.conf;' : fromMemory],
+    ['acme_answer', edge === null ? 'include snippets/raft-nginx/acme-agent.conf;' : byScript],
+    ['acme_fallback', edge === null ? `location @raft_acme { ${byScript} }` : ''],
   ]
 }

@@ -11,8 +11,8 @@ import { runNginx } from '../../../nginx/nginx-binary.ts'
 import { type FileLock, lockFile } from '../../../os/file-lock.ts'
 import { withPriority } from '../../../os/journal.ts'
 import { plannedCrash } from '../../../os/planned-crash.ts'
-import type { PartRenderer } from '../../../platform/generation-part.ts'
 import { COMPILED_LINK } from '../../../platform/rules/compiled.ts'
+import { renderCertificateFiles as renderPart } from '../../certificates/commands.ts'
 import { Compiler } from './compiler.ts'
 import { CRASH_POINTS } from './generations.ts'
 
@@ -24,8 +24,6 @@ interface CompilerOptions {
   readonly prefix?: string
   readonly pid?: string
 }
-
-const renderPart: PartRenderer = () => ({ files: new Map(), http: '' })
 
 const EPILOGUE = `
 The compiler runs beside nginx, as the user of its master process. It turns the

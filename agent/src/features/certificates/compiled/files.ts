@@ -1,0 +1,109 @@
+/**
+ * In the compiler: the files of a generation that hold certificates.
+ *
+ *     certificate-store/table.conf   the rows of njs/src/certificates/rows.ts, without private keys
+ *     certificate-store/keys.js      the private keys; in a script, because `nginx -T` prints all that is included
+ *     certificate-store/pairs.json   what the next generation falls back on
+ *     certificates/HOST/             for servers that include the files of this folder
+ *
+ * nginx's master reads them when it loads its configuration, so workers need no access.
+ */
+import type { PartContext, PartRenderer } from '../../../platform/generation-part.ts'
+import { rowTable } from '../../../platform/rules/native-tables.ts'
+import { choiceFor, chooseByHost } from '../choice.ts'
+import { normalName } from '../names.ts'
+import { content, type GenerationReport } from './messages.ts'
+import { checkedPairs, type Pair } from './pairs.ts'
+
+const TABLE = 'certificate-store/table.conf'
+const KEYS = 'certificate-store/keys.js'
+const PAIRS = 'certificate-store/pairs.json'
+const SNIPPET = 'snippets/raft-nginx/certificates.conf'
+const FOLDERS_MAX = 2_000
+const FAULTS_SHOWN = 3
+
+export const renderCertificateFiles: PartRenderer = (json, context) => {
+  const wanted = content.parse(json)
+  const { pairs, faults } = checkedPairs(wanted, previousPairs(context))
+  const chosen = chooseByHost(pairs, Date.now())
+  const rows = new Map([
+    ...[...chosen].map(([host, { name }]) => [`host ${host}`, name] as const),
+    ...pairs.map(({ name, chain }) => [`chain ${name}`, chain] as const),
+    ...(wanted.account === null ? [] : [['account', wanted.account] as const]),
+  ])
+  const files = new Map<string, string>()
+  const http: string[] = []
+  if (rows.size > 0) {
+    files.set(TABLE, rowTable('rn_certs', 'rn_x', rows))
+    http.push(`include {{dir}}/${TABLE};\n`)
+  }
+  if (pairs.length > 0) {
+    files.set(KEYS, keysScript(pairs)).set(PAIRS, JSON.stringify(pairs))
+    http.push(`js_import raft_keys from {{dir}}/${KEYS};\n`)
+  }
+  const folders = foldersIn(context.dump)
+  // Where nothing reloads nginx, only its memory brings a renewal to the visitors.
+  const mayFix = context.reload === 'auto' || !context.dump.includes('zone=raft_certificates:')
+  const fixed: GenerationReport['fixed'] = []
+  for (const [folder, host] of folders) {
+    const pair = mayFix ? choiceFor(chosen, host) : undefined
+    for (const [name, text] of filesOfFolder(`certificates/${folder}`, pair)) files.set(name, text)
+    if (pair) fixed.push([host, pair.fingerprint])
+  }
+  const report: GenerationReport = {
+    served: pairs.map(({ fingerprint }) => fingerprint),
+    fixed,
+    isUsed: folders.length > 0 || context.dump.includes(`/${SNIPPET}:\n`),
+    reload: context.reload,
+    problem: problemOf(faults),
+  }
+  return { files, http: http.join(''), report }
+}
+
+function previousPairs({ previous }: PartContext): readonly Pair[] {
+  try {
+    return JSON.parse(previous(PAIRS) ?? '[]')
+  } catch {
+    // A damaged file must not prevent the generation that replaces it.
+    return []
+  }
+}
+
+/** A function, because njs would build an object anew for each request. */
+function keysScript(pairs: readonly Pair[]): string {
+  const cases = pairs.map(
+    ({ name, key }) => `case ${JSON.stringify(name)}: return ${JSON.stringify(key)};\n`,
+  )
+  return `function keyOf(name) { switch (name) {\n${cases.join('')}} }\nexport default keyOf;\n`
+}
+
+/** The folders that nginx's configuration asks for, each with its host name. */
+function foldersIn(dump: string): (readonly [folder: string, host: string])[] {
+  const named = dump
+    .replace(/(?<=^|[\s;])#.*/g, '')
+    .match(/(?<=raft-compiled\/certificates\/)[\w.-]{1,253}(?=\/)/g)
+  return [...new Set(named)]
+    .flatMap(folder => {
+      const host = normalName(folder.replace(/^_\./, '*.'))
+      return host === null ? [] : [[folder, host] as const]
+    })
+    .slice(0, FOLDERS_MAX)
+}
+
+/** Without a pair, the server gets the snippet: nginx starts, and serves a certificate as soon as its memory has one. */
+function filesOfFolder(folder: string, pair: Pair | undefined): [name: string, text: string][] {
+  if (pair === undefined) return [[`${folder}/tls.conf`, `include ${SNIPPET};\n`]]
+  const pem = `raft-compiled/${folder}/tls.pem`
+  return [
+    [`${folder}/tls.conf`, `ssl_certificate ${pem};\nssl_certificate_key ${pem};\n`],
+    [`${folder}/tls.pem`, pair.chain + pair.key],
+  ]
+}
+
+function problemOf(faults: ReadonlyMap<string, readonly string[]>): string | null {
+  const lines = [...faults].slice(0, FAULTS_SHOWN).map(([cause, [first = '', ...others]]) => {
+    const more = others.length > 0 ? ` and ${others.length} more` : ''
+    return `the compiler cannot write ${first.slice(0, 253)}${more}: ${cause}`
+  })
+  return lines.join('; ') || null
+}

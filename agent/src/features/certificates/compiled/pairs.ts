@@ -1,0 +1,79 @@
+/** In the compiler: decrypts and checks what the agent has sent. Only what OpenSSL has parsed and written again goes on. */
+import { createHash, type KeyObject } from 'node:crypto'
+import { statSync } from 'node:fs'
+import { messageOf } from '../../../lib/error-message.ts'
+import { keyText } from '../../../os/key-pairs.ts'
+import { keyFromFile, type StoreKey } from '../../../platform/key-file.ts'
+import { normalName } from '../names.ts'
+import { readKeyPair } from '../pem.ts'
+import type { Content, StoredPair } from './messages.ts'
+
+const KEY_FILE_BYTES_MAX = 64 * 1024
+
+export interface Pair {
+  readonly name: string
+  readonly names: readonly string[]
+  readonly fingerprint: string
+  readonly notAfter: number
+  readonly storedAt: number
+  /** PEM */
+  readonly chain: string
+  /** PEM */
+  readonly key: string
+  /** digest of what it was made from */
+  readonly source: string
+}
+
+/**
+ * A certificate that cannot be read keeps its previous pair, if it has one.
+ * @returns also the names of those certificates, by the cause
+ */
+export function checkedPairs(
+  { certificates, keyFile, keyId }: Content,
+  previous: readonly Pair[],
+): { readonly pairs: Pair[]; readonly faults: Map<string, string[]> } {
+  const before = new Map(previous.map(pair => [pair.name, pair]))
+  const faults = new Map<string, string[]>()
+  let storeKey: StoreKey | undefined
+  const pairs = certificates.flatMap(stored => {
+    const old = before.get(stored.name)
+    if (old?.source === sourceOf(stored)) return old
+    try {
+      storeKey ??= readStoreKey(keyFile, keyId)
+      return checkedPair(stored, storeKey)
+    } catch (error) {
+      const cause = messageOf(error)
+      faults.set(cause, [...(faults.get(cause) ?? []), stored.name])
+      return old ?? []
+    }
+  })
+  return { pairs, faults }
+}
+
+function sourceOf({ chain, encryptedKey, storedAt }: StoredPair): string {
+  return createHash('sha256').update(`${storedAt} ${encryptedKey} ${chain}`).digest('hex')
+}
+
+/** The agent names the file, so it may be a pipe, which would stop the compiler for good. */
+function readStoreKey(file: string, id: string): StoreKey {
+  const found = statSync(file, { throwIfNoEntry: false })
+  if (found && (!found.isFile() || found.size > KEY_FILE_BYTES_MAX)) {
+    throw new Error(`${file} is not a key file`)
+  }
+  return keyFromFile(file, id)
+}
+
+function checkedPair(stored: StoredPair, storeKey: StoreKey): Pair {
+  const { name, storedAt } = stored
+  if (normalName(name) !== name) throw new Error('its name is not a host name')
+  const text = `${stored.chain}\n${storeKey.decrypt(stored.encryptedKey)}`
+  const { names, fingerprint, notAfter, chain, key } = readKeyPair(text)
+  const source = sourceOf(stored)
+  return { name, names, fingerprint, notAfter, storedAt, chain, key: quickText(key), source }
+}
+
+/** OpenSSL 3 reads SEC 1 a little faster than PKCS #8, and nginx may do that in each handshake. */
+function quickText(key: KeyObject): string {
+  if (key.asymmetricKeyType !== 'ec') return keyText(key)
+  return key.export({ type: 'sec1', format: 'pem' }).toString()
+}

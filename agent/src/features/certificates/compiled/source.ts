@@ -1,0 +1,85 @@
+/** In the agent: offers the certificates to the compiler, and learns which of them nginx runs. */
+import { createHash } from 'node:crypto'
+import type { Cancel } from '../../../os/clock.ts'
+import type { PartContent, PartSource } from '../../../platform/generation-part.ts'
+import { choiceFor, chooseByHost } from '../choice.ts'
+import { accountOf, issuedIn, type State, secretsOf } from '../store.ts'
+import { type Content, type GenerationReport, generationReport } from './messages.ts'
+
+export interface RunningGeneration extends GenerationReport {
+  /** It was made from other certificates than the store has now. */
+  readonly isBehind: boolean
+  /** Fingerprints of certificates in place of which a server has an older file; '' if the store has none for it. */
+  readonly displaced: readonly string[]
+  /** false: the compiler does not report now, and this is what it has said last */
+  readonly isFresh: boolean
+}
+
+export class CertificateSource implements PartSource {
+  readonly #keyFile: string
+  readonly #listeners = new Set<() => void>()
+  #offer: PartContent | null = null
+  #chosen: ReadonlyMap<string, { readonly fingerprint: string }> = new Map()
+  #running: { readonly digest: string; readonly report: GenerationReport } | null = null
+  #isFresh = false
+
+  constructor(keyFile: string) {
+    this.#keyFile = keyFile
+  }
+
+  /** @param hasKeyFile when the file arrives, the compiler tries again */
+  offer(state: State, hasKeyFile: boolean, now: number): void {
+    const all = issuedIn(state)
+    const json: Content = {
+      keyFile: this.#keyFile,
+      keyId: secretsOf(state)?.keyId ?? '',
+      account: accountOf(state),
+      certificates: all.map(({ name, chain, encryptedKey, storedAt }) => ({
+        name,
+        chain,
+        encryptedKey,
+        storedAt,
+      })),
+    }
+    const versions = all.map(each => [each.fingerprint, each.storedAt, each.notAfter > now])
+    const digest = createHash('sha256')
+      .update(JSON.stringify([json.keyFile, json.account, hasKeyFile, versions]))
+      .digest('hex')
+    if (digest === this.#offer?.digest) return
+    this.#offer = { digest, json }
+    this.#chosen = chooseByHost(all, now)
+    for (const listener of this.#listeners) listener()
+  }
+
+  digest(): string | null {
+    return this.#offer?.digest ?? null
+  }
+
+  content(): PartContent {
+    if (this.#offer === null) throw new Error('this agent does not know the certificates yet')
+    return this.#offer
+  }
+
+  onChange(listener: () => void): Cancel {
+    this.#listeners.add(listener)
+    return () => void this.#listeners.delete(listener)
+  }
+
+  setRunning(digest: string | null, json: unknown): void {
+    const report = generationReport.safeParse(json).data
+    this.#isFresh = digest !== null && report !== undefined
+    if (digest !== null && report !== undefined) this.#running = { digest, report }
+  }
+
+  /** Null: no compiler has reported since this agent has started. */
+  running(): RunningGeneration | null {
+    if (this.#running === null) return null
+    const { digest, report } = this.#running
+    const isBehind = this.#offer !== null && digest !== this.#offer.digest
+    const displaced = (this.#offer === null ? [] : report.fixed).flatMap(([host, fingerprint]) => {
+      const wanted = choiceFor(this.#chosen, host)?.fingerprint ?? ''
+      return wanted === fingerprint ? [] : wanted
+    })
+    return { ...report, isBehind, displaced, isFresh: this.#isFresh }
+  }
+}

@@ -1,0 +1,42 @@
+/** Which certificates the visitors of this gateway get, from all the ways by which they reach its nginx. */
+import type { RunningGeneration } from './compiled/source.ts'
+import type { GatewayReport } from './messages.ts'
+
+export interface Ways {
+  /** fingerprints in nginx's memory; null: it has none */
+  readonly memory: readonly string[] | null
+  /** fingerprints in the files of config sync; null: no companion reports */
+  readonly companion: string[] | null
+  readonly generation: RunningGeneration | null
+}
+
+type Served = Omit<GatewayReport, 'hasKey'>
+
+const NO_WAY =
+  'nginx has no shared memory, and no compiler reports what it runs: start nginx and raft-nginx-compiler'
+const RELOADS = {
+  due: 'nginx gets the last change with a reload that is due: see "raft-nginx status"',
+  manual: 'nginx gets the last change with its next reload: run "raft-nginx rules compile"',
+} as const
+
+export function servedBy({ memory, companion, generation }: Ways): Served {
+  if (memory !== null) {
+    const displaced = new Set(generation?.displaced)
+    const served = memory.filter(fingerprint => !displaced.has(fingerprint))
+    return { served, ...stateOf(generation, displaced.size > 0) }
+  }
+  if (companion !== null && !generation?.isUsed) return { served: companion, problem: null }
+  if (!generation?.isFresh) return { served: [], problem: NO_WAY }
+  const served = generation.served.filter(each => companion?.includes(each) ?? true)
+  return { served, ...stateOf(generation, true) }
+}
+
+/** @param isMissed whether visitors notice if the generation is behind */
+function stateOf(generation: RunningGeneration | null, isMissed: boolean): Omit<Served, 'served'> {
+  if (!generation?.isBehind || !isMissed) return { problem: generation?.problem ?? null }
+  if (!generation.isFresh) {
+    return { problem: 'nginx has an older certificate as a file: start raft-nginx-compiler' }
+  }
+  const reload = generation.reload === 'auto' ? 'due' : 'manual'
+  return { problem: RELOADS[reload], ...(generation.isUsed && { reload }) }
+}

@@ -1,0 +1,65 @@
+/**
+ * Serves certificates and ACME challenges from the zone `raft_certificates`, which the agent fills:
+ *
+ *     host www.shop.example   name of its certificate; also for `*.shop.example`
+ *     pair shop.example       chain|private key, in one row so that a renewal replaces both at once
+ *     token TOKEN             answer to an HTTP-01 challenge
+ *     account                 thumbprint of the account key
+ *     #current                when the agent last had contact with the leader, Unix ms
+ *     #complete               the agent has sent all rows
+ *
+ * The compiled table stands in for a zone that is absent or incomplete. It has `host`, `account`, and `chain NAME`;
+ * the private keys are in the generation's script `raft_keys`.
+ */
+
+import { tableRow } from '../rules/table.ts'
+
+declare const raft_keys: ((name: string) => string | undefined) | undefined
+
+function liveRow(key: string): string {
+  return (ngx.shared?.raft_certificates as NgxSharedDict<string> | undefined)?.get(key) || ''
+}
+
+function compiledRow(r: NginxHTTPRequest, key: string): string {
+  // A configuration of 1.1.0 lacks the variables of tables.
+  return (r.variables.raft_part && tableRow(r, 'rn_certs', key)) || ''
+}
+
+function row(r: NginxHTTPRequest, key: string): string {
+  return liveRow(key) || (liveRow('#complete') ? '' : compiledRow(r, key))
+}
+
+function pairFor(r: NginxHTTPRequest, given: string | undefined): string {
+  const host = (given || '').toLowerCase().replace(/\.$/, '')
+  const name = row(r, `host ${host}`) || row(r, `host ${host.replace(/^[^.]+/, '*')}`)
+  // An agent without its key file fills in the hosts, but no pairs.
+  return name && (liveRow(`pair ${name}`) || compiledPair(r, name))
+}
+
+function compiledPair(r: NginxHTTPRequest, name: string): string {
+  const key = typeof raft_keys === 'function' && raft_keys(name)
+  return key ? `${compiledRow(r, `chain ${name}`)}|${key}` : ''
+}
+
+/** `$raft_certificate`. The key has a variable of its own, because nginx logs a certificate that it cannot load. */
+export function chain(r: NginxHTTPRequest): string {
+  const pair = pairFor(r, r.variables.ssl_server_name) || pairFor(r, r.variables.server_name)
+  const parts = pair.split('|')
+  r.variables.raft_certificate_key = parts[1] || ''
+  return parts[0] || 'raft-nginx has no certificate for this name'
+}
+
+/**
+ * A gateway that is cut off does not learn new tokens, and would fail every validation that reaches it. So it computes
+ * the response (RFC 8555, 8.1), which is of use only to the holder of the account key.
+ */
+export function challenge(r: NginxHTTPRequest): void {
+  const cutOffMs = 500
+  const token = r.uri.slice('/.well-known/acme-challenge/'.length)
+  const isCutOff = Math.abs(Date.now() - Number(liveRow('#current'))) > cutOffMs
+  const account = isCutOff && /^[\w-]{1,128}$/.test(token) && row(r, 'account')
+  const answer = liveRow(`token ${token}`) || (account && `${token}.${account}`)
+  r.headersOut['Content-Type'] = 'text/plain'
+  r.headersOut['Cache-Control'] = 'no-store'
+  r.return(answer ? 200 : 404, answer || 'there is no such challenge\n')
+}
