@@ -6,9 +6,10 @@
 import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { type BuildOptions, build, type Plugin } from 'esbuild'
+import { type BuildOptions, build } from 'esbuild'
 import { RULE_KINDS } from '../agent/src/main/rule-kinds.ts'
 import { RULE_STEPS_FILE } from '../agent/src/nginx/render/rule-steps.ts'
+import { LAZY_HANDLERS, scriptOfParts } from './lib/lazy-scripts.ts'
 import { bulkKindsOf, rulesEntry, stepsOf } from './lib/rule-script.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
@@ -32,7 +33,6 @@ const sources = [
   'edge-reads/edge-fill',
   'edge-reads/edge-wrote',
   'edge-reads/raft-kv',
-  'site',
   // For configurations that 1.1.0 has rendered.
   'certificates/certificates',
   'rules/rules',
@@ -40,6 +40,17 @@ const sources = [
   'rules/rules-fill',
   'limits/rules-counts',
 ]
+
+/** Scripts that have others as their parts: `site` at http level, `agent` on the fill socket, `store` in a server with the store's routes. */
+const wholes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  site: { more: 'rules/rules', limit: 'limits/only-limit', tls: 'certificates/certificates' },
+  agent: {
+    rules: 'rules/rules-fill',
+    counts: 'limits/rules-counts',
+    certificates: 'certificates/certificates-fill',
+  },
+  store: { gateway: 'gateway', edge: 'edge-reads/edge', wrote: 'edge-reads/edge-wrote' },
+}
 
 const targets: Record<'njs' | 'qjs', BuildOptions> = {
   // The classic engine supports ES5 and a few later features. esbuild converts the syntax that it
@@ -60,18 +71,17 @@ const targets: Record<'njs' | 'qjs', BuildOptions> = {
 
 for (const [engine, options] of Object.entries(targets)) {
   mkdirSync(join(root, 'build', engine), { recursive: true })
+  // The rules run on the engine of the operator's server, whichever that is.
+  const targetOf = (script: string) =>
+    /^(?:rules|site|agent)/.test(script) ? targets.njs : options
   for (const source of sources) {
-    const script = basename(source)
-    const file = `build/${engine}/${script}.js`
-    // The rules run on the engine of the operator's server, whichever that is.
-    const target = /^(?:rules|site)/.test(script) ? targets.njs : options
-    const text = await bundle(join(root, `njs/src/${source}.ts`), target, true)
-    // A handler ends up inside a function, so it cannot import a module of njs itself.
-    const imports = Object.entries({ njsCrypto: 'crypto', njsFs: 'fs' })
-      .map(([name, module]) => (text.includes(name) ? `import ${name} from '${module}';\n` : ''))
-      .join('')
-    writeFileSync(join(root, file), imports + text)
-    console.log(`built ${file}`)
+    write(`${engine}/${basename(source)}`, await bundle(source, targetOf(basename(source))))
+  }
+  for (const [script, parts] of Object.entries(wholes)) {
+    const bundles = Object.entries(parts).map(
+      async ([name, source]) => [name, await bundle(source, targetOf(script))] as const,
+    )
+    write(`${engine}/${script}`, scriptOfParts(await Promise.all(bundles)))
   }
 }
 
@@ -80,34 +90,25 @@ const draft = join(root, `build/rule-steps.${process.pid}`)
 writeFileSync(draft, `${JSON.stringify(steps)}\n`)
 renameSync(draft, RULE_STEPS_FILE)
 
-async function bundle(entry: string, target: BuildOptions, isWhole = false): Promise<string> {
-  const plugins = [lazyHandlers(entry, target)]
-  const input = entry.endsWith('/rules/rules.ts')
-    ? { stdin: { contents: rulesEntry(steps, isWhole), resolveDir: dirname(entry) } }
-    : { entryPoints: [entry] }
-  const { outputFiles } = await build({ ...common, ...target, ...input, plugins })
-  return withDefaultExport(outputFiles?.[0]?.text ?? '')
+function write(name: string, text: string): void {
+  // Code that ends up inside a function cannot import a module of njs itself.
+  const imports = Object.entries({ njsCrypto: 'crypto', njsFs: 'fs' })
+    .map(([variable, from]) =>
+      text.includes(variable) ? `import ${variable} from '${from}';\n` : '',
+    )
+    .join('')
+  writeFileSync(join(root, `build/${name}.js`), imports + text)
+  console.log(`built build/${name}.js`)
 }
 
-/**
- * Moves rules.ts and each file of a folder `handlers`, with all that it imports, into a function that runs at its first call. The classic
- * engine creates every top-level function of a script anew for each request: 60 of them cost about 5 µs.
- */
-function lazyHandlers(entry: string, target: BuildOptions): Plugin {
-  const load = async ({ path }: { readonly path: string }) => {
-    if (path === entry) return undefined
-    const body = (await bundle(path, target)).replace(/export default (\w+);\n$/, 'return $1;')
-    const contents = `var handler;
-      export default function (first, second, third) {
-        if (handler === undefined) handler = (function () { ${body} })();
-        return handler(first, second, third);
-      }`
-    return { contents }
-  }
-  return {
-    name: 'lazy handlers',
-    setup: on => on.onLoad({ filter: /src\/(?:[\w-]+\/handlers\/|rules\/rules\.ts$)/ }, load),
-  }
+async function bundle(source: string, target: BuildOptions): Promise<string> {
+  const entry = join(root, `njs/src/${source}.ts`)
+  const input =
+    source === 'rules/rules'
+      ? { stdin: { contents: rulesEntry(steps), resolveDir: dirname(entry) } }
+      : { entryPoints: [entry] }
+  const { outputFiles } = await build({ ...common, ...target, ...input, plugins: [LAZY_HANDLERS] })
+  return withDefaultExport(outputFiles?.[0]?.text ?? '')
 }
 
 /**

@@ -68,10 +68,9 @@ function stepFault(kind: RuleKind, kinds: readonly RuleKind[]): string | null {
 /**
  * Source of the module that adds the steps to the functions of njs/src/rules/rules.ts. It has plain calls, because njs
  * would build a table of steps anew for each request.
- * @param isWhole whether it is a script of its own, as a configuration of 1.1.0 imports it
  * @throws Error if a step has no handler
  */
-export function rulesEntry(steps: readonly RuleStep[], isWhole: boolean): string {
+export function rulesEntry(steps: readonly RuleStep[]): string {
   const call = ({ kind, statuses, head }: RuleStep) =>
     `((all.indexOf('${kind}') >= 0 || all.indexOf('${kind.toUpperCase()}') >= 0) &&
       run(r, way, ${kind}Step, ['${kind}', '${head}', '${statuses}']))`
@@ -81,12 +80,11 @@ export function rulesEntry(steps: readonly RuleStep[], isWhole: boolean): string
     return ''
   }`
   return [
-    "import functions, { run, wayOf } from './rules.ts'",
+    "import script, { run, wayOf } from './rules.ts'",
     ...steps.map(({ kind }) => `import ${kind}Step from '../${handlerOf(kind)}'`),
-    'const script = functions()',
     `script.all = ${apply(steps)}`,
     ...steps.map(step => `script.${step.kind} = ${apply([step])}`),
-    `export default ${isWhole ? 'script' : 'functions'}`,
+    'export default script',
   ].join('\n')
 }
 

@@ -115,18 +115,4 @@ function poolAnswer(r: PoolRequest): void {
   r.return(r.raftStatus ?? 502)
 }
 
-const script = {
-  all: (_: NginxHTTPRequest): string => '',
-  ask,
-  allowed,
-  generation,
-  noteTags,
-  poolChoose,
-  poolTarget,
-  poolRetry,
-  poolAnswer,
-}
-
-export default function functions(): typeof script {
-  return script
-}
+export default { ask, allowed, generation, noteTags, poolChoose, poolTarget, poolRetry, poolAnswer }

@@ -46,6 +46,7 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     cache: path.resolve(line.cache ?? (isDropIn ? systemCache() : path.join(prefix, 'cache'))),
     engine,
     bundle,
+    ownScripts: ownScriptsFor(bundle, engine),
     jsModule,
     modules: optionalModules(binary),
     user: workerUser(line),
@@ -74,6 +75,14 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     members: file.members,
     options,
   }
+}
+
+/** A directory that was given for the bundles of an earlier version lacks the newer ones. */
+function ownScriptsFor(bundle: string, engine: string): string {
+  const folder = path.dirname(bundle)
+  return existsSync(path.join(folder, 'site.js'))
+    ? folder
+    : path.join(PACKAGE_ROOT, 'build', engine)
 }
 
 interface EdgeDefaults {

@@ -28,6 +28,8 @@ export interface RenderOptions {
   readonly engine: 'njs' | 'qjs'
   /** bundle built for that engine */
   readonly bundle: string
+  /** directory with this package's bundles for that engine; default: that of `bundle` */
+  readonly ownScripts?: string
   /** path of `ngx_http_js_module.so`; null: built into nginx, or already loaded */
   readonly jsModule: string | null
   /** optional HTTP modules that are built into nginx, such as `sub` */
@@ -160,6 +162,7 @@ function validateOptions(options: RenderOptions): string[] {
   for (const name of ['socket', 'prefix', 'sites', 'cache', 'bundle'] as const) {
     checkPath(name, options[name])
   }
+  if (options.ownScripts !== undefined) checkPath('scripts', options.ownScripts)
   if (options.jsModule !== null) checkPath('js module', options.jsModule)
   check(
     Buffer.byteLength(socket) <= AGENT_SOCKET_BYTES_MAX,

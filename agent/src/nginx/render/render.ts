@@ -220,9 +220,9 @@ function resolverOf(options: RenderOptions): string {
 }
 
 /** Without shared memory, limits count in a file. nginx creates the directories of temporary files for its workers' user. */
-function siteValues({ edge, bundle, cache }: RenderOptions): [string, string][] {
+function siteValues({ edge, bundle, cache, ownScripts }: RenderOptions): [string, string][] {
   return [
-    ['njs_dir', dirname(edge?.bundle ?? bundle)],
+    ['site_dir', ownScripts ?? dirname(bundle)],
     ['counts', `${cache}-limits`],
     ['counts_directory', edge === null ? `proxy_temp_path ${cache}-limits;` : ''],
     ['sample', edge === null ? '* 0;' : '0.5% 200; * 0;'],
@@ -245,20 +245,26 @@ function edgeValues(edge: RenderOptions['edge']): [string, string][] {
 }
 
 /**
- * `js_import` lines. Each of our locations imports its own script. An import at server or http level would set the
- * engine of the operator's own scripts too, and the njs engine would run its top-level code for every request.
- * The price is a virtual machine for each of these locations, with a notice from njs whenever nginx loads it.
+ * `js_import` lines, and the names under which they give the scripts. Each costs a virtual machine, so the server has one
+ * for all its locations. But at server level QuickJS would become the engine of the operator's own scripts too, and scripts
+ * that were given by name are files of their own.
  */
-function importsOf({ engine, bundle, edge }: RenderOptions): [string, string][] {
-  const edgeImport = (name: string, file: string) =>
-    edge === null ? '' : jsImport(engine, name, join(dirname(edge.bundle), file))
-  const fill = edgeImport('raft_fill', FILL_BUNDLE)
-  const wrote = edgeImport('raft_wrote', WROTE_BUNDLE)
+function importsOf({ engine, bundle, edge, ownScripts }: RenderOptions): [string, string][] {
+  const isOwn = (file: string, name: string) => file === join(ownScripts ?? '', name)
+  const isShared =
+    engine === 'njs' && isOwn(bundle, 'gateway.js') && (!edge || isOwn(edge.bundle, 'edge.js'))
+  const single = (name: string, file: string) => (isShared ? '' : jsImport(engine, name, file))
+  const beside = (file: string) => join(dirname(edge?.bundle ?? bundle), file)
+  const named = (part: string, name: string) => (isShared ? `raft_store.${part}` : name)
+  const wrote = `${single('raft_wrote', beside(WROTE_BUNDLE))} js_header_filter ${named('wrote', 'raft_wrote')}.wrote;`
   return [
-    ['js', jsImport(engine, 'raft', bundle)],
-    ['js_edge', edge === null ? '' : jsImport(engine, 'raft_edge', edge.bundle)],
-    ['js_fill', fill],
-    ['edge_wrote', edge === null ? '' : `${wrote} js_header_filter raft_wrote.wrote;`],
+    ['js_server', isShared ? jsImport(engine, 'raft_store', beside('store.js')) : ''],
+    ['js', single('raft', bundle)],
+    ['gateway', named('gateway', 'raft')],
+    ['js_edge', edge === null ? '' : single('raft_edge', edge.bundle)],
+    ['edge', named('edge', 'raft_edge')],
+    ['js_fill', jsImport(engine, 'raft_fill', beside(FILL_BUNDLE))],
+    ['edge_wrote', edge === null ? '' : wrote],
   ]
 }
 
@@ -284,15 +290,9 @@ const CERTIFICATE_CACHE = 'ssl_certificate_cache max=2000 inactive=10m valid=10m
 
 /** Values for the templates that serve certificates and ACME challenges. */
 function certificateValues(options: RenderOptions): [string, string][] {
-  const { edge, engine, bundle } = options
-  const fill = jsImport(
-    engine,
-    'raft_certificates_fill',
-    join(dirname(edge?.bundle ?? bundle), 'certificates-fill.js'),
-  )
+  const { edge } = options
   const byScript = 'include snippets/raft-nginx/acme-script.conf;'
   return [
-    ['certificates_fill', `${fill} js_content raft_certificates_fill.apply;`],
     ['certificate_cache', edge?.cachesCertificates ? CERTIFICATE_CACHE : ''],
     ['acme_answer', edge === null ? 'include snippets/raft-nginx/acme-agent.conf;' : byScript],
     ['acme_fallback', edge === null ? `location @raft_acme { ${byScript} }` : ''],

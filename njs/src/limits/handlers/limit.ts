@@ -6,13 +6,13 @@
 import type { LimitIndex } from '../../../../agent/src/platform/njs-types.ts'
 import type { Rows } from '../../rules/rows.ts'
 import { type Buckets, charge, recordUsage } from '../bucket.ts'
-import { passesOnlyLimit } from '../only-limit.ts'
+import chargeOnlyLimit from '../only-limit.ts'
 import search from './limit-search.ts'
 import decide from './limit-verdict.ts'
 import bucketOf from './limit-visitor.ts'
 
 export default function (r: NginxHTTPRequest, head: string, rows: Rows): number {
-  if (head === '!' && passesOnlyLimit(r)) return 0
+  if (head === '!' && chargeOnlyLimit(r) === '') return 0
   const text = head === '!' ? (rows('limit#') as string) : head
   const index = text[0] === '[' ? (JSON.parse(text) as LimitIndex) : text
   const limits =

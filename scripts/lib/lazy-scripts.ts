@@ -1,0 +1,41 @@
+/**
+ * The classic njs engine runs a script's top level for each request, and creates all its functions anew: 60 of them cost
+ * about 5 µs. And each `js_import` costs nginx a virtual machine of 50 times the size of its scripts. So nginx imports few
+ * scripts, whose parts run only when a request needs them.
+ */
+import { readFile } from 'node:fs/promises'
+import { type Plugin, transform } from 'esbuild'
+
+const DEFAULT_EXPORT = /export default (\w+);\n$/
+
+/**
+ * A script whose export has each bundle's export as a property, as in `js_set $x site.more.all`.
+ * @param bundles by the name of the property
+ */
+export function scriptOfParts(bundles: readonly (readonly [name: string, text: string])[]): string {
+  const getters = bundles.map(
+    ([name, text], at) =>
+      `get ${name}() { return part${at} || (part${at} = (function () {\n${text.replace(DEFAULT_EXPORT, 'return $1;')}})()); }`,
+  )
+  const variables = bundles.map((_, at) => `part${at}`).join(', ')
+  return `var ${variables};\nexport default {\n${getters.join(',\n')}\n};\n`
+}
+
+/** Moves each file of a folder `handlers` into a function that runs at the first call of its default export. */
+export const LAZY_HANDLERS: Plugin = {
+  name: 'lazy handlers',
+  setup: on =>
+    on.onLoad({ filter: /src\/[\w-]+\/handlers\// }, async ({ path }) => {
+      const { code } = await transform(await readFile(path, 'utf8'), { loader: 'ts' })
+      const imports = /^import [^;]*;\n/gm
+      const body = code.replace(imports, '').replace(/^export default /m, 'const main = ')
+      if (/^export /m.test(body)) throw new Error('a handler may have only a default export')
+      const contents = `${code.match(imports)?.join('') ?? ''}
+        var handler;
+        export default function (first, second, third) {
+          if (handler === undefined) handler = (function () { ${body}; return main })();
+          return handler(first, second, third);
+        }`
+      return { contents }
+    }),
+}
