@@ -59,6 +59,18 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "nginx beside {{ $labels.instance }} does not run the newest configuration: {{ $labels.state }}"
+      - alert: RaftNginxRulesNotInForce
+        expr: raft_nginx_rules_state{state="behind"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "nginx beside {{ $labels.instance }} does not apply the newest rules"
+      - alert: RaftNginxRulesNotCompiled
+        expr: raft_nginx_rules_problem == 1 unless on (job, instance) raft_nginx_rules_state{state="behind"} == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The rules cannot be compiled beside {{ $labels.instance }}"
       - alert: RaftNginxSiteCertificateExpires
         # A sixth of the lifetime, 30 days at most: 15 days of 90, one day of 6.
         expr: raft_nginx_site_certificate_expiry_timestamp_seconds - time() < clamp_max(raft_nginx_site_certificate_lifetime_seconds / 6, 30 * 86400)

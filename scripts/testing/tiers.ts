@@ -11,6 +11,7 @@ export const LONG_ONLY: readonly string[] = [
   'client/client.process.ts',
   'clock-jumps.process.ts',
   'command-line.process.ts',
+  'compiler/operators.process.ts',
   'conformance.test.ts',
   'consul-client.process.ts',
   'consul-go-client.process.ts',
@@ -49,6 +50,7 @@ export const ALSO_OLDEST: readonly string[] = [
 /** The same, only with `--long`. */
 export const ALSO_OLDEST_LONG: readonly string[] = [
   'certificates/compiled.process.ts',
+  'compiler/operators.process.ts',
   'config-sync.process.ts',
   'install.process.ts',
   'tls-and-tokens.process.ts',

@@ -3,7 +3,7 @@
 import { addBackupCommands } from '../features/backup/commands.ts'
 import { addCertCommands } from '../features/certificates/commands.ts'
 import { addClusterCommands } from '../features/cluster/commands.ts'
-import { addCompilerCommand } from '../features/compiler/commands.ts'
+import { addCompileCommand, addCompilerCommand } from '../features/compiler/commands.ts'
 import { addConfigSyncCommands } from '../features/config-sync/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../features/enrolment/commands.ts'
 import { addKvCommands } from '../features/keys/commands.ts'
@@ -24,7 +24,7 @@ export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('Keys:')
   addKvCommands(program)
   program.commandsGroup('Rules for all gateways:')
-  addRuleCommands(program, RULE_KINDS)
+  addCompileCommand(addRuleCommands(program, RULE_KINDS))
   addPoolCommands(program)
   addLimitCommands(program)
   program.commandsGroup('Cluster:')

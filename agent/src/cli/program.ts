@@ -56,8 +56,8 @@ Exit status:
   0  done
   1  refused, or the key or member does not exist; nothing was changed
   2  wrong usage
-  3  unsettled: no endpoint answered, there is no leader, or it is unknown whether
-     a write took effect
+  3  unsettled: no endpoint answered, there is no leader, it is unknown whether
+     a write took effect, or rules are stored but a gateway does not run them
 
 Examples:
   raft-nginx dev                       start three agents on this host, to try it

@@ -57,6 +57,10 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
   const configSync = await start(CONFIG_SYNC, { tokens })
   const rules = await start(FEATURES.rules, undefined)
   const certificates = await start(CERTIFICATES, undefined)
+  const compiler = await start(COMPILER, {
+    rules,
+    certificates: certificates?.certificates.gateway.source ?? null,
+  })
   return {
     tokens,
     edgeReads,
@@ -71,11 +75,12 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     enrolment: await start(ENROLMENT, undefined),
     tracing: await start(TRACING, undefined),
     certificates,
-    compiler: await start(COMPILER, {
-      rules,
-      certificates: certificates?.certificates.gateway.source ?? null,
+    compiler,
+    fleet: FLEET.start(agent, {
+      edgeCache: edgeReads,
+      configSync: configSync?.tracker ?? null,
+      rules: compiler?.gateways.local ?? null,
     }),
-    fleet: FLEET.start(agent, { edgeCache: edgeReads, configSync: configSync?.tracker ?? null }),
   }
 }
 

@@ -102,8 +102,9 @@ const WITH_AGENT: Cases = {
   'config-sync rollback': ['', 'would restore revision 1\n    changed files/a'],
 }
 
-/** These need several members or a CA, so a stand-in tells the state. */
+/** These need several members, a CA or a compiler, so a stand-in tells the state. */
 const WITH_STAND_IN: Cases = {
+  'rules compile': ['', 'n1: would compile and reload: index 5 → 7'],
   'members remove': ['n2', 'would remove n2 (h:4), leaving 1 voter'],
   remove: ['n2', 'would remove n2 (h:4), leaving 1 voter'],
   'leader set': ['n2', 'would move the leadership from n1 to n2'],
@@ -235,8 +236,9 @@ t.test('previews of changes to members and certificates only read', async t => {
     { id: 'n2', role: 'voter', raftBind: 'h:4' },
   ]
   const certificates = [{ name: 'shop.example', directory: 'https://ca.example/' }]
+  const gateways = [{ node: 'n1', rules: { hasNginx: true, compiled: 5, problem: '' } }]
   const { name, seen } = await speaker(t, (_seen, answer) =>
-    answer(200, JSON.stringify({ leader: 'n1', members, certificates })),
+    answer(200, JSON.stringify({ leader: 'n1', members, certificates, index: 7, gateways })),
   )
   for (const [command, [args, says]] of Object.entries(WITH_STAND_IN)) {
     const words = `${command} ${args}`.trim().split(' ')

@@ -165,6 +165,7 @@ const RULES: Readonly<Record<string, string>> = {
     numberIn('features/rules', 'except: z\\n.*\\n +\\.max\\('),
   ),
   'rules of one kind with a metric series each': count(constantIn('features', 'SERIES_PER_KIND')),
+  '`rules compile` waits for one gateway': time(constantIn('platform/rules', 'COMPILE_MS_MAX')),
   'rate, in requests a second': count(constantIn('features/limits', 'PER_SECOND_MAX')),
   burst: count(constantIn('features/limits', 'BURST_MAX')),
   'conditions of one limit': count(maximumOf('features/limits', 'match')),

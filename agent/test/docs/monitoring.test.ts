@@ -14,6 +14,7 @@ import { createPeerConnections } from '../../src/main/peer-connections.ts'
 import { withLowDiskGuard } from '../../src/main/storage.ts'
 import type { Clock } from '../../src/os/clock.ts'
 import { asNodeId } from '../../src/raft/types.ts'
+import { compilerWith, SETTLED } from '../features/compiler/reports.ts'
 import { serve } from '../http/harness.ts'
 import { parseMetrics, type Scrape } from '../http/metrics-text.ts'
 import { request } from '../http/raw-client.ts'
@@ -52,6 +53,7 @@ async function scrapeAll(t: Test): Promise<Scrape> {
   const counts = { hits, buckets: new FleetBuckets(), silentMembers: [] }
   const { tcp, node, directory } = await serve(t, {
     counts,
+    compiler: compilerWith(SETTLED),
     configSync,
     edgeCache: () => edgeCache,
   })

@@ -41,6 +41,7 @@ interface Settings {
   readonly backup?: BackupSource
   readonly edgeCache?: () => EdgeCacheStatus
   readonly counts?: Services['limits']
+  readonly compiler?: Services['compiler']
   readonly forwardsWrites?: boolean
   readonly configSync?: ConfigSyncTracker
   readonly reservedPrefix?: Uint8Array
@@ -84,6 +85,7 @@ export async function serve(
     fleet,
     keys: watches,
     limits: settings.counts ?? null,
+    compiler: settings.compiler ?? null,
     certificates: {
       certificates: idleCertificates(node, feed, directory),
       configPrefix: configSync?.prefix ?? null,

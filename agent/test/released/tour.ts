@@ -73,6 +73,7 @@ export const FILLING: readonly string[] = [
   'rules remove deny 203.0.113.9',
   'rules list',
   'rules check',
+  'rules compile',
   'cert import @/site.pem @/site.key',
   'cert list',
   'structure check @/site',

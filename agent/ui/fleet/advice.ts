@@ -53,6 +53,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       'Start the agent: `sudo systemctl start raft-nginx` on its host, or `scripts/cluster start NAME` in the demo. If it runs, open `raft_bind` in the firewall.',
     manual: ['Troubleshooting', 'A member does not answer'],
   },
+  RaftNginxRulesNotInForce: {
+    title: 'The newest rules are not in force on …',
+    tone: 'bad',
+    remedy:
+      'Visitors of this gateway meet older rules, or none. Remove the cause, then run `raft-nginx rules compile`.',
+    manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
+  },
   RaftNginxNotReady: { ...NOT_READY, remedy: 'Wait. Gateways of the other nodes still work.' },
   RaftNginxLeaderChanges: {
     title: 'The leader changes often',
@@ -79,6 +86,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     tone: 'warn',
     remedy: '`raft-nginx config-sync status` shows the error.',
     manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxRulesNotCompiled: {
+    title: 'Rules are not compiled on …',
+    tone: 'warn',
+    remedy:
+      'Requests cost more, and nginx would start with older rules while its agent is down. Remove the cause, then run `raft-nginx rules compile`.',
+    manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
   },
 }
 

@@ -13,4 +13,6 @@ export const FIGURES = {
   staleness: 'Staleness',
   disk: 'Disk free',
   version: 'Version',
+  inForce: 'Index in force',
+  compiled: 'Index compiled',
 } as const

@@ -1,5 +1,6 @@
 import { Fragment, type JSX } from 'preact'
 import type { Fleet, FleetMember, MemberState } from '../../src/features/fleet/fleet-types.ts'
+import { isWorthShowing } from '../../src/platform/rules/gateway-state.ts'
 import { fleetNow } from '../lib/connection.ts'
 import {
   formatBytes,
@@ -10,6 +11,7 @@ import {
   NONE,
   plural,
 } from '../lib/format.ts'
+import { linkTo } from '../lib/location.ts'
 import { useStore } from '../lib/store.ts'
 import { ask } from '../parts/actions.tsx'
 import { Button, Heading, Notice, State, type Tone } from '../parts/basics.tsx'
@@ -146,7 +148,7 @@ function roleOf({ problems, leader }: Fleet, { id, membership, status }: FleetMe
 
 function servedBy({ gateway, status }: FleetMember): JSX.Element | string {
   if (status === null) return NONE
-  const { hosts, edge, structure } = status
+  const { hosts, edge, structure, rules } = status
   const [name = gateway?.replace(/^https?:..|:\d+$/g, '') ?? NONE, ...more] = hosts
   return (
     <span class="row">
@@ -156,6 +158,11 @@ function servedBy({ gateway, status }: FleetMember): JSX.Element | string {
       </span>
       {edge && featureTag('edge reads', edge.state, 'following')}
       {structure && featureTag('config sync', structure.state, 'ok')}
+      {isWorthShowing(rules) && (
+        <a class={rules.state === 'behind' ? 'tag bad' : 'tag'} href={linkTo('rules')}>
+          rules: {rules.state}
+        </a>
+      )}
     </span>
   )
 }

@@ -48,12 +48,15 @@ function findingsOf({ problems }: Fleet): Finding[] {
   ]
 }
 
-/** The worst first. While nobody leads, it goes without saying that no member knows a leader. */
+/** The worst first. While nobody leads, it goes without saying that no member knows a leader; likewise that an nginx that is down has no rules. */
 function rootCauses(problems: readonly FleetProblem[]): FleetProblem[] {
   const isLeaderless = problems.some(({ alert }) => alert === 'RaftNginxNoLeader')
   const order = Object.keys(ADVICE)
   return problems
     .filter(({ node, detail }) => !(isLeaderless && node !== null && detail === 'no leader known'))
+    .filter(
+      ({ alert, node }) => !(alert.startsWith('RaftNginxRules') && nginxDownSince.has(node ?? '')),
+    )
     .sort((one, other) => order.indexOf(one.alert) - order.indexOf(other.alert))
 }
 

@@ -4,6 +4,7 @@ import { postJson } from '../lib/api.ts'
 import { commandLine } from '../lib/format.ts'
 import { ask, Confirm, type Done } from '../parts/actions.tsx'
 import { Button } from '../parts/basics.tsx'
+import { ReloadNote } from './gateways.tsx'
 
 /** The cluster writes the results of health checks, and a purge cannot be taken back. */
 const READ_ONLY_KINDS = ['health', 'purge']
@@ -55,6 +56,7 @@ function askToSwitch({ kind, id, rule, index, summary }: ListedRule, to: 'on' | 
       <p>
         All gateways {to === 'on' ? 'start' : 'stop'} applying this rule at once: {summary}
       </p>
+      <ReloadNote />
     </Confirm>,
   )
 }
@@ -74,6 +76,7 @@ function askToRemove({ kind, id, rule, index, summary }: ListedRule): void {
     >
       <p>This rule ends on all gateways at once: {summary}</p>
       {kind === 'pool' && <p>Requests for this pool are then answered with 503.</p>}
+      <ReloadNote />
     </Confirm>,
   )
 }

@@ -7,6 +7,7 @@ import { useJson } from '../lib/polling.ts'
 import { useStore } from '../lib/store.ts'
 import { Button, Empty, Heading, Notice, Pager, Progress, Search, State } from '../parts/basics.tsx'
 import { type Column, Table } from '../parts/table.tsx'
+import { Gateways } from './gateways.tsx'
 import { RuleActions } from './rule-actions.tsx'
 
 const PAGE_SIZE = 50
@@ -78,7 +79,7 @@ export function RulesView(): JSX.Element {
     <>
       <Heading title="Rules" summary={data && `${plural(count, 'rule')} for all gateways`} />
       <Progress of={polled} />
-      {count > 0 && data?.nginx.detail && (
+      {count > 0 && data?.nginx.state !== 'off' && data?.nginx.detail && (
         <Notice tone="warn" title="The nginx of this member does not have all rules">
           <p>{data.nginx.detail}</p>
         </Notice>
@@ -88,13 +89,14 @@ export function RulesView(): JSX.Element {
           <p>{fault}</p>
         </Notice>
       ))}
+      <Gateways />
       {data && (
         <div class="card">
           {count > 0 ? (
             <Rules list={data} filter={{ kind, search, offset }} />
           ) : (
             <Empty title="No rules yet" commands={EXAMPLES}>
-              A rule takes effect on all gateways at once, without a reload.
+              A rule takes effect on all gateways.
             </Empty>
           )}
         </div>

@@ -7,7 +7,9 @@ import { type Answer, fetchAnswer, parseEndpoint } from '../../cli/endpoint.ts'
 import { localAddress, requireConfig, sendAsNode } from '../../cli/local-agent.ts'
 import type { Config } from '../../config/config.ts'
 import { parseHostPort } from '../../os/sockets.ts'
+import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
 import { NODE_ID } from '../../raft/types.ts'
+import { rulesText } from './rules-text.ts'
 
 interface Member {
   readonly id: string
@@ -45,6 +47,8 @@ interface Status {
   readonly members: readonly Member[]
   /** state of config sync; null or missing if it is off */
   readonly structure?: ConfigSyncState | null
+  /** missing before version 1.2 */
+  readonly rules?: GatewayReport | null
 }
 
 /** A member and its own status. */
@@ -62,7 +66,7 @@ const STATUS_MS = 1500
 export function addClusterCommands(program: Command): void {
   program
     .command('status')
-    .description('ask every member for its role, term, log position and readiness')
+    .description('ask every member for its role, term, log position, readiness and rules')
     .option('--config <file>', 'ask the agent with this configuration (default: the installed one)')
     .reads(status)
   const LIST = 'list the members of the cluster with their roles and addresses'
@@ -192,7 +196,7 @@ async function status(context: Context, { config }: { readonly config?: string }
   const hasConfigSync = nodes.some(({ status }) => status?.structure)
   const header = [...columns, hasConfigSync ? 'config-sync' : '']
   const title = `leader: ${leader ?? 'unknown'} (according to ${first.me.id}); ${votersText(first, nodes)}`
-  const text = `${title}\n${formatTable([header, ...rows])}`
+  const text = [title, formatTable([header, ...rows]), ...rulesText(nodes)].join('\n')
   printResult(context, { asked: first.me.id, leader, nodes }, text)
 }
 

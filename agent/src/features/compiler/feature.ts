@@ -1,41 +1,70 @@
 /** The agent's part of the compiler. `process/compiler.ts` has the overview. */
+import { cameThroughGateway } from '../../http/access.ts'
 import { refuse } from '../../http/reply.ts'
 import { messageOf } from '../../lib/error-message.ts'
+import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { PartSource } from '../../platform/generation-part.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import { gatewayReport } from '../../platform/rules/gateway-report.ts'
+import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
+import { Gateways } from './gateways.ts'
+import { localGateway } from './local-gateway.ts'
+import { registerRules } from './metrics.ts'
 import { compilerSocketPath } from './protocol.ts'
+import { COMPILER_ROUTES } from './routes.ts'
 import { CompilerService } from './service.ts'
 import { serveCompiler } from './socket.ts'
-
-export type { CompilerService }
 
 interface Needs {
   readonly rules: RuleBook | null
   readonly certificates: PartSource | null
 }
 
-export const COMPILER: Feature<CompilerService, Needs> = {
-  routes: [],
-  async start(agent, { rules, certificates: part }) {
+const HIDDEN = "shown on the agent's own port only"
+
+export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
+  routes: COMPILER_ROUTES,
+  async start(agent, { rules, certificates }) {
     if (rules === null) return null
-    const { config, node, clock, logger } = agent
-    const { socket } = config.server
-    const { reload } = config.rules
-    let fault =
-      socket === null ? 'the compiler needs the setting server.socket in agent.json' : null
-    const service = new CompilerService({ rules, part, node, reload, noSocket: () => fault, clock })
-    if (socket === null) return service
-    const wake = () => service.wake()
-    try {
-      untilStopping(agent, await serveCompiler(compilerSocketPath(socket), service))
-      untilStopping(agent, rules.onChange(wake), part?.onChange(wake) ?? (() => {}))
-    } catch (error) {
-      // The store and the live way work without it.
-      fault = `the agent cannot listen for its compiler: ${messageOf(error)}`
-      logger.warn({}, fault)
+    const { node, clock, peers } = agent
+    const local = localGateway(agent, rules, await startService(agent, rules, certificates))
+    return {
+      gateways: new Gateways({ node, clock, local, send: peers.send ?? sendToOperatorPort }),
     }
-    return service
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
+  status: {
+    field: 'rules',
+    schema: gatewayReport,
+    of({ gateways }, { incoming }) {
+      const report = gateways.local.report()
+      if (!cameThroughGateway(incoming)) return report
+      // These name files of nginx's configuration, and quote them.
+      return { ...report, waiting: report.waiting && HIDDEN, problem: report.problem && HIDDEN }
+    },
+  },
+  metrics: ({ gateways }, into) => registerRules(into, gateways.local.report()),
+}
+
+async function startService(
+  agent: Agent,
+  rules: RuleBook,
+  part: PartSource | null,
+): Promise<CompilerService> {
+  const { config, node, clock, logger } = agent
+  const { socket } = config.server
+  const { reload } = config.rules
+  let fault = socket === null ? 'the compiler needs the setting server.socket in agent.json' : null
+  const service = new CompilerService({ rules, part, node, reload, noSocket: () => fault, clock })
+  if (socket === null) return service
+  const wake = () => service.wake()
+  try {
+    untilStopping(agent, await serveCompiler(compilerSocketPath(socket), service))
+    untilStopping(agent, rules.onChange(wake), part?.onChange(wake) ?? (() => {}))
+  } catch (error) {
+    // The store and the live way work without it.
+    fault = `the agent cannot listen for its compiler: ${messageOf(error)}`
+    logger.warn({}, fault)
+  }
+  return service
 }

@@ -1,4 +1,6 @@
 /** The conditions of `agent/docs/alerts.yml` that a member can tell by itself. A test compares the limits. */
+import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
+import { hasProblem, obstacleOf } from '../../platform/rules/gateway-state.ts'
 import type { AlertName } from './fleet-types.ts'
 import type { Condition } from './report.ts'
 
@@ -17,6 +19,7 @@ export interface Facts {
   readonly quarantine: string | null
   readonly check: { readonly verdict: string } | null
   readonly structure: { readonly state: string } | null
+  readonly rules?: GatewayReport | null
   readonly isDiskShort?: boolean
   readonly leaderChanges?: number
   readonly persistP99?: number
@@ -31,7 +34,18 @@ export function conditionsOf(facts: Facts, before: readonly Condition[], now: nu
   })
 }
 
-function detailsOf(facts: Facts): readonly (readonly [AlertName, boolean, string])[] {
+type Detail = readonly [alert: AlertName, holds: boolean, detail: string]
+
+function detailsOfRules(rules: GatewayReport): readonly Detail[] {
+  const isBehind = rules.state === 'behind'
+  const indexes = `index ${rules.inForce ?? 'none'} is in force, ${rules.latest} is the newest`
+  return [
+    ['RaftNginxRulesNotInForce', isBehind, obstacleOf(rules) || indexes],
+    ['RaftNginxRulesNotCompiled', !isBehind && hasProblem(rules), rules.problem],
+  ]
+}
+
+function detailsOf(facts: Facts): readonly Detail[] {
   const {
     notReady,
     quarantine,
@@ -68,5 +82,6 @@ function detailsOf(facts: Facts): readonly (readonly [AlertName, boolean, string
       ALERT_LIMITS.configSyncStates.split('|').includes(sync),
       `the state of config sync is "${sync}"`,
     ],
+    ...(facts.rules ? detailsOfRules(facts.rules) : []),
   ]
 }

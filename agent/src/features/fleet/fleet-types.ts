@@ -4,6 +4,7 @@
  */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { gatewayReport } from '../../platform/rules/gateway-report.ts'
 
 /** The alerts of `agent/docs/alerts.yml`. */
 export type AlertName =
@@ -17,6 +18,8 @@ export type AlertName =
   | 'RaftNginxSlowDisk'
   | 'RaftNginxCertificateExpires'
   | 'RaftNginxConfigSync'
+  | 'RaftNginxRulesNotInForce'
+  | 'RaftNginxRulesNotCompiled'
 
 const part = z.object({ state: z.string(), index: z.number().nullable() }).nullable().default(null)
 
@@ -31,6 +34,10 @@ export const sharedState = z.object({
   version: z.string(),
   edge: part.describe('State of edge reads, as in /status; null: off.'),
   structure: part.describe('State of config sync, as in /status; null: off.'),
+  rules: gatewayReport
+    .nullable()
+    .default(null)
+    .describe('As in /status; null before version 1.2, and with another state machine.'),
 })
 
 const disk = z.object({ freeBytes: z.number(), sizeBytes: z.number() })

@@ -14,6 +14,7 @@ export interface RecorderOptions {
   readonly version: string
   readonly edgeCache: PartOfAgent | null
   readonly configSync: PartOfAgent | null
+  readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
 }
 
 interface PartOfAgent {
@@ -76,7 +77,7 @@ export class Recorder {
 
   /** @param after only the steps that began later */
   async report(after: number): Promise<Report> {
-    const { node, version, edgeCache, configSync } = this.#options
+    const { node, version, edgeCache, configSync, rules } = this.#options
     const [nginx, disk] = await Promise.all([this.#nginx(), diskOf()])
     await this.#observe()
     await this.#hour.settled
@@ -91,6 +92,7 @@ export class Recorder {
           version,
           edge: edgeCache?.status(),
           structure: configSync?.status(),
+          rules: rules?.report(),
         }),
         leader: status.leader,
         startedAt: now - status.uptimeMs,
@@ -128,6 +130,7 @@ export class Recorder {
       ...status,
       ...this.#trends(),
       structure: this.#options.configSync?.status() ?? null,
+      rules: this.#options.rules?.report() ?? null,
       isDiskShort: diskShort === 1,
       ...(expiry !== null && { certificateDays: (expiry * 1000 - now) / DAY_MS }),
     }

@@ -46,9 +46,7 @@ const STATES = [
 ] as const
 
 export function addPoolCommands(program: Command): void {
-  const pool = program
-    .command('pool')
-    .description('change the servers behind all gateways, without a reload')
+  const pool = program.command('pool').description('change the servers behind all gateways')
   pool.examples('raft-nginx pool set shop 10.0.0.8:80 10.0.0.9:80 --check /health')
   const command = (name: string, description: string, example: string): Command =>
     pool.command(name).description(description).examples(`raft-nginx pool ${name} ${example}`)

@@ -11,6 +11,7 @@ import type { RuleKind } from '../../platform/rules/kind.ts'
 import { addAddressCommands } from './cli/address-commands.ts'
 import { changeRules, removeRules, rulePage, setRules } from './cli/changes.ts'
 import { faultLines } from './cli/import.ts'
+import { awaitReloads, lackOf } from './cli/in-force.ts'
 import { readInput } from './cli/input.ts'
 import {
   addRemoveListShow,
@@ -60,13 +61,15 @@ const MODES: readonly (readonly [names: string[], description: string, fields: o
   [['off'], 'switch rules off, but keep them', { off: true }],
 ]
 
-export function addRuleCommands(program: Command, kinds: Kinds): void {
+/** @returns the command `rules` */
+export function addRuleCommands(program: Command, kinds: Kinds): Command {
   const parent = program.command('rules').description('change, list and check rules of all kinds')
   addSingleRuleCommands(parent, kinds.map(({ name }) => name).sort())
   addFileCommands(parent, kinds)
   addAddressCommands(program)
   addPatternCommands(program)
   addMaintenanceCommands(program)
+  return parent
 }
 
 function addFileCommands(parent: Command, kinds: Kinds): void {
@@ -172,14 +175,16 @@ function addMaintenanceCommands(program: Command): void {
 }
 
 async function checkStored(context: Context): Promise<void> {
+  const { own, lacking } = await awaitReloads(context, 'own')
   const { total, counts, faults, nginx } = await rulePage(context, { limit: '0' })
   const problems = faults.map(({ kind, id, fault }) => `left out: ${kind} ${id} (${fault})`)
-  if (nginx.detail !== '') problems.unshift(`this agent's nginx lacks rules: ${nginx.detail}`)
+  const lack = lacking[0] ?? lackOf(own, nginx)
+  if (lack !== '') problems.unshift(`this agent's nginx lacks rules: ${lack}`)
   if (problems.length > 0) throw failure(faultLines(problems))
-  const state = nginx.state === 'following' ? 'has' : 'is receiving'
+  const state = nginx.state === 'copying' ? 'is receiving' : 'has'
   printResult(
     context,
-    { total, counts, nginx },
+    { total, counts, nginx, gateway: own },
     `valid rules: ${total}; this agent's nginx ${state} them`,
   )
 }

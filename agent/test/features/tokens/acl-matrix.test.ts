@@ -45,6 +45,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET openapi': 'nrwma',
   'GET rules': 'ma',
   'POST rules': 'a',
+  'GET rules-gateways': 'ma',
+  'POST rules-compile': 'a',
   'GET metrics': 'ma',
   'GET fleet': 'ma',
   'GET fleet-history': 'ma',

@@ -18,6 +18,7 @@ import type { RuleKind } from '../../../platform/rules/kind.ts'
 import { ChangePlan, type StoredRules } from '../change-plan.ts'
 import { BadRule, kindNamed, parseId } from '../validation.ts'
 import { actionOf, type Planned, summaryOf, type Wording } from './change-text.ts'
+import { awaitReloads, lackOf, notInForce, unknownArrival } from './in-force.ts'
 
 const RULES = '/v1/rules'
 /** An agent does nothing else while it applies one batch. */
@@ -113,6 +114,8 @@ export async function changeRules(
   })
   const summary = summaryOf(context, { planned, counts, notes, wording })
   reportChange(context, { summary, json: { ...counts, changes: listed } })
+  // Also if nothing has changed: this may be the repetition of a command that ended unsettled.
+  if (!context.preview) await confirm(context, counts.written > 0)
 }
 
 /** Like `changeRules`, but refuses a count-only rule that would replace a rule in force: that would change responses. */
@@ -221,7 +224,7 @@ function storedRules(rules: readonly ListedRule[]): Pick<StoredRules, 'stored' |
   }
 }
 
-/** Sends the changes, in several requests if they are many. Warns if the agent's nginx cannot apply them. */
+/** Sends the changes, in several requests if they are many. */
 async function send(context: Context, changes: readonly RuleChange[]): Promise<RulesChanged> {
   const sum = { written: 0, removed: 0, unchanged: 0 }
   let done = 0
@@ -236,17 +239,23 @@ async function send(context: Context, changes: readonly RuleChange[]): Promise<R
     for (const name of ['written', 'removed', 'unchanged'] as const) sum[name] += counts[name]
     done += batch.length
   }
-  if (sum.written > 0 && !context.json) await warnOfNginx(context)
   return sum
 }
 
-async function warnOfNginx(context: Context): Promise<void> {
-  // The rules are stored, so the command has succeeded whatever this request does.
-  const list = await rulePage(context, { limit: '0' }).catch(() => null)
-  if (!list?.nginx.detail) return
-  context.stderr.write(
-    `warning: stored, but this agent's nginx lacks rules: ${list.nginx.detail}\n`,
-  )
+/** Fails unless gateways without shared memory run the stored rules. Warns if the agent's nginx cannot apply them. */
+async function confirm(context: Context, hasWritten: boolean): Promise<void> {
+  const warns = hasWritten && !context.json
+  // The rules are stored, so the command has succeeded whatever these requests do.
+  const [arrival, list] = await Promise.all([
+    awaitReloads(context).catch(unknownArrival),
+    warns ? rulePage(context, { limit: '0' }).catch(() => null) : null,
+  ])
+  const { own, lacking, warnings } = arrival
+  const lack = list === null || lacking.length > 0 ? '' : lackOf(own, list.nginx)
+  const lines =
+    lack === '' ? warnings : [`stored, but this agent's nginx lacks rules: ${lack}`, ...warnings]
+  if (!context.json) for (const line of lines) context.stderr.write(`warning: ${line}\n`)
+  if (lacking.length > 0) throw notInForce(lacking)
 }
 
 function* batchesOf(changes: readonly RuleChange[]): Generator<RuleChange[]> {

@@ -1,0 +1,29 @@
+/** The part of `status` about rules. A cluster without rules has none. */
+import { formatTable } from '../../cli/context.ts'
+import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
+import { isWorthShowing, notesOf } from '../../platform/rules/gateway-state.ts'
+
+interface Member {
+  readonly id: string
+  /** null: the member does not answer */
+  readonly status: { readonly rules?: GatewayReport | null } | null
+}
+
+const HEADER = ['gateway', 'rules', 'newest', 'in-force', 'compiled', 'reload']
+
+/** Lines to append; the first is empty. */
+export function rulesText(members: readonly Member[]): string[] {
+  if (!members.some(({ status }) => isWorthShowing(status?.rules))) return []
+  const notes = members.flatMap(({ id, status }) =>
+    status?.rules ? notesOf(status.rules).map(note => `${id}: ${note}`) : [],
+  )
+  return ['', formatTable([HEADER, ...members.map(rowOf)]), ...notes]
+}
+
+function rowOf({ id, status }: Member): string[] {
+  if (status === null) return [id, 'silent']
+  if (!status.rules) return [id, 'unknown']
+  const { state, latest, inForce, compiled, reload, hasNginx } = status.rules
+  const indexes = [latest, inForce, compiled].map(index => String(index ?? '-'))
+  return [id, state, ...indexes, hasNginx ? reload : '-']
+}

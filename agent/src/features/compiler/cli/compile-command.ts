@@ -1,0 +1,140 @@
+/** `rules compile`: one gateway after another, so that never two of them reload at the same moment. */
+import { PREVIEW_NOTICE } from '../../../cli/changes.ts'
+import { jsonRequest, parseBody } from '../../../cli/client.ts'
+import type { Command } from '../../../cli/command.ts'
+import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
+import { type Context, printResult, secondsOption } from '../../../cli/context.ts'
+import {
+  COMPILE_MS_DEFAULT,
+  COMPILE_MS_MAX,
+  COMPILE_PATH,
+  type FleetRules,
+  GATEWAYS_PATH,
+  type MemberRules,
+} from '../../../platform/rules/gateway-report.ts'
+import { hasCompiled, obstacleOf } from '../../../platform/rules/gateway-state.ts'
+
+interface Outcome extends MemberRules {
+  /** `skipped`: it is no gateway. In a preview, `compiled` is what would be tried. */
+  readonly result: 'compiled' | 'unchanged' | 'skipped' | 'failed'
+  readonly line: string
+}
+
+interface Goal {
+  readonly index: number
+  /** for each gateway, ms */
+  readonly wait: number
+}
+
+const NO_NGINX = 'it has no nginx; if it should have one, set server.socket and restart its agent'
+
+/** @param parent the command `rules` */
+export function addCompileCommand(parent: Command): void {
+  parent
+    .command('compile')
+    .description(
+      'compile the rules now, reload one gateway after another, and wait until all run the result',
+    )
+    .argument('[node...]', 'only these members')
+    .addOption(
+      secondsOption('--wait <seconds>', 'longest wait for each gateway', COMPILE_MS_DEFAULT),
+    )
+    .addHelpText('after', '\nThe exit status is 3 unless every gateway runs the result.')
+    .examples('raft-nginx rules compile', 'raft-nginx rules compile node1 --preview')
+    .writes(compile)
+}
+
+async function compile(
+  context: Context,
+  nodes: readonly string[],
+  { wait }: Pick<Goal, 'wait'>,
+): Promise<void> {
+  if (wait > COMPILE_MS_MAX) throw usageError(`--wait is at most ${COMPILE_MS_MAX / 1000} seconds`)
+  const { index, gateways } = await readFleet(context)
+  const outcomes: Outcome[] = []
+  for (const member of chosen(gateways, nodes)) {
+    const outcome = await compileOne(context, member, { index, wait })
+    outcomes.push(outcome)
+    if (!context.json) context.stdout.write(`${outcome.line}\n`)
+  }
+  const { json, preview } = context
+  const summary = outcomes.map(({ line }) => line)
+  const results = outcomes.map(({ line: _, ...rest }) => rest)
+  if (json || preview)
+    printResult(context, { index, gateways: results, summary, preview }, PREVIEW_NOTICE)
+  conclude(outcomes, { preview, isChoice: nodes.length > 0 })
+}
+
+function readFleet({ client }: Context): Promise<FleetRules> {
+  return client.get<FleetRules>(GATEWAYS_PATH).catch((error: unknown) => {
+    if (!(error instanceof CommandError && error.status === 404)) throw error
+    throw failure(
+      'this agent runs a version before 1.2: upgrade it, or ask another with --endpoint',
+    )
+  })
+}
+
+function chosen(all: readonly MemberRules[], nodes: readonly string[]): readonly MemberRules[] {
+  if (nodes.length === 0) return all
+  return [...new Set(nodes)].map(name => {
+    const member = all.find(({ node }) => node === name)
+    if (member === undefined) throw failure(`there is no member ${name}; see "raft-nginx members"`)
+    return member
+  })
+}
+
+async function compileOne(context: Context, before: MemberRules, goal: Goal): Promise<Outcome> {
+  const { node, rules } = before
+  const outcome = (member: MemberRules, result: Outcome['result'], text: string): Outcome => ({
+    ...member,
+    result,
+    line: `${node}: ${text}`,
+  })
+  if (rules === null) return outcome(before, 'failed', `failed: ${before.failure}`)
+  if (!rules.hasNginx) return outcome(before, 'skipped', `skipped: ${NO_NGINX}`)
+  const isDone = hasCompiled(rules, goal.index)
+  const unchanged = `unchanged: runs index ${rules.compiled}`
+  if (context.preview) {
+    if (isDone) return outcome(before, 'unchanged', unchanged)
+    if (rules.compiler === 'absent')
+      return outcome(before, 'failed', `would fail: ${obstacleOf(rules)}`)
+    const note = rules.problem === '' ? '' : `; it may fail: ${rules.problem}`
+    const change = `index ${rules.compiled ?? 'none'} → ${goal.index}`
+    return outcome(before, 'compiled', `would compile and reload: ${change}${note}`)
+  }
+  // Even if it is done by its own account: the order makes the compiler look at nginx's configuration again.
+  const after = await order(context, node, goal)
+  if (after.rules === null) return outcome(after, 'failed', `failed: ${after.failure}`)
+  if (!hasCompiled(after.rules, goal.index)) {
+    const cause =
+      obstacleOf(after.rules) || `not done in ${goal.wait / 1000} s: try a longer --wait`
+    return outcome(after, 'failed', `failed: ${cause}`)
+  }
+  return isDone && after.rules.compiled === rules.compiled
+    ? outcome(after, 'unchanged', unchanged)
+    : outcome(after, 'compiled', `compiled: runs index ${after.rules.compiled}`)
+}
+
+async function order(
+  { client }: Context,
+  node: string,
+  { index, wait }: Goal,
+): Promise<MemberRules> {
+  const request = jsonRequest('POST', COMPILE_PATH, { node, index, timeoutMs: Math.ceil(wait) })
+  const patient = client.with({ timeoutMs: client.timeoutMs + wait })
+  return parseBody<MemberRules>(await patient.expect({ ...request, repeatable: true }))
+}
+
+/** @param isChoice the members were named, so each must be a gateway */
+function conclude(
+  outcomes: readonly Outcome[],
+  { preview, isChoice }: { readonly preview: boolean; readonly isChoice: boolean },
+): void {
+  const gateways = outcomes.filter(({ result }) => isChoice || result !== 'skipped')
+  if (gateways.length === 0) throw failure('no member has an nginx')
+  const left = gateways.filter(({ result }) => result === 'failed' || result === 'skipped')
+  if (left.length === 0) return
+  const names = left.map(({ node }) => node).join(', ')
+  const message = `the rules ${preview ? 'would not be' : 'are not'} compiled on ${names}`
+  throw new CommandError(EXIT.unsettled, message, null)
+}

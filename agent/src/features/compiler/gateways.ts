@@ -1,0 +1,162 @@
+/** Asks the members about the rules on their gateways, and passes on the order to compile. */
+import { z } from 'zod'
+import type { MemberStatus } from '../../node/node-api.ts'
+import type { Clock } from '../../os/clock.ts'
+import {
+  askAll,
+  askOne,
+  type MemberFailed,
+  type Members,
+  type Survey,
+} from '../../platform/members.ts'
+import {
+  COMPILE_PATH,
+  type GatewayReport,
+  gatewayReport,
+  type MemberRules,
+  memberRules,
+} from '../../platform/rules/gateway-report.ts'
+
+export interface LocalGateway {
+  report(): GatewayReport
+  /** Log index of the last write of rules that this node has applied. */
+  latestIndex(): Promise<number>
+  /** Resolves when nginx runs that index, when it cannot, or when the signal aborts. */
+  compile(index: number, signal: AbortSignal): Promise<unknown>
+}
+
+export interface GatewaysOptions extends Members {
+  readonly local: LocalGateway
+  readonly clock: Pick<Clock, 'now'>
+}
+
+export interface Order {
+  readonly index: number
+  readonly timeoutMs: number
+  readonly token: string | null
+  readonly signal: AbortSignal
+}
+
+type Result = Omit<MemberRules, 'node'>
+
+const REPORT_MS = 1_500
+/** A member that was left out is asked again after this time, while nobody waits for it. */
+const RECHECK_MS = 2_000
+
+const TOO_OLD: Result = { rules: null, failure: 'it runs a version before 1.2: upgrade it' }
+const statusOfMember = z.object({ rules: gatewayReport.nullish() })
+
+/** `token` is a client's. Only agents that do not authenticate each other ask for it. */
+export class Gateways {
+  readonly local: LocalGateway
+  readonly #options: GatewaysOptions
+  /** By member: whether a change reaches its nginx by a reload only. */
+  readonly #known = new Map<string, { readonly needsReload: boolean; readonly at: number }>()
+
+  constructor(options: GatewaysOptions) {
+    this.#options = options
+    this.local = options.local
+  }
+
+  async all(token: string | null): Promise<MemberRules[]> {
+    const results = await askAll(this.#options, this.#survey(token))
+    return results.map(({ member, value }) => ({ node: member.id, ...value }))
+  }
+
+  /**
+   * This member, and the others whose nginx has no shared memory. Every command that changes rules asks this, so it does not
+   * wait for members that are known to have memory, or to be down.
+   */
+  async withoutMemory(token: string | null): Promise<MemberRules[]> {
+    const { id, members, links } = this.#options.node.status()
+    for (const name of this.#known.keys()) {
+      if (!members.some(member => member.id === name)) this.#known.delete(name)
+    }
+    const results = members.map(async member => {
+      if (member.id === id) return { node: id, rules: this.local.report(), failure: '' }
+      const link = links.find(({ peer }) => peer === member.id)
+      const result = await this.#ifWithoutMemory(member, link?.lastError ?? null, token)
+      return result === null ? [] : { node: member.id, ...result }
+    })
+    return (await Promise.all(results)).flat()
+  }
+
+  /** Null if there is no such member. */
+  async compile(node: string, order: Order): Promise<MemberRules | null> {
+    const { index, timeoutMs, token, signal } = order
+    const member = this.#options.node.status().members.find(({ id }) => id === node)
+    if (member === undefined) return null
+    const result = await askOne<Result>(this.#options, member, {
+      method: 'POST',
+      path: COMPILE_PATH,
+      body: { index, timeoutMs },
+      token,
+      timeoutMs: timeoutMs + REPORT_MS,
+      parse: memberRules.parse,
+      own: async () => {
+        await this.local.compile(index, signal)
+        return { rules: this.local.report(), failure: '' }
+      },
+      failed: failure => (failure.status === 404 ? TOO_OLD : failed(failure)),
+    })
+    return { ...result, node }
+  }
+
+  async #ifWithoutMemory(
+    member: MemberStatus,
+    linkError: string | null,
+    token: string | null,
+  ): Promise<Result | null> {
+    const known = this.#known.get(member.id)
+    if (linkError !== null) {
+      // It may come back with other settings.
+      if (!known?.needsReload) this.#known.delete(member.id)
+      return known?.needsReload ? failed({ message: linkError, status: null }) : null
+    }
+    if (known?.needsReload === false) {
+      if (this.#options.clock.now() - known.at < RECHECK_MS) return null
+      this.#note(member.id, false)
+      void this.#learn(member, token)
+      return null
+    }
+    const result = await this.#learn(member, token)
+    return this.#known.get(member.id)?.needsReload ? result : null
+  }
+
+  async #learn(member: MemberStatus, token: string | null): Promise<Result> {
+    const askedAt = this.#options.clock.now()
+    const result = await askOne(this.#options, member, this.#survey(token))
+    const { rules } = result
+    const hangs = this.#options.clock.now() - askedAt > REPORT_MS / 2
+    if (rules !== null) this.#note(member.id, rules.hasNginx && !rules.hasMemory)
+    else if (result === TOO_OLD || (hangs && !this.#known.has(member.id)))
+      this.#note(member.id, false)
+    return result
+  }
+
+  #note(id: string, needsReload: boolean): void {
+    this.#known.set(id, { needsReload, at: this.#options.clock.now() })
+  }
+
+  #survey(token: string | null): Survey<Result> {
+    return {
+      path: '/status',
+      token,
+      timeoutMs: REPORT_MS,
+      parse(json) {
+        const { rules } = statusOfMember.parse(json)
+        return rules ? { rules, failure: '' } : TOO_OLD
+      },
+      own: () => ({ rules: this.local.report(), failure: '' }),
+      failed,
+    }
+  }
+}
+
+function failed({ status, message }: Pick<MemberFailed, 'status' | 'message'>): Result {
+  const failure =
+    status === null
+      ? `its agent is down (${message}): start it`
+      : `its agent responds with ${status}: ${message}`
+  return { rules: null, failure }
+}

@@ -1,0 +1,68 @@
+/** Turns what the compiler and nginx's memory tell into one word for operators. */
+import type { GatewayRules } from '../../platform/rules/compiled.ts'
+import type { GatewayReport, RulesState } from '../../platform/rules/gateway-report.ts'
+import { hasInForce } from '../../platform/rules/gateway-state.ts'
+import { STOPPED } from './process/messages.ts'
+
+/** A gateway that makes no progress for so long is behind. A change takes up to 2 s by a reload. */
+export const BEHIND_MS = 5_000
+
+export interface Facts {
+  readonly state: GatewayRules
+  readonly hasRules: boolean
+  /** whether a site includes a snippet for rules or pools; null: no compiler has looked */
+  readonly hasSites: boolean | null
+  /** whether the configuration names an nginx in any way */
+  readonly hasNginx: boolean
+  /** why nginx's memory lacks rules; empty if it lacks none, or if there is no such memory */
+  readonly memoryProblem: string
+}
+
+export class Reporter {
+  /** since when the gateway has stood at this index although there are newer rules; monotonic ms */
+  #stuck: { readonly inForce: number | null; readonly since: number } | null = null
+  #lastSeen: Pick<GatewayRules, 'compiled' | 'written'> = { compiled: null, written: null }
+
+  report(given: Facts, now: number): GatewayReport {
+    const facts = { ...given, state: this.#completed(given.state) }
+    const { hasNginx, memoryProblem } = facts
+    const state = this.#stateOf(facts, now)
+    const problem = (state === 'behind' && memoryProblem) || (hasNginx ? facts.state.problem : '')
+    // An nginx that is stopped has no visitors, and starts with the newest files.
+    const isExpected = !isOnlyStored(facts) && facts.state.waiting !== STOPPED
+    return { ...facts.state, state, hasNginx, isExpected, problem }
+  }
+
+  /** nginx keeps its files when the compiler stops. */
+  #completed(state: GatewayRules): GatewayRules {
+    if (state.compiler === 'running') {
+      this.#lastSeen = { compiled: state.compiled, written: state.written }
+      return state
+    }
+    const inForce = state.hasMemory ? state.inForce : this.#lastSeen.compiled
+    return { ...state, ...this.#lastSeen, inForce }
+  }
+
+  #stateOf(facts: Facts, now: number): RulesState {
+    const { inForce, latest, isSettled, hasMemory, compiler } = facts.state
+    const before = this.#stuck
+    this.#stuck = null
+    if (isOnlyStored(facts)) return facts.hasRules ? 'stored' : 'none'
+    // Without memory, the files may lack an expiry or a certificate although their index is the newest.
+    const lacksFiles = !hasMemory && !isSettled && compiler === 'running'
+    const isCurrent = hasInForce(facts.state, latest ?? 0) && !lacksFiles
+    // The last rule is gone only when nginx no longer applies it.
+    if (!facts.hasRules && (isCurrent || !inForce)) return 'none'
+    if (isCurrent) return isSettled || !hasMemory ? 'compiled' : 'live'
+    this.#stuck = before?.inForce === inForce ? before : { inForce, since: now }
+    return now - this.#stuck.since < BEHIND_MS ? 'changing' : 'behind'
+  }
+}
+
+/**
+ * Version 1.1 stored rules on hosts that could not apply them. Such a host has no site that asks for them, and has not been told
+ * to reload, so it is not behind.
+ */
+function isOnlyStored({ state, hasNginx, hasSites }: Facts): boolean {
+  return !hasNginx || (!state.hasMemory && state.reload === 'manual' && hasSites !== true)
+}

@@ -1,0 +1,117 @@
+/** `/v1/rules/gateways` and `/v1/rules/compile`: what each gateway runs, and the order to compile now. */
+import { z } from 'zod'
+import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
+import {
+  COMPILE_MS_DEFAULT,
+  COMPILE_MS_MAX,
+  COMPILE_PATH,
+  fleetRules,
+  GATEWAYS_PATH,
+  memberRules,
+} from '../../platform/rules/gateway-report.ts'
+import { NODE_ID } from '../../raft/types.ts'
+import type { Gateways } from './gateways.ts'
+
+/** Without a leader, a node goes by the rules that it has. */
+const LEADER_WAIT_MS = 1_000
+const WITHOUT_MEMORY = 'without-memory'
+
+const order = z.strictObject({
+  node: z.string().regex(NODE_ID).optional().describe('A member. Default: the one that responds.'),
+  index: z
+    .int()
+    .min(0)
+    .optional()
+    .describe('The rules of this log index, or newer ones. Default: the newest.'),
+  timeoutMs: z
+    .int()
+    .min(1)
+    .max(COMPILE_MS_MAX)
+    .optional()
+    .describe('The response comes after this time at the latest. Default: a minute.'),
+})
+
+async function newestIndex({ local }: Gateways, { api }: Pick<Request, 'api'>): Promise<number> {
+  await api.node.readBarrier(LEADER_WAIT_MS)
+  return local.latestIndex()
+}
+
+export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[] = [
+  route(`GET ${GATEWAYS_PATH}`, {
+    ...FOR_MONITORS,
+    name: 'rules-gateways',
+    needsKeys: true,
+    tag: 'cluster',
+    summary: 'The rules that are in force on each gateway, and those that are compiled.',
+    parameters: [
+      query(
+        'only',
+        'This member, and the others whose nginx has no shared memory.',
+        z.literal(WITHOUT_MEMORY),
+      ),
+    ],
+    reply: { description: 'As the members report it.', schema: fleetRules },
+    responses: { 400: { description: 'The parameter is invalid.' }, ...THROUGH_GATEWAY },
+    examples: [
+      { name: 'all members', status: 200 },
+      { name: 'an invalid choice', target: `${GATEWAYS_PATH}?only=x`, status: 400 },
+    ],
+    async handle({ gateways }, request) {
+      const { api, head, target } = request
+      const only = target.query.get('only')
+      if (only !== undefined && only !== WITHOUT_MEMORY)
+        return refuse(400, 'BAD_QUERY', `only must be ${WITHOUT_MEMORY}`)
+      const index = await newestIndex(gateways, request)
+      const found = await (only ? gateways.withoutMemory(head.token) : gateways.all(head.token))
+      return { node: api.node.status().id, index, gateways: found }
+    },
+  }),
+  route(`POST ${COMPILE_PATH}`, {
+    ...FOR_ADMINS,
+    name: 'rules-compile',
+    needsKeys: true,
+    forPeers: true,
+    tag: 'cluster',
+    summary: 'Compile the rules on one gateway and reload its nginx, whatever rules.reload says.',
+    body: { schema: order, required: false },
+    reply: {
+      description:
+        'nginx runs the result, it cannot, or the time is up: compare `compiled` with the index.',
+      schema: memberRules,
+    },
+    responses: { ...THROUGH_GATEWAY, 409: { description: 'There is no such member.' } },
+    examples: [
+      { name: 'this gateway', body: { timeoutMs: 5_000 }, status: 200 },
+      { name: 'a stranger', body: { node: 'node9' }, status: 409 },
+    ],
+    async handle({ gateways }, request) {
+      const { api, head, body } = request
+      const { node = api.node.status().id, timeoutMs = COMPILE_MS_DEFAULT } = body
+      const index = body.index ?? (await newestIndex(gateways, request))
+      const result = await withDeadline(timeoutMs, api.closing, signal =>
+        gateways.compile(node, { index, timeoutMs, token: head.token, signal }),
+      )
+      return result ?? refuse(409, 'CONFLICT', `there is no member ${node}`)
+    },
+  }),
+]
+
+/** Not `AbortSignal.any`: Node 20 may collect a timeout's signal that only such a signal refers to. */
+async function withDeadline<Value>(
+  timeoutMs: number,
+  closing: AbortSignal,
+  work: (signal: AbortSignal) => Promise<Value>,
+): Promise<Value> {
+  const ended = new AbortController()
+  const end = (): void => ended.abort()
+  const timer = setTimeout(end, closing.aborted ? 0 : timeoutMs)
+  closing.addEventListener('abort', end)
+  try {
+    return await work(ended.signal)
+  } finally {
+    clearTimeout(timer)
+    closing.removeEventListener('abort', end)
+  }
+}

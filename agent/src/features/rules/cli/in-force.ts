@@ -1,0 +1,114 @@
+/**
+ * After a change: is it in force? With shared memory it is, within milliseconds. An nginx without gets it by a reload, so the
+ * command waits for those gateways.
+ */
+import { setTimeout as pause } from 'node:timers/promises'
+import { CommandError, EXIT } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import type { RuleList } from '../../../platform/rules/api-types.ts'
+import {
+  type FleetRules,
+  GATEWAYS_PATH,
+  type GatewayReport,
+  type MemberRules,
+} from '../../../platform/rules/gateway-report.ts'
+import { hasInForce, obstacleOf } from '../../../platform/rules/gateway-state.ts'
+
+const POLL_MS = 50
+/** A compiler may be restarting, and a problem may be that of an earlier attempt. */
+const PROBLEM_MS = 3_000
+
+const MANUAL = 'rules.reload is "manual": reload nginx, or run "raft-nginx rules compile"'
+const NO_NGINX = 'it has none, since server.socket is not set'
+const NO_SITES = 'no site includes rules.conf or pool.conf, and rules.reload is manual'
+
+export interface Arrival {
+  /** of the agent that was asked; null if it is older than version 1.2 */
+  readonly own: GatewayReport | null
+  /** one line for each gateway that should have the change, and lacks it */
+  readonly lacking: readonly string[]
+  /** about other members, which do not fail the command */
+  readonly warnings: readonly string[]
+}
+
+/** Waits, for the client's timeout at most, until gateways without shared memory run the stored rules. */
+export async function awaitReloads(context: Context, only?: 'own'): Promise<Arrival> {
+  const startedAt = performance.now()
+  const first = await readGateways(context)
+  if (first === null) return { own: null, lacking: [], warnings: [] }
+  for (let fleet = first; ; ) {
+    const waitedMs = performance.now() - startedAt
+    const members = fleet.gateways.filter(({ node }) => only !== 'own' || node === first.node)
+    const late = members.flatMap(({ node, rules }) =>
+      rules !== null && mustReload(rules, first.index) ? { node, rules } : [],
+    )
+    const isOver = waitedMs >= context.client.timeoutMs
+    if (isOver || !late.some(({ rules }) => isWorthWaiting(rules, waitedMs))) {
+      return {
+        own: members.find(({ node }) => node === first.node)?.rules ?? null,
+        lacking: late.map(({ node, rules }) => `${node}: ${causeOf(rules, waitedMs)}`),
+        warnings: members.filter(({ node }) => node !== first.node).flatMap(warningOf),
+      }
+    }
+    await pause(POLL_MS)
+    // The rules are stored, so a request that fails now must not make the command say otherwise.
+    fleet = (await readGateways(context).catch(() => null)) ?? fleet
+  }
+}
+
+/** For an agent that has stopped answering right after the write. */
+export function unknownArrival(error: unknown): Arrival {
+  return {
+    own: null,
+    lacking: [],
+    warnings: [`stored, but the gateways cannot be asked: ${messageOf(error)}`],
+  }
+}
+
+/** Null: the agent is older than version 1.2. */
+function readGateways({ client }: Context): Promise<FleetRules | null> {
+  return client.get<FleetRules>(`${GATEWAYS_PATH}?only=without-memory`).catch((error: unknown) => {
+    if (error instanceof CommandError && error.status === 404) return null
+    throw error
+  })
+}
+
+function mustReload(rules: GatewayReport, index: number): boolean {
+  return rules.isExpected && !rules.hasMemory && !hasInForce(rules, index)
+}
+
+function isWorthWaiting(rules: GatewayReport, waitedMs: number): boolean {
+  if (rules.reload === 'manual') return false
+  return waitedMs < PROBLEM_MS || (rules.problem === '' && rules.compiler === 'running')
+}
+
+function causeOf(rules: GatewayReport, waitedMs: number): string {
+  const isWorking = rules.problem === '' && rules.compiler === 'running'
+  if (isWorking && rules.reload === 'manual') return MANUAL
+  return (
+    obstacleOf(rules) || `not reloaded in ${Math.round(waitedMs / 1000)} s; see "raft-nginx status"`
+  )
+}
+
+/** A cluster works while a minority is down, and so do its commands. */
+function warningOf({ node, rules, failure }: MemberRules): string[] {
+  return rules === null ? [`${node} does not get the change yet: ${failure}`] : []
+}
+
+/**
+ * Why the nginx of the agent that was asked does not apply rules, apart from a reload that is due. Empty if it applies them.
+ * @param memory the state of its shared memory
+ */
+export function lackOf(own: GatewayReport | null, memory: RuleList['nginx']): string {
+  if (own === null || own.hasMemory) return memory.detail
+  if (own.isExpected) return own.state === 'behind' ? obstacleOf(own) : ''
+  if (!own.hasNginx) return NO_NGINX
+  const hasNoSites = own.compiler === 'running' && ['stored', 'none'].includes(own.state)
+  return hasNoSites && own.reload === 'manual' ? NO_SITES : obstacleOf(own)
+}
+
+export function notInForce(lacking: readonly string[]): CommandError {
+  const title = 'stored, but not in force where nginx has no shared memory'
+  return new CommandError(EXIT.unsettled, [`${title}:`, ...lacking].join('\n'), null)
+}

@@ -1,0 +1,44 @@
+/** What a gateway's report means. Imports types only, so that the page can use it. */
+import type { GatewayReport } from './gateway-report.ts'
+
+/** What differs on an nginx without shared memory. */
+const WITHOUT_MEMORY =
+  'no shared memory: changes need a reload, limits count for each gateway, and hits are not counted'
+
+/** Whether the rules of this log index, or newer ones, are in force. */
+export function hasInForce({ inForce }: Pick<GatewayReport, 'inForce'>, index: number): boolean {
+  return (inForce ?? 0) >= index
+}
+
+/** Whether nginx runs files with the rules of this log index, and lacks nothing but later rules. */
+export function hasCompiled(report: GatewayReport, index: number): boolean {
+  const { compiled, latest, isSettled } = report
+  return compiled !== null && compiled >= index && (isSettled || (latest ?? 0) > compiled)
+}
+
+/** Whether there is anything to tell about this gateway's rules. */
+export function isWorthShowing(report: GatewayReport | null | undefined): report is GatewayReport {
+  return report !== null && report !== undefined && report.state !== 'none'
+}
+
+/** Why a gateway does not run the newest rules as compiled files; empty if nothing is known. */
+export function obstacleOf({ problem, waiting }: GatewayReport): string {
+  return problem || waiting
+}
+
+/** A cluster without rules has no use for a compiler, and no problem with it. */
+export function hasProblem({ state, problem }: Pick<GatewayReport, 'state' | 'problem'>): boolean {
+  return state !== 'none' && problem !== ''
+}
+
+/** What the indexes do not tell, for `status` and the page. */
+export function notesOf(report: GatewayReport): string[] {
+  const { hasNginx, hasMemory, state, problem, waiting } = report
+  if (!hasNginx) return ['no nginx: the rules are only stored']
+  return [
+    hasProblem(report) ? `problem: ${problem}` : '',
+    waiting === '' ? '' : `the reload waits: ${waiting}`,
+    state === 'stored' ? 'no site is known to use rules: they are only stored' : '',
+    hasMemory ? '' : WITHOUT_MEMORY,
+  ].filter(note => note !== '')
+}

@@ -1,0 +1,134 @@
+/** The word for a gateway's rules, its problems, and whom an agent asks. */
+import t, { type Test } from 'tap'
+import { Gateways } from '../../../src/features/compiler/gateways.ts'
+import { STOPPED } from '../../../src/features/compiler/process/messages.ts'
+import { BEHIND_MS, type Facts, Reporter } from '../../../src/features/compiler/report.ts'
+import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
+import type { GatewayRules } from '../../../src/platform/rules/compiled.ts'
+import type { GatewayReport } from '../../../src/platform/rules/gateway-report.ts'
+import { serve } from '../../http/harness.ts'
+import { request } from '../../http/raw-client.ts'
+import { MEMBERS, SimulatedNode } from '../../http/simulated-node.ts'
+import { compilerWith, LATE, SETTLED } from './reports.ts'
+
+const ABSENT = {
+  compiler: 'absent',
+  problem: 'no compiler',
+  ...{ compiled: null, written: null, isSettled: false },
+} as const
+
+function factsOf(state: GatewayRules, rest: Partial<Facts> = {}): Facts {
+  return { state, hasRules: true, hasSites: true, hasNginx: true, memoryProblem: '', ...rest }
+}
+
+/** The state and the alerts after these facts have held for a while. */
+function verdictOn(facts: Facts, reporter = new Reporter()): string {
+  reporter.report(facts, 0)
+  const rules = reporter.report(facts, BEHIND_MS)
+  const node = { notReady: '', quarantine: null, check: null, structure: null }
+  const alerts = conditionsOf({ ...node, rules }, [], 0)
+  return [rules.state, ...alerts.map(({ alert, detail }) => `${alert}: ${detail}`)].join(', ')
+}
+
+t.test('each situation has its word and its alert', async t => {
+  const manual = { ...LATE, reload: 'manual', waiting: 'manual' } as const
+  const cases: readonly (readonly [Facts, string])[] = [
+    [factsOf(SETTLED), 'compiled'],
+    [factsOf({ ...manual, hasMemory: true, inForce: 7 }), 'live'],
+    [factsOf({ ...SETTLED, ...ABSENT }), 'live, RaftNginxRulesNotCompiled: no compiler'],
+    [factsOf({ ...SETTLED, ...ABSENT }, { hasRules: false }), 'none'],
+    [factsOf({ ...LATE, ...ABSENT, inForce: null }, { hasRules: false }), 'none'],
+    [factsOf({ ...LATE, ...ABSENT }, { hasNginx: false }), 'stored'],
+    [factsOf(manual, { hasSites: false }), 'stored'],
+    [factsOf(manual), 'behind, RaftNginxRulesNotInForce: manual'],
+    [factsOf(manual, { hasRules: false }), 'behind, RaftNginxRulesNotInForce: manual'],
+    [factsOf({ ...manual, inForce: 7, compiled: 7 }), 'behind, RaftNginxRulesNotInForce: manual'],
+    [factsOf({ ...LATE, problem: 'disk full' }), 'behind, RaftNginxRulesNotInForce: disk full'],
+    [
+      factsOf({ ...LATE, hasMemory: true }, { memoryProblem: 'no room' }),
+      'behind, RaftNginxRulesNotInForce: no room',
+    ],
+  ]
+  for (const [facts, expected] of cases) t.equal(verdictOn(facts), expected)
+})
+
+t.test('a gateway that follows a stream of changes is not behind', async t => {
+  const reporter = new Reporter()
+  const states = [0, 1, 2].map(
+    step => reporter.report(factsOf({ ...LATE, inForce: step }), step * BEHIND_MS).state,
+  )
+  t.strictSame(states, ['changing', 'changing', 'changing'])
+})
+
+t.test('commands do not wait for an nginx that is stopped', async t => {
+  t.equal(new Reporter().report(factsOf({ ...LATE, waiting: STOPPED }), 0).isExpected, false)
+})
+
+t.test('the files stay in force when the compiler stops', async t => {
+  const reporter = new Reporter()
+  reporter.report(factsOf({ ...SETTLED, hasMemory: false }), 0)
+  t.equal(
+    verdictOn(factsOf({ ...LATE, ...ABSENT, inForce: null }), reporter),
+    'compiled, RaftNginxRulesNotCompiled: no compiler',
+  )
+})
+
+/** @param members by id: its report; null: it runs version 1.1; missing: it is down */
+function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
+  const node = new SimulatedNode()
+  t.teardown(() => node.machine.close())
+  const [asked, time] = [[] as string[], { now: 0 }]
+  const gateways = new Gateways({
+    node,
+    clock: { now: () => time.now },
+    local: { report: () => SETTLED, latestIndex: async () => 7, compile: async () => {} },
+    async send({ address }, { method, headers }) {
+      const id = MEMBERS.find(member => member.address === address)?.id ?? ''
+      asked.push(`${id} ${headers?.['X-Consul-Token']}`)
+      const rules = members.get(id)
+      if (rules === undefined) throw new Error('gone')
+      const status = rules === null && method === 'POST' ? 404 : 200
+      const body = rules === null ? {} : { node: id, rules: { ...rules, newer: 1 }, failure: '' }
+      return { status, headers: {}, body: JSON.stringify(body) }
+    },
+  })
+  return { gateways, asked, time }
+}
+
+t.test('members that are old or down are named with the remedy', async t => {
+  const { gateways } = fleetOf(t, new Map([['node1', null]]))
+  const all = await gateways.all(null)
+  t.strictSame(
+    all.map(({ failure }) => failure),
+    ['', 'it runs a version before 1.2: upgrade it', 'its agent is down (gone): start it'],
+  )
+  const order = { index: 7, timeoutMs: 1_000, token: null, signal: new AbortController().signal }
+  for (const member of all) t.strictSame(await gateways.compile(member.node, order), member)
+  t.equal(await gateways.compile('node9', order), null)
+})
+
+t.test('a command waits for no member that is known to have shared memory', async t => {
+  const members = new Map([
+    ['node1', SETTLED],
+    ['node2', LATE],
+  ])
+  const { gateways, asked, time } = fleetOf(t, members)
+  const names = async () => (await gateways.withoutMemory('secret')).map(({ node }) => node)
+  t.strictSame([await names(), await names()], Array(2).fill(['node0', 'node2']))
+  t.strictSame(asked, ['node1 secret', 'node2 secret', 'node2 secret'])
+  members.set('node1', LATE).delete('node2')
+  time.now += 60_000
+  await names()
+  t.match(await gateways.withoutMemory(null), [
+    { node: 'node0' },
+    { node: 'node1', rules: LATE },
+    { node: 'node2', failure: /down/ },
+  ])
+})
+
+t.test('clients of a gateway do not see what nginx says about its configuration', async t => {
+  const report = { ...LATE, problem: 'error in /etc/nginx/secret', waiting: 'secret was edited' }
+  const { tcp, unix } = await serve(t, { compiler: compilerWith(report) })
+  t.strictSame(JSON.parse((await request(tcp, 'GET /status')).body).rules, report)
+  t.notMatch((await request(unix, 'GET /status')).body, 'secret')
+})
