@@ -12,6 +12,7 @@ export const LONG_ONLY: readonly string[] = [
   'clock-jumps.process.ts',
   'command-line.process.ts',
   'compiler/operators.process.ts',
+  'compiler/crashes.process.ts',
   'conformance.test.ts',
   'consul-client.process.ts',
   'consul-go-client.process.ts',
@@ -49,6 +50,7 @@ export const ALSO_OLDEST: readonly string[] = [
 
 /** The same, only with `--long`. */
 export const ALSO_OLDEST_LONG: readonly string[] = [
+  'compiler/compiler.process.ts',
   'certificates/compiled.process.ts',
   'compiler/operators.process.ts',
   'config-sync.process.ts',

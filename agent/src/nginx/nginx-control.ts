@@ -18,7 +18,7 @@ import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type FileLock, lockFile } from '../os/file-lock.ts'
 import { runNginx } from './nginx-binary.ts'
-import { commandLineOf, openFilesOf, workersOf } from './nginx-processes.ts'
+import { commandLineOf, lingeringGenerations, openFilesOf, workersOf } from './nginx-processes.ts'
 
 export interface NginxPaths {
   readonly binary: string
@@ -35,6 +35,9 @@ export type ReloadResult =
   | { readonly kind: 'refused'; readonly message: string }
   /** nginx is not running */
   | { readonly kind: 'stopped' }
+
+/** The compiler's reloads leave no more generations of old workers than this, unless a change needs one to be in force. */
+export const LINGERING_MAX = 4
 
 const POLL_MS = 25
 /** New workers usually start within milliseconds, on a busy host within seconds. */
@@ -75,10 +78,11 @@ export class NginxControl {
     return pid > 1 && commandLineOf(pid).includes('nginx: master process') ? pid : null
   }
 
-  /** Number of old workers that still have clients. */
-  drainingWorkers(): number {
+  /** Number of old workers that still have clients. @param ignored so many generations of them count as none */
+  drainingWorkers(ignored = 0): number {
     const master = this.masterPid()
-    return master === null ? 0 : workersOf(master).filter(worker => worker.isDraining).length
+    const draining = master === null ? [] : workersOf(master).filter(worker => worker.isDraining)
+    return lingeringGenerations(draining) > ignored ? draining.length : 0
   }
 
   /**

@@ -10,6 +10,8 @@ export interface Worker {
 
 /** Times in /proc count hundredths of a second, on all architectures that Node supports. */
 const TICK_MS = 10
+/** Workers that have started within this time of each other are one generation. */
+const SAME_START_MS = 400
 
 export function workersOf(master: number): Worker[] {
   return childrenOf(master)
@@ -21,6 +23,16 @@ export function workersOf(master: number): Worker[] {
       if (!commandLine.includes('nginx: worker process')) return []
       return [{ pid, isDraining: commandLine.includes('shutting down') }]
     })
+}
+
+/** How many generations of old workers still have clients. */
+export function lingeringGenerations(workers: readonly Worker[]): number {
+  const starts = workers
+    .flatMap(({ pid, isDraining }) => (isDraining ? (timesOf(pid)?.startedAt ?? []) : []))
+    .sort((a, b) => a - b)
+  const isFirst = (start: number, at: number) =>
+    at === 0 || start - (starts[at - 1] ?? 0) > SAME_START_MS
+  return starts.filter(isFirst).length
 }
 
 /** Process ids, each followed by a space. */

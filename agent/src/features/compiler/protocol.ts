@@ -24,7 +24,7 @@ export const poll = z.object({
   /** false: it has had no response on this connection */
   waits: z.boolean(),
   cursor: word,
-  stamp: word,
+  edition: word,
   partDigest: word,
   order: word,
 })
@@ -48,7 +48,7 @@ export const news = z.object({
     })
     .nullable(),
   /** Names the agent's rules and certificates. After the last page the compiler has those, or newer ones. */
-  stamp: word,
+  edition: word,
   /** null: unchanged, or not known yet */
   part: z.object({ digest: z.string().max(200), json: z.unknown() }).nullable(),
   /** Names the newest request to compile now; null: nobody waits. */
@@ -59,7 +59,7 @@ export type News = z.infer<typeof news>
 export const report = z.object({
   written: index.nullable(),
   compiled: index.nullable(),
-  /** the stamp that nginx is up to date with; null: it is behind */
+  /** the edition that nginx is up to date with; null: it is behind */
   settled: word,
   isNginxRunning: z.boolean(),
   /** whether nginx's configuration has shared memory; null: unknown */

@@ -25,7 +25,7 @@ const SILENT_MS = 3 * POLL_MS
 /** A compiler finds an agent that has started within this time. */
 const CONNECT_MS = 2_000
 /** For conditions of which nobody gives notice. */
-const RECHECK_MS = 50
+const RECHECK_MS = 100
 
 const ABSENT =
   'no compiler runs on this host, so the files of nginx do not follow the rules: start raft-nginx-compiler.service, or "raft-nginx compiler"'
@@ -60,7 +60,7 @@ export class CompilerService {
       compiled,
       written: report?.written ?? null,
       latest: rules.index,
-      isSettled: report?.settled === this.#stamp(),
+      isSettled: report?.settled === this.#edition(),
       hasMemory,
       reload,
       compiler: report === null ? 'absent' : 'running',
@@ -104,15 +104,15 @@ export class CompilerService {
     const deadline = known.waits ? clock.now() + POLL_MS : 0
     for (;;) {
       // Taken first, so that the page is at least as new.
-      const [stamp, order] = [this.#stamp(), this.#order()]
+      const [edition, order] = [this.#edition(), this.#order()]
       const page = await rules.changesSince(known.cursor)
       this.#isTrusted = page !== null
-      const isNew = page?.cursor !== known.cursor || stamp !== known.stamp || order !== known.order
+      const isNew = page?.cursor !== known.cursor || edition !== known.edition || order !== known.order
       if ((page !== null && isNew) || clock.now() >= deadline || signal.aborted) {
         const part = page?.hasMore === false ? await this.#partAfter(known.partDigest) : null
-        return { ...this.#settings(), page, stamp, part, order }
+        return { ...this.#settings(), page, edition, part, order }
       }
-      if (stamp !== this.#stamp() || order !== this.#order()) continue
+      if (edition !== this.#edition() || order !== this.#order()) continue
       await this.#sleep(page === null ? RECHECK_MS : deadline - clock.now(), signal)
     }
   }
@@ -157,7 +157,7 @@ export class CompilerService {
     return part === null || digest === null || digest === known ? null : part.content()
   }
 
-  #stamp(): string {
+  #edition(): string {
     const { rules, part } = this.#options
     return `${rules.index} ${rules.versions} ${part?.digest()}`
   }

@@ -20,7 +20,7 @@ import {
 /** A whole state of the agent, never one between two pages. */
 export interface Known {
   readonly index: number
-  readonly stamp: string | null
+  readonly edition: string | null
   readonly part: PartContent | null
   readonly order: string | null
 }
@@ -59,7 +59,7 @@ export class AgentLink {
   #isConnected: boolean | null = null
   #report = ''
   #reported = ''
-  #part: RunningPart = { digest: null }
+  #part: RunningPart | null = null
   #reportedPart: RunningPart | null = null
   #isReporting = false
 
@@ -83,7 +83,7 @@ export class AgentLink {
 
   /** Sent if it differs from the last one, and again to each new agent. */
   report(report: Report, part: RunningPart): void {
-    if (part.digest !== this.#part.digest || part.report !== this.#part.report) this.#part = part
+    if (part.digest !== this.#part?.digest || part.report !== this.#part.report) this.#part = part
     this.#report = JSON.stringify(report)
     void this.#sendReport()
   }
@@ -97,12 +97,12 @@ export class AgentLink {
     const poll: Poll = {
       waits: this.#isConnected === true,
       cursor: this.#cursor,
-      stamp: known?.stamp ?? null,
+      edition: known?.edition ?? null,
       partDigest: known?.part?.digest ?? null,
       order: known?.order ?? null,
     }
     const body = await this.#post(POLL_PATH, JSON.stringify(poll), signal)
-    const { page, hasReport, stamp, part, order, ...settings } = news.parse(JSON.parse(`${body}`))
+    const { page, hasReport, edition, part, order, ...settings } = news.parse(JSON.parse(`${body}`))
     if (this.#isConnected === false) this.#options.log('connected to the agent')
     this.#isConnected = true
     const hasNewSetting = settings.reload !== this.settings.reload
@@ -112,8 +112,8 @@ export class AgentLink {
     if (page === null) return
     this.#addPage(page, body.length)
     if (page.hasMore) return
-    const hasChanges = this.#applyPages() || hasNewSetting || stamp !== known?.stamp
-    this.known = { index: page.index, stamp, part: part ?? known?.part ?? null, order }
+    const hasChanges = this.#applyPages() || hasNewSetting || edition !== known?.edition
+    this.known = { index: page.index, edition, part: part ?? known?.part ?? null, order }
     this.#options.onNews(hasChanges || part !== null ? 'changed' : 'other')
   }
 

@@ -101,7 +101,8 @@ export class Builder {
       active?.id === rendered.id &&
       [...files].every(([name, text]) => name === MAIN || activeFiles.get(name) === text)
     if (!isSame) {
-      const description = { ...rendered, index, surroundings, part: partDescription }
+      const bytes = [...files.values()].reduce((sum, text) => sum + text.length, 0)
+      const description = { ...rendered, index, surroundings, part: partDescription, bytes }
       await this.#install(description, files, partFiles)
     }
     return { known, part: partDescription, omissions: omissions.join('\n') }

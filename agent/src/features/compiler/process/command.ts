@@ -1,5 +1,5 @@
-import { existsSync, mkdirSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { existsSync, mkdirSync, realpathSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -67,6 +67,7 @@ async function runCompiler(context: Context, options: CompilerOptions): Promise<
     throw failure(`${configFile} has no server.socket, by which the compiler finds its agent`)
   }
   const signal = context.interrupt()
+  checkLinkIsFree(paths)
   const lock = lockDirectory(paths.workDirectory)
   try {
     const compiler = new Compiler({
@@ -78,7 +79,9 @@ async function runCompiler(context: Context, options: CompilerOptions): Promise<
         context.stderr.write(level ? withPriority(level, line) : line)
       },
     })
-    await compiler.run(signal)
+    await compiler.run(signal).catch(error => {
+      throw failure(messageOf(error))
+    })
   } finally {
     lock.release()
   }
@@ -102,6 +105,18 @@ function pathsOf({ dir, main, nginx, prefix, pid }: CompilerOptions): LinkPaths 
     linkName: COMPILED_LINK,
     workDirectory: directory,
   }
+}
+
+/** Two compilers with different directories would take the link from each other for ever. */
+function checkLinkIsFree({ mainFile, linkName, workDirectory }: LinkPaths): void {
+  const link = join(dirname(mainFile), linkName)
+  if (!existsSync(link)) return
+  const owner = resolve(realpathSync(link), '../..')
+  const isOwn = existsSync(workDirectory) && realpathSync(workDirectory) === owner
+  if (isOwn || !existsSync(join(owner, 'lock'))) return
+  const lock = lockFile(join(owner, 'lock'))
+  if (lock === null) throw failure(`another compiler, with --dir ${owner}, keeps ${link}; stop it`)
+  lock.release()
 }
 
 function lockDirectory(directory: string): FileLock {

@@ -131,7 +131,7 @@ export class Compiler {
     if (isDue) await this.#compile()
     const reloadAt = await this.#reloadIfDue(isOrdered, isDue)
     if (isOrdered && reloadAt === NEVER) this.#done = order
-    if (this.#nginx.state !== 'changing') this.#generations.prune(this.#nginx.generation)
+    if (this.#nginx.state !== 'changing') this.#generations.prune(this.#nginx.candidates)
     return Math.min(reloadAt, this.#compileAt())
   }
 
@@ -160,7 +160,11 @@ export class Compiler {
   #compileAt(): number {
     const { at, failure } = this.#build
     if (this.#agent.known === null) return NEVER
-    if (this.#dirtyAt === null) return failure || this.#built?.omissions ? at + RETRY_MS : NEVER
+    if (this.#dirtyAt === null) {
+      return failure || this.#built?.omissions
+        ? Math.max(at + RETRY_MS, this.#budget.freeAt)
+        : NEVER
+    }
     if (this.#isFlushDue) return 0
     if (failure !== '') return Math.max(at + ONLY_WAY_GAP_MS, this.#budget.freeAt)
     const isPressing = !this.#hasLiveWay() && !this.#isHeld && this.#nginx.state !== 'stopped'
@@ -184,7 +188,7 @@ export class Compiler {
       this.#built = await this.#builder.build(current, this.#agent.settings.reload)
     } catch (error) {
       this.#build.failure = messageOf(error)
-      if (codeOf(error) === 'ENOSPC') generations.prune(this.#nginx.generation, RETRY_MS)
+      if (codeOf(error) === 'ENOSPC') generations.prune(this.#nginx.candidates, RETRY_MS)
     }
     const change = generations.active && lackOf(before, generations.active)
     if (change) this.#lacks.note(change, changedAt)
@@ -224,7 +228,6 @@ export class Compiler {
       this.#lacks.clear()
       this.#reload = { at: this.#reload.at, refusals: 0, refusal: '' }
     }
-    // Files that are left from before the agent's last start may be older than nginx's memory, but do no harm.
     if (lack === null || this.#isHeld || this.#built === null) return NEVER
     const now = performance.now()
     const { reload, turn } = this.#agent.settings
@@ -296,7 +299,7 @@ export class Compiler {
     const report: Report = {
       written,
       compiled: isCurrent ? written : (generation?.index ?? null),
-      settled: isCurrent && isWhole && !workers.isMismatch ? built.known.stamp : null,
+      settled: isCurrent && isWhole && !workers.isMismatch ? built.known.edition : null,
       isNginxRunning: state !== 'stopped',
       hasMemory: survey === null ? null : survey.fillSocket !== null,
       hasSites: survey?.hasSites ?? null,

@@ -36,7 +36,7 @@ export interface Survey {
 const SITE_SNIPPET = /\/snippets\/raft-nginx\/(?:rules(?:-base)?|pool(?:-choice)?)\.conf$/
 /** The cause of a refusal may lie outside the files: a name that DNS lacks, a missing certificate. */
 const RETRY_MS = 15_000
-/** File systems stamp files with a clock that lags by a tick. */
+/** File systems date files by a clock that lags by a tick. */
 const TICK_MS = 20
 
 export class Configuration {
@@ -47,7 +47,7 @@ export class Configuration {
   /** How long nginx has needed to read it. */
   readMs = 0
   readonly #paths: LinkPaths
-  #stamp: string | null = null
+  #signature: string | null = null
   #surveyedAt = 0
 
   constructor(paths: LinkPaths) {
@@ -62,15 +62,15 @@ export class Configuration {
   async refresh(isUrgent = false): Promise<void> {
     const isRetry =
       this.refusal !== null && (isUrgent || performance.now() > this.#surveyedAt + RETRY_MS)
-    if (!isRetry && this.#stamp === this.#takeStamp()) return
+    if (!isRetry && this.#signature === this.#takeSignature()) return
     const [begin, beginWall] = [performance.now(), Date.now()]
     const output = await this.#dump()
     this.#surveyedAt = performance.now()
     this.readMs = this.#surveyedAt - begin
     this.refusal = output.ok ? null : refusalOf(output).trim()
     if (output.ok) this.survey = surveyOf(output.stdout, this.#paths, this.survey)
-    const stamp = this.#takeStamp()
-    this.#stamp = this.changedAfter(beginWall - TICK_MS) === null ? stamp : null
+    const signature = this.#takeSignature()
+    this.#signature = this.changedAfter(beginWall - TICK_MS) === null ? signature : null
   }
 
   /** A file or folder that was written after this Unix time in ms. A time in the future comes from a wrong clock. */
@@ -99,10 +99,12 @@ export class Configuration {
     return this.survey === null ? [this.#paths.mainFile] : Object.keys(this.survey.digests)
   }
 
-  #takeStamp(): string {
+  #takeSignature(): string {
     const isForeign = (name: string) => !name.startsWith(this.#paths.linkName)
     const lists = this.survey?.folders.map(path => namesIn(path).filter(isForeign))
-    return JSON.stringify([this.#files().map(timesOf), lists])
+    // The last survey may not know the file that nginx has refused.
+    const refused = / in (\/.*):\d+$/m.exec(this.refusal ?? '')?.slice(1) ?? []
+    return JSON.stringify([[...this.#files(), ...refused].map(timesOf), lists])
   }
 }
 

@@ -38,6 +38,8 @@ export interface Description {
   readonly servers: readonly string[]
   readonly surroundings: Surroundings
   readonly part: Part
+  /** of its files, about */
+  readonly bytes: number
 }
 
 export interface Generation extends Description {
@@ -108,7 +110,7 @@ export class Generations {
     this.activeFiles = new Map()
     for (const name of names) {
       const wasLinked = active !== null && serialOf(name) <= serialOf(active)
-      if (!(wasLinked && this.#read(name, name === active)) && name !== active) this.discard(name)
+      if (!(wasLinked && this.#read(name, name === active))) this.#remove(name)
     }
     this.#pruneParts()
   }
@@ -181,27 +183,32 @@ export class Generations {
     this.#directories.activate(name, this.#current)
   }
 
-  /** Does nothing if the link leads there. */
+  /** For one that was written, but is not to be linked. */
   discard(name: string): void {
-    if (name !== this.#directories.active()) this.#directories.remove(name)
+    this.#remove(name)
+    this.#pruneParts()
   }
 
-  /** Removes those that were replaced a while ago. @param running stays, to describe nginx's workers after a restart */
-  prune(running: Generation | null, keptMs = KEPT_MS): void {
-    if (this.#linked.every(each => each === this.active || each === running)) return
+  /** Removes those that were replaced a while ago. @param running stay, to describe nginx's workers after a restart */
+  prune(running: readonly (Generation | null)[], keptMs = KEPT_MS): void {
+    if (this.#linked.every(each => each === this.active || running.includes(each))) return
     const before = uptimeMs() - keptMs
     this.#linked = this.#linked.filter((generation, at, all) => {
       const replacedAt = all[at + 1]?.linkedAt ?? Number.POSITIVE_INFINITY
-      if (generation === running || replacedAt > before) return true
-      this.discard(generation.name)
+      if (running.includes(generation) || replacedAt > before) return true
+      this.#remove(generation.name)
       return false
     })
     this.#pruneParts()
   }
 
+  #remove(name: string): void {
+    if (name !== this.#directories.active()) this.#directories.remove(name)
+  }
+
   #pruneParts(): void {
     // A damaged description does not tell which part the link needs.
-    if (this.active === null && this.#directories.active() !== null) return
+    if (this.#directories.active() !== (this.active?.name ?? null)) return
     for (const key of this.#parts.names()) {
       if (!this.#linked.some(({ part }) => part.key === key)) this.#parts.remove(key)
     }

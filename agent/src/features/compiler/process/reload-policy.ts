@@ -1,4 +1,5 @@
 /** When nginx is reloaded. A pure function: docs/compiled-rules.md has the same as a table. All times are in ms. */
+import { LINGERING_MAX } from '../../../nginx/nginx-control.ts'
 
 /** What the running generation lacks, by how much that costs until the next reload. */
 export type Lack =
@@ -54,7 +55,7 @@ interface Pace {
 const PACES: Readonly<Record<Lack | 'ordered' | 'onlyWay', Pace>> = {
   addresses: { quiet: 30_000, longest: 300_000, gap: 300_000, spread: 30_000, lingeringMax: 2 },
   rules: { quiet: 5_000, longest: 60_000, gap: 30_000, spread: 6_000, lingeringMax: 3 },
-  urgent: { quiet: 1_000, longest: 5_000, gap: 10_000, spread: 3_000, lingeringMax: 4 },
+  urgent: { quiet: 1_000, longest: 5_000, gap: 10_000, spread: 3_000, lingeringMax: LINGERING_MAX },
   onlyWay: { quiet: 50, longest: 200, gap: 1_000, spread: 300, lingeringMax: 16 },
   ordered: { quiet: 0, longest: 0, gap: 1_000, spread: 300, lingeringMax: 16 },
 }

@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import type { NginxControl } from '../../../nginx/nginx-control.ts'
 import {
   bootId,
+  lingeringGenerations,
   openFilesOf,
   parentOf,
   timesOf,
@@ -48,8 +49,9 @@ export interface RunningNginxOptions {
 const OVERLAP_MS = 200
 /** Start times of processes and of the host are rounded to 10 ms. */
 const ROUNDING_MS = 20
-/** Workers that have started within this time of each other are one generation. */
-const SAME_START_MS = 400
+/** How fast nginx reads a generation, roughly, and how much longer a load may take on a busy host. */
+const BYTES_PER_MS = 10_000
+const SLACK_MS = 2_000
 const LOOKS_PER_LOGS = 20
 const ASK_MS = 1_000
 
@@ -73,7 +75,14 @@ export class RunningNginx {
 
   /** The one that the workers most likely run. */
   get generation(): Generation | null {
-    return this.#candidates()[0] ?? null
+    return this.candidates[0] ?? null
+  }
+
+  /** All that they may run. */
+  get candidates(): (Generation | null)[] {
+    const { all } = this.#options.generations
+    const names = this.state === 'stopped' ? [] : (this.#load?.candidates ?? [])
+    return names.map(name => all.find(each => each.name === name) ?? null)
   }
 
   get isSure(): boolean {
@@ -86,7 +95,7 @@ export class RunningNginx {
 
   get workers(): Workers {
     const loaded = this.#load?.files?.surroundings
-    const candidates = this.#candidates()
+    const { candidates } = this
     const fits = (each: Generation | null) => JSON.stringify(each?.surroundings) === loaded
     if (loaded === undefined) return { verified: [], isMismatch: false }
     return {
@@ -105,12 +114,7 @@ export class RunningNginx {
 
   /** Generations of old workers that still have clients. */
   get lingering(): number {
-    const draining = this.#workers.filter(({ isDraining }) => isDraining)
-    const starts = draining
-      .flatMap(({ pid }) => timesOf(pid)?.startedAt ?? [])
-      .sort((a, b) => a - b)
-    return starts.filter((start, at) => at === 0 || start - (starts[at - 1] ?? 0) > SAME_START_MS)
-      .length
+    return lingeringGenerations(this.#workers)
   }
 
   /**
@@ -120,7 +124,8 @@ export class RunningNginx {
   async look(loaded?: Generation): Promise<void> {
     const pid = this.#options.control.masterPid()
     this.#workers = pid === null ? [] : workersOf(pid)
-    if (pid === null) {
+    // A master that was told to quit stays for the clients of its workers.
+    if (pid === null || (this.#workers.length > 0 && pidsOf(this.#workers).length === 0)) {
       this.state = 'stopped'
       this.#master = null
       return
@@ -133,8 +138,9 @@ export class RunningNginx {
     const accepting = pidsOf(this.#workers).filter(each => !load?.ignored.includes(each))
     const fresh = accepting.filter(each => !load?.pids.includes(each))
     if (load !== null && fresh.length === 0) {
-      if (this.#looks++ % LOOKS_PER_LOGS === 0) this.#logs = logsOf(pid)
       this.state = 'running'
+      if (this.#looks++ % LOOKS_PER_LOGS === 0) this.#logs = logsOf(pid)
+      await this.#completeFiles(load)
     } else if (load === null && pidsOf(workersOf(parentOf(pid))).length > 0) {
       this.state = 'upgrading'
     } else {
@@ -167,14 +173,25 @@ export class RunningNginx {
           )
     const now = pidsOf(workersOf(master.pid)).filter(pid => !load.ignored.includes(pid))
     if (now.join() !== load.pids.join()) return 'changing'
-    this.#load = load
     this.#logs = logs
+    this.#keep(load)
+    return 'running'
+  }
+
+  /** For a load that was met while nginx refused the configuration on disk. */
+  async #completeFiles(load: Load): Promise<void> {
+    const { survey, refusal } = this.#options.configuration
+    if (load.files !== null || load.changed !== null || survey === null || refusal !== null) return
+    this.#keep({ ...load, ...(await this.#filesAt(load.startedAt, null)) })
+  }
+
+  #keep(load: Load): void {
+    this.#load = load
     try {
       writeFileSync(this.#file, JSON.stringify(load), { mode: 0o600 })
     } catch {
       // The disk is full. The next compiler finds out what it can.
     }
-    return 'running'
   }
 
   /** @param perhaps the workers may be of this load, or of a later one */
@@ -214,17 +231,12 @@ export class RunningNginx {
     if (id !== null) return [(earlier.findLast(has(id)) ?? all.find(has(id)))?.name ?? null]
     if (configuration.survey?.includesLink === false) return [null]
     // The master has read the link at some time before it started the workers.
-    const likely = linkedBy(startedAt - configuration.readMs / 2).at(-1)
-    const possible = earlier.slice(linkedBy(startedAt - 2_000 - 3 * configuration.readMs).length)
+    const loadMs = configuration.readMs + (generations.active?.bytes ?? 0) / BYTES_PER_MS
+    const likely = linkedBy(startedAt - loadMs / 2).at(-1)
+    const possible = earlier.slice(linkedBy(startedAt - SLACK_MS - 3 * loadMs).length)
     const first = earlier.at(-possible.length - 1)
     const names = [likely, first, ...possible].map(each => each?.name ?? null)
     return [...new Set([...(perhaps?.candidates ?? []), ...names])]
-  }
-
-  #candidates(): (Generation | null)[] {
-    const { all } = this.#options.generations
-    const names = this.state === 'stopped' ? [] : (this.#load?.candidates ?? [])
-    return names.map(name => all.find(each => each.name === name) ?? null)
   }
 }
 

@@ -9,6 +9,7 @@ import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { readConfig } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { PLAIN_PATH } from '../../../nginx/linked-directories.ts'
+import { LINGERING_MAX } from '../../../nginx/nginx-control.ts'
 import { lockFile } from '../../../os/file-lock.ts'
 import { withPriority } from '../../../os/journal.ts'
 import { plannedCrash } from '../../../os/planned-crash.ts'
@@ -137,7 +138,7 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
       ...{ configSync, log, signal },
       agent: new WithCertificateFiles({ agent, client, running, signal }),
       intervals: { ...DEFAULT_INTERVALS, reloadGapMs, retryMs },
-      drainingWorkers: () => nginx.drainingWorkers(),
+      drainingWorkers: () => nginx.drainingWorkers(LINGERING_MAX),
     }
     await Promise.all([
       syncWhenAccepted(loop, agent),

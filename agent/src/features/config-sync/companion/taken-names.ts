@@ -3,16 +3,12 @@
  * the server that it has read first.
  */
 
-import { dirname, resolve } from 'node:path'
-import { type Directive, named, parseDirectives } from '../../../lib/nginx-syntax.ts'
+import { filesOfDump, readDump } from '../../../lib/nginx-dump.ts'
+import { named } from '../../../lib/nginx-syntax.ts'
 
 /** Part of each message, by which `push` recognizes the cause. */
 export const TAKEN_NAME = "is a name of this host's own site"
 const PERMISSION = /#[ \t]*raft-nginx:[ \t]*takes[ \t]+(.+)/g
-
-interface Placed extends Directive {
-  readonly file: string
-}
 
 interface Server {
   readonly file: string
@@ -20,17 +16,14 @@ interface Server {
   readonly listens: readonly string[]
 }
 
-/** path → text, the main file first */
-type Dump = ReadonlyMap<string, string>
-
 /**
  * @param output of `nginx -T`
  * @param directory of the release
  * @returns a message for each name
  */
 export function takenNames(output: string, directory: string): string[] {
-  const dump = parseDump(output)
-  const servers = serversOf(dump)
+  const dump = filesOfDump(output)
+  const servers = serversOf(output)
   const isPushed = ({ file }: Server) => file.startsWith(`${directory}/`)
   const own = servers.filter(server => !isPushed(server))
   const messages = servers.filter(isPushed).flatMap(({ file, names, listens }) => {
@@ -47,34 +40,12 @@ export function takenNames(output: string, directory: string): string[] {
   return [...new Set(messages)]
 }
 
-function parseDump(output: string): Dump {
-  const parts = output.split(/^# configuration file (.+):\n/m)
-  const dump = new Map<string, string>()
-  for (let at = 1; at < parts.length; at += 2)
-    dump.set(resolve(parts[at] ?? ''), parts[at + 1] ?? '')
-  return dump
-}
-
-function serversOf(dump: Dump): Server[] {
-  const [main = ''] = dump.keys()
-  const read = (file: string, parents: readonly string[]): Placed[] =>
-    parents.includes(file) ? [] : expand(parseDirectives(dump.get(file) ?? ''), file, parents)
-  const expand = (
-    block: Directive['block'],
-    file: string,
-    parents: readonly string[] = [],
-  ): Placed[] =>
-    (block ?? []).flatMap(directive => {
-      if (directive.name !== 'include') return { ...directive, file }
-      const pattern = resolve(dirname(main), directive.args[0] ?? '')
-      return filesMatching(dump, pattern).flatMap(included => read(included, [...parents, file]))
-    })
-  return read(main, [])
+function serversOf(output: string): Server[] {
+  return readDump(output)
     .filter(({ name }) => name === 'http')
-    .flatMap(({ block, file }) => expand(block, file))
+    .flatMap(({ block }) => block ?? [])
     .filter(({ name }) => name === 'server')
-    .map(({ block, file }) => {
-      const directives = expand(block, file)
+    .map(({ block: directives, file }) => {
       const names = named(directives, 'server_name').flatMap(({ args }) => args)
       const listens = named(directives, 'listen').map(({ args }) => args[0] ?? '')
       return {
@@ -83,16 +54,6 @@ function serversOf(dump: Dump): Server[] {
         listens: listens.length === 0 ? ['80'] : listens,
       }
     })
-}
-
-function filesMatching(dump: Dump, glob: string): string[] {
-  if (dump.has(glob)) return [glob]
-  const source = glob.replace(/\[[^\]]+\]|[^\w/]/g, part => {
-    if (part.length > 1) return part.replace('[!', '[^')
-    return part === '*' ? '[^/]*' : part === '?' ? '[^/]' : `\\${part}`
-  })
-  const pattern = new RegExp(`^${source}$`)
-  return [...dump.keys()].filter(file => pattern.test(file))
 }
 
 /** Whether two `listen` directives may get the same connection. */
