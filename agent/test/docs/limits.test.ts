@@ -166,6 +166,11 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'rules of one kind with a metric series each': count(constantIn('features', 'SERIES_PER_KIND')),
   '`rules compile` waits for one gateway': time(constantIn('platform/rules', 'COMPILE_MS_MAX')),
+  'time for which the [compiled files](compiled-rules.md#files) lag under a stream of changes':
+    time(constantIn('features/compiler', 'PAUSE_MS_MAX')),
+  "generations of old workers that the compiler's reloads leave": count(
+    numberIn('nginx', 'export const LINGERING_MAX = '),
+  ),
   'rate, in requests a second': count(constantIn('features/limits', 'PER_SECOND_MAX')),
   burst: count(constantIn('features/limits', 'BURST_MAX')),
   'conditions of one limit': count(maximumOf('features/limits', 'match')),

@@ -107,7 +107,8 @@ export class CompilerService {
       const [edition, order] = [this.#edition(), this.#order()]
       const page = await rules.changesSince(known.cursor)
       this.#isTrusted = page !== null
-      const isNew = page?.cursor !== known.cursor || edition !== known.edition || order !== known.order
+      const isNew =
+        page?.cursor !== known.cursor || edition !== known.edition || order !== known.order
       if ((page !== null && isNew) || clock.now() >= deadline || signal.aborted) {
         const part = page?.hasMore === false ? await this.#partAfter(known.partDigest) : null
         return { ...this.#settings(), page, edition, part, order }

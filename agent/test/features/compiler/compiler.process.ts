@@ -1,11 +1,12 @@
 /** The compiler beside a real nginx. crashes.process.ts has crashes and a full disk. */
+import { execFileSync } from 'node:child_process'
 import { appendFileSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { gatewayPid } from '../../../../scripts/lib/gateway-server.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { hasCertificateCache } from '../../../src/nginx/nginx-binary.ts'
+import { commandLineOf } from '../../../src/nginx/nginx-processes.ts'
 import { signalProcess } from '../../cluster/harness.ts'
 import { NGINX } from '../../nginx-program.ts'
 import { longTest } from '../../tier.ts'
@@ -172,7 +173,10 @@ longTest('old workers keep their clients, and bound the reloads', async t => {
   let closed = 0
   for (let round = 0; round < 4; round++) {
     const client = connect(gateway.node.gatewayPort, gateway.node.host)
-    client.on('close', () => closed++).on('error', () => {}).resume()
+    client
+      .on('close', () => closed++)
+      .on('error', () => {})
+      .resume()
     t.teardown(() => client.destroy())
     client.write('POST /hold HTTP/1.1\r\nHost: shop.example\r\nContent-Length: 9\r\n\r\n')
     await gateway.visit()
@@ -186,12 +190,19 @@ longTest('old workers keep their clients, and bound the reloads', async t => {
 })
 
 longTest('a binary upgrade, and a stopped nginx', async t => {
-  const { gateway, rules } = await settledGateway(t, 'auto')
-  const old = gatewayPid(gateway.node)
+  const gateway = await renderedGateway(t)
+  const rules = await gateway.startAgent({ reload: 'auto' })
+  // Only a daemon can be upgraded.
+  const args = ['-p', gateway.node.prefix, '-c', gateway.path('nginx.conf')]
+  execFileSync(NGINX, args, { stdio: 'ignore' })
+  const old = await until('nginx runs', () => gateway.control.masterPid())
   t.teardown(() => {
-    const master = gateway.control.masterPid()
-    if (master !== null) signalProcess(master, 'SIGTERM')
+    for (const pid of [old, gateway.control.masterPid() ?? old]) {
+      if (commandLineOf(pid).includes(gateway.node.prefix)) signalProcess(pid, 'SIGTERM')
+    }
   })
+  gateway.startCompiler()
+  await gateway.reaches('nginx has rules', ({ isSettled }) => isSettled)
   signalProcess(old, 'SIGUSR2')
   await gateway.reaches('it is noticed', ({ waiting }) => waiting.includes('binary upgrade'))
   rules.write(BAN)

@@ -5,9 +5,9 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import { inside, isInside } from '../../../../scripts/net/inside.ts'
 import { CRASH_POINTS } from '../../../src/features/compiler/process/generations.ts'
 import { renderedGateway } from './gateway.ts'
-import { inside, isInside } from '../../../../scripts/net/inside.ts'
 
 t.setTimeout(300_000)
 

@@ -31,7 +31,14 @@ function reloads(
     if (change) times.note(change, now)
     if (change && (lack === null || URGENCY.indexOf(change) > URGENCY.indexOf(lack))) lack = change
     if (lack === null) continue
-    const decision = decide({ ...USUAL, ...situation, ...times.of(lack, now), now, lack, reloadedAt })
+    const decision = decide({
+      ...USUAL,
+      ...situation,
+      ...times.of(lack, now),
+      now,
+      lack,
+      reloadedAt,
+    })
     if (decision.kind !== 'reload') continue
     found.push(now / 1000)
     reloadedAt = now

@@ -48,26 +48,29 @@ function follow(t: Test) {
   return { socket, link, sizes }
 }
 
-t.test('the compiler sees whole states only, and keeps them while its agent knows nothing', async t => {
-  const { socket, link, sizes } = follow(t)
-  const first = await serve(t, socket)
-  t.equal(statSync(socket).mode & 0o777, 0o600)
-  link.report(REPORT, { digest: null })
-  await until('it has the empty state', () => link.known !== null)
-  const names = Array.from({ length: 1_200 }, (_, at) => [`deny/${at}`, {}])
-  first.rules.write(Object.fromEntries(names))
-  await until('it has three pages', () => link.known?.index === 1)
-  t.strictSame(sizes, [0, 1_200])
+t.test(
+  'the compiler sees whole states only, and keeps them while its agent knows nothing',
+  async t => {
+    const { socket, link, sizes } = follow(t)
+    const first = await serve(t, socket)
+    t.equal(statSync(socket).mode & 0o777, 0o600)
+    link.report(REPORT, { digest: null })
+    await until('it has the empty state', () => link.known !== null)
+    const names = Array.from({ length: 1_200 }, (_, at) => [`deny/${at}`, {}])
+    first.rules.write(Object.fromEntries(names))
+    await until('it has three pages', () => link.known?.index === 1)
+    t.strictSame(sizes, [0, 1_200])
 
-  first.close()
-  const { rules } = await serve(t, socket)
-  rules.isTrusted = false
-  await until('the new agent has the report', () => rules.workers.verified[0] === 7)
-  t.strictSame(sizes, [0, 1_200])
-  rules.write({ 'deny/restored': {} })
-  rules.isTrusted = true
-  await until('it has the restored state', () => sizes.at(-1) === 1)
-})
+    first.close()
+    const { rules } = await serve(t, socket)
+    rules.isTrusted = false
+    await until('the new agent has the report', () => rules.workers.verified[0] === 7)
+    t.strictSame(sizes, [0, 1_200])
+    rules.write({ 'deny/restored': {} })
+    rules.isTrusted = true
+    await until('it has the restored state', () => sizes.at(-1) === 1)
+  },
+)
 
 t.test('a request to compile ends with the report on it, or with its signal', async t => {
   const { socket, link } = follow(t)
