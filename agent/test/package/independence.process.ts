@@ -183,7 +183,7 @@ async function survives(t: Test, host: SystemdHost, failure: string): Promise<vo
     'without a restart': 'true',
     reloaded: `old=$(${WORKERS} | cut -d ' ' -f 1); systemctl reload nginx; timeout 30 tail --pid=$old -s 0.05 -f /dev/null`,
     restarted: 'systemctl restart nginx',
-    'killed and started': 'systemctl kill -s KILL nginx; systemctl restart nginx',
+    'killed and started': `kill -KILL ${MASTER} $(${WORKERS}); while systemctl is-active -q nginx; do sleep 0.05; done; systemctl restart nginx`,
   }
   for (const [way, commands] of Object.entries(ways)) {
     await host.run(commands)
