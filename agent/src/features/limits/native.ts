@@ -15,7 +15,7 @@ export function nativeLimits(
   if (only === undefined || second !== undefined || only[3] !== 'ip' || only[5]) {
     return { rows, triggers: limits.flatMap(triggersOf) }
   }
-  // For njs/src/limits/only-limit.ts.
+  // For njs/src/limits/only-limit.ts. A `map` ignores case, so the mark tells it from other limits.
   const [costMs, capacityMs, prefix] = only
   const text = [
     `js_var $raft_bucket "${prefix}$remote_addr";`,
@@ -23,7 +23,7 @@ export function nativeLimits(
     `js_var $raft_capacity ${capacityMs};`,
   ].join('\n')
   const triggers = limits.filter(limit => limit !== only).flatMap(triggersOf)
-  return { rows, triggers, text, look: 'LIMIT' }
+  return { rows, triggers, text, look: 'LIMIT!' }
 }
 
 function triggersOf(limit: CompiledLimit): Trigger[] {

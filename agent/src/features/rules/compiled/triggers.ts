@@ -20,7 +20,7 @@ const LOOKUPS_MAX = 12
 const TEXT_BYTES_MAX = 128
 const VALUES_BYTES_MAX = 256
 /** About one lookup in this many finds a kind in vain. */
-const ADDRESSES_PER_KEY = 200
+const ADDRESSES_PER_KEY = 1_000
 
 /** One `map`. */
 interface Lookup {
