@@ -66,13 +66,10 @@ export async function compile(
   changes: readonly RuleChange[],
 ): Promise<void> {
   await writeRules(node, changes)
-  const options = ['--endpoint', agentUrl(node), '--timeout', `${COMPILE_SECONDS}`]
-  const args = [join(ROOT, 'agent/dist/cli/raft-nginx.js'), ...options, 'rules', 'compile']
+  const command = ['--endpoint', agentUrl(node), 'rules', 'compile', '--wait', `${COMPILE_SECONDS}`]
+  const args = [join(ROOT, 'agent/dist/cli/raft-nginx.js'), ...command]
   const { NODE_OPTIONS: _, ...env } = process.env
-  await promisify(execFile)(process.execPath, args, { env }).catch(error => {
-    if (error.code !== 2) throw error
-    console.error('Warning: this build has no "rules compile", so the live way is measured.')
-  })
+  await promisify(execFile)(process.execPath, args, { env })
   await until('the old workers have exited', () =>
     nodes.every(each => workersOf(each).length === 1),
   )

@@ -11,8 +11,9 @@ import { bannedAddress } from '../rule-sets.ts'
 import type { Run } from './run.ts'
 
 const IN_FORCE_MS = 10_000
-/** A ban lasts this long, and is watched as long after its removal: both times span reloads. */
 const LIFE_MS_MAX = 90_000
+/** For how many seconds a ban is watched after its removal: longer than the time between two reloads. */
+const AFTERLIFE_TURNS = 360
 const CHECK_PAUSE_MS = 25
 
 interface Ban {
@@ -71,7 +72,7 @@ export async function banEverySecond(run: Run, nodes: readonly NodePlace[]): Pro
     while (!run.isOver) {
       const ban: Ban = { address: bannedAddress(counts.bans++), status: null }
       watched.unshift(ban)
-      watched.length = Math.min(watched.length, 2 * lifeTurns)
+      watched.length = Math.min(watched.length, lifeTurns + AFTERLIFE_TURNS)
       begin(ban, 403)
       const old = watched[lifeTurns]
       if (old?.status === 403) begin(old, 200)
