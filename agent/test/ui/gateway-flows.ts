@@ -13,6 +13,7 @@ import type { Scene } from './scene.ts'
 export async function rules(t: Test, { tab, open, shell }: Scene): Promise<void> {
   const node = await open('rules')
   await tab.sees('No rules yet')
+  t.equal(await tab.page.getByText('Index in force').count(), 0, 'quiet without rules')
   await tab.inspect(t, 'empty')
   for (const line of await tab.page.locator('.empty code').allInnerTexts()) {
     // The cluster checks the health of a pool's servers, so they must be its own.
@@ -24,6 +25,8 @@ export async function rules(t: Test, { tab, open, shell }: Scene): Promise<void>
   }
   await tab.sees('scan', tab.row('203.0.113.0/24'))
   await tab.sees('health (1)')
+  await tab.sees('Index in force')
+  await tab.sees('no compiler runs', tab.row(node.id))
   await tab.button('Turn off limit login').click()
   t.equal(await tab.confirm(/^off$/), 'raft-nginx rules off limit login')
   await tab.inspect(t, 'rules')
