@@ -88,10 +88,10 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     manual: ['Monitoring', 'Alerts'],
   },
   RaftNginxRulesNotCompiled: {
-    title: 'Rules are not compiled on …',
+    title: 'Rules cannot be compiled on …',
     tone: 'warn',
     remedy:
-      'Requests cost more, and nginx would start with older rules while its agent is down. Remove the cause, then run `raft-nginx rules compile`.',
+      'The files of nginx do not follow changes, so it would start with older rules while its agent is down. Remove the cause, then run `raft-nginx rules compile`.',
     manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
   },
 }

@@ -52,8 +52,8 @@ export function Gateways(): JSX.Element | null {
     <Card title="Gateways">
       <Table columns={COLUMNS} rows={members} keyOf={({ id }) => id} />
       <p class="footnote">
-        A change is in force the live way first. It is compiled, and costs less, after the next
-        reload. <code>raft-nginx rules compile</code> reloads now.
+        With shared memory a change is in force at once, the live way. It is compiled, and costs
+        less, after the next reload. <code>raft-nginx rules compile</code> reloads now.
       </p>
     </Card>
   )

@@ -14,10 +14,17 @@ const HEADER = ['gateway', 'rules', 'newest', 'in-force', 'compiled', 'reload']
 /** Lines to append; the first is empty. */
 export function rulesText(members: readonly Member[]): string[] {
   if (!members.some(({ status }) => isWorthShowing(status?.rules))) return []
-  const notes = members.flatMap(({ id, status }) =>
-    status?.rules ? notesOf(status.rules).map(note => `${id}: ${note}`) : [],
-  )
-  return ['', formatTable([HEADER, ...members.map(rowOf)]), ...notes]
+  return ['', formatTable([HEADER, ...members.map(rowOf)]), ...noteLines(members)]
+}
+
+/** Each note once, after the members that have it. */
+function noteLines(members: readonly Member[]): string[] {
+  const idsByNote = new Map<string, string[]>()
+  for (const { id, status } of members) {
+    for (const note of status?.rules ? notesOf(status.rules) : [])
+      idsByNote.set(note, [...(idsByNote.get(note) ?? []), id])
+  }
+  return [...idsByNote].map(([note, ids]) => `${ids.join(', ')}: ${note}`)
 }
 
 function rowOf({ id, status }: Member): string[] {

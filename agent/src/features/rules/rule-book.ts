@@ -82,7 +82,7 @@ export class RuleBook implements RuleView {
   silentMembers: () => readonly string[] = () => []
   inNginx: () => RulesInNginx = () => ({
     state: 'off',
-    detail: 'the agent has no edge.socket; rules need edge reads, and njs 0.8 or later',
+    detail: 'the agent has no edge.socket, so changes reach nginx by a reload only',
   })
   nginx: LocalNginx | null = null
   readonly #journal = new ChangeJournal()

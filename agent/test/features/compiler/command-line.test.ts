@@ -97,3 +97,22 @@ t.test('where version 1.1 only stored rules, a change still succeeds with a warn
   const { cli } = await agentWith(t)
   t.hasStrict(await cli('deny add 192.0.2.1'), { code: 0, stderr: '' }, 'an agent of 1.1')
 })
+
+t.test('status shows the rules of a gateway, and nothing if there are none', async t => {
+  const statusWith = async (rules: GatewayReport | undefined): Promise<string> => {
+    const me = { id: 'n0', role: 'voter' }
+    const status = { me, leader: me, members: [me], role: 'leader', version: '1', rules }
+    const { name } = await speaker(t, (_, answer) => answer(200, JSON.stringify(status)))
+    return (await run(['-e', name, 'status'])).stdout.split('\n\n')[1] ?? ''
+  }
+  t.strictSame((await statusWith({ ...LATE, waiting: 'soon', problem: 'disk full' })).split('\n'), [
+    'gateway  rules     newest  in-force  compiled  reload',
+    'n0       changing  7       5         5         auto',
+    'n0: problem: disk full',
+    'n0: the reload waits: soon',
+    'n0: no shared memory: changes need a reload, limits count for each gateway, and hits are not counted',
+    '',
+  ])
+  t.equal(await statusWith({ ...NO_COMPILER, state: 'none' }), '')
+  t.equal(await statusWith(undefined), '', 'an agent of 1.1')
+})
