@@ -37,7 +37,7 @@ export interface Expected {
   isAllowed: boolean
   /** ids of the purges that give the URL its generation */
   purges: string[]
-  /** `$1` of the site's own expression; null: a retry may have lost it */
+  /** `$1` of the site's own expression; null: it may be lost, after a retry or for a pool that does not serve */
   capture: string | null
 }
 
@@ -329,7 +329,8 @@ export class Model {
     const stable = answering(servers).length > 0 ? answering(servers) : [failure]
     const canary = this.#active('canary').find(({ id }) => id === request.pool)
     const next = answering(serversOf(canary?.to ?? ''))
-    if ([...servers, ...serversOf(canary?.to ?? '')].includes('dead')) expected.capture = null
+    if ([...servers, ...serversOf(canary?.to ?? '')].includes('dead') || servers.length === 0)
+      expected.capture = null
     const choice = canary && next.length > 0 ? chooses(canary, request) : false
     expected.answerers = choice === true ? next : choice === false ? stable : [...stable, ...next]
     if (typeof choice === 'string') expected.split = { visitor: choice, pools: [stable, next] }

@@ -158,7 +158,7 @@ export class Trial {
       agent.destroy()
     }
     const fault =
-      /.*(?:\[(?:alert|emerg|crit)\]|js exception|\bjs: (?!raft-nginx: .*pool))[^]{0,1000}/.exec(
+      /.*(?:\[(?:alert|emerg|crit)\]|js exception|\bjs: (?!raft-nginx: .*pool))(?:.*\n){0,4}/.exec(
         gateway.errorLog().slice(logged),
       )
     if (fault !== null)

@@ -27,7 +27,7 @@ export function nativePools({ rows }: NativeInput<unknown>): NativePart {
     ...plain.map(([name, pool]) => poolBlock(name, pool, zone)),
     ...servers.map(server => `upstream ${blockOf(server)} { server ${server}; ${KEEPALIVE} }`),
     split('$raft_chosen', 'rn_u', LABELS),
-    lookupOf(plain.map(([name]) => name)),
+    lookupOf(pools, plain),
   ]
   return {
     text: pools.length === 0 ? '' : lines.join('\n'),
@@ -58,13 +58,14 @@ function blockOf(server: string): string {
   return `${digest.slice(0, 16 + Number.parseInt(digest.charAt(63), 16))}.raft-server`
 }
 
-/** Of two pools with one address, the script chooses for the first. */
-function lookupOf(names: readonly string[]): string {
+/** Of two pools with one address, the script chooses for one, and the location loses its `$1`. So each pool gets its own. */
+function lookupOf(all: Pools, plain: Pools): string {
   for (let attempt = 0; ; attempt++) {
-    const keyHash = new KeyHash('rn_p', names.length ** 2, attempt)
-    const byAddress = new Map(names.map(name => [`${keyHash.addressOf(name)}.0`, name]))
-    if (byAddress.size === names.length || attempt === ATTEMPTS_MAX) {
-      return keyHash.table('raft_lookup', byAddress)
+    const keyHash = new KeyHash('rn_p', all.length ** 2, attempt)
+    const byAddress = (pools: Pools) =>
+      new Map(pools.map(([name]) => [`${keyHash.addressOf(name)}.0`, name]))
+    if (byAddress(all).size === all.length || attempt === ATTEMPTS_MAX) {
+      return keyHash.table('raft_lookup', byAddress(plain))
     }
   }
 }

@@ -44,6 +44,10 @@ export interface RenderedRules {
 /** Only these characters become part of a path in nginx's configuration. */
 const PLAIN_PATH = /^\/[\w./@+,=-]+$/
 
+/** The snippets for single kinds search `$raft_filter` by a regular expression, unless it is empty or `?`. */
+const FILTER_WITHOUT_EXPRESSIONS =
+  'map $raft_behind$raft_weight$raft_native $raft_filter { volatile; 0 ""; default ?; }'
+
 export class RuleFiles {
   #rules: RuleSet
   /** The last result of each step, with what it depends on. */
@@ -108,6 +112,7 @@ export class RuleFiles {
       `js_var $raft_built "${versions}";`,
       `js_var $raft_marker "${marker}";`,
       `map "" $raft_native { volatile; default "${look}"; }`,
+      ...(surroundings.needsCaptures ? [FILTER_WITHOUT_EXPRESSIONS] : []),
       ...[...files.keys()].map(name => `include {{dir}}/${name};`),
     ]
     return {
