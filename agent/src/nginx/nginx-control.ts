@@ -182,7 +182,7 @@ interface Log {
 function openLogsOf(master: number): Log[] {
   const paths = new Set(openFilesOf(master).values())
   return [...paths].flatMap(path => {
-    const stats = statSync(path, { throwIfNoEntry: false })
+    const stats = path.startsWith('/') ? statSync(path, { throwIfNoEntry: false }) : undefined
     return stats?.isFile() ? [{ path, sizeBefore: stats.size }] : []
   })
 }

@@ -44,13 +44,13 @@ export function commandLineOf(pid: number): string {
   return readOrEmpty(`/proc/${pid}/cmdline`).replaceAll('\0', ' ')
 }
 
-/** descriptor → path, without sockets and pipes. Empty if the process runs as another user. */
+/** descriptor → path, without sockets. Empty if the process runs as another user. */
 export function openFilesOf(pid: number): Map<string, string> {
   const files = new Map<string, string>()
   try {
     for (const fd of readdirSync(`/proc/${pid}/fd`)) {
       const path = readlinkSync(`/proc/${pid}/fd/${fd}`)
-      if (path.startsWith('/')) files.set(fd, path)
+      if (!path.startsWith('socket:')) files.set(fd, path)
     }
   } catch {
     // It has closed a file meanwhile, or is not ours to look at.

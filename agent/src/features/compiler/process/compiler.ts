@@ -42,6 +42,7 @@ export interface CompilerOptions
 /** How often nginx's workers are looked at; while they change, the second. */
 const LOOK_MS = 400
 const LOOK_AGAIN_MS = 50
+const REST_MS_MIN = 10
 /** How often the operator's files are looked at, at least and for each file. */
 const FILES_MS = 2_000
 const FILES_MS_EACH = 20
@@ -71,6 +72,8 @@ export class Compiler {
   #isFlushDue = false
   #build = { at: -NEVER, survey: '', failure: '' }
   #reload = { at: -NEVER, refusals: 0, refusal: '' }
+  /** The newest index for which a running generation had the right files. */
+  #reached: { readonly id: string; readonly index: number } | null = null
   #filesAt = -NEVER
   #done: string | null = null
   #waiting = ''
@@ -110,9 +113,11 @@ export class Compiler {
     const bootEnd = performance.now() + (this.#generations.active === null ? 0 : BOOT_MS)
     while (!signal.aborted) {
       const isBooting = performance.now() < bootEnd && this.#control.masterPid() === null
-      const at = isBooting ? 0 : await this.#step().catch(error => this.#survive(error))
+      const at = isBooting
+        ? performance.now() + LOOK_AGAIN_MS
+        : await this.#step().catch(error => this.#survive(error))
       this.#report()
-      await this.#rest(Math.min(LOOK_MS, Math.max(LOOK_AGAIN_MS / 5, at - performance.now())))
+      await this.#rest(Math.min(LOOK_MS, Math.max(REST_MS_MIN, at - performance.now())))
     }
     await following
     if (this.#dirtyAt !== null) await this.#compile()
@@ -286,6 +291,15 @@ export class Compiler {
     return generation !== null && generation.id === this.#generations.active?.id
   }
 
+  #compiledIndex(written: number | null): number | null {
+    const { generation } = this.#nginx
+    if (generation === null || written === null) return generation?.index ?? null
+    if (this.#isCurrent()) this.#reached = { id: generation.id, index: written }
+    const { index } = this.#reached?.id === generation.id ? this.#reached : generation
+    // A higher one is from before a restore, and would make every new change look as if it were in force.
+    return index > written ? null : index
+  }
+
   #report(): void {
     const { generation, workers, state } = this.#nginx
     const { active } = this.#generations
@@ -298,7 +312,7 @@ export class Compiler {
     const isWhole = this.#build.failure === '' && built?.omissions === ''
     const report: Report = {
       written,
-      compiled: isCurrent ? written : (generation?.index ?? null),
+      compiled: this.#compiledIndex(written),
       settled: isCurrent && isWhole && !workers.isMismatch ? built.known.edition : null,
       isNginxRunning: state !== 'stopped',
       hasMemory: survey === null ? null : survey.fillSocket !== null,

@@ -1,8 +1,10 @@
 /** Reloads nginx with the active generation, so that it loses as few requests as its version allows. */
 import { rmSync, writeFileSync } from 'node:fs'
+import { messageOf } from '../../../lib/error-message.ts'
 import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
 import { hasCertificateCache } from '../../../nginx/nginx-binary.ts'
 import type { NginxControl, ReloadResult } from '../../../nginx/nginx-control.ts'
+import { codeOf } from '../../../os/files.ts'
 import { reloadFileOf } from './configuration.ts'
 
 /**
@@ -39,12 +41,20 @@ export class Reloader {
     }
     if (keepSeconds !== null && this.#master.hasDirective) this.#prepare(keepSeconds)
     onPrepared()
-    const result = await this.#control.reload().finally(() => this.cleanUp())
+    const result = await this.#signal().finally(() => this.cleanUp())
     const isOurs = result.kind === 'refused' && result.message.includes(reloadFileOf(this.#paths))
     if (!isOurs) return result
     // The master is older than the binary on disk.
     this.#master.hasDirective = false
-    return this.#control.reload()
+    return this.#signal()
+  }
+
+  #signal(): Promise<ReloadResult> {
+    return this.#control.reload().catch(error => {
+      if (codeOf(error) === 'ESRCH') return { kind: 'stopped' }
+      const message = `${messageOf(error)}: run the compiler as the user of nginx's master process`
+      return { kind: 'refused', message }
+    })
   }
 
   #prepare(seconds: number): void {

@@ -63,7 +63,7 @@ export class RunningNginx {
   #load: Load | null
   #master: { readonly pid: number; readonly name: string } | null = null
   #workers: readonly Worker[] = []
-  /** The master's log files. Each load opens them anew, under other descriptors. */
+  /** The master's log files. Each load opens them anew, under other descriptors. Empty: unknown, or there are none. */
   #logs = ''
   #looks = 0
 
@@ -160,8 +160,8 @@ export class RunningNginx {
     const logs = logsOf(master.pid)
     const survivors = accepting.filter(pid => !fresh.includes(pid))
     // The master replaces a worker that has died without reading anything.
-    const isSameLoad = last !== null && !loaded && logs === this.#logs
-    const perhaps = isSameLoad ? last : null
+    const isSameLoad = this.#logs === '' ? survivors.length > 0 : logs === this.#logs
+    const perhaps = isSameLoad && !loaded ? last : null
     const load =
       perhaps !== null && survivors.length > 0
         ? { ...perhaps, pids: accepting }
@@ -248,10 +248,10 @@ function pidsOf(workers: readonly Worker[]): number[] {
 }
 
 function logsOf(master: number): string {
-  return [...openFilesOf(master).keys()].join()
+  return [...openFilesOf(master).keys()].filter(fd => Number(fd) > 2).join()
 }
 
-/** Empty: nginx runs no generation. Null: it has no fill socket, or gives no answer. */
+/** Empty: nginx runs no generation. Null: it has no fill socket, or does not respond. */
 async function askForId(socketPath: string | null): Promise<string | null> {
   if (socketPath === null) return null
   const request = { socketPath, path: '/compiled', timeoutMs: ASK_MS, bytesMax: 4_096 }
