@@ -116,3 +116,16 @@ t.test('a killed and a suspended worker do not make a successful reload look ref
   signalProcess(dies, 'SIGKILL')
   t.strictSame(await reload, { kind: 'reloaded' })
 })
+
+t.test('two processes of ours never reload at the same time', async t => {
+  const pidFile = join(t.testdir(), 'nginx.pid')
+  const steps: string[] = []
+  const reload = (name: string) =>
+    new NginxControl({ binary: '', mainFile: '', prefix: null, pidFile }).exclusively(async () => {
+      steps.push(`${name} begins`)
+      await new Promise(resolve => setImmediate(resolve))
+      steps.push(`${name} ends`)
+    })
+  await Promise.all([reload('companion'), reload('compiler')])
+  t.strictSame(steps, ['companion begins', 'companion ends', 'compiler begins', 'compiler ends'])
+})
