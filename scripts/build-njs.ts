@@ -43,7 +43,14 @@ const sources = [
 
 /** Scripts that have others as their parts: `site` at http level, `agent` on the fill socket, `store` in a server with the store's routes. */
 const wholes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
-  site: { more: 'rules/rules', limit: 'limits/only-limit', tls: 'certificates/certificates' },
+  site: {
+    ask: 'rules/ask',
+    limit: 'limits/only-limit',
+    rules: 'rules/rules',
+    variables: 'rules/variables',
+    pools: 'pools/pools',
+    tls: 'certificates/certificates',
+  },
   agent: {
     rules: 'rules/rules-fill',
     counts: 'limits/rules-counts',
@@ -51,6 +58,9 @@ const wholes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   },
   store: { gateway: 'gateway', edge: 'edge-reads/edge', wrote: 'edge-reads/edge-wrote' },
 }
+
+/** The rules.js of 1.1.0 has these functions too. */
+const IN_FORMER_RULES = ['rules/variables', 'pools/pools']
 
 const targets: Record<'njs' | 'qjs', BuildOptions> = {
   // The classic engine supports ES5 and a few later features. esbuild converts the syntax that it
@@ -75,7 +85,10 @@ for (const [engine, options] of Object.entries(targets)) {
   const targetOf = (script: string) =>
     /^(?:rules|site|agent)/.test(script) ? targets.njs : options
   for (const source of sources) {
-    write(`${engine}/${basename(source)}`, await bundle(source, targetOf(basename(source))))
+    write(
+      `${engine}/${basename(source)}`,
+      await bundle(source, targetOf(basename(source)), IN_FORMER_RULES),
+    )
   }
   for (const [script, parts] of Object.entries(wholes)) {
     const bundles = Object.entries(parts).map(
@@ -101,11 +114,15 @@ function write(name: string, text: string): void {
   console.log(`built build/${name}.js`)
 }
 
-async function bundle(source: string, target: BuildOptions): Promise<string> {
+async function bundle(
+  source: string,
+  target: BuildOptions,
+  others: readonly string[] = [],
+): Promise<string> {
   const entry = join(root, `njs/src/${source}.ts`)
   const input =
     source === 'rules/rules'
-      ? { stdin: { contents: rulesEntry(steps), resolveDir: dirname(entry) } }
+      ? { stdin: { contents: rulesEntry(steps, others), resolveDir: dirname(entry) } }
       : { entryPoints: [entry] }
   const { outputFiles } = await build({ ...common, ...target, ...input, plugins: [LAZY_HANDLERS] })
   return withDefaultExport(outputFiles?.[0]?.text ?? '')

@@ -32,9 +32,9 @@ export const LAZY_HANDLERS: Plugin = {
       if (/^export /m.test(body)) throw new Error('a handler may have only a default export')
       const contents = `${code.match(imports)?.join('') ?? ''}
         var handler;
-        export default function (first, second, third) {
+        export default function (first, second, third, fourth) {
           if (handler === undefined) handler = (function () { ${body}; return main })();
-          return handler(first, second, third);
+          return handler(first, second, third, fourth);
         }`
       return { contents }
     }),

@@ -10,17 +10,7 @@ const SOURCES = join(PACKAGE_ROOT, 'njs/src')
 /** Two longer names do not fit into one bucket of nginx's variables_hash. */
 const VARIABLE = /^raft_\w{1,9}$/
 /** Functions of rules.js and snippets `rules-….conf` that are no steps. */
-const TAKEN_NAMES = [
-  'agent',
-  'all',
-  'allowed',
-  'answer',
-  'ask',
-  'base',
-  'generation',
-  'http',
-  'request',
-]
+const TAKEN_NAMES = ['agent', 'all', 'allowed', 'answer', 'base', 'generation', 'http', 'request']
 
 /** In the order in which they run. @throws Error that names the kind and its mistake */
 export function stepsOf(kinds: readonly RuleKind[]): RuleStep[] {
@@ -66,26 +56,41 @@ function stepFault(kind: RuleKind, kinds: readonly RuleKind[]): string | null {
 }
 
 /**
- * Source of the module that adds the steps to the functions of njs/src/rules/rules.ts. It has plain calls, because njs
- * would build a table of steps anew for each request.
+ * Source of the script with a function for each step, and `all`. It has plain calls, because njs would build a table of steps
+ * anew for each request. njs/src/rules/rules.ts has what they call.
+ * @param others modules whose functions it exports too, below njs/src
  * @throws Error if a step has no handler
  */
-export function rulesEntry(steps: readonly RuleStep[]): string {
-  const call = ({ kind, statuses, head }: RuleStep) =>
-    `((all.indexOf('${kind}') >= 0 || all.indexOf('${kind.toUpperCase()}') >= 0) &&
-      run(r, way, ${kind}Step, ['${kind}', '${head}', '${statuses}']))`
-  const apply = (some: readonly RuleStep[]) => `r => {
-    const way = wayOf(r), all = way && way[0] + way[1]
-    all && (${some.map(call).join(' || ')})
-    return ''
-  }`
-  return [
-    "import script, { run, wayOf } from './rules.ts'",
-    ...steps.map(({ kind }) => `import ${kind}Step from '../${handlerOf(kind)}'`),
-    `script.all = ${apply(steps)}`,
-    ...steps.map(step => `script.${step.kind} = ${apply([step])}`),
-    'export default script',
-  ].join('\n')
+export function rulesEntry(steps: readonly RuleStep[], others: readonly string[] = []): string {
+  const call = ({ kind, statuses, head }: RuleStep) => `
+    if (only === undefined || only === '${kind}') try {
+      const status =
+        live !== '' && live.indexOf('${kind}') >= 0 ? runLive(r, ${kind}Step, '${kind}', '${head}')
+        : look === '' ? 0
+        : look.indexOf('${kind}') >= 0 ? runCompiled(r, ${kind}Step, '${head}')
+        : look.indexOf('${kind.toUpperCase()}') >= 0 ? runCompiled(r, ${kind}Step, '') : 0
+      if (status !== 0) return decide(r, '${kind}', status, '${statuses}')
+    } catch (error) {
+      r.error('raft-nginx: the ${kind} rules were skipped: ' + error)
+    }`
+  const single = steps.map(({ kind }) => `${kind}: r => all(r, '${kind}')`)
+  return `
+    import { decide, liveKinds, runCompiled, runLive } from './rules.ts'
+    ${steps.map(({ kind }) => `import ${kind}Step from '../${handlerOf(kind)}'`).join('\n')}
+    ${others.map((module, at) => `import other${at} from '../${module}.ts'`).join('\n')}
+    function all(r, only) {
+      // A configuration of 1.1.0 has no such variable.
+      const behind = r.variables.raft_behind ?? '*'
+      const live = behind === '*' ? liveKinds(r) : behind
+      const look = behind === '*' ? '' : r.variables.raft_native
+      ${steps.map(call).join('')}
+      return ''
+    }
+    export default ${
+      others.length === 0
+        ? `{ all, get only() { return { ${single} } } }`
+        : `Object.assign({ all, ${single} }, ${others.map((_, at) => `other${at}`)})`
+    }`
 }
 
 function handlerOf(kind: string): string {

@@ -3,6 +3,11 @@ import tryEntries from './handlers/try-entries.ts'
 import { encodePath, type Match } from './request.ts'
 import type { Rows } from './rows.ts'
 
+/** Headers and redirects ask about the same path. */
+let lastPath = ''
+let encoded = ''
+let lowerCase = ''
+
 /** The rules of one kind. */
 type Index = readonly [kind: string, head: string, rows: Rows]
 
@@ -12,40 +17,51 @@ export function matchesOf<Action>(
   index: Index,
   path: string,
 ): Match<Action>[] | null {
-  const head = index[1]
-  const encoded = encodePath(path)
-  const key = encoded.toLowerCase()
-  let rows = head.slice(0, 3) === '000' ? '' : candidates(r, index, head, key)
-  const ofHosts = head.slice(3, 6)
-  if (ofHosts !== '000') rows += candidates(r, index, ofHosts, r.variables.host + key)
-  return rows === '' ? null : tryEntries<Action>(r, { rows, path, encoded })
+  if (path !== lastPath) {
+    encoded = encodePath(path)
+    lowerCase = encoded.toLowerCase()
+    lastPath = path
+  }
+  // Six digits, or more for purges.
+  const head = +index[1].slice(0, 6)
+  const ofHosts = head % 1000
+  let rows = head === ofHosts ? '' : candidates(r, index, (head - ofHosts) / 1000, '')
+  if (ofHosts !== 0) rows += candidates(r, index, ofHosts, r.variables.host as string)
+  return rows === '' ? null : tryEntries<Action>(r, rows, path, encoded)
 }
 
-/** The rows that may have a match, each after a comma. @param key lower-case path, with or without the host */
-function candidates(r: NginxHTTPRequest, index: Index, digits: string, key: string): string {
+/** The rows that may have a match, each after a comma. @param digits three of the head */
+function candidates(r: NginxHTTPRequest, index: Index, digits: number, host: string): string {
+  const kind = index[0]
+  const row = index[2]
+  const key = host + lowerCase
+  let rows = digits >= 100 ? afterComma(row(`${kind}=${key}`)) : ''
+  if (digits % 100 >= 10 && r.variables.args) {
+    rows += afterComma(row(`${kind}=${key}?${r.variables.args.toLowerCase()}`))
+  }
+  return digits % 10 === 0 ? rows : rows + byStart(index, key, host.length, digits % 10)
+}
+
+/** @param root where the path begins in the key @param depth how many directories to look into */
+function byStart(index: Index, key: string, root: number, depth: number): string {
   const kind = index[0]
   const row = index[2]
   let rows = ''
-  const add = (name: string) => {
-    const entries = row(name)
-    if (entries !== undefined) rows += `,${entries}`
-  }
-  if (digits[0] === '1') add(`${kind}=${key}`)
-  if (digits[1] === '1' && r.variables.args) add(`${kind}=${key}?${r.variables.args.toLowerCase()}`)
-  let left = +(digits[2] as string)
-  if (left === 0) return rows
-  const root = key.indexOf('/')
-  for (let slash = root; left > 0 && slash >= 0; left--) {
-    const next = key.indexOf('/', slash + 1)
-    const end = next < 0 ? key.length : next
-    const lengths = row(`${kind}:${key.slice(0, slash + 1)}`)
-    slash = next
+  for (let slash = root, left = depth; left > 0 && slash >= 0; left--) {
+    const directory = key.slice(0, slash + 1)
+    const lengths = row(`${kind}:${directory}`)
+    slash = key.indexOf('/', slash + 1)
     if (lengths === undefined) continue
-    const all = JSON.parse(lengths) as number[]
+    const end = slash < 0 ? key.length : slash
+    const all = lengths === '[1]' ? [1] : (JSON.parse(lengths) as number[])
     for (let at = all.length - 1; at >= 0; at--) {
       const length = root + (all[at] as number)
-      if (length <= end) add(`${kind}^${key.slice(0, length)}`)
+      if (length <= end) rows += afterComma(row(`${kind}^${key.slice(0, length)}`))
     }
   }
   return rows
+}
+
+function afterComma(entries: string | undefined): string {
+  return entries === undefined ? '' : `,${entries}`
 }

@@ -11,17 +11,17 @@ export function isAcmeChallenge(r: NginxHTTPRequest): boolean {
   return /^\/\.well-known\/acme-challenge\/[\w-]+$/.test(r.variables.request_uri as string)
 }
 
-/** A rule whose pattern matches the request. */
-export interface Match<Action> {
-  readonly order: number
-  readonly id: string
-  readonly isCountOnly: boolean
-  /** whether the pattern has matched the query, too */
-  readonly hasQuery: boolean
+/** A rule whose pattern matches the request. njs makes an object more slowly. */
+export type Match<Action> = readonly [
+  order: number,
+  id: string,
+  action: Action,
   /** the whole path, then the groups; percent-encoded, so they are safe in a header */
-  readonly captures: readonly string[]
-  readonly action: Action
-}
+  captures: readonly string[],
+  isCountOnly: boolean,
+  /** whether the pattern has matched the query, too */
+  hasQuery: boolean,
+]
 
 export function encodePath(path: string): string {
   const encoded = encodeURI(path)

@@ -69,13 +69,9 @@ function failedAttempt(r: NginxHTTPRequest): Attempt | null {
   const variables = r.variables
   const chosen = variables.raft_chosen
   if (!variables.raft_pool_try && chosen) {
-    return {
-      ...entryOf(r),
-      home: chosen,
-      pool: chosen,
-      server: lastOf(r, 'upstream_addr'),
-      tried: '',
-    }
+    const entry = entryOf(r)
+    const server = lastOf(r, 'upstream_addr')
+    return { home: chosen, pool: chosen, server, tried: '', uri: entry.uri, args: entry.args }
   }
   const fields = (variables.raft_pool_try || '').split('\0')
   const pool = variables.raft_pool_name
@@ -105,10 +101,18 @@ function hasWholeBody(r: NginxHTTPRequest): boolean {
 function nextAttempt(rows: Rows, failed: Attempt, failure: Failure): Attempt | null {
   const tried = `${failed.tried}${failed.server}`.split(',')
   if (tried.length >= ATTEMPTS_MAX) return null
-  const again = { ...failed, tried: `${tried.join(',')},` }
+  const attemptAt = (pool: string, server: string): Attempt => ({
+    home: failed.home,
+    pool,
+    server,
+    tried: `${tried.join(',')},`,
+    uri: failed.uri,
+    args: failed.args,
+  })
+  const again = attemptAt(failed.pool, failed.server)
   const otherIn = (name: string): Attempt => {
     const pool = poolRow(rows, name)
-    return { ...again, pool: name, server: pool === null ? '' : otherServer(name, pool, tried) }
+    return attemptAt(name, pool === null ? '' : otherServer(name, pool, tried))
   }
   // The last attempt of a canary's request goes to the stable pool.
   const isLast = tried.length === ATTEMPTS_MAX - 1

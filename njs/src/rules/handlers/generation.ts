@@ -15,8 +15,8 @@ export default function generation(r: NginxHTTPRequest): string {
   const matches = matchesOf<number>(r, ['purge', head, rows], requestedPath(r)) ?? []
   for (let at = matches.length - 1; at >= 0; at--) {
     const match = matches[at] as Match<number>
-    countHit('purge', match.id)
-    if (match.action > newest) newest = match.action
+    countHit('purge', match[1])
+    if (match[2] > newest) newest = match[2]
   }
   return `${newest}.${head.length > 6 ? tagGeneration(r, rows, head.slice(6)) : 0}`
 }

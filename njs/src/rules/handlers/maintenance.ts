@@ -5,12 +5,13 @@ import type { Rows } from '../rows.ts'
 
 export default function maintenance(r: NginxHTTPRequest, head: string, rows: Rows): number {
   const host = r.variables.host as string
-  return closes(r, rows, host) || (head === '*' && closes(r, rows, '*')) ? 503 : 0
+  const own = rows(`maintenance ${host}`)
+  if (own !== undefined && closes(r, host, own)) return 503
+  const general = head === '*' ? rows('maintenance *') : undefined
+  return general !== undefined && closes(r, '*', general) ? 503 : 0
 }
 
-function closes(r: NginxHTTPRequest, rows: Rows, host: string): boolean {
-  const text = rows(`maintenance ${host}`)
-  if (text === undefined) return false
+function closes(r: NginxHTTPRequest, host: string, text: string): boolean {
   const rule = JSON.parse(text) as MaintenanceRow
   const path = pathOf(r)
   const covers = (open: string) =>

@@ -2,8 +2,6 @@ import type { PatternEntry, PatternFlags } from '../../../../agent/src/platform/
 import { encodePath, type Match, queryOf } from '../request.ts'
 
 interface Search {
-  /** entries in JSON, each after a comma */
-  readonly rows: string
   readonly path: string
   readonly encoded: string
 }
@@ -15,35 +13,40 @@ const QUERY: PatternFlags['query'] = 8
 const ENCODED: PatternFlags['encoded'] = 16
 const COUNT_ONLY: PatternFlags['countOnly'] = 32
 
-/** The entries that match, in their order; null if there are none. */
+/** The entries that match, in their order; null if there are none. @param rows entries in JSON, each after a comma */
 export default function tryEntries<Action>(
   r: NginxHTTPRequest,
-  search: Search,
+  rows: string,
+  path: string,
+  encoded: string,
 ): Match<Action>[] | null {
+  const entries = JSON.parse(`[0${rows}]`) as PatternEntry<Action>[]
   const matches: Match<Action>[] = []
-  const entries = JSON.parse(`[${search.rows.slice(1)}]`) as PatternEntry<Action>[]
-  for (let at = 0; at < entries.length; at++) {
+  let count = 0
+  for (let at = entries.length - 1; at > 0; at--) {
     const entry = entries[at] as PatternEntry<Action>
+    const id = entry[1]
     const flags = entry[3]
     try {
-      const captures = capturesOf(r, search, entry[1].slice(entry[2]), flags)
+      const captures =
+        id === '/*'
+          ? [encoded, encoded.slice(1)]
+          : capturesOf(r, { path, encoded }, id.slice(entry[2]), flags)
       if (captures === null) continue
-      const isCountOnly = (flags & COUNT_ONLY) > 0
-      const hasQuery = (flags & QUERY) > 0
-      matches[matches.length] = {
-        order: entry[0],
-        id: entry[1],
-        isCountOnly,
-        hasQuery,
+      matches[count++] = [
+        entry[0],
+        id,
+        entry[4],
         captures,
-        action: entry[4],
-      }
+        (flags & COUNT_ONLY) > 0,
+        (flags & QUERY) > 0,
+      ]
     } catch (error) {
-      r.error(`raft-nginx: the rule ${entry[1]} was skipped: ${error}`)
+      r.error(`raft-nginx: the rule ${id} was skipped: ${error}`)
     }
   }
-  if (matches.length > 1) matches.sort((a, b) => a.order - b.order || (a.id < b.id ? -1 : 1))
-  return matches.length === 0 ? null : matches
+  if (count > 1) matches.sort((a, b) => a[0] - b[0] || (a[1] < b[1] ? -1 : 1))
+  return count === 0 ? null : matches
 }
 
 function capturesOf(

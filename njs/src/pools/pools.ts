@@ -1,0 +1,12 @@
+/** The functions that rules-pools-http.conf and rules-pools-server.conf name. pool.ts has the overview. */
+import poolChoose from './handlers/pool-choose.ts'
+import poolRetry from './handlers/pool-retry.ts'
+import poolTarget from './handlers/pool-target.ts'
+import type { PoolRequest } from './pool.ts'
+
+/** For `js_content`, after the last attempt. */
+function poolAnswer(r: PoolRequest): void {
+  r.return(r.raftStatus ?? 502)
+}
+
+export default { poolChoose, poolTarget, poolRetry, poolAnswer }

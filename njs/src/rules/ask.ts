@@ -1,0 +1,65 @@
+/** The question of a request without a marker. agent/src/features/rules/compiled/ways.ts describes the row `#versions`. */
+import { networkOf } from './address-rows.ts'
+
+type Zone = NgxSharedDict<string>
+
+/** `$raft_behind`: the kinds that take the live way, with commas between them; `*`: all. */
+export default function ask(r: NginxHTTPRequest): string {
+  const variables = r.variables
+  const zones = ngx.shared
+  const memory = zones?.raft_rules as Zone | undefined
+  const now = memory?.get('#versions')
+  if (now !== undefined) weigh(variables, now)
+  let behind = '*'
+  if (variables.raft_built !== '') {
+    if (now !== undefined) behind = remembered(zones.raft_cache_tags as Zone, variables, now)
+    else if (!memory?.has('#')) return ''
+  }
+  if (behind === '' || (behind === 'deny' && isOnNeitherList(r, memory as Zone))) return ''
+  // The live step sets the headers.
+  if (behind === '*' || behind.indexOf('header') >= 0) variables.raft_cell = ''
+  return behind
+}
+
+/** While bans keep arriving, only the clients on the old or the new list leave the compiled way. */
+function isOnNeitherList(r: NginxHTTPRequest, memory: Zone): boolean {
+  return (
+    !r.variables.raft_in_deny && networkOf(r, memory, 'deny', memory.get('deny') ?? '') === null
+  )
+}
+
+/** Lets a busy gateway count a sample, and counts the request, by which the agent knows whether it is busy. */
+function weigh(variables: NginxVariables, now: string): void {
+  if (now.lastIndexOf(`|${variables.pid}|`) > 0) variables.raft_weight = variables.raft_sample
+  const weight = +(variables.raft_weight as string)
+  if (weight === 0) return
+  try {
+    ;(ngx.shared.raft_hits as NgxSharedDict<number>).incr('request ', weight, 0)
+  } catch {
+    // The zone is full, which nginx has logged.
+  }
+}
+
+/** Comparing all versions takes longer than the rest of a request, so the result stays in a zone that may forget it. */
+function remembered(zone: Zone, variables: NginxVariables, now: string): string {
+  const generation = variables.raft_compiled as string
+  const known = zone.get(generation)
+  if (known?.startsWith(now) && known[now.length] === '\n') return known.slice(now.length + 1)
+  const behind = changedKinds(variables.raft_built as string, now)
+  try {
+    zone.set(generation, `${now}\n${behind}`)
+  } catch {
+    // The next request compares again.
+  }
+  return behind
+}
+
+function changedKinds(built: string, now: string): string {
+  const current = now.split(' ')
+  const versions = built.split(' ')
+  const isChanged = (version: string): boolean => current.indexOf(version) < 0
+  const kinds = versions.filter(isChanged).map(version => version.split('=')[0])
+  const isAll = versions.every(version => isChanged(version) || version.endsWith('=0'))
+  // `deny` has a shortcut even if it is the only kind with rules.
+  return kinds.length === 0 || kinds.join() === 'deny' || !isAll ? kinds.join() : '*'
+}
