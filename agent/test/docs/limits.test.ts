@@ -192,6 +192,9 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   certificates: count(constantIn('features/certificates', 'CERTIFICATES_MAX')),
   'size of all certificates': bytes(constantIn('features/certificates', 'BYTES_MAX')),
   'size of one chain': bytes(constantIn('features/certificates', 'CHAIN_BYTES_MAX')),
+  'folders in `raft-compiled/certificates`': count(
+    constantIn('features/certificates', 'FOLDERS_MAX'),
+  ),
   'names of one ordered certificate': count(
     numberIn('features/certificates', "\\.max\\((?=\\d+, 'a certificate has)"),
   ),

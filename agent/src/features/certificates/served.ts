@@ -14,6 +14,7 @@ type Served = Omit<GatewayReport, 'hasKey'>
 
 const NO_WAY =
   'nginx has no shared memory, and no compiler reports what it runs: start nginx and raft-nginx-compiler'
+const OLD_FILE = 'nginx has an older certificate as a file: start raft-nginx-compiler'
 const RELOADS = {
   due: 'nginx gets the last change with a reload that is due: see "raft-nginx status"',
   manual: 'nginx gets the last change with its next reload: run "raft-nginx rules compile"',
@@ -26,7 +27,10 @@ export function servedBy({ memory, companion, generation }: Ways): Served {
     return { served, ...stateOf(generation, displaced.size > 0) }
   }
   if (companion !== null && !generation?.isUsed) return { served: companion, problem: null }
-  if (!generation?.isFresh) return { served: [], problem: NO_WAY }
+  if (!generation?.isFresh) {
+    const isMissed = generation?.isUsed && generation.isBehind
+    return { served: [], problem: NO_WAY, ...(isMissed && { reload: 'manual' }) }
+  }
   const served = generation.served.filter(each => companion?.includes(each) ?? true)
   return { served, ...stateOf(generation, true) }
 }
@@ -34,9 +38,7 @@ export function servedBy({ memory, companion, generation }: Ways): Served {
 /** @param isMissed whether visitors notice if the generation is behind */
 function stateOf(generation: RunningGeneration | null, isMissed: boolean): Omit<Served, 'served'> {
   if (!generation?.isBehind || !isMissed) return { problem: generation?.problem ?? null }
-  if (!generation.isFresh) {
-    return { problem: 'nginx has an older certificate as a file: start raft-nginx-compiler' }
-  }
+  if (!generation.isFresh) return { problem: OLD_FILE, reload: 'manual' }
   const reload = generation.reload === 'auto' ? 'due' : 'manual'
   return { problem: RELOADS[reload], ...(generation.isUsed && { reload }) }
 }

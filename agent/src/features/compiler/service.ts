@@ -134,6 +134,7 @@ export class CompilerService {
   /** The compiler has closed its connections. The workers that it has verified stay what they are. */
   forgetReport(): void {
     this.#report = null
+    this.#options.part?.setRunning(null, null)
   }
 
   /** Something has changed. */

@@ -85,8 +85,10 @@ t.test('nginx starts and serves while agent and compiler are dead', async t => {
     account = 'acme.test'
   }
   await until('it is compiled', () => compiled(node, 'certificate-store/keys.js').includes(account))
-  const challenge = () => fetch(`${gatewayUrl(node)}/.well-known/acme-challenge/some-token`)
+  const challenge = (token = 'some-token') =>
+    fetch(`${gatewayUrl(node)}/.well-known/acme-challenge/${token}`)
   t.equal((await challenge()).status, 404)
+  t.equal((await challenge('no/token')).status, 404)
   await killServer(compilerServer(node))
   await Promise.all([kill(node), killGateway(node)])
   await startNginx(place, node)
@@ -111,12 +113,15 @@ longTest('nginx starts after a removal, and without a generation', async t => {
   await start(place, node)
   await startCompiler(place, node)
   await succeed(nodes, 'cert', 'remove', 'fast.test')
+  await succeed(nodes, 'rules', 'compile')
   await untilServed(node, 'fast.test', undefined)
+  await until('it is reported', async () => !/reload/.test(await succeed(nodes, 'cert', 'list')))
   await killServer(compilerServer(node))
   await killGateway(node)
   rmSync(compiledLink(node))
   t.ok(await startNginx(place, node))
-  const serial = await importNew(node, 'fast.test')
+  const { file, serial } = await save('fast.test')
+  t.equal((await cli(nodes, 'cert', 'import', file)).code, withoutMemory() ? 3 : 0)
   if (withoutMemory()) await startCompiler(place, node)
   await untilServed(node, 'fast.test', serial)
 })
