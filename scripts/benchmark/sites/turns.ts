@@ -6,6 +6,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { childrenOf } from '../../lib/processes.ts'
 import { familyUs, ownUs } from '../host.ts'
 
@@ -23,7 +24,10 @@ export interface Side {
   /** agent, relay and compiler, by name; each counts with its descendants */
   readonly helpers?: Readonly<Record<string, number>>
   visitor(): Visitor
-  /** for the full load, if `visitor` cannot keep the workers busy */
+  /**
+   * For the full load, if `visitor` leaves the workers idle most of the time. What they do for the agent meanwhile then
+   * counts as the helpers' work does.
+   */
   readonly flood?: () => Visitor
 }
 
@@ -55,20 +59,37 @@ const WARM_UP_SECONDS = { gateway: 2, other: 0.3 }
 /** Under full load, so that the worker has work while the client reads. */
 const VISITORS = 3
 
+const IDLE_MS = 2_000
+
 const STATUS = readFileSync('/proc/self/status', 'utf8')
 const CORES = /^Cpus_allowed_list:\s*(\S+)$/m.exec(STATUS)?.[1] ?? '0'
 const LAST_CORE = /\d+$/.exec(CORES)?.[0] ?? '0'
 
 export async function compare(turns: Turns): Promise<Comparison> {
-  const { plainUs, workersUs, units } = await inTurns(turns)
-  const full = turns.measured.helpers
-    ? await underFullLoad(turns)
-    : { shares: [], units: 0, busy: 0 }
-  const others = full.shares.map(([name, share]) => [name, share * workersUs] as const)
-  const allUs = others.reduce((sum, [, us]) => sum + us, workersUs)
+  const { measured } = turns
+  const { plainUs, units, ...inTurn } = await inTurns(turns)
+  const full = measured.helpers ? await underFullLoad(turns) : { shares: [], units: 0, busy: 0 }
+  const idle = measured.flood ? await idleShareOf(measured) : 0
+  const workersUs = inTurn.workersUs * (1 - idle / inTurn.busy)
+  const shares =
+    idle === 0 ? full.shares : [...full.shares, ['idle workers', idle / full.busy] as const]
+  const others = shares.map(([name, share]) => [name, share * workersUs] as const)
+  const ratio = others.reduce((sum, [, us]) => sum + us, workersUs) / plainUs
   const othersUs = Object.fromEntries(others)
-  const { busy } = full
-  return { plainUs, workersUs, othersUs, ratio: allUs / plainUs, busy, units: units + full.units }
+  return { plainUs, workersUs, othersUs, ratio, busy: full.busy, units: units + full.units }
+}
+
+/** How much of a core the workers use without load, 0 to 1. */
+async function idleShareOf(side: Side): Promise<number> {
+  // The last connections of the load are still being closed.
+  await sleep(IDLE_MS / 4)
+  const [usedUs, beganMs] = [workersMeter(side), performance.now()]
+  await sleep(IDLE_MS)
+  return shareSince(beganMs, usedUs())
+}
+
+function shareSince(beganMs: number, usedUs: number): number {
+  return usedUs / 1000 / (performance.now() - beganMs)
 }
 
 async function inTurns({
@@ -76,7 +97,7 @@ async function inTurns({
   plain,
   origin,
   seconds,
-}: Turns): Promise<Pick<Comparison, 'plainUs' | 'workersUs' | 'units'>> {
+}: Turns): Promise<Pick<Comparison, 'plainUs' | 'workersUs' | 'units' | 'busy'>> {
   const [one, other] = [measured.visitor(), plain.visitor()]
   const alternate = async (duration: number): Promise<readonly [number, number]> => {
     let [ofOne, ofOther] = [0, 0]
@@ -91,8 +112,11 @@ async function inTurns({
   try {
     const [warm] = await alternate(WARM_UP_SECONDS[measured.helpers ? 'gateway' : 'other'])
     const [ofMeasured, ofPlain] = [workersMeter(measured), workersMeter(plain)]
+    const beganMs = performance.now()
     const [units, plainUnits] = await alternate(seconds)
-    return { workersUs: ofMeasured() / units, plainUs: ofPlain() / plainUnits, units: warm + units }
+    const [usedUs, plainUs] = [ofMeasured(), ofPlain() / plainUnits]
+    const busy = shareSince(beganMs, usedUs)
+    return { workersUs: usedUs / units, plainUs, busy, units: warm + units }
   } finally {
     schedule(servers, 'freely')
     one.close()
@@ -122,7 +146,7 @@ async function underFullLoad({ measured, seconds }: Turns): Promise<{
   try {
     await Promise.all(visitors.map(each => repeat(seconds, () => each.step().then(count))))
     const workersUs = ofWorkers()
-    const busy = workersUs / 1000 / (performance.now() - beganMs)
+    const busy = shareSince(beganMs, workersUs)
     return { shares: meters.map(([name, usedUs]) => [name, usedUs() / workersUs]), units, busy }
   } finally {
     for (const visitor of visitors) visitor.close()

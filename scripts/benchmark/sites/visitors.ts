@@ -180,7 +180,7 @@ export function handshakeVisitor(port: number, fingerprint: string, resumes: boo
 }
 
 /**
- * Sends the first message of a handshake, and leaves after the server's answer, for which that has done most of its work. A
+ * Sends the first message of a handshake, and leaves after the server's first one, for which the server has done most of its work. A
  * client that completes handshakes is slower than nginx, and could not keep it busy.
  */
 export function helloVisitor(port: number): Visitor {
