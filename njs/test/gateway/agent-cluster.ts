@@ -1,10 +1,12 @@
 /** Starts three real agents, each with a real nginx that has edge reads. */
 
+import { spawnSync } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { main as render } from '../../../agent/src/nginx/render-main.ts'
 import { CALM } from '../../../agent/test/cluster/harness.ts'
 import { startAgent, writeAgentConfig } from '../../../scripts/lib/agent-server.ts'
+import { RENDER_PROGRAM, useBuild } from '../../../scripts/lib/builds.ts'
 import {
   DEFAULT_SHAPE,
   memberList,
@@ -46,6 +48,18 @@ export interface ClusterOptions {
   readonly workers?: readonly number[]
   /** added to the renderer's command line */
   readonly args?: readonly string[]
+  /** settings below `rules` of all agents */
+  readonly rules?: Readonly<Record<string, unknown>>
+  /** by node */
+  readonly builds?: readonly Builds[]
+}
+
+/** Roots of the builds from which the parts of a node come. Default: this checkout. */
+interface Builds {
+  readonly agent?: string
+  readonly renderer?: string
+  /** default: those of the renderer */
+  readonly scripts?: string
 }
 
 /** The layout of `scripts/cluster`, with single free ports. */
@@ -63,11 +77,20 @@ async function placeFor(
   return { ...place, nodes }
 }
 
+/** @returns the exit status */
+async function renderBy({ renderer, scripts }: Builds, words: string[]): Promise<number | null> {
+  const engine = ENGINE.includes('qjs') ? 'qjs' : 'njs'
+  const all = scripts ? [...words, '--bundle', `${scripts}/build/${engine}/gateway.js`] : words
+  if (renderer === undefined) return render(all)
+  const program = path.join(renderer, RENDER_PROGRAM)
+  return spawnSync(process.execPath, [program, ...all], { stdio: ['ignore', 'ignore', 2] }).status
+}
+
 async function startNode(
   t: TestScope,
   cluster: Place,
   at: number,
-  { sites, edge, gateways, workers, args = [] }: ClusterOptions,
+  { sites, edge, gateways, workers, args = [], rules, builds }: ClusterOptions,
 ): Promise<AgentNode> {
   const place = cluster.nodes[at] as NodePlace
   const { prefix, configFile, httpPort, gatewayPort: port } = place
@@ -79,11 +102,14 @@ async function startNode(
     ...CALM,
     nodes: memberList(cluster, place).map((member, n) => ({ ...member, gateway: gateways?.[n] })),
     edge: { socket: place.edgeSocket, ...edge?.(at) },
+    ...(rules && { rules }),
   })
   const where = ['--config', configFile, '--prefix', prefix, '--nginx', NGINX]
   const listen = ['--listen', `127.0.0.1:${port}`, '--edge-reads', '4m']
   const size = ['--workers', String(workers?.[at] ?? 2)]
-  if ((await render([...where, ...listen, ...size, ...ENGINE, ...args])) !== 0) {
+  const own = builds?.[at] ?? {}
+  if (own.agent) useBuild(place, own.agent)
+  if ((await renderBy(own, [...where, ...listen, ...size, ...ENGINE, ...args])) !== 0) {
     throw new Error('the rendered configuration was refused')
   }
   const agent = await startAgent(place)

@@ -1,4 +1,4 @@
-/** Pools while servers, the relay, nginx and agents fail. */
+/** Pools while servers, nginx and agents fail. */
 import type { Test } from 'tap'
 import { until } from '../../../scripts/lib/until.ts'
 import type { AgentNode } from '../gateway/agent-cluster.ts'
@@ -13,8 +13,6 @@ export async function refusingServer(t: Test, fleet: PoolFleet): Promise<void> {
   // From now on each request fails twice before it reaches a.
   await run(`pool set shop ${a.address}`)
   await run('canary set shop --to next --percent 100')
-  const way = async () => String((await visit(0, '/')).headers['x-way'])
-  await until('the first attempt uses a tunnel', async () => (await way()).startsWith('unix:'))
   for (const at of [0, 2]) {
     const post = (path: string, body: string) =>
       fetch(`http://127.0.0.1:${fleet.ports[at]}${path}`, { method: 'POST', body })
@@ -57,18 +55,15 @@ export async function droppingServer(t: Test, fleet: PoolFleet): Promise<void> {
 }
 
 export async function restarts(t: Test, fleet: PoolFleet): Promise<void> {
-  await fleet.untilTunnelled(0)
-  await fleet.stopRelay(0, 'SIGKILL')
-  t.match(await fleet.answers(0, 4, '/', { method: 'POST' }), /^[ab]{4}$/, 'without the relay')
-  await fleet.startRelay(0)
-  await fleet.untilTunnelled(0)
-  const { nginx, prefix, port } = fleet.nodes[1] as AgentNode
+  const { nginx, agent, prefix, port } = fleet.nodes[1] as AgentNode
   await nginx.reload()
   t.equal(await fleet.answers(1, 4), 'aabb', 'after a reload')
+  if (fleet.isCompiled) agent.kill('SIGSTOP')
+  t.teardown(() => agent.kill('SIGCONT'))
   await nginx.stop()
   const restarted = await Nginx.start(prefix, port)
   fleet.scope.teardown(() => restarted.stop())
-  await fleet.untilTunnelled(1)
+  if (!fleet.isCompiled) await fleet.untilAll('/', {}, page => page.status === 200)
   t.equal(await fleet.answers(1, 4), 'aabb', 'after a restart')
 }
 
@@ -81,6 +76,8 @@ export async function healthChecks(t: Test, fleet: PoolFleet): Promise<void> {
   }
   a.isHealthy = false
   await fleet.run('pool set shop --check /health --check-interval 100ms --check-timeout 30s')
+  await untilServed([0, 1, 2], 'bbbb')
+  await fleet.compile()
   await untilServed([0, 1, 2], 'bbbb')
   const { stdout } = await fleet.cli('pool', 'list', 'shop')
   t.match(stdout, new RegExp(`${a.address} .* unhealthy since .*: status 500`))

@@ -1,10 +1,8 @@
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { listen } from '../../../agent/src/os/sockets.ts'
-import type { Started } from '../../../scripts/lib/processes.ts'
-import { launchRelay } from '../../../scripts/lib/relay-server.ts'
+import { launchCompiler } from '../../../scripts/lib/compiler-server.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import type { AgentNode } from '../gateway/agent-cluster.ts'
 import { freePort, type TestScope } from '../gateway/mock-cluster.ts'
 import { pasted, startFleet, type Visit } from '../rules/fleet.ts'
 
@@ -69,7 +67,6 @@ function sites(port: number, fallback: Backend): string {
     server {
       listen 127.0.0.1:${port} default_server;
       include snippets/raft-nginx/rules.conf;
-      add_header X-Way $upstream_addr always;
       error_page 502 503 /sorry;
       location = /sorry { return 200 sorry; }
       location / { ${pool('shop')} }
@@ -85,18 +82,24 @@ function sites(port: number, fallback: Backend): string {
     }`
 }
 
-export async function startPoolFleet(t: TestScope) {
+/** @param isCompiled each change is compiled before a case goes on; otherwise no compiler runs */
+export async function startPoolFleet(t: TestScope, isCompiled: boolean) {
   const a = await Backend.start(t, 'a')
   const b = await Backend.start(t, 'b')
   const c = await Backend.start(t, 'c')
-  const fleet = await startFleet(t, { site: port => sites(port, c) })
-  const startRelay = async (at: number): Promise<Started> => {
-    const relay = await launchRelay((fleet.nodes[at] as AgentNode).place)
-    t.teardown(() => relay.end())
-    return relay
+  const rules = { exact_hits_below: 0 }
+  const fleet = await startFleet(t, { site: port => sites(port, c), rules })
+  for (const { place } of isCompiled ? fleet.nodes : []) {
+    const compiler = await launchCompiler(place)
+    t.teardown(() => compiler.end())
   }
-  // The third gateway has none.
-  const relays = [await startRelay(0), await startRelay(1)]
+  const compile = async (): Promise<void> => {
+    if (!isCompiled) return
+    await until('every gateway runs the compiled rules', async () => {
+      return (await fleet.cli('rules', 'compile')).code === 0
+    })
+  }
+  await compile()
   const visit = (at: number, path: string, options: Visit = {}) =>
     fleet.get(at, path, { host: 'other.example', ...options })
   let marks = 0
@@ -110,6 +113,8 @@ export async function startPoolFleet(t: TestScope) {
   return {
     ...fleet,
     scope: t,
+    isCompiled,
+    compile,
     a,
     b,
     c,
@@ -124,22 +129,13 @@ export async function startPoolFleet(t: TestScope) {
         return code === 0
       })
       await settle()
+      await compile()
     },
     /** The sorted answers to `count` requests, such as `abbb`. */
     async answers(at: number, count: number, path = '/', options: Visit = {}): Promise<string> {
       const bodies: string[] = []
       while (bodies.length < count) bodies.push((await fleet.get(at, path, options)).body)
       return bodies.sort().join('')
-    },
-    untilTunnelled: (at: number) =>
-      until('nginx uses a tunnel', async () =>
-        /^unix:\S+$/.test(String((await visit(at, '/')).headers['x-way'])),
-      ),
-    async stopRelay(at: number, signal: NodeJS.Signals): Promise<void> {
-      await (relays[at] as Started).end(signal)
-    },
-    async startRelay(at: number): Promise<void> {
-      relays[at] = await startRelay(at)
     },
   }
 }

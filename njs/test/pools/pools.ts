@@ -30,7 +30,7 @@ export async function weightsAndStates(t: Test, fleet: PoolFleet): Promise<void>
   t.equal(await answers(1, 3), 'bbb', 'a stays drained')
   await run(`pool set shop ${a.address.replace('127.0.0.1', 'localhost')}`)
   await fleet.untilAll('/', {}, page => page.body === 'a')
-  t.same(await fleet.nodes[0]?.nginx.untilWorkers(1), workers)
+  if (!fleet.isCompiled) t.same(await fleet.nodes[0]?.nginx.untilWorkers(1), workers)
 }
 
 export async function keptConnections(t: Test, fleet: PoolFleet): Promise<void> {
@@ -42,18 +42,24 @@ export async function keptConnections(t: Test, fleet: PoolFleet): Promise<void> 
     return a.connections.size
   }
   await run(`pool set shop ${a.address}`)
-  // Repeated, because a relay that is starved of CPU is left out for a moment.
-  await until('one worker needs one connection', async () => (await connectionsFor40(0)) === 1)
-  await until('four workers need four at most', async () => (await connectionsFor40(1)) <= 4)
-  t.equal(await connectionsFor40(2), 40, 'without a relay')
+  if (fleet.isCompiled) {
+    t.equal(await connectionsFor40(0), 1, 'one worker needs one connection')
+    t.ok((await connectionsFor40(1)) <= 4, 'four workers need four at most')
+    const servers = [{ address: a.address, weight: 2 }]
+    await fleet.change({ kind: 'pool', id: 'shop', rule: { servers } })
+    await fleet.settle()
+    t.equal(await connectionsFor40(0), 1, 'also on the live way')
+    await run('pool set shop --no-relay')
+    t.equal(await connectionsFor40(0), 1, '--no-relay changes nothing')
+    return
+  }
+  t.equal(await connectionsFor40(2), 40, 'a server that no generation knows')
   const { prefix, nginx } = fleet.nodes[2] as AgentNode
   const file = join(prefix, 'sites/upstreams.conf')
   writeFileSync(file, (await fleet.cli('pool', 'upstreams')).stdout)
   await nginx.reload()
-  t.ok((await connectionsFor40(2)) <= 2, 'without a relay, by declared upstreams')
+  t.ok((await connectionsFor40(2)) <= 2, 'by declared upstreams')
   rmSync(file)
-  await run('pool set shop --no-relay')
-  t.equal(await connectionsFor40(0), 40)
   await run('pool set shop --relay')
 }
 

@@ -6,7 +6,7 @@ import { text } from 'node:stream/consumers'
 import { runProgram } from '../../../agent/src/cli/program.ts'
 import type { RuleChange } from '../../../agent/src/platform/rules/api-types.ts'
 import { until } from '../../../scripts/lib/until.ts'
-import { startAgentCluster } from '../gateway/agent-cluster.ts'
+import { type ClusterOptions, startAgentCluster } from '../gateway/agent-cluster.ts'
 import { ENGINE, freePort, type TestScope } from '../gateway/mock-cluster.ts'
 
 export interface Visit {
@@ -24,24 +24,20 @@ export interface Page {
   readonly body: string
 }
 
-export interface FleetOptions {
+export interface FleetOptions extends Pick<ClusterOptions, 'onDisk' | 'args' | 'rules' | 'builds'> {
   /** configuration at http level for the gateway `at` */
   readonly site: (port: number, at: number) => string
-  /** the agents keep their data, so they can be restarted */
-  readonly onDisk?: boolean
-  /** added to the renderer's command line */
-  readonly args?: readonly string[]
 }
 
 /** Workers of each gateway. */
 const WORKERS = [1, 4, 2]
 
 /** Resolves when every nginx knows that there are no rules. */
-export async function startFleet(t: TestScope, { site, args = [], onDisk = false }: FleetOptions) {
+export async function startFleet(t: TestScope, { site, ...options }: FleetOptions) {
   const ports = [await freePort(), await freePort(), await freePort()]
   const engine = ENGINE.includes('qjs') ? 'js_engine qjs;\n' : ''
   const sites = (at: number) => new Map([['site.conf', engine + site(ports[at] ?? 0, at)]])
-  const { nodes } = await startAgentCluster(t, { sites, args, workers: WORKERS, onDisk })
+  const { nodes } = await startAgentCluster(t, { ...options, sites, workers: WORKERS })
   const agents = nodes.map(({ httpPort }) => `http://127.0.0.1:${httpPort}`)
   const get = (at: number, path: string, visit: Visit = {}) =>
     fetchPage(ports[at] ?? 0, path, visit)

@@ -1,0 +1,87 @@
+/** The markers and the row that tell nginx's workers which way to take. */
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { markerDirectory, markersOf } from '../../../src/features/rules/compiled/versions.ts'
+import { Ways } from '../../../src/features/rules/compiled/ways.ts'
+import type { Logger } from '../../../src/lib/logger.ts'
+
+const VERIFIED = { verified: [11, 12], isMismatch: false }
+
+function setUp(t: Test, exactHitsBelow: number, folder = '') {
+  const agentSocket = join(t.testdir({ file: '' }), folder, 'agent.sock')
+  const seen = { now: 0, row: '', warnings: 0, onRow: () => {} }
+  const ways = new Ways({
+    agentSocket,
+    exactHitsBelow,
+    setRow: text => {
+      seen.row = text
+      seen.onRow()
+    },
+    clock: { now: () => seen.now },
+    logger: { warn: () => seen.warnings++ } as unknown as Logger,
+  })
+  const marked = (versions: string): string => {
+    const directory = markerDirectory(agentSocket, versions)
+    return existsSync(directory) ? readdirSync(directory).sort().join() : ''
+  }
+  const pass = (ms: number, requests: number): void => {
+    seen.now += ms
+    ways.countRequests(requests)
+  }
+  return { agentSocket, ways, seen, marked, pass }
+}
+
+t.test('verified workers have markers, for the newest versions only', async t => {
+  const { ways, seen, marked } = setUp(t, 0)
+  ways.setVersions('a=1', true)
+  t.equal(marked('a=1'), '')
+  ways.setWorkers(VERIFIED)
+  t.equal(marked('a=1'), '11,12')
+  t.match(seen.row, /^a=1 \|11\|12\|/)
+  let whenSent = 'no row'
+  seen.onRow = () => {
+    whenSent = marked('a=1')
+  }
+  ways.setVersions('a=2', true)
+  t.equal(whenSent, '', 'the old markers go before the row is sent')
+  t.equal(marked('a=2'), '11,12')
+  ways.setWorkers({ verified: [13], isMismatch: false })
+  t.equal(marked('a=2'), '13')
+  ways.setWorkers({ verified: [13], isMismatch: true })
+  t.equal(marked('a=2'), '')
+  t.notMatch(seen.row, 'a=2', 'with other surroundings no kind is current')
+})
+
+t.test('the markers of an earlier agent are removed', async t => {
+  const { agentSocket, ways } = setUp(t, 0)
+  mkdirSync(markerDirectory(agentSocket, 'a=1'), { recursive: true })
+  writeFileSync(join(markerDirectory(agentSocket, 'a=1'), '11'), '')
+  ways.setVersions('a=2', false)
+  t.notOk(existsSync(markersOf(agentSocket)))
+})
+
+t.test('a gateway with hits to count has markers only while it is busy', async t => {
+  const { ways, marked, pass } = setUp(t, 500)
+  ways.setWorkers(VERIFIED)
+  ways.setVersions('a=1', false)
+  t.equal(marked('a=1'), '11,12', 'no rule has such hits')
+  ways.setVersions('a=1', true)
+  pass(1000, 499)
+  t.equal(marked('a=1'), '')
+  pass(1000, 500)
+  t.equal(marked('a=1'), '11,12')
+  pass(1000, 0)
+  t.equal(marked('a=1'), '11,12', 'a sample needs more time')
+  pass(2000, 400)
+  t.equal(marked('a=1'), '11,12', 'it does not flap near the setting')
+  pass(3000, 300)
+  t.equal(marked('a=1'), '')
+})
+
+t.test('if markers cannot be written, the row is sent all the same', async t => {
+  const { ways, seen } = setUp(t, 0, 'file')
+  ways.setWorkers(VERIFIED)
+  ways.setVersions('a=1', false)
+  t.match(seen, { row: /^a=1 /, warnings: 1 })
+})
