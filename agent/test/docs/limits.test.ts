@@ -171,6 +171,26 @@ const RULES: Readonly<Record<string, string>> = {
   "generations of old workers that the compiler's reloads leave": count(
     numberIn('nginx', 'export const LINGERING_MAX = '),
   ),
+  'header names that nginx sets [without a script](compiled-rules.md#which-requests-run-njs)':
+    count(constantIn('features/rules/compiled', 'NAMES_MAX')),
+  'combinations of host and path for these headers': count(
+    constantIn('features/rules/compiled', 'CELLS_MAX'),
+  ),
+  'compiled lookups, one for each form of host, path and conditions': count(
+    constantIn('features/rules/compiled', 'LOOKUPS_MAX'),
+  ),
+  'expressions that are found by a text in the middle of the path': count(
+    constantIn('features/rules/compiled', 'PARTS_MAX'),
+  ),
+  'bytes of one compiled row, such as all limits for one host and path': count(
+    constantIn('platform/rules', 'PARTS_MAX') * constantIn('platform/rules', 'WORD_BYTES_MAX'),
+  ),
+  'combinations of values by which one limit is indexed': count(
+    constantIn('features/limits', 'PLACES_MAX'),
+  ),
+  'visitors who are counted [without shared memory](rate-limits.md#without-shared-memory)': count(
+    constantIn('../../njs/src/limits', 'SETS') * numberIn('../../njs/src/limits', 'SET_BYTES = '),
+  ),
   'rate, in requests a second': count(constantIn('features/limits', 'PER_SECOND_MAX')),
   burst: count(constantIn('features/limits', 'BURST_MAX')),
   'conditions of one limit': count(maximumOf('features/limits', 'match')),
