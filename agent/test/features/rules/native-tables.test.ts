@@ -6,13 +6,16 @@ import { literal, placeOf, quoted, rowTable } from '../../../src/platform/rules/
 
 const ODD = `a"; } # \\ ' $uri {{dir}} ä\\`
 
+/** nginx resolves the escapes of `quoted` as JSON does. */
+const unescaped = (word: string): string => JSON.parse(`"${word}"`)
+
 function valuesOf(...rows: [string, string][]): string[] {
   const [geo] = named(parseDirectives(rowTable('table', 'rn_r', rows)), 'geo')
-  return (geo?.block ?? []).flatMap(({ args }) => args)
+  return (geo?.block ?? []).flatMap(({ args }) => args.map(unescaped))
 }
 
 t.test('text stays one word, or matches only itself', async t => {
-  t.strictSame(parseDirectives(`a ${quoted(ODD)};`)[0]?.args, [ODD])
+  t.strictSame(parseDirectives(`a ${quoted(ODD)};`)[0]?.args.map(unescaped), [ODD])
   t.equal(quoted('\t\r\n'), '"\\t\\r\\n"')
   t.equal(literal('/a-b.c$ä'), '/a-b\\x2ec\\x24\\xc3\\xa4')
 })
