@@ -15,6 +15,10 @@ export const ACCEPTED: Readonly<Record<string, readonly RegExp[]>> = {
   '1.1.0': [
     // Only the document had this field, no response.
     /^POST \/v1\/structure\/rollback 200\.replaced: vanished$/,
+    // These snippets only defined the variables. rules-http.conf does that now, for all servers, and the pin still demands each definition.
+    /^snippets\/raft-nginx\/edge-http\.conf: \$raft_pool_addr, \$raft_pool_fallback, \$raft_pool_name, \$raft_rule, \$raft_without_rules vanished;/,
+    /^snippets\/raft-nginx\/pool-choice\.conf: \$raft_pool_pass vanished;/,
+    /^snippets\/raft-nginx\/rules(?:-base)?\.conf: \$raft_allowed, \$raft_cache_generation, \$raft_cache_tags vanished;/,
   ],
 }
 

@@ -46,11 +46,22 @@ export async function droppingServer(t: Test, fleet: PoolFleet): Promise<void> {
   for (const at of [0, 1, 2]) {
     t.equal(await fleet.answers(at, 4, '/', visit), 'bbbb')
     for (const method of ['POST', 'PUT', 'DELETE']) {
+      // An upstream block avoids a server that has dropped a request. A reload makes it forget that.
+      if (fleet.isCompiled) await fleet.nodes[at]?.nginx.reload()
       t.equal(await fleet.answers(at, 2), 'ab')
       const before = a.seen.length + b.seen.length
       t.equal(await fleet.answers(at, 2, '/', { ...visit, method }), 'bsorry')
       t.equal(a.seen.length + b.seen.length, before + 2, `${method} is not repeated`)
     }
+    t.equal(
+      await fleet.answers(at, 2, '/', { ...visit, headers: { 'X-Drop': 'ab' } }),
+      'sorrysorry',
+    )
+    t.match(
+      await fleet.answers(at, 2, '/', { method: 'POST' }),
+      /^[ab]{2}$/,
+      'after all have failed',
+    )
   }
 }
 
