@@ -2,7 +2,8 @@
 
 /** The path as rules see it: decoded, without `.` and `..`, and with single slashes even if `merge_slashes` is off. */
 export function pathOf(r: NginxHTTPRequest): string {
-  const path = r.uri
+  // Before njs 0.8.5, an expression would take each byte of `r.uri` for a character.
+  const path = njs.version_number < 0x805 ? (r.rawVariables.uri as Buffer).toString() : r.uri
   return path.indexOf('//') < 0 ? path : path.replace(/\/+/g, '/')
 }
 
