@@ -1,11 +1,12 @@
 /** A crash at any point, or a full disk, leaves files with which nginx starts. Needs permission to mount. */
-import { execFileSync, spawnSync } from 'node:child_process'
+import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
 import { inside, isInside } from '../../../../scripts/net/inside.ts'
+import { run } from '../../../../scripts/net/tools.ts'
 import { CRASH_POINTS } from '../../../src/features/compiler/process/generations.ts'
 import { renderedGateway } from './gateway.ts'
 
@@ -44,8 +45,8 @@ function tests(): void {
     const gateway = await renderedGateway(t)
     const { directory } = gateway
     mkdirSync(directory)
-    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=1m', 'tmpfs', directory])
-    t.teardown(() => execFileSync('umount', ['--lazy', directory]))
+    await run('mount', ['-t', 'tmpfs', '-o', 'size=1m', 'tmpfs', directory])
+    t.teardown(() => run('umount', ['--lazy', directory]))
     const rules = await gateway.startAgent({ reload: 'auto' })
     rules.write({ 'deny/127.0.0.1': {} })
     await gateway.startNginx()

@@ -66,11 +66,14 @@ export class RunningNginx {
   /** The master's log files. Each load opens them anew, under other descriptors. Empty: unknown, or there are none. */
   #logs = ''
   #looks = 0
+  /** `startedAt` of the last load, also if its master is gone. The next load has read the link after that. */
+  #lastStart = Number.NEGATIVE_INFINITY
 
   constructor(options: RunningNginxOptions) {
     this.#options = options
     this.#file = join(options.directory, 'running.json')
     this.#load = readLoad(this.#file)
+    if (this.#load?.master?.startsWith(bootId())) this.#lastStart = this.#load.startedAt
   }
 
   /** The one that the workers most likely run. */
@@ -187,6 +190,7 @@ export class RunningNginx {
 
   #keep(load: Load): void {
     this.#load = load
+    this.#lastStart = load.startedAt
     try {
       writeFileSync(this.#file, JSON.stringify(load), { mode: 0o600 })
     } catch {
@@ -232,8 +236,10 @@ export class RunningNginx {
     if (configuration.survey?.includesLink === false) return [null]
     // The master has read the link at some time before it started the workers.
     const loadMs = configuration.readMs + (generations.active?.bytes ?? 0) / BYTES_PER_MS
-    const likely = linkedBy(startedAt - loadMs / 2).at(-1)
-    const possible = earlier.slice(linkedBy(startedAt - SLACK_MS - 3 * loadMs).length)
+    const floor = this.#lastStart < startedAt ? this.#lastStart : Number.NEGATIVE_INFINITY
+    const linkedAtLeast = (ms: number) => linkedBy(Math.max(floor, startedAt - ms))
+    const likely = linkedAtLeast(loadMs / 2).at(-1)
+    const possible = earlier.slice(linkedAtLeast(SLACK_MS + 3 * loadMs).length)
     const first = earlier.at(-possible.length - 1)
     const names = [likely, first, ...possible].map(each => each?.name ?? null)
     return [...new Set([...(perhaps?.candidates ?? []), ...names])]
