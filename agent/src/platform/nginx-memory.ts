@@ -9,10 +9,10 @@
  *
  * Edge reads share only the connection and the size of batches: their watermark carries a promise about staleness.
  */
-import { Agent } from 'node:http'
 import { messageOf } from '../lib/error-message.ts'
 import type { Cancel, Clock } from '../os/clock.ts'
-import { RequestFailed, sendRequest } from '../os/http-request.ts'
+import { RequestFailed } from '../os/http-request.ts'
+import { SocketClient } from '../os/socket-client.ts'
 import type { RowUpdate } from './njs-types.ts'
 
 /**
@@ -41,33 +41,19 @@ export type CacheResponse =
 
 /** Posts batches to nginx on this host, over one keepalive connection to its unix socket. */
 export class CacheClient {
-  readonly #socket: string
-  readonly #timeoutMs: number
-  readonly #agent = new Agent({ keepAlive: true, maxSockets: 1 })
-  readonly #onClose: () => void
+  readonly #client: SocketClient
 
   /** @param onClose called when a connection has ended, as at a reload of nginx */
   constructor(socket: string, timeoutMs: number, onClose: () => void = () => {}) {
-    this.#onClose = onClose
-    this.#socket = socket
-    this.#timeoutMs = timeoutMs
+    const bytesMax = RESPONSE_BYTES_MAX
+    this.#client = new SocketClient({ socketPath: socket, timeoutMs, bytesMax, onClose })
   }
 
   /** Never rejects. */
   async post(body: string, path = '/apply'): Promise<CacheResponse> {
     try {
-      const response = await sendRequest({
-        socketPath: this.#socket,
-        path,
-        method: 'POST',
-        agent: this.#agent,
-        headers: { 'Content-Type': 'application/json' },
-        body: Buffer.from(body),
-        timeoutMs: this.#timeoutMs,
-        bytesMax: RESPONSE_BYTES_MAX,
-        onSocket: socket => socket.off('close', this.#onClose).on('close', this.#onClose),
-      })
-      return { kind: 'answer', status: response.status, body: response.body.toString() }
+      const response = await this.#client.post(path, body)
+      return { kind: 'answer', status: response.status, body: response.body }
     } catch (error) {
       if (error instanceof RequestFailed && error.isLate) return { kind: 'timeout' }
       return { kind: 'unreachable', why: messageOf(error) }
@@ -75,7 +61,7 @@ export class CacheClient {
   }
 
   close(): void {
-    this.#agent.destroy()
+    this.#client.close()
   }
 }
 
