@@ -66,6 +66,7 @@ export class Counts {
   #hasLimits = false
   #mayHaveRemovedRules = false
   #isRaising = false
+  #endRest: () => void = () => {}
   #peers: readonly NodeId[] = []
   #silent: readonly NodeId[] = []
 
@@ -89,6 +90,7 @@ export class Counts {
   }): void {
     this.#hasLimits = hasLimits
     this.#mayHaveRemovedRules = true
+    if (hasLimits) this.#endRest()
     if (!hasRules) this.stop()
     else if (this.#running === null) this.#start()
   }
@@ -169,8 +171,11 @@ export class Counts {
       await this.#pause(Math.max(PAUSE_MS_MIN, PAUSE_MS_PER_MEMBER * (this.#peers.length + 1)))
     }
     // Hits are in no hurry, but the first limit is.
-    for (let left = HEARTBEAT_MS; left > 0 && !this.#hasLimits; left -= RETRY_MS)
-      await this.#pause(RETRY_MS)
+    if (this.#hasLimits) return
+    await new Promise<void>(resolve => {
+      this.#endRest = resolve
+      this.#options.clock.after(HEARTBEAT_MS, resolve)
+    })
   }
 
   #take({ costs, hits, periodMs, isNew }: Collected): void {
