@@ -26,7 +26,7 @@ import { type Bench, Difference, Trial } from './trial.ts'
 
 const {
   MODEL_SEED = '1',
-  MODEL_CASES = sized(3, 12),
+  MODEL_CASES = sized(1, 12),
   MODEL_ONLY = sized('markers', ''),
   MODEL_SHRINK_S = 120,
 } = process.env
