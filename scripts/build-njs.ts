@@ -46,7 +46,7 @@ const wholes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   site: {
     ask: 'rules/ask',
     limit: 'limits/only-limit',
-    rules: 'rules/rules',
+    steps: 'rules/rules',
     variables: 'rules/variables',
     pools: 'pools/pools',
     tls: 'certificates/certificates',
@@ -58,6 +58,9 @@ const wholes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   },
   store: { gateway: 'gateway', edge: 'edge-reads/edge', wrote: 'edge-reads/edge-wrote' },
 }
+
+/** Most requests that run njs need only the other parts of `site`. */
+const RARE_PARTS = ['steps', 'variables', 'pools', 'tls']
 
 /** The rules.js of 1.1.0 has these functions too. */
 const IN_FORMER_RULES = ['rules/variables', 'pools/pools']
@@ -94,7 +97,9 @@ for (const [engine, options] of Object.entries(targets)) {
     const bundles = Object.entries(parts).map(
       async ([name, source]) => [name, await bundle(source, targetOf(script))] as const,
     )
-    write(`${engine}/${script}`, scriptOfParts(await Promise.all(bundles)))
+    const all = await Promise.all(bundles)
+    const ofKind = (isRare: boolean) => all.filter(([name]) => RARE_PARTS.includes(name) === isRare)
+    write(`${engine}/${script}`, scriptOfParts(ofKind(false), ofKind(true)))
   }
 }
 

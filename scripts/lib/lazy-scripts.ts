@@ -8,17 +8,25 @@ import { type Plugin, transform } from 'esbuild'
 
 const DEFAULT_EXPORT = /export default (\w+);\n$/
 
-/**
- * A script whose export has each bundle's export as a property, as in `js_set $x site.more.all`.
- * @param bundles by the name of the property
- */
-export function scriptOfParts(bundles: readonly (readonly [name: string, text: string])[]): string {
-  const getters = bundles.map(
-    ([name, text], at) =>
-      `get ${name}() { return part${at} || (part${at} = (function () {\n${text.replace(DEFAULT_EXPORT, 'return $1;')}})()); }`,
+export type Parts = readonly (readonly [name: string, bundle: string])[]
+
+/** An object that has each bundle's export as a property. */
+function objectOf(parts: Parts, others = ''): string {
+  const getters = parts.map(
+    ([name, text]) =>
+      `get ${name}() { return ${name}Part || (${name}Part = (function () {\n${text.replace(DEFAULT_EXPORT, 'return $1;')}})()); }`,
   )
-  const variables = bundles.map((_, at) => `part${at}`).join(', ')
-  return `var ${variables};\nexport default {\n${getters.join(',\n')}\n};\n`
+  return `{\n${[...getters, others].join(',\n')}\n}`
+}
+
+/**
+ * A script of parts, for `js_set $x script.part.function`.
+ * @param rare are below `script.more`, so that a request which needs none of them pays for one getter only
+ */
+export function scriptOfParts(parts: Parts, rare: Parts): string {
+  const variables = [...parts, ...rare].map(([name]) => `${name}Part`).join(', ')
+  const more = `get more() { return more || (more = ${objectOf(rare)}); }`
+  return `var more, ${variables};\nexport default ${objectOf(parts, rare.length > 0 ? more : '')};\n`
 }
 
 /** Moves each file of a folder `handlers` into a function that runs at the first call of its default export. */

@@ -2,7 +2,7 @@
  * Pools in nginx (pool-choice.conf, rules-pools-http.conf, rules-pools-server.conf).
  *
  * On the compiled way the first attempt needs no script: `$raft_chosen` names the pool, and its `upstream` block chooses
- * the server. Canaries, subrequests, further attempts and the live way come here:
+ * the server. Canaries, further attempts, a second location or subrequest with a pool, and the live way come here:
  *
  *     rewrite phase    pool-choose.ts   canary, then the server
  *     proxy_pass       pool-target.ts   the way to that server: an upstream block of its own, or a new connection

@@ -13,21 +13,28 @@ const ZONE_KB_MIN = 1024
 const ZONE_KB_PER_SERVER = 4
 /** nginx compares a name with those of all upstream blocks, and passes over another length or first letter fastest. */
 const LABELS = Array.from({ length: 32 }, (_, at) => (at + 1).toString(36).repeat(1 + (at % 16)))
+const ADDRESSES_MIN = 30_000
 const ATTEMPTS_MAX = 20
+/** Up to this number, comparing each name is faster than hashing. */
+const FEW_MAX = 24
 
 type Pools = readonly (readonly [name: string, pool: PoolRow])[]
 
-export function nativePools({ rows }: NativeInput<unknown>): NativePart {
+export function nativePools({ rows, surroundings }: NativeInput<unknown>): NativePart {
   const pools: Pools = [...rows].map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
   const servers = [...new Set(pools.flatMap(([, pool]) => [...pool.servers, ...(pool.idle ?? [])]))]
   const plain = plainPools(pools)
   const peers = plain.reduce((sum, [, pool]) => sum + pool.servers.length, 0)
   const zone = `zone raft_upstreams ${ZONE_KB_MIN + ZONE_KB_PER_SERVER * peers}k;`
+  const names = plain.map(([name]) => name)
+  const isFew = names.length <= FEW_MAX
+  const upstream = `${isFew ? '' : '$rn_u.'}$raft_chosen.raft`
   const lines = [
-    ...plain.map(([name, pool]) => poolBlock(name, pool, zone)),
+    ...plain.map(([name, pool]) => poolBlock(isFew ? name : labelled(name), pool, zone)),
     ...servers.map(server => `upstream ${blockOf(server)} { server ${server}; ${KEEPALIVE} }`),
-    split('$raft_chosen', 'rn_u', LABELS),
-    lookupOf(pools, plain),
+    isFew ? '' : split('$raft_chosen', 'rn_u', LABELS),
+    isFew && !surroundings.poolsNeedCaptures ? listOf(names) : lookupOf(pools, plain),
+    `map $raft_chosen $raft_pool_pass { volatile; "" $rn_jt; default ${upstream}; }`,
   ]
   return {
     text: pools.length === 0 ? '' : lines.join('\n'),
@@ -48,9 +55,12 @@ function plainPools(pools: Pools): Pools {
 
 /** The zone makes all workers share the turns and failures. */
 function poolBlock(name: string, { servers, weights }: PoolRow, zone: string): string {
-  const label = LABELS[placeOf('', Buffer.from(name), LABELS.length)]
   const lines = servers.map((server, at) => `server ${server} weight=${weights[at]} ${AVOID};`)
-  return `upstream ${label}.${name}.raft { ${zone} ${lines.join(' ')} ${KEEPALIVE} }`
+  return `upstream ${name}.raft { ${zone} ${lines.join(' ')} ${KEEPALIVE} }`
+}
+
+function labelled(name: string): string {
+  return `${LABELS[placeOf('', Buffer.from(name), LABELS.length)]}.${name}`
 }
 
 function blockOf(server: string): string {
@@ -58,14 +68,31 @@ function blockOf(server: string): string {
   return `${digest.slice(0, 16 + Number.parseInt(digest.charAt(63), 16))}.raft-server`
 }
 
-/** Of two pools with one address, the script chooses for one, and the location loses its `$1`. So each pool gets its own. */
+/** The expression matches only the other names, so a location with one of these pools keeps its captures. */
+function listOf(names: readonly string[]): string {
+  if (names.length === 0) return ''
+  const others = `~^(?!(?:${names.join('|').replaceAll('.', '[.]')})\\z)`
+  return [
+    `map $raft_key $raft_found { "${others}" ""; default $raft_key; }`,
+    `map $raft_key $rn_pf { "" $rn_jc; "${others}" $rn_jc; default $raft_key; }`,
+  ].join('\n')
+}
+
+/**
+ * A table gives the pool at the address of a name. The expression matches only if that is another pool, so every location
+ * keeps its captures. That is why each pool gets an address of its own, also one with a canary.
+ */
 function lookupOf(all: Pools, plain: Pools): string {
   for (let attempt = 0; ; attempt++) {
-    const keyHash = new KeyHash('rn_p', all.length ** 2, attempt)
+    const keyHash = new KeyHash('rn_p', Math.max(ADDRESSES_MIN, all.length ** 2), attempt)
     const byAddress = (pools: Pools) =>
       new Map(pools.map(([name]) => [`${keyHash.addressOf(name)}.0`, name]))
-    if (byAddress(all).size === all.length || attempt === ATTEMPTS_MAX) {
-      return keyHash.table('raft_lookup', byAddress(plain))
-    }
+    if (byAddress(all).size < all.length && attempt < ATTEMPTS_MAX) continue
+    return [
+      keyHash.table('rn_pl', byAddress(plain)),
+      'js_var $raft_found $rn_pl;',
+      'map "$raft_found $raft_key" $rn_pc { "~^(?!([^ ]+) \\1\\z)" $rn_jc; default $raft_found; }',
+      'map $raft_found $rn_pf { "" $rn_jc; default $rn_pc; }',
+    ].join('\n')
   }
 }

@@ -33,7 +33,7 @@ export function readRuleSteps(): RuleStep[] {
 
 export function ruleValues(steps: readonly RuleStep[]): [string, string][] {
   const variables = steps.flatMap(({ kind, variable }, at) => [
-    `js_set $rn_s${at} raft_site.rules.only.${kind};`,
+    `js_set $rn_s${at} raft_site.more.steps.only.${kind};`,
     `map $raft_filter $${variable} { default ""; ? $rn_s${at}; ~*${kind} $rn_s${at}; }`,
   ])
   return [

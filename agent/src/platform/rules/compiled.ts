@@ -28,6 +28,8 @@ export interface Surroundings {
   readonly cachesFiles: boolean
   /** `$1` is used after a snippet of ours, so no regular expression of ours may run. */
   readonly needsCaptures: boolean
+  /** The same for a location with a pool. Missing: false. */
+  readonly poolsNeedCaptures?: true
 }
 
 /** What the compiler has found out about nginx's workers. */

@@ -34,6 +34,11 @@ export function uncached(variable: string): string {
   return `map "" $${variable} { volatile; }`
 }
 
+/** Defines a variable as a text with variables, computed at each use. `js_var` does that faster than a `map`. */
+export function computed(variable: string, text: string): string {
+  return `${uncached(variable)}\njs_var $${variable} "${text}";`
+}
+
 /** Defines `variable` as one of the values, by the hash of `subject`. */
 export function split(subject: string, variable: string, values: readonly string[]): string {
   const percent = (Math.floor(10_000 / values.length) / 100).toFixed(2)
@@ -87,7 +92,7 @@ export class KeyHash {
     const lines = Array.from(values, ([at, value]) => `${at}-${at} ${quoted(value)};`)
     return [
       ...hashes,
-      `map "" $${name} { volatile; default $${name}0.$${name}1.$${name}2.${last}; }`,
+      computed(name, `$${name}0.$${name}1.$${name}2.${last}`),
       uncached(variable),
       `geo $${name} $${variable} {\nranges;\n${lines.join('\n')}\n}\n`,
     ].join('\n')

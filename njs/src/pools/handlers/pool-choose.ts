@@ -25,22 +25,22 @@ export default function (r: PoolRequest, isLate?: boolean): string {
   return chosen
 }
 
-/** A subrequest leaves `$raft_chosen` to the request. */
 function choose(r: PoolRequest, isLate: boolean, isFirst: boolean): string {
   const variables = r.variables
-  const isSubrequest = variables.raft_is_sub === '1'
-  const chosen = isSubrequest || isLate ? (variables.raft_chosen ?? '') : ''
-  // The request has left the choice to an upstream block, but then a subrequest came here.
-  const isTakenOver = !isSubrequest && chosen !== ''
-  const home = isTakenOver ? chosen : variables.raft_pool || ''
-  if ((isLate || !isFirst) && isRetry(r, home)) return chosen
-  const mayBeCompiled = isFirst && !isSubrequest && !isLate && home !== ''
-  if (mayBeCompiled && !isLive(r, 'pool') && variables.raft_found === home) {
-    countHit('pool', home, weightOf(r))
-    return home
+  let home = variables.raft_pool || ''
+  if (isFirst && !isLate) {
+    const isCompiled = home !== '' && !isLive(r, 'pool') && variables.raft_found === home
+    if (isCompiled) countHit('pool', home, weightOf(r))
+    else r.raftAttempt = firstAttempt(r, home, false)
+    return isCompiled ? home : ''
   }
-  r.raftAttempt = firstAttempt(r, home, isTakenOver)
-  return chosen
+  // The request has left the choice to an upstream block, and then a subrequest came here. Only that has no length.
+  const isSubrequest = variables.request_length === '0'
+  if (isSubrequest && variables.raft_chosen) variables.raft_kept = variables.raft_chosen
+  const kept = isLate && !isSubrequest ? variables.raft_kept : ''
+  if (kept) home = kept
+  if (!isRetry(r, home)) r.raftAttempt = firstAttempt(r, home, Boolean(kept))
+  return ''
 }
 
 function isRetry(r: PoolRequest, home: string): boolean {

@@ -7,7 +7,7 @@ import choose from './pool-choose.ts'
 export default function (r: PoolRequest): string {
   const variables = r.variables
   // `limit_except` and `break` skip the choice in the rewrite phase.
-  const isLate = r.raftAttempt === undefined && !variables.raft_chosen
+  const isLate = r.raftAttempt === undefined && !variables.raft_kept
   if (r.raftAttempt === undefined) choose(r, true)
   const attempt = r.raftAttempt as Attempt
   if (attempt.server === '') {

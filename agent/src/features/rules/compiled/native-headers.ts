@@ -44,7 +44,7 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
   const lines = [
     cellMap(cells),
     // A subrequest must not add headers to the response of the request.
-    'map $raft_is_sub $raft_cell { 1 ""; default $rn_c; }',
+    'map $request_length $raft_cell { 0 ""; default $rn_c; }',
     `map $rn_c $raft_fixed { volatile; ${byCell(fixed.map(each => JSON.stringify(each)))} }`,
     ...namesOf(plain).map((name, at) => {
       const values = byCell(fixed.map(each => valueIn(each, name)))
@@ -54,7 +54,7 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
     'map $raft_weight $rn_cw { volatile; 0 $rn_co; default HEADER; }',
     'map $rn_c $rn_cl { volatile; "" ""; 0 header; default $rn_cw; }',
   ]
-  return { triggers, text: lines.join('\n'), look: `\${rn_cl}` }
+  return { triggers, text: lines.join('\n'), look: `\${${isForAll(cells) ? 'rn_cw' : 'rn_cl'}}` }
 }
 
 /** The rules with the widest patterns, as many as fit. */
@@ -119,6 +119,10 @@ function fixedOf(plain: readonly Plain[], cell: Cell): FixedHeaders {
   return [[...winners.values()].flat(), ...lastFirst.map(({ id }) => id)]
 }
 
+function isForAll(cells: readonly Cell[]): boolean {
+  return cells.every(({ host, type, text }) => host === '' && type === 'prefix' && text === '/')
+}
+
 /** `$rn_c`: the cell; empty: none; 0: the path has `//`, which njs merges. */
 function cellMap(cells: readonly Cell[]): string {
   const lines = cells.map(({ host, type, text }, at) => {
@@ -126,7 +130,7 @@ function cellMap(cells: readonly Cell[]): string {
     const path = literal(decodeURIComponent(text)) + (type === 'exact' ? '\\z' : '')
     return `${quoted(`~^${host === '' ? '[^/]*' : literal(host)}${path}`)} ${at + 1};`
   })
-  if (lines.join() === 'default 1;') return 'js_var $rn_c 1;'
+  if (isForAll(cells)) return 'js_var $rn_c 1;'
   return `map $host$uri $rn_c {\nvolatile;\n~// 0;\n${lines.join('\n')}\n}`
 }
 

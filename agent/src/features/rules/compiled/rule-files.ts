@@ -14,7 +14,7 @@
 import type { CommonFields, RuleFault } from '../../../platform/rules/api-types.ts'
 import type { NativePart, Surroundings } from '../../../platform/rules/compiled.ts'
 import type { RuleKind } from '../../../platform/rules/kind.ts'
-import { rowTable } from '../../../platform/rules/native-tables.ts'
+import { computed, rowTable } from '../../../platform/rules/native-tables.ts'
 import { RuleSet } from '../rule-set.ts'
 import { parseId } from '../validation.ts'
 import { compileTriggers } from './triggers.ts'
@@ -111,7 +111,7 @@ export class RuleFiles {
       `js_var $raft_compiled "${id} ${Math.trunc(index)}";`,
       `js_var $raft_built "${versions}";`,
       `js_var $raft_marker "${marker}";`,
-      `map "" $raft_native { volatile; default "${look}"; }`,
+      computed('raft_native', look),
       ...(surroundings.needsCaptures ? [FILTER_WITHOUT_EXPRESSIONS] : []),
       ...[...files.keys()].map(name => `include {{dir}}/${name};`),
     ]

@@ -26,7 +26,10 @@ export function surroundingsOf(dump: string): Surroundings {
   return {
     serversWithHeaders: [...new Set(names)].sort(),
     cachesFiles: caches.some(({ args }) => args[0] !== 'off'),
-    needsCaptures: inServers.some(needsCaptures),
+    needsCaptures: inServers.some(block => needsCaptures(block, isStep)),
+    ...(flatten(withBase).some(block => needsCaptures(block, isPool)) && {
+      poolsNeedCaptures: true,
+    }),
   }
 }
 
@@ -38,17 +41,24 @@ function isStep({ name, args }: Directive): boolean {
   return name === 'set' && args[1]?.startsWith('$raft_do_') === true
 }
 
+function isPool({ name, args }: Directive): boolean {
+  return name === 'set' && args[0] === '$raft_chosen'
+}
+
 /** As `$server_name` has it. `*` if only nginx knows it. */
 function nameOf({ block }: Directive): string {
   const name = named(block, 'server_name')[0]?.args[0] ?? ''
   return /^[\w.*-]*$/.test(name) ? name.replace(/^\./, '').toLowerCase() : '*'
 }
 
-/** Whether a step may run between a match of the operator's and a use of its numbered captures. */
-function needsCaptures({ name, args, block }: Directive): boolean {
+/** Whether a line of ours may run between a match of the operator's and a use of its numbered captures. */
+function needsCaptures(
+  { name, args, block }: Directive,
+  isOurs: (line: Directive) => boolean,
+): boolean {
   if (block === null) return false
   const inner = flatten(block)
-  const at = block.findIndex(isStep)
+  const at = block.findIndex(isOurs)
   const hasMatch =
     (name === 'location' && args.some(word => word.startsWith('~'))) ||
     named(block, 'server_name').some(line => line.args.some(word => word.startsWith('~'))) ||
@@ -56,7 +66,7 @@ function needsCaptures({ name, args, block }: Directive): boolean {
   const usesCapture = (line: Directive): boolean =>
     !(line.name === 'rewrite' && line.args[0]?.includes('(')) &&
     line.args.some(word => /\$\{?[1-9]/.test(word))
-  return hasMatch && inner.some(isStep) && inner.some(usesCapture)
+  return hasMatch && inner.some(isOurs) && inner.some(usesCapture)
 }
 
 function isOwnMatch({ name, args }: Directive): boolean {

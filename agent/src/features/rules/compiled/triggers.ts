@@ -18,17 +18,22 @@ const PARTS_MAX = 200
 const LOOKUPS_MAX = 12
 /** Longer texts are compared by their beginning. */
 const TEXT_BYTES_MAX = 128
+const LIST_BYTES_MAX = WORD_BYTES_MAX - 100
 const VALUES_BYTES_MAX = 256
 /** About one lookup in this many finds a kind in vain. */
 const ADDRESSES_PER_KEY = 1_000
 
+type Line = readonly [expression: string, value: string]
+
 /** One `map`. */
 interface Lookup {
   readonly subject: string
-  readonly lines: readonly string[]
+  readonly lines: readonly Line[]
   readonly triggers: readonly KindTrigger[]
   /** the keys that it needs in the table */
   readonly keys?: readonly (readonly [key: Buffer, kind: string])[]
+  /** whether the key is the whole subject */
+  readonly isWhole?: boolean
 }
 
 /** @returns directives, and a text whose value contains the names of the kinds */
@@ -57,14 +62,27 @@ export function compileTriggers(given: readonly KindTrigger[]): { text: string; 
   for (const { kind } of lookups.splice(LOOKUPS_MAX).flatMap(each => each.triggers)) {
     always.add(kind)
   }
-  const maps = lookups.map(
-    ({ subject, lines }, at) =>
-      `map ${quoted(subject)} $rn_l${at} {\nvolatile;\n${lines.join('\n')}\n}`,
-  )
+  const keyed = lookups.filter(({ keys }) => keys !== undefined)
+  // The only lookup in the table needs no expression if its key is its whole subject.
+  const direct = keyed.length === 1 && keyed[0]?.isWhole ? keyed[0] : null
+  const maps = lookups.map((lookup, at) => (lookup === direct ? '' : mapOf(lookup, `rn_l${at}`)))
+  const variables = lookups.map((lookup, at) => (lookup === direct ? 'rn_t' : `rn_l${at}`))
+  const keys = keyed.flatMap(lookup => lookup.keys ?? [])
   return {
-    text: [...maps, tableOf(lookups.flatMap(({ keys = [] }) => keys))].join('\n'),
-    look: [...always, ...lookups.map((_, at) => `\${rn_l${at}}`)].join(''),
+    text: [...maps, tableOf(keys, direct?.subject.replaceAll('\n', '\\n'))].join('\n'),
+    look: [...always, ...variables.map(name => `\${${name}}`)].join(''),
   }
+}
+
+/** Most requests match no line. So two lines, the usual case, are first tried as one expression. */
+function mapOf({ subject, lines }: Lookup, variable: string): string {
+  const map = (name: string, some: readonly Line[]): string => {
+    const texts = some.map(([expression, value]) => `${quoted(`~(?s)${expression}`)} ${value};`)
+    return `map ${quoted(subject)} $${name} {\nvolatile;\n${texts.join('\n')}\n}`
+  }
+  if (lines.length !== 2 || subject !== '$uri') return map(variable, lines)
+  const either = lines.map(([expression]) => expression).join('|')
+  return `${map('rn_le', lines)}\n${map(variable, [[either, '$rn_le']])}`
 }
 
 function isForAll({ host, fields = [], path }: Trigger): boolean {
@@ -127,25 +145,28 @@ function kindsOf(triggers: readonly KindTrigger[]): string {
 }
 
 /** Lines for the paths that the other lookups would miss: njs merges slashes, and the table minds case. */
-function unusualPaths(all: readonly KindTrigger[], large: readonly (readonly KindTrigger[])[]) {
+function unusualPaths(
+  all: readonly KindTrigger[],
+  large: readonly (readonly KindTrigger[])[],
+): Line[] {
   const kinds = kindsOf(all.filter(({ path }) => path !== undefined))
   const ignoresCase = large.some(same => same.some(({ path }) => path?.ignoreCase))
-  return kinds === '' ? [] : [`"~${ignoresCase ? '[A-Z]|' : ''}//" ${kinds};`]
+  return kinds === '' ? [] : [[`${ignoresCase ? '[A-Z]|' : ''}//`, kinds]]
 }
 
 function expressionLookup(
   subject: string,
   triggers: readonly KindTrigger[],
-  firstLines: readonly string[],
+  firstLines: readonly Line[],
 ): Lookup {
   const lists: string[] = []
   for (const expression of new Set(triggers.map(expressionOf))) {
     const last = lists.at(-1)
-    if (last === undefined || last.length + expression.length > WORD_BYTES_MAX) {
+    if (last === undefined || last.length + expression.length > LIST_BYTES_MAX) {
       lists.push(expression)
     } else lists[lists.length - 1] = `${last}|${expression}`
   }
-  const lines = lists.map(list => `${quoted(`~(?s)^(?:${list})`)} ${kindsOf(triggers)};`)
+  const lines = lists.map((list): Line => [`^(?:${list})`, kindsOf(triggers)])
   return { subject, lines: [...firstLines, ...lines], triggers }
 }
 
@@ -180,17 +201,17 @@ function tableLookup(triggers: readonly KindTrigger[]): Lookup {
     const end = Buffer.from(text).subarray(0, length ?? undefined)
     return [Buffer.concat([start, end]), kind] as const
   })
-  const lines = [`${quoted(`~(?s)^${before}(?<raft_key>${key})`)} $rn_t;`]
-  return { subject, lines, triggers, keys }
+  const lines: Line[] = [[`^${before}(?<raft_key>${key})`, '$rn_t']]
+  return { subject, lines, triggers, keys, isWhole: labels === 0 && length === null }
 }
 
 function lowerCase(text: string): string {
   return text.toLowerCase()
 }
 
-function tableOf(keys: NonNullable<Lookup['keys']>): string {
+function tableOf(keys: NonNullable<Lookup['keys']>, subject: string | undefined): string {
   if (keys.length === 0) return ''
-  const hash = new KeyHash('rn_h', keys.length * ADDRESSES_PER_KEY)
+  const hash = new KeyHash('rn_h', keys.length * ADDRESSES_PER_KEY, 0, subject)
   const kinds = new Map<string, string>()
   for (const [key, kind] of keys) {
     const address = `${hash.addressOf(key)}.0`
