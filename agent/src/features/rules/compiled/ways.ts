@@ -7,7 +7,7 @@
  *
  * Only njs can count hits. So a gateway with few requests gets no markers, and a busy one counts a sample.
  */
-import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Logger } from '../../../lib/logger.ts'
 import type { Clock } from '../../../os/clock.ts'
@@ -95,7 +95,11 @@ export class Ways {
     const next = { directory: markerDirectory(agentSocket, versions), pids: pids.join() }
     if (old?.pids !== next.pids || (pids.length > 0 && !hasMoved(old.directory, next.directory))) {
       rmSync(markersOf(agentSocket), { recursive: true, force: true })
-      if (pids.length > 0) mkdirSync(next.directory, { recursive: true })
+      for (const folder of pids.length > 0 ? [markersOf(agentSocket), next.directory] : []) {
+        mkdirSync(folder)
+        // nginx's workers are another user, whom the agent's umask would keep out.
+        chmodSync(folder, 0o711)
+      }
       for (const pid of pids) writeFileSync(join(next.directory, String(pid)), '')
     }
     this.#marked = next
