@@ -68,13 +68,13 @@ async function createHost(t: Test) {
   return { root, nginx, port, site, config, install }
 }
 
-/** Names and texts of all files, without logs and files that nginx creates. */
+/** Names and texts of all files, without logs, files that nginx creates, and the lock beside its pid file. */
 function contents(root: string): ReadonlyMap<string, string> {
   const entries = readdirSync(root, { recursive: true, withFileTypes: true })
   const files = entries.filter(entry => entry.isFile() && !/usr\/share/.test(entry.parentPath))
   const names = files.map(entry => path.join(entry.parentPath, entry.name)).sort()
   const kept = names.filter(
-    name => !/logs\/|nginx\.pid$|\.hour$|raft-nginx-cache|data\/|lib\//.test(name),
+    name => !/logs\/|nginx\.pid(?:\.reload)?$|\.hour$|raft-nginx-cache|data\/|lib\//.test(name),
   )
   return new Map(kept.map(name => [path.relative(root, name), readFileSync(name, 'utf8')]))
 }
