@@ -54,7 +54,10 @@ export async function main(
  */
 export async function renderDropIn(args: readonly string[]): Promise<Map<string, string>> {
   const line = parseCommandLine(args)
-  const rendering = render(await inputFrom(line, required(line.nginx, '--nginx')))
+  const input = await inputFrom(line, required(line.nginx, '--nginx'))
+  // This version's scripts will be beside the bundle, but an installation copies them only later.
+  const ownScripts = path.dirname(input.options.bundle)
+  const rendering = render({ ...input, options: { ...input.options, ownScripts } })
   if (rendering.kind === 'rejected') throw new Error(rendering.faults.join('\n'))
   return new Map([...rendering.files].filter(([name]) => name !== MAIN_FILE))
 }
