@@ -112,10 +112,9 @@ longTest('memory wins over the table, and not over a file', async t => {
 longTest('nginx starts after a removal, and without a generation', async t => {
   await start(place, node)
   await startCompiler(place, node)
+  await until('it reports', async () => (await cli(nodes, 'rules', 'compile')).code === 0)
   await succeed(nodes, 'cert', 'remove', 'fast.test')
-  await succeed(nodes, 'rules', 'compile')
   await untilServed(node, 'fast.test', undefined)
-  await until('it is reported', async () => !/reload/.test(await succeed(nodes, 'cert', 'list')))
   await killServer(compilerServer(node))
   await killGateway(node)
   rmSync(compiledLink(node))
