@@ -154,6 +154,11 @@ async function reboot(t: Test, host: SystemdHost): Promise<void> {
     plain > 0 && Math.max(...Object.values(lost)) <= plain + 2,
     'as many are lost as of the plain site',
   )
+  t.equal(
+    await host.run("grep -m 3 'Permission denied' /var/log/nginx/error.log || true"),
+    '',
+    'the workers may read all that they need',
+  )
   const after = await host.run('systemctl show --value -p After -p Requires -p Wants nginx')
   t.notMatch(after, 'raft-nginx', 'nginx waits for no unit of ours')
 }
@@ -193,8 +198,10 @@ async function survives(t: Test, host: SystemdHost, failure: string): Promise<vo
 
 async function recover(host: SystemdHost): Promise<void> {
   await host.run(`systemctl start ${OURS}`)
-  const readiness = `curl -so /dev/null -w '%{http_code}' ${addressOf(host)}:8100/readyz || true`
-  await until('the agent is ready', async () => (await host.run(readiness)) === '200', 120_000)
+  const ask = () =>
+    host.run(`curl -sS -m 5 -w '%{http_code}' ${addressOf(host)}:8100/readyz 2>&1 || true`)
+  if (await poll(async () => (await ask()).endsWith('200'), 60_000)) return
+  throw new Error(`${host.name} is not ready: ${await ask()}`)
 }
 
 async function servesSoon(t: Test, host: SystemdHost, what: string): Promise<void> {
