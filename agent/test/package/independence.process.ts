@@ -171,7 +171,6 @@ async function withoutAddress(t: Test, host: SystemdHost): Promise<void> {
   await host.run('systemctl start nginx; nginx -tq')
   t.equal(await host.run(status('127.0.0.1')), '200', 'the other sites are served')
   await ip(`-n ${host.name} addr add ${address}/24 dev eth0`)
-  await recover(host)
   t.equal(
     await host.run(status(`${address}:8100/livez`)),
     '200',
