@@ -44,7 +44,7 @@ export {
   withCommonOptions,
 } from './cli/kind-commands.ts'
 // For the compiler.
-export { type RenderedRules, RuleFiles } from './compiled/rule-files.ts'
+export { RuleFiles } from './compiled/rule-files.ts'
 export { PLAIN_SURROUNDINGS, surroundingsOf } from './compiled/surroundings.ts'
 
 type Kinds = readonly RuleKind[]
