@@ -1,7 +1,7 @@
 /** The operator's configuration of nginx as it is on disk. `nginx -T` runs again only after one of its files has changed. */
 import { createHash } from 'node:crypto'
 import { lstatSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
-import { dirname, join, resolve } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import { filesOfDump, readDump } from '../../../lib/nginx-dump.ts'
 import { flatten, named, parseDirectives } from '../../../lib/nginx-syntax.ts'
 import {
@@ -24,6 +24,8 @@ export interface Survey {
   readonly digests: Readonly<Record<string, string>>
   /** of the patterns in `include` lines */
   readonly folders: readonly string[]
+  /** Files that are included as `NAME.conf*`. Their folder may be a busy one, such as /run, so it does not count. */
+  readonly optional: readonly string[]
   readonly surroundings: Surroundings
   readonly includesLink: boolean
   /** whether a site includes a snippet for rules or pools */
@@ -34,6 +36,7 @@ export interface Survey {
 }
 
 const SITE_SNIPPET = /\/snippets\/raft-nginx\/(?:rules(?:-base)?|pool(?:-choice)?)\.conf$/
+const OPTIONAL_FILE = /^[^*?[]+\.conf\*$/
 /** The cause of a refusal may lie outside the files: a name that DNS lacks, a missing certificate. */
 const RETRY_MS = 15_000
 /** File systems date files by a clock that lags by a tick. */
@@ -102,9 +105,12 @@ export class Configuration {
   #takeSignature(): string {
     const isForeign = (name: string) => !name.startsWith(this.#paths.linkName)
     const lists = this.survey?.folders.map(path => namesIn(path).filter(isForeign))
+    const optional = this.survey?.optional.map(path =>
+      namesIn(dirname(path)).filter(name => name.startsWith(basename(path))),
+    )
     // The last survey may not know the file that nginx has refused.
     const refused = / in (\/.*):\d+$/m.exec(this.refusal ?? '')?.slice(1) ?? []
-    return JSON.stringify([[...this.#files(), ...refused].map(timesOf), lists])
+    return JSON.stringify([[...this.#files(), ...refused].map(timesOf), lists, optional])
   }
 }
 
@@ -132,12 +138,14 @@ function surveyOf(output: string, paths: LinkPaths, last: Survey | null): Survey
     .flatMap(([, text]) => named(flatten(parseDirectives(text)), 'include'))
     .map(({ args }) => resolve(root, args[0] ?? ''))
   const globs = patterns.filter(pattern => /[*?[]/.test(pattern) && !isOurs(pattern))
+  const wide = globs.filter(glob => !OPTIONAL_FILE.test(glob))
   const edge = files.find(([path]) => path.endsWith('/snippets/raft-nginx/edge-http.conf'))
   return {
     dump,
     digest,
     digests: Object.fromEntries(files.map(([path, text]) => [path, digestOf(text)])),
-    folders: [...new Set(globs.map(glob => dirname(glob.replace(/[*?[].*/, '*'))))],
+    folders: [...new Set(wide.map(glob => dirname(glob.replace(/[*?[].*/, '*'))))],
+    optional: globs.filter(glob => OPTIONAL_FILE.test(glob)).map(glob => glob.slice(0, -1)),
     surroundings: surroundingsOf(dump),
     includesLink: patterns.some(pattern => pattern.startsWith(join(root, paths.linkName, 'http'))),
     hasSites: files.some(([path]) => SITE_SNIPPET.test(path)),
