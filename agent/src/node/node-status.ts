@@ -40,12 +40,15 @@ export class Freshness {
   }
 
   onMessage(message: Message): void {
-    // Only AppendEntries has the leader's full commit index. In a heartbeat it is limited to what this node holds.
+    // A heartbeat does not have the leader's full commit index: there it is limited to what this node holds.
     if (message.kind === 'append-entries') {
       this.#committedAtStart ??= message.commit
       this.#latestCommit = Math.max(this.#latestCommit, message.commit)
-    } else if (message.kind === 'read-index-reply') this.#latestCommit = message.index
-    else if (message.kind === 'install-snapshot' && this.#committedAtStart !== null) {
+    } else if (message.kind === 'read-index-reply') {
+      // An idle leader sends no entries to a follower that has lost it for a moment.
+      this.#committedAtStart ??= message.index
+      this.#latestCommit = message.index
+    } else if (message.kind === 'install-snapshot' && this.#committedAtStart !== null) {
       // A large snapshot is many minutes old when it arrives.
       this.#committedAtStart = Math.max(this.#committedAtStart, this.#latestCommit)
     }

@@ -114,3 +114,13 @@ t.test('so does a node without a state machine, which gets entries and makes no 
   t.notOk(freshness.caughtUp(index(899)))
   t.ok(freshness.caughtUp(index(900)))
 })
+
+t.test('a node that finds its leader again catches up although nobody writes', async t => {
+  const freshness = new Freshness(100)
+  freshness.onMessage(append(7))
+  freshness.leaderChanged({ leads: false, last: index(7) })
+  freshness.onMessage(heartbeat(7))
+  freshness.onMessage({ kind: 'read-index-reply', index: index(7) } as Message)
+  t.notOk(freshness.caughtUp(index(6)))
+  t.ok(freshness.caughtUp(index(7)))
+})
