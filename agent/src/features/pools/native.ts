@@ -23,7 +23,7 @@ type Pools = readonly (readonly [name: string, pool: PoolRow])[]
 export function nativePools({ rows, surroundings }: NativeInput<unknown>): NativePart {
   const pools: Pools = [...rows].map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
   const servers = [...new Set(pools.flatMap(([, pool]) => [...pool.servers, ...(pool.idle ?? [])]))]
-  const plain = plainPools(pools)
+  const plain = surroundings.skipsPoolChoice ? [] : plainPools(pools)
   const peers = plain.reduce((sum, [, pool]) => sum + pool.servers.length, 0)
   const zone = `zone raft_upstreams ${ZONE_KB_MIN + ZONE_KB_PER_SERVER * peers}k;`
   const names = plain.map(([name]) => name)
@@ -31,7 +31,7 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
   const upstream = `${isFew ? '' : '$rn_u.'}$raft_chosen.raft`
   const lines = [
     ...plain.map(([name, pool]) => poolBlock(isFew ? name : labelled(name), pool, zone)),
-    ...servers.map(server => `upstream ${blockOf(server)} { server ${server}; ${KEEPALIVE} }`),
+    ...servers.map(server => `upstream ${blockOf(server)} { ${serverLine(server)}; ${KEEPALIVE} }`),
     isFew ? '' : split('$raft_chosen', 'rn_u', LABELS),
     isFew && !surroundings.poolsNeedCaptures ? listOf(names) : lookupOf(pools, plain),
     `map $raft_chosen $raft_pool_pass { volatile; "" $rn_jt; default ${upstream}; }`,
@@ -55,8 +55,13 @@ function plainPools(pools: Pools): Pools {
 
 /** The zone makes all workers share the turns and failures. */
 function poolBlock(name: string, { servers, weights }: PoolRow, zone: string): string {
-  const lines = servers.map((server, at) => `server ${server} weight=${weights[at]} ${AVOID};`)
+  const lines = servers.map((server, at) => `${serverLine(server)} weight=${weights[at]} ${AVOID};`)
   return `upstream ${name}.raft { ${zone} ${lines.join(' ')} ${KEEPALIVE} }`
+}
+
+/** nginx refuses an IPv6 address in which `::` stands for the last group alone. */
+function serverLine(server: string): string {
+  return `server ${server.replace(/(?<=^\[(?:\w+:){7}):\]/, '0]')}`
 }
 
 function labelled(name: string): string {
@@ -71,7 +76,7 @@ function blockOf(server: string): string {
 /** The expression matches only the other names, so a location with one of these pools keeps its captures. */
 function listOf(names: readonly string[]): string {
   if (names.length === 0) return ''
-  const others = `~^(?!(?:${names.join('|').replaceAll('.', '[.]')})\\z)`
+  const others = `~^(?!(?:${names.join('|').replaceAll('.', '\\.')})\\z)`
   return [
     `map $raft_key $raft_found { "${others}" ""; default $raft_key; }`,
     `map $raft_key $rn_pf { "" $rn_jc; "${others}" $rn_jc; default $raft_key; }`,

@@ -30,6 +30,8 @@ export interface Surroundings {
   readonly needsCaptures: boolean
   /** The same for a location with a pool. Missing: false. */
   readonly poolsNeedCaptures?: true
+  /** A `break` may skip pool-choice.conf, so `$raft_chosen` may be the pool of another location. Missing: false. */
+  readonly skipsPoolChoice?: true
 }
 
 /** What the compiler has found out about nginx's workers. */

@@ -75,3 +75,16 @@ t.test('numbered captures count if a step runs between match and use', async t =
     t.equal(around(`server { ${text} }`).needsCaptures, needs, text)
   }
 })
+
+t.test('a break counts if it may skip the choice of a pool', async t => {
+  const pool = 'set $raft_chosen $raft_choice;'
+  const cases = {
+    [`rewrite ^ /a break; ${pool}`]: true,
+    [`if ($arg_a) { break; } ${pool}`]: true,
+    [`rewrite ^ /a last; ${pool} rewrite ^ /a break;`]: undefined,
+    'rewrite ^ /a break; root /a;': undefined,
+  }
+  for (const [text, skips] of Object.entries(cases)) {
+    t.equal(around(`server { include rules; location / { ${text} } }`).skipsPoolChoice, skips, text)
+  }
+})

@@ -1,5 +1,5 @@
 /** The markers and the row that tell nginx's workers which way to take. */
-import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { markerDirectory, markersOf } from '../../../src/features/rules/compiled/versions.ts'
@@ -51,6 +51,15 @@ t.test('verified workers have markers, for the newest versions only', async t =>
   ways.setWorkers({ verified: [13], isMismatch: true })
   t.equal(marked('a=2'), '')
   t.notMatch(seen.row, 'a=2', 'with other surroundings no kind is current')
+})
+
+t.test('another user can open a marker, whatever the umask', async t => {
+  const { agentSocket, ways } = setUp(t, 0)
+  const umask = process.umask(0o077)
+  t.teardown(() => process.umask(umask))
+  ways.setVersions('a=1', false)
+  ways.setWorkers(VERIFIED)
+  t.equal(statSync(join(markerDirectory(agentSocket, 'a=1'), '11')).mode & 0o777, 0o644)
 })
 
 t.test('the markers of an earlier agent are removed', async t => {

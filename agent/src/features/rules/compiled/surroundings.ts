@@ -30,6 +30,7 @@ export function surroundingsOf(dump: string): Surroundings {
     ...(flatten(withBase).some(block => needsCaptures(block, isPool)) && {
       poolsNeedCaptures: true,
     }),
+    ...(flatten(withBase).some(skipsChoice) && { skipsPoolChoice: true }),
   }
 }
 
@@ -43,6 +44,13 @@ function isStep({ name, args }: Directive): boolean {
 
 function isPool({ name, args }: Directive): boolean {
   return name === 'set' && args[0] === '$raft_chosen'
+}
+
+function skipsChoice({ block }: Directive): boolean {
+  const before = block?.slice(0, Math.max(0, block.findIndex(isPool))) ?? []
+  return flatten(before).some(
+    ({ name, args }) => name === 'break' || (name === 'rewrite' && args[2] === 'break'),
+  )
 }
 
 /** As `$server_name` has it. `*` if only nginx knows it. */

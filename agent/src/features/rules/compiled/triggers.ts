@@ -75,9 +75,12 @@ export function compileTriggers(given: readonly KindTrigger[]): { text: string; 
 }
 
 /** Most requests match no line. So two lines, the usual case, are first tried as one expression. */
-function mapOf({ subject, lines }: Lookup, variable: string): string {
+function mapOf({ subject, lines, triggers }: Lookup, variable: string): string {
+  const ofEmpty = kindsOf(triggers.filter(hasEmptySubject))
   const map = (name: string, some: readonly Line[]): string => {
     const texts = some.map(([expression, value]) => `${quoted(`~(?s)${expression}`)} ${value};`)
+    // nginx tries no expression on an empty text.
+    if (ofEmpty !== '') texts.push(`"" ${ofEmpty};`)
     return `map ${quoted(subject)} $${name} {\nvolatile;\n${texts.join('\n')}\n}`
   }
   if (lines.length !== 2 || subject !== '$uri') return map(variable, lines)
@@ -89,9 +92,13 @@ function isForAll({ host, fields = [], path }: Trigger): boolean {
   return host === undefined && fields.length === 0 && path === undefined
 }
 
+function hasEmptySubject({ host, fields = [], path }: Trigger): boolean {
+  return host === undefined && path === undefined && fields.length === 1 && fields[0]?.[1] === ''
+}
+
 function simplified(trigger: KindTrigger): KindTrigger {
   const { kind, host, fields = [], path } = trigger
-  const isLong = Buffer.byteLength(`${host}${fields.map(([, value]) => value)}`) > VALUES_BYTES_MAX
+  const isLong = Buffer.byteLength(`${host}${fields.flat()}`) > VALUES_BYTES_MAX
   const isAnyPath = path === undefined || (path.type !== 'exact' && /^\/?$/.test(path.text))
   return { ...(isLong ? { kind } : trigger), path: isAnyPath ? undefined : path }
 }

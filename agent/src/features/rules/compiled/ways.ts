@@ -100,7 +100,11 @@ export class Ways {
         // nginx's workers are another user, whom the agent's umask would keep out.
         chmodSync(folder, 0o711)
       }
-      for (const pid of pids) writeFileSync(join(next.directory, String(pid)), '')
+      for (const marker of pids.map(pid => join(next.directory, String(pid)))) {
+        writeFileSync(marker, '')
+        // With `disable_symlinks`, nginx opens it.
+        chmodSync(marker, 0o644)
+      }
     }
     this.#marked = next
   }

@@ -1,0 +1,41 @@
+/** The text of a generation, for rules and sites at the edge of what nginx does. */
+import t from 'tap'
+import { RuleFiles } from '../../../src/features/rules/compiled/rule-files.ts'
+import { PLAIN_SURROUNDINGS } from '../../../src/features/rules/compiled/surroundings.ts'
+import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+
+function textOf(rules: Record<string, object>, surroundings = PLAIN_SURROUNDINGS): string {
+  const files = new RuleFiles(RULE_KINDS)
+  for (const [name, rule] of Object.entries(rules)) files.put(name, rule)
+  if (files.faults[0]) throw new Error(files.faults[0].fault)
+  return [...files.render({ index: 1, agentSocket: null, surroundings }).files.values()].join('\n')
+}
+
+const poolOf = (address: string) => ({ servers: [{ address }] })
+
+t.test('a limit for an empty value has a line that is no expression', async t => {
+  const limit = (match: string[]) => textOf({ 'limit/a': { rate: '1/s', match } })
+  t.match(limit(['header:User-Agent=']), '\n"" limit;')
+  t.notMatch(limit(['header:User-Agent=a']), '"" limit;')
+})
+
+t.test('a site that may skip the choice leaves all pools to the script', async t => {
+  const rules = { 'pool/shop': poolOf('10.0.0.8:80') }
+  t.match(textOf(rules), '$raft_found')
+  t.notMatch(textOf(rules, { ...PLAIN_SURROUNDINGS, skipsPoolChoice: true }), '$raft_found')
+})
+
+t.test('the last group of an IPv6 address is written out', async t => {
+  const text = textOf({ 'pool/a': poolOf('[1:2:3:4:5:6:7::]:80') })
+  t.strictSame(text.match(/server \[.*?\]/g), Array(2).fill('server [1:2:3:4:5:6:7:0]'))
+})
+
+t.test('no word is too long for nginx', async t => {
+  const names = (count: number, fill: string) =>
+    Array.from({ length: count }, (_, at) => String(10 + at).padEnd(64, fill))
+  const text = textOf({
+    ...Object.fromEntries(names(24, '.').map(name => [`pool/${name}`, poolOf('10.0.0.8:80')])),
+    'limit/a': { rate: '1/s', match: names(64, 'a').map(name => `header:${name}=1`) },
+  })
+  t.ok(Math.max(...text.split(/\s/).map(word => word.length)) < 4_096)
+})
