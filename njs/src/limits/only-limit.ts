@@ -9,9 +9,7 @@ export default function chargeOnlyLimit(r: NginxHTTPRequest): string {
   const zones = ngx.shared
   const buckets = zones?.raft_limits as unknown as Buckets | undefined
   if (buckets === undefined) return '1'
-  let key = variables.raft_bucket
-  // A `map` ignores case, so `limit` leads here as well as `LIMIT`.
-  if (!key) return '1'
+  let key = variables.raft_bucket as string
   if (key.indexOf(':') > 0) {
     if (key.indexOf('.') > 0 || key.endsWith('unix:')) return '1'
     key = key.slice(0, 16) + (r.rawVariables.binary_remote_addr as Buffer).toString('hex', 0, 8)

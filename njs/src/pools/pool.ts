@@ -29,7 +29,7 @@ export interface Attempt {
   readonly args: string
 }
 
-export type PoolRequest = NginxHTTPRequest & { raftAttempt?: Attempt; raftStatus?: number }
+export type PoolRequest = NginxHTTPRequest & { raftAttempt?: Attempt; raftOutcome?: string }
 
 export function poolRow(rows: Rows, name: string): PoolRow | null {
   const text = rows(`pool ${name}`)

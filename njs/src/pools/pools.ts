@@ -6,7 +6,7 @@ import type { PoolRequest } from './pool.ts'
 
 /** For `js_content`, after the last attempt. */
 function poolAnswer(r: PoolRequest): void {
-  r.return(r.raftStatus ?? 502)
+  r.return(Number(r.raftOutcome ?? 502))
 }
 
 export default { poolChoose, poolTarget, poolRetry, poolAnswer }

@@ -16,6 +16,7 @@ export default function ask(r: NginxHTTPRequest): string {
     else if (!memory?.has('#')) return ''
   }
   if (behind === '' || (behind === 'deny' && isOnNeitherList(r, memory as Zone))) return ''
+  if (variables.raft_weight === '0') variables.raft_weight = '00'
   // The live step sets the headers.
   if (behind === '*' || behind.indexOf('header') >= 0) variables.raft_cell = ''
   return behind

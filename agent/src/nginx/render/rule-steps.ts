@@ -46,7 +46,7 @@ export function ruleValues(steps: readonly RuleStep[]): [string, string][] {
 export function stepValues({ kind, variable, statuses }: RuleStep): Map<string, string> {
   // See rules.conf.
   const run =
-    kind === 'header' ? `$raft_headers $${variable}$raft_cell` : `$raft_result $${variable}`
+    kind === 'header' ? `$raft_headers $${variable}$raft_own_cell` : `$raft_result $${variable}`
   return new Map(Object.entries({ kind, run, statuses: returnLines(statuses) }))
 }
 

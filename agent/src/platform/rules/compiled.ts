@@ -64,6 +64,8 @@ export interface NativePart {
   readonly triggers?: readonly Trigger[]
   /** nginx text with variables. The step also runs if its value contains the kind's name; if only in upper case, with the head `!`. */
   readonly look?: string
+  /** The same for a request that counts no hits, if that is cheaper. */
+  readonly lookOfMost?: string
   /** directives at http level */
   readonly text?: string
   /** The rows that njs can read. Default: those of the kind. */

@@ -13,9 +13,9 @@ interface Failure {
 
 /** Decides what follows a failed attempt. @returns `retry`, or the status of the response */
 export default function (r: PoolRequest): string {
-  const outcome = outcomeOf(r)
-  r.raftStatus = Number(outcome)
-  return outcome
+  // nginx asks twice.
+  r.raftOutcome ??= outcomeOf(r)
+  return r.raftOutcome
 }
 
 function outcomeOf(r: NginxHTTPRequest): string {

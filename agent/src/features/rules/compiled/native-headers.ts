@@ -43,8 +43,7 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
     pairs.find((_, at) => at % 2 === 1 && pairs[at - 1]?.toLowerCase() === name.toLowerCase())
   const lines = [
     cellMap(cells),
-    // A subrequest must not add headers to the response of the request.
-    'map $request_length $raft_cell { 0 ""; default $rn_c; }',
+    `js_var $raft_cell ${isForAll(cells) ? 1 : '$rn_c'};`,
     `map $rn_c $raft_fixed { volatile; ${byCell(fixed.map(each => JSON.stringify(each)))} }`,
     ...namesOf(plain).map((name, at) => {
       const values = byCell(fixed.map(each => valueIn(each, name)))
@@ -54,7 +53,11 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
     'map $raft_weight $rn_cw { volatile; 0 $rn_co; default HEADER; }',
     'map $rn_c $rn_cl { volatile; "" ""; 0 header; default $rn_cw; }',
   ]
-  return { triggers, text: lines.join('\n'), look: `\${${isForAll(cells) ? 'rn_cw' : 'rn_cl'}}` }
+  const hasOwn = surroundings.serversWithHeaders.length > 0
+  const [look, lookOfMost] = isForAll(cells)
+    ? [`\${rn_cw}`, hasOwn ? `\${rn_co}` : '']
+    : [`\${rn_cl}`, `\${rn_cl}`]
+  return { triggers, text: lines.join('\n'), look, lookOfMost }
 }
 
 /** The rules with the widest patterns, as many as fit. */

@@ -112,6 +112,7 @@ export class RuleFiles {
       `js_var $raft_built "${versions}";`,
       `js_var $raft_marker "${marker}";`,
       computed('raft_native', look),
+      `js_var $rn_n0 "${parts.map(part => part.lookOfMost ?? part.look ?? '').join('')}${triggers.look}";`,
       ...(surroundings.needsCaptures ? [FILTER_WITHOUT_EXPRESSIONS] : []),
       ...[...files.keys()].map(name => `include {{dir}}/${name};`),
     ]
