@@ -15,7 +15,7 @@ import { COMPILER_ROUTES } from './routes.ts'
 import { CompilerService } from './service.ts'
 import { serveCompiler } from './socket.ts'
 
-interface Needs {
+export interface Needs {
   readonly rules: RuleBook | null
   readonly certificates: PartSource | null
 }
