@@ -59,7 +59,7 @@ t.test('changes reach nginx, and an unfinished edit does not', async t => {
   t.equal(await gateway.visit(), 204)
 
   appendFileSync(gateway.path('sites/draft.conf'), 'server {\n')
-  rules.write({ ...BAN, 'pool/shop': null, 'redirect//old': { to: '/new' } })
+  rules.write({ ...BAN, 'pool/next': POOL['pool/shop'], 'redirect//old': { to: '/new' } })
   const broken = await gateway.compileNow()
   t.match(broken, { written: rules.index, isSettled: false, problem: /its own.*draft\.conf/s })
   writeFileSync(gateway.path('sites/draft.conf'), '# to be continued\n')

@@ -18,7 +18,7 @@ export function minimalMain(paths: LinkPaths, files: Files, dump: string): strin
   const jsModule = module ?? findJsModule(binary)
   // The snippets define some of these. nginx lets the generation define the others again.
   const variables = new Set(
-    [...files.values()].flatMap(text => text.match(/(?<=\$\{?)raft_\w+/g) ?? []),
+    [...files.values()].flatMap(text => text.match(/(?<=\$\{?)(?:raft|rn)_\w+/g) ?? []),
   )
   return [
     jsModule === null ? '' : `load_module ${jsModule};`,
