@@ -69,13 +69,17 @@ export function rulesEntry(steps: readonly RuleStep[], others: readonly string[]
         : look === '' ? 0
         : look.indexOf('${kind}') >= 0 ? runCompiled(r, ${kind}Step, '${head}')
         : look.indexOf('${kind.toUpperCase()}') >= 0 ? runCompiled(r, ${kind}Step, '') : 0
-      if (status !== 0) return decide(r, '${kind}', status, '${statuses}')
+      if (status !== 0) {
+        decide(r, '${kind}', status, '${statuses}')
+        addMissingHeaders(r, only === undefined)
+        return ''
+      }
     } catch (error) {
       r.error('raft-nginx: the ${kind} rules were skipped: ' + error)
     }`
   const single = steps.map(({ kind }) => `${kind}: r => all(r, '${kind}')`)
   return `
-    import { decide, liveKinds, runCompiled, runLive } from './rules.ts'
+    import { addMissingHeaders, decide, liveKinds, runCompiled, runLive } from './rules.ts'
     ${steps.map(({ kind }) => `import ${kind}Step from '../${handlerOf(kind)}'`).join('\n')}
     ${others.map((module, at) => `import other${at} from '../${module}.ts'`).join('\n')}
     function all(r, only) {

@@ -7,6 +7,7 @@
  * The classic engine runs this file's top level for each request that needs it, so keep it short: a file in a folder
  * `handlers` costs next to nothing until it is called (scripts/lib/lazy-scripts.ts).
  */
+import type { FixedHeaders } from '../../../agent/src/platform/njs-types.ts'
 import { row } from './memory.ts'
 import type { Rows } from './rows.ts'
 import { tableRow } from './table.ts'
@@ -45,18 +46,29 @@ export function runCompiled(r: NginxHTTPRequest, step: Step, head: string): numb
 }
 
 /** @param declared the statuses of the kind, with commas between them */
-export function decide(
-  r: NginxHTTPRequest,
-  kind: string,
-  status: number,
-  declared: string,
-): string {
+export function decide(r: NginxHTTPRequest, kind: string, status: number, declared: string): void {
+  const variables = r.variables
   const verdict = String(status)
   const isDeclared = verdict.length === 3 && declared.indexOf(verdict) >= 0
   if (!isDeclared) {
     r.error(`raft-nginx: a ${kind} rule gave ${verdict}, which is not in step.statuses of its kind`)
   }
-  r.variables.raft_verdict = isDeclared ? verdict : '503'
-  r.variables.raft_rule = kind
-  return ''
+  variables.raft_verdict = isDeclared ? verdict : '503'
+  variables.raft_rule = kind
+}
+
+/**
+ * After a step has decided: in place of the generation's `add_header` lines, which would put a rule's `Cache-Control` beside
+ * that of the refusal.
+ * @param isAll whether all steps apply to this request
+ */
+export function addMissingHeaders(r: NginxHTTPRequest, isAll: boolean): void {
+  if (!(isAll || r.variables.raft_headers) || !r.variables.raft_cell) return
+  const pairs = (JSON.parse(r.variables.raft_fixed || '[[]]') as FixedHeaders)[0]
+  for (let at = 0; at < pairs.length; at += 2) {
+    const name = pairs[at] as string
+    if (!r.headersOut[name]?.length) r.headersOut[name] = pairs[at + 1] as string
+  }
+  r.variables.raft_cell = ''
+  r.variables.raft_headers = ''
 }

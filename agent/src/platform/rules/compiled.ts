@@ -30,7 +30,7 @@ export interface Surroundings {
   readonly needsCaptures: boolean
   /** The same for a location with a pool. Missing: false. */
   readonly poolsNeedCaptures?: true
-  /** A `break` may skip pool-choice.conf, so `$raft_chosen` may be the pool of another location. Missing: false. */
+  /** Only the script chooses rightly: a location may skip pool-choice.conf, or needs the server's address early. Missing: false. */
   readonly skipsPoolChoice?: true
 }
 

@@ -88,3 +88,17 @@ t.test('a break counts if it may skip the choice of a pool', async t => {
     t.equal(around(`server { include rules; location / { ${text} } }`).skipsPoolChoice, skips, text)
   }
 })
+
+t.test('the script chooses where an upstream block would give another result', async t => {
+  const pool = 'set $raft_chosen $raft_choice;'
+  const limited = `location /a { limit_except GET { } ${pool} }`
+  const cases = {
+    [limited]: undefined,
+    [`${limited} location /b { ${pool} }`]: true,
+    [`location / { ${pool} add_header X-A $raft_pool_addr; }`]: undefined,
+    [`location / { ${pool} proxy_set_header X-A $raft_pool_addr; }`]: true,
+  }
+  for (const [text, skips] of Object.entries(cases)) {
+    t.equal(around(`server { include rules; ${text} }`).skipsPoolChoice, skips, text)
+  }
+})

@@ -30,7 +30,9 @@ export function surroundingsOf(dump: string): Surroundings {
     ...(flatten(withBase).some(block => needsCaptures(block, isPool)) && {
       poolsNeedCaptures: true,
     }),
-    ...(flatten(withBase).some(skipsChoice) && { skipsPoolChoice: true }),
+    ...((flatten(withBase).some(skipsChoice) ||
+      withBase.some(mayKeepChoice) ||
+      flatten(http).some(needsServerEarly)) && { skipsPoolChoice: true }),
   }
 }
 
@@ -51,6 +53,19 @@ function skipsChoice({ block }: Directive): boolean {
   return flatten(before).some(
     ({ name, args }) => name === 'break' || (name === 'rewrite' && args[2] === 'break'),
   )
+}
+
+/** `limit_except` skips the choice too, so the choice of an earlier location would stay. */
+function mayKeepChoice({ block }: Directive): boolean {
+  const locations = flatten(block ?? []).filter(each => each.block?.some(isPool))
+  return (
+    locations.length > 1 && locations.some(each => named(each.block, 'limit_except').length > 0)
+  )
+}
+
+/** An upstream block chooses its server after nginx has made the request for it. */
+function needsServerEarly({ name, args }: Directive): boolean {
+  return /^(?:proxy|grpc)_/.test(name) && args.some(word => word.includes('raft_pool_addr'))
 }
 
 /** As `$server_name` has it. `*` if only nginx knows it. */
