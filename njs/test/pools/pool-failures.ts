@@ -26,7 +26,8 @@ export async function refusingServer(t: Test, fleet: PoolFleet): Promise<void> {
       t.equal(await (await post('/', body)).text(), 'a')
       t.ok(a.seen.at(-1) === `POST 127.0.0.1 / ${body}`, 'the body arrives whole')
     }
-    t.equal(await (await post('/limited', 'x')).text(), 'a', 'with limit_except')
+    const limited = await visit(at, '/', { host: 'limited.example', method: 'POST' })
+    t.equal(limited.body, 'a', 'with limit_except')
     const body = 'x'.repeat(30_000)
     const { status } = await post('/streamed', body)
     t.ok(

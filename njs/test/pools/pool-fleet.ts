@@ -63,6 +63,13 @@ function sites(port: number, fallback: Backend): string {
   )
   const pool = (name: string) => `set $raft_pool ${name}; include snippets/raft-nginx/pool.conf;`
   return `${documented.join('')}
+    server {
+      listen 127.0.0.1:${port};
+      server_name limited.example;
+      include snippets/raft-nginx/rules.conf;
+      set $raft_pool shop;
+      location / { limit_except GET { allow all; } include snippets/raft-nginx/pool.conf; }
+    }
     upstream old { server ${fallback.address}; }
     server {
       listen 127.0.0.1:${port} default_server;
@@ -74,8 +81,6 @@ function sites(port: number, fallback: Backend): string {
       location /streamed { ${pool('shop')} proxy_request_buffering off; }
       location /guarded { auth_request /guard; ${pool('shop')} }
       location = /guard { internal; ${pool('guard')} }
-      set $raft_pool shop;
-      location /limited { limit_except GET { allow all; } include snippets/raft-nginx/pool.conf; }
       location /files { try_files /none @app; }
       location @app { ${pool('shop')} }
       location /moving { set $raft_pool_fallback old; ${pool('moving')} }
