@@ -28,7 +28,7 @@ const CONNECT_MS = 2_000
 const RECHECK_MS = 100
 
 const ABSENT =
-  'no compiler runs on this host, so the files of nginx do not follow the rules: start raft-nginx-compiler.service, or "raft-nginx compiler"'
+  'no compiler runs on this host, or it hangs, so the files of nginx do not follow the rules: restart raft-nginx-compiler.service, or run "raft-nginx compiler"'
 const BEHIND = 'the agent has not caught up with its cluster'
 
 export class CompilerService {

@@ -58,6 +58,11 @@ t.test('changes reach nginx, and an unfinished edit does not', async t => {
   t.match(await gateway.compileNow(), { compiled: rules.index, isSettled: true, waiting: '' })
   t.equal(await gateway.visit(), 204)
 
+  const { workers: beforeEdit } = gateway
+  writeFileSync(gateway.path('sites/other.conf'), '# finished\n')
+  await gateway.compileNow()
+  t.notSame(gateway.workers, beforeEdit, 'an order loads an edit, also without a change of rules')
+
   appendFileSync(gateway.path('sites/draft.conf'), 'server {\n')
   rules.write({ ...BAN, 'pool/next': POOL['pool/shop'], 'redirect//old': { to: '/new' } })
   const broken = await gateway.compileNow()

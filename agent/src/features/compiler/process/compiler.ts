@@ -249,10 +249,12 @@ export class Compiler {
   }
 
   #lack(isOrdered: boolean): Lack | null {
-    const { generation, isSure, workers } = this.#nginx
+    const { generation, isSure, workers, editedFile } = this.#nginx
     const { active } = this.#generations
     if (active === null) return null
-    const isDoubtful = !isSure || (isOrdered && workers.verified.length === 0)
+    // An order also loads an edit, which would otherwise hold up the next change.
+    const isDoubtful =
+      !isSure || (isOrdered && (workers.verified.length === 0 || editedFile !== null))
     return lackOf(generation, active) ?? (isDoubtful ? 'urgent' : null)
   }
 
