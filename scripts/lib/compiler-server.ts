@@ -3,7 +3,7 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { buildOf } from './builds.ts'
-import type { NodePlace, Place } from './layout.ts'
+import { DEFAULT_SHAPE, type NodePlace, type Place } from './layout.ts'
 import { tailOf } from './log-tail.ts'
 import { nginxProgram } from './matrix.ts'
 import { runningPid, type Server, type Started, startServer } from './processes.ts'
@@ -30,7 +30,9 @@ export function compiledLink({ prefix }: NodePlace): string {
 
 export function wantsCompiler({ shape }: Place, node: NodePlace): boolean {
   const isAble = existsSync(join(buildOf(node), COMPILER_SOURCE))
-  return shape.nginx && shape.compiler !== 'none' && isAble
+  // Only a cluster with keys has rules.
+  const hasRules = shape.machine === DEFAULT_SHAPE.machine
+  return shape.nginx && shape.compiler !== 'none' && isAble && hasRules
 }
 
 export function lacksCompiler(place: Place, node: NodePlace): boolean {
