@@ -190,7 +190,8 @@ async function survives(t: Test, host: SystemdHost, failure: string): Promise<vo
     'killed and started': `kill -KILL ${MASTER} $(${WORKERS}); while systemctl is-active -q nginx; do sleep 0.05; done; systemctl restart nginx`,
   }
   for (const [way, commands] of Object.entries(ways)) {
-    await host.run(commands)
+    // systemd refuses the sixth start within ten seconds.
+    await host.run(`systemctl reset-failed nginx; ${commands}`)
     t.strictSame(await visitors.faults(host), [], `${failure}: ${way}`)
   }
 }
