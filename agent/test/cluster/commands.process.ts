@@ -89,7 +89,7 @@ t.test(
       t.equal(nodes[1].agent, state, `${command} leaves it ${state}`)
     }
 
-    t.match(cluster('down', ...on).stdout, /^stopped 9 processes/, 'including the paused one')
+    t.match(cluster('down', ...on).stdout, /^stopped 12 processes/, 'including the paused one')
     t.strictSame(processesUsing(data), [], 'no process remains')
     t.match(cluster('down', ...on).stdout, /^no process was running/)
     t.equal(cluster('up', ...on).code, 0, 'on the same ports as before')
