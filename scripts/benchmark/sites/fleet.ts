@@ -77,7 +77,8 @@ export async function compile(
 
 export function workersOf(node: NodePlace): number[] {
   const children = childrenOf(pidOf(gatewayServer(node)))
-  return children.filter(pid => !commandLine(pid).includes('cache'))
+  // A cache manager that has just been forked still has its master's title.
+  return children.filter(pid => commandLine(pid).includes('worker process'))
 }
 
 export function helpersOf(node: NodePlace): Readonly<Record<string, Server>> {
