@@ -1,8 +1,8 @@
 /** Bodies of the requests about certificates, from operators, other agents and the companion. */
 import { z } from 'zod'
 import type { MemberStatus } from '../../node/node-api.ts'
+import { hostName, hostNames } from '../../platform/host-names.ts'
 import { neededReload } from './api-types.ts'
-import { hostName, hostNames } from './names.ts'
 
 export const CERTIFICATES_PATH = '/v1/certificates'
 export const GATEWAY_PATH = `${CERTIFICATES_PATH}/gateway`

@@ -4,9 +4,9 @@ import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { messageOf } from '../../lib/error-message.ts'
 import { keyText } from '../../os/key-pairs.ts'
+import { normalName } from '../../platform/host-names.ts'
 import type { StoreKey } from '../../platform/key-file.ts'
 import { chainFrom } from './import/chain.ts'
-import { normalName } from './names.ts'
 import type { Issued } from './store.ts'
 
 const BLOCK = /-----BEGIN ([A-Z0-9 ]{1,40})-----([^-]*)-----END \1-----/g

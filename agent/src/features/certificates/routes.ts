@@ -6,6 +6,7 @@ import { awaitConsistency, LINEARIZABLE } from '../../http/read-write.ts'
 import { contentReply, noStore, type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
 import { messageOf } from '../../lib/error-message.ts'
+import { normalName } from '../../platform/host-names.ts'
 import { keyFromFile } from '../../platform/key-file.ts'
 import { commit, WriteFailed } from '../../platform/records.ts'
 import {
@@ -33,7 +34,6 @@ import {
   STORE_KEY_PATH,
   TRIAL_PATH,
 } from './messages.ts'
-import { normalName } from './names.ts'
 import {
   type Action,
   describeTrial,

@@ -25,6 +25,7 @@ import {
 import { addPatternCommands } from './cli/pattern-commands.ts'
 import { checkTyped, kindNamed, parseId, parseRule } from './validation.ts'
 
+export { formatNetwork, parseNetwork } from '../../platform/network.ts'
 // For the commands of kinds that other features have.
 export { withListOptions } from './address-files/read.ts'
 export { readNetworks } from './cli/address-import.ts'
@@ -51,7 +52,6 @@ export {
 // For the compiler.
 export { RuleFiles } from './compiled/rule-files.ts'
 export { PLAIN_SURROUNDINGS, surroundingsOf } from './compiled/surroundings.ts'
-export { formatNetwork, parseNetwork } from './network.ts'
 
 type Kinds = readonly RuleKind[]
 

@@ -9,9 +9,9 @@
  * nginx's master reads them when it loads its configuration, so workers need no access.
  */
 import type { PartContext, PartRenderer } from '../../../platform/generation-part.ts'
+import { normalName } from '../../../platform/host-names.ts'
 import { rowTable } from '../../../platform/rules/native-tables.ts'
 import { choiceFor, chooseByHost } from '../choice.ts'
-import { normalName } from '../names.ts'
 import { content, type GenerationReport } from './messages.ts'
 import { checkedPairs, type Pair } from './pairs.ts'
 

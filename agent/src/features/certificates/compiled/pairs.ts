@@ -2,8 +2,8 @@
 import { createHash } from 'node:crypto'
 import { messageOf } from '../../../lib/error-message.ts'
 import { keyFromAgentsFile } from '../../../platform/agent-user.ts'
+import { normalName } from '../../../platform/host-names.ts'
 import type { StoreKey } from '../../../platform/key-file.ts'
-import { normalName } from '../names.ts'
 import { quickText, readKeyPair } from '../pem.ts'
 import type { Content, StoredPair } from './messages.ts'
 

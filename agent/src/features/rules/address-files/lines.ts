@@ -1,6 +1,6 @@
 /** Lists without titles. Each line is read alone, so joined files may mix the formats. */
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { parseNetwork } from '../network.ts'
+import { parseNetwork } from '../../../platform/network.ts'
 import { type Cell, type Item, WORDS } from './columns.ts'
 import { type List, quoted } from './meaning.ts'
 import { readPlain } from './plain-line.ts'

@@ -6,8 +6,14 @@ import { firstLines } from '../../../cli/changes.ts'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import {
+  contains,
+  isOneAddress,
+  type Network,
+  overlaps,
+  parseNetwork,
+} from '../../../platform/network.ts'
 import type { ListedRule } from '../../../platform/rules/api-types.ts'
-import { contains, isOneAddress, type Network, overlaps, parseNetwork } from '../network.ts'
 import { listRules } from './changes.ts'
 import type { Rules } from './import.ts'
 

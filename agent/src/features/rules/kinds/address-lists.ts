@@ -11,6 +11,13 @@
  */
 import { z } from 'zod'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import {
+  formatNetwork,
+  isOneAddress,
+  overlaps,
+  parseNetwork,
+  widen,
+} from '../../../platform/network.ts'
 import type { CommonFields } from '../../../platform/rules/api-types.ts'
 import {
   COMMON_FIELDS,
@@ -22,7 +29,6 @@ import {
   Tally,
 } from '../../../platform/rules/kind.ts'
 import { nativeAddresses } from '../compiled/native-addresses.ts'
-import { formatNetwork, isOneAddress, overlaps, parseNetwork, widen } from '../network.ts'
 
 /** The last byte of a prefix. */
 interface Entry {

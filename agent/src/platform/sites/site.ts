@@ -1,0 +1,155 @@
+/**
+ * A site, in two forms. `SiteSpec` is what people write: in the API, in a file, on the page. It may name servers. `Site` is the
+ * stored rule, in which these have become pools. Missing fields stay missing, so that an export is as short as what was typed.
+ */
+import { z } from 'zod'
+import { hostName } from '../host-names.ts'
+import { formatNetwork, parseNetwork } from '../network.ts'
+import { COMMON_FIELDS, LINE, parsedBy, RULE_NAME } from '../rules/kind.ts'
+
+const PATHS_MAX = 64
+
+const PATH = z
+  .string()
+  .regex(/^\/[^\s*?#\p{Cc}\p{Cs}]{0,500}$/u, 'must be a path such as /api, without spaces, * or ?')
+const DURATION = z
+  .string()
+  .regex(/^[1-9]\d{0,5}[smhd]$/, 'must be a whole number with s, m, h or d, such as 90s')
+const SIZE = z
+  .string()
+  .regex(/^(?:0|[1-9]\d{0,5}[kmg])$/, 'must be such as 512k, 20m or 1g; 0: any')
+const HEADER_NAME = z.string().regex(/^[A-Za-z0-9][\w-]{0,63}$/, 'must be the name of a header')
+const NETWORKS = z.array(parsedBy(text => formatNetwork(parseNetwork(text)))).max(1000)
+const HEADERS = z.record(HEADER_NAME, LINE.max(2000))
+const PEM = z.string().max(65_536)
+
+const access = z.strictObject({
+  allow: NETWORKS.optional().describe('Only these addresses and networks get in.'),
+  deny: NETWORKS.optional().describe('These do not.'),
+  users: z
+    .record(
+      z.string().regex(/^[^\s:#\p{Cc}][^:\p{Cc}]{0,63}$/u),
+      z.string().regex(/^[!-9;-~]{13,200}$/),
+    )
+    .optional()
+    .describe('Basic authentication: the hash of each password, as in a htpasswd file.'),
+  service: z
+    .strictObject({
+      url: LINE.max(500).describe('It answers 2xx to let a request in, else 401 or 403.'),
+      headers: z
+        .array(HEADER_NAME)
+        .max(16)
+        .optional()
+        .describe('Passed from its answer to the servers.'),
+      signIn: LINE.max(500).optional().describe('Visitors who get a 401 are sent to this URL.'),
+    })
+    .optional(),
+})
+
+/** A path has the site's value of each of these, unless it has its own. */
+const INHERITED = {
+  access: access.optional().describe('On a path, {} lets everybody in.'),
+  headers: HEADERS.optional().describe("For responses. They replace the servers'; empty removes."),
+  requestHeaders: HEADERS.optional().describe('For the servers; empty removes.'),
+  bodySize: SIZE.optional().describe('Largest body of a request.'),
+  timeout: DURATION.optional().describe('How long a server may be silent.'),
+  connectTimeout: DURATION.optional(),
+  compress: z.boolean().optional().describe('gzip for text. Default: true.'),
+  cache: z
+    .union([z.boolean(), DURATION])
+    .optional()
+    .describe('true: as the servers allow. A time: also that long where they say nothing.'),
+}
+
+/** Where requests go: to exactly one of pool, redirect and directory. */
+const TARGET = {
+  pool: RULE_NAME.optional(),
+  protocol: z
+    .enum(['http', 'https', 'grpc', 'grpcs'])
+    .optional()
+    .describe('Of the servers. Default: http.'),
+  serverTls: z
+    .strictObject({
+      name: hostName.optional().describe("In the servers' certificates."),
+      ca: PEM.optional().describe("Roots, as PEM. Default: the host's."),
+      verify: z.boolean().optional().describe('Default: true.'),
+    })
+    .optional(),
+  redirect: LINE.min(1).max(2000).optional().describe('A URL or a path.'),
+  status: z
+    .literal([301, 302, 303, 307, 308])
+    .optional()
+    .describe('Of the redirect. Default: 301.'),
+  keepPath: z.boolean().optional().describe('Append the rest of the path to the redirect.'),
+  directory: LINE.max(500).startsWith('/').optional().describe('On each gateway.'),
+  fallback: PATH.optional().describe(
+    'File of the directory for paths without one, such as /index.html.',
+  ),
+}
+
+/** In place of `pool`. */
+const SERVERS = {
+  to: z.array(LINE.max(300)).max(256).optional().describe('HOST:PORT, perhaps with *WEIGHT.'),
+  check: LINE.max(1001).optional().describe('Path of the health check, or tcp.'),
+}
+
+const PATH_FIELDS = {
+  path: PATH.describe('/api covers /api and /api/…. The longest wins.'),
+  exact: z.boolean().optional().describe('Only this very path.'),
+  strip: z.boolean().optional().describe('The servers get the rest of the path.'),
+  ...TARGET,
+  ...INHERITED,
+}
+
+const limit = z.strictObject({
+  rate: LINE.max(20).describe('Such as 100/s or 10/m, over all gateways.'),
+  burst: z.int().min(0).optional(),
+  by: LINE.max(80).optional().describe('As for a rate limit. Default: ip.'),
+  path: PATH.optional(),
+})
+
+/** The site's own target serves all that no path covers. */
+const SITE_FIELDS = {
+  aliases: z.array(hostName).max(99).optional().describe('Further names, wildcards too.'),
+  tls: z
+    .enum(['auto', 'acme', 'imported', 'internal', 'off'])
+    .optional()
+    .describe('Default: auto.'),
+  acme: z
+    .strictObject({
+      directory: z.url().max(500).optional(),
+      email: z.email().max(254).optional(),
+      dns: z.boolean().optional(),
+    })
+    .optional(),
+  keepHttp: z.boolean().optional().describe('Serve HTTP too, in place of the redirect to HTTPS.'),
+  ...TARGET,
+  ...INHERITED,
+  limits: z.array(limit).max(16).optional(),
+  maintenance: z
+    .strictObject({
+      on: z.boolean(),
+      page: z.string().max(65_536).optional().describe('HTML, sent with status 503.'),
+      except: z.array(PATH).max(32).optional(),
+    })
+    .optional(),
+}
+
+export const siteSchema = z.strictObject({
+  ...COMMON_FIELDS,
+  ...SITE_FIELDS,
+  paths: z.array(z.strictObject(PATH_FIELDS)).max(PATHS_MAX).optional(),
+})
+
+export const siteSpec = z.strictObject({
+  ...COMMON_FIELDS,
+  ...SERVERS,
+  ...SITE_FIELDS,
+  paths: z
+    .array(z.strictObject({ ...PATH_FIELDS, ...SERVERS }))
+    .max(PATHS_MAX)
+    .optional(),
+})
+
+export type Site = z.output<typeof siteSchema>
+export type SiteSpec = z.output<typeof siteSpec>
