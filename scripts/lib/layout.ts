@@ -99,6 +99,8 @@ export interface NodePlace {
   readonly gatewayPort: number
   readonly httpPort: number
   readonly raftPort: number
+  /** where its nginx serves sites; null: the nodes' ports are packed, and leave no room */
+  readonly sitePorts: { readonly http: number; readonly https: number } | null
 }
 
 /**
@@ -257,6 +259,7 @@ export function nodePlace(
     gatewayPort: port,
     httpPort,
     raftPort: httpPort + 1,
+    sitePorts: packedPorts ? null : { http: port + 80, https: port + 43 },
   }
 }
 

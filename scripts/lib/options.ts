@@ -33,8 +33,8 @@ export const SHAPE_HELP = `  --data DIR          directory of the cluster (defau
   --nodes N           number of nodes, 1 to 9 (default 3); fixed once the cluster exists
   --write-mode MODE   how a follower's gateway handles writes: proxy forwards them to the leader (default),
                       redirect answers 307 with the leader's address
-  --base-port P       first port (default 8100): gateways use P, P+100, ..., agents P+85, P+185, ... for HTTP
-                      and P+86, P+186, ... for Raft
+  --base-port P       first port (default 8100): gateways use P, P+100, ..., and for sites P+80 (HTTP) and
+                      P+43 (HTTPS); agents use P+85 for HTTP and P+86 for Raft
   --in-memory         keep nothing on disk; --on-disk turns this off again
   --no-nginx          start agents only; --with-nginx turns this off again
   --compiler HOW      auto compiles the rules into nginx's configuration and reloads nginx (default), manual
