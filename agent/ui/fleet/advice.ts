@@ -108,6 +108,34 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       'After the removal of a voter, run `sudo raft-nginx rotate --revoke` if it was stolen, and `sudo raft-nginx rotate ca` if you have purged it. While a rotation runs, `raft-nginx rotate status` says what it waits for.',
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxNginxDown: {
+    title: 'nginx is down on …',
+    tone: 'bad',
+    remedy:
+      'Start nginx on that host, or restart it if it hangs. Its error log and `nginx -t` say why it does not run.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxPoolDown: {
+    title: 'A pool has no healthy server',
+    tone: 'bad',
+    remedy:
+      'Start its servers, or give it others with `raft-nginx pool set`. `raft-nginx top --by server` shows what is wrong with each.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxSiteErrors: {
+    title: 'A site answers errors',
+    tone: 'bad',
+    remedy:
+      '`raft-nginx top SITE` shows which servers and gateways fail. Look into the logs of those servers.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxSiteNotServed: {
+    title: 'A site is not served on …',
+    tone: 'bad',
+    remedy:
+      'Remove the cause that `raft-nginx site show SITE` names. The gateway then serves the site by itself.',
+    manual: ['Monitoring', 'Alerts'],
+  },
 }
 
 export const NGINX_DOWN: Advice = {

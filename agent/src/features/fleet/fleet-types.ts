@@ -22,6 +22,10 @@ export type AlertName =
   | 'RaftNginxRulesNotCompiled'
   | 'RaftNginxOpening'
   | 'RaftNginxSecrets'
+  | 'RaftNginxNginxDown'
+  | 'RaftNginxPoolDown'
+  | 'RaftNginxSiteErrors'
+  | 'RaftNginxSiteNotServed'
 
 const part = z.object({ state: z.string(), index: z.number().nullable() }).nullable().default(null)
 
@@ -70,6 +74,9 @@ export const condition = z.object({
   alert,
   since: z.number(),
   detail: z.string().describe('The cause in a few words.'),
+  remedy: z.string().optional().describe('What to do about it.'),
+  site: z.string().optional().describe('The site that it concerns.'),
+  pool: z.string().optional().describe('The pool that it concerns.'),
 })
 
 export const mark = z.union([
