@@ -94,6 +94,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     ...CHANGE,
     name: 'certificates-issue',
     permission: 'scoped',
+    forPage: true,
     summary: 'Have a certificate ordered and renewed, in the background.',
     body: { schema: issueRequest },
     examples: [

@@ -21,6 +21,7 @@ export const POOL_ROUTES: readonly RouteOf<object>[] = [
     ...FOR_ADMINS,
     name: 'pools-probe',
     needsKeys: true,
+    forPage: true,
     tag: 'cluster',
     summary: 'Check servers once, from this member. Nothing is stored.',
     body: { schema: question },

@@ -4,6 +4,7 @@ import type { Work } from '../../lib/work.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { type ListedRule, PAGE_RULES_MAX, type RuleList } from '../../platform/rules/api-types.ts'
 import type { RuleKind } from '../../platform/rules/kind.ts'
+import type { OrderedRule } from './pattern-compiler.ts'
 import type { RuleRights } from './rights.ts'
 import type { RuleBook } from './rule-book.ts'
 import type { StoredRule } from './rule-set.ts'
@@ -13,6 +14,8 @@ const FAULTS_MAX = 1000
 
 export const ruleQuery = z.object({
   kind: z.string().optional(),
+  except: z.string().optional(),
+  sort: z.enum(['id', 'order']).optional(),
   id: z.string().optional(),
   search: z.string().toLowerCase().optional(),
   offset: z.coerce.number().int().min(0).default(0),
@@ -43,14 +46,15 @@ export async function listRules(
     const all = current.stored(kind)
     const stored = await finishInTurns(readable(kind, all, reader))
     counts[kind.name] = stored.size
-    if (asked && kind !== asked) continue
+    if (!isAsked(kind, query)) continue
     const found = await finishInTurns(matchingIds(kind, stored, { ...query, id }, stored === all))
     const count = found?.length ?? stored.size
     const first = Math.max(0, query.offset - total)
     const room = query.limit - rules.length
     total += count
     if (room === 0 || first >= count) continue
-    const ids = found?.sort() ?? current.sortedIds(kind)
+    const byId = found?.sort() ?? current.sortedIds(kind)
+    const ids = sorted(kind, stored, byId, query)
     rules.push(...listed(book, kind, stored, ids.slice(first, first + room)))
   }
   const faults = [...current.faults.values()]
@@ -58,6 +62,32 @@ export async function listRules(
     .slice(0, FAULTS_MAX)
   const [nginx, room, silentMembers] = [book.inNginx(), book.room(), book.silentMembers()]
   return { rules, total, counts, faults, nginx, room, silentMembers }
+}
+
+function isAsked({ name }: RuleKind, { kind, except }: RuleQuery): boolean {
+  return (!kind || kind === name) && !except?.split(',').includes(name)
+}
+
+/** By the list of `sortedIds`, which is a new one after each change. The page asks every two seconds. */
+const inOrder = new WeakMap<readonly string[], readonly string[]>()
+
+function sorted(
+  kind: RuleKind,
+  stored: Stored,
+  byId: readonly string[],
+  { sort }: RuleQuery,
+): readonly string[] {
+  if (sort !== 'order' || !('order' in kind.schema.shape)) return byId
+  const orderOf = (id: string): number =>
+    (stored.get(id)?.rule as OrderedRule | undefined)?.order ?? 0
+  const ids =
+    inOrder.get(byId) ??
+    byId
+      .map(id => ({ id, order: orderOf(id) }))
+      .sort((one, other) => one.order - other.order)
+      .map(({ id }) => id)
+  inOrder.set(byId, ids)
+  return ids
 }
 
 function listed(

@@ -41,7 +41,7 @@ function ban(id: string): object {
 }
 
 export function ruleRoutes(kinds: readonly RuleKind[]): readonly RouteOf<RuleBook>[] {
-  return [changeRoute(kinds), IMPORT_ROUTE, LIST_ROUTE]
+  return [changeRoute(kinds), PREVIEW_ROUTE, IMPORT_ROUTE, LIST_ROUTE]
 }
 
 function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
@@ -86,6 +86,33 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
   })
 }
 
+const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
+  ...FOR_ADMINS,
+  permission: 'scoped',
+  name: 'rules-preview',
+  needsKeys: true,
+  forPage: true,
+  on: 'leader',
+  tag: 'cluster',
+  summary: 'Check changes of rules as `POST /v1/rules` does, and write nothing.',
+  body: { schema: ruleChanges, large: true },
+  reply: { description: 'The changes would be made.', schema: rulesChanged },
+  responses: {
+    400: { description: 'A rule does not match the schema of its kind.' },
+    ...THROUGH_GATEWAY,
+    409: { description: `A rule does not have the given index, or ${NO_ROOM}.` },
+    503: { description: 'There is no leader.' },
+  },
+  examples: [
+    { name: 'deny a network', body: ban('192.0.2.0/24'), status: 200 },
+    { name: 'a typing error', body: ban('192.0.2.0/42'), status: 400 },
+  ],
+  async handle(book: RuleBook, { api, caller, body }) {
+    const planned = await book.preview(body.changes, api.node, authorOf({ api, caller }))
+    return planned.kind === 'changed' ? planned.counts : failureOf(planned, api)
+  },
+})
+
 const IMPORT_ROUTE: RouteOf<RuleBook> = route(`POST ${IMPORTS_PATH}`, {
   ...FOR_ADMINS,
   permission: 'scoped',
@@ -124,6 +151,8 @@ const LIST_ROUTE: RouteOf<RuleBook> = route('GET /v1/rules', {
   summary: 'List rules with their hits, sorted by kind and id.',
   parameters: [
     query('kind', 'Only rules of this kind.'),
+    query('except', 'No rules of these kinds, separated by commas.'),
+    query('sort', '`order`: redirects and headers in the order in which they are tried.'),
     query('id', 'Only the rule with this id.'),
     query(
       'search',

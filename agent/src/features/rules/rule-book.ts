@@ -208,6 +208,11 @@ export class RuleBook implements RuleView {
     return this.#writer.write(changes, guards, node, author)
   }
 
+  /** What `write` would answer. Nothing is written. */
+  preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
+    return this.#writer.preview(changes, node, author)
+  }
+
   /** Like `write`, for the cluster's own changes, of which hundreds may come at once. */
   writeBehind(change: RuleChange, guard: Operation): Promise<RuleWrite> {
     return this.#slowLane.add(change, guard)

@@ -89,6 +89,14 @@ export class RuleWriter {
     }).catch(outcomeOf)
   }
 
+  /** What `write` would answer. Nothing is written. */
+  preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
+    return this.#writing(async (): Promise<RuleWrite> => {
+      const planned = await this.#plan(changes, node, author)
+      return planned === null ? CONFLICT : { kind: 'changed', counts: planned.counts }
+    }).catch(outcomeOf)
+  }
+
   /** Makes any number of changes, all or none. */
   import(
     id: string,

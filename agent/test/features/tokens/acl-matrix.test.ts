@@ -47,6 +47,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET caller': 'nrwma',
   'GET rules': 'sma',
   'POST rules': 'sa',
+  'POST rules-preview': 'sa',
   'POST rules-imports': 'sa',
   'GET rules-gateways': 'sma',
   'GET rules-findings': 'ma',
