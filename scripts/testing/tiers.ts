@@ -6,6 +6,7 @@
 /** Run only with `--long`. A file can also stay in the default tier with fewer cases or tests: see agent/test/tier.ts. */
 export const LONG_ONLY: readonly string[] = [
   'attackers.process.ts',
+  'backup/backup.process.ts',
   'bench.process.ts',
   'certificates/authorities.process.ts',
   'certificates/files.process.ts',
@@ -22,6 +23,7 @@ export const LONG_ONLY: readonly string[] = [
   'pools/like-upstream.process.ts',
   'config-sync.process.ts',
   'conformance.test.ts',
+  'consul-answers.process.ts',
   'consul-client.process.ts',
   'consul-go-client.process.ts',
   'consul-programs.process.ts',
@@ -37,6 +39,7 @@ export const LONG_ONLY: readonly string[] = [
   'guards/overwrite.test.ts',
   'hop.process.ts',
   'join-tokens.process.ts',
+  'enrolment/enrolment.process.ts',
   'enrolment/roles.process.ts',
   'limits/evasion.process.ts',
   'rotation.process.ts',
@@ -45,10 +48,12 @@ export const LONG_ONLY: readonly string[] = [
   'mixed-parts.process.ts',
   'mutants.process.ts',
   'nemesis.process.ts',
+  'new-kind.process.ts',
   'node/snapshots.test.ts',
   'npm.process.ts',
   'proxies.process.ts',
   'reads-and-restarts.process.ts',
+  'repair/repair.process.ts',
   'rolling-restart.process.ts',
   'secure.process.ts',
   'sqlite-versions.process.ts',
@@ -61,7 +66,6 @@ export const LONG_ONLY: readonly string[] = [
 /** Run a second time, with the oldest supported nginx. */
 export const ALSO_OLDEST: readonly string[] = [
   'edge-reads.process.ts',
-  'gateway/gateway.process.ts',
   'nginx-control.test.ts',
   'own-nginx.test.ts',
   'patterns.process.ts',
@@ -73,6 +77,7 @@ export const ALSO_OLDEST_LONG: readonly string[] = [
   'certificates/compiled.process.ts',
   'compiler/operators.process.ts',
   'config-sync.process.ts',
+  'gateway/gateway.process.ts',
   'install.process.ts',
   'proxies.process.ts',
   'tls-and-tokens.process.ts',
