@@ -117,7 +117,11 @@ const SITE_FIELDS = {
     .describe('Default: auto.'),
   acme: z
     .strictObject({
-      directory: z.url().max(500).optional(),
+      directory: z
+        .url({ protocol: /^https$/, error: 'must be an https:// URL' })
+        .max(400)
+        .optional(),
+      ca: PEM.optional().describe("Roots of the directory's own certificate, as PEM."),
       email: z.email().max(254).optional(),
       dns: z.boolean().optional(),
     })
