@@ -36,7 +36,7 @@ export const PROXY: RuleKind<ProxyRule> = {
   // No script reads the row. It gives the kind its version.
   compiler: () =>
     wholeCompiler(rules => {
-      const { reason: _, ...rule } = rules.get(PROXY_ID) ?? { reason: '' }
+      const rule = { ...rules.get(PROXY_ID), reason: undefined, applied: undefined }
       return new Map([['proxy#', hash('sha256', JSON.stringify(rule))]])
     }),
   native: ({ rules, surroundings }) => nativeProxies(rules.get(PROXY_ID), surroundings.realIp),

@@ -79,7 +79,7 @@ export class ChangePlan implements RuleView {
   *finish(featureLevel: number = RULES_12_LEVEL): Work<RulesChanged> {
     yield* this.#requirePlaces(this.#rights)
     for (const { kind, id, rule } of this.#planned) {
-      const news = featureLevel < RULES_12_LEVEL && rule !== null && kind.newIn12?.(rule, id)
+      const news = featureLevel < RULES_12_LEVEL && this.#newIn12(kind, id, rule)
       if (news) throw badRule(kind, id, `${news} ${NEEDS_UPGRADE}`)
       const conflict = kind.conflict?.(id, rule, this) ?? null
       if (conflict !== null) throw badRule(kind, id, conflict)
@@ -111,6 +111,11 @@ export class ChangePlan implements RuleView {
       else after.set(id, rule as Rule)
     }
     return after
+  }
+
+  #newIn12(kind: RuleKind, id: string, active: CommonFields | null): string | null {
+    if (this.writes.get(`${kind.name}/${id}`)?.applied) return 'a rule that a file owns'
+    return (active && kind.newIn12?.(active, id)) ?? null
   }
 
   #requireStored(rights: RuleRights | null, kind: RuleKind, id: string): void {
@@ -146,7 +151,10 @@ export class ChangePlan implements RuleView {
     checkTyped(kind, id, change.rule)
     const merged = () =>
       Object.entries({ ...old, ...change.rule }).filter(field => field[1] !== null)
-    const rule = parseRule(kind, id, merge ? Object.fromEntries(merged()) : change.rule)
+    // A rule that is replaced still belongs to its file.
+    const replaced = () =>
+      old?.applied ? { ...change.rule, applied: change.rule?.applied ?? old.applied } : change.rule
+    const rule = parseRule(kind, id, merge ? Object.fromEntries(merged()) : replaced())
     if (rule.expires !== undefined && Date.parse(rule.expires) < this.#nowMs - JUST_ENDED_MS) {
       const now = new Date(this.#nowMs).toISOString()
       throw badRule(kind, id, `it expires at ${rule.expires}, but the leader's clock shows ${now}`)

@@ -18,6 +18,8 @@ export interface CommonFields {
   readonly expires?: string | undefined
   /** A note for operators; clients never see it. */
   readonly reason?: string | undefined
+  /** The file that owns the rule, and a digest of the rule as that file has written it: see features/apply. */
+  readonly applied?: { readonly file: string; readonly digest: string } | undefined
 }
 
 export type RuleFields = CommonFields & Readonly<Record<string, unknown>>

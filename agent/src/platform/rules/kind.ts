@@ -183,6 +183,10 @@ export const COMMON_FIELDS = {
   dryRun: z.boolean().optional(),
   expires: z.iso.datetime({ offset: true }).optional(),
   reason: LINE.max(200).optional(),
+  applied: z
+    .strictObject({ file: LINE.min(1).max(300), digest: z.string().regex(/^[\w-]{1,64}$/) })
+    .optional()
+    .describe('set by "raft-nginx apply": the file that owns the rule. Other writes keep it'),
 }
 
 /** For kinds that are imported: the list from which a rule came. Its next import removes the rules that it no longer has. */
