@@ -1,5 +1,5 @@
 import { LIMIT } from '../features/limits/limit.ts'
-import { CANARY, HEALTH, POOL } from '../features/pools/kinds.ts'
+import { CANARY, HEALTH, POOL, REGISTERED } from '../features/pools/kinds.ts'
 import { PROXY } from '../features/proxies/kind.ts'
 import { ALLOW, DENY } from '../features/rules/kinds/address-lists.ts'
 import { HEADER } from '../features/rules/kinds/header.ts'
@@ -15,6 +15,7 @@ export const RULE_KINDS: readonly RuleKind[] = [
   POOL,
   CANARY,
   HEALTH,
+  REGISTERED,
   LIMIT,
   // These kinds may have very many rules.
   ALLOW,

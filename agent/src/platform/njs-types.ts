@@ -189,10 +189,15 @@ export type LimitIndex = readonly [
   name: string,
 ]
 
-export interface PoolRow {
-  /** only those that get requests */
+export interface ServerGroup {
   readonly servers: readonly string[]
   readonly weights: readonly number[]
+  /** If the balance is a hash or sticky: a text of 16 hexadecimal digits for each server. */
+  readonly ids?: readonly string[] | undefined
+}
+
+/** Its own servers are those that get requests. */
+export interface PoolRow extends ServerGroup {
   /** sum of the weights */
   readonly total: number
   /** has no common divisor with `total` */
@@ -202,6 +207,26 @@ export interface PoolRow {
   /** The other servers. They have upstream blocks too, so they get keepalive connections as soon as they are back. */
   readonly idle?: readonly string[] | undefined
   readonly canary?: CanaryRow | undefined
+  /** Those of `idle` that get requests when the others do not respond; the best group first. */
+  readonly backups?: readonly ServerGroup[] | undefined
+  /** Missing: the servers take turns. */
+  readonly balance?: Balance | undefined
+  /** Only while a server starts slowly. */
+  readonly ramp?: Ramp | undefined
+}
+
+export interface Balance {
+  readonly least?: true
+  /** the variable whose value is hashed */
+  readonly hash?: string
+  /** name of the cookie that keeps the id of a visitor's server */
+  readonly cookie?: string
+}
+
+export interface Ramp {
+  readonly ms: number
+  /** For each server, Unix ms. 0: it has its weight. -1: its start is not noted yet. */
+  readonly since: readonly number[]
 }
 
 export interface CanaryRow {

@@ -18,6 +18,7 @@ import {
   updateRules,
   withCommonOptions,
 } from '../rules/commands.ts'
+import { hasHostName, SERVER_ADDRESS } from './addresses.ts'
 import { addCanaryCommands } from './cli/canary-commands.ts'
 import { awaitAnswers, type GuardOptions, guardRest, withGuardOptions } from './cli/guards.ts'
 import { printPools, printUpstreams, showPool } from './cli/pool-reports.ts'
@@ -25,11 +26,9 @@ import { undoLines, withUndo } from './cli/undo.ts'
 import { addressesOf } from './host-names.ts'
 import {
   type Health,
-  hasHostName,
   type Pool,
   type PoolServer,
   poolSchema,
-  SERVER_ADDRESS,
 } from './schema.ts'
 import { resolvedServers, servingServers } from './servers.ts'
 
@@ -345,7 +344,7 @@ function servingCount(pool: Pool, health: Health | undefined): number {
   if (pool.off || pool.dryRun) return 0
   const serving = servingServers(pool, health).map(({ address }) => address)
   const serves = (server: PoolServer): boolean =>
-    resolvedServers({ servers: [server] }, health?.names).some(({ address }) =>
+    resolvedServers({ servers: [server] }, health).some(({ address }) =>
       serving.includes(address),
     )
   return pool.servers.filter(server => server.state === 'up' && serves(server)).length

@@ -6,6 +6,11 @@ import { startHealthChecks } from './health-checker.ts'
 import { withdrawTunnels } from './old-tunnels.ts'
 import { POOL_ROUTES } from './routes.ts'
 
+export { parseServerWord } from './addresses.ts'
+export { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
+export type { Pool, PoolServer } from './schema.ts'
+export { serverStatuses, serversOfPool } from './status.ts'
+
 export const POOLS: Feature<object, RuleBook | null> = {
   routes: POOL_ROUTES,
   start(agent, book) {

@@ -18,7 +18,8 @@ import {
 import type { RuleBook } from '../rules/feature.ts'
 import { HEALTH, POOL } from './kinds.ts'
 import { PoolMonitor } from './pool-monitor.ts'
-import { type Health, hasHostName, type Pool } from './schema.ts'
+import { hasHostName } from './addresses.ts'
+import type { Health, Pool } from './schema.ts'
 
 const TICK_MS = 50
 /** Time between two lookups of host names in a pool without a check. */

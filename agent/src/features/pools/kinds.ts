@@ -1,12 +1,14 @@
 /**
- * Three kinds of rules, each with the name of a pool as its id: the pool, its canary and its health. They compile into one
- * row, so that nginx sees them change together.
+ * Four kinds of rules, each with the name of a pool as its id: the pool, its canary, its health, and the servers that have
+ * registered themselves. They compile into one row, so that nginx sees them change together.
  */
 
-import type { CanaryRow, PoolRow } from '../../platform/njs-types.ts'
-import { RULE_NAME, type RuleKind, variableOf, wholeCompiler } from '../../platform/rules/kind.ts'
+import { randomBytes } from 'node:crypto'
+import { RULE_NAME, type RuleKind, wholeCompiler } from '../../platform/rules/kind.ts'
+import { serviceOf, socketPathOf } from './addresses.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'
+import { poolRows } from './rows.ts'
 import {
   type Canary,
   canarySchema,
@@ -15,8 +17,10 @@ import {
   type Pool,
   type PoolServer,
   poolSchema,
+  type RegisteredServers,
+  registeredSchema,
 } from './schema.ts'
-import { resolvedServers, servingServers, withPreviousServers } from './servers.ts'
+import { withPreviousServers } from './servers.ts'
 
 export const POOL: RuleKind<Pool> = {
   name: 'pool',
@@ -27,13 +31,29 @@ export const POOL: RuleKind<Pool> = {
   }),
   readers: ['canary'],
   servers: ({ servers }) => servers.map(({ address }) => address),
-  summary: ({ servers, check }) =>
-    `${servers.map(describeServer).join(' ')}${check ? `, check ${check.path}` : ''}`,
-  complete: (pool, { old }) => withPreviousServers(pool, old),
+  summary: ({ servers, check, balance, slowStartMs }) =>
+    [
+      servers.map(describeServer).join(' ') || 'only servers that register',
+      check && `check ${check.path}`,
+      balance && `balance ${balance}`,
+      slowStartMs && `slow start ${slowStartMs / 1000}s`,
+    ]
+      .filter(Boolean)
+      .join(', '),
+  complete: (pool, { old }) => ({
+    ...withPreviousServers(pool, old),
+    salt: pool.balance === 'sticky' ? (old?.salt ?? randomBytes(16).toString('hex')) : undefined,
+  }),
+  newIn12({ servers, balance, slowStartMs }) {
+    if (servers.length === 0) return 'a pool without servers'
+    if (balance ?? slowStartMs) return 'a pool with balance or slow start'
+    const isNew = ({ address, backup }: PoolServer): boolean =>
+      (backup ?? socketPathOf(address) ?? serviceOf(address)) !== null
+    return servers.some(isNew) ? 'a backup server, unix socket or SRV record' : null
+  },
   fault({ servers, check }) {
-    const addresses = servers.map(server => server.address)
-    const repeated = addresses.find((address, at) => addresses.indexOf(address) !== at)
-    if (repeated !== undefined) return `${repeated} is listed twice; give it a weight instead`
+    const repeated = repeatedOf(servers)
+    if (repeated !== null) return repeated
     const isHttp = check?.host !== undefined || check?.status !== undefined || check?.tls
     return check?.path === 'tcp' && isHttp ? 'a tcp check takes no host, status or tls' : null
   },
@@ -42,18 +62,34 @@ export const POOL: RuleKind<Pool> = {
     const user = [...after.all(CANARY)].find(([from, { to }]) => from === id || to === id)
     return user ? `a canary uses it; first run "raft-nginx canary remove ${user[0]}"` : null
   },
-  uses: ['health', 'canary'],
+  uses: ['health', 'canary', 'registered'],
   native: nativePools,
   audit: poolFindings,
   isSampled: true,
   compiler: () =>
-    wholeCompiler((pools, view) => {
-      const rows = [...pools].map(([name, pool]) => {
-        const parts = { health: view.all(HEALTH).get(name), canary: view.all(CANARY).get(name) }
-        return [`pool ${name}`, poolRow(name, pool, parts)] as const
-      })
-      return new Map(rows)
-    }),
+    wholeCompiler((pools, view) =>
+      poolRows(pools, {
+        health: view.all(HEALTH),
+        canaries: view.all(CANARY),
+        registered: view.all(REGISTERED),
+      }),
+    ),
+}
+
+export const REGISTERED: RuleKind<RegisteredServers> = {
+  name: 'registered',
+  id: RULE_NAME,
+  schema: registeredSchema.meta({
+    id: 'RegisteredRule',
+    description: 'The servers that have registered themselves in a pool: see /v1/pools/register.',
+  }),
+  scope: { kind: 'pool', names: id => [id] },
+  servers: ({ servers }) => servers.map(({ address }) => address),
+  summary: ({ servers }) => servers.map(describeServer).join(' '),
+  newIn12: () => 'a server that registers itself',
+  fault: ({ servers }) => repeatedOf(servers),
+  // It is part of the pool's row.
+  compiler: () => wholeCompiler(() => new Map()),
 }
 
 export const CANARY: RuleKind<Canary> = {
@@ -95,8 +131,10 @@ export const HEALTH: RuleKind<Health> = {
   }),
   scope: { kind: 'pool', names: id => [id] },
   servers: ({ names }) => Object.values(names).flat(),
-  summary({ checker, servers }) {
+  newIn12: ({ services, started }) => ((services ?? started) ? 'SRV records or slow start' : null),
+  summary({ checker, servers, started }) {
     const all = Object.entries(servers)
+    if (all.length === 0 && started) return `slow starts are timed by ${checker}`
     if (all.length === 0) return `host names are looked up by ${checker}`
     const failing = all.filter(([, { healthy }]) => !healthy)
     const reasons = failing.map(([address, { detail }]) => `; ${address}: ${detail}`).join('')
@@ -106,58 +144,13 @@ export const HEALTH: RuleKind<Health> = {
   compiler: () => wholeCompiler(() => new Map()),
 }
 
-function describeServer({ address, weight, state }: PoolServer): string {
-  return `${address}${weight === 1 ? '' : `*${weight}`}${state === 'up' ? '' : ` (${state})`}`
+function describeServer({ address, weight, state, backup }: PoolServer): string {
+  const notes = [backup && 'backup', state !== 'up' && state].filter(Boolean).join(', ')
+  return `${address}${weight === 1 ? '' : `*${weight}`}${notes && ` (${notes})`}`
 }
 
-const GOLDEN_SECTION = 0.618
-
-function poolRow(
-  name: string,
-  pool: Pool,
-  { health, canary }: { readonly health: Health | undefined; readonly canary: Canary | undefined },
-): string {
-  const servers = pool.dryRun ? [] : servingServers(pool, health)
-  const idle = resolvedServers(pool, health?.names)
-    .map(({ address }) => address)
-    .filter(address => !servers.some(server => server.address === address))
-  const total = servers.reduce((sum, server) => sum + server.weight, 0)
-  const isFailing = ({ address }: PoolServer): boolean =>
-    health?.servers[address]?.healthy === false
-  return JSON.stringify({
-    servers: servers.map(server => server.address),
-    weights: servers.map(server => server.weight),
-    total,
-    stride: strideFor(total),
-    failing: (pool.check && servers.every(isFailing)) || undefined,
-    idle: idle.length > 0 ? idle : undefined,
-    canary: canary && canaryPart(name, canary),
-  } satisfies PoolRow)
-}
-
-/** A step that visits each of `total` places once in a round, far from the previous one: a heavy server gets no bursts. */
-function strideFor(total: number): number {
-  let stride = Math.round(total * GOLDEN_SECTION)
-  while (greatestCommonDivisor(stride, total) !== 1) stride++
-  return stride
-}
-
-function greatestCommonDivisor(a: number, b: number): number {
-  return b === 0 ? a : greatestCommonDivisor(b, a % b)
-}
-
-function canaryPart(pool: string, canary: Canary): CanaryRow {
-  const { to, percent = 0, sticky, by, dryRun } = canary
-  const matches = (['header', 'cookie'] as const).flatMap(source => {
-    const [name, ...value] = canary[source]?.split('=') ?? []
-    return name === undefined ? [] : [[variableOf(`${source}:${name}`), value.join('=')] as const]
-  })
-  return {
-    to,
-    share: Math.round(percent * 100),
-    matches,
-    cookie: sticky ? `raft_canary_${pool.toLowerCase()}` : undefined,
-    by: by && variableOf(by),
-    dryRun,
-  }
+function repeatedOf(servers: readonly PoolServer[]): string | null {
+  const addresses = servers.map(server => server.address)
+  const repeated = addresses.find((address, at) => addresses.indexOf(address) !== at)
+  return repeated === undefined ? null : `${repeated} is listed twice; give it a weight instead`
 }

@@ -1,8 +1,9 @@
 /** Finds out the health of one pool, round after round. */
 
+import { hasHostName } from './addresses.ts'
 import { HostNames } from './host-names.ts'
 import { type ProbeResult, probe } from './probe.ts'
-import { type Check, type Health, hasHostName, type Pool, type Verdict } from './schema.ts'
+import { type Check, type Health, type Pool, type Verdict } from './schema.ts'
 import { resolvedServers } from './servers.ts'
 
 export type Findings = Pick<Health, 'servers' | 'names'>
@@ -26,7 +27,7 @@ export class PoolMonitor {
     const checked = pool.servers
       .filter(server => server.state !== 'down')
       .flatMap(server =>
-        resolvedServers({ servers: [server] }, names).map(
+        resolvedServers({ servers: [server] }, { names }).map(
           ({ address }) => [address, server.address] as const,
         ),
       )

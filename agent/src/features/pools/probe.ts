@@ -6,8 +6,9 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { codeOf } from '../../os/files.ts'
 import { openRequest } from '../../os/http-request.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
+import { hasHostName } from './addresses.ts'
 import { addressesOf } from './host-names.ts'
-import { type Check, checkSchema, hasHostName } from './schema.ts'
+import { type Check, checkSchema } from './schema.ts'
 
 export interface ProbeResult {
   readonly passed: boolean

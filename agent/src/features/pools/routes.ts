@@ -3,7 +3,9 @@ import { z } from 'zod'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { FOR_ADMINS, type RouteOf, route } from '../../http/route.ts'
 import { probeServers } from './probe.ts'
-import { checkSchema, PROBE_PATH, SERVER_ADDRESS, SERVERS_MAX } from './schema.ts'
+import { SERVERS_MAX } from '../../platform/pools/api-types.ts'
+import { SERVER_ADDRESS } from './addresses.ts'
+import { checkSchema, PROBE_PATH } from './schema.ts'
 
 const question = z.strictObject({
   servers: z.array(SERVER_ADDRESS).max(SERVERS_MAX),

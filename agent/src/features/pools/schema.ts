@@ -1,41 +1,24 @@
 /** Pools, canaries and the results of health checks, as they are stored. */
 
-import { isIP } from 'node:net'
 import { z } from 'zod'
-import { parseHostPort } from '../../os/sockets.ts'
+import {
+  BALANCE,
+  SERVER_STATE,
+  SERVERS_MAX,
+  SLOW_START_MS,
+  TTL_MS,
+  WEIGHT,
+} from '../../platform/pools/api-types.ts'
 import { COMMON_FIELDS, LINE, RULE_NAME } from '../../platform/rules/kind.ts'
+import { IP_AND_PORT, SERVER_ADDRESS } from './addresses.ts'
 
-export const SERVERS_MAX = 256
 export const PROBE_PATH = '/v1/pools/probe'
-
-/** The last label is no number, so that a mistyped IP address does not pass for a name. */
-const HOST_NAME = /^(?:\w[\w-]{0,62}\.){0,15}(?![0-9]+\.?$)\w[\w-]{0,62}\.?$/
-
-function isServerAddress(text: string): boolean {
-  const address = parseHostPort(text)
-  if (address === null || /:0[0-9]*$/.test(text)) return false
-  if (text.startsWith('[')) return isIP(address.host) === 6
-  return isIP(address.host) === 4 || HOST_NAME.test(address.host)
-}
-
-export function hasHostName(address: string): boolean {
-  return isIP(parseHostPort(address)?.host ?? '') === 0
-}
-
-export const SERVER_ADDRESS = z
-  .string()
-  .toLowerCase()
-  .refine(isServerAddress, {
-    error: ({ input }) =>
-      `${JSON.stringify(input)} is not HOST:PORT, such as 10.0.0.8:80, [fd00::8]:80 or app1:3000`,
-  })
-
-const IP_AND_PORT = SERVER_ADDRESS.refine(text => !hasHostName(text), 'must be IP:PORT')
 
 const server = z.strictObject({
   address: SERVER_ADDRESS,
-  weight: z.int().min(1).max(1000).default(1),
-  state: z.enum(['up', 'drain', 'down']).default('up'),
+  weight: WEIGHT.default(1),
+  state: SERVER_STATE.default('up'),
+  backup: z.boolean().optional().describe('gets requests only while the others cannot'),
 })
 
 export const checkSchema = z.strictObject({
@@ -56,8 +39,10 @@ export const checkSchema = z.strictObject({
 
 export const poolSchema = z.strictObject({
   ...COMMON_FIELDS,
-  servers: z.array(server).min(1).max(SERVERS_MAX),
+  servers: z.array(server).max(SERVERS_MAX).describe('besides those that register themselves'),
   check: checkSchema.optional(),
+  balance: BALANCE.optional(),
+  slowStartMs: SLOW_START_MS.optional(),
   relay: z
     .boolean()
     .optional()
@@ -66,6 +51,20 @@ export const poolSchema = z.strictObject({
     .array(server)
     .optional()
     .describe('set by the agent: these serve until new host names are looked up'),
+  salt: z
+    .string()
+    .regex(/^[0-9a-f]{32}$/)
+    .optional()
+    .describe('set by the agent: hides the addresses in the cookie of a sticky pool'),
+})
+
+/** The servers of one pool that have registered themselves. */
+export const registeredSchema = z.strictObject({
+  ...COMMON_FIELDS,
+  servers: z
+    .array(server.extend({ ttlMs: TTL_MS }))
+    .min(1)
+    .max(SERVERS_MAX),
 })
 
 const MATCH = z
@@ -87,6 +86,8 @@ export const canarySchema = z.strictObject({
 
 export type Pool = z.infer<typeof poolSchema>
 export type PoolServer = z.infer<typeof server>
+export type RegisteredServers = z.infer<typeof registeredSchema>
+export type RegisteredServer = RegisteredServers['servers'][number]
 export type Check = z.infer<typeof checkSchema>
 export type Canary = z.infer<typeof canarySchema>
 
@@ -102,6 +103,14 @@ export const healthSchema = z.strictObject({
   checker: LINE.describe('the member that holds the lock'),
   servers: z.record(IP_AND_PORT, verdict),
   names: z.record(LINE, z.array(IP_AND_PORT)).describe('addresses of servers with a host name'),
+  services: z
+    .record(LINE, z.record(IP_AND_PORT, z.strictObject({ weight: WEIGHT, priority: z.int() })))
+    .optional()
+    .describe('what SRV records say of these addresses; the best priority is 0'),
+  started: z
+    .record(SERVER_ADDRESS, z.int().min(0))
+    .optional()
+    .describe('when the slow start of each server began, in Unix ms; 0: it is over'),
 })
 
 export type Verdict = z.infer<typeof verdict>

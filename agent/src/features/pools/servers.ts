@@ -1,33 +1,72 @@
 /** Which servers of a pool get requests. */
 import { isDeepStrictEqual } from 'node:util'
-import { type Health, hasHostName, type Pool, type PoolServer } from './schema.ts'
+import { hasHostName, socketPathOf } from './addresses.ts'
+import type { Health, Pool, PoolServer, RegisteredServers } from './schema.ts'
 
-/** The servers by IP address. As in nginx, a host name stands for one server for each of its addresses. */
+export interface ResolvedServer extends PoolServer {
+  /** of its SRV record. Missing: the best. */
+  readonly priority?: number
+}
+
+/** Behind every priority of an SRV record. */
+const BACKUP_RANK = 65_536
+
+/** The pool with the servers that have registered themselves. What the operator lists counts first. */
+export function withRegistered(pool: Pool, registered: RegisteredServers | undefined): Pool {
+  if (registered === undefined) return pool
+  const joined = (listed: readonly PoolServer[]): PoolServer[] => {
+    const addresses = new Set(listed.map(({ address }) => address))
+    return [...listed, ...registered.servers.filter(({ address }) => !addresses.has(address))]
+  }
+  return { ...pool, servers: joined(pool.servers), previous: pool.previous && joined(pool.previous) }
+}
+
+/** The servers by IP address or socket. As in nginx, a host name stands for one server for each of its addresses. */
 export function resolvedServers(
   { servers }: Pick<Pool, 'servers'>,
-  names: Health['names'] = {},
-): PoolServer[] {
-  return servers.flatMap(server =>
-    hasHostName(server.address)
-      ? (names[server.address] ?? []).map(address => ({ ...server, address }))
-      : [server],
-  )
+  found: Pick<Health, 'names' | 'services'> | undefined,
+): ResolvedServer[] {
+  return servers.flatMap(server => {
+    if (!hasHostName(server.address)) return [server]
+    const records = found?.services?.[server.address]
+    const addresses = found?.names[server.address] ?? []
+    return addresses.map(address => ({ ...server, address, ...records?.[address] }))
+  })
+}
+
+/** The lowest serves. */
+export function rankOf({ backup, priority = 0 }: ResolvedServer): number {
+  return (backup ? BACKUP_RANK : 0) + priority
 }
 
 /**
  * The healthy servers; without any, those that await their first check; without any, all that are up. If all checks fail,
  * the check itself or the checker's network may be at fault, and trying is never worse than a certain error.
  */
-export function servingServers(pool: Pool, health: Health | undefined): PoolServer[] {
+export function usableServers(pool: Pool, health: Health | undefined): ResolvedServer[] {
   const awaitsLookup = pool.servers.every(
     ({ address, state }) => state !== 'up' || !health?.names[address],
   )
   const servers = (awaitsLookup && pool.previous) || pool.servers
-  const up = resolvedServers({ servers }, health?.names).filter(server => server.state === 'up')
+  const up = resolvedServers({ servers }, health).filter(server => server.state === 'up')
   if (pool.check === undefined) return up
-  const judged = (healthy: boolean | undefined): PoolServer[] =>
-    up.filter(({ address }) => health?.servers[address]?.healthy === healthy)
+  // Each gateway has a socket of its own, so no check speaks for all.
+  const verdictOf = (address: string): boolean | undefined =>
+    socketPathOf(address) !== null || health?.servers[address]?.healthy
+  const judged = (healthy: boolean | undefined): ResolvedServer[] =>
+    up.filter(({ address }) => verdictOf(address) === healthy)
   return [judged(true), judged(undefined)].find(some => some.length > 0) ?? up
+}
+
+/** The usable servers by rank. The first group gets the requests, and the others are its backups. */
+export function serverGroups(pool: Pool, health: Health | undefined): ResolvedServer[][] {
+  const usable = usableServers(pool, health)
+  const ranks = [...new Set(usable.map(rankOf))].sort((a, b) => a - b)
+  return ranks.map(rank => usable.filter(server => rankOf(server) === rank))
+}
+
+export function servingServers(pool: Pool, health: Health | undefined): ResolvedServer[] {
+  return serverGroups(pool, health)[0] ?? []
 }
 
 /** A pool that gets only new host names would have no server until the checker has looked them up. */

@@ -68,7 +68,7 @@ function hintsOf({ pool: { check, servers }, health }: PoolReport): string[] {
 /** One row for each of its addresses. */
 function serverRows(server: PoolServer, { pool, health }: PoolReport): string[][] {
   const settings = [String(server.weight), server.state]
-  const resolved = resolvedServers({ servers: [server] }, health?.names)
+  const resolved = resolvedServers({ servers: [server] }, health)
   if (resolved.length === 0) return [[server.address, ...settings, '-', 'its name has no address']]
   const serving = pool.off || pool.dryRun ? [] : servingServers(pool, health)
   const total = serving.reduce((sum, { weight }) => sum + weight, 0)
@@ -88,7 +88,7 @@ function serverRows(server: PoolServer, { pool, health }: PoolReport): string[][
 
 export async function printUpstreams(context: Context): Promise<void> {
   const reports = await readPools(context)
-  const servers = reports.flatMap(({ pool, health }) => resolvedServers(pool, health?.names))
+  const servers = reports.flatMap(({ pool, health }) => resolvedServers(pool, health))
   const addresses = [...new Set(servers.map(server => server.address))].sort()
   const text = declaredUpstreams(addresses)
   printResult(context, { text }, text)

@@ -1,0 +1,118 @@
+/** The row by which nginx knows a pool, on both ways. It depends only on the rules, never on the time or the gateway. */
+import { hash } from 'node:crypto'
+import type { Balance, CanaryRow, PoolRow, Ramp, ServerGroup } from '../../platform/njs-types.ts'
+import { variableOf } from '../../platform/rules/kind.ts'
+import type { Canary, Health, Pool, PoolServer, RegisteredServers } from './schema.ts'
+import { resolvedServers, serverGroups, withRegistered } from './servers.ts'
+
+const GOLDEN_SECTION = 0.618
+const ID_DIGITS = 16
+
+/** Each by the name of its pool. */
+interface Parts {
+  readonly health: ReadonlyMap<string, Health>
+  readonly canaries: ReadonlyMap<string, Canary>
+  readonly registered: ReadonlyMap<string, RegisteredServers>
+}
+
+interface Manner {
+  readonly balance: Balance | undefined
+  readonly salt: string
+}
+
+export function poolRows(pools: ReadonlyMap<string, Pool>, parts: Parts): Map<string, string> {
+  const manners = new Map([...pools].map(([name, pool]) => [name, mannerOf(name, pool)]))
+  // Without this, a canary would break the sessions of its share of the visitors.
+  for (const [name, pool] of pools) {
+    const to = parts.canaries.get(name)?.to ?? ''
+    if (pool.balance && !pools.get(to)?.balance) manners.set(to, mannerOf(name, pool))
+  }
+  const rows = [...pools].map(([name, listed]) => {
+    const pool = withRegistered(listed, parts.registered.get(name))
+    const manner = manners.get(name) as Manner
+    const canary = parts.canaries.get(name)
+    const row: PoolRow = {
+      ...serversPart(pool, parts.health.get(name), manner),
+      canary: canary && canaryPart(name, canary, manner.balance),
+    }
+    return [`pool ${name}`, JSON.stringify(row)] as const
+  })
+  return new Map(rows)
+}
+
+function mannerOf(name: string, { balance = 'round-robin', salt = '' }: Pool): Manner {
+  if (balance === 'round-robin') return { balance: undefined, salt }
+  if (balance === 'least-conn') return { balance: { least: true }, salt }
+  if (balance === 'sticky') return { balance: { cookie: `raft_pool_${name.toLowerCase()}` }, salt }
+  return { balance: { hash: balance === 'path' ? 'request_uri' : variableOf(balance) }, salt }
+}
+
+function serversPart(pool: Pool, health: Health | undefined, manner: Manner): PoolRow {
+  const [servers = [], ...backups] = pool.dryRun ? [] : serverGroups(pool, health)
+  const idle = resolvedServers(pool, health)
+    .map(({ address }) => address)
+    .filter(address => !servers.some(server => server.address === address))
+  const total = servers.reduce((sum, server) => sum + server.weight, 0)
+  const isFailing = ({ address }: PoolServer): boolean =>
+    health?.servers[address]?.healthy === false
+  return {
+    ...groupOf(servers, manner),
+    total,
+    stride: strideFor(total),
+    failing: (pool.check && servers.every(isFailing)) || undefined,
+    idle: idle.length > 0 ? idle : undefined,
+    backups: backups.length > 0 ? backups.map(group => groupOf(group, manner)) : undefined,
+    balance: manner.balance,
+    ramp: rampOf(pool, servers, health),
+  }
+}
+
+function groupOf(servers: readonly PoolServer[], { balance, salt }: Manner): ServerGroup {
+  const idOf = ({ address }: PoolServer): string =>
+    hash('sha256', `${salt} ${address}`).slice(0, ID_DIGITS)
+  return {
+    servers: servers.map(server => server.address),
+    weights: servers.map(server => server.weight),
+    ids: (balance?.hash ?? balance?.cookie) ? servers.map(idOf) : undefined,
+  }
+}
+
+/** Until the checker has seen the pool, all servers count as started. */
+function rampOf(
+  { slowStartMs: ms }: Pool,
+  servers: readonly PoolServer[],
+  health: Health | undefined,
+): Ramp | undefined {
+  const started = health?.started
+  if (ms === undefined || started === undefined || servers.length < 2) return undefined
+  const since = servers.map(({ address }) => started[address] ?? -1)
+  return since.some(time => time !== 0) ? { ms, since } : undefined
+}
+
+/** A step that visits each of `total` places once in a round, far from the previous one: a heavy server gets no bursts. */
+function strideFor(total: number): number {
+  let stride = Math.round(total * GOLDEN_SECTION)
+  while (greatestCommonDivisor(stride, total) !== 1) stride++
+  return stride
+}
+
+function greatestCommonDivisor(a: number, b: number): number {
+  return b === 0 ? a : greatestCommonDivisor(b, a % b)
+}
+
+/** What the pool keeps on one server, the canary keeps on one side. */
+function canaryPart(pool: string, canary: Canary, balance: Balance | undefined): CanaryRow {
+  const { to, percent = 0, sticky, by, dryRun } = canary
+  const matches = (['header', 'cookie'] as const).flatMap(source => {
+    const [name, ...value] = canary[source]?.split('=') ?? []
+    return name === undefined ? [] : [[variableOf(`${source}:${name}`), value.join('=')] as const]
+  })
+  return {
+    to,
+    share: Math.round(percent * 100),
+    matches,
+    cookie: sticky || (balance?.cookie && !by) ? `raft_canary_${pool.toLowerCase()}` : undefined,
+    by: by ? variableOf(by) : balance?.hash,
+    dryRun,
+  }
+}
