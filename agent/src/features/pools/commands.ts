@@ -24,13 +24,10 @@ import { awaitAnswers, type GuardOptions, guardRest, withGuardOptions } from './
 import { printPools, printUpstreams, showPool } from './cli/pool-reports.ts'
 import { undoLines, withUndo } from './cli/undo.ts'
 import { addressesOf } from './host-names.ts'
-import {
-  type Health,
-  type Pool,
-  type PoolServer,
-  poolSchema,
-} from './schema.ts'
+import { type Health, type Pool, type PoolServer, poolSchema } from './schema.ts'
 import { resolvedServers, servingServers } from './servers.ts'
+
+export { parseServerWord } from './addresses.ts'
 
 interface SetOptions extends CommonOptions, GuardOptions {
   readonly check?: string | false
@@ -344,9 +341,7 @@ function servingCount(pool: Pool, health: Health | undefined): number {
   if (pool.off || pool.dryRun) return 0
   const serving = servingServers(pool, health).map(({ address }) => address)
   const serves = (server: PoolServer): boolean =>
-    resolvedServers({ servers: [server] }, health).some(({ address }) =>
-      serving.includes(address),
-    )
+    resolvedServers({ servers: [server] }, health).some(({ address }) => serving.includes(address))
   return pool.servers.filter(server => server.state === 'up' && serves(server)).length
 }
 

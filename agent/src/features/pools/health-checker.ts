@@ -16,9 +16,9 @@ import {
   startClusterJob,
 } from '../../platform/cluster-job.ts'
 import type { RuleBook } from '../rules/feature.ts'
+import { hasHostName } from './addresses.ts'
 import { HEALTH, POOL } from './kinds.ts'
 import { PoolMonitor } from './pool-monitor.ts'
-import { hasHostName } from './addresses.ts'
 import type { Health, Pool } from './schema.ts'
 
 const TICK_MS = 50

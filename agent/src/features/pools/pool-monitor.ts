@@ -3,7 +3,7 @@
 import { hasHostName } from './addresses.ts'
 import { HostNames } from './host-names.ts'
 import { type ProbeResult, probe } from './probe.ts'
-import { type Check, type Health, type Pool, type Verdict } from './schema.ts'
+import type { Check, Health, Pool, Verdict } from './schema.ts'
 import { resolvedServers } from './servers.ts'
 
 export type Findings = Pick<Health, 'servers' | 'names'>

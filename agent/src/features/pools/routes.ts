@@ -2,9 +2,9 @@
 import { z } from 'zod'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { FOR_ADMINS, type RouteOf, route } from '../../http/route.ts'
-import { probeServers } from './probe.ts'
 import { SERVERS_MAX } from '../../platform/pools/api-types.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
+import { probeServers } from './probe.ts'
 import { checkSchema, PROBE_PATH } from './schema.ts'
 
 const question = z.strictObject({

@@ -18,7 +18,11 @@ export function withRegistered(pool: Pool, registered: RegisteredServers | undef
     const addresses = new Set(listed.map(({ address }) => address))
     return [...listed, ...registered.servers.filter(({ address }) => !addresses.has(address))]
   }
-  return { ...pool, servers: joined(pool.servers), previous: pool.previous && joined(pool.previous) }
+  return {
+    ...pool,
+    servers: joined(pool.servers),
+    previous: pool.previous && joined(pool.previous),
+  }
 }
 
 /** The servers by IP address or socket. As in nginx, a host name stands for one server for each of its addresses. */

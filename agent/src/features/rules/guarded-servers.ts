@@ -21,7 +21,10 @@ const LOCALHOST = /(?:^|\.)(?:localhost|localhost\.localdomain|ip6-localhost|ip6
 
 /** Why `HOST:PORT` is such a server, or null. Any name may stand for a member's host, so there the port decides. */
 export function whyGuarded(server: string, members: readonly MemberAddresses[]): string | null {
-  const { host = '', port } = parseHostPort(server) ?? {}
+  const address = parseHostPort(server)
+  if (address === null)
+    return server.startsWith('srv:') ? 'whose port is not known in advance' : 'on a unix socket'
+  const { host, port } = address
   const isOnPortOf = (address: string): boolean => parseHostPort(address)?.port === port
   if (members.some(({ address, raftBind }) => isOnPortOf(address) || isOnPortOf(raftBind)))
     return 'on a port of agents'

@@ -62,9 +62,7 @@ const poolStatus = z
     slowStartMs: z.int().nullable(),
     check: z.string().nullable().describe('The path of its health check, or tcp.'),
     checker: z.string().nullable().describe('The member that checks.'),
-    canary: z
-      .strictObject({ to: z.string(), percent: z.number(), summary: z.string() })
-      .nullable(),
+    canary: z.strictObject({ to: z.string(), percent: z.number(), summary: z.string() }).nullable(),
     servers: z.array(serverStatus),
   })
   .meta({ id: 'PoolStatus' })
