@@ -6,12 +6,14 @@ import { HEADER } from '../features/rules/kinds/header.ts'
 import { MAINTENANCE } from '../features/rules/kinds/maintenance.ts'
 import { PURGE } from '../features/rules/kinds/purge.ts'
 import { REDIRECT } from '../features/rules/kinds/redirect.ts'
+import { SITE } from '../features/sites/kind.ts'
 import type { RuleKind } from '../platform/rules/kind.ts'
 
 /** Every kind of rule. If nginx's memory is too small for all rules, the last kinds lose theirs. */
 export const RULE_KINDS: readonly RuleKind[] = [
   MAINTENANCE,
   PROXY,
+  SITE,
   POOL,
   CANARY,
   HEALTH,

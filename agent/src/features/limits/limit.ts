@@ -11,21 +11,15 @@ import {
   variableOf,
   wholeCompiler,
 } from '../../platform/rules/kind.ts'
+import { FIELD, LIMIT_FIELDS, parseRate, RUNS_RULES } from '../../platform/rules/limit-fields.ts'
+import { SITE_VARIABLE, siteOfOwnRule } from '../../platform/sites/own-rules.ts'
 import { PREFIX_LENGTH } from './fleet-buckets.ts'
 import { nativeLimits } from './native.ts'
 import { type Conditions, rowsOf } from './rows.ts'
 
-const PERIOD_SECONDS: Readonly<Record<string, number>> = { s: 1, m: 60, h: 3_600, d: 86_400 }
-const RATE = /^([1-9]\d{0,9})r?\/([smhd])$/
-const PER_SECOND_MAX = 100_000
-const BURST_MAX = 1_000_000
 /** Costs are multiples of this, so that adding them to a Unix time in ms never rounds. */
 const COST_STEP_MS = 1 / 2048
 
-const FIELD = '(?:(?:header|cookie|query):[\\w.-]{1,64}|var:\\w{1,64})'
-/** Variables of our snippets, which would call the limits again. */
-const RUNS_RULES = /^var:(?:raft_do_|rn_(?:all|one|or|[ds]\d+)\b)/i
-const BY = new RegExp(`^(?:ip|key|account|all|${FIELD})$`)
 const CONDITION = new RegExp(
   `^(?:path:/[^*?\\s]*\\*?|host:(?:\\*\\.)?[\\w-]+(?:\\.[\\w-]+)*|method:[A-Za-z-]+|${FIELD}=.*)$`,
 )
@@ -42,18 +36,9 @@ const condition = LINE.max(500)
 
 const schema = z.strictObject({
   ...COMMON_FIELDS,
-  rate: z
-    .string()
-    .regex(RATE, { error: 'must be a whole number per s, m, h or d, such as 10/m', abort: true })
-    .refine(rate => {
-      const { count, seconds } = parseRate(rate)
-      return count / seconds <= PER_SECOND_MAX
-    }, `must be at most ${PER_SECOND_MAX}/s`),
-  burst: z.int().min(0).max(BURST_MAX).default(0),
-  by: z
-    .string()
-    .regex(BY, 'must be ip, key, account, all, header:NAME, cookie:NAME, query:NAME or var:NAME')
-    .default('ip'),
+  rate: LIMIT_FIELDS.rate,
+  burst: LIMIT_FIELDS.burst.default(0),
+  by: LIMIT_FIELDS.by.default('ip'),
   match: z.array(condition).max(64).default([]),
   /** Responses that pass have the RateLimit fields too. */
   headers: z.boolean().optional(),
@@ -102,11 +87,6 @@ function coverageOf({ match, by }: Limit): string {
   return `${requests}, ${/^(?:header|var):host$/i.test(by) ? `on ${sites}` : `shared by ${sites}`}`
 }
 
-function parseRate(rate: string): { readonly count: number; readonly seconds: number } {
-  const [, count, unit = ''] = RATE.exec(rate) ?? []
-  return { count: Number(count), seconds: PERIOD_SECONDS[unit] ?? 1 }
-}
-
 /** nginx resolves these before rules see a path, so they would never match. */
 function isPlainPath(path: string): boolean {
   try {
@@ -117,11 +97,12 @@ function isPlainPath(path: string): boolean {
 }
 
 function compileAll(limits: ReadonlyMap<string, Limit>): CompiledLimit[] {
-  return [...limits].map(([id, limit]) => compile(id, limit, conditionsOf(limit)))
+  return [...limits].map(([id, limit]) => compile(id, limit, conditionsOf(id, limit)))
 }
 
-function conditionsOf({ match }: Limit): Conditions {
-  const conditions = new Map<string, string[]>()
+function conditionsOf(id: string, { match }: Limit): Conditions {
+  const site = siteOfOwnRule(id)
+  const conditions = new Map<string, string[]>(site === null ? [] : [[SITE_VARIABLE, [site]]])
   for (const [variable, value] of match.map(parseCondition)) {
     conditions.set(variable, [...(conditions.get(variable) ?? []), value])
   }

@@ -2,6 +2,7 @@
 import type { CompiledLimit } from '../../platform/njs-types.ts'
 import type { NativePart, Surroundings, Trigger } from '../../platform/rules/compiled.ts'
 import { quoted, WORD_BYTES_MAX } from '../../platform/rules/native-tables.ts'
+import { SITE_VARIABLE } from '../../platform/sites/own-rules.ts'
 import { conditionsOf, PLACES_MAX } from './rows.ts'
 
 /** nginx refuses a configuration that names a variable which does not exist. */
@@ -81,6 +82,7 @@ function triggersOf(limit: CompiledLimit, fields: readonly string[]): Trigger[] 
     triggers = triggers.flatMap(each => values.map(value => ({ ...each, ...by(value, each) })))
   }
   if (conditions.get('host')?.every(host => HOST.test(host))) narrow('host', host => ({ host }))
+  narrow(SITE_VARIABLE, site => ({ fields: [[SITE_VARIABLE, site]] }))
   narrow('/', path => ({
     path: { type: 'prefix', text: path.replace(/\*$/, ''), skipsParameters: true },
   }))

@@ -17,6 +17,7 @@
  */
 import { createHash } from 'node:crypto'
 import type { CompiledLimit, LimitIndex } from '../../platform/njs-types.ts'
+import { SITE_VARIABLE } from '../../platform/sites/own-rules.ts'
 
 /** By nginx variable, or `/` for the path: the values of which the request must have one. */
 export type Conditions = ReadonlyMap<string, readonly string[]>
@@ -166,6 +167,8 @@ function formerRows(limits: readonly CompiledLimit[]): Map<string, string> {
   const rows = new Map<string, string>()
   for (const limit of limits) {
     const conditions = conditionsOf(limit)
+    // Those scripts serve no sites.
+    if (conditions.has(SITE_VARIABLE)) continue
     const segments = conditions.get('/')?.map(path => path.split('/', 2).join('/'))
     const exact = [conditions.get('host'), segments].find(some =>
       some?.every(place => /^[^*]+$/.test(place)),

@@ -39,6 +39,7 @@ export class ChangePlan implements RuleView {
   readonly #planned: { kind: RuleKind; id: string; rule: CommonFields | null }[] = []
   readonly #after = new Map<string, ReadonlyMap<string, CommonFields>>()
   #unchanged = 0
+  #required: ReadonlyMap<string, string> | undefined
 
   /** @param rights null: all */
   constructor(rules: StoredRules, serial: number, nowMs: number, rights: RuleRights | null = null) {
@@ -81,7 +82,7 @@ export class ChangePlan implements RuleView {
     for (const { kind, id, rule } of this.#planned) {
       const news = featureLevel < RULES_12_LEVEL && this.#newIn12(kind, id, rule)
       if (news) throw badRule(kind, id, `${news} ${NEEDS_UPGRADE}`)
-      const conflict = kind.conflict?.(id, rule, this) ?? null
+      const conflict = kind.conflict?.(id, rule, this) ?? this.#unmet(kind, id, rule)
       if (conflict !== null) throw badRule(kind, id, conflict)
       yield 0.1
     }
@@ -116,6 +117,20 @@ export class ChangePlan implements RuleView {
   #newIn12(kind: RuleKind, id: string, active: CommonFields | null): string | null {
     if (this.writes.get(`${kind.name}/${id}`)?.applied) return 'a rule that a file owns'
     return (active && kind.newIn12?.(active, id)) ?? null
+  }
+
+  /** What this rule requires and lacks; for a removal, which rule requires it. */
+  #unmet(kind: RuleKind, id: string, rule: CommonFields | null): string | null {
+    const { kinds } = this.#rules
+    if (rule !== null) {
+      const [name, missing] =
+        kind.requires?.(rule).find(([of, other]) => !this.all(kindNamed(kinds, of)).has(other)) ??
+        []
+      return name ? `there is no ${name} ${missing}; create it with "raft-nginx ${name} set"` : null
+    }
+    this.#required ??= requiredIn(kinds, this)
+    const user = this.#required.get(`${kind.name}/${id}`)
+    return user ? `the ${user} uses it; first change or remove that` : null
   }
 
   #requireStored(rights: RuleRights | null, kind: RuleKind, id: string): void {
@@ -162,4 +177,16 @@ export class ChangePlan implements RuleView {
     const stored = (other: string) => this.#rules.stored(kind).get(other)?.rule
     return kind.complete?.(rule, { id, old, serial: this.serial++, stored }) ?? rule
   }
+}
+
+/** By `kind/id`: a rule that requires it. */
+function requiredIn(kinds: readonly RuleKind[], view: RuleView): Map<string, string> {
+  const users = new Map<string, string>()
+  for (const kind of kinds.filter(({ requires }) => requires)) {
+    for (const [id, rule] of view.all(kind)) {
+      for (const [of, other] of kind.requires?.(rule) ?? [])
+        users.set(`${of}/${other}`, `${kind.name} ${id}`)
+    }
+  }
+  return users
 }

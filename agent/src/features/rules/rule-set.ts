@@ -21,7 +21,7 @@ export interface StoredRule {
 
 interface OfKind {
   readonly stored: Map<string, StoredRule>
-  /** those that are not switched off */
+  /** those that are not switched off, and those that derive from other rules */
   readonly active: Map<string, CommonFields>
   readonly compiler: Compiler<CommonFields>
   readonly rows: KindRows
@@ -123,14 +123,8 @@ export class RuleSet implements RuleView {
     try {
       const kind = kindNamed(this.kinds, kindName)
       const rule = parseRule(kind, id, record.json())
-      const { stored, active, compiler, reviewer } = this.#of(kind)
-      if (!rule.off) {
-        compiler.update(id, rule)
-        reviewer?.update(id, rule)
-        active.set(id, rule)
-        this.#changedKinds.add(kindName)
-      }
-      stored.set(id, { rule, index: record.index })
+      if (!rule.off) this.#activate(kind, id, rule)
+      this.#of(kind).stored.set(id, { rule, index: record.index })
       if (rule.expires !== undefined) this.#expireAt(name, Date.parse(rule.expires))
     } catch (error) {
       this.faults.set(name, { kind: kindName, id, fault: messageOf(error) })
@@ -185,10 +179,20 @@ export class RuleSet implements RuleView {
       rules.listed = undefined
     if (!rules?.stored.delete(id)) return
     this.#expiries.delete(`${kind}/${id}`)
-    if (!rules.active.delete(id)) return
-    rules.compiler.update(id, null)
-    rules.reviewer?.update(id, null)
-    this.#changedKinds.add(kind)
+    if (rules.active.has(id)) this.#activate(kindNamed(this.kinds, kind), id, null)
+  }
+
+  /** Puts a rule in force, with those that derive from it. @param rule null ends them */
+  #activate(kind: RuleKind, id: string, rule: CommonFields | null): void {
+    const { active, compiler, reviewer } = this.#of(kind)
+    const source = rule ?? active.get(id)
+    compiler.update(id, rule)
+    reviewer?.update(id, rule)
+    if (rule === null) active.delete(id)
+    else active.set(id, rule)
+    this.#changedKinds.add(kind.name)
+    for (const [name, otherId, other] of (source && kind.derive?.(source, id)) ?? [])
+      this.#activate(kindNamed(this.kinds, name), otherId, rule && other)
   }
 
   #of(kind: RuleKind): OfKind {

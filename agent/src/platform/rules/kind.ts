@@ -5,7 +5,7 @@
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Work } from '../../lib/work.ts'
-import type { CommonFields } from './api-types.ts'
+import type { CommonFields, RuleFields } from './api-types.ts'
 import type { NativePart, Surroundings } from './compiled.ts'
 import type { Finding } from './findings.ts'
 import type { Sites } from './sites.ts'
@@ -49,6 +49,13 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   typedFault?(fields: Readonly<Record<string, unknown>>): string | null
   /** Why a write is refused, given all rules as they would be after it; null if it is not. `rule` null: a removal. */
   conflict?(id: string, rule: Rule | null, after: RuleView): string | null
+  /** Rules of other kinds that must be in force while this one is. */
+  requires?(rule: Rule): readonly (readonly [kind: string, id: string])[]
+  /**
+   * Rules of other kinds that are in force with this one. They are neither stored, listed nor checked, so their fields must be
+   * complete, and their ids such as their kinds refuse.
+   */
+  derive?(rule: Rule, id: string): readonly DerivedRule[]
   /** What release 1.1.0 would leave out or misread, such as `a pattern with a scheme`; null: nothing. See `RULES_12_LEVEL`. */
   newIn12?(rule: Rule, id: string): string | null
   /** As `conflict`, for a kind with so many rules that it needs an index of them. */
@@ -65,6 +72,8 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** On the compiled way its rules act without njs, so a busy gateway counts their hits from a sample. */
   readonly isSampled?: boolean
 }
+
+export type DerivedRule = readonly [kind: string, id: string, rule: RuleFields]
 
 export interface RuleScope<Rule> {
   /** such as `site` */

@@ -2,16 +2,35 @@
  * A site, in two forms. `SiteSpec` is what people write: in the API, in a file, on the page. It may name servers. `Site` is the
  * stored rule, in which these have become pools. Missing fields stay missing, so that an export is as short as what was typed.
  */
+import { isIPv4 } from 'node:net'
 import { z } from 'zod'
-import { hostName } from '../host-names.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { hostName, normalName } from '../host-names.ts'
 import { formatNetwork, parseNetwork } from '../network.ts'
 import { COMMON_FIELDS, LINE, parsedBy, RULE_NAME } from '../rules/kind.ts'
+import { LIMIT_FIELDS } from '../rules/limit-fields.ts'
+import { PASSWORD_HASH } from './passwords.ts'
 
 const PATHS_MAX = 64
 
-const PATH = z
-  .string()
-  .regex(/^\/[^\s*?#\p{Cc}\p{Cs}]{0,500}$/u, 'must be a path such as /api, without spaces, * or ?')
+/** Also reads `https://Shop.Example/`. An IPv4 address is a name too. */
+export const siteName = parsedBy(text => {
+  const bare = text.replace(/^https?:\/\//i, '').replace(/\/$/, '')
+  const name = isIPv4(bare) ? bare : normalName(bare)
+  if (name !== null) return name
+  if (/^[^:/]+:\d+$/.test(bare))
+    throw new Error('must have no port: the settings sites.http and sites.https choose the ports')
+  throw new Error('must be a host name like shop.example or *.shop.example')
+})
+
+/** Decoded, as nginx compares it. `/api/*` is read as `/api`. */
+export const PATH = parsedBy(text => {
+  const path = parsedOrNull(() => decodeURIComponent(text.replace(/\/\*$/, '') || '/'))
+  if (text === '' || path === null || !/^\/[^*?#%\p{Cc}\p{Cs}]{0,199}$/u.test(path))
+    throw new Error('must be a path such as /api, of at most 200 characters and without * ? # %')
+  if (/\/\/|\/\.\.?(?:\/|$)/.test(path)) throw new Error('must be a path without //, /./ and /../')
+  return path
+})
 const DURATION = z
   .string()
   .regex(/^[1-9]\d{0,5}[smhd]$/, 'must be a whole number with s, m, h or d, such as 90s')
@@ -21,21 +40,32 @@ const SIZE = z
 const HEADER_NAME = z.string().regex(/^[A-Za-z0-9][\w-]{0,63}$/, 'must be the name of a header')
 const NETWORKS = z.array(parsedBy(text => formatNetwork(parseNetwork(text)))).max(1000)
 const HEADERS = z.record(HEADER_NAME, LINE.max(2000))
-const PEM = z.string().max(65_536)
+const PEM = z
+  .string()
+  .max(65_536)
+  .regex(/-----BEGIN CERTIFICATE-----/, 'must be certificates as PEM')
+  .refine(text => !text.includes('PRIVATE KEY'), 'must not have a private key')
+const USER = z
+  .string()
+  .regex(
+    /^[^\s:#\p{Cc}\p{Cs}][^:\p{Cc}\p{Cs}]{0,63}$/u,
+    'must be a name of 1 to 64 characters, without a colon',
+  )
+const WEB_URL = LINE.max(500).refine(
+  text => /^https?:\/\/\S+$/.test(text) && URL.canParse(text),
+  'must be a URL with http:// or https://',
+)
 
 const access = z.strictObject({
   allow: NETWORKS.optional().describe('Only these addresses and networks get in.'),
   deny: NETWORKS.optional().describe('These do not.'),
   users: z
-    .record(
-      z.string().regex(/^[^\s:#\p{Cc}][^:\p{Cc}]{0,63}$/u),
-      z.string().regex(/^[!-9;-~]{13,200}$/),
-    )
+    .record(USER, PASSWORD_HASH)
     .optional()
     .describe('Basic authentication: the hash of each password, as in a htpasswd file.'),
   service: z
     .strictObject({
-      url: LINE.max(500).describe('It answers 2xx to let a request in, else 401 or 403.'),
+      url: WEB_URL.describe('It answers 2xx to let a request in, else 401 or 403.'),
       headers: z
         .array(HEADER_NAME)
         .max(16)
@@ -61,7 +91,7 @@ const INHERITED = {
     .describe('true: as the servers allow. A time: also that long where they say nothing.'),
 }
 
-/** Where requests go: to exactly one of pool, redirect and directory. */
+/** Where requests go: to one of pool, redirect and directory. A path without any goes where the site's requests go. */
 const TARGET = {
   pool: RULE_NAME.optional(),
   protocol: z
@@ -87,10 +117,27 @@ const TARGET = {
   ),
 }
 
-/** In place of `pool`. */
-const SERVERS = {
-  to: z.array(LINE.max(300)).max(256).optional().describe('HOST:PORT, perhaps with *WEIGHT.'),
-  check: LINE.max(1001).optional().describe('Path of the health check, or tcp.'),
+/** What a spec has besides the stored fields. */
+const TYPED = {
+  to: z
+    .array(LINE.max(300))
+    .max(256)
+    .optional()
+    .describe('In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT.'),
+  check: z
+    .union([LINE.max(1001), z.literal(false)])
+    .optional()
+    .describe('Path of their health check, or tcp. false: none. Default: a connection every 5 s.'),
+  balance: LINE.max(100).optional().describe('How they share the requests, as in a pool.'),
+  access: access
+    .extend({
+      passwords: z
+        .record(USER, LINE.min(1).max(200))
+        .optional()
+        .describe('Further users, each with a password. Only its hash is stored.'),
+    })
+    .optional()
+    .describe('On a path, {} lets everybody in.'),
 }
 
 const PATH_FIELDS = {
@@ -102,15 +149,19 @@ const PATH_FIELDS = {
 }
 
 const limit = z.strictObject({
-  rate: LINE.max(20).describe('Such as 100/s or 10/m, over all gateways.'),
-  burst: z.int().min(0).optional(),
-  by: LINE.max(80).optional().describe('As for a rate limit. Default: ip.'),
+  rate: LIMIT_FIELDS.rate.describe('Such as 100/s or 10/m, over all gateways.'),
+  burst: LIMIT_FIELDS.burst
+    .optional()
+    .describe(
+      'Further requests at once. Default: so that the whole number of the rate may come at once.',
+    ),
+  by: LIMIT_FIELDS.by.optional().describe('As for a rate limit. Default: ip.'),
   path: PATH.optional(),
 })
 
-/** The site's own target serves all that no path covers. */
+/** The site's own target serves all that no path covers; without one, that is 404. */
 const SITE_FIELDS = {
-  aliases: z.array(hostName).max(99).optional().describe('Further names, wildcards too.'),
+  aliases: z.array(siteName).max(99).optional().describe('Further names, wildcards too.'),
   tls: z
     .enum(['auto', 'acme', 'imported', 'internal', 'off'])
     .optional()
@@ -147,10 +198,10 @@ export const siteSchema = z.strictObject({
 
 export const siteSpec = z.strictObject({
   ...COMMON_FIELDS,
-  ...SERVERS,
   ...SITE_FIELDS,
+  ...TYPED,
   paths: z
-    .array(z.strictObject({ ...PATH_FIELDS, ...SERVERS }))
+    .array(z.strictObject({ ...PATH_FIELDS, ...TYPED }))
     .max(PATHS_MAX)
     .optional(),
 })

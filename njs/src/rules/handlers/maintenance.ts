@@ -8,6 +8,9 @@ export default function maintenance(r: NginxHTTPRequest, head: string, rows: Row
   const host = r.variables.host as string
   const own = rows(`maintenance ${host}`)
   if (own !== undefined && closes(r, host, own)) return 503
+  const site = r.variables.rn_site
+  const ofSite = site ? rows(`maintenance site:${site}`) : undefined
+  if (ofSite !== undefined && closes(r, `site:${site}`, ofSite)) return 503
   const general = head === '*' ? rows('maintenance *') : undefined
   return general !== undefined && closes(r, '*', general) ? 503 : 0
 }

@@ -3,6 +3,7 @@
 import { z } from 'zod'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import type { MaintenanceRow } from '../../../platform/njs-types.ts'
+import type { Trigger } from '../../../platform/rules/compiled.ts'
 import {
   COMMON_FIELDS,
   LINE,
@@ -10,6 +11,7 @@ import {
   type RuleKind,
   wholeCompiler,
 } from '../../../platform/rules/kind.ts'
+import { SITE_VARIABLE, siteOfOwnRule } from '../../../platform/sites/own-rules.ts'
 import { parseHost } from '../pattern.ts'
 
 const schema = z.strictObject({
@@ -37,9 +39,7 @@ export const MAINTENANCE: RuleKind<z.output<typeof schema>> = {
     const host = parsedOrNull(() => parseHost(text))
     return host?.includes('.') ? id => id === '*' || id === host : null
   },
-  native: ({ rules }) => ({
-    triggers: [...rules.keys()].map(host => (host === '*' ? {} : { host })),
-  }),
+  native: ({ rules }) => ({ triggers: [...rules.keys()].map(triggerOf) }),
   compiler: () =>
     wholeCompiler(rules => {
       const rows = new Map([['maintenance', rules.has('*') ? '*' : 'hosts']])
@@ -51,4 +51,10 @@ export const MAINTENANCE: RuleKind<z.output<typeof schema>> = {
       }
       return rows
     }),
+}
+
+function triggerOf(id: string): Trigger {
+  const site = siteOfOwnRule(id)
+  if (site !== null) return { fields: [[SITE_VARIABLE, site]] }
+  return id === '*' ? {} : { host: id }
 }

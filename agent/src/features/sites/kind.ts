@@ -1,0 +1,77 @@
+/** A site is a rule, whose id is its first name. It becomes `server` blocks, so only its limits and maintenance have a live way. */
+import { hash } from 'node:crypto'
+import type { Compiler, RuleKind } from '../../platform/rules/kind.ts'
+import { errorText, faultsOf } from '../../platform/sites/faults.ts'
+import { ownRules } from '../../platform/sites/own-rules.ts'
+import { namesOf, type Place, poolsOf } from '../../platform/sites/parts.ts'
+import { type Site, siteName, siteSchema } from '../../platform/sites/site.ts'
+
+const PATHS_SHOWN = 3
+
+export const SITE: RuleKind<Site> = {
+  name: 'site',
+  id: siteName,
+  schema: siteSchema.meta({
+    id: 'SiteRule',
+    description: 'Host names that all gateways serve. /v1/sites writes a site with its pools.',
+  }),
+  needsReload: true,
+  newIn12: () => 'a site',
+  summary(site) {
+    const { paths = [] } = site
+    const own = paths.flatMap(path => (targetOf(path) ? `${path.path} ${targetOf(path)}` : []))
+    const more = own.length > PATHS_SHOWN ? `${own.length - PATHS_SHOWN} more paths` : ''
+    return [targetOf(site), ...own.slice(0, PATHS_SHOWN), more].filter(Boolean).join(', ')
+  },
+  fault: (site, id) => errorText(faultsOf(site, id)) || null,
+  conflict(id, site, after) {
+    for (const name of site === null ? [] : namesOf(id, site)) {
+      const other = ownersIn(after.all(SITE))
+        .get(name)
+        ?.find(owner => owner !== id)
+      if (other !== undefined) return `the site ${other} has the name ${name}`
+    }
+    return null
+  },
+  requires: site => poolsOf(site).map(pool => ['pool', pool]),
+  derive: ownRules,
+  compiler: versionCompiler,
+}
+
+function targetOf({ pool, redirect, directory }: Place): string {
+  if (pool !== undefined) return `to pool ${pool}`
+  if (redirect !== undefined) return `redirects to ${redirect}`
+  return directory === undefined ? '' : `from ${directory}`
+}
+
+/** One plan asks for each of its sites. */
+const owners = new WeakMap<object, ReadonlyMap<string, readonly string[]>>()
+
+function ownersIn(sites: ReadonlyMap<string, Site>): ReadonlyMap<string, readonly string[]> {
+  const known = owners.get(sites)
+  if (known) return known
+  const byName = new Map<string, string[]>()
+  for (const [id, site] of sites) {
+    for (const name of namesOf(id, site)) byName.set(name, [...(byName.get(name) ?? []), id])
+  }
+  owners.set(sites, byName)
+  return byName
+}
+
+/** Changes with all that needs a reload. */
+export function versionOf({ limits, maintenance, reason, expires, ...rest }: Site): string {
+  return hash('sha256', JSON.stringify([rest, maintenance?.page]), 'base64url').slice(0, 16)
+}
+
+/** No script reads the rows. They give the kind its version. */
+function versionCompiler(): Compiler<Site> {
+  const changed = new Map<string, string | null>()
+  return {
+    update: (id, site) => void changed.set(`site ${id}`, site && versionOf(site)),
+    compile() {
+      const rows = [...changed]
+      changed.clear()
+      return rows
+    },
+  }
+}

@@ -1,0 +1,123 @@
+/** The JSON of `/v1/sites`, for the agent, the command line, the client and the page. */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+import { type SiteSpec, siteSpec } from './site.ts'
+
+export const SITES_PATH = '/v1/sites'
+
+const count = z.int().min(0)
+const texts = z.array(z.string())
+
+const server = z.strictObject({
+  address: z.string(),
+  state: z.string().describe('up, drain or down'),
+  healthy: z.boolean().nullable().describe('null: it is not checked, or not yet.'),
+  detail: z.string().describe('Result of the check; may be empty.'),
+})
+
+const pool = z.strictObject({
+  name: z.string(),
+  isOwn: z.boolean().describe('The spec names its servers, and it goes with the site.'),
+  paths: texts.describe('Those that go to it. / is the site itself.'),
+  servers: z.array(server),
+})
+
+const certificate = z.strictObject({
+  state: z
+    .enum(['off', 'ordering', 'valid', 'failed', 'expired', 'missing'])
+    .describe('failed: the order has failed, and there is none. missing: none is imported.'),
+  source: z.enum(['acme', 'internal', 'imported']).nullable(),
+  name: z.string().nullable().describe('As in /v1/certificates.'),
+  daysLeft: z.int().nullable(),
+  detail: z.string().describe('One line: who issues it, or the cause and the remedy.'),
+})
+
+const lackingGateway = z.strictObject({
+  node: z.string(),
+  state: z
+    .enum(['waiting', 'refused', 'down'])
+    .describe('waiting: for a reload. refused: it leaves the site out. down: it gives no report.'),
+  detail: z.string().describe('Cause and remedy.'),
+})
+
+const siteStatus = z
+  .strictObject({
+    name: z.string(),
+    names: texts.describe('The name and the aliases.'),
+    summary: z.string().describe('Where its requests go, in one line.'),
+    index: count.describe('Log index of the last change of the site or of its own pools.'),
+    state: z
+      .enum(['live', 'pending', 'degraded', 'down', 'maintenance', 'off'])
+      .describe('pending: a change or a certificate is on its way. degraded: some parts fail.'),
+    problems: texts.describe('Why it is pending, degraded or down.'),
+    pools: z.array(pool),
+    certificate,
+    gateways: z.strictObject({
+      serving: count.describe('Gateways that serve the site as it is stored.'),
+      lacking: z.array(lackingGateway).describe('The others.'),
+    }),
+  })
+  .meta({ id: 'SiteStatus' })
+
+export const siteList = z
+  .strictObject({
+    sites: z.array(siteStatus).describe('Sorted by name.'),
+    total: count.describe('Sites that match the query, on all pages.'),
+  })
+  .meta({ id: 'SiteList' })
+
+/** Readers who may not change the site get HIDDEN in place of secrets, which `siteSpec` refuses. */
+const shownSpec: z.ZodType<SiteSpec> = z
+  .record(z.string(), z.unknown())
+  .describe('A SiteSpec. Password hashes are shown only to those who may change the site.')
+
+export const siteInfo = siteStatus
+  .extend({ spec: shownSpec, mayChange: z.boolean() })
+  .meta({ id: 'SiteInfo' })
+
+const options = {
+  index: count.optional().describe('The index that the site must have; 0: none exists.'),
+  preview: z.boolean().optional().describe('Check and report, but write nothing.'),
+  wait: z
+    .boolean()
+    .optional()
+    .describe('Default: true, respond when the gateways have the change, or after 5 s.'),
+}
+
+export const siteRemoval = z.strictObject(options)
+
+export const sitePut = z.strictObject({
+  spec: siteSpec.meta({ id: 'SiteSpec' }),
+  ...options,
+  force: z.boolean().optional().describe('Replace working servers by some that do not answer.'),
+})
+
+export const siteChanged = z
+  .strictObject({
+    name: z.string(),
+    result: z.enum(['added', 'changed', 'unchanged', 'removed']),
+    changes: texts.describe('One line for each field that differs.'),
+    warnings: texts,
+    before: shownSpec.nullable().describe('Puts the site back as it was.'),
+    site: siteInfo.nullable().describe('null after a removal. In a preview: as it would be.'),
+    lacking: z.array(lackingGateway).describe('Gateways that do not have the change yet.'),
+  })
+  .meta({ id: 'SiteChanged' })
+
+/** The problem of a 400 has them as `errors`. */
+export interface FieldError {
+  /** such as `paths.0.to.1`; `name` for the site's name */
+  readonly field: string
+  readonly message: string
+}
+
+export type SiteStatus = Json<typeof siteStatus>
+export type SiteList = Json<typeof siteList>
+export type SiteInfo = Omit<Json<typeof siteInfo>, 'spec'> & { readonly spec: SiteSpec }
+export type SiteChanged = Omit<Json<typeof siteChanged>, 'before' | 'site'> & {
+  readonly before: SiteSpec | null
+  readonly site: SiteInfo | null
+}
+export type SitePut = z.output<typeof sitePut>
+export type SiteCertificate = SiteStatus['certificate']
+export type LackingGateway = Json<typeof lackingGateway>

@@ -1,0 +1,26 @@
+/** What is read off a site in many places. Imports types only, so that the page can use it. */
+import type { Site, SiteSpec } from './site.ts'
+
+export type SitePath = NonNullable<Site['paths']>[number]
+export type SpecPath = NonNullable<SiteSpec['paths']>[number]
+/** The fields that the site itself and each of its paths have. */
+export type Place = Omit<SitePath, 'path'> & { readonly path?: string }
+export type SpecPlace = Omit<SpecPath, 'path'> & { readonly path?: string }
+
+export function namesOf(name: string, { aliases = [] }: Pick<Site, 'aliases'>): string[] {
+  return [name, ...aliases]
+}
+
+/** The site itself, then its paths. Each has the beginning of its fields' names: `` or `paths.0.` */
+export function placesOf(site: SiteSpec): (readonly [prefix: string, place: SpecPlace])[] {
+  return [['', site], ...(site.paths ?? []).map((path, at) => [`paths.${at}.`, path] as const)]
+}
+
+export function poolsOf(site: Site): string[] {
+  return [...new Set(placesOf(site).flatMap(([, { pool }]) => pool ?? []))]
+}
+
+/** As the command line names a path: `/api`, or `=/api` if it is exact. Empty for the site itself. */
+export function pathKey({ path = '', exact }: Pick<Place, 'path' | 'exact'>): string {
+  return exact ? `=${path}` : path.replace(/(.)\/$/, '$1')
+}
