@@ -23,7 +23,8 @@ export const SITE: RuleKind<Site> = {
     const more = own.length > PATHS_SHOWN ? `${own.length - PATHS_SHOWN} more paths` : ''
     return [targetOf(site), ...own.slice(0, PATHS_SHOWN), more].filter(Boolean).join(', ')
   },
-  fault: (site, id) => errorText(faultsOf(site, id)) || null,
+  fault: (site, id) =>
+    site.dryRun ? 'a site cannot be count-only' : errorText(faultsOf(site, id)) || null,
   conflict(id, site, after) {
     for (const name of site === null ? [] : namesOf(id, site)) {
       const other = ownersIn(after.all(SITE))
@@ -59,7 +60,14 @@ function ownersIn(sites: ReadonlyMap<string, Site>): ReadonlyMap<string, readonl
 }
 
 /** Changes with all that needs a reload. */
-export function versionOf({ limits, maintenance, reason, expires, ...rest }: Site): string {
+export function versionOf({
+  limits,
+  maintenance,
+  reason,
+  expires,
+  applied,
+  ...rest
+}: Site): string {
   return hash('sha256', JSON.stringify([rest, maintenance?.page]), 'base64url').slice(0, 16)
 }
 

@@ -1,6 +1,7 @@
 /** The JSON of `/v1/sites`, for the agent, the command line, the client and the page. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { accountBinding, siteCertificate } from './certificate.ts'
 import { type SiteSpec, siteSpec } from './site.ts'
 
 export const SITES_PATH = '/v1/sites'
@@ -22,16 +23,6 @@ const pool = z.strictObject({
   servers: z.array(server),
 })
 
-const certificate = z.strictObject({
-  state: z
-    .enum(['off', 'ordering', 'valid', 'failed', 'expired', 'missing'])
-    .describe('failed: the order has failed, and there is none. missing: none is imported.'),
-  source: z.enum(['acme', 'internal', 'imported']).nullable(),
-  name: z.string().nullable().describe('As in /v1/certificates.'),
-  daysLeft: z.int().nullable(),
-  detail: z.string().describe('One line: who issues it, or the cause and the remedy.'),
-})
-
 const lackingGateway = z.strictObject({
   node: z.string(),
   state: z
@@ -51,7 +42,7 @@ const siteStatus = z
       .describe('pending: a change or a certificate is on its way. degraded: some parts fail.'),
     problems: texts.describe('Why it is pending, degraded or down.'),
     pools: z.array(pool),
-    certificate,
+    certificate: siteCertificate,
     gateways: z.strictObject({
       serving: count.describe('Gateways that serve the site as it is stored.'),
       lacking: z.array(lackingGateway).describe('The others.'),
@@ -89,6 +80,7 @@ export const siteRemoval = z.strictObject(options)
 export const sitePut = z.strictObject({
   spec: siteSpec.meta({ id: 'SiteSpec' }),
   ...options,
+  binding: accountBinding.optional().describe('For an ACME CA that demands one. It is not stored.'),
   force: z.boolean().optional().describe('Replace working servers by some that do not answer.'),
 })
 
@@ -119,5 +111,4 @@ export type SiteChanged = Omit<Json<typeof siteChanged>, 'before' | 'site'> & {
   readonly site: SiteInfo | null
 }
 export type SitePut = z.output<typeof sitePut>
-export type SiteCertificate = SiteStatus['certificate']
 export type LackingGateway = Json<typeof lackingGateway>

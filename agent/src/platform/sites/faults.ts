@@ -52,7 +52,6 @@ function ofSite(site: SiteSpec, name: string): Candidate[] {
   const isEmpty = placesOf(site).every(([, place]) => targetsOf(place).length === 0)
   return [
     ['to', isEmpty && 'a site needs servers, a pool, a redirect or a directory'],
-    ['dryRun', site.dryRun && 'a site cannot be count-only'],
     ['acme', site.acme && tls !== 'auto' && tls !== 'acme' && `has no use with tls ${tls}`],
     ...aliases.map(
       (alias, at): Candidate => [

@@ -196,8 +196,12 @@ export const siteSchema = z.strictObject({
   paths: z.array(z.strictObject(PATH_FIELDS)).max(PATHS_MAX).optional(),
 })
 
+const { off, expires, reason } = COMMON_FIELDS
+
 export const siteSpec = z.strictObject({
-  ...COMMON_FIELDS,
+  off,
+  expires,
+  reason,
   ...SITE_FIELDS,
   ...TYPED,
   paths: z
