@@ -26,13 +26,19 @@ export function writeAgentConfig(
   for (const socket of [node.socket, node.edgeSocket]) makeFolderOf(socket)
   const memory = place.shape.nginx && hasMemory()
   const edge = memory ? { edge: { socket: node.edgeSocket } } : {}
-  const { rules } = extra as { readonly rules?: object }
+  const { rules, sites } = extra as { readonly rules?: object; readonly sites?: object }
+  const roots = ['/var/www', '/srv', join(dirname(node.directory), 'www')]
+  const knowsSites = existsSync(join(buildOf(node), 'agent/src/features/sites'))
+  const forCompiler = {
+    rules: { reload: place.shape.compiler, ...rules },
+    ...(knowsSites && { sites: { ...node.sitePorts, address: node.host, roots, ...sites } }),
+  }
   const settings = {
     ...agentSettings(place, node),
     ...peerSettings(place, node),
     ...edge,
     ...extra,
-    ...(wantsCompiler(place, node) ? { rules: { reload: place.shape.compiler, ...rules } } : {}),
+    ...(wantsCompiler(place, node) ? forCompiler : {}),
   }
   writeFileSync(node.configFile, `${JSON.stringify(settings, null, 2)}\n`)
 }

@@ -119,6 +119,14 @@ export interface Config {
     /** requests per second; 0: hits of headers and pools are always estimated */
     readonly exactHitsBelow: number
   }
+  readonly sites: {
+    readonly http: number
+    readonly https: number
+    /** null: all */
+    readonly address: string | null
+    readonly roots: readonly string[]
+    readonly cacheMb: number
+  }
   /** missing: tracing is off */
   readonly tracing?: { readonly endpoint: string; readonly perSecondMax: number }
   readonly structure: {
@@ -283,6 +291,7 @@ function toConfig(valid: Settings, file: string): Config {
       prefixes: edge.prefixes,
     },
     rules: { reload: valid.rules.reload, exactHitsBelow: valid.rules.exact_hits_below },
+    sites: siteSettings(valid, directory),
     ...(tracing.endpoint !== undefined && {
       tracing: { endpoint: tracing.endpoint, perSecondMax: tracing.per_second_max },
     }),
@@ -298,6 +307,11 @@ function toConfig(valid: Settings, file: string): Config {
       bodyBytesMax: limits.body_bytes_max,
     },
   }
+}
+
+function siteSettings({ sites }: Settings, directory: string): Config['sites'] {
+  const { http, https, address = null, roots, cache_mb: cacheMb } = sites
+  return { http, https, address, roots: roots.map(root => resolve(directory, root)), cacheMb }
 }
 
 function certificateSettings(valid: Settings, directory: string): Config['certificates'] {

@@ -4,6 +4,7 @@
  * written for the earlier program still load.
  */
 
+import { isIP } from 'node:net'
 import { z } from 'zod'
 import { AGENT_SOCKET_BYTES_MAX } from '../os/sockets.ts'
 import {
@@ -172,6 +173,22 @@ const rules = z.strictObject({
     .describe(
       'Requests per second below which this gateway counts every hit. Above it, hits of headers and pools are estimated, which is faster. 0: always estimated.',
     ),
+})
+
+const sites = z.strictObject({
+  http: whole(1, 65_535).default(80).describe('Port on which this gateway serves sites by HTTP.'),
+  https: whole(1, 65_535).default(443).describe('The same for HTTPS.'),
+  address: z
+    .string()
+    .refine(text => isIP(text) !== 0 && !text.includes('%'), 'must be an IP address')
+    .optional()
+    .describe('The only address on which it serves them. Default: all, IPv4 and IPv6.'),
+  roots: z
+    .array(path)
+    .max(100)
+    .default(['/var/www', '/srv'])
+    .describe('Sites may serve only directories below these.'),
+  cache_mb: whole(1, 1e7).default(1024).describe('Disk space of the cache that sites share, MiB.'),
 })
 
 const structure = z.strictObject({
@@ -368,6 +385,7 @@ export const settings = z.strictObject({
   server: server.prefault({}).describe('The HTTP API of this agent.'),
   edge: edge.prefault({}).describe('Reads that nginx answers from its own memory.'),
   rules: rules.prefault({}).describe('Rules as configuration of the nginx of this node.'),
+  sites: sites.prefault({}).describe('How the nginx of this node serves sites.'),
   structure: structure
     .prefault({})
     .describe('Config sync: keys that become the configuration of nginx.'),

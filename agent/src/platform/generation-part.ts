@@ -28,6 +28,8 @@ export interface PartContext {
   readonly reload: 'auto' | 'manual'
   /** What `nginx -T` prints, without the files of the generation. Empty if nginx has refused its configuration so far. */
   readonly dump: string
+  /** The names of each site with TLS, its id first. Its server includes the folder `certificates/ID`, with `_` for `*`. */
+  readonly sites?: readonly (readonly string[])[]
   /** Root reads no file for the agent that this user does not own. Null: unknown. */
   readonly agentUid: number | null
   /** Text of a file of the part in the newest generation; null: there is none. */

@@ -124,11 +124,26 @@ export interface NativePart {
 
 const index = z.int().min(0).nullable()
 
+export const siteProblem = z.object({
+  sites: z.array(z.string()).readonly(),
+  isServed: z.boolean().describe('true: a part is missing. false: the site is left out.'),
+  problem: z.string().max(2_000).describe('Cause and remedy.'),
+})
+
+/** What keeps one gateway from serving these sites as they are stored. */
+export type SiteProblem = Json<typeof siteProblem>
+
 export const gatewayRules = z
   .strictObject({
     inForce: index.describe('Log index of the rules that visitors meet. null: none, or unknown.'),
     compiled: index.describe('The same for the files that nginx runs.'),
     written: index.describe('The same for the files with which nginx would start.'),
+    reloaded: index.optional().describe('The same for the sites and all else that needs a reload.'),
+    siteProblems: z
+      .array(siteProblem)
+      .readonly()
+      .optional()
+      .describe('Of the sites in the newest files. Missing: none.'),
     latest: index.describe('Log index of the newest rules that this agent knows.'),
     isSettled: z.boolean().describe('nginx runs files with the newest rules and certificates.'),
     hasMemory: z
