@@ -5,6 +5,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { RULE_NAME, type RuleKind, wholeCompiler } from '../../platform/rules/kind.ts'
+import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
 import { serviceOf, socketPathOf } from './addresses.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'
@@ -30,6 +31,7 @@ export const POOL: RuleKind<Pool> = {
     description: 'The servers to which a location passes its requests.',
   }),
   readers: ['canary'],
+  scope: { kind: 'site', names: (_, { site }) => (site === undefined ? [] : [site]) },
   servers: ({ servers }) => servers.map(({ address }) => address),
   summary: ({ servers, check, balance, slowStartMs }) =>
     [
@@ -42,16 +44,20 @@ export const POOL: RuleKind<Pool> = {
       .join(', '),
   complete: (pool, { old }) => ({
     ...withPreviousServers(pool, old),
+    site: pool.site ?? old?.site,
     salt: pool.balance === 'sticky' ? (old?.salt ?? randomBytes(16).toString('hex')) : undefined,
   }),
-  newIn12({ servers, balance, slowStartMs }) {
+  newIn12({ servers, balance, slowStartMs, site }) {
+    if (site !== undefined) return 'a site'
     if (servers.length === 0) return 'a pool without servers'
     if (balance ?? slowStartMs) return 'a pool with balance or slow start'
     const isNew = ({ address, backup }: PoolServer): boolean =>
       (backup ?? socketPathOf(address) ?? serviceOf(address)) !== null
     return servers.some(isNew) ? 'a backup server, unix socket or SRV record' : null
   },
-  fault({ servers, check }) {
+  fault({ servers, check, site }, id) {
+    if (site !== undefined && !isPoolNameOf(site, id))
+      return `it is not named like the site ${site}`
     const repeated = repeatedOf(servers)
     if (repeated !== null) return repeated
     const isHttp = check?.host !== undefined || check?.status !== undefined || check?.tls

@@ -51,6 +51,7 @@ export const poolSchema = z.strictObject({
     .array(server)
     .optional()
     .describe('set by the agent: these serve until new host names are looked up'),
+  site: LINE.max(253).optional().describe('the site whose own pool this is. Other writes keep it'),
   salt: z
     .string()
     .regex(/^[0-9a-f]{32}$/)

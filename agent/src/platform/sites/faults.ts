@@ -1,7 +1,8 @@
 /** The mistakes of a site that no single field shows. */
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { RUNS_RULES } from '../rules/limit-fields.ts'
 import type { FieldError } from './api-types.ts'
-import { pathKey, placesOf, type SpecPath, type SpecPlace } from './parts.ts'
+import { namesOf, pathKey, placeFor, placesOf, type SpecPath, type SpecPlace } from './parts.ts'
 import type { SiteSpec } from './site.ts'
 
 const TARGETS = ['to', 'pool', 'redirect', 'directory'] as const
@@ -12,7 +13,9 @@ const FRAMING = /^(?:content-length|transfer-encoding|connection|upgrade)$/i
 /** Fields that mean something only beside one of these. */
 const BESIDE: readonly (readonly [keyof SpecPlace, ...(keyof SpecPlace)[]])[] = [
   ['check', 'to'],
+  ['backup', 'to'],
   ['balance', 'to'],
+  ['slowStart', 'to'],
   ['protocol', 'to', 'pool'],
   ['serverTls', 'to', 'pool'],
   ['status', 'redirect'],
@@ -28,7 +31,7 @@ export function faultsOf(site: SiteSpec, name: string): FieldError[] {
   const all = [
     ...ofSite(site, name),
     ...placesOf(site).flatMap(([prefix, place]) =>
-      [...ofTarget(place), ...ofHeaders(place)].map(
+      [...ofTarget(place), ...ofHeaders(place), ofCircle(site, name, place)].map(
         ([field, message]): Candidate => [prefix + field, message],
       ),
     ),
@@ -93,6 +96,20 @@ function ofTarget(place: SpecPlace): Candidate[] {
         'must begin with https://, http:// or /, and have no space',
     ],
     ['directory', directory && /\/\.\.?(?:\/|$)/.test(directory) && 'must have no . or .. in it'],
+  ]
+}
+
+function ofCircle(site: SiteSpec, name: string, place: SpecPlace): Candidate {
+  const { redirect } = place
+  const base = `https://${name.replace('*', 'any')}`
+  if (redirect === undefined || !URL.canParse(redirect, base)) return ['redirect', false]
+  const { hostname, port, pathname } = new URL(redirect, base)
+  const isOwn = !redirect.includes('//') || (port === '' && namesOf(name, site).includes(hostname))
+  const path = parsedOrNull(() => decodeURIComponent(pathname)) ?? pathname
+  const isCircle = isOwn && placeFor(site, path) === place
+  return [
+    'redirect',
+    isCircle && `leads back to itself; a redirect between two names needs two sites`,
   ]
 }
 

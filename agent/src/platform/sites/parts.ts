@@ -24,3 +24,11 @@ export function poolsOf(site: Site): string[] {
 export function pathKey({ path = '', exact }: Pick<Place, 'path' | 'exact'>): string {
   return exact ? `=${path}` : path.replace(/(.)\/$/, '$1')
 }
+
+/** The exact path, else the longest that covers this one, else the site itself. @param path decoded */
+export function placeFor(site: SiteSpec, path: string): SpecPlace {
+  const covering = (site.paths ?? []).filter(each =>
+    each.exact ? each.path === path : `${path}/`.startsWith(`${pathKey(each)}/`),
+  )
+  return covering.sort((a, b) => pathKey(b).length - pathKey(a).length)[0] ?? site
+}

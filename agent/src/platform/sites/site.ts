@@ -7,6 +7,7 @@ import { z } from 'zod'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { hostName, normalName } from '../host-names.ts'
 import { formatNetwork, parseNetwork } from '../network.ts'
+import { BALANCE, SERVERS_MAX } from '../pools/api-types.ts'
 import { COMMON_FIELDS, LINE, parsedBy, RULE_NAME } from '../rules/kind.ts'
 import { LIMIT_FIELDS } from '../rules/limit-fields.ts'
 import { PASSWORD_HASH } from './passwords.ts'
@@ -40,6 +41,7 @@ const SIZE = z
 const HEADER_NAME = z.string().regex(/^[A-Za-z0-9][\w-]{0,63}$/, 'must be the name of a header')
 const NETWORKS = z.array(parsedBy(text => formatNetwork(parseNetwork(text)))).max(1000)
 const HEADERS = z.record(HEADER_NAME, LINE.max(2000))
+const SERVERS = z.array(LINE.max(300)).max(SERVERS_MAX)
 const PEM = z
   .string()
   .max(65_536)
@@ -119,16 +121,18 @@ const TARGET = {
 
 /** What a spec has besides the stored fields. */
 const TYPED = {
-  to: z
-    .array(LINE.max(300))
-    .max(256)
-    .optional()
-    .describe('In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT.'),
+  to: SERVERS.optional().describe(
+    'In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves.',
+  ),
   check: z
     .union([LINE.max(1001), z.literal(false)])
     .optional()
     .describe('Path of their health check, or tcp. false: none. Default: a connection every 5 s.'),
-  balance: LINE.max(100).optional().describe('How they share the requests, as in a pool.'),
+  backup: SERVERS.optional().describe('Servers that get requests only while the others cannot.'),
+  balance: BALANCE.optional(),
+  slowStart: DURATION.optional().describe(
+    'A server that is new or back reaches its weight in this time.',
+  ),
   access: access
     .extend({
       passwords: z

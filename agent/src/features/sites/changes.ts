@@ -1,0 +1,183 @@
+/** Between a site as people write it, and the rules that store it: the site and its own pools. Pure. */
+import type { z } from 'zod'
+import { meantBy } from '../../lib/nearest.ts'
+import type { CommonFields, RuleChange } from '../../platform/rules/api-types.ts'
+import type { FieldError } from '../../platform/sites/api-types.ts'
+import { errorText, faultsOf } from '../../platform/sites/faults.ts'
+import {
+  type Place,
+  pathKey,
+  placesOf,
+  poolsOf,
+  type SpecPlace,
+} from '../../platform/sites/parts.ts'
+import { hashPassword } from '../../platform/sites/passwords.ts'
+import { poolNameOf } from '../../platform/sites/pool-names.ts'
+import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../platform/sites/site.ts'
+import type { Pool } from '../pools/feature.ts'
+import { poolFor, serverFieldsOf } from './own-pools.ts'
+
+/** The stored rules of a kind by id, also those that are off. The kinds site, pool, canary and registered are read. */
+export type Stored = (
+  kind: string,
+) => ReadonlyMap<string, { readonly rule: CommonFields; readonly index: number }>
+
+export interface SitePlan {
+  /** Each has the `index` of its rule, so none overwrites a later write. Some may change nothing. */
+  readonly changes: readonly RuleChange[]
+  /** null: it is removed */
+  readonly site: Site | null
+  /** its own, by name */
+  readonly pools: ReadonlyMap<string, Pool>
+  readonly warnings: readonly string[]
+}
+
+export class BadSite extends Error {
+  override readonly name = 'BadSite'
+  readonly errors: readonly FieldError[]
+
+  constructor(errors: readonly FieldError[]) {
+    super(errorText(errors))
+    this.errors = errors
+  }
+}
+
+const ERRORS_MAX = 20
+const FIELD_NAMES = [...Object.keys(siteSpec.shape), 'path', 'exact', 'strip']
+
+/** @throws BadSite */
+export function parseSpec(fields: unknown): SiteSpec {
+  const parsed = siteSpec.safeParse(fields)
+  if (parsed.success) return parsed.data
+  throw new BadSite(parsed.error.issues.slice(0, ERRORS_MAX).map(errorOf))
+}
+
+function errorOf(issue: z.core.$ZodIssue): FieldError {
+  if (issue.code === 'unrecognized_keys') {
+    const [name = ''] = issue.keys
+    const meant = meantBy(
+      name,
+      FIELD_NAMES.filter(known => known !== name),
+    )
+    const message = `unknown field${meant === null ? '' : `, did you mean ${meant}?`}`
+    return { field: [...issue.path, name].join('.'), message }
+  }
+  const [inner] = issue.code === 'invalid_key' ? issue.issues : []
+  return { field: issue.path.join('.'), message: (inner ?? issue).message }
+}
+
+export function storedSite(name: string, stored: Stored): Site | undefined {
+  return stored('site').get(name)?.rule as Site | undefined
+}
+
+export function storedPool(name: string, stored: Stored): Pool | undefined {
+  return stored('pool').get(name)?.rule as Pool | undefined
+}
+
+/** Of the last change of the site or of its own pools; 0: there is no such site. */
+export function indexOf(name: string, stored: Stored): number {
+  const site = storedSite(name, stored)
+  const pools = poolsOf(site ?? {}).filter(pool => storedPool(pool, stored)?.site === name)
+  const indexes = pools.map(pool => stored('pool').get(pool)?.index ?? 0)
+  return Math.max(stored('site').get(name)?.index ?? 0, ...indexes)
+}
+
+/** The site with the servers of its own pools. `planSite` makes the same rules of it. */
+export function specOf(name: string, site: Site, stored: Stored): SiteSpec {
+  const withServers = <Own extends Place>(place: Own): Own => {
+    const pool = storedPool(place.pool ?? '', stored)
+    if (pool?.site !== name || place.pool !== poolNameOf(name, pathKey(place))) return place
+    return { ...place, pool: undefined, ...serverFieldsOf(pool, place) }
+  }
+  const { applied, dryRun, ...fields } = site
+  return withoutGaps({ ...withServers(fields), paths: site.paths?.map(withServers) })
+}
+
+/** @param name in its one spelling @param spec null removes the site @throws BadSite */
+export function planSite(name: string, spec: SiteSpec | null, stored: Stored): SitePlan {
+  const old = storedSite(name, stored)
+  const pools = new Map<string, Pool>()
+  const site = spec && siteFor(name, spec, stored, pools)
+  const used = poolsOf(site ?? {})
+  const left = poolsOf(old ?? {})
+    .filter(pool => !used.includes(pool) && storedPool(pool, stored)?.site === name)
+    .map(pool => ({ pool, user: userOf(pool, name, stored) }))
+  const change = (kind: string, id: string, rule: CommonFields | null): RuleChange => ({
+    kind,
+    id,
+    rule: rule && withoutGaps({ ...rule }),
+    index: stored(kind).get(id)?.index ?? 0,
+  })
+  return {
+    changes: [
+      ...[...pools].map(([id, pool]) => change('pool', id, pool)),
+      change('site', name, site),
+      ...left.flatMap(({ pool, user }) => (user === null ? change('pool', pool, null) : [])),
+    ],
+    site,
+    pools,
+    warnings: left.flatMap(({ pool, user }) => (user ? `the pool ${pool} stays: ${user}` : [])),
+  }
+}
+
+/** @param pools gets the site's own @throws BadSite */
+function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string, Pool>): Site {
+  const errors: FieldError[] = []
+  const oldPlaces = placesOf(storedSite(name, stored) ?? {}).map(([, place]) => place)
+  const [own, ...paths] = placesOf(spec).map(([prefix, place]): SpecPlace => {
+    const { to, backup, check, balance, slowStart, ...rest } = place
+    const key = pathKey(place)
+    const before = oldPlaces.find(each => pathKey(each) === key) ?? {}
+    const path = place.exact ? place.path : key
+    const fields = { ...rest, ...(path && { path }), access: accessOf(place, before) }
+    if (to === undefined) return fields
+    const id = poolNameOf(name, key)
+    const old = storedPool(id, stored)
+    const result =
+      old === undefined || old.site === name
+        ? poolFor(place, { site: name, old, oldTransport: before })
+        : [
+            {
+              field: 'to',
+              message: `the pool ${id} exists, and is not this site's own: name it as the site's pool, or remove it first`,
+            },
+          ]
+    if (Array.isArray(result)) {
+      errors.push(...result.map(error => ({ ...error, field: prefix + error.field })))
+      return fields
+    }
+    pools.set(id, { ...result.pool, expires: spec.expires })
+    return { ...fields, ...result.transport, pool: id }
+  })
+  errors.push(...faultsOf(spec, name))
+  if (errors.length > 0) throw new BadSite(errors.slice(0, ERRORS_MAX))
+  return siteSchema.parse(withoutGaps({ ...own, paths: paths.length > 0 ? paths : undefined }))
+}
+
+/** A password that is already stored keeps its hash, so the same spec changes nothing. */
+function accessOf({ access }: SpecPlace, before: Place): Place['access'] {
+  if (access?.passwords === undefined) return access
+  const { passwords, ...rest } = access
+  const known = new Map(Object.entries(before.access?.users ?? {}))
+  const hashed = Object.entries(passwords).map(([user, text]) => [
+    user,
+    hashPassword(text, known.get(user)),
+  ])
+  return { ...rest, users: { ...access.users, ...Object.fromEntries(hashed) } }
+}
+
+/** What keeps a site's pool when the site no longer uses it. */
+function userOf(pool: string, site: string, stored: Stored): string | null {
+  for (const [id, { rule }] of stored('site')) {
+    if (id !== site && poolsOf(rule).includes(pool)) return `the site ${id} uses it`
+  }
+  for (const [id, { rule }] of stored('canary')) {
+    if (id === pool || ('to' in rule && rule.to === pool)) return `the canary ${id} uses it`
+  }
+  return stored('registered').has(pool) ? 'servers are registered in it' : null
+}
+
+/** Without the fields that are undefined. */
+function withoutGaps<Value>(value: Value): Value {
+  return JSON.parse(JSON.stringify(value))
+}

@@ -1,0 +1,151 @@
+/** Between the servers that a spec names for one place, and the pool that holds them. Pure. */
+import { isIP } from 'node:net'
+import type { FieldError } from '../../platform/sites/api-types.ts'
+import type { SpecPlace } from '../../platform/sites/parts.ts'
+import { POOL, type Pool, type PoolServer, parseServerWord } from '../pools/feature.ts'
+
+type Check = NonNullable<Pool['check']>
+type Protocol = NonNullable<SpecPlace['protocol']>
+type Transport = Pick<SpecPlace, 'protocol' | 'serverTls'>
+export type ServerFields = Pick<SpecPlace, 'to' | 'backup' | 'check' | 'balance' | 'slowStart'>
+
+/** Without a check, nobody would learn of a dead server. This one asks nothing of the application. */
+const DEFAULT_CHECK = { path: 'tcp', intervalMs: 5_000, fall: 2, rise: 1 } as const
+const UNITS_MS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000 } as const
+const URL_WORD = /^(?:(https?|grpcs?):\/\/)?(.*?)\/?(\*\d+)?$/is
+
+interface Context {
+  readonly site: string
+  readonly old: Pool | undefined
+  /** how the site has reached the old pool */
+  readonly oldTransport: Transport
+}
+
+/** @param place with `to`. The fields of the errors are those of the place */
+export function poolFor(
+  place: SpecPlace,
+  context: Context,
+): { readonly pool: Pool; readonly transport: Transport } | FieldError[] {
+  const words = (['to', 'backup'] as const).flatMap(list =>
+    (place[list] ?? []).map((word, at) => ({ word, field: `${list}.${at}`, list })),
+  )
+  const protocol = place.protocol ?? words.map(({ word }) => schemeOf(word)).find(Boolean)
+  const errors: FieldError[] = []
+  const servers: PoolServer[] = []
+  for (const { word, field, list } of words) {
+    const server = readServer(word, protocol ?? 'http', servers)
+    if (typeof server === 'string') errors.push({ field, message: server })
+    else servers.push({ ...server, ...(list === 'backup' && { backup: true }) })
+  }
+  if (errors.length > 0) return errors
+  const name = place.serverTls?.name ?? (protocol?.endsWith('s') ? commonName(servers) : undefined)
+  const serverTls = name === undefined ? place.serverTls : { name, ...place.serverTls }
+  const transport = { protocol: protocol === 'http' ? undefined : protocol, serverTls }
+  const { old, site } = context
+  const states = new Map(old?.servers.map(({ address, state }) => [address, state]))
+  const parsed = POOL.schema.safeParse({
+    ...old,
+    site,
+    servers: servers.map(server => ({ ...server, state: states.get(server.address) ?? 'up' })),
+    check: checkFor(place.check, transport, context),
+    balance: place.balance === 'round-robin' ? undefined : place.balance,
+    slowStartMs: place.slowStart === undefined ? undefined : millisecondsOf(place.slowStart),
+  })
+  if (parsed.success) return { pool: parsed.data, transport }
+  return parsed.error.issues.map(({ path: [field, at], message }) => {
+    if (field === 'slowStartMs') return { field: 'slowStart', message: 'must be at most 1h' }
+    return {
+      field: field === 'servers' ? (words[Number(at)]?.field ?? 'to') : String(field),
+      message,
+    }
+  })
+}
+
+/** The fields of a spec that give this pool. */
+export function serverFieldsOf(pool: Pool, { serverTls }: Transport): ServerFields & Transport {
+  const wordsOf = (isBackup: boolean): string[] =>
+    pool.servers
+      .filter(({ backup = false }) => backup === isBackup)
+      .map(({ address, weight }) => (weight === 1 ? address : `${address}*${weight}`))
+  const backup = wordsOf(true)
+  const { name, ...rest } = serverTls ?? {}
+  const isImplied = name !== undefined && name === commonName(pool.servers)
+  return {
+    to: wordsOf(false),
+    backup: backup.length > 0 ? backup : undefined,
+    check: checkWordOf(pool.check),
+    balance: pool.balance,
+    slowStart: pool.slowStartMs === undefined ? undefined : durationOf(pool.slowStartMs),
+    ...(isImplied && { serverTls: Object.keys(rest).length > 0 ? rest : undefined }),
+  }
+}
+
+export function schemeOf(word: string): Protocol | undefined {
+  return URL_WORD.exec(word)?.[1]?.toLowerCase() as Protocol | undefined
+}
+
+/** Reads what people type: also `http://10.0.0.8:3000/`, `localhost:3000`, `:3000` and `3000`. A text is the mistake. */
+function readServer(
+  word: string,
+  protocol: Protocol,
+  earlier: readonly PoolServer[],
+): PoolServer | string {
+  const [, , given = '', weight = ''] = URL_WORD.exec(word.trim()) ?? []
+  const shown = JSON.stringify(word)
+  if ((schemeOf(word) ?? protocol) !== protocol)
+    return `${shown} does not use ${protocol}, and all servers of one path need the same protocol`
+  if (!given.startsWith('unix:') && /[/?@]/.test(given))
+    return `${shown} must be only a server, such as 10.0.0.8:80 or http://app:3000, without a path or a user`
+  const host = given.replace(/^:?(?=\d+$)/, 'localhost:').replace(/^localhost(?=:|$)/i, '127.0.0.1')
+  const port = /:[^\]]*$/.test(host) || !protocol.endsWith('s') ? '' : ':443'
+  const server = parseServerWord(host + port + weight)
+  if (server === null) return `${shown} is not HOST:PORT, such as 10.0.0.8:80`
+  if (earlier.some(({ address }) => address === server.address))
+    return `${server.address} is listed twice; give it a weight instead`
+  return { ...server, state: 'up' }
+}
+
+/** The host name of all servers, which their certificates then have. */
+function commonName(servers: readonly PoolServer[]): string | undefined {
+  const names = new Set(servers.map(({ address }) => /^([a-z\d.-]+?)\.?:\d+$/.exec(address)?.[1]))
+  const [name] = names
+  return names.size === 1 && name !== undefined && isIP(name) === 0 ? name : undefined
+}
+
+function checkWordOf(check: Check | undefined): SpecPlace['check'] {
+  if (check === undefined) return false
+  const isDefault = check.path === 'tcp' && check.intervalMs === DEFAULT_CHECK.intervalMs
+  return isDefault ? undefined : check.path
+}
+
+/** What `pool set` has tuned stays. */
+function checkFor(
+  word: SpecPlace['check'],
+  transport: Transport,
+  context: Context,
+): object | undefined {
+  const { old, oldTransport, site } = context
+  const oldWord = checkWordOf(old?.check)
+  if (word === false) return undefined
+  if (word === undefined) return oldWord === undefined ? old?.check : DEFAULT_CHECK
+  const { host, tls, status, ...timing } = (oldWord && old?.check) || {}
+  if (word === 'tcp') return { ...timing, path: word }
+  // An application that serves several names answers only those.
+  const requestOf = ({ protocol, serverTls }: Transport) => ({
+    host: (serverTls?.name ?? site).replace('*.', 'www.'),
+    tls: protocol === 'https' || undefined,
+  })
+  const [before, after] = [requestOf(oldTransport), requestOf(transport)]
+  const stays =
+    oldWord && oldWord !== 'tcp' && `${Object.values(before)}` === `${Object.values(after)}`
+  return { ...timing, ...(stays ? { host, tls } : after), status, path: word }
+}
+
+function millisecondsOf(duration: string): number {
+  return Number.parseInt(duration, 10) * UNITS_MS[duration.slice(-1) as keyof typeof UNITS_MS]
+}
+
+function durationOf(ms: number): string {
+  const [unit, size] = Object.entries(UNITS_MS).find(([, each]) => ms % each === 0) ?? ['s', 1_000]
+  return `${Math.round(ms / size)}${unit}`
+}
