@@ -64,7 +64,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
   const edgeReads = await start(EDGE_READS, { tokens: tokens.source, excludedPrefix })
   const configSync = await start(CONFIG_SYNC, { tokens })
   const rules = await start(FEATURES.rules, undefined)
-  const certificates = await start(CERTIFICATES, tokens)
+  const certificates = await start(CERTIFICATES, { tokens, rules })
   const compiler = await start(COMPILER, {
     rules,
     certificates: certificates?.certificates.gateway.source ?? null,

@@ -97,7 +97,9 @@ async function open(
     if (known !== undefined && !binding && (await find(known.acme, url))) return known
     throw error
   }
-  await save({ url: current.acme.account, formerKeys: [], retry: null })
+  const { termsOfService } = (await current.acme.directory()).meta
+  const terms = /^[!-~]{1,500}$/.exec(termsOfService ?? '')?.[0]
+  await save({ url: current.acme.account, formerKeys: [], retry: null, ...(terms && { terms }) })
   return current
 }
 

@@ -12,8 +12,9 @@ const certificate = z
     state: z.enum(['wanted', 'issued', 'renewed', 'imported', 'expired']),
     ordering: z.boolean().describe('An order is due or under way.'),
     directory: textOrNull.describe(
-      'URL of the ACME directory; null: the certificate is not renewed.',
+      "URL of the ACME directory; internal: the cluster's own CA; null: the certificate is not renewed.",
     ),
+    site: z.string().optional().describe('The site that it follows.'),
     issuer: textOrNull.describe('Null, like the next three fields, while the state is wanted.'),
     serial: textOrNull,
     expires: textOrNull,
@@ -81,6 +82,14 @@ export const importedName = z.strictObject({
     .describe('The same certificate was stored with other issuers.'),
 })
 
+export const rootInfo = z.strictObject({
+  name: z.string(),
+  pem: z.string(),
+  fingerprint: z.string().describe('SHA-256'),
+  expires: z.string(),
+})
+
+export type RootInfo = Json<typeof rootInfo>
 export type TrialInfo = Json<typeof trialInfo>
 export type RevokedName = Json<typeof revokedName>
 export type ImportedName = Json<typeof importedName>
@@ -88,6 +97,7 @@ export type CertificateInfo = Json<typeof certificate>
 export type CertificateList = Json<typeof certificateList>
 
 export const removedName = storedName.extend({
+  site: z.string().optional().describe('This site has asked for it, and gets a new one.'),
   replacesKeys: z
     .boolean()
     .optional()

@@ -3,6 +3,7 @@
  *
  *     raft-nginx cert ──► requests.ts ────┐
  *     a key with names ─► name-lists.ts ──┼─► store.ts ─► local-gateway.ts ─► filler.ts ─► nginx's memory
+ *     the stored sites ─► sites/ ─────────┤
  *     CA ◄─► orderer.ts ◄─► tasks.ts ─────┘               (on every member) ├► compiled/ ─► the compiler ─► a generation
  *            (on the member that holds the lock)                          └► the companion ─► files of config sync
  *
@@ -25,7 +26,7 @@ import { LocalGateway, type LocalOptions } from './local-gateway.ts'
 import { GATEWAY_PATH, gatewayReport, type MemberReport } from './messages.ts'
 import { type KeyTrust, NameLists } from './name-lists.ts'
 import type { Orderer } from './order-context.ts'
-import { nextOrderAt } from './schedule.ts'
+import { errorOf, nextOrderAt } from './schedule.ts'
 import { type Certificate, CertificateStore, type State, type Write } from './store.ts'
 import { changeTask, dueTasks, runTasks, type Task } from './tasks.ts'
 
@@ -160,17 +161,6 @@ function problemOf({ status, message }: MemberFailed): string {
   return status === 404 ? 'its agent is too old: upgrade it' : message
 }
 
-function errorOf(certificate: Certificate, state: State, now: number): string | null {
-  const { wanted, issued, failure, orderAt } = certificate
-  const isRevoked = state.revocations.get(issued?.fingerprint ?? '')?.state === 'revoked'
-  const isHeld = wanted !== null && orderAt <= now && nextOrderAt(certificate, state) > now
-  const errors = [
-    isRevoked && 'it is revoked, and visitors get it until it is replaced or removed',
-    failure?.message ?? (isHeld && "the account has reached the CA's rate limit for new orders"),
-  ]
-  return errors.filter(Boolean).join('; ') || null
-}
-
 function describe(
   certificate: Certificate,
   state: State,
@@ -183,6 +173,7 @@ function describe(
     names: [...new Set([name, ...((issued ?? wanted)?.names ?? [])])],
     state: issued !== null && issued.notAfter <= now ? 'expired' : (issued?.origin ?? 'wanted'),
     ordering: orderAt <= now,
+    ...(wanted?.site !== undefined && { site: wanted.site }),
     directory: wanted?.settings.directory ?? null,
     issuer: issued?.issuer ?? null,
     serial: issued?.serial ?? null,

@@ -5,7 +5,7 @@ import type { Command } from '../../cli/command.ts'
 import { failure, usageError } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult, secondsOption } from '../../cli/context.ts'
 import { keyText } from '../../os/key-pairs.ts'
-import type { CertificateList, RemovedName } from './api-types.ts'
+import type { CertificateList, RemovedName, RootInfo } from './api-types.ts'
 import {
   awaitServed,
   change,
@@ -27,7 +27,7 @@ import {
 import { awaitReloads, checkReloaded } from './cli/reloads.ts'
 import { revoke } from './cli/revoke.ts'
 import { trial } from './cli/trial.ts'
-import { type IssueRequest, revokeRequest } from './messages.ts'
+import { type IssueRequest, ROOT_PATH, revokeRequest } from './messages.ts'
 import { isStaging } from './staging.ts'
 
 // For the compiler.
@@ -63,7 +63,7 @@ Examples:
   raft-nginx cert add shop.example www.shop.example --email me@shop.example --agree-tos
   raft-nginx cert list`
 
-/** `cert add`, `import`, `list`, `show`, `renew`, `revoke`, `remove` */
+/** `cert add`, `import`, `list`, `show`, `root`, `renew`, `revoke`, `remove` */
 export function addCertCommands(program: Command): void {
   const cert = program
     .command('cert')
@@ -90,6 +90,14 @@ export function addCertCommands(program: Command): void {
     .description('show all that is known of one certificate')
     .argument('<name>', 'its first name')
     .reads(show)
+  cert
+    .command('root')
+    .description("print the root of the cluster's own CA for sites, for clients to trust")
+    .examples('raft-nginx cert root > sites-root.crt')
+    .reads(async context => {
+      const root: RootInfo = await context.client.get(ROOT_PATH)
+      printResult(context, root, root.pem.trimEnd())
+    })
   withWaitOptions(cert.command('renew'))
     .description('renew a certificate now, with a new private key')
     .argument('<name>', 'its first name')
@@ -268,13 +276,21 @@ async function remove(
   if (!name === !list) throw usageError('give a name or --from-key')
   const before = context.preview ? await fetchList(context) : null
   if (before) await checkScopes(context, before.certificates, name ? [name] : [])
-  const { name: removed, replacesKeys }: RemovedName = before
+  const {
+    name: removed,
+    replacesKeys,
+    site,
+  }: RemovedName = before
     ? previewRemoval(before, { name, list })
     : await change(context, 'remove', { name, list })
   const line = list
     ? `${did(context, 'stop')} following the key ${removed}; its certificates stay, unrenewed`
     : `${did(context, 'remove')} the certificate ${removed} and its private key`
   reportChange(context, { summary: [line], json: { removed } })
+  if (site !== undefined)
+    context.stderr.write(
+      `warning: the site ${site} still needs one, so it gets a new certificate\n`,
+    )
   if (replacesKeys) context.stderr.write(`${LAST_CERTIFICATE}\n`)
   const stored = context.preview || list ? null : await fetchOne(context, removed)
   if (stored) checkReloaded(await awaitReloads(stored, () => fetchOne(context, removed)))

@@ -4,19 +4,27 @@ import type { Tokens } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import { isClosed } from '../../platform/openings.ts'
+import type { SiteTls } from '../../platform/sites/certificate.ts'
 import { type Feature, untilStopping } from '../feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
 import { Certificates } from './certificates.ts'
 import { CertificateFiller } from './filler.ts'
 import { CERTIFICATE_ROUTES, type CertificateService } from './routes.ts'
+import { SiteFollower, type StoredSites } from './sites/site-certificates.ts'
 import type { Certificate } from './store.ts'
 
 export { SiteSecrets } from './site-secrets.ts'
 
-export const CERTIFICATES: Feature<CertificateService, Tokens> = {
+interface Needs {
+  readonly tokens: Tokens
+  readonly rules: RuleBook | null
+}
+
+export const CERTIFICATES: Feature<CertificateService, Needs> = {
   routes: CERTIFICATE_ROUTES,
-  start(agent, tokens) {
+  start(agent, { tokens, rules }) {
     const { config, machine, node, peers, clock, logger } = agent
-    if (machine.kind !== 'keys') return null
+    if (machine.kind !== 'keys' || rules === null) return null
     const { certificates: settings, edge, structure } = config
     const filler = edge.socket === null ? null : new CertificateFiller(edge.socket, clock)
     const fill = filler?.fill.bind(filler) ?? null
@@ -35,15 +43,35 @@ export const CERTIFICATES: Feature<CertificateService, Tokens> = {
       },
     )
     certificates.start()
+    const sites = new SiteFollower(certificates, storedSites(rules))
     untilStopping(
       agent,
+      sites.start(),
       () => certificates.stop(),
       () => filler?.stop(),
     )
-    return { certificates, configPrefix: structure.enabled ? structure.prefix : null }
+    return { certificates, sites, configPrefix: structure.enabled ? structure.prefix : null }
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no certificates'),
   metrics: ({ certificates }, into) => addMetrics(into, certificates),
+}
+
+function storedSites(rules: RuleBook): StoredSites {
+  const kind = rules.kinds.find(({ name }) => name === 'site')
+  let sites: ReadonlyMap<string, SiteTls> | null = null
+  return {
+    async read() {
+      await rules.current()
+      sites ??= new Map<string, SiteTls>(kind && rules.all(kind))
+      return sites
+    },
+    onChange: listener =>
+      rules.onChange(kinds => {
+        if (!kinds.has('site')) return
+        sites = null
+        listener()
+      }),
+  }
 }
 
 function addMetrics(into: Metrics, { store, gateway }: Certificates): void {

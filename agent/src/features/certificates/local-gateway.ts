@@ -110,12 +110,14 @@ export class LocalGateway {
     const held = this.#filled === null ? [] : issuedIn(this.#filled.state)
     const readable = held.filter(({ name }) => this.#filled?.rows.get(`pair ${name}`))
     const { served, at } = this.#companion
+    const generation = this.source.running()
     const found = servedBy({
       memory: fill && readable.map(({ fingerprint }) => fingerprint),
       companion: clock.now() - at < COMPANION_LOST_MS ? served : null,
-      generation: this.source.running(),
+      generation,
     })
-    return { ...found, hasKey, problem: this.#problem ?? found.problem }
+    const sites = generation?.isFresh ? generation.sites : undefined
+    return { ...found, hasKey, problem: this.#problem ?? found.problem, ...(sites && { sites }) }
   }
 
   /** Why nginx's memory, the compiler's files or the companion's lack a stored certificate; null if none does. */

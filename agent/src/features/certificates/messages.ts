@@ -2,11 +2,13 @@
 import { z } from 'zod'
 import type { MemberStatus } from '../../node/node-api.ts'
 import { hostName, hostNames } from '../../platform/host-names.ts'
+import { accountBinding } from '../../platform/sites/certificate.ts'
 import { neededReload } from './api-types.ts'
 
 export const CERTIFICATES_PATH = '/v1/certificates'
 export const GATEWAY_PATH = `${CERTIFICATES_PATH}/gateway`
 export const TRIAL_PATH = `${CERTIFICATES_PATH}/trial`
+export const ROOT_PATH = `${CERTIFICATES_PATH}/root`
 export const FILES_PATH = `${CERTIFICATES_PATH}/files`
 export const STORE_KEY_PATH = `${CERTIFICATES_PATH}/store-key`
 
@@ -27,12 +29,7 @@ export const issueRequest = z
     ...caFields,
     email: z.email({ pattern: z.regexes.html5Email }).max(254).optional(),
     agreeToTerms: z.boolean().optional(),
-    binding: z
-      .strictObject({
-        kid: z.string().min(1),
-        hmacKey: z.string().regex(/^[\w+/-]+=*$/, 'must be in base64url'),
-      })
-      .optional(),
+    binding: accountBinding.optional(),
     dns: z.boolean().optional(),
     keyType: z.enum(['ecdsa', 'rsa']).optional(),
     profile: z.string().min(1).max(100).optional(),
@@ -68,6 +65,10 @@ export const gatewayReport = z.object({
   served: z.array(z.string()).describe('Fingerprints of the certificates that nginx has.'),
   problem: z.string().nullable(),
   reload: neededReload,
+  sites: z
+    .array(z.string())
+    .optional()
+    .describe('A digest of the names of each site whose challenges nginx answers.'),
 })
 export type GatewayReport = z.infer<typeof gatewayReport>
 

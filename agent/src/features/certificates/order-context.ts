@@ -41,6 +41,13 @@ export interface Authorization extends Resource {
 /** The order cannot succeed any more: the next attempt needs a new one. */
 export class OrderFailed extends Error {
   override readonly name = 'OrderFailed'
+  /** those whose validation has failed */
+  readonly names: readonly string[]
+
+  constructor(message: string, names: readonly string[] = []) {
+    super(message)
+    this.names = names
+  }
 }
 
 /** @property key PEM */

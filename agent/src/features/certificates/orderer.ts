@@ -17,6 +17,7 @@ import {
   shortMessage,
   timeInWindow,
 } from './schedule.ts'
+import { namesToLeaveOut, namesToOrder } from './sites/fallback.ts'
 import { stagingConflict } from './staging.ts'
 import { type Certificate, type Order, put, type State, type Trial, type Wanted } from './store.ts'
 
@@ -31,8 +32,9 @@ const REFUSED_MS = 900_000
 class Superseded extends Error {}
 
 export async function orderCertificate(orderer: Orderer, certificate: Certificate): Promise<void> {
-  const { name, wanted, order } = certificate
-  assert(wanted !== null, 'only a wanted certificate is ordered')
+  const { name, order } = certificate
+  assert(certificate.wanted !== null, 'only a wanted certificate is ordered')
+  const wanted = { ...certificate.wanted, names: namesToOrder(certificate) }
   try {
     refuseStaging(orderer.store.state, wanted)
     orderer.logger.info({ name, resumed: order !== null }, 'ordering a certificate')
@@ -68,7 +70,7 @@ async function obtain(
   certificate: Certificate,
   wanted: Wanted,
 ): Promise<void> {
-  const { name, issued: old, advice } = certificate
+  const { name, issued: old, advice, leftOut } = certificate
   const { directory } = wanted.settings
   const change = async (changes: (state: State) => Partial<Certificate>): Promise<void> => {
     if (!(await update(orderer, certificate, (_, state) => changes(state)))) throw new Superseded()
@@ -86,7 +88,9 @@ async function obtain(
     refuseStaging(state, wanted, pair)
     const issued = { ...encryptKeyPair(pair, orderer.storeKey(), origin), directory }
     const advice = id ? { id, window: '', askAt: 0 } : null
-    return { issued, advice, orderAt: renewalTime(issued), order: null, failure: null }
+    const done = { issued, advice, orderAt: renewalTime(issued), order: null }
+    if (!leftOut) return { ...done, failure: null }
+    return { ...done, orderAt: Math.min(done.orderAt, leftOut.retryAt), leftOut: null }
   })
   orderer.logger.info({ name, expires: new Date(pair.notAfter) }, `a certificate was ${origin}`)
 }
@@ -121,11 +125,14 @@ async function recordFailure(
     const account = accountAt(state, certificate.wanted?.settings.directory ?? '')
     return [put('accounts', account.directory, { ...account, limitedUntil })]
   }
-  const failed = ({ order }: Certificate) => ({
-    order: order && orderAfter(order, error, now),
-    orderAt,
-    failure: { message, count, limitedUntil },
-  })
+  const failed = (current: Certificate, state: State): Partial<Certificate> => {
+    const order = current.order && orderAfter(current.order, error, now)
+    const result = { order, orderAt, failure: { message, count, limitedUntil } }
+    if (order !== null) return result
+    const names = limitedUntil === 0 ? namesToLeaveOut(current, state, error, now) : null
+    if (names !== null) return { ...result, orderAt: now, leftOut: { names, retryAt: orderAt } }
+    return current.leftOut ? { ...result, leftOut: null } : result
+  }
   await update(orderer, certificate, failed, holdNewOrders)
 }
 

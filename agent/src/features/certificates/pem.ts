@@ -1,6 +1,7 @@
 /** Checks a certificate and its key before they are stored: nginx would notice a mistake only in a client's handshake. */
 
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
+import { isIP } from 'node:net'
 import { createSecureContext } from 'node:tls'
 import { messageOf } from '../../lib/error-message.ts'
 import { keyText } from '../../os/key-pairs.ts'
@@ -19,18 +20,33 @@ export interface KeyPair extends Omit<Issued, 'encryptedKey' | 'storedAt' | 'ori
 
 /**
  * @param text PEM blocks in any order, with any text between them
+ * @param withAddresses its IP addresses count as names
  * @throws Error for the operator, which quotes nothing of the key
  */
-export function readKeyPair(text: string): KeyPair {
+export function readKeyPair(text: string, withAddresses = false): KeyPair {
   const all = certificatesIn(text)
   const key = privateKeyIn(text)
   const leaf = all.find(certificate => certificate.checkPrivateKey(key))
   if (leaf === undefined) throw new Error('the private key does not belong to the certificate')
   const chain = chainFrom(leaf, all).join('')
   checkUsable(chain, key)
+  return pairOf(leaf, chain, key, namesIn(leaf, withAddresses))
+}
+
+/** For a certificate that this agent has just signed, and that needs no check. */
+export function ownPair(chain: string, key: KeyObject, names: readonly string[]): KeyPair {
+  return pairOf(new X509Certificate(chain), chain, key, names)
+}
+
+function pairOf(
+  leaf: X509Certificate,
+  chain: string,
+  key: KeyObject,
+  names: readonly string[],
+): KeyPair {
   const field = (name: string) => new RegExp(`^${name}=(.*)`, 'm').exec(leaf.issuer)?.[1] ?? []
   return {
-    names: namesIn(leaf),
+    names,
     chain,
     key,
     fingerprint: fingerprintOf(leaf),
@@ -116,10 +132,12 @@ function checkUsable(chain: string, key: KeyObject): void {
   }
 }
 
-function namesIn({ subjectAltName, subject }: X509Certificate): string[] {
+function namesIn({ subjectAltName, subject }: X509Certificate, withAddresses: boolean): string[] {
   const found: string[] =
     subjectAltName?.match(/(?<=(?:^|, )DNS:)[^,]+/g) ?? subject?.match(/(?<=^CN=).*/m) ?? []
   const names = new Set(found.flatMap(name => normalName(name) ?? []))
+  const addresses = withAddresses ? subjectAltName?.match(/(?<=(?:^|, )IP Address:)[^,]+/g) : null
+  for (const address of addresses ?? []) if (isIP(address) === 4) names.add(address)
   if (names.size === 0) throw new Error('the certificate has no host name')
   return [...names]
 }

@@ -13,6 +13,7 @@ import {
   type Account,
   type CaAddress,
   type Certificate,
+  OWN_CA,
   put,
   type Revocation,
   type Secrets,
@@ -85,6 +86,8 @@ export function revocationOf(
     throw new Error(`${name} has not been issued yet: there is nothing to revoke`)
   const { fingerprint, serial, notAfter, encryptedKey, chain } = issued
   if (notAfter <= Date.now()) throw new Error(`${name} has expired: there is nothing to revoke`)
+  if (issued.directory === OWN_CA)
+    throw new Error(`the cluster's own CA revokes nothing: "cert renew ${name}" replaces the key`)
   const authorities = authority ? [authority] : possibleIssuers(state, certificate)
   if (authorities.length === 0) {
     throw new Error(`the CA of ${name} is not known: name it with --directory`)

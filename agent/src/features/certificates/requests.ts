@@ -20,6 +20,7 @@ import {
   type Certificate,
   issuedIn,
   type OrderSettings,
+  OWN_CA,
   put,
   type State,
   secretsOf,
@@ -175,12 +176,17 @@ export const remove: Action<RemoveRequest, RemovedName> = async (certificates, w
   const { name = '', list } = request
   const canRotate = options.node.status().featureLevel >= ACME_12_LEVEL && gateway.report().hasKey
   let spent: Operation[] = []
+  const site = (await store.read()).certificates.get(name)?.wanted?.site
   await store.change(write, state => {
     if (list) return [listRemoval(state, list)]
     spent = canRotate ? spentBy(state, name) : []
     return [certificateRemoval(state, name), ...spent]
   })
-  return { name: list ?? name, ...(spent.length > 0 && { replacesKeys: true }) }
+  return {
+    name: list ?? name,
+    ...(spent.length > 0 && { replacesKeys: true }),
+    ...(site && { site }),
+  }
 }
 
 /** Whoever removes all certificates to get rid of known keys must not get the same key file and account key again. */
@@ -215,7 +221,8 @@ export function settingsOf(
   earlier: OrderSettings | undefined,
   state: State,
 ): OrderSettings {
-  const directory = request.directory ?? earlier?.directory ?? defaultDirectory(state)
+  const kept = earlier?.directory === OWN_CA ? undefined : earlier?.directory
+  const directory = request.directory ?? kept ?? defaultDirectory(state)
   return {
     directory,
     dns: request.dns ?? earlier?.dns ?? false,
@@ -243,7 +250,7 @@ function isKnown({ authorities, accounts }: State, directory: string): boolean {
 }
 
 /** Creates the account now: mistakes show at once, and the secret of a binding need not be stored. */
-async function register(
+export async function register(
   certificates: Certificates,
   write: Write,
   request: Omit<IssueRequest, keyof OrderSettings> & OrderSettings,
@@ -289,7 +296,7 @@ function checkProfile(profile: string | null, offered: readonly string[]): void 
 }
 
 /** The cluster's key, once a majority has it: data is only as durable as the key that opens it. */
-async function sharedKey(certificates: Certificates, write: Write): Promise<StoreKey> {
+export async function sharedKey(certificates: Certificates, write: Write): Promise<StoreKey> {
   const { store, gateway } = certificates
   if ((await store.read()).certificates.size > 0) return gateway.storeKey()
   const own = await gateway.reportAt(0)

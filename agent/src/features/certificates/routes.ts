@@ -1,4 +1,5 @@
 /** `/v1/certificates`, and the responses to ACME challenges. `certificates.ts` has the overview. */
+import { X509Certificate } from 'node:crypto'
 import { z } from 'zod'
 import { index, inPath, query, TEXT } from '../../http/operation.ts'
 import { checkReadAll } from '../../http/permissions.ts'
@@ -9,11 +10,13 @@ import { messageOf } from '../../lib/error-message.ts'
 import { normalName } from '../../platform/host-names.ts'
 import { keyFromFile } from '../../platform/key-file.ts'
 import { commit, WriteFailed } from '../../platform/records.ts'
+import type { SiteCertificates } from '../../platform/sites/certificate.ts'
 import {
   certificateList,
   importedName,
   removedName,
   revokedName,
+  rootInfo,
   storedName,
   trialInfo,
 } from './api-types.ts'
@@ -28,6 +31,7 @@ import {
   type IssueRequest,
   importRequest,
   issueRequest,
+  ROOT_PATH,
   removeRequest,
   renewRequest,
   revokeRequest,
@@ -45,15 +49,18 @@ import {
   startTrial,
 } from './requests.ts'
 import { checkedWrite, checkOrder, Forbidden, visibleTo } from './rights.ts'
-import { secretsOf } from './store.ts'
+import { rootOf, secretsOf } from './store.ts'
 
 export interface CertificateService {
   readonly certificates: Certificates
+  readonly sites: SiteCertificates
   /** The companion has the right to read the keys with this prefix. Null: config sync is off. */
   readonly configPrefix: string | null
 }
 
 const BARRIER_MS = 1_000
+const NO_ROOT =
+  'the cluster has no CA for sites yet: it makes one for the first site with an internal name, or with --tls internal'
 
 const ADMIN = { ...FOR_ADMINS, needsKeys: true, tag: 'cluster' } as const
 const CHANGE = {
@@ -88,6 +95,24 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
         return (await awaitConsistency(api, LINEARIZABLE)) ?? list()
       await api.node.readBarrier(BARRIER_MS)
       return list()
+    },
+  }),
+  route(`GET ${ROOT_PATH}`, {
+    ...ADMIN,
+    name: 'certificates-root',
+    permission: 'open',
+    forPage: true,
+    summary: "Show the root of the cluster's own CA for sites, for clients to trust.",
+    reply: { description: 'Without its key.', schema: rootInfo },
+    responses: { 404: { description: 'No site has needed it yet.' } },
+    examples: [{ name: 'before the first site', status: 404 }],
+    async handle({ certificates: { store } }, { api }) {
+      await api.node.readBarrier(BARRIER_MS)
+      const root = rootOf(await store.read())
+      if (root === null) return refuse(404, 'NOT_FOUND', NO_ROOT)
+      const { name, pem, notAfter } = root
+      const fingerprint = new X509Certificate(pem).fingerprint256
+      return { name, pem, fingerprint, expires: new Date(notAfter).toISOString() }
     },
   }),
   route(`POST ${CERTIFICATES_PATH}/issue`, {

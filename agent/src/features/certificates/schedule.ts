@@ -92,3 +92,15 @@ export function shortMessage(error: unknown): string {
 export function adviceIntervalMs(retryAfterMs: number | null): number {
   return Math.min(Math.max(retryAfterMs ?? 6 * HOUR_MS, MINUTE_MS), 24 * HOUR_MS)
 }
+
+/** For the operator. */
+export function errorOf(certificate: Certificate, state: State, now: number): string | null {
+  const { wanted, issued, failure, orderAt } = certificate
+  const isRevoked = state.revocations.get(issued?.fingerprint ?? '')?.state === 'revoked'
+  const isHeld = wanted !== null && orderAt <= now && nextOrderAt(certificate, state) > now
+  const errors = [
+    isRevoked && 'it is revoked, and visitors get it until it is replaced or removed',
+    failure?.message ?? (isHeld && "the account has reached the CA's rate limit for new orders"),
+  ]
+  return errors.filter(Boolean).join('; ') || null
+}

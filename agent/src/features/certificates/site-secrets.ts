@@ -10,13 +10,16 @@ import { commit } from '../../platform/records.ts'
 import type { Certificates } from './certificates.ts'
 import { accountKeyChange, revocationOf } from './replacing.ts'
 import { emptyCertificate, nextOrderAt, withNewKey } from './schedule.ts'
+import { replaceRoot } from './sites/own-ca.ts'
 import {
   type Certificate,
   type Issued,
+  OWN_CA,
   put,
   type Replaced,
   type Retry,
   recordsIn,
+  rootOf,
   type State,
   secretsOf,
 } from './store.ts'
@@ -93,6 +96,12 @@ export class SiteSecrets {
 
   /** Notes every certificate as one whose key may be known, and has it ordered again. @param round of this rotation */
   async replaceSiteKeys(round: string): Promise<void> {
+    const { store, gateway, options } = this.#certificates
+    const write = (operations: readonly Operation[]) => commit(options.node, operations)
+    await replaceRoot(
+      { store, change: plan => store.change(write, plan), storeKey: () => gateway.storeKey() },
+      round,
+    )
     await this.#inBatches(state =>
       [...state.certificates.values()]
         .filter(each => each.round !== round)
@@ -153,10 +162,21 @@ export class SiteSecrets {
       .filter(
         ({ wanted, issued }) => !wanted && issued && (!areNoted || known.has(publicKeyOf(issued))),
       )
-      .map(({ name }) => ({
+      .map(({ name, isLeftOver }) => ({
         what: `certificate ${name}`,
-        why: 'the cluster does not renew it. Import one with a new key, or use "cert add", and have its CA revoke the old one',
+        why: isLeftOver
+          ? `a site has left it. Run "raft-nginx cert revoke ${name}", then "cert remove"`
+          : 'the cluster does not renew it. Import one with a new key, or use "cert add", and have its CA revoke the old one',
       }))
+  }
+
+  /** What clients trust. @param round of the rotation; null: it has not replaced the root yet */
+  async formerRoot(round: string | null): Promise<Item[]> {
+    const root = rootOf(await this.#read())
+    if (root === null || (round !== null && root.round !== round)) return []
+    const why =
+      'whoever has its key can pose as any server to the clients that trust it. Give them the output of "raft-nginx cert root" in its place'
+    return [{ what: "the former root of the cluster's CA for sites", why }]
   }
 
   /** Why the nginx of this host, or a file for it, lacks a stored certificate; null if none does. */
@@ -211,9 +231,9 @@ function reencryptions(state: State, key: StoreKey): Operation[][] {
 
 function note({ name, issued }: Certificate): Operation[] {
   if (issued === null) return []
-  const { fingerprint, notAfter, chain, origin } = issued
+  const { fingerprint, notAfter, chain, origin, directory } = issued
   const leaf = String(new X509Certificate(chain))
-  const kept = origin === 'imported' ? null : { ...issued, chain: leaf }
+  const kept = origin === 'imported' || directory === OWN_CA ? null : { ...issued, chain: leaf }
   const replaced: Replaced = { name, notAfter, publicKey: publicKeyOf(issued), issued: kept }
   return [put('replaced', fingerprint, replaced)]
 }

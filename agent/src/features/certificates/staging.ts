@@ -1,7 +1,7 @@
 /** Staging CAs issue certificates that no browser trusts. These must never take the place of a live one. */
 import { choiceFor, chooseByHost } from './choice.ts'
 import { certificatesIn } from './pem.ts'
-import { type Certificate, issuedIn, type State, type Wanted } from './store.ts'
+import { type Certificate, issuedIn, OWN_CA, type State, type Wanted } from './store.ts'
 
 export const LETS_ENCRYPT = 'https://acme-v02.api.letsencrypt.org/directory'
 const LETS_ENCRYPT_STAGING = 'https://acme-staging-v02.api.letsencrypt.org/directory'
@@ -10,6 +10,21 @@ const LETS_ENCRYPT_STAGING = 'https://acme-staging-v02.api.letsencrypt.org/direc
 const STAGING_HOSTS =
   /^(acme-staging[\w-]*\.api\.letsencrypt\.org|.*\.test-api\.pki\.goog|api\.test4\.buypass\.no)\.?$/
 const STAGING_ISSUERS = /\(STAGING\)|^Fake LE /
+
+/** Let's Encrypt, Google Trust Services, ZeroSSL, Buypass, SSL.com, Actalis */
+const PUBLIC_HOSTS =
+  /(^|\.)(letsencrypt\.org|pki\.goog|zerossl\.com|buypass\.(com|no)|ssl\.com|actalis\.com)\.?$/
+
+export function isPublicCa(directory: string): boolean {
+  return PUBLIC_HOSTS.test(URL.parse(directory)?.hostname ?? '')
+}
+
+/** Null: the CA has none, or has not been asked yet. */
+export function termsOf({ accounts }: State, directory: string): string | null {
+  const isLetsEncrypt = [LETS_ENCRYPT, LETS_ENCRYPT_STAGING].includes(directory)
+  const standing = isLetsEncrypt ? 'https://letsencrypt.org/repository/' : null
+  return accounts.get(directory)?.terms ?? standing
+}
 
 export function isStaging(directory: string): boolean {
   return STAGING_HOSTS.test(URL.parse(directory)?.hostname ?? '')
@@ -23,7 +38,8 @@ export function trialDirectory(directory: string): string {
 
 /** The CA that was chosen last. A staging CA only in a cluster that has no other. */
 export function defaultDirectory({ authorities }: Pick<State, 'authorities'>): string {
-  const lastFirst = [...authorities.values()].sort((a, b) => b.usedAt - a.usedAt)
+  const chosen = [...authorities.values()].filter(({ isOfSites }) => !isOfSites)
+  const lastFirst = chosen.sort((a, b) => b.usedAt - a.usedAt)
   const all = lastFirst.map(({ directory }) => directory)
   return all.find(directory => !isStaging(directory)) ?? all[0] ?? LETS_ENCRYPT
 }
@@ -48,7 +64,7 @@ export function stagingConflict(
 function isLive(certificate: Certificate | undefined): boolean {
   if (!certificate?.issued) return false
   const { issuer, notAfter, chain, directory, origin } = certificate.issued
-  if (notAfter <= Date.now() || STAGING_ISSUERS.test(issuer)) return false
+  if (notAfter <= Date.now() || STAGING_ISSUERS.test(issuer) || directory === OWN_CA) return false
   if (origin === 'imported') {
     const [leaf] = certificatesIn(chain)
     // A self-signed one is a placeholder.

@@ -32,6 +32,8 @@ export interface AcmeCa {
   readonly usedAt: number
   /** Only a leader of 1.1.0 obeys it, and sends no requests before this time. */
   readonly pausedUntil: number
+  /** Only sites have chosen it, so it is not the cluster's default. */
+  readonly isOfSites?: boolean
 }
 
 /** What a request to a CA needs. */
@@ -49,6 +51,8 @@ export interface Account extends CaAddress {
   readonly retry: Retry | null
   /** The account has reached its limit of orders. Only renewals are sent before this time. */
   readonly limitedUntil: number
+  /** URL of the CA's terms of service */
+  readonly terms?: string
 }
 
 export interface Retry {
@@ -56,6 +60,22 @@ export interface Retry {
   /** failures in a row */
   readonly count: number
   readonly at: number
+}
+
+/** In place of the URL of a directory: the cluster's own CA for sites. */
+export const OWN_CA = 'internal'
+
+/** `\0certs/roots/`: that CA. */
+export interface Root {
+  /** its common name */
+  readonly name: string
+  readonly pem: string
+  readonly encryptedKey: string
+  readonly notAfter: number
+  /** PEM: this root as its predecessor has signed it, then that one likewise, and so on */
+  readonly bridges: readonly string[]
+  /** of the rotation that has made it */
+  readonly round?: string
 }
 
 export interface OrderSettings {
@@ -75,8 +95,10 @@ export interface NameList {
 export interface Wanted {
   readonly names: readonly string[]
   readonly settings: OrderSettings
-  /** the `NameList` that asks for it; null: an operator did */
+  /** the `NameList` that asks for it; null: an operator or a site did */
   readonly list: string | null
+  /** id of the site that asks for it */
+  readonly site?: string
 }
 
 export interface Issued {
@@ -140,6 +162,10 @@ export interface Certificate {
     /** The CA has asked to wait until then. Not even an operator's request is sent earlier. */
     readonly limitedUntil: number
   } | null
+  /** The next order goes without these names. After it, all names are tried again at `retryAt`. */
+  readonly leftOut?: { readonly names: readonly string[]; readonly retryAt: number } | null
+  /** A site has ordered it, and no longer asks for it. */
+  readonly isLeftOver?: boolean
 }
 
 /** `\0certs/revocations/<fingerprint>` */
@@ -181,7 +207,7 @@ export interface Replaced extends Pick<Issued, 'notAfter'> {
   readonly name: string
   /** its fingerprint */
   readonly publicKey: string
-  /** What a revocation needs; null if it was imported. */
+  /** What a revocation needs; null if it was imported, or is from the own CA. */
   readonly issued: Issued | null
 }
 
@@ -194,6 +220,7 @@ interface RecordKinds {
   readonly revocations: Revocation
   readonly trials: Trial
   readonly replaced: Replaced
+  readonly roots: Root
 }
 
 /** by `kind/id` */
@@ -286,6 +313,10 @@ export function secretsOf({ secrets }: State): RecordKinds['secrets'] | null {
   return secrets.get('') ?? null
 }
 
+export function rootOf({ roots }: State): Root | null {
+  return roots.get('') ?? null
+}
+
 /** The thumbprint from which responses to challenges are computed. Null: the cluster has no CA. */
 export function accountOf(state: State): string | null {
   return (state.authorities.size > 0 && secretsOf(state)?.thumbprint) || null
@@ -315,5 +346,6 @@ function stateOf(records: readonly Stored<unknown>[], version: number): State {
     revocations: all('revocations'),
     trials: all('trials'),
     replaced: all('replaced'),
+    roots: all('roots'),
   }
 }

@@ -7,7 +7,7 @@ import { messageOf } from '../../lib/error-message.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { Orderer } from './order-context.ts'
 import { backOffMs, isSameAttempt, nextOrderAt } from './schedule.ts'
-import { type Certificate, put, type State, secretsOf, type Wanted } from './store.ts'
+import { type Certificate, OWN_CA, put, type State, secretsOf, type Wanted } from './store.ts'
 
 /** At most this many tasks are younger than `YOUNG_MS`. Let's Encrypt allows an address bursts of 10 nonces. */
 const YOUNG_MAX = 8
@@ -41,7 +41,7 @@ export function dueTasks(state: State, now: number): Task[] {
       run: async orderer => (await load()).rollOver(orderer, directory),
     }))
   const orders = certificates
-    .filter(each => nextOrderAt(each, state) <= now)
+    .filter(each => nextOrderAt(each, state) <= now && each.wanted?.settings.directory !== OWN_CA)
     .sort(byUrgency)
     .map<Task>(each => ({
       id: orderId(each.wanted),
@@ -57,7 +57,7 @@ export function dueTasks(state: State, now: number): Task[] {
       run: async orderer => (await load()).runTrial(orderer, each),
     }))
   const questions = certificates
-    .filter(({ advice, failure }) => advice && !failure && advice.askAt <= now)
+    .filter(({ advice, failure, wanted }) => wanted && advice && !failure && advice.askAt <= now)
     .filter(each => nextOrderAt(each, state) > now)
     .map<Task>(each => ({
       id: `advice ${each.name}`,

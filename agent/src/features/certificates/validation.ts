@@ -20,6 +20,10 @@ import type { Challenge } from './store.ts'
 
 const inTurn = hookTurns()
 
+const SERVER = 'a server that includes snippets/raft-nginx/acme-challenge.conf'
+const TO_A_SERVER = `Port 80 of this name must lead to ${SERVER}`
+const TO_THE_GATEWAYS = 'The name must point at the gateways, and their port 80 must be open'
+
 /** Answers the challenges, and waits until the CA has accepted all of them. */
 export async function validate(context: OrderContext, order: PlacedOrder): Promise<void> {
   const { acme } = context
@@ -39,8 +43,7 @@ export async function validate(context: OrderContext, order: PlacedOrder): Promi
       await context.publish()
     }
     isValidating = true
-    for (const { authorization, offer } of open) await accept(context, authorization, offer)
-    for (const { authorization, offer } of open) await awaitValid(context, authorization, offer)
+    await prove(context, open)
     isValidating = false
   } catch (error) {
     const isOver = error instanceof OrderFailed || context.signal.aborted
@@ -50,6 +53,26 @@ export async function validate(context: OrderContext, order: PlacedOrder): Promi
     // The next attempt, or the next holder of the lock, still needs the records.
     if (!isValidating && !context.lockLost.aborted) await cleanUp(context, challenges)
   }
+}
+
+/** For a site it goes on after a name has failed, to learn which names the next order can have. */
+async function prove(
+  context: OrderContext,
+  open: readonly { readonly authorization: Authorization; readonly offer: RemoteChallenge }[],
+): Promise<void> {
+  const failures = new Map<string, string>()
+  for (const step of [accept, awaitValid]) {
+    for (const { authorization, offer } of open) {
+      const name = nameOf(authorization)
+      if (failures.has(name)) continue
+      await step(context, authorization, offer).catch(error => {
+        if (context.wanted.site === undefined || !(error instanceof OrderFailed)) throw error
+        failures.set(name, error.message.replace(TO_A_SERVER, TO_THE_GATEWAYS))
+      })
+    }
+  }
+  const [first] = failures.values()
+  if (first !== undefined) throw new OrderFailed(first, [...failures.keys()])
 }
 
 async function accept(
@@ -154,10 +177,9 @@ const REFUSERS: Readonly<Record<string, string>> = {
 
 /** CAs quote the status that they have got, after the URL or in place of it. */
 export function httpAdvice(detail: string): string {
-  const server = 'a server that includes snippets/raft-nginx/acme-challenge.conf'
   const status = /(?:: |\b(?:returned|status|code) )(403|429|503)(?![\w.:-])/.exec(detail)?.[1]
-  if (status === undefined) return `Port 80 of this name must lead to ${server}`
-  return `The status ${status} comes from ${REFUSERS[status]}, your own lines, or a proxy before nginx. Challenges pass rules only in ${server}, once "raft-nginx rules compile" has seen it`
+  if (status === undefined) return TO_A_SERVER
+  return `The status ${status} comes from ${REFUSERS[status]}, your own lines, or a proxy before nginx. Challenges pass rules only in ${SERVER}, once "raft-nginx rules compile" has seen it`
 }
 
 function whyFailed({ identifier }: Authorization, { type, error }: RemoteChallenge): string {

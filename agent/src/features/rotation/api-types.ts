@@ -9,7 +9,7 @@ export const PARTS = ['ca', 'key-file', 'account', 'sites'] as const
 export type Part = (typeof PARTS)[number]
 
 /** The kinds of secrets that only an operator can replace. The names are stored data. */
-export const KINDS = ['tokens', 'imports', 'files', 'credentials'] as const
+export const KINDS = ['tokens', 'imports', 'files', 'credentials', 'roots'] as const
 export type Kind = (typeof KINDS)[number]
 
 const kinds = z.array(z.enum(KINDS)).max(16)

@@ -39,6 +39,8 @@ export async function leftOvers(
 ): Promise<Item[]> {
   const { asked, index, removed, step, confirmed } = rotation
   const hasSites = asked.includes('sites') && sites !== null
+  const round = isBefore('sites', step) ? rotation.id : null
+  const roots = hasSites && !confirmed.includes('roots') ? await sites.formerRoot(round) : []
   const unconfirmed = (kind: Kind, items: readonly Item[]) =>
     (confirmed.includes(kind) ? [] : items).map(({ what, why }) => ({
       what,
@@ -53,6 +55,10 @@ export async function leftOvers(
       ? unconfirmed('credentials', [foreignCredentials(agent.config) ?? []].flat())
       : []),
     ...(hasSites ? unconfirmed('imports', await sites.unrenewed(isBefore('sites', step))) : []),
+    ...roots.map(({ what, why }) => ({
+      what,
+      why: `${why}. Then: raft-nginx rotate confirm roots`,
+    })),
     ...(hasSites ? unconfirmed('files', await pushedKeys(agent, index)) : []),
     ...(asked.length === PARTS.length ? unconfirmed('tokens', adminTokens(tokens, index)) : []),
   ]

@@ -1,4 +1,5 @@
 /** What the agent and the compiler tell each other about certificates. */
+import { hash } from 'node:crypto'
 import { z } from 'zod'
 import { CERTIFICATES_MAX } from '../store.ts'
 
@@ -33,5 +34,12 @@ export const generationReport = z.object({
   isUsed: z.boolean(),
   reload: z.enum(['auto', 'manual']),
   problem: z.string().nullable(),
+  /** `siteDigest` of each site with TLS */
+  sites: z.array(z.string()).optional(),
 })
 export type GenerationReport = z.infer<typeof generationReport>
+
+/** Stands for the names of a site in reports, which anybody may read. */
+export function siteDigest(names: readonly string[]): string {
+  return hash('sha256', [...new Set(names)].sort().join(' '), 'base64url').slice(0, 12)
+}

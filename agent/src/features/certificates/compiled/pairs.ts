@@ -1,5 +1,6 @@
 /** In the compiler: decrypts and checks what the agent has sent. Only what OpenSSL has parsed and written again goes on. */
 import { createHash } from 'node:crypto'
+import { isIPv4 } from 'node:net'
 import { messageOf } from '../../../lib/error-message.ts'
 import { keyFromAgentsFile } from '../../../platform/agent-user.ts'
 import { normalName } from '../../../platform/host-names.ts'
@@ -54,9 +55,9 @@ function sourceOf({ chain, encryptedKey, storedAt }: StoredPair): string {
 
 function checkedPair(stored: StoredPair, storeKey: StoreKey): Pair {
   const { name, storedAt } = stored
-  if (normalName(name) !== name) throw new Error('its name is not a host name')
+  if (normalName(name) !== name && !isIPv4(name)) throw new Error('its name is not a host name')
   const text = `${stored.chain}\n${storeKey.decrypt(stored.encryptedKey)}`
-  const { names, fingerprint, notAfter, chain, key } = readKeyPair(text)
+  const { names, fingerprint, notAfter, chain, key } = readKeyPair(text, true)
   const source = sourceOf(stored)
   return { name, names, fingerprint, notAfter, storedAt, chain, key: quickText(key), source }
 }

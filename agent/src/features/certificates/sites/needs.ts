@@ -1,0 +1,139 @@
+/** Which certificate a site needs, given those that the store has. No I/O. `site-certificates.ts` has the overview. */
+import { isIP } from 'node:net'
+import type { SiteTls } from '../../../platform/sites/certificate.ts'
+import { choiceFor, chooseByHost } from '../choice.ts'
+import { defaultDirectory, isPublicCa, isStaging } from '../staging.ts'
+import { type Certificate, type Issued, OWN_CA, type State, type Wanted } from '../store.ts'
+
+/** RFC 6761, 6762 and 8375, ICANN's `.internal`, and names that are in common use without being delegated. */
+const INTERNAL =
+  /^[^.]+$|\.(example|test|localhost|invalid|internal|local|home\.arpa|lan|home|corp)$/
+
+export function isInternal(name: string): boolean {
+  return isIP(name) !== 0 || INTERNAL.test(name)
+}
+
+export interface Need {
+  /** All names of the site that a certificate from its source can have. */
+  readonly names: readonly string[]
+  /** An ACME directory, or `OWN_CA`. Null: the site takes only what an operator has stored. */
+  readonly directory: string | null
+  /** For the names that no certificate of an operator covers; null: there are none, or `directory` is null. */
+  readonly wanted: Wanted | null
+  /** The record for that. Null also if all that could serve are taken. */
+  readonly key: string | null
+}
+
+type Held = Issued & { readonly record: Certificate }
+
+/** An operator has imported or ordered it. Sites use it, and never change it. */
+export function isOperators({ wanted, issued }: Certificate): boolean {
+  return wanted === null ? issued?.origin === 'imported' : wanted.site === undefined
+}
+
+/** The certificates of one state of the store, by host name. */
+export class Stock {
+  readonly state: State
+  readonly now: number
+  /** by the id of the site */
+  readonly owned = new Map<string, Certificate>()
+  readonly #served: ReadonlyMap<string, Held>
+  readonly #lasting: ReadonlyMap<string, Held>
+  readonly #operators: ReadonlyMap<string, Held>
+  readonly #ordered = new Map<string, Certificate>()
+
+  constructor(state: State, now: number) {
+    this.state = state
+    this.now = now
+    const valid: Held[] = []
+    for (const record of state.certificates.values()) {
+      const { wanted, issued } = record
+      if (issued !== null && issued.notAfter > now) valid.push({ ...issued, record })
+      if (wanted?.site !== undefined) this.owned.set(wanted.site, record)
+      else for (const name of wanted?.names ?? []) this.#ordered.set(name, record)
+    }
+    const chosen = (isIn: (record: Certificate) => boolean) =>
+      chooseByHost(
+        valid.filter(({ record }) => isIn(record)),
+        now,
+      )
+    this.#served = chosen(() => true)
+    this.#lasting = chosen(({ isLeftOver }) => !isLeftOver)
+    this.#operators = chosen(isOperators)
+  }
+
+  /** The valid certificate that visitors get. */
+  served(name: string): Held | undefined {
+    return choiceFor(this.#served, name)
+  }
+
+  /** Whether the name has a valid certificate besides those that sites have left. */
+  isCovered(name: string): boolean {
+    return choiceFor(this.#lasting, name) !== undefined
+  }
+
+  /** An operator's valid certificate. */
+  operators(name: string): Certificate | undefined {
+    return choiceFor(this.#operators, name)?.record
+  }
+
+  /** An operator's order for exactly this name, whether or not it has succeeded. */
+  ordered(name: string): Certificate | undefined {
+    return this.#ordered.get(name)
+  }
+}
+
+export function namesOf(id: string, { aliases = [] }: SiteTls): string[] {
+  return [...new Set([id, ...aliases])]
+}
+
+export function needOf(stock: Stock, id: string, site: SiteTls): Need {
+  const all = namesOf(id, site)
+  const hosts = all.filter(name => isIP(name) === 0)
+  if (site.tls === 'off' || site.tls === 'imported')
+    return { names: hosts, directory: null, wanted: null, key: null }
+  const isOpen = (name: string) => !stock.operators(name) && !stock.ordered(name)
+  const open = hosts.filter(isOpen)
+  // A client sends no name for an address, so an address alone is no reason for a second certificate.
+  const candidates = open.length === 0 && hosts.length > 0 ? [] : all.filter(isOpen)
+  const key = keyFor(stock, id, open.length > 0 ? open : candidates)
+  const earlier = stock.state.certificates.get(key ?? '')
+  const directory = directoryOf(stock.state, site, candidates, earlier)
+  const wantedNames = directory === OWN_CA ? candidates : open
+  const dns = directory !== OWN_CA && (site.acme?.dns ?? false)
+  const settings = { directory, dns, keyType: 'ecdsa', profile: null } as const
+  return {
+    names: [...new Set([...hosts, ...wantedNames])],
+    directory,
+    wanted: wantedNames.length > 0 ? { names: wantedNames, settings, list: null, site: id } : null,
+    key,
+  }
+}
+
+/** The record that the site has, else one that nobody renews, else a new one. */
+function keyFor({ state, owned, now }: Stock, id: string, names: readonly string[]): string | null {
+  const own = owned.get(id)?.name
+  if (own !== undefined && names.includes(own)) return own
+  const isUnused = (name: string): boolean => {
+    const record = state.certificates.get(name)
+    if (record === undefined || record.wanted !== null) return false
+    return !isOperators(record) || (record.issued?.notAfter ?? 0) <= now
+  }
+  return names.find(isUnused) ?? names.find(name => !state.certificates.has(name)) ?? null
+}
+
+/** A site keeps its CA when the cluster's default changes: its clients may trust no other. */
+function directoryOf(
+  state: State,
+  { tls = 'auto', acme }: SiteTls,
+  names: readonly string[],
+  earlier: Certificate | undefined,
+): string {
+  if (tls === 'internal') return OWN_CA
+  const mayBeOwn = tls === 'auto' && names.every(isInternal)
+  const hasOnlyAddresses = names.length > 0 && names.every(name => isIP(name) !== 0)
+  const before = earlier?.wanted?.settings.directory ?? earlier?.issued?.directory
+  const isKept = before === OWN_CA ? mayBeOwn : before !== undefined && !isStaging(before)
+  const directory = acme?.directory ?? (isKept ? before : undefined) ?? defaultDirectory(state)
+  return mayBeOwn && (isPublicCa(directory) || hasOnlyAddresses) ? OWN_CA : directory
+}

@@ -1,0 +1,131 @@
+/**
+ * The cluster's CA for sites. It has nothing to do with the CA of the agents: no member trusts it. Its key is in the store,
+ * encrypted like those of the sites, so every leader can sign and a backup has it.
+ */
+import { createPrivateKey, randomBytes } from 'node:crypto'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import type { Operation } from '../../../machine/kv/transaction.ts'
+import { createKeyPair, keyText } from '../../../os/key-pairs.ts'
+import type { StoreKey } from '../../../platform/key-file.ts'
+import { encryptKeyPair, type KeyPair, ownPair } from '../pem.ts'
+import { isSameAttempt, renewalTime } from '../schedule.ts'
+import {
+  type Certificate,
+  type CertificateStore,
+  issuedIn,
+  OWN_CA,
+  put,
+  type Root,
+  rootOf,
+  type State,
+} from '../store.ts'
+
+const DAY_MS = 86_400_000
+const SERVER_MS = 90 * DAY_MS
+const ROOT_MS = 20 * 365 * DAY_MS
+const BRIDGES_MAX = 4
+/** Certificates in one write. */
+const BATCH = 100
+
+const load = () => import('./signing.ts')
+
+export interface CaContext {
+  readonly store: CertificateStore
+  change(plan: (state: State) => readonly Operation[]): Promise<void>
+  storeKey(): StoreKey
+}
+
+export function dueAtOwnCa({ certificates }: State, now: number): Certificate[] {
+  return [...certificates.values()].filter(
+    ({ wanted, orderAt }) => wanted?.settings.directory === OWN_CA && orderAt <= now,
+  )
+}
+
+/** Issues one batch of what is due. */
+export async function issueDue(context: CaContext): Promise<void> {
+  const due = dueAtOwnCa(await context.store.read(), Date.now()).slice(0, BATCH)
+  if (due.length === 0) return
+  const root = await usableRoot(context)
+  const { signerOf } = await load()
+  const signer = await signerOf(root.name, context.storeKey().decrypt(root.encryptedKey))
+  const signed: (readonly [Certificate, KeyPair])[] = []
+  for (const each of due) {
+    const names = each.wanted?.names ?? []
+    const { privateKey } = createKeyPair()
+    const leaf = await signer.server(names, privateKey, Date.now() + SERVER_MS)
+    signed.push([each, ownPair(leaf + root.bridges.join(''), privateKey, names)])
+  }
+  await context.change(state =>
+    signed.flatMap(([begun, pair]) => {
+      const current = state.certificates.get(begun.name)
+      if (!current || !isSameAttempt(current, begun) || rootOf(state)?.name !== root.name) return []
+      const origin = begun.issued?.directory === OWN_CA ? 'renewed' : 'issued'
+      const issued = { ...encryptKeyPair(pair, context.storeKey(), origin), directory: OWN_CA }
+      return put('certificates', begun.name, { ...current, issued, orderAt: renewalTime(issued) })
+    }),
+  )
+}
+
+/** Makes the root if there is none, and extends it after half of its time. @throws Error for the operator */
+export async function usableRoot(context: CaContext): Promise<Root> {
+  const state = await context.store.read()
+  const root = rootOf(state)
+  const storeKey = context.storeKey()
+  const key = root && parsedOrNull(() => storeKey.decrypt(root.encryptedKey))
+  if (root && key) {
+    if (root.notAfter - Date.now() > ROOT_MS / 2) return root
+    // Name and key stay, so clients with the earlier certificate accept all that follows, until theirs expires.
+    return store(context, root, { ...root, ...(await selfSigned(root.name, key)) }, key)
+  }
+  if (root && issuedIn(state).some(({ directory }) => directory === OWN_CA))
+    throw new Error("the key file does not open the key of the cluster's CA for sites")
+  const { made, key: newKey } = await newRoot()
+  return store(context, root, { ...made, bridges: [] }, newKey)
+}
+
+/**
+ * Gives the CA a new key. The old root signs the new one, and sites send that with their certificates: clients go on working
+ * until their owners have replaced the root.
+ * @param round of the rotation; a second call with it changes nothing
+ */
+export async function replaceRoot(context: CaContext, round: string): Promise<void> {
+  const old = rootOf(await context.store.read())
+  if (old === null || old.round === round) return
+  const { made, key } = await newRoot()
+  const storeKey = context.storeKey()
+  const oldKey = parsedOrNull(() => storeKey.decrypt(old.encryptedKey))
+  const signer = oldKey === null ? null : await (await load()).signerOf(old.name, oldKey)
+  const bridge = await signer?.ca(made.name, createPrivateKey(key), old.notAfter)
+  const bridges = bridge ? [bridge, ...old.bridges].slice(0, BRIDGES_MAX) : []
+  await store(context, old, { ...made, bridges, round }, key)
+}
+
+async function newRoot() {
+  // Clients may trust the roots of several clusters, and look them up by name.
+  const name = `raft-nginx CA for sites ${randomBytes(4).toString('hex')}`
+  const key = keyText(createKeyPair().privateKey)
+  return { made: { name, ...(await selfSigned(name, key)) }, key }
+}
+
+async function selfSigned(name: string, key: string): Promise<Pick<Root, 'pem' | 'notAfter'>> {
+  const notAfter = Math.floor((Date.now() + ROOT_MS) / 1000) * 1000
+  const signer = await (await load()).signerOf(name, key)
+  return { pem: await signer.ca(name, createPrivateKey(key), notAfter), notAfter }
+}
+
+/** @returns the root that the store has then: another request may have been faster */
+async function store(
+  context: CaContext,
+  old: Root | null,
+  root: Omit<Root, 'encryptedKey'>,
+  key: string,
+): Promise<Root> {
+  await context.change(state =>
+    rootOf(state)?.name === old?.name
+      ? [put('roots', '', { ...root, encryptedKey: context.storeKey().encrypt(key) })]
+      : [],
+  )
+  const stored = rootOf(await context.store.read())
+  if (stored === null) throw new Error("the store has not kept the cluster's CA for sites")
+  return stored
+}

@@ -1,0 +1,126 @@
+/** The writes that bring the certificates in line with the sites. No I/O. `site-certificates.ts` has the overview. */
+import { isDeepStrictEqual } from 'node:util'
+import { isWildcard } from '../../../platform/host-names.ts'
+import type { SiteTls } from '../../../platform/sites/certificate.ts'
+import { emptyCertificate, isSameRequest, renewalTime } from '../schedule.ts'
+import { type AcmeCa, CERTIFICATES_MAX, type Certificate, OWN_CA, type Wanted } from '../store.ts'
+import { namesOf, needOf, type Stock } from './needs.ts'
+
+export interface Plan {
+  /** by name; null deletes */
+  readonly certificates: ReadonlyMap<string, Certificate | null>
+  /** CAs that sites use for the first time */
+  readonly authorities: ReadonlyMap<string, AcmeCa>
+  /** The sites whose orders wait for the gateways. */
+  readonly waiting: readonly string[]
+}
+
+/**
+ * @param sites those that are switched on, by id
+ * @param isAnswered whether the gateways answer the challenges for the names of this site
+ */
+export function planFor(
+  stock: Stock,
+  sites: ReadonlyMap<string, SiteTls>,
+  isAnswered: (id: string) => boolean,
+): Plan {
+  const { state } = stock
+  const certificates = new Map<string, Certificate | null>()
+  const authorities = new Map<string, AcmeCa>()
+  const waiting: string[] = []
+  const claims = claimsOf(stock, sites)
+  const { spent, spare } = leftOvers(stock, sites, claims)
+  for (const name of spent) certificates.set(name, null)
+  for (const record of stock.owned.values()) {
+    if (claims.get(record.name)?.site !== record.wanted?.site)
+      certificates.set(record.name, released(record))
+  }
+  let room = CERTIFICATES_MAX - state.certificates.size + spent.length
+  const takeRoom = (): boolean => {
+    const evicted = room-- > 0 ? null : spare.shift()
+    if (evicted) certificates.set(evicted, null)
+    return evicted !== undefined
+  }
+  const changed = [...claims].filter(
+    ([key, wanted]) => !isDeepStrictEqual(state.certificates.get(key)?.wanted, wanted),
+  )
+  for (const [key, wanted] of changed) {
+    const { site = '', settings } = wanted
+    const before = state.certificates.get(key)
+    const after = withSite(stock, before ?? emptyCertificate(key), wanted)
+    if (needsGateways(after, stock.now) && !isAnswered(site)) waiting.push(site)
+    else if (before !== undefined || takeRoom()) {
+      certificates.set(key, after)
+      const added = authorityFor(stock, settings.directory, sites.get(site))
+      if (added !== null) authorities.set(added.directory, added)
+    }
+  }
+  return { certificates, authorities, waiting }
+}
+
+/** What the sites want, by the name of the record. */
+function claimsOf(stock: Stock, sites: ReadonlyMap<string, SiteTls>): Map<string, Wanted> {
+  const claims = new Map<string, Wanted>()
+  for (const [id, site] of sites) {
+    const { key, wanted } = needOf(stock, id, site)
+    if (key !== null && wanted !== null && !claims.has(key)) claims.set(key, wanted)
+  }
+  return claims
+}
+
+/** It is served until it expires, so that a site which comes back needs no order. */
+function released(record: Certificate): Certificate | null {
+  const { name, issued, advice } = record
+  return issued && { ...emptyCertificate(name), issued, advice, isLeftOver: true }
+}
+
+/** Of what sites have left: those that go now, and those that may give way to a new certificate, the oldest first. */
+function leftOvers(
+  stock: Stock,
+  sites: ReadonlyMap<string, SiteTls>,
+  claims: ReadonlyMap<string, Wanted>,
+): { readonly spent: string[]; readonly spare: string[] } {
+  const uncovered = [...sites]
+    .flatMap(([id, site]) => (site.tls === 'off' ? [] : namesOf(id, site)))
+    .filter(name => !stock.isCovered(name))
+  const inUse = new Set(uncovered.map(name => stock.served(name)?.record.name))
+  const unused = [...stock.state.certificates.values()]
+    .filter(({ name, isLeftOver }) => isLeftOver && !claims.has(name) && !inUse.has(name))
+    .flatMap(({ name, issued }) => (issued === null ? [] : { ...issued, name }))
+    .sort((a, b) => a.notAfter - b.notAfter)
+  // One for an exact name would hide an operator's wildcard.
+  const isSpent = ({ notAfter, directory, names }: (typeof unused)[number]) =>
+    notAfter <= stock.now || directory === OWN_CA || names.every(name => stock.operators(name))
+  return {
+    spent: unused.filter(isSpent).map(({ name }) => name),
+    spare: unused.filter(each => !isSpent(each)).map(({ name }) => name),
+  }
+}
+
+/** A certificate of the same CA that has the names stays until its renewal. The own CA issues exactly what is wanted. */
+function withSite({ state, now }: Stock, before: Certificate, wanted: Wanted): Certificate {
+  if (isSameRequest(before.wanted, wanted)) return { ...before, wanted }
+  const { name, issued, advice } = before
+  const { directory } = wanted.settings
+  const due = { ...emptyCertificate(name), issued, wanted }
+  if (issued === null || issued.notAfter <= now || issued.directory !== directory) return due
+  const isKnown = [state.replaced, state.revocations].some(each => each.has(issued.fingerprint))
+  const hasMore = directory === OWN_CA && issued.names.length > wanted.names.length
+  if (isKnown || hasMore || !wanted.names.every(each => issued.names.includes(each))) return due
+  const askAnew = advice && { ...advice, window: '', askAt: 0 }
+  return { ...due, advice: askAnew, orderAt: renewalTime(issued) }
+}
+
+function needsGateways({ wanted, orderAt }: Certificate, now: number): boolean {
+  if (wanted === null || orderAt > now) return false
+  const { directory, dns } = wanted.settings
+  return directory !== OWN_CA && !dns && !wanted.names.some(isWildcard)
+}
+
+/** Null if the store has it: only a request of an admin changes a CA that others may use. */
+function authorityFor({ state }: Stock, directory: string, site?: SiteTls): AcmeCa | null {
+  if (directory === OWN_CA || state.authorities.has(directory)) return null
+  const known = state.accounts.get(directory)
+  const { email = known?.email ?? null, ca = known?.ca ?? null } = site?.acme ?? {}
+  return { directory, email, ca, usedAt: 0, pausedUntil: 0, isOfSites: true }
+}

@@ -1,0 +1,231 @@
+/**
+ * Certificates follow the stored sites, so a site is one write, and nothing depends on the command that has made it.
+ *
+ *     sites ─► needs.ts ─► plan.ts ─► store.ts ─┬► own-ca.ts signs at once
+ *                                               └► the holder of the lock orders by ACME, with fallback.ts
+ *
+ * This runs on the leader, without the lock: it talks to no CA, and each write fails unless the certificates are as it has read them.
+ *
+ * What must never happen: a site changes or removes a valid certificate that an operator has stored; a site loses a valid
+ * certificate before it has the next; a CA is asked to validate a name that no gateway answers for yet.
+ */
+import { messageOf } from '../../../lib/error-message.ts'
+import type { Operation } from '../../../machine/kv/transaction.ts'
+import type { Cancel } from '../../../os/clock.ts'
+import { commit } from '../../../platform/records.ts'
+import type {
+  AccountBinding,
+  SiteCertificate,
+  SiteCertificates,
+  SiteTls,
+} from '../../../platform/sites/certificate.ts'
+import type { Certificates } from '../certificates.ts'
+import { siteDigest } from '../compiled/messages.ts'
+import { register, sharedKey } from '../requests.ts'
+import { dueNow } from '../schedule.ts'
+import { OWN_CA, put, type State, type Wanted, type Write } from '../store.ts'
+import { namesOf, needOf, Stock } from './needs.ts'
+import { type CaContext, dueAtOwnCa, issueDue, usableRoot } from './own-ca.ts'
+import { type Plan, planFor } from './plan.ts'
+import { faultOf, stateOf } from './state.ts'
+
+const TICK_MS = 250
+const RETRY_MS = 2_000
+/** Certificates expire without a write. */
+const STOCK_MS = 5_000
+/** A gateway that does not serve a site holds its order this long, if another one serves it. */
+const LAGGARD_MS = 20_000
+const CHANGES_MAX = 250
+const REFRESH_MS = 500
+
+export interface StoredSites {
+  /** Those that are switched on, with all that this node has applied. The same map while none has changed. */
+  read(): Promise<ReadonlyMap<string, SiteTls>>
+  onChange(listener: () => void): Cancel
+}
+
+export class SiteFollower implements SiteCertificates {
+  readonly #certificates: Certificates
+  readonly #sites: StoredSites
+  readonly #write: Write
+  readonly #ca: CaContext
+  #stock: Stock | null = null
+  /** what needs no write */
+  #settled: readonly [stock: Stock, sites: object] | null = null
+  /** by `siteDigest`: since when some gateway answers the challenges of a waiting site */
+  #answeredSince = new Map<string, number>()
+  #running: Promise<void> | null = null
+  #isStale = false
+  #problem: string | null = null
+  #notBefore = Number.NEGATIVE_INFINITY
+  #asking: Promise<void> | null = null
+  #answered: ReadonlySet<string> = new Set()
+
+  constructor(certificates: Certificates, sites: StoredSites) {
+    const { store, gateway, options } = certificates
+    this.#certificates = certificates
+    this.#sites = sites
+    this.#write = operations => commit(options.node, operations)
+    this.#ca = {
+      store,
+      change: plan => store.change(this.#write, plan),
+      storeKey: () => gateway.storeKey(),
+    }
+  }
+
+  start(): Cancel {
+    const wake = () => void this.#follow()
+    const stops = [
+      this.#sites.onChange(wake),
+      this.#certificates.options.clock.every(TICK_MS, wake),
+    ]
+    return () => {
+      this.#notBefore = Number.POSITIVE_INFINITY
+      for (const stop of stops) stop()
+    }
+  }
+
+  async refresh(): Promise<void> {
+    const { store, options } = this.#certificates
+    await new Promise<void>(resolve => {
+      const cancel = options.clock.after(REFRESH_MS, resolve)
+      void this.#follow().then(cancel).then(resolve)
+    })
+    await store.read()
+  }
+
+  stateOf(id: string, site: SiteTls): SiteCertificate {
+    return stateOf(this.#stockOf(), id, site, this.#problem)
+  }
+
+  fault(id: string, site: SiteTls, isLimited: boolean): string | null {
+    const hasDnsHook = this.#certificates.options.settings.dnsHook !== null
+    return faultOf(this.#stockOf(), id, site, { isLimited, hasDnsHook })
+  }
+
+  async prepare(id: string, site: SiteTls, binding?: AccountBinding): Promise<string | null> {
+    const state = await this.#certificates.store.read()
+    const { wanted, key } = needOf(this.#stockOf(state), id, site)
+    if (wanted === null || site.off) return null
+    try {
+      const hasKey = state.roots.size > 0 && this.#certificates.gateway.report().hasKey
+      if (!hasKey) await sharedKey(this.#certificates, this.#write)
+      if (wanted.settings.directory === OWN_CA) await usableRoot(this.#ca)
+      else await this.#openAccount(wanted, site, binding)
+      // Whoever sets a site again has probably fixed the cause.
+      await this.#ca.change(({ certificates }) => {
+        const record = certificates.get(key ?? '')
+        const isWaiting = record?.failure && record.orderAt > Date.now()
+        return isWaiting ? [put('certificates', record.name, dueNow(record))] : []
+      })
+      return null
+    } catch (error) {
+      return `tls: ${messageOf(error)}`
+    }
+  }
+
+  /** Only for a CA that the site names, so that a mistake shows at once. The default CA may be down for now. */
+  async #openAccount(
+    { settings }: Wanted,
+    { acme = {} }: SiteTls,
+    binding: AccountBinding | undefined,
+  ): Promise<void> {
+    const { directory, ca, email } = acme
+    const known = this.#certificates.store.state.authorities.get(settings.directory)
+    if (!(directory || ca || binding || (email && known))) return
+    const request = { ...settings, ca, email, binding, agreeToTerms: true }
+    const authority = await register(this.#certificates, this.#write, request)
+    await this.#ca.change(({ authorities }) => {
+      const old = authorities.get(settings.directory)
+      if (old?.email === authority.email && old.ca === authority.ca) return []
+      const base = old ?? { ...authority, usedAt: 0, isOfSites: true }
+      const changed = { ...base, email: authority.email, ca: authority.ca }
+      return [put('authorities', settings.directory, changed)]
+    })
+  }
+
+  #stockOf(state: State = this.#certificates.store.state): Stock {
+    const now = Date.now()
+    if (this.#stock?.state !== state || Math.abs(now - this.#stock.now) > STOCK_MS)
+      this.#stock = new Stock(state, now)
+    return this.#stock
+  }
+
+  /** Resolves when all that this node has applied so far was followed. Never rejects. */
+  #follow(): Promise<void> {
+    this.#isStale = true
+    this.#running ??= this.#work().finally(() => {
+      this.#running = null
+    })
+    return this.#running
+  }
+
+  async #work(): Promise<void> {
+    const { node, clock, logger } = this.#certificates.options
+    while (this.#isStale && clock.now() >= this.#notBefore) {
+      this.#isStale = false
+      try {
+        const { role, ready } = node.status()
+        if (role === 'leader' && ready && (await this.#step())) this.#isStale = true
+        this.#problem = null
+      } catch (error) {
+        const problem = messageOf(error)
+        if (problem !== this.#problem) logger.warn({}, `sites get no certificates: ${problem}`)
+        this.#problem = problem
+        this.#notBefore = Math.max(this.#notBefore, clock.now() + RETRY_MS)
+      }
+    }
+  }
+
+  /** @returns whether it has written something */
+  async #step(): Promise<boolean> {
+    const sites = await this.#sites.read()
+    const stock = this.#stockOf(await this.#certificates.store.read())
+    if (this.#settled?.[0] === stock && this.#settled[1] === sites) return false
+    const digestOf = (id: string) => siteDigest(namesOf(id, sites.get(id) ?? {}))
+    const plan = (of: Stock) => planFor(of, sites, id => this.#answered.has(digestOf(id)))
+    const first = plan(stock)
+    const hasDue = dueAtOwnCa(stock.state, Date.now()).length > 0
+    if (first.certificates.size === 0 && !hasDue) {
+      if (first.waiting.length === 0) this.#settled = [stock, sites]
+      else this.#askGateways(first.waiting.map(digestOf))
+      return false
+    }
+    const isAdding = [...first.certificates.values()].some(record => record?.wanted)
+    if (isAdding) await sharedKey(this.#certificates, this.#write)
+    await this.#ca.change(state => operationsOf(plan(this.#stockOf(state))))
+    await issueDue(this.#ca)
+    return true
+  }
+
+  /** In the background: a member that hangs must not delay the own CA. */
+  #askGateways(waiting: readonly string[]): void {
+    const ask = async (): Promise<void> => {
+      const reports = await this.#certificates.reports()
+      const gateways = reports.flatMap(({ sites }) => (sites ? new Set(sites) : []))
+      const now = this.#certificates.options.clock.now()
+      const begun = waiting.filter(site => gateways.some(each => each.has(site)))
+      this.#answeredSince = new Map(begun.map(site => [site, this.#answeredSince.get(site) ?? now]))
+      const done = [...this.#answeredSince].filter(
+        ([site, since]) => now - since >= LAGGARD_MS || gateways.every(each => each.has(site)),
+      )
+      this.#answered = new Set(done.map(([site]) => site))
+      if (done.length > 0) await this.#follow()
+    }
+    this.#asking ??= ask()
+      .catch(() => {})
+      .finally(() => {
+        this.#answered = new Set()
+        this.#asking = null
+      })
+  }
+}
+
+/** Deletions come before the records that take their room. */
+function operationsOf({ certificates, authorities }: Plan): Operation[] {
+  const changes = [...certificates].sort(([, a], [, b]) => Number(a !== null) - Number(b !== null))
+  return [
+    ...[...authorities].map(([directory, ca]) => put('authorities', directory, ca)),
+    ...changes.slice(0, CHANGES_MAX).map(([name, record]) => put('certificates', name, record)),
+  ]
+}

@@ -1,0 +1,184 @@
+/** What operators are told about the certificate of a site, before and after its write. No I/O. */
+import { messageOf } from '../../../lib/error-message.ts'
+import { isWildcard } from '../../../platform/host-names.ts'
+import type { SiteCertificate, SiteTls } from '../../../platform/sites/certificate.ts'
+import { NO_DNS_HOOK } from '../dns-hook.ts'
+import { certificatesIn } from '../pem.ts'
+import { errorOf, isSameRequest, nextOrderAt } from '../schedule.ts'
+import { isPublicCa, stagingConflict, termsOf } from '../staging.ts'
+import { CERTIFICATES_MAX, type Certificate, OWN_CA, type Wanted } from '../store.ts'
+import { isInternal, type Need, needOf, type Stock } from './needs.ts'
+
+const DAY_MS = 86_400_000
+const FULL = `a cluster has at most ${CERTIFICATES_MAX} certificates: remove some, or import a wildcard certificate for many sites`
+
+const NO_TLS: SiteCertificate = {
+  ...{ state: 'off', source: 'off', name: null, issuer: null, expires: null, daysLeft: null },
+  ...{ directory: null, terms: null, uncovered: [], error: null, nextAttempt: null },
+  summary: 'no TLS',
+}
+
+type Progress = Pick<SiteCertificate, 'state' | 'error' | 'nextAttempt'>
+
+/** @param problem why this node cannot store certificates, if it knows a cause */
+export function stateOf(
+  stock: Stock,
+  id: string,
+  site: SiteTls,
+  problem: string | null,
+): SiteCertificate {
+  if (site.tls === 'off') return NO_TLS
+  const need = needOf(stock, id, site)
+  const uncovered = need.names.filter(name => stock.served(name) === undefined)
+  const held = need.names.flatMap(name => stock.served(name) ?? [])
+  const [served] = held.sort((a, b) => a.notAfter - b.notAfter)
+  const progress = progressOf(stock, need, uncovered, problem)
+  const isPartial = progress.state === 'failed' && served !== undefined && uncovered.length > 0
+  const byHand = served?.record ?? stock.ordered(id)
+  const directory =
+    need.wanted?.settings.directory ?? byHand?.wanted?.settings.directory ?? served?.directory
+  const acme = directory === undefined || directory === OWN_CA ? null : directory
+  const facts: Omit<SiteCertificate, 'summary'> = {
+    ...progress,
+    ...(isPartial && { state: 'partial' }),
+    ...(site.off && { state: 'off', error: null, nextAttempt: null }),
+    source: acme ? 'acme' : directory === OWN_CA ? 'internal' : 'imported',
+    ...servedFacts(served, stock.now),
+    directory: acme,
+    terms: acme && termsOf(stock.state, acme),
+    uncovered,
+  }
+  return { ...facts, summary: summaryOf(facts) }
+}
+
+function servedFacts(served: ReturnType<Stock['served']>, now: number) {
+  if (served === undefined) return { name: null, issuer: null, expires: null, daysLeft: null }
+  const { record, issuer, notAfter } = served
+  const daysLeft = Math.floor((notAfter - now) / DAY_MS)
+  return { name: record.name, issuer, expires: new Date(notAfter).toISOString(), daysLeft }
+}
+
+function progressOf(
+  stock: Stock,
+  need: Need,
+  uncovered: readonly string[],
+  problem: string | null,
+): Progress {
+  const { wanted, key, names } = need
+  const failed = (error: string): Progress => ({ state: 'failed', error, nextAttempt: null })
+  if (wanted !== null) {
+    const record = stock.state.certificates.get(key ?? '')
+    const isMet = hasAll(record, wanted, stock.now)
+    const isStored = record !== undefined && isSameRequest(record.wanted, wanted)
+    const cause = isMet ? null : (obstacleOf(stock, need) ?? problem)
+    if (cause !== null) return failed(cause)
+    if (!isMet && isStored) return ofRecord(stock, record, false)
+    const state = wanted.settings.directory === OWN_CA ? 'ordering' : 'waiting'
+    if (!isMet) return { state, error: null, nextAttempt: null }
+  }
+  const [missing] = uncovered
+  const record = missing ? stock.ordered(missing) : stock.served(names[0] ?? '')?.record
+  if (record === undefined) return failed(notImported(uncovered))
+  return ofRecord(stock, record, missing === undefined)
+}
+
+function hasAll(
+  record: Certificate | undefined,
+  { names, settings }: Wanted,
+  now: number,
+): boolean {
+  const { issued } = record ?? {}
+  if (!issued || issued.notAfter <= now || issued.directory !== settings.directory) return false
+  return names.every(name => issued.names.includes(name))
+}
+
+function ofRecord({ state, now }: Stock, record: Certificate, isValid: boolean): Progress {
+  const at = nextOrderAt(record, state)
+  const error = errorOf(record, state, now)
+  const nextAttempt =
+    error !== null && at > now && record.wanted ? new Date(at).toISOString() : null
+  return { state: isValid ? 'valid' : at <= now ? 'ordering' : 'failed', error, nextAttempt }
+}
+
+function notImported(names: readonly string[]): string {
+  const which = names.length > 0 ? names.slice(0, 4).join(', ') : 'an address'
+  return `no valid certificate in the store covers ${which}: store one with "raft-nginx cert import"`
+}
+
+/** Why the store has no place for the certificate. */
+function obstacleOf({ state }: Stock, { wanted, key }: Need): string | null {
+  const { certificates } = state
+  if (key === null) {
+    const [name = ''] = wanted?.names ?? []
+    // The site that has it lets go in a moment.
+    if (certificates.get(name)?.wanted?.site !== undefined) return null
+    return `the certificate ${name} does not cover this site, and has the name of its own: remove it with "raft-nginx cert remove ${name}"`
+  }
+  const hasRoom = certificates.has(key) || certificates.size < CERTIFICATES_MAX
+  return hasRoom || [...certificates.values()].some(each => each.isLeftOver) ? null : FULL
+}
+
+function summaryOf(facts: Omit<SiteCertificate, 'summary'>): string {
+  const { state, source, directory, terms, issuer, expires, uncovered, error, nextAttempt } = facts
+  const from = {
+    off: '',
+    acme: `from ${URL.parse(directory ?? '')?.host}${terms ? `, whose terms apply (${terms})` : ''}`,
+    internal: `from the cluster's own CA, whose root "raft-nginx cert root" prints`,
+    imported: issuer ? `imported, issued by ${issuer}` : 'imported',
+  }[source]
+  const until = `valid until ${expires?.slice(0, 10)}`
+  const lead = {
+    off: 'not renewed while the site is off',
+    waiting: `waits until the gateways answer the challenges; it will come ${from}`,
+    ordering: `being ordered ${from}`,
+    failed: expires === null ? 'none' : `the earlier one, ${until}`,
+    partial: `${until}, but not for ${uncovered.slice(0, 4).join(', ')}`,
+    valid: `${until}, ${from}`,
+  }[state]
+  const next = nextAttempt === null ? '' : `. The cluster tries again at ${nextAttempt}`
+  return error === null ? lead : `${lead}: ${error}${next}`
+}
+
+export interface Asker {
+  readonly isLimited: boolean
+  readonly hasDnsHook: boolean
+}
+
+/** Why the site cannot have the TLS that it asks for; null if it can. Begins with the field. */
+export function faultOf(stock: Stock, id: string, site: SiteTls, asker: Asker): string | null {
+  if (site.tls === 'off' || site.off) return null
+  const need = needOf(stock, id, site)
+  const { names, wanted } = need
+  if (need.directory === null || names.length === 0) {
+    const missing = names.filter(name => !stock.operators(name) && !stock.ordered(name))
+    return missing.length > 0 || names.length === 0 ? `tls: ${notImported(missing)}` : null
+  }
+  try {
+    if (site.acme?.ca !== undefined) certificatesIn(site.acme.ca)
+  } catch (error) {
+    return `acme.ca: ${messageOf(error)}`
+  }
+  if (wanted === null) return null
+  const isAcme = wanted.settings.directory !== OWN_CA
+  const fault = obstacleOf(stock, need) ?? (isAcme ? acmeFault(stock, wanted, site, asker) : null)
+  return fault && `tls: ${fault}`
+}
+
+function acmeFault({ state }: Stock, wanted: Wanted, site: SiteTls, asker: Asker): string | null {
+  const { directory, dns } = wanted.settings
+  const internal = wanted.names.find(isInternal)
+  if (internal !== undefined && isPublicCa(directory))
+    return `no public CA issues a certificate for ${internal}. Make it a site of its own, or choose the cluster's own CA (--tls internal) or a private ACME directory`
+  const wildcard = wanted.names.find(isWildcard)
+  if ((dns || wildcard) && !asker.hasDnsHook) {
+    const others = `Or import a certificate, or use the cluster's own CA (--tls internal)`
+    return `${wildcard ? `a CA proves ${wildcard} by DNS-01 only: ` : ''}${NO_DNS_HOOK}. ${others}`
+  }
+  if (asker.isLimited) {
+    const known = state.authorities.get(directory)
+    if (known === undefined) return `the first order at ${directory} needs the role admin`
+    const { email = known.email } = site.acme ?? {}
+    if (email !== known.email) return 'another e-mail address for the CA needs the role admin'
+  }
+  return stagingConflict(state, wanted)
+}
