@@ -116,7 +116,7 @@ export class LocalGateway {
       companion: clock.now() - at < COMPANION_LOST_MS ? served : null,
       generation,
     })
-    const sites = generation?.isFresh ? generation.sites : undefined
+    const sites = generation?.isFresh && (generation.sites ?? [])
     return { ...found, hasKey, problem: this.#problem ?? found.problem, ...(sites && { sites }) }
   }
 

@@ -130,7 +130,7 @@ async function recordFailure(
     const result = { order, orderAt, failure: { message, count, limitedUntil } }
     if (order !== null) return result
     const names = limitedUntil === 0 ? namesToLeaveOut(current, state, error, now) : null
-    if (names !== null) return { ...result, orderAt: now, leftOut: { names, retryAt: orderAt } }
+    if (names !== null) return { ...result, orderAt: 0, leftOut: { names, retryAt: orderAt } }
     return current.leftOut ? { ...result, leftOut: null } : result
   }
   await update(orderer, certificate, failed, holdNewOrders)

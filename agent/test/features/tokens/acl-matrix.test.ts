@@ -83,6 +83,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET backup': 'a',
   'GET certificates': 'sma',
   // With scopes too, once an admin has ordered at that CA.
+  'GET certificates-root': 'nrwma',
   'POST certificates-issue': 'a',
   'POST certificates-import': 'sa',
   'POST certificates-renew': 'sa',

@@ -12,7 +12,7 @@ import type { PartContext, PartRenderer } from '../../../platform/generation-par
 import { normalName } from '../../../platform/host-names.ts'
 import { rowTable } from '../../../platform/rules/native-tables.ts'
 import { choiceFor, chooseByHost } from '../choice.ts'
-import { content, type GenerationReport } from './messages.ts'
+import { content, type GenerationReport, siteDigest } from './messages.ts'
 import { checkedPairs, type Pair } from './pairs.ts'
 
 const TABLE = 'certificate-store/table.conf'
@@ -41,23 +41,41 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
     files.set(KEYS, keysScript(pairs)).set(PAIRS, JSON.stringify(pairs))
     http.push(`js_import raft_keys from {{dir}}/${KEYS};\n`)
   }
-  const folders = foldersIn(context.dump)
+  const { sites = [] } = context
+  const folders = new Map([
+    ...foldersIn(context.dump).map(
+      ([folder, host]) => [folder, [host] as readonly string[]] as const,
+    ),
+    ...sites.map(names => [(names[0] ?? '').replace('*', '_'), names] as const),
+  ])
   // Where nothing reloads nginx, only its memory brings a renewal to the visitors.
   const mayFix = context.reload === 'auto' || !context.dump.includes('zone=raft_certificates:')
   const fixed: GenerationReport['fixed'] = []
-  for (const [folder, host] of folders) {
-    const pair = mayFix ? choiceFor(chosen, host) : undefined
+  for (const [folder, hosts] of folders) {
+    const pair = mayFix ? onlyPair(chosen, hosts) : undefined
     for (const [name, text] of filesOfFolder(`certificates/${folder}`, pair)) files.set(name, text)
-    if (pair) fixed.push([host, pair.fingerprint])
+    const host = hosts.find(each => choiceFor(chosen, each) !== undefined)
+    if (pair && host) fixed.push([host, pair.fingerprint])
   }
   const report: GenerationReport = {
     served: pairs.map(({ fingerprint }) => fingerprint),
     fixed,
-    isUsed: folders.length > 0 || context.dump.includes(`/${SNIPPET}:\n`),
+    isUsed: folders.size > 0 || context.dump.includes(`/${SNIPPET}:\n`),
     reload: context.reload,
     problem: problemOf(faults),
+    ...(sites.length > 0 && { sites: [...new Set(sites.flatMap(digestsOf))] }),
   }
   return { files, http: http.join(''), report }
+}
+
+/** Undefined if the names of a site have different certificates: nginx then chooses by the name that the client sends. */
+function onlyPair(chosen: ReadonlyMap<string, Pair>, hosts: readonly string[]): Pair | undefined {
+  const [pair, other] = new Set(hosts.flatMap(host => choiceFor(chosen, host) ?? []))
+  return other === undefined ? pair : undefined
+}
+
+function digestsOf(names: readonly string[]): string[] {
+  return [siteDigest(names.slice(0, 1)), siteDigest(names)]
 }
 
 function previousPairs({ previous }: PartContext): readonly Pair[] {

@@ -34,7 +34,7 @@ export const generationReport = z.object({
   isUsed: z.boolean(),
   reload: z.enum(['auto', 'manual']),
   problem: z.string().nullable(),
-  /** `siteDigest` of each site with TLS */
+  /** `siteDigest` of each site with TLS: of its id, and of its names */
   sites: z.array(z.string()).optional(),
 })
 export type GenerationReport = z.infer<typeof generationReport>

@@ -1,8 +1,8 @@
 /**
  * Certificates follow the stored sites, so a site is one write, and nothing depends on the command that has made it.
  *
- *     sites ─► needs.ts ─► plan.ts ─► store.ts ─┬► own-ca.ts signs at once
- *                                               └► the holder of the lock orders by ACME, with fallback.ts
+ *     sites ─► needs.ts ─► plan.ts, gate.ts ─► store.ts ─┬► own-ca.ts signs at once
+ *                                                        └► the holder of the lock orders by ACME, with fallback.ts
  *
  * This runs on the leader, without the lock: it talks to no CA, and each write fails unless the certificates are as it has read them.
  *
@@ -20,10 +20,10 @@ import type {
   SiteTls,
 } from '../../../platform/sites/certificate.ts'
 import type { Certificates } from '../certificates.ts'
-import { siteDigest } from '../compiled/messages.ts'
 import { register, sharedKey } from '../requests.ts'
 import { dueNow } from '../schedule.ts'
 import { OWN_CA, put, type State, type Wanted, type Write } from '../store.ts'
+import { Gate } from './gate.ts'
 import { namesOf, needOf, Stock } from './needs.ts'
 import { type CaContext, dueAtOwnCa, issueDue, usableRoot } from './own-ca.ts'
 import { type Plan, planFor } from './plan.ts'
@@ -33,8 +33,6 @@ const TICK_MS = 250
 const RETRY_MS = 2_000
 /** Certificates expire without a write. */
 const STOCK_MS = 5_000
-/** A gateway that does not serve a site holds its order this long, if another one serves it. */
-const LAGGARD_MS = 20_000
 const CHANGES_MAX = 250
 const REFRESH_MS = 500
 
@@ -49,23 +47,21 @@ export class SiteFollower implements SiteCertificates {
   readonly #sites: StoredSites
   readonly #write: Write
   readonly #ca: CaContext
+  readonly #gate: Gate
   #stock: Stock | null = null
   /** what needs no write */
   #settled: readonly [stock: Stock, sites: object] | null = null
-  /** by `siteDigest`: since when some gateway answers the challenges of a waiting site */
-  #answeredSince = new Map<string, number>()
   #running: Promise<void> | null = null
   #isStale = false
   #problem: string | null = null
   #notBefore = Number.NEGATIVE_INFINITY
-  #asking: Promise<void> | null = null
-  #answered: ReadonlySet<string> = new Set()
 
   constructor(certificates: Certificates, sites: StoredSites) {
     const { store, gateway, options } = certificates
     this.#certificates = certificates
     this.#sites = sites
     this.#write = operations => commit(options.node, operations)
+    this.#gate = new Gate(() => certificates.reports(), options.clock)
     this.#ca = {
       store,
       change: plan => store.change(this.#write, plan),
@@ -182,13 +178,13 @@ export class SiteFollower implements SiteCertificates {
     const sites = await this.#sites.read()
     const stock = this.#stockOf(await this.#certificates.store.read())
     if (this.#settled?.[0] === stock && this.#settled[1] === sites) return false
-    const digestOf = (id: string) => siteDigest(namesOf(id, sites.get(id) ?? {}))
-    const plan = (of: Stock) => planFor(of, sites, id => this.#answered.has(digestOf(id)))
+    const namesAt = (id: string) => namesOf(id, sites.get(id) ?? {})
+    const plan = (of: Stock) => planFor(of, sites, id => this.#gate.isOpen(namesAt(id)))
     const first = plan(stock)
     const hasDue = dueAtOwnCa(stock.state, Date.now()).length > 0
     if (first.certificates.size === 0 && !hasDue) {
       if (first.waiting.length === 0) this.#settled = [stock, sites]
-      else this.#askGateways(first.waiting.map(digestOf))
+      else this.#gate.ask(first.waiting.map(namesAt))
       return false
     }
     const isAdding = [...first.certificates.values()].some(record => record?.wanted)
@@ -196,28 +192,6 @@ export class SiteFollower implements SiteCertificates {
     await this.#ca.change(state => operationsOf(plan(this.#stockOf(state))))
     await issueDue(this.#ca)
     return true
-  }
-
-  /** In the background: a member that hangs must not delay the own CA. */
-  #askGateways(waiting: readonly string[]): void {
-    const ask = async (): Promise<void> => {
-      const reports = await this.#certificates.reports()
-      const gateways = reports.flatMap(({ sites }) => (sites ? new Set(sites) : []))
-      const now = this.#certificates.options.clock.now()
-      const begun = waiting.filter(site => gateways.some(each => each.has(site)))
-      this.#answeredSince = new Map(begun.map(site => [site, this.#answeredSince.get(site) ?? now]))
-      const done = [...this.#answeredSince].filter(
-        ([site, since]) => now - since >= LAGGARD_MS || gateways.every(each => each.has(site)),
-      )
-      this.#answered = new Set(done.map(([site]) => site))
-      if (done.length > 0) await this.#follow()
-    }
-    this.#asking ??= ask()
-      .catch(() => {})
-      .finally(() => {
-        this.#answered = new Set()
-        this.#asking = null
-      })
   }
 }
 

@@ -65,21 +65,25 @@ function progressOf(
   problem: string | null,
 ): Progress {
   const { wanted, key, names } = need
-  const failed = (error: string): Progress => ({ state: 'failed', error, nextAttempt: null })
-  if (wanted !== null) {
-    const record = stock.state.certificates.get(key ?? '')
-    const isMet = hasAll(record, wanted, stock.now)
-    const isStored = record !== undefined && isSameRequest(record.wanted, wanted)
-    const cause = isMet ? null : (obstacleOf(stock, need) ?? problem)
-    if (cause !== null) return failed(cause)
-    if (!isMet && isStored) return ofRecord(stock, record, false)
-    const state = wanted.settings.directory === OWN_CA ? 'ordering' : 'waiting'
-    if (!isMet) return { state, error: null, nextAttempt: null }
+  const own = stock.state.certificates.get(key ?? '')
+  if (wanted !== null && !hasAll(own, wanted, stock.now)) {
+    const cause = obstacleOf(stock, need) ?? problem
+    return cause === null ? ofOrder(stock, wanted, own) : failed(cause)
   }
   const [missing] = uncovered
   const record = missing ? stock.ordered(missing) : stock.served(names[0] ?? '')?.record
   if (record === undefined) return failed(notImported(uncovered))
   return ofRecord(stock, record, missing === undefined)
+}
+
+function failed(error: string): Progress {
+  return { state: 'failed', error, nextAttempt: null }
+}
+
+function ofOrder(stock: Stock, wanted: Wanted, record: Certificate | undefined): Progress {
+  if (record && isSameRequest(record.wanted, wanted)) return ofRecord(stock, record, false)
+  const state = wanted.settings.directory === OWN_CA ? 'ordering' : 'waiting'
+  return { state, error: null, nextAttempt: null }
 }
 
 function hasAll(
