@@ -46,6 +46,7 @@ USER 8100:8100
 ENV NODE_ENV=production \
     RAFT_NGINX_RAFT_DIR=/var/lib/raft-nginx/data \
     RAFT_NGINX_SERVER__SOCKET=/run/raft-nginx/agent.sock \
+    RAFT_NGINX_TRAFFIC__DIRECTORY=/run/raft-nginx/traffic \
     RAFT_NGINX_EDGE__SOCKET=/run/raft-nginx/edge.sock
 VOLUME /var/lib/raft-nginx/data /var/lib/raft-nginx/compiled
 # 8100: clients. 8185: the agent's HTTP API, for operators. 8186: other agents (Raft, and writes forwarded to the

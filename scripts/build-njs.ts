@@ -50,6 +50,7 @@ const wholes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     variables: 'rules/variables',
     pools: 'pools/pools',
     tls: 'certificates/certificates',
+    traffic: 'traffic/traffic',
   },
   agent: {
     rules: 'rules/rules-fill',
@@ -60,7 +61,7 @@ const wholes: Readonly<Record<string, Readonly<Record<string, string>>>> = {
 }
 
 /** Most requests that run njs need only the other parts of `site`. */
-const RARE_PARTS = ['steps', 'variables', 'pools', 'tls']
+const RARE_PARTS = ['steps', 'variables', 'pools', 'tls', 'traffic']
 
 /** The rules.js of 1.1.0 has these functions too. */
 const IN_FORMER_RULES = ['rules/variables', 'pools/pools']

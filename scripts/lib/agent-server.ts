@@ -37,6 +37,7 @@ export function writeAgentConfig(
     ...agentSettings(place, node),
     ...peerSettings(place, node),
     ...edge,
+    ...(wantsCompiler(place, node) && { traffic: { directory: join(node.prefix, 'traffic') } }),
     ...extra,
     ...(wantsCompiler(place, node) ? forCompiler : {}),
   }

@@ -18,10 +18,13 @@ export function gatewayServer({ nginxPidFile, prefix }: NodePlace): Server {
  */
 export async function renderGateway(place: Place, node: NodePlace): Promise<void> {
   const list = join(node.directory, 'members.json')
-  const { tracing }: { tracing?: object } = existsSync(node.configFile)
+  const { tracing, traffic }: { tracing?: object; traffic?: object } = existsSync(node.configFile)
     ? JSON.parse(readFileSync(node.configFile, 'utf8'))
     : {}
-  writeFileSync(list, `${JSON.stringify({ nodes: memberList(place, node), tracing }, null, 2)}\n`)
+  writeFileSync(
+    list,
+    `${JSON.stringify({ nodes: memberList(place, node), tracing, traffic }, null, 2)}\n`,
+  )
   const members = ['--members', list, '--node', node.id, '--socket', node.socket]
   const listen = ['--listen', `${node.host}:${node.gatewayPort}`]
   const mode = ['--write-mode', node.writeMode]

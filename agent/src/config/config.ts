@@ -108,6 +108,8 @@ export interface Config {
     readonly origins: readonly string[]
     readonly hosts: readonly string[]
   }
+  /** null: no traffic is counted */
+  readonly traffic: { readonly directory: string | null }
   readonly edge: {
     /** unix socket on which the nginx of this node receives changes; null: it keeps no data */
     readonly socket: string | null
@@ -248,6 +250,7 @@ function toConfig(valid: Settings, file: string): Config {
   const own = nodes.find(node => valid.node_id === undefined || node.id === valid.node_id)
   assert(own !== undefined, 'a checked configuration lists its own node')
   const raftDir = resolve(directory, valid.raft_dir)
+  const pathOrNull = (path?: string) => (path === undefined ? null : resolve(directory, path))
   const { snapshot, log, transport, server, edge, structure, limits, tracing } = valid
   return {
     file,
@@ -282,14 +285,12 @@ function toConfig(valid: Settings, file: string): Config {
     secure: valid.secure,
     server: {
       listen: server.address ?? own.address,
-      socket: server.socket === undefined ? null : resolve(directory, server.socket),
+      socket: pathOrNull(server.socket),
       socketMode: Number.parseInt(server.socket_mode, 8),
     },
     allowedPages: { origins: server.allowed_origins, hosts: server.allowed_hosts },
-    edge: {
-      socket: edge.socket === undefined ? null : resolve(directory, edge.socket),
-      prefixes: edge.prefixes,
-    },
+    traffic: { directory: pathOrNull(valid.traffic.directory) },
+    edge: { socket: pathOrNull(edge.socket), prefixes: edge.prefixes },
     rules: { reload: valid.rules.reload, exactHitsBelow: valid.rules.exact_hits_below },
     sites: siteSettings(valid, directory),
     ...(tracing.endpoint !== undefined && {

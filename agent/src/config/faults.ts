@@ -1,6 +1,6 @@
 import type { z } from 'zod'
 import { nearest, withSameWords } from '../lib/nearest.ts'
-import { shapeAt } from './settings.ts'
+import { shapeAt } from './shape.ts'
 
 /** One error in the configuration. */
 export interface Fault {

@@ -1,7 +1,7 @@
 import { jsonFault } from '../lib/json-syntax.ts'
 import { nearest } from '../lib/nearest.ts'
 import { type Fault, pathText } from './faults.ts'
-import { type SettingShape, settingShape, shapeAt } from './settings.ts'
+import { type SettingShape, settingShape, shapeAt } from './shape.ts'
 
 /** Settings as nested plain objects, before validation. */
 export type RawSettings = Readonly<Record<string, unknown>>

@@ -7,6 +7,7 @@
 import { isIP } from 'node:net'
 import { z } from 'zod'
 import { AGENT_SOCKET_BYTES_MAX } from '../os/sockets.ts'
+import { tracing, traffic } from './monitoring.ts'
 import {
   baseUrl,
   flag,
@@ -255,20 +256,6 @@ const peerTls = z.strictObject({
     ),
 })
 
-const tracing = z.strictObject({
-  endpoint: z
-    .string()
-    .refine(
-      text => /^https?:\/\/[^@]+$/.test(text) && URL.canParse(text),
-      'must be a URL without user and password, such as http://127.0.0.1:4318',
-    )
-    .optional()
-    .describe(
-      'URL of an OTLP/HTTP collector. Turns on traces of writes that have a sampled traceparent.',
-    ),
-  per_second_max: whole(1, 1_000).default(100).describe('Most writes that are traced in a second.'),
-})
-
 export const settings = z.strictObject({
   cluster_name: z
     .string()
@@ -389,34 +376,10 @@ export const settings = z.strictObject({
   structure: structure
     .prefault({})
     .describe('Config sync: keys that become the configuration of nginx.'),
+  traffic: traffic.prefault({}).describe('The requests of visitors to the nginx of this node.'),
   tracing: tracing.prefault({}).describe('OpenTelemetry traces of writes.'),
   certificates: certificates.prefault({}).describe('TLS certificates of your sites.'),
   limits: limits.prefault({}).describe('Size limits of requests.'),
 })
 
 export type Settings = z.infer<typeof settings>
-
-/** The part of a JSON schema that names keys and types. */
-export interface SettingShape {
-  readonly type?: string
-  readonly default?: unknown
-  readonly description?: string
-  /** still read, but no longer suggested */
-  readonly deprecated?: boolean
-  readonly properties?: Readonly<Record<string, SettingShape>>
-  readonly items?: SettingShape
-}
-
-/** Keys and types of all settings, as a tree. */
-export const settingShape = z.toJSONSchema(settings, { io: 'input' }) as SettingShape
-
-/** The schema of the setting at `path`; null if there is no such setting. */
-export function shapeAt(path: readonly PropertyKey[]): SettingShape | null {
-  let shape: SettingShape | undefined = settingShape
-  for (const key of path) {
-    const properties: Readonly<Record<string, SettingShape>> = shape?.properties ?? {}
-    if (typeof key === 'number') shape = shape?.items
-    else shape = Object.hasOwn(properties, key) ? properties[String(key)] : undefined
-  }
-  return shape ?? null
-}

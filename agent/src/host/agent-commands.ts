@@ -5,7 +5,7 @@ import { failure } from '../cli/command-error.ts'
 import { type Context, printResult } from '../cli/context.ts'
 import { agentEnvironment } from '../cli/installed-service.ts'
 import { readConfig } from '../config/config.ts'
-import { settingShape } from '../config/settings.ts'
+import { settingShape } from '../config/shape.ts'
 import { dev } from './dev.ts'
 
 export interface Services {

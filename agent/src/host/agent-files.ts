@@ -13,6 +13,7 @@ import type { Host } from './host.ts'
 import { isWithin, type Places, USER } from './places.ts'
 import { HIDDEN } from './program.ts'
 import type { Step } from './steps.ts'
+import { trafficLogSteps } from './traffic-logs.ts'
 import { serviceVariables } from './units.ts'
 
 export interface HostFile {
@@ -108,6 +109,7 @@ export function agentFileSteps(
       ...[places.data, ...logs].map(each => folderStep(each, { mode: 0o700, owner, keeps: true })),
       folderStep(places.run, { mode: 0o750, owner, keeps: false }),
       folderStep(fill, { mode: 0o700, owner, keeps: false }),
+      ...trafficLogSteps(places.traffic, owner && group),
       ...(owner === null ? [] : [...owned, places.run, fill].map(path => ownerStep(path, owner))),
     ],
     writable: [...new Set([...renewed, ...logs])],

@@ -86,6 +86,7 @@ async function renderFiles(
     nginx,
     socket: places.agentSocket,
     'edge-socket': places.edgeSocket,
+    traffic: places.traffic,
     bundle: join(program.root, 'build/njs/gateway.js'),
     'write-mode': settings.writeMode,
     'write-rate': settings.writeRate,

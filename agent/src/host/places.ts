@@ -25,6 +25,8 @@ export interface Places {
    * path, so it is not below `run`, where the agent's service could put a link in its place.
    */
   readonly edgeSocket: string
+  /** directory of the traffic logs; not below `run`, because nginx's master opens them as root */
+  readonly traffic: string
   readonly nginx: string
   /** nginx's cache directory; null: the renderer's default */
   readonly cache: string | null
@@ -69,6 +71,7 @@ export function placesIn(root: string): Places {
     agentSocket: at('/run/raft-nginx/agent.sock'),
     reloadPending: at('/run/raft-nginx-reload-pending'),
     edgeSocket: at('/run/raft-nginx-fill/edge.sock'),
+    traffic: at('/run/raft-nginx-traffic'),
     nginx: at('/etc/nginx'),
     caches: [...CACHES.map(at), ...(cache === null ? [] : [cache])],
     cache,

@@ -189,6 +189,7 @@ function cleaning(host: Host, { purge, copy = [] }: Removal): Step[] {
     places.tmpfiles,
     places.run,
     dirname(places.edgeSocket),
+    places.traffic,
     places.reloadPending,
     ...places.caches,
   ]

@@ -4,6 +4,7 @@
  */
 
 import { dirname, join } from 'node:path'
+import { TRAFFIC_MODES, trafficLogs } from '../platform/traffic-logs.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -88,7 +89,7 @@ EnvironmentFile=-${places.environment}
 SyslogIdentifier=${unit.replace('.service', '')}
 NoNewPrivileges=yes
 ${runsAsRoot(unit) ? rootLines(unit, places) : confinedLines(places)}
-${unit === UNIT ? 'StateDirectory=raft-nginx\nStateDirectoryMode=0700\n' : ''}
+${unit === UNIT ? agentLines(places) : ''}
 [Install]
 WantedBy=multi-user.target
 `
@@ -117,6 +118,10 @@ PrivateTmp=yes
 PrivateDevices=yes
 # Not RuntimeDirectory: stopping one unit would delete the sockets of the others and of nginx.
 ReadWritePaths=${quoted(run)}`
+}
+
+function agentLines({ traffic }: Places): string {
+  return `ReadWritePaths=${quoted(`-${traffic}`)}\nStateDirectory=raft-nginx\nStateDirectoryMode=0700\n`
 }
 
 /** No private view of the file system: "nginx -t" must see what nginx sees. */
@@ -156,8 +161,12 @@ function execStart(unit: Unit, input: UnitInput): string {
 }
 
 /** The settings that the units give to agent, relay and compiler, in place of those in agent.json. */
-export function serviceVariables({ data, agentSocket }: Places): Record<string, string> {
-  return { RAFT_NGINX_RAFT_DIR: data, RAFT_NGINX_SERVER__SOCKET: agentSocket }
+export function serviceVariables({ data, agentSocket, traffic }: Places): Record<string, string> {
+  return {
+    RAFT_NGINX_RAFT_DIR: data,
+    RAFT_NGINX_SERVER__SOCKET: agentSocket,
+    RAFT_NGINX_TRAFFIC__DIRECTORY: traffic,
+  }
 }
 
 function environmentOf(unit: Unit, places: Places): string[] {
@@ -186,9 +195,16 @@ export function commandByHand(unit: Unit, input: HostUnitInput): string {
     .join(' ')
 }
 
-/** Creates the sockets' directories at boot, before nginx or any service of ours needs them. */
-export function tmpfilesText({ run, edgeSocket }: Places, group: string): string {
-  return `${SIGNATURE}.\nd ${run} 0750 ${USER} ${group} -\nd ${dirname(edgeSocket)} 0700 ${USER} ${group} -\n`
+/** Creates the sockets' directories and the traffic logs at boot, before nginx or any service of ours needs them. */
+export function tmpfilesText({ run, edgeSocket, traffic }: Places, group: string): string {
+  const { directory, log } = TRAFFIC_MODES
+  return `${SIGNATURE}.
+d ${run} 0750 ${USER} ${group} -
+d ${dirname(edgeSocket)} 0700 ${USER} ${group} -
+d ${traffic} 0${directory.toString(8)} root ${group} -
+${trafficLogs(traffic)
+  .map(file => `f ${file} 0${log.toString(8)} root ${group} -\n`)
+  .join('')}`
 }
 
 /**
@@ -197,7 +213,7 @@ export function tmpfilesText({ run, edgeSocket }: Places, group: string): string
  * @param addressScript see late-address.ts
  */
 export function nginxUnitText(
-  { edgeSocket, run, tmpfiles }: Places,
+  { edgeSocket, run, tmpfiles, traffic }: Places,
   addressScript: string | null,
 ): string {
   const address = `# The host may not have the store's address yet.
@@ -205,8 +221,8 @@ ExecCondition=-/bin/sh -c "${addressScript}"
 `
   return `${HEAD}
 [Service]
-# nginx uses sockets in these directories.
-ExecCondition=-/bin/sh -c "test -d ${run} -a -d ${dirname(edgeSocket)} || systemd-tmpfiles --create ${tmpfiles}"
+# nginx uses sockets and logs in these directories.
+ExecCondition=-/bin/sh -c "test -d ${run} -a -d ${dirname(edgeSocket)} -a -f ${trafficLogs(traffic).join(' -a -f ')} || systemd-tmpfiles --create ${tmpfiles}"
 ${addressScript === null ? '' : address}# A killed nginx leaves that socket's file, and could not bind to it again.
 ExecStartPre=-/bin/rm -f ${edgeSocket}
 `

@@ -1,6 +1,6 @@
 import t from 'tap'
 import { type ConfigResult, loadConfig } from '../../src/config/config.ts'
-import { type SettingShape, settingShape } from '../../src/config/settings.ts'
+import { type SettingShape, settingShape } from '../../src/config/shape.ts'
 
 const file = '/etc/raft/node.json'
 

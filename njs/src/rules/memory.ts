@@ -4,6 +4,7 @@ import textAsOf from './handlers/text-as-of.ts'
 /** Looking the zone up costs more than reading a row. */
 let zone: NgxSharedDict<string> | undefined
 let behind = ''
+let blamed = ''
 
 /** `$raft_behind`: see ask.ts. From now on `row` reads for this request. */
 export function behindOf(r: NginxHTTPRequest & { raftBehind?: string }): string {
@@ -23,12 +24,19 @@ export function row(name: string): string | undefined {
 
 /** The agent takes the counts out of the zone (../limits/rules-counts.ts). */
 export function countHit(kind: string, id: string, hits?: number): void {
+  blamed = id
   if (hits === 0) return
   try {
     ;(ngx.shared?.raft_hits as NgxSharedDict<number>)?.incr(`${kind} ${id}`, hits ?? 1, 0)
   } catch {
     // The zone is full, which nginx has logged. The rule must take effect all the same.
   }
+}
+
+/** The id of the rule that has just answered: the one with the last hit, unless a step names another. */
+export function blame(id?: string): string {
+  blamed = id ?? blamed
+  return blamed
 }
 
 /** For rules that act without njs: for how many requests this one counts. */

@@ -8,7 +8,7 @@
  * `handlers` costs next to nothing until it is called (scripts/lib/lazy-scripts.ts).
  */
 import type { FixedHeaders } from '../../../agent/src/platform/njs-types.ts'
-import { row } from './memory.ts'
+import { blame, row } from './memory.ts'
 import type { Rows } from './rows.ts'
 import { tableRow } from './table.ts'
 
@@ -58,6 +58,8 @@ export function decide(r: NginxHTTPRequest, kind: string, status: number, declar
   }
   variables.raft_verdict = isDeclared ? verdict : '503'
   variables.raft_rule = kind
+  // A configuration of 1.1.0 has no such variable.
+  if (variables.rn_id !== undefined) variables.rn_id = blame()
 }
 
 /**

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Config } from '../../config/config.ts'
 import { isObject, type RawSettings } from '../../config/overrides.ts'
-import { type SettingShape, settingShape } from '../../config/settings.ts'
+import { type SettingShape, settingShape } from '../../config/shape.ts'
 import type { NodeStatus } from '../../node/node-api.ts'
 import { CLOSED_PREFIX, closedBySetting, OPENING_NAMES, SECURED } from '../../platform/openings.ts'
 

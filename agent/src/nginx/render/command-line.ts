@@ -14,7 +14,7 @@ usage: raft-nginx nginx render --config agent.json --prefix DIR --listen PORT [o
 
 Input:
   --config FILE        the agent's configuration: node_id, nodes, server.socket, edge.socket,
-                       server.allowed_origins, tracing.endpoint
+                       server.allowed_origins, tracing.endpoint, traffic.directory
   --members FILE       instead of --config, only the members: [{"id", "address"}] or {"nodes": [...]}
   --node ID            this node (default: node_id in the file, or its only member)
   --socket PATH        unix socket of the agent on this host (default: server.socket in the file)
@@ -30,6 +30,8 @@ Where to install:
                        include snippets/raft-nginx/server.conf;
   --cache DIR          directory in which nginx caches who leads (default: cache in the prefix, or raft in
                        nginx's own cache or state directory)
+  --traffic DIR        directory of the logs from which the agent counts traffic; must equal the agent's
+                       traffic.directory (default: that setting in the file, else nothing is counted)
   --nginx FILE         nginx's binary (default: /usr/sbin/nginx, else nginx in PATH)
   --check              only test the configuration, install nothing
   --preview            print which files would change, and change nothing
@@ -85,6 +87,7 @@ const OPTIONS = {
   resolver: { type: 'string' },
   resolve: { type: 'string', default: '0' },
   cache: { type: 'string' },
+  traffic: { type: 'string' },
   'js-engine': { type: 'string', default: 'njs' },
   bundle: { type: 'string' },
   'edge-reads': { type: 'string', default: 'off' },
@@ -119,6 +122,7 @@ export interface MemberFile {
   readonly pageOrigins: readonly string[]
   /** missing without `tracing.endpoint` */
   readonly tracing?: true
+  readonly trafficDirectory?: string
 }
 
 /** @throws Error that names the file and the missing or wrong field */
@@ -136,6 +140,7 @@ export function readMemberFile(file: string): MemberFile {
   // Paths are relative to the file, as for the agent.
   const resolvePath = (given: string | null) =>
     given === null ? null : path.resolve(path.dirname(file), given)
+  const trafficDirectory = resolvePath(stringOf(field(field(value, 'traffic'), 'directory')))
   return {
     // The agent uses the only member as well if node_id is missing.
     nodeId:
@@ -144,6 +149,7 @@ export function readMemberFile(file: string): MemberFile {
     socket: resolvePath(stringOf(field(field(value, 'server'), 'socket'))),
     edgeSocket: resolvePath(stringOf(field(field(value, 'edge'), 'socket'))),
     ...(stringOf(field(field(value, 'tracing'), 'endpoint')) !== null && { tracing: true }),
+    ...(trafficDirectory !== null && { trafficDirectory }),
     pageOrigins: [
       ...stringsOf(field(field(value, 'server'), 'allowed_origins')),
       ...stringsOf(nodes.map((node: unknown) => field(node, 'gateway'))).flatMap(originOf),

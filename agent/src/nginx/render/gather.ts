@@ -17,6 +17,7 @@ import { type CommandLine, type MemberFile, readMemberFile } from './command-lin
 import { type GatewayMember, parseAddress, type RenderInput, type RenderOptions } from './input.ts'
 import { bracketed } from './render.ts'
 import { readRuleSteps } from './rule-steps.ts'
+import { trafficOptions } from './traffic.ts'
 
 /** In a container, the agent's settings often come from the environment. */
 const { RAFT_NGINX_TRACING__ENDPOINT: TRACING_ENDPOINT } = process.env
@@ -66,6 +67,7 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     resolveIpv6: await someHaveOnlyIpv6(hostNames, resolvers),
     addresses: await lookUp(hostNames, Number(line.resolve) * 1000),
     edge: edgeOptionsFrom(line, { binary, jsModule, prefix, bundle, file }),
+    ...trafficFrom(line, file),
   }
   const self = required(line.node ?? file.nodeId, 'node_id in the file, or --node,')
   return {
@@ -75,6 +77,11 @@ export async function inputFrom(line: CommandLine, binary: string): Promise<Rend
     members: file.members,
     options,
   }
+}
+
+function trafficFrom(line: CommandLine, file: MemberFile): Pick<RenderOptions, 'traffic'> {
+  const directory = line.traffic ?? file.trafficDirectory
+  return directory ? { traffic: trafficOptions(path.resolve(directory)) } : {}
 }
 
 /** A directory that was given for the bundles of an earlier version lacks the newer ones. */

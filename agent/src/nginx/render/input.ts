@@ -62,6 +62,15 @@ export interface RenderOptions {
   readonly addresses: ReadonlyMap<string, string>
   /** null: nginx answers no reads itself */
   readonly edge: EdgeOptions | null
+  /** missing: traffic.conf counts nothing */
+  readonly traffic?: TrafficOptions
+}
+
+export interface TrafficOptions {
+  /** has the two traffic logs */
+  readonly directory: string
+  /** nginx empties a log that is larger */
+  readonly logBytesMax: number
 }
 
 /** Edge reads: needs nginx with `js_shared_dict_zone` (njs 0.8.0 or later). */
@@ -163,6 +172,7 @@ function validateOptions(options: RenderOptions): string[] {
     checkPath(name, options[name])
   }
   if (options.ownScripts !== undefined) checkPath('scripts', options.ownScripts)
+  if (options.traffic) checkPath('traffic', options.traffic.directory)
   if (options.jsModule !== null) checkPath('js module', options.jsModule)
   check(
     Buffer.byteLength(socket) <= AGENT_SOCKET_BYTES_MAX,

@@ -23,6 +23,7 @@ import {
   validateInput,
 } from './input.ts'
 import { ruleValues, STEP_SNIPPET, stepValues } from './rule-steps.ts'
+import { trafficValues } from './traffic.ts'
 
 export type Rendering =
   | { readonly kind: 'rendered'; readonly files: ReadonlyMap<string, string> }
@@ -130,6 +131,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ...certificateValues(options),
     ...ruleValues(input.ruleSteps),
     ...siteValues(options),
+    ...trafficValues(options.traffic),
   ])
 }
 
@@ -225,7 +227,7 @@ function siteValues({ edge, bundle, cache, ownScripts }: RenderOptions): [string
     ['site_dir', ownScripts ?? dirname(bundle)],
     ['counts', `${cache}-limits`],
     ['counts_directory', edge === null ? `proxy_temp_path ${cache}-limits;` : ''],
-    ['sample', edge === null ? '* 0;' : '0.05% 2000; 0.45% 200; * 0;'],
+    ['sample', edge === null ? '0.05% 2000; * 0;' : '0.05% 2000; 0.45% 200; * 0;'],
   ]
 }
 

@@ -5,7 +5,7 @@ import type {
   CompiledLimit,
 } from '../../../../agent/src/platform/njs-types.ts'
 import isChallenge from '../../rules/handlers/is-challenge.ts'
-import { countHit } from '../../rules/memory.ts'
+import { blame, countHit } from '../../rules/memory.ts'
 import { type Buckets, charge, type Rate, recordUsage } from '../bucket.ts'
 import fileBuckets from './file-buckets.ts'
 import chargeReserve from './limit-room.ts'
@@ -111,6 +111,7 @@ function refuse(r: NginxHTTPRequest, check: Check, now: number): number {
   // ../rules-counts.ts writes this time.
   const sharedUntil = (ngx.shared?.raft_hits as NgxSharedDict<number>)?.get('#shared') ?? 0
   r.headersOut['X-Raft-Limit-Scope'] = sharedUntil > now ? 'cluster' : 'partial'
+  blame(check.limit[7])
   return 429
 }
 

@@ -3,6 +3,7 @@ import { isLive, rowsOf } from '../../rules/rows.ts'
 import { nextServer } from '../balancer.ts'
 import { type Attempt, entryOf, type PoolRequest, poolRow } from '../pool.ts'
 import canaryPool from './canary-pool.ts'
+import noteSide from './note-side.inner.ts'
 
 /**
  * Chooses a server of the pool `$raft_pool`, or leaves that to the pool's upstream block.
@@ -58,6 +59,7 @@ function firstAttempt(r: PoolRequest, home: string, isTakenOver: boolean): Attem
   const pool = next || stable
   if (pool !== null && !isTakenOver) countHit('pool', name, weightOf(r))
   const server = pool !== null && pool.total > 0 ? nextServer(name, pool) : ''
+  if (name !== home || server === '') noteSide(r, home, name, stable)
   const entry = isTakenOver ? entryOf(r) : null
   return {
     home,

@@ -1,8 +1,11 @@
 import { isListed } from '../addresses.ts'
+import { blame } from '../memory.ts'
 import isChallenge from './is-challenge.ts'
 
 export default function deny(r: NginxHTTPRequest, head: string): number {
-  if (!isListed(r, 'deny', head) || r.variables.raft_allowed === '1') return 0
-  if (r.uri[1] === '.' && isChallenge(r)) return 0
+  if (!isListed(r, 'deny', head)) return 0
+  const id = blame()
+  if (r.variables.raft_allowed === '1' || (r.uri[1] === '.' && isChallenge(r))) return 0
+  blame(id)
   return 403
 }

@@ -4,6 +4,10 @@ export interface Counts {
   requests: number
   /** Requests by the class of their status: 1xx to 5xx. */
   readonly statuses: [number, number, number, number, number]
+  /** The 5xx that no rule gave. */
+  errors: number
+  /** Only of a server: attempts that it has not answered. A visitor who left is none. */
+  failed: number
   /** With headers. A server has none: 0. */
   bytesIn: number
   bytesOut: number
@@ -66,6 +70,8 @@ export function noCounts(): Counts {
   return {
     requests: 0,
     statuses: [0, 0, 0, 0, 0],
+    errors: 0,
+    failed: 0,
     bytesIn: 0,
     bytesOut: 0,
     latency: [],
@@ -75,6 +81,8 @@ export function noCounts(): Counts {
 
 export function addCounts(sum: Counts, more: Counts): void {
   sum.requests += more.requests
+  sum.errors += more.errors
+  sum.failed += more.failed
   sum.bytesIn += more.bytesIn
   sum.bytesOut += more.bytesOut
   sum.latencyMs += more.latencyMs

@@ -1,0 +1,119 @@
+/**
+ * Reads the lines of `log_format raft_traffic` (traffic-http.conf). It runs for each request of a visitor, so it passes over a
+ * line once, and looks up three texts: the path, the address, and the rest from `$server_name` on, which few requests differ in.
+ */
+import { type Cell, Second } from './second.ts'
+import type { Gap, Tally } from './tally.ts'
+
+const TAB = 9
+const DOT = 46
+const ZERO = 48
+/** Unix time with milliseconds. The path follows at once. */
+const TIME_CHARS = 14
+/** A response of nginx's own that is larger may have waited for the visitor, but has begun at once. */
+const SMALL_BYTES = 2 ** 16
+const NONE = -1
+
+export class LineCounter {
+  /** For lines that are not whole, as after a write to a full disk. */
+  readonly gaps: Gap[] = []
+  /** How many different kinds of request it holds, over all seconds. */
+  cells = 0
+  readonly #seconds = new Map<number, Second>()
+  #bytes: Buffer = Buffer.alloc(0)
+  #text = ''
+  #at = 0
+  #current = new Second(0)
+
+  /**
+   * @param lines whole lines
+   * @param since a second that is not after theirs
+   * @returns the same for the lines that follow
+   */
+  add(lines: Buffer, since: number): number {
+    this.#bytes = lines
+    this.#text = lines.toString('latin1')
+    let last = since
+    let gap: { from: number; to: number } | null = null
+    for (let start = 0; start < lines.length; ) {
+      const end = this.#text.indexOf('\n', start) >>> 0
+      const second = this.#count(start, end)
+      start = end + 1
+      if (second === NONE && gap === null) {
+        gap = { from: last, to: last + 1 }
+        this.gaps.push(gap)
+      } else if (second !== NONE) {
+        if (gap !== null) gap.to = Math.max(gap.to, second)
+        gap = null
+        last = second - 1
+      }
+    }
+    return last
+  }
+
+  tallies(): Tally[] {
+    return Array.from(this.#seconds.values(), second => second.tally())
+  }
+
+  /** @returns its second; `NONE` if it is no line of nginx's */
+  #count(start: number, end: number): number {
+    const text = this.#text
+    const pathEnd = text.indexOf('\t', start + TIME_CHARS)
+    const addressEnd = text.indexOf('\t', pathEnd + 1)
+    const time = this.#secondAt(start)
+    if (time === NONE || pathEnd < 0 || addressEnd < 0 || addressEnd > end) return NONE
+    this.#at = addressEnd + 1
+    const bytesIn = this.#number()
+    const bytesOut = this.#number()
+    const requestMs = this.#number()
+    const timesAt = this.#at
+    const headerMs = this.#number()
+    this.#number()
+    if (this.#at > end || !(bytesIn >= 0 && bytesOut >= 0 && requestMs >= 0)) return NONE
+    // With `log_subrequest on`.
+    if (bytesIn === 0 && pathEnd > start + TIME_CHARS) return time
+    const cell = this.#cellOf(time, text.slice(this.#at, end))
+    if (cell === null) return NONE
+    if (cell.attempts > 1) cell.addRetried(bytesIn, bytesOut, text.slice(timesAt, this.#at))
+    else if (cell.attempts === 1) cell.addAttempted(bytesIn, bytesOut, headerMs, requestMs)
+    else cell.add(bytesIn, bytesOut, bytesOut > SMALL_BYTES || cell.isMalformed ? 0 : requestMs)
+    if (pathEnd > start + TIME_CHARS) cell.site.paths.add(text.slice(start + TIME_CHARS, pathEnd))
+    cell.site.addresses.add(text.slice(pathEnd + 1, addressEnd))
+    return time
+  }
+
+  #secondAt(start: number): number {
+    const bytes = this.#bytes
+    let second = 0
+    for (let at = start; at < start + 10; at++) {
+      const digit = (bytes[at] as number) - ZERO
+      if (!(digit >= 0 && digit <= 9)) return NONE
+      second = 10 * second + digit
+    }
+    return bytes[start + 10] === DOT ? second : NONE
+  }
+
+  /** Passes over a field. @returns its digits without the dot; `NONE` if it has anything else, such as a dash or a list */
+  #number(): number {
+    const bytes = this.#bytes
+    let value = 0
+    let at = this.#at
+    for (let byte = bytes[at++] ?? TAB; byte !== TAB; byte = bytes[at++] ?? TAB) {
+      if (byte >= ZERO && byte <= ZERO + 9) value = 10 * value + byte - ZERO
+      else if (byte !== DOT) value = Number.NaN
+    }
+    this.#at = at
+    return value >= 0 ? value : NONE
+  }
+
+  #cellOf(time: number, kind: string): Cell | null {
+    if (this.#current.second !== time) {
+      this.#current = this.#seconds.get(time) ?? new Second(time)
+      this.#seconds.set(time, this.#current)
+    }
+    const known = this.#current.cells.get(kind)
+    if (known !== undefined) return known
+    this.cells++
+    return this.#current.addCell(kind)
+  }
+}

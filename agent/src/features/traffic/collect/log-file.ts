@@ -1,0 +1,93 @@
+/** One of the two traffic logs: reads it from where it has stopped, and empties it. */
+import { fstatSync, statSync } from 'node:fs'
+import { type FileHandle, open } from 'node:fs/promises'
+import type { Gap } from './tally.ts'
+
+/** How far a log has been read. */
+export interface Cursor {
+  /** The beginning of the file, which is a time. Another one means that the file was emptied since. */
+  readonly head: string
+  readonly offset: number
+  /** The Unix second before which all its lines have been read. */
+  readonly second: number
+}
+
+/** A time in milliseconds, with a dot. Or with `#` before it: nginx has emptied the file then (njs/src/traffic). */
+const HEAD_BYTES = 14
+const LINE_BREAK = 10
+
+export class LogFile {
+  cursor: Cursor
+  readonly #path: string
+  /** Of the file when it was last read to its end. */
+  #seen = ''
+
+  constructor(path: string, cursor: Cursor) {
+    this.#path = path
+    this.cursor = cursor
+  }
+
+  /**
+   * @param second a time before which nginx has written all its lines
+   * @returns the next whole lines, in `buffer`; and what nginx has dropped before them
+   */
+  async read(
+    buffer: Buffer,
+    second: number,
+  ): Promise<{ lines: Buffer; gap?: Gap; hasMore: boolean }> {
+    const { size, mtimeMs } = statSync(this.#path)
+    const state = `${size} ${mtimeMs}`
+    const none = buffer.subarray(0, 0)
+    if (state === this.#seen) {
+      this.cursor = { ...this.cursor, second }
+      return { lines: none, hasMore: false }
+    }
+    const { bytes, head } = await this.#using('r', async file => {
+      const { bytesRead } = await file.read(buffer, 0, buffer.length, this.cursor.offset)
+      // In this order the head vouches for the bytes.
+      return { bytes: buffer.subarray(0, bytesRead), head: await headOf(file) }
+    })
+    if (head !== this.cursor.head) return { lines: none, ...this.#begin(head), hasMore: true }
+    const hasMore = bytes.length === buffer.length
+    // A line that fills the whole buffer is none of nginx's. The counter reports its parts.
+    const length = bytes.lastIndexOf(LINE_BREAK) + 1 || (hasMore ? bytes.length : 0)
+    const offset = this.cursor.offset + length
+    this.cursor = { head, offset, second: hasMore ? this.cursor.second : second }
+    if (!hasMore) this.#seen = state
+    return { lines: bytes.subarray(0, length), hasMore }
+  }
+
+  /** Empties the file, unless it has more than `stored` covers. Call it only while no worker writes to this log. */
+  async free(stored: Cursor, isStillIdle: () => boolean): Promise<void> {
+    await this.#using('r+', async file => {
+      if ((await headOf(file)) !== stored.head) return
+      // Nothing may delay the step from this question to the truncation.
+      if (!isStillIdle() || fstatSync(file.fd).size !== stored.offset) return
+      await file.truncate()
+      this.#begin('')
+    })
+  }
+
+  #begin(head: string): { gap?: Gap } {
+    const { second } = this.cursor
+    const isCut = head.startsWith('#')
+    this.cursor = { head, offset: isCut ? HEAD_BYTES + 1 : 0, second }
+    this.#seen = ''
+    const to = Math.floor(Number(head.slice(1)) / 1000)
+    return isCut && to > 0 ? { gap: { from: Math.min(second, to), to } } : {}
+  }
+
+  async #using<Result>(flags: string, use: (file: FileHandle) => Promise<Result>): Promise<Result> {
+    const file = await open(this.#path, flags)
+    try {
+      return await use(file)
+    } finally {
+      await file.close()
+    }
+  }
+}
+
+async function headOf(file: FileHandle): Promise<string> {
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0)
+  return buffer.toString('latin1', 0, bytesRead)
+}

@@ -1,0 +1,200 @@
+/** The requests of one second. Those that agree in site, status, rule, pool and attempts share a cell until the tally is made. */
+import { Busiest } from './busiest.ts'
+import { bucketOf } from './latency.ts'
+import {
+  addCounts,
+  type Counts,
+  noCounts,
+  type PoolTally,
+  type Ranking,
+  type Tally,
+} from './tally.ts'
+
+/** A site keeps at least so many paths of a second, and as many addresses. */
+const RANKING_LENGTH = 50
+/** Between the attempts in `$upstream_addr` and its like. */
+const ATTEMPTS = /, | : /
+const FIELDS = /^([^\t]*)\t(\d{3})\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([-\d, :]*)$/
+
+interface Site {
+  readonly counts: Counts
+  readonly refusals: Map<string, number>
+  readonly paths: Busiest
+  readonly addresses: Busiest
+}
+
+interface Attempt {
+  /** Without a colon it is the name of an upstream block that had no server left. */
+  readonly address: string
+  /** NaN: the visitor has left before the response. */
+  readonly status: number
+  readonly counts: Counts
+}
+
+export class Second {
+  readonly second: number
+  /** By the end of the line, from `$server_name` on. */
+  readonly cells = new Map<string, Cell>()
+  readonly #sites = new Map<string, Site>()
+
+  constructor(second: number) {
+    this.second = second
+  }
+
+  /** Null if the text is not that of a line. */
+  addCell(kind: string): Cell | null {
+    const fields = FIELDS.exec(kind)?.slice(1).map(plain)
+    if (fields === undefined) return null
+    const name = fields[0] || '_'
+    const site = this.#sites.get(name) ?? {
+      counts: noCounts(),
+      refusals: new Map(),
+      paths: new Busiest(RANKING_LENGTH),
+      addresses: new Busiest(RANKING_LENGTH),
+    }
+    const cell = new Cell(site, fields)
+    this.#sites.set(name, site)
+    this.cells.set(kind, cell)
+    return cell
+  }
+
+  /** Call it once. */
+  tally(): Tally {
+    const pools = new Map<string, PoolTally & { servers: Map<string, Counts> }>()
+    for (const cell of this.cells.values()) {
+      cell.addTo((pool, side) => {
+        const key = `${pool} ${side}`
+        const found = pools.get(key) ?? { pool, side, counts: noCounts(), servers: new Map() }
+        pools.set(key, found)
+        return found
+      })
+    }
+    const sites = Array.from(
+      this.#sites,
+      ([name, { paths, addresses, ...sums }]) =>
+        [name, { ...sums, paths: rankingOf(paths), addresses: rankingOf(addresses) }] as const,
+    )
+    return { second: this.second, sites: new Map(sites), pools: [...pools.values()] }
+  }
+}
+
+type PoolOf = (pool: string, side: string) => { counts: Counts; servers: Map<string, Counts> }
+
+export class Cell {
+  readonly site: Site
+  readonly attempts: number
+  /** nginx has waited for the visitor's request, which is no latency of the site. */
+  readonly isMalformed: boolean
+  readonly #counts = noCounts()
+  readonly #status: number
+  readonly #rule: string
+  readonly #id: string
+  readonly #pool: string
+  readonly #attempts: readonly Attempt[]
+
+  constructor(
+    site: Site,
+    [, status, rule = '', id = '', pool = '', addresses = '', statuses = '']: readonly string[],
+  ) {
+    const ofAttempts = statuses.split(ATTEMPTS)
+    this.site = site
+    this.#status = Number(status)
+    this.#rule = rule
+    this.#id = id
+    this.#pool = pool
+    this.#attempts = (addresses === '' ? [] : addresses.split(ATTEMPTS)).map((address, at) => ({
+      address,
+      status: Number(ofAttempts[at]),
+      counts: noCounts(),
+    }))
+    this.attempts = this.#attempts.length
+    this.isMalformed = this.#status === 400 || this.#status === 408
+  }
+
+  add(bytesIn: number, bytesOut: number, ms: number): void {
+    this.#counts.bytesIn += bytesIn
+    this.#counts.bytesOut += bytesOut
+    addRequest(this.#counts, ms)
+  }
+
+  /** @param headerMs negative if no response has come */
+  addAttempted(bytesIn: number, bytesOut: number, headerMs: number, requestMs: number): void {
+    if (headerMs < 0) this.#counts.failed++
+    this.add(bytesIn, bytesOut, headerMs < 0 ? requestMs : headerMs)
+  }
+
+  /** @param times the lists `$upstream_header_time` and `$upstream_response_time`, with a tab after each */
+  addRetried(bytesIn: number, bytesOut: number, times: string): void {
+    const [headers, ends] = times.split('\t').map(list => list.split(ATTEMPTS).map(Number))
+    let sum = 0
+    for (const [at, { counts }] of this.#attempts.entries()) {
+      const header = headers?.[at] ?? Number.NaN
+      const ms = Math.round(1000 * (header >= 0 ? header : Math.max(0, ends?.[at] || 0)))
+      if (!(header >= 0)) counts.failed++
+      addRequest(counts, ms)
+      sum += ms
+    }
+    this.add(bytesIn, bytesOut, sum)
+  }
+
+  addTo(poolOf: PoolOf): void {
+    const counts = { ...withStatus(this.#counts, this.#status), failed: 0 }
+    if (this.#rule !== '') counts.errors = 0
+    addCounts(this.site.counts, counts)
+    if (this.#rule === '') this.#addToPool(counts, poolOf)
+    else if (this.#rule !== 'redirect' || this.#status >= 400) {
+      const key = `${this.#rule} ${this.#id}`
+      this.site.refusals.set(key, (this.site.refusals.get(key) ?? 0) + counts.requests)
+    }
+  }
+
+  /** A request that its canary has failed goes on to the stable side, and counts there. Its earlier attempts stay the canary's. */
+  #addToPool(counts: Counts, poolOf: PoolOf): void {
+    const [pool = '', chosen = pool] = (this.#id || this.#pool).split(' ')
+    // A response from the cache has not reached the pool.
+    if (pool === '' || this.attempts === 0) return
+    const last = poolOf(pool, this.#pool || chosen)
+    addCounts(last.counts, counts)
+    for (const [at, { address, status, counts: own }] of this.#attempts.entries()) {
+      if (!address.includes(':')) continue
+      const { servers } = at === this.attempts - 1 ? last : poolOf(pool, chosen)
+      const sum = servers.get(address) ?? noCounts()
+      servers.set(address, sum)
+      const attempts = withStatus(this.attempts > 1 ? own : this.#counts, status)
+      addCounts(sum, {
+        ...attempts,
+        bytesIn: 0,
+        bytesOut: 0,
+        failed: status >= 500 ? attempts.failed : 0,
+      })
+    }
+  }
+}
+
+function addRequest(counts: Counts, ms: number): void {
+  const { latency } = counts
+  const bucket = bucketOf(ms)
+  while (latency.length <= bucket) latency.push(0)
+  latency[bucket] = (latency[bucket] as number) + 1
+  counts.latencyMs += ms
+  counts.requests++
+}
+
+/** No status at all counts as 4xx, like nginx's 499. */
+function withStatus(counts: Counts, status: number): Counts {
+  const statuses: Counts['statuses'] = [0, 0, 0, 0, 0]
+  statuses[status >= 100 ? Math.min(4, Math.floor(status / 100) - 1) : 3] = counts.requests
+  return { ...counts, statuses, errors: statuses[4] }
+}
+
+function rankingOf(busiest: Busiest): Ranking {
+  return busiest.top().map(([text, count]) => [plain(text), count])
+}
+
+/** A field as text. It is a copy: a part of a string would keep the whole slice of the log in memory. */
+function plain(field: string): string {
+  const bytes = field.includes('\\')
+    ? field.replace(/\\x(\w\w)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
+    : field
+  return field === '-' ? '' : Buffer.from(bytes, 'latin1').toString()
+}
