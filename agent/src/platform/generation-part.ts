@@ -15,6 +15,8 @@ export interface PartSource {
   digest(): string | null
   /** Called only if the compiler has another digest. */
   content(): PartContent | Promise<PartContent>
+  /** True for a moment while content is on its way that new rules need: the compiler gets both together, and reloads once. */
+  isComing?(): boolean
   /** The listener is called when the digest may have changed. */
   onChange(listener: () => void): Cancel
   /**

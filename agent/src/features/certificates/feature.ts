@@ -44,6 +44,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     )
     certificates.start()
     const sites = new SiteFollower(certificates, storedSites(rules))
+    certificates.gateway.source.isComing = () => sites.isIssuing()
     untilStopping(
       agent,
       sites.start(),
@@ -59,12 +60,13 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
 function storedSites(rules: RuleBook): StoredSites {
   const kind = rules.kinds.find(({ name }) => name === 'site')
   let sites: ReadonlyMap<string, SiteTls> | null = null
+  const now = () => {
+    sites ??= new Map<string, SiteTls>(kind && rules.all(kind))
+    return sites
+  }
   return {
-    async read() {
-      await rules.current()
-      sites ??= new Map<string, SiteTls>(kind && rules.all(kind))
-      return sites
-    },
+    now,
+    read: () => rules.current().then(now),
     onChange: listener =>
       rules.onChange(kinds => {
         if (!kinds.has('site')) return

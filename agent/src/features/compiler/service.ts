@@ -163,6 +163,10 @@ export class CompilerService {
       const [edition, order] = [this.#edition(), this.#order()]
       const page = await rules.changesSince(known.cursor)
       this.#isTrusted = page !== null
+      if (this.#options.part?.isComing?.() && clock.now() < deadline && !signal.aborted) {
+        await this.#sleep(RECHECK_MS, signal)
+        continue
+      }
       const isNew =
         page?.cursor !== known.cursor || edition !== known.edition || order !== known.order
       if ((page !== null && isNew) || clock.now() >= deadline || signal.aborted) {

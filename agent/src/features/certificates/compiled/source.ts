@@ -16,6 +16,7 @@ export interface RunningGeneration extends GenerationReport {
 }
 
 export class CertificateSource implements PartSource {
+  isComing: () => boolean = () => false
   readonly #keyFile: string
   readonly #listeners = new Set<() => void>()
   #offer: PartContent | null = null

@@ -110,14 +110,14 @@ export function needOf(stock: Stock, id: string, site: SiteTls): Need {
   }
 }
 
-/** The record that the site has, else one that nobody renews, else a new one. */
+/** The record that the site has, else one that is no operator's, else a new one. No two sites have the same name. */
 function keyFor({ state, owned, now }: Stock, id: string, names: readonly string[]): string | null {
   const own = owned.get(id)?.name
   if (own !== undefined && names.includes(own)) return own
   const isUnused = (name: string): boolean => {
     const record = state.certificates.get(name)
-    if (record === undefined || record.wanted !== null) return false
-    return !isOperators(record) || (record.issued?.notAfter ?? 0) <= now
+    if (record === undefined) return false
+    return !isOperators(record) || (!record.wanted && (record.issued?.notAfter ?? 0) <= now)
   }
   return names.find(isUnused) ?? names.find(name => !state.certificates.has(name)) ?? null
 }

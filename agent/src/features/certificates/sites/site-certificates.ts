@@ -27,7 +27,7 @@ import { Gate } from './gate.ts'
 import { namesOf, needOf, Stock } from './needs.ts'
 import { type CaContext, dueAtOwnCa, issueDue, usableRoot } from './own-ca.ts'
 import { type Plan, planFor } from './plan.ts'
-import { faultOf, stateOf } from './state.ts'
+import { faultOf, hasAll, stateOf } from './state.ts'
 
 const TICK_MS = 250
 const RETRY_MS = 2_000
@@ -35,10 +35,14 @@ const RETRY_MS = 2_000
 const STOCK_MS = 5_000
 const CHANGES_MAX = 250
 const REFRESH_MS = 500
+/** The compiler waits this long for the own CA. */
+const HOLD_MS = 1_000
 
 export interface StoredSites {
   /** Those that are switched on, with all that this node has applied. The same map while none has changed. */
   read(): Promise<ReadonlyMap<string, SiteTls>>
+  /** As of the last change that the listeners were told. */
+  now(): ReadonlyMap<string, SiteTls>
   onChange(listener: () => void): Cancel
 }
 
@@ -53,6 +57,7 @@ export class SiteFollower implements SiteCertificates {
   #settled: readonly [stock: Stock, sites: object] | null = null
   #running: Promise<void> | null = null
   #isStale = false
+  #changedAt = Number.NEGATIVE_INFINITY
   #problem: string | null = null
   #notBefore = Number.NEGATIVE_INFINITY
 
@@ -70,15 +75,29 @@ export class SiteFollower implements SiteCertificates {
   }
 
   start(): Cancel {
-    const wake = () => void this.#follow()
+    const { clock } = this.#certificates.options
     const stops = [
-      this.#sites.onChange(wake),
-      this.#certificates.options.clock.every(TICK_MS, wake),
+      this.#sites.onChange(() => {
+        this.#changedAt = clock.now()
+        void this.#follow()
+      }),
+      clock.every(TICK_MS, () => void this.#follow()),
     ]
     return () => {
       this.#notBefore = Number.POSITIVE_INFINITY
       for (const stop of stops) stop()
     }
+  }
+
+  /** Whether the own CA is about to issue for a site that has just changed. */
+  isIssuing(): boolean {
+    if (this.#certificates.options.clock.now() > this.#changedAt + HOLD_MS) return false
+    const stock = this.#stockOf()
+    return [...this.#sites.now()].some(([id, site]) => {
+      const { wanted, key } = needOf(stock, id, site)
+      if (wanted?.settings.directory !== OWN_CA || key === null) return false
+      return !hasAll(stock.state.certificates.get(key), wanted, stock.now)
+    })
   }
 
   async refresh(): Promise<void> {

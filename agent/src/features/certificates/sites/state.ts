@@ -86,7 +86,7 @@ function ofOrder(stock: Stock, wanted: Wanted, record: Certificate | undefined):
   return { state, error: null, nextAttempt: null }
 }
 
-function hasAll(
+export function hasAll(
   record: Certificate | undefined,
   { names, settings }: Wanted,
   now: number,
@@ -114,8 +114,6 @@ function obstacleOf({ state }: Stock, { wanted, key }: Need): string | null {
   const { certificates } = state
   if (key === null) {
     const [name = ''] = wanted?.names ?? []
-    // The site that has it lets go in a moment.
-    if (certificates.get(name)?.wanted?.site !== undefined) return null
     return `the certificate ${name} does not cover this site, and has the name of its own: remove it with "raft-nginx cert remove ${name}"`
   }
   const hasRoom = certificates.has(key) || certificates.size < CERTIFICATES_MAX
