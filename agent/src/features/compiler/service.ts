@@ -42,6 +42,8 @@ const SILENT_MS = 30_000
 const CONNECT_MS = 2_000
 /** For conditions of which nobody gives notice. */
 const RECHECK_MS = 100
+/** The longest time for which rules wait for their certificates. */
+const PART_MS = 1_000
 
 const ABSENT =
   'no compiler runs on this host, or it hangs, so the files of nginx do not follow the rules: restart raft-nginx-compiler.service, or run "raft-nginx compiler"'
@@ -163,10 +165,7 @@ export class CompilerService {
       const [edition, order] = [this.#edition(), this.#order()]
       const page = await rules.changesSince(known.cursor)
       this.#isTrusted = page !== null
-      if (this.#options.part?.isComing?.() && clock.now() < deadline && !signal.aborted) {
-        await this.#sleep(RECHECK_MS, signal)
-        continue
-      }
+      await this.#awaitPart(signal)
       const isNew =
         page?.cursor !== known.cursor || edition !== known.edition || order !== known.order
       if ((page !== null && isNew) || clock.now() >= deadline || signal.aborted) {
@@ -211,6 +210,13 @@ export class CompilerService {
       turn: members.filter(member => member.id < id).length / Math.max(1, members.length),
       hasReport: this.#report !== null,
     }
+  }
+
+  async #awaitPart(signal: AbortSignal): Promise<void> {
+    const { part, clock } = this.#options
+    const deadline = clock.now() + PART_MS
+    while (part?.isComing?.() && clock.now() < deadline && !signal.aborted)
+      await this.#sleep(RECHECK_MS, signal)
   }
 
   async #partAfter(known: string | null): Promise<News['part']> {

@@ -65,6 +65,11 @@ export class FleetBuckets {
     this.#makeRoom(now)
   }
 
+  /** In ms; 0: the bucket is empty. */
+  debtOf(key: string, now: number): number {
+    return Math.max(0, (this.#buckets.get(key)?.emptyAt ?? now) - now)
+  }
+
   /** Takes over the debts that another agent knew at the time `at`, where they are greater. */
   raise(debts: readonly Count[], at: number): void {
     for (const [key, debt] of debts) {

@@ -185,7 +185,7 @@ export class RuleBook implements RuleView {
   }
 
   /** The rules, with every change that this node has applied. */
-  current(): Promise<Pick<RuleSet, 'stored' | 'sortedIds' | 'faults'>> {
+  current(): Promise<Pick<RuleSet, 'stored' | 'sortedIds' | 'faults' | 'rowsOf'>> {
     return this.#reading(() => this.#read()).then(() => this.#rules)
   }
 
