@@ -58,6 +58,7 @@ export const LONG_ONLY: readonly string[] = [
   'secure.process.ts',
   'sqlite-versions.process.ts',
   'three-hosts.process.ts',
+  'traffic/logs.process.ts',
   'package/independence.process.ts',
   'upgrade.process.ts',
   'variants.process.ts',
@@ -81,6 +82,7 @@ export const ALSO_OLDEST_LONG: readonly string[] = [
   'install.process.ts',
   'proxies.process.ts',
   'tls-and-tokens.process.ts',
+  'traffic/logs.process.ts',
 ]
 
 /**

@@ -103,6 +103,7 @@ export type Unit = (typeof UNITS)[number]
 
 /** The gateway's files, relative to the directory of nginx.conf. */
 export const CONF = 'conf.d/raft-nginx.conf'
+export const EARLY_CONF = 'conf.d/0-raft-nginx.conf'
 export const OWN_SERVER = 'conf.d/raft-nginx-server.conf'
 export const SNIPPETS = 'snippets/raft-nginx'
 

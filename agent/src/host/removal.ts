@@ -24,6 +24,7 @@ import {
   COMPANION_UNIT,
   COMPILER_UNIT,
   CONF,
+  EARLY_CONF,
   isWithin,
   OWN_SERVER,
   RELAY_UNIT,
@@ -108,7 +109,7 @@ function separateLog(host: Host): string[] {
 function checkNoDependents(host: Host, { purge, copy }: Removal, { files }: Before): void {
   const { nginx, share, configSyncLink, compiled, compiledLink } = host.places
   const doomed = [
-    ...[CONF, OWN_SERVER, SNIPPETS].map(name => join(nginx, name)),
+    ...[EARLY_CONF, CONF, OWN_SERVER, SNIPPETS].map(name => join(nginx, name)),
     share,
     compiledLink,
     compiled,
@@ -140,6 +141,7 @@ function retreat(host: Host, { purge, site }: Removal, { files, fault }: Before)
     ...[...sites].filter(file => isWithin(file, host.root)).flatMap(removeLineSteps),
     ...[
       join(places.nginx, OWN_SERVER),
+      join(places.nginx, EARLY_CONF),
       join(places.nginx, CONF),
       ...(keepsLink ? [] : [places.configSyncLink]),
     ]

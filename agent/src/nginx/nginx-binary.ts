@@ -1,7 +1,16 @@
 /** Runs nginx's binary and finds out what it supports. Used by the renderer, the config sync and the install script. */
 
 import { execFile, spawnSync } from 'node:child_process'
-import { existsSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  accessSync,
+  constants,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 
@@ -102,5 +111,16 @@ export function mirrorDirectory(
   for (const name of readdirSync(from)) {
     const link = path.join(to, name)
     if (!isExcluded(name) && !existsSync(link)) symlinkSync(path.join(from, name), link)
+  }
+}
+
+/** The file that nginx writes without any `access_log` line. Null unless it has done so before, and still can. */
+export function defaultAccessLog(binary: string): string | null {
+  const [, path = ''] = /--http-log-path=(\/\S+)/.exec(runNginx(binary, ['-V']).text) ?? []
+  try {
+    accessSync(path, constants.W_OK)
+    return path
+  } catch {
+    return null
   }
 }

@@ -142,7 +142,7 @@ function mainErrorLog(file: string, binary: string): string {
 function readTemplates(): Map<string, string> {
   const folder = path.join(PACKAGE_ROOT, 'nginx')
   const snippets = 'snippets/raft-nginx'
-  const names = [MAIN_FILE, 'conf.d/raft-nginx.conf']
+  const names = [MAIN_FILE, 'conf.d/0-raft-nginx.conf', 'conf.d/raft-nginx.conf']
   for (const name of readdirSync(path.join(folder, snippets))) names.push(`${snippets}/${name}`)
   return new Map(names.map(name => [name, readFileSync(path.join(folder, name), 'utf8')]))
 }

@@ -15,6 +15,9 @@ import type { TrafficOptions } from './input.ts'
 
 const LOG_BYTES_MIN = 2 ** 22
 const LOG_BYTES_MAX = 2 ** 26
+/** features/traffic/collect/lines.ts reads them. nginx escapes tabs and line breaks in values. */
+const FIELDS =
+  '$rn_tp $remote_addr $request_length $bytes_sent $request_time $upstream_header_time $upstream_response_time $server_name $status $raft_rule $rn_id $raft_pool_name $upstream_addr $upstream_status'
 
 export function trafficValues(traffic: TrafficOptions | undefined): [string, string][] {
   const lines = (traffic ? trafficLogs(traffic.directory) : []).map(
@@ -23,6 +26,7 @@ export function trafficValues(traffic: TrafficOptions | undefined): [string, str
   )
   return [
     ['traffic', traffic?.directory ?? ''],
+    ['traffic_format', `'${FIELDS.replaceAll(' ', '\\t')}'`],
     ['traffic_bytes', String(traffic?.logBytesMax ?? 0)],
     [
       'traffic_logs',

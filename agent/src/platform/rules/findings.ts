@@ -12,7 +12,10 @@ const text = z.string().max(FINDING_CHARS_MAX)
 
 export const finding = z
   .object({
-    topic: z.string().max(20).describe('placement, pool, or proxy for the address of visitors.'),
+    topic: z
+      .string()
+      .max(20)
+      .describe('placement, pool, traffic, or proxy for the address of visitors.'),
     file: text,
     line: z.int().min(1),
     problem: text,

@@ -128,7 +128,7 @@ function textOf({ args }: Line): string {
   return unescaped(args[1] ?? '')
 }
 
-function unescaped(word: string): string {
+export function unescaped(word: string): string {
   const marks: Readonly<Record<string, string>> = { t: '\t', r: '\r', n: '\n' }
   return word.replace(/\\(["'\\trn])/g, (_, mark: string) => marks[mark] ?? mark)
 }

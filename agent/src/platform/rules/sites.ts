@@ -6,7 +6,7 @@ export type Line = PlacedDirective
 
 /** Those for servers and locations. The others lead to the compiled files. */
 const SNIPPET =
-  /(?:^|\/)snippets\/raft-nginx\/(rules(?!-http|-pools)[\w-]*|pool[\w-]*|acme-challenge|server)\.conf$/
+  /(?:^|\/)snippets\/raft-nginx\/(rules(?!-http|-pools)[\w-]*|pool[\w-]*|acme-challenge|server|traffic(?:-only)?)\.conf$/
 const NO_STEPS = ['base', 'agent', 'answer']
 /** At the end of a line, it keeps that line out of the findings. */
 const INTENDED = /#\s*raft-nginx:\s*intended\b/

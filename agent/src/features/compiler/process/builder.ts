@@ -97,12 +97,15 @@ export class Builder {
     const { index } = known
     const surroundings =
       configuration.survey?.surroundings ?? active?.surroundings ?? PLAIN_SURROUNDINGS
-    const extra = `${VERSION} ${part.key}`
+    const logs = configuration.survey?.accessLogs ?? { files: [], needsSite: false }
+    const extra = `${VERSION} ${part.key}${logs.files}`
     const { files: own, ...rendered } = rules.render({ index, agentSocket, surroundings, extra })
     const { files: partFiles, ...partDescription } = part
     const optional = reloadFileOf(paths).replace(/\.conf$/, '*.conf')
     const main = `${own.get(MAIN)}${part.http}\ninclude ${optional};\n`
-    const files = new Map([...own, [MAIN, main]])
+    const hasLogs =
+      !logs.needsSite || [...own.values()].some(text => text.includes('/traffic.conf'))
+    const files = new Map([...own, ...(hasLogs ? logs.files : []), [MAIN, main]])
     const { length: count, 0: first } = rules.faults
     if (first)
       omissions.push(`${count} rules are left out: ${first.kind} ${first.id}: ${first.fault}`)

@@ -11,8 +11,10 @@ import {
   testInPlace,
   testMirrored,
 } from '../../../nginx/mirrored-test.ts'
-import type { NginxOutput } from '../../../nginx/nginx-binary.ts'
+import { defaultAccessLog, type NginxOutput } from '../../../nginx/nginx-binary.ts'
+import { type RepeatedLogs, repeatedLogs } from '../../../platform/rules/access-logs.ts'
 import type { Surroundings } from '../../../platform/rules/compiled.ts'
+import { Sites } from '../../../platform/rules/sites.ts'
 import { surroundingsOf } from '../../rules/commands.ts'
 import { MAIN } from './generations.ts'
 
@@ -28,6 +30,7 @@ export interface Survey {
   /** Files that are included as `NAME.conf*`. Their folder may be a busy one, such as /run, so it does not count. */
   readonly optional: readonly string[]
   readonly surroundings: Surroundings
+  readonly accessLogs: RepeatedLogs
   readonly includesLink: boolean
   /** whether a site includes a snippet for rules or pools */
   readonly hasSites: boolean
@@ -156,6 +159,7 @@ function surveyOf(output: string, paths: LinkPaths, last: Survey | null): Survey
     folders: [...new Set(wide.map(glob => dirname(glob.replace(/[*?[].*/, '*'))))],
     optional: globs.filter(glob => OPTIONAL_FILE.test(glob)).map(glob => glob.slice(0, -1)),
     surroundings: surroundingsOf(dump),
+    accessLogs: repeatedLogs(new Sites(dump), () => defaultAccessLog(paths.binary)),
     includesLink: patterns.some(pattern => pattern.startsWith(join(root, paths.linkName, 'http'))),
     hasSites: files.some(([path]) => SITE_SNIPPET.test(path)),
     fillSocket: /^\s*listen unix:([^;\s]+);/m.exec(edge?.[1] ?? '')?.[1] ?? null,

@@ -2,6 +2,7 @@ import { FINDINGS_MAX, type Finding, findingText } from '../../../platform/rules
 import type { RuleKind, RuleView } from '../../../platform/rules/kind.ts'
 import { Sites } from '../../../platform/rules/sites.ts'
 import { placementFindings } from './placement.ts'
+import { trafficFindings } from './traffic.ts'
 
 /** @param dump output of `nginx -T` @param view null: the rules are not known, and no compiler adds to the files */
 export function findingsOf(
@@ -13,6 +14,7 @@ export function findingsOf(
   const all = [
     ...kinds.flatMap(kind => kind.audit?.(sites, view?.all(kind) ?? new Map()) ?? []),
     ...placementFindings(sites, kinds),
+    ...trafficFindings(sites),
   ]
   // Several servers may include one file.
   return [...new Map(all.map(each => [findingText(each), each])).values()].slice(0, FINDINGS_MAX)
