@@ -2,9 +2,10 @@
  * Pools in nginx (pool-choice.conf, rules-pools-http.conf, rules-pools-server.conf).
  *
  * On the compiled way the first attempt needs no script: `$raft_chosen` names the pool, and its `upstream` block chooses
- * the server. Canaries, further attempts, a second location or subrequest with a pool, and the live way come here:
+ * the server. Canaries, hashes, sticky sessions, slow starts, further attempts, a second location or subrequest with a pool,
+ * and the live way come here:
  *
- *     rewrite phase    pool-choose.ts   canary (canary-pool.ts), then the server
+ *     rewrite phase    pool-choose.ts   canary (canary-pool.ts), then the server (pool-server.ts, unless they just take turns)
  *     proxy_pass       pool-target.ts   the way to that server: an upstream block of its own, or a new connection
  *     after an error   pool-retry.ts    another server, if that is safe; the request enters its location again
  *
@@ -14,6 +15,9 @@
 
 import type { PoolRow } from '../../../agent/src/platform/njs-types.ts'
 import type { Rows } from '../rules/rows.ts'
+
+/** Each further attempt takes two of the ten internal redirects that nginx allows a request. */
+export const ATTEMPTS_MAX = 3
 
 export interface Attempt {
   /** the pool that the location names */
@@ -27,6 +31,8 @@ export interface Attempt {
   /** the request as it entered the location */
   readonly uri: string
   readonly args: string
+  /** The server with the fewest connections is wanted. `server` is for the case that nginx cannot tell. */
+  readonly isLeast?: boolean | undefined
 }
 
 export type PoolRequest = NginxHTTPRequest & { raftAttempt?: Attempt; raftOutcome?: string }
@@ -40,8 +46,8 @@ export function poolRow(rows: Rows, name: string): PoolRow | null {
 }
 
 /**
- * What only this nginx knows: `turn POOL` and `detour POOL` (counters), `failed SERVER` (a time). Undefined without shared
- * memory. The second zone is that of a configuration of 1.1.0.
+ * What only this nginx knows: `turn POOL` and `detour POOL` (counters), `failed SERVER` and `unreached SERVER` (times).
+ * Undefined without shared memory. The second zone is that of a configuration of 1.1.0.
  */
 export function poolState(): NgxSharedDict<number> | undefined {
   state ||= (ngx.shared?.raft_balancer ?? ngx.shared?.raft_pools) as typeof state

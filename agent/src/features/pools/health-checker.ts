@@ -17,9 +17,10 @@ import {
 } from '../../platform/cluster-job.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { hasHostName } from './addresses.ts'
-import { HEALTH, POOL } from './kinds.ts'
+import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { PoolMonitor } from './pool-monitor.ts'
-import type { Health, Pool } from './schema.ts'
+import type { Health, Pool, RegisteredServers } from './schema.ts'
+import { withRegistered } from './servers.ts'
 
 const TICK_MS = 50
 /** Time between two lookups of host names in a pool without a check. */
@@ -33,6 +34,7 @@ interface Watch {
   readonly monitor: PoolMonitor
   /** as it was in the last round; a change makes the next one due */
   pool: Pool | undefined
+  registered: RegisteredServers | undefined
   dueAt: number
   isBusy: boolean
 }
@@ -49,12 +51,16 @@ export function startHealthChecks(options: HealthCheckerOptions): Cancel {
 
 /** Includes pools whose findings are left to be removed. */
 function poolsToWatch(book: RuleBook): Set<string> {
-  const watched = [...book.all(POOL)].filter(([, pool]) => needsMonitor(pool))
+  const registered = book.all(REGISTERED)
+  const watched = [...book.all(POOL)].filter(([name, pool]) =>
+    needsMonitor(pool, registered.get(name)),
+  )
   return new Set([...watched.map(([name]) => name), ...book.all(HEALTH).keys()])
 }
 
-function needsMonitor({ check, servers }: Pool): boolean {
-  return check !== undefined || servers.some(server => hasHostName(server.address))
+function needsMonitor(pool: Pool, registered: RegisteredServers | undefined): boolean {
+  if ((pool.check ?? pool.slowStartMs) !== undefined) return true
+  return withRegistered(pool, registered).servers.some(server => hasHostName(server.address))
 }
 
 async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promise<void> {
@@ -65,8 +71,9 @@ async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promi
     const pool = book.all(POOL).get(name)
     const watch = watches.get(name) ?? newWatch(book.all(HEALTH).get(name))
     watches.set(name, watch)
-    if (watch.isBusy || (watch.pool === pool && clock.now() < watch.dueAt)) return
+    if (watch.isBusy || (isCurrent(book, name, watch) && clock.now() < watch.dueAt)) return
     watch.pool = pool
+    watch.registered = book.all(REGISTERED).get(name)
     watch.dueAt = clock.now() + (pool?.check?.intervalMs ?? LOOKUP_MS)
     watch.isBusy = true
     runRound(options, lease, name, watch).catch(error => failed.abort(error))
@@ -80,7 +87,12 @@ async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promi
 }
 
 function newWatch(stored: Health | undefined): Watch {
-  return { monitor: new PoolMonitor(stored), pool: undefined, dueAt: 0, isBusy: false }
+  const monitor = new PoolMonitor(stored)
+  return { monitor, pool: undefined, registered: undefined, dueAt: 0, isBusy: false }
+}
+
+function isCurrent(book: RuleBook, name: string, { pool, registered }: Watch): boolean {
+  return book.all(POOL).get(name) === pool && book.all(REGISTERED).get(name) === registered
 }
 
 async function runRound(
@@ -89,12 +101,12 @@ async function runRound(
   name: string,
   watch: Watch,
 ): Promise<void> {
-  const { pool, monitor } = watch
-  const findings = pool !== undefined && needsMonitor(pool) ? await monitor.round(pool) : null
+  const { pool, registered, monitor } = watch
+  const isNeeded = pool !== undefined && needsMonitor(pool, registered)
+  const findings = isNeeded ? await monitor.round(withRegistered(pool, registered)) : null
   const health = findings && { checker: node.status().id, ...findings }
   const stored = book.all(HEALTH).get(name) ?? null
-  const isCurrent = !signal.aborted && book.all(POOL).get(name) === pool
-  if (isCurrent && !isDeepStrictEqual(health, stored)) {
+  if (!signal.aborted && isCurrent(book, name, watch) && !isDeepStrictEqual(health, stored)) {
     const { kind } = await book.writeBehind({ kind: HEALTH.name, id: name, rule: health }, guard)
     if (kind !== 'changed') throw new Error(`cannot store the health of the pool ${name} (${kind})`)
     logVerdicts(logger, name, health, stored)

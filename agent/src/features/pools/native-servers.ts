@@ -1,14 +1,17 @@
 /**
- * The upstream blocks that the script chooses, and the rows by which it finds them (njs/src/pools/handlers/pool-target.ts).
+ * The upstream blocks that the script chooses, and the rows by which it finds them (njs/src/pools/handlers/pool-target.ts, pool-block.ts).
  *
  * A block gives its idle connections and its TLS sessions to every location that names it, however that location would have
  * verified the server, and whichever protocol it speaks. So only locations that agree in both may get the same block.
  */
 import { hash } from 'node:crypto'
-import type { PoolRow } from '../../platform/njs-types.ts'
+import type { PoolRow, ServerGroup } from '../../platform/njs-types.ts'
+import { blockKey } from '../../platform/pools/block-key.ts'
 import type { PoolUse } from '../../platform/rules/compiled.ts'
 
-export const KEEPALIVE = 'keepalive 64; keepalive_requests 100000;'
+/** Nothing tells an idle connection from a busy one, so `pool drain --wait` needs the idle ones to close soon. */
+export const KEEPALIVE = 'keepalive 64; keepalive_requests 100000; keepalive_timeout 4s;'
+export const LEAST = 'least_conn;'
 /** As `AVOID_MS` in njs/src/pools/balancer.ts. */
 const AVOID = 'max_fails=1 fail_timeout=5s'
 
@@ -20,16 +23,38 @@ interface ServerBlocks {
   readonly rows: [name: string, text: string][]
   /** each as `POOL ADDRESS` */
   readonly grpcServers: string[]
+  /** One for each block with `least_conn`. Such a pool takes turns while nginx lacks its block. */
+  readonly leastKeys: string[]
 }
+
+/** A pool that locations name. */
+interface Home {
+  readonly name: string
+  readonly pool: PoolRow
+  readonly canary: PoolRow | undefined
+  /** the block of the compiled way */
+  readonly block: string | undefined
+}
+
+/** The block of each pool that has one for the compiled way. Null: the script must know the server, so nginx never chooses. */
+export type PoolBlocks = ReadonlyMap<string, string> | null
 
 export function serversOf({ servers, idle = [] }: PoolRow): string[] {
   return [...servers, ...idle]
 }
 
-export function weightedLines({ servers, weights }: PoolRow): string {
-  return servers
-    .map((server, at) => `${serverLine(server)} weight=${weights[at]} ${AVOID};`)
-    .join(' ')
+/** The text of a block with all servers of a pool. @param home the pool of which it is the canary */
+export function wholeText(pool: PoolRow, home: PoolRow = pool): string {
+  const linesOf = ({ servers, weights }: ServerGroup, flag: string): string[] =>
+    servers.map((server, at) => `${serverLine(server)} weight=${weights[at]}${flag} ${AVOID};`)
+  const stable = home.servers.filter(server => !pool.servers.includes(server))
+  return [
+    ...(pool.balance?.least ? [LEAST] : []),
+    ...linesOf(pool, ''),
+    ...(pool.backups?.slice(0, 1) ?? []).flatMap(group => linesOf(group, ' backup')),
+    ...stable.map(server => `${serverLine(server)} backup ${AVOID};`),
+    KEEPALIVE,
+  ].join(' ')
 }
 
 /** Whether all locations with this pool may share connections. */
@@ -37,27 +62,27 @@ export function isUniform(name: string, uses: readonly PoolUse[] = []): boolean 
   return mannerOf(usesOf(name, uses)) !== null
 }
 
-export function serverBlocks(pools: Pools, uses: readonly PoolUse[] | undefined): ServerBlocks {
-  const result: ServerBlocks = { blocks: new Map(), rows: [], grpcServers: [] }
-  if (uses === undefined) {
-    for (const server of new Set(pools.flatMap(([, pool]) => serversOf(pool)))) {
-      result.rows.push([`pool@${server}`, addServer(result, server, '')])
-    }
-    return result
-  }
+export function serverBlocks(
+  pools: Pools,
+  uses: readonly PoolUse[] | undefined,
+  poolBlocks: PoolBlocks = new Map(),
+): ServerBlocks {
+  const result: ServerBlocks = { blocks: new Map(), rows: [], grpcServers: [], leastKeys: [] }
   const byName = new Map(pools)
   for (const [name, pool] of pools) {
     const canary = pool.canary && byName.get(pool.canary.to)
-    addOwnBlocks(result, { name, pool, canary }, usesOf(name, uses))
+    const home = { name, pool, canary, block: poolBlocks?.get(name) }
+    const marks = uses === undefined ? ['~'] : addOwnBlocks(result, home, usesOf(name, uses))
+    for (const mark of poolBlocks ? marks : []) addWholes(result, home, mark, isLeast)
   }
+  for (const server of new Set(uses ? [] : pools.flatMap(([, pool]) => serversOf(pool))))
+    result.rows.push([`pool@${server}`, addServer(result, server, '')])
   return result
 }
 
-function addOwnBlocks(
-  result: ServerBlocks,
-  { name, pool, canary }: { name: string; pool: PoolRow; canary: PoolRow | undefined },
-  uses: readonly PoolUse[],
-): void {
+/** @returns the marks of the rows by which its locations may find a block with `least_conn` */
+function addOwnBlocks(result: ServerBlocks, home: Home, uses: readonly PoolUse[]): string[] {
+  const { name, pool, canary } = home
   const servers = [...new Set([...serversOf(pool), ...(canary ? serversOf(canary) : [])])]
   const addLane = (mark: string, owner: string): void => {
     for (const server of servers)
@@ -66,13 +91,19 @@ function addOwnBlocks(
   const proxy = mannerOf(uses.filter(use => use.isProxy))
   // A pool that no location names yet shares nothing: the next one may have TLS.
   if (proxy !== null) addLane('@', proxy === '' ? '' : `${name} `)
+  const marks = proxy === null ? [] : ['~']
   const others = uses.filter(use => !use.isProxy)
-  if (others.length === 0 || mannerOf(others) === null) return
+  if (others.length === 0 || mannerOf(others) === null) return marks
   addLane('+', `+${name} `)
-  if (!others.some(use => use.isGrpc)) return
+  if (!others.some(use => use.isGrpc)) return [...marks, '=']
   result.grpcServers.push(...servers.map(server => `${name} ${server}`))
-  addWhole(result, `${name} ${name}`, pool, pool)
-  if (canary) addWhole(result, `${name} ${pool.canary?.to}`, canary, pool)
+  // nginx can repeat a gRPC call only within one block.
+  addWholes(result, home, '=', ({ ids }) => ids === undefined)
+  return marks
+}
+
+function isLeast({ balance }: PoolRow): boolean {
+  return balance?.least === true
 }
 
 function usesOf(name: string, uses: readonly PoolUse[]): PoolUse[] {
@@ -93,14 +124,28 @@ function addServer({ blocks }: ServerBlocks, server: string, owner: string): str
   return block
 }
 
-/** nginx can repeat a gRPC call only within one block. The row says for which servers: see pool-lane.ts. */
-function addWhole({ blocks, rows }: ServerBlocks, key: string, pool: PoolRow, home: PoolRow): void {
-  if (pool.total === 0) return
-  const spare = home.servers.filter(server => !pool.servers.includes(server))
-  const backups = spare.map(server => `${serverLine(server)} backup ${AVOID};`)
-  const block = blockOf(`=${key}`)
-  blocks.set(block, [weightedLines(pool), ...backups, KEEPALIVE].join(' '))
-  rows.push([`pool=${key}`, `${pool.servers} ${pool.weights} ${home.servers}=${block}`])
+/** Blocks with all servers of the pool, and of its canary. Each row says for which servers: see pool-block.ts. */
+function addWholes(
+  { blocks, rows, leastKeys }: ServerBlocks,
+  home: Home,
+  mark: string,
+  isWanted: (pool: PoolRow) => boolean,
+): void {
+  const sides = [
+    [home.name, home.pool],
+    [home.pool.canary?.to, home.canary],
+  ] as const
+  for (const [name, pool] of sides) {
+    if (pool === undefined || pool.total === 0 || !isWanted(pool)) continue
+    const row = `pool${mark}${home.name} ${name}`
+    // Each block counts its own connections, so both ways use the same one.
+    const shared = isLeast(pool) ? home.block : undefined
+    const block = shared ?? blockOf(row)
+    if (shared === undefined) blocks.set(block, wholeText(pool, home.pool))
+    const text = blockKey(pool, home.pool) + block
+    rows.push([row, text])
+    if (isLeast(pool)) leastKeys.push(text)
+  }
 }
 
 /** nginx refuses an IPv6 address in which `::` stands for the last group alone. */

@@ -1,16 +1,15 @@
 /** Pools on the compiled way: an upstream block for each pool, and one for each server. njs/src/pools/pool.ts has the overview. */
-import type { PoolRow } from '../../platform/njs-types.ts'
 import type { NativePart } from '../../platform/rules/compiled.ts'
 import type { NativeInput } from '../../platform/rules/kind.ts'
 import { KeyHash, placeOf, split } from '../../platform/rules/native-tables.ts'
 import { nativeHeaders } from './native-headers.ts'
 import {
   isUniform,
-  KEEPALIVE,
+  LEAST,
   type Pools,
   serverBlocks,
   serversOf,
-  weightedLines,
+  wholeText,
 } from './native-servers.ts'
 
 const ZONE_KB_MIN = 1024
@@ -29,19 +28,20 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
   const pools: Pools = [...rows].map(([row, text]) => [row.slice('pool '.length), JSON.parse(text)])
   const servers = [...new Set(pools.flatMap(([, pool]) => serversOf(pool)))]
   const { poolUses } = surroundings
-  const { blocks, rows: blockRows, grpcServers } = serverBlocks(pools, poolUses)
   const headers = nativeHeaders(surroundings)
   const plain = surroundings.skipsPoolChoice
     ? []
     : plainPools(pools).filter(([name]) => isUniform(name, poolUses))
-  const peers = plain.reduce((sum, [, pool]) => sum + pool.servers.length, 0)
-  const zone = `zone raft_upstreams ${ZONE_KB_MIN + ZONE_KB_PER_SERVER * peers}k;`
   const names = plain.map(([name]) => name)
   const isFew = names.length <= FEW_MAX
+  const poolBlocks = new Map(names.map(name => [name, `${isFew ? name : labelled(name)}.raft`]))
+  const scripted = serverBlocks(pools, poolUses, surroundings.skipsPoolChoice ? null : poolBlocks)
   const upstream = `${isFew ? '' : '$rn_u.'}$raft_chosen.raft`
   const lines = [
-    ...plain.map(([name, pool]) => poolBlock(isFew ? name : labelled(name), pool, zone)),
-    ...[...blocks].map(([name, text]) => `upstream ${name} { ${text} }`),
+    ...upstreams(
+      plain.map(([name, pool]) => [poolBlocks.get(name) as string, wholeText(pool)]),
+      [...scripted.blocks],
+    ),
     ...(poolUses ? ['js_var $rn_pb own;'] : []),
     isFew ? '' : split('$raft_chosen', 'rn_u', LABELS),
     isFew && !surroundings.poolsNeedCaptures ? listOf(names) : lookupOf(pools, plain),
@@ -51,9 +51,9 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
   return {
     text: [headers.text, ...(pools.length === 0 ? [] : lines)].join('\n'),
     files: headers.files,
-    rows: [...rows, ...blockRows],
-    grpcServers,
-    servers,
+    rows: [...rows, ...scripted.rows],
+    grpcServers: scripted.grpcServers,
+    servers: [...servers, ...scripted.leastKeys],
   }
 }
 
@@ -63,13 +63,25 @@ function plainPools(pools: Pools): Pools {
   for (const [name] of pools)
     users.set(name.toLowerCase(), (users.get(name.toLowerCase()) ?? 0) + 1)
   return pools.filter(
-    ([name, { total, canary }]) => total > 0 && !canary && users.get(name.toLowerCase()) === 1,
+    ([name, { total, canary, ids, ramp }]) =>
+      total > 0 && !(canary ?? ids ?? ramp) && users.get(name.toLowerCase()) === 1,
   )
 }
 
-/** The zone makes all workers share the turns and failures. */
-function poolBlock(name: string, pool: PoolRow, zone: string): string {
-  return `upstream ${name}.raft { ${zone} ${weightedLines(pool)} ${KEEPALIVE} }`
+type Block = readonly [name: string, text: string]
+
+/** The zone makes all workers share the turns, the failures and the numbers of connections. */
+function upstreams(ofPools: readonly Block[], others: readonly Block[]): string[] {
+  const isCounting = ([, text]: Block): boolean => text.startsWith(LEAST)
+  const shared = [...ofPools, ...others.filter(isCounting)]
+  const peers = shared.reduce((sum, [, text]) => sum + text.split('server ').length - 1, 0)
+  const zone = `zone raft_upstreams ${ZONE_KB_MIN + ZONE_KB_PER_SERVER * peers}k;`
+  return [
+    ...shared.map(([name, text]) => `upstream ${name} { ${zone} ${text} }`),
+    ...others
+      .filter(block => !isCounting(block))
+      .map(([name, text]) => `upstream ${name} { ${text} }`),
+  ]
 }
 
 function labelled(name: string): string {

@@ -6,7 +6,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { codeOf } from '../../os/files.ts'
 import { openRequest } from '../../os/http-request.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
-import { hasHostName } from './addresses.ts'
+import { hasHostName, serviceOf, socketPathOf } from './addresses.ts'
 import { addressesOf } from './host-names.ts'
 import { type Check, checkSchema } from './schema.ts'
 
@@ -22,6 +22,8 @@ export interface ServerProbe extends ProbeResult {
 /** Together they stay below the default `--timeout` of a command. */
 const SINGLE_MS_MAX = 5_000
 const LOOKUP_MS_MAX = 3_000
+
+export const UNCHECKED_SOCKET = 'not checked: each gateway has its own socket'
 
 const CAUSES: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'connection refused',
@@ -52,7 +54,9 @@ export async function probe(address: string, check: Check, name: string): Promis
 
 /** The `Host` header of a check. Node.js takes the name for TLS from it. */
 export function hostOf(name: string, { host, tls }: Check): string {
-  return host ?? name.replace('.:', ':').replace(tls ? /:443$/ : /:80$/, '')
+  // `_http._tcp.shop.internal` is a service of `shop.internal`.
+  const domain = serviceOf(name)?.replace(/^(?:_[^.]*\.)+|\.$/g, '')
+  return host ?? domain ?? name.replace('.:', ':').replace(tls ? /:443$/ : /:80$/, '')
 }
 
 /**
@@ -63,6 +67,8 @@ export function probeServers(names: readonly string[], given?: Check): Promise<S
   const check = given ?? checkSchema.parse({ path: 'tcp' })
   const timeoutMs = Math.min(check.timeoutMs, SINGLE_MS_MAX)
   const probeServer = async (name: string): Promise<ServerProbe> => {
+    if (socketPathOf(name) !== null)
+      return { address: name, passed: true, detail: UNCHECKED_SOCKET }
     const addresses = hasHostName(name) ? await lookUp(name) : [name]
     const results = await Promise.all(
       addresses.map(address => probe(address, { ...check, timeoutMs }, name)),

@@ -3,6 +3,7 @@ import type { ServerStatus } from '../../platform/pools/api-types.ts'
 import type { RuleView } from '../../platform/rules/kind.ts'
 import { socketPathOf } from './addresses.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
+import { UNCHECKED_SOCKET } from './probe.ts'
 import type { Health, Pool, RegisteredServers } from './schema.ts'
 import {
   type ResolvedServer,
@@ -57,5 +58,5 @@ export function serverStatuses({ pool: listed, health, registered }: PoolRules):
 function whyUnchecked({ check }: Pool, address: string | null): string {
   if (address === null) return 'its name has no address'
   const isOwn = check !== undefined && socketPathOf(address) !== null
-  return isOwn ? 'not checked: each gateway has its own socket' : 'not checked'
+  return isOwn ? UNCHECKED_SOCKET : 'not checked'
 }

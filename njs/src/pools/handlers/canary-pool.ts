@@ -35,7 +35,8 @@ function isForCanary(r: NginxHTTPRequest, canary: CanaryRow): boolean {
 function numberOf(r: NginxHTTPRequest, canary: CanaryRow): number {
   const kept = canary.cookie && r.variables[`cookie_${canary.cookie}`]
   if (kept && +kept >= 0 && +kept < NUMBERS) return +kept
-  const visitor = canary.by && r.variables[canary.by]
+  const value = canary.by && r.variables[canary.by]
+  const visitor = canary.by === 'request_uri' ? value?.split('?')[0] : value
   // Not Math.random(): a request may come here twice, for example after `try_files`.
   const number = visitor
     ? hashOf(visitor + canary.to) % NUMBERS

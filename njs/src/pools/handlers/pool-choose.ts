@@ -1,9 +1,12 @@
+import type { PoolRow } from '../../../../agent/src/platform/njs-types.ts'
 import { countHit, weightOf } from '../../rules/memory.ts'
 import { isLive, rowsOf } from '../../rules/rows.ts'
-import { nextServer } from '../balancer.ts'
+import { AVOID_MS, hasMark, nextTurn, serverAt } from '../balancer.ts'
 import { type Attempt, entryOf, type PoolRequest, poolRow } from '../pool.ts'
 import canaryPool from './canary-pool.ts'
 import noteSide from './note-side.inner.ts'
+import setCookie from './pool-cookie.ts'
+import otherServer from './pool-server.ts'
 
 /**
  * Chooses a server of the pool `$raft_pool`, or leaves that to the pool's upstream block.
@@ -58,7 +61,7 @@ function firstAttempt(r: PoolRequest, home: string, isTakenOver: boolean): Attem
   const name = next ? canary.to : home
   const pool = next || stable
   if (pool !== null && !isTakenOver) countHit('pool', name, weightOf(r))
-  const server = pool !== null && pool.total > 0 ? nextServer(name, pool) : ''
+  const server = pool !== null && pool.total > 0 ? firstServer(r, name, pool) : ''
   if (name !== home || server === '') noteSide(r, home, name, stable)
   const entry = isTakenOver ? entryOf(r) : null
   return {
@@ -68,5 +71,20 @@ function firstAttempt(r: PoolRequest, home: string, isTakenOver: boolean): Attem
     tried: '',
     uri: entry ? entry.uri : r.uri,
     args: entry ? entry.args : r.variables.args || '',
+    isLeast: pool?.balance?.least,
   }
+}
+
+/** Weighted round robin over all workers, unless the pool wants more. It must have servers. */
+function firstServer(r: PoolRequest, name: string, pool: PoolRow): string {
+  if (pool.ids || pool.ramp) {
+    const chosen = otherServer(r, name, pool, [])
+    if (pool.balance?.cookie) setCookie(r, pool, chosen)
+    return chosen
+  }
+  const servers = pool.servers
+  if (servers.length === 1 && !pool.backups) return servers[0] as string
+  const turn = nextTurn(`turn ${name}`)
+  const server = serverAt(servers, pool.weights, ((turn % pool.total) * pool.stride) % pool.total)
+  return hasMark('failed', server, AVOID_MS) ? otherServer(r, name, pool, []) : server
 }

@@ -1,9 +1,14 @@
-import { knowsNothing, type Rows, rowsOf } from '../../rules/rows.ts'
-import { otherServer } from '../balancer.ts'
-import { type Attempt, entryOf, type PoolRequest, poolRow, poolState } from '../pool.ts'
-
-/** Each further attempt takes two of the ten internal redirects that nginx allows a request. */
-const ATTEMPTS_MAX = 3
+import { knowsNothing, rowsOf } from '../../rules/rows.ts'
+import {
+  ATTEMPTS_MAX,
+  type Attempt,
+  entryOf,
+  type PoolRequest,
+  poolRow,
+  poolState,
+} from '../pool.ts'
+import setCookie from './pool-cookie.ts'
+import otherServer from './pool-server.ts'
 
 interface Failure {
   readonly status: '502' | '504'
@@ -26,21 +31,24 @@ function outcomeOf(r: NginxHTTPRequest): string {
   const failure = failureOf(r)
   const failed = failedAttempt(r)
   if (failed === null) return failure.status
-  if (!failure.hasResponded && failed.pool) poolState()?.set(`failed ${failed.server}`, Date.now())
+  if (!failure.hasResponded && failed.pool) remember(failed.server, failure)
   // After an error_page of the site, a retry would pass through the location that had the request before.
   const isFirstLocation =
     (variables.upstream_addr || '').split(' : ').length === failed.tried.split(',').length
   const isSafe = (!failure.wasSent && isFirstLocation) || /^(?:GET|HEAD|OPTIONS)$/.test(r.method)
   if (!isSafe || !hasWholeBody(r)) return failure.status
-  const next = failed.pool
-    ? nextAttempt(rowsOf(r, 'pool'), failed, failure)
-    : fallbackAgain(r, failed, failure)
+  const next = failed.pool ? nextAttempt(r, failed, failure) : fallbackAgain(r, failed, failure)
   if (next === null) return failure.status
   variables.raft_pool_next = JSON.stringify(next)
   if (next.uri !== r.uri) variables.raft_pool_uri = next.uri
   // njs-types does not know that nginx lets $args be set.
   if (next.args !== (variables.args || '')) (variables as { args: string }).args = next.args
   return 'retry'
+}
+
+function remember(server: string, failure: Failure): void {
+  poolState()?.set(`failed ${server}`, Date.now())
+  if (!failure.wasSent) poolState()?.set(`unreached ${server}`, Date.now())
 }
 
 function withoutServer(r: NginxHTTPRequest): string {
@@ -82,7 +90,7 @@ function failedAttempt(r: NginxHTTPRequest): Attempt | null {
   return {
     home: fields[1] as string,
     pool: variables.raft_pool_name || '',
-    server: variables.raft_pool_addr as string,
+    server: fields[5] ? lastOf(r, 'upstream_addr') : (variables.raft_pool_addr as string),
     tried: fields[2] as string,
     uri: fields[3] as string,
     args: fields[4] as string,
@@ -110,7 +118,8 @@ function fallbackAgain(r: NginxHTTPRequest, failed: Attempt, failure: Failure): 
   return Object.assign({}, failed, { tried: `${failed.tried}${failed.server},` })
 }
 
-function nextAttempt(rows: Rows, failed: Attempt, failure: Failure): Attempt | null {
+function nextAttempt(r: NginxHTTPRequest, failed: Attempt, failure: Failure): Attempt | null {
+  const rows = rowsOf(r, 'pool')
   const tried = `${failed.tried}${failed.server}`.split(',')
   if (tried.length >= ATTEMPTS_MAX) return null
   const attemptAt = (pool: string, server: string): Attempt => ({
@@ -124,13 +133,19 @@ function nextAttempt(rows: Rows, failed: Attempt, failure: Failure): Attempt | n
   const again = attemptAt(failed.pool, failed.server)
   const otherIn = (name: string): Attempt => {
     const pool = poolRow(rows, name)
-    return attemptAt(name, pool === null ? '' : otherServer(name, pool, tried))
+    return attemptAt(name, pool === null ? '' : otherServer(r, name, pool, tried))
   }
   // The last attempt of a canary's request goes to the stable pool.
   const isLast = tried.length === ATTEMPTS_MAX - 1
   const others = (isLast ? [failed.home, failed.pool] : [failed.pool, failed.home]).map(otherIn)
   const other = others.find(attempt => attempt.server !== '')
-  // The pool's only server may just have closed a keepalive connection.
+  // The server may just have closed a keepalive connection. That matters unless the other one is as good.
   const mayBeClosed = failure.wasSent && failure.status === '502' && tried.length === 1
-  return mayBeClosed && other?.pool !== failed.pool ? again : (other ?? null)
+  const own = poolRow(rows, failed.pool)
+  const isAsGood = other?.pool === failed.pool && !own?.ids && own?.servers.includes(other.server)
+  if (mayBeClosed && !isAsGood) return again
+  if (other === undefined) return null
+  const pool = poolRow(rows, other.pool)
+  if (pool?.balance?.cookie) setCookie(r, pool, other.server)
+  return other
 }

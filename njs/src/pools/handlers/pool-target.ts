@@ -1,7 +1,7 @@
 import { tableRow } from '../../rules/table.ts'
 import type { Attempt, PoolRequest } from '../pool.ts'
+import wholeBlock from './pool-block.ts'
 import choose from './pool-choose.ts'
-import laneOf from './pool-lane.ts'
 import rawTarget from './raw-target.ts'
 
 /** What follows `http://` in `proxy_pass`. */
@@ -16,24 +16,41 @@ export default function (r: PoolRequest): string {
     return 'raft_no_server'
   }
   variables.raft_pool_name = attempt.pool
-  variables.raft_pool_addr = attempt.server
+  const lane = laneOf(r)
+  const isWhole = attempt.tried === '' && lane !== '' && (attempt.isLeast || lane === '+')
+  const whole = isWhole && wholeBlock(r, attempt, lane === '+' ? '=' : '~')
+  if (!whole) variables.raft_pool_addr = attempt.server
   // No retry if the URI was rewritten before the choice: it may belong to another location.
   const isOnly = isLate && rawTarget(r) === null
   // Cheaper than JSON. nginx allows no NUL in a URI.
   variables.raft_pool_try = isOnly
     ? 'only'
-    : `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}`
-  if (attempt.tried === '') return upstreamOf(r, attempt)
+    : `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}\0${whole || ''}`
   // A keepalive connection may have been the cause of a failure, so a further attempt makes a new one.
-  // Only proxy_pass takes a target. A configuration of 1.1.0 does not tell which directive asks.
-  return attempt.server + ((variables.rn_px !== '' && rawTarget(r)) || '')
+  return attempt.tried === ''
+    ? whole || blockOf(r, attempt, lane)
+    : newConnection(r, attempt.server)
+}
+
+/** Which of the generation's blocks the location may use. `*`: all share them. `@`: those of proxy_pass. `+`: the others. */
+function laneOf(r: PoolRequest): '' | '*' | '@' | '+' {
+  const blocks = r.variables.rn_pb
+  if (blocks === 'own') return r.variables.rn_px ? '@' : '+'
+  return blocks ? '*' : ''
 }
 
 /** nginx keeps only the connections of an upstream block. */
-function upstreamOf(r: PoolRequest, attempt: Attempt): string {
-  const blocks = r.variables.rn_pb
-  if (blocks === 'own') return laneOf(r, attempt) || attempt.server
-  const compiled = blocks && tableRow(r, 'raft_row', `pool@${attempt.server}`)
+function blockOf(r: PoolRequest, attempt: Attempt, lane: string): string {
+  const server = attempt.server
+  if (lane === '@' || lane === '+')
+    return tableRow(r, 'raft_row', `pool${lane}${attempt.home} ${server}`) || server
   // Declared by the file that `raft-nginx pool upstreams` prints.
-  return compiled || r.variables.raft_declared || attempt.server
+  return (lane && tableRow(r, 'raft_row', `pool@${server}`)) || r.variables.raft_declared || server
+}
+
+function newConnection(r: PoolRequest, server: string): string {
+  // Only proxy_pass takes a target. A configuration of 1.1.0 does not tell which directive asks.
+  const target = r.variables.rn_px !== '' && rawTarget(r)
+  if (!target) return server
+  return server.startsWith('unix:/') ? `${server}:${target}` : server + target
 }

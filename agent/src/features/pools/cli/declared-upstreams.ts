@@ -1,6 +1,5 @@
 /** What `raft-nginx pool upstreams` prints. Compiled rules have such blocks of their own, so nobody needs the file any more. */
-
-const KEEPALIVE = 'keepalive 64; keepalive_requests 100000;'
+import { KEEPALIVE } from '../native-servers.ts'
 
 /** Configuration by which nginx keeps its connections to these servers. */
 export function declaredUpstreams(addresses: readonly string[]): string {

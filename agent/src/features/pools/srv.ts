@@ -1,0 +1,60 @@
+/** The servers that the SRV records of a name list (RFC 2782). */
+import type { SrvRecord } from 'node:dns'
+import { Resolver } from 'node:dns/promises'
+import { codeOf } from '../../os/files.ts'
+import { SERVERS_MAX } from '../../platform/pools/api-types.ts'
+import { IP_AND_PORT } from './addresses.ts'
+import type { Health } from './schema.ts'
+
+/** By `IP:PORT`, sorted. */
+export type ServiceRecords = NonNullable<Health['services']>[string]
+
+const WEIGHT_MAX = 1000
+const QUERY = { timeout: 1_500, tries: 2 }
+/** The name does not exist, or has no address. */
+const GONE = ['ENOTFOUND', 'ENODATA']
+
+/**
+ * @param addressesOf resolves `HOST:PORT`
+ * @param dns the default is new each time, so that it follows /etc/resolv.conf and keeps no answers
+ * @throws if DNS fails, also for one of the targets
+ */
+export async function serviceRecords(
+  service: string,
+  addressesOf: (server: string) => Promise<string[]>,
+  dns: Pick<Resolver, 'resolveSrv'> = new Resolver(QUERY),
+): Promise<ServiceRecords> {
+  const records = (await dns.resolveSrv(service))
+    // The target `.` says that there is no such service.
+    .filter(({ name, port }) => /^\w[\w.-]*$/.test(name) && port > 0)
+    .sort((a, b) => a.priority - b.priority || a.name.localeCompare(b.name) || a.port - b.port)
+    .slice(0, SERVERS_MAX)
+  const resolved = await Promise.all(
+    records.map(async record => {
+      const addresses = await addressesOf(`${record.name}:${record.port}`).catch(error =>
+        GONE.includes(codeOf(error) ?? '') ? [] : Promise.reject(error),
+      )
+      return addresses.map(address => ({ ...record, address }))
+    }),
+  )
+  const servers = resolved.flat().filter(({ address }) => IP_AND_PORT.safeParse(address).success)
+  if (servers.length === 0 && records.length > 0) throw new Error('no target has an address')
+  const best = servers[0]?.priority ?? 0
+  const entries = servers
+    .filter(({ address }, at) => servers.findIndex(other => other.address === address) === at)
+    .slice(0, SERVERS_MAX)
+    .map(server => {
+      const peers = servers.filter(({ priority }) => priority === server.priority)
+      const record = { weight: weightAmong(server, peers), priority: server.priority - best }
+      return [server.address, record] as const
+    })
+  return Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)))
+}
+
+/** Records have weights up to 65,535, and 0 for "hardly ever". */
+function weightAmong({ weight }: SrvRecord, peers: readonly SrvRecord[]): number {
+  const highest = Math.max(...peers.map(peer => peer.weight))
+  if (highest === 0) return 1
+  const fits = highest <= WEIGHT_MAX && peers.every(peer => peer.weight > 0)
+  return fits ? weight : Math.max(1, Math.round((weight * WEIGHT_MAX) / highest))
+}

@@ -1,0 +1,81 @@
+import type { PoolRow, ServerGroup } from '../../../../agent/src/platform/njs-types.ts'
+import { AVOID_MS, hasMark, type Mark, nextTurn, serverAt } from '../balancer.ts'
+import { ATTEMPTS_MAX } from '../pool.ts'
+import hashedServer from './pool-hash.inner.ts'
+
+/** A request has few attempts, so its later ones avoid a server that has failed for longer. */
+const SUSPECT_MS = 600000
+/** The fractions of its multiples are spread evenly. */
+const GOLDEN_SECTION = 0.6180339887
+/** The part of its weight with which a server begins a slow start. */
+const FIRST_PART = 0.01
+
+/**
+ * Chooses a server where plain turns will not do: by cookie or hash, during a slow start, and after a failure.
+ * @returns empty if all were tried
+ */
+export default function (
+  r: NginxHTTPRequest,
+  name: string,
+  pool: PoolRow,
+  tried: readonly string[],
+): string {
+  const balance = pool.balance || {}
+  const id = balance.cookie && r.variables[`cookie_${balance.cookie}`]
+  const key = balance.hash ? keyOf(r, balance.hash) : null
+  // One slow response must not take all visitors away from their server.
+  const mark = id || key ? 'unreached' : 'failed'
+  const group = candidates(pool, tried, mark)
+  const kept = id && group.servers[(group.ids as string[]).indexOf(id)]
+  if (kept) return kept
+  if (key) return hashedServer(key, group)
+  const isSteady = (server: string): boolean => !hasMark('failed', server, SUSPECT_MS)
+  const steady = tried.length > 0 && partOf(group, isSteady)
+  const from = steady && steady.servers.length > 0 ? steady : group
+  const fraction = (nextTurn(`detour ${name}`) * GOLDEN_SECTION) % 1
+  return serverAt(from.servers, from.weights, fraction * from.weights.reduce((a, b) => a + b, 0))
+}
+
+/** Bytes, since engines differ in how they decode them. Null if the request lacks it. */
+function keyOf(r: NginxHTTPRequest, variable: string): Buffer | null {
+  const key = r.rawVariables[variable]
+  if (!key || key.length === 0) return null
+  const query = variable === 'request_uri' ? key.indexOf('?') : -1
+  return query < 0 ? key : key.subarray(0, query)
+}
+
+/** The best group's servers that were not tried, if possible those that have not failed lately. */
+function candidates(pool: PoolRow, tried: readonly string[], mark: Mark): ServerGroup {
+  const own = pool.ramp ? ramped(pool) : pool
+  const backups = (pool.backups || []) as ServerGroup[]
+  // Otherwise three dead servers would use up the attempts.
+  const isLastChance =
+    tried.length === ATTEMPTS_MAX - 1 && tried.every(server => pool.servers.indexOf(server) >= 0)
+  const groups = isLastChance ? backups.concat(own) : [own].concat(backups)
+  const untried = groups
+    .map(group => (tried.length > 0 ? partOf(group, server => tried.indexOf(server) < 0) : group))
+    .filter(group => group.servers.length > 0)
+  for (let at = 0; at < untried.length; at++) {
+    const working = partOf(untried[at] as ServerGroup, server => !hasMark(mark, server, AVOID_MS))
+    if (working.servers.length > 0) return working
+  }
+  return untried[0] || { servers: [], weights: [], ids: [] }
+}
+
+function partOf(group: ServerGroup, isIn: (server: string) => boolean): ServerGroup {
+  const kept = group.servers.map(isIn)
+  if (kept.indexOf(false) < 0) return group
+  const part = <Item>(items: readonly Item[]): Item[] => items.filter((_, at) => kept[at])
+  return { servers: part(group.servers), weights: part(group.weights), ids: part(group.ids || []) }
+}
+
+/** The weights of this moment. They follow the clock, so a slow start needs neither reloads nor writes. */
+function ramped(pool: PoolRow): ServerGroup {
+  const ramp = pool.ramp as NonNullable<PoolRow['ramp']>
+  const weights = pool.weights.map((weight, at) => {
+    const since = ramp.since[at] as number
+    const part = since < 0 ? 0 : (Date.now() - since) / ramp.ms
+    return weight * Math.min(1, Math.max(FIRST_PART, part))
+  })
+  return { servers: pool.servers, weights, ids: pool.ids }
+}
