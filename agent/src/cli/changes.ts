@@ -19,6 +19,7 @@ const PAST = {
   order: 'ordered',
   purge: 'purged',
   'put back': 'put back',
+  register: 'registered',
   reload: 'reloaded',
   remove: 'removed',
   replace: 'replaced',

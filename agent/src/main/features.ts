@@ -86,7 +86,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     configSync,
     rules,
     limits: await start(LIMITS, rules),
-    pools: await start(POOLS, rules),
+    pools: await start(POOLS, { book: rules, gateway: compiler?.gateways.local ?? null }),
     keys: await start(KEYS, undefined),
     consul: null,
     cluster: null,

@@ -8,6 +8,7 @@ import { type Socket, SocketAddress } from 'node:net'
 import { endianness } from 'node:os'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { codeOf } from './files.ts'
+import type { HostPort } from './sockets.ts'
 
 /** A user id. `untold`: this system does not list its sockets. Null: no process has the other end open, or reading failed. */
 export type Owner = number | 'untold' | null
@@ -98,8 +99,39 @@ async function scan(
   return hasRows ? owners : null
 }
 
+export interface Connection {
+  /** place of its other end among those that were asked for */
+  readonly at: number
+  readonly uid: number
+  readonly inode: number
+}
+
+/** The connections to these IP addresses that are established, or being opened. @param net such as `/proc/net` */
+export async function connectionsTo(
+  remotes: readonly HostPort[],
+  net: string,
+): Promise<Connection[]> {
+  const ends = remotes.map(({ host, port }) => {
+    const family = host.includes(':') ? 'ipv6' : 'ipv4'
+    return `${plainAddress(new SocketAddress({ address: host, family }).address)} ${port}`
+  })
+  const ports = new Set(remotes.map(({ port }) => port.toString(16).padStart(4, '0')))
+  const pattern = new RegExp(`^.*:(?:${[...ports].join('|')}) 0[12] .*$`, 'gim')
+  const found: Connection[] = []
+  for (const table of remotes.length > 0 ? ['tcp', 'tcp6'] : []) {
+    for await (const text of slicesOf(`${net}/${table}`)) {
+      for (const line of text.match(pattern) ?? []) {
+        const [, , remote = '', , , , , uid, , inode] = line.trim().split(/ +/)
+        const at = ends.indexOf(parseEnd(remote))
+        if (at >= 0) found.push({ at, uid: Number(uid), inode: Number(inode) })
+      }
+    }
+  }
+  return found
+}
+
 /** Whole lines. Synchronous reads, because each returns only 4 KiB: a busy event loop would take a turn for each. */
-async function* slicesOf(table: string): AsyncGenerator<string> {
+export async function* slicesOf(table: string): AsyncGenerator<string> {
   let descriptor: number
   try {
     descriptor = openSync(table, 'r')

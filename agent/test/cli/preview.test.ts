@@ -69,6 +69,7 @@ const WITH_AGENT: Cases = {
   'pool drain': ['shop 127.0.0.1:1', 'would drain 127.0.0.1:1 in pool shop; 1 of 2'],
   'pool down': ['shop 127.0.0.1:1', 'would take down 127.0.0.1:1 in pool shop; 1 of 2'],
   'pool up': ['next 127.0.0.1:4', 'would put back 127.0.0.1:4 in pool next; 2 of 2'],
+  'pool register': ['shop 127.0.0.1:5', 'would register 127.0.0.1:5 in pool shop'],
   'pool remove': ['shop 127.0.0.1:1', 'would remove 127.0.0.1:1 from pool shop; 1 of 1'],
   'canary set': ['shop --percent 25', 'would change canary shop: percent 5 → 25'],
   'canary remove': [

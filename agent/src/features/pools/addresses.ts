@@ -8,6 +8,10 @@ const HOST_NAME = /^(?:\w[\w-]{0,62}\.){0,15}(?![0-9]+\.?$)\w[\w-]{0,62}\.?$/
 /** Without `.` and `..`, and without the characters that nginx or our rows take for separators. */
 const SOCKET_PATH = /^(?:\/(?!\.\.?(?:\/|$))[\w.@+~-]+)+$/
 
+/** Where hosts and containers have the sockets of agent and nginx. rules/own-sockets.ts knows other settings. */
+const OWN_SOCKET =
+  /^(?:\/var)?\/run\/raft-nginx(?:-fill|-cache)?\/|^\/proc\/|\/(?:agent|edge)\.sock[^/]*$/
+
 /** Null for another form. */
 export function socketPathOf(address: string): string | null {
   return address.startsWith('unix:/') ? address.slice('unix:'.length) : null
@@ -40,6 +44,7 @@ function faultOf(text: string): string | null {
   if (path !== null) {
     if (path.length > SOCKET_PATH_BYTES_MAX)
       return `has a path of more than ${SOCKET_PATH_BYTES_MAX} bytes`
+    if (OWN_SOCKET.test(path)) return 'is a path of the sockets of raft-nginx itself'
     return SOCKET_PATH.test(path)
       ? null
       : 'is not unix:/PATH, with letters, digits and . _ - + @ ~ in the path, and no .. or //'
@@ -63,6 +68,11 @@ export const SERVER_ADDRESS = z
 export const IP_AND_PORT = SERVER_ADDRESS.refine(
   text => isIP(parseHostPort(text)?.host ?? '') !== 0,
   'must be IP:PORT',
+)
+
+export const REGISTERED_ADDRESS = SERVER_ADDRESS.refine(
+  text => serviceOf(text) === null,
+  'must not be srv:NAME',
 )
 
 export const SERVER_WORDS = 'HOST:PORT, unix:/PATH or srv:NAME, each perhaps with *WEIGHT'

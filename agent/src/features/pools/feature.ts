@@ -1,24 +1,63 @@
-/** Pools: health checks of their servers. Their kinds of rule are in `kinds.ts`. */
+/**
+ * Pools: lists of servers that all gateways share.
+ *
+ *     rules (kinds.ts) ─► servers.ts: who gets requests ─► rows.ts ─► nginx's memory, and native.ts ─► upstream blocks
+ *     leader: health-checker.ts writes verdicts, addresses and slow starts; registry.ts ends lifetimes
+ *     each member: open-requests.ts tells whether a drained server still has requests
+ *
+ * njs/src/pools/pool.ts has the way of a request.
+ */
 import { refuse } from '../../http/reply.ts'
+import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { startHealthChecks } from './health-checker.ts'
 import { withdrawTunnels } from './old-tunnels.ts'
+import { RequestWatch } from './open-requests.ts'
+import { Registry } from './registry.ts'
 import { POOL_ROUTES } from './routes.ts'
+import { SERVER_ROUTES } from './server-routes.ts'
 
 export { parseServerWord } from './addresses.ts'
 export { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
 export type { Pool, PoolServer } from './schema.ts'
 export { serverStatuses, serversOfPool } from './status.ts'
 
-export const POOLS: Feature<object, RuleBook | null> = {
-  routes: POOL_ROUTES,
-  start(agent, book) {
-    if (book === null) return null
-    const { config, node, clock, logger } = agent
-    untilStopping(agent, startHealthChecks({ book, node, clock, logger }))
-    if (config.edge.socket !== null) void withdrawTunnels(config.edge.socket)
-    return {}
+interface Pools {
+  readonly book: RuleBook
+  readonly registry: Registry
+  readonly requests: RequestWatch
+}
+
+interface Needs {
+  readonly book: RuleBook | null
+  readonly gateway: { report(): GatewayReport } | null
+}
+
+export const POOLS: Feature<Pools, Needs> = {
+  routes: [...POOL_ROUTES, ...SERVER_ROUTES],
+  start(agent, { book, gateway }) {
+    if (book === null || gateway === null) return null
+    const { config, node, peers, clock, logger } = agent
+    const fillSocket = config.edge.socket
+    const registry = new Registry({ book, node, clock, logger })
+    const send = peers.send ?? sendToOperatorPort
+    const requests = new RequestWatch({
+      book,
+      node,
+      send,
+      fillSocket,
+      report: () => gateway.report(),
+    })
+    untilStopping(
+      agent,
+      startHealthChecks({ book, node, clock, logger }),
+      registry.start(),
+      book.onChange(kinds => requests.note(kinds)),
+    )
+    if (fillSocket !== null) void withdrawTunnels(fillSocket)
+    return { book, registry, requests }
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no pools'),
 }

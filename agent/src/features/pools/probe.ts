@@ -79,7 +79,8 @@ export function probeServers(names: readonly string[], given?: Check): Promise<S
   return Promise.all(names.map(probeServer))
 }
 
-function lookUp(name: string): Promise<string[]> {
+/** Empty if that fails. */
+export function lookUp(name: string): Promise<string[]> {
   const late = pause<string[]>(LOOKUP_MS_MAX, [], { ref: false })
   return Promise.race([addressesOf(name).catch(() => []), late])
 }

@@ -1,11 +1,28 @@
-/** `/v1/pools/probe`: a command may run on a host that cannot reach the servers, so an agent asks them. */
+/** `/v1/pools`: the routes that store nothing. server-routes.ts has the others. */
 import { z } from 'zod'
-import { THROUGH_GATEWAY } from '../../http/operation.ts'
-import { FOR_ADMINS, type RouteOf, route } from '../../http/route.ts'
-import { SERVERS_MAX } from '../../platform/pools/api-types.ts'
+import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { checkPermission } from '../../http/permissions.ts'
+import { isRefusal, refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
+import {
+  openRequests,
+  POOLS_PATH,
+  poolList,
+  REQUESTS_PATH,
+  requestsQuestion,
+  SERVERS_MAX,
+} from '../../platform/pools/api-types.ts'
+import type { CommonFields } from '../../platform/rules/api-types.ts'
+import { authorOf, type RuleBook } from '../rules/feature.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
+import { POOL } from './kinds.ts'
+import type { RequestWatch } from './open-requests.ts'
 import { probeServers } from './probe.ts'
 import { checkSchema, PROBE_PATH } from './schema.ts'
+import { poolStatus } from './status.ts'
+
+/** Without a leader, a node goes by the rules that it has. */
+const LEADER_WAIT_MS = 1_000
 
 const question = z.strictObject({
   servers: z.array(SERVER_ADDRESS).max(SERVERS_MAX),
@@ -18,7 +35,67 @@ const answer = z.strictObject({
   ),
 })
 
-export const POOL_ROUTES: readonly RouteOf<object>[] = [
+/** Tells which pools the caller may read. */
+function readerOf(request: Request<unknown>): (id: string, rule: CommonFields) => boolean {
+  const { caller, target } = request
+  const own = caller.rights()
+  if (isRefusal(own)) return () => false
+  // Without scopes, it has passed as a monitor, an admin or an agent.
+  if (own.scopes.list.length === 0 || checkPermission(caller, 'monitor', target.query) === null)
+    return () => true
+  const rights = authorOf(request).rights()
+  return (id, rule) => rights?.mayRead(POOL, id, rule) ?? true
+}
+
+const FOR_VIEWERS = {
+  ...FOR_ADMINS,
+  permission: 'viewer',
+  needsKeys: true,
+  forPage: true,
+  tag: 'cluster',
+  responses: THROUGH_GATEWAY,
+} as const
+
+export const POOL_ROUTES: readonly RouteOf<{ book: RuleBook; requests: RequestWatch }>[] = [
+  route(`GET ${POOLS_PATH}`, {
+    ...FOR_VIEWERS,
+    name: 'pools',
+    summary: 'List the pools, with a row for each server: its state, share and health.',
+    parameters: [query('pool', 'Only the pool with this name.')],
+    reply: { description: 'Sorted by name.', schema: poolList },
+    examples: [{ name: 'all pools', status: 200 }],
+    async handle({ book }, request) {
+      await request.api.node.readBarrier(LEADER_WAIT_MS)
+      const rules = await book.current()
+      const [only, mayRead] = [request.target.query.get('pool'), readerOf(request)]
+      const pools = (only === undefined ? rules.sortedIds(POOL) : [only]).flatMap(name => {
+        const stored = rules.stored(POOL).get(name)
+        return stored && mayRead(name, stored.rule) ? [poolStatus(book, name, stored)] : []
+      })
+      return { pools }
+    },
+  }),
+  route(`POST ${REQUESTS_PATH}`, {
+    ...FOR_VIEWERS,
+    name: 'pools-requests',
+    forPeers: true,
+    summary: 'Ask every gateway whether its requests to some servers have ended.',
+    body: {
+      schema: requestsQuestion.extend({ servers: z.array(SERVER_ADDRESS).min(1).max(SERVERS_MAX) }),
+    },
+    reply: { description: 'As it is at this moment.', schema: openRequests },
+    examples: [
+      { name: 'a server', body: { pool: 'shop', servers: ['192.0.2.8:80'] }, status: 200 },
+    ],
+    async handle({ book, requests }, request) {
+      const { api, head, body } = request
+      if (body.index === undefined) await api.node.readBarrier(LEADER_WAIT_MS)
+      const stored = (await book.current()).stored(POOL).get(body.pool)
+      if (!readerOf(request)(body.pool, stored?.rule ?? {}))
+        return refuse(403, 'FORBIDDEN', `Permission denied: this token lacks pool:${body.pool}`)
+      return requests.ask(body, head.token)
+    },
+  }),
   route(`POST ${PROBE_PATH}`, {
     ...FOR_ADMINS,
     name: 'pools-probe',

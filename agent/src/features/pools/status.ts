@@ -1,8 +1,10 @@
 /** The servers of a pool as operators see them: one row for each address. */
-import type { ServerStatus } from '../../platform/pools/api-types.ts'
+import type { PoolStatus, ServerStatus } from '../../platform/pools/api-types.ts'
+import type { CommonFields } from '../../platform/rules/api-types.ts'
 import type { RuleView } from '../../platform/rules/kind.ts'
 import { socketPathOf } from './addresses.ts'
-import { HEALTH, POOL, REGISTERED } from './kinds.ts'
+import { type Indexed, isRegistered } from './edits.ts'
+import { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { UNCHECKED_SOCKET } from './probe.ts'
 import type { Health, Pool, RegisteredServers } from './schema.ts'
 import {
@@ -26,6 +28,28 @@ export function serversOfPool(rules: RuleView, name: string): ServerStatus[] {
   return pool === undefined ? [] : serverStatuses({ pool, health, registered })
 }
 
+export function poolStatus(
+  rules: RuleView,
+  name: string,
+  stored: Indexed<CommonFields>,
+): PoolStatus {
+  const pool = stored.rule as Pool
+  const [health, canary] = [rules.all(HEALTH).get(name), rules.all(CANARY).get(name)]
+  return {
+    name,
+    mode: pool.off ? 'off' : pool.dryRun ? 'count-only' : 'on',
+    index: stored.index,
+    balance: pool.balance ?? 'round-robin',
+    slowStartMs: pool.slowStartMs ?? null,
+    check: pool.check?.path ?? null,
+    checker: (pool.check && health?.checker) ?? null,
+    canary: canary
+      ? { to: canary.to, percent: canary.percent ?? 0, summary: CANARY.summary(canary, name) }
+      : null,
+    servers: serverStatuses({ pool, health, registered: rules.all(REGISTERED).get(name) }),
+  }
+}
+
 export function serverStatuses({ pool: listed, health, registered }: PoolRules): ServerStatus[] {
   const pool = withRegistered(listed, registered)
   const serving = pool.off || pool.dryRun ? [] : servingServers(pool, health)
@@ -45,7 +69,7 @@ export function serverStatuses({ pool: listed, health, registered }: PoolRules):
       detail: verdict?.detail ?? whyUnchecked(pool, address),
       since: verdict?.since ?? null,
       isStarting: serves && Boolean(health?.started?.[server.address]),
-      ttlMs: 'ttlMs' in server ? Number(server.ttlMs) : null,
+      ttlMs: isRegistered(server) ? server.ttlMs : null,
     }
   }
   return pool.servers.flatMap(server => {

@@ -7,6 +7,7 @@ import {
   type RulesChanged,
 } from '../../platform/rules/api-types.ts'
 import { RULES_12_LEVEL, type RuleKind, type RuleView } from '../../platform/rules/kind.ts'
+import { type NamedSocket, socketsOf } from './own-sockets.ts'
 import type { RuleRights } from './rights.ts'
 import type { RuleSet } from './rule-set.ts'
 import { badRule, checkTyped, kindNamed, parseId, parseRule } from './validation.ts'
@@ -28,6 +29,8 @@ export type StoredRules = Pick<RuleSet, 'kinds' | 'faults' | 'stored' | 'all' | 
 export class ChangePlan implements RuleView {
   /** by `kind/id`; null deletes */
   readonly writes = new Map<string, CommonFields | null>()
+  /** The unix sockets to which the written rules send visitors. */
+  readonly sockets: NamedSocket[] = []
   /** A rule no longer has the `index` that its change names. */
   isOutdated = false
   /** of the next change */
@@ -72,6 +75,7 @@ export class ChangePlan implements RuleView {
       return
     }
     this.writes.set(name, rule)
+    if (rule && kind.servers) this.sockets.push(...socketsOf(kind, id, rule))
     this.#after.delete(kind.name)
     this.#planned.push({ kind, id, rule: rule?.off ? null : rule })
   }

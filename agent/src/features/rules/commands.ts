@@ -40,6 +40,8 @@ export {
   setRules,
   updateRules,
 } from './cli/changes.ts'
+// For the compiler.
+export { awaitReloads, notInForce } from './cli/in-force.ts'
 export {
   addList,
   addRemoveListShow,
@@ -49,7 +51,6 @@ export {
   showRule,
   withCommonOptions,
 } from './cli/kind-commands.ts'
-// For the compiler.
 export { RuleFiles } from './compiled/rule-files.ts'
 export { PLAIN_SURROUNDINGS, surroundingsOf } from './compiled/surroundings.ts'
 
@@ -190,9 +191,9 @@ function addMaintenanceCommands(program: Command): void {
   addRemoveListShow(parent, kind, 'shop.example').alias('off').description('open sites again')
 }
 
-/** The results of health checks are listed like rules, but only the checks write them. */
+/** The results of health checks and the registered servers are listed like rules, but no file brings them back. */
 function isCurrent({ kind, rule }: RuleChange): boolean {
-  if (kind === 'health') return false
+  if (kind === 'health' || kind === 'registered') return false
   return rule?.expires === undefined || Date.parse(rule.expires) > Date.now()
 }
 

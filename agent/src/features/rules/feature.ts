@@ -9,6 +9,7 @@ import { ruleRoutes } from './routes.ts'
 import { RuleBook } from './rule-book.ts'
 import { ZoneSizes } from './zone-sizes.ts'
 
+export { authorOf, changeRules as writeRules } from './routes.ts'
 export type { RuleBook }
 
 /** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */
@@ -32,7 +33,9 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
         clock,
       })
       peers.onNotice((from, notice) => zones.onNotice(from, notice))
-      const rules = new RuleBook({ kinds, node, feed: machine.changes, zones, clock, logger })
+      const ownSockets = [config.server.socket, config.edge.socket].filter(path => path !== null)
+      const feed = machine.changes
+      const rules = new RuleBook({ kinds, node, feed, zones, ownSockets, clock, logger })
       untilStopping(agent, serveNginx(agent, rules, zones))
       return rules
     },

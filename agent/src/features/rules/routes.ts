@@ -192,7 +192,7 @@ async function getRules(book: RuleBook, request: Request): Promise<RuleList | Re
   }
 }
 
-function authorOf({ api, caller }: Pick<Request, 'api' | 'caller'>): Author {
+export function authorOf({ api, caller }: Pick<Request, 'api' | 'caller'>): Author {
   return {
     accessor: accessorOf({ caller }),
     rights() {
@@ -204,9 +204,9 @@ function authorOf({ api, caller }: Pick<Request, 'api' | 'caller'>): Author {
   }
 }
 
-async function changeRules(
+export async function changeRules(
   book: RuleBook,
-  { api, caller, body: { changes } }: Request<RuleChanges>,
+  { api, caller, body: { changes } }: Pick<Request<RuleChanges>, 'api' | 'caller' | 'body'>,
 ): Promise<RulesChanged | Reply | Refusal> {
   // `api.node` refuses writes while a disk is nearly full.
   const write = () => book.write(changes, [], api.node, authorOf({ api, caller }))

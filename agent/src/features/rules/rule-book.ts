@@ -48,6 +48,8 @@ export interface RuleBookOptions {
   readonly node: WritingNode
   readonly feed: RecordFeed
   readonly zones: Pick<ZoneSizes, 'ask' | 'smallest'>
+  /** Paths of the sockets of this agent and its nginx. No rule may send visitors there. */
+  readonly ownSockets?: readonly string[]
   readonly clock: Clock
   readonly logger: Logger
 }
@@ -81,6 +83,8 @@ export class RuleBook implements RuleView {
     detail: 'the agent has no edge.socket, so changes reach nginx by a reload only',
   })
   nginx: LocalNginx | null = null
+  /** Process ids of some workers of this host's nginx, as the compiler has last seen them. */
+  workers: readonly number[] = []
   readonly #journal = new ChangeJournal()
   readonly #options: RuleBookOptions
   readonly #rules: RuleSet
@@ -100,6 +104,7 @@ export class RuleBook implements RuleView {
     this.#writer = new RuleWriter({
       node,
       rules: this.#rules,
+      ownSockets: options.ownSockets ?? [],
       read: () => this.current().then(() => this.#reader.head),
       room: async mayWait => {
         const responses = zones.ask()
@@ -135,6 +140,7 @@ export class RuleBook implements RuleView {
   }
 
   setWorkers(workers: Workers): void {
+    if (workers.verified.length > 0) this.workers = workers.verified
     this.nginx?.setWorkers(workers)
   }
 

@@ -10,6 +10,7 @@ import type { RuleChange, RuleRoom, RulesChanged } from '../../platform/rules/ap
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
 import { ChangePlan } from './change-plan.ts'
 import { ImportStore, type WritingNode } from './import-store.ts'
+import { refuseOwnSockets } from './own-sockets.ts'
 import { Forbidden, type RuleRights } from './rights.ts'
 import { checkRoom, isUrgent, NoRoom, URGENT_CHANGES_MAX } from './room.ts'
 import type { RuleSet } from './rule-set.ts'
@@ -20,6 +21,7 @@ import { BadRule } from './validation.ts'
 export interface RuleWriterOptions {
   readonly node: WritingNode
   readonly rules: RuleSet
+  readonly ownSockets: readonly string[]
   /** Brings `rules` up to this node's records. */
   readonly read: () => Promise<Head>
   /** @param mayWait for the members to tell their sizes */
@@ -200,6 +202,7 @@ export class RuleWriter {
     const plan = new ChangePlan(rules, head.serial, this.#nowMs(), author.rights())
     await finishInTurns(addAll(plan, changes))
     if (plan.isOutdated) return null
+    await refuseOwnSockets(plan.sockets, this.#options.ownSockets)
     const counts = await finishInTurns(plan.finish(this.#options.node.status().featureLevel))
     if (counts.written > 0) {
       const known = await room(!isUrgent(rules.kinds, plan.writes))

@@ -1,7 +1,7 @@
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
-import { refuseUnknownNames } from '../../../src/features/pools/commands.ts'
+import { refuseUnknownNames } from '../../../src/features/pools/cli/set-command.ts'
 import { PoolMonitor } from '../../../src/features/pools/pool-monitor.ts'
 import { hostOf } from '../../../src/features/pools/probe.ts'
 import {

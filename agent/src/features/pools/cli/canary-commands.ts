@@ -17,6 +17,7 @@ import {
 } from '../../rules/commands.ts'
 import type { Canary, Health, Pool } from '../schema.ts'
 import { awaitAnswers, type GuardOptions, withGuardOptions } from './guards.ts'
+import { readRegistered } from './stored-pool.ts'
 import { withUndo } from './undo.ts'
 
 type SetOptions = CommonOptions & Partial<Pick<Canary, (typeof FIELDS)[number]>>
@@ -93,6 +94,11 @@ function endCanary(
       const end = { kind: 'canary', id, index, rule: null }
       if (!promote) return [end]
       const { rule: next } = await existingRule<Pool>(context, 'pool', canary.to)
+      if ((await readRegistered(context, canary.to)).rule) {
+        throw failure(
+          `servers have registered themselves in ${canary.to}, and cannot be moved. Let them register in ${id} too, and then run "raft-nginx canary remove ${id}"`,
+        )
+      }
       if (!next.servers.some(server => server.state === 'up')) {
         throw failure(`no server of ${canary.to} is up; see "raft-nginx pool list ${canary.to}"`)
       }

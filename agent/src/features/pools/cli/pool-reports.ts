@@ -2,25 +2,28 @@
 
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import type { ServerStatus } from '../../../platform/pools/api-types.ts'
 import { listRules, modeOf } from '../../rules/commands.ts'
+import { socketPathOf } from '../addresses.ts'
 import { hostOf } from '../probe.ts'
-import type { Health, Pool, PoolServer } from '../schema.ts'
-import { resolvedServers, servingServers } from '../servers.ts'
+import type { Health, Pool } from '../schema.ts'
+import { resolvedServers, withRegistered } from '../servers.ts'
+import { type PoolRules, serverStatuses } from '../status.ts'
 import { declaredUpstreams } from './declared-upstreams.ts'
+import { listRegistered } from './stored-pool.ts'
 
-interface PoolReport {
+interface PoolReport extends PoolRules {
   readonly name: string
-  readonly pool: Pool
-  readonly health: Health | undefined
   readonly hits: number
 }
 
 async function readPools(context: Context, id?: string): Promise<PoolReport[]> {
   const pools = await listRules(context, { kind: 'pool', id })
   const findings = await listRules(context, { kind: 'health', id })
+  const registered = await listRegistered(context, id)
   return pools.map(({ id: name, rule, hits }) => {
     const health = findings.find(found => found.id === name)?.rule as Health | undefined
-    return { name, pool: rule as Pool, health, hits }
+    return { name, pool: rule as Pool, health, registered: registered.get(name)?.rule, hits }
   })
 }
 
@@ -45,16 +48,23 @@ function describePool(report: PoolReport): string {
   const notes = [
     `${hits} hits`,
     modeOf(pool) !== 'on' && modeOf(pool),
+    pool.balance && `balance ${pool.balance}`,
+    pool.slowStartMs && `slow start ${pool.slowStartMs / 1000}s`,
     pool.check && `${pool.check.path} is checked by ${health?.checker ?? 'no member yet'}`,
     pool.expires && `ends ${pool.expires}`,
     pool.reason,
   ]
-  const rows = pool.servers.flatMap(server => serverRows(server, report))
-  const table = formatTable([['SERVER', 'WEIGHT', 'STATE', 'SHARE', 'HEALTH'], ...rows])
+  const rows = serverStatuses(report).map(serverRow)
+  const table =
+    rows.length === 0
+      ? 'no server is registered'
+      : formatTable([['SERVER', 'WEIGHT', 'STATE', 'SHARE', 'HEALTH'], ...rows])
   return [`${name}: ${notes.filter(Boolean).join(', ')}`, table, ...hintsOf(report)].join('\n')
 }
 
-function hintsOf({ pool: { check, servers }, health }: PoolReport): string[] {
+function hintsOf({ pool, health, registered }: PoolReport): string[] {
+  const { check, servers } = withRegistered(pool, registered)
+  if (servers.some(({ address }) => socketPathOf(address) !== null)) return []
   const verdicts = Object.values(health?.servers ?? {})
   if (!check || verdicts.length === 0 || verdicts.some(({ healthy }) => healthy)) return []
   const isRefused = verdicts.some(({ detail }) => /^(?:status 4|TLS|ERR_SSL)/.test(detail))
@@ -65,30 +75,28 @@ function hintsOf({ pool: { check, servers }, health }: PoolReport): string[] {
   ]
 }
 
-/** One row for each of its addresses. */
-function serverRows(server: PoolServer, { pool, health }: PoolReport): string[][] {
-  const settings = [String(server.weight), server.state]
-  const resolved = resolvedServers({ servers: [server] }, health)
-  if (resolved.length === 0) return [[server.address, ...settings, '-', 'its name has no address']]
-  const serving = pool.off || pool.dryRun ? [] : servingServers(pool, health)
-  const total = serving.reduce((sum, { weight }) => sum + weight, 0)
-  return resolved.map(({ address, weight }) => {
-    const verdict = health?.servers[address]
-    const word = verdict?.healthy ? 'healthy' : 'unhealthy'
-    return [
-      address === server.address ? address : `${server.address} (${address})`,
-      ...settings,
-      serving.some(one => one.address === address)
-        ? `${Math.round((100 * weight) / total)} %`
-        : '-',
-      verdict ? `${word} since ${verdict.since.slice(0, 19)}Z: ${verdict.detail}` : 'not checked',
-    ]
-  })
+function serverRow(server: ServerStatus): string[] {
+  const { name, address, weight, state, share, healthy, since, detail } = server
+  const notes = [
+    server.backup && 'backup',
+    server.ttlMs !== null && 'registered',
+    server.isStarting && 'starting',
+  ]
+  const word = healthy ? 'healthy' : 'unhealthy'
+  return [
+    address === null || address === name ? name : `${name} (${address})`,
+    String(weight),
+    [state, ...notes.filter(Boolean)].join(', '),
+    share > 0 ? `${Math.round(100 * share)} %` : '-',
+    since === null ? detail : `${word} since ${since.slice(0, 19)}Z: ${detail}`,
+  ]
 }
 
 export async function printUpstreams(context: Context): Promise<void> {
   const reports = await readPools(context)
-  const servers = reports.flatMap(({ pool, health }) => resolvedServers(pool, health))
+  const servers = reports.flatMap(({ pool, health, registered }) =>
+    resolvedServers(withRegistered(pool, registered), health),
+  )
   const addresses = [...new Set(servers.map(server => server.address))].sort()
   const text = declaredUpstreams(addresses)
   printResult(context, { text }, text)

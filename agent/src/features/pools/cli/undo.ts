@@ -1,7 +1,7 @@
 /** The commands that bring back a pool as it was before it lost servers. */
 import type { Context } from '../../../cli/context.ts'
 import { usualLine, type Wording } from '../../rules/commands.ts'
-import { type Check, checkSchema, type Pool } from '../schema.ts'
+import { type Check, checkSchema, type Pool, type PoolServer } from '../schema.ts'
 
 type Change = Parameters<Wording>[0]
 
@@ -23,9 +23,12 @@ export function undoLines({ preview }: Context, change: Change): string[] {
 function commandsFor(id: string, before: Pool, after: Pool | null): string[][] {
   const { servers, check, reason, expires, off, dryRun } = before
   const seconds = expires && Math.max(1, Math.ceil((Date.parse(expires) - Date.now()) / 1000))
+  const backups = servers.filter(({ backup }) => backup)
   const set = [
     ...['pool', 'set', id],
-    ...servers.map(({ address, weight }) => (weight === 1 ? address : `${address}*${weight}`)),
+    ...(servers.length === 0 ? ['--empty'] : servers.filter(({ backup }) => !backup).map(wordOf)),
+    ...(backups.length > 0 ? ['--backup', ...backups.map(wordOf)] : []),
+    ...mannerWords(before, after),
     ...(check ? checkWords(check) : after?.check ? ['--no-check'] : []),
     ...(reason && reason !== after?.reason ? [`--reason=${reason}`] : []),
     ...(seconds ? ['--for', `${seconds}s`] : []),
@@ -36,6 +39,18 @@ function commandsFor(id: string, before: Pool, after: Pool | null): string[][] {
     return named.length > 0 ? [['pool', state, id, ...named]] : []
   })
   return [set, ...states, ...(off ? [['rules', 'off', 'pool', id]] : [])]
+}
+
+function wordOf({ address, weight }: PoolServer): string {
+  return weight === 1 ? address : `${address}*${weight}`
+}
+
+function mannerWords({ balance, slowStartMs }: Pool, after: Pool | null): string[] {
+  const slowStart = slowStartMs ? ['--slow-start', `${slowStartMs / 1000}s`] : ['--no-slow-start']
+  return [
+    ...(balance === after?.balance ? [] : ['--balance', balance ?? 'round-robin']),
+    ...(slowStartMs === after?.slowStartMs ? [] : slowStart),
+  ]
 }
 
 function checkWords(check: Check): string[] {

@@ -27,7 +27,7 @@ interface Outcome {
 }
 
 /** The agent keeps these fields for itself. */
-const UNSHOWN = ['serial', 'previous', 'off', 'dryRun', 'applied']
+const UNSHOWN = ['serial', 'previous', 'salt', 'off', 'dryRun', 'applied']
 
 export function actionOf(change: Planned): 'add' | 'change' | 'remove' | 'none' {
   const { before, after, isInvalid } = change

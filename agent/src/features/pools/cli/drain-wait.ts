@@ -1,0 +1,114 @@
+/** Waits until the requests of servers have ended on all gateways. */
+import { setTimeout as pause } from 'node:timers/promises'
+import { InvalidArgumentError } from 'commander'
+import { countOf, firstLines } from '../../../cli/changes.ts'
+import { jsonRequest, parseBody } from '../../../cli/client.ts'
+import type { Command } from '../../../cli/command.ts'
+import { CommandError, EXIT } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { parseDuration } from '../../../lib/duration.ts'
+import {
+  type OpenRequests,
+  REQUESTS_PATH,
+  type RequestsQuestion,
+} from '../../../platform/pools/api-types.ts'
+
+const WAIT_DEFAULT = '5m'
+const WAIT_MS_MAX = 86_400_000
+const POLL_MS_MIN = 200
+const POLL_MS_MAX = 1_000
+/** Idle connections have closed by then, so what is left is worth telling. */
+const QUIET_MS = 5_000
+
+export interface WaitOption {
+  /** ms */
+  readonly wait?: number
+}
+
+function msOf(text: string): number | null {
+  return parseDuration(/^[0-9.]+$/.test(text) ? `${text}s` : text)
+}
+
+/** Seconds, or a duration. */
+export function parseWait(text: string): number {
+  const ms = msOf(text)
+  if (ms !== null && ms > 0 && ms <= WAIT_MS_MAX) return ms
+  throw new InvalidArgumentError('It must be seconds or a duration up to 24h, such as 30 or 10m.')
+}
+
+export function withWaitOption(command: Command): Command {
+  const parse = command.parseOptions.bind(command)
+  // In `--wait shop 10.0.0.8:80`, commander would take the pool for the time.
+  command.parseOptions = words =>
+    parse(
+      words.map((word, at) =>
+        word === '--wait' && msOf(words[at + 1] ?? '') === null ? `--wait=${WAIT_DEFAULT}` : word,
+      ),
+    )
+  const text = `return when their requests have ended on all gateways, or fail after this time (default: ${WAIT_DEFAULT})`
+  return command.option('--wait [time]', text, parseWait)
+}
+
+export async function confirmEnded(
+  context: Context,
+  question: RequestsQuestion,
+  { wait }: WaitOption,
+): Promise<void> {
+  if (wait === undefined || context.preview) return
+  const ask = async (): Promise<OpenRequests> => {
+    const request = { ...jsonRequest('POST', REQUESTS_PATH, question), repeatable: true }
+    return parseBody(await context.client.expect(request))
+  }
+  const startedAt = performance.now()
+  const left = await awaitEnd(context, ask, AbortSignal.timeout(Math.ceil(wait)))
+  const named = question.servers.join(', ')
+  if (left.length > 0) {
+    const title = `${named} gets no new requests of the pool ${question.pool}, but after ${wait / 1000} s this is left:`
+    const hint =
+      'WebSockets and downloads count, and so do requests of other pools to the same address'
+    throw new CommandError(EXIT.unsettled, [title, ...left, hint].join('\n'), null)
+  }
+  const seconds = ((performance.now() - startedAt) / 1000).toFixed(1)
+  if (!context.json)
+    context.stdout.write(`no gateway has a request at ${named} any more, after ${seconds} s\n`)
+}
+
+/** @returns what is left where when `limit` aborts; empty if all have ended */
+export async function awaitEnd(
+  context: Context,
+  ask: () => Promise<OpenRequests>,
+  limit: AbortSignal,
+): Promise<string[]> {
+  const startedAt = performance.now()
+  for (let told = ''; ; ) {
+    const left = await ask().then(leftOf, unknownFor)
+    if (left.length === 0 || limit.aborted) return left
+    const waitedMs = performance.now() - startedAt
+    const line = `waiting for ${left.join('; ')}\n`
+    // A busy server has other numbers each time.
+    const places = line.replace(/\d+ connections?/g, '')
+    if (waitedMs >= QUIET_MS && places !== told && !context.json) {
+      context.stderr.write(line)
+      told = places
+    }
+    const pauseMs = waitedMs < QUIET_MS ? POLL_MS_MIN : POLL_MS_MAX
+    await pause(pauseMs, null, { signal: limit }).catch(() => {})
+  }
+}
+
+function leftOf({ gateways }: OpenRequests): string[] {
+  const lines = gateways.flatMap(({ node, open, obstacle }) => {
+    const counts = Object.entries(open).map(
+      ([address, count]) => `${countOf(count, 'connection')} to ${address}`,
+    )
+    const parts = [...counts, obstacle].filter(Boolean)
+    return parts.length > 0 ? [`${node}: ${parts.join(', ')}`] : []
+  })
+  return firstLines(lines)
+}
+
+/** An agent may be restarting. */
+function unknownFor(error: unknown): string[] {
+  if (!(error instanceof CommandError) || error.exitCode !== EXIT.unsettled) throw error
+  return [`the gateways cannot be asked: ${error.message.split('\n')[0]}`]
+}

@@ -1,0 +1,135 @@
+/** `raft-nginx pool register` */
+import { spawn } from 'node:child_process'
+import { InvalidArgumentError, Option } from 'commander'
+import { did, reportChange } from '../../../cli/changes.ts'
+import { jsonRequest, parseBody } from '../../../cli/client.ts'
+import type { Command } from '../../../cli/command.ts'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { parseDuration } from '../../../lib/duration.ts'
+import { codeOf } from '../../../os/files.ts'
+import {
+  REGISTER_PATH,
+  type Registered,
+  registration,
+  TTL_MS,
+  TTL_MS_DEFAULT,
+} from '../../../platform/pools/api-types.ts'
+import { awaitReloads, notInForce } from '../../rules/commands.ts'
+import { REGISTERED_ADDRESS } from '../addresses.ts'
+import { parseWait } from './drain-wait.ts'
+import { Membership, type Wish } from './membership.ts'
+import { parseServer } from './stored-pool.ts'
+
+const LEAVE_MS = 30_000
+
+interface Options {
+  /** ms */
+  readonly ttl: number
+  /** ms */
+  readonly wait: number
+  readonly backup?: boolean
+  readonly probe: boolean
+  readonly once?: boolean
+}
+
+export function addRegisterCommand(pool: Command): void {
+  const ttl = new Option('--ttl <duration>', 'it leaves the pool this long after it has died')
+  const wait = new Option('--wait <time>', 'after SIGTERM, how long its requests may go on')
+  pool
+    .command('register')
+    .description('keep a server in a pool while it lives; the pool is made if it does not exist')
+    .argument('<pool>', 'its name')
+    .argument('<server>', 'HOST:PORT or unix:/PATH, perhaps with *WEIGHT')
+    .argument('[command...]', 'after --: starts the server, and is stopped after it has left')
+    .addOption(ttl.argParser(parseTtl).default(TTL_MS_DEFAULT, `${TTL_MS_DEFAULT / 1000}s`))
+    .addOption(wait.argParser(parseWait).default(LEAVE_MS, `${LEAVE_MS / 1000}s`))
+    .option('--backup', 'it gets requests only while the others cannot')
+    .option('--no-probe', 'renew even while this host cannot connect to the server')
+    .option('--once', 'register or renew once, and return')
+    .examples(
+      'raft-nginx pool register shop 10.0.0.8:3000 -- node server.js',
+      "raft-nginx pool register shop '10.0.0.8:80*3' --ttl 30s",
+    )
+    .writes(register)
+}
+
+function parseTtl(text: string): number {
+  const { data: ms } = TTL_MS.safeParse(parseDuration(text))
+  if (ms !== undefined) return ms
+  throw new InvalidArgumentError('It must be a duration from 2s to 1h, such as 10s.')
+}
+
+/** Checked here, since the first call comes only when the server has started. */
+function wishOf(pool: string, word: string, { ttl: ttlMs, backup }: Options): Wish {
+  const { address, weight } = parseServer(word)
+  const wish = { pool, address, weight, ttlMs, ...(backup && { backup }) }
+  const { error } = registration.extend({ address: REGISTERED_ADDRESS }).safeParse(wish)
+  if (error) throw usageError(`${error.issues[0]?.path.join('.')}: ${error.issues[0]?.message}`)
+  return wish
+}
+
+async function register(
+  context: Context,
+  ...[pool, word, command, options]: [string, string, string[], Options]
+): Promise<void> {
+  const wish = wishOf(pool, word, options)
+  if (options.once && command.length > 0) throw usageError('--once starts no command')
+  if (options.once || context.preview) return registerOnce(context, wish)
+  const stop = context.interrupt()
+  const server = command.length > 0 ? startServer(context, command) : null
+  const membership = new Membership(context, wish, options.probe)
+  try {
+    await membership.keep(server ? AbortSignal.any([stop, server.ended]) : stop)
+    // A second signal ends the wait.
+    const waitMs = server?.ended.aborted ? 0 : options.wait
+    await membership.leave(waitMs, context.interrupt())
+  } finally {
+    await server?.stop(context.interrupt())
+  }
+  if (server?.failure()) throw failure(`${command[0]} ${server.failure()}`)
+}
+
+async function registerOnce(context: Context, wish: Wish): Promise<void> {
+  const request = { ...jsonRequest('POST', REGISTER_PATH, wish), repeatable: true }
+  const json = context.preview ? {} : parseBody<Registered>(await context.client.expect(request))
+  const line = `${did(context, 'register')} ${wish.address} in pool ${wish.pool} for ${wish.ttlMs / 1000} s`
+  reportChange(context, { summary: [line], json })
+  const { lacking = [] } = context.preview ? {} : await awaitReloads(context)
+  if (lacking.length > 0) throw notInForce(lacking)
+}
+
+function startServer({ stdin, env }: Context, [program = '', ...args]: readonly string[]) {
+  // Ctrl-C reaches a terminal's whole process group, but the server must outlive its requests.
+  const detached = stdin.isTTY === true
+  const child = spawn(program, args, { stdio: 'inherit', detached, env })
+  const ended = new AbortController()
+  let [fault, isStopping] = ['', false]
+  const end = new Promise<void>(resolve => {
+    const note = (text: string): void => {
+      fault ||= text
+      ended.abort()
+      resolve()
+    }
+    child.once('error', error => note(`cannot be started (${codeOf(error) ?? error.message})`))
+    child.once('exit', (code, signal) => {
+      const isGood = code === 0 || (isStopping && (signal === 'SIGTERM' || code === 143))
+      note(isGood ? '' : `has ended with ${signal ?? `status ${code}`}`)
+    })
+  })
+  const kill = (signal: NodeJS.Signals): void => {
+    if (ended.signal.aborted || child.pid === undefined) return
+    process.kill(detached ? -child.pid : child.pid, signal)
+  }
+  return {
+    ended: ended.signal,
+    failure: () => fault,
+    /** @param force aborts if the server shall be killed */
+    async stop(force: AbortSignal): Promise<void> {
+      isStopping = true
+      kill('SIGTERM')
+      force.addEventListener('abort', () => kill('SIGKILL'))
+      await end
+    },
+  }
+}

@@ -1,0 +1,56 @@
+/** What the commands of pools share: reading a pool, and servers as people type them. */
+import { CommandError, usageError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { existingRule, listRules } from '../../rules/commands.ts'
+import { parseServerWord, SERVER_WORDS } from '../addresses.ts'
+import type { StoredPool } from '../edits.ts'
+import type { Pool, PoolServer, RegisteredServers } from '../schema.ts'
+
+export const BACKUP_OPTION = [
+  '--backup <server...>',
+  'servers that get requests only while the others cannot',
+] as const
+
+/** A server that `known` has keeps its state. The agent checks the address. */
+export function parseServer(word: string, known: readonly PoolServer[] = []): PoolServer {
+  const typed = parseServerWord(word)
+  if (typed === null) throw usageError(`${JSON.stringify(word)} is not ${SERVER_WORDS}`)
+  return { ...typed, state: known.find(({ address }) => address === typed.address)?.state ?? 'up' }
+}
+
+export function parseServers(
+  words: readonly string[],
+  backups: readonly string[] | undefined,
+  known: readonly PoolServer[],
+): PoolServer[] {
+  return [
+    ...words.map(word => parseServer(word, known)),
+    ...(backups ?? []).map(word => ({ ...parseServer(word, known), backup: true })),
+  ]
+}
+
+/** By pool. An agent of 1.1.0 does not know the kind, and a token for a site may not read it. */
+export async function listRegistered(
+  context: Context,
+  id?: string,
+): Promise<Map<string, StoredPool['registered']>> {
+  const rules = await listRules(context, { kind: 'registered', id }).catch((error: unknown) => {
+    if (error instanceof CommandError && [400, 403].includes(error.status ?? 0)) return []
+    throw error
+  })
+  return new Map(
+    rules.map(({ id, rule, index }) => [id, { rule: rule as RegisteredServers, index }]),
+  )
+}
+
+export async function readRegistered(
+  context: Context,
+  id: string,
+): Promise<StoredPool['registered']> {
+  return (await listRegistered(context, id)).get(id) ?? { rule: undefined, index: 0 }
+}
+
+export async function existingPool(context: Context, id: string): Promise<StoredPool> {
+  const pool = await existingRule<Pool>(context, 'pool', id)
+  return { id, pool, registered: await readRegistered(context, id) }
+}

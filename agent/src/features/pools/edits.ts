@@ -1,0 +1,43 @@
+/** A pool's servers are in two rules: those that an operator lists, and those that have registered themselves. */
+import { isDeepStrictEqual } from 'node:util'
+import type { RuleChange } from '../../platform/rules/api-types.ts'
+import type { Pool, PoolServer, RegisteredServer, RegisteredServers } from './schema.ts'
+
+export interface Indexed<Rule> {
+  readonly rule: Rule
+  /** for `RuleChange.index` */
+  readonly index: number
+}
+
+export interface StoredPool {
+  readonly id: string
+  readonly pool: Indexed<Pool>
+  readonly registered: Indexed<RegisteredServers | undefined>
+}
+
+export function isRegistered(server: PoolServer): server is RegisteredServer {
+  return 'ttlMs' in server
+}
+
+export function registeredChange(
+  id: string,
+  { rule, index }: StoredPool['registered'],
+  servers: readonly RegisteredServer[],
+): RuleChange {
+  return { kind: 'registered', id, index, rule: servers.length > 0 ? { ...rule, servers } : null }
+}
+
+/** @param servers of both rules, as `withRegistered` lists them, after an edit */
+export function changesFor(stored: StoredPool, servers: readonly PoolServer[]): RuleChange[] {
+  const { id, pool, registered } = stored
+  const listed = servers.filter(server => !isRegistered(server))
+  const before = registered.rule?.servers ?? []
+  const after = before.flatMap(own => {
+    const now = servers.find(({ address }) => address === own.address)
+    return now === undefined ? [] : [isRegistered(now) ? now : own]
+  })
+  const ofPool = { kind: 'pool', id, index: pool.index, rule: { ...pool.rule, servers: listed } }
+  if (isDeepStrictEqual(before, after)) return [ofPool]
+  const ofRegistered = registeredChange(id, registered, after)
+  return isDeepStrictEqual(listed, pool.rule.servers) ? [ofRegistered] : [ofPool, ofRegistered]
+}

@@ -1,0 +1,110 @@
+/** Whether the requests of some servers have ended. Each member answers for its own gateway. */
+import { messageOf } from '../../lib/error-message.ts'
+import { askAll, type Members } from '../../platform/members.ts'
+import {
+  type GatewayRequests,
+  type OpenRequests,
+  openRequests,
+  REQUESTS_PATH,
+  type RequestsQuestion,
+} from '../../platform/pools/api-types.ts'
+import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
+import { hasInForce, obstacleOf } from '../../platform/rules/gateway-state.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import { hasHostName } from './addresses.ts'
+import { connectionsOfNginx } from './connections.ts'
+import { HEALTH, POOL, REGISTERED } from './kinds.ts'
+import { lookUp } from './probe.ts'
+import { usableServers, withRegistered } from './servers.ts'
+
+const ANSWER_MS = 5_000
+
+export interface OpenRequestsOptions extends Members {
+  readonly book: RuleBook
+  readonly report: () => GatewayReport
+  readonly fillSocket: string | null
+}
+
+type Own = Omit<GatewayRequests, 'node'>
+
+export class RequestWatch {
+  readonly #options: OpenRequestsOptions
+  /** Log index of the last change of any pool's servers. A stream of bans must not keep a gateway behind it. */
+  #changedAt = 0
+
+  constructor(options: OpenRequestsOptions) {
+    this.#options = options
+  }
+
+  /** Call it after each change of rules. */
+  note(kinds: ReadonlySet<string>): void {
+    if (kinds.has(POOL.name) || kinds.has(REGISTERED.name))
+      this.#changedAt = this.#options.book.index
+  }
+
+  async ask(question: RequestsQuestion, token: string | null): Promise<OpenRequests> {
+    const { book, node } = this.#options
+    await book.current()
+    const body = { ...question, index: question.index ?? this.#changedAt }
+    const own = (): Promise<Own> =>
+      this.#own(body).catch(error => blocked(`cannot count its connections: ${messageOf(error)}`))
+    if (question.index !== undefined) return summed([{ node: node.status().id, ...(await own()) }])
+    const answers = await askAll<Own>(this.#options, {
+      method: 'POST',
+      path: REQUESTS_PATH,
+      body,
+      token,
+      timeoutMs: ANSWER_MS,
+      parse: json => openRequests.parse(json).gateways[0] as Own,
+      own,
+      failed: ({ status, message }) =>
+        blocked(
+          status === 404
+            ? 'it runs a version before 1.2'
+            : `its agent does not answer (${message}), and its nginx may still send requests`,
+        ),
+    })
+    return summed(answers.map(({ member, value }) => ({ ...value, node: member.id })))
+  }
+
+  async #own({ pool, servers, index = 0 }: RequestsQuestion): Promise<Own> {
+    const { book, fillSocket } = this.#options
+    const report = this.#options.report()
+    if (!report.hasNginx) return blocked('')
+    const names = book.all(HEALTH).get(pool)?.names
+    const resolved = await Promise.all(
+      servers.map(async name => (hasHostName(name) ? (names?.[name] ?? lookUp(name)) : [name])),
+    )
+    const addresses = [...new Set(resolved.flat())]
+    const sent = this.#served(pool).find(address => addresses.includes(address))
+    const count = () => connectionsOfNginx(addresses, book.workers, fillSocket)
+    const first = await count()
+    // The kernel may skip a row while the table changes.
+    const { open, seesNginx } = Object.keys(first.open).length > 0 ? first : await count()
+    const isStopped = !report.isExpected || (report.hasMemory && report.inForce === null)
+    if (!seesNginx)
+      return blocked(
+        isStopped ? '' : 'its agent sees neither the processes nor the network of nginx',
+      )
+    if (report.isExpected && !hasInForce(report, index))
+      return { open, obstacle: `it lacks the change: ${obstacleOf(report) || 'it is on its way'}` }
+    return { open, obstacle: sent === undefined ? '' : `${sent} is up in the pool` }
+  }
+
+  #served(name: string): string[] {
+    const { book } = this.#options
+    const pool = book.all(POOL).get(name)
+    if (pool === undefined || pool.dryRun) return []
+    const whole = withRegistered(pool, book.all(REGISTERED).get(name))
+    return usableServers(whole, book.all(HEALTH).get(name)).map(({ address }) => address)
+  }
+}
+
+function blocked(obstacle: string): Own {
+  return { open: {}, obstacle }
+}
+
+function summed(gateways: GatewayRequests[]): OpenRequests {
+  const isIdle = ({ open, obstacle }: Own): boolean => !obstacle && Object.keys(open).length === 0
+  return { isDone: gateways.every(isIdle), gateways }
+}

@@ -1,0 +1,165 @@
+/** The routes that change single servers: registering, leaving, and draining. All run on the leader. */
+import { THROUGH_GATEWAY } from '../../http/operation.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
+import {
+  DEREGISTER_PATH,
+  deregistered,
+  deregistration,
+  REGISTER_PATH,
+  type Registered,
+  type Registration,
+  registered,
+  registration as registrationBody,
+  STATE_PATH,
+  type StateChange,
+  stateChange,
+  TTL_MS_DEFAULT,
+} from '../../platform/pools/api-types.ts'
+import { catchUp } from '../../platform/records.ts'
+import { type RuleChange, rulesChanged } from '../../platform/rules/api-types.ts'
+import { authorOf, type RuleBook, writeRules } from '../rules/feature.ts'
+import { REGISTERED_ADDRESS, spelled } from './addresses.ts'
+import { changesFor, registeredChange } from './edits.ts'
+import { POOL } from './kinds.ts'
+import { type Registry, registration } from './registry.ts'
+import { withRegistered } from './servers.ts'
+
+interface Service {
+  readonly book: RuleBook
+  readonly registry: Registry
+}
+
+const ON_LEADER = {
+  ...FOR_ADMINS,
+  permission: 'scoped',
+  needsKeys: true,
+  on: 'leader',
+  ifLeaderIsOlder: refuse(
+    409,
+    'CONFLICT',
+    'the leader runs a version before 1.2; upgrade it first',
+  ),
+  tag: 'cluster',
+  responses: {
+    ...THROUGH_GATEWAY,
+    409: { description: "The pool was changed meanwhile, or nginx's memory is full." },
+    503: { description: 'There is no leader; nothing was changed.' },
+    504: { description: 'Not committed in time. Send it again.' },
+  },
+} as const
+
+const EXAMPLE = { pool: 'workers', address: '192.0.2.8:80' }
+
+export const SERVER_ROUTES: readonly RouteOf<Service>[] = [
+  route(`POST ${REGISTER_PATH}`, {
+    ...ON_LEADER,
+    name: 'pools-register',
+    summary: 'Put a server into a pool for a time, or renew that. A renewal writes nothing.',
+    body: { schema: registrationBody.extend({ address: REGISTERED_ADDRESS }) },
+    reply: { description: 'The server is in the pool.', schema: registered },
+    examples: [
+      { name: 'for a minute', body: { ...EXAMPLE, ttlMs: 60_000 }, status: 200 },
+      { name: 'without a port', body: { ...EXAMPLE, address: '192.0.2.8' }, status: 400 },
+    ],
+    handle: register,
+  }),
+  route(`POST ${STATE_PATH}`, {
+    ...ON_LEADER,
+    name: 'pools-state',
+    forPage: true,
+    summary: 'Drain servers of a pool, take them down, or put them back.',
+    body: { schema: stateChange },
+    reply: { description: 'The change is committed.', schema: rulesChanged },
+    examples: [
+      {
+        name: 'drain',
+        body: { pool: EXAMPLE.pool, servers: [EXAMPLE.address], state: 'drain' },
+        status: 200,
+      },
+    ],
+    handle: (service, request) => service.registry.inTurn(() => setState(service, request)),
+  }),
+  route(`POST ${DEREGISTER_PATH}`, {
+    ...ON_LEADER,
+    name: 'pools-deregister',
+    summary: 'Take a registered server out of its pool. Its running requests go on.',
+    body: { schema: deregistration.extend({ address: REGISTERED_ADDRESS }) },
+    reply: { description: 'The server is not registered any more.', schema: deregistered },
+    examples: [{ name: 'a server', body: EXAMPLE, status: 200 }],
+    async handle(service, request) {
+      const { pool, address } = request.body
+      const lack = checkScope(request, pool)
+      if (lack !== null) return lack
+      return service.registry.inTurn(async () => {
+        await catchUp(request.api.node)
+        const { registered: stored } = await service.registry.stored(pool)
+        const servers = stored.rule?.servers ?? []
+        const rest = servers.filter(server => server.address !== address)
+        if (rest.length === servers.length) return { wasRegistered: false }
+        const changes = [registeredChange(pool, stored, rest)]
+        return (await failureOf(service, request, changes)) ?? { wasRegistered: true }
+      })
+    },
+  }),
+]
+
+type Asker = Pick<Request, 'api' | 'caller'>
+
+/** A renewal writes nothing, so no write checks its rights. */
+function checkScope({ caller }: Asker, pool: string): Refusal | null {
+  const rights = caller.rights()
+  if (isRefusal(rights)) return rights
+  if (rights.unrestricted || rights.scopes.covers(POOL.name, pool)) return null
+  return refuse(403, 'FORBIDDEN', rights.scopes.lacking(`pool:${pool}`))
+}
+
+async function failureOf(
+  { book }: Service,
+  asker: Asker,
+  changes: RuleChange[],
+): Promise<Reply | Refusal | null> {
+  const result = await writeRules(book, { ...asker, body: { changes } })
+  return 'written' in result ? null : result
+}
+
+async function register(
+  service: Service,
+  request: Request<Registration>,
+): Promise<Registered | Reply | Refusal> {
+  const { registry } = service
+  const { pool, address, weight = 1, backup, ttlMs = TTL_MS_DEFAULT } = request.body
+  const lack = checkScope(request, pool)
+  if (lack !== null) return lack
+  registry.renew(pool, address)
+  await catchUp(request.api.node)
+  const plan = async () => {
+    const stored = await registry.stored(pool)
+    const old = stored.registered.rule?.servers.find(server => server.address === address)
+    const changes = registration(stored, { address, weight, ttlMs, ...(backup && { backup }) })
+    return { changes, reply: { isNew: old === undefined, state: old?.state ?? 'up', ttlMs } }
+  }
+  const renewal = await plan()
+  if (renewal.changes.length === 0) return renewal.reply
+  return registry.inTurn(async () => {
+    const { changes, reply } = await plan()
+    return (await failureOf(service, request, changes)) ?? reply
+  })
+}
+
+async function setState({ book, registry }: Service, request: Request<StateChange>) {
+  const { pool: id, state } = request.body
+  await catchUp(request.api.node)
+  const stored = await registry.stored(id)
+  const { rule, index } = stored.pool
+  const isOwn = rule !== undefined && authorOf(request).rights()?.owns(POOL, id, rule) !== false
+  if (!isOwn) return checkScope(request, id) ?? refuse(400, 'BAD_RULE', `there is no pool ${id}`)
+  const { servers } = withRegistered(rule, stored.registered.rule)
+  const named = request.body.servers.map(spelled)
+  const unknown = named.find(name => !servers.some(server => server.address === name))
+  if (unknown !== undefined)
+    return refuse(400, 'BAD_RULE', `the pool ${id} has no server ${JSON.stringify(unknown)}`)
+  const after = servers.map(each => (named.includes(each.address) ? { ...each, state } : each))
+  const changes = changesFor({ ...stored, pool: { rule, index } }, after)
+  return writeRules(book, { ...request, body: { changes } })
+}
