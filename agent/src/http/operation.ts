@@ -75,6 +75,10 @@ export const problem = z
     status: z.int().min(400).max(599),
     code: z.string().describe('Identifies the error for programs; never changes.'),
     detail: z.string().describe('Explains the error to people.'),
+    errors: z
+      .array(z.strictObject({ field: z.string(), message: z.string() }))
+      .optional()
+      .describe('For a site: the mistakes by field.'),
     leader: z.strictObject({ id: z.string(), address: z.string() }).nullable(),
     retryable: z.boolean().describe('Nothing was changed, so the same request can be sent again.'),
   })

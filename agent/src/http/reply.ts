@@ -11,6 +11,8 @@ export interface Refusal {
   readonly code: string
   /** For people. Quotes what the client sent with `quote` only. */
   readonly detail: string
+  /** The same mistakes by field, for forms. */
+  readonly errors?: Problem['errors']
   /** For a 405: the methods of the route, for the header `Allow`. */
   readonly allow?: string
   /** For a 401: adds `WWW-Authenticate: Bearer`. */
@@ -86,6 +88,7 @@ export interface Problem {
   readonly status: number
   readonly code: string
   readonly detail: string
+  readonly errors?: readonly { readonly field: string; readonly message: string }[] | undefined
   /** Nothing was changed, so the client may send the same request again. */
   readonly retryable: boolean
 }
@@ -188,7 +191,7 @@ export function noStore<R extends Reply>(reply: R): R {
 
 /** @param node null if its status cannot be read, as before it has started */
 export function problemReply(problem: Problem, node: NodeStatus | null): TextReply {
-  const { status, code, detail, retryable } = problem
+  const { status, code, detail, errors, retryable } = problem
   const leader = node?.members.find(member => member.id === node.leader)
   const body = {
     type: 'about:blank',
@@ -196,6 +199,7 @@ export function problemReply(problem: Problem, node: NodeStatus | null): TextRep
     status,
     code,
     detail,
+    errors,
     leader: leader === undefined ? null : { id: leader.id, address: leader.address },
     retryable,
   }

@@ -17,6 +17,7 @@ import { POOLS } from '../features/pools/feature.ts'
 import { ROTATION } from '../features/rotation/feature.ts'
 import { rulesFeature } from '../features/rules/feature.ts'
 import { SECURE } from '../features/secure/feature.ts'
+import { SITES } from '../features/sites/feature.ts'
 import { TOKENS } from '../features/tokens/feature.ts'
 import { TRACING } from '../features/tracing/feature.ts'
 import { OWN_ROUTES } from '../http/own-routes.ts'
@@ -41,6 +42,7 @@ const FEATURES = {
   pools: POOLS,
   certificates: CERTIFICATES,
   compiler: COMPILER,
+  sites: SITES,
   tracing: TRACING,
   secure: SECURE,
   rotation: ROTATION,
@@ -87,6 +89,12 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     rules,
     limits: await start(LIMITS, rules),
     pools: await start(POOLS, { book: rules, gateway: compiler?.gateways.local ?? null }),
+    sites: await start(SITES, {
+      rules,
+      tokens,
+      gateways: compiler?.gateways ?? null,
+      certificates: null,
+    }),
     keys: await start(KEYS, undefined),
     consul: null,
     cluster: null,

@@ -15,21 +15,28 @@ export function splitScope(scope: string): readonly [kind: string, name: string]
   return [kind, name]
 }
 
+export type SiteOfPool = (pool: string) => string | undefined
+
 export class Scopes {
   readonly list: readonly string[]
   readonly #names = new Map<string, string[]>()
+  readonly #siteOfPool: SiteOfPool | undefined
 
-  constructor(list: readonly string[]) {
+  /** @param siteOfPool with it, `site:HOST` is also `pool:NAME` for the site's own pools */
+  constructor(list: readonly string[], siteOfPool?: SiteOfPool) {
     this.list = list
+    this.#siteOfPool = siteOfPool
     for (const [kind, name] of list.map(splitScope))
       this.#names.set(kind, [...(this.#names.get(kind) ?? []), name])
   }
 
   hasKind(kind: string): boolean {
-    return this.#names.has(kind)
+    return this.#names.has(kind) || (kind === 'pool' && this.#names.has('site'))
   }
 
   covers(kind: string, name: string): boolean {
+    const site = kind === 'pool' ? this.#siteOfPool?.(name) : undefined
+    if (site !== undefined && this.covers('site', site)) return true
     const matches = HOST_SCOPES.includes(kind) ? matchesHost : matchesName
     return this.#names.get(kind)?.some(own => own === name || matches(own, name)) ?? false
   }

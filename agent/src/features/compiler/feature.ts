@@ -15,6 +15,8 @@ import { COMPILER_ROUTES } from './routes.ts'
 import { CompilerService } from './service.ts'
 import { serveCompiler } from './socket.ts'
 
+export type { Gateways }
+
 export interface Needs {
   readonly rules: RuleBook | null
   readonly certificates: PartSource | null

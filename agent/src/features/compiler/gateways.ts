@@ -47,6 +47,7 @@ export interface Order {
 type Result = Omit<MemberRules, 'node'>
 
 const REPORT_MS = 1_500
+const LOST_MS = 300
 /** A member that was left out is asked again after this time, while nobody waits for it. */
 const RECHECK_MS = 2_000
 
@@ -68,6 +69,18 @@ export class Gateways {
   async all(token: string | null): Promise<MemberRules[]> {
     const results = await askAll(this.#options, this.#survey(token))
     return results.map(({ member, value }) => ({ node: member.id, ...value }))
+  }
+
+  /** As `all`, but a member to which this one has lost its link gets little time. */
+  async promptly(token: string | null): Promise<MemberRules[]> {
+    const { members, links } = this.#options.node.status()
+    const survey = this.#survey(token)
+    const results = members.map(async member => {
+      const isLost = links.some(({ peer, lastError }) => peer === member.id && lastError !== null)
+      const question = isLost ? { ...survey, timeoutMs: LOST_MS } : survey
+      return { node: member.id, ...(await askOne(this.#options, member, question)) }
+    })
+    return Promise.all(results)
   }
 
   /**

@@ -21,6 +21,7 @@ import { SERVER_ROUTES } from './server-routes.ts'
 
 export { parseServerWord } from './addresses.ts'
 export { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
+export { probeServers, type ServerProbe } from './probe.ts'
 export type { Pool, PoolServer } from './schema.ts'
 export { serverStatuses, serversOfPool } from './status.ts'
 

@@ -69,7 +69,7 @@ export class ChangePlan implements RuleView {
     if (change.index !== undefined && change.index !== (stored?.index ?? 0)) this.isOutdated = true
     const old = (this.writes.has(name) ? this.writes.get(name) : stored?.rule) ?? undefined
     const rule = change.rule && this.#ruleAfter(kind, { ...change, id }, old)
-    if (rule) this.#rights?.requireNew(kind, id, rule, this.#rules.stored(kind))
+    if (rule) this.#requireNew(this.#rights, kind, id, rule)
     if (JSON.stringify(rule) === JSON.stringify(old ?? null)) {
       this.#unchanged += 1
       return
@@ -101,7 +101,7 @@ export class ChangePlan implements RuleView {
     for (const { kind, id } of this.#planned) {
       const rule = this.writes.get(`${kind.name}/${id}`)
       this.#requireStored(rights, kind, id)
-      if (rule) rights.requireNew(kind, id, rule, this.#rules.stored(kind))
+      if (rule) this.#requireNew(rights, kind, id, rule)
       yield 0.1
     }
   }
@@ -135,6 +135,14 @@ export class ChangePlan implements RuleView {
     this.#required ??= requiredIn(kinds, this)
     const user = this.#required.get(`${kind.name}/${id}`)
     return user ? `the ${user} uses it; first change or remove that` : null
+  }
+
+  #requireNew(rights: RuleRights | null, kind: RuleKind, id: string, rule: CommonFields): void {
+    const rules = this.#rules
+    rights?.requireNew(kind, id, rule, rules.stored(kind))
+    rights?.requireNeeds(kind, [rule, rules.stored(kind).get(id)?.rule], (of, other) =>
+      rules.stored(kindNamed(rules.kinds, of)).has(other),
+    )
   }
 
   #requireStored(rights: RuleRights | null, kind: RuleKind, id: string): void {

@@ -9,7 +9,7 @@ import { ruleRoutes } from './routes.ts'
 import { RuleBook } from './rule-book.ts'
 import { ZoneSizes } from './zone-sizes.ts'
 
-export { authorOf, changeRules as writeRules } from './routes.ts'
+export { authorOf, changeRules as writeRules, failureOf } from './routes.ts'
 export type { RuleBook }
 
 /** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */

@@ -98,6 +98,20 @@ export class RuleRights {
     }
   }
 
+  /** What an admin has put into the rule may stay. @throws Forbidden */
+  requireNeeds(
+    kind: RuleKind,
+    [rule, old]: readonly [rule: CommonFields, stored: CommonFields | undefined],
+    isStored: (kind: string, id: string) => boolean,
+  ): void {
+    const granted = new Set(old && kind.needs?.(old).map(({ what }) => what))
+    for (const { what, scope, ifStored } of kind.needs?.(rule) ?? []) {
+      const isMet = scope && (this.#scopes.covers(...scope) || (ifStored && !isStored(...scope)))
+      if (isMet || granted.has(what)) continue
+      throw this.#lacking(`${scope?.join(':') ?? 'the role admin'} for ${what}`)
+    }
+  }
+
   /** What an admin has put into one of the token's pools may move to another, as when a canary is promoted. */
   #ownServers(kind: RuleKind, stored: Stored): ReadonlySet<string> {
     const own = [...stored].filter(([id, { rule }]) => this.owns(kind, id, rule))

@@ -180,16 +180,25 @@ async function getRules(book: RuleBook, request: Request): Promise<RuleList | Re
     const rights = authorOf(request).rights()
     const readsAll = checkPermission(caller, 'monitor', target.query) === null
     const list = await listRules(book, query.data, readsAll ? null : rights)
-    if (rights === null || !rights.hasScopes) return list
-    const own = list.rules.filter(({ kind, id, rule }) =>
-      rights.owns(kindNamed(book.kinds, kind), id, rule),
-    )
-    return { ...list, own: own.map(({ kind, id }) => `${kind}/${id}`) }
+    return rights === null ? list : seenWith(rights, book, list)
   } catch (error) {
     if (error instanceof Forbidden) return refuse(403, 'FORBIDDEN', error.message)
     if (error instanceof BadRule) return refuse(400, 'BAD_QUERY', error.message)
     throw error
   }
+}
+
+/** Marks the rules that the caller may change, and hides the secrets of the others. */
+function seenWith(rights: RuleRights, { kinds }: RuleBook, list: RuleList): RuleList {
+  const own: string[] = []
+  const rules = list.rules.map(listed => {
+    const kind = kindNamed(kinds, listed.kind)
+    if (!rights.owns(kind, listed.id, listed.rule))
+      return { ...listed, rule: { ...(kind.masked?.(listed.rule) ?? listed.rule) } }
+    own.push(`${kind.name}/${listed.id}`)
+    return listed
+  })
+  return { ...list, rules, ...(rights.hasScopes && { own }) }
 }
 
 export function authorOf({ api, caller }: Pick<Request, 'api' | 'caller'>): Author {
@@ -237,7 +246,7 @@ async function importRules(
   }
 }
 
-function failureOf(
+export function failureOf(
   written: Exclude<RuleWrite, { kind: 'changed' }>,
   api: Request['api'],
 ): Reply | Refusal {

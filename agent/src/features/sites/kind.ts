@@ -5,6 +5,7 @@ import { errorText, faultsOf } from '../../platform/sites/faults.ts'
 import { ownRules } from '../../platform/sites/own-rules.ts'
 import { namesOf, type Place, poolsOf } from '../../platform/sites/parts.ts'
 import { type Site, siteName, siteSchema } from '../../platform/sites/site.ts'
+import { masked, needsOf, servicesOf } from './rights.ts'
 
 const PATHS_SHOWN = 3
 
@@ -34,6 +35,10 @@ export const SITE: RuleKind<Site> = {
     }
     return null
   },
+  scope: { kind: 'site', names: id => [id] },
+  needs: needsOf,
+  servers: servicesOf,
+  masked,
   requires: site => poolsOf(site).map(pool => ['pool', pool]),
   derive: ownRules,
   compiler: versionCompiler,

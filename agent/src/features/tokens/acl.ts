@@ -23,7 +23,7 @@ import {
   type Stored,
 } from '../../platform/records.ts'
 import type { RuleKind } from '../../platform/rules/kind.ts'
-import { Scopes } from '../../platform/scopes.ts'
+import { Scopes, type SiteOfPool } from '../../platform/scopes.ts'
 import {
   ANONYMOUS,
   hashSecret,
@@ -103,6 +103,8 @@ export class Acl {
   readonly source: AclSource
   /** which scopes may name */
   readonly ruleKinds: readonly RuleKind[]
+  /** Rules start after tokens. */
+  siteOfPool: SiteOfPool | undefined
 
   constructor(source: AclSource, ruleKinds: readonly RuleKind[] = []) {
     this.ruleKinds = ruleKinds
@@ -140,7 +142,11 @@ export class Acl {
     if (hash === null) return enabled ? anonymous : EVERYTHING
     const found = byHash.get(hash)
     if (found === undefined) return 'unknown'
-    return this.hasExpired(found) ? 'expired' : found
+    if (this.hasExpired(found)) return 'expired'
+    const { scopes } = found
+    return scopes.hasKind('site')
+      ? { ...found, scopes: new Scopes(scopes.list, this.siteOfPool) }
+      : found
   }
 
   /**

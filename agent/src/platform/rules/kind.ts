@@ -37,6 +37,10 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   rivals?(one: readonly [string, Rule], other: readonly [string, Rule]): boolean
   /** `HOST:PORT` of the servers to which the rule sends visitors. */
   servers?(rule: Rule): readonly string[]
+  /** What a token with scopes needs besides the rule's own scope, unless the stored rule has the same need. */
+  needs?(rule: Rule): readonly Need[]
+  /** The rule without its secrets, for those who may not change it. */
+  masked?(rule: Rule): Rule
   /** What the rule does, in one line. */
   summary(rule: Rule, id: string): string
   /** For a search: tells by its id whether a rule concerns what the text names, such as an address. Null if it names no such thing. */
@@ -71,6 +75,15 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   audit?(sites: Sites, rules: ReadonlyMap<string, Rule>): Finding[]
   /** On the compiled way its rules act without njs, so a busy gateway counts their hits from a sample. */
   readonly isSampled?: boolean
+}
+
+export interface Need {
+  /** such as `the directory /srv/shop` */
+  readonly what: string
+  /** Missing: the role admin. */
+  readonly scope?: readonly [kind: string, name: string]
+  /** The scope is needed only if it names a stored rule. One that the same write makes is the token's own. */
+  readonly ifStored?: true
 }
 
 export type DerivedRule = readonly [kind: string, id: string, rule: RuleFields]

@@ -26,8 +26,10 @@ const pool = z.strictObject({
 const lackingGateway = z.strictObject({
   node: z.string(),
   state: z
-    .enum(['waiting', 'refused', 'down'])
-    .describe('waiting: for a reload. refused: it leaves the site out. down: it gives no report.'),
+    .enum(['waiting', 'partial', 'refused', 'down'])
+    .describe(
+      'waiting: for a reload. partial, refused: it leaves a part out, or the site. down: its agent or its nginx.',
+    ),
   detail: z.string().describe('Cause and remedy.'),
 })
 
@@ -111,4 +113,5 @@ export type SiteChanged = Omit<Json<typeof siteChanged>, 'before' | 'site'> & {
   readonly site: SiteInfo | null
 }
 export type SitePut = z.output<typeof sitePut>
+export type SiteRemoval = z.output<typeof siteRemoval>
 export type LackingGateway = Json<typeof lackingGateway>

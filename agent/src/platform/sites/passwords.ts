@@ -4,8 +4,8 @@ import { z } from 'zod'
 
 const FORMATS =
   /^(?:\$(?:apr1|1|5|6)\$(?:rounds=\d+\$)?[^$:\s]{1,16}\$[\w./]{22,86}|\$2[aby]\$\d\d\$[\w./]{53}|\{S?SHA\}[\w+/]{27,100}={0,2})$/
-const BCRYPT_COST_MAX = 10
-const ROUNDS_MAX = 50_000
+const BCRYPT_COST_MAX = 5
+const ROUNDS_MAX = 5_000
 const DIGITS = './0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz'
 /** The bytes of the digest, in the groups in which they are written. */
 const GROUPS = [[0, 6, 12], [1, 7, 13], [2, 8, 14], [3, 9, 15], [4, 10, 5], [11]] as const
@@ -17,7 +17,7 @@ export const PASSWORD_HASH = z
     hash =>
       Number(/^\$2.\$(\d\d)/.exec(hash)?.[1] ?? 0) <= BCRYPT_COST_MAX &&
       Number(/^\$\w+\$rounds=(\d+)/.exec(hash)?.[1] ?? 0) <= ROUNDS_MAX,
-    `would hold up all sites, since nginx computes it for each request: the limit is the cost ${BCRYPT_COST_MAX}, or ${ROUNDS_MAX} rounds`,
+    `would hold up all sites, since nginx computes it for each request: the limit is the cost ${BCRYPT_COST_MAX}, or ${ROUNDS_MAX} rounds. Give the password, or a hash of "htpasswd -nm"`,
   )
 
 /**

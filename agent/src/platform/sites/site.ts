@@ -13,6 +13,8 @@ import { LIMIT_FIELDS } from '../rules/limit-fields.ts'
 import { PASSWORD_HASH } from './passwords.ts'
 
 const PATHS_MAX = 64
+/** Stands for a secret that the reader may not see. */
+export const HIDDEN = '(hidden)'
 
 /** Also reads `https://Shop.Example/`. An IPv4 address is a name too. */
 export const siteName = parsedBy(text => {
@@ -38,9 +40,14 @@ const DURATION = z
 const SIZE = z
   .string()
   .regex(/^(?:0|[1-9]\d{0,5}[kmg])$/, 'must be such as 512k, 20m or 1g; 0: any')
-const HEADER_NAME = z.string().regex(/^[A-Za-z0-9][\w-]{0,63}$/, 'must be the name of a header')
+const HEADER_NAME = z
+  .string()
+  .regex(/^[A-Za-z0-9][\w-]{0,45}$/, 'must be the name of a header, of at most 46 characters')
 const NETWORKS = z.array(parsedBy(text => formatNetwork(parseNetwork(text)))).max(1000)
-const HEADERS = z.record(HEADER_NAME, LINE.max(2000))
+const HEADERS = z.record(
+  HEADER_NAME,
+  LINE.max(2000).refine(text => text !== HIDDEN, 'is only a placeholder for a secret'),
+)
 const SERVERS = z.array(LINE.max(300)).max(SERVERS_MAX)
 const PEM = z
   .string()

@@ -1,0 +1,53 @@
+/** Sites that all gateways serve. `sites.ts` has the overview. */
+import { refuse } from '../../http/reply.ts'
+import type { SiteCertificates } from '../../platform/sites/certificate.ts'
+import type { Gateways } from '../compiler/feature.ts'
+import { type Feature, untilStopping } from '../feature.ts'
+import { POOL } from '../pools/feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import type { Acl } from '../tokens/feature.ts'
+import { BadSite } from './changes.ts'
+import { SITE } from './kind.ts'
+import { SITE_ROUTES } from './routes.ts'
+import { Sites } from './sites.ts'
+
+export { BadSite, parseSpec, planSite, type Stored, specOf } from './changes.ts'
+export { SITE }
+
+interface Needs {
+  readonly rules: RuleBook | null
+  readonly tokens: Pick<Acl, 'siteOfPool'>
+  readonly gateways: Gateways | null
+  readonly certificates: SiteCertificates | null
+}
+
+const NO_CERTIFICATES: SiteCertificates = {
+  refresh: async () => {},
+  stateOf: () => ({
+    ...{ state: 'off', source: 'off', name: null, issuer: null, expires: null, daysLeft: null },
+    ...{ directory: null, terms: null, uncovered: [], error: null, nextAttempt: null },
+    summary: 'none',
+  }),
+  fault: () => null,
+  prepare: async () => null,
+}
+
+export const SITES: Feature<Sites, Needs> = {
+  routes: SITE_ROUTES,
+  start(agent, { rules, tokens, gateways, certificates }) {
+    if (rules === null || gateways === null) return null
+    const sites = new Sites(rules, gateways, certificates ?? NO_CERTIFICATES)
+    tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
+    // So that it sees each change that needs a reload. The rule book logs why it cannot read.
+    const follow = (kinds: ReadonlySet<string>): void => {
+      if (kinds.has(SITE.name)) sites.stored().catch(() => {})
+    }
+    untilStopping(agent, rules.onChange(follow))
+    return sites
+  },
+  off: refuse(501, 'NO_KEYS', 'this agent stores no sites'),
+  replyFor: error =>
+    error instanceof BadSite
+      ? { ...refuse(400, 'BAD_SITE', error.message), errors: error.errors }
+      : null,
+}

@@ -1,0 +1,56 @@
+/** What the scope `site:HOST` does not give, and what mere readers do not see. features/rules/rights.ts applies it. */
+import { hash } from 'node:crypto'
+import type { Need } from '../../platform/rules/kind.ts'
+import { type Place, placesOf, poolsOf } from '../../platform/sites/parts.ts'
+import { HIDDEN, type Site } from '../../platform/sites/site.ts'
+
+const SECRET_HEADER = /auth|token|key|secret|pass|cookie/i
+
+export function needsOf(site: Site): Need[] {
+  const { aliases = [], acme = {}, limits = [] } = site
+  const forAdmins = [
+    ...placesOf(site).map(([, { directory }]) => directory && `the directory ${directory}`),
+    // Variables may hold what a site must not read.
+    ...limits.map(({ by }) => by?.startsWith('var:') && `a limit by ${by}`),
+    // The CAs and their accounts belong to all sites.
+    acme.directory && `the ACME directory ${acme.directory}`,
+    acme.email && `the ACME account of ${acme.email}`,
+    acme.ca && `the roots ${hash('sha256', acme.ca).slice(0, 16)} of an ACME directory`,
+  ]
+  return [
+    ...aliases.map((name): Need => ({ what: `the name ${name}`, scope: ['site', name] })),
+    ...poolsOf(site).map(
+      (pool): Need => ({ what: `the pool ${pool}`, scope: ['pool', pool], ifStored: true }),
+    ),
+    ...forAdmins.flatMap(what => (what ? { what } : [])),
+  ]
+}
+
+/** `HOST:PORT` of the services that decide on access. */
+export function servicesOf(site: Site): string[] {
+  return placesOf(site).flatMap(([, { access }]) => {
+    if (access?.service === undefined) return []
+    const { hostname, port, protocol } = new URL(access.service.url)
+    return `${hostname}:${port || (protocol === 'https:' ? 443 : 80)}`
+  })
+}
+
+export function masked<Whole extends Pick<Site, 'paths'> & Place>(site: Whole): Whole {
+  return { ...maskedPlace(site), ...(site.paths && { paths: site.paths.map(maskedPlace) }) }
+}
+
+function maskedPlace<Own extends Place>(place: Own): Own {
+  const { access, requestHeaders } = place
+  const hidden = (values: Record<string, string>, names: RegExp) =>
+    Object.fromEntries(
+      Object.entries(values).map(([name, text]) => [
+        name,
+        text && names.test(name) ? HIDDEN : text,
+      ]),
+    )
+  return {
+    ...place,
+    ...(access?.users && { access: { ...access, users: hidden(access.users, /^/) } }),
+    ...(requestHeaders && { requestHeaders: hidden(requestHeaders, SECRET_HEADER) }),
+  }
+}

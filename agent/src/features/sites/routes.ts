@@ -1,0 +1,199 @@
+/** `/v1/sites`: sites with their own pools, and how they are doing. */
+import { z } from 'zod'
+import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { checkPermission } from '../../http/permissions.ts'
+import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, firstFault, type Request, type RouteOf, route } from '../../http/route.ts'
+import { bufferOf } from '../../os/buffers.ts'
+import {
+  SITES_PATH,
+  type SiteInfo,
+  type SiteList,
+  siteChanged,
+  siteInfo,
+  siteList,
+  sitePut,
+  siteRemoval,
+} from '../../platform/sites/api-types.ts'
+import { namesOf } from '../../platform/sites/parts.ts'
+import { type Site, siteName } from '../../platform/sites/site.ts'
+import { BadSite, parseSpec } from './changes.ts'
+import { SITE } from './kind.ts'
+import type { Sites } from './sites.ts'
+import { noSuchSite, ownerOf, writeSite } from './writer.ts'
+
+/** Without a leader, a node tells of the sites that it has. */
+const LEADER_WAIT_MS = 1_000
+const PAGE_SITES_MAX = 10_000
+
+const COMMON = { ...FOR_ADMINS, needsKeys: true, forPage: true, tag: 'cluster' } as const
+const ONE = {
+  ...COMMON,
+  name: 'site',
+  parameter: 'id',
+  parameters: [{ name: 'name', in: 'path', description: 'The first name of the site.' }],
+} as const
+const WRITE = {
+  ...ONE,
+  permission: 'scoped',
+  on: 'leader',
+  guard: checkScope,
+  ifLeaderIsOlder: refuse(
+    409,
+    'CONFLICT',
+    'sites need version 1.2 on all members, and the leader is older',
+  ),
+  reply: { description: 'The change is committed, unless it is a preview.', schema: siteChanged },
+} as const
+const NONE = { 404: { description: 'There is no such site.' } }
+const UNSETTLED = {
+  503: { description: 'There is no leader; nothing was changed.' },
+  504: { description: 'Not committed in time; the change may still take effect.' },
+}
+const EXAMPLE = `${SITES_PATH}/shop.example`
+
+const listQuery = z.object({
+  search: z.string().toLowerCase().default(''),
+  offset: z.coerce.number().int().min(0).default(0),
+  limit: z.coerce.number().int().min(0).max(PAGE_SITES_MAX).default(PAGE_SITES_MAX),
+})
+
+export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
+  route(`PUT ${SITES_PATH}/{name}`, {
+    ...WRITE,
+    summary: 'Create or replace a site with its own pools, and wait for the gateways.',
+    body: { schema: sitePut.extend({ spec: z.looseObject({}) }), documented: sitePut, large: true },
+    responses: {
+      400: { description: 'The site has mistakes; `errors` names their fields.' },
+      ...THROUGH_GATEWAY,
+      409: { description: 'It does not have the given index, or its new servers do not answer.' },
+      ...UNSETTLED,
+    },
+    examples: [
+      {
+        name: 'a site with one server',
+        target: EXAMPLE,
+        body: { spec: { to: ['127.0.0.1:3000'], tls: 'off' }, wait: false },
+        status: 200,
+      },
+      {
+        name: 'a typing error',
+        target: EXAMPLE,
+        body: { spec: { to: ['10.0.0:80'] } },
+        status: 400,
+      },
+    ],
+    handle: (sites: Sites, request) =>
+      writeSite(sites, request, {
+        ...request.body,
+        name: nameIn(request),
+        spec: parseSpec(request.body.spec),
+      }),
+  }),
+  route(`GET ${SITES_PATH}`, {
+    ...COMMON,
+    name: 'sites',
+    permission: 'viewer',
+    summary: 'List sites with the state of their servers, certificate and gateways.',
+    parameters: [
+      query('search', 'Only sites with this text in a name, in their summary or in their reason.'),
+      query('offset', 'Skip this many sites.', index),
+      query('limit', 'At most this many sites: 10,000 by default.', index),
+    ],
+    reply: { description: 'One page of sites.', schema: siteList },
+    responses: { 400: { description: 'A parameter is invalid.' }, ...THROUGH_GATEWAY },
+    examples: [{ name: 'all sites', status: 200 }],
+    handle: listSites,
+  }),
+  route(`GET ${SITES_PATH}/{name}`, {
+    ...ONE,
+    permission: 'viewer',
+    guard: (sites: Sites | null, request) =>
+      readsAll(request) ? null : checkScope(sites, request),
+    summary: 'Read a site, also by one of its aliases.',
+    reply: { description: 'The site, as PUT takes it, and its state.', schema: siteInfo },
+    responses: { 400: { description: 'The name is invalid.' }, ...THROUGH_GATEWAY, ...NONE },
+    examples: [
+      { name: 'a site', target: EXAMPLE, status: 200 },
+      { name: 'an unknown name', target: `${SITES_PATH}/other.example`, status: 404 },
+    ],
+    handle: showSite,
+  }),
+  route(`DELETE ${SITES_PATH}/{name}`, {
+    ...WRITE,
+    summary: 'Remove a site with the own pools that nothing else uses, and wait for the gateways.',
+    body: { schema: siteRemoval, required: false },
+    responses: {
+      ...THROUGH_GATEWAY,
+      ...NONE,
+      409: { description: 'It does not have the given index.' },
+      ...UNSETTLED,
+    },
+    examples: [{ name: 'a site', target: EXAMPLE, body: { wait: false }, status: 200 }],
+    handle: (sites: Sites, request) =>
+      writeSite(sites, request, { ...request.body, name: nameIn(request), spec: null }),
+  }),
+]
+
+type Asked = Pick<Request, 'caller' | 'target'>
+
+function parsedName({ target }: Asked): z.ZodSafeParseResult<string> {
+  return siteName.safeParse(bufferOf(target.key).toString())
+}
+
+/** @throws BadSite */
+function nameIn(request: Asked): string {
+  const { data, error } = parsedName(request)
+  if (data !== undefined) return data
+  throw new BadSite([{ field: 'name', message: error?.issues[0]?.message ?? '' }])
+}
+
+function readsAll({ caller, target }: Asked): boolean {
+  return checkPermission(caller, 'monitor', target.query) === null
+}
+
+function lackFor({ caller }: Asked, name: string): Refusal | null {
+  const rights = caller.rights()
+  if (isRefusal(rights)) return rights
+  if (rights.unrestricted || rights.scopes.covers('site', name)) return null
+  return refuse(403, 'FORBIDDEN', rights.scopes.lacking(`site:${name}`))
+}
+
+/** Before anything that would tell of another's site. */
+function checkScope(_: Sites | null, request: Asked): Refusal | null {
+  const { data: name } = parsedName(request)
+  return name === undefined ? null : lackFor(request, name)
+}
+
+async function listSites(sites: Sites, request: Request): Promise<SiteList | Refusal> {
+  const { api, head, target } = request
+  const parsed = listQuery.safeParse(Object.fromEntries(target.query))
+  if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
+  const { search, offset, limit } = parsed.data
+  await api.node.readBarrier(LEADER_WAIT_MS)
+  const survey = await sites.survey(head.token)
+  const seesAll = readsAll(request)
+  const textOf = (name: string, site: Site): string =>
+    [...namesOf(name, site), SITE.summary(site, name), site.reason].join(' ').toLowerCase()
+  const found = [...survey.stored('site')]
+    .filter(([name]) => seesAll || lackFor(request, name) === null)
+    .filter(([name, { rule }]) => search === '' || textOf(name, rule).includes(search))
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+  const page = found.slice(offset, offset + limit)
+  return {
+    sites: page.map(([name, { rule }]) => sites.statusOf(name, rule, survey)),
+    total: found.length,
+  }
+}
+
+async function showSite(sites: Sites, request: Request): Promise<SiteInfo | Refusal> {
+  const asked = nameIn(request)
+  await request.api.node.readBarrier(LEADER_WAIT_MS)
+  const name = ownerOf(asked, await sites.stored())
+  if (name === undefined) return noSuchSite(asked)
+  const lack = lackFor(request, name)
+  if (lack !== null && !readsAll(request)) return lack
+  return (
+    sites.infoOf(name, await sites.survey(request.head.token), lack === null) ?? noSuchSite(asked)
+  )
+}

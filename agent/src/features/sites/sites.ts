@@ -1,0 +1,129 @@
+/**
+ * Sites: host names that all gateways serve. A site is a rule (kind.ts), and the servers that it names are ordinary pools.
+ *
+ *     PUT /v1/sites/{name} ─► leader: writer.ts ─► changes.ts makes the rules, guard.ts asks new servers ─► one log entry
+ *     each compiler ─► compiled/ ─► `server` blocks ─► a reload       the leader ─► features/certificates/sites/
+ *     GET /v1/sites ─► this file asks the gateways once for all sites ─► status.ts
+ *
+ * What must never happen: two sites have one name; a site loses a pool that it uses; a site's limit or maintenance meets a request
+ * of another; a write is reported as in force while a gateway lacks it.
+ */
+import type { MemberRules } from '../../platform/rules/gateway-report.ts'
+import type { SiteInfo, SiteStatus } from '../../platform/sites/api-types.ts'
+import type { SiteCertificates } from '../../platform/sites/certificate.ts'
+import { namesOf, pathKey, placesOf, poolsOf } from '../../platform/sites/parts.ts'
+import type { Site } from '../../platform/sites/site.ts'
+import type { Gateways } from '../compiler/feature.ts'
+import { HEALTH, REGISTERED, type ServerProbe, serverStatuses } from '../pools/feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import { indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
+import { SITE, versionOf } from './kind.ts'
+import { masked } from './rights.ts'
+import { type Goal, gatewaysOf, stateOf } from './status.ts'
+
+/** What is known at one moment. */
+export interface Survey {
+  readonly stored: Stored
+  readonly members: readonly MemberRules[]
+  /** By pool. They stand in for verdicts that the checker has not stored yet. */
+  readonly probes?: ReadonlyMap<string, readonly ServerProbe[]>
+}
+
+export class Sites {
+  readonly book: RuleBook
+  readonly certificates: SiteCertificates
+  readonly #gateways: Pick<Gateways, 'promptly'>
+  /** By site: since which log index it has needed no reload, as far as this agent has seen. */
+  readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
+
+  constructor(
+    book: RuleBook,
+    gateways: Pick<Gateways, 'promptly'>,
+    certificates: SiteCertificates,
+  ) {
+    this.book = book
+    this.#gateways = gateways
+    this.certificates = certificates
+  }
+
+  /** With every change that this node has applied. The maps follow later changes. */
+  async stored(): Promise<Stored> {
+    const rules = await this.book.current()
+    const sites = rules.stored(SITE)
+    for (const name of this.#reloads.keys()) if (!sites.has(name)) this.#reloads.delete(name)
+    for (const [name, { rule: site, index }] of sites) {
+      const known = this.#reloads.get(name)
+      if (known?.site === site) continue
+      const version = versionOf(site)
+      this.#reloads.set(name, {
+        site,
+        version,
+        index: known?.version === version ? known.index : index,
+      })
+    }
+    const kinds = new Map(this.book.kinds.map(kind => [kind.name, rules.stored(kind)]))
+    return kind => kinds.get(kind) ?? new Map()
+  }
+
+  /** @param token a client's: see `Gateways` */
+  async survey(token: string | null): Promise<Survey> {
+    const [members] = await Promise.all([
+      this.#gateways.promptly(token),
+      this.certificates.refresh(),
+    ])
+    return { stored: await this.stored(), members }
+  }
+
+  goalOf(name: string, stored: Stored): Goal {
+    const { rule, index = 0 } = stored('site').get(name) ?? {}
+    const known = this.#reloads.get(name)
+    return {
+      reloaded: known && known.site === rule ? known.index : index,
+      inForce: indexOf(name, stored),
+    }
+  }
+
+  statusOf(name: string, site: Site, survey: Survey): SiteStatus {
+    const { stored, members } = survey
+    const parts = {
+      pools: poolsOf(site).map(pool => ({
+        name: pool,
+        isOwn: storedPool(pool, stored)?.site === name,
+        paths: placesOf(site).flatMap(([, place]) =>
+          place.pool === pool ? pathKey(place) || '/' : [],
+        ),
+        servers: this.#serversOf(pool, survey),
+      })),
+      certificate: this.certificates.stateOf(name, site),
+      gateways: gatewaysOf(name, this.goalOf(name, stored), members),
+    }
+    const [names, summary] = [namesOf(name, site), SITE.summary(site, name)]
+    return { name, names, summary, index: indexOf(name, stored), ...stateOf(site, parts), ...parts }
+  }
+
+  /** Null if there is no such site. */
+  infoOf(name: string, survey: Survey, mayChange: boolean): SiteInfo | null {
+    const site = storedSite(name, survey.stored)
+    if (site === undefined) return null
+    const spec = specOf(name, mayChange ? site : masked(site), survey.stored)
+    return { ...this.statusOf(name, site, survey), spec, mayChange }
+  }
+
+  #serversOf(name: string, { stored, probes }: Survey): SiteStatus['pools'][number]['servers'] {
+    const pool = storedPool(name, stored)
+    if (pool === undefined) return []
+    const [health, registered] = [
+      this.book.all(HEALTH).get(name),
+      this.book.all(REGISTERED).get(name),
+    ]
+    return serverStatuses({ pool, health, registered }).map(server => {
+      const { state, healthy, detail } = server
+      const address = server.address ?? server.name
+      const probe = probes?.get(name)?.find(each => each.address === server.name)
+      if (probe && state === 'up')
+        return { address, state, healthy: probe.passed, detail: probe.detail }
+      const isUnknown = server.address === null && health !== undefined
+      return { address, state, healthy: isUnknown ? false : healthy, detail }
+    })
+  }
+}

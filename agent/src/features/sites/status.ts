@@ -1,0 +1,104 @@
+/** How a site is doing: its servers, its certificate and its gateways in one word. Pure. */
+import type { MemberRules } from '../../platform/rules/gateway-report.ts'
+import { hasInForce, obstacleOf, STOPPED } from '../../platform/rules/gateway-state.ts'
+import type { LackingGateway, SiteStatus } from '../../platform/sites/api-types.ts'
+import type { Site } from '../../platform/sites/site.ts'
+
+/** Log indexes that a gateway must have reached. */
+export interface Goal {
+  /** of the site's last change that needs a reload */
+  readonly reloaded: number
+  readonly inForce: number
+}
+
+export type Parts = Pick<SiteStatus, 'pools' | 'certificate' | 'gateways'>
+type State = SiteStatus['state']
+type Finding = readonly [state: State, problem: string]
+
+export const ON_ITS_WAY = 'the change is on its way'
+export const NO_GATEWAY = 'no member has an nginx'
+const WORST_FIRST: readonly State[] = ['down', 'degraded', 'pending']
+
+export function gatewaysOf(
+  name: string,
+  goal: Goal,
+  members: readonly MemberRules[],
+): Parts['gateways'] {
+  const gateways = members.filter(({ rules }) => rules?.hasNginx !== false)
+  const lacking = gateways.flatMap(member => {
+    const [state, detail = ''] = lackOf(name, goal, member) ?? []
+    return state === undefined ? [] : { node: member.node, state, detail }
+  })
+  return { serving: gateways.length - lacking.length, lacking }
+}
+
+function lackOf(
+  name: string,
+  goal: Goal,
+  { rules, failure }: MemberRules,
+): readonly [LackingGateway['state'], string] | null {
+  if (rules === null) return ['down', failure]
+  const { compiled, written, siteProblems = [] } = rules
+  const own =
+    (written ?? 0) < goal.reloaded ? [] : siteProblems.filter(({ sites }) => sites.includes(name))
+  const problems = own.map(({ problem }) => problem).join('; ')
+  if (own.some(({ isServed }) => !isServed)) return ['refused', problems]
+  if (rules.waiting === STOPPED) return ['down', rules.waiting]
+  const isLate =
+    (rules.reloaded ?? compiled ?? 0) < goal.reloaded || !hasInForce(rules, goal.inForce)
+  if (isLate) return ['waiting', obstacleOf(rules) || ON_ITS_WAY]
+  return own.length > 0 ? ['partial', problems] : null
+}
+
+export function stateOf(site: Site, parts: Parts): Pick<SiteStatus, 'state' | 'problems'> {
+  if (site.off) return { state: 'off', problems: [] }
+  const findings = [...ofGateways(parts.gateways), ...ofCertificate(parts), ...ofPools(parts.pools)]
+  const worst = WORST_FIRST.find(state => findings.some(([own]) => own === state))
+  const isClosed = site.maintenance?.on && parts.gateways.lacking.length === 0
+  return {
+    state: isClosed ? 'maintenance' : (worst ?? 'live'),
+    problems: findings.map(([, problem]) => problem),
+  }
+}
+
+/** Such as `node1, node2: the change is on its way`. */
+export function lackLines(lacking: readonly LackingGateway[]): string[] {
+  return [...new Set(lacking.map(({ detail }) => detail))].map(detail => {
+    const nodes = lacking.filter(each => each.detail === detail).map(({ node }) => node)
+    return `${nodes.join(', ')}: ${detail}`
+  })
+}
+
+function ofGateways({ serving, lacking }: Parts['gateways']): Finding[] {
+  if (serving + lacking.length === 0) return [['down', NO_GATEWAY]]
+  const isNowhere =
+    serving === 0 && lacking.every(({ state }) => state === 'refused' || state === 'down')
+  const isUnderWay = lacking.every(({ state }) => state === 'waiting')
+  return lackLines(lacking).map(line => [
+    isNowhere ? 'down' : isUnderWay ? 'pending' : 'degraded',
+    line,
+  ])
+}
+
+function ofCertificate({ certificate: { state, error, summary } }: Parts): Finding[] {
+  if (state === 'off' || (state === 'valid' && error === null)) return []
+  const isUnderWay = state === 'waiting' || state === 'ordering'
+  return [
+    [state === 'failed' ? 'down' : isUnderWay ? 'pending' : 'degraded', `certificate: ${summary}`],
+  ]
+}
+
+function ofPools(pools: Parts['pools']): Finding[] {
+  return pools.flatMap(({ name, paths, servers }): Finding[] => {
+    const up = servers.filter(({ state }) => state === 'up')
+    const dead = up.filter(({ healthy }) => healthy === false)
+    const causes = dead.map(({ address, detail }) => `${address} (${detail})`).join(', ')
+    if (dead.length < up.length)
+      return dead.length === 0 ? [] : [['degraded', `pool ${name}: ${causes}`]]
+    const problem =
+      up.length === 0
+        ? `the pool ${name} has no server that is up`
+        : `no server of the pool ${name} is healthy: ${causes}`
+    return [[paths.includes('/') || pools.length === 1 ? 'down' : 'degraded', problem]]
+  })
+}

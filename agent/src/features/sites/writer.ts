@@ -1,0 +1,221 @@
+/** The leader's part of PUT and DELETE: checks, writes, and waits for the gateways. */
+import { setTimeout as pause } from 'node:timers/promises'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
+import type { Request } from '../../http/route.ts'
+import { hasLevelSoon } from '../../platform/feature-level.ts'
+import { catchUp } from '../../platform/records.ts'
+import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
+import type { SiteChanged, SitePut } from '../../platform/sites/api-types.ts'
+import { changeLines, settingLines } from '../../platform/sites/command-words.ts'
+import { namesOf, pathKey, placesOf } from '../../platform/sites/parts.ts'
+import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
+import type { SiteSpec } from '../../platform/sites/site.ts'
+import { serversOfPool } from '../pools/feature.ts'
+import { authorOf, failureOf } from '../rules/feature.ts'
+import {
+  BadSite,
+  indexOf,
+  planSite,
+  type SitePlan,
+  type Stored,
+  specOf,
+  storedSite,
+} from './changes.ts'
+import { probeChanged, whySilent } from './guard.ts'
+import type { Sites, Survey } from './sites.ts'
+import { type Goal, gatewaysOf, ON_ITS_WAY } from './status.ts'
+
+export type SiteWrite = Omit<SitePut, 'spec'> & {
+  readonly name: string
+  /** null removes the site */
+  readonly spec: SiteSpec | null
+}
+
+type Asker = Pick<Request, 'api' | 'caller' | 'head'>
+
+const WAIT_MS = 5_000
+/** An obstacle may be that of an earlier attempt. */
+const OBSTACLE_MS = 2_000
+const POLL_MS = 40
+
+const CHANGED_MEANWHILE = refuse(
+  409,
+  'CONFLICT',
+  'the site was changed meanwhile; nothing was written, read it again',
+)
+
+export function noSuchSite(name: string): Refusal {
+  return refuse(404, 'NO_SITE', `there is no site ${name}; see "raft-nginx site list"`)
+}
+
+/** The site that has this name, perhaps as an alias. */
+export function ownerOf(name: string, stored: Stored): string | undefined {
+  if (stored('site').has(name)) return name
+  return [...stored('site')].find(([id]) => storedSite(id, stored)?.aliases?.includes(name))?.[0]
+}
+
+/** @throws BadSite, WriteFailed */
+export async function writeSite(
+  sites: Sites,
+  asker: Asker,
+  write: SiteWrite,
+): Promise<SiteChanged | Reply | Refusal> {
+  const { name, spec, preview } = write
+  const { api } = asker
+  await hasLevelSoon(api.node, RULES_12_LEVEL)
+  await catchUp(api.node)
+  await sites.certificates.refresh()
+  const stored = await sites.stored()
+  const old = storedSite(name, stored)
+  if (write.index !== undefined && write.index !== indexOf(name, stored)) return CHANGED_MEANWHILE
+  if (old === undefined && spec === null) return noSuchSite(name)
+  const before = old === undefined ? null : specOf(name, old, stored)
+  const plan = planSite(name, spec, stored)
+  checkUse(name, spec, stored)
+  const planned = await sites.book.preview(plan.changes, api.node, authorOf(asker))
+  if (planned.kind !== 'changed') return failureOf(planned, api)
+  const probes = probeChanged(plan, stored)
+  const refusal = await checkOutside(sites, asker, { write, plan, stored, probes })
+  if (refusal !== null) return refusal
+  const after = withPlan(stored, plan)
+  const now = plan.site && specOf(name, plan.site, after)
+  const report = {
+    name,
+    result: resultOf(before, now, planned.counts.written + planned.counts.removed),
+    changes: before && now ? changeLines(before, now) : settingLines(now ?? {}),
+    warnings: [...plan.warnings, ...accessWarnings(before, now)],
+    before,
+  }
+  if (preview) {
+    const survey = {
+      ...(await sites.survey(asker.head.token)),
+      stored: after,
+      probes: await probes,
+    }
+    return { ...report, site: sites.infoOf(name, survey, true), lacking: [] }
+  }
+  const written = await sites.book.write(plan.changes, [], api.node, authorOf(asker))
+  if (written.kind !== 'changed') return failureOf(written, api)
+  return { ...report, ...(await arrival(sites, asker, write, probes)) }
+}
+
+function resultOf(
+  before: SiteSpec | null,
+  after: SiteSpec | null,
+  writes: number,
+): SiteChanged['result'] {
+  if (before === null) return 'added'
+  if (after === null) return 'removed'
+  return writes === 0 ? 'unchanged' : 'changed'
+}
+
+/** The rule book refuses these too, but names no field. @throws BadSite */
+function checkUse(name: string, spec: SiteSpec | null, stored: Stored): void {
+  if (spec === null || spec.off) return
+  const others = [...stored('site').keys()].filter(
+    id => id !== name && !storedSite(id, stored)?.off,
+  )
+  const errors = namesOf(name, spec).flatMap((own, at) => {
+    const other = others.find(id => namesOf(id, storedSite(id, stored) ?? {}).includes(own))
+    const message = `${own} is a name of the site ${other}; first take it away there`
+    return other === undefined ? [] : { field: at === 0 ? 'name' : `aliases.${at - 1}`, message }
+  })
+  for (const [prefix, { pool }] of placesOf(spec)) {
+    if (pool === undefined || stored('pool').has(pool) || isPoolNameOf(name, pool)) continue
+    const message = `there is no pool ${pool}; create it with "raft-nginx pool set", or name servers`
+    errors.push({ field: `${prefix}pool`, message })
+  }
+  if (errors.length > 0) throw new BadSite(errors)
+}
+
+interface Attempt {
+  readonly write: SiteWrite
+  readonly plan: SitePlan
+  readonly stored: Stored
+  readonly probes: ReturnType<typeof probeChanged>
+}
+
+/** The checks that ask servers or a CA. They come after those of the caller's rights. @throws BadSite */
+async function checkOutside(
+  { certificates }: Sites,
+  { caller }: Asker,
+  { write, plan, stored, probes }: Attempt,
+): Promise<Refusal | null> {
+  const { name, force, preview, binding } = write
+  const { site } = plan
+  if (site === null) return null
+  const rights = caller.rights()
+  if (isRefusal(rights)) return rights
+  const fault = certificates.fault(name, site, !rights.unrestricted)
+  if (fault !== null) throw new BadSite([{ field: 'tls', message: fault }])
+  const silent = force ? null : await whySilent(name, plan, stored, probes)
+  if (silent !== null) return refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent}`)
+  const failure = preview ? null : await certificates.prepare(name, site, binding)
+  if (failure !== null) throw new BadSite([{ field: 'tls', message: failure }])
+  return null
+}
+
+/** The rules as they will be. */
+function withPlan(stored: Stored, { changes }: SitePlan): Stored {
+  const kinds = new Map(changes.map(({ kind }) => [kind, new Map(stored(kind))]))
+  for (const { kind, id, rule, index = 0 } of changes) {
+    if (rule === null) kinds.get(kind)?.delete(id)
+    else kinds.get(kind)?.set(id, { rule, index })
+  }
+  return kind => kinds.get(kind) ?? stored(kind)
+}
+
+/** Whoever adds an address list to a path does not expect that this ends the site's password there. */
+function accessWarnings(before: SiteSpec | null, after: SiteSpec | null): string[] {
+  const lines = (spec: SiteSpec | null): string[] =>
+    (spec?.paths ?? []).flatMap(path => {
+      const own = Object.keys(path.access ?? {})
+      const lost = Object.keys(spec?.access ?? {}).filter(field => !own.includes(field))
+      if (own.length === 0 || lost.length === 0) return []
+      return `${pathKey(path)} has its own access, so that of the site (${lost.join(', ')}) does not apply there`
+    })
+  return lines(after).filter(line => !lines(before).includes(line))
+}
+
+/** Waits until no gateway is about to get the change. */
+async function arrival(
+  sites: Sites,
+  { api, head }: Asker,
+  { name, spec, wait = true }: SiteWrite,
+  probing: Attempt['probes'],
+): Promise<Pick<SiteChanged, 'site' | 'lacking'>> {
+  const startedAt = performance.now()
+  const waitedMs = (): number =>
+    wait && !api.closing.aborted ? performance.now() - startedAt : Infinity
+  const { index } = sites.book
+  const probes = await probing
+  // Gateways have no server for a host name until the checker has stored its addresses.
+  while (awaitsLookup(sites, probes) && waitedMs() < OBSTACLE_MS) await pause(POLL_MS)
+  const inForce = sites.book.index
+  for (; ; await pause(POLL_MS)) {
+    const survey: Survey = { ...(await sites.survey(head.token)), probes }
+    const site = spec && sites.infoOf(name, survey, true)
+    const goal: Goal = {
+      reloaded: site ? sites.goalOf(name, survey.stored).reloaded : index,
+      inForce,
+    }
+    const { lacking } = gatewaysOf(name, goal, survey.members)
+    const patienceMs = Math.max(
+      0,
+      ...lacking
+        .filter(({ state }) => state === 'waiting')
+        .map(({ detail }) => (detail === ON_ITS_WAY ? WAIT_MS : OBSTACLE_MS)),
+      site?.certificate.source === 'internal' && site.state === 'pending' ? WAIT_MS : 0,
+    )
+    if (waitedMs() >= patienceMs) return { site, lacking }
+  }
+}
+
+function awaitsLookup({ book }: Sites, probes: NonNullable<Survey['probes']>): boolean {
+  return [...probes].some(([pool, results]) =>
+    serversOfPool(book, pool).some(
+      ({ name, address }) =>
+        address === null && results.some(each => each.address === name && each.passed),
+    ),
+  )
+}
