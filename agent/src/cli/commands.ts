@@ -14,6 +14,7 @@ import { addProxyCommands } from '../features/proxies/commands.ts'
 import { addRotateCommands } from '../features/rotation/commands.ts'
 import { addRuleCommands } from '../features/rules/commands.ts'
 import { addSecureCommands } from '../features/secure/commands.ts'
+import { addSiteCommands } from '../features/sites/commands.ts'
 import { addAclCommands } from '../features/tokens/commands.ts'
 import { addAgentCommands, type Services } from '../host/agent-commands.ts'
 import { addHostCommands } from '../host/commands.ts'
@@ -33,6 +34,7 @@ export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('Keys:')
   addKvCommands(program)
   program.commandsGroup(RULES)
+  addSiteCommands(program)
   addCompileCommand(addRuleCommands(program, RULE_KINDS))
   addPoolCommands(program)
   addLimitCommands(program)

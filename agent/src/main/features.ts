@@ -93,7 +93,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       rules,
       tokens,
       gateways: compiler?.gateways ?? null,
-      certificates: null,
+      certificates: certificates?.sites ?? null,
     }),
     keys: await start(KEYS, undefined),
     consul: null,

@@ -48,11 +48,13 @@ export {
   addShow,
   type CommonOptions,
   commonFields,
+  parseLifetime,
   showRule,
   withCommonOptions,
 } from './cli/kind-commands.ts'
 export { RuleFiles } from './compiled/rule-files.ts'
 export { PLAIN_SURROUNDINGS, surroundingsOf } from './compiled/surroundings.ts'
+export { readInput }
 
 type Kinds = readonly RuleKind[]
 

@@ -21,22 +21,11 @@ interface Needs {
   readonly certificates: SiteCertificates | null
 }
 
-const NO_CERTIFICATES: SiteCertificates = {
-  refresh: async () => {},
-  stateOf: () => ({
-    ...{ state: 'off', source: 'off', name: null, issuer: null, expires: null, daysLeft: null },
-    ...{ directory: null, terms: null, uncovered: [], error: null, nextAttempt: null },
-    summary: 'none',
-  }),
-  fault: () => null,
-  prepare: async () => null,
-}
-
 export const SITES: Feature<Sites, Needs> = {
   routes: SITE_ROUTES,
   start(agent, { rules, tokens, gateways, certificates }) {
-    if (rules === null || gateways === null) return null
-    const sites = new Sites(rules, gateways, certificates ?? NO_CERTIFICATES)
+    if (rules === null || gateways === null || certificates === null) return null
+    const sites = new Sites(rules, gateways, certificates)
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
     // So that it sees each change that needs a reload. The rule book logs why it cannot read.
     const follow = (kinds: ReadonlySet<string>): void => {

@@ -121,9 +121,9 @@ export class Sites {
       const address = server.address ?? server.name
       const probe = probes?.get(name)?.find(each => each.address === server.name)
       if (probe && state === 'up')
-        return { address, state, healthy: probe.passed, detail: probe.detail }
+        return { name: server.name, address, state, healthy: probe.passed, detail: probe.detail }
       const isUnknown = server.address === null && health !== undefined
-      return { address, state, healthy: isUnknown ? false : healthy, detail }
+      return { name: server.name, address, state, healthy: isUnknown ? false : healthy, detail }
     })
   }
 }

@@ -71,8 +71,8 @@ export async function writeSite(
   if (old === undefined && spec === null) return noSuchSite(name)
   const before = old === undefined ? null : specOf(name, old, stored)
   const plan = planSite(name, spec, stored)
-  checkUse(name, spec, stored)
   const planned = await sites.book.preview(plan.changes, api.node, authorOf(asker))
+  if (planned.kind === 'refused') checkUse(name, spec, stored)
   if (planned.kind !== 'changed') return failureOf(planned, api)
   const probes = probeChanged(plan, stored)
   const refusal = await checkOutside(sites, asker, { write, plan, stored, probes })
@@ -147,12 +147,18 @@ async function checkOutside(
   const rights = caller.rights()
   if (isRefusal(rights)) return rights
   const fault = certificates.fault(name, site, !rights.unrestricted)
-  if (fault !== null) throw new BadSite([{ field: 'tls', message: fault }])
+  if (fault !== null) throw badTls(fault)
   const silent = force ? null : await whySilent(name, plan, stored, probes)
   if (silent !== null) return refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent}`)
   const failure = preview ? null : await certificates.prepare(name, site, binding)
-  if (failure !== null) throw new BadSite([{ field: 'tls', message: failure }])
+  if (failure !== null) throw badTls(failure)
   return null
+}
+
+/** @param text may begin with its field */
+function badTls(text: string): BadSite {
+  const [, field = 'tls', message = text] = /^(tls|acme[\w.]*): (.*)$/s.exec(text) ?? []
+  return new BadSite([{ field, message }])
 }
 
 /** The rules as they will be. */

@@ -5,6 +5,8 @@ import type { GatewayReport } from './gateway-report.ts'
 const WITHOUT_MEMORY =
   'no shared memory: changes need a reload, limits count for each gateway, and hits are not counted'
 
+export const STOPPED = 'nginx is not running; it gets the newest files when it starts'
+
 export const MANUAL_RELOAD =
   'rules.reload is "manual": reload nginx, or run "raft-nginx rules compile"'
 

@@ -10,6 +10,7 @@ const count = z.int().min(0)
 const texts = z.array(z.string())
 
 const server = z.strictObject({
+  name: z.string().describe('As its pool lists it.'),
   address: z.string(),
   state: z.string().describe('up, drain or down'),
   healthy: z.boolean().nullable().describe('null: it is not checked, or not yet.'),
@@ -65,7 +66,11 @@ const shownSpec: z.ZodType<SiteSpec> = z
   .describe('A SiteSpec. Password hashes are shown only to those who may change the site.')
 
 export const siteInfo = siteStatus
-  .extend({ spec: shownSpec, mayChange: z.boolean() })
+  .extend({
+    spec: shownSpec,
+    mayChange: z.boolean(),
+    nginx: z.string().optional().describe('With ?nginx=1: a configuration to take over.'),
+  })
   .meta({ id: 'SiteInfo' })
 
 const options = {

@@ -193,6 +193,7 @@ function ofOptions(options: Readonly<Record<string, string>>, place: object): [s
   return Object.entries(options).flatMap(([name, field]): [string, Setting][] => {
     const value = valueAt(place, field)
     if (value === undefined || (value === false && OFF_BY_DEFAULT.includes(name))) return []
+    if (Array.isArray(value) && value.length === 0 && name !== 'to') return []
     if (typeof value !== 'object' || Array.isArray(value)) return [[name, settingOf(name, value)]]
     return Object.entries(value ?? {}).map(([key, text]) => [
       `${name}:${key}`,

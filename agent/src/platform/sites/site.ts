@@ -66,7 +66,9 @@ const WEB_URL = LINE.max(500).refine(
 )
 
 const access = z.strictObject({
-  allow: NETWORKS.optional().describe('Only these addresses and networks get in.'),
+  allow: NETWORKS.min(1, 'must not be empty; leave it out to let everybody in')
+    .optional()
+    .describe('Only these addresses and networks get in.'),
   deny: NETWORKS.optional().describe('These do not.'),
   users: z
     .record(USER, PASSWORD_HASH)

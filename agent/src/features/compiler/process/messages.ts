@@ -2,7 +2,7 @@
 import { COMPILED_LINK } from '../../../platform/rules/compiled.ts'
 import type { Decision, Situation } from './reload-policy.ts'
 
-export const STOPPED = 'nginx is not running; it gets the newest files when it starts'
+export { STOPPED } from '../../../platform/rules/gateway-state.ts'
 export const UPGRADING = 'a binary upgrade of nginx is under way'
 
 export function unincluded(mainFile: string): string {

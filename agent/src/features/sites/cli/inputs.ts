@@ -1,0 +1,98 @@
+/** Reads what the options of `site set` only name: files, passwords, and the time. */
+import { createInterface } from 'node:readline'
+import { Writable } from 'node:stream'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { parseLifetime, readInput } from '../../rules/commands.ts'
+import type { Step } from './options.ts'
+
+/** A page that is given as text has a space or a tag. */
+const FILE_NAME = /^(?:-|[^\s<]*\/[^\s<]*|[^<]+\.(?:html?|txt))$/i
+
+/** A password becomes the step `password`, with `NAME:PASSWORD`. */
+export async function readInputs(context: Context, steps: readonly Step[]): Promise<Step[]> {
+  const asked = steps.flatMap(([name, user]) =>
+    name === 'user' && !user.includes(':') ? user : [],
+  )
+  const passwords = await readPasswords(context, [...new Set(asked)])
+  const read: Step[] = []
+  for (const step of steps) read.push(...(await stepsOf(context, step, passwords)))
+  return read
+}
+
+async function stepsOf(
+  context: Context,
+  step: Step,
+  passwords: ReadonlyMap<string, string>,
+): Promise<Step[]> {
+  const [name, value] = step
+  const fromFile = (): Promise<Step[]> =>
+    readInput(context, value, (text): Step[] => [[name, text]])
+  switch (name) {
+    case 'server-ca':
+    case 'acme-ca':
+      return value.includes('-----BEGIN') ? [step] : fromFile()
+    case 'maintenance-page':
+      return FILE_NAME.test(value) ? fromFile() : [step]
+    case 'for':
+      return [['until', new Date(Date.now() + lifetimeOf(value)).toISOString()]]
+    case 'htpasswd':
+      return readInput(context, value, usersIn)
+    case 'user':
+      if (passwords.has(value)) return [['password', `${value}:${passwords.get(value)}`]]
+      if (/^[^:]*:(?:\$\w+\$|\{S?SHA\})/.test(value)) return [step]
+      throw usageError(
+        `other users of this host could read a password in the command: write --user ${value.split(':')[0]}, and type the password or pipe it in. A hash needs single quotes`,
+      )
+    default:
+      return [step]
+  }
+}
+
+function lifetimeOf(text: string): number {
+  try {
+    return parseLifetime(text)
+  } catch {
+    throw usageError(`--for ${text} must be a duration from 1s to 3650d, such as 30m, 2h or 7d`)
+  }
+}
+
+function usersIn(text: string): Step[] {
+  const users = text.split('\n').flatMap((line, at): Step[] => {
+    if (/^\s*(?:#|$)/.test(line)) return []
+    // A third field is a comment.
+    const [user, hash] = line.trim().split(':')
+    if (!user || !hash) throw new Error(`line ${at + 1} is not NAME:HASH`)
+    return [['user', `${user}:${hash}`]]
+  })
+  if (users.length === 0) throw new Error('it has no user')
+  return [['unset', 'user'], ...users]
+}
+
+/** From a terminal, which shows nothing of them; else one line of standard input for each user. */
+async function readPasswords(
+  { stdin, stderr }: Context,
+  users: readonly string[],
+): Promise<Map<string, string>> {
+  const passwords = new Map<string, string>()
+  if (users.length === 0) return passwords
+  const terminal = stdin.isTTY === true
+  const output = new Writable({ write: (_chunk, _encoding, done) => done() })
+  const reader = createInterface({ input: stdin, output, terminal, historySize: 0 })
+  const lines = reader[Symbol.asyncIterator]()
+  try {
+    for (const user of users) {
+      if (terminal) stderr.write(`Password for ${user}: `)
+      const { value = '' } = await lines.next()
+      if (terminal) stderr.write('\n')
+      if (value === '')
+        throw failure(
+          `no password for ${user}: type it, or give one line of standard input for each user`,
+        )
+      passwords.set(user, value)
+    }
+  } finally {
+    reader.close()
+  }
+  return passwords
+}

@@ -1,0 +1,151 @@
+/** How commands wait for sites, and what they say of them. */
+import { setTimeout as pause } from 'node:timers/promises'
+import { firstLines } from '../../../cli/changes.ts'
+import { CommandError, EXIT } from '../../../cli/command-error.ts'
+import { type Context, formatTable } from '../../../cli/context.ts'
+import { SITES_PATH, type SiteList, type SiteStatus } from '../../../platform/sites/api-types.ts'
+import { lackLines, NO_GATEWAY, ON_ITS_WAY } from '../status.ts'
+
+export const WAIT_MS = 120_000
+const GATEWAYS_MS = 15_000
+/** An obstacle may be that of an earlier attempt. */
+const OBSTACLE_MS = 2_000
+const POLL_MS = 100
+
+/**
+ * Waits while a change or a certificate of these sites is on its way.
+ * @param known their state, if a write has waited for it already
+ */
+export async function awaitSites(
+  context: Context,
+  names: readonly string[],
+  waitMs = WAIT_MS,
+  known?: readonly SiteStatus[],
+): Promise<readonly SiteStatus[]> {
+  const startedAt = performance.now() - (known ? OBSTACLE_MS : 0)
+  const wanted = new Set(names)
+  const search = names.length === 1 ? `?search=${encodeURIComponent(names[0] ?? '')}` : ''
+  const read = async (): Promise<readonly SiteStatus[]> =>
+    (await context.client.get<SiteList>(SITES_PATH + search)).sites.filter(({ name }) =>
+      wanted.has(name),
+    )
+  let sites = known ?? (await read())
+  for (let hasTold = context.json; ; ) {
+    const waitedMs = performance.now() - startedAt
+    const late = sites.find(site => waitedMs < Math.min(waitMs, patienceFor(site)))
+    if (late === undefined) return sites
+    if (!hasTold && late.certificate.source === 'acme' && late.gateways.lacking.length === 0) {
+      context.stderr.write(
+        `waiting for the certificate of ${late.name}: ${late.certificate.summary}\n`,
+      )
+      hasTold = true
+    }
+    await pause(POLL_MS + sites.length)
+    // The sites are stored, so a request that fails now must not make the command say otherwise.
+    sites = await read().catch(() => sites)
+  }
+}
+
+function patienceFor({ certificate, gateways: { serving, lacking } }: SiteStatus): number {
+  // The order waits for gateways that lack the site.
+  const isOrdered =
+    certificate.state === 'ordering' ||
+    (certificate.state === 'waiting' && serving > 0 && lacking.length === 0)
+  const times = lacking.flatMap(({ state, detail }) =>
+    state === 'waiting' ? (detail === ON_ITS_WAY ? GATEWAYS_MS : OBSTACLE_MS) : [],
+  )
+  return Math.max(isOrdered ? Infinity : 0, ...times)
+}
+
+/** @throws CommandError unless all gateways serve these sites as they are stored, with their certificates */
+export function requireInForce(sites: readonly SiteStatus[]): void {
+  const lines = sites.flatMap(({ name, state, certificate, gateways: { serving, lacking } }) => {
+    const isReady = state === 'off' || certificate.state === 'valid' || certificate.state === 'off'
+    return [
+      ...(serving + lacking.length === 0 ? [NO_GATEWAY] : lackLines(lacking)),
+      ...(isReady ? [] : [`certificate: ${certificate.summary}`]),
+    ].map(line => (sites.length > 1 ? `${name}: ${line}` : line))
+  })
+  if (lines.length > 0) throw notInForce(lines)
+}
+
+export function notInForce(lines: readonly string[]): CommandError {
+  const title = 'stored, but not in force everywhere; the cluster keeps trying:'
+  return new CommandError(EXIT.unsettled, [title, ...firstLines(lines)].join('\n'), null)
+}
+
+/** A line for each part: servers, certificate, gateways. */
+export function partLines(site: SiteStatus, isPreview = false): string[] {
+  const { pools, certificate, gateways } = site
+  const total = gateways.serving + gateways.lacking.length
+  const verb = site.state === 'off' ? 'have switched it off' : 'serve it'
+  const closed = site.state === 'maintenance' ? ', closed for maintenance' : ''
+  const nodes = gateways.lacking.map(({ node }) => node).join(', ')
+  const rows = [
+    ...pools.map(pool => [
+      'servers',
+      `${pools.length > 1 ? `${pool.paths.join(' ')}: ` : ''}${serversText(pool)}`,
+    ]),
+    ...(pools.length === 0 ? [['servers', 'none needed']] : []),
+    ['certificate', certificate.summary],
+    ...(isPreview
+      ? []
+      : [
+          [
+            'gateways',
+            `${gateways.serving} of ${total} ${verb}${closed}${nodes && `; not ${nodes}`}`,
+          ],
+        ]),
+  ]
+  return formatTable(rows).split('\n')
+}
+
+function serversText({ name, servers }: SiteStatus['pools'][number]): string {
+  if (servers.length === 0) return `none has registered in the pool ${name}`
+  const up = servers.filter(({ state }) => state === 'up')
+  const notes = servers.flatMap(({ address, state, healthy, detail }) => {
+    if (state !== 'up') return `${address} ${state === 'drain' ? 'is drained' : 'is down'}`
+    return healthy ? [] : `${address}: ${detail}`
+  })
+  const isChecked = up.length === 0 || up.some(({ healthy }) => healthy !== null)
+  const count = `${up.filter(({ healthy }) => healthy).length} of ${servers.length} healthy`
+  return `${[isChecked ? count : `${up.length} up`, ...firstLines(notes)].join('; ')} (pool ${name})`
+}
+
+export function deadPoolWarnings({ state, pools }: SiteStatus): string[] {
+  const dead = pools.filter(({ servers }) =>
+    servers.every(each => each.healthy === false || each.state !== 'up'),
+  )
+  return state === 'off'
+    ? []
+    : dead.map(
+        ({ name }) =>
+          `no server of the pool ${name} is healthy, so visitors may get errors until one is`,
+      )
+}
+
+export function siteTable(sites: readonly SiteStatus[]): string {
+  const rows = sites.map(({ name, names, state, pools, certificate, gateways, summary }) => {
+    const servers = pools.flatMap(pool => pool.servers)
+    const serving = servers.filter(each => each.state === 'up' && each.healthy !== false)
+    const { source, daysLeft } = certificate
+    return [
+      names.length > 1 ? `${name} +${names.length - 1}` : name,
+      state,
+      pools.length === 0 ? '-' : `${serving.length} of ${servers.length}`,
+      source === 'off'
+        ? '-'
+        : `${source}, ${certificate.state === 'valid' ? `${daysLeft} days` : certificate.state}`,
+      `${gateways.serving} of ${gateways.serving + gateways.lacking.length}`,
+      summary,
+    ]
+  })
+  const problems = sites.flatMap(({ name, problems: own }) =>
+    own.map(problem => `${name}: ${problem}`),
+  )
+  const table = formatTable([
+    ['SITE', 'STATE', 'SERVERS', 'CERTIFICATE', 'GATEWAYS', 'REQUESTS'],
+    ...rows,
+  ])
+  return [table, ...(problems.length > 0 ? ['', ...firstLines(problems)] : [])].join('\n')
+}

@@ -1,0 +1,190 @@
+/** `site set`: reads the site, applies the options, and has the leader write it unless somebody else has written meanwhile. */
+import { randomInt } from 'node:crypto'
+import { setTimeout as pause } from 'node:timers/promises'
+import { askTerminal, YES_OPTION, type YesOption } from '../../../cli/ask.ts'
+import { did, reportChange } from '../../../cli/changes.ts'
+import type { Command } from '../../../cli/command.ts'
+import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
+import { type Context, parseSeconds } from '../../../cli/context.ts'
+import type { SiteChanged } from '../../../platform/sites/api-types.ts'
+import type { AccountBinding } from '../../../platform/sites/certificate.ts'
+import { commandLine } from '../../../platform/sites/command-words.ts'
+import { placesOf } from '../../../platform/sites/parts.ts'
+import type { SiteSpec } from '../../../platform/sites/site.ts'
+import { readInput } from '../../rules/commands.ts'
+import { lackLines } from '../status.ts'
+import { editSpec } from './edit.ts'
+import { readInputs } from './inputs.ts'
+import { type Step, withSiteOptions } from './options.ts'
+import { awaitSites, deadPoolWarnings, notInForce, partLines, requireInForce } from './report.ts'
+import { parseName, readSite, writeSite } from './requests.ts'
+
+interface Options extends YesOption {
+  readonly force?: boolean
+  /** ms */
+  readonly wait?: number
+  readonly eabKid?: string
+  readonly eabKeyFile?: string
+}
+
+interface Wish {
+  readonly name: string
+  readonly aliases: readonly string[]
+  readonly steps: readonly Step[]
+  /** come first if the site is new */
+  readonly defaults: readonly Step[]
+  readonly binding: AccountBinding | undefined
+}
+
+const SERVERS_MS = 10_000
+const PAUSE_MS = 250
+const CONFLICTS_MAX = 20
+const LINE_CHARS_MAX = 140
+
+export function addSetCommand(parent: Command): void {
+  const command = parent
+    .command('set')
+    .description(
+      'create a site, or change what the options name; returns when every gateway serves it',
+    )
+    .argument('<name>', 'its first name, such as shop.example or *.shop.example')
+    .argument('[alias...]', 'all its further names')
+    .option(
+      '--wait <seconds>',
+      'longest wait for new servers that replace working ones (default: 10), and for the certificate (120)',
+      parseSeconds,
+    )
+    .option('--force', 'replace working servers even if the new ones do not answer')
+    .option(...YES_OPTION)
+    .option('--eab-kid <id>', 'external account binding, if the CA demands one')
+    .option('--eab-key-file <file>', 'its key')
+  const takeSteps = withSiteOptions(command)
+  command
+    .addHelpText(
+      'after',
+      '\n--no-NAME is --NAME off. The exit status is 3 if the site is stored, but a gateway or the certificate is missing.',
+    )
+    .examples(
+      'raft-nginx site set shop.example www.shop.example --to 10.0.0.8:80 10.0.0.9:80 --check /health --limit 100/s',
+      'raft-nginx site set shop.example --path /api --to :3000 --strip --path /login --limit 5/m',
+      'raft-nginx site set shop.example --maintenance --unset limit',
+    )
+    .writes(async (context: Context, first: string, others: string[], options: Options) => {
+      const given = takeSteps()
+      const name = parseName(first)
+      const aliases = [...new Set(others.map(parseName))].filter(alias => alias !== name)
+      const defaults: Step[] = /^http:\/\//i.test(first) ? [['tls', 'off']] : []
+      const binding = await bindingOf(context, options)
+      const steps = await readInputs(context, given)
+      const changed = await write(context, { name, aliases, steps, defaults, binding }, options)
+      await conclude(context, changed, options)
+    })
+}
+
+async function bindingOf(
+  context: Context,
+  { eabKid, eabKeyFile }: Options,
+): Promise<AccountBinding | undefined> {
+  if (eabKid === undefined && eabKeyFile === undefined) return undefined
+  if (eabKid === undefined || eabKeyFile === undefined)
+    throw usageError('--eab-kid and --eab-key-file need each other')
+  return { kid: eabKid, hmacKey: await readInput(context, eabKeyFile, text => text.trim()) }
+}
+
+async function write(context: Context, wish: Wish, options: Options): Promise<SiteChanged> {
+  const waitMs = context.preview ? 0 : (options.wait ?? SERVERS_MS)
+  const end = performance.now() + waitMs
+  for (let conflicts = 0, waits = 0; ; ) {
+    const result = await attempt(context, wish, {
+      ...options,
+      yes: options.yes || conflicts + waits > 0,
+    }).catch((error: unknown) => {
+      if (error instanceof CommandError && error.status === 409) return error
+      throw error
+    })
+    if (!(result instanceof CommandError)) return result
+    if (result.code === 'CONFLICT' && ++conflicts < CONFLICTS_MAX)
+      await pause(randomInt(20 * conflicts))
+    else if (result.code !== 'SERVERS_SILENT') throw result
+    else
+      await awaitServers(context, result, {
+        isOver: performance.now() >= end,
+        isFirst: waits++ === 0,
+        waitMs,
+      })
+  }
+}
+
+async function awaitServers(
+  context: Context,
+  { message, code }: CommandError,
+  {
+    isOver,
+    isFirst,
+    waitMs,
+  }: { readonly isOver: boolean; readonly isFirst: boolean; readonly waitMs: number },
+): Promise<void> {
+  const remedy = 'Correct them, wait longer with --wait, or add --force'
+  if (isOver) throw new CommandError(EXIT.failed, `${message}. ${remedy}`, { status: 409, code })
+  if (isFirst && !context.json)
+    context.stderr.write(
+      `waiting up to ${waitMs / 1000} s for ${message.replace(/.*do not answer: /s, '')}\n`,
+    )
+  await pause(PAUSE_MS)
+}
+
+async function attempt(context: Context, wish: Wish, options: Options): Promise<SiteChanged> {
+  const { name, aliases, steps, defaults, binding } = wish
+  const old = await readSite(context, name)
+  if (old !== null && old.name !== name)
+    throw failure(
+      `${name} is a name of the site ${old.name}: change that site, or first take the name away there`,
+    )
+  const spec = editSpec(old?.spec ?? {}, aliases, old ? steps : [...defaults, ...steps])
+  if ('expires' in spec && old !== null && old.spec.expires === undefined)
+    await askTerminal(
+      context,
+      `The whole site ${name} will end at ${spec.expires}. Go on?`,
+      options,
+    )
+  return writeSite(context, name, { spec, index: old?.index ?? 0, force: options.force, binding })
+}
+
+async function conclude(context: Context, changed: SiteChanged, { wait }: Options): Promise<void> {
+  const { name, before, lacking } = changed
+  const { preview } = context
+  if (changed.site === null) throw failure(`the site ${name} was removed meanwhile`)
+  const [status] = preview ? [] : await awaitSites(context, [name], wait, [changed.site])
+  // The leader has just asked the servers.
+  const site = { ...changed.site, ...status, pools: changed.site.pools }
+  const warnings = [...changed.warnings, ...deadPoolWarnings(site)]
+  const undo =
+    !preview && before && losesServers(before, site.spec)
+      ? [`to get it back: ${commandLine(name, before, site.spec)}`]
+      : []
+  const summary = [...headOf(context, changed), ...partLines(site, preview), ...undo]
+  reportChange(context, {
+    summary,
+    json: { ...changed, site, warnings, lacking: preview ? [] : site.gateways.lacking },
+  })
+  if (!context.json) for (const line of warnings) context.stderr.write(`warning: ${line}\n`)
+  if (preview) return
+  requireInForce([site])
+  if (status === changed.site && lacking.length > 0) throw notInForce(lackLines(lacking))
+}
+
+function headOf(context: Context, { name, result, changes }: SiteChanged): string[] {
+  if (result === 'unchanged') return [`unchanged: site ${name}`]
+  const head = `${did(context, result === 'added' ? 'add' : 'change')} site ${name}`
+  const line = changes.length === 0 ? head : `${head}: ${changes.join(', ')}`
+  return line.length <= LINE_CHARS_MAX ? [line] : [`${head}:`, ...changes.map(each => `  ${each}`)]
+}
+
+function losesServers(before: SiteSpec, after: SiteSpec): boolean {
+  const serversOf = (spec: SiteSpec): string[] =>
+    placesOf(spec).flatMap(([, { to = [], backup = [] }]) =>
+      [...to, ...backup].map(word => word.replace(/\*\d+$/, '')),
+    )
+  const kept = serversOf(after)
+  return serversOf(before).some(server => !kept.includes(server))
+}

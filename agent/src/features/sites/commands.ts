@@ -1,0 +1,106 @@
+/** `raft-nginx site` */
+import { askTerminal, YES_OPTION, type YesOption } from '../../cli/ask.ts'
+import { did, reportChange } from '../../cli/changes.ts'
+import type { Command } from '../../cli/command.ts'
+import { failure } from '../../cli/command-error.ts'
+import { type Context, printResult } from '../../cli/context.ts'
+import { SITES_PATH, type SiteInfo, type SiteList } from '../../platform/sites/api-types.ts'
+import { commandLine, settingLines } from '../../platform/sites/command-words.ts'
+import { notInForce, partLines, siteTable } from './cli/report.ts'
+import { parseName, readSite, writeSite } from './cli/requests.ts'
+import { addSetCommand } from './cli/set-command.ts'
+import { lackLines } from './status.ts'
+
+export { BadSite, parseSpec, planSite, type Stored, specOf } from './changes.ts'
+export { awaitSites, requireInForce } from './cli/report.ts'
+
+export function addSiteCommands(program: Command): void {
+  const site = program.command('site').description('serve host names on all gateways')
+  site.examples('raft-nginx site set shop.example --to 10.0.0.8:80 10.0.0.9:80')
+  addSetCommand(site)
+  site
+    .command('list')
+    .description('show the sites with their servers, certificates and gateways')
+    .argument('[text]', 'only sites with this text in a name, a target or their reason')
+    .examples('raft-nginx site list')
+    .reads(listSites)
+  site
+    .command('show')
+    .description('show one site, how it is doing, and the command that makes it')
+    .argument('<name>', 'one of its names')
+    .option('--nginx', 'print it as a configuration of nginx, to take it over by hand')
+    .examples('raft-nginx site show shop.example')
+    .reads(showSite)
+  site
+    .command('remove')
+    .description('remove a site with its own pools, and print how to get it back')
+    .argument('<name>', 'its first name')
+    .option(...YES_OPTION)
+    .examples('raft-nginx site remove shop.example')
+    .writes(removeSite)
+}
+
+async function listSites(context: Context, text: string | undefined): Promise<void> {
+  const query = text === undefined ? '' : `?search=${encodeURIComponent(text)}`
+  const { sites } = await context.client.get<SiteList>(SITES_PATH + query)
+  const none =
+    text === undefined ? 'no sites; "raft-nginx site set" makes one' : `no site has ${text}`
+  printResult(context, sites, sites.length === 0 ? none : siteTable(sites))
+}
+
+async function existingSite(context: Context, given: string, query?: string): Promise<SiteInfo> {
+  const name = parseName(given)
+  const site = await readSite(context, name, query)
+  if (site === null) throw failure(`there is no site ${name}; see "raft-nginx site list"`)
+  return site
+}
+
+async function showSite(
+  context: Context,
+  given: string,
+  { nginx }: { readonly nginx?: boolean },
+): Promise<void> {
+  const site = await existingSite(context, given, nginx ? '?nginx=1' : '')
+  const { name, state, spec, problems, mayChange } = site
+  const lines = [
+    `site ${name}: ${state}`,
+    ...settingLines(spec).map(line => `  ${line}`),
+    ...partLines(site),
+    ...problems.map(problem => `problem: ${problem}`),
+    ...(mayChange ? [`as a command: ${commandLine(name, spec)}`] : []),
+  ]
+  printResult(context, site, site.nginx?.trimEnd() ?? lines.join('\n'))
+}
+
+async function removeSite(context: Context, given: string, options: YesOption): Promise<void> {
+  const site = await existingSite(context, given)
+  const { name, names, summary } = site
+  if (name !== parseName(given)) {
+    const rest = names.slice(1).filter(other => other !== parseName(given))
+    const command = commandLine(name, { aliases: rest }, { aliases: names.slice(1) })
+    throw failure(`${given} is only an alias of the site ${name}; this takes it away: ${command}`)
+  }
+  await askTerminal(context, `Remove the site ${names.join(' ')} from all gateways?`, options)
+  const changed = await writeSite(context, name, {})
+  const undo = [commandLine(name, changed.before ?? site.spec), ...stateCommands(site)].join(' && ')
+  const lines = [
+    `${did(context, 'remove')} site ${name}: ${summary}`,
+    ...(context.preview ? [] : [`to get it back: ${undo}`]),
+  ]
+  reportChange(context, { summary: lines, json: changed })
+  if (!context.json) for (const line of changed.warnings) context.stderr.write(`warning: ${line}\n`)
+  if (changed.lacking.length > 0) throw notInForce(lackLines(changed.lacking))
+}
+
+function stateCommands({ pools }: SiteInfo): string[] {
+  return pools.flatMap(({ name, isOwn, servers }) =>
+    ['drain', 'down'].flatMap(state => {
+      const named = new Set(
+        servers.flatMap(server => (server.state === state ? `'${server.name}'` : [])),
+      )
+      return isOwn && named.size > 0
+        ? `raft-nginx pool ${state} ${name} ${[...named].join(' ')}`
+        : []
+    }),
+  )
+}
