@@ -87,8 +87,8 @@ async function removeSite(context: Context, given: string, options: YesOption): 
     `${did(context, 'remove')} site ${name}: ${summary}`,
     ...(context.preview ? [] : [`to get it back: ${undo}`]),
   ]
-  reportChange(context, { summary: lines, json: changed })
   if (!context.json) for (const line of changed.warnings) context.stderr.write(`warning: ${line}\n`)
+  reportChange(context, { summary: lines, json: changed })
   if (changed.lacking.length > 0) throw notInForce(lackLines(changed.lacking))
 }
 

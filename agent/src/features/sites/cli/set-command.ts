@@ -163,11 +163,11 @@ async function conclude(context: Context, changed: SiteChanged, { wait }: Option
       ? [`to get it back: ${commandLine(name, before, site.spec)}`]
       : []
   const summary = [...headOf(context, changed), ...partLines(site, preview), ...undo]
+  if (!context.json) for (const line of warnings) context.stderr.write(`warning: ${line}\n`)
   reportChange(context, {
     summary,
     json: { ...changed, site, warnings, lacking: preview ? [] : site.gateways.lacking },
   })
-  if (!context.json) for (const line of warnings) context.stderr.write(`warning: ${line}\n`)
   if (preview) return
   requireInForce([site])
   if (status === changed.site && lacking.length > 0) throw notInForce(lackLines(lacking))
