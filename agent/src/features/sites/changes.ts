@@ -93,13 +93,18 @@ export function specOf(name: string, site: Site, stored: Stored): SiteSpec {
   return withoutGaps({ ...withServers(fields), paths: site.paths?.map(withServers) })
 }
 
-/** @param name in its one spelling @param spec null removes the site @throws BadSite */
-export function planSite(name: string, spec: SiteSpec | null, stored: Stored): SitePlan {
+/**
+ * @param name in its one spelling
+ * @param spec null removes the site
+ * @param keepsPools also those of its own that nothing uses any more
+ * @throws BadSite
+ */
+export function planSite(name: string, spec: SiteSpec | null, stored: Stored, keepsPools = false): SitePlan {
   const old = storedSite(name, stored)
   const pools = new Map<string, Pool>()
   const site = spec && siteFor(name, spec, stored, pools)
   const used = poolsOf(site ?? {})
-  const left = poolsOf(old ?? {})
+  const left = (keepsPools ? [] : poolsOf(old ?? {}))
     .filter(pool => !used.includes(pool) && storedPool(pool, stored)?.site === name)
     .map(pool => ({ pool, user: userOf(pool, name, stored) }))
   const change = (kind: string, id: string, rule: CommonFields | null): RuleChange => ({

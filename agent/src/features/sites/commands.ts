@@ -35,6 +35,7 @@ export function addSiteCommands(program: Command): void {
     .command('remove')
     .description('remove a site with its own pools, and print how to get it back')
     .argument('<name>', 'its first name')
+    .option('--keep', 'keep its pools, for a server block of your own')
     .option(...YES_OPTION)
     .examples('raft-nginx site remove shop.example')
     .writes(removeSite)
@@ -72,7 +73,7 @@ async function showSite(
   printResult(context, site, site.nginx?.trimEnd() ?? lines.join('\n'))
 }
 
-async function removeSite(context: Context, given: string, options: YesOption): Promise<void> {
+async function removeSite(context: Context, given: string, options: YesOption & { readonly keep?: boolean }): Promise<void> {
   const site = await existingSite(context, given)
   const { name, names, summary } = site
   if (name !== parseName(given)) {
@@ -81,7 +82,7 @@ async function removeSite(context: Context, given: string, options: YesOption): 
     throw failure(`${given} is only an alias of the site ${name}; this takes it away: ${command}`)
   }
   await askTerminal(context, `Remove the site ${names.join(' ')} from all gateways?`, options)
-  const changed = await writeSite(context, name, {})
+  const changed = await writeSite(context, name, { keep: options.keep })
   const undo = [commandLine(name, changed.before ?? site.spec), ...stateCommands(site)].join(' && ')
   const lines = [
     `${did(context, 'remove')} site ${name}: ${summary}`,

@@ -5,7 +5,7 @@ import type { Request } from '../../http/route.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
-import type { SiteChanged, SitePut } from '../../platform/sites/api-types.ts'
+import type { SiteChanged, SitePut, SiteRemoval } from '../../platform/sites/api-types.ts'
 import { changeLines, settingLines } from '../../platform/sites/command-words.ts'
 import { namesOf, pathKey, placesOf } from '../../platform/sites/parts.ts'
 import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
@@ -25,7 +25,7 @@ import { probeChanged, whySilent } from './guard.ts'
 import type { Sites, Survey } from './sites.ts'
 import { type Goal, gatewaysOf, ON_ITS_WAY } from './status.ts'
 
-export type SiteWrite = Omit<SitePut, 'spec'> & {
+export type SiteWrite = Omit<SitePut, 'spec'> & SiteRemoval & {
   readonly name: string
   /** null removes the site */
   readonly spec: SiteSpec | null
@@ -70,7 +70,7 @@ export async function writeSite(
   if (write.index !== undefined && write.index !== indexOf(name, stored)) return CHANGED_MEANWHILE
   if (old === undefined && spec === null) return noSuchSite(name)
   const before = old === undefined ? null : specOf(name, old, stored)
-  const plan = planSite(name, spec, stored)
+  const plan = planSite(name, spec, stored, write.keep)
   const planned = await sites.book.preview(plan.changes, api.node, authorOf(asker))
   if (planned.kind === 'refused') checkUse(name, spec, stored)
   if (planned.kind !== 'changed') return failureOf(planned, api)
