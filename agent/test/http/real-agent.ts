@@ -1,3 +1,4 @@
+import { setMaxListeners } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -50,6 +51,7 @@ export async function realAgent(
   })
   await node.start()
   const stopping = new AbortController()
+  setMaxListeners(0, stopping.signal)
   const mounted = mountFeatures(
     await startFeatures({
       ...{ config: configIn(directory), version: '1.2.3', clock, logger: silent, identity, log },

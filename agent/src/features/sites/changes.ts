@@ -99,7 +99,12 @@ export function specOf(name: string, site: Site, stored: Stored): SiteSpec {
  * @param keepsPools also those of its own that nothing uses any more
  * @throws BadSite
  */
-export function planSite(name: string, spec: SiteSpec | null, stored: Stored, keepsPools = false): SitePlan {
+export function planSite(
+  name: string,
+  spec: SiteSpec | null,
+  stored: Stored,
+  keepsPools = false,
+): SitePlan {
   const old = storedSite(name, stored)
   const pools = new Map<string, Pool>()
   const site = spec && siteFor(name, spec, stored, pools)

@@ -73,7 +73,11 @@ async function showSite(
   printResult(context, site, site.nginx?.trimEnd() ?? lines.join('\n'))
 }
 
-async function removeSite(context: Context, given: string, options: YesOption & { readonly keep?: boolean }): Promise<void> {
+async function removeSite(
+  context: Context,
+  given: string,
+  options: YesOption & { readonly keep?: boolean },
+): Promise<void> {
   const site = await existingSite(context, given)
   const { name, names, summary } = site
   if (name !== parseName(given)) {

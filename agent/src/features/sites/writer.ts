@@ -25,11 +25,12 @@ import { probeChanged, whySilent } from './guard.ts'
 import type { Sites, Survey } from './sites.ts'
 import { type Goal, gatewaysOf, ON_ITS_WAY } from './status.ts'
 
-export type SiteWrite = Omit<SitePut, 'spec'> & SiteRemoval & {
-  readonly name: string
-  /** null removes the site */
-  readonly spec: SiteSpec | null
-}
+export type SiteWrite = Omit<SitePut, 'spec'> &
+  SiteRemoval & {
+    readonly name: string
+    /** null removes the site */
+    readonly spec: SiteSpec | null
+  }
 
 type Asker = Pick<Request, 'api' | 'caller' | 'head'>
 

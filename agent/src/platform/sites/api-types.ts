@@ -82,7 +82,10 @@ const options = {
     .describe('Default: true, respond when the gateways have the change, or after 5 s.'),
 }
 
-export const siteRemoval = z.strictObject({ ...options, keep: z.boolean().optional().describe('Its own pools stay, for a server of your own.') })
+export const siteRemoval = z.strictObject({
+  ...options,
+  keep: z.boolean().optional().describe('Its own pools stay, for a server of your own.'),
+})
 
 export const sitePut = z.strictObject({
   spec: siteSpec.meta({ id: 'SiteSpec' }),

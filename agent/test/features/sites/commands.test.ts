@@ -9,6 +9,7 @@ import { isPoolNameOf, poolNameOf } from '../../../src/platform/sites/pool-names
 import type { SiteSpec } from '../../../src/platform/sites/site.ts'
 import { run, speaker } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
+import { longTest } from '../../tier.ts'
 
 const { base } = await realAgent(t)
 /** `openssl passwd -apr1 -salt abcdefgh secret` */
@@ -30,11 +31,19 @@ async function set(t: Test, line: string, token = '', stdin = ''): Promise<strin
 
 async function send(method: string, path: string, body?: object, token = '') {
   const headers = { 'Content-Type': 'application/json', ...(token && { 'X-Consul-Token': token }) }
-  const reply = await fetch(base + path, { method, headers, body: body ? JSON.stringify(body) : null })
+  const reply = await fetch(base + path, {
+    method,
+    headers,
+    body: body ? JSON.stringify(body) : null,
+  })
   return { status: reply.status, json: (await reply.json()) as SiteInfo & Record<string, unknown> }
 }
 
-const specOf = async (name: string): Promise<SiteSpec> => (await send('GET', `/v1/sites/${name}`)).json.spec
+const specOf = async (name: string): Promise<SiteSpec> =>
+  (await send('GET', `/v1/sites/${name}`)).json.spec
+
+await cli('site set one.example www.one.example --to :1 --no-tls')
+await cli('pool set taken.example 127.0.0.1:1')
 
 const FULL: SiteSpec = {
   aliases: ['www.full.example', '*.full.example'],
@@ -50,12 +59,20 @@ const FULL: SiteSpec = {
     allow: ['10.0.0.0/8'],
     deny: ['10.1.0.0/16'],
     users: { ann: HASH },
-    service: { url: 'http://127.0.0.1:4/v', headers: ['Remote-User'], signIn: 'https://in.example/' },
+    service: {
+      url: 'http://127.0.0.1:4/v',
+      headers: ['Remote-User'],
+      signIn: 'https://in.example/',
+    },
   },
   headers: { 'X-A': "it's: $1", Server: '' },
   requestHeaders: { 'X-B': 'b' },
   ...{ bodySize: '20m', timeout: '90s', connectTimeout: '5s', compress: false, cache: '10m' },
-  limits: [{ rate: '100/s' }, { rate: '9/h', burst: 0, by: 'all' }, { rate: '5/m', path: '/login' }],
+  limits: [
+    { rate: '100/s' },
+    { rate: '9/h', burst: 0, by: 'all' },
+    { rate: '5/m', path: '/login' },
+  ],
   maintenance: { on: true, page: '<p>back\nsoon</p>', except: ['/health'] },
   paths: [
     { path: '/api', to: [], check: false, strip: true, access: {}, cache: false },
@@ -66,7 +83,7 @@ const FULL: SiteSpec = {
   ...{ off: true, expires: '2999-01-01T00:00:00Z', reason: '-all of it' },
 }
 
-t.test('the equal command leads from any site to any other', async t => {
+longTest('the equal command leads from any site to any other', async t => {
   const small: SiteSpec = { redirect: 'https://other.example', tls: 'off', keepHttp: true }
   const changed: SiteSpec = {
     ...FULL,
@@ -74,38 +91,53 @@ t.test('the equal command leads from any site to any other', async t => {
     headers: { 'X-A': 'other' },
     limits: [{ rate: '9/h' }],
     maintenance: { on: false, page: '<p>later</p>' },
-    paths: [{ path: '/api', directory: '/srv/b' }, { path: '/admin', access: {} }],
+    paths: [
+      { path: '/api', directory: '/srv/b' },
+      { path: '/admin', access: {} },
+    ],
   }
   let before: SiteSpec | null = null
   for (const spec of [FULL, changed, FULL, small, FULL]) {
     const { code, stderr } = await cli(commandWords('full.example', spec, before))
     t.equal(code, STORED, stderr)
-    const sorted = ({ paths, ...rest }: SiteSpec) => ({ ...rest, paths: new Map(paths?.map(each => [each.path, each])) })
+    const sorted = ({ paths, ...rest }: SiteSpec) => ({
+      ...rest,
+      paths: new Map(paths?.map(each => [each.path, each])),
+    })
     t.strictSame(sorted(await specOf('full.example')), sorted(spec))
     before = spec
   }
   t.match((await cli(commandWords('full.example', FULL))).stdout, /^unchanged: site full.example/)
 })
 
-t.test('it reads what people type, and a second command changes only what it names', async t => {
-  await set(t, 'http://Bücher.Example/ --to :1 localhost:2 http://127.0.0.1:3/ --limit 10r/min --burst 2')
+longTest('it reads what people type, and a second command changes only what it names', async t => {
+  await set(
+    t,
+    'http://Bücher.Example/ --to :1 localhost:2 http://127.0.0.1:3/ --limit 10r/min --burst 2',
+  )
   const to = ['127.0.0.1:1', '127.0.0.1:2', '127.0.0.1:3']
   const name = 'xn--bcher-kva.example'
   t.strictSame(await specOf(name), { tls: 'off', to, limits: [{ rate: '10/m', burst: 2 }] })
   await cli(`pool drain ${name} 127.0.0.1:1`)
   await cli(`pool set ${name} --check /up --fall 7`)
   t.match(
-    await set(t, `${name} --to :1 :2 --limit 20/m --body-size 5MB --path /api/* --user ann`, '', 'a: b\n'),
+    await set(
+      t,
+      `${name} --to :1 :2 --limit 20/m --body-size 5MB --path /api/* --user ann`,
+      '',
+      'a: b\n',
+    ),
     /limit 10\/m burst 2 → 20\/m burst 2.*\/api: user:ann none → with a password.*:1 is drained.*to get it back: .* --to 127.0.0.1:1 127.0.0.1:2 127.0.0.1:3/s,
   )
-  t.match(JSON.parse((await cli(`rules show pool ${name} --json`)).stdout).rule.check, { path: '/up', fall: 7 })
+  t.match(JSON.parse((await cli(`rules show pool ${name} --json`)).stdout).rule.check, {
+    path: '/up',
+    fall: 7,
+  })
   t.match(await set(t, `${name} --path /api --user ann`, '', 'a: b\n'), /^unchanged/)
   t.match(await set(t, `${name} --path /api --user ann`, '', 'new\n'), 'user:ann is replaced')
 })
 
-t.test('mistakes name their option or field, and change nothing', async t => {
-  await set(t, 'one.example www.one.example --to :1 --no-tls')
-  await cli('pool set taken.example 127.0.0.1:1')
+longTest('mistakes name their option or field, and change nothing', async t => {
   for (const [line, fault] of Object.entries({
     'two.example --no-tls': '--to: a site needs servers',
     'two.example www.one.example --to :1': 'www.one.example is a name of the site one.example',
@@ -115,7 +147,8 @@ t.test('mistakes name their option or field, and change nothing', async t => {
     'one.example --pool nope': '--pool nope: there is no pool nope',
     'one.example --to :1 --redirect /a': 'requests go to one place',
     'one.example --redirect https://www.one.example': 'leads back to itself',
-    'one.example --path /a --to http://127.0.0.1:1/b': '--path /a --to: "http://127.0.0.1:1/b" must be only',
+    'one.example --path /a --to http://127.0.0.1:1/b':
+      '--path /a --to: "http://127.0.0.1:1/b" must be only',
     'one.example --to :1 https://127.0.0.1:2 http://127.0.0.1:3': 'the same protocol',
     'one.example --limit 5': '--limit 5: must be a whole number per',
     'one.example --user ann:secret': 'could read a password',
@@ -123,39 +156,72 @@ t.test('mistakes name their option or field, and change nothing', async t => {
     'one.example --unset cahce': 'did you mean cache?',
   })) {
     const { code, stderr } = await cli(`site set ${line}`)
-    t.match({ isRefused: code === 1 || code === 2, stderr }, { isRefused: true, stderr: fault }, line)
+    t.match(
+      { isRefused: code === 1 || code === 2, stderr },
+      { isRefused: true, stderr: fault },
+      line,
+    )
   }
   const { index, spec } = (await send('GET', '/v1/sites/www.one.example')).json
   t.strictSame(spec, { aliases: ['www.one.example'], tls: 'off', to: ['127.0.0.1:1'] })
   const bad = { to: [':1'], paths: [{ path: '/a', to: [':1', '10.0.0:80'] }] }
-  t.match(await send('PUT', '/v1/sites/one.example', { spec: bad }), { status: 400, json: { errors: [{ field: 'paths.0.to.1' }] } })
+  t.match(await send('PUT', '/v1/sites/one.example', { spec: bad }), {
+    status: 400,
+    json: { errors: [{ field: 'paths.0.to.1' }] },
+  })
   await cli('pool add one.example 127.0.0.1:2')
-  t.match(await send('PUT', '/v1/sites/one.example', { spec, index }), { status: 409 }, 'a changed pool is a conflict')
+  t.match(
+    await send('PUT', '/v1/sites/one.example', { spec, index }),
+    { status: 409 },
+    'a changed pool is a conflict',
+  )
 })
 
 t.test('working servers and used pools are guarded', async t => {
   const { name: server } = await speaker(t, (_, answer) => answer(200))
-  t.match(await set(t, `shop.example --to ${server} --check /up --no-tls --path /api --to :1`), '/: 1 of 1 healthy')
-  t.match(await cli('site set shop.example --to :2 --wait 0.01'), { code: 1, stderr: `keeps ${server}` })
-  t.match(await set(t, 'shop.example --to :2 --force'), 'warning: no server of the pool shop.example is healthy')
+  t.match(
+    await set(t, `shop.example --to ${server} --check /up --no-tls --path /api --to :1`),
+    '/: 1 of 1 healthy',
+  )
+  t.match(await cli('site set shop.example --to :2 --wait 0.01'), {
+    code: 1,
+    stderr: `keeps ${server}`,
+  })
+  t.match(
+    await set(t, 'shop.example --to :2 --force'),
+    'warning: no server of the pool shop.example is healthy',
+  )
   for (const line of ['pool remove shop.example', 'rules off pool shop.example'])
     t.match(await cli(line), { code: 1, stderr: 'the site shop.example uses it' }, line)
   await set(t, 'twin.example --pool shop.example_api --no-tls')
   const before = await specOf('shop.example')
   const { code, stdout, stderr } = await cli('site remove shop.example')
-  t.match({ code, stderr }, { code: 0, stderr: 'shop.example_api stays: the site twin.example uses it' })
+  t.match(
+    { code, stderr },
+    { code: 0, stderr: 'shop.example_api stays: the site twin.example uses it' },
+  )
   t.equal((await cli('pool show shop.example')).code, 1)
   await set(t, /get it back: raft-nginx site set (.*)/.exec(stdout)?.[1] ?? '')
   t.strictSame(await specOf('shop.example'), before)
 })
 
 t.test("the scope site: covers the site and its own pools, and nothing of others'", async t => {
-  const tokenWith = async (options: string): Promise<string> => JSON.parse((await cli(`acl add ${options} --json`)).stdout).secret
-  const [own, monitor] = [await tokenWith('--allow site:own.example'), await tokenWith('--role monitor')]
+  const tokenWith = async (options: string): Promise<string> =>
+    JSON.parse((await cli(`acl add ${options} --json`)).stdout).secret
+  const [own, monitor] = [
+    await tokenWith('--allow site:own.example'),
+    await tokenWith('--role monitor'),
+  ]
   await set(t, 'own.example --to none --no-tls --path /a --to none', own)
-  await set(t, `own.example www.own.example --to :1 :2 --user ann:${HASH} --path /f --directory /srv/own`)
+  await set(
+    t,
+    `own.example www.own.example --to :1 :2 --user ann:${HASH} --path /f --directory /srv/own`,
+  )
   await set(t, 'own.example --limit 5/s --maintenance', own)
-  for (const line of ['pool drain own.example 127.0.0.1:1', 'canary set own.example --to own.example_a --percent 5'])
+  for (const line of [
+    'pool drain own.example 127.0.0.1:1',
+    'canary set own.example --to own.example_a --percent 5',
+  ])
     t.match(await cli(line, own), { code: 0 }, line)
   for (const [line, lack] of Object.entries({
     'site set one.example --limit 1/s': 'site:one.example',
@@ -167,7 +233,8 @@ t.test("the scope site: covers the site and its own pools, and nothing of others
     'site set own.example --to unix:/run/a.sock': 'the role admin for the server unix:',
     'site set own.example --auth-url http://0x7f.1:5/': 'the role admin for the server 127.0.0.1:5',
     'site set own.example --by var:remote_user': 'the role admin for a limit',
-    'site set own.example --tls acme --acme-directory https://ca.test/': 'the role admin for the ACME',
+    'site set own.example --tls acme --acme-directory https://ca.test/':
+      'the role admin for the ACME',
     'rules set site own.example pool=taken.example': 'pool:taken.example',
     'pool remove taken.example': 'pool:taken.example',
   }))
@@ -185,7 +252,8 @@ t.test('limits and maintenance come and go with their site, and are not stored',
   const rules = new RuleSet(RULE_KINDS)
   const put = (site: object) => rules.put('site/a.example', { index: 1, json: () => site })
   const site = { pool: 'a', limits: [{ rate: '100/s' }], maintenance: { on: true } }
-  const derived = () => ['limit', 'maintenance'].map(kind => rules.activeRule(`${kind}/site:a.example`))
+  const derived = () =>
+    ['limit', 'maintenance'].map(kind => rules.activeRule(`${kind}/site:a.example`))
   put(site)
   t.match(derived(), [{ rate: '100/s', burst: 99 }, { except: [] }])
   t.strictSame([...rules.names()], ['site/a.example'])
@@ -202,6 +270,10 @@ t.test('hashes are those of htpasswd, and names of pools are valid and distinct'
     ['', '/api', '=/api', '/API', '/ü', '/a/b', '/a-b'].map(key => poolNameOf(site, key)),
   )
   t.equal(new Set(pools).size, pools.length)
-  const isFine = (pool: string) => /^[a-z][\w.-]{0,63}$/.test(pool) && sites.filter(site => isPoolNameOf(site, pool)).length === 1
-  t.strictSame(pools.filter(pool => !isFine(pool)), [])
+  const isFine = (pool: string) =>
+    /^[a-z][\w.-]{0,63}$/.test(pool) && sites.filter(site => isPoolNameOf(site, pool)).length === 1
+  t.strictSame(
+    pools.filter(pool => !isFine(pool)),
+    [],
+  )
 })
