@@ -83,6 +83,30 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Secrets of {{ $labels.job }} are not replaced yet ({{ $labels.name }}): see raft-nginx status"
+      - alert: RaftNginxNginxDown
+        expr: raft_nginx_nginx_state{state=~"down|stuck"} == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "nginx beside {{ $labels.instance }} is {{ $labels.state }}"
+      - alert: RaftNginxPoolDown
+        expr: max by (job, pool) (raft_nginx_pool_down) == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The pool {{ $labels.pool }} has no healthy server"
+      - alert: RaftNginxSiteErrors
+        expr: max by (job, site) (raft_nginx_site_failing) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.site }} answers errors: see raft-nginx top {{ $labels.site }}"
+      - alert: RaftNginxSiteNotServed
+        expr: raft_nginx_site_not_served == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "nginx beside {{ $labels.instance }} does not serve {{ $labels.site }} as it is stored"
       - alert: RaftNginxSiteCertificateExpires
         # A sixth of the lifetime, 30 days at most: 15 days of 90, one day of 6.
         expr: raft_nginx_site_certificate_expiry_timestamp_seconds - time() < clamp_max(raft_nginx_site_certificate_lifetime_seconds / 6, 30 * 86400)

@@ -16,6 +16,7 @@ import { addRuleCommands } from '../features/rules/commands.ts'
 import { addSecureCommands } from '../features/secure/commands.ts'
 import { addSiteCommands } from '../features/sites/commands.ts'
 import { addAclCommands } from '../features/tokens/commands.ts'
+import { addTopCommand } from '../features/traffic/commands.ts'
 import { addAgentCommands, type Services } from '../host/agent-commands.ts'
 import { addHostCommands } from '../host/commands.ts'
 import { addNginxCommands } from '../host/nginx-commands.ts'
@@ -42,6 +43,7 @@ export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('Cluster:')
   addEnrolCommands(program)
   addClusterCommands(program)
+  addTopCommand(program)
   addBackupCommands(program)
   addContextCommands(program)
   program.commandsGroup('Security:')

@@ -55,7 +55,7 @@ export interface Api {
   /** Null: tracing is off. */
   readonly tracer: RequestTracer | null
   /** Null: requests are not counted by gateway and host. */
-  readonly traffic: TrafficCounter | null
+  readonly clientRequests: ClientRequestCounter | null
   /** version of this agent */
   readonly version: string
   readonly log: Logger
@@ -86,7 +86,7 @@ export interface MountedFeature {
   readonly status: {
     readonly field: string
     readonly schema: z.ZodType
-    readonly of: (request: Pick<Exchange, 'incoming'>) => object | null
+    readonly of: (request: Pick<Exchange, 'incoming' | 'caller'>) => object | null
   } | null
   readiness(): { readonly name: string; readonly ready: boolean; readonly detail: string } | null
   metrics(into: Metrics): void
@@ -105,7 +105,7 @@ export interface RequestTracer {
   proposed(request: IncomingRequest, outcome: Promise<WriteOutcome>): void
 }
 
-export interface TrafficCounter {
+export interface ClientRequestCounter {
   /** Called after the response to each admitted request. */
   count(exchange: Exchange, entrance: Entrance, code: number, seconds: number): void
 }

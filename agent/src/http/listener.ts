@@ -110,7 +110,7 @@ export function createListener({ api, connections, closing }: ListenerOptions): 
 
 /** Counts the request when its response has been sent, or when the client has disconnected. */
 function measure(
-  { metrics, traffic, bodyBudget, replyBudget }: Api,
+  { metrics, clientRequests, bodyBudget, replyBudget }: Api,
   outgoing: ServerResponse,
   exchange: Exchange | null,
 ): void {
@@ -128,7 +128,7 @@ function measure(
     const code = outgoing.headersSent ? outgoing.statusCode : CLIENT_LEFT
     const seconds = (performance.now() - startedAt) / 1000
     metrics.requestEnded(route, outgoing.req.method ?? '', { code, seconds })
-    if (exchange !== null && !isPoll) traffic?.count(exchange, entrance, code, seconds)
+    if (exchange !== null && !isPoll) clientRequests?.count(exchange, entrance, code, seconds)
   })
 }
 

@@ -85,7 +85,7 @@ export interface HttpOptions extends Pick<Api, 'node' | 'features' | 'acl'> {
   /** Default null. */
   readonly tracer?: Api['tracer']
   /** Default null. */
-  readonly traffic?: Api['traffic']
+  readonly clientRequests?: Api['clientRequests']
   /** Default: none. */
   readonly allowedPages?: Api['allowedPages']
   /** Default true. False: Node's HTTP server reads all connections. For tests and measurements. */
@@ -202,7 +202,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     hostUsers: options.hostUsers ?? new HostUsers(null),
     peers: new PeerSockets(sendToAgent, peerInsecure),
     tracer: options.tracer ?? null,
-    traffic: options.traffic ?? null,
+    clientRequests: options.clientRequests ?? null,
     allowedPages: options.allowedPages ?? { origins: [], hosts: [] },
   }
 }

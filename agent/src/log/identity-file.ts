@@ -8,7 +8,7 @@ const NAME = 'identity.json'
 const LOCK = 'identity.lock'
 /** This file exists while a backup is being restored into the directory. */
 export const UNFINISHED_RESTORE = 'restore-unfinished'
-/** Files that a new data directory may contain; `lost+found` is created with a volume, `members.json` is a hint for the relay. */
+/** Files that a new data directory may contain; `lost+found` is created with a volume, `members.json` is a hint for the relay, `traffic` has only statistics. */
 const HARMLESS: readonly string[] = [
   'certificates.key',
   LOCK,
@@ -16,6 +16,7 @@ const HARMLESS: readonly string[] = [
   'lost+found',
   'members.json',
   'members.json.tmp',
+  'traffic',
 ]
 const MAX_BYTES = 4096
 

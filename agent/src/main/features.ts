@@ -20,6 +20,7 @@ import { SECURE } from '../features/secure/feature.ts'
 import { SITES } from '../features/sites/feature.ts'
 import { TOKENS } from '../features/tokens/feature.ts'
 import { TRACING } from '../features/tracing/feature.ts'
+import { TRAFFIC } from '../features/traffic/feature.ts'
 import { OWN_ROUTES } from '../http/own-routes.ts'
 import type { HttpOptions } from '../http/server.ts'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
@@ -32,6 +33,7 @@ const FEATURES = {
   consul: CONSUL,
   cluster: CLUSTER,
   fleet: FLEET,
+  traffic: TRAFFIC,
   backup: BACKUP,
   edgeReads: EDGE_READS,
   configSync: CONFIG_SYNC,
@@ -81,8 +83,11 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     tokens,
     sites: certificates && new SiteSecrets(certificates.certificates),
   })
+  const gateway = compiler?.gateways.local ?? null
+  const traffic = await start(TRAFFIC, { rules, gateway, edgeReads })
   return {
     tokens,
+    traffic,
     secure,
     edgeReads,
     configSync,
@@ -108,7 +113,8 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     fleet: FLEET.start(agent, {
       edgeCache: edgeReads,
       configSync: configSync?.tracker ?? null,
-      rules: compiler?.gateways.local ?? null,
+      rules: gateway,
+      visitors: traffic?.monitor ?? null,
       openings: secure,
       secrets: rotation,
     }),
@@ -118,7 +124,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
 /** What the HTTP server gets of the features. */
 export function mountFeatures(
   services: Services,
-): Required<Pick<HttpOptions, 'features' | 'acl' | 'tracer' | 'traffic'>> {
+): Required<Pick<HttpOptions, 'features' | 'acl' | 'tracer' | 'clientRequests'>> {
   const features = Object.entries(FEATURES).map(([name, feature]) =>
     mount(feature as Feature<unknown, never>, services[name as Name] ?? null),
   )
@@ -126,6 +132,6 @@ export function mountFeatures(
     features: [...features, mount({ routes: OWN_ROUTES }, null)],
     acl: services.tokens,
     tracer: services.tracing ?? null,
-    traffic: services.fleet?.recorder.traffic ?? null,
+    clientRequests: services.fleet?.recorder.requests ?? null,
   }
 }

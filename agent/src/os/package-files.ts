@@ -10,6 +10,7 @@ export const ENTRY_POINTS = [
   'relay',
   'dns-hook',
   'cli/raft-nginx',
+  'features/traffic/history/history-worker',
   'gateway/render-main',
   'machine/author',
   'machine/sql/query-child',

@@ -1,8 +1,18 @@
 /** How features add to `/metrics`. All names start with `raft_nginx_`; units are seconds and bytes, by Prometheus' conventions. */
 import { Counter, Gauge, Histogram, type Registry } from 'prom-client'
 import type { Histogram as Counts } from '../lib/histogram.ts'
+import type { Work } from '../lib/work.ts'
 
-type Labels = Readonly<Record<string, string>>
+export type Labels = Readonly<Record<string, string>>
+/** @param suffix of the name, such as `_bucket` */
+export type Sample = readonly [value: number, labels: Labels, suffix?: string]
+
+interface LargeMetric {
+  /** without the prefix */
+  readonly name: string
+  readonly help: string
+  readonly type: 'counter' | 'gauge' | 'histogram'
+}
 
 interface LabelledMetric {
   /** without the prefix */
@@ -16,6 +26,7 @@ const PREFIX = 'raft_nginx_'
 /** Builds the metrics of one scrape. Scrapes are rare, so requests only have to increment numbers. */
 export class Metrics {
   readonly #registry: Registry
+  readonly #large: (readonly [LargeMetric, () => Iterable<Sample>])[] = []
 
   constructor(registry: Registry) {
     this.#registry = registry
@@ -54,9 +65,35 @@ export class Metrics {
     new PrecountedHistogram(this.#options(metric), samples)
   }
 
+  /** For thousands of samples, which prom-client would write without a pause. */
+  many(metric: LargeMetric, samples: () => Iterable<Sample>): void {
+    this.#large.push([metric, samples])
+  }
+
+  /** The metrics of `many`, in Prometheus' text format. */
+  *textOfMany(): Work<string> {
+    let text = ''
+    for (const [{ name, help, type }, samples] of this.#large) {
+      text += `# HELP ${PREFIX}${name} ${help}\n# TYPE ${PREFIX}${name} ${type}\n`
+      for (const [value, labels, suffix = ''] of samples()) {
+        text += `${PREFIX}${name}${suffix}{${labelsText(labels)}} ${value}\n`
+        yield 0.2
+      }
+      text += '\n'
+    }
+    return text
+  }
+
   #options({ name, help, labels }: LabelledMetric) {
     return { name: PREFIX + name, help, labelNames: [...labels], registers: [this.#registry] }
   }
+}
+
+function labelsText(labels: Labels): string {
+  const escaped = (value: string) => value.replace(/["\\]/g, '\\$&').replaceAll('\n', '\\n')
+  return Object.entries(labels)
+    .map(([name, value]) => `${name}="${escaped(value)}"`)
+    .join()
 }
 
 /** Publishes the counts of `lib/histogram.ts`, which costs a request a tenth of prom-client's own histogram. */

@@ -19,6 +19,7 @@ import { asNodeId } from '../../src/raft/types.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
 import { compilerWith, SETTLED } from '../features/compiler/reports.ts'
 import { openingsOf } from '../features/secure/fixtures.ts'
+import { countsOf, FakeGateway } from '../features/traffic/fixtures.ts'
 import { serve } from '../http/harness.ts'
 import { parseMetrics, type Scrape } from '../http/metrics-text.ts'
 import { request } from '../http/raw-client.ts'
@@ -58,7 +59,12 @@ async function scrapeAll(t: Test): Promise<Scrape> {
   crowding.note([], 1)
   const counts = { hits, crowding, buckets: new FleetBuckets(), silentMembers: [] }
   const config = await configWithCertificates(temporaryDirectory(t))
+  const traffic = new FakeGateway()
+  traffic.count(countsOf(1))
+  traffic.count(countsOf(1, 429), { refusal: 'limit login' })
+  await traffic.after(0)
   const { tcp, node } = await serve(t, {
+    traffic,
     secure: openingsOf(config),
     rotation: { problems: () => [] } as unknown as Rotator,
     counts,

@@ -17,6 +17,7 @@ import { type HttpServer, startHttp } from '../../src/http/server.ts'
 import { mountFeatures, type Services } from '../../src/main/features.ts'
 import { RULE_KINDS } from '../../src/main/rule-kinds.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../src/platform/agent-client.ts'
+import type { Members } from '../../src/platform/members.ts'
 import { idleCertificates } from '../features/certificates/fixtures.ts'
 import { SimulatedNode } from './simulated-node.ts'
 
@@ -46,6 +47,7 @@ interface Settings {
   readonly compiler?: Services['compiler']
   readonly secure?: Services['secure']
   readonly rotation?: Services['rotation']
+  readonly traffic?: { service(members: Members): NonNullable<Services['traffic']> }
   readonly forwardsWrites?: boolean
   readonly configSync?: ConfigSyncTracker
   readonly reservedPrefix?: Uint8Array
@@ -63,7 +65,7 @@ export async function serve(
 ): Promise<Harness> {
   const { fast = true, limits = {}, wallMs = () => 0 } = settings
   const { backup, edgeCache, forwardsWrites = false, configSync, reservedPrefix } = settings
-  const { allowedPages, sendToAgent = null, rotation = null } = settings
+  const { allowedPages, sendToAgent = null, rotation = null, compiler = null } = settings
   const directory = mkdtempSync(join(tmpdir(), 'raft-http-'))
   const socket = join(directory, 'agent.sock')
   const node = new SimulatedNode()
@@ -94,9 +96,10 @@ export async function serve(
     fleet,
     keys: watches,
     limits: settings.counts ?? null,
-    compiler: settings.compiler ?? null,
+    compiler,
     ...(settings.secure && { secure: settings.secure }),
     rotation,
+    ...(settings.traffic && { traffic: settings.traffic.service({ node, send }) }),
     certificates: {
       certificates: idleCertificates(node, feed, directory),
       configPrefix: configSync?.prefix ?? null,

@@ -9,9 +9,11 @@ import type { Config } from '../../config/config.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import type { AgentResponse } from '../../platform/agent-client.ts'
 import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
+import type { Serving } from '../../platform/traffic/problems.ts'
 import { NODE_ID } from '../../raft/types.ts'
 import type { SecretsProblem } from '../rotation/commands.ts'
 import { type OwnOpenings, problemsOf, problemsText } from '../secure/commands.ts'
+import { servingProblems } from '../traffic/commands.ts'
 import { rulesText } from './rules-text.ts'
 
 interface Member {
@@ -57,6 +59,8 @@ interface Status {
   readonly openings?: Partial<OwnOpenings> | null
   /** missing before version 1.2 */
   readonly secrets?: { readonly problems: readonly SecretsProblem[] } | null
+  /** missing before version 1.2 */
+  readonly serving?: Serving | null
 }
 
 /** A member and its own status. */
@@ -74,7 +78,7 @@ const STATUS_MS = 1500
 export function addClusterCommands(program: Command): void {
   program
     .command('status')
-    .description('ask every member for its role, term, log position, readiness and rules')
+    .description('ask every member for its role, term, log position, readiness, rules and problems')
     .option('--config <file>', 'ask the agent with this configuration (default: the installed one)')
     .reads(status)
   const LIST = 'list the members of the cluster with their roles and addresses'
@@ -223,14 +227,15 @@ async function status(context: Context, { config }: { readonly config?: string }
   const title = `leader: ${leader ?? 'unknown'} (according to ${first.me.id}); ${votersText(first, nodes)}`
   const openings = problemsOf(nodes.map(({ status }) => status?.openings))
   const secrets = problemsOf(nodes.map(({ status }) => status?.secrets))
-  const problems = [...openings, ...secrets]
+  const serving = servingProblems(nodes)
+  const problems = [...openings, ...secrets, ...serving]
   const lines = [
     title,
     formatTable([header, ...rows]),
     ...refusalsText(nodes, leader),
     ...rulesText(nodes),
     ...problemsText(openings),
-    ...secrets.flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
+    ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
   ]
   printResult(context, { asked: first.me.id, leader, nodes, problems }, lines.join('\n'))
 }

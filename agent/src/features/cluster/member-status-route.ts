@@ -1,5 +1,6 @@
 import { z } from 'zod'
 import { query } from '../../http/operation.ts'
+import { checkPermission } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
 import { type RouteOf, route } from '../../http/route.ts'
 import { askAgent, type MemberFailed } from '../../platform/members.ts'
@@ -22,10 +23,13 @@ export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/stat
     409: { description: 'The member does not answer this node.' },
   },
   examples: [{ name: 'no member', target: '/v1/cluster/status?member=nobody', status: 404 }],
-  handle(_service, { api, target }) {
+  handle(_service, { api, target, caller }) {
     const member = api.node.status().members.find(({ id }) => id === target.query.get('member'))
     if (member === undefined) return refuse(404, 'NOT_FOUND', '?member= must name a member')
-    const question = { path: '/status', timeoutMs: STATUS_MS, parse: anyStatus.parse }
+    // The member tells an agent the problems of all sites.
+    const hidden = checkPermission(caller, 'monitor', target.query) && { serving: null }
+    const parse = (json: unknown) => ({ ...anyStatus.parse(json), ...hidden })
+    const question = { path: '/status', timeoutMs: STATUS_MS, parse }
     return askAgent(api.peers.send, member, question).catch(({ message }: MemberFailed) =>
       refuse(409, 'MEMBER_SILENT', `${member.id} does not answer: ${message}`),
     )

@@ -4,13 +4,16 @@ import { type Api, type Handler, statusOrNull } from '../../http/exchange.ts'
 import { contentReply, healthReply, noStore } from '../../http/reply.ts'
 import type { NodeMetrics } from '../../node/metrics.ts'
 import type { NodeStatus } from '../../node/node-api.ts'
+import { finishInTurns } from '../../os/turns.ts'
 import { Metrics } from '../../platform/metrics.ts'
 
 /** `GET /metrics` in Prometheus' text format. The default metrics of the process come last. */
 export const getMetrics: Handler = async api => {
   const registry = new Registry()
-  registerMetrics(new Metrics(registry), api)
-  const text = `${await registry.metrics()}\n${await register.metrics()}`
+  const metrics = new Metrics(registry)
+  registerMetrics(metrics, api)
+  const own = `${await registry.metrics()}\n${await finishInTurns(metrics.textOfMany())}`
+  const text = `${own}${await register.metrics()}`
   const status = statusOrNull(api)
   if (status === null) return healthReply(text.trimEnd(), true, null)
   return noStore(contentReply({ type: 'text/plain; version=0.0.4; charset=utf-8', text }, status))

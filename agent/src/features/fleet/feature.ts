@@ -3,9 +3,9 @@ import type { Config } from '../../config/config.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
+import type { Tally } from './client-requests.ts'
 import { type FleetOptions, FleetView } from './fleet-view.ts'
 import { FLEET_ROUTES } from './routes.ts'
-import type { Tally } from './traffic.ts'
 
 export const FLEET = {
   routes: FLEET_ROUTES,
@@ -15,19 +15,18 @@ export const FLEET = {
       machine: machine.kind === 'keys' ? 'kv' : machine.name,
     }
     const send = peers.send ?? sendToOperatorPort
-    const gateway = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
     const fleet = new FleetView({ ...names, ...parts, node, version, send })
-    fleet.recorder.start({ hourFile: hourFileOf(config), gateway })
+    fleet.recorder.start({ hourFile: hourFileOf(config) })
     return fleet
   },
   close: ({ recorder }) => recorder.stop(),
-  metrics({ recorder: { traffic } }, into) {
-    registerTraffic(into, 'gateway', traffic.gateways.byName)
-    registerTraffic(into, 'host', traffic.hosts.byName)
+  metrics({ recorder: { requests } }, into) {
+    registerRequests(into, 'gateway', requests.gateways.byName)
+    registerRequests(into, 'host', requests.hosts.byName)
   },
 } satisfies Feature<
   FleetView,
-  Pick<FleetOptions, 'edgeCache' | 'configSync' | 'rules' | 'openings' | 'secrets'>
+  Pick<FleetOptions, 'edgeCache' | 'configSync' | 'rules' | 'openings' | 'secrets' | 'visitors'>
 >
 
 /**
@@ -38,7 +37,7 @@ function hourFileOf({ server: { socket }, raftDir, inMemory }: Config): string |
   return socket === null || inMemory || socket.startsWith(`${raftDir}/`) ? null : `${socket}.hour`
 }
 
-function registerTraffic(into: Metrics, label: string, tallies: ReadonlyMap<string, Tally>): void {
+function registerRequests(into: Metrics, label: string, tallies: ReadonlyMap<string, Tally>): void {
   const help = `Reads and writes of clients that this agent has answered, by ${label}.`
   into.histograms(
     { name: `${label}_request_duration_seconds`, help, labels: [label, 'kind'] },

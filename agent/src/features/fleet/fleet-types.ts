@@ -58,7 +58,7 @@ export const memberState = sharedState
     nginx: z
       .enum(['up', 'down', 'stuck', 'unknown'])
       .describe(
-        'Whether its nginx accepts connections; unknown without a gateway address, and for version 1.0.',
+        'Whether its nginx takes requests; unknown if its agent knows no address of it, and for version 1.0.',
       ),
     hosts: z
       .array(z.string())

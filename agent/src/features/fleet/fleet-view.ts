@@ -1,7 +1,7 @@
 /**
  * The whole fleet as one agent shows it to an operator.
  *
- *     each request ─► traffic.ts ─► /metrics
+ *     each request ─► client-requests.ts ─► /metrics
  *                        │ every 10 s
  *                     recorder.ts, own-hour.ts ─► GET /v1/fleet/self                 on every member
  *                                                        │ ask-member.ts
@@ -16,6 +16,7 @@ import { messageOf } from '../../lib/error-message.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'
+import { joinProblems } from '../../platform/traffic/problems.ts'
 import { askMember, type MemberAnswer } from './ask-member.ts'
 import type { AlertName, Fleet, FleetHistory, FleetMember, FleetProblem } from './fleet-types.ts'
 import { historyOf, marksOf } from './history.ts'
@@ -51,9 +52,10 @@ const OF_CLUSTER: ReadonlySet<AlertName> = new Set([
   'RaftNginxSecrets',
 ])
 
-/** Each opening, and each thing about secrets, is a problem of its own. */
-function subjectOf({ alert, detail }: FleetProblem): string {
-  return alert === 'RaftNginxOpening' || alert === 'RaftNginxSecrets' ? detail : alert
+/** Each opening, each thing about secrets, each site and each pool is a problem of its own. */
+function subjectOf({ alert, detail, site, pool }: FleetProblem): string {
+  if (alert === 'RaftNginxOpening' || alert === 'RaftNginxSecrets') return detail
+  return `${alert} ${site} ${pool}`
 }
 
 export class FleetView {
@@ -117,12 +119,10 @@ export class FleetView {
     const { id, members } = node.status()
     const now = Date.now()
     const leader = this.#leader(members, now)
-    const problems = members
-      .flatMap(member => this.#problemsOf(member.id))
-      .filter(
-        (one, at, all) =>
-          one.node !== null || at === all.findIndex(other => subjectOf(other) === subjectOf(one)),
-      )
+    const problems = joinProblems(members.flatMap(member => this.#problemsOf(member.id))).filter(
+      (one, at, all) =>
+        one.node !== null || at === all.findIndex(other => subjectOf(other) === subjectOf(one)),
+    )
     if (leader === null) {
       const voters = members.filter(({ role }) => role === 'voter')
       const answering = voters.filter(voter => this.#current(voter.id) !== null)
@@ -208,13 +208,10 @@ export class FleetView {
     const { failure = null, last = null } = this.#known.get(id) ?? {}
     if (failure !== null) return [{ alert: 'RaftNginxAgentDown', node: id, ...failure }]
     if (last === null) return []
-    return last.conditions.map(({ alert, since, detail }) => {
-      return {
-        alert,
-        node: OF_CLUSTER.has(alert) ? null : id,
-        since: since + last.offsetMs,
-        detail,
-      }
-    })
+    return last.conditions.map(condition => ({
+      ...condition,
+      node: OF_CLUSTER.has(condition.alert) ? null : id,
+      since: condition.since + last.offsetMs,
+    }))
   }
 }

@@ -1,9 +1,9 @@
 /** Adds the members' steps up to curves. Percentiles come from the sum of the buckets, as in Prometheus. */
 import { quantileOf } from '../../lib/histogram.ts'
 import type { Work } from '../../lib/work.ts'
+import { HOSTS_MAX, OTHER } from './client-requests.ts'
 import type { Curves, FleetHistory, Mark, NamedCurves } from './fleet-types.ts'
 import { type Counts, HOUR_MS, type Recording, STEP_MS, type Step } from './report.ts'
-import { HOSTS_MAX, OTHER } from './traffic.ts'
 
 export interface MemberRecording extends Recording {
   /** added to its times, gives those of this agent */

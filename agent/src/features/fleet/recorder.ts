@@ -1,14 +1,14 @@
-import { connect } from 'node:net'
 import { register } from 'prom-client'
 import { quantileOf } from '../../lib/histogram.ts'
 import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
 import { onBeat } from '../../os/beat.ts'
+import type { Serving } from '../../platform/traffic/problems.ts'
+import { ClientRequests, OTHER } from './client-requests.ts'
 import { ALERT_LIMITS, conditionsOf, type Facts } from './conditions.ts'
 import type { Disk, MemberState } from './fleet-types.ts'
 import { sharedState } from './fleet-types.ts'
 import { OwnHour } from './own-hour.ts'
 import { type Condition, type Report, STEP_MS } from './report.ts'
-import { OTHER, Traffic } from './traffic.ts'
 
 export interface RecorderOptions {
   readonly node: Pick<NodeApi<never, unknown>, 'status' | 'metrics'>
@@ -18,6 +18,7 @@ export interface RecorderOptions {
   readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
   readonly openings?: { problems(): NonNullable<Facts['openings']> }
   readonly secrets?: { problems(): NonNullable<Facts['secrets']> } | null
+  readonly visitors?: { serving(): Serving } | null
 }
 
 interface PartOfAgent {
@@ -28,13 +29,9 @@ interface PartOfAgent {
 export interface Surroundings {
   /** keeps the last hour over a restart; null: none */
   readonly hourFile: string | null
-  /** URL of this node's nginx; null: none */
-  readonly gateway: string | null
 }
 
 const TICK_MS = 500
-/** Time limit of a connection to nginx, and how long its result is reused. */
-const PROBE_MS = 250
 const DAY_MS = 86_400_000
 const STEPS_A_MINUTE = 60_000 / STEP_MS
 
@@ -46,29 +43,28 @@ interface Sample {
 
 /** Notes what happens to this member, and since when. Sends nothing until somebody asks for a report. */
 export class Recorder {
-  readonly traffic = new Traffic(id => this.#status()?.members.some(one => one.id === id) ?? false)
+  readonly requests = new ClientRequests(
+    id => this.#status()?.members.some(one => one.id === id) ?? false,
+  )
   /** null while this member knows a leader */
   leaderlessSince: number | null = null
   /** the members to which this one has no Raft connection */
   unlinkedSince: ReadonlyMap<string, number> = new Map()
   readonly #options: RecorderOptions
   #hour = new OwnHour(null)
-  #gateway = ''
   #stopObserving = (): void => {}
   #stepBeganAt = Date.now()
   /** the last term in which a leader was seen; null before the first look */
   #term: number | null = null
   #conditions: Condition[] = []
   #samples: readonly Sample[] = []
-  #probe: { readonly at: number; readonly state: Promise<MemberState['nginx']> } | null = null
 
   constructor(options: RecorderOptions) {
     this.#options = options
   }
 
-  start({ hourFile = null, gateway = null }: Partial<Surroundings>): void {
+  start({ hourFile = null }: Partial<Surroundings>): void {
     this.#hour = new OwnHour(hourFile)
-    this.#gateway = gateway ?? ''
     this.#stopObserving = onBeat(TICK_MS, () => void this.#observe())
   }
 
@@ -81,11 +77,12 @@ export class Recorder {
   /** @param after only the steps that began later */
   async report(after: number): Promise<Report> {
     const { node, version, edgeCache, configSync, rules } = this.#options
-    const [nginx, disk] = await Promise.all([this.#nginx(), diskOf()])
+    const disk = await diskOf()
     await this.#observe()
     await this.#hour.settled
     const [status, now] = [node.status(), Date.now()]
     const { steps, marks } = this.#hour.recording
+    const { nginx = 'unknown', problems = [] } = this.#options.visitors?.serving() ?? {}
     return {
       node: status.id,
       now,
@@ -101,9 +98,9 @@ export class Recorder {
         startedAt: now - status.uptimeMs,
         disk,
         nginx,
-        hosts: [...this.traffic.hosts.byName.keys()].filter(name => name !== OTHER).sort(),
+        hosts: [...this.requests.hosts.byName.keys()].filter(name => name !== OTHER).sort(),
       },
-      conditions: this.#conditions,
+      conditions: [...this.#conditions, ...problems],
       lags: [...node.metrics().peers],
       steps: steps.filter(({ at }) => at > after),
       marks,
@@ -158,7 +155,7 @@ export class Recorder {
   }
 
   #endStep(now: number): void {
-    const { gateways, hosts } = this.traffic
+    const { gateways, hosts } = this.requests
     const step = { at: this.#stepBeganAt, gateways: gateways.take(), hosts: hosts.take() }
     this.#stepBeganAt = now
     if (step.hosts.length > 0) this.#hour.add({ steps: [step], marks: [] })
@@ -181,37 +178,6 @@ export class Recorder {
       persistP99: quantileOf(0.99, persists) ?? 0,
     }
   }
-
-  /** With edge reads the agent is in touch with nginx anyway. Otherwise it tries the port of its own `gateway`. */
-  async #nginx(): Promise<MemberState['nginx']> {
-    const edge = this.#options.edgeCache?.status().state
-    if (edge === 'stuck') return 'stuck'
-    if (edge === 'following' || edge === 'copying') return 'up'
-    const gateway = this.#gateway
-    if (!URL.canParse(gateway)) return edge === 'unreachable' ? 'down' : 'unknown'
-    if (this.#probe === null || performance.now() - this.#probe.at > PROBE_MS) {
-      this.#probe = { at: performance.now(), state: probe(new URL(gateway)) }
-    }
-    return this.#probe.state
-  }
-}
-
-/** Only a refusal proves that nginx is down: a host may be unable to reach its own public address. */
-function probe({ hostname, port, protocol }: URL): Promise<MemberState['nginx']> {
-  const host = hostname.replace(/^\[|\]$/g, '')
-  const socket = connect({
-    host,
-    port: Number(port || (protocol === 'https:' ? 443 : 80)),
-    timeout: PROBE_MS,
-  })
-  return new Promise<MemberState['nginx']>(resolve => {
-    socket.on('connect', () => resolve('up'))
-    // A busy event loop runs timers before it looks at sockets.
-    socket.on('timeout', () => setImmediate(() => resolve('unknown')))
-    socket.on('error', ({ code }: NodeJS.ErrnoException) =>
-      resolve(code === 'ECONNREFUSED' ? 'down' : 'unknown'),
-    )
-  }).finally(() => socket.destroy())
 }
 
 /** Reads the very number that `/metrics` shows. Null if this agent has no such gauge. */

@@ -355,13 +355,13 @@ export class FastConnection {
 
   /** Counts a request that has ended, with a response or without. */
   #count({ request, route, exchange, entrance, startedAt, code }: FastRequest, now: number): void {
-    const { metrics, traffic, bodyBudget, replyBudget } = this.#context.api
+    const { metrics, clientRequests, bodyBudget, replyBudget } = this.#context.api
     metrics.inFlight--
     bodyBudget.release(request)
     replyBudget.release(request)
     const seconds = (now - startedAt) / 1000
     metrics.requestEnded(route, request.method, { code, seconds })
-    if (!isRefusal(exchange)) traffic?.count(exchange, entrance, code, seconds)
+    if (!isRefusal(exchange)) clientRequests?.count(exchange, entrance, code, seconds)
   }
 }
 

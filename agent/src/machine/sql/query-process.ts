@@ -1,5 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process'
-import { nodeArguments } from '../sqlite/worker-files.ts'
+import { nodeArguments } from '../../os/worker-files.ts'
 import { OUT_OF_MEMORY, type QueryRequest, type QueryResponse } from './query.ts'
 
 const CHILD = 'machine/sql/query-child'

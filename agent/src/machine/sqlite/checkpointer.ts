@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import type { Worker } from 'node:worker_threads'
+import { startWorkerThread } from '../../os/worker-files.ts'
 import type {
   CheckpointAnswer,
   CheckpointRequest,
@@ -7,7 +8,6 @@ import type {
   CheckpointWorkerData,
 } from './checkpoint-worker.ts'
 import { isDiskFull } from './error-codes.ts'
-import { startWorkerThread } from './worker-files.ts'
 
 const WORKER = 'machine/sqlite/checkpoint-worker'
 const BUSY_MS = 200

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import type { Worker } from 'node:worker_threads'
 import { messageOf } from '../../lib/error-message.ts'
 import { writeSynced } from '../../os/files.ts'
+import { startWorkerThread } from '../../os/worker-files.ts'
 import { asLogIndex, asTerm, type Identity } from '../../raft/types.ts'
 import { StateHash } from '../state-hash.ts'
 import {
@@ -25,7 +26,6 @@ import type {
   SnapshotWorkerData,
   StoredProgress,
 } from './snapshot-worker.ts'
-import { startWorkerThread } from './worker-files.ts'
 
 const WORKER = 'machine/sqlite/snapshot-worker'
 /** A copy pauses after each step, 4 MiB with pages of 8 KiB, to leave time for other writes. */

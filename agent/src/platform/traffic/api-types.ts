@@ -29,7 +29,7 @@ const figures = z
     }),
     errors: z.number().describe('Responses with 5xx, except those of rules and of maintenance.'),
     refused: z.number().describe('Requests that a rule has refused.'),
-    failedAttempts: z.number().describe('How often a server gave no response.'),
+    failedAttempts: z.number().describe('Of pools and servers: attempts without a response.'),
     bytesIn: z.number(),
     bytesOut: z.number(),
     p50: seconds.describe('Seconds; null without requests.'),
@@ -64,7 +64,7 @@ const frame = {
   total: figures,
   missing: z
     .array(z.object({ node: z.string(), reason: z.string() }))
-    .describe('The members whose requests are in none of these figures.'),
+    .describe('The members of which these figures lack some or all requests.'),
 }
 
 export const trafficOverview = z

@@ -4,11 +4,11 @@ import { mock } from 'node:test'
 import t, { type Test } from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
 import { connect } from '../../../src/client/client.ts'
+import { ClientRequests, HOSTS_MAX } from '../../../src/features/fleet/client-requests.ts'
 import type { FleetHistory } from '../../../src/features/fleet/fleet-types.ts'
 import { FleetView } from '../../../src/features/fleet/fleet-view.ts'
 import { OwnHour } from '../../../src/features/fleet/own-hour.ts'
 import { HOUR_MS, type Report, STEP_MS } from '../../../src/features/fleet/report.ts'
-import { HOSTS_MAX, Traffic } from '../../../src/features/fleet/traffic.ts'
 import type { SendToAgent } from '../../../src/platform/agent-client.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
 import { serve } from '../../http/harness.ts'
@@ -33,7 +33,7 @@ function viewOf(t: Test, send: SendToAgent): FleetView {
 }
 
 t.test('invented names share one tally, and idle names make room', async t => {
-  const { hosts, gateways } = new Traffic(id => id === 'node0')
+  const { hosts, gateways } = new ClientRequests(id => id === 'node0')
   t.equal(hosts.of('Shop.Example.:8100'), hosts.of('shop.example'))
   t.equal(hosts.of('x'.repeat(300)), hosts.of('<b>'))
   for (let at = 0; at < 5_000; at++) {
@@ -52,12 +52,12 @@ t.test('invented names share one tally, and idle names make room', async t => {
 })
 
 t.test('a write that a follower has forwarded is not counted again', async t => {
-  const traffic = new Traffic(() => true)
+  const requests = new ClientRequests(() => true)
   const target = { route: { name: 'kv' }, path: '/v1/kv/a', query: new Map() }
   const served = { target, incoming: { method: 'PUT' }, head: { forwarded: true } }
-  traffic.count(served, { host: 'follower', gateway: '', hasHop: false }, 200, 0)
-  traffic.count(served, { host: 'client', gateway: 'node0', hasHop: true }, 200, 0)
-  t.strictSame([...traffic.hosts.byName.keys()], ['client'])
+  requests.count(served, { host: 'follower', gateway: '', hasHop: false }, 200, 0)
+  requests.count(served, { host: 'client', gateway: 'node0', hasHop: true }, 200, 0)
+  t.strictSame([...requests.hosts.byName.keys()], ['client'])
 })
 
 t.test('a member with a wrong clock that then dies, and a member of version 1.0', async t => {

@@ -25,8 +25,8 @@ export interface CollectorOptions {
   readonly directory: string
   /** The stored position; null: there is none. */
   readonly from: string | null
-  /** Called about twice a second, also without requests, and more often during a backlog. */
-  readonly onBatch: (batch: Batch) => void
+  /** Called about twice a second, also without requests, and more often during a backlog. The next batch waits for it. */
+  readonly onBatch: (batch: Batch) => unknown
   readonly clock: Pick<Clock, 'wallMs' | 'every' | 'now'>
   readonly logger: Logger
 }
@@ -145,7 +145,7 @@ export class Collector {
         created: this.#created,
         cursors: this.#logs.map(log => log.cursor),
       }
-      onBatch({
+      await onBatch({
         tallies: counter.tallies(),
         gaps: [...gaps, ...counter.gaps],
         position: JSON.stringify(position),

@@ -1,4 +1,7 @@
-/** Counts clients' reads and writes by gateway and by host name. `/metrics` and the last hour both show these counts. */
+/**
+ * Counts the reads and writes of the store's clients, by gateway and by host name. `/metrics` and the last hour both show these
+ * counts. The requests of visitors are in features/traffic.
+ */
 import type { Entrance } from '../../http/exchange.ts'
 import { Histogram } from '../../lib/histogram.ts'
 import type { Counts, Step } from './report.ts'
@@ -102,7 +105,7 @@ class Tallies {
   }
 }
 
-export class Traffic {
+export class ClientRequests {
   readonly hosts = new Tallies(HOSTS_MAX, host => HOST.exec(host.toLowerCase())?.[1] ?? OTHER)
   readonly gateways: Tallies
 

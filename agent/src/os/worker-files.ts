@@ -1,6 +1,6 @@
 import { createRequire } from 'node:module'
 import { Worker } from 'node:worker_threads'
-import { type EntryPoint, entryFile, RUNS_FROM_SOURCE } from '../../os/package-files.ts'
+import { type EntryPoint, entryFile, RUNS_FROM_SOURCE } from './package-files.ts'
 
 /** Code of worker files that were bundled from their sources, by path. */
 const bundles = new Map<string, string>()

@@ -1,0 +1,87 @@
+/** The stored sites and pools, as far as their traffic and their health need them. */
+import type { ServerStatus } from '../../platform/pools/api-types.ts'
+import type { CommonFields } from '../../platform/rules/api-types.ts'
+import { namesOf, poolsOf } from '../../platform/sites/parts.ts'
+import type { Site } from '../../platform/sites/site.ts'
+import { CANARY, POOL, type Pool, serversOfPool } from '../pools/feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+
+export interface KnownSite {
+  /** log index of its last change */
+  readonly index: number
+  readonly isOff: boolean
+  readonly isClosed: boolean
+  readonly pools: readonly string[]
+}
+
+export type KnownServer = Pick<
+  ServerStatus,
+  'name' | 'address' | 'state' | 'backup' | 'share' | 'healthy' | 'detail'
+>
+
+export interface KnownPool {
+  /** also a count-only pool */
+  readonly isOff: boolean
+  readonly servers: readonly KnownServer[]
+  readonly canary: { readonly to: string; readonly percent: number | null } | null
+  /** that name it, or a pool whose canary it is */
+  readonly sites: readonly string[]
+  /** the site whose own pool it is */
+  readonly owner: string | null
+}
+
+export interface Catalog {
+  readonly sites: ReadonlyMap<string, KnownSite>
+  readonly pools: ReadonlyMap<string, KnownPool>
+}
+
+export const NO_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
+
+/** The function never rejects: while the rules cannot be read, it gives the last catalog. */
+export function catalogOf(book: RuleBook | null): () => Promise<Catalog> {
+  let last = { edition: '', catalog: NO_CATALOG }
+  return async () => {
+    const rules = await book?.current().catch(() => null)
+    if (!book || !rules) return last.catalog
+    const edition = `${book.index} ${book.versions}`
+    if (edition !== last.edition) last = { edition, catalog: read(book, rules) }
+    return last.catalog
+  }
+}
+
+function read(book: RuleBook, rules: Awaited<ReturnType<RuleBook['current']>>): Catalog {
+  const stored = (name: string): ReturnType<typeof rules.stored> => {
+    const kind = book.kinds.find(each => each.name === name)
+    return kind === undefined ? new Map() : rules.stored(kind)
+  }
+  const closed = stored('maintenance')
+  const isClosed = (host: string): boolean => acts(closed.get(host)?.rule)
+  const pools = new Map<string, KnownPool & { readonly sites: string[] }>()
+  for (const [name, { rule }] of rules.stored(POOL)) {
+    const split = book.all(CANARY).get(name)
+    const canary = split && acts(split) ? { to: split.to, percent: split.percent ?? null } : null
+    const [servers, owner] = [serversOfPool(book, name), (rule as Pool).site ?? null]
+    pools.set(name, { isOff: !acts(rule), servers, canary, sites: [], owner })
+  }
+  const sites = new Map<string, KnownSite>()
+  for (const [name, { rule, index }] of stored('site')) {
+    const site = rule as Site
+    const own = poolsOf(site)
+    sites.set(name, {
+      index,
+      isOff: !acts(site),
+      isClosed: site.maintenance?.on || isClosed('*') || namesOf(name, site).every(isClosed),
+      pools: own,
+    })
+    for (const pool of withCanaries(own, pools)) pools.get(pool)?.sites.push(name)
+  }
+  return { sites, pools }
+}
+
+function acts(rule: CommonFields | undefined): boolean {
+  return rule !== undefined && !rule.off && !rule.dryRun
+}
+
+export function withCanaries(names: readonly string[], pools: Catalog['pools']): string[] {
+  return [...new Set([...names, ...names.flatMap(name => pools.get(name)?.canary?.to ?? [])])]
+}

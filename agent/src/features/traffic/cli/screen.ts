@@ -1,0 +1,162 @@
+/** `top` in a terminal: it takes the whole screen, and gives it back as it was. */
+import { setTimeout as pause } from 'node:timers/promises'
+import type { Context } from '../../../cli/context.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { type Dimension, RANGES, type Range } from '../../../platform/traffic/api-types.ts'
+import type { Subject } from '../view.ts'
+import { cut, harmless, type Line } from './table.ts'
+import type { Page } from './top-text.ts'
+
+export interface Choice {
+  readonly by: Dimension
+  /** null: the overview */
+  readonly subject: Subject | null
+  readonly range: Range
+}
+
+export type Layout = (width: number) => Page
+export type Load = (choice: Choice, signal: AbortSignal) => Promise<Layout>
+
+/** What a real terminal has beyond `ProcessIo`. */
+interface Terminal {
+  readonly columns?: number
+  readonly rows?: number
+  setRawMode?(isRaw: boolean): void
+  on?(event: 'resize', listener: () => void): void
+  off?(event: 'resize', listener: () => void): void
+}
+
+/** The second screen, without the cursor and without wrapping; and back. */
+const ENTER = '\x1b[?1049h\x1b[?25l\x1b[?7l'
+const LEAVE = '\x1b[?7h\x1b[?25h\x1b[?1049l'
+const STYLES = { head: '1', chosen: '7', bad: '31', warn: '33' } as const
+const BY_KEY: Readonly<Record<string, Dimension>> = {
+  s: 'site',
+  p: 'pool',
+  v: 'server',
+  g: 'gateway',
+}
+/** In lines, by what a key sends after its escape character. */
+const MOVES: Readonly<Record<string, number>> = {
+  ...{ j: 1, '[B': 1, OB: 1, k: -1, '[A': -1, OA: -1 },
+  ...{ ' ': 15, '[6~': 15, '[5~': -15 },
+}
+const HELP = 'q quit  s sites  p pools  v servers  g gateways  r range  ↑↓ move'
+
+/** Without a terminal, nothing is cut. */
+export function widthOf({ stdout }: Context): number {
+  return stdout.isTTY ? (stdout as Terminal).columns || 80 : Number.POSITIVE_INFINITY
+}
+
+export class Screen {
+  readonly #context: Context
+  readonly #load: Load
+  #choice: Choice
+  #layout: Layout | null = null
+  #failure = ''
+  /** in `Page.body`: the chosen row of an overview, or the first line of a detail */
+  #line = 0
+  #subjects: Page['subjects'] = []
+  /** Aborted when the choice changes. */
+  #round = new AbortController()
+  readonly #quit = new AbortController()
+
+  constructor(context: Context, choice: Choice, load: Load) {
+    this.#context = context
+    this.#choice = choice
+    this.#load = load
+  }
+
+  /** Until q or Ctrl-C. @throws CommandError if the first question fails */
+  async run(intervalMs: number): Promise<void> {
+    const { stdin, stdout } = this.#context
+    this.#layout = await this.#load(this.#choice, this.#quit.signal)
+    this.#context.interrupt().addEventListener('abort', () => this.#end())
+    const [input, output] = [stdin as Terminal, stdout as Terminal]
+    const draw = (): void => this.#draw()
+    const onData = (chunk: Buffer): void => this.#onKeys(chunk.toString())
+    stdout.write(ENTER)
+    output.on?.('resize', draw)
+    input.setRawMode?.(true)
+    if (stdin.isTTY) stdin.on('data', onData)
+    try {
+      while (!this.#quit.signal.aborted) await this.#refresh(intervalMs)
+    } finally {
+      input.setRawMode?.(false)
+      stdin.off('data', onData).pause()
+      output.off?.('resize', draw)
+      stdout.write(LEAVE)
+    }
+  }
+
+  async #refresh(intervalMs: number): Promise<void> {
+    this.#draw()
+    await pause(intervalMs, null, { signal: this.#round.signal }).catch(() => {})
+    if (this.#quit.signal.aborted) return
+    this.#round = new AbortController()
+    const { signal } = this.#round
+    try {
+      const layout = await this.#load(this.#choice, signal)
+      if (!signal.aborted) [this.#layout, this.#failure] = [layout, '']
+    } catch (error) {
+      if (!signal.aborted) this.#failure = `not up to date: ${messageOf(error)}`
+    }
+  }
+
+  #end(): void {
+    this.#quit.abort()
+    this.#round.abort()
+  }
+
+  #onKeys(text: string): void {
+    const [typed = '', ...escaped] = text.split('\x1b')
+    const keys = escaped.flatMap(part => part.match(/^[[O][\d;]*.|./gs) ?? ['\x7f'])
+    for (const key of [...typed, ...keys]) this.#onKey(key)
+    this.#draw()
+  }
+
+  #onKey(key: string): void {
+    const [by, subject] = [BY_KEY[key], this.#subjects[this.#line]]
+    const range = RANGES[RANGES.indexOf(this.#choice.range) + 1] ?? RANGES[0]
+    if (key === 'q' || key === '\x03') this.#end()
+    else if (by !== undefined) this.#choose({ by, subject: null })
+    else if (key === 'r') this.#choose({ range })
+    else if (key === '\r' && subject !== undefined) this.#choose({ subject })
+    else if (key === '\x7f') this.#choose({ subject: null })
+    else this.#line += MOVES[key] ?? 0
+  }
+
+  #choose(change: Partial<Choice>): void {
+    this.#choice = { ...this.#choice, ...change }
+    this.#layout = null
+    this.#line = 0
+    this.#round.abort()
+  }
+
+  #draw(): void {
+    const { stdout } = this.#context
+    const [width, height] = [widthOf(this.#context), (stdout as Terminal).rows || 24]
+    const page = this.#layout?.(width) ?? { head: [], body: [], subjects: [] }
+    const failure: Line[] = this.#failure === '' ? [] : [{ text: this.#failure, tone: 'bad' }]
+    const head = [...failure, ...page.head]
+    const room = Math.max(1, height - head.length - 1)
+    const isList = page.subjects.length > 0
+    this.#subjects = page.subjects
+    this.#line = Math.max(0, Math.min(this.#line, page.body.length - (isList ? 1 : room)))
+    const first = isList ? Math.max(0, this.#line - room + 1) : this.#line
+    const body = Array.from({ length: room }, (_, at): Line => {
+      const line = page.body[first + at] ?? { text: '' }
+      return isList && first + at === this.#line ? { ...line, tone: 'chosen' } : line
+    })
+    const help = { text: `${HELP}  ${this.#choice.subject ? 'Esc back' : 'Enter detail'}` }
+    const lines = [...head, ...body, help].slice(0, height).map(line => this.#paint(line, width))
+    stdout.write(`\x1b[H${lines.join('\r\n')}`)
+  }
+
+  #paint({ text, tone }: Line, width: number): string {
+    const { NO_COLOR } = this.#context.env
+    const isPlain = !tone || (NO_COLOR && (tone === 'bad' || tone === 'warn'))
+    const shown = cut(harmless(text), width)
+    return `\x1b[2K${isPlain ? shown : `\x1b[${STYLES[tone]}m${shown}\x1b[0m`}`
+  }
+}

@@ -1,0 +1,97 @@
+/** Text for a terminal of any width. Visitors choose some of it, so nothing in it may control the terminal. */
+
+export interface Line {
+  readonly text: string
+  readonly tone?: 'head' | 'bad' | 'warn' | 'chosen' | undefined
+}
+
+export interface Column<Row> {
+  readonly title: string
+  readonly cell: (row: Row) => string
+  /** Where room is short, the highest goes first. 0: it stays, and may be cut. */
+  readonly rank: number
+  readonly isText?: boolean
+}
+
+const GAP = '  '
+/** A name is cut to this before further columns go. */
+const NAME_CHARS = 28
+const NAME_CHARS_MIN = 8
+const BARS = '▁▂▃▄▅▆▇█'
+
+/** Shows control characters, marks of direction and line separators as escapes, in the form of JSON. */
+export function harmless(text: string): string {
+  return text.replace(/[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu, found =>
+    found
+      .split('')
+      .map(unit => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`)
+      .join(''),
+  )
+}
+
+export function cut(text: string, width: number): string {
+  const characters = text.length <= width ? [] : [...text]
+  return characters.length <= width
+    ? text
+    : `${characters.slice(0, Math.max(0, width - 1)).join('')}…`
+}
+
+/** The title, and a line for each row. The first column is the name. */
+export function tableOf<Row>(
+  columns: readonly Column<Row>[],
+  rows: readonly Row[],
+  width: number,
+): string[] {
+  const laid = columns.map(column => {
+    const cells = [column.title, ...rows.map(row => harmless(column.cell(row)))]
+    return { ...column, cells, width: cells.reduce((most, cell) => Math.max(most, cell.length), 0) }
+  })
+  const [name, ...others] = laid
+  if (name === undefined) return []
+  const widthOf = (some: typeof laid) => some.reduce((sum, one) => sum + GAP.length + one.width, 0)
+  const upTo = (rank: number) => others.filter(column => column.rank <= rank)
+  let rank = Math.max(...laid.map(column => column.rank))
+  while (rank > 0 && Math.min(name.width, NAME_CHARS) + widthOf(upTo(rank)) > width) rank--
+  name.width = Math.min(name.width, Math.max(NAME_CHARS_MIN, width - widthOf(upTo(rank))))
+  const shown = [name, ...upTo(rank)]
+  return name.cells.map((_, at) =>
+    shown
+      .map(({ cells, width, isText }) =>
+        cut(cells[at] ?? '', width)[isText ? 'padEnd' : 'padStart'](width),
+      )
+      .join(GAP)
+      .trimEnd(),
+  )
+}
+
+/** At most `width` bars, each for the highest of its steps. A step without requests is blank. */
+export function barsOf(curve: readonly (number | null)[], width: number): string {
+  const size = Math.ceil(curve.length / Math.max(1, width))
+  const most = Math.max(0, ...curve.map(value => value ?? 0))
+  return Array.from({ length: Math.ceil(curve.length / size) }, (_, at) => {
+    const value = Math.max(0, ...curve.slice(at * size, (at + 1) * size).map(one => one ?? 0))
+    return value === 0 ? ' ' : BARS[Math.ceil((value / most) * BARS.length) - 1]
+  }).join('')
+}
+
+export function countText(count: number): string {
+  return count < 1e7 ? String(count) : `${Math.round(count / 1e6)}M`
+}
+
+export function rateText(rate: number | null | undefined): string {
+  if (rate === null || rate === undefined) return '-'
+  if (rate > 0 && rate < 0.01) return '<0.01'
+  return rate === 0 || rate >= 100 ? rate.toFixed(0) : rate.toFixed(rate < 1 ? 2 : 1)
+}
+
+export function bytesText(bytes: number): string {
+  const power = Math.min(4, Math.floor(Math.log10(Math.max(1, bytes)) / 3))
+  const value = bytes / 1000 ** power
+  return `${value.toFixed(power > 0 && value < 10 ? 1 : 0)} ${['B', 'kB', 'MB', 'GB', 'TB'][power]}`
+}
+
+export function timeText(seconds: number | null): string {
+  if (seconds === null) return '-'
+  if (seconds < 0.001) return '<1 ms'
+  return seconds < 1 ? `${Math.round(seconds * 1000)} ms` : `${seconds.toFixed(1)} s`
+}

@@ -1,0 +1,201 @@
+/** What `top` shows. Pure. */
+import {
+  DIMENSIONS,
+  type Dimension,
+  type Range,
+  type TrafficDetail,
+  type TrafficFigures,
+  type TrafficOverview,
+  type TrafficRow,
+} from '../../../platform/traffic/api-types.ts'
+import type { Subject } from '../view.ts'
+import {
+  barsOf,
+  bytesText,
+  type Column,
+  countText,
+  type Line,
+  rateText,
+  tableOf,
+  timeText,
+} from './table.ts'
+
+type OverviewRow = TrafficOverview['rows'][number]
+
+/** A screen keeps `head`, and scrolls `body`. */
+export interface Page {
+  readonly head: readonly Line[]
+  readonly body: readonly Line[]
+  /** Of an overview: what the first lines of `body` stand for. */
+  readonly subjects: readonly Subject[]
+}
+
+const SPANS: Readonly<Record<Range, string>> = {
+  '1m': 'minute',
+  '5m': '5 minutes',
+  '1h': 'hour',
+  '24h': '24 hours',
+  '7d': '7 days',
+}
+const TONES: Readonly<Record<string, Line['tone']>> = { failing: 'bad', degraded: 'warn' }
+const RANKED = 10
+const CAUSES_MAX = 5
+const BARS = 15
+
+const FIGURES: readonly Column<TrafficRow>[] = [
+  { title: 'health', rank: 0, isText: true, cell: row => row.health },
+  { title: 'req/s', rank: 0, cell: row => rateText(row.rate) },
+  { title: 'requests', rank: 3, cell: row => countText(row.requests) },
+  { title: '2xx', rank: 9, cell: row => countText(row.statuses['2xx']) },
+  { title: '3xx', rank: 9, cell: row => countText(row.statuses['3xx']) },
+  { title: '4xx', rank: 4, cell: row => countText(row.statuses['4xx']) },
+  { title: '5xx', rank: 1, cell: row => countText(row.statuses['5xx']) },
+  { title: 'p50', rank: 5, cell: row => timeText(row.p50) },
+  { title: 'p95', rank: 2, cell: row => timeText(row.p95) },
+  { title: 'p99', rank: 5, cell: row => timeText(row.p99) },
+  { title: 'in', rank: 10, cell: row => bytesText(row.bytesIn) },
+  { title: 'out', rank: 8, cell: row => bytesText(row.bytesOut) },
+]
+
+function columnsOf(of: Dimension): Column<TrafficRow>[] {
+  const name: Column<TrafficRow> = { title: of, rank: 0, isText: true, cell: row => row.name }
+  const pool: Column<TrafficRow> = {
+    title: 'pool',
+    rank: 2,
+    isText: true,
+    cell: row => row.pool ?? '',
+  }
+  const more: Column<TrafficRow> =
+    of === 'site' || of === 'gateway'
+      ? { title: 'refused', rank: 7, cell: row => countText(row.refused) }
+      : { title: 'no-response', rank: 7, cell: row => countText(row.failedAttempts) }
+  const figures = FIGURES.filter(({ title }) => of !== 'server' || !['in', 'out'].includes(title))
+  return [name, ...(of === 'server' ? [pool] : []), ...figures, more]
+}
+
+export function overviewPage(overview: TrafficOverview, width: number): Page {
+  const { by, range, total } = overview
+  const rows = worstFirst(overview.rows)
+  const curve: Column<OverviewRow> = {
+    title: 'curve',
+    rank: 6,
+    isText: true,
+    cell: row => barsOf(row.curve.requests, BARS),
+  }
+  const [title, ...lines] = rowLines([...columnsOf(by), curve], rows, width)
+  const head = [
+    { text: `by ${by}, last ${SPANS[range]}: ${summaryOf(total)}` },
+    ...missingLines(overview),
+    ...causeLines(rows),
+    { text: '' },
+  ]
+  if (title === undefined) return { head, body: [{ text: NONE[by] }], subjects: [] }
+  const subjects = rows.map(({ name, pool }) => ({ pool, [by]: name }))
+  return { head: [...head, title], body: lines, subjects }
+}
+
+const NONE: Readonly<Record<Dimension, string>> = {
+  site: 'no sites: add one with "raft-nginx site set", or include traffic.conf in a server block',
+  pool: 'no pools',
+  server: 'no servers',
+  gateway: 'no gateway counts requests',
+}
+
+export function detailPage(detail: TrafficDetail, subject: Subject, width: number): Page {
+  const { total, curves, range } = detail
+  const { statuses, bytesIn, bytesOut, p50, p95, p99 } = total
+  const named = DIMENSIONS.flatMap(of => (subject[of] === undefined ? [] : `${of} ${subject[of]}`))
+  const bars = (title: string, curve: readonly (number | null)[]) =>
+    `${title.padEnd(9)}${barsOf(curve, Math.min(60, width - 9))}`.trimEnd()
+  const summary = [
+    Object.entries(statuses)
+      .map(([name, count]) => `${name} ${countText(count)}`)
+      .join('  '),
+    `p50 ${timeText(p50)}  p95 ${timeText(p95)}  p99 ${timeText(p99)}`,
+    `in ${bytesText(bytesIn)}  out ${bytesText(bytesOut)}`,
+    bars('requests', curves.requests),
+    ...(total.errors > 0 ? [bars('errors', curves.errors)] : []),
+  ]
+  const sides = detail.canaries.flatMap(({ percent, stable, canary }) => [
+    { ...stable, name: `stable ${stable.name}` },
+    { ...canary, name: `canary ${canary.name}${percent === null ? '' : ` ${percent} %`}` },
+  ])
+  const sided = detail.canaries.flatMap(({ stable, canary }) => [stable.name, canary.name])
+  const pools = [...sides, ...detail.pools.filter(({ name }) => !sided.includes(name))]
+  const sections = [
+    rowLines(columnsOf('site'), subject.site === undefined ? worstFirst(detail.sites) : [], width),
+    rowLines(columnsOf('pool'), pools, width),
+    rowLines(columnsOf('server'), worstFirst(detail.servers), width),
+    rowLines(columnsOf('gateway'), worstFirst(detail.gateways), width),
+    rankingLines(
+      'refused by',
+      detail.refusals.map(({ rule, requests }) => ({ name: rule, requests })),
+    ),
+    rankingLines('busiest paths', detail.paths),
+    rankingLines('busiest addresses', detail.addresses),
+  ]
+  const own = detail.sites.find(({ name }) => name === subject.site)
+  const title = `${named.join(', ')}${own ? ` (${own.health})` : ''}, last ${SPANS[range]}`
+  return {
+    head: [{ text: `${title}: ${summaryOf(total)}` }, ...missingLines(detail)],
+    body: [
+      ...causeLines([...detail.sites, ...detail.pools, ...detail.servers, ...detail.gateways]),
+      ...summary.map(text => ({ text })),
+      ...sections.flatMap(lines => (lines.length === 0 ? [] : [{ text: '' }, ...lines])),
+    ],
+    subjects: [],
+  }
+}
+
+function summaryOf({ requests, rate, errors, refused }: TrafficFigures): string {
+  const counts = `${countText(errors)} errors, ${countText(refused)} refused`
+  return `${countText(requests)} requests, ${rateText(rate)}/s, ${counts}`
+}
+
+/** Otherwise the order stays. */
+function worstFirst<Row extends TrafficRow>(rows: readonly Row[]): Row[] {
+  const badness = ({ health }: Row): number => ['degraded', 'failing'].indexOf(health)
+  return rows.toSorted((a, b) => badness(b) - badness(a))
+}
+
+/** Empty without rows. */
+function rowLines<Row extends TrafficRow>(
+  columns: readonly Column<Row>[],
+  rows: readonly Row[],
+  width: number,
+): Line[] {
+  if (rows.length === 0) return []
+  return tableOf(columns, rows, width).map((text, at) => {
+    return { text, tone: at === 0 ? 'head' : TONES[rows[at - 1]?.health ?? ''] }
+  })
+}
+
+/** The visitors' text comes last, so that its width moves nothing. */
+function rankingLines(title: string, ranking: TrafficDetail['paths']): Line[] {
+  const lines = ranking
+    .slice(0, RANKED)
+    .map(({ name, requests }) => ({ text: `${countText(requests).padStart(8)}  ${name}` }))
+  return lines.length === 0 ? [] : [{ text: `requests  ${title}`, tone: 'head' }, ...lines]
+}
+
+function missingLines({ missing }: Pick<TrafficOverview, 'missing'>): Line[] {
+  return limited(
+    missing.map(({ node, reason }) => ({ text: `missing: ${node}: ${reason}`, tone: 'warn' })),
+  )
+}
+
+/** Each cause once. */
+function causeLines(rows: readonly TrafficRow[]): Line[] {
+  const lines = new Map<string, Line>()
+  for (const { name, pool, health, cause } of worstFirst(rows)) {
+    const text = `${health}: ${cause.includes(name) ? '' : `${name}: `}${cause}`
+    const key = pool === undefined ? cause : text
+    if (TONES[health] && !lines.has(key)) lines.set(key, { text, tone: TONES[health] })
+  }
+  return limited([...lines.values()])
+}
+
+function limited(lines: Line[]): Line[] {
+  if (lines.length <= CAUSES_MAX) return lines
+  return [...lines.slice(0, CAUSES_MAX - 1), { text: `and ${lines.length - CAUSES_MAX + 1} more` }]
+}

@@ -1,0 +1,140 @@
+/** `top`, and the problems of sites in `status` */
+import { setTimeout as pause } from 'node:timers/promises'
+import { Option } from 'commander'
+import { parseBody } from '../../cli/client.ts'
+import type { Command } from '../../cli/command.ts'
+import { CommandError, failure, usageError } from '../../cli/command-error.ts'
+import { type Context, parseSeconds } from '../../cli/context.ts'
+import {
+  DIMENSIONS,
+  type Dimension,
+  RANGES,
+  type Range,
+  TRAFFIC_DETAIL_PATH,
+  TRAFFIC_PATH,
+  type TrafficDetail,
+  type TrafficOverview,
+} from '../../platform/traffic/api-types.ts'
+import { joinProblems, type Serving } from '../../platform/traffic/problems.ts'
+import { type Choice, type Layout, Screen, widthOf } from './cli/screen.ts'
+import { harmless } from './cli/table.ts'
+import { detailPage, overviewPage } from './cli/top-text.ts'
+import type { Subject } from './view.ts'
+
+interface TopOptions extends Omit<Subject, 'site'> {
+  readonly by?: Dimension
+  readonly range: Range
+  readonly once?: boolean
+  /** ms */
+  readonly interval?: number
+}
+
+const INTERVAL_MS = 1_000
+const INTERVAL_MS_MIN = 200
+
+const EPILOGUE = `
+In a terminal it goes on until you press q. Into a pipe, and with --json, it prints
+once, or again and again with --interval. The figures are those of all gateways.`
+
+export function addTopCommand(program: Command): void {
+  const command = program
+    .command('top')
+    .description('show the traffic and the health of sites, pools, servers and gateways, live')
+    .argument('[site]', 'show this site in detail')
+    .addOption(new Option('--by <what>', 'what gets a row (default: site)').choices(DIMENSIONS))
+    .option('--pool <name>', 'show this pool in detail, beside its canary')
+    .option('--server <address>', 'show this server in detail')
+    .option('--gateway <id>', 'show the requests of this member in detail')
+    .addOption(new Option('--range <time>', 'the time until now').choices(RANGES).default('1m'))
+    .option('--once', 'print once, also in a terminal')
+    .option('--interval <seconds>', 'time between two updates (default: 1)', parseSeconds)
+    .addHelpText('after', EPILOGUE)
+    .examples(
+      'raft-nginx top',
+      'raft-nginx top shop.example',
+      'raft-nginx top --by server --range 1h --once',
+    )
+    .reads(top)
+  command.refuseEmptyArguments()
+}
+
+async function top(context: Context, site: string | undefined, options: TopOptions): Promise<void> {
+  const { by, range, pool, server, gateway, once, interval } = options
+  const subject = { site: site?.toLowerCase(), pool, server, gateway }
+  const isDetail = Object.values(subject).some(name => name !== undefined)
+  if (isDetail && by !== undefined)
+    throw usageError(
+      '--by is for the overview; a detail has its pools, servers and gateways anyway',
+    )
+  const choice = { by: by ?? 'site', subject: isDetail ? subject : null, range }
+  const intervalMs = Math.max(INTERVAL_MS_MIN, interval ?? INTERVAL_MS)
+  const { TERM } = context.env
+  if (context.stdout.isTTY && TERM !== 'dumb' && !once && !context.json) {
+    const screen = new Screen(context, choice, async (chosen, signal) => {
+      return (await fetchTraffic(context, chosen, signal)).layout
+    })
+    return screen.run(intervalMs)
+  }
+  await print(context, choice)
+  if (once || interval === undefined) return
+  const signal = context.interrupt()
+  try {
+    for (;;) {
+      await pause(intervalMs, null, { signal })
+      if (!context.json) context.stdout.write('\n')
+      await print(context, choice, signal)
+    }
+  } catch (error) {
+    if (!signal.aborted) throw error
+  }
+}
+
+async function print(context: Context, choice: Choice, signal?: AbortSignal): Promise<void> {
+  const { json, layout } = await fetchTraffic(context, choice, signal)
+  const { head, body } = layout(widthOf(context))
+  const lines = context.json ? [JSON.stringify(json)] : [...head, ...body].map(({ text }) => text)
+  context.stdout.write(lines.map(line => `${harmless(line)}\n`).join(''))
+}
+
+async function fetchTraffic(
+  { client }: Context,
+  { by, subject, range }: Choice,
+  signal?: AbortSignal,
+): Promise<{ readonly json: object; readonly layout: Layout }> {
+  const query = Object.entries({ ...(subject ?? { by }), range })
+    .flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`))
+    .join('&')
+  const path = `${subject === null ? TRAFFIC_PATH : TRAFFIC_DETAIL_PATH}?${query}`
+  const answer = await client
+    .expect({ method: 'GET', path, repeatable: true, ...(signal && { signal }) })
+    .catch((error: unknown) => {
+      const isOld = error instanceof CommandError && error.status === 404 && !subject?.gateway
+      throw isOld
+        ? failure('this agent runs a release before 1.2.0, which counts no traffic')
+        : error
+    })
+  if (subject === null) {
+    const json = parseBody<TrafficOverview>(answer)
+    return { json, layout: width => overviewPage(json, width) }
+  }
+  const json = parseBody<TrafficDetail>(answer)
+  const unknown = DIMENSIONS.find(of => subject[of] !== undefined && json[`${of}s`].length === 0)
+  if (unknown !== undefined && json.missing.length === 0) {
+    throw failure(
+      `there is no ${unknown} ${subject[unknown]}, and none had requests in the last ${range}; see "raft-nginx top --by ${unknown}"`,
+    )
+  }
+  return { json, layout: width => detailPage(json, subject, width) }
+}
+
+/** What keeps visitors from a site, in the form of the other problems of `status`. */
+export function servingProblems(
+  members: readonly { id: string; status: { readonly serving?: Serving | null } | null }[],
+): { readonly name: string; readonly risk: string; readonly remedy: string }[] {
+  const reported = members.flatMap(({ id, status }) =>
+    (status?.serving?.problems ?? []).map(problem => ({ ...problem, node: id })),
+  )
+  return joinProblems(reported).map(({ alert, detail, remedy, ...rest }) => {
+    return { name: alert, risk: harmless(detail), remedy: harmless(remedy), ...rest }
+  })
+}

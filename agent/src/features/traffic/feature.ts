@@ -1,0 +1,96 @@
+/** The traffic of visitors, and what keeps them from a site. `fleet-traffic.ts` has the overview. */
+import { join } from 'node:path'
+import { cameThroughGateway } from '../../http/access.ts'
+import { isRefusal, refuse } from '../../http/reply.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
+import { serving } from '../../platform/traffic/problems.ts'
+import { hasMaster } from '../compiler/feature.ts'
+import type { Agent, Feature } from '../feature.ts'
+import { probeServers } from '../pools/feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import { type Catalog, catalogOf } from './catalog.ts'
+import { FleetTraffic, isVisible } from './fleet-traffic.ts'
+import { Monitor } from './health/monitor.ts'
+import { NginxWatch } from './health/nginx-watch.ts'
+import { History } from './history/history.ts'
+import { Intake } from './intake.ts'
+import { registerHealth, registerTraffic } from './metrics.ts'
+import { TRAFFIC_ROUTES } from './routes.ts'
+import { Totals } from './totals.ts'
+import { scopesOf, View } from './view.ts'
+
+interface Needs {
+  readonly rules: RuleBook | null
+  readonly gateway: { report(): GatewayReport } | null
+  readonly edgeReads: { status(): { readonly state: string } } | null
+}
+
+export const TRAFFIC: Feature<FleetTraffic, Needs> = {
+  routes: TRAFFIC_ROUTES,
+  start(agent, needs) {
+    const { config, node, peers, clock, logger } = agent
+    const gateway = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
+    const catalog = catalogOf(needs.rules)
+    const file = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
+    const monitor = monitorOf(agent, needs, { gateway, catalog })
+    const shared = {
+      history: new History(file, logger),
+      totals: new Totals(),
+      monitor,
+      catalog,
+      clock,
+    }
+    const { directory } = config.traffic
+    return new FleetTraffic({
+      ...shared,
+      node,
+      send: peers.send ?? sendToOperatorPort,
+      hasNginx: (gateway ?? config.edge.socket ?? directory) !== null,
+      intake: new Intake({ ...shared, directory, logger }),
+    })
+  },
+  serving: ({ monitor }, { closing }) => closing.addEventListener('abort', monitor.start()),
+  close: ({ intake }) => intake.close(),
+  off: refuse(503, 'NOT_SERVING', 'this agent counts no traffic'),
+  status: {
+    field: 'serving',
+    schema: serving.describe('Through a gateway, only a token gets the problems.'),
+    of({ monitor }, { incoming, caller }) {
+      const rights = caller.rights()
+      if (isRefusal(rights) || (rights.accessor === null && cameThroughGateway(incoming)))
+        return monitor.serving(() => false)
+      const view = new View(scopesOf(rights), monitor.catalog)
+      return monitor.serving(problem => isVisible(view, problem))
+    },
+  },
+  metrics({ totals, monitor }, into) {
+    registerTraffic(into, totals)
+    registerHealth(into, monitor)
+  },
+}
+
+function monitorOf(
+  { config, node, clock }: Agent,
+  needs: Needs,
+  { gateway, catalog }: { readonly gateway: string | null; catalog(): Promise<Catalog> },
+): Monitor {
+  const rules = () => needs.gateway?.report() ?? null
+  const nginx = new NginxWatch({
+    socket: config.edge.socket,
+    gateway,
+    edgeState: () => needs.edgeReads?.status().state ?? null,
+    hasMaster: () => hasMaster(rules()),
+  })
+  return new Monitor({
+    id: config.nodeId,
+    clock,
+    catalog,
+    rules,
+    // The node may not have started yet.
+    isCurrent: () => parsedOrNull(() => node.status().ready) ?? false,
+    lookAtNginx: () => nginx.look(),
+    probe: async address => (await probeServers([address]))[0] ?? { passed: true, detail: '' },
+  })
+}

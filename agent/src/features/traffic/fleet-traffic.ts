@@ -1,0 +1,177 @@
+/**
+ * The traffic of visitors, as one agent shows it for the whole fleet. (The requests of the store's clients are in features/fleet.)
+ *
+ *     nginx ─► its log ─► collect/ ─► intake.ts ─┬► history/   a week, in SQLite in a thread         on every member
+ *                                                ├► totals.ts  /metrics
+ *                                                └► health/    problems in /status and /v1/fleet
+ *                                     GET /v1/traffic/self     one member's part of an answer
+ *                                     replies.ts ─► GET /v1/traffic, /v1/traffic/detail              on the member that is asked
+ *
+ * Members are asked only while somebody looks. Nothing goes through the Raft log, so this works without a leader.
+ *
+ * What must never happen: a silent member looks like one without requests; a limited token learns of somebody else's traffic;
+ * memory or disk grow with what visitors send; the agent's event loop waits for the history.
+ */
+import { setTimeout as pause } from 'node:timers/promises'
+import { messageOf } from '../../lib/error-message.ts'
+import type { MemberStatus } from '../../node/node-api.ts'
+import type { Clock } from '../../os/clock.ts'
+import { finishInTurns } from '../../os/turns.ts'
+import { askAgent, MemberFailed, type Members } from '../../platform/members.ts'
+import type { Range } from '../../platform/traffic/api-types.ts'
+import type { ServingProblem } from '../../platform/traffic/problems.ts'
+import type { Catalog } from './catalog.ts'
+import type { Monitor } from './health/monitor.ts'
+import type { History } from './history/history.ts'
+import type { Intake } from './intake.ts'
+import { PART_PATH, type Part, part } from './part.ts'
+import { detailOf, overviewOf, type Survey } from './replies.ts'
+import type { Totals } from './totals.ts'
+import { type Query, View } from './view.ts'
+import { windowOf } from './window.ts'
+
+export interface TrafficOptions extends Members {
+  readonly clock: Pick<Clock, 'wallMs'>
+  readonly hasNginx: boolean
+  readonly history: Pick<History, 'read'>
+  readonly monitor: Monitor
+  readonly totals: Totals
+  readonly intake: Pick<Intake, 'problem' | 'close'>
+  catalog(): Promise<Catalog>
+}
+
+/** Viewers share a reply for so long. */
+const REUSE_MS: Readonly<Record<Range, number>> = {
+  '1m': 250,
+  '5m': 500,
+  '1h': 1_000,
+  '24h': 2_000,
+  '7d': 2_000,
+}
+/** Different questions that are being answered, or were just now. */
+export const QUESTIONS_MAX = 64
+const PART_MS = 5_000
+/** A member that gave no response the last time is waited for so long. Its question goes on, and shows when it is back. */
+const PATIENCE_MS = 300
+/** A smaller difference between two clocks cannot be told from the time that a question takes. */
+const SKEW_MS_MIN = 2_000
+
+export class FleetTraffic {
+  readonly monitor: Monitor
+  readonly totals: Totals
+  readonly intake: TrafficOptions['intake']
+  readonly #options: TrafficOptions
+  readonly #replies = new Map<string, Promise<string>>()
+  readonly #silent = new Set<string>()
+
+  constructor(options: TrafficOptions) {
+    this.#options = options
+    this.monitor = options.monitor
+    this.totals = options.totals
+    this.intake = options.intake
+  }
+
+  async viewOf(scopes: Query['scopes']): Promise<View> {
+    return new View(scopes, await this.#options.catalog())
+  }
+
+  hasMember(id: string): boolean {
+    return this.#options.node.status().members.some(member => member.id === id)
+  }
+
+  /**
+   * The JSON of an overview or of a detail. Null: too many questions.
+   * @param token the caller's, for agents that do not authenticate each other
+   */
+  reply(query: Query, token: string | null): Promise<string> | null {
+    const key = parametersOf(query)
+    const known = this.#replies.get(key)
+    if (known !== undefined || this.#replies.size >= QUESTIONS_MAX) return known ?? null
+    const reply = this.#survey(query, token).then(async survey => {
+      const work = query.by === undefined ? detailOf(survey) : overviewOf(survey, query.by)
+      return JSON.stringify(await finishInTurns<object>(work))
+    })
+    const forget = () => setTimeout(() => this.#replies.delete(key), REUSE_MS[query.range]).unref()
+    reply.then(forget, forget)
+    this.#replies.set(key, reply)
+    return reply
+  }
+
+  /** @param askedAt Unix ms by the clock of the member that asks */
+  async ownPart(query: Query, askedAt: number): Promise<Part> {
+    const { node, clock, history, monitor, totals, intake } = this.#options
+    const hasNginx = this.#options.hasNginx || monitor.nginx !== 'unknown'
+    const now = Math.abs(clock.wallMs() - askedAt) < SKEW_MS_MIN ? askedAt : clock.wallMs()
+    const view = await this.viewOf(query.scopes)
+    const window = windowOf(query.range, now, query.by === undefined)
+    return {
+      ...(await history.read({ ...view.selectionOf(query, totals.siteNames()), window })),
+      node: node.status().id,
+      nginx: monitor.nginx,
+      hasNginx,
+      uncounted: hasNginx ? intake.problem : null,
+      problems: monitor.problems.filter(problem => isVisible(view, problem)),
+      failingServers: monitor.failingServers().filter(({ pool }) => view.hasPool(pool)),
+    }
+  }
+
+  async #survey(query: Query, token: string | null): Promise<Survey> {
+    const { node, clock, catalog } = this.#options
+    const now = clock.wallMs()
+    const members = node.status().members.filter(({ id }) => id === (query.gateway ?? id))
+    const answers = await Promise.all(
+      members.map(member =>
+        this.#partOf(member, query, { now, token }).catch((error: unknown) => ({
+          node: member.id,
+          reason: reasonOf(error),
+        })),
+      ),
+    )
+    const parts = answers.flatMap(answer => ('reason' in answer ? [] : answer))
+    const silent = answers.flatMap(answer => ('reason' in answer ? answer : []))
+    return { query, now, catalog: await catalog(), parts, silent }
+  }
+
+  async #partOf(
+    member: MemberStatus,
+    query: Query,
+    { now, token }: { readonly now: number; readonly token: string | null },
+  ): Promise<Part> {
+    const { node, send } = this.#options
+    const path = `${PART_PATH}?${parametersOf(query)}&now=${now}`
+    const asked =
+      member.id === node.status().id
+        ? this.ownPart(query, now)
+        : askAgent(send, member, { path, token, timeoutMs: PART_MS, parse: part.parse })
+    const waitMs = this.#silent.has(member.id) ? PATIENCE_MS : PART_MS
+    asked.then(
+      () => this.#silent.delete(member.id),
+      () => {},
+    )
+    const answered = new AbortController()
+    const late = pause(waitMs, null, { signal: answered.signal })
+    const found = await Promise.race([asked, late]).finally(() => answered.abort())
+    if (found === null) this.#silent.add(member.id)
+    if (found === null) throw new MemberFailed('no response in time')
+    if (found.node !== member.id) throw new Error(`${found.node} answers at its address`)
+    return found
+  }
+}
+
+export function isVisible(view: View, { site, pool }: ServingProblem): boolean {
+  return view.lackFor({ site, pool }) === null
+}
+
+function parametersOf({ scopes, ...rest }: Query): string {
+  const given = Object.entries({ ...rest, scopes: scopes?.join(' ') })
+  return given
+    .flatMap(([name, value]) => (value === undefined ? [] : `${name}=${encodeURIComponent(value)}`))
+    .join('&')
+}
+
+function reasonOf(error: unknown): string {
+  if (!(error instanceof MemberFailed)) return messageOf(error)
+  if (error.status === null) return `its agent does not answer: ${error.message}`
+  if (error.status === 404) return 'it runs a version before 1.2, which counts no traffic'
+  return `it answers ${error.status}: ${error.message}`
+}

@@ -1,0 +1,164 @@
+/** Watches whether this gateway serves its visitors. It asks no other member, so it works without a leader. */
+import type { Cancel, Clock } from '../../../os/clock.ts'
+import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
+import type { NginxState, Serving, ServingProblem } from '../../../platform/traffic/problems.ts'
+import { type Catalog, NO_CATALOG } from '../catalog.ts'
+import type { Tally } from '../collect/tally.ts'
+import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'
+import { type Suspicion, suspicionsOf } from './problems.ts'
+import { type Probe, ServerFailures } from './server-failures.ts'
+import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
+
+export interface MonitorOptions {
+  readonly id: string
+  readonly clock: Pick<Clock, 'now' | 'wallMs' | 'every'>
+  /** whether this node has the cluster's newest rules */
+  isCurrent(): boolean
+  catalog(): Promise<Catalog>
+  rules(): GatewayReport | null
+  lookAtNginx(): Promise<NginxVerdict>
+  readonly probe: Probe
+}
+
+export interface FailingServer {
+  readonly pool: string
+  readonly address: string
+  readonly cause: string
+}
+
+const JUDGE_MS = 1_000
+const PROBE_MS = 2_000
+/** Of one alert. One more problem stands for the rest. */
+export const LISTED_MAX = 10
+/** An election does not make the results of checks old. */
+const CURRENT_MS = 10_000
+
+export class Monitor {
+  /** as of the last judgement */
+  catalog: Catalog = NO_CATALOG
+  problems: readonly ServingProblem[] = []
+  readonly #options: MonitorOptions
+  readonly #siteErrors = new SiteErrors()
+  readonly #failures = new ServerFailures()
+  /** by pool, the last second with a request */
+  readonly #askedFor = new Map<string, number>()
+  #nginx = UNKNOWN
+  /** by subject, since when it is suspected: monotonic and Unix ms */
+  #suspected = new Map<string, { readonly at: number; readonly since: number }>()
+  #currentAt = Number.NEGATIVE_INFINITY
+
+  constructor(options: MonitorOptions) {
+    this.#options = options
+  }
+
+  get nginx(): NginxState {
+    return this.#nginx.state
+  }
+
+  start(): Cancel {
+    const { clock } = this.#options
+    const repeat = (ms: number, task: () => Promise<void>): Cancel => {
+      let isRunning = false
+      const run = (): void => {
+        if (isRunning) return
+        isRunning = true
+        void task().finally(() => {
+          isRunning = false
+        })
+      }
+      run()
+      return clock.every(ms, run)
+    }
+    const stops = [
+      repeat(JUDGE_MS, () => this.judge()),
+      repeat(PROBE_MS, () => this.lookAtNginx()),
+      repeat(PROBE_MS, () => this.probeServers()),
+    ]
+    return () => {
+      for (const stop of stops) stop()
+    }
+  }
+
+  add({ second, sites, pools }: Tally, catalog: Catalog): void {
+    if (second < this.#second() - ERROR_LIMITS.secondsMax) return
+    for (const [site, { counts }] of sites) this.#siteErrors.add(site, second, counts)
+    for (const { side: pool, servers } of pools) {
+      if (!catalog.pools.has(pool)) continue
+      this.#askedFor.set(pool, second)
+      for (const [address, counts] of servers) this.#failures.add({ pool, address }, second, counts)
+    }
+  }
+
+  async lookAtNginx(): Promise<void> {
+    this.#nginx = await this.#options.lookAtNginx()
+  }
+
+  probeServers(): Promise<void> {
+    return this.#failures.probe(this.#options.probe, this.#second())
+  }
+
+  async judge(): Promise<void> {
+    const { id, clock } = this.#options
+    const catalog = await this.#options.catalog()
+    const [at, second] = [clock.now(), this.#second()]
+    this.catalog = catalog
+    if (this.#options.isCurrent()) this.#currentAt = at
+    this.#failures.forget(second, (pool, address) =>
+      (catalog.pools.get(pool)?.servers ?? []).some(
+        server => server.address === address && server.state === 'up',
+      ),
+    )
+    for (const [pool, last] of this.#askedFor)
+      if (last < second - ERROR_LIMITS.secondsMax) this.#askedFor.delete(pool)
+    const suspicions = suspicionsOf({
+      node: id,
+      isCurrent: at - this.#currentAt < CURRENT_MS,
+      catalog,
+      nginx: this.#nginx,
+      rules: catalog.sites.size > 0 ? this.#options.rules() : null,
+      siteErrors: this.#siteErrors.failing(second),
+      failures: this.#failures,
+      isAskedFor: pool => this.#askedFor.has(pool),
+    })
+    this.#keepLasting(suspicions, at)
+  }
+
+  failingServers(): FailingServer[] {
+    return [...this.catalog.pools].flatMap(([pool, { servers }]) =>
+      servers.flatMap(({ address }) => {
+        const failure = this.#failures.of(pool, address)
+        return failure && address ? { pool, address, cause: failure.cause } : []
+      }),
+    )
+  }
+
+  /** Short enough to read, whatever is wrong. */
+  serving(isVisible: (problem: ServingProblem) => boolean = () => true): Serving {
+    const visible = this.problems.filter(isVisible)
+    const problems = [...new Set(visible.map(({ alert }) => alert))].flatMap(alert => {
+      const all = visible.filter(problem => problem.alert === alert)
+      const next = all[LISTED_MAX]
+      if (next === undefined || all.length === LISTED_MAX + 1) return all
+      const [things, option] = next.pool === undefined ? ['sites', ''] : ['pools', ' --by pool']
+      const detail = `${all.length - LISTED_MAX} more ${things} have this problem`
+      const remedy = `"raft-nginx top${option}" lists them`
+      return [...all.slice(0, LISTED_MAX), { alert, since: next.since, detail, remedy }]
+    })
+    return { nginx: this.nginx, problems }
+  }
+
+  #keepLasting(suspicions: readonly Suspicion[], at: number): void {
+    const before = this.#suspected
+    this.#suspected = new Map()
+    this.problems = suspicions.flatMap(({ waitMs = 0, ...problem }) => {
+      const subject = `${problem.alert} ${problem.site} ${problem.pool}`
+      const first = before.get(subject) ?? { at, since: this.#options.clock.wallMs() }
+      this.#suspected.set(subject, first)
+      return at - first.at < waitMs ? [] : { ...problem, since: first.since }
+    })
+  }
+
+  #second(): number {
+    return Math.floor(this.#options.clock.wallMs() / 1000)
+  }
+}

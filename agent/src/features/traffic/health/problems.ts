@@ -1,0 +1,146 @@
+/** Turns what a gateway knows into problems with cause and remedy. Pure. */
+import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
+import { obstacleOf } from '../../../platform/rules/gateway-state.ts'
+import type { ServingProblem } from '../../../platform/traffic/problems.ts'
+import type { Catalog, KnownPool, KnownServer } from '../catalog.ts'
+import type { NginxVerdict } from './nginx-watch.ts'
+import type { ServerFailures } from './server-failures.ts'
+import type { Errors } from './site-errors.ts'
+
+export interface Facts {
+  readonly node: string
+  /** false: the stored results of checks may be old */
+  readonly isCurrent: boolean
+  readonly catalog: Catalog
+  readonly nginx: NginxVerdict
+  readonly rules: GatewayReport | null
+  readonly siteErrors: ReadonlyMap<string, Errors>
+  readonly failures: Pick<ServerFailures, 'of'>
+  /** whether visitors have lately asked for this pool */
+  isAskedFor(pool: string): boolean
+}
+
+/** `waitMs`: it is a problem only when it has lasted so long. */
+export type Suspicion = Omit<ServingProblem, 'since'> & { readonly waitMs?: number }
+
+/** A restart of nginx takes less. */
+const NGINX_MS = 3_000
+/** A site is served within 3 s. */
+const RELOAD_MS = 8_000
+/** A new pool's names are looked up, and its servers register, meanwhile. */
+const EMPTY_MS = 5_000
+/** Failed attempts that it takes, on all servers of a pool together. */
+const ATTEMPTS_MIN = 3
+const SERVERS_NAMED_MAX = 3
+
+export function suspicionsOf(facts: Facts): Suspicion[] {
+  const pools = [...facts.catalog.pools].flatMap(
+    ([name, pool]) => poolDown(facts, name, pool) ?? [],
+  )
+  return [...nginxDown(facts), ...pools, ...siteErrors(facts, pools), ...notServed(facts)]
+}
+
+function nginxDown({ node, nginx: { state, cause } }: Facts): Suspicion[] {
+  if (state !== 'down' && state !== 'stuck') return []
+  const remedy =
+    state === 'down'
+      ? `Start nginx on ${node}: "sudo systemctl restart nginx". Its error log and "nginx -t" say why it does not run`
+      : `On ${node}, stop nginx's master with SIGTERM and its workers with SIGKILL, then start nginx again`
+  const detail = `nginx on ${node} ${state === 'down' ? 'is down' : 'hangs'}: ${cause}`
+  return [{ alert: 'RaftNginxNginxDown', detail, remedy, waitMs: NGINX_MS }]
+}
+
+function poolDown(facts: Facts, name: string, pool: KnownPool): Suspicion | null {
+  const isOpen = (site: string): boolean => {
+    const known = facts.catalog.sites.get(site)
+    return known?.isOff === false && !known.isClosed
+  }
+  const isUsed = pool.sites.some(isOpen) || facts.isAskedFor(name)
+  if (pool.isOff || (pool.sites.length > 0 && !isUsed)) return null
+  const up = pool.servers.filter(({ state }) => state === 'up')
+  const judged = up.length === 0 ? isUsed && lackOfServers(name, pool) : failedChecks(up)
+  const found = (facts.isCurrent && judged) || failedRequests(facts, name, up)
+  if (found === null) return null
+  const {
+    cause,
+    remedy = `Start its servers, or give it others: "raft-nginx pool set ${name} HOST:PORT"`,
+    waitMs = 0,
+  } = found
+  const detail = `pool ${name} has no healthy server: ${cause}`
+  return { alert: 'RaftNginxPoolDown', pool: name, detail, remedy, waitMs }
+}
+
+interface Cause {
+  readonly cause: string
+  readonly remedy?: string
+  readonly waitMs?: number
+}
+
+function lackOfServers(name: string, { servers }: KnownPool): Cause {
+  const [cause, remedy] =
+    servers.length === 0
+      ? ['it has no servers', `Add one with "raft-nginx pool add ${name} HOST:PORT"`]
+      : ['all are drained or down', `Bring one back with "raft-nginx pool up ${name} SERVER"`]
+  return { cause, remedy, waitMs: EMPTY_MS }
+}
+
+function failedChecks(up: readonly KnownServer[]): Cause | null {
+  if (up.some(({ address, healthy }) => address !== null && healthy !== false)) return null
+  const waitMs = up.some(({ address }) => address === null) ? EMPTY_MS : 0
+  return { cause: listOf(up, ({ detail }) => detail), waitMs }
+}
+
+function failedRequests(facts: Facts, pool: string, up: readonly KnownServer[]): Cause | null {
+  // A backup has no share, and gets the requests that the others fail.
+  const tried = up.filter(
+    ({ share, backup, healthy }) => share > 0 || (backup && healthy !== false),
+  )
+  const failureOf = ({ address }: KnownServer) => facts.failures.of(pool, address)
+  const attempts = tried.reduce((sum, server) => sum + (failureOf(server)?.attempts ?? 0), 0)
+  if (attempts < ATTEMPTS_MIN || !tried.every(failureOf)) return null
+  const causes = listOf(tried, server => failureOf(server)?.cause ?? '')
+  return { cause: `requests fail on ${facts.node}: ${causes}` }
+}
+
+function listOf(servers: readonly KnownServer[], causeOf: (server: KnownServer) => string): string {
+  const named = servers.slice(0, SERVERS_NAMED_MAX)
+  const more = servers.length > named.length ? ` and ${servers.length - named.length} more` : ''
+  return named.map(one => `${one.address ?? one.name} (${causeOf(one)})`).join(', ') + more
+}
+
+function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] {
+  const down = new Set(poolsDown.map(({ pool }) => pool))
+  return [...facts.siteErrors].flatMap(([site, { requests, errors }]): Suspicion[] => {
+    const known = facts.catalog.sites.get(site)
+    if (known?.isOff || known?.isClosed) return []
+    const pool = known?.pools.find(name => down.has(name))
+    const share = `${errors} of its last ${requests} requests on ${facts.node} got a 5xx status`
+    const cause = pool === undefined ? '' : `, and its pool ${pool} has no healthy server`
+    const remedy =
+      pool === undefined
+        ? `"raft-nginx top ${site}" shows which servers fail. Look into their logs, and into nginx's error log`
+        : `Start the servers of pool ${pool}`
+    const detail = `site ${site} answers errors: ${share}${cause}`
+    return [{ alert: 'RaftNginxSiteErrors', site, detail, remedy }]
+  })
+}
+
+function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
+  if (!rules?.hasNginx || nginx.state !== 'up') return []
+  const found = new Map<string, Suspicion>()
+  const add = (site: string, detail: string, waitMs: number): void => {
+    if (catalog.sites.get(site)?.isOff !== false || found.has(site)) return
+    const remedy = `Remove that cause; ${node} then serves the site by itself`
+    found.set(site, { alert: 'RaftNginxSiteNotServed', site, detail, remedy, waitMs })
+  }
+  for (const { sites, isServed, problem } of rules.siteProblems ?? []) {
+    const how = isServed ? 'serves only a part of' : 'does not serve'
+    for (const site of sites) add(site, `${node} ${how} site ${site}: ${problem}`, 0)
+  }
+  const running = rules.reloaded ?? rules.compiled
+  const how = running === null ? 'is not known to serve' : 'does not serve the last change of'
+  const cause = obstacleOf(rules) || 'nginx is not reloaded yet'
+  for (const [site, { index }] of catalog.sites)
+    if (index > (running ?? 0)) add(site, `${node} ${how} site ${site}: ${cause}`, RELOAD_MS)
+  return [...found.values()]
+}

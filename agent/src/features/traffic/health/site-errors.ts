@@ -1,0 +1,70 @@
+/** Tells a site that answers errors from one with a stray error, by its latest requests on this gateway. Times are Unix seconds. */
+
+export const ERROR_LIMITS = {
+  /** It takes so many errors, and this share of the requests. */
+  errors: 5,
+  share: 0.05,
+  /** The requests of so many seconds are judged; on a quiet site more, until there are `requests`, or up to `secondsMax`. */
+  seconds: 10,
+  requests: 100,
+  secondsMax: 60,
+} as const
+
+const SITES_MAX = 10_000
+
+interface Second {
+  readonly at: number
+  requests: number
+  errors: number
+}
+
+export interface Errors {
+  readonly requests: number
+  readonly errors: number
+}
+
+export class SiteErrors {
+  /** the newest first */
+  readonly #bySite = new Map<string, Second[]>()
+
+  add(site: string, at: number, { requests, errors }: Errors): void {
+    const seconds = this.#bySite.get(site) ?? []
+    if (this.#bySite.size < SITES_MAX) this.#bySite.set(site, seconds)
+    const found = seconds.findIndex(second => second.at <= at)
+    const same = seconds[found]
+    if (same?.at === at) {
+      same.requests += requests
+      same.errors += errors
+    } else seconds.splice(found < 0 ? seconds.length : found, 0, { at, requests, errors })
+  }
+
+  /** The sites that answer errors now. Forgets what is too old to matter. */
+  failing(now: number): Map<string, Errors> {
+    const failing = new Map<string, Errors>()
+    for (const [site, seconds] of this.#bySite) {
+      // After the clock was set back.
+      while ((seconds[0]?.at ?? now) > now + ERROR_LIMITS.seconds) seconds.shift()
+      while ((seconds.at(-1)?.at ?? now) < now - ERROR_LIMITS.secondsMax) seconds.pop()
+      if (seconds.length === 0) this.#bySite.delete(site)
+      const found = judge(seconds, now)
+      if (found !== null) failing.set(site, found)
+    }
+    return failing
+  }
+}
+
+function judge(seconds: readonly Second[], now: number): Errors | null {
+  const isOld = ({ at }: Second): boolean => at < now - ERROR_LIMITS.seconds
+  const lastError = seconds.find(({ errors }) => errors > 0)
+  if (lastError === undefined) return null
+  const hasRecovered = lastError !== seconds[0] || lastError.errors < lastError.requests
+  if (hasRecovered && isOld(lastError)) return null
+  let [requests, errors] = [0, 0]
+  for (const second of seconds) {
+    if (isOld(second) && requests >= ERROR_LIMITS.requests) break
+    requests += second.requests
+    errors += second.errors
+  }
+  const isFailing = errors >= ERROR_LIMITS.errors && errors >= requests * ERROR_LIMITS.share
+  return isFailing ? { requests, errors } : null
+}

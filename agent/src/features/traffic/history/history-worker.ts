@@ -1,0 +1,24 @@
+/** The thread that has the history's file, so that neither a slow disk nor a long reading holds up the agent. */
+import { parentPort, workerData } from 'node:worker_threads'
+import { messageOf } from '../../../lib/error-message.ts'
+import { Keeper } from './keeper.ts'
+
+export type Method = 'position' | 'add' | 'commit' | 'read' | 'close'
+export type Call = readonly [method: Method, argument: unknown]
+/** Each call gets a result or an error, in their order. */
+export type Message =
+  | { readonly result: unknown }
+  | { readonly error: string }
+  | { readonly warning: string }
+
+const send = (message: Message): void => parentPort?.postMessage(message)
+const keeper = new Keeper(workerData as string | null, warning => send({ warning }))
+
+parentPort?.on('message', ([method, argument]: Call) => {
+  try {
+    send({ result: keeper[method](argument as never) })
+  } catch (error) {
+    send({ error: messageOf(error) })
+  }
+  if (method === 'close') parentPort?.close()
+})

@@ -1,0 +1,38 @@
+/** What is counted by text for each site: refusals by rule, and the busiest paths and addresses. */
+import { Busiest } from '../collect/busiest.ts'
+import type { Ranking } from '../collect/tally.ts'
+
+export type Notes = Readonly<Record<'refusals' | 'paths' | 'addresses', Ranking>>
+
+export const RANKED_MAX = 20
+export const REFUSALS_MAX = 100
+/** Visitors choose these texts. A longer one is cut. */
+const TEXT_CHARS_MAX = 200
+/** So many texts are weighed against each other. */
+const CANDIDATES = 200
+
+export class NoteSum {
+  readonly #refusals = new Busiest(CANDIDATES)
+  readonly #paths = new Busiest(CANDIDATES)
+  readonly #addresses = new Busiest(CANDIDATES)
+
+  add({ refusals, paths, addresses }: Notes): this {
+    addRanking(this.#refusals, refusals)
+    addRanking(this.#paths, paths)
+    addRanking(this.#addresses, addresses)
+    return this
+  }
+
+  /** @param ranked how many paths, and how many addresses */
+  top(ranked = RANKED_MAX): Notes {
+    return {
+      refusals: this.#refusals.top(REFUSALS_MAX),
+      paths: this.#paths.top(ranked),
+      addresses: this.#addresses.top(ranked),
+    }
+  }
+}
+
+function addRanking(sum: Busiest, ranking: Ranking): void {
+  for (const [text, count] of ranking) sum.add(text.slice(0, TEXT_CHARS_MAX), count)
+}

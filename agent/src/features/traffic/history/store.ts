@@ -1,0 +1,274 @@
+/**
+ * The history of one gateway, in tiers from seconds to hours. A request is written once, into its second. When a step of the
+ * next tier is over, it is summed up from the tier below. So a tier is complete before its `summedUntil`, and a reader takes
+ * the rest from the finer tiers. Times are Unix seconds.
+ *
+ * What must never happen: a request is in a reading twice; sums are committed without the collector's position.
+ */
+import { DIMENSIONS } from '../../../platform/traffic/api-types.ts'
+import type { Gap } from '../collect/tally.ts'
+import { AT, addPacked, addSums, countOf, type Sums } from '../sums.ts'
+import { positionOf, type Window } from '../window.ts'
+import { NoteSum, RANKED_MAX } from './notes.ts'
+import { type Stretch, Tables } from './tables.ts'
+import {
+  type Additions,
+  type Entry,
+  keyOf,
+  type NoteEntry,
+  OTHER,
+  type Question,
+  type Reading,
+  type Row,
+  type Selector,
+} from './types.ts'
+
+/** Seconds of a step, and for how long its sums and its notes are kept. */
+const TIERS = [
+  { step: 1, kept: 75, notesKept: 75 },
+  { step: 10, kept: 3_720, notesKept: 360 },
+  { step: 60, kept: 3_720, notesKept: 3_720 },
+  { step: 600, kept: 87_600, notesKept: 87_600 },
+  { step: 3_600, kept: 612_000, notesKept: 612_000 },
+] as const
+
+/** A step is summed up this long after its end. It exceeds what a window leaves out at its end. */
+const SUM_AFTER = 10
+/** The sites of a step share this many paths, and as many addresses; but each keeps `RANKED_MIN`. */
+const RANKED_IN_STEP = 2_500
+const RANKED_MIN = 3
+const GAPS_MAX = 100
+/** Rows of one dimension in a reading. The least busy become one. */
+export const ROWS_MAX = 5_000
+/** Above this share of its limit, the history drops its oldest steps. */
+const FULL_SHARE = 0.75
+
+interface State {
+  position: string | null
+  /** the first second with a request */
+  since: number | null
+  gaps: Gap[]
+  /** by step */
+  readonly summedUntil: Record<number, number>
+  /** by step: earlier ones were dropped for lack of room */
+  readonly droppedUntil: Record<number, number>
+}
+
+const floor = (time: number, step: number): number => Math.floor(time / step) * step
+
+export class Store {
+  readonly #tables: Tables
+  readonly #bytesMax: number
+  readonly #state: State
+
+  /** @param file null: in memory @throws Error if it cannot be used */
+  constructor(file: string | null, bytesMax: number) {
+    this.#tables = new Tables(file, bytesMax)
+    this.#bytesMax = bytesMax
+    const empty = { position: null, since: null, gaps: [], summedUntil: {}, droppedUntil: {} }
+    try {
+      this.#state = { ...empty, ...JSON.parse(this.#tables.state() ?? '{}') }
+    } catch (error) {
+      this.#tables.close()
+      throw error
+    }
+  }
+
+  get position(): string | null {
+    return this.#state.position
+  }
+
+  /** Readings have it at once, and the file after `commit`. */
+  add({ entries, notes, gaps }: Additions): void {
+    const state = this.#state
+    this.#tables.begin()
+    for (const { step } of TIERS) {
+      const isDue = ({ at }: { readonly at: number }) => at < this.#summedUntil(step)
+      this.#write(step, entries.filter(isDue), notes.filter(isDue))
+    }
+    for (const { at } of entries) state.since = Math.min(state.since ?? at, at)
+    if (gaps.length > 0) state.gaps = joined([...state.gaps, ...gaps]).slice(-GAPS_MAX)
+  }
+
+  /** @param position the collector's, after all that was added */
+  commit(position: string | null, now: number): void {
+    this.#tables.begin()
+    for (const [at, { step }] of TIERS.slice(1).entries())
+      this.#sumUp(TIERS[at]?.step ?? 1, step, floor(now - SUM_AFTER, step))
+    this.#drop(now)
+    for (let tries = 0; tries < 20 && this.#isFull(); tries++) this.#makeRoom(now)
+    this.#state.position = position ?? this.#state.position
+    this.#tables.commit(JSON.stringify(this.#state))
+  }
+
+  close(): void {
+    this.#tables.close()
+  }
+
+  read({ window, curve, rows, isOverview, notes }: Question): Reading {
+    const { since, droppedUntil, gaps } = this.#state
+    const { from, end, sumTier } = window
+    const stretches = this.#stretches(sumTier, window)
+    const noteSum = new NoteSum()
+    for (const stretch of notes === null ? [] : stretches)
+      for (const entry of this.#tables.notes(stretch, notes?.names ?? null))
+        noteSum.add(entry.notes)
+    const lost = gaps.map(gap => Math.max(0, Math.min(gap.to + 1, end) - Math.max(gap.from, from)))
+    return {
+      age: since === null ? null : end - Math.max(since, droppedUntil[sumTier] ?? 0),
+      lostSeconds: lost.reduce((sum, seconds) => sum + seconds, 0),
+      curve: curve === null ? [] : this.#curve(curve, window),
+      rows: rows.flatMap(selector => this.#rows(selector, stretches, isOverview ? window : null)),
+      notes: noteSum.top(2 * RANKED_MAX),
+    }
+  }
+
+  #summedUntil(step: number): number {
+    return step === 1 ? Number.POSITIVE_INFINITY : (this.#state.summedUntil[step] ?? 0)
+  }
+
+  /** Together they have each request of the window once. */
+  #stretches(tier: number, { from, end }: Window): Stretch[] {
+    let begin = from
+    return TIERS.filter(({ step }) => step <= tier)
+      .reverse()
+      .map(({ step }) => {
+        const stretch = this.#tables.stretch(step, begin, end)
+        begin = Math.max(begin, this.#summedUntil(step))
+        return stretch
+      })
+  }
+
+  #curve(selector: Selector, window: Window): Sums[] {
+    const curve = Array.from({ length: window.steps }, (): Sums => [])
+    for (const stretch of this.#stretches(window.curveTier, window)) {
+      for (const [at, , , packed] of this.#tables.sums(stretch, selector))
+        addPacked(curve[positionOf(window, at)] as Sums, packed)
+    }
+    return curve
+  }
+
+  /** @param window null: without curves */
+  #rows(selector: Selector, stretches: readonly Stretch[], window: Window | null): Row[] {
+    const rows = new Map<string, Row>()
+    const zeros = (): number[] => new Array(window?.steps ?? 0).fill(0)
+    const newRow = (name: string, server: string): Row => {
+      return { of: selector.of, name, server, sums: [], requests: zeros(), errors: zeros() }
+    }
+    for (const stretch of stretches) {
+      for (const [at, name, server, packed] of this.#tables.sums(stretch, selector)) {
+        const key = `${name}\n${server}`
+        const row = rows.get(key) ?? newRow(name, server)
+        rows.set(key, row)
+        addToRow(row, packed, window && positionOf(window, at))
+      }
+    }
+    return busiestRows([...rows.values()], newRow(OTHER, selector.of === 'server' ? OTHER : ''))
+  }
+
+  #write(step: number, entries: Iterable<Entry>, notes: Iterable<NoteEntry>): void {
+    const sums = new Map<string, Entry>()
+    for (const entry of entries) {
+      const at = floor(entry.at, step)
+      const key = `${at} ${keyOf(entry)}`
+      const sum = sums.get(key) ?? { ...entry, at, sums: [] }
+      sums.set(key, sum)
+      addSums(sum.sums, entry.sums)
+    }
+    const byStep = notesByStep(notes, step)
+    for (const entry of sums.values()) this.#tables.addSums(step, entry)
+    for (const [at, sites] of byStep) {
+      const share = Math.floor(RANKED_IN_STEP / sites.size)
+      const ranked = Math.max(RANKED_MIN, Math.min(RANKED_MAX, share))
+      for (const [site, sum] of sites)
+        this.#tables.addNotes(step, { at, site, notes: sum.top(ranked) }, ranked)
+    }
+  }
+
+  /** One step at a time, so that memory does not depend on how long this was put off. */
+  #sumUp(finer: number, step: number, until: number): void {
+    const from = this.#summedUntil(step)
+    if (until <= from) return
+    const found = this.#tables.stretch(finer, from, until).steps
+    for (const begin of new Set(found.map(at => floor(at, step)))) {
+      const stretch = this.#tables.stretch(finer, begin, begin + step)
+      this.#write(step, this.#entries(stretch), this.#tables.notes(stretch, null))
+    }
+    this.#state.summedUntil[step] = until
+  }
+
+  *#entries(stretch: Stretch): Iterable<Entry> {
+    for (const of of DIMENSIONS) {
+      for (const [at, name, server, packed] of this.#tables.sums(stretch, { of, names: null }))
+        yield { of, at, name, server, sums: addPacked([], packed) }
+    }
+  }
+
+  #drop(now: number): void {
+    for (const { step, kept, notesKept } of TIERS) {
+      const dropped = this.#state.droppedUntil[step] ?? 0
+      for (const of of DIMENSIONS) this.#tables.dropSums(step, of, Math.max(dropped, now - kept))
+      this.#tables.dropNotes(step, Math.max(dropped, now - notesKept))
+    }
+  }
+
+  #isFull(): boolean {
+    return this.#tables.usedBytes > FULL_SHARE * this.#bytesMax
+  }
+
+  /** Shortens each tier by a tenth, as far as the next one has its requests. */
+  #makeRoom(now: number): void {
+    const { droppedUntil, since } = this.#state
+    for (const [at, { step, kept }] of TIERS.entries()) {
+      const oldest = Math.max(droppedUntil[step] ?? 0, since ?? 0, now - kept)
+      const needed = this.#summedUntil((TIERS[at + 1] ?? { step }).step)
+      droppedUntil[step] = Math.min(needed, floor(oldest + (now - oldest) / 10, step) + step)
+    }
+    this.#drop(now)
+  }
+}
+
+/** @param position in its curves; null: it has none */
+function addToRow({ sums, requests, errors }: Row, packed: Buffer, position: number | null): void {
+  const [hadRequests, hadErrors] = [sums[AT.requests] ?? 0, sums[AT.errors] ?? 0]
+  addPacked(sums, packed)
+  if (position === null) return
+  requests[position] = (requests[position] ?? 0) + (sums[AT.requests] ?? 0) - hadRequests
+  errors[position] = (errors[position] ?? 0) + (sums[AT.errors] ?? 0) - hadErrors
+}
+
+/** @param other gets those beyond the limit */
+function busiestRows(rows: Row[], other: Row): Row[] {
+  if (rows.length <= ROWS_MAX) return rows
+  rows.sort((a, b) => countOf(b.sums, 'requests') - countOf(a.sums, 'requests'))
+  for (const { sums, requests, errors } of rows.splice(ROWS_MAX)) {
+    addSums(other.sums, sums)
+    addSums(other.requests, requests)
+    addSums(other.errors, errors)
+  }
+  return [...rows, other]
+}
+
+function notesByStep(
+  entries: Iterable<NoteEntry>,
+  step: number,
+): Map<number, Map<string, NoteSum>> {
+  const byStep = new Map<number, Map<string, NoteSum>>()
+  for (const { at, site, notes } of entries) {
+    const sites = byStep.get(floor(at, step)) ?? new Map<string, NoteSum>()
+    byStep.set(floor(at, step), sites)
+    sites.set(site, (sites.get(site) ?? new NoteSum()).add(notes))
+  }
+  return byStep
+}
+
+/** Ascending, and without overlaps. */
+function joined(gaps: Gap[]): Gap[] {
+  const result: Gap[] = []
+  for (const gap of gaps.sort((a, b) => a.from - b.from)) {
+    const last = result.at(-1)
+    if (last === undefined || gap.from > last.to + 1) result.push(gap)
+    else result[result.length - 1] = { from: last.from, to: Math.max(last.to, gap.to) }
+  }
+  return result
+}

@@ -1,0 +1,134 @@
+/** The SQL of the history. A tier is named by the seconds of its steps. */
+import Database from 'better-sqlite3'
+import { DIMENSIONS, type Dimension } from '../../../platform/traffic/api-types.ts'
+import { addPacked, pack } from '../sums.ts'
+import { NoteSum, type Notes } from './notes.ts'
+import type { Entry, NoteEntry, Selector } from './types.ts'
+
+/** New rows go to the end of a tier, and old ones leave at its start, so a commit writes few pages. */
+const SCHEMA = `
+CREATE TABLE IF NOT EXISTS sums (
+  tier INT, dimension INT, at INT, name TEXT, server TEXT, sums BLOB,
+  PRIMARY KEY (tier, dimension, at, name, server)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS notes (
+  tier INT, at INT, name TEXT, notes TEXT, PRIMARY KEY (tier, at, name));
+CREATE TABLE IF NOT EXISTS state (id INT PRIMARY KEY, json TEXT)`
+
+const PAGE_BYTES = 4096
+const IN_STEPS = 'tier = :tier AND at IN (SELECT value FROM json_each(:steps))'
+const IN_NAMES = 'AND name IN (SELECT value FROM json_each(:names))'
+
+/** Some stored steps of one tier. */
+export interface Stretch {
+  readonly tier: number
+  /** when each begins */
+  readonly steps: readonly number[]
+}
+
+type PackedRow = [at: number, name: string, server: string, sums: Buffer]
+
+export class Tables {
+  readonly #db: Database.Database
+  readonly #statements = new Map<string, Database.Statement>()
+
+  /** @param file null: in memory @throws SqliteError */
+  constructor(file: string | null, bytesMax: number) {
+    const db = new Database(file ?? ':memory:')
+    this.#db = db
+    try {
+      db.exec(`PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
+        PRAGMA journal_size_limit = 8000000; PRAGMA cache_size = -8000; PRAGMA temp_store = MEMORY;
+        PRAGMA max_page_count = ${Math.ceil(bytesMax / PAGE_BYTES)}; ${SCHEMA}`)
+    } catch (error) {
+      db.close()
+      throw error
+    }
+    db.function('add_sums', (one, other) =>
+      pack(addPacked(addPacked([], one as Buffer), other as Buffer)),
+    )
+    db.function('add_notes', (one, other, ranked) => {
+      const sum = new NoteSum().add(JSON.parse(String(one))).add(JSON.parse(String(other)))
+      return JSON.stringify(sum.top(Number(ranked)))
+    })
+  }
+
+  get usedBytes(): number {
+    const count = (name: string) => Number(this.#db.pragma(name, { simple: true }))
+    return (count('page_count') - count('freelist_count')) * PAGE_BYTES
+  }
+
+  /** Null in a new file. */
+  state(): string | null {
+    return (this.#sql('SELECT json FROM state').pluck().get() as string | undefined) ?? null
+  }
+
+  begin(): void {
+    if (!this.#db.inTransaction) this.#db.exec('BEGIN')
+  }
+
+  commit(state: string): void {
+    this.#sql('INSERT OR REPLACE INTO state VALUES (0, ?)').run(state)
+    this.#db.exec('COMMIT')
+  }
+
+  /** Drops what is not committed. */
+  close(): void {
+    this.#db.close()
+  }
+
+  addSums(tier: number, { of, at, name, server, sums }: Entry): void {
+    this.#sql(`INSERT INTO sums VALUES (?, ?, ?, ?, ?, ?)
+      ON CONFLICT DO UPDATE SET sums = add_sums(sums, excluded.sums)`) //
+      .run(tier, DIMENSIONS.indexOf(of), at, name, server, pack(sums))
+  }
+
+  /** @param ranked how many paths and addresses the step keeps */
+  addNotes(tier: number, { at, site, notes }: NoteEntry, ranked: number): void {
+    this.#sql(`INSERT INTO notes VALUES (?, ?, ?, ?)
+      ON CONFLICT DO UPDATE SET notes = add_notes(notes, excluded.notes, ?)`) //
+      .run(tier, at, site, JSON.stringify(notes), ranked)
+  }
+
+  sums({ tier, steps }: Stretch, { of, names, server }: Selector): Iterable<PackedRow> {
+    const sql = `SELECT at, name, server, sums FROM sums WHERE dimension = :dimension AND ${IN_STEPS}
+      ${names === null ? '' : IN_NAMES} AND server = coalesce(:server, server)`
+    return this.#sql(sql)
+      .raw()
+      .iterate({
+        tier,
+        dimension: DIMENSIONS.indexOf(of),
+        steps: JSON.stringify(steps),
+        names: JSON.stringify(names),
+        server: server ?? null,
+      }) as Iterable<PackedRow>
+  }
+
+  *notes({ tier, steps }: Stretch, names: Selector['names']): Iterable<NoteEntry> {
+    const sql = `SELECT at, name, notes FROM notes WHERE ${IN_STEPS} ${names === null ? '' : IN_NAMES}`
+    const given = { tier, steps: JSON.stringify(steps), names: JSON.stringify(names) }
+    const rows = this.#sql(sql).raw().iterate(given) as Iterable<[number, string, string]>
+    for (const [at, site, json] of rows) yield { at, site, notes: JSON.parse(json) as Notes }
+  }
+
+  /** The steps that have requests, from `from` and before `end`. Each has a row for the gateway. */
+  stretch(tier: number, from: number, end: number): Stretch {
+    const sql = 'SELECT at FROM sums WHERE tier = ? AND dimension = ? AND at >= ? AND at < ?'
+    const steps = this.#sql(sql).pluck().all(tier, DIMENSIONS.indexOf('gateway'), from, end)
+    return { tier, steps: steps as number[] }
+  }
+
+  dropSums(tier: number, of: Dimension, before: number): void {
+    const sql = 'DELETE FROM sums WHERE tier = ? AND dimension = ? AND at < ?'
+    this.#sql(sql).run(tier, DIMENSIONS.indexOf(of), before)
+  }
+
+  dropNotes(tier: number, before: number): void {
+    this.#sql('DELETE FROM notes WHERE tier = ? AND at < ?').run(tier, before)
+  }
+
+  #sql(text: string): Database.Statement {
+    const statement = this.#statements.get(text) ?? this.#db.prepare(text)
+    this.#statements.set(text, statement)
+    return statement
+  }
+}

@@ -1,0 +1,120 @@
+/** Takes the collector's batches: into the history, the metrics and the judgement of health. */
+import { messageOf } from '../../lib/error-message.ts'
+import type { Logger } from '../../lib/logger.ts'
+import type { Clock } from '../../os/clock.ts'
+import { type Catalog, NO_CATALOG } from './catalog.ts'
+import { Collector } from './collect/collector.ts'
+import type { Batch, Tally } from './collect/tally.ts'
+import type { Monitor } from './health/monitor.ts'
+import type { History } from './history/history.ts'
+import { type Entry, type NoteEntry, OTHER } from './history/types.ts'
+import { sumsOf, totalOf } from './sums.ts'
+import type { Totals } from './totals.ts'
+
+export interface IntakeOptions {
+  /** of nginx's logs; null: nothing is counted */
+  readonly directory: string | null
+  readonly history: History
+  readonly monitor: Pick<Monitor, 'add'>
+  readonly totals: Totals
+  catalog(): Promise<Catalog>
+  readonly clock: Clock
+  readonly logger: Logger
+}
+
+/** A crash loses nothing: what was not committed is read again from the logs. */
+const COMMIT_MS = 5_000
+/** Without requests, a commit only drops old steps. */
+const IDLE_COMMIT_MS = 600_000
+
+export class Intake {
+  readonly #options: IntakeOptions
+  readonly #started: Promise<void>
+  #collector: Collector | null = null
+  #position: string | null = null
+  #isDirty = false
+  #committedAt: number
+
+  constructor(options: IntakeOptions) {
+    this.#options = options
+    this.#committedAt = options.clock.now()
+    this.#started = this.#start()
+  }
+
+  /** Why this gateway's requests are not counted; null if they are. */
+  get problem(): string | null {
+    if (this.#options.directory === null) return 'its setting traffic.directory is missing'
+    return this.#collector?.problem ?? null
+  }
+
+  async close(): Promise<void> {
+    await this.#started
+    await this.#collector?.close()
+    await this.#commit().catch(() => {})
+    await this.#options.history.close()
+  }
+
+  async #start(): Promise<void> {
+    const { directory, history, clock, logger } = this.#options
+    if (directory === null) return
+    const warn = (error: unknown): null => {
+      history.warn(`the history of traffic fails: ${messageOf(error)}`)
+      return null
+    }
+    const from = await history.position().catch(warn)
+    const onBatch = (batch: Batch) => this.#take(batch).catch(warn)
+    this.#collector = new Collector({ directory, from, onBatch, clock, logger })
+  }
+
+  async #take({ tallies, gaps, position }: Batch): Promise<void> {
+    const { history, monitor, totals, clock } = this.#options
+    if (tallies.length + gaps.length > 0) {
+      const catalog = await this.#options.catalog()
+      const entries = tallies.flatMap(tally => {
+        const own = entriesOf(tally, catalog)
+        monitor.add(tally, catalog)
+        totals.add(tally, own)
+        return own
+      })
+      for (const { from, to } of gaps) totals.lostSeconds += Math.max(0, to - from + 1)
+      this.#isDirty = true
+      await history.add({ entries, notes: tallies.flatMap(notesOf), gaps })
+    }
+    this.#position = position
+    const dueAt = this.#committedAt + (this.#isDirty ? COMMIT_MS : IDLE_COMMIT_MS)
+    if (clock.now() >= dueAt || this.#collector?.wantsRelease) await this.#commit()
+  }
+
+  async #commit(): Promise<void> {
+    const { history, clock } = this.#options
+    const position = this.#position
+    this.#isDirty = false
+    this.#committedAt = clock.now()
+    await history.commit(position, Math.floor(clock.wallMs() / 1000))
+    if (position !== null) this.#collector?.release(position)
+  }
+}
+
+export function entriesOf({ second: at, sites, pools }: Tally, catalog: Catalog): Entry[] {
+  const ofSites = Array.from(sites, ([name, { counts, refusals }]): Entry => {
+    const refused = [...refusals.values()].reduce((sum, count) => sum + count, 0)
+    return { of: 'site', name, server: '', at, sums: sumsOf(counts, refused) }
+  })
+  const ofPools = pools.flatMap(({ side, counts, servers }): Entry[] => {
+    // With `set $raft_pool $host`, visitors invent names.
+    const name = catalog.pools.has(side) || catalog === NO_CATALOG ? side : OTHER
+    const attempts = Array.from(servers, ([server, own]): Entry => {
+      return { of: 'server', name, server, at, sums: sumsOf(own) }
+    })
+    const failed = [...servers.values()].reduce((sum, own) => sum + own.failed, 0)
+    return [{ of: 'pool', name, server: '', at, sums: sumsOf({ ...counts, failed }) }, ...attempts]
+  })
+  const sums = totalOf(ofSites.map(entry => entry.sums))
+  return [{ of: 'gateway', name: '', server: '', at, sums }, ...ofSites, ...ofPools]
+}
+
+export function notesOf({ second: at, sites }: Tally): NoteEntry[] {
+  return Array.from(sites, ([site, { refusals, paths, addresses }]) => {
+    return { at, site, notes: { refusals: [...refusals], paths, addresses } }
+  })
+}

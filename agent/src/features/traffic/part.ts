@@ -1,0 +1,41 @@
+/** What a member tells another about its own traffic: `GET /v1/traffic/self`. */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+import { DIMENSIONS } from '../../platform/traffic/api-types.ts'
+import { serving } from '../../platform/traffic/problems.ts'
+
+export const PART_PATH = '/v1/traffic/self'
+
+/** A part has up to a million numbers: too many for a schema each. */
+const numbers = z
+  .unknown()
+  .refine(value => Array.isArray(value) && value.length <= 400 && value.every(Number.isFinite))
+  .meta({ type: 'array', items: { type: 'number' } }) as z.ZodType<number[]>
+const ranking = z.array(z.tuple([z.string(), z.number()]))
+
+export const part = z.object({
+  ...serving.shape,
+  node: z.string(),
+  hasNginx: z.boolean(),
+  uncounted: z
+    .string()
+    .nullable()
+    .describe('Why its requests are not counted now; null: they are.'),
+  failingServers: z.array(z.object({ pool: z.string(), address: z.string(), cause: z.string() })),
+  age: z.number().nullable().describe('For how many seconds it has counts; null: it has none.'),
+  lostSeconds: z.number(),
+  curve: z.array(numbers),
+  rows: z.array(
+    z.object({
+      of: z.enum(DIMENSIONS),
+      name: z.string(),
+      server: z.string(),
+      sums: numbers,
+      requests: numbers,
+      errors: numbers,
+    }),
+  ),
+  notes: z.object({ refusals: ranking, paths: ranking, addresses: ranking }),
+})
+
+export type Part = Json<typeof part>

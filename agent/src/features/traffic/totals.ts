@@ -1,0 +1,67 @@
+/** What this gateway has counted since its agent started, for `/metrics`. */
+import type { Tally } from './collect/tally.ts'
+import { type Entry, keyOf, OTHER, type Series } from './history/types.ts'
+import { addSums, type Sums } from './sums.ts'
+
+/** Sites, pools and servers with series of their own, each. Further ones share `(other)`. */
+export const NAMES_MAX = 1_000
+/** In a full table, a name without requests for so many seconds makes room. */
+const IDLE_SECONDS = 3_600
+const KINDS_MAX = 32
+
+export interface Total extends Series {
+  readonly sums: Sums
+  /** by the kind of rule */
+  readonly refusals: Map<string, number>
+  /** the last second with a request */
+  at: number
+}
+
+export class Totals {
+  readonly site = new Map<string, Total>()
+  readonly pool = new Map<string, Total>()
+  readonly server = new Map<string, Total>()
+  /** in which requests may not have been counted */
+  lostSeconds = 0
+  #sweptAt = 0
+
+  siteNames(): string[] {
+    return Array.from(this.site.values(), ({ name }) => name)
+  }
+
+  /** @param entries those of the tally */
+  add({ second, sites }: Tally, entries: readonly Entry[]): void {
+    if (second > this.#sweptAt + 60) this.#sweep(second)
+    for (const entry of entries) {
+      if (entry.of === 'gateway') continue
+      const total = totalFor(this[entry.of], entry)
+      addSums(total.sums, entry.sums)
+      total.at = second
+      if (entry.of === 'site') addRefusals(total.refusals, sites.get(entry.name)?.refusals ?? [])
+    }
+  }
+
+  #sweep(now: number): void {
+    this.#sweptAt = now
+    for (const totals of [this.site, this.pool, this.server]) {
+      if (totals.size < NAMES_MAX) continue
+      for (const [key, { at }] of totals) if (at < now - IDLE_SECONDS) totals.delete(key)
+    }
+  }
+}
+
+function totalFor(totals: Map<string, Total>, { of, name, server }: Series): Total {
+  const hasRoom = totals.size < NAMES_MAX || totals.has(keyOf({ of, name, server }))
+  const series = hasRoom ? { of, name, server } : { of, name: OTHER, server: server && OTHER }
+  const total = totals.get(keyOf(series)) ?? { ...series, sums: [], refusals: new Map(), at: 0 }
+  totals.set(keyOf(series), total)
+  return total
+}
+
+function addRefusals(byKind: Map<string, number>, byRule: Iterable<[string, number]>): void {
+  for (const [rule, count] of byRule) {
+    const [kind = ''] = rule.split(' ', 1)
+    if (byKind.size < KINDS_MAX || byKind.has(kind))
+      byKind.set(kind, (byKind.get(kind) ?? 0) + count)
+  }
+}

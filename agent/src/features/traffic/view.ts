@@ -1,0 +1,105 @@
+/** What a caller may see, and which series answer its question. */
+import type { Rights } from '../../http/permissions.ts'
+import { Scopes, splitScope } from '../../platform/scopes.ts'
+import type { Dimension, Range } from '../../platform/traffic/api-types.ts'
+import { type Catalog, withCanaries } from './catalog.ts'
+import type { Selection, Selector } from './history/types.ts'
+
+export type Subject = Readonly<Partial<Record<Dimension, string | undefined>>>
+
+/** With `by`, an overview; else the detail of the subject. */
+export interface Query extends Subject {
+  readonly range: Range
+  readonly by?: Dimension | undefined
+  /** Of a limited token; null: the caller sees everything. */
+  readonly scopes: readonly string[] | null
+}
+
+/** A request without a token has passed the route's check as another agent, or while tokens are off. */
+export function scopesOf({ role, accessor, unrestricted, scopes }: Rights): Query['scopes'] {
+  if (unrestricted || role === 'monitor' || accessor === null) return null
+  return scopes.list.filter(scope => ['site', 'pool'].includes(splitScope(scope)[0]))
+}
+
+export class View {
+  readonly #scopes: Scopes | null
+  readonly #catalog: Catalog
+
+  constructor(scopes: Query['scopes'], catalog: Catalog) {
+    this.#scopes = scopes && new Scopes(scopes)
+    this.#catalog = catalog
+  }
+
+  hasSite(name: string): boolean {
+    return this.#scopes?.covers('site', name) ?? true
+  }
+
+  hasPool(name: string): boolean {
+    if (this.#scopes?.covers('pool', name) ?? true) return true
+    const owner = this.#catalog.pools.get(name)?.owner ?? null
+    return owner !== null && this.hasSite(owner)
+  }
+
+  /** The scope that the subject needs; null if the caller has it. */
+  lackFor({ site, pool }: Subject): string | null {
+    if (site !== undefined && !this.hasSite(site)) return `site:${site}`
+    return pool !== undefined && !this.hasPool(pool) ? `pool:${pool}` : null
+  }
+
+  /** @param counted names of servers that this gateway has counted, which need not be stored sites */
+  selectionOf(query: Query, counted: Iterable<string> = []): Selection {
+    const sites = this.#sitesOf(query, counted)
+    const pools = this.#poolsOf(query)
+    const selectors = {
+      site: { of: 'site', names: sites },
+      pool: { of: 'pool', names: pools },
+      server: { of: 'server', names: pools, server: query.server },
+    } as const
+    const curve = this.#curveOf(query, selectors)
+    if (query.by === 'gateway') return { curve, rows: [], isOverview: true, notes: null }
+    if (query.by) return { curve: null, rows: [selectors[query.by]], isOverview: true, notes: null }
+    const notes = curve.of === 'site' || curve.of === 'gateway' ? selectors.site : null
+    return { curve, rows: Object.values(selectors), isOverview: false, notes }
+  }
+
+  #curveOf(
+    { site, pool, server }: Subject,
+    selectors: Record<'site' | 'pool' | 'server', Selector>,
+  ): Selector {
+    const names = pool === undefined ? selectors.pool.names : [pool]
+    if (server !== undefined) return { of: 'server', names, server }
+    if (pool !== undefined) return { of: 'pool', names }
+    if (site === undefined && this.#scopes === null) return { of: 'gateway', names: null }
+    return this.#scopes?.hasKind('site') === false ? selectors.pool : selectors.site
+  }
+
+  #sitesOf(subject: Subject, counted: Iterable<string>): string[] | null {
+    const { site, pool, server } = subject
+    const { sites, pools } = this.#catalog
+    if (site !== undefined) return [site]
+    const isOfPools = pool !== undefined || server !== undefined
+    if (!isOfPools && this.#scopes === null) return null
+    const names = isOfPools
+      ? this.#poolsOf(subject)?.flatMap(name => pools.get(name)?.sites ?? [])
+      : [...sites.keys(), ...counted, ...this.#named('site')]
+    return [...new Set(names)].filter(name => this.hasSite(name))
+  }
+
+  #poolsOf({ site, pool, server }: Subject): string[] | null {
+    const { sites, pools } = this.#catalog
+    const visible = (names: Iterable<string>) =>
+      [...new Set(names)].filter(one => this.hasPool(one))
+    const holding = [...pools.keys()].filter(name =>
+      pools.get(name)?.servers.some(({ address }) => address === server),
+    )
+    if (pool !== undefined) return visible(server ? [pool] : withCanaries([pool], pools))
+    if (site !== undefined) return visible(withCanaries(sites.get(site)?.pools ?? [], pools))
+    if (holding.length > 0) return visible(holding)
+    return this.#scopes === null ? null : visible([...pools.keys(), ...this.#named('pool')])
+  }
+
+  #named(kind: string): string[] {
+    const scopes = this.#scopes?.list.map(splitScope) ?? []
+    return scopes.flatMap(([own, name]) => (own === kind ? name : []))
+  }
+}

@@ -1,0 +1,46 @@
+/** Which seconds a range covers, and how they fall into the steps of a curve. All times are in seconds. */
+import type { Range } from '../../platform/traffic/api-types.ts'
+
+/** nginx's buffer and the collector hold a request back this long. Newer seconds would show as a dip. */
+const SETTLE_SECONDS = 2
+
+/** `fine` and `coarse` are steps that the history stores. `small` is that of an overview's curves. */
+const STEPS: Readonly<Record<Range, Record<'span' | 'fine' | 'coarse' | 'small', number>>> = {
+  '1m': { span: 60, fine: 1, coarse: 1, small: 2 },
+  '5m': { span: 300, fine: 10, coarse: 10, small: 10 },
+  '1h': { span: 3_600, fine: 10, coarse: 60, small: 120 },
+  '24h': { span: 86_400, fine: 600, coarse: 600, small: 3_000 },
+  '7d': { span: 604_800, fine: 3_600, coarse: 3_600, small: 21_600 },
+}
+
+export interface Window {
+  readonly from: number
+  /** the first second that is left out */
+  readonly end: number
+  /** of curves. The last one lasts until `end`, and is between a half and one and a half of this */
+  readonly step: number
+  readonly steps: number
+  /** the stored steps that make up a curve, and those that suffice for sums */
+  readonly curveTier: number
+  readonly sumTier: number
+}
+
+export function windowOf(range: Range, nowMs: number, isDetail: boolean): Window {
+  const { span, fine, coarse, small } = STEPS[range]
+  const end = Math.floor(nowMs / 1000) - SETTLE_SECONDS
+  const from = Math.floor((end - span) / coarse) * coarse
+  const [step, curveTier] = isDetail ? [fine, fine] : [small, coarse]
+  return { from, end, step, steps: Math.round((end - from) / step), curveTier, sumTier: coarse }
+}
+
+export function positionOf({ from, step, steps }: Window, second: number): number {
+  return Math.min(steps - 1, Math.floor((second - from) / step))
+}
+
+/** How many seconds of each step were counted. @param since the first second that was */
+export function countedSeconds({ from, end, step, steps }: Window, since: number): number[] {
+  return Array.from({ length: steps }, (_, at) => {
+    const begin = from + at * step
+    return Math.max(0, (at === steps - 1 ? end : begin + step) - Math.max(begin, since))
+  })
+}

@@ -1,0 +1,139 @@
+/** Gateways that count traffic, without nginx, threads or sockets. */
+import type {
+  Catalog,
+  KnownPool,
+  KnownServer,
+  KnownSite,
+} from '../../../src/features/traffic/catalog.ts'
+import { bucketOf } from '../../../src/features/traffic/collect/latency.ts'
+import { type Counts, noCounts, type Tally } from '../../../src/features/traffic/collect/tally.ts'
+import { FleetTraffic, type TrafficOptions } from '../../../src/features/traffic/fleet-traffic.ts'
+import { Monitor } from '../../../src/features/traffic/health/monitor.ts'
+import type { NginxVerdict } from '../../../src/features/traffic/health/nginx-watch.ts'
+import { Store } from '../../../src/features/traffic/history/store.ts'
+import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
+import { Totals } from '../../../src/features/traffic/totals.ts'
+import type { GatewayReport } from '../../../src/platform/rules/gateway-report.ts'
+
+export const [A, B] = ['127.0.0.1:81', '127.0.0.1:82']
+/** Unix seconds, in the middle of every tier's step. */
+export const START = 1_800_001_835
+
+export function countsOf(requests: number, status = 200, ms = 5): Counts {
+  const counts = noCounts()
+  counts.statuses[Math.floor(status / 100) - 1] = requests
+  counts.latency.push(...new Array(bucketOf(ms)).fill(0), requests)
+  const [errors, failed] = [status >= 500 ? requests : 0, status === 502 ? requests : 0]
+  return {
+    ...counts,
+    requests,
+    errors,
+    failed,
+    bytesOut: 1000 * requests,
+    latencyMs: ms * requests,
+  }
+}
+
+export interface Visit {
+  readonly site?: string
+  readonly pool?: string
+  readonly servers?: readonly string[]
+  readonly path?: string
+  readonly refusal?: string
+}
+
+export function tallyOf(second: number, counts: Counts, visit: Visit = {}): Tally {
+  const { site = 'shop.example', pool = site, servers = [A], path = '/', refusal } = visit
+  const own = {
+    counts,
+    refusals: new Map(refusal === undefined ? [] : [[refusal, counts.requests]]),
+    paths: [[path, counts.requests] as const],
+    addresses: [['203.0.113.9', counts.requests] as const],
+  }
+  const attempts = new Map(servers.map(server => [server, counts]))
+  const pools = refusal === undefined ? [{ pool, side: pool, counts, servers: attempts }] : []
+  return { second, sites: new Map([[site, own]]), pools }
+}
+
+export function serverOf(address: string, more: Partial<KnownServer> = {}): KnownServer {
+  const plain = { state: 'up', backup: false, share: 0.5, healthy: null } as const
+  return { name: address, address, ...plain, detail: 'not checked', ...more }
+}
+
+/** Each site has a pool of its name, with the servers A and B. */
+export function catalogWith(
+  names: readonly string[],
+  changes: { readonly site?: Partial<KnownSite>; readonly pool?: Partial<KnownPool> } = {},
+): Catalog {
+  const site = (name: string): KnownSite => {
+    return { index: 1, isOff: false, isClosed: false, pools: [name], ...changes.site }
+  }
+  const pool = (name: string): KnownPool => {
+    const servers = [serverOf(A), serverOf(B)]
+    return { isOff: false, servers, canary: null, sites: [name], owner: name, ...changes.pool }
+  }
+  return {
+    sites: new Map(names.map(name => [name, site(name)])),
+    pools: new Map(names.map(name => [name, pool(name)])),
+  }
+}
+
+export class FakeGateway {
+  second = START
+  catalog = catalogWith(['shop.example'])
+  nginx: NginxVerdict = { state: 'up', cause: '' }
+  rules: GatewayReport | null = null
+  serversAccept = false
+  readonly store = new Store(null, 2 ** 25)
+  readonly totals = new Totals()
+  readonly monitor: Monitor
+  readonly #clock = {
+    now: () => this.second * 1000,
+    wallMs: () => this.second * 1000,
+    every: () => () => {},
+  }
+
+  constructor(id = 'node0') {
+    this.monitor = new Monitor({
+      id,
+      clock: this.#clock,
+      isCurrent: () => true,
+      catalog: async () => this.catalog,
+      rules: () => this.rules,
+      lookAtNginx: async () => this.nginx,
+      probe: async () => ({ passed: this.serversAccept, detail: 'connection refused' }),
+    })
+  }
+
+  count(counts: Counts, visit: Visit = {}, second = this.second): void {
+    const tally = tallyOf(second, counts, visit)
+    const entries = entriesOf(tally, this.catalog)
+    this.monitor.add(tally, this.catalog)
+    this.totals.add(tally, entries)
+    this.store.add({ entries, notes: notesOf(tally), gaps: [] })
+  }
+
+  /** Lets time pass. @returns the problems then, each as `ALERT: DETAIL` */
+  async after(seconds: number): Promise<string[]> {
+    for (const step of [0, seconds]) {
+      this.second += step
+      await this.monitor.lookAtNginx()
+      await this.monitor.probeServers()
+      await this.monitor.judge()
+    }
+    return this.monitor.serving().problems.map(({ alert, detail }) => `${alert}: ${detail}`)
+  }
+
+  service(members: Pick<TrafficOptions, 'node' | 'send'>): FleetTraffic {
+    return new FleetTraffic({
+      ...members,
+      clock: this.#clock,
+      hasNginx: true,
+      history: { read: async question => this.store.read(question) },
+      monitor: this.monitor,
+      totals: this.totals,
+      intake: { problem: null, close: async () => {} },
+      catalog: async () => this.catalog,
+    })
+  }
+}
