@@ -60,6 +60,7 @@ export const LONG_ONLY: readonly string[] = [
   'three-hosts.process.ts',
   'traffic/logs.process.ts',
   'package/independence.process.ts',
+  'traffic/traffic.process.ts',
   'upgrade.process.ts',
   'variants.process.ts',
 ]

@@ -4,13 +4,12 @@ import { refuse } from '../../http/reply.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { PartSource } from '../../platform/generation-part.ts'
-import { type GatewayReport, gatewayReport } from '../../platform/rules/gateway-report.ts'
+import { gatewayReport } from '../../platform/rules/gateway-report.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { Gateways } from './gateways.ts'
 import { localGateway } from './local-gateway.ts'
 import { registerRules } from './metrics.ts'
-import { STOPPED } from './process/messages.ts'
 import { compilerSocketPath } from './protocol.ts'
 import { COMPILER_ROUTES } from './routes.ts'
 import { CompilerService } from './service.ts'
@@ -47,13 +46,6 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
     },
   },
   metrics: ({ gateways }, into) => registerRules(into, gateways.local.report()),
-}
-
-/** Whether the compiler finds nginx's master process. Null: the report does not tell. */
-export function hasMaster(report: GatewayReport | null): boolean | null {
-  if (report?.compiler !== 'running') return null
-  if (report.waiting === STOPPED) return false
-  return report.compiled === null ? null : true
 }
 
 async function startService(

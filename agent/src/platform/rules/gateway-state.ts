@@ -21,6 +21,13 @@ export function hasCompiled(report: GatewayReport, index: number): boolean {
   return compiled !== null && compiled >= index && (isSettled || (latest ?? 0) > compiled)
 }
 
+/** Whether the compiler finds nginx's master process. Null: the report does not tell. */
+export function hasMaster(report: GatewayReport | null): boolean | null {
+  if (report?.compiler !== 'running') return null
+  if (report.waiting === STOPPED) return false
+  return report.compiled === null ? null : true
+}
+
 /** Whether there is anything to tell about this gateway's rules. */
 export function isWorthShowing(report: GatewayReport | null | undefined): report is GatewayReport {
   return report !== null && report !== undefined && report.state !== 'none'
