@@ -92,7 +92,7 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
   t.match(created, { code: 0 })
 
   await t.test('the counts are what visitors have sent', async t => {
-    t.match(await cli(`block add --path /wp-admin --id scanners`), { code: 0 })
+    t.match(await cli('ban set scanners --path /wp-admin'), { code: 0 })
     for (const node of nodes) await visit(node, '/', 20)
     await visit(first, '/404', 30)
     await visit(first, '/500')
@@ -111,7 +111,7 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
       92,
     )
     t.has(found, { paths: [{ name: '/', requests: 60 }], addresses: [{ requests: 94 }] })
-    t.match(found.refusals, [{ rule: /^block\//, requests: 2 }])
+    t.match(found.refusals, [{ rule: 'ban/scanners', requests: 2 }])
     const { stdout } = await cli(`top ${SITE} --range 1h`)
     t.match(stdout, /\(ok\), last hour: 94 requests/)
     t.notMatch(stdout, /[^\P{Cc}\n]/u)
@@ -170,7 +170,7 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
       return now.total.refused >= before.refused + 10 && now
     })
     t.has(found, { total: { errors: before.errors }, sites: [{ health: 'off' }] })
-    t.match(await cli(`site set ${SITE} --no-maintenance`), { code: 0 })
+    t.match(await cli(`site set ${SITE} --maintenance off`), { code: 0 })
   })
 
   await t.test("the operator's own server is counted, and keeps its name from a site", async t => {
