@@ -56,6 +56,7 @@ export const LONG_ONLY: readonly string[] = [
   'repair/repair.process.ts',
   'rolling-restart.process.ts',
   'secure.process.ts',
+  'sites/served.process.ts',
   'sqlite-versions.process.ts',
   'three-hosts.process.ts',
   'traffic/logs.process.ts',

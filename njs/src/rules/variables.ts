@@ -4,6 +4,7 @@ import answer from './handlers/answer.ts'
 import generation from './handlers/generation.ts'
 import hostAndPort from './handlers/host-and-port.ts'
 import noteTags from './handlers/note-tags.ts'
+import signIn from './handlers/sign-in.ts'
 import visitorPort from './handlers/visitor-port.ts'
 
-export default { hostAndPort, visitorPort, allowed, generation, noteTags, answer }
+export default { hostAndPort, visitorPort, allowed, generation, noteTags, answer, signIn }

@@ -42,7 +42,8 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
       const report = gateways.local.report()
       if (!cameThroughGateway(incoming)) return report
       // These name files of nginx's configuration, and quote them.
-      return { ...report, waiting: report.waiting && HIDDEN, problem: report.problem && HIDDEN }
+      const { siteProblems, ...open } = report
+      return { ...open, waiting: report.waiting && HIDDEN, problem: report.problem && HIDDEN }
     },
   },
   metrics: ({ gateways }, into) => registerRules(into, gateways.local.report()),

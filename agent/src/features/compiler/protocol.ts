@@ -3,6 +3,7 @@
  * no response beyond these schemas. Unknown fields are ignored, because an upgrade restarts one before the other.
  */
 import { z } from 'zod'
+import { siteProblem } from '../../platform/rules/compiled.ts'
 import { FINDINGS_MAX, finding } from '../../platform/rules/findings.ts'
 
 export const POLL_PATH = '/poll'
@@ -63,6 +64,8 @@ export type News = z.infer<typeof news>
 export const report = z.object({
   written: index.nullable(),
   compiled: index.nullable(),
+  reloaded: index.nullish(),
+  siteProblems: z.array(siteProblem).readonly().optional(),
   /** the edition that nginx is up to date with; null: it is behind */
   settled: word,
   isNginxRunning: z.boolean(),

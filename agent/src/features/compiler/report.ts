@@ -21,7 +21,10 @@ export interface Facts {
 export class Reporter {
   /** since when the gateway has stood at this index although there are newer rules; monotonic ms */
   #stuck: { readonly inForce: number | null; readonly since: number } | null = null
-  #lastSeen: Pick<GatewayRules, 'compiled' | 'written'> = { compiled: null, written: null }
+  #lastSeen: Pick<GatewayRules, 'compiled' | 'written' | 'reloaded' | 'siteProblems'> = {
+    compiled: null,
+    written: null,
+  }
 
   report(given: Facts, now: number): GatewayReport {
     const facts = { ...given, state: this.#completed(given.state) }
@@ -36,7 +39,9 @@ export class Reporter {
   /** nginx keeps its files when the compiler stops. */
   #completed(state: GatewayRules): GatewayRules {
     if (state.compiler === 'running') {
-      this.#lastSeen = { compiled: state.compiled, written: state.written }
+      const { compiled, written, reloaded, siteProblems } = state
+      const ofSites = { ...(reloaded && { reloaded }), ...(siteProblems && { siteProblems }) }
+      this.#lastSeen = { compiled, written, ...ofSites }
       return state
     }
     const inForce = state.hasMemory ? state.inForce : this.#lastSeen.compiled

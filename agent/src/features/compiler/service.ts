@@ -84,6 +84,7 @@ export class CompilerService {
       inForce: inMemory ?? compiled,
       compiled,
       written: report?.written ?? null,
+      ...sitesOf(report),
       latest: rules.index,
       isSettled: report?.settled === this.#edition(),
       hasMemory,
@@ -261,5 +262,13 @@ export class CompilerService {
       signal.addEventListener('abort', wake)
       this.#sleepers.add(wake)
     })
+  }
+}
+
+function sitesOf(report: Report | null): Pick<GatewayRules, 'reloaded' | 'siteProblems'> {
+  const { reloaded, siteProblems = [] } = report ?? {}
+  return {
+    ...(reloaded !== undefined && { reloaded }),
+    ...(siteProblems.length > 0 && { siteProblems }),
   }
 }

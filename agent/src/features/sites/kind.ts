@@ -42,6 +42,8 @@ export const SITE: RuleKind<Site> = {
   requires: site => poolsOf(site).map(pool => ['pool', pool]),
   derive: ownRules,
   compiler: versionCompiler,
+  // features/compiler writes the `server` blocks.
+  native: () => ({ rows: [] }),
 }
 
 function targetOf({ pool, redirect, directory }: Place): string {

@@ -60,6 +60,10 @@ export function readsCapturesLate({ blocks }: PoolLocation): boolean {
 /** Undefined if all locations speak plain HTTP, or a protocol that no HTTP server has. */
 export function poolUsesOf(locations: readonly PoolLocation[]): PoolUse[] | undefined {
   if (!locations.some(({ pass }) => isTls(pass) || pass.name === 'grpc_pass')) return undefined
+  return usesOfAll(locations)
+}
+
+export function usesOfAll(locations: readonly PoolLocation[]): PoolUse[] {
   const uses = locations.map(location => {
     const pool = poolOf(location)
     return JSON.stringify({

@@ -44,11 +44,15 @@ export class Sites {
     return `${line.file}:${this.#numberOf(line)}`
   }
 
+  isIntended(line: Line): boolean {
+    const text = this.#files.get(line.file) ?? ''
+    const end = text.indexOf('\n', line.end)
+    return INTENDED.test(text.slice(line.end, end < 0 ? undefined : end))
+  }
+
   /** None if the operator has marked the line as intended. */
   finding(at: Line, texts: Omit<Finding, 'file' | 'line'>): Finding[] {
-    const text = this.#files.get(at.file) ?? ''
-    const end = text.indexOf('\n', at.end)
-    if (INTENDED.test(text.slice(at.end, end < 0 ? undefined : end))) return []
+    if (this.isIntended(at)) return []
     const cut = (words: string): string => words.slice(0, FINDING_CHARS_MAX)
     const [file, problem, remedy] = [cut(at.file), cut(texts.problem), cut(texts.remedy)]
     return [{ topic: texts.topic, file, line: this.#numberOf(at), problem, remedy }]

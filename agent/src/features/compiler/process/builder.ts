@@ -4,6 +4,7 @@ import { type LinkPaths, refusalOf, testMirrored } from '../../../nginx/mirrored
 import { VERSION } from '../../../os/package-files.ts'
 import { agentUidOf } from '../../../platform/agent-user.ts'
 import type { PartRenderer } from '../../../platform/generation-part.ts'
+import type { SiteProblem, Surroundings } from '../../../platform/rules/compiled.ts'
 import type { Finding } from '../../../platform/rules/findings.ts'
 import { PLAIN_SURROUNDINGS, type RuleFiles } from '../../rules/commands.ts'
 import type { Known } from './agent-link.ts'
@@ -15,8 +16,11 @@ import {
   MAIN,
   NO_PART,
   type Part,
+  SITES,
+  type SitesPart,
 } from './generations.ts'
 import { minimalMain } from './minimal-main.ts'
+import type { RenderedSites, SiteBuilder } from './site-builder.ts'
 
 export interface BuilderOptions {
   readonly paths: LinkPaths
@@ -26,12 +30,16 @@ export interface BuilderOptions {
   readonly renderPart: PartRenderer
   readonly generations: Generations
   readonly configuration: Configuration
+  readonly sites: SiteBuilder
 }
 
 /** What the active generation stands for. It may be newer than its description: equal files are not written again. */
 export interface Built {
   readonly known: Known
   readonly part: Part
+  readonly siteProblems: readonly SiteProblem[]
+  /** lower than that of `known` if the previous sites have stayed */
+  readonly sitesIndex: number
   /** what is left out; empty: nothing */
   readonly omissions: string
 }
@@ -52,6 +60,8 @@ export class Builder {
   readonly #options: BuilderOptions
   #part: { readonly from: string; readonly result: RenderedPart | string } | null = null
   #passedKey = ''
+  /** as of the last build that had the newest sites */
+  #sites = { changes: -1, index: 0 }
   readonly #refusals = new Map<string, { readonly message: string; readonly at: number }>()
 
   constructor(options: BuilderOptions) {
@@ -59,23 +69,33 @@ export class Builder {
   }
 
   /**
-   * Certificates that cannot be used do not hold up the rules: their previous files stay.
+   * Certificates or sites that cannot be used do not hold up the rules. A site that nginx refuses is left out; otherwise the
+   * previous files stay.
    * @param current is called right before the rules are read
    * @throws Error with a message for the operator. The link then is as before.
    */
   async build(current: () => Known, reload: 'auto' | 'manual'): Promise<Built> {
-    const part = this.#renderPart(current(), reload)
-    let fault = part
-    if (typeof part !== 'string') {
-      try {
-        return await this.#buildWith(current(), part, [])
-      } catch (error) {
-        if (!(error instanceof Refused) || part.key === this.#activePart().key) throw error
-        fault = error.message
-      }
+    const { sites } = this.#options
+    const newest = async () => {
+      const part = this.#renderPart(current(), reload)
+      if (typeof part === 'string') throw new Refused(part)
+      return this.#buildWith(current(), part, sites.render(part.folders ?? []), [])
     }
-    const omission = `the files of the certificates stay as they were: ${fault}`
-    return this.#buildWith(current(), this.#activePart(), [omission])
+    const withPrevious = (what: string, fault: Refused, own: RenderedSites | null) => {
+      const omission = `the files of the ${what} stay as they were: ${fault.message}`
+      return this.#buildWith(current(), this.#activePart(), own, [omission])
+    }
+    const attempts = [
+      async (fault: Refused) => ((await sites.sift()) ? newest() : Promise.reject(fault)),
+      (fault: Refused) =>
+        withPrevious('certificates', fault, sites.render(this.#activePart().folders ?? [])),
+      (fault: Refused) => withPrevious('sites and certificates', fault, null),
+    ]
+    return attempts.reduce(
+      (earlier: Promise<Built>, attempt) =>
+        earlier.catch(error => (error instanceof Refused ? attempt(error) : Promise.reject(error))),
+      newest(),
+    )
   }
 
   /** Null: nginx refuses the files that are on disk. */
@@ -89,23 +109,35 @@ export class Builder {
   forgetTests(): void {
     this.#passedKey = ''
     this.#refusals.clear()
+    this.#options.sites.forgetTests()
   }
 
-  async #buildWith(known: Known, part: RenderedPart, omissions: string[]): Promise<Built> {
+  /** @param newSites null: the previous ones stay */
+  async #buildWith(
+    known: Known,
+    part: RenderedPart,
+    newSites: RenderedSites | null,
+    omissions: string[],
+  ): Promise<Built> {
+    const { part: sites, text: sitesText } = newSites ?? this.#options.sites.previous()
     const { rules, generations, configuration, agentSocket, paths } = this.#options
     const { active, activeFiles } = generations
     const { index } = known
+    const { changes } = this.#options.sites
     const surroundings =
       configuration.survey?.surroundings ?? active?.surroundings ?? PLAIN_SURROUNDINGS
     const logs = configuration.survey?.accessLogs ?? { files: [], needsSite: false }
-    const extra = `${VERSION} ${part.key}${logs.files}`
-    const { files: own, ...rendered } = rules.render({ index, agentSocket, surroundings, extra })
+    const reloaded = sites?.key ?? ''
+    const { files: own, ...rendered } = rules.render({
+      ...{ index, agentSocket, extra: `${VERSION} ${part.key}${logs.files}${reloaded}`, reloaded },
+      surroundings: withSites(surroundings, sites),
+    })
     const { files: partFiles, ...partDescription } = part
     const optional = reloadFileOf(paths).replace(/\.conf$/, '*.conf')
     const main = `${own.get(MAIN)}${part.http}\ninclude ${optional};\n`
-    const hasLogs =
-      !logs.needsSite || [...own.values()].some(text => text.includes('/traffic.conf'))
+    const hasLogs = !logs.needsSite || sitesText !== ''
     const files = new Map([...own, ...(hasLogs ? logs.files : []), [MAIN, main]])
+    if (sitesText !== '') files.set(SITES, sitesText)
     const { length: count, 0: first } = rules.faults
     if (first)
       omissions.push(`${count} rules are left out: ${first.kind} ${first.id}: ${first.fault}`)
@@ -114,10 +146,23 @@ export class Builder {
       [...files].every(([name, text]) => name === MAIN || activeFiles.get(name) === text)
     if (!isSame) {
       const bytes = [...files.values()].reduce((sum, text) => sum + text.length, 0)
-      const description = { ...rendered, index, surroundings, part: partDescription, bytes }
+      const description = { ...rendered, index, surroundings, part: partDescription, sites, bytes }
       await this.#install(description, files, partFiles)
     }
-    return { known, part: partDescription, omissions: omissions.join('\n') }
+    const siteProblems = sites?.problems ?? []
+    const sitesIndex = this.#sitesIndex(index, changes, newSites !== null)
+    return {
+      known,
+      part: partDescription,
+      siteProblems,
+      sitesIndex,
+      omissions: omissions.join('\n'),
+    }
+  }
+
+  #sitesIndex(index: number, changes: number, isNew: boolean): number {
+    if (isNew || changes === this.#sites.changes) this.#sites = { changes, index }
+    return this.#sites.index
   }
 
   async #install(description: Description, files: Files, partFiles?: Files): Promise<void> {
@@ -163,15 +208,16 @@ export class Builder {
     const { survey } = configuration
     // Without the configuration, the result could lack what the next start needs.
     if (survey === null) return this.#activePart()
-    const from = `${part.digest} ${reload} ${survey.digest}`
+    const sites = (this.#options.sites.render() ?? this.#options.sites.previous()).part?.names ?? []
+    const from = `${part.digest} ${reload} ${survey.digest} ${sites.join(';')}`
     if (this.#part?.from === from && typeof this.#part.result !== 'string') return this.#part.result
     let result: RenderedPart | string
     try {
       const previous = (name: string) => generations.activeText(name)
-      const context = { reload, dump: survey.dump, agentUid: agentUidOf(raftDir), previous }
+      const context = { reload, dump: survey.dump, agentUid: agentUidOf(raftDir), previous, sites }
       const { files, http, report } = renderPart(part.json, context)
       const key = files.size === 0 && http === '' ? '' : digestOf(JSON.stringify([http, ...files]))
-      result = { digest: part.digest, key, http, report, files }
+      result = { digest: part.digest, key, http, report, files, folders: foldersOf(files) }
     } catch (error) {
       result = messageOf(error)
     }
@@ -182,4 +228,15 @@ export class Builder {
   #activePart(): RenderedPart {
     return this.#options.generations.active?.part ?? NO_PART
   }
+}
+
+/** Sites change nothing else for the operator's servers. A generation's description has the operator's surroundings alone. */
+function withSites(surroundings: Surroundings, sites: SitesPart | undefined): Surroundings {
+  const poolUses = [...(surroundings.poolUses ?? []), ...(sites?.poolUses ?? [])]
+  const isPlain = poolUses.every(({ tls, isGrpc }) => tls === '' && !isGrpc)
+  return isPlain ? surroundings : { ...surroundings, poolUses }
+}
+
+function foldersOf(files: Files): string[] {
+  return [...files.keys()].flatMap(name => /^certificates\/(.+)\/tls\.conf$/.exec(name)?.[1] ?? [])
 }

@@ -62,7 +62,7 @@ async function runCompiler(context: Context, options: CompilerOptions): Promise<
   const paths = pathsOf(options)
   const result = readConfig({ file: options.config, env, overrides: {} })
   if (result.kind === 'faults') throw failure(result.faults.join('\n'))
-  const { file: configFile, server, raftDir } = result.config
+  const { file: configFile, server, raftDir, sites } = result.config
   if (server.socket === null) {
     throw failure(`${configFile} has no server.socket, by which the compiler finds its agent`)
   }
@@ -71,7 +71,7 @@ async function runCompiler(context: Context, options: CompilerOptions): Promise<
   const lock = lockDirectory(paths.workDirectory)
   try {
     const compiler = new Compiler({
-      ...{ paths, raftDir, renderPart, onCrashPoint },
+      ...{ paths, raftDir, sites, renderPart, onCrashPoint },
       agentSocket: server.socket,
       kinds: context.ruleKinds,
       log(text, level) {

@@ -4,6 +4,7 @@
  *
  *     agent-link.ts        gets the changes from the agent (../service.ts), and sends the report
  *     builder.ts           renders a generation, lets nginx test it, and links it (generations.ts)
+ *     site-builder.ts      its sites
  *     cpu-budget.ts        spaces that out under a stream of changes
  *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (lacks.ts)
  *     running-nginx.ts     finds out what the workers run, whoever has started them
@@ -20,7 +21,7 @@ import { timesOf } from '../../../nginx/nginx-processes.ts'
 import { codeOf } from '../../../os/files.ts'
 import type { RuleKind } from '../../../platform/rules/kind.ts'
 import { RuleFiles } from '../../rules/commands.ts'
-import { compilerSocketPath, MESSAGE_CHARS_MAX, ONLY_LOOK, type Report } from '../protocol.ts'
+import { compilerSocketPath, ONLY_LOOK, type Report } from '../protocol.ts'
 import { AgentLink, type Known } from './agent-link.ts'
 import { Builder, type BuilderOptions, type Built } from './builder.ts'
 import { Configuration } from './configuration.ts'
@@ -30,11 +31,14 @@ import { LackTimes, lackOf } from './lacks.ts'
 import * as say from './messages.ts'
 import { decide, type Lack, type Situation } from './reload-policy.ts'
 import { Reloader } from './reloader.ts'
+import { reportOf } from './report-of.ts'
 import { RunningNginx } from './running-nginx.ts'
+import { SiteBuilder, type SiteBuilderOptions } from './site-builder.ts'
 
 export interface CompilerOptions
   extends Pick<BuilderOptions, 'paths' | 'agentSocket' | 'raftDir' | 'renderPart'> {
   readonly kinds: readonly RuleKind[]
+  readonly sites: SiteBuilderOptions['sites']
   readonly onCrashPoint: (point: CrashPoint) => void
   readonly log: (text: string, level?: 'warning') => void
 }
@@ -49,6 +53,8 @@ const FILES_MS_EACH = 20
 const RETRY_MS = 5_000
 /** Without the live way a generation is built for each reload, whatever it costs. */
 const ONLY_WAY_GAP_MS = 1_000
+/** A command waits for a site, so the budget does not hold it up. */
+const SITES_GAP_MS = 100
 /** A test binds nginx's ports for a moment, which would delay an nginx that starts at the same boot. */
 const BOOT_MS = 3_000
 /** `keepalive_min_timeout`. Without the live way, an old worker applies old rules for so long. */
@@ -62,6 +68,7 @@ export class Compiler {
   readonly #configuration: Configuration
   readonly #generations: Generations
   readonly #builder: Builder
+  readonly #sites: SiteBuilder
   readonly #nginx: RunningNginx
   readonly #reloader: Reloader
   readonly #budget = new CpuBudget()
@@ -70,7 +77,7 @@ export class Compiler {
   /** Since when the files lack a change; null: they do not. */
   #dirtyAt: number | null = null
   #isFlushDue = false
-  #build = { at: -NEVER, survey: '', failure: '' }
+  #build = { at: -NEVER, survey: '', failure: '', sites: 0 }
   #reload = { at: -NEVER, refusals: 0, refusal: '' }
   /** The newest index for which a running generation had the right files. */
   #reached: { readonly id: string; readonly index: number } | null = null
@@ -94,7 +101,9 @@ export class Compiler {
     this.#control = control
     this.#configuration = configuration
     this.#generations = generations
-    this.#builder = new Builder({ ...options, rules, generations, configuration })
+    const parts = { ...options, rules, generations, configuration }
+    this.#sites = new SiteBuilder(parts)
+    this.#builder = new Builder({ ...parts, sites: this.#sites })
     this.#nginx = new RunningNginx({ control, configuration, generations, directory })
     this.#reloader = new Reloader(paths, control)
     const onNews = (what: 'changed' | 'other' | 'gone'): void => {
@@ -172,13 +181,15 @@ export class Compiler {
       if (isOrdered && this.#build.failure !== '') this.#builder.forgetTests()
       if (this.#generations.isDisturbed) this.#generations.open()
       this.#generations.mendCurrent()
+      await this.#sites.look(this.#control.masterPid())
     }
     const isStale = this.#build.survey !== this.#surveyKey() || this.#generations.active === null
     if (isStale && this.#agent.known !== null) this.#dirtyAt ??= performance.now()
   }
 
   #surveyKey(): string {
-    return `${this.#configuration.survey?.digest} ${this.#configuration.refusal}`
+    const { survey, refusal } = this.#configuration
+    return `${survey?.digest} ${refusal} ${this.#sites.hostKey}`
   }
 
   #compileAt(): number {
@@ -191,6 +202,7 @@ export class Compiler {
     }
     if (this.#isFlushDue) return 0
     if (failure !== '') return Math.max(at + ONLY_WAY_GAP_MS, this.#budget.freeAt)
+    if (this.#build.sites !== this.#sites.changes) return at + SITES_GAP_MS
     const isPressing = !this.#hasLiveWay() && !this.#isHeld && this.#nginx.state !== 'stopped'
     if (isPressing && this.#agent.settings.reload === 'auto') return at + ONLY_WAY_GAP_MS
     return this.#budget.freeAt
@@ -201,10 +213,11 @@ export class Compiler {
     const { active: before } = generations
     const [begin, cpuBefore] = [performance.now(), cpuMs()]
     await this.#configuration.refresh()
+    await this.#sites.prepare(this.#control.masterPid())
     const changedAt = this.#dirtyAt ?? begin
     this.#dirtyAt = null
     this.#isFlushDue = false
-    this.#build = { at: begin, survey: this.#surveyKey(), failure: '' }
+    this.#build = { at: begin, survey: this.#surveyKey(), failure: '', sites: this.#sites.changes }
     // Reading all rules once is no stream of changes.
     const isFree = this.#built === null
     try {
@@ -322,47 +335,21 @@ export class Compiler {
   }
 
   #report(): void {
-    const { generation, workers, state } = this.#nginx
     const { active } = this.#generations
-    const { survey } = this.#configuration
     const built = active === null ? null : this.#built
     const written = built?.known.index ?? active?.index ?? null
-    const isCurrent = this.#isCurrent()
-    const hasSamePart = built !== null && generation?.part.key === active?.part.key
-    const problem = this.#problems().filter(Boolean).join('\n').slice(0, MESSAGE_CHARS_MAX)
-    const isWhole = this.#build.failure === '' && built?.omissions === ''
-    const report: Report = {
-      written,
-      compiled: this.#compiledIndex(written),
-      settled: isCurrent && isWhole && !workers.isMismatch ? built.known.edition : null,
-      isNginxRunning: state !== 'stopped',
-      hasMemory: survey === null ? null : survey.fillSocket !== null,
-      hasSites: survey?.hasSites ?? null,
-      workers,
-      loadedAt: this.#nginx.loadedAt,
-      hasEdit: this.#nginx.editedFile !== null,
-      waiting: this.#waiting.slice(0, MESSAGE_CHARS_MAX),
-      problem,
-      done: this.#done,
-      ...(this.#audit && { audit: this.#audit }),
-    }
-    const part = hasSamePart ? built.part : generation?.part
-    this.#agent.report(report, { digest: part?.digest ?? null, report: part?.report })
+    const { report, part } = reportOf({
+      ...{ built, active, written, compiled: this.#compiledIndex(written), nginx: this.#nginx },
+      ...{ configuration: this.#configuration, paths: this.#options.paths, waiting: this.#waiting },
+      ...{ failure: this.#build.failure, reloadRefusal: this.#reload.refusal },
+    })
+    const { problem } = report
+    const order = { done: this.#done, ...(this.#audit && { audit: this.#audit }) }
+    this.#agent.report({ ...report, ...order }, part)
     if (problem === this.#logged) return
     this.#logged = problem
     if (problem === '') this.#options.log('the problem is gone')
     else this.#options.log(problem, 'warning')
-  }
-
-  #problems(): (string | false | undefined)[] {
-    const { survey, refusal } = this.#configuration
-    return [
-      this.#build.failure && say.notWritten(this.#build.failure),
-      refusal !== null && say.brokenConfiguration(refusal),
-      survey?.includesLink === false && say.unincluded(this.#options.paths.mainFile),
-      this.#reload.refusal && say.refusedReload(this.#reload.refusal),
-      this.#built?.omissions,
-    ]
   }
 
   #wakeUp(): void {

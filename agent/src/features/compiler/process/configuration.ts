@@ -15,6 +15,7 @@ import { defaultAccessLog, type NginxOutput } from '../../../nginx/nginx-binary.
 import { type RepeatedLogs, repeatedLogs } from '../../../platform/rules/access-logs.ts'
 import type { Surroundings } from '../../../platform/rules/compiled.ts'
 import { Sites } from '../../../platform/rules/sites.ts'
+import { SITES_LINE_TEXT } from '../../../platform/sites/include-line.ts'
 import { surroundingsOf } from '../../rules/commands.ts'
 import { MAIN } from './generations.ts'
 
@@ -151,11 +152,12 @@ function surveyOf(output: string, paths: LinkPaths, last: Survey | null): Survey
     .map(({ args }) => resolve(root, args[0] ?? ''))
   const globs = patterns.filter(pattern => /[*?[]/.test(pattern) && !isOurs(pattern))
   const wide = globs.filter(glob => !OPTIONAL_FILE.test(glob))
+  const edited = files.filter(([, text]) => text.trim() !== SITES_LINE_TEXT.trim())
   const edge = files.find(([path]) => path.endsWith('/snippets/raft-nginx/edge-http.conf'))
   return {
     dump,
     digest,
-    digests: Object.fromEntries(files.map(([path, text]) => [path, digestOf(text)])),
+    digests: Object.fromEntries(edited.map(([path, text]) => [path, digestOf(text)])),
     folders: [...new Set(wide.map(glob => dirname(glob.replace(/[*?[].*/, '*'))))],
     optional: globs.filter(glob => OPTIONAL_FILE.test(glob)).map(glob => glob.slice(0, -1)),
     surroundings: surroundingsOf(dump),

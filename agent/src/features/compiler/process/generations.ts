@@ -3,6 +3,7 @@
  *
  *   /etc/nginx/raft-compiled -> /var/lib/raft-nginx-compiled/generations/17-<id>/
  *                                 http.conf         includes the other files
+ *                                 sites.conf        nginx reads it after the operator's own servers
  *                                 generation.json   what it was made from
  *                                 certificates -> ../../parts/<key>/certificates
  *
@@ -14,7 +15,7 @@ import { dirname, join } from 'node:path'
 import { LinkedDirectories, writeDurable } from '../../../nginx/linked-directories.ts'
 import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
 import { bootId, uptimeMs } from '../../../nginx/nginx-processes.ts'
-import type { Surroundings } from '../../../platform/rules/compiled.ts'
+import type { PoolUse, SiteProblem, Surroundings } from '../../../platform/rules/compiled.ts'
 
 /** Steps after which a crash must do no harm. Tests end the process there. */
 export const CRASH_POINTS = ['writing', 'written', 'checked', 'linked', 'reloading'] as const
@@ -28,6 +29,20 @@ export interface Part {
   readonly key: string
   readonly http: string
   readonly report?: unknown
+  /** those in `certificates/` */
+  readonly folders?: readonly string[]
+}
+
+/** See `SiteFiles`. */
+export interface SitesPart {
+  /** digest of `sites.conf`; empty: there is none */
+  readonly key: string
+  readonly names: readonly (readonly string[])[]
+  readonly sockets: readonly { readonly address: string; readonly port: number }[]
+  readonly poolUses: readonly PoolUse[]
+  readonly problems: readonly SiteProblem[]
+  /** names of its `WorkerFiles` */
+  readonly files: readonly string[]
 }
 
 /** `id`, `testKey`, `reloadKey` and `servers` are those of `RenderedRules`. */
@@ -40,6 +55,7 @@ export interface Description {
   readonly grpcServers?: readonly string[]
   readonly surroundings: Surroundings
   readonly part: Part
+  readonly sites?: SitesPart | undefined
   /** of its files, about */
   readonly bytes: number
 }
@@ -61,6 +77,7 @@ interface StoredDescription extends Omit<Description, 'part'> {
 export type Files = ReadonlyMap<string, string>
 
 export const MAIN = 'http.conf'
+export const SITES = 'sites.conf'
 const DESCRIPTION = 'generation.json'
 const NAME = /^[0-9]+-[\w-]+$/
 const PART = 'part.json'

@@ -2,10 +2,11 @@
 import type { Description } from './generations.ts'
 import type { Lack, Situation } from './reload-policy.ts'
 
-const BY_URGENCY: readonly Lack[] = ['addresses', 'rules', 'urgent', 'grpc']
+const BY_URGENCY: readonly Lack[] = ['addresses', 'rules', 'urgent', 'grpc', 'sites']
 
 /** Null: nothing. @param running null: no generation, or an unknown one */
 export function lackOf(running: Description | null, newest: Description): Lack | null {
+  if ((running?.sites?.key ?? '') !== (newest.sites?.key ?? '')) return 'sites'
   const known = new Set(running?.grpcServers)
   if (newest.grpcServers?.some(server => !known.has(server))) return 'grpc'
   if (running === null) return 'urgent'

@@ -10,6 +10,8 @@ export type Lack =
   | 'urgent'
   /** a server of a pool with gRPC: only an upstream block can repeat a call that a server has refused */
   | 'grpc'
+  /** they have no live way, and a command waits */
+  | 'sites'
 
 export interface Situation {
   readonly now: number
@@ -59,6 +61,7 @@ const PACES: Readonly<Record<Lack | 'ordered' | 'onlyWay', Pace>> = {
   rules: { quiet: 5_000, longest: 60_000, gap: 30_000, spread: 6_000, lingeringMax: 3 },
   urgent: { quiet: 1_000, longest: 5_000, gap: 10_000, spread: 3_000, lingeringMax: LINGERING_MAX },
   grpc: { quiet: 50, longest: 200, gap: 1_000, spread: 300, lingeringMax: LINGERING_MAX },
+  sites: { quiet: 0, longest: 0, gap: 250, spread: 100, lingeringMax: 16 },
   onlyWay: { quiet: 50, longest: 200, gap: 1_000, spread: 300, lingeringMax: 16 },
   ordered: { quiet: 0, longest: 0, gap: 1_000, spread: 300, lingeringMax: 16 },
 }
@@ -67,10 +70,16 @@ const PACES: Readonly<Record<Lack | 'ordered' | 'onlyWay', Pace>> = {
 const RETRY_MS = 5_000
 const RETRY_MS_MAX = 300_000
 
+function paceOf({ lack, isOrdered, hasLiveWay }: Situation): Pace {
+  if (lack === 'sites') return PACES.sites
+  return PACES[isOrdered ? 'ordered' : hasLiveWay ? lack : 'onlyWay']
+}
+
 export function decide(situation: Situation): Decision {
-  const { now, since, changedAt, reloadedAt, refusals, isOrdered, hasLiveWay } = situation
-  const pace = PACES[isOrdered ? 'ordered' : hasLiveWay ? situation.lack : 'onlyWay']
-  if (!isOrdered && situation.reload === 'manual') return { kind: 'held', by: 'manual' }
+  const { now, since, changedAt, reloadedAt, refusals, isOrdered } = situation
+  const pace = paceOf(situation)
+  const isAsked = isOrdered || situation.lack === 'sites'
+  if (!isAsked && situation.reload === 'manual') return { kind: 'held', by: 'manual' }
   if (!isOrdered && situation.editedFile !== null) return { kind: 'held', by: 'edit' }
   if (situation.lingering >= pace.lingeringMax) return { kind: 'held', by: 'workers' }
   const settledAt = Math.min(changedAt + pace.quiet, since + pace.longest)

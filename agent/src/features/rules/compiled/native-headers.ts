@@ -28,6 +28,8 @@ const NAMES_MAX = 12
 const CANDIDATES_MAX = 64
 const ID_BYTES_MAX = 200
 const ADDRESSES_PER_SERVER = 200
+/** Sites include it beside their own `add_header` lines. */
+const FOR_SITES = 'plain-headers.conf'
 
 export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): NativePart {
   const plain = plainRules(rules, surroundings)
@@ -41,14 +43,18 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
     values.map((value, at) => (value ? `${at + 1} ${quoted(value)};` : '')).join(' ')
   const valueIn = ([pairs]: FixedHeaders, name: string): string | undefined =>
     pairs.find((_, at) => at % 2 === 1 && pairs[at - 1]?.toLowerCase() === name.toLowerCase())
+  const added = namesOf(plain)
+    .map((name, at) => `add_header ${name} $rn_v${at} always;\n`)
+    .join('')
   const lines = [
     cellMap(cells),
     `js_var $raft_cell ${isForAll(cells) ? 1 : '$rn_c'};`,
     `map $rn_c $raft_fixed { volatile; ${byCell(fixed.map(each => JSON.stringify(each)))} }`,
     ...namesOf(plain).map((name, at) => {
       const values = byCell(fixed.map(each => valueIn(each, name)))
-      return `map $raft_headers $rn_v${at} { volatile; ${values} }\nadd_header ${name} $rn_v${at} always;`
+      return `map $raft_headers $rn_v${at} { volatile; ${values} }`
     }),
+    added,
     ownServers(surroundings.serversWithHeaders),
     'map $raft_weight $rn_cv { volatile; 0 $rn_co; default HEADER; }',
     'map $rn_c $rn_cl { volatile; "" ""; 0 header; default $rn_cv; }',
@@ -57,7 +63,7 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
   const [look, lookOfMost] = isForAll(cells)
     ? [`\${rn_cv}`, hasOwn ? `\${rn_co}` : '']
     : [`\${rn_cl}`, `\${rn_cl}`]
-  return { triggers, text: lines.join('\n'), look, lookOfMost }
+  return { triggers, text: lines.join('\n'), look, lookOfMost, files: [[FOR_SITES, added]] }
 }
 
 /** The rules with the widest patterns, as many as fit. */

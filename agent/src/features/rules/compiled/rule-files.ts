@@ -30,6 +30,8 @@ export interface RenderRequest {
   readonly surroundings: Surroundings
   /** Changes with further files of the generation, and becomes part of its id. */
   readonly extra?: string
+  /** Changes with those of them that have no live way, and becomes part of `reloadKey`. */
+  readonly reloaded?: string
 }
 
 export interface RenderedRules {
@@ -65,6 +67,8 @@ export class RuleFiles {
   /** The last result of each step, with what it depends on. */
   readonly #results = new Map<string, { readonly from: string; readonly value: unknown }>()
 
+  readonly #changes = new Map<string, number>()
+
   constructor(kinds: readonly RuleKind[]) {
     this.#rules = new RuleSet(kinds)
   }
@@ -82,15 +86,30 @@ export class RuleFiles {
       if (kind && parseId(kind, id) !== id) throw new Error('its id has another spelling')
       return rule as CommonFields
     }
+    const kindName = name.slice(0, name.indexOf('/'))
+    this.#changes.set(kindName, this.changesOf(kindName) + 1)
     this.#rules.put(name, rule === null ? null : { index: 0, json })
   }
 
   clear(): void {
     this.#rules = new RuleSet(this.#rules.kinds)
+    for (const [kind, count] of this.#changes) this.#changes.set(kind, count + 1)
+  }
+
+  /** Grows with each change of a rule of this kind. */
+  changesOf(kind: string): number {
+    return this.#changes.get(kind) ?? 0
+  }
+
+  /** The valid rules of a kind, by id. */
+  all<Rule extends CommonFields>(name: string): ReadonlyMap<string, Rule> {
+    const kind = this.#rules.kinds.find(each => each.name === name)
+    return (kind ? this.#rules.all(kind) : new Map()) as ReadonlyMap<string, Rule>
   }
 
   /** Takes time only for the kinds that have changed. @throws Error if the rules do not fit into nginx's syntax */
-  render({ index, agentSocket, surroundings, extra = '' }: RenderRequest): RenderedRules {
+  render(request: RenderRequest): RenderedRules {
+    const { index, agentSocket, surroundings, extra = '' } = request
     const rules = this.#rules
     for (const work = rules.compile(); !work.next().done; );
     const around = digestOf(JSON.stringify(surroundings))
@@ -133,6 +152,7 @@ export class RuleFiles {
       ...[...files.keys()].map(name => `include {{dir}}/${name};`),
     ]
     const reloaded = [
+      request.reloaded ?? '',
       ...parts.map(({ kind, text }) => (kind.needsReload && text) || ''),
       ...[surroundings.poolHeaders, surroundings.poolUses].map(each => JSON.stringify(each) ?? ''),
     ].join('')

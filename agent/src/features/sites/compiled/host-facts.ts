@@ -1,0 +1,161 @@
+/** What the compiler finds out about its host for sites. */
+import { closeSync, existsSync, openSync, readFileSync, readSync, realpathSync } from 'node:fs'
+import { isIP, isIPv6 } from 'node:net'
+import { endianness } from 'node:os'
+import { basename, dirname, join } from 'node:path'
+import type { Config } from '../../../config/config.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { runNginx } from '../../../nginx/nginx-binary.ts'
+import { socketsOf } from '../../../nginx/nginx-processes.ts'
+import type { Site } from '../../../platform/sites/site.ts'
+import { addressOf } from './neighbours.ts'
+import type { Listener } from './sockets.ts'
+
+/** Equal if their JSON is. */
+export interface HostFacts {
+  /** on the ports of sites */
+  readonly listeners: readonly Listener[]
+  readonly hasIpv6: boolean
+  /** `server`: nginx can turn it on for one server. `socket`: only for all of a socket. */
+  readonly http2: 'server' | 'socket' | 'none'
+  readonly hasTraffic: boolean
+  readonly roots: string
+  readonly resolvers: readonly string[]
+  /** by the names of access services */
+  readonly addresses: Readonly<Record<string, string>>
+  /** by the directories of sites; only those with a problem */
+  readonly directories: Readonly<Record<string, 'outside' | 'missing'>>
+}
+
+export const ROOT_FILES = [
+  '/etc/ssl/certs/ca-certificates.crt',
+  '/etc/pki/tls/certs/ca-bundle.crt',
+  '/etc/ssl/ca-bundle.pem',
+  '/etc/ssl/cert.pem',
+] as const
+const LISTEN_STATE = '0A'
+const CHUNK_BYTES = 16_384
+
+export function http2Of(binary: string): HostFacts['http2'] {
+  const { text } = runNginx(binary, ['-V'])
+  if (!text.includes('http_v2_module')) return 'none'
+  const version = /version: \w+\/([\d.]+)/.exec(text)?.[1] ?? '0'
+  return version.localeCompare('1.25.1', 'en', { numeric: true }) >= 0 ? 'server' : 'socket'
+}
+
+/** @param folder of nginx's main file */
+export function hostFacts(
+  sites: ReadonlyMap<string, Site>,
+  { roots }: Config['sites'],
+  folder: string,
+): Omit<HostFacts, 'listeners' | 'http2'> {
+  const places = [...sites.values()].flatMap(site => [site, ...(site.paths ?? [])])
+  const urls = places.flatMap(({ access }) => access?.service?.url ?? [])
+  return {
+    hasIpv6: existsSync('/proc/net/tcp6'),
+    hasTraffic: existsSync(join(folder, 'snippets/raft-nginx/traffic.conf')),
+    roots: ROOT_FILES.find(existsSync) ?? ROOT_FILES[0],
+    resolvers: resolvers(),
+    addresses: addressesOf([...new Set(urls)].map(url => new URL(url).hostname)),
+    directories: directoryFaults(
+      places.flatMap(({ directory }) => directory ?? []),
+      roots,
+    ),
+  }
+}
+
+/** @param master process id; null: nginx does not run */
+export async function listenersOn(
+  ports: readonly number[],
+  master: number | null,
+): Promise<Listener[]> {
+  const rows = ['tcp', 'tcp6'].flatMap(listeningRows)
+  const inodes = master === null ? new Set() : await socketsOf(master)
+  const all = rows.flatMap(row => {
+    const [hex = '', portHex = ''] = row[1]?.split(':') ?? []
+    const port = Number.parseInt(portHex, 16)
+    if (!ports.includes(port)) return []
+    const isOfNginx = inodes?.has(Number(row[9])) ?? true
+    return JSON.stringify({ address: addressIn(hex), port, isOfNginx })
+  })
+  return [...new Set(all)].sort().map(text => JSON.parse(text))
+}
+
+/** The kernel lists them first, and a busy gateway has very many others. */
+function listeningRows(table: string): string[][] {
+  const file = parsedOrNull(() => openSync(`/proc/net/${table}`, 'r'))
+  if (file === null) return []
+  const chunk = Buffer.alloc(CHUNK_BYTES)
+  try {
+    for (let text = ''; ; ) {
+      const length = readSync(file, chunk)
+      text += chunk.toString('latin1', 0, length)
+      const rows = text
+        .split('\n')
+        .slice(1, -1)
+        .map(line => line.trim().split(/\s+/))
+      const listening = rows.filter(row => row[3] === LISTEN_STATE)
+      if (length === 0 || listening.length < rows.length) return listening
+    }
+  } finally {
+    closeSync(file)
+  }
+}
+
+function addressIn(hex: string): string {
+  const bytes = Buffer.from(hex, 'hex')
+  if (endianness() === 'LE') bytes.swap32()
+  if (bytes.length === 4) return bytes.join('.')
+  return addressOf(bytes.toString('hex').replace(/.{4}(?!$)/g, '$&:'))
+}
+
+function wordsOfLines(file: string): string[][] {
+  const text = parsedOrNull(() => readFileSync(file, 'utf8')) ?? ''
+  return text.split('\n').map(line => line.replace(/#.*/, '').trim().split(/\s+/))
+}
+
+function bracketed(address: string): string {
+  return isIPv6(address) ? `[${address}]` : address
+}
+
+function resolvers(): string[] {
+  const found = wordsOfLines('/etc/resolv.conf').flatMap(([key, address = '']) =>
+    key === 'nameserver' && isIP(address) && !address.includes('%') ? bracketed(address) : [],
+  )
+  return found.length > 0 ? found : ['127.0.0.1']
+}
+
+/** From /etc/hosts; IPv4 if the name has both. */
+function addressesOf(names: readonly string[]): Record<string, string> {
+  const lines = names.length === 0 ? [] : wordsOfLines('/etc/hosts')
+  const usable = lines.filter(([address = '']) => isIP(address) && !address.includes('%'))
+  usable.sort(([a = ''], [b = '']) => isIP(a) - isIP(b))
+  return Object.fromEntries(
+    names.flatMap(name => {
+      const address = usable.find(words => words.includes(name, 1))?.[0]
+      return address === undefined ? [] : [[name, bracketed(address)]]
+    }),
+  )
+}
+
+/** Symbolic links are followed. */
+function directoryFaults(
+  directories: readonly string[],
+  roots: readonly string[],
+): HostFacts['directories'] {
+  const allowed = directories.length === 0 ? [] : roots.map(root => join(realPath(root), '/'))
+  return Object.fromEntries(
+    directories.flatMap((directory): [string, 'outside' | 'missing'][] => {
+      const path = join(realPath(directory), '/')
+      if (!allowed.some(root => path.startsWith(root))) return [[directory, 'outside']]
+      return existsSync(path) ? [] : [[directory, 'missing']]
+    }),
+  )
+}
+
+/** As far as it exists. */
+function realPath(path: string): string {
+  return (
+    parsedOrNull(() => realpathSync.native(path)) ?? join(realPath(dirname(path)), basename(path))
+  )
+}

@@ -1,0 +1,140 @@
+/** The way from a location to the servers of a pool. */
+import { X509Certificate } from 'node:crypto'
+import { isIP } from 'node:net'
+import type { PoolUse } from '../../../platform/rules/compiled.ts'
+import type { Place } from '../../../platform/sites/parts.ts'
+import { type FullPlace, merged } from '../../../platform/sites/places.ts'
+import type { SiteContext } from './context.ts'
+import { inert, type Lines, pattern, when, word } from './words.ts'
+
+type Module = 'proxy' | 'grpc'
+
+/** WebSockets, event streams and gRPC calls may be idle for so long. */
+const IDLE = '1h'
+export const NOT_STORED = 'rn_sk'
+/** A response without caching headers may be one visitor's own page, or endless. */
+export const NOT_STORED_MAP = `map "$upstream_http_cache_control$upstream_http_expires|$upstream_http_content_type|$http_cookie" $${NOT_STORED} { volatile; "~^[|](?:text/event-stream|[^|]*[|].)" 1; }`
+
+export function moduleOf({ protocol }: Place): Module {
+  return protocol?.startsWith('grpc') ? 'grpc' : 'proxy'
+}
+
+/** For the whole site. Responses pass as they come, so that no stream stalls. */
+export function proxyLines({ inherited }: SiteContext): Lines {
+  const hasBuffers = [...inherited].some(name =>
+    /^proxy_(?:bu(?:ffer(?:s|_)|sy)|.*temp_file)/.test(name),
+  )
+  return [
+    'proxy_http_version 1.1;',
+    'proxy_buffering off;',
+    ...when(!hasBuffers, 'proxy_buffer_size 16k;', 'proxy_buffers 8 16k;'),
+    ...['proxy_cache', 'proxy_intercept_errors'].flatMap(name =>
+      when(inherited.has(name), `${name} off;`),
+    ),
+  ]
+}
+
+/** @param identity see `identityHeaders` */
+export function requestHeaderLines(place: Place, identity: Record<string, string>): Lines {
+  const module = moduleOf(place)
+  const own = Object.entries(place.requestHeaders ?? {})
+  // As in pool.conf, reading $raft_pool_host sets the faster ones.
+  const upgrade = own.some(([name]) => name.toLowerCase() === 'host')
+    ? { Connection: '$raft_pool_conn', Upgrade: '$raft_upgrade' }
+    : { Connection: '$rn_wc', Upgrade: '$rn_wu' }
+  const headers = merged(
+    { Host: '$raft_pool_host', 'X-Forwarded-Host': '$raft_pool_host' },
+    module === 'proxy' ? upgrade : {},
+    { 'X-Real-IP': '$remote_addr', 'X-Forwarded-For': '$proxy_add_x_forwarded_for' },
+    { 'X-Forwarded-Proto': '$raft_scheme' },
+    place.strip && place.path ? { 'X-Forwarded-Prefix': word(inert(encodeURI(place.path))) } : {},
+    identity,
+    Object.fromEntries(own.map(([name, value]) => [name, word(inert(value))])),
+  )
+  return Object.entries(headers).map(([name, value]) => `${module}_set_header ${name} ${value};`)
+}
+
+export function timeoutLines(place: Place): Lines {
+  const { timeout = IDLE, connectTimeout = '2s' } = place
+  const module = moduleOf(place)
+  return [
+    `${module}_connect_timeout ${connectTimeout};`,
+    `${module}_read_timeout ${timeout};`,
+    `${module}_send_timeout ${timeout};`,
+  ]
+}
+
+/** Empty without TLS. */
+export function serverTlsLines(place: Place, context: SiteContext): Lines {
+  if (!place.protocol?.endsWith('s')) return []
+  return tlsLines(moduleOf(place), place.serverTls ?? {}, context)
+}
+
+/** @throws Error if `ca` is damaged */
+export function tlsLines(
+  module: Module,
+  { name, ca, verify = true }: NonNullable<Place['serverTls']>,
+  context: SiteContext,
+): Lines {
+  const own = name ?? context.names[0] ?? ''
+  const roots = () => (ca ? context.file('pem', certificatesIn(ca)) : context.roots)
+  return [
+    `${module}_ssl_name ${own.startsWith('*') ? '$host' : word(inert(own))};`,
+    `${module}_ssl_server_name ${isIP(own) ? 'off' : 'on'};`,
+    `${module}_ssl_verify ${verify ? 'on' : 'off'};`,
+    ...(verify
+      ? [`${module}_ssl_verify_depth 5;`, `${module}_ssl_trusted_certificate ${roots()};`]
+      : []),
+  ]
+}
+
+function certificatesIn(pem: string): string {
+  const found = pem.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [pem]
+  try {
+    return found.map(text => `${new X509Certificate(text.replace(/^[ \t]+/gm, ''))}`).join('')
+  } catch {
+    throw new Error('serverTls.ca is damaged: it must be certificates as PEM')
+  }
+}
+
+export function useOf(place: Place, context: SiteContext): PoolUse {
+  const tls = serverTlsLines(place, context).join(' ')
+  const isGrpc = moduleOf(place) === 'grpc'
+  return { pool: place.pool ?? '', isProxy: !isGrpc, isGrpc, tls: tls.includes('$') ? '?' : tls }
+}
+
+/** Whether WebSockets and event streams need a location of their own. */
+export function hindersStreams(place: Place): boolean {
+  const isProxy = place.pool !== undefined && moduleOf(place) === 'proxy'
+  return isProxy && (Boolean(place.cache) || place.timeout !== undefined)
+}
+
+export function usesCache(place: Place): boolean {
+  return hindersStreams(place) && Boolean(place.cache)
+}
+
+export function cacheLines({ cache }: Place, { cacheZone }: SiteContext): Lines {
+  const hasTime = typeof cache === 'string'
+  return [
+    'proxy_buffering on;',
+    `proxy_cache ${cacheZone};`,
+    'proxy_cache_key $raft_cache_generation:$raft_pool_name:$raft_scheme://$host$request_uri;',
+    ...when(hasTime, `proxy_cache_valid ${cache};`),
+    'proxy_cache_revalidate on;',
+    'proxy_cache_bypass $http_authorization;',
+    `proxy_no_cache $http_authorization ${hasTime ? `$${NOT_STORED} ` : ''}$raft_cache_tags;`,
+  ]
+}
+
+export function passLines(place: FullPlace): Lines {
+  const { pool = '', protocol = 'http', strip, base } = place
+  const module = moduleOf(place)
+  return [
+    `set $raft_pool ${word(pool)};`,
+    'include snippets/raft-nginx/pool-choice.conf;',
+    ...when(strip && base, `rewrite ${word(`(?s)^${pattern(base)}/?(.*)`)} /$1 break;`),
+    // A call may be a stream of requests.
+    ...when(module === 'grpc', `client_body_timeout ${place.timeout ?? IDLE};`),
+    `${module}_pass ${protocol}://$raft_pool_pass;`,
+  ]
+}

@@ -1,0 +1,285 @@
+/**
+ * Turns the sites into `sites.conf`, which nginx reads after the operator's own servers. Pure; the compiler runs it as root.
+ *
+ *     neighbours.ts    the operator's sockets and names
+ *     host-facts.ts    ports in use, directories, what nginx can do
+ *     sockets.ts       where sites listen
+ *     site-text.ts     the `server` block of one site (access-lines.ts, pool-lines.ts, own-targets.ts)
+ *
+ * What must never happen: a site takes a name or the default from the operator's servers; a request for an unknown name
+ * reaches a site; users' text becomes nginx's syntax; nginx needs more to start than its own files.
+ */
+import { hash } from 'node:crypto'
+import { isIPv4 } from 'node:net'
+import { join } from 'node:path'
+import type { Config } from '../../../config/config.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { COMPILED_LINK, type PoolUse, type SiteProblem } from '../../../platform/rules/compiled.ts'
+import { called } from '../../../platform/rules/sites.ts'
+import { SITES_INCLUDE } from '../../../platform/sites/include-line.ts'
+import { namesOf } from '../../../platform/sites/parts.ts'
+import { fullPlaces } from '../../../platform/sites/places.ts'
+import type { Site } from '../../../platform/sites/site.ts'
+import type { SiteContext } from './context.ts'
+import type { HostFacts } from './host-facts.ts'
+import { addressOf, type Neighbours } from './neighbours.ts'
+import { moduleOf, useOf, usesCache } from './pool-lines.ts'
+import { definitionsFor, siteText } from './site-text.ts'
+import { listenText, type PortPlan, planPort, type Socket } from './sockets.ts'
+import { block, type Lines, when } from './words.ts'
+
+export interface SitesInput {
+  readonly sites: ReadonlyMap<string, Site>
+  /** By id: why a site is left out. */
+  readonly refused: ReadonlyMap<string, string>
+  readonly settings: Config['sites']
+  readonly neighbours: Neighbours
+  readonly host: HostFacts
+  /** the folders in `certificates/` of the generation; missing: each site has one */
+  readonly certificates?: ReadonlySet<string> | undefined
+  /** for files that nginx's workers read, and for their cache */
+  readonly directories: { readonly files: string; readonly cache: string }
+}
+
+export interface SiteFiles {
+  /** `sites.conf`; empty: no site is served */
+  readonly text: string
+  /** by name in `directories.files` */
+  readonly files: ReadonlyMap<string, string>
+  readonly served: readonly string[]
+  readonly problems: readonly SiteProblem[]
+  /** of each served site with TLS */
+  readonly names: readonly (readonly string[])[]
+  readonly sockets: readonly Pick<Socket, 'address' | 'port'>[]
+  /** those of the operator too */
+  readonly poolUses: readonly PoolUse[]
+}
+
+interface Served {
+  readonly text: string
+  readonly site: Site
+  readonly names: readonly string[]
+}
+
+const CACHE_ZONE = 'raft_sites'
+/** nginx's usual server_names_hash_bucket_size, what a name takes of a bucket beside its letters, and the names that fit. */
+const BUCKET = { usual: 64, overhead: 18, namesMax: 40, ours: 512 }
+const NAMES_OF_LARGE_HASH = 200
+const PLAIN_HEADERS = `include ${COMPILED_LINK}/plain-headers*.conf;`
+
+export function folderOf(id: string): string {
+  return id.replace('*', '_')
+}
+
+export function cacheLine(directory: string, zone: string, sizeMb: number): string {
+  const keysMb = Math.min(256, Math.ceil(sizeMb / 100))
+  return `proxy_cache_path ${directory} levels=1:2 keys_zone=${zone}:${keysMb}m max_size=${sizeMb}m min_free=256m inactive=1d use_temp_path=off;`
+}
+
+export function renderSites(input: SitesInput): SiteFiles {
+  return new Renderer(input).render()
+}
+
+class Renderer {
+  readonly #input: SitesInput
+  readonly #ports: { readonly http: PortPlan; readonly https: PortPlan }
+  readonly #shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort'>
+  readonly #files = new Map<string, string>()
+  readonly #problems = new Map<string, SiteProblem & { sites: string[] }>()
+  readonly #uses = new Map<string, PoolUse>()
+  readonly #servers = new Map<string, Served>()
+
+  constructor(input: SitesInput) {
+    const { settings, neighbours, host, directories } = input
+    const plan = (port: number, isTls: boolean) =>
+      planPort({ ...host, port, isTls, address: settings.address }, neighbours)
+    this.#input = input
+    this.#ports = { http: plan(settings.http, false), https: plan(settings.https, true) }
+    this.#shared = {
+      ...{ hasTraffic: host.hasTraffic, roots: host.roots, resolvers: host.resolvers },
+      inherited: new Set(neighbours.http.map(({ name }) => name)),
+      hiddenHeaders: neighbours.plainHeaders.set('', PLAIN_HEADERS),
+      keepsSlashes: neighbours.keepsSlashes,
+      cacheZone: CACHE_ZONE,
+      addressOf: name => (Object.hasOwn(host.addresses, name) ? host.addresses[name] : undefined),
+      refusalOf: directory =>
+        host.directories[directory] === 'outside' ? this.#directoryProblem(directory) : null,
+      file: (extension, text) => {
+        const name = `${hash('sha256', text).slice(0, 32)}.${extension}`
+        this.#files.set(name, text)
+        return join(directories.files, name)
+      },
+    }
+  }
+
+  render(): SiteFiles {
+    const { sites, refused } = this.#input
+    for (const [id, problem] of refused) this.#note(id, false, problem)
+    for (const [id, site] of [...sites].sort(([a], [b]) => (a < b ? -1 : 1))) {
+      try {
+        if (!refused.has(id)) this.#add(id, site)
+      } catch (error) {
+        this.#note(id, false, messageOf(error))
+      }
+    }
+    const servers = [...this.#servers.values()].map(({ text }) => text).join('\n')
+    const head = [
+      '# The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".',
+      ...[...this.#httpLines(), ...definitionsFor(servers), ...this.#defaultServer()],
+    ]
+    const secure = this.#secure()
+    const { http, https } = this.#ports
+    const sockets = [...(servers ? http.sockets : []), ...(secure.length > 0 ? https.sockets : [])]
+    return {
+      text: servers && `${head.join('\n')}\n\n${servers}`,
+      files: this.#files,
+      served: [...this.#servers.keys()],
+      problems: [...this.#problems.values()],
+      names: secure.map(([id, { site }]) => namesOf(id, site)),
+      sockets: sockets.map(({ address, port }) => ({ address, port })),
+      poolUses: [...this.#input.neighbours.poolUses, ...this.#uses.values()],
+    }
+  }
+
+  /** @throws Error if the site is left out */
+  #add(id: string, site: Site): void {
+    const { neighbours, settings } = this.#input
+    const { http, https } = this.#ports
+    const hasTls = site.tls !== 'off'
+    const redirects = hasTls && !site.keepHttp
+    if (!neighbours.includesSites)
+      throw new Error(`add "include ${SITES_INCLUDE};" at the end of nginx's http block`)
+    const needed = redirects ? [https] : hasTls ? [https, http] : [http]
+    if (needed.every(({ sockets }) => sockets.length === 0)) throw new Error(needed[0]?.problem)
+    const faults = namesOf(id, site).map(name => this.#faultOfName(name))
+    if (faults[0]) throw new Error(faults[0])
+    const names = namesOf(id, site).filter((_, at) => !faults[at])
+    const listen = [...this.#listenLines(hasTls), ...when(hasTls, this.#certificateLine(id))]
+    const context = { ...this.#shared, names, listen, httpsPort: redirects ? settings.https : null }
+    this.#servers.set(id, { text: siteText(site, context), site, names })
+    const places = fullPlaces(site)
+    for (const use of places.flatMap(place => (place.pool ? useOf(place, context) : [])))
+      this.#uses.set(JSON.stringify(use), use)
+    const problems = [
+      ...[...faults, http.problem, hasTls && https.problem],
+      ...places.map(({ directory }) => directory && this.#directoryProblem(directory)),
+      places.some(place => moduleOf(place) === 'grpc') && this.#grpcProblem(hasTls),
+    ]
+    for (const problem of new Set(problems)) if (problem) this.#note(id, true, problem)
+  }
+
+  #note(id: string, isServed: boolean, text: string): void {
+    const problem = text.slice(0, 2_000)
+    const key = `${isServed} ${problem}`
+    if (!this.#problems.has(key)) this.#problems.set(key, { sites: [], isServed, problem })
+    this.#problems.get(key)?.sites.push(id)
+  }
+
+  #faultOfName(name: string): string | null {
+    const { neighbours, settings } = this.#input
+    const size = called(neighbours.http, 'server_names_hash_bucket_size')[0]?.args[0]
+    const room = Math.ceil(Number(size) / BUCKET.usual) * BUCKET.usual - BUCKET.overhead
+    if (keyLength(name) > room)
+      return `${name} is too long for "server_names_hash_bucket_size ${size};": remove or raise that line`
+    return neighbours.claimOn(name, [settings.http, settings.https])
+  }
+
+  #directoryProblem(directory: string): string | null {
+    const { host, settings } = this.#input
+    const fault = host.directories[directory]
+    if (fault === 'missing') return `the directory ${directory} does not exist`
+    if (fault === undefined) return null
+    return `the directory ${directory} is not below ${settings.roots.join(' or ') || 'any root'}: move it, or change the setting sites.roots`
+  }
+
+  #grpcProblem(hasTls: boolean): string | null {
+    const { http2 } = this.#input.host
+    const { http, https } = this.#ports
+    if (http2 === 'none') return 'gRPC needs an nginx with HTTP/2'
+    if (!hasTls) {
+      const isPossible = http2 === 'server' && http.sockets.every(isOursAlone)
+      return isPossible || http.sockets.every(hasHttp2)
+        ? null
+        : 'gRPC without TLS needs nginx 1.25.1, and a port without servers of your own'
+    }
+    const lacking = https.sockets.find(each => !isOursAlone(each) && !hasHttp2(each))
+    return http2 === 'socket' && lacking
+      ? `gRPC needs HTTP/2: add "http2" to the line in ${lacking.shared[0]?.place}`
+      : null
+  }
+
+  /** Before nginx 1.25.1, HTTP/2 would also change the operator's servers on that socket. */
+  #listenLines(hasTls: boolean): Lines {
+    const { host, settings } = this.#input
+    const { http, https } = this.#ports
+    const secure = hasTls ? https.sockets : []
+    const optionsOf = (socket: Socket) =>
+      host.http2 === 'socket' && isOursAlone(socket) ? 'ssl http2' : 'ssl'
+    const only = settings.address === null ? null : addressOf(settings.address)
+    const isWider = only && [...http.sockets, ...secure].some(({ address }) => address !== only)
+    return [
+      ...http.sockets.map(socket => `listen ${listenText(socket)};`),
+      ...secure.map(socket => `listen ${listenText(socket)} ${optionsOf(socket)};`),
+      ...when(host.http2 === 'server', 'http2 on;'),
+      ...when(secure.length > 0 && !this.#shared.inherited.has('ssl_protocols'), TLS_VERSIONS),
+      ...when(isWider, `if ($server_addr != "${only}") { return 404; }`),
+    ]
+  }
+
+  #certificateLine(id: string): string {
+    return this.#input.certificates?.has(folderOf(id)) !== false
+      ? `include ${COMPILED_LINK}/certificates/${folderOf(id)}/*.conf;`
+      : 'include snippets/raft-nginx/certificates.conf;'
+  }
+
+  #secure(): [string, Served][] {
+    return [...this.#servers].filter(([, { site }]) => site.tls !== 'off')
+  }
+
+  /** The first of ours, so it gets the unknown names on a socket that has no server of the operator's. */
+  #defaultServer(): Lines {
+    const secure = this.#secure()
+    // Clients name no address in their handshake.
+    const [byAddress] = secure.find(([, { names }]) => names.some(isIPv4)) ?? []
+    return block('server', [
+      ...this.#listenLines(secure.length > 0),
+      'server_name no-site.invalid;',
+      byAddress ? this.#certificateLine(byAddress) : 'ssl_reject_handshake on;',
+      'include snippets/raft-nginx/acme-challenge.conf;',
+      'location / { return 404; }',
+    ])
+  }
+
+  /** A second line of these would stop nginx, and the operator may write one. So they are there only if they are needed. */
+  #httpLines(): Lines {
+    const { neighbours, directories, settings } = this.#input
+    const servers = [...this.#servers.values()]
+    const names = servers.flatMap(server => server.names)
+    const count = names.length + neighbours.nameCount
+    const isLong = (name: string) => keyLength(name) > BUCKET.usual - BUCKET.overhead
+    const line = (isNeeded: boolean, name: string, value: number) =>
+      when(isNeeded && !this.#shared.inherited.has(name), `${name} ${value};`)
+    const isCrowded = count > BUCKET.namesMax || names.some(isLong)
+    const hasCache = servers.some(({ site }) => fullPlaces(site).some(usesCache))
+    return [
+      ...line(isCrowded, 'server_names_hash_bucket_size', BUCKET.ours),
+      ...line(count > NAMES_OF_LARGE_HASH, 'server_names_hash_max_size', Math.max(8_192, count)),
+      ...when(hasCache, cacheLine(directories.cache, CACHE_ZONE, settings.cacheMb)),
+    ]
+  }
+}
+
+const TLS_VERSIONS = 'ssl_protocols TLSv1.2 TLSv1.3;'
+
+function isOursAlone({ shared }: Socket): boolean {
+  return shared.length === 0
+}
+
+function hasHttp2({ shared }: Socket): boolean {
+  return shared.some(({ options }) => options.includes('http2'))
+}
+
+/** nginx keeps a wildcard label by label. */
+function keyLength(name: string): number {
+  return name.startsWith('*') ? Math.max(...name.split('.').map(each => each.length)) : name.length
+}

@@ -1,0 +1,119 @@
+/**
+ * On which sockets sites listen. Pure.
+ *
+ * nginx gives a connection to the servers of its most exact address, and makes the first server of a socket its default.
+ * Options such as `proxy_protocol` hold for all servers of a socket, so our lines have none of the operator's.
+ */
+import { isIPv6 } from 'node:net'
+import { addressOf, type Listen, type Neighbours } from './neighbours.ts'
+
+/** A socket that listens on this host now. */
+export interface Listener {
+  readonly address: string
+  readonly port: number
+  readonly isOfNginx: boolean
+}
+
+export interface Socket {
+  readonly address: string
+  readonly port: number
+  /** the operator's lines for it */
+  readonly shared: readonly Listen[]
+}
+
+export interface PortPlan {
+  readonly sockets: readonly Socket[]
+  /** why some or all are missing; empty: none is */
+  readonly problem: string
+}
+
+export interface PortWish {
+  readonly port: number
+  readonly isTls: boolean
+  /** null: all */
+  readonly address: string | null
+  readonly hasIpv6: boolean
+  readonly listeners: readonly Listener[]
+}
+
+const [ALL_4, ALL_6] = ['0.0.0.0', '::']
+/** With these, nginx opens a socket of its own for an address, beside which none for all addresses can be bound. */
+const BINDS = /^(?:bind|reuseport|deferred|(?:backlog|rcvbuf|sndbuf|fastopen|so_keepalive)=)/
+
+export function planPort(wish: PortWish, neighbours: Neighbours): PortPlan {
+  const { port } = wish
+  const setting = `sites.${wish.isTls ? 'https' : 'http'}`
+  const own = neighbours.listens.filter(each => each.port === port)
+  const other = neighbours.otherListens.find(each => each.port === port)
+  if (other && own.length === 0)
+    return {
+      sockets: [],
+      problem: `${other.place} uses port ${port}: change the setting ${setting}`,
+    }
+  const wanted = addressesFor(wish, own).map(address => {
+    return { address, port, shared: own.filter(each => each.address === address) }
+  })
+  const judged = wanted.map(socket => ({ socket, fault: faultOf(socket, wish, setting) }))
+  const sockets = judged.flatMap(({ socket, fault }) => (fault === '' ? socket : []))
+  const isLocal = ({ address }: Socket) => isIPv6(address) || address.startsWith('127.')
+  const local = wish.address === null && sockets.every(isLocal) && sockets[0]?.shared[0]
+  const narrow = local
+    ? `nginx listens on port ${port} only at ${local.address} for IPv4 (${local.place}): add "listen ${port};" there, and restart nginx`
+    : ''
+  const problem = judged.find(({ fault }) => fault !== '')?.fault ?? narrow
+  return { sockets, problem: own.some(isDualStack) && problem === narrow ? '' : problem }
+}
+
+function isDualStack({ address, options }: Listen): boolean {
+  return address === ALL_6 && options.includes('ipv6only=off')
+}
+
+function allOf(address: string): string {
+  return isIPv6(address) ? ALL_6 : ALL_4
+}
+
+function addressesFor(wish: PortWish, own: readonly Listen[]): string[] {
+  const has = (address: string) => own.some(each => each.address === address)
+  if (wish.address !== null) {
+    // A socket of its own would take that address from the operator's servers.
+    const address = addressOf(wish.address)
+    return [!has(address) && has(allOf(address)) ? allOf(address) : address]
+  }
+  const families = [ALL_4, ...(wish.hasIpv6 ? [ALL_6] : [])]
+  return families.flatMap(all => {
+    const lines = own.filter(({ address }) => allOf(address) === all)
+    const isOpen = wish.listeners.some(
+      each => each.isOfNginx && each.port === wish.port && each.address === all,
+    )
+    // A reload cannot go from one address to all, or back.
+    const mayAdd =
+      lines.length === 0
+        ? !own.some(isDualStack)
+        : isOpen && !lines.some(({ options }) => options.some(option => BINDS.test(option)))
+    return [...new Set([...(mayAdd ? [all] : []), ...lines.map(({ address }) => address)])]
+  })
+}
+
+function faultOf({ address, port, shared }: Socket, wish: PortWish, setting: string): string {
+  const [first] = shared
+  const has = (option: string) => shared.some(({ options }) => options.includes(option))
+  if (first === undefined) {
+    const near = wish.listeners.filter(each => each.port === port)
+    const isOpen = near.some(each => each.isOfNginx && each.address === address)
+    const isInTheWay = (each: Listener) =>
+      !each.isOfNginx && (wish.address === null || [address, ALL_4, ALL_6].includes(each.address))
+    return !isOpen && near.some(isInTheWay)
+      ? `another program listens on port ${port}: stop it, or change the setting ${setting}`
+      : ''
+  }
+  if (has('ssl') !== wish.isTls)
+    return `${first.place} uses port ${port} ${wish.isTls ? 'without' : 'with'} TLS: change the setting ${setting}`
+  return first.isEarly || has('default_server') || has('default')
+    ? ''
+    : `sites would replace your server in ${first.place} as the default of port ${port}: add "default_server" to that line`
+}
+
+export function listenText({ address, port }: Pick<Socket, 'address' | 'port'>): string {
+  if (address === ALL_4) return `${port}`
+  return `${isIPv6(address) ? `[${address}]` : address}:${port}`
+}

@@ -1,0 +1,69 @@
+/** A site as a file for the operator's own configuration. Pure. */
+import type { Config } from '../../../config/config.ts'
+import { COMPILED_LINK } from '../../../platform/rules/compiled.ts'
+import { namesOf, poolsOf } from '../../../platform/sites/parts.ts'
+import { fullPlaces } from '../../../platform/sites/places.ts'
+import type { Site } from '../../../platform/sites/site.ts'
+import type { SiteContext } from './context.ts'
+import { ROOT_FILES } from './host-facts.ts'
+import { usesCache } from './pool-lines.ts'
+import { cacheLine, folderOf } from './site-files.ts'
+import { definitionsFor, siteText } from './site-text.ts'
+import { listenText } from './sockets.ts'
+import { type Lines, when } from './words.ts'
+
+/** @throws Error if nginx cannot hold the site */
+export function takeOverText(id: string, site: Site, settings: Config['sites']): string {
+  const name = folderOf(id)
+  const hasTls = site.tls !== 'off'
+  const files = new Map<string, string>()
+  const context: SiteContext = {
+    names: namesOf(id, site),
+    listen: listenLines(id, hasTls, settings),
+    httpsPort: hasTls && !site.keepHttp ? settings.https : null,
+    ...{ inherited: new Set(), hiddenHeaders: new Map(), keepsSlashes: false, hasTraffic: true },
+    ...{ cacheZone: name, roots: ROOT_FILES[0], resolvers: ['127.0.0.53'] },
+    addressOf: host => (host === 'localhost' ? '127.0.0.1' : undefined),
+    refusalOf: () => null,
+    file(extension, text) {
+      const number = files.size === 0 ? '' : `-${files.size + 1}`
+      if (!files.has(text)) files.set(text, `${name}${number}.${extension}`)
+      return files.get(text) ?? ''
+    },
+  }
+  const server = siteText(site, context)
+  const cache = cacheLine(`/var/cache/raft-nginx-${name}`, name, settings.cacheMb)
+  const http = [...definitionsFor(server), ...when(fullPlaces(site).some(usesCache), cache)]
+  const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
+  if (server.includes(' resolver ')) notes.push('', 'Give the line "resolver" your name server.')
+  return [...notes.map(note => `# ${note}`.trim()), ...http, '', server].join('\n')
+}
+
+function steps(id: string, site: Site): Lines {
+  const pools = poolsOf(site)
+  return [
+    `The site ${id} as your own configuration. On each gateway, save it where your servers are,`,
+    'and reload nginx: your server then has these names, and the site gives way.',
+    ...when(pools.length > 0, `It needs the pool ${pools.join(', ')}.`),
+    ...when(site.tls !== 'off', "It needs the site's certificate."),
+    ...when(site.limits?.length, "The site's limits apply while the site is stored."),
+    `To end the site and keep what this file needs: raft-nginx site remove '${id}' --keep`,
+  ]
+}
+
+function fileNote([text, name]: readonly [string, string]): Lines {
+  const lines = text.trimEnd().split('\n')
+  return ['', `Save these lines as ${name} beside nginx.conf:`, ...lines.map(line => `  ${line}`)]
+}
+
+/** Newer versions of nginx prefer `http2 on;`, but read this too. */
+function listenLines(id: string, hasTls: boolean, settings: Config['sites']): Lines {
+  const addresses = settings.address === null ? ['0.0.0.0', '::'] : [settings.address]
+  const on = (port: number, options: string) =>
+    addresses.map(address => `listen ${listenText({ address, port })}${options};`)
+  const certificate = `include ${COMPILED_LINK}/certificates/${folderOf(id)}/*.conf;`
+  return [
+    ...on(settings.http, ''),
+    ...when(hasTls, ...on(settings.https, ' ssl http2'), certificate),
+  ]
+}

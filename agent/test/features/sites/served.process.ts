@@ -1,0 +1,254 @@
+/** What visitors meet at sites, on the nginx of `NGINX_PROGRAM`. */
+import { once } from 'node:events'
+import { connect } from 'node:http2'
+import { dirname, join } from 'node:path'
+import t from 'tap'
+import { until } from '../../../../scripts/lib/until.ts'
+import { runNginx } from '../../../src/nginx/nginx-binary.ts'
+import { hashPassword } from '../../../src/platform/sites/passwords.ts'
+import type { Site } from '../../../src/platform/sites/site.ts'
+import { NGINX } from '../../nginx-program.ts'
+import { Served, startServers } from './served.ts'
+
+t.setTimeout(300_000)
+
+const [gateway, servers] = await Promise.all([Served.start(t), startServers(t)])
+const ODD = `$host \${uri} "a" 'b' \\n; } # é`
+const LONG = `${'long-'.repeat(12)}a.${'name-'.repeat(12)}b.example`
+const www = dirname(gateway.save('www/$a "b"/index.html', 'home'))
+for (const name of ['app.css', 'sub/index.html', '.env', '../secret'])
+  gateway.save(`www/$a "b"/${name}`, name)
+const plain = (site: Site): Site => ({ tls: 'off', pool: 'app', ...site })
+const basic = (login: string) => ({ headers: { Authorization: `Basic ${btoa(login)}` } })
+const service = { url: `http://${servers.app}/check`, headers: ['Remote-User', 'Remote-Asked'] }
+const serverTls = { name: 'app.internal', ca: servers.ca }
+const page = `<p>${ODD}\n${'$"'.repeat(3_000)}`
+
+const SITES: Readonly<Record<string, Site>> = {
+  'shop.example': {
+    ...{ aliases: ['*.shop.example', LONG], pool: 'app' },
+    paths: [
+      { path: '/rpc', pool: 'grpc', protocol: 'grpc' },
+      { path: '/tls', pool: 'secure', protocol: 'https', serverTls },
+      { path: '/wrong', pool: 'wrong', protocol: 'https', serverTls: { ca: servers.ca } },
+      { path: '/unknown', pool: 'unknown', protocol: 'https', serverTls: { name: 'app.internal' } },
+    ],
+  },
+  'own.shop.example': { tls: 'off', redirect: 'https://new.example/', keepPath: true },
+  'paths.example': plain({
+    ...{ headers: { 'X-Odd': ODD, 'X-Powered-By': '' }, requestHeaders: { 'X-Odd': ODD } },
+    paths: [
+      { path: '/a $b"', pool: 'app', strip: true, headers: { 'X-More': '1' } },
+      { path: '/old', redirect: '/', keepPath: true, status: 307 },
+      { path: '/once', exact: true, redirect: 'https://x.example/$1?a=é#top' },
+      { path: '/files', directory: www },
+      { path: '/spa', directory: www, fallback: '/index.html' },
+      { path: '/app.css', exact: true, directory: www },
+      { path: '/etc', directory: '/etc' },
+      { path: '/small', bodySize: '1k', timeout: '1s', compress: false },
+    ],
+  }),
+  'files.example': { tls: 'off', directory: www, fallback: '/index.html' },
+  'cached.example': plain({ cache: '10m' }),
+  'staff.example': plain({
+    access: { allow: ['127.0.0.0/24'], deny: ['127.0.0.9'], users: { ann: hashPassword('pw') } },
+    paths: [
+      { path: '/open', access: {} },
+      { path: '/away', redirect: '/there' },
+    ],
+  }),
+  'sso.example': plain({
+    access: { service: { ...service, signIn: 'https://login.example/start' } },
+    paths: [
+      { path: '/open', access: {} },
+      { path: '/portal', access: { service: { url: `${service.url}?portal` } } },
+      { path: '/lost', access: { service: { url: 'http://lost.invalid/check' } } },
+    ],
+  }),
+  'closed.example': plain({ maintenance: { on: true, page, except: ['/health'] } }),
+  'broken.example': plain({
+    ...{ pool: 'broken', protocol: 'https' },
+    serverTls: { ca: '-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----' },
+  }),
+  'refused.example': plain({ timeout: '1s', access: { service: { url: 'http://127.0.0.1:0/' } } }),
+}
+
+const pool = (address: string) => ({ servers: [{ address }] })
+await gateway.write({
+  ...{ 'pool/app': pool(servers.app), 'pool/grpc': pool(servers.grpc) },
+  ...Object.fromEntries(
+    ['secure', 'wrong', 'unknown', 'broken'].map(name => [`pool/${name}`, pool(servers.secure)]),
+  ),
+  'header//*': { headers: { 'X-Fleet': 'all' } },
+  ...Object.fromEntries(Object.entries(SITES).map(([id, site]) => [`site/${id}`, site])),
+})
+await until('it has a certificate', () => gateway.status('https://shop.example').catch(() => null))
+
+t.test('names, HTTPS and the way to it', async t => {
+  const { https } = gateway.ports
+  t.equal(
+    await gateway.redirect('http://a.shop.example/x?y'),
+    `308 https://a.shop.example:${https}/x?y`,
+  )
+  t.not(await gateway.status('http://shop.example/.well-known/acme-challenge/token'), 308)
+  const { headers } = await gateway.seen(`https://${LONG}/`, {
+    headers: { 'X-Forwarded-Host': 'x' },
+  })
+  t.match(headers, { host: LONG, 'x-forwarded-host': LONG, 'x-forwarded-proto': 'https' })
+  t.equal(
+    await gateway.redirect('http://own.shop.example/a%2Fb?c'),
+    '301 https://new.example/a%2Fb?c',
+  )
+  t.equal(await gateway.status('http://unknown.example/'), 404)
+  await t.rejects(gateway.status('https://unknown.example/'), /unrecognized name/)
+})
+
+t.test('one faulty site holds back no other', async t => {
+  t.match(await gateway.problemOf('broken.example'), /^left out: serverTls.ca is damaged/)
+  t.match(await gateway.problemOf('refused.example'), /^left out: nginx refuses it: .*invalid port/)
+  t.match(await gateway.problemOf('paths.example'), /^partly: the directory \/etc is not below/)
+  t.equal(await gateway.status('http://paths.example/etc/passwd'), 503)
+  t.equal((await gateway.report()).problem, '')
+  const { prefix } = gateway.node
+  t.notMatch(runNginx(NGINX, ['-t', '-p', prefix, '-c', join(prefix, 'nginx.conf')]).text, /\[/)
+})
+
+t.test('HTTP/2, gRPC, and TLS to the servers', async t => {
+  const where = `https://${gateway.node.host}:${gateway.ports.https}`
+  const session = connect(where, { servername: 'shop.example', rejectUnauthorized: false })
+  t.teardown(() => session.destroy())
+  const head = { ':method': 'POST', ':path': '/rpc/Echo', ':authority': 'shop.example' }
+  const call = session.request({ ...head, 'content-type': 'application/grpc', te: 'trailers' })
+  call.write('ping')
+  t.equal(`${await once(call, 'data')}`, 'ping', 'while the call is open')
+  t.match(await once(call.end(), 'trailers'), [{ 'grpc-status': '0' }])
+  t.equal((await gateway.seen('https://shop.example/tls')).name, 'app.internal')
+  t.equal(await gateway.status('https://shop.example/wrong'), 502)
+  t.equal(await gateway.status('https://shop.example/unknown'), 502)
+})
+
+t.test('WebSockets and event streams pass at once', async t => {
+  const stream = { Accept: 'text/event-stream' }
+  for (const site of [
+    'https://shop.example',
+    'http://cached.example',
+    'http://paths.example/small',
+  ]) {
+    const upgrade = { headers: { Connection: 'Upgrade', Upgrade: 'websocket' } }
+    const [, socket] = await once(gateway.open(`${site}/ws`, upgrade).end(), 'upgrade')
+    socket.write('hi')
+    t.equal(`${await once(socket, 'data')}`, 'hi', site)
+    socket.destroy()
+    for (const [query, accept] of [
+      ['', {}],
+      ['?unframed', stream],
+    ] as const) {
+      const headers = { 'Accept-Encoding': 'gzip', ...accept }
+      const request = gateway.open(`${site}/events${query}`, { headers }).end()
+      const [response] = await once(request, 'response')
+      t.match(`${await once(response, 'data')}`, /^data: \d+/)
+      response.destroy()
+    }
+  }
+})
+
+t.test("paths, and users' text stays text", async t => {
+  const at = (path: string) => `http://paths.example${path}`
+  const asBytes = Buffer.from(ODD).toString('latin1')
+  const reply = { 'Reply-X-Powered-By': 'php', 'Reply-X-Odd': 'theirs' }
+  const { headers, body } = await gateway.visit(at('/a%20$b%22/c%20d?e'), { headers: reply })
+  t.strictSame(
+    ['x-odd', 'x-more', 'x-fleet', 'x-powered-by'].map(name => headers[name]),
+    [asBytes, '1', 'all', undefined],
+  )
+  t.match(JSON.parse(body), { url: '/c%20d?e', headers: { 'x-odd': asBytes } })
+  t.equal((await gateway.seen(at('/a%20$b%22'))).url, '/')
+  t.equal((await gateway.seen(at('/older'))).url, '/older')
+  t.equal(await gateway.redirect(at('/old//evil.example/a?b')), '307 /evil.example/a?b')
+  t.equal(await gateway.redirect(at('/once?b')), '301 https://x.example/$1?a=%C3%A9#top')
+  t.equal((await gateway.visit('http://cached.example/')).headers['x-odd'], undefined)
+})
+
+t.test('directories', async t => {
+  const bodyOf = async (url: string) => (await gateway.visit(`http://${url}`)).body
+  t.match(await gateway.visit('http://paths.example/app.css'), {
+    ...{ body: 'app.css', headers: { 'content-type': 'text/css' } },
+  })
+  t.equal(await gateway.redirect('http://paths.example/files?a'), '301 /files/?a')
+  t.equal(await gateway.redirect('http://paths.example/files/sub'), '301 /files/sub/')
+  t.equal(await bodyOf('paths.example/files/sub/'), 'sub/index.html')
+  t.equal(await bodyOf('paths.example/spa/app.css'), 'app.css')
+  for (const url of ['paths.example/files/', 'paths.example/spa/a/b', 'files.example/a/b'])
+    t.equal(await bodyOf(url), 'home', url)
+  for (const url of ['paths.example/files/none', 'paths.example/files/.env', 'files.example/.env'])
+    t.equal(await gateway.status(`http://${url}`), 404, url)
+  t.not(await bodyOf('paths.example/files../secret'), '../secret')
+})
+
+t.test('body size, timeout and compression', async t => {
+  const post = { method: 'POST', body: 'x'.repeat(2e6) }
+  const gzip = { headers: { 'Accept-Encoding': 'gzip' } }
+  const encodingAt = async (path: string) =>
+    (await gateway.visit(`http://paths.example${path}`, gzip)).headers['content-encoding']
+  t.equal(await gateway.status('http://paths.example/', post), 200)
+  t.equal(
+    await gateway.status('http://paths.example/small', { ...post, body: 'x'.repeat(2e3) }),
+    413,
+  )
+  t.equal(await gateway.status('http://paths.example/small/silent', { method: 'POST' }), 504)
+  t.strictSame([await encodingAt('/'), await encodingAt('/small')], ['gzip', undefined])
+})
+
+t.test('the cache', async t => {
+  const countAt = async (path: string, headers = {}) =>
+    (await gateway.seen(`http://cached.example${path}`, { headers })).count
+  const first = await countAt('/page')
+  t.equal(await countAt('/page', { Cookie: 'a=1' }), first)
+  t.not(await countAt('/page', { Authorization: 'x' }), first)
+  t.not(await countAt('/mine', { Cookie: 'a=1' }), await countAt('/mine'), 'may be personal')
+  await gateway.write({ 'purge/cached.example/page': {} })
+  t.not(await countAt('/page'), first)
+})
+
+t.test('address lists and passwords', async t => {
+  const statusOf = (path: string, login: string, from = '127.0.0.1') =>
+    gateway.status(`http://staff.example${path}`, { ...basic(login), from })
+  const { headers } = await gateway.seen('http://staff.example/', basic('ann:pw'))
+  t.strictSame(
+    ['x-forwarded-user', 'authorization'].map(name => headers[name]),
+    ['ann', undefined],
+  )
+  t.equal(await statusOf('/', 'ann:no'), 401)
+  t.equal(await statusOf('/', 'ann:pw', '127.0.0.9'), 403)
+  t.equal(await statusOf('/', 'ann:pw', '127.0.1.1'), 403)
+  t.strictSame([await statusOf('/away', 'x:y'), await statusOf('/away', 'ann:pw')], [401, 301])
+  t.equal(await statusOf('/open', 'x:y', '127.0.1.1'), 200)
+  t.equal(await statusOf('/open/../', 'x:y'), 401)
+})
+
+t.test('an access service', async t => {
+  const as = (user: string) => ({ headers: { Cookie: `user=${user}`, 'Remote-User': 'root' } })
+  const post = { ...as('ann'), method: 'POST', body: 'x'.repeat(2e6) }
+  const { headers, body } = await gateway.visit('http://sso.example/a?b', post)
+  const asked = 'POST http://sso.example/a?b'
+  t.match(JSON.parse(body).headers, { 'remote-user': 'ann', 'remote-asked': asked })
+  t.strictSame(headers['set-cookie'], ['fresh=1'])
+  t.equal(await gateway.status('http://sso.example/', as('bob')), 403)
+  const back = encodeURIComponent('http://sso.example/a?b&c')
+  t.equal(
+    await gateway.redirect('http://sso.example/a?b&c'),
+    `302 https://login.example/start?rd=${back}`,
+  )
+  t.equal(await gateway.redirect('http://sso.example/portal'), '302 https://portal.example/in')
+  t.equal(
+    (await gateway.seen('http://sso.example/open', as('x'))).headers['remote-user'],
+    undefined,
+  )
+})
+
+t.test('the maintenance page', async t => {
+  const closed = await gateway.visit('http://closed.example/a.png', { method: 'POST', body: 'a' })
+  t.strictSame([closed.status, closed.body], [503, page])
+  t.match(closed.headers, { 'content-type': 'text/html; charset=utf-8', 'retry-after': /\d/ })
+  t.equal(await gateway.status('http://closed.example/health'), 200)
+})
