@@ -48,6 +48,9 @@ const REUSE_MS: Readonly<Record<Range, number>> = {
   '24h': 2_000,
   '7d': 2_000,
 }
+/** A reply that took long is shared for a multiple of that time, so that viewers cannot keep the members busy. */
+const REUSE_FACTOR = 4
+const REUSE_MS_MAX = 4_000
 /** Different questions that are being answered, or were just now. */
 export const QUESTIONS_MAX = 64
 const PART_MS = 5_000
@@ -87,11 +90,15 @@ export class FleetTraffic {
     const key = parametersOf(query)
     const known = this.#replies.get(key)
     if (known !== undefined || this.#replies.size >= QUESTIONS_MAX) return known ?? null
+    const askedAt = performance.now()
     const reply = this.#survey(query, token).then(async survey => {
       const work = query.by === undefined ? detailOf(survey) : overviewOf(survey, query.by)
       return JSON.stringify(await finishInTurns<object>(work))
     })
-    const forget = () => setTimeout(() => this.#replies.delete(key), REUSE_MS[query.range]).unref()
+    const forget = (): void => {
+      const costMs = Math.min(REUSE_MS_MAX, REUSE_FACTOR * (performance.now() - askedAt))
+      setTimeout(() => this.#replies.delete(key), Math.max(REUSE_MS[query.range], costMs)).unref()
+    }
     reply.then(forget, forget)
     this.#replies.set(key, reply)
     return reply

@@ -92,15 +92,14 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
   t.match(created, { code: 0 })
 
   await t.test('the counts are what visitors have sent', async t => {
-    t.match(await cli('ban set scanners --path /wp-admin'), { code: 0 })
     for (const node of nodes) await visit(node, '/', 20)
     await visit(first, '/404', 30)
     await visit(first, '/500')
     await visit(second, '/%1b%5b2J%c2%9b')
-    t.strictSame(await visit(third, '/wp-admin', 2), [403, 403])
+    await visit(third, '/other', 2)
     const found = await counted(94)
-    const statuses = { '1xx': 0, '2xx': 61, '3xx': 0, '4xx': 32, '5xx': 1 }
-    t.has(found, { total: { requests: 94, statuses, errors: 1, refused: 2 } })
+    const statuses = { '1xx': 0, '2xx': 63, '3xx': 0, '4xx': 30, '5xx': 1 }
+    t.has(found, { total: { requests: 94, statuses, errors: 1, refused: 0 } })
     t.strictSame(found.missing, [])
     t.strictSame(
       found.gateways.map(({ name, requests }) => `${name} ${requests}`),
@@ -108,10 +107,9 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
     )
     t.equal(
       found.servers.reduce((sum, { requests }) => sum + requests, 0),
-      92,
+      94,
     )
     t.has(found, { paths: [{ name: '/', requests: 60 }], addresses: [{ requests: 94 }] })
-    t.match(found.refusals, [{ rule: 'ban/scanners', requests: 2 }])
     const { stdout } = await cli(`top ${SITE} --range 1h`)
     t.match(stdout, /\(ok\), last hour: 94 requests/)
     t.notMatch(stdout, /[^\P{Cc}\n]/u)
@@ -170,6 +168,7 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
       return now.total.refused >= before.refused + 10 && now
     })
     t.has(found, { total: { errors: before.errors }, sites: [{ health: 'off' }] })
+    t.match(found.refusals, [{ rule: /^maintenance\//, requests: 10 }])
     t.match(await cli(`site set ${SITE} --maintenance off`), { code: 0 })
   })
 
