@@ -49,9 +49,9 @@ ENV NODE_ENV=production \
     RAFT_NGINX_TRAFFIC__DIRECTORY=/run/raft-nginx/traffic \
     RAFT_NGINX_EDGE__SOCKET=/run/raft-nginx/edge.sock
 VOLUME /var/lib/raft-nginx/data /var/lib/raft-nginx/compiled
-# 8100: clients. 8185: the agent's HTTP API, for operators. 8186: other agents (Raft, and writes forwarded to the
-# leader).
-EXPOSE 8100 8185 8186
+# 8100: clients. 8180 and 8143: sites. 8185: the agent's HTTP API, for operators. 8186: other agents (Raft, and writes
+# forwarded to the leader).
+EXPOSE 8100 8143 8180 8185 8186
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=2s --timeout=3s --start-period=15s --retries=3 \
   CMD ["/usr/local/libexec/raft-nginx/healthcheck"]

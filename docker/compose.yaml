@@ -1,5 +1,6 @@
 # Three gateways and their agents: docker compose -f docker/compose.yaml up -d
-# Clients: http://localhost:8100, 8200 and 8300. Operators, from this host only: ports 8185, 8285 and 8385.
+# Clients: http://localhost:8100, 8200 and 8300. Sites: ports 8180, 8280 and 8380, and HTTPS on 8143, 8243 and 8343.
+# Operators, from this host only: ports 8185, 8285 and 8385.
 name: raft-nginx
 
 # Shared secret with which the agents authenticate each other. The first node to start creates it in a shared volume. If
@@ -28,7 +29,7 @@ services:
     # A variable without a value is taken from the shell that runs docker compose.
     environment:
       [RAFT_NGINX_NODE_ID=node0, RAFT_NGINX_WRITE_MODE, RAFT_NGINX_LOG__LEVEL, *secret, *make]
-    ports: ["8100:8100", "127.0.0.1:8185:8185"]
+    ports: ["8100:8100", "8180:8180", "8143:8143", "127.0.0.1:8185:8185"]
     volumes:
       - node0:/var/lib/raft-nginx/data
       - node0-compiled:/var/lib/raft-nginx/compiled
@@ -38,7 +39,7 @@ services:
     hostname: node1
     environment:
       [RAFT_NGINX_NODE_ID=node1, RAFT_NGINX_WRITE_MODE, RAFT_NGINX_LOG__LEVEL, *secret, *make]
-    ports: ["8200:8100", "127.0.0.1:8285:8185"]
+    ports: ["8200:8100", "8280:8180", "8243:8143", "127.0.0.1:8285:8185"]
     volumes:
       - node1:/var/lib/raft-nginx/data
       - node1-compiled:/var/lib/raft-nginx/compiled
@@ -48,7 +49,7 @@ services:
     hostname: node2
     environment:
       [RAFT_NGINX_NODE_ID=node2, RAFT_NGINX_WRITE_MODE, RAFT_NGINX_LOG__LEVEL, *secret, *make]
-    ports: ["8300:8100", "127.0.0.1:8385:8185"]
+    ports: ["8300:8100", "8380:8180", "8343:8143", "127.0.0.1:8385:8185"]
     volumes:
       - node2:/var/lib/raft-nginx/data
       - node2-compiled:/var/lib/raft-nginx/compiled
