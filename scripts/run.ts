@@ -3,16 +3,18 @@
 import { alreadyRunning, clusterCommand } from './lib/advice.ts'
 import { parseLine, runProgram } from './lib/command-line.ts'
 import { startDemo } from './lib/demo.ts'
+import { type DemoSite, startDemoSite } from './lib/demo-site.ts'
 import { followCluster } from './lib/follow.ts'
 import { agentUrl, gatewayUrl, type Place } from './lib/layout.ts'
 import { down, isRunning } from './lib/operations.ts'
 import { SHAPE_HELP, SHAPE_OPTIONS, wantedPlace } from './lib/options.ts'
 
-const USAGE = `Starts a raft-nginx cluster on this host and runs in the foreground. Ctrl-C stops all processes. The data stays for
-the next run.
+const USAGE = `Starts a raft-nginx cluster and a demo site on this host, and runs in the foreground. Ctrl-C stops all processes. The
+data stays for the next run.
 
 usage: run [options]
 
+  --no-site           start neither the demo site nor its backends, which use the ports P+91 and P+92
 ${SHAPE_HELP}
 `
 
@@ -20,15 +22,19 @@ ${SHAPE_HELP}
 const KEY_MACHINES = ['sqlite-kv', 'level-kv']
 
 process.exitCode = await runProgram('run', async () => {
-  const options = { ...SHAPE_OPTIONS, help: { type: 'boolean', short: 'h' } } as const
-  const { help, ...values } = parseLine({ options }).values
-  if (!help) return runCluster(wantedPlace(values))
+  const options = {
+    ...SHAPE_OPTIONS,
+    'no-site': { type: 'boolean' },
+    help: { type: 'boolean', short: 'h' },
+  } as const
+  const { help, 'no-site': isBare, ...values } = parseLine({ options }).values
+  if (!help) return runCluster(wantedPlace(values), !isBare)
   console.log(USAGE)
   return 0
 })
 
 /** @returns the exit code */
-async function runCluster(place: Place): Promise<number> {
+async function runCluster(place: Place, hasSite: boolean): Promise<number> {
   if (isRunning(place)) {
     throw new Error(alreadyRunning(place.directory))
   }
@@ -38,22 +44,25 @@ async function runCluster(place: Place): Promise<number> {
     process.on(signal, () => interrupt.abort(new Error('interrupted while starting')))
   }
   console.log(`starting ${place.nodes.length} nodes, and waiting until they have elected a leader`)
+  let site: DemoSite | null = null
   try {
     const { refused } = await startDemo(place, interrupt.signal)
     for (const { node, reason } of refused) console.log(`${node.id} may not take part: ${reason}`)
-    console.log(welcome(place))
+    if (hasSite) site = await startDemoSite(place, interrupt.signal)
+    interrupt.signal.throwIfAborted()
+    console.log(welcome(place, site?.text ?? ''))
     await followCluster(place, interrupt.signal)
   } catch (error) {
     if (!interrupt.signal.aborted) throw error
   } finally {
     console.log('stopping')
-    await down(place.directory)
+    await down(place.directory).finally(() => site?.stop())
   }
   console.log(`stopped; the data is in ${place.directory}`)
   return 0
 }
 
-function welcome(place: Place): string {
+function welcome(place: Place, site: string): string {
   const { directory, nodes, shape } = place
   const urls = nodes.map(node => (shape.nginx ? gatewayUrl(node) : agentUrl(node)))
   const shown = urls.map(url => url.replace('http://127.0.0.1', 'localhost'))
@@ -79,7 +88,7 @@ raft-nginx is ready.
 ${gateways.join('\n')}
   page  ${nodes.map(agentUrl)[0]}/ui/
   data  ${directory}${shape.inMemory ? ' (in memory: lost at the end)' : ''}
-
+${site && `\n${site}\n`}
 ${KEY_MACHINES.includes(shape.machine) ? keyCommands : otherMachine}
   curl ${at(0)}/raft
   ${clusterCommand(directory, 'status')}

@@ -9,7 +9,7 @@ import { nginxProgram } from './matrix.ts'
 import { runningPid, type Server, type Started, startServer } from './processes.ts'
 import { poll } from './until.ts'
 
-const CLI_PROGRAM = 'agent/dist/cli/raft-nginx.js'
+export const CLI_PROGRAM = 'agent/dist/cli/raft-nginx.js'
 /** Missing in checkouts up to 1.1. */
 const COMPILER_SOURCE = 'agent/src/features/compiler/commands.ts'
 const START_MS = 60_000

@@ -310,7 +310,7 @@ function procFile(pid: number, name: string): string {
  * Agents read settings from RAFT_NGINX_*. Variables that were exported for one node must not reach
  * all of them.
  */
-function serverEnvironment(): NodeJS.ProcessEnv {
+export function serverEnvironment(): NodeJS.ProcessEnv {
   const kept = Object.entries(process.env).filter(([name]) => !name.startsWith('RAFT_NGINX_'))
   // The loader for TypeScript is only for this process.
   return Object.fromEntries(kept.filter(([name]) => name !== 'NODE_OPTIONS'))

@@ -169,6 +169,17 @@ t.test('run stays in the foreground until Ctrl-C and keeps the data for the next
       () => output().includes('raft-nginx is ready') || ended(child),
     )
     t.match(output(), `curl localhost:${basePort}/key/user1`)
+    for (const offset of [80, 180, 280]) {
+      const site = new Client(`http://127.0.0.1:${basePort + offset}`)
+      t.teardown(() => site.close())
+      const answers = new Set<string>()
+      await until(`both backends answer at +${offset}\n${output()}`, async () => {
+        answers.add((await site.get('/')).body)
+        return answers.has('hello from blue\n') && answers.has('hello from green\n')
+      })
+    }
+    const backends = [...output().matchAll(/ process (\d+)$/gm)].map(([, pid]) => Number(pid))
+    t.equal(backends.length, 2)
     if (signal === 'SIGTERM') {
       await until('the data is back', async () => (await gateway.read('user1')) === 'batman')
     } else t.equal((await gateway.write({ user1: 'batman' })).status, 200)
@@ -176,6 +187,7 @@ t.test('run stays in the foreground until Ctrl-C and keeps the data for the next
     process.kill(-(child.pid ?? 0), signal)
     t.equal(await exitOf(child), 0, output())
     t.strictSame(processesUsing(data), [], `${signal} leaves nothing running`)
+    t.strictSame(backends.map(commandLine), ['', ''])
   }
 })
 

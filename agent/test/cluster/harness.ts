@@ -210,7 +210,12 @@ export async function freeBasePort(shape: Shape): Promise<number> {
     const basePort = laneFirst + ((process.pid + attempt) % PORTS.count) * PORTS.step
     const nodesMax = Math.max(shape.nodes, NODES_MAX)
     const { nodes } = placeOf('/', { ...shape, nodes: nodesMax, basePort })
-    const ports = nodes.flatMap(node => [node.gatewayPort, node.httpPort, node.raftPort])
+    const ports = nodes.flatMap(node => [
+      node.gatewayPort,
+      node.httpPort,
+      node.raftPort,
+      ...Object.values(node.sitePorts ?? {}),
+    ])
     const taken = await Promise.all(ports.map(portTakenBy))
     if (taken.every(by => by === null)) return basePort
   }
