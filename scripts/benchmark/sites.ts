@@ -27,6 +27,7 @@ import {
   measureLimit,
   measurePool,
   measureRules,
+  measureTraffic,
   measureWorst,
   pageSite,
 } from './sites/pages.ts'
@@ -47,7 +48,8 @@ usage: scripts/bench sites [options]
                           handshake      a full TLS handshake, with the certificate included by its name
                           snippet        the same with certificates.conf alone
                           rules          a pool, lists, redirects, a header, and a limit that does not match
-                          limit          the same with a fleet-wide limit on every request
+                          traffic        the same with traffic.conf, which may add 0.15
+                          limit          as rules, with a fleet-wide limit on every request
                           bans           all of it while a ban arrives every second
                           alone          all of it after a restart of nginx, with all else dead
                           worst          everything changed and nothing compiled
@@ -90,6 +92,7 @@ const ROWS = {
     measure: (stage, fleet) => measureHandshakes(stage, fleet, 'snippet', 'resumed'),
   },
   rules: { reload: 'auto', measure: measureRules },
+  traffic: { reload: 'auto', measure: measureTraffic },
   limit: { reload: 'auto', measure: measureLimit },
   bans: { reload: 'auto', measure: measureBans },
   alone: { reload: 'auto', measure: measureAlone },
@@ -103,6 +106,7 @@ export type RowName = keyof typeof ROWS
 const SHOWN: readonly RowName[] = [
   'pool',
   'rules',
+  'traffic',
   'limit',
   'bans',
   'worst',

@@ -39,6 +39,8 @@ const SLOW_RATE = 500
 const BANS_LONGER = 3
 /** Ample time for a change to reach nginx. */
 const SETTLE_MS = 500
+/** What counting may add to a ratio. */
+const TRAFFIC_ADDS = 0.15
 
 const withLists = new WeakSet<Fleet>()
 
@@ -46,8 +48,13 @@ export function pagePort({ gatewayPort }: NodePlace): number {
   return gatewayPort + 1
 }
 
+function countedPort({ gatewayPort }: NodePlace): number {
+  return gatewayPort + 4
+}
+
 export function pageSite(node: NodePlace): string {
-  return siteOf(pagePort(node), POOL)
+  const traffic = 'include snippets/raft-nginx/traffic.conf; location'
+  return siteOf(pagePort(node), POOL) + siteOf(countedPort(node), POOL).replace('location', traffic)
 }
 
 export async function measurePool(stage: Stage, fleet: Fleet): Promise<Row> {
@@ -61,6 +68,22 @@ export async function measureRules(stage: Stage, fleet: Fleet): Promise<Row> {
   const ours = await measure(stage, fleet, 'rules')
   const label = `also ${thousands(stage.entries)} networks and redirects, a header, a limit that does not match`
   return { label, must: 1.3, ...ours, ...(await beside(stage, 'rules')) }
+}
+
+/** Two servers of one gateway, of which one has traffic.conf. */
+export async function measureTraffic(stage: Stage, fleet: Fleet): Promise<Row> {
+  const { node } = fleet
+  await compileSite(stage, fleet, [])
+  const without = await measure(stage, fleet, 'rules')
+  const side = sideOf(node, () => visitorFor(countedPort(node), 'rules'))
+  const ours = await againstPlain(stage, side, plainPages('rules'))
+  const must = Number((without.ratio + TRAFFIC_ADDS).toFixed(2))
+  return {
+    label: 'the same with traffic.conf',
+    must,
+    ...ours,
+    note: `${without.ratio.toFixed(2)} without`,
+  }
 }
 
 export async function measureLimit(stage: Stage, fleet: Fleet): Promise<Row> {
