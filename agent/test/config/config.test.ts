@@ -56,6 +56,7 @@ t.test('the smallest configuration has every default, and absolute paths', async
       secure: false,
       server: { listen: 'localhost:8185', socket: null, socketMode: 0o660 },
       allowedPages: { origins: [], hosts: [] },
+      traffic: { directory: null },
       edge: { socket: null, prefixes: [] },
       rules: { reload: 'manual', exactHitsBelow: 500 },
       sites: { http: 80, https: 443, address: null, roots: ['/var/www', '/srv'], cacheMb: 1024 },

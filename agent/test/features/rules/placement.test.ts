@@ -16,6 +16,8 @@ const WORDS: Readonly<Record<string, string>> = {
   ACME: 'include snippets/raft-nginx/acme-challenge.conf;',
   ONLY: 'if ($raft_allowed != 1) { return 403; }',
   CLOSED: 'if ($raft_stranger ~* ^/+admin/) { return 403; }',
+  COUNT: 'include snippets/raft-nginx/traffic.conf;',
+  ALSO: 'include snippets/raft-nginx/traffic-only.conf;',
   APP: 'proxy_pass http://app;',
   PHP: 'fastcgi_pass unix:/run/php.sock;',
 }
@@ -40,6 +42,15 @@ function check(name: string, cases: readonly string[], proxy?: object): void {
     }
   })
 }
+
+check('requests that traffic.conf counts never or twice', [
+  'COUNT access_log /a; location /a { ALSO access_log /b; } location /b { ALSO }',
+  'access_log /a; location /a { access_log off; }',
+  'COUNT location /a { !!access_log off; } location /b { !!access_log /b; location /b/c { access_log /c; } }',
+  'COUNT !!access_log off;',
+  'COUNT !!COUNT',
+  '!!COUNT server { ALL }',
+])
 
 check('safe forms', [
   'ALL location / { try_files $uri /index.php; limit_except GET { auth_basic x; } location ~ \\.php$ { PHP } }',

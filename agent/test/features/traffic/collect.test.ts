@@ -73,6 +73,8 @@ t.test('refusals, texts, and what is no latency', async t => {
     line({ status: '408', path: '', bytesIn: '0', time: '60.000' }),
     line({ bytesIn: '0', path: '/of-a-subrequest' }),
     line({ site: '' }),
+    line({ site: '', status: '401' }),
+    line({ site: '', status: '403', server: 'a:80', upstreamStatus: '403' }),
   )
   t.hasStrict(counted.counts.get('shop'), {
     requests: 4,
@@ -82,7 +84,7 @@ t.test('refusals, texts, and what is no latency', async t => {
   })
   t.strictSame(Object.fromEntries(counted.texts), {
     ...{ 'shop maintenance site:shop': 1, 'shop /': 2, 'shop /é"': 1 },
-    ...{ 'shop 192.0.2.1': 3, 'shop 2001:db8::1': 1, '_ /': 1, '_ 192.0.2.1': 1 },
+    ...{ 'shop 192.0.2.1': 3, 'shop 2001:db8::1': 1, '_ /': 3, '_ 192.0.2.1': 3, '_ login ': 1 },
   })
 })
 
@@ -131,7 +133,11 @@ t.test('lost lines become gaps', async t => {
   utimesSync(directory, START + 100, START + 100)
   await write(line({}, START + 101))
   t.strictSame(counted.gaps, [{ from: START + 10, to: START + 100 }], 'a reboot')
-  t.strictSame([counted.requests('shop'), counted.collector.problem], [12, null])
+  writeFileSync(log, line({}, START + 101).slice(0, 20))
+  await write('\n')
+  await write(line({}, START + 102))
+  t.equal(counted.gaps.length, 2, 'a power failure')
+  t.strictSame([counted.requests('shop'), counted.collector.problem], [13, null])
 })
 
 t.test('a frequent text is found among any number of others', async t => {

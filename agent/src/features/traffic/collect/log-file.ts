@@ -48,6 +48,12 @@ export class LogFile {
       return { bytes: buffer.subarray(0, bytesRead), head: await headOf(file) }
     })
     if (head !== this.cursor.head) return { lines: none, ...this.#begin(head), hasMore: true }
+    if (size < this.cursor.offset) {
+      // A power failure has cut its end off.
+      const gap = { from: Math.min(this.cursor.second, second), to: second + 1 }
+      this.cursor = { head, offset: size, second }
+      return { lines: none, gap, hasMore: true }
+    }
     const hasMore = bytes.length === buffer.length
     // A line that fills the whole buffer is none of nginx's. The counter reports its parts.
     const length = bytes.lastIndexOf(LINE_BREAK) + 1 || (hasMore ? bytes.length : 0)

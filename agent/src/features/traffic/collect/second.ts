@@ -15,6 +15,11 @@ const RANKING_LENGTH = 50
 /** Between the attempts in `$upstream_addr` and its like. */
 const ATTEMPTS = /, | : /
 const FIELDS = /^([^\t]*)\t(\d{3})\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([^\t]*)\t([-\d, :]*)$/
+/** Those of nginx's own modules, which a site's passwords, address lists and auth service use. They have no id. */
+const OWN_REFUSALS = new Map([
+  [401, 'login '],
+  [403, 'access '],
+])
 
 interface Site {
   readonly counts: Counts
@@ -142,10 +147,14 @@ export class Cell {
     if (this.#rule !== '') counts.errors = 0
     addCounts(this.site.counts, counts)
     if (this.#rule === '') this.#addToPool(counts, poolOf)
-    else if (this.#rule !== 'redirect' || this.#status >= 400) {
-      const key = `${this.#rule} ${this.#id}`
-      this.site.refusals.set(key, (this.site.refusals.get(key) ?? 0) + counts.requests)
-    }
+    const [{ refusals }, refusal] = [this.site, this.#refusal()]
+    if (refusal !== null) refusals.set(refusal, (refusals.get(refusal) ?? 0) + counts.requests)
+  }
+
+  #refusal(): string | null {
+    if (this.#rule === '')
+      return this.attempts > 0 ? null : (OWN_REFUSALS.get(this.#status) ?? null)
+    return this.#rule === 'redirect' && this.#status < 400 ? null : `${this.#rule} ${this.#id}`
   }
 
   /** A request that its canary has failed goes on to the stable side, and counts there. Its earlier attempts stay the canary's. */
