@@ -21,6 +21,7 @@ export const LONG_ONLY: readonly string[] = [
   'compiler/crashes.process.ts',
   'compiled-pools.process.ts',
   'pools/like-upstream.process.ts',
+  'pools/applications.process.ts',
   'config-sync.process.ts',
   'conformance.test.ts',
   'consul-answers.process.ts',
@@ -76,6 +77,7 @@ export const ALSO_OLDEST: readonly string[] = [
 
 /** The same, only with `--long`. */
 export const ALSO_OLDEST_LONG: readonly string[] = [
+  'pools/applications.process.ts',
   'compiler/compiler.process.ts',
   'certificates/compiled.process.ts',
   'compiler/operators.process.ts',

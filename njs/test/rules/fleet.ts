@@ -82,7 +82,7 @@ export async function startFleet(t: TestScope, { site, ...options }: FleetOption
 
 export type Fleet = Awaited<ReturnType<typeof startFleet>>
 
-async function runCommand(words: readonly string[], input: string | Buffer) {
+export async function runCommand(words: readonly string[], input: string | Buffer) {
   const output = { stdout: '', stderr: '' }
   const stream = (name: keyof typeof output) => ({
     write: (chunk: string | Uint8Array) => {
@@ -101,7 +101,7 @@ async function runCommand(words: readonly string[], input: string | Buffer) {
   return { code, ...output }
 }
 
-function fetchPage(port: number, path: string, visit: Visit): Promise<Page> {
+export function fetchPage(port: number, path: string, visit: Visit): Promise<Page> {
   const { host = 'shop.example', from: localAddress, method } = visit
   const headers = { Host: host, ...visit.headers }
   return new Promise((resolve, reject) => {
