@@ -12,6 +12,7 @@ import {
   KEY_LIST_BYTES_MAX,
 } from '../../src/machine/kv/row.ts'
 import { DEFAULTS } from '../../src/nginx/render/render.ts'
+import { SERVERS_MAX, SLOW_START_MS, TTL_MS, WEIGHT } from '../../src/platform/pools/api-types.ts'
 import { DEFAULT_LIMITS } from '../../src/raft/state.ts'
 
 const read = (path: string): string => readFileSync(new URL(path, import.meta.url), 'utf8')
@@ -252,8 +253,13 @@ const RULES: Readonly<Record<string, string>> = {
   'visitors whose counts a returning agent receives': count(
     constantIn('features/limits', 'CATCH_UP_MAX'),
   ),
-  'servers of one pool': count(constantIn('features/pools', 'SERVERS_MAX')),
-  'weight of a server': count(maximumOf('features/pools', 'weight')),
+  'servers of one pool': count(SERVERS_MAX),
+  'registered servers of one pool, besides those': count(SERVERS_MAX),
+  'servers of one SRV name': count(SERVERS_MAX),
+  'lifetime of a registered server': `${time(TTL_MS.minValue ?? 0)} to ${time(TTL_MS.maxValue ?? 0)}`,
+  'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
+  "path of a server's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
+  'weight of a server': count(WEIGHT.maxValue ?? 0),
   'names of [headers that the compiler repeats](pools.md#the-servers-own-headers)': count(
     constantIn('platform/rules', 'POOL_HEADERS_MAX'),
   ),

@@ -1,4 +1,4 @@
-/** Three gateways with compilers, on either njs, and servers for them. */
+/** Gateways with compilers, and servers for them. With an old njs each change costs a reload, so one gateway stands for all three. */
 import { chmodSync } from 'node:fs'
 import { createServer, type Server, type ServerResponse } from 'node:http'
 import { join } from 'node:path'
@@ -65,7 +65,9 @@ export async function deadServer(): Promise<string> {
 /** The parameter `pool` names the pool. */
 export async function startGateways(t: TestScope) {
   const hasMemory = withoutMemory() === false
-  const ports = [await freePort(), await freePort(), await freePort()]
+  const ports: number[] = []
+  while (ports.length < (hasMemory ? GATEWAYS.length : 1)) ports.push(await freePort())
+  const portOf = (at: number): number => ports[at % ports.length] ?? 0
   const site = (at: number): string => `${ENGINE.includes('qjs') ? 'js_engine qjs;' : ''}
     server {
       listen 127.0.0.1:${ports[at]};
@@ -74,6 +76,7 @@ export async function startGateways(t: TestScope) {
       location / { set $raft_pool $arg_pool; include snippets/raft-nginx/pool.conf; }
     }`
   const { nodes } = await startAgentCluster(t, {
+    nodes: ports.length,
     sites: at => new Map([['site.conf', site(at)]]),
     workers: [1, 2, 1],
     ...(!hasMemory && { args: ['--edge-reads', 'off'], edge: () => ({ socket: undefined }) }),
@@ -97,10 +100,9 @@ export async function startGateways(t: TestScope) {
   }
   const compile = () => until('compiled', async () => (await cli('rules compile')).code === 0)
   await compile()
-  const get = (at: number, path: string, visit: Visit = {}) =>
-    fetchPage(ports[at] ?? 0, path, visit)
+  const get = (at: number, path: string, visit: Visit = {}) => fetchPage(portOf(at), path, visit)
   return {
-    ...{ nodes, ports, agents, hasMemory, cli, run, compile, get },
+    ...{ nodes, portOf, agents, hasMemory, cli, run, compile, get },
     /** Runs the check as the last change is in force, and again when it is compiled. */
     async bothWays(check: (way: 'live' | 'compiled') => Promise<void>): Promise<void> {
       if (hasMemory) await check('live')

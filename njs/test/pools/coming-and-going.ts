@@ -11,7 +11,7 @@ import { App, deadServer, GATEWAYS, type Gateways } from './applications.ts'
 
 const CLI = fileURLToPath(new URL('../../../agent/dist/cli/raft-nginx.js', import.meta.url))
 
-async function webSocket(port: number | undefined, pool: string): Promise<Duplex> {
+async function webSocket(port: number, pool: string): Promise<Duplex> {
   const headers = { Connection: 'upgrade', Upgrade: 'websocket' }
   const asked = request({ host: '127.0.0.1', port, path: `/?pool=${pool}`, headers }).end()
   return (await once(asked, 'upgrade'))[1]
@@ -21,7 +21,7 @@ export async function drainAndWait(t: Test, fleet: Gateways): Promise<void> {
   const [a, b] = [await App.start(t, 'a'), await App.start(t, 'b')]
   await fleet.run(`pool set shop ${a.address}`)
   await fleet.compile()
-  const socket = await webSocket(fleet.ports[1], 'shop')
+  const socket = await webSocket(fleet.portOf(1), 'shop')
   await fleet.run(`pool add shop ${b.address}`)
   // From now on an old worker has the WebSocket, and the new ones have idle connections.
   await fleet.compile()
@@ -29,7 +29,9 @@ export async function drainAndWait(t: Test, fleet: Gateways): Promise<void> {
   await until('only the WebSocket is left', async () => {
     const { code, stderr } = await fleet.cli(`pool drain shop ${a.address} --wait 1`)
     if (code !== 3) throw new Error(`the status is ${code}: ${stderr}`)
-    return stderr.includes(`left:\nnode1: 1 connection to ${a.address}\nWeb`)
+    return stderr.includes(
+      `left:\nnode${1 % fleet.nodes.length}: 1 connection to ${a.address}\nWeb`,
+    )
   })
   const drained = fleet.cli(`pool drain --wait shop ${a.address}`)
   socket.destroy()

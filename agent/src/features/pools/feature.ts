@@ -25,13 +25,13 @@ export { probeServers, type ServerProbe } from './probe.ts'
 export type { Pool, PoolServer } from './schema.ts'
 export { serverStatuses, serversOfPool } from './status.ts'
 
-interface Pools {
+export interface Pools {
   readonly book: RuleBook
   readonly registry: Registry
   readonly requests: RequestWatch
 }
 
-interface Needs {
+export interface Needs {
   readonly book: RuleBook | null
   readonly gateway: { report(): GatewayReport } | null
 }

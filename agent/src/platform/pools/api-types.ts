@@ -11,7 +11,6 @@ export const REQUESTS_PATH = '/v1/pools/requests'
 
 export const SERVERS_MAX = 256
 export const TTL_MS_DEFAULT = 10_000
-export const SLOW_START_MS_MAX = 3_600_000
 export const BALANCE_WORDS =
   'round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME'
 
@@ -26,7 +25,7 @@ export const BALANCE = z
 export const SLOW_START_MS = z
   .int()
   .min(1_000)
-  .max(SLOW_START_MS_MAX)
+  .max(3_600_000)
   .describe('A server that is new or back reaches its weight within this time.')
 
 export const WEIGHT = z.int().min(1).max(1000)
