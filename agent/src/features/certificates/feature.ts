@@ -15,7 +15,7 @@ import type { Certificate } from './store.ts'
 
 export { SiteSecrets } from './site-secrets.ts'
 
-interface Needs {
+export interface Needs {
   readonly tokens: Tokens
   readonly rules: RuleBook | null
 }

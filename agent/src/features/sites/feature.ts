@@ -14,7 +14,7 @@ import { Sites } from './sites.ts'
 export { BadSite, parseSpec, planSite, type Stored, specOf } from './changes.ts'
 export { SITE }
 
-interface Needs {
+export interface Needs {
   readonly rules: RuleBook | null
   readonly tokens: Pick<Acl, 'siteOfPool'>
   readonly gateways: Gateways | null

@@ -21,7 +21,7 @@ import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
 import { scopesOf, View } from './view.ts'
 
-interface Needs {
+export interface Needs {
   readonly rules: RuleBook | null
   readonly gateway: { report(): GatewayReport } | null
   readonly edgeReads: { status(): { readonly state: string } } | null

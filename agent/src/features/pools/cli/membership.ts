@@ -20,7 +20,7 @@ import { awaitEnd } from './drain-wait.ts'
 
 const RETRY_MS = 250
 const ATTEMPT_MS_MAX = 3_000
-/** A member that hangs delays the answer about requests by 5 s. */
+/** A member that hangs delays the response about requests by 5 s. */
 const SURVEY_MS = 8_000
 const LEARN_EVERY_MS = 300_000
 
