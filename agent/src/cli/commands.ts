@@ -7,6 +7,7 @@ import { addCompileCommand, addCompilerCommand } from '../features/compiler/comm
 import { addConfigSyncCommands } from '../features/config-sync/commands.ts'
 import { addContextCommands } from '../features/contexts/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../features/enrolment/commands.ts'
+import { addExplainCommand } from '../features/explain/commands.ts'
 import { addKvCommands } from '../features/keys/commands.ts'
 import { addLimitCommands } from '../features/limits/commands.ts'
 import { addPoolCommands } from '../features/pools/commands.ts'
@@ -40,6 +41,7 @@ export function addCommands(program: Command, services: Services): void {
   addPoolCommands(program)
   addLimitCommands(program)
   addProxyCommands(program)
+  addExplainCommand(program)
   program.commandsGroup('Cluster:')
   addEnrolCommands(program)
   addClusterCommands(program)

@@ -9,6 +9,7 @@ import { CONFIG_SYNC, reservedPrefixOf } from '../features/config-sync/feature.t
 import { CONSUL } from '../features/consul/feature.ts'
 import { EDGE_READS } from '../features/edge-reads/feature.ts'
 import { ENROLMENT, JOIN_TOKENS } from '../features/enrolment/feature.ts'
+import { EXPLAIN } from '../features/explain/feature.ts'
 import { type Agent, type Feature, mount } from '../features/feature.ts'
 import { FLEET } from '../features/fleet/feature.ts'
 import { KEYS } from '../features/keys/feature.ts'
@@ -45,6 +46,7 @@ const FEATURES = {
   certificates: CERTIFICATES,
   compiler: COMPILER,
   sites: SITES,
+  explain: EXPLAIN,
   tracing: TRACING,
   secure: SECURE,
   rotation: ROTATION,
@@ -73,6 +75,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     rules,
     certificates: certificates?.certificates.gateway.source ?? null,
   })
+  const limits = await start(LIMITS, rules)
   const secure = SECURE.start(agent, () => ({
     hasTokens: parsedOrNull(() => tokens.enabled) ?? true,
     hasReplicas: agent.node.status().members.some(({ role }) => role === 'edge'),
@@ -92,7 +95,13 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     edgeReads,
     configSync,
     rules,
-    limits: await start(LIMITS, rules),
+    limits,
+    explain: await start(EXPLAIN, {
+      rules,
+      gateway: compiler?.gateways.local,
+      certificates: certificates?.sites,
+      buckets: limits?.buckets,
+    }),
     pools: await start(POOLS, { book: rules, gateway: compiler?.gateways.local ?? null }),
     sites: await start(SITES, {
       rules,

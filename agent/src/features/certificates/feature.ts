@@ -14,6 +14,7 @@ import { SiteFollower, type StoredSites } from './sites/site-certificates.ts'
 import type { Certificate } from './store.ts'
 
 export { SiteSecrets } from './site-secrets.ts'
+export type { SiteFollower }
 
 export interface Needs {
   readonly tokens: Tokens

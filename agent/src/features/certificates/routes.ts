@@ -10,7 +10,6 @@ import { messageOf } from '../../lib/error-message.ts'
 import { normalName } from '../../platform/host-names.ts'
 import { keyFromFile } from '../../platform/key-file.ts'
 import { commit, WriteFailed } from '../../platform/records.ts'
-import type { SiteCertificates } from '../../platform/sites/certificate.ts'
 import {
   certificateList,
   importedName,
@@ -49,11 +48,12 @@ import {
   startTrial,
 } from './requests.ts'
 import { checkedWrite, checkOrder, Forbidden, visibleTo } from './rights.ts'
+import type { SiteFollower } from './sites/site-certificates.ts'
 import { rootOf, secretsOf } from './store.ts'
 
 export interface CertificateService {
   readonly certificates: Certificates
-  readonly sites: SiteCertificates
+  readonly sites: SiteFollower
   /** The companion has the right to read the keys with this prefix. Null: config sync is off. */
   readonly configPrefix: string | null
 }

@@ -21,6 +21,7 @@ import {
   type MemberRules,
   memberRules,
 } from '../../platform/rules/gateway-report.ts'
+import type { OwnServer } from '../../platform/rules/own-servers.ts'
 
 export interface LocalGateway {
   report(): GatewayReport
@@ -30,6 +31,8 @@ export interface LocalGateway {
   compile(index: number, signal: AbortSignal): Promise<unknown>
   /** Lets the compiler read nginx's configuration now. */
   findings(index: number, signal: AbortSignal): Promise<Omit<MemberFindings, 'node'>>
+  /** Likewise. A string says why they are not known. */
+  ownServers(signal: AbortSignal): Promise<readonly OwnServer[] | string>
 }
 
 export interface GatewaysOptions extends Members {

@@ -29,6 +29,10 @@ export function localGateway(
     },
     latestIndex: () => rules.current().then(() => rules.index),
     compile: (index, signal) => service.compileNow(index, signal),
+    async ownServers(signal) {
+      const audit = hasNginx ? await service.audit(0, signal) : 'this node has no nginx'
+      return typeof audit === 'string' ? audit : (audit.servers ?? 'there are too many')
+    },
     async findings(index, signal) {
       if (!hasNginx) return { findings: [], failure: '', lack: '', isReloading: false }
       const audit = await service.audit(index, signal)

@@ -5,6 +5,7 @@
 import { z } from 'zod'
 import { siteProblem } from '../../platform/rules/compiled.ts'
 import { FINDINGS_MAX, finding } from '../../platform/rules/findings.ts'
+import { ownServer } from '../../platform/rules/own-servers.ts'
 
 export const POLL_PATH = '/poll'
 export const REPORT_PATH = '/report'
@@ -89,6 +90,7 @@ export const report = z.object({
   audit: z
     .object({
       findings: z.array(finding).max(FINDINGS_MAX),
+      servers: z.array(ownServer).optional(),
       /** Whether nginx runs what has no live way. `soon`: the compiler is going to reload it. */
       loaded: z.enum(['yes', 'soon', 'no']),
     })

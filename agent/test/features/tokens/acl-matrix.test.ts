@@ -93,6 +93,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET structure-diff': 'rwa',
   'GET structure-release': 'rwa',
   'GET backup': 'a',
+  'POST explain': 'ma',
   'GET certificates': 'sma',
   // With scopes too, once an admin has ordered at that CA.
   'GET certificates-root': 'nrwma',

@@ -113,6 +113,12 @@ export class SiteFollower implements SiteCertificates {
     return stateOf(this.#stockOf(), id, site, this.#problem)
   }
 
+  /** The valid certificate that visitors get for a name, whoever has stored it. */
+  servedFor(host: string): { name: string; issuer: string; notAfter: number } | undefined {
+    const found = this.#stockOf().served(host)
+    return found && { name: found.record.name, issuer: found.issuer, notAfter: found.notAfter }
+  }
+
   fault(id: string, site: SiteTls, isLimited: boolean): string | null {
     const hasDnsHook = this.#certificates.options.settings.dnsHook !== null
     return faultOf(this.#stockOf(), id, site, { isLimited, hasDnsHook })

@@ -20,6 +20,7 @@ import { NginxControl } from '../../../nginx/nginx-control.ts'
 import { timesOf } from '../../../nginx/nginx-processes.ts'
 import { codeOf } from '../../../os/files.ts'
 import type { RuleKind } from '../../../platform/rules/kind.ts'
+import { ownServersOf } from '../../../platform/rules/own-servers.ts'
 import { RuleFiles } from '../../rules/commands.ts'
 import { compilerSocketPath, ONLY_LOOK, type Report } from '../protocol.ts'
 import { AgentLink, type Known } from './agent-link.ts'
@@ -162,7 +163,8 @@ export class Compiler {
     const isComing = state === 'changing' || !this.#isHeld
     const loaded = !isWritten ? 'no' : isLoaded ? 'yes' : isComing ? 'soon' : 'no'
     const findings = this.#builder.findings()
-    this.#audit = findings === null ? undefined : { findings, loaded }
+    const servers = ownServersOf(this.#configuration.survey?.dump ?? '')
+    this.#audit = findings === null ? undefined : { findings, loaded, servers }
     this.#done = order
   }
 

@@ -1,0 +1,72 @@
+/** Who gets into a path of a site: as features/sites/compiled/access-lines.ts has nginx decide. */
+import { hash } from 'node:crypto'
+import type { Outcome } from '../../platform/explain.ts'
+import { contains, parseNetwork } from '../../platform/network.ts'
+import type { Place } from '../../platform/sites/parts.ts'
+import { hashPassword } from '../../platform/sites/passwords.ts'
+import { credentialsOf } from './script.ts'
+import type { Visit } from './visit.ts'
+import { refused, type Trail } from './world.ts'
+
+type Access = NonNullable<Place['access']>
+
+/** @param address null: one that is on no list @returns null if the request may get in */
+export function checkAccess(
+  { service, ...access }: Access,
+  visit: Visit,
+  address: string | null,
+  trail: Trail,
+): Outcome | null {
+  const refusal = checkAddress(access, address, trail) ?? checkUser(access, visit, trail)
+  if (refusal !== null) return trail.end('access', refusal)
+  if (service !== undefined) {
+    const other = service.signIn ? `401 leads to ${service.signIn}` : '401 and 403 refuse it'
+    const text = `${service.url} is asked: 2xx lets the request in, ${other}`
+    trail.note('access', text, { effect: 'may-answer' })
+  }
+  return null
+}
+
+function checkAddress(
+  { allow, deny = [] }: Access,
+  address: string | null,
+  trail: Trail,
+): Outcome | null {
+  const covers = (network: string) =>
+    address === null
+      ? network === '0.0.0.0/0'
+      : contains(parseNetwork(network), parseNetwork(address))
+  const who = address ?? 'an address that is on no list'
+  const [denied, allowed] = [deny.find(covers), allow?.find(covers)]
+  if (denied !== undefined) return refused('access-list', 403, `the site denies ${denied}`)
+  if (allowed !== undefined) trail.note('access', `the site allows ${allowed}`)
+  else if (allow !== undefined)
+    return refused('access-list', 403, `the site allows only ${listed(allow)}, and not ${who}`)
+  else if (deny.length > 0) trail.note('access', `the site does not deny ${who}`)
+  return null
+}
+
+function listed(networks: readonly string[]): string {
+  return networks.length > 4 ? `${networks.length} networks` : networks.join(', ') || 'nobody'
+}
+
+function checkUser({ users }: Access, visit: Visit, trail: Trail): Outcome | null {
+  if (users === undefined) return null
+  const given = credentialsOf(visit)
+  const refuse = (text: string) => refused('authentication', 401, text)
+  if (given === null)
+    return refuse('the site asks for a user and a password, and the request has none')
+  const { user, password } = given
+  if (!Object.hasOwn(users, user)) return refuse(`the site has no user ${JSON.stringify(user)}`)
+  const isRight = isPassword(password, users[user] ?? '')
+  if (isRight === false) return refuse(`the password of ${user} is wrong`)
+  if (isRight) trail.note('access', `the password of ${user} is right`)
+  else trail.note('access', `nginx checks the password of ${user}`, { effect: 'may-answer' })
+  return null
+}
+
+/** Null: only nginx knows this kind of hash. */
+function isPassword(password: string, stored: string): boolean | null {
+  if (stored.startsWith('$apr1$')) return hashPassword(password, stored) === stored
+  return stored.startsWith('{SHA}') ? stored === `{SHA}${hash('sha1', password, 'base64')}` : null
+}

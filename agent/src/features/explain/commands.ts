@@ -1,0 +1,71 @@
+import { jsonRequest, parseBody } from '../../cli/client.ts'
+import type { Command } from '../../cli/command.ts'
+import { type Context, formatTable, printResult } from '../../cli/context.ts'
+import { EXPLAIN_PATH, type ExplainStep, type Explanation } from '../../platform/explain.ts'
+
+interface Options {
+  readonly from?: string
+  readonly method?: string
+  readonly header?: string[]
+}
+
+const MARKS: Readonly<Record<ExplainStep['effect'], string>> = {
+  passes: '',
+  'may-answer': '?',
+  answers: '!',
+}
+
+const EPILOGUE = `
+It sends no request, and counts nothing. In the output, ! marks the step that
+answers, and ? one that may. The exit status is 0 also for a refusal.`
+
+export function addExplainCommand(program: Command): void {
+  program
+    .command('explain')
+    .description('say which site, rules, pool and certificate a request would meet')
+    .argument('<url>', 'without a scheme: https')
+    .option('--from <address>', 'the address that connects (default: one that is on no list)')
+    .option('--method <method>', 'such as POST (default: GET)')
+    .option(
+      '--header <line>',
+      "such as 'Cookie: beta=1'; may be repeated",
+      (line: string, all: string[] = []) => [...all, line],
+    )
+    .addHelpText('after', EPILOGUE)
+    .examples(
+      'raft-nginx explain https://shop.example/login --from 203.0.113.9',
+      "raft-nginx explain shop.example/api --method POST --header 'X-Canary: yes'",
+    )
+    .reads(explain)
+}
+
+async function explain(context: Context, url: string, { header, ...rest }: Options): Promise<void> {
+  const request = jsonRequest('POST', EXPLAIN_PATH, { url, ...rest, headers: header })
+  const result = parseBody<Explanation>(
+    await context.client.expect({ ...request, repeatable: true }),
+  )
+  printResult(context, result, textOf(result))
+}
+
+function textOf({ method, url, from, gateway, steps, servers, outcome }: Explanation): string {
+  const hasPools = new Set(servers.map(({ pool }) => pool)).size > 1
+  const rows = [
+    ...steps.map(({ stage, effect, text, rule }) => {
+      const isRepeated = rule !== null && text.startsWith(`${stage} `)
+      return [MARKS[effect], stage, isRepeated ? text.slice(stage.length + 1) : text]
+    }),
+    ...servers.map(({ pool, address, state, takesRequests }) => [
+      ...['', 'server'],
+      `${address}${hasPools ? ` in ${pool}` : ''}: ${state}${takesRequests ? '' : '; gets no requests'}`,
+    ]),
+  ]
+  const { kind, status, location, text } = outcome
+  const verdict =
+    kind === 'redirect'
+      ? `${status} to ${location}`
+      : kind === 'refused'
+        ? `refused${status ? ` with ${status}` : ''}`
+        : 'served'
+  const head = `${method} ${url}${from ? ` from ${from}` : ''}, on ${gateway}`
+  return [head, ...(rows.length > 0 ? [formatTable(rows)] : []), `${verdict}: ${text}`].join('\n')
+}

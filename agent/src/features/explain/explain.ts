@@ -1,0 +1,195 @@
+/**
+ * What a request would meet on this node's gateway, without sending it. No I/O.
+ *
+ *     visit.ts ─► servers.ts ─► the certificate ─► proxy.ts ─► rule-steps.ts ─► site-steps.ts ─► pool-steps.ts
+ *
+ * Rules and pools are decided by the script that nginx runs (script.ts). What nginx decides itself is repeated here, and
+ * test/features/explain compares all of it with a real nginx.
+ *
+ * What must never happen: an explanation counts a hit, fills a bucket, or reaches a server.
+ */
+import type { Explanation, Outcome } from '../../platform/explain.ts'
+import type { OwnServer } from '../../platform/rules/own-servers.ts'
+import { namesOf } from '../../platform/sites/parts.ts'
+import { choosePool, explainPool } from './pool-steps.ts'
+import { type Visitor, visitorOf } from './proxy.ts'
+import { applyRules } from './rule-steps.ts'
+import { runScript, type Scene } from './script.ts'
+import { locationFor, type Port, portFor, problemsOf, type Server, serverFor } from './servers.ts'
+import { type Arrival, CHALLENGE, CHALLENGES, explainSite } from './site-steps.ts'
+import type { Visit } from './visit.ts'
+import { refused, served, Trail, type World } from './world.ts'
+
+/** Reserved for documentation (RFC 5737). */
+const ANY_ADDRESS = '192.0.2.1'
+
+export function explain(world: World, visit: Visit): Explanation {
+  const trail = new Trail()
+  if (world.lag !== null) trail.note('gateway', world.lag, { effect: 'may-answer' })
+  const port = portFor(world, visit)
+  const unsafe =
+    visit.scheme === 'https' && port.isTls ? handshake(world, visit, port, trail) : null
+  const visitor = visitorOf(world, visit, trail)
+  const outcome = malformed(visit, port) ?? route({ world, visit, port, visitor }, trail)
+  return {
+    ...{ method: visit.method, url: visit.url, from: visitor.address, gateway: world.gateway },
+    ...trail.facts,
+    steps: trail.steps,
+    // Without a site, the missing certificate is only a consequence.
+    outcome:
+      unsafe && outcome.reason === 'no-site' ? { ...outcome, status: null } : (unsafe ?? outcome),
+  }
+}
+
+function malformed({ scheme, path, method }: Visit, { isTls, number }: Port): Outcome | null {
+  if (scheme === 'https' && !isTls) return refused('bad-request', null, `port ${number} has no TLS`)
+  if (path === null)
+    return refused('bad-request', 400, 'the path has a broken escape, or leads above /')
+  if (method === 'TRACE' || method === 'CONNECT')
+    return refused('bad-request', 405, `nginx refuses ${method}`)
+  return scheme === 'http' && isTls ? refused('bad-request', 400, `port ${number} needs TLS`) : null
+}
+
+function chosen(
+  { servers, fallback }: Port,
+  host: string,
+): { server: Server; name: string | null } | undefined {
+  return (
+    serverFor(servers, host) ?? (fallback && { server: { kind: 'own', ...fallback }, name: null })
+  )
+}
+
+/** @returns null if a client would accept the certificate, or if that is not known */
+function handshake(world: World, visit: Visit, port: Port, trail: Trail): Outcome | null {
+  const name = visit.serverName ?? new URL(visit.url).hostname
+  const server = chosen(port, name)?.server
+  const refuse = (text: string) => refused('no-certificate', null, text)
+  if (server === undefined) return refuse(`nginx has no server for ${name}`)
+  if (server.kind === 'own' && server.rejectsHandshakes)
+    return trail.end('certificate', refuse(`your server in ${server.place} rejects the handshake`))
+  if (server.kind === 'own' && server.certificateFile !== null) {
+    trail.note('certificate', `the file ${server.certificateFile}`)
+    return null
+  }
+  const found = world.certificateFor(name)
+  if (found === undefined) {
+    const cause =
+      server.kind === 'site'
+        ? `; that of the site: ${world.certificateOf(server.id, server.site)}`
+        : ''
+    return trail.end('certificate', refuse(`no valid certificate covers ${name}${cause}`))
+  }
+  const until = new Date(found.notAfter).toISOString().slice(0, 10)
+  trail.facts.certificate = found.name
+  trail.note('certificate', `${found.name}, issued by ${found.issuer}, valid until ${until}`)
+  return null
+}
+
+interface Request {
+  readonly world: World
+  readonly visit: Visit
+  readonly port: Port
+  readonly visitor: Visitor
+}
+
+function route(request: Request, trail: Trail): Outcome {
+  const { world, visit, port, visitor } = request
+  const { server, name } = chosen(port, visit.host) ?? {}
+  const missing =
+    server?.kind === 'site' && name === visit.host ? null : whyNoSite(world, visit, server)
+  if (typeof world.ownServers === 'string')
+    trail.note('server', `your own servers are not known: ${world.ownServers}`, {
+      effect: 'may-answer',
+    })
+  if (server === undefined) {
+    const text =
+      missing ?? `no site and no server on port ${port.number} has the name ${visit.host}`
+    return trail.end('site', refused('no-site', port.servers.length > 0 ? 404 : null, text))
+  }
+  if (missing !== null) trail.note('site', missing)
+  const arrival = { world, scene: sceneOf(request, server), visitor, trail }
+  const by = name === visit.host ? '' : name ? `, by ${name}` : ', as the default server'
+  if (server.kind === 'own') {
+    trail.note('server', `your server in ${server.place} on port ${port.number}${by}`)
+    return explainOwn(arrival, server)
+  }
+  trail.facts.site = server.id
+  trail.note('site', `${server.id} on port ${port.number}${by}`, {
+    rule: { kind: 'site', id: server.id },
+  })
+  for (const { problem } of problemsOf(world, server.id)) trail.note('site', problem)
+  return (
+    applyRules(world, arrival.scene, world.steps, trail) ??
+    explainSite(arrival, server.id, server.site)
+  )
+}
+
+/** About a stored site with this name that does not get the request; null if there is none. */
+function whyNoSite(
+  world: World,
+  { host, scheme }: Visit,
+  server: Server | undefined,
+): string | null {
+  const all = [...world.sites].map(([id, site]) => ({ id, site, names: namesOf(id, site) }))
+  const { id, site } = serverFor(all, host)?.server ?? {}
+  if (id === undefined || site === undefined || (server?.kind === 'site' && server.id === id))
+    return null
+  if (site.off) return `the site ${id} is switched off`
+  if (site.tls === 'off' && scheme === 'https') return `the site ${id} has no TLS`
+  const [problem] = problemsOf(world, id)
+  return problem ? `this gateway leaves out the site ${id}, or this name: ${problem.problem}` : null
+}
+
+function sceneOf({ world, visit, port, visitor }: Request, server: Server): Scene {
+  const { row, debtOf } = world
+  const answersChallenges = server.kind === 'site' || server.answersChallenges
+  const scene = {
+    visit,
+    address: visitor.address ?? ANY_ADDRESS,
+    variables: {
+      ...{ server_port: `${port.number}`, server_name: server.names[0] ?? '', raft_built: '1' },
+      ...(server.kind === 'site' && { rn_site: server.id }),
+      // The one row of the compiled table that the live way reads: see njs/src/rules/handlers/is-challenge.ts.
+      ...(answersChallenges && { raft_row: `\r#acme ${port.number}\t1` }),
+      ...visitor.variables,
+    },
+    // Without an address, the address lists do not apply.
+    row: (name: string) =>
+      visitor.address === null && /^(?:deny|allow)$/.test(name) ? undefined : row(name),
+    debtOf,
+  }
+  if (!('rn_via' in visitor.variables)) return scene
+  const authority = runScript(scene, ({ variables }) => variables.hostAndPort).result
+  return {
+    ...scene,
+    variables: { ...scene.variables, raft_origin: `${visitor.scheme}://${authority}` },
+  }
+}
+
+function explainOwn({ world, scene, trail }: Arrival, server: OwnServer): Outcome {
+  const mayDiffer = (where: string) =>
+    trail.note('server', `your own lines in ${where} may answer, or send it elsewhere`, {
+      effect: 'may-answer',
+    })
+  const kinds = server.steps.flatMap(step => (step === 'all' ? world.steps : step))
+  if (kinds.length === 0) trail.note('server', 'it includes no rules')
+  if (server.isIntricate) mayDiffer('this server')
+  const verdict = applyRules(world, scene, kinds, trail)
+  if (verdict !== null) return verdict
+  const path = String(scene.visit.path)
+  if (server.answersChallenges && path.startsWith(CHALLENGES)) return trail.end('path', CHALLENGE)
+  const location = locationFor(server.locations, path)
+  const answer = served('own-server', `your lines in ${(location ?? server).place} answer`)
+  if (location === undefined) return answer
+  trail.facts.path = location.words.join(' ')
+  trail.note('path', `location ${trail.facts.path} in ${location.place}`)
+  const pool = location.pool?.replace(/^\$host$/, scene.visit.host)
+  if (pool === undefined || pool.includes('$')) return answer
+  if (location.isIntricate) mayDiffer('this location')
+  const choice = choosePool(scene, pool)
+  if (choice.pools.length > 0 || !server.hasFallback) return explainPool(world, choice, trail)
+  return served(
+    'own-server',
+    `no server of the pool ${pool} takes requests, so $raft_pool_fallback applies`,
+  )
+}

@@ -1,0 +1,102 @@
+/** Says what a request would meet. `explain.ts` has the overview. */
+import { refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, route } from '../../http/route.ts'
+import { EXPLAIN_PATH, explainRequest, explanation } from '../../platform/explain.ts'
+import { obstacleOf } from '../../platform/rules/gateway-state.ts'
+import type { Site } from '../../platform/sites/site.ts'
+import type { SiteFollower } from '../certificates/feature.ts'
+import type { LocalGateway } from '../compiler/feature.ts'
+import type { Agent, Feature } from '../feature.ts'
+import { serversOfPool } from '../pools/feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import { BadQuestion, visitOf } from './visit.ts'
+import type { World } from './world.ts'
+
+const BARRIER_MS = 1_000
+const COMPILER_MS = 3_000
+
+interface Needs {
+  readonly rules: RuleBook
+  readonly gateway: LocalGateway
+  readonly certificates: SiteFollower
+  readonly buckets: { debtOf(key: string, now: number): number }
+}
+
+type Service = Needs & { readonly agent: Agent }
+
+export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | null | undefined }> =
+  {
+    routes: [
+      route(`POST ${EXPLAIN_PATH}`, {
+        ...FOR_ADMINS,
+        name: 'explain',
+        permission: 'monitor',
+        needsKeys: true,
+        forPage: true,
+        tag: 'cluster',
+        summary:
+          "Say what a request would meet on this node's gateway. Nothing is sent, counted or changed.",
+        body: { schema: explainRequest },
+        reply: { description: 'Also if the request would be refused.', schema: explanation },
+        responses: { 400: { description: 'The URL, the address or a header is malformed.' } },
+        examples: [
+          {
+            name: 'a login',
+            body: { url: 'https://shop.example/login', from: '203.0.113.9' },
+            status: 200,
+          },
+          { name: 'no URL', body: { url: '/login' }, status: 400 },
+        ],
+        async handle(service: Service, { api, body }) {
+          try {
+            const visit = visitOf(body)
+            await api.node.readBarrier(BARRIER_MS)
+            const { explain } = await import('./explain.ts')
+            return explain(await worldOf(service), visit)
+          } catch (error) {
+            if (error instanceof BadQuestion) return refuse(400, 'BAD_REQUEST', error.message)
+            throw error
+          }
+        },
+      }),
+    ],
+    start: (agent, { rules, gateway, certificates, buckets }) =>
+      rules && gateway && certificates && buckets
+        ? { agent, rules, gateway, certificates, buckets }
+        : null,
+    off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
+  }
+
+async function worldOf({ agent, rules, gateway, certificates, buckets }: Service): Promise<World> {
+  const ownServers = await gateway.ownServers(AbortSignal.timeout(COMPILER_MS))
+  await certificates.refresh()
+  const set = await rules.current()
+  const report = gateway.report()
+  const kindOf = (name: string) => rules.kinds.find(kind => kind.name === name)
+  const kind = kindOf('site')
+  const steps = rules.kinds
+    .flatMap(({ name, step }) => (step ? { name, order: step.order } : []))
+    .sort((a, b) => a.order - b.order)
+    .map(({ name }) => name)
+  const isBehind = Math.min(report.inForce ?? 0, report.reloaded ?? 0) < rules.index
+  const cause = obstacleOf(report) || 'they are on their way'
+  return {
+    ...{ gateway: agent.config.nodeId, ports: agent.config.sites, ownServers, steps },
+    sites: new Map([...(kind ? set.stored(kind) : [])].map(([id, { rule }]) => [id, rule as Site])),
+    siteProblems: report.siteProblems ?? [],
+    lag: isBehind ? `this is by the stored rules, which nginx may not have yet: ${cause}` : null,
+    rule(name, id) {
+      const kind = kindOf(name)
+      const rule = kind && rules.all(kind).get(id)
+      return kind && rule ? { rule, summary: kind.summary(rule, id) } : null
+    },
+    row: name =>
+      name === '#'
+        ? steps.join(' ')
+        : rules.kinds.map(kind => set.rowsOf(kind).rows.get(name)).find(text => text !== undefined),
+    debtOf: key => buckets.debtOf(key, agent.clock.now()),
+    serversOf: pool => serversOfPool(rules, pool),
+    certificateFor: host => certificates.servedFor(host),
+    certificateOf: (id, site) => certificates.stateOf(id, site).summary,
+  }
+}

@@ -1,0 +1,76 @@
+/** The canary and the servers that a request meets. nginx's own script chooses: see script.ts. */
+import type { Outcome } from '../../platform/explain.ts'
+import type { PoolRow } from '../../platform/njs-types.ts'
+import type { ServerStatus } from '../../platform/pools/api-types.ts'
+import { noteHit } from './rule-steps.ts'
+import { runScript, type Scene } from './script.ts'
+import { refused, served, type Trail, type World } from './world.ts'
+
+/** Requests that are alike differ in `$request_id`. These draw the lowest and the highest number of a canary. */
+const REQUEST_IDS = ['00000000', '0000270f'].map(start => start.padEnd(32, '0'))
+
+export interface Choice {
+  readonly home: string
+  /** one, or two if chance decides; empty: no server takes the request */
+  readonly pools: readonly string[]
+}
+
+export function choosePool(scene: Scene, home: string): Choice {
+  const pools = REQUEST_IDS.map(request_id => {
+    const variables = { ...scene.variables, request_id, raft_pool: home, raft_stage: '' }
+    return runScript({ ...scene, variables }, ({ pools }) => pools.poolChoose).attempt?.pool
+  })
+  return { home, pools: [...new Set(pools.reverse())].flatMap(pool => pool || []) }
+}
+
+export function explainPool(world: World, { home, pools }: Choice, trail: Trail): Outcome {
+  const [first = home] = pools
+  const statuses = (pools.length > 0 ? pools : [home]).flatMap(pool =>
+    world.serversOf(pool).map(server => ({ pool, server })),
+  )
+  trail.facts.pool = first
+  trail.facts.servers = statuses.map(({ pool, server }) => ({
+    pool,
+    address: server.address ?? server.name,
+    state: stateOf(server),
+    takesRequests: server.share > 0,
+  }))
+  if (world.rule('pool', home) === null) {
+    const text = `the pool ${home} does not exist, or is switched off`
+    return trail.end('pool', refused('no-server', 503, text))
+  }
+  const rule = { kind: 'pool', id: first }
+  noteHit(world, trail, { kind: 'pool', id: home })
+  if (world.rule('canary', home) !== null)
+    noteHit(world, trail, { kind: 'canary', id: home }, sideOf(home, pools))
+  if (pools.length === 0)
+    return trail.end(
+      'servers',
+      refused('no-server', 503, `no server of the pool ${home} takes requests`),
+      rule,
+    )
+  const isFailing = (pool: string) =>
+    (JSON.parse(world.row(`pool ${pool}`) ?? '{}') as PoolRow).failing
+  if (pools.every(isFailing)) {
+    const text = `every server of the pool ${first} fails its check. nginx tries them all the same, and answers 502 or 504 if none responds`
+    return trail.end('servers', refused('no-server', null, text), rule)
+  }
+  const taking = trail.facts.servers.filter(({ takesRequests }) => takesRequests)
+  const [only] = taking.length === 1 ? taking : []
+  const where = only ? only.address : `one of ${taking.length} servers`
+  return served('pool', `to ${where} in the pool ${pools.join(' or ')}`)
+}
+
+function sideOf(home: string, pools: readonly string[]): string {
+  if (pools.length > 1) return 'chance decides for this request'
+  return pools[0] === undefined || pools[0] === home
+    ? 'not this request'
+    : 'this request goes there'
+}
+
+function stateOf({ state, healthy, detail, backup, isStarting }: ServerStatus): string {
+  const health = healthy === null ? detail : healthy ? 'healthy' : `unhealthy: ${detail}`
+  return [state, backup && 'backup', isStarting && 'starting slowly', health]
+    .filter(Boolean)
+    .join(', ')
+}

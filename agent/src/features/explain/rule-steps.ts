@@ -1,0 +1,94 @@
+/** The rules that a request meets. nginx's own script decides: see script.ts. */
+import type { Outcome } from '../../platform/explain.ts'
+import { type Effects, runScript, type Scene } from './script.ts'
+import { redirected, refused, type Trail, type World } from './world.ts'
+
+const REASONS: Readonly<Record<string, Outcome['reason']>> = {
+  deny: 'ban',
+  maintenance: 'maintenance',
+  limit: 'limit',
+}
+/** More than any limit allows. */
+const FULL_MS = 1e12
+
+type Hit = Effects['hits'][number]
+
+/** @param kinds in their order @returns null if the request passes them */
+export function applyRules(
+  world: World,
+  scene: Scene,
+  kinds: readonly string[],
+  trail: Trail,
+): Outcome | null {
+  const allowed = runScript(scene, ({ variables }) => variables.allowed)
+  for (const hit of kinds.length > 0 ? allowed.hits : []) {
+    const text = 'bans, maintenance and limits do not apply'
+    noteHit(world, trail, hit, allowed.result === '1' ? text : undefined)
+  }
+  for (const kind of kinds) {
+    const run = (of: Scene) => runScript(of, ({ steps }) => steps.only[kind])
+    const effects = run(scene)
+    const hitsOf = ({ hits }: Effects) => unique(hits.filter(hit => hit.kind === kind))
+    const hits = hitsOf(effects)
+    for (const error of effects.errors) trail.note(kind, error.replace(/^raft-nginx: /, ''))
+    if (kind === 'limit') {
+      // Only a limit that is exceeded counts a hit, so full buckets reveal all that apply.
+      const all = hitsOf(run({ ...scene, debtOf: () => FULL_MS }))
+      for (const hit of all.filter(({ id }) => !hits.some(each => each.id === id)))
+        noteHit(world, trail, hit, 'this visitor is within it now')
+      noteUnknown(effects, trail)
+    }
+    const outcome = verdictOf(world, effects, hits, trail)
+    if (outcome !== null) return outcome
+  }
+  return null
+}
+
+function unique(hits: readonly Hit[]): Hit[] {
+  return [...new Map(hits.map(hit => [hit.id, hit])).values()]
+}
+
+function noteUnknown({ unknown }: Effects, trail: Trail): void {
+  if (unknown.length === 0) return
+  const text = `limits also read $${[...new Set(unknown)].join(', $')}, which only a real request has`
+  trail.note('limit', text, { effect: 'may-answer' })
+}
+
+function verdictOf(world: World, effects: Effects, hits: Hit[], trail: Trail): Outcome | null {
+  const {
+    raft_verdict: verdict,
+    raft_rule: kind = '',
+    raft_location: location = '',
+  } = effects.variables
+  const acting = hits.filter(({ kind, id }) => !world.rule(kind, id)?.rule.dryRun)
+  const decisive = verdict ? acting[0] : undefined
+  // The script applies the first header rule last.
+  const others = (hits[0]?.kind === 'header' ? hits.toReversed() : hits).filter(
+    hit => hit !== decisive,
+  )
+  for (const hit of others) noteHit(world, trail, hit, passingOf(hit, Boolean(verdict)))
+  if (!verdict) return null
+  const status = Number(verdict)
+  const why = decisive ? `${kind} ${decisive.id}: ${textOf(world, decisive)}` : kind
+  if (status < 400) return trail.end(kind, redirected(status, location, why), decisive)
+  const retry = effects.headers['Retry-After']
+  const text = kind === 'limit' ? `${why}; this visitor has used it up, for ${retry} s` : why
+  return trail.end(kind, refused(REASONS[kind] ?? null, status, text), decisive)
+}
+
+function passingOf({ kind }: Hit, isRefused: boolean): string | undefined {
+  if (kind === 'limit') return 'this visitor has used it up'
+  return kind === 'deny' && !isRefused ? 'it does not refuse this request' : undefined
+}
+
+export function noteHit(world: World, trail: Trail, hit: Hit, more?: string): void {
+  const isCountOnly = world.rule(hit.kind, hit.id)?.rule.dryRun
+  const parts = [textOf(world, hit), isCountOnly ? 'count-only' : more]
+  trail.note(hit.kind, `${hit.kind} ${hit.id}: ${parts.filter(Boolean).join('; ')}`, { rule: hit })
+}
+
+function textOf(world: World, { kind, id }: Hit): string {
+  const { summary = '', rule } = world.rule(kind, id) ?? {}
+  const notes = [rule?.reason, rule?.expires && `until ${rule.expires}`].filter(Boolean)
+  return notes.length === 0 ? summary : `${summary} (${notes.join(', ')})`
+}

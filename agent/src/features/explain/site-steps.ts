@@ -1,0 +1,119 @@
+/** What a site does with a request that has passed the rules: as features/sites/compiled/site-text.ts has nginx do it. */
+import type { Outcome } from '../../platform/explain.ts'
+import { pathKey } from '../../platform/sites/parts.ts'
+import { type FullPlace, placeFor } from '../../platform/sites/places.ts'
+import type { Site } from '../../platform/sites/site.ts'
+import { asUrl, bodySizeOf } from '../sites/feature.ts'
+import { checkAccess } from './access-steps.ts'
+import { choosePool, explainPool } from './pool-steps.ts'
+import type { Visitor } from './proxy.ts'
+import { noteHit } from './rule-steps.ts'
+import { runScript, type Scene } from './script.ts'
+import { problemsOf } from './servers.ts'
+import { headerValue, type Visit } from './visit.ts'
+import { redirected, refused, served, type Trail, type World } from './world.ts'
+
+export const CHALLENGES = '/.well-known/acme-challenge/'
+export const CHALLENGE: Outcome = refused(
+  'no-path',
+  404,
+  'nginx answers ACME challenges itself, and knows only the tokens of running orders',
+)
+
+export interface Arrival {
+  readonly world: World
+  readonly scene: Scene
+  readonly visitor: Visitor
+  readonly trail: Trail
+}
+
+export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
+  const { world, scene, visitor, trail } = arrival
+  const { visit } = scene
+  const path = String(visit.path)
+  if (path.startsWith(CHALLENGES)) return trail.end('path', CHALLENGE)
+  if (visitor.scheme === 'http' && site.tls !== 'off' && !site.keepHttp) {
+    const port = world.ports.https === 443 ? '' : `:${world.ports.https}`
+    const location = `https://${visit.host}${port}${visit.target}`
+    return trail.end('site', redirected(308, location, 'the site sends HTTP to HTTPS'))
+  }
+  const place = placeFor(site, path)
+  trail.facts.path = pathKey(place)
+  trail.note('path', `${pathKey(place)} ${targetOf(place)}`)
+  const early = beforeAccess(arrival, id, place)
+  if (early !== null) return trail.end('path', early)
+  const choice = place.pool === undefined ? null : choosePool(scene, place.pool)
+  const refusal = checkAccess(place.access ?? {}, visit, visitor.address, trail)
+  if (refusal !== null) return refusal
+  if (choice === null) return ownAnswer(arrival, id, place)
+  if (place.cache) noteCache(arrival)
+  return explainPool(world, choice, trail)
+}
+
+function targetOf({ pool, redirect, directory, strip }: FullPlace): string {
+  if (pool !== undefined) return `goes to the pool ${pool}${strip ? ', without this prefix' : ''}`
+  if (redirect !== undefined) return `redirects to ${redirect}`
+  return directory === undefined ? 'leads nowhere' : `is served from ${directory}`
+}
+
+/** What nginx decides before it checks the access. */
+function beforeAccess(
+  { world, scene: { visit } }: Arrival,
+  id: string,
+  place: FullPlace,
+): Outcome | null {
+  const size = bodySizeOf(place)
+  const bytes = Number.parseInt(size, 10) * 1024 ** ('kmg'.indexOf(size.slice(-1)) + 1)
+  if (bytes > 0 && Number(headerValue(visit, 'content-length')) > bytes)
+    return refused('bad-request', 413, `the body may have at most ${size}`)
+  if (place.directory === undefined || place.exact || rootFault(world, id, place)) return null
+  const path = String(visit.path)
+  if (path === place.path && path !== '/')
+    return redirected(301, `${asUrl(path)}/${queryOf(visit)}`, 'a directory ends with a slash')
+  const isHidden = /\/\.(?!well-known\/)/.test(path)
+  return isHidden ? refused('no-path', 404, 'names that begin with a dot are not served') : null
+}
+
+function rootFault(world: World, id: string, { directory }: FullPlace): string | undefined {
+  const start = `the directory ${directory} is not below `
+  return problemsOf(world, id).find(({ problem }) => problem.startsWith(start))?.problem
+}
+
+function ownAnswer(
+  { world, scene: { visit }, trail }: Arrival,
+  id: string,
+  place: FullPlace,
+): Outcome {
+  const { redirect, directory, status = 301, fallback } = place
+  if (redirect !== undefined)
+    return redirected(status, locationOf(place, visit), `the site redirects ${pathKey(place)}`)
+  if (directory === undefined) return refused('no-path', 404, 'no path of the site covers it')
+  const fault = rootFault(world, id, place)
+  if (fault !== undefined) return trail.end('path', refused('no-path', 503, fault))
+  const file = `${directory.replace(/\/$/, '')}${fileOf(place, String(visit.path))}`
+  return served('directory', `the file ${file}, or else ${fallback ?? '404'}`)
+}
+
+function fileOf({ exact, base }: FullPlace, path: string): string {
+  const rest = exact && base !== '' ? path.slice(path.lastIndexOf('/')) : path.slice(base.length)
+  return rest.replace(/\/$/, '/index.html')
+}
+
+function queryOf({ query }: Visit): string {
+  return query === '' ? '' : `?${query}`
+}
+
+function locationOf({ redirect = '', keepPath, base }: FullPlace, visit: Visit): string {
+  const [, target = '', query = queryOf(visit), fragment = ''] =
+    /^([^?#]*)(\?[^#]*)?(#.*)?$/.exec(asUrl(redirect)) ?? []
+  const start = `${asUrl(base)}/`
+  const isBelow = keepPath && visit.target.toLowerCase().startsWith(start.toLowerCase())
+  const rest = visit.target.slice(start.length).replace(/^[/\\]+|\?.*/g, '')
+  return `${isBelow ? `${target.replace(/\/$/, '')}/${rest}` : target}${query}${fragment}`
+}
+
+function noteCache({ world, scene, trail }: Arrival): void {
+  trail.note('cache', 'the cache answers if it has this page', { effect: 'may-answer' })
+  const { hits } = runScript(scene, ({ variables }) => variables.generation)
+  for (const hit of hits) noteHit(world, trail, hit)
+}

@@ -1,0 +1,115 @@
+/** The request to explain, as nginx would have parsed it. */
+import { isIP } from 'node:net'
+import type { ExplainRequest } from '../../platform/explain.ts'
+import { formatNetwork, parseNetwork } from '../../platform/network.ts'
+
+/** Begins with the field. */
+export class BadQuestion extends Error {}
+
+export interface Visit {
+  readonly method: string
+  readonly scheme: 'http' | 'https'
+  /** null: the URL names none */
+  readonly port: number | null
+  /** the name in the TLS handshake; null for an address */
+  readonly serverName: string | null
+  /** `$host` */
+  readonly host: string
+  /** `$request_uri` */
+  readonly target: string
+  /** `$uri`; null: nginx answers 400 */
+  readonly path: Buffer | null
+  readonly query: string
+  /** with `Host` */
+  readonly headers: readonly (readonly [name: string, value: string])[]
+  /** of the connection; null: not given */
+  readonly from: string | null
+  readonly url: string
+}
+
+const URL_PARTS = /^(?:([a-z][a-z\d+.-]*):\/\/)?([^/?#]*)([^#]*)/i
+const HEADER = /^([\w!#$%&'*+.^`|~-]+):[ \t]*([^\0\r\n]*)$/
+
+/** The path stays as it was typed, with its dots and escapes: a browser would resolve them, other clients do not. */
+export function visitOf({ url, from, method = 'GET', headers = [] }: ExplainRequest): Visit {
+  const [, given = 'https', authority = '', rest = ''] = URL_PARTS.exec(url.trim()) ?? []
+  const scheme = { ws: 'http', wss: 'https' }[given.toLowerCase()] ?? given.toLowerCase()
+  const origin = authority === '' ? null : URL.parse(`${scheme}://${authority}`)
+  if (origin === null || (scheme !== 'http' && scheme !== 'https'))
+    throw new BadQuestion('url: must be a URL such as https://shop.example/login')
+  const target = rest.replace(/^(?!\/)/, '/').replace(/[^!-~]+/g, escaped)
+  const mark = target.indexOf('?')
+  const lines = headers.map(headerOf)
+  const has = (name: string) => lines.some(([each]) => each.toLowerCase() === name)
+  if (!has('host')) lines.unshift(['Host', origin.host])
+  if (origin.username !== '' && !has('authorization')) {
+    const credentials = unescaped(`${origin.username}:${origin.password}`)
+    lines.push(['Authorization', `Basic ${credentials.toString('base64')}`])
+  }
+  const written = lines.find(([name]) => name.toLowerCase() === 'host')?.[1] ?? ''
+  return {
+    method: method.toUpperCase(),
+    scheme,
+    port: origin.port === '' ? null : Number(origin.port),
+    serverName: isIP(origin.hostname.replace(/^\[|\]$/g, '')) ? null : hostOf(origin.hostname),
+    host: hostOf(written),
+    target,
+    path: normalPath(mark < 0 ? target : target.slice(0, mark)),
+    query: mark < 0 ? '' : target.slice(mark + 1),
+    headers: lines,
+    from: from === undefined ? null : addressOf(from),
+    url: `${scheme}://${origin.host}${target}`,
+  }
+}
+
+function escaped(text: string): string {
+  return Buffer.from(text).toString('hex').toUpperCase().replace(/../g, '%$&')
+}
+
+function unescaped(text: string): Buffer {
+  const byte = (_: string, hex: string) => String.fromCharCode(Number.parseInt(hex, 16))
+  return Buffer.from(text.replace(/%([\da-f]{2})/gi, byte), 'latin1')
+}
+
+function hostOf(authority: string): string {
+  return authority.toLowerCase().replace(/:\d*$/, '').replace(/\.$/, '')
+}
+
+function headerOf(line: string, at: number): [string, string] {
+  const [, name, value = ''] = HEADER.exec(line) ?? []
+  if (name !== undefined) return [name, value.trimEnd()]
+  throw new BadQuestion(`headers.${at}: must be a line such as "Cookie: beta=1"`)
+}
+
+function addressOf(text: string): string {
+  const bare = text.trim().replace(/^\[(.*)\]$/, '$1')
+  if (isIP(bare) !== 0 && !bare.includes('%')) return formatNetwork(parseNetwork(bare))
+  throw new BadQuestion('from: must be an address such as 203.0.113.9 or 2001:db8::9')
+}
+
+/** As `ngx_http_parse_complex_uri`: escapes are decoded once, and then count as dots and slashes. */
+function normalPath(written: string): Buffer | null {
+  if (/%(?![\da-f]{2})|%00/i.test(written)) return null
+  const segments = unescaped(written).toString('latin1').split('/').slice(1)
+  const kept: string[] = []
+  for (const segment of segments) {
+    if (segment === '..' && kept.pop() === undefined) return null
+    if (!['', '.', '..'].includes(segment)) kept.push(segment)
+  }
+  if (['', '.', '..'].includes(segments.at(-1) ?? '')) kept.push('')
+  return Buffer.from(`/${kept.join('/')}`, 'latin1')
+}
+
+/** nginx ignores a header whose name has other characters. */
+export function acceptedHeaders({ headers }: Visit): Visit['headers'] {
+  return headers.filter(([name]) => /^[a-z\d-]+$/i.test(name))
+}
+
+/** `$http_NAME`; undefined if the request has none. */
+export function headerValue(visit: Visit, name: string): string | undefined {
+  const wanted = name.toLowerCase().replaceAll('_', '-')
+  const values = acceptedHeaders(visit).flatMap(([each, value]) =>
+    each.toLowerCase() === wanted ? value : [],
+  )
+  return values.length === 0 ? undefined : values.join(wanted === 'cookie' ? '; ' : ', ')
+}
