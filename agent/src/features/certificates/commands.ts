@@ -30,6 +30,8 @@ import { trial } from './cli/trial.ts'
 import { type IssueRequest, ROOT_PATH, revokeRequest } from './messages.ts'
 import { isStaging } from './staging.ts'
 
+// For the commands of sites.
+export { awaitAllServed } from './cli/cluster.ts'
 // For the compiler.
 export { renderCertificateFiles } from './compiled/files.ts'
 // For the companion of config sync.

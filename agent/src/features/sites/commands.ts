@@ -35,7 +35,7 @@ export function addSiteCommands(program: Command): void {
     .command('remove')
     .description('remove a site with its own pools, and print how to get it back')
     .argument('<name>', 'its first name')
-    .option('--keep', 'keep its pools, for a server block of your own')
+    .option('--keep', 'keep its pools and its certificate, for a server block of your own')
     .option(...YES_OPTION)
     .examples('raft-nginx site remove shop.example')
     .writes(removeSite)

@@ -144,6 +144,7 @@ async function checkOutside(
 ): Promise<Refusal | null> {
   const { name, force, preview, binding } = write
   const { site } = plan
+  if (site === null && write.keep && !preview) await certificates.keep(name)
   if (site === null) return null
   const rights = caller.rights()
   if (isRefusal(rights)) return rights

@@ -52,4 +52,6 @@ export interface SiteCertificates {
    * @returns why that has failed; null if it has not
    */
   prepare(id: string, site: SiteTls, binding?: AccountBinding): Promise<string | null>
+  /** On the leader, before a site is removed: its certificate becomes the operator's, and is renewed as before. */
+  keep(id: string): Promise<void>
 }

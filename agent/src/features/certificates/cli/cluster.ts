@@ -5,7 +5,7 @@ import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { CertificateList, ImportedName } from '../api-types.ts'
 import { CERTIFICATES_PATH } from '../messages.ts'
-import { awaitReloads } from './reloads.ts'
+import { awaitReloads, checkReloaded } from './reloads.ts'
 
 export const POLL_MS = 300
 /** The leader may have to ask the CA and all members first. */
@@ -23,6 +23,13 @@ export async function awaitServed(
 ): Promise<CertificateList> {
   const list = await awaitOrder(context, name, options)
   return options.wait ? awaitReloads(list, () => fetchOne(context, name)) : list
+}
+
+/** Waits until every gateway serves what the store has. @throws CommandError if one needs a reload for that */
+export async function awaitAllServed(context: Context): Promise<void> {
+  const fetch = () => fetchList(context, '?consistent').catch(() => null)
+  const list = await fetch()
+  if (list !== null) checkReloaded(await awaitReloads(list, fetch))
 }
 
 async function awaitOrder(

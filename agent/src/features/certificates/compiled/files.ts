@@ -8,6 +8,7 @@
  *
  * nginx's master reads them when it loads its configuration, so workers need no access.
  */
+import { isIP } from 'node:net'
 import type { PartContext, PartRenderer } from '../../../platform/generation-part.ts'
 import { normalName } from '../../../platform/host-names.ts'
 import { rowTable } from '../../../platform/rules/native-tables.ts'
@@ -68,10 +69,11 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
   return { files, http: http.join(''), report }
 }
 
-/** Undefined if the names of a site have different certificates: nginx then chooses by the name that the client sends. */
+/** Undefined if the names of a site have different certificates, or wait for one: nginx then chooses by the name that the client sends. */
 function onlyPair(chosen: ReadonlyMap<string, Pair>, hosts: readonly string[]): Pair | undefined {
-  const [pair, other] = new Set(hosts.flatMap(host => choiceFor(chosen, host) ?? []))
-  return other === undefined ? pair : undefined
+  const named = hosts.filter(host => !isIP(host) || hosts.every(isIP))
+  const all = new Set(named.map(host => choiceFor(chosen, host)))
+  return all.size === 1 ? [...all][0] : undefined
 }
 
 function digestsOf(names: readonly string[]): string[] {

@@ -145,6 +145,16 @@ export class SiteFollower implements SiteCertificates {
     }
   }
 
+  keep(id: string): Promise<void> {
+    return this.#ca.change(state => {
+      const record = this.#stockOf(state).owned.get(id)
+      if (!record?.wanted) return []
+      const { site: _, ...wanted } = record.wanted
+      const order = record.leftOut ? null : record.order
+      return [put('certificates', record.name, { ...record, wanted, order, leftOut: null })]
+    })
+  }
+
   /** Only for a CA that the site names, so that a mistake shows at once. The default CA may be down for now. */
   async #openAccount(
     { settings }: Wanted,

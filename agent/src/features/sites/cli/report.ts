@@ -4,6 +4,7 @@ import { firstLines } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable } from '../../../cli/context.ts'
 import { SITES_PATH, type SiteList, type SiteStatus } from '../../../platform/sites/api-types.ts'
+import { awaitAllServed } from '../../certificates/commands.ts'
 import { lackLines, NO_GATEWAY, ON_ITS_WAY } from '../status.ts'
 
 export const WAIT_MS = 120_000
@@ -30,10 +31,14 @@ export async function awaitSites(
       wanted.has(name),
     )
   let sites = known ?? (await read())
+  let hasOrdered = false
   for (let hasTold = context.json; ; ) {
     const waitedMs = performance.now() - startedAt
     const late = sites.find(site => waitedMs < Math.min(waitMs, patienceFor(site)))
-    if (late === undefined) return sites
+    if (late === undefined) break
+    hasOrdered ||= sites.some(({ certificate }) =>
+      ['waiting', 'ordering'].includes(certificate.state),
+    )
     if (!hasTold && late.certificate.source === 'acme' && late.gateways.lacking.length === 0) {
       context.stderr.write(
         `waiting for the certificate of ${late.name}: ${late.certificate.summary}\n`,
@@ -44,6 +49,8 @@ export async function awaitSites(
     // The sites are stored, so a request that fails now must not make the command say otherwise.
     sites = await read().catch(() => sites)
   }
+  if (hasOrdered) await awaitAllServed(context)
+  return sites
 }
 
 function patienceFor({ certificate, gateways: { serving, lacking } }: SiteStatus): number {

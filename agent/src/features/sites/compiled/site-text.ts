@@ -180,7 +180,7 @@ class Server {
   }
 }
 
-function bodySizeOf(place: FullPlace): string {
+export function bodySizeOf(place: FullPlace): string {
   return place.bodySize ?? (pools.moduleOf(place) === 'grpc' ? '0' : '100m')
 }
 
