@@ -40,10 +40,10 @@ export function addExplainCommand(program: Command): void {
 }
 
 async function explain(context: Context, url: string, { header, ...rest }: Options): Promise<void> {
+  // A POST that writes nothing.
+  const client = context.client.with({ mayWrite: true })
   const request = jsonRequest('POST', EXPLAIN_PATH, { url, ...rest, headers: header })
-  const result = parseBody<Explanation>(
-    await context.client.expect({ ...request, repeatable: true }),
-  )
+  const result = parseBody<Explanation>(await client.expect({ ...request, repeatable: true }))
   printResult(context, result, textOf(result))
 }
 

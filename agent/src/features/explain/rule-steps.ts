@@ -33,9 +33,12 @@ export function applyRules(
     for (const error of effects.errors) trail.note(kind, error.replace(/^raft-nginx: /, ''))
     if (kind === 'limit') {
       // Only a limit that is exceeded counts a hit, so full buckets reveal all that apply.
-      const all = hitsOf(run({ ...scene, debtOf: () => FULL_MS }))
+      const variables = { ...scene.variables, raft_allowed: '' }
+      const all = hitsOf(run({ ...scene, variables, debtOf: () => FULL_MS }))
+      const state =
+        allowed.result === '1' ? 'this visitor is exempt' : 'this visitor is within it now'
       for (const hit of all.filter(({ id }) => !hits.some(each => each.id === id)))
-        noteHit(world, trail, hit, 'this visitor is within it now')
+        noteHit(world, trail, hit, state)
       noteUnknown(effects, trail)
     }
     const outcome = verdictOf(world, effects, hits, trail)

@@ -84,7 +84,7 @@ export function runScript(
     raft_authority: 'hostAndPort',
     raft_port: 'visitorPort',
   } as const
-  for (const [name, handler] of Object.entries(computed))
+  for (const [name, handler] of Object.entries(computed).filter(([name]) => !(name in variables)))
     Object.defineProperty(variables, name, { get: () => script.variables[handler](r) })
   const result = choose(script)?.(r) ?? ''
   return { result, variables, headers: r.headersOut, hits, errors, unknown, attempt: r.raftAttempt }

@@ -1,7 +1,7 @@
 /** What a site does with a request that has passed the rules: as features/sites/compiled/site-text.ts has nginx do it. */
 import type { Outcome } from '../../platform/explain.ts'
-import { pathKey } from '../../platform/sites/parts.ts'
-import { type FullPlace, placeFor } from '../../platform/sites/places.ts'
+import { pathKey, placeFor } from '../../platform/sites/parts.ts'
+import { type FullPlace, fullPlaces } from '../../platform/sites/places.ts'
 import type { Site } from '../../platform/sites/site.ts'
 import { asUrl, bodySizeOf } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
@@ -37,7 +37,9 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
     const location = `https://${visit.host}${port}${visit.target}`
     return trail.end('site', redirected(308, location, 'the site sends HTTP to HTTPS'))
   }
-  const place = placeFor(site, path)
+  const [whole, ...places] = fullPlaces(site)
+  const covering = placeFor(site, path)
+  const place = places.find((_, at) => site.paths?.[at] === covering) ?? whole
   trail.facts.path = pathKey(place)
   trail.note('path', `${pathKey(place)} ${targetOf(place)}`)
   const early = beforeAccess(arrival, id, place)

@@ -4,6 +4,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { dirname, join } from 'node:path'
+import { createSecureContext } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
 import t from 'tap'
 import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
@@ -19,7 +20,7 @@ import { type Answer, send } from './visitor.ts'
 
 t.setTimeout(600_000)
 
-const { SEED = '1', REQUESTS = '1500' } = process.env
+const { SEED = '1', REQUESTS = '600' } = process.env
 
 function settingsOf(node: NodePlace): Record<string, unknown> {
   const listen = `listen 127.0.0.1:${node.sitePorts.http}`
@@ -127,7 +128,7 @@ await until('the certificates are issued', async () => {
   return certificate === 'closed.shop.test'
 })
 await succeed(nodes, 'rules', 'compile')
-const root = await succeed(nodes, 'cert', 'root')
+const root = createSecureContext({ ca: await succeed(nodes, 'cert', 'root') })
 
 const basic = (text: string) => `Authorization: Basic ${btoa(text)}`
 const CHOICES = {

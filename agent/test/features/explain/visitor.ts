@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
-import { connect as connectTls } from 'node:tls'
+import { connect as connectTls, type SecureContext } from 'node:tls'
 import type { ExplainRequest } from '../../../src/platform/explain.ts'
 
 export interface Answer {
@@ -13,12 +13,12 @@ export interface Answer {
   readonly certificate: string | null
 }
 
-export async function send(request: ExplainRequest, ca: string): Promise<Answer> {
+export async function send(request: ExplainRequest, secureContext: SecureContext): Promise<Answer> {
   const { url, from = '127.0.0.1', method = 'GET', headers = [] } = request
   const [, scheme, name = '', port, target] = /^(\w+):\/\/([^:]+):(\d+)(.*)/.exec(url) ?? []
   const tcp = connect({ host: '127.0.0.1', port: Number(port), localAddress: from })
   const servername = name.toLowerCase().replace(/\.$/, '')
-  const tls = scheme === 'https' ? connectTls({ socket: tcp, servername, ca }) : null
+  const tls = scheme === 'https' ? connectTls({ socket: tcp, servername, secureContext }) : null
   const socket = tls ?? tcp
   try {
     await once(socket, tls ? 'secureConnect' : 'connect')
