@@ -26,38 +26,39 @@ export function applyRules(
     noteHit(world, trail, hit, allowed.result === '1' ? text : undefined)
   }
   for (const kind of kinds) {
-    const run = (of: Scene) => runScript(of, ({ steps }) => steps.only[kind])
-    const effects = run(scene)
-    const hitsOf = ({ hits }: Effects) => unique(hits.filter(hit => hit.kind === kind))
-    const hits = hitsOf(effects)
+    const effects = runStep(scene, kind)
     for (const error of effects.errors) trail.note(kind, error.replace(/^raft-nginx: /, ''))
-    if (kind === 'limit') {
-      // Only a limit that is exceeded counts a hit, so full buckets reveal all that apply.
-      const variables = { ...scene.variables, raft_allowed: '' }
-      const all = hitsOf(run({ ...scene, variables, debtOf: () => FULL_MS }))
-      const state =
-        allowed.result === '1' ? 'this visitor is exempt' : 'this visitor is within it now'
-      for (const hit of all.filter(({ id }) => !hits.some(each => each.id === id)))
-        noteHit(world, trail, hit, state)
-      noteUnknown(effects, trail)
-    }
-    const outcome = verdictOf(world, effects, hits, trail)
+    if (kind === 'limit') noteLimits({ world, scene, trail }, effects, allowed.result === '1')
+    const outcome = verdictOf(world, effects, trail)
     if (outcome !== null) return outcome
   }
   return null
 }
 
-function unique(hits: readonly Hit[]): Hit[] {
-  return [...new Map(hits.map(hit => [hit.id, hit])).values()]
+/** With the hits of this kind, each once. */
+function runStep(scene: Scene, kind: string): Effects {
+  const effects = runScript(scene, ({ steps }) => steps.only[kind])
+  const own = effects.hits.filter(hit => hit.kind === kind)
+  return { ...effects, hits: [...new Map(own.map(hit => [hit.id, hit])).values()] }
 }
 
-function noteUnknown({ unknown }: Effects, trail: Trail): void {
+/** Only a limit that is exceeded counts a hit, so full buckets reveal the others that apply. */
+function noteLimits(
+  { world, scene, trail }: { world: World; scene: Scene; trail: Trail },
+  { hits, unknown }: Effects,
+  isExempt: boolean,
+): void {
+  const variables = { ...scene.variables, raft_allowed: '' }
+  const all = runStep({ ...scene, variables, debtOf: () => FULL_MS }, 'limit').hits
+  for (const hit of all.filter(({ id }) => !hits.some(each => each.id === id)))
+    noteHit(world, trail, hit, `this visitor is ${isExempt ? 'exempt' : 'within it now'}`)
   if (unknown.length === 0) return
   const text = `limits also read $${[...new Set(unknown)].join(', $')}, which only a real request has`
   trail.note('limit', text, { effect: 'may-answer' })
 }
 
-function verdictOf(world: World, effects: Effects, hits: Hit[], trail: Trail): Outcome | null {
+function verdictOf(world: World, effects: Effects, trail: Trail): Outcome | null {
+  const { hits } = effects
   const {
     raft_verdict: verdict,
     raft_rule: kind = '',

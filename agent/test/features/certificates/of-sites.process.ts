@@ -46,7 +46,7 @@ t.test('the own CA', async t => {
     stderr: /revokes nothing/,
   })
 
-  const rotation = await cli(nodes, 'rotate', 'sites', '--revoke', '--yes')
+  const rotation = await cli(nodes, 'rotate', 'sites', '--revoke')
   t.match([rotation.code, rotation.stdout + rotation.stderr], [3, /former root/])
   const next = await succeed(nodes, 'cert', 'root')
   t.not(next, root)

@@ -248,11 +248,6 @@ t.test('it agrees with nginx', async t => {
 t.test('the command says why', async t => {
   const said = (...args: string[]) => succeed(nodes, 'explain', ...args)
   const admin = await said('shop.test/admin', '--from', '127.0.1.1', '--header', 'X-Canary: yes')
-  t.comment(
-    admin,
-    await said('shop.test/login', '--header', 'X-Canary: yes'),
-    await said(`http://own.test:${http}/api/a.pdf`),
-  )
   t.match(admin, /site +shop\.test.*certificate|certificate.*site +shop\.test/s)
   t.match(admin, 'refused with 401: the site asks for a user and a password')
   t.match(await said('bare.test'), 'no valid certificate covers bare.test')
