@@ -120,7 +120,7 @@ type Unplaced = Omit<Listen, 'place'> & { readonly line: Line }
 function parseListen(line: Line, isEarly: boolean): Unplaced[] {
   const [text = '', ...options] = line.args
   if (text.startsWith('unix:') || options.includes('quic') || options.includes('udp')) return []
-  const [, host = '', port = '80'] = /^(?:(\[.*\]|[^:]*\D[^:]*?)(?::|$))?(\d+)?$/.exec(text) ?? []
+  const [, host = '', port = '80'] = /^(?:(\[.*\]|\d*[^:\d][^:]*)(?::|$))?(\d+)?$/.exec(text) ?? []
   return [{ address: addressOf(host), port: Number(port), options, isEarly, line }]
 }
 
