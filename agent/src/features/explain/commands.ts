@@ -59,7 +59,13 @@ function textOf({ method, url, from, gateway, steps, servers, outcome }: Explana
       `${address}${hasPools ? ` in ${pool}` : ''}: ${state}${takesRequests ? '' : '; gets no requests'}`,
     ]),
   ]
-  const { kind, status, location, text } = outcome
+  const { kind, status, location } = outcome
+  // The line above has all of it.
+  const last = steps.at(-1)
+  const text =
+    last?.rule?.kind === last?.stage && last?.rule && last.text === outcome.text
+      ? `${last.rule.kind} ${last.rule.id}`
+      : outcome.text
   const verdict =
     kind === 'redirect'
       ? `${status} to ${location}`

@@ -62,7 +62,8 @@ export const LIMIT: RuleKind<Limit> = {
     names: (_, limit) => sitesOf(limit),
     limits: 'a site: scope needs --match host:NAME, and no var:',
   },
-  summary: limit => `${limit.rate} by ${limit.by}, burst ${limit.burst}, for ${coverageOf(limit)}`,
+  summary: (limit, id) =>
+    `${limit.rate} by ${limit.by}, burst ${limit.burst}, for ${coverageOf(limit, id)}`,
   fault({ by, match }) {
     const own = [by, ...match].find(text => RUNS_RULES.test(text))
     return own === undefined ? null : `${own} applies the rules itself, so a limit cannot read it`
@@ -78,11 +79,11 @@ function sitesOf({ match, by }: Limit): string[] {
   return match.flatMap(text => /^host:(.*)/.exec(text)?.[1]?.toLowerCase() ?? [])
 }
 
-function coverageOf({ match, by }: Limit): string {
+function coverageOf({ match, by }: Limit, id: string): string {
   const requests = match.join(' ') || 'every request'
   const hosts = match.filter(text => /^(?:host:|(?:header|var):host=)/i.test(text))
   const isOneSite = hosts.length === 1 && !hosts[0]?.includes('*')
-  if (isOneSite) return requests
+  if (isOneSite || siteOfOwnRule(id) !== null) return requests
   const sites = hosts.length === 0 ? 'all sites' : 'these sites'
   return `${requests}, ${/^(?:header|var):host$/i.test(by) ? `on ${sites}` : `shared by ${sites}`}`
 }
