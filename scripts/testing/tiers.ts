@@ -46,6 +46,7 @@ export const LONG_ONLY: readonly string[] = [
   'enrolment/roles.process.ts',
   'limits/evasion.process.ts',
   'rotation.process.ts',
+  'sites/site-set.process.ts',
   'rules/answer.process.ts',
   'machines.process.ts',
   'mixed-parts.process.ts',

@@ -1,0 +1,94 @@
+/** `site set` with three real gateways, whose `rules.reload` is manual. */
+import t from 'tap'
+import { Gateway } from '../../../../njs/test/compiled/gateway.ts'
+import { agentServer } from '../../../../scripts/lib/agent-server.ts'
+import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
+import { GRACE_MS } from '../../../../scripts/lib/operations.ts'
+import { endServer } from '../../../../scripts/lib/processes.ts'
+import { until } from '../../../../scripts/lib/until.ts'
+import { run, speaker } from '../../cli/harness.ts'
+import { CALM, startCluster } from '../../cluster/harness.ts'
+import { withoutMemory } from '../../nginx-program.ts'
+import { Served } from './served.ts'
+
+t.setTimeout(300_000)
+
+const cluster = await startCluster(t, { nodes: 3, compiler: 'manual' }, () => CALM)
+const leader = await cluster.leader()
+const [follower, last] = cluster.others(leader) as [NodePlace, NodePlace]
+const gateways = cluster.nodes.map(node => new Served(node))
+const own = new Served(leader)
+const { name: server } = await speaker(t, (_, answer) => answer(200))
+
+function cli(line: string, stdin = '') {
+  return run(['-e', agentUrl(follower), '--timeout', '60', ...line.split(' ')], { stdin })
+}
+
+async function does(line: string, stdin = ''): Promise<string> {
+  const { code, stdout, stderr } = await cli(line, stdin)
+  if (code !== 0) throw new Error(`${line}: ${stdout}${stderr}`)
+  return stdout
+}
+
+const everywhere = (url: string) => Promise.all(gateways.map(each => each.status(url)))
+const compileAll = () => Promise.all(cluster.nodes.map(node => new Gateway(node).compile()))
+
+async function statuses(count: number, url: string): Promise<number[]> {
+  const all: number[] = []
+  while (all.length < count) all.push(await own.status(url))
+  return all
+}
+
+t.test('when the command returns, every gateway serves the site, or no longer does', async t => {
+  t.match(
+    await does(`site set shop.example www.shop.example --to ${server} --check /up --limit 100/s`),
+    /^added site shop.example.*\nservers +1 of 1 healthy.*\ncertificate .*\ngateways +3 of 3 serve it\n$/,
+  )
+  t.strictSame(await everywhere('https://www.shop.example/'), [200, 200, 200])
+  t.match(await does('site list'), /shop.example \+1 +live +1 of 1 +internal, \d+ days +3 of 3/)
+  await does('site set shop.example --path /admin --user ann', 'ä long: password\n')
+  const headers = { Authorization: `Basic ${Buffer.from('ann:ä long: password').toString('base64')}` }
+  t.strictSame(await everywhere('https://shop.example/admin'), [401, 401, 401])
+  t.equal(await own.status('https://shop.example/admin', { headers }), 200)
+  t.match(await does('site show www.shop.example --nginx'), 'server_name shop.example www.shop.example;')
+  await does('site remove shop.example')
+  t.notOk((await everywhere('http://shop.example/').catch(() => [0])).includes(308))
+})
+
+t.test('limits and maintenance concern only their own site, on both ways', async t => {
+  const gateway = new Gateway(leader)
+  gateway.writeSite(`server {
+    listen ${leader.host}:${own.ports.http}; server_name mine.wide.example;
+    include snippets/raft-nginx/rules.conf; return 200;
+  }`)
+  await gateway.compile()
+  await does(`site set *.wide.example --to ${server} --no-tls`)
+  await does(`site set in.wide.example --to ${server} --no-tls`)
+  const others = async () => [...(await statuses(2, 'http://in.wide.example/')), ...(await statuses(2, 'http://mine.wide.example/'))]
+  const workers = gateway.workers()
+  await does('site set *.wide.example --limit 4/d --path /login --limit 1/d')
+  if (!withoutMemory()) t.strictSame(gateway.workers(), workers, 'without a reload')
+  t.strictSame([...(await statuses(2, 'http://a.wide.example/login/x')), ...(await others())], [200, 429, 200, 200, 200, 200])
+  await compileAll()
+  t.strictSame(await statuses(1, 'http://b.wide.example/login'), [429])
+  t.strictSame([...(await statuses(4, 'http://b.wide.example/')), ...(await others())], [200, 200, 200, 429, 200, 200, 200, 200])
+  if (!withoutMemory()) {
+    const reached = async () => (await new Served(last).status('http://c.wide.example/')) === 429
+    await until('another gateway knows the count', reached)
+  }
+  await does('site set *.wide.example --no-limit --maintenance --maintenance-except /up')
+  for (const way of ['live', 'compiled']) {
+    const closed = [await own.status('http://a.wide.example/'), await own.status('http://a.wide.example/up/1')]
+    t.strictSame([...closed, ...(await others())], [503, 200, 200, 200, 200, 200], way)
+    await compileAll()
+  }
+})
+
+t.test('a name of the operator, and a gateway that is down, are named', async t => {
+  const taken = await cli(`site set mine.wide.example --to ${server} --no-tls`)
+  t.match(taken, { code: 3, stdout: `2 of 3 serve it; not ${leader.id}`, stderr: 'site.conf' })
+  await endServer(agentServer(last), GRACE_MS)
+  const late = await cli(`site set late.example --to ${server}`)
+  t.match(late, { code: 3, stderr: `${last.id}: its agent is down` })
+  t.equal(await own.status('https://late.example/'), 200)
+})
