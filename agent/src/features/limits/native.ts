@@ -2,7 +2,7 @@
 import type { CompiledLimit } from '../../platform/njs-types.ts'
 import type { NativePart, Surroundings, Trigger } from '../../platform/rules/compiled.ts'
 import { quoted, WORD_BYTES_MAX } from '../../platform/rules/native-tables.ts'
-import { SITE_VARIABLE } from '../../platform/sites/own-rules.ts'
+import { SITE_LIMIT_VARIABLE, SITE_VARIABLE } from '../../platform/sites/own-rules.ts'
 import { conditionsOf, PLACES_MAX } from './rows.ts'
 
 /** nginx refuses a configuration that names a variable which does not exist. */
@@ -13,6 +13,8 @@ const HOST = /^(?:\*\.)?[\w-]+(?:\.[\w-]+)*$/
 const FIELDS_MAX = 4
 /** Of the names in one expression. */
 const NAMES_BYTES_MAX = 600
+/** A `map` ignores case, so this tells the only limit of a request from others. */
+const MARK = 'LIMIT!'
 
 export function nativeLimits(
   limits: readonly CompiledLimit[],
@@ -23,9 +25,11 @@ export function nativeLimits(
   const fields = commonFields(limits)
   const [first, second] = limits.filter(limit => limit[4] === 0)
   const only = first !== undefined && second === undefined && isSimple(first) ? first : null
+  const ofSites = onlyLimitsOfSites(limits)
+  const found = new Set([only, ...ofSites.values()])
   const triggers: Trigger[] = []
   const rare = new Set<string>()
-  for (const limit of limits.filter(each => each !== only)) {
+  for (const limit of limits.filter(each => !found.has(each))) {
     const own = triggersOf(limit, fields)
     // With `needsCaptures`, each trigger stands for all requests.
     const field = needsCaptures || !own.some(isWide) ? undefined : neededField(limit)
@@ -36,14 +40,37 @@ export function nativeLimits(
   if (spellings === null) return { rows, triggers: [{}] }
   const text = [
     ...(only === null ? [] : variablesOf(only)),
+    ...(ofSites.size === 0 ? [] : [`js_var $${SITE_LIMIT_VARIABLE};`]),
     ...spellings.map(
       ([subject, expression], at) =>
         `map ${quoted(subject)} $rn_q${at} { volatile; ${quoted(`~*${expression}`)} limit; }`,
     ),
   ].join('\n')
-  // A `map` ignores case, so the mark tells the only limit from others.
-  const look = (only === null ? '' : 'LIMIT!') + spellings.map((_, at) => `\${rn_q${at}}`).join('')
-  return { rows, triggers, text, look }
+  const mark = ofSites.size > 0 ? `\${${SITE_LIMIT_VARIABLE}}` : only && MARK
+  const look = (mark ?? '') + spellings.map((_, at) => `\${rn_q${at}}`).join('')
+  const siteLines = [...ofSites].map(([site, limit]) => [site, siteLineOf(limit)] as const)
+  return { rows, triggers, text, look, siteLines }
+}
+
+/** By site: its one limit for all its requests. The site's server names it, so other sites need no lookup. */
+function onlyLimitsOfSites(limits: readonly CompiledLimit[]): Map<string, CompiledLimit> {
+  if (limits.some(limit => limit[4] === 0)) return new Map()
+  const bySite = new Map<string, CompiledLimit[]>()
+  for (const limit of limits) {
+    const [[variable, site = ''] = [], other] = limit[4] || []
+    if (variable === SITE_VARIABLE && other === undefined)
+      bySite.set(site, [...(bySite.get(site) ?? []), limit])
+  }
+  return new Map(
+    [...bySite].flatMap(([site, [limit, second]]) =>
+      limit && !second && isSimple(limit) ? [[site, limit]] : [],
+    ),
+  )
+}
+
+function siteLineOf(limit: CompiledLimit): string {
+  const bucket = `set $raft_bucket "${limit[2]}$remote_addr"; set $raft_rate ${rateOf(limit)};`
+  return `${bucket} set $${SITE_LIMIT_VARIABLE} ${MARK};`
 }
 
 /** Whether njs/src/limits/only-limit.ts can charge it. */

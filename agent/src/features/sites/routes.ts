@@ -110,6 +110,10 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
     permission: 'viewer',
     guard: (sites: Sites | null, request) =>
       readsAll(request) ? null : checkScope(sites, request),
+    parameters: [
+      ...ONE.parameters,
+      query('nginx', '1: also as a configuration of nginx.', z.literal('1')),
+    ],
     summary: 'Read a site, also by one of its aliases.',
     reply: { description: 'The site, as PUT takes it, and its state.', schema: siteInfo },
     responses: { 400: { description: 'The name is invalid.' }, ...THROUGH_GATEWAY, ...NONE },
@@ -194,6 +198,11 @@ async function showSite(sites: Sites, request: Request): Promise<SiteInfo | Refu
   const lack = lackFor(request, name)
   if (lack !== null && !readsAll(request)) return lack
   return (
-    sites.infoOf(name, await sites.survey(request.head.token), lack === null) ?? noSuchSite(asked)
+    sites.infoOf(
+      name,
+      await sites.survey(request.head.token),
+      lack === null,
+      request.target.query.get('nginx') === '1',
+    ) ?? noSuchSite(asked)
   )
 }

@@ -8,7 +8,10 @@
  * What must never happen: two sites have one name; a site loses a pool that it uses; a site's limit or maintenance meets a request
  * of another; a write is reported as in force while a gateway lacks it.
  */
+import type { Config } from '../../config/config.ts'
+import { messageOf } from '../../lib/error-message.ts'
 import type { MemberRules } from '../../platform/rules/gateway-report.ts'
+import { hasInForce } from '../../platform/rules/gateway-state.ts'
 import type { SiteInfo, SiteStatus } from '../../platform/sites/api-types.ts'
 import type { SiteCertificates } from '../../platform/sites/certificate.ts'
 import { namesOf, pathKey, placesOf, poolsOf } from '../../platform/sites/parts.ts'
@@ -16,7 +19,8 @@ import type { Site } from '../../platform/sites/site.ts'
 import type { Gateways } from '../compiler/feature.ts'
 import { HEALTH, REGISTERED, type ServerProbe, serverStatuses } from '../pools/feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
-import { indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
+import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
+import { takeOverText } from './compiled/take-over.ts'
 import { SITE, versionOf } from './kind.ts'
 import { masked } from './rights.ts'
 import { type Goal, gatewaysOf, stateOf } from './status.ts'
@@ -29,21 +33,28 @@ export interface Survey {
   readonly probes?: ReadonlyMap<string, readonly ServerProbe[]>
 }
 
+type Order = Parameters<Gateways['compile']>[1]
+
+interface SitesOptions {
+  readonly book: RuleBook
+  readonly gateways: Pick<Gateways, 'promptly' | 'compile'>
+  readonly certificates: SiteCertificates
+  readonly settings: Config['sites']
+}
+
 export class Sites {
   readonly book: RuleBook
   readonly certificates: SiteCertificates
-  readonly #gateways: Pick<Gateways, 'promptly'>
+  readonly #gateways: SitesOptions['gateways']
+  readonly #settings: Config['sites']
   /** By site: since which log index it has needed no reload, as far as this agent has seen. */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
 
-  constructor(
-    book: RuleBook,
-    gateways: Pick<Gateways, 'promptly'>,
-    certificates: SiteCertificates,
-  ) {
+  constructor({ book, gateways, certificates, settings }: SitesOptions) {
     this.book = book
     this.#gateways = gateways
     this.certificates = certificates
+    this.#settings = settings
   }
 
   /** With every change that this node has applied. The maps follow later changes. */
@@ -74,6 +85,22 @@ export class Sites {
     return { stored: await this.stored(), members }
   }
 
+  /**
+   * Compilers reload for a site by themselves. But without shared memory its pools and limits need a reload too, which
+   * `rules.reload` may leave to the operator. An order would also load an unfinished edit, so such a gateway gets none.
+   */
+  async orderReloads({ members }: Survey, order: Order): Promise<void> {
+    const held = members.filter(
+      ({ rules }) =>
+        rules?.hasMemory === false &&
+        rules.reload === 'manual' &&
+        rules.compiler === 'running' &&
+        !rules.hasEdit &&
+        !hasInForce(rules, order.index),
+    )
+    await Promise.all(held.map(({ node }) => this.#gateways.compile(node, order)))
+  }
+
   goalOf(name: string, stored: Stored): Goal {
     const { rule, index = 0 } = stored('site').get(name) ?? {}
     const known = this.#reloads.get(name)
@@ -101,12 +128,22 @@ export class Sites {
     return { name, names, summary, index: indexOf(name, stored), ...stateOf(site, parts), ...parts }
   }
 
-  /** Null if there is no such site. */
-  infoOf(name: string, survey: Survey, mayChange: boolean): SiteInfo | null {
+  /** Null if there is no such site. @param asNginx with a configuration for this gateway's ports */
+  infoOf(name: string, survey: Survey, mayChange: boolean, asNginx = false): SiteInfo | null {
     const site = storedSite(name, survey.stored)
     if (site === undefined) return null
-    const spec = specOf(name, mayChange ? site : masked(site), survey.stored)
-    return { ...this.statusOf(name, site, survey), spec, mayChange }
+    const shown = mayChange ? site : masked(site)
+    const info = {
+      ...this.statusOf(name, site, survey),
+      spec: specOf(name, shown, survey.stored),
+      mayChange,
+    }
+    if (!asNginx) return info
+    try {
+      return { ...info, nginx: takeOverText(name, shown, this.#settings) }
+    } catch (error) {
+      throw new BadSite([{ field: '', message: messageOf(error) }])
+    }
   }
 
   #serversOf(name: string, { stored, probes }: Survey): SiteStatus['pools'][number]['servers'] {

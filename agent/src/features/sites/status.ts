@@ -1,6 +1,6 @@
 /** How a site is doing: its servers, its certificate and its gateways in one word. Pure. */
-import type { MemberRules } from '../../platform/rules/gateway-report.ts'
-import { hasInForce, obstacleOf, STOPPED } from '../../platform/rules/gateway-state.ts'
+import type { GatewayReport, MemberRules } from '../../platform/rules/gateway-report.ts'
+import { hasInForce, RELOAD_FOLLOWS, STOPPED } from '../../platform/rules/gateway-state.ts'
 import type { LackingGateway, SiteStatus } from '../../platform/sites/api-types.ts'
 import type { Site } from '../../platform/sites/site.ts'
 
@@ -15,8 +15,11 @@ export type Parts = Pick<SiteStatus, 'pools' | 'certificate' | 'gateways'>
 type State = SiteStatus['state']
 type Finding = readonly [state: State, problem: string]
 
-export const ON_ITS_WAY = 'the change is on its way'
+/** An obstacle may be that of an earlier attempt. */
+export const OBSTACLE_MS = 2_500
+const ON_ITS_WAY = 'the change is on its way'
 export const NO_GATEWAY = 'no member has an nginx'
+const MEMORY_FULL = "nginx's memory is full: remove rules, or render with a larger --edge-reads"
 const WORST_FIRST: readonly State[] = ['down', 'degraded', 'pending']
 
 export function gatewaysOf(
@@ -44,10 +47,18 @@ function lackOf(
   const problems = own.map(({ problem }) => problem).join('; ')
   if (own.some(({ isServed }) => !isServed)) return ['refused', problems]
   if (rules.waiting === STOPPED) return ['down', rules.waiting]
-  const isLate =
-    (rules.reloaded ?? compiled ?? 0) < goal.reloaded || !hasInForce(rules, goal.inForce)
-  if (isLate) return ['waiting', obstacleOf(rules) || ON_ITS_WAY]
+  const lacksFiles = (rules.reloaded ?? compiled ?? 0) < goal.reloaded
+  const lacksRules = !hasInForce(rules, goal.inForce)
+  if (lacksFiles || (lacksRules && !rules.hasMemory))
+    return ['waiting', delayOf(rules, lacksFiles ? goal.reloaded : goal.inForce)]
+  if (lacksRules) return ['waiting', rules.fitted === undefined ? ON_ITS_WAY : MEMORY_FULL]
   return own.length > 0 ? ['partial', problems] : null
+}
+
+/** Until the compiler has written the change, `waiting` tells of an earlier one. */
+function delayOf({ problem, waiting, written }: GatewayReport, index: number): string {
+  const isHeld = (written ?? 0) >= index && waiting !== RELOAD_FOLLOWS
+  return problem || (isHeld && waiting) || ON_ITS_WAY
 }
 
 export function stateOf(site: Site, parts: Parts): Pick<SiteStatus, 'state' | 'problems'> {
@@ -59,6 +70,13 @@ export function stateOf(site: Site, parts: Parts): Pick<SiteStatus, 'state' | 'p
     state: isClosed ? 'maintenance' : (worst ?? 'live'),
     problems: findings.map(([, problem]) => problem),
   }
+}
+
+/** How long after a write these gateways are worth waiting for, ms. */
+export function patienceFor(lacking: readonly LackingGateway[], longestMs: number): number {
+  const waiting = lacking.filter(({ state }) => state === 'waiting')
+  if (waiting.some(({ detail }) => detail === ON_ITS_WAY)) return longestMs
+  return waiting.length > 0 ? OBSTACLE_MS : 0
 }
 
 /** Such as `node1, node2: the change is on its way`. */

@@ -23,7 +23,7 @@ import {
 } from './changes.ts'
 import { probeChanged, whySilent } from './guard.ts'
 import type { Sites, Survey } from './sites.ts'
-import { type Goal, gatewaysOf, ON_ITS_WAY } from './status.ts'
+import { gatewaysOf, patienceFor } from './status.ts'
 
 export type SiteWrite = Omit<SitePut, 'spec'> &
   SiteRemoval & {
@@ -35,8 +35,7 @@ export type SiteWrite = Omit<SitePut, 'spec'> &
 type Asker = Pick<Request, 'api' | 'caller' | 'head'>
 
 const WAIT_MS = 5_000
-/** An obstacle may be that of an earlier attempt. */
-const OBSTACLE_MS = 2_000
+const LOOKUP_MS = 2_000
 const POLL_MS = 40
 
 const CHANGED_MEANWHILE = refuse(
@@ -196,26 +195,24 @@ async function arrival(
   const waitedMs = (): number =>
     wait && !api.closing.aborted ? performance.now() - startedAt : Infinity
   const { index } = sites.book
+  const { token } = head
   const probes = await probing
   // Gateways have no server for a host name until the checker has stored its addresses.
-  while (awaitsLookup(sites, probes) && waitedMs() < OBSTACLE_MS) await pause(POLL_MS)
+  while (awaitsLookup(sites, probes) && waitedMs() < LOOKUP_MS) await pause(POLL_MS)
   const inForce = sites.book.index
-  for (; ; await pause(POLL_MS)) {
-    const survey: Survey = { ...(await sites.survey(head.token)), probes }
-    const site = spec && sites.infoOf(name, survey, true)
-    const goal: Goal = {
-      reloaded: site ? sites.goalOf(name, survey.stored).reloaded : index,
-      inForce,
-    }
-    const { lacking } = gatewaysOf(name, goal, survey.members)
-    const patienceMs = Math.max(
-      0,
-      ...lacking
-        .filter(({ state }) => state === 'waiting')
-        .map(({ detail }) => (detail === ON_ITS_WAY ? WAIT_MS : OBSTACLE_MS)),
-      site?.certificate.source === 'internal' && site.state === 'pending' ? WAIT_MS : 0,
-    )
-    if (waitedMs() >= patienceMs) return { site, lacking }
+  let survey: Survey = await sites.survey(token)
+  const order = { index: inForce, timeoutMs: WAIT_MS, token, signal: AbortSignal.timeout(WAIT_MS) }
+  // The reports below tell how it has gone.
+  sites.orderReloads(survey, order).catch(() => {})
+  for (;;) {
+    const site = spec && sites.infoOf(name, { ...survey, probes }, true)
+    const reloaded = site ? sites.goalOf(name, survey.stored).reloaded : index
+    const { lacking } = gatewaysOf(name, { reloaded, inForce }, survey.members)
+    const isIssuing = site?.certificate.source === 'internal' && site.state === 'pending'
+    if (waitedMs() >= (isIssuing ? WAIT_MS : patienceFor(lacking, WAIT_MS)))
+      return { site, lacking }
+    await pause(POLL_MS)
+    survey = await sites.survey(token)
   }
 }
 

@@ -7,6 +7,8 @@ const WITHOUT_MEMORY =
 
 export const STOPPED = 'nginx is not running; it gets the newest files when it starts'
 
+export const RELOAD_FOLLOWS = 'a reload follows shortly'
+
 export const MANUAL_RELOAD =
   'rules.reload is "manual": reload nginx, or run "raft-nginx rules compile"'
 

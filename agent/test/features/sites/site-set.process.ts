@@ -47,10 +47,15 @@ t.test('when the command returns, every gateway serves the site, or no longer do
   t.strictSame(await everywhere('https://www.shop.example/'), [200, 200, 200])
   t.match(await does('site list'), /shop.example \+1 +live +1 of 1 +internal, \d+ days +3 of 3/)
   await does('site set shop.example --path /admin --user ann', 'ä long: password\n')
-  const headers = { Authorization: `Basic ${Buffer.from('ann:ä long: password').toString('base64')}` }
+  const headers = {
+    Authorization: `Basic ${Buffer.from('ann:ä long: password').toString('base64')}`,
+  }
   t.strictSame(await everywhere('https://shop.example/admin'), [401, 401, 401])
   t.equal(await own.status('https://shop.example/admin', { headers }), 200)
-  t.match(await does('site show www.shop.example --nginx'), 'server_name shop.example www.shop.example;')
+  t.match(
+    await does('site show www.shop.example --nginx'),
+    'server_name shop.example www.shop.example;',
+  )
   await does('site remove shop.example')
   t.notOk((await everywhere('http://shop.example/').catch(() => [0])).includes(308))
 })
@@ -64,21 +69,33 @@ t.test('limits and maintenance concern only their own site, on both ways', async
   await gateway.compile()
   await does(`site set *.wide.example --to ${server} --no-tls`)
   await does(`site set in.wide.example --to ${server} --no-tls`)
-  const others = async () => [...(await statuses(2, 'http://in.wide.example/')), ...(await statuses(2, 'http://mine.wide.example/'))]
+  const others = async () => [
+    ...(await statuses(2, 'http://in.wide.example/')),
+    ...(await statuses(2, 'http://mine.wide.example/')),
+  ]
   const workers = gateway.workers()
   await does('site set *.wide.example --limit 4/d --path /login --limit 1/d')
   if (!withoutMemory()) t.strictSame(gateway.workers(), workers, 'without a reload')
-  t.strictSame([...(await statuses(2, 'http://a.wide.example/login/x')), ...(await others())], [200, 429, 200, 200, 200, 200])
+  t.strictSame(
+    [...(await statuses(2, 'http://a.wide.example/login/x')), ...(await others())],
+    [200, 429, 200, 200, 200, 200],
+  )
   await compileAll()
   t.strictSame(await statuses(1, 'http://b.wide.example/login'), [429])
-  t.strictSame([...(await statuses(4, 'http://b.wide.example/')), ...(await others())], [200, 200, 200, 429, 200, 200, 200, 200])
+  t.strictSame(
+    [...(await statuses(4, 'http://b.wide.example/')), ...(await others())],
+    [200, 200, 200, 429, 200, 200, 200, 200],
+  )
   if (!withoutMemory()) {
     const reached = async () => (await new Served(last).status('http://c.wide.example/')) === 429
     await until('another gateway knows the count', reached)
   }
   await does('site set *.wide.example --no-limit --maintenance --maintenance-except /up')
   for (const way of ['live', 'compiled']) {
-    const closed = [await own.status('http://a.wide.example/'), await own.status('http://a.wide.example/up/1')]
+    const closed = [
+      await own.status('http://a.wide.example/'),
+      await own.status('http://a.wide.example/up/1'),
+    ]
     t.strictSame([...closed, ...(await others())], [503, 200, 200, 200, 200, 200], way)
     await compileAll()
   }

@@ -6,6 +6,7 @@ import { agentUidOf } from '../../../platform/agent-user.ts'
 import type { PartRenderer } from '../../../platform/generation-part.ts'
 import type { SiteProblem, Surroundings } from '../../../platform/rules/compiled.ts'
 import type { Finding } from '../../../platform/rules/findings.ts'
+import { withSiteLines } from '../../../platform/sites/own-rules.ts'
 import { PLAIN_SURROUNDINGS, type RuleFiles } from '../../rules/commands.ts'
 import type { Known } from './agent-link.ts'
 import { type Configuration, digestOf, reloadFileOf } from './configuration.ts'
@@ -128,7 +129,11 @@ export class Builder {
       configuration.survey?.surroundings ?? active?.surroundings ?? PLAIN_SURROUNDINGS
     const logs = configuration.survey?.accessLogs ?? { files: [], needsSite: false }
     const reloaded = sites?.key ?? ''
-    const { files: own, ...rendered } = rules.render({
+    const {
+      files: own,
+      siteLines,
+      ...rendered
+    } = rules.render({
       ...{ index, agentSocket, extra: `${VERSION} ${part.key}${logs.files}${reloaded}`, reloaded },
       surroundings: withSites(surroundings, sites),
     })
@@ -137,7 +142,7 @@ export class Builder {
     const main = `${own.get(MAIN)}${part.http}\ninclude ${optional};\n`
     const hasLogs = !logs.needsSite || sitesText !== ''
     const files = new Map([...own, ...(hasLogs ? logs.files : []), [MAIN, main]])
-    if (sitesText !== '') files.set(SITES, sitesText)
+    if (sitesText !== '') files.set(SITES, withSiteLines(sitesText, siteLines))
     const { length: count, 0: first } = rules.faults
     if (first)
       omissions.push(`${count} rules are left out: ${first.kind} ${first.id}: ${first.fault}`)

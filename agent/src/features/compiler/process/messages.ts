@@ -1,5 +1,6 @@
 /** The compiler's reasons, as `status` and the page show them. */
 import { COMPILED_LINK } from '../../../platform/rules/compiled.ts'
+import { RELOAD_FOLLOWS } from '../../../platform/rules/gateway-state.ts'
 import type { Decision, Situation } from './reload-policy.ts'
 
 export { STOPPED } from '../../../platform/rules/gateway-state.ts'
@@ -29,7 +30,7 @@ export function waitingText(decision: Decision, situation: Situation): string {
   if (decision.kind !== 'held') {
     return situation.lack === 'addresses' && situation.hasLiveWay
       ? 'only address lists have changed, which cause a reload at most every 5 minutes'
-      : 'a reload follows shortly'
+      : RELOAD_FOLLOWS
   }
   if (decision.by === 'edit') return editWaits(situation.editedFile ?? '')
   return decision.by === 'manual'

@@ -47,6 +47,8 @@ export interface RenderedRules {
   readonly servers: readonly string[]
   /** see `NativePart` */
   readonly grpcServers: readonly string[]
+  /** see `NativePart` */
+  readonly siteLines: ReadonlyMap<string, string>
 }
 
 /** Only these characters become part of a path in nginx's configuration. */
@@ -163,6 +165,7 @@ export class RuleFiles {
       ...(reloaded !== '' && { reloadKey: digestOf(reloaded) }),
       files: files.set('http.conf', `${main.join('\n')}\n`),
       testKey: digestOf(`${from} ${extra}`),
+      siteLines: new Map(parts.flatMap(({ siteLines = [] }) => siteLines)),
       servers: parts.flatMap(({ servers = [] }) => servers),
       grpcServers: parts.flatMap(({ grpcServers = [] }) => grpcServers),
     }

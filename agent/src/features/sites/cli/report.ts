@@ -5,12 +5,10 @@ import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable } from '../../../cli/context.ts'
 import { SITES_PATH, type SiteList, type SiteStatus } from '../../../platform/sites/api-types.ts'
 import { awaitAllServed } from '../../certificates/commands.ts'
-import { lackLines, NO_GATEWAY, ON_ITS_WAY } from '../status.ts'
+import { lackLines, NO_GATEWAY, OBSTACLE_MS, patienceFor } from '../status.ts'
 
 export const WAIT_MS = 120_000
-const GATEWAYS_MS = 15_000
-/** An obstacle may be that of an earlier attempt. */
-const OBSTACLE_MS = 2_000
+const GATEWAYS_MS = 30_000
 const POLL_MS = 100
 
 /**
@@ -34,7 +32,7 @@ export async function awaitSites(
   let hasOrdered = false
   for (let hasTold = context.json; ; ) {
     const waitedMs = performance.now() - startedAt
-    const late = sites.find(site => waitedMs < Math.min(waitMs, patienceFor(site)))
+    const late = sites.find(site => waitedMs < Math.min(waitMs, patienceOf(site)))
     if (late === undefined) break
     hasOrdered ||= sites.some(({ certificate }) =>
       ['waiting', 'ordering'].includes(certificate.state),
@@ -53,15 +51,12 @@ export async function awaitSites(
   return sites
 }
 
-function patienceFor({ certificate, gateways: { serving, lacking } }: SiteStatus): number {
+function patienceOf({ certificate, gateways: { serving, lacking } }: SiteStatus): number {
   // The order waits for gateways that lack the site.
   const isOrdered =
     certificate.state === 'ordering' ||
     (certificate.state === 'waiting' && serving > 0 && lacking.length === 0)
-  const times = lacking.flatMap(({ state, detail }) =>
-    state === 'waiting' ? (detail === ON_ITS_WAY ? GATEWAYS_MS : OBSTACLE_MS) : [],
-  )
-  return Math.max(isOrdered ? Infinity : 0, ...times)
+  return isOrdered ? Infinity : patienceFor(lacking, GATEWAYS_MS)
 }
 
 /** @throws CommandError unless all gateways serve these sites as they are stored, with their certificates */

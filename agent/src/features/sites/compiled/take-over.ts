@@ -1,6 +1,7 @@
 /** A site as a file for the operator's own configuration. Pure. */
 import type { Config } from '../../../config/config.ts'
 import { COMPILED_LINK } from '../../../platform/rules/compiled.ts'
+import { SITE_LIMIT_VARIABLE, withSiteLines } from '../../../platform/sites/own-rules.ts'
 import { namesOf, poolsOf } from '../../../platform/sites/parts.ts'
 import { fullPlaces } from '../../../platform/sites/places.ts'
 import type { Site } from '../../../platform/sites/site.ts'
@@ -31,7 +32,8 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
       return files.get(text) ?? ''
     },
   }
-  const server = siteText(site, context)
+  const limits = new Map(site.limits?.length ? [[id, `set $${SITE_LIMIT_VARIABLE} limit;`]] : [])
+  const server = withSiteLines(siteText(site, context), limits)
   const cache = cacheLine(`/var/cache/raft-nginx-${name}`, name, settings.cacheMb)
   const http = [...definitionsFor(server), ...when(fullPlaces(site).some(usesCache), cache)]
   const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
