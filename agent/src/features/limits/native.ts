@@ -38,18 +38,23 @@ export function nativeLimits(
   }
   const spellings = needsCaptures ? [] : otherRequests(fields, [...rare].sort())
   if (spellings === null) return { rows, triggers: [{}] }
+  const [mark, ...definitions] = markOf(only, ofSites.size > 0)
   const text = [
-    ...(only === null ? [] : variablesOf(only)),
-    ...(ofSites.size === 0 ? [] : [`js_var $${SITE_LIMIT_VARIABLE};`]),
+    ...definitions,
     ...spellings.map(
       ([subject, expression], at) =>
         `map ${quoted(subject)} $rn_q${at} { volatile; ${quoted(`~*${expression}`)} limit; }`,
     ),
   ].join('\n')
-  const mark = ofSites.size > 0 ? `\${${SITE_LIMIT_VARIABLE}}` : only && MARK
-  const look = (mark ?? '') + spellings.map((_, at) => `\${rn_q${at}}`).join('')
+  const look = mark + spellings.map((_, at) => `\${rn_q${at}}`).join('')
   const siteLines = [...ofSites].map(([site, limit]) => [site, siteLineOf(limit)] as const)
   return { rows, triggers, text, look, siteLines }
+}
+
+/** What tells that a request has one known limit, and the directives for that. */
+function markOf(only: CompiledLimit | null, hasSites: boolean): [mark: string, ...string[]] {
+  if (only !== null) return [MARK, ...variablesOf(only)]
+  return hasSites ? [`\${${SITE_LIMIT_VARIABLE}}`, `js_var $${SITE_LIMIT_VARIABLE};`] : ['']
 }
 
 /** By site: its one limit for all its requests. The site's server names it, so other sites need no lookup. */
