@@ -108,7 +108,9 @@ const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
     { name: 'a typing error', body: ban('192.0.2.0/42'), status: 400 },
   ],
   async handle(book: RuleBook, { api, caller, body }) {
-    const planned = await book.preview(body.changes, api.node, authorOf({ api, caller }))
+    const planned = await atLevel(api, () =>
+      book.preview(body.changes, api.node, authorOf({ api, caller })),
+    )
     return planned.kind === 'changed' ? planned.counts : failureOf(planned, api)
   },
 })
@@ -218,11 +220,17 @@ export async function changeRules(
   { api, caller, body: { changes } }: Pick<Request<RuleChanges>, 'api' | 'caller' | 'body'>,
 ): Promise<RulesChanged | Reply | Refusal> {
   // `api.node` refuses writes while a disk is nearly full.
-  const write = () => book.write(changes, [], api.node, authorOf({ api, caller }))
-  let written = await write()
-  const isEarly = written.kind === 'refused' && written.why.endsWith(NEEDS_UPGRADE)
-  if (isEarly && (await hasLevelSoon(api.node, RULES_12_LEVEL))) written = await write()
+  const written = await atLevel(api, () =>
+    book.write(changes, [], api.node, authorOf({ api, caller })),
+  )
   return written.kind === 'changed' ? written.counts : failureOf(written, api)
+}
+
+/** Tries again if the cluster was about to raise its feature level. */
+async function atLevel(api: Request['api'], write: () => Promise<RuleWrite>): Promise<RuleWrite> {
+  const written = await write()
+  const isEarly = written.kind === 'refused' && written.why.endsWith(NEEDS_UPGRADE)
+  return isEarly && (await hasLevelSoon(api.node, RULES_12_LEVEL)) ? write() : written
 }
 
 async function importRules(
