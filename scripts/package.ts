@@ -1,9 +1,10 @@
-/** Builds the Debian package: see `USAGE`. */
+/** Builds the Debian package, or the client's: see `USAGE`. */
 
 import { existsSync, statSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { VERSION } from '../agent/src/os/package-files.ts'
 import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
+import { buildClientPackage } from './packaging/client-package.ts'
 import { buildDebianPackage } from './packaging/debian-package.ts'
 import { isNodeSelfContained } from './packaging/node-binary.ts'
 import { copyProgram } from './packaging/program-files.ts'
@@ -17,6 +18,7 @@ usage: scripts/package [options]
                      Otherwise this host's Node.js is included, unless it consists of shared libraries, as Debian's does
   --as-version V     the version to give it (default: that of package.json)
   --uncompressed     quick to build and to install, but four times as large
+  --client           in its place the npm package raft-nginx-client, which has no dependencies
   --tree DIR         no package: copy only the program to the new directory DIR, as for a container image
 
 Exit status: 0 built, 1 failed, 2 bad usage.`
@@ -28,6 +30,7 @@ process.exitCode = await runProgram('package', () => {
       'system-node': { type: 'boolean', default: false },
       'as-version': { type: 'string', default: VERSION },
       uncompressed: { type: 'boolean', default: false },
+      client: { type: 'boolean', default: false },
       tree: { type: 'string' },
       help: { type: 'boolean', short: 'h' },
     },
@@ -41,6 +44,10 @@ process.exitCode = await runProgram('package', () => {
     throw new UsageError(`the version must look like 1.2.3 or 1.2.3+local1, not "${version}"`)
   }
   process.umask(0o022)
+  if (values.client) {
+    console.log(buildClientPackage(resolve(values.out), version))
+    return 0
+  }
   if (values.tree !== undefined) {
     if (existsSync(values.tree)) throw new Error(`${values.tree} exists already`)
     copyProgram(resolve(values.tree), version)

@@ -19,6 +19,8 @@ export function copyProgram(target: string, version: string): void {
       file => file.endsWith('.js') || file.startsWith('agent/dist/ui/'),
     ),
     ...['build/njs', 'build/qjs', 'nginx'].flatMap(folder => filesIn(PACKAGE_ROOT, folder)),
+    // `export` names it to editors.
+    'agent/docs/apply.schema.json',
     ...modules,
     ...packages.map(folder => `${folder}/package.json`),
     ...compiledModules(),

@@ -1,8 +1,10 @@
-/** `npm run reference` writes agent/docs/commands.md. */
+/** `npm run reference` writes agent/docs/commands.md, the JSON Schema for `apply`, and the client's types. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { CommandHelp } from '../../agent/src/cli/command-help.ts'
 import { helpOfCommands } from '../../agent/src/cli/program.ts'
+import { SCHEMA_FILE, schemaText } from '../../agent/src/features/apply/file/json-schema.ts'
+import { RULE_KINDS } from '../../agent/src/main/rule-kinds.ts'
 import { ROOT } from '../lib/layout.ts'
 
 export const REFERENCE_FILE = join(ROOT, 'agent/docs/commands.md')
@@ -57,4 +59,9 @@ function depthOf(path: string): number {
   return path.split(' ').length - 1
 }
 
-if (process.argv[1] === import.meta.filename) writeFileSync(REFERENCE_FILE, referencePage())
+if (process.argv[1] === import.meta.filename) {
+  writeFileSync(REFERENCE_FILE, referencePage())
+  writeFileSync(join(ROOT, SCHEMA_FILE), schemaText(RULE_KINDS))
+  const { CLIENT_TYPES_FILE, clientTypes } = await import('./client-types.ts')
+  writeFileSync(CLIENT_TYPES_FILE, clientTypes())
+}

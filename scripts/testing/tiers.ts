@@ -14,6 +14,8 @@ export const LONG_ONLY: readonly string[] = [
   'certificates/of-sites.process.ts',
   'client-routes.process.ts',
   'client/client.process.ts',
+  'client/package.process.ts',
+  'apply/served.process.ts',
   'automation.process.ts',
   'clock-jumps.process.ts',
   'mixed-roles.process.ts',

@@ -1,5 +1,6 @@
 /** The list of commands, in the order of `--help`. No other file of cli/ imports a feature. */
 
+import { addApplyCommands } from '../features/apply/commands.ts'
 import { addBackupCommands } from '../features/backup/commands.ts'
 import { addCertCommands } from '../features/certificates/commands.ts'
 import { addClusterCommands } from '../features/cluster/commands.ts'
@@ -42,6 +43,7 @@ export function addCommands(program: Command, services: Services): void {
   addLimitCommands(program)
   addProxyCommands(program)
   addExplainCommand(program)
+  addApplyCommands(program)
   program.commandsGroup('Cluster:')
   addEnrolCommands(program)
   addClusterCommands(program)

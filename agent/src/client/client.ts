@@ -2,6 +2,7 @@
  * `raft-nginx/client`: for Node, Deno and browsers, so this folder imports nothing from outside.
  *
  *     keys.ts  lock.ts  machine.ts      watch.ts    what a program calls
+ *     sites.ts  pools.ts  rules.ts  certificates.ts   … by operations.ts, with the generated api-types.ts
  *              requests.ts              events.ts   Idempotency-Key, X-Raft-Min-Index; streams that reconnect
  *              sender.ts                            endpoints in turn, the leader, time limits
  *              transport.ts                         one exchange
@@ -10,13 +11,18 @@
  * watch that skips a change. So all attempts of a write carry one key, the sender remembers every lost response, and a watch
  * resumes behind the last event that it has passed on.
  */
+import { Certificates } from './certificates.ts'
 import { expectSuccess } from './errors.ts'
 import { EventStream, type StreamOptions } from './events.ts'
 import { Keys } from './keys.ts'
 import { acquireLock, type Lock, type LockOptions } from './lock.ts'
 import { type Machine, machineOf } from './machine.ts'
+import { callOf } from './operations.ts'
+import { Pools } from './pools.ts'
 import { bodyOf, type RequestOptions, Requests } from './requests.ts'
+import { Rules } from './rules.ts'
 import { checkTime, Sender } from './sender.ts'
+import { Sites } from './sites.ts'
 import type { SseEvent } from './sse.ts'
 import {
   type Answer,
@@ -29,6 +35,7 @@ import {
 } from './transport.ts'
 import { type WatchEvent, type WatchOptions, watch } from './watch.ts'
 
+export type { Certificate, CertificateOrder } from './certificates.ts'
 export type { Flags, Query, Value } from './encoding.ts'
 export { ClientError } from './errors.ts'
 export type {
@@ -43,7 +50,19 @@ export type {
   TxnResult,
   Written,
 } from './keys.ts'
+export type { OperationOptions } from './operations.ts'
+export type { DrainOptions, PoolSpec, PoolStatus, RegisterOptions, Registration } from './pools.ts'
 export type { WriteOptions } from './requests.ts'
+export type {
+  ChangeOptions,
+  Rule,
+  RuleChange,
+  RuleInput,
+  RuleKind,
+  RuleOptions,
+  RulesChanged,
+} from './rules.ts'
+export type { SiteChanged, SiteInfo, SiteOptions, SiteSpec, SiteStatus } from './sites.ts'
 export type { Change } from './watch.ts'
 export type {
   Answer,
@@ -111,10 +130,20 @@ function transportOf(options: ConnectOptions): Transport {
 }
 
 class Client extends Keys {
+  /** These four need the agents' own ports as endpoints: a gateway does not serve their routes. */
+  readonly sites: Sites
+  readonly pools: Pools
+  readonly rules: Rules
+  readonly certificates: Certificates
   readonly #requests: Requests
 
   constructor(requests: Requests) {
     super(requests)
+    const call = callOf(requests)
+    this.sites = new Sites(call)
+    this.rules = new Rules(call)
+    this.pools = new Pools(call, this.rules)
+    this.certificates = new Certificates(call)
     this.#requests = requests
   }
 

@@ -12,7 +12,7 @@ export class ClientError extends Error {
   override readonly name = 'ClientError'
   /**
    * The API's error code; empty on Consul's routes, which have none. The client's own codes are `UNAVAILABLE` (no final response in
-   * time), `BAD_ANSWER` and `LOCK_LOST`.
+   * time), `BAD_ANSWER`, `LOCK_LOST` and `STILL_BUSY`.
    */
   readonly code: string
   /** HTTP status; null without a final response */

@@ -1,6 +1,7 @@
 /** The list of features. `features/feature.ts` says what a feature is. */
 
 import { isLoopback } from '../config/cross-checks.ts'
+import { applyFeature } from '../features/apply/feature.ts'
 import { BACKUP } from '../features/backup/feature.ts'
 import { CERTIFICATES, SiteSecrets } from '../features/certificates/feature.ts'
 import { CLUSTER } from '../features/cluster/feature.ts'
@@ -48,6 +49,7 @@ const FEATURES = {
   sites: SITES,
   explain: EXPLAIN,
   tracing: TRACING,
+  apply: applyFeature(RULE_KINDS),
   secure: SECURE,
   rotation: ROTATION,
   tokens: TOKENS,
@@ -110,6 +112,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       certificates: certificates?.sites ?? null,
     }),
     keys: await start(KEYS, undefined),
+    apply: await start(FEATURES.apply, { rules, certificates: certificates?.sites ?? null }),
     consul: null,
     cluster: null,
     backup: await start(BACKUP, undefined),

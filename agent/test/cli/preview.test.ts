@@ -48,6 +48,7 @@ const WITH_AGENT: Cases = {
   'rules on': ['limit trial', 'would change limit trial: mode count-only → on'],
   'rules count-only': ['limit login', 'would change limit login: mode on → count-only'],
   'rules off': ['limit login', 'would change limit login: mode on → off'],
+  apply: ['@/sites.yaml', 'would add 1; 0 unchanged'],
   'rules import': ['@/rules.json', 'would add deny 192.0.2.7'],
   'deny add': ['192.0.2.9 --dry-run', 'would add deny 192.0.2.9: refused with 403, count-only'],
   'deny import': ['@/addresses', 'would add deny 192.0.2.8'],
@@ -186,6 +187,7 @@ t.test('a preview leaves the log and the files as they are', async t => {
     addresses: '192.0.2.8\n',
     'redirects.csv': '/x,/y\n',
     'headers.csv': '/x,Y,1\n',
+    'sites.yaml': 'sites: {new.example: 127.0.0.1:1}\n',
     'rules.json': '[{"kind":"deny","id":"192.0.2.7","rule":{}}]',
   })
   writeFileSync(join(directory, 'site.pem'), certificate + ca + key)

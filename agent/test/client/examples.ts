@@ -7,9 +7,12 @@ import type { Test } from 'tap'
 export const BUNDLE = new URL('../../dist/client/client.js', import.meta.url)
 
 const PAGE = readFileSync(new URL('../../docs/client.md', import.meta.url), 'utf8')
-export const [OPENING = '', ...EXAMPLES] = [...PAGE.matchAll(/```ts\n(.*?)```/gs)].map(
-  ([, code = '']) => code,
-)
+const [ABOUT_KEYS = '', ABOUT_SITES = ''] = PAGE.split('\n## Sites, pools')
+const codeIn = (text: string) =>
+  [...text.matchAll(/```ts\n(.*?)```/gs)].map(([, code = '']) => code)
+export const [OPENING = '', ...EXAMPLES] = codeIn(ABOUT_KEYS)
+/** The parts of one program. */
+export const OPERATING = codeIn(ABOUT_SITES)
 
 export async function runExample(
   t: Test,

@@ -86,13 +86,18 @@ export class ChangePlan implements RuleView {
     for (const { kind, id, rule } of this.#planned) {
       const news = featureLevel < RULES_12_LEVEL && this.#newIn12(kind, id, rule)
       if (news) throw badRule(kind, id, `${news} ${NEEDS_UPGRADE}`)
-      const conflict = kind.conflict?.(id, rule, this) ?? this.#unmet(kind, id, rule)
+      const conflict = this.conflictOf(kind, id, rule)
       if (conflict !== null) throw badRule(kind, id, conflict)
       yield 0.1
     }
     for (const kind of this.#rules.kinds) if (kind.reviewer) yield* this.#review(kind)
     const removed = [...this.writes.values()].filter(rule => rule === null).length
     return { written: this.writes.size - removed, removed, unchanged: this.#unchanged }
+  }
+
+  /** Why a change does not fit the rules as they will be; null if it does. @param rule null: removed, or off */
+  conflictOf(kind: RuleKind, id: string, rule: CommonFields | null): string | null {
+    return kind.conflict?.(id, rule, this) ?? this.#unmet(kind, id, rule)
   }
 
   /** Checks the rights again, for a plan that has waited while others could write. @throws Forbidden */

@@ -28,10 +28,12 @@ import { checkTyped, kindNamed, parseId, parseRule } from './validation.ts'
 export { formatNetwork, parseNetwork } from '../../platform/network.ts'
 // For the commands of kinds that other features have.
 export { withListOptions } from './address-files/read.ts'
+export { serialAt } from './change-plan.ts'
 export { readNetworks } from './cli/address-import.ts'
 export { modeOf, usualLine, type Wording } from './cli/change-text.ts'
 export {
   changeRules,
+  confirmChanges,
   existingRule,
   listRules,
   noSuchRule,
@@ -42,6 +44,7 @@ export {
 } from './cli/changes.ts'
 // For the compiler.
 export { awaitReloads, notInForce } from './cli/in-force.ts'
+export { readInput } from './cli/input.ts'
 export {
   addList,
   addRemoveListShow,
@@ -52,9 +55,11 @@ export {
   showRule,
   withCommonOptions,
 } from './cli/kind-commands.ts'
+export { reviewChanges } from './cli/review.ts'
+export { sendChanges } from './cli/send.ts'
+// For the compiler.
 export { RuleFiles } from './compiled/rule-files.ts'
 export { PLAIN_SURROUNDINGS, surroundingsOf } from './compiled/surroundings.ts'
-export { readInput }
 
 type Kinds = readonly RuleKind[]
 

@@ -12,7 +12,7 @@ import { addSetCommand } from './cli/set-command.ts'
 import { lackLines } from './status.ts'
 
 export { BadSite, parseSpec, planSite, type Stored, specOf } from './changes.ts'
-export { awaitSites, requireInForce } from './cli/report.ts'
+export { awaitSites, deadPoolWarnings, partLines, requireInForce } from './cli/report.ts'
 
 export function addSiteCommands(program: Command): void {
   const site = program.command('site').description('serve host names on all gateways')

@@ -89,7 +89,7 @@ async function worksAny(context: Context, servers: string[], pool: Pool): Promis
 }
 
 /** A preview sends no POST, an agent of 1.1.0 has no such route, and only admins may use it: then this host asks. */
-async function probe(
+export async function probe(
   context: Context,
   servers: readonly string[],
   check: Check | undefined,

@@ -120,7 +120,16 @@ export async function changeRules(
   reportChange(context, { summary, json: { ...counts, changes: listed } })
   // Also if nothing has changed: this may be the repetition of a command that ended unsettled.
   if (context.preview) return
-  await confirm(context, counts.written > 0, changes.length > STEP_CHANGES_MAX)
+  await confirmChanges(context, changes, counts.written > 0)
+}
+
+/** Waits until the gateways run the changes, and fails if they do not. */
+export async function confirmChanges(
+  context: Context,
+  changes: readonly RuleChange[],
+  hasWritten: boolean,
+): Promise<void> {
+  await confirm(context, hasWritten, changes.length > STEP_CHANGES_MAX)
   await confirmReloaded(context, changes)
 }
 

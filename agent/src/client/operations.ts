@@ -1,0 +1,40 @@
+/** Typed calls of the operators' routes. Their types come from the routes' own schemas: see api-types.ts. */
+import type { Bodies, Replies } from './api-types.ts'
+import { ClientError, expectSuccess } from './errors.ts'
+import { bodyOf, type RequestOptions, type Requests } from './requests.ts'
+import type { Method } from './transport.ts'
+
+export type OperationOptions = Pick<RequestOptions, 'signal' | 'timeoutMs' | 'repeatable'>
+
+type Input<Route> = Pick<RequestOptions, 'query'> & {
+  /** stands for `{name}` in the path */
+  readonly name?: string
+  readonly json?: Route extends keyof Bodies ? Bodies[Route] : never
+}
+
+export type Call = <Route extends keyof Replies>(
+  route: Route,
+  input: Input<Route>,
+  options?: OperationOptions,
+) => Promise<Replies[Route]>
+
+export function callOf(requests: Requests): Call {
+  return async (route, { name, ...input }, { signal, timeoutMs, repeatable } = {}) => {
+    const [method, pattern = ''] = route.split(' ')
+    const path = pattern.replace('{name}', () => encodeURIComponent(checkName(name)))
+    const request = { ...input, signal, timeoutMs, repeatable }
+    return bodyOf(expectSuccess(await requests.send(method as Method, path, request)))
+  }
+}
+
+/** Without this check, an undefined variable would name the site `undefined`, or all rules. */
+export function checkName(name: string | undefined): string {
+  if (typeof name === 'string' && !/^\.{0,2}$/.test(name)) return name
+  throw new TypeError(`${JSON.stringify(name)} is no name`)
+}
+
+/** A gateway answers 404 too, but with another code: it does not serve these routes. */
+export function nullIfMissing(error: unknown): null {
+  if (error instanceof ClientError && error.code === 'NO_SITE') return null
+  throw error
+}

@@ -1,0 +1,175 @@
+/** The way of `raft-nginx apply`: read the file, plan, show the difference, write, wait. */
+import { countOf, firstLines } from '../../cli/changes.ts'
+import { CommandError, failure } from '../../cli/command-error.ts'
+import { type Context, printResult } from '../../cli/context.ts'
+import { listRules, readInput, sendChanges } from '../rules/commands.ts'
+import { storedOf } from './declared.ts'
+import { type Difference, differenceOf, idleNotes } from './difference.ts'
+import { readEntries } from './file/entries.ts'
+import { inOrder, type Mistake } from './file/mistakes.ts'
+import { sectionsOf } from './file/sections.ts'
+import { FILE_MIB_MAX } from './file/tree.ts'
+import {
+  guardLeader,
+  guardRemovals,
+  guardServers,
+  type RemovalOptions,
+  tlsMistakes,
+} from './guards.ts'
+import { ownerOf } from './owner.ts'
+import { type Input, type Plan, planFile } from './plan.ts'
+import { report, totalsOf } from './report.ts'
+
+export interface ApplyOptions extends RemovalOptions {
+  readonly name?: string
+  readonly takeOver?: boolean
+  readonly check?: boolean
+}
+
+/** A file, and all that planning needs besides the stored rules. */
+interface Source extends Omit<Input, 'stored' | 'nowMs'> {
+  /** for messages */
+  readonly label: string
+  readonly text: string
+  readonly mistakes: readonly Mistake[]
+}
+
+const MISTAKES_SHOWN = 100
+/** For each of additions, changes and removals. A preview shows all. */
+const LINES_SHOWN = 100
+const ATTEMPTS = 5
+
+export async function applyFile(
+  context: Context,
+  file: string,
+  options: ApplyOptions,
+): Promise<void> {
+  const source = await readSource(context, file, options)
+  const { label, entries } = source
+  // Each of its mistakes is named, also without a cluster.
+  if (options.check || source.mistakes.length > 0 || entries.length === 0) {
+    const { mistakes, notes } = planFile({ ...source, stored: null, nowMs: Date.now() })
+    refuseMistakes(context, source, mistakes)
+    if (entries.length === 0 && !options.allowRemoval)
+      throw failure(
+        `${label} has no sites, pools or rules. To remove all that it owns, add --allow-removal`,
+      )
+    if (options.check) {
+      printNotes(context, notes)
+      const read = entries.map(({ section, id }) => ({ kind: section.kind.name, id }))
+      return printResult(
+        context,
+        { valid: true, entries: read },
+        `${label} is valid: ${totalsOf(entries)}`,
+      )
+    }
+  }
+  const plan = await planOnCluster(context, source)
+  const difference = differenceOf(plan)
+  await guardLeader(context, plan)
+  refuseMistakes(context, source, await tlsMistakes(context, plan, entries, true))
+  if (!context.json)
+    context.stdout.write(
+      linesOf(context, difference)
+        .map(line => `${line}\n`)
+        .join(''),
+    )
+  const notes = [...plan.notes, ...idleNotes(plan), ...placeNotes(source, plan)]
+  printNotes(context, notes)
+  await guardRemovals(context, plan, source.text, options)
+  await guardServers(context, plan, options)
+  if (!context.preview) {
+    refuseMistakes(context, source, await tlsMistakes(context, plan, entries, false))
+    await write(context, source, plan)
+  }
+  await report(context, { name: source.owner.name, plan, difference, notes }, options.wait)
+}
+
+async function readSource(context: Context, file: string, options: ApplyOptions): Promise<Source> {
+  const { ruleKinds: kinds } = context
+  const sections = sectionsOf(kinds)
+  const { text, name, entries, mistakes } = await readInput(context, file, async text => {
+    if (Buffer.byteLength(text) > FILE_MIB_MAX * 2 ** 20)
+      throw new Error(
+        `it has more than ${FILE_MIB_MAX} MiB; split it, or move long lists to "deny import" and "redirect import"`,
+      )
+    return { text, ...(await readEntries(text, sections)) }
+  })
+  const label = file === '-' ? 'standard input' : file
+  const owner = ownerOf(file, options.name ?? name)
+  if (owner.name === null && options.takeOver)
+    throw failure(`--take-over needs a name for ${label}: add --name, or a line "name: …"`)
+  return {
+    label,
+    text,
+    kinds,
+    sections,
+    entries,
+    mistakes,
+    owner,
+    takesOver: options.takeOver ?? false,
+  }
+}
+
+async function planOnCluster(context: Context, source: Source): Promise<Plan> {
+  const stored = storedOf(await listRules(context, {}))
+  const plan = planFile({ ...source, stored, nowMs: Date.now() })
+  refuseMistakes(context, source, plan.mistakes)
+  return plan
+}
+
+function refuseMistakes(
+  context: Context,
+  { label, mistakes: own }: Source,
+  more: readonly Mistake[],
+): void {
+  const mistakes = inOrder([...own, ...more])
+  if (mistakes.length === 0) return
+  if (context.json) printResult(context, { valid: false, mistakes }, '')
+  const lines = mistakes.map(({ line, text }) => `${label}:${line}: ${text}`)
+  const title = `${label} has ${countOf(mistakes.length, 'mistake')}; nothing was changed`
+  throw failure([title, ...firstLines(lines, MISTAKES_SHOWN)].join('\n'))
+}
+
+/** A write that leaves the difference as it was shown, such as a drain, only costs another attempt. */
+async function write(context: Context, source: Source, first: Plan): Promise<void> {
+  const textOf = (plan: Plan): string =>
+    differenceOf(plan)
+      .map(({ line }) => line)
+      .join('\n')
+  for (let [plan, attempt] = [first, 1]; plan.changes.length > 0; attempt++) {
+    try {
+      await sendChanges(context, plan.changes)
+      return
+    } catch (error) {
+      if (!(error instanceof CommandError && error.code === 'CONFLICT')) throw error
+    }
+    // After a lost response, the conflict may be with this very write. Then nothing is left to do.
+    plan = await planOnCluster(context, source)
+    if (plan.changes.length > 0 && (attempt === ATTEMPTS || textOf(plan) !== textOf(first)))
+      throw failure(
+        'nothing was changed: somebody else has changed these rules meanwhile. Run the command again to see the new difference',
+      )
+  }
+}
+
+function linesOf({ preview }: Context, difference: readonly Difference[]): string[] {
+  return (['add', 'change', 'remove'] as const).flatMap(action => {
+    const lines = difference.filter(each => each.action === action).map(({ line }) => line)
+    return preview ? lines : firstLines(lines, LINES_SHOWN)
+  })
+}
+
+function printNotes({ json, stderr }: Context, notes: readonly string[]): void {
+  if (!json) for (const note of firstLines(notes, LINES_SHOWN)) stderr.write(`note: ${note}\n`)
+}
+
+/** Once, when a file without a name first owns something. */
+function placeNotes({ owner, label }: Source, { owned, changes }: Plan): string[] {
+  if (owned > 0 || changes.length === 0 || owner.name !== owner.place) return []
+  return owner.name === null
+    ? [`${label} has no "name:", so it owns nothing, and a later run removes nothing`]
+    : [
+        `the file is known as ${owner.name}. To apply it from another place too, give it a line "name: …" and apply it here once more`,
+      ]
+}

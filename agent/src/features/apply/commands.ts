@@ -1,0 +1,83 @@
+/** `apply`, `export` and `schema`. `plan.ts` has the overview. */
+import { join } from 'node:path'
+import { InvalidArgumentError } from 'commander'
+import { YES_OPTION } from '../../cli/ask.ts'
+import type { Command } from '../../cli/command.ts'
+import { failure } from '../../cli/command-error.ts'
+import { type Context, parseSeconds } from '../../cli/context.ts'
+import { PACKAGE_ROOT } from '../../os/package-files.ts'
+import { HIDDEN } from '../../platform/sites/site.ts'
+import { listRules } from '../rules/commands.ts'
+import { type ApplyOptions, applyFile } from './apply.ts'
+import { storedOf } from './declared.ts'
+import { exportOf, type Selection, yamlOf } from './export.ts'
+import { FILE_NAME } from './file/entries.ts'
+import { SCHEMA_FILE, schemaText } from './file/json-schema.ts'
+import { sectionsOf } from './file/sections.ts'
+
+export function addApplyCommands(program: Command): void {
+  program
+    .command('apply')
+    .description('make sites, pools and rules as a file has them, in one transaction')
+    .argument('<file>', 'YAML or JSON; - is standard input')
+    .option('--check', 'only check the file; needs no agent')
+    .option(
+      '--name <name>',
+      'the name by which the file owns its entries (default: its line "name:", or its host and path)',
+      parseName,
+    )
+    .option('--take-over', 'also own and change the entries that belong to another file')
+    .option('--allow-removal', 'accept a file that is empty, or removes most of what it owns')
+    .option(
+      '--wait <seconds>',
+      'longest wait for new servers that replace working ones (default: 10), and for certificates (120)',
+      parseSeconds,
+    )
+    .option('--force', 'replace working servers even if the new ones do not answer')
+    .option(...YES_OPTION)
+    .examples('raft-nginx apply sites.yaml --preview', 'raft-nginx apply sites.yaml')
+    .writes((context, file: string, options: ApplyOptions) => applyFile(context, file, options))
+  program
+    .command('export')
+    .description(
+      'print all sites, pools and rules as a file for "apply": YAML, or JSON with --json',
+    )
+    .option('--name <name>', 'only what the file of this name owns', parseName)
+    .option('--all', 'also bans that expire, and imported address lists')
+    .examples('raft-nginx export > sites.yaml')
+    .reads((context, selection: Selection) => printExport(context, selection))
+  program
+    .command('schema')
+    .description('print the JSON Schema of a file for "apply"')
+    .examples('raft-nginx schema > apply.schema.json')
+    .offline()
+    .reads(({ stdout, ruleKinds }) => void stdout.write(schemaText(ruleKinds)))
+}
+
+function parseName(text: string): string {
+  const { data } = FILE_NAME.safeParse(text)
+  if (data !== undefined) return data
+  throw new InvalidArgumentError('It must be one line of 1 to 300 characters.')
+}
+
+async function printExport(context: Context, selection: Selection): Promise<void> {
+  const { ruleKinds, json, stdout, stderr } = context
+  const rules = await listRules(context, {})
+  const owners = [...new Set(rules.flatMap(({ rule }) => rule.applied?.file ?? []))]
+  if (selection.name !== undefined && !owners.includes(selection.name))
+    throw failure(
+      `no file named ${selection.name} owns anything${owners.length > 0 ? `; these do: ${owners.join(', ')}` : ''}`,
+    )
+  const { document, notes } = exportOf(sectionsOf(ruleKinds), storedOf(rules), selection)
+  const schema = join(PACKAGE_ROOT, SCHEMA_FILE)
+  stdout.write(
+    json
+      ? `${JSON.stringify({ $schema: schema, ...document }, null, 2)}\n`
+      : await yamlOf(document, schema),
+  )
+  for (const note of notes) stderr.write(`note: ${note}\n`)
+  if (JSON.stringify(document).includes(`"${HIDDEN}"`))
+    stderr.write(
+      `warning: this token may not see all secrets, so the file has ${HIDDEN} for them and cannot be applied\n`,
+    )
+}

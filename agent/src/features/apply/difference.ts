@@ -1,0 +1,124 @@
+/** A plan in words: one line for each entry that is added, changed or removed. */
+import { countOf } from '../../cli/changes.ts'
+import type { RuleFields } from '../../platform/rules/api-types.ts'
+import { pathKey, poolsOf } from '../../platform/sites/parts.ts'
+import type { SiteSpec } from '../../platform/sites/site.ts'
+import { declaredOf, type Server, type Stored } from './declared.ts'
+import { byOrder } from './order.ts'
+import type { Plan, Step } from './plan.ts'
+import { titleOf } from './wanted.ts'
+
+const SIGNS = { add: '+', change: '~', remove: '-' } as const
+const VALUE_CHARS_MAX = 200
+/** Hashes, tokens for the servers, and long texts do not belong into the log of a pipeline. */
+const UNSHOWN = /(?:^|\.)(?:users\.|requestHeaders\.|ca$|page$)/
+
+type Settings = ReadonlyMap<string, string>
+
+export interface Difference {
+  readonly kind: string
+  readonly id: string
+  readonly action: keyof typeof SIGNS
+  readonly line: string
+}
+
+/** Removals come last, where they are seen. */
+export function differenceOf(plan: Plan): Difference[] {
+  const moved = movedOf(plan)
+  return plan.steps.flatMap(step => {
+    const { section, id, action, wasEdited } = step
+    if (action === 'none') return []
+    const parts = partsOf(settingsOf(step, plan.before), settingsOf(step, plan.after), action)
+    if (moved.has(step)) parts.push('new place in the order')
+    // It only makes room for a new rule.
+    if (action === 'change' && parts.length === 0 && section.isOrdered) return []
+    const note = wasEdited ? ' (it was edited since this file wrote it)' : ''
+    const line = `${SIGNS[action]} ${titleOf(step)}${parts.length > 0 ? ': ' : ''}${parts.join(', ')}${note}`
+    return { kind: section.kind.name, id, action, line }
+  })
+}
+
+/** The rules that no longer stand where they stood among the file's other rules. */
+function movedOf({ steps, before }: Plan): Set<Step> {
+  const staying = steps.filter(
+    ({ section, action }) => section.isOrdered && action !== 'add' && action !== 'remove',
+  )
+  const sections = [...new Set(staying.map(({ section }) => section))]
+  return new Set(
+    sections.flatMap(section => {
+      const own = staying.filter(step => step.section === section)
+      const old = own.flatMap(({ id }) => before(section.kind.name).get(id) ?? []).sort(byOrder)
+      return own.filter(({ id }, at) => old[at]?.id !== id)
+    }),
+  )
+}
+
+function partsOf(before: Settings, after: Settings, action: Difference['action']): string[] {
+  const names = [...new Set([...after.keys(), ...before.keys()])]
+  return names.flatMap(name => {
+    const [old, now] = [before.get(name), after.get(name)]
+    if (old === now) return []
+    if (action !== 'change') return `${name} ${shown(name, old ?? now)}`
+    return old && now && UNSHOWN.test(name)
+      ? `${name} changes`
+      : `${name} ${shown(name, old)} → ${shown(name, now)}`
+  })
+}
+
+function shown(name: string, value: string | undefined): string {
+  if (value === undefined) return 'none'
+  if (UNSHOWN.test(name)) return '(not shown)'
+  return value.length > VALUE_CHARS_MAX ? `${value.slice(0, VALUE_CHARS_MAX)}…` : value || '""'
+}
+
+/** Each field as a text. Those of an inner object are named like `check.path`. */
+function settingsOf({ section, id }: Step, stored: Stored): Settings {
+  const held = stored(section.kind.name).get(id)
+  if (held === undefined) return new Map()
+  const { paths = [], ...fields } = declaredOf(section, held, stored) as SiteSpec
+  const byPath = paths.map(({ path, exact, ...rest }) => [pathKey({ path, exact }), rest])
+  const idle = section.kind.name === 'pool' ? idleOf(held.rule) : []
+  const all = { ...fields, ...Object.fromEntries(byPath), ...(idle.length > 0 && { states: idle }) }
+  return new Map(Object.entries(all).flatMap(textsOf))
+}
+
+function textsOf([name, value]: [string, unknown]): [string, string][] {
+  if (Array.isArray(value)) return [[name, value.map(itemText).join(' ') || '[]']]
+  if (typeof value !== 'object' || value === null) return [[name, String(value)]]
+  const inner = Object.entries(value).flatMap(([field, each]) =>
+    textsOf([`${name}.${field}`, each]),
+  )
+  return inner.length > 0 ? inner : [[name, '{}']]
+}
+
+function itemText(item: unknown): string {
+  if (typeof item !== 'object' || item === null) return String(item)
+  const [[, first] = [], ...rest] = Object.entries(item)
+  return rest.length === 0
+    ? String(first)
+    : `${first} (${rest.map(pair => pair.join(' ')).join(', ')})`
+}
+
+function idleOf({ servers }: RuleFields): string[] {
+  return (servers as Server[]).flatMap(({ address, state }) =>
+    state === 'up' ? [] : `${address} (${state})`,
+  )
+}
+
+/** A file that lists a server does not put it back to work. */
+export function idleNotes({ steps, before, after }: Plan): string[] {
+  const pools = steps.flatMap(({ section: { kind }, id, action }) => {
+    if (action === 'remove') return []
+    if (kind.name === 'site') return poolsOf(after('site').get(id)?.rule ?? {})
+    return kind.name === 'pool' ? id : []
+  })
+  return [...new Set(pools)].flatMap(id => {
+    const [old = [], now = []] = [before, after].map(stored =>
+      idleOf(stored('pool').get(id)?.rule ?? { servers: [] }),
+    )
+    const staying = now.filter(server => old.includes(server))
+    return staying.length === 0
+      ? []
+      : `pool ${id} keeps ${countOf(staying.length, 'server')} out of service: ${staying.join(', ')}`
+  })
+}

@@ -1,0 +1,138 @@
+/** The stored sites, pools and rules as a file that `apply` finds nothing to do with. */
+import { countOf } from '../../cli/changes.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { RuleFields } from '../../platform/rules/api-types.ts'
+import type { SiteSpec } from '../../platform/sites/site.ts'
+import { planSite, specOf } from '../sites/feature.ts'
+import { canonical, formOf, type Held, type Stored } from './declared.ts'
+import type { Section } from './file/sections.ts'
+import { type Shape, shapeOf } from './file/typed.ts'
+import { byOrder } from './order.ts'
+
+export interface Selection {
+  /** only what the file of this name owns */
+  readonly name?: string | undefined
+  /** also bans and the lists of imports */
+  readonly all?: boolean | undefined
+}
+
+export interface Exported {
+  readonly document: Record<string, unknown>
+  readonly notes: readonly string[]
+}
+
+/** A list of more characters has a line for each item. */
+const LINE_CHARS_MAX = 70
+
+export function exportOf(
+  sections: readonly Section[],
+  stored: Stored,
+  { name, all }: Selection,
+): Exported {
+  const isChosen = ({ rule }: Held): boolean => name === undefined || rule.applied?.file === name
+  const sites = new Map(
+    [...stored('site').values()]
+      .filter(isChosen)
+      .map(held => [held.id, siteForm(held, stored, sections)]),
+  )
+  const folded = new Set([...sites.values()].flatMap(({ pools }) => pools))
+  const isOfSite = ({ rule: { site } }: Held): boolean => sites.has(String(site))
+  const parts = sections.map(section => {
+    const kind = section.kind.name
+    const chosen = [...stored(kind).values()]
+      .filter(held => kind !== 'purge' && (isChosen(held) || isOfSite(held)))
+      .filter(({ id }) => kind !== 'pool' || !folded.has(id))
+    const kept = chosen.filter(({ rule }) => all || !isTransient(kind, rule))
+    return {
+      section,
+      kind,
+      kept: kept.sort(section.isOrdered ? byOrder : (a, b) => (a.id < b.id ? -1 : 1)),
+      left: chosen.length - kept.length,
+    }
+  })
+  const below = (isTop: boolean) =>
+    parts
+      .filter(({ section, kept }) => kept.length > 0 && (section.topKey !== null) === isTop)
+      .map(({ section, kind, kept }) => {
+        const shape = isTop ? { ...section.shape, short: '' } : section.shape
+        const formFor = ({ id, rule }: Held) =>
+          formOf(section, (kind === 'site' && sites.get(id)?.spec) || rule)
+        return [
+          section.topKey ?? kind,
+          sectionForm(kept.map(held => [held.id, shortened(formFor(held), shape)])),
+        ]
+      })
+  const rules = below(false)
+  const document = {
+    name: name ?? commonName(parts.flatMap(({ kept }) => kept)),
+    ...Object.fromEntries(below(true)),
+    rules: rules.length > 0 ? Object.fromEntries(rules) : undefined,
+  }
+  const notes = parts.flatMap(({ kind, left }) =>
+    left === 0
+      ? []
+      : `left out ${countOf(left, `${kind} rule`)} that came from an import or will expire; --all has them too`,
+  )
+  return { document, notes }
+}
+
+/** Only if that file owns all: under its name the export would adopt the rest, which the real file would then delete. */
+function commonName(rules: readonly Held[]): string | undefined {
+  const [only, ...others] = new Set(rules.map(({ rule }) => rule.applied?.file))
+  const isPlace = only?.includes(':/')
+  return others.length > 0 || isPlace ? undefined : only
+}
+
+/** Programs keep these up to date, and a file would bring back what they have removed. */
+export function isTransient(kind: string, { source, expires, applied }: RuleFields): boolean {
+  return (
+    (kind === 'deny' || kind === 'allow') &&
+    (source !== undefined || (expires !== undefined && !applied))
+  )
+}
+
+/** A site names its servers, unless that would lose a setting of their pools, such as the interval of a check. */
+function siteForm(
+  { id, rule }: Held,
+  stored: Stored,
+  sections: readonly Section[],
+): { spec: SiteSpec; pools: string[] } {
+  const spec = specOf(id, rule, stored)
+  const section = sections.find(({ kind }) => kind.name === 'pool') as Section
+  const text = (pool: RuleFields | undefined) => pool && canonical(formOf(section, pool))
+  const pools = [...(parsedOrNull(() => planSite(id, spec, () => new Map()))?.pools ?? [])]
+  const isWhole =
+    pools.length > 0 &&
+    pools.every(([name, pool]) => text(pool) === text(stored('pool').get(name)?.rule))
+  return isWhole ? { spec, pools: pools.map(([name]) => name) } : { spec: rule, pools: [] }
+}
+
+/** Entries without any field are a plain list. */
+function sectionForm(entries: readonly (readonly [id: string, form: unknown])[]): unknown {
+  const isBare = entries.every(([, form]) => JSON.stringify(form) === '{}')
+  return isBare ? entries.map(([id]) => id) : Object.fromEntries(entries)
+}
+
+function shortened(value: unknown, shape: Shape): unknown {
+  if (Array.isArray(value)) return value.map(item => shortened(item, shapeOf(shape.items) ?? {}))
+  if (typeof value !== 'object' || value === null || shape.properties === undefined) return value
+  const fields = Object.entries(value).map(
+    ([name, each]) => [name, shortened(each, shapeOf(shape.properties?.[name]) ?? {})] as const,
+  )
+  const [[name, only] = []] = fields
+  return fields.length === 1 && name === shape.short ? only : Object.fromEntries(fields)
+}
+
+/** @param schema where an editor finds the JSON Schema */
+export async function yamlOf(document: object, schema: string): Promise<string> {
+  const { Document, isScalar, visit } = (await import('yaml')).default
+  // Tools for YAML 1.1 would read `off` as false.
+  const yaml = new Document(document, { aliasDuplicateObjects: false, compat: 'yaml-1.1' })
+  visit(yaml, {
+    Seq(_key, list) {
+      list.flow = list.items.every(isScalar) && list.items.join(', ').length <= LINE_CHARS_MAX
+    },
+  })
+  const text = yaml.toString({ lineWidth: 0, flowCollectionPadding: false })
+  return `# yaml-language-server: $schema=${schema}\n${text}`
+}

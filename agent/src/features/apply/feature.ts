@@ -1,0 +1,132 @@
+/** What `apply` and `export` need of an agent besides `/v1/rules`. `plan.ts` has the overview. */
+import { basename } from 'node:path'
+import { z } from 'zod'
+import { THROUGH_GATEWAY } from '../../http/operation.ts'
+import { isRefusal, refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, type Request, route } from '../../http/route.ts'
+import type { RuleFields } from '../../platform/rules/api-types.ts'
+import type { RuleKind } from '../../platform/rules/kind.ts'
+import type { SiteCertificates } from '../../platform/sites/certificate.ts'
+import { namesOf } from '../../platform/sites/parts.ts'
+import type { Feature } from '../feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import { exportedFile, TLS_PATH, type TlsQuestion, tlsFaults, tlsQuestion } from './api-types.ts'
+import { type Held, storedOf } from './declared.ts'
+import { exportOf, isTransient, yamlOf } from './export.ts'
+import { fileSchema, SCHEMA_FILE } from './file/json-schema.ts'
+import { sectionsOf } from './file/sections.ts'
+
+const NO_SITES = refuse(501, 'NO_KEYS', 'this agent stores no sites')
+/** The agent does nothing else while it writes the text. */
+const EXPORTED_MAX = 1_500
+
+/** Each is null if this agent stores no sites. */
+interface Service {
+  readonly rules: RuleBook | null
+  readonly certificates: SiteCertificates | null
+}
+
+export function applyFeature(kinds: readonly RuleKind[]): Feature<Service, Service> {
+  let schema: Record<string, unknown> | undefined
+  return {
+    start: (_agent, needs) => needs,
+    routes: [
+      route('GET /v1/apply/schema', {
+        name: 'apply-schema',
+        // Editors have no token.
+        permission: 'open',
+        operatorsOnly: true,
+        tag: 'cluster',
+        summary: 'The JSON Schema of a file for `raft-nginx apply`.',
+        reply: { description: 'Draft 7.', schema: z.looseObject({}) },
+        responses: THROUGH_GATEWAY,
+        examples: [{ name: 'the schema', status: 200 }],
+        handle: () => (schema ??= fileSchema(kinds)),
+      }),
+      route('GET /v1/export', {
+        ...FOR_ADMINS,
+        name: 'export',
+        needsKeys: true,
+        forPage: true,
+        barrier: true,
+        tag: 'cluster',
+        summary: 'All sites, pools and rules as a file for `raft-nginx apply`.',
+        reply: { description: 'What `raft-nginx export` prints.', schema: exportedFile },
+        responses: {
+          ...THROUGH_GATEWAY,
+          413: { description: 'There are too many; use the command.' },
+        },
+        examples: [{ name: 'all', status: 200 }],
+        handle: exportAll,
+      }),
+      route(`POST ${TLS_PATH}`, {
+        ...FOR_ADMINS,
+        permission: 'scoped',
+        name: 'apply-tls',
+        needsKeys: true,
+        on: 'leader',
+        tag: 'cluster',
+        summary:
+          'Before sites are written as rules: check their TLS, and open accounts at the CAs that they name.',
+        body: { schema: tlsQuestion, large: true },
+        reply: { description: 'The sites that cannot have their TLS.', schema: tlsFaults },
+        responses: THROUGH_GATEWAY,
+        examples: [
+          {
+            name: 'a preview',
+            body: { sites: [{ name: 'shop.example', tls: 'imported' }], preview: true },
+            status: 200,
+          },
+        ],
+        handle: checkTls,
+      }),
+    ],
+  }
+}
+
+async function checkTls({ certificates }: Service, { caller, body }: Request<TlsQuestion>) {
+  const rights = caller.rights()
+  if (isRefusal(rights)) return rights
+  if (certificates === null) return NO_SITES
+  const { unrestricted, scopes } = rights
+  const lacking = body.sites
+    .flatMap(site => namesOf(site.name, site))
+    .find(name => !unrestricted && !scopes.covers('site', name))
+  if (lacking !== undefined) return refuse(403, 'FORBIDDEN', scopes.lacking(`site:${lacking}`))
+  await certificates.refresh()
+  const faults = body.sites.flatMap(site => {
+    const fault = certificates.fault(site.name, site, !unrestricted)
+    return fault === null ? [] : { name: site.name, fault }
+  })
+  // Only admins choose CAs. The leader's job does all that the other sites need.
+  if (faults.length > 0 || body.preview || !unrestricted) return { faults }
+  for (const site of body.sites) {
+    const fault = await certificates.prepare(site.name, site)
+    if (fault !== null) return { faults: [{ name: site.name, fault }] }
+  }
+  return { faults }
+}
+
+async function exportAll({ rules: book }: Service) {
+  if (book === null) return NO_SITES
+  const [current, sections] = [await book.current(), sectionsOf(book.kinds)]
+  const rules: (Held & { kind: string })[] = []
+  let transient = 0
+  for (const { kind } of sections.filter(each => each.kind.name !== 'purge')) {
+    for (const [id, { rule, index }] of current.stored(kind)) {
+      if (isTransient(kind.name, rule as RuleFields)) transient++
+      else if (rules.push({ kind: kind.name, id, rule: { ...rule }, index }) > EXPORTED_MAX)
+        return refuse(
+          413,
+          'TOO_LARGE',
+          `there are more than ${EXPORTED_MAX} sites, pools and rules; run "raft-nginx export"`,
+        )
+    }
+  }
+  const { document } = exportOf(sections, storedOf(rules), {})
+  const notes =
+    transient > 0
+      ? [`left out: ${transient} addresses that came from an import or will expire`]
+      : []
+  return { text: await yamlOf(document, basename(SCHEMA_FILE)), notes }
+}

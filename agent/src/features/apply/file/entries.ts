@@ -1,0 +1,200 @@
+/** Reads a file into entries, each checked by itself. It needs no cluster. */
+import type { z } from 'zod'
+import type { RuleFields } from '../../../platform/rules/api-types.ts'
+import { LINE } from '../../../platform/rules/kind.ts'
+import { faultsOf } from '../../../platform/sites/faults.ts'
+import type { SiteSpec } from '../../../platform/sites/site.ts'
+import { parseServerWord } from '../../pools/commands.ts'
+import { type Mistake, quoted } from './mistakes.ts'
+import type { Section } from './sections.ts'
+import { type Field, readTrees, type Tree } from './tree.ts'
+import { didYouMean, TypedReader } from './typed.ts'
+
+export interface Entry {
+  readonly section: Section
+  /** in its one spelling */
+  readonly id: string
+  /** checked, and with their defaults; null: the entry has mistakes */
+  readonly fields: RuleFields | null
+  /** as the file has them, without defaults */
+  readonly given: RuleFields
+  /** @param path of a field, such as `paths.0.to`; empty for the entry */
+  lineOf(path: string): number
+}
+
+export interface RuleFile {
+  /** of its line `name:` */
+  readonly name: string | null
+  /** in the order of the file */
+  readonly entries: readonly Entry[]
+  readonly mistakes: readonly Mistake[]
+}
+
+export const FILE_NAME = LINE.trim().min(1).max(300)
+
+export async function readEntries(text: string, sections: readonly Section[]): Promise<RuleFile> {
+  const reader = new FileReader(sections)
+  for (const tree of await readTrees(text, reader.mistakes)) reader.document(tree)
+  return { name: reader.name, entries: [...reader.entries.values()], mistakes: reader.mistakes }
+}
+
+class FileReader {
+  name: string | null = null
+  /** by `kind/id` */
+  readonly entries = new Map<string, Entry>()
+  readonly mistakes: Mistake[] = []
+  readonly #top: ReadonlyMap<string, Section>
+  readonly #rules: ReadonlyMap<string, Section>
+
+  constructor(sections: readonly Section[]) {
+    this.#top = new Map(sections.flatMap(each => (each.topKey ? [[each.topKey, each]] : [])))
+    this.#rules = new Map(sections.flatMap(each => (each.topKey ? [] : [[each.kind.name, each]])))
+  }
+
+  /** Sections may occur several times, as in files that were joined. */
+  document(tree: Tree): void {
+    const advice = tree.is === 'list' ? '; a list of "rules list --json" is for "rules import"' : ''
+    for (const field of this.#fieldsOf(tree, `the file needs sites:, pools: or rules:${advice}`)) {
+      const { key, value } = field
+      const section = this.#top.get(key)
+      if (section) this.#section(section, value)
+      else if (key === 'rules') this.#kinds(value)
+      else if (key === 'name') this.#name(field)
+      else if (key !== '$schema' && !key.startsWith('x-')) this.#unknown(field)
+    }
+  }
+
+  #fieldsOf(tree: Tree, otherwise: string): readonly Field[] {
+    if (tree.is !== 'map' && tree.is !== 'empty') this.#refuse(tree.line, otherwise)
+    return tree.is === 'map' ? tree.fields : []
+  }
+
+  #unknown({ key, line }: Field): void {
+    const kind = [key, key.replace(/s$/, '')].find(name => this.#rules.has(name))
+    const advice = kind
+      ? `; write ${kind}: below rules:`
+      : didYouMean(key, ['name', ...this.#top.keys(), 'rules'])
+    this.#refuse(line, `unknown section ${quoted(key)}${advice}`)
+  }
+
+  #name({ line, value }: Field): void {
+    const { data } = FILE_NAME.safeParse(value.is === 'text' ? value.text : '')
+    if (data === undefined) this.#refuse(line, 'name must be a text of 1 to 300 characters')
+    else if (this.name === null) this.name = data
+    else if (this.name !== data)
+      this.#refuse(line, `the file is named ${quoted(this.name)} above; it has one name`)
+  }
+
+  #kinds(tree: Tree): void {
+    const needs = 'rules needs the kinds below it, such as deny: or redirect:'
+    for (const { key, line, value } of this.#fieldsOf(tree, needs)) {
+      const section = this.#rules.get(key)
+      const top = [key, `${key}s`].find(name => this.#top.has(name))
+      const advice = () =>
+        top ? `; write ${top}: at the top of the file` : didYouMean(key, [...this.#rules.keys()])
+      if (section) this.#section(section, value)
+      else this.#refuse(line, `unknown kind of rule ${quoted(key)}${advice()}`)
+    }
+  }
+
+  /** `ID: FIELDS` for each entry, or a list. */
+  #section(section: Section, tree: Tree): void {
+    if (tree.is === 'empty') return
+    const items = tree.is === 'list' ? tree.items : [tree]
+    const fields =
+      tree.is === 'map' ? tree.fields : items.flatMap(item => this.#item(section, item))
+    for (const field of fields) this.#entry(section, field)
+  }
+
+  /** `- ID`, `- ID: FIELDS`, or fields among which one is the id. */
+  #item({ kind, idField, shape }: Section, item: Tree): Field[] {
+    const { line } = item
+    if (item.is === 'text') return [{ key: item.text, line, value: { is: 'empty', line, size: 1 } }]
+    const fields = item.is === 'map' ? item.fields : []
+    const [id, again] = fields.filter(({ key }) => key === idField)
+    if (again) return this.#refuse(again.line, `${idField} is given twice; is a "- " missing?`)
+    if (item.is === 'map' && id?.value.is === 'text') {
+      const value = { ...item, fields: fields.filter(field => field !== id) }
+      return [{ key: id.value.text, line, value }]
+    }
+    const [only] = fields
+    const isId = only && !id && !Object.hasOwn(shape.properties ?? {}, only.key)
+    if (isId && fields.length === 1) return [only]
+    return this.#refuse(line, `each ${kind.name} in a list needs "${idField}:" with one value`)
+  }
+
+  #entry(section: Section, { key, line, value }: Field): void {
+    const { kind } = section
+    const id = kind.id.safeParse(key)
+    const subject = `${kind.name} ${id.data ?? quoted(key)}`
+    const reader = new TypedReader(subject, line, this.mistakes)
+    if (id.error) reader.refuse('#id', id.error.issues[0]?.message ?? 'invalid name', line)
+    const given = (reader.read(value, section.shape) ?? {}) as RuleFields
+    const fields = reader.hasRefused('') ? null : checked(section, id.data ?? key, given, reader)
+    if (id.error) return
+    const name = `${kind.name}/${id.data}`
+    const first = this.entries.get(name)
+    const isRepeated =
+      value.is === 'empty' && JSON.stringify(first?.fields) === JSON.stringify(fields)
+    if (first === undefined)
+      this.entries.set(name, {
+        section,
+        id: id.data,
+        fields,
+        given,
+        lineOf: path => reader.lineOf(path),
+      })
+    else if (!isRepeated) reader.refuse('', `is given twice, also in line ${first.lineOf('')}`)
+  }
+
+  #refuse(line: number, text: string): [] {
+    this.mistakes.push({ line, text })
+    return []
+  }
+}
+
+/** Null after a mistake. */
+function checked(
+  { kind, schema }: Section,
+  id: string,
+  given: RuleFields,
+  reader: TypedReader,
+): RuleFields | null {
+  const whole = completed(kind.name, given)
+  const { data } = schema.safeParse(whole)
+  if (data === undefined) {
+    for (const issue of schema.safeParse(whole, { reportInput: true }).error?.issues ?? []) {
+      const path = issue.path.join('.')
+      if (!reader.hasRefused(path)) reader.refuse(path, issueText(path, issue))
+    }
+  } else if (kind.name === 'site' && reader.isValid) {
+    for (const { field, message } of faultsOf(data as SiteSpec, id))
+      reader.refuse(field, `${field}: ${message}`)
+  }
+  const fault = reader.isValid ? kind.typedFault?.(whole) : null
+  if (fault) reader.refuse('', fault)
+  return reader.isValid ? (data as RuleFields) : null
+}
+
+/** What a file may spell more briefly than the schema. */
+function completed(kind: string, given: RuleFields): RuleFields {
+  const { servers, maintenance } = given
+  if (kind === 'site' && maintenance)
+    return { ...given, maintenance: { on: false, ...maintenance } }
+  if (kind !== 'pool' || !Array.isArray(servers)) return given
+  const withWeight = (server?: { readonly address?: string; readonly weight?: number }) => {
+    const word = server?.address === undefined ? null : parseServerWord(server.address)
+    return word ? { ...word, ...server, address: word.address } : server
+  }
+  return { ...given, servers: servers.map(withWeight) }
+}
+
+function issueText(path: string, issue: z.core.$ZodIssue): string {
+  if (issue.code === 'invalid_key') return `${path}: ${issue.issues[0]?.message}`
+  if (issue.input === undefined) return `${path} is missing`
+  // Neither a password nor a page belongs into the log of a pipeline.
+  const isShown = typeof issue.input !== 'object' && !/\b(?:users|passwords|ca)\b/.test(path)
+  const value =
+    isShown && !issue.message.includes(quoted(issue.input)) ? ` ${quoted(issue.input)}` : ''
+  return `${path}${value}: ${issue.message}`
+}

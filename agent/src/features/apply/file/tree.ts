@@ -1,0 +1,169 @@
+/**
+ * YAML or JSON as a tree with line numbers, its anchors and merge keys resolved. Every value is still text: `typed.ts` reads it as
+ * its field demands, so `no`, `1.10` and `007` never become something else.
+ */
+import type * as Yaml from 'yaml'
+import { type Mistake, quoted } from './mistakes.ts'
+
+type Library = Pick<typeof Yaml, 'isNode' | 'isAlias' | 'isSeq' | 'isMap'>
+
+export interface Field {
+  readonly key: string
+  readonly line: number
+  readonly value: Tree
+}
+
+/** `size` counts the values below it, with every use of an anchor. */
+export type Tree = { readonly line: number; readonly size: number } & (
+  | { readonly is: 'empty' }
+  | { readonly is: 'text'; readonly text: string }
+  | { readonly is: 'list'; readonly items: readonly Tree[] }
+  /** A key may occur twice. */
+  | { readonly is: 'map'; readonly fields: readonly Field[] }
+)
+
+export const FILE_MIB_MAX = 8
+export const VALUES_MAX = 2_000_000
+const DEPTH_MAX = 32
+
+/** To YAML, `*.example` is an alias and `[::1]:80` a list. Characters that no text has stand in for these while it parses. */
+const STAND_INS = { '*': '\ufdd0', '[': '\ufdd1', ']': '\ufdd2' } as const
+const RESTORED = new Map<string, string>(Object.entries(STAND_INS).map(([real, to]) => [to, real]))
+const ANY_STAND_IN = /[\ufdd0-\ufdd2]/g
+
+const ADVICE: Partial<Record<Yaml.ErrorCode, string>> = {
+  TAB_AS_INDENT: 'this line is indented with a tab, and others with spaces; use spaces',
+  BLOCK_AS_IMPLICIT_KEY:
+    'a value that contains ": " needs quotes; otherwise this line or the next is indented wrongly',
+  MULTILINE_IMPLICIT_KEY: 'a ": " is missing after the name, or the line is indented wrongly',
+}
+
+/** One tree for each document. After a mistake of syntax there are none, since the rest would be misread. */
+export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree[]> {
+  const [odd] = text.matchAll(/[\ufdd0-\ufdd2]|[^\P{Cc}\t\n]/gu)
+  if (odd) {
+    const line = text.slice(0, odd.index).split('\n').length
+    mistakes.push({ line, text: `has the control character ${quoted(odd[0])}; is it a text file?` })
+    return []
+  }
+  const { default: yaml } = await import('yaml')
+  const lineCounter = new yaml.LineCounter()
+  const options = { schema: 'failsafe', uniqueKeys: false, prettyErrors: false } as const
+  const documents = yaml.parseAllDocuments(forParser(text), { ...options, lineCounter })
+  const lineAt = (offset: number): number => lineCounter.linePos(offset).line
+  const errors = new Map<number, Yaml.YAMLError>()
+  for (const error of documents.flatMap(document => document.errors))
+    if (!errors.has(lineAt(error.pos[0]))) errors.set(lineAt(error.pos[0]), error)
+  for (const [line, { code, message }] of errors)
+    mistakes.push({ line, text: ADVICE[code] ?? `invalid YAML or JSON: ${restored(message)}` })
+  if (errors.size > 0) return []
+  const builder = new TreeBuilder(yaml, lineAt, mistakes)
+  const trees = documents.map(({ contents }) => builder.build(contents, 1, 0))
+  if (sizeOf(trees) <= VALUES_MAX) return trees
+  const limit = VALUES_MAX.toLocaleString('en-US')
+  mistakes.push({ line: 1, text: `with its anchors, the file has more than ${limit} values` })
+  return []
+}
+
+/** Lines keep their numbers. */
+function forParser(text: string): string {
+  const isJson = /^\s*(?:\/\/.*\s*)*\{/.test(text.slice(0, 10_000))
+  // Web pages indent with no-break spaces.
+  const spaced = text.replace(/^ ?\u00a0[ \u00a0]*/gm, start => ' '.repeat(start.length))
+  // Beside lines that are indented with spaces, nobody knows how wide a tab is.
+  const hasOnlyTabs = isJson || !/^ +[^\s#]/m.test(spaced)
+  const indented = hasOnlyTabs ? spaced.replace(/^\t+/gm, tabs => '  '.repeat(tabs.length)) : spaced
+  return (isJson ? indented.replace(/^ *\/\/.*/gm, '') : indented)
+    .replace(/\*(?=[.:,\]}\s]|$)/g, STAND_INS['*'])
+    .replace(/\[([\da-f]{0,4}:[\da-f:.]{1,45})\](?=:\d)/gi, `${STAND_INS['[']}$1${STAND_INS[']']}`)
+}
+
+function restored(text: string): string {
+  return text.replace(ANY_STAND_IN, standIn => RESTORED.get(standIn) ?? standIn)
+}
+
+function sizeOf(trees: readonly Tree[]): number {
+  return trees.reduce((sum, { size }) => sum + size, 1)
+}
+
+class TreeBuilder {
+  readonly #yaml: Library
+  readonly #lineAt: (offset: number) => number
+  readonly #mistakes: Mistake[]
+  readonly #anchors = new Map<string, Tree>()
+  /** Fields that merge keys have copied. */
+  #merged = 0
+
+  constructor(yaml: Library, lineAt: (offset: number) => number, mistakes: Mistake[]) {
+    this.#yaml = yaml
+    this.#lineAt = lineAt
+    this.#mistakes = mistakes
+  }
+
+  /** @param near the line, if the node has none */
+  build(node: unknown, near: number, depth: number): Tree {
+    if (!this.#yaml.isNode(node)) return { is: 'empty', line: near, size: 1 }
+    const line = node.range ? this.#lineAt(node.range[0]) : near
+    if (depth > DEPTH_MAX) return this.#refuse(line, `is nested more than ${DEPTH_MAX} levels deep`)
+    if (this.#yaml.isAlias(node)) {
+      const advice = `no anchor &${node.source} stands above; if *${node.source} is text, put it in quotes`
+      return this.#anchors.get(node.source) ?? this.#refuse(line, advice)
+    }
+    if (node.tag && !/^tag:yaml\.org,2002:(?:str|int|float|bool|null|map|seq)$/.test(node.tag))
+      return this.#refuse(
+        line,
+        `the tag ${node.tag} is not supported; if it is text, put it in quotes`,
+      )
+    const tree = this.#content(node, line, depth + 1)
+    if (node.anchor) this.#anchors.set(node.anchor, tree)
+    return tree
+  }
+
+  #content(node: Exclude<Yaml.Node, Yaml.Alias>, line: number, depth: number): Tree {
+    if (this.#yaml.isSeq(node)) {
+      const items = node.items.map(item => this.build(item, line, depth))
+      return { is: 'list', line, items, size: sizeOf(items) }
+    }
+    if (this.#yaml.isMap(node)) {
+      const fields = this.#withMerged(node.items.flatMap(pair => this.#field(pair, line, depth)))
+      return { is: 'map', line, fields, size: sizeOf(fields.map(({ value }) => value)) }
+    }
+    const text = restored(node.source ?? '')
+    const isEmpty = node.type === 'PLAIN' && /^(?:|~|null|Null|NULL)$/.test(text)
+    return isEmpty ? { is: 'empty', line, size: 1 } : { is: 'text', line, text, size: 1 }
+  }
+
+  #field(pair: Yaml.Pair, near: number, depth: number): Field[] {
+    const key = this.build(pair.key, near, depth)
+    const value = this.build(pair.value, key.line, depth)
+    if (key.is === 'text') return [{ key: key.text, line: key.line, value }]
+    this.#refuse(key.line, 'the name before ":" must be text; put it in quotes')
+    return []
+  }
+
+  /** A map's own fields win, then those of the first map that `<<` names. */
+  #withMerged(fields: readonly Field[]): readonly Field[] {
+    if (fields.every(({ key }) => key !== '<<')) return fields
+    const taken = new Set(fields.map(({ key }) => key))
+    const inherited = (source: Tree, line: number): readonly Field[] => {
+      if (source.is !== 'map') this.#refuse(line, '<< needs an anchor of fields, as in <<: *base')
+      // Beyond the limit the file is refused anyway.
+      if (source.is !== 'map' || this.#merged > VALUES_MAX) return []
+      this.#merged += source.fields.length
+      if (this.#merged > VALUES_MAX) this.#refuse(line, 'the merge keys copy too many fields')
+      const fresh = source.fields.filter(({ key }) => !taken.has(key))
+      for (const { key } of fresh) taken.add(key)
+      return fresh
+    }
+    return fields.flatMap(field => {
+      if (field.key !== '<<') return field
+      const { value, line } = field
+      return (value.is === 'list' ? value.items : [value]).flatMap(each => inherited(each, line))
+    })
+  }
+
+  #refuse(line: number, text: string): Tree {
+    this.#mistakes.push({ line, text })
+    return { is: 'empty', line, size: 1 }
+  }
+}

@@ -1,0 +1,159 @@
+/** Reads a tree as a JSON Schema demands. It only gives values their types; the zod schemas then check them. */
+import type { z } from 'zod'
+import { meantBy } from '../../../lib/nearest.ts'
+import { type Mistake, quoted } from './mistakes.ts'
+import type { Field, Tree } from './tree.ts'
+
+/** `short` names the field for which a value stands that is given in place of the whole object. */
+export type Shape = z.core.JSONSchema.JSONSchema & { short?: string }
+
+const BOOLEANS = new Map([
+  ...['true', 'yes', 'on'].map(word => [word, true] as const),
+  ...['false', 'no', 'off'].map(word => [word, false] as const),
+])
+
+/** Names from other products and from our command line, and the fields that are meant by them. */
+const SYNONYMS: readonly (readonly [RegExp, readonly string[]])[] = [
+  [/^(?:servers?|upstreams?|backends?|targets?|proxypass|reverseproxy|to)$/, ['to', 'servers']],
+  [/^(?:names|domains|hosts|servernames?|alias)$/, ['aliases']],
+  [/^health(?:check)?$/, ['check']],
+  [/^(?:ssl|https|notls)$/, ['tls']],
+  [/^(?:locations|routes)$/, ['paths']],
+  [/^(?:root|dir)$/, ['directory']],
+  [/^ratelimits?$/, ['limits', 'limit']],
+  [/^countonly$/, ['dryRun']],
+  [/^(?:for|until)$/, ['expires']],
+  [/^code$/, ['status']],
+]
+
+export function didYouMean(word: string, known: readonly string[]): string {
+  const bare = word.toLowerCase().replace(/[-_ ]/g, '')
+  const synonyms = SYNONYMS.flatMap(([pattern, meant]) => (pattern.test(bare) ? meant : []))
+  const meant = synonyms.find(name => known.includes(name)) ?? meantBy(bare.slice(0, 40), known)
+  return meant === null ? `; there are ${known.join(', ')}` : `, did you mean ${meant}?`
+}
+
+export function shapeOf(shape: unknown): Shape | undefined {
+  return typeof shape === 'object' && shape !== null ? (shape as Shape) : undefined
+}
+
+/** For one entry of a file. */
+export class TypedReader {
+  /** by path, such as `paths.0.to` */
+  readonly #lines = new Map<string, number>()
+  readonly #refused = new Set<string>()
+  readonly #subject: string
+  readonly #mistakes: Mistake[]
+
+  /** @param subject begins each message, such as `site shop.example` */
+  constructor(subject: string, line: number, mistakes: Mistake[]) {
+    this.#subject = subject
+    this.#mistakes = mistakes
+    this.#lines.set('', line)
+  }
+
+  get isValid(): boolean {
+    return this.#refused.size === 0
+  }
+
+  /** Whether there is a mistake at this path already. */
+  hasRefused(path: string): boolean {
+    return this.#refused.has(path)
+  }
+
+  /** The line of this field, or else of the nearest one around it. */
+  lineOf(path: string): number {
+    return this.#lines.get(path) ?? this.lineOf(path.slice(0, Math.max(0, path.lastIndexOf('.'))))
+  }
+
+  refuse(path: string, text: string, line = this.lineOf(path)): undefined {
+    this.#refused.add(path)
+    this.#mistakes.push({ line, text: `${this.#subject}: ${text}` })
+  }
+
+  /** Undefined after a mistake. */
+  read(tree: Tree, shape: Shape, path = ''): unknown {
+    if (!this.#lines.has(path)) this.#lines.set(path, tree.line)
+    const choices = shape.anyOf ?? shape.oneOf
+    if (choices) return this.read(tree, choiceFor(tree, choices), path)
+    // A list whose lines are all commented out must not pass for "no restriction".
+    if (tree.is === 'empty' && path !== '')
+      return this.refuse(path, `${path} has no value; give it one, or remove the line`)
+    if (shape.type === 'object') return this.#object(tree, shape, path)
+    if (shape.type === 'array') {
+      const items = tree.is === 'list' ? tree.items : [tree]
+      return items.map((item, at) => this.read(item, shapeOf(shape.items) ?? {}, `${path}.${at}`))
+    }
+    if (tree.is === 'text') return this.#scalar(tree.text, shape, path)
+    const advice = tree.is === 'map' ? 'fields; if it contains ": ", put it in quotes' : 'a list'
+    return this.refuse(path, `${path} must be one value, but has ${advice}`)
+  }
+
+  #object(tree: Tree, shape: Shape, path: string): unknown {
+    if (tree.is === 'empty') return {}
+    if (tree.is === 'map') return this.#fields(tree.fields, shape, path)
+    if (shape.short)
+      return this.#fields([{ key: shape.short, line: tree.line, value: tree }], shape, path)
+    const given = tree.is === 'text' ? quoted(tree.text) : 'a list'
+    return this.refuse(path, `${path || 'it'} needs lines such as "name: value", but has ${given}`)
+  }
+
+  #fields(fields: readonly Field[], shape: Shape, around: string): object {
+    const values = new Map<string, unknown>()
+    const { properties = {} } = shape
+    for (const { key, line, value } of fields) {
+      const path = around === '' ? key : `${around}.${key}`
+      const isKnown = Object.hasOwn(properties, key)
+      const inner = shapeOf(isKnown ? properties[key] : shape.additionalProperties)
+      if (values.has(key)) {
+        this.refuse(path, `${path} is given twice, also in line ${this.lineOf(path)}`, line)
+      } else if (inner === undefined || key === '__proto__') {
+        this.#unknown(key, line, around, Object.keys(properties))
+      } else {
+        this.#lines.set(path, line)
+        // As in `Server:`, which removes that header.
+        values.set(key, !isKnown && value.is === 'empty' ? '' : this.read(value, inner, path))
+      }
+    }
+    return Object.fromEntries(values)
+  }
+
+  #unknown(key: string, line: number, around: string, known: readonly string[]): void {
+    const advice = didYouMean(key, known)
+    const meant = /did you mean (\w+)/.exec(advice)?.[1] ?? key
+    // The field that was meant is not reported as missing too.
+    const path = around === '' ? meant : `${around}.${meant}`
+    this.refuse(path, `unknown field ${quoted(key)}${around && ` in ${around}`}${advice}`, line)
+  }
+
+  #scalar(text: string, shape: Shape, path: string): unknown {
+    const refuse = (why: string) => this.refuse(path, `${path} ${quoted(text)}: ${why}`)
+    const truth = BOOLEANS.get(text.toLowerCase())
+    if (shape.type === 'boolean') return truth ?? refuse('must be true or false')
+    if (shape.type === 'integer' || shape.type === 'number') {
+      if (/^-?0\d/.test(text)) return refuse('write it without the leading 0, which may mean octal')
+      return isNumber(text) ? Number(text.replaceAll('_', '')) : refuse('must be a number')
+    }
+    const words = shape.enum?.map(String)
+    if (words === undefined || words.includes(text)) return text
+    // Tools for YAML 1.1 write `off` back as `false`.
+    if (truth === false && words.includes('off')) return 'off'
+    return refuse(`is no value of this field${didYouMean(text, words)}`)
+  }
+}
+
+function isNumber(text: string): boolean {
+  return /^-?\d[\d_]*(?:\.\d+)?(?:e[+-]?\d+)?$/i.test(text)
+}
+
+/** Text fits everything, so it comes last. */
+function choiceFor(tree: Tree, choices: readonly Shape[]): Shape {
+  const fitting = choices.filter(each => fits(tree, each))
+  return fitting.find(({ type }) => type !== 'string') ?? fitting[0] ?? choices[0] ?? {}
+}
+
+function fits(tree: Tree, { type }: Shape): boolean {
+  if (tree.is !== 'text') return type === (tree.is === 'map' ? 'object' : 'array')
+  if (type === 'boolean') return BOOLEANS.has(tree.text.toLowerCase())
+  return type === 'integer' || type === 'number' ? isNumber(tree.text) : type === 'string'
+}

@@ -1,0 +1,113 @@
+/** What must hold before a plan is written. Each guard throws a CommandError, and nothing is changed then. */
+import { askTerminal } from '../../cli/ask.ts'
+import { countOf } from '../../cli/changes.ts'
+import { jsonRequest, parseBody } from '../../cli/client.ts'
+import { failure } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import { CHANGES_MAX } from '../../platform/rules/api-types.ts'
+import type { Site } from '../../platform/sites/site.ts'
+import { awaitAnswers, type GuardOptions } from '../pools/commands.ts'
+import type { Pool } from '../pools/feature.ts'
+import { TLS_PATH, TLS_SITES_MAX, type TlsFaults } from './api-types.ts'
+import type { Entry } from './file/entries.ts'
+import type { Mistake } from './file/mistakes.ts'
+import type { Plan } from './plan.ts'
+
+export interface RemovalOptions extends GuardOptions {
+  readonly allowRemoval?: boolean
+}
+
+/** So many entries may go unless none is left: a small file loses most of them by an ordinary edit. */
+const FREE_REMOVALS = 2
+const PROBES_AT_ONCE = 16
+const PREVIEW_BYTES_MAX = 1_000_000
+
+/** Refuses removals that look like those of a file that was cut off, or of the wrong file. */
+export async function guardRemovals(
+  context: Context,
+  { steps, owned }: Plan,
+  text: string,
+  options: RemovalOptions,
+): Promise<void> {
+  const gone = steps.filter(({ action }) => action === 'remove')
+  if (gone.length === 0 || options.allowRemoval) return
+  const advice = 'If it is whole and the right one, add --allow-removal'
+  if (gone.length === owned || (gone.length > FREE_REMOVALS && 2 * gone.length > owned))
+    throw failure(
+      `nothing was changed: the file would remove ${gone.length} of the ${owned} entries that it owns. ${advice}`,
+    )
+  if (!/(?:\n[ \t]*|\}\s*)$/.test(text))
+    throw failure(
+      `nothing was changed: the file would remove entries, and ends in the middle of a line, as if it were cut off. ${advice}, or end its last line`,
+    )
+  const sites = gone.filter(({ section }) => section.kind.name === 'site')
+  if (sites.length > 0)
+    await askTerminal(context, `Remove ${countOf(sites.length, 'site')}?`, options)
+}
+
+/** The leader knows the token's rights, the members' versions and the room. It judges a larger plan as it arrives. */
+export async function guardLeader({ client }: Context, plan: Plan): Promise<void> {
+  const changes = plan.changes.filter(
+    ({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0,
+  )
+  const request = jsonRequest('POST', '/v1/rules/preview', {
+    changes: changes.map(({ index: _, ...change }) => change),
+  })
+  if (
+    changes.length === 0 ||
+    changes.length > CHANGES_MAX ||
+    request.body.length > PREVIEW_BYTES_MAX
+  )
+    return
+  await client.with({ mayWrite: true }).expect({ ...request, repeatable: true })
+}
+
+/** As `pool set`: working servers stay until their successors answer. */
+export async function guardServers(
+  context: Context,
+  plan: Plan,
+  options: GuardOptions,
+): Promise<void> {
+  const pools = plan.changes.flatMap(({ kind, id, merge }) => {
+    const [before, after] = [plan.before, plan.after].map(
+      stored => stored(kind).get(id)?.rule as Pool | undefined,
+    )
+    return kind === 'pool' && !merge && before && after ? { id, before, after } : []
+  })
+  for (let at = 0; at < pools.length; at += PROBES_AT_ONCE) {
+    const some = pools.slice(at, at + PROBES_AT_ONCE)
+    await Promise.all(some.map(pool => awaitAnswers(context, pool, { ...options, yes: true })))
+  }
+}
+
+/** Asks the leader about the sites that change. @param preview false also opens their accounts at CAs */
+export async function tlsMistakes(
+  { client }: Context,
+  { steps, after }: Plan,
+  entries: readonly Entry[],
+  preview: boolean,
+): Promise<Mistake[]> {
+  const sites = steps.flatMap(({ section, id: name, action }) => {
+    const site = section.kind.name === 'site' && action !== 'none' && after('site').get(name)?.rule
+    const { aliases, tls, acme, off } = (site || {}) as Site
+    return site && tls !== 'off' ? { name, aliases, tls, acme, off } : []
+  })
+  const mistakes: Mistake[] = []
+  for (let at = 0; at < sites.length; at += TLS_SITES_MAX) {
+    const request = jsonRequest('POST', TLS_PATH, {
+      sites: sites.slice(at, at + TLS_SITES_MAX),
+      preview,
+    })
+    const { faults } = parseBody<TlsFaults>(
+      await client.with({ mayWrite: true }).expect({ ...request, repeatable: true }),
+    )
+    for (const { name, fault } of faults) {
+      const entry = entries.find(({ section, id }) => section.kind.name === 'site' && id === name)
+      mistakes.push({
+        line: entry?.lineOf(fault.split(':')[0] ?? '') ?? 1,
+        text: `site ${name}: ${fault}`,
+      })
+    }
+  }
+  return mistakes
+}

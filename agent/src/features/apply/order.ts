@@ -1,0 +1,38 @@
+/** Gives redirects and headers the order of the file, and moves as few as it can among the rules of others. */
+import type { Held } from './declared.ts'
+
+export function orderOf({ rule: { order = 0 } }: Held): number {
+  return Number(order)
+}
+
+/** As nginx tries them. */
+export function byOrder(a: Held, b: Held): number {
+  return orderOf(a) - orderOf(b) || (a.id < b.id ? -1 : 1)
+}
+
+/**
+ * The rules that exist share their places out among themselves. A new one stands right behind its predecessor in the file.
+ * @param ids in the order of the file
+ * @param now the order of a rule that is added now
+ */
+export function ordersFor(
+  ids: readonly string[],
+  stored: ReadonlyMap<string, Held>,
+  now: number,
+): Map<string, number> {
+  const existing = ids.flatMap(id => stored.get(id) ?? [])
+  const places = [...existing].sort(byOrder)
+  const end = [...stored.values()].reduce((last, each) => Math.max(last, orderOf(each) + 1), now)
+  const orders = new Map<string, number>()
+  let next = places[0] ? orderOf(places[0]) - ids.findIndex(id => stored.has(id)) : end
+  let [at, previous] = [0, '']
+  for (const id of ids) {
+    const place = stored.has(id) ? places[at++] : undefined
+    // Two rules may have one order.
+    const isTie = place?.id === id && orderOf(place) === next - 1 && previous === places[at - 2]?.id
+    const order = isTie ? next - 1 : Math.max(next, place ? orderOf(place) : next)
+    orders.set(id, order)
+    ;[next, previous] = [order + 1, id]
+  }
+  return orders
+}

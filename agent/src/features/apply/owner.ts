@@ -1,0 +1,34 @@
+/**
+ * Which file this is. Two teams may each have a `sites.yaml`, so its base name says nothing: a file is known by its `name:`, or else
+ * by its host and path.
+ */
+import { hash } from 'node:crypto'
+import { realpathSync, statSync } from 'node:fs'
+import { hostname } from 'node:os'
+
+export interface Owner {
+  /** Null: standard input without a name, which owns nothing. */
+  readonly name: string | null
+  /** A file that has got a `name:` still owns what it has made without one. */
+  readonly place: string | null
+}
+
+const PLACE_CHARS_MAX = 280
+
+export function ownerOf(file: string, name: string | null): Owner {
+  const place = placeOf(file)
+  return { name: name ?? place, place }
+}
+
+export function owns({ name, place }: Owner, file: string | undefined): boolean {
+  return file === name || file === place
+}
+
+/** Null for a pipe. */
+function placeOf(file: string): string | null {
+  if (file === '-' || /^\/(?:dev\/(?:stdin$|fd\/)|proc\/)/.test(file) || !statSync(file).isFile())
+    return null
+  const place = `${hostname()}:${realpathSync(file)}`.replace(/\p{Cc}/gu, '?')
+  if (place.length <= PLACE_CHARS_MAX) return place
+  return `${hash('sha256', place).slice(0, 16)}…${place.slice(-PLACE_CHARS_MAX).replace(/^\p{Cs}/u, '')}`
+}

@@ -1,0 +1,121 @@
+/** After the write: waits for the gateways, and says what was done and how the sites are doing. */
+import { countOf, did, firstLines, LINES_MAX, reportChange } from '../../cli/changes.ts'
+import type { Context } from '../../cli/context.ts'
+import type { SiteStatus } from '../../platform/sites/api-types.ts'
+import { poolsOf } from '../../platform/sites/parts.ts'
+import { probe } from '../pools/commands.ts'
+import type { Pool } from '../pools/feature.ts'
+import { confirmChanges } from '../rules/commands.ts'
+import { awaitSites, deadPoolWarnings, partLines, requireInForce } from '../sites/commands.ts'
+import type { Difference } from './difference.ts'
+import type { Section } from './file/sections.ts'
+import type { Plan } from './plan.ts'
+
+export interface Outcome {
+  /** of the file */
+  readonly name: string | null
+  readonly plan: Plan
+  readonly difference: readonly Difference[]
+  readonly notes: readonly string[]
+}
+
+export function totalsOf(entries: readonly { readonly section: Section }[]): string {
+  const count = (kind: string): number =>
+    entries.filter(({ section }) => section.kind.name === kind).length
+  const [sites, pools] = [count('site'), count('pool')]
+  return `${countOf(sites, 'site')}, ${countOf(pools, 'pool')}, ${countOf(entries.length - sites - pools, 'rule')}`
+}
+
+/** Also waits if nothing has changed: this may be the repetition of a command that ended unsettled. */
+export async function report(
+  context: Context,
+  outcome: Outcome,
+  waitMs: number | undefined,
+): Promise<void> {
+  const { name, plan, difference, notes } = outcome
+  const changed = new Set(difference.flatMap(({ kind, id }) => (kind === 'site' ? id : [])))
+  const sites = context.preview ? [] : await siteStatuses(context, plan, changed, waitMs)
+  const shown = sites.filter(site => changed.has(site.name))
+  const unchanged = plan.steps.length - difference.length
+  const done = (['add', 'change', 'remove'] as const).flatMap(action => {
+    const { length } = difference.filter(each => each.action === action)
+    return length > 0 ? `${did(context, action)} ${length}` : []
+  })
+  const owns = context.preview ? 'would own' : 'now owns'
+  const summary = [
+    done.length === 0
+      ? `unchanged: ${totalsOf(plan.steps)}`
+      : `${done.join(', ')}; ${unchanged} unchanged`,
+    ...(plan.adopted > 0 ? [`the file ${owns} ${plan.adopted} that existed before`] : []),
+    ...shown
+      .slice(0, LINES_MAX)
+      .flatMap(site => [site.name, ...partLines(site).map(line => `  ${line}`)]),
+    ...(shown.length > LINES_MAX
+      ? [`and ${shown.length - LINES_MAX} more; see "raft-nginx site list"`]
+      : []),
+  ]
+  const warnings = shown.flatMap(deadPoolWarnings)
+  if (!context.json)
+    for (const line of firstLines(warnings)) context.stderr.write(`warning: ${line}\n`)
+  const json = {
+    file: name,
+    changes: difference,
+    unchanged,
+    adopted: plan.adopted,
+    notes,
+    warnings,
+    sites,
+  }
+  reportChange(context, { summary, json })
+  if (context.preview) return
+  requireInForce(sites)
+  const others = plan.steps.flatMap(({ section: { kind }, id, action }) =>
+    kind.name === 'site' && action !== 'remove'
+      ? []
+      : { kind: kind.name, id, rule: plan.after(kind.name).get(id)?.rule ?? null },
+  )
+  await confirmChanges(context, others, difference.length > 0)
+}
+
+/** The health checks have no verdict on a new server yet, so the servers of the sites that are shown are asked once. */
+async function siteStatuses(
+  context: Context,
+  { steps, after }: Plan,
+  changed: ReadonlySet<string>,
+  waitMs: number | undefined,
+): Promise<SiteStatus[]> {
+  const names = steps.flatMap(({ section, id, action }) =>
+    section.kind.name === 'site' && action !== 'remove' ? id : [],
+  )
+  if (names.length === 0) return []
+  const shown = names
+    .filter(name => changed.has(name))
+    .sort()
+    .slice(0, LINES_MAX)
+  const pools = new Set(shown.flatMap(name => poolsOf(after('site').get(name)?.rule ?? {})))
+  const asked = [...pools].map(async name => {
+    const { servers = [], check } = (after('pool').get(name)?.rule ?? {}) as Partial<Pool>
+    // Each gateway has its own socket.
+    const up = servers.flatMap(({ address, state }) =>
+      state === 'up' && !address.startsWith('unix:') ? address : [],
+    )
+    return [name, await probe(context, up, check).catch(() => [])] as const
+  })
+  const [sites, results] = await Promise.all([
+    awaitSites(context, names, waitMs),
+    Promise.all(asked),
+  ])
+  const probes = new Map(results)
+  return sites.map(site => ({
+    ...site,
+    pools: site.pools.map(pool => ({
+      ...pool,
+      servers: pool.servers.map(server => {
+        const found =
+          server.healthy === null &&
+          probes.get(pool.name)?.find(({ address }) => address === server.address)
+        return found ? { ...server, healthy: found.passed, detail: found.detail } : server
+      }),
+    })),
+  }))
+}

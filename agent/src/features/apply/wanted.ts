@@ -1,0 +1,128 @@
+/** The rules that a file's entries stand for, given those that are stored. */
+import type { RuleFields } from '../../platform/rules/api-types.ts'
+import type { SiteSpec } from '../../platform/sites/site.ts'
+import { serialAt } from '../rules/commands.ts'
+import { BadSite, planSite } from '../sites/commands.ts'
+import type { Server, Stored } from './declared.ts'
+import type { Entry } from './file/entries.ts'
+import type { Mistake } from './file/mistakes.ts'
+import { ordersFor } from './order.ts'
+
+export interface Wanted {
+  readonly kind: string
+  readonly id: string
+  readonly rule: RuleFields
+  /** A site's entry also stands for the site's own pools. */
+  readonly entry: Entry
+}
+
+export interface Findings {
+  readonly mistakes: Mistake[]
+  /** what stays although the file might suggest otherwise */
+  readonly notes: string[]
+}
+
+/** Ends the digest of a site that the file itself has put into maintenance. */
+export const CLOSED_BY_FILE = '-closed'
+
+export function nameOf({ section, id }: Pick<Entry, 'section' | 'id'>): string {
+  return `${section.kind.name}/${id}`
+}
+
+export function titleOf({ section, id }: Pick<Entry, 'section' | 'id'>): string {
+  return `${section.kind.name} ${id}`
+}
+
+/** Leaves out the entries with mistakes. @returns by `kind/id` */
+export function wantedOf(
+  entries: readonly Entry[],
+  stored: Stored,
+  nowMs: number,
+  findings: Findings,
+): Map<string, Wanted> {
+  const ordered = new Set(
+    entries.map(({ section }) => section).filter(({ isOrdered }) => isOrdered),
+  )
+  const orders = new Map(
+    [...ordered].map(section => {
+      const ids = entries.filter(entry => entry.section === section).map(({ id }) => id)
+      return [section, ordersFor(ids, stored(section.kind.name), serialAt(nowMs))]
+    }),
+  )
+  const wanted = new Map<string, Wanted>()
+  for (const entry of entries.filter(({ fields }) => fields)) {
+    const order = orders.get(entry.section)?.get(entry.id)
+    for (const each of rulesOf(entry, stored, findings)) {
+      const name = `${each.kind}/${each.id}`
+      const other = wanted.get(name)?.entry
+      if (other) {
+        const text = `${titleOf(entry)}: the ${titleOf(other)} in line ${other.lineOf('')} defines the pool ${each.id} too; give the site "pool: ${each.id}" in place of its servers`
+        findings.mistakes.push({ line: entry.lineOf(''), text })
+      } else
+        wanted.set(name, {
+          ...each,
+          rule: { ...each.rule, ...(order !== undefined && { order }) },
+          entry,
+        })
+    }
+  }
+  return wanted
+}
+
+function rulesOf(entry: Entry, stored: Stored, findings: Findings): Omit<Wanted, 'entry'>[] {
+  const { section, id, fields } = entry
+  const kind = section.kind.name
+  const old = stored(kind).get(id)?.rule
+  if (kind === 'site') return siteRules(entry, stored, findings)
+  if (kind === 'pool') return [{ kind, id, rule: withStates(entry, old) }]
+  // Each write of a purge would purge again.
+  if (kind === 'purge' && old) return []
+  const { source } = old ?? {}
+  const outlasts =
+    fields?.expires && Date.parse(old?.expires ?? '9999') >= Date.parse(fields.expires)
+  // A machine's longer ban would come back at once.
+  return kind === 'deny' && source && outlasts ? [] : [{ kind, id, rule: { ...fields } }]
+}
+
+/** A server keeps its state, unless the file gives it one. */
+function withStates({ fields, given }: Entry, old: RuleFields | undefined): RuleFields {
+  const serversOf = (pool: RuleFields | null | undefined) =>
+    (pool as { servers?: Server[] } | null)?.servers ?? []
+  const states = new Map(serversOf(old).map(({ address, state }) => [address, state]))
+  const servers = serversOf(fields).map((server, at) => ({
+    ...server,
+    state: serversOf(given)[at]?.state ?? states.get(server.address) ?? server.state,
+  }))
+  return { ...fields, servers }
+}
+
+function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wanted, 'entry'>[] {
+  try {
+    const { changes } = planSite(entry.id, withMaintenance(entry, stored, findings), stored)
+    // Which pools go is decided when all changes are known.
+    return changes.flatMap(({ kind, id, rule }) => (rule === null ? [] : { kind, id, rule }))
+  } catch (error) {
+    if (!(error instanceof BadSite)) throw error
+    for (const { field, message } of error.errors)
+      findings.mistakes.push({
+        line: entry.lineOf(field),
+        text: `${titleOf(entry)}: ${field}: ${message}`,
+      })
+    return []
+  }
+}
+
+/** A deployment during an operator's maintenance must not open the site, unless the file says `on: false`. */
+function withMaintenance(entry: Entry, stored: Stored, { notes }: Findings): SiteSpec {
+  const [spec, given] = [entry.fields as SiteSpec, entry.given as SiteSpec]
+  const old = stored('site').get(entry.id)?.rule
+  const { maintenance } = (old ?? {}) as SiteSpec
+  if (maintenance === undefined || given.maintenance?.on !== undefined) return spec
+  if (!maintenance.on) {
+    const isBare = Object.keys(maintenance).length === 1
+    return isBare ? { maintenance, ...spec } : spec
+  }
+  if (old?.applied?.digest.endsWith(CLOSED_BY_FILE)) return spec
+  notes.push(`${titleOf(entry)} stays in maintenance, which an operator has begun`)
+  return { ...spec, maintenance: { ...maintenance, ...spec.maintenance, on: true } }
+}
