@@ -4,7 +4,7 @@
  *     nginx ─► its log ─► collect/ ─► intake.ts ─┬► history/   a week, in SQLite in a thread         on every member
  *                                                ├► totals.ts  /metrics
  *                                                └► health/    problems in /status and /v1/fleet
- *                                     GET /v1/traffic/self     one member's part of an answer
+ *                                     GET /v1/traffic/self     one member's part of a reply
  *                                     replies.ts ─► GET /v1/traffic, /v1/traffic/detail              on the member that is asked
  *
  * Members are asked only while somebody looks. Nothing goes through the Raft log, so this works without a leader.
