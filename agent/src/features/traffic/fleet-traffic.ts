@@ -53,7 +53,7 @@ const REUSE_FACTOR = 4
 const REUSE_MS_MAX = 4_000
 /** Different questions that are being answered, or were just now. */
 export const QUESTIONS_MAX = 64
-const PART_MS = 5_000
+const PART_MS = 4_000
 /** A member that gave no response the last time is waited for so long. Its question goes on, and shows when it is back. */
 const PATIENCE_MS = 300
 /** A smaller difference between two clocks cannot be told from the time that a question takes. */
@@ -117,7 +117,9 @@ export class FleetTraffic {
       nginx: monitor.nginx,
       hasNginx,
       uncounted: hasNginx ? intake.problem : null,
-      problems: monitor.problems.filter(problem => isVisible(view, problem)),
+      problems: monitor.problems.filter(
+        problem => isVisible(view, problem) && isAbout(query, problem),
+      ),
       failingServers: monitor.failingServers().filter(({ pool }) => view.hasPool(pool)),
     }
   }
@@ -149,7 +151,7 @@ export class FleetTraffic {
     const asked =
       member.id === node.status().id
         ? this.ownPart(query, now)
-        : askAgent(send, member, { path, token, timeoutMs: PART_MS, parse: part.parse })
+        : askAgent(send, member, { path, token, timeoutMs: 2 * PART_MS, parse: part.parse })
     const waitMs = this.#silent.has(member.id) ? PATIENCE_MS : PART_MS
     asked.then(
       () => this.#silent.delete(member.id),
@@ -167,6 +169,11 @@ export class FleetTraffic {
 
 export function isVisible(view: View, { site, pool }: ServingProblem): boolean {
   return view.lackFor({ site, pool }) === null
+}
+
+/** In the detail of a site, a gateway is not the worse for another site. */
+function isAbout({ site }: Query, problem: ServingProblem): boolean {
+  return site === undefined || (problem.site ?? site) === site
 }
 
 function parametersOf({ scopes, ...rest }: Query): string {

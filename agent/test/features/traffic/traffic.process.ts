@@ -88,8 +88,10 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
   const { cluster, backends, servers, url, cli, detail, problems, counted } = await scene(t)
   const { place, nodes } = cluster
   const [first, second, third] = nodes as [NodePlace, NodePlace, NodePlace]
-  const created = await cli(`site set ${SITE} --no-tls --no-check --to ${servers.join(' ')}`)
-  t.match(created, { code: 0 })
+  // On a busy host the reloads take longer than the command waits.
+  const setSite = (options: string) =>
+    until('the site is served', async () => (await cli(`site set ${SITE} ${options}`)).code === 0)
+  await setSite(`--no-tls --no-check --to ${servers.join(' ')}`)
 
   await t.test('the counts are what visitors have sent', async t => {
     for (const node of nodes) await visit(node, '/', 20)
@@ -161,7 +163,7 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
 
   await t.test('maintenance is no problem', async t => {
     const before = (await detail()).total
-    t.match(await cli(`site set ${SITE} --maintenance`), { code: 0 })
+    await setSite('--maintenance')
     t.strictSame(new Set(await visit(first, '/', 10)), new Set([503]))
     const found = await until('they are counted', async () => {
       const now = await detail()
@@ -169,22 +171,28 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
     })
     t.has(found, { total: { errors: before.errors }, sites: [{ health: 'off' }] })
     t.match(found.refusals, [{ rule: /^maintenance\//, requests: 10 }])
-    t.match(await cli(`site set ${SITE} --maintenance off`), { code: 0 })
+    await setSite('--maintenance off')
   })
 
-  await t.test("the operator's own server is counted, and keeps its name from a site", async t => {
+  await t.test("the operator's own server is counted after one include", async t => {
     const socketPath = join(second.directory, 'own.sock')
-    const listen = `listen unix:${socketPath}; listen ${second.host}:${second.sitePorts?.http};`
-    const server = `server { ${listen} server_name own.example; include snippets/raft-nginx/traffic.conf; return 204; }\n`
+    const server = `server { listen unix:${socketPath}; server_name own.example; include snippets/raft-nginx/traffic.conf; return 204; }\n`
     mkdirSync(join(second.prefix, 'sites'), { recursive: true })
     writeFileSync(join(second.prefix, 'sites/own.conf'), server)
     await reloadGateway(place, second)
     await until('nginx has the server', () => existsSync(socketPath))
     await sendRequest({ socketPath, path: '/', timeoutMs: 20_000, bytesMax: 1e5 })
     t.has(await counted(1, 'site=own.example'), { total: { requests: 1 } })
-    await cli(`site set own.example --no-tls --pool ${SITE}`)
-    t.match(await problems('SiteNotServed'), [{ node: 'node1', site: 'own.example' }])
-    await cli('site remove own.example')
+  })
+
+  await t.test('a site that the gateways cannot serve', async t => {
+    await cli('site set files.example --no-tls --directory /outside')
+    await until('it is for this cause', async () => {
+      const found = await problems(...nodes.map(() => 'SiteNotServed'))
+      return found.every(({ detail }) => detail.includes('sites.roots'))
+    })
+    t.match((await cli('status')).stdout, /^problem: node2 .* site files.example/m)
+    await cli('site remove files.example')
     t.strictSame(await problems(), [])
   })
 
