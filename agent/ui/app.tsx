@@ -2,7 +2,8 @@
  * The web page that agents serve at `/ui/`.
  *
  *     app.tsx, frame.tsx        the bar, signing in, and which view is shown
- *     fleet/ keys/ gateway/     the views
+ *     sites/ pools/ rules/ …    the views; traffic/ has the figures that they share
+ *     forms/                    forms from lists of fields, which the API's preview checks
  *     parts/                    tables, dialogs, notices
  *     lib/                      requests through `raft-nginx/client`, the fleet's event stream, polling
  *
@@ -16,6 +17,8 @@ import './styles/base.css'
 import './styles/parts.css'
 import './styles/shell.css'
 import './styles/views.css'
+import './styles/forms.css'
+import './styles/sites.css'
 import { type JSX, render } from 'preact'
 import { useEffect, useMemo } from 'preact/hooks'
 import { CertificatesView } from './certificates/certificates-view.tsx'
@@ -30,18 +33,20 @@ import { type Rights, rightsNow } from './lib/rights.ts'
 import { useStore } from './lib/store.ts'
 import { Overlays } from './parts/actions.tsx'
 import { Empty, Failure, Heading } from './parts/basics.tsx'
+import { PoolsView } from './pools/pools-view.tsx'
 import { RulesView } from './rules/rules-view.tsx'
+import { SitesView } from './sites/sites-view.tsx'
 
 const seesFleet = (rights: Rights): boolean => rights.seesFleet
 
+const seesOwn =
+  (...kinds: readonly string[]) =>
+  (rights: Rights): boolean =>
+    rights.sees(...kinds)
+
 const VIEWS = [
-  { name: 'fleet', title: 'Fleet', Content: FleetView, isOpenTo: seesFleet },
-  {
-    name: 'keys',
-    title: 'Keys',
-    Content: KeysView,
-    isOpenTo: (rights: Rights) => rights.mayReadAny(''),
-  },
+  { name: 'sites', title: 'Sites', Content: SitesView, isOpenTo: seesOwn('site') },
+  { name: 'pools', title: 'Pools', Content: PoolsView, isOpenTo: seesOwn('pool', 'canary') },
   {
     name: 'rules',
     title: 'Rules',
@@ -52,7 +57,14 @@ const VIEWS = [
     name: 'certificates',
     title: 'Certificates',
     Content: CertificatesView,
-    isOpenTo: (rights: Rights) => rights.seesCertificates,
+    isOpenTo: seesOwn('site', 'cert'),
+  },
+  { name: 'fleet', title: 'Fleet', Content: FleetView, isOpenTo: seesFleet },
+  {
+    name: 'keys',
+    title: 'Keys',
+    Content: KeysView,
+    isOpenTo: (rights: Rights) => rights.mayReadAny(''),
   },
   { name: 'configuration', title: 'Config sync', Content: ConfigSyncView, isOpenTo: seesFleet },
 ] as const
@@ -63,11 +75,17 @@ function viewsOpenTo(rights: Rights | null): View[] {
   return VIEWS.filter(({ isOpenTo }) => rights !== null && isOpenTo(rights))
 }
 
+function viewNamed(wanted: string | undefined): View | undefined {
+  return VIEWS.find(({ name }) => name === wanted)
+}
+
 function App(): JSX.Element {
   const wanted = useStore(place).view
   const open = viewsOpenTo(useStore(rightsNow))
-  const view = VIEWS.find(({ name }) => name === wanted) ?? open[0] ?? VIEWS[0]
   const fleet = useStore(fleetNow)
+  // With another state machine only the view Fleet has data.
+  const first = fleet && fleet.machine !== 'kv' ? 'fleet' : open[0]?.name
+  const view = viewNamed(wanted) ?? viewNamed(first) ?? VIEWS[0]
   const isLost = useStore(connection).kind === 'lost'
   useEffect(() => {
     document.title = [view.title, fleet?.cluster ?? 'raft-nginx'].join(' · ')
@@ -168,7 +186,7 @@ function OtherMachine({
   )
 }
 
-/** 1 to 5 choose a view, and / the search field. */
+/** 1 to 7 choose a view, and / the search field. */
 function handleShortcut(event: KeyboardEvent): void {
   const isBusy = document.querySelector('dialog[open], :is(input, textarea, select):focus') !== null
   if (isBusy || event.ctrlKey || event.metaKey || event.altKey) return

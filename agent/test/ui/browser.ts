@@ -91,12 +91,17 @@ export class Tab {
     return this.page.locator('tr', { has: this.page.getByRole('rowheader', { name }) }).first()
   }
 
+  /** The command line that the open dialog shows. */
+  async command(): Promise<string> {
+    return (await this.page.locator('dialog .command code').last().textContent()) ?? ''
+  }
+
   /** Says yes to the open dialog. @returns the command line that it has shown */
   async confirm(outcome: string | RegExp): Promise<string> {
-    const command = await this.page.locator('dialog .command code').last().textContent()
+    const command = await this.command()
     await this.page.locator('dialog [type=submit]').click()
     await this.sees(outcome)
-    return command ?? ''
+    return command
   }
 
   /** Checks layout and accessibility on a dark phone and a light desktop; with `--screenshots` on all screens. */

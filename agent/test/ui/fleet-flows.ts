@@ -105,7 +105,7 @@ export async function quarantine(t: Test, tab: Tab): Promise<void> {
   await tab.page.goto(`${agentUrl(nodeOf(cluster.place, 'node2'))}/ui/#/keys`)
   await tab.sees('This cluster runs the state machine counter')
   await store.request('POST', '/fsm/counter/increment')
-  await tab.page.keyboard.press('1')
+  await tab.page.evaluate("location.hash = ''")
   await tab.sees('quarantined', tab.row('node2'))
   await tab.sees('In quarantine: node2')
   await tab.sees('Restart this agent')

@@ -16,16 +16,8 @@ export async function rules(t: Test, { tab, open, shell }: Scene): Promise<void>
   await tab.sees('No rules yet')
   t.equal(await tab.page.getByText('Index in force').count(), 0, 'quiet without rules')
   await tab.inspect(t, 'empty')
-  for (const line of await tab.page.locator('.empty code').allInnerTexts()) {
-    // The cluster checks the health of a pool's servers, so they must be its own.
-    await shell(
-      line
-        .replace(/(?:10\.0\.0\.\d:80 )+/, `127.0.0.1:${node.gatewayPort} `)
-        .replace('/health', '/livez'),
-    )
-  }
+  for (const line of await tab.page.locator('.empty code').allInnerTexts()) await shell(line)
   await tab.sees('scan', tab.row('203.0.113.0/24'))
-  await tab.sees('health (1)')
   await tab.sees('Index in force')
   await tab.sees('no compiler runs', tab.row(node.id))
   await tab.button('Turn off limit login').click()
@@ -45,14 +37,19 @@ export async function rules(t: Test, { tab, open, shell }: Scene): Promise<void>
   await tab.sees('No rule matches')
 }
 
-export async function certificates(t: Test, { tab, cluster, open, shell }: Scene): Promise<void> {
+export async function certificates(t: Test, { tab, cluster, open }: Scene): Promise<void> {
   await open('certificates')
   await tab.sees('No certificates yet')
   const { certificate, key } = await siteCertificate(['shop.example', 'www.shop.example'])
   writeFileSync(join(cluster.place.directory, 'shop.pem'), certificate)
   writeFileSync(join(cluster.place.directory, 'shop.key'), key)
-  await shell((await tab.page.getByText('cert import').textContent()) ?? '')
-  await tab.page.reload()
+  await tab.button('Import').press('Enter')
+  await tab.field('Certificate and intermediates').fill(certificate)
+  await tab.page
+    .getByLabel('Private key, from a file')
+    .setInputFiles(join(cluster.place.directory, 'shop.key'))
+  await until('the file is read', async () => (await tab.field('Private key').inputValue()) === key)
+  await tab.confirm('Imported a certificate for shop.example')
   await tab.sees(/^(29|30)$/, tab.row('shop.example'))
   await tab.inspect(t, 'certificates')
   await tab.button('Remove shop.example').press('Enter')

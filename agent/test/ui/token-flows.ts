@@ -57,7 +57,7 @@ export async function limitedTokens(
   }
 
   await signIn('watcher', { role: 'monitor' })
-  t.strictSame(await tabs(), ['Fleet', 'Rules', 'Certificates', 'Config sync'])
+  t.strictSame(await tabs(), ['Sites', 'Pools', 'Rules', 'Certificates', 'Fleet', 'Config sync'])
   t.strictSame(await changing('fleet', 'members ready'), [])
   t.strictSame(await changing('rules', 'bank.example'), [])
   if (!IS_SHORT_RUN) await tab.inspect(t, 'monitor')
@@ -73,9 +73,16 @@ export async function limitedTokens(
   await tab.button('Sign out').click()
 
   const accessor = await signIn('deploy', { allow: ['site:shop.example'] })
-  t.strictSame(await tabs(), ['Rules', 'Certificates'])
-  t.strictSame(await changing('certificates', 'www.shop.example'), [], 'it lacks the second name')
-  const own = ['Turn off maintenance shop.example', 'Remove maintenance shop.example']
+  t.strictSame(await tabs(), ['Sites', 'Rules', 'Certificates'])
+  t.strictSame(
+    await changing('certificates', 'www.shop.example'),
+    ['Import', 'Issue a certificate'],
+    'it lacks the second name',
+  )
+  const own = [
+    'New rule',
+    ...['Edit', 'Turn off', 'Remove'].map(verb => `${verb} maintenance shop.example`),
+  ]
   t.strictSame(await changing('rules?kind=maintenance', 'closed with 503'), own)
   if (!IS_SHORT_RUN) await tab.inspect(t, 'one-site')
   await tab.button('Remove maintenance shop.example').click()

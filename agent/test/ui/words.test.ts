@@ -2,12 +2,12 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import fc from 'fast-check'
 import t from 'tap'
-import { ADVICE, NGINX_DOWN, SPECIAL_CAUSES } from '../../ui/fleet/advice.ts'
+import { ADVICE, SPECIAL_CAUSES } from '../../ui/fleet/advice.ts'
 import { classify, indentJson, lineEndOf } from '../../ui/keys/values.ts'
 import { shellWord } from '../../ui/lib/format.ts'
 
 t.test('the page gives advice in the words of the manual', async t => {
-  for (const { remedy, manual } of Object.values({ ...ADVICE, ...SPECIAL_CAUSES, NGINX_DOWN })) {
+  for (const { remedy, manual } of Object.values({ ...ADVICE, ...SPECIAL_CAUSES })) {
     const [page, heading] = manual
     const whole = readFileSync(
       new URL(`../../docs/${page.toLowerCase()}.md`, import.meta.url),

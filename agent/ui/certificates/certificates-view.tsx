@@ -1,14 +1,19 @@
 import type { JSX } from 'preact'
 import type { CertificateInfo, CertificateList } from '../../src/features/certificates/api-types.ts'
 import { postJson } from '../lib/api.ts'
+import type { Tone } from '../lib/condition.ts'
 import { commandLine, formatDate, formatTime, NONE, plural } from '../lib/format.ts'
 import { useJson } from '../lib/polling.ts'
 import { useRights } from '../lib/rights.ts'
 import { ask, Confirm, type Done } from '../parts/actions.tsx'
-import { Button, Empty, Heading, Notice, Progress, State, type Tone } from '../parts/basics.tsx'
+import { Button, Empty, Heading, Notice, Progress, State } from '../parts/basics.tsx'
+import { usePages } from '../parts/pages.tsx'
 import { type Column, columnsFor, Table } from '../parts/table.tsx'
+import { ImportForm } from './import-form.tsx'
+import { IssueForm } from './issue-form.tsx'
 
 const EVERY_MS = 5_000
+const PAGE_SIZE = 50
 const FEW_DAYS = 14
 
 const COLUMNS: readonly Column<CertificateInfo>[] = [
@@ -74,23 +79,41 @@ export function CertificatesView(): JSX.Element {
   const rows =
     data?.certificates.toSorted((one, other) => (one.daysLeft ?? 0) - (other.daysLeft ?? 0)) ?? []
   const rights = useRights()
+  const { shown, search, pager } = usePages('certificates', rows, {
+    size: PAGE_SIZE,
+    textOf: ({ names }) => names.join(' '),
+  })
   const mayChange = rows.some(({ names }) => rights.mayChangeCertificate(names))
   return (
     <>
       <Heading
         title="Certificates"
         summary={data && `${plural(rows.length, 'certificate')} for the sites of all gateways`}
-      />
+      >
+        {rights.mayCreate('site', 'cert') && (
+          <>
+            {/* A private key must not cross a network without TLS. */}
+            {isSecureContext && <Button onClick={() => ask(<ImportForm />)}>Import</Button>}
+            <Button kind="primary" onClick={() => ask(<IssueForm />)}>
+              Issue a certificate
+            </Button>
+          </>
+        )}
+      </Heading>
       <Progress of={polled} />
       {data && <Faults {...data} />}
       {data && (
         <div class="card">
           {rows.length > 0 ? (
-            <Table
-              columns={columnsFor(COLUMNS, mayChange)}
-              rows={rows}
-              keyOf={({ name }) => name}
-            />
+            <>
+              {rows.length > PAGE_SIZE && <header>{search}</header>}
+              <Table
+                columns={columnsFor(COLUMNS, mayChange)}
+                rows={shown}
+                keyOf={({ name }) => name}
+              />
+              {pager}
+            </>
           ) : (
             <Empty
               title="No certificates yet"

@@ -138,14 +138,6 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
   },
 }
 
-export const NGINX_DOWN: Advice = {
-  title: 'nginx is down on …',
-  tone: 'bad',
-  remedy:
-    'Start nginx on that host; `sudo nginx -t` says why it does not start. If it runs, check that the agent can reach the URL in `gateway`.',
-  manual: ['Troubleshooting', 'A member does not answer'],
-}
-
 /** Causes for which the advice of their alert would not help, by words of the problem's detail. */
 export const SPECIAL_CAUSES: Readonly<Record<string, Advice>> = {
   'nginx is stuck': {

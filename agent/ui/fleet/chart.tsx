@@ -3,15 +3,17 @@ import type { JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import Plot from 'uplot'
 import type { Mark } from '../../src/features/fleet/fleet-types.ts'
-import { formatClock } from '../lib/format.ts'
+import { formatClock, formatTime } from '../lib/format.ts'
 import { useStore } from '../lib/store.ts'
 import { theme } from '../lib/theme.ts'
 
 export interface Curve {
   readonly label: string
   /** a colour of base.css */
-  readonly colour: 'accent' | 'second' | 'bad'
+  readonly colour: 'accent' | 'second' | 'warn' | 'bad'
   readonly values: readonly (number | null)[]
+  /** the figure of the whole time, which is shown in place of the latest value */
+  readonly overall?: string
 }
 
 interface ChartProps {
@@ -54,21 +56,27 @@ export function Chart(props: ChartProps): JSX.Element {
   return (
     <div class="chart">
       <div class="readings">
-        {curves.map(({ label, colour, values }) => (
+        {curves.map(({ label, colour, values, overall }) => (
           <p key={label}>
             <small class={`state ${colour}`}>{label}</small>
-            <b>{format(values.at(pointed ?? -1) ?? null)}</b>
+            <b>{(pointed === null && overall) || format(values.at(pointed ?? -1) ?? null)}</b>
           </p>
         ))}
       </div>
       <div class="plot" ref={box} role="img" aria-label={`${title} over time`} />
-      {pointed !== null && <small class="pointed">{formatClock(times[pointed] ?? 0)}</small>}
+      {pointed !== null && <small class="pointed">{formatTime(times[pointed] ?? 0)}</small>}
     </div>
   )
 }
 
+/** A later curve that is zero throughout is not drawn: a red line on the axis would read as errors. */
 function dataOf({ times, curves }: ChartProps): Plot.AlignedData {
-  return [[...times], ...curves.map(({ values }) => [...values])]
+  return [
+    [...times],
+    ...curves.map(({ values }, at) =>
+      at === 0 || values.some(Boolean) ? [...values] : values.map(() => null),
+    ),
+  ]
 }
 
 /** A canvas does not understand CSS variables. @returns `rgb(…)` */
@@ -111,16 +119,18 @@ function optionsOf(
         ...axis,
         size: 26,
         space: 56,
-        incrs: [1, 2, 5, 10, 15, 30].map(minutes => minutes * 60_000),
+        incrs: [1, 2, 5, 10, 15, 30, 60, 180, 360, 720, 1440, 2880].map(
+          minutes => minutes * 60_000,
+        ),
         grid: { show: false },
-        values: (_plot, ticks) => ticks.map(time => formatClock(time).slice(0, 5)),
+        values: (_plot, ticks) => ticks.map(tickOf),
       },
       {
         ...axis,
         size: 48,
         space: 28,
         grid: { stroke: colourOf(element, 'line'), width: 1 },
-        values: (_plot, ticks) => ticks.map(format),
+        values: (_plot, ticks) => ticks.map(tick => (tick === 0 ? '0' : format(tick))),
       },
     ],
     hooks: {
@@ -128,6 +138,13 @@ function optionsOf(
       draw: [plot => drawMarks(plot, props().marks, markColours)],
     },
   }
+}
+
+/** Midnight is named by its day. */
+function tickOf(time: number): string {
+  const clock = formatClock(time).slice(0, 5)
+  if (clock !== '00:00') return clock
+  return new Date(time).toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })
 }
 
 /** A value between two gaps is on no line. */

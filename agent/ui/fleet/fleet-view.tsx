@@ -1,6 +1,7 @@
 import { Fragment, type JSX } from 'preact'
 import type { Fleet, FleetMember, MemberState } from '../../src/features/fleet/fleet-types.ts'
 import { isWorthShowing } from '../../src/platform/rules/gateway-state.ts'
+import type { Tone } from '../lib/condition.ts'
 import { fleetNow } from '../lib/connection.ts'
 import {
   formatBytes,
@@ -15,7 +16,7 @@ import { linkTo } from '../lib/location.ts'
 import { useRights } from '../lib/rights.ts'
 import { useStore } from '../lib/store.ts'
 import { ask } from '../parts/actions.tsx'
-import { Button, Heading, Notice, State, type Tone } from '../parts/basics.tsx'
+import { Button, Heading, Notice, State } from '../parts/basics.tsx'
 import { type Column, columnsFor, Table } from '../parts/table.tsx'
 import { FIGURES } from './figures.ts'
 import { AddMember, askToRemove, askToTransfer, spareVoters } from './member-actions.tsx'
@@ -87,7 +88,7 @@ function Members(): JSX.Element | null {
   )
 }
 
-function summarize({ leader, members, now }: Fleet): string {
+export function summarize({ leader, members, now }: Fleet): string {
   const ready = `${members.filter(({ status }) => status?.ready).length} of ${plural(members.length, 'member')} ready`
   if (leader === null) return `Nobody leads · ${ready}`
   const spare = spareVoters(members)

@@ -1,63 +1,63 @@
 /** What is wrong, since when, and what to do. */
 import type { JSX } from 'preact'
 import type { Fleet, FleetProblem } from '../../src/features/fleet/fleet-types.ts'
-import { fleetNow } from '../lib/connection.ts'
-import { formatSpan, formatTime, plural } from '../lib/format.ts'
+import { formatNumber, formatSpan, formatTime, plural } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
 import { Notice } from '../parts/basics.tsx'
-import { ADVICE, type Advice, adviceFor, NGINX_DOWN } from './advice.ts'
+import { ADVICE, type Advice, adviceFor } from './advice.ts'
 
-/** One problem, on one member or several. */
+const SUBJECTS_SHOWN = 5
+
+/** One kind of problem, on one member or several, and perhaps of several sites or pools. */
 interface Finding {
   readonly advice: Advice
   readonly title: string
   readonly since: number
+  readonly remedy: string
   readonly details: readonly string[]
+  /** one for each site or pool */
+  readonly subjects: readonly FleetProblem[]
 }
 
-/** When this page first saw the nginx of a member down. Agents check that only while somebody looks. */
-const nginxDownSince = new Map<string, number>()
-
-fleetNow.listen(() => {
-  const { members = [], now = 0 } = fleetNow.value ?? {}
-  const before = new Map(nginxDownSince)
-  nginxDownSince.clear()
-  for (const { id, status } of members)
-    if (status?.nginx === 'down') nginxDownSince.set(id, before.get(id) ?? now)
-})
+function distinct(texts: readonly (string | null | undefined)[]): string[] {
+  return [...new Set(texts.flatMap(text => text || []))]
+}
 
 function findingsOf({ problems }: Fleet): Finding[] {
   const causes = rootCauses(problems)
-  const findings = [...new Set(causes.map(adviceFor))].map(advice => {
+  return [...new Set(causes.map(adviceFor))].map(advice => {
     const same = causes.filter(problem => adviceFor(problem) === advice)
+    const bySubject = new Map(same.map(problem => [problem.pool ?? problem.site, problem]))
+    bySubject.delete(undefined)
+    const [own, other] = distinct(same.map(({ remedy }) => remedy))
+    const details = bySubject.size > 0 ? [] : same.map(({ detail }) => detail)
+    const title = advice.title.replace('…', distinct(same.map(({ node }) => node)).join(', '))
     return {
       advice,
-      title: advice.title.replace('…', same.map(({ node }) => node).join(', ')),
+      title: bySubject.size > 1 ? `${title}: ${formatNumber(bySubject.size)} of them` : title,
       since: Math.min(...same.map(({ since }) => since)),
-      details: [
-        ...new Set([...same.map(({ detail }) => detail), ...same.map(({ alert }) => alert)]),
-      ],
+      remedy:
+        (other === undefined && own?.replace(/"((?:sudo )?(?:raft-)?nginx [^"]*)"/g, '`$1`')) ||
+        advice.remedy,
+      details: distinct([...details, ...same.map(({ alert }) => alert)]),
+      subjects: [...bySubject.values()],
     }
   })
-  if (nginxDownSince.size === 0) return findings
-  const title = NGINX_DOWN.title.replace('…', [...nginxDownSince.keys()].join(', '))
-  const details = ['it may have stopped before this page was opened']
-  return [
-    ...findings,
-    { advice: NGINX_DOWN, title, since: Math.min(...nginxDownSince.values()), details },
-  ]
 }
 
 /** The worst first. While nobody leads, it goes without saying that no member knows a leader; likewise that an nginx that is down has no rules. */
 function rootCauses(problems: readonly FleetProblem[]): FleetProblem[] {
   const isLeaderless = problems.some(({ alert }) => alert === 'RaftNginxNoLeader')
+  const down = problems
+    .filter(({ alert }) => alert === 'RaftNginxNginxDown')
+    .map(({ node }) => node)
   const order = Object.keys(ADVICE)
+  const rank = ({ alert }: FleetProblem): number =>
+    order.indexOf(alert) + (ADVICE[alert].tone === 'bad' ? 0 : order.length)
   return problems
     .filter(({ node, detail }) => !(isLeaderless && node !== null && detail === 'no leader known'))
-    .filter(
-      ({ alert, node }) => !(alert.startsWith('RaftNginxRules') && nginxDownSince.has(node ?? '')),
-    )
-    .sort((one, other) => order.indexOf(one.alert) - order.indexOf(other.alert))
+    .filter(({ alert, node }) => !(alert.startsWith('RaftNginxRules') && down.includes(node)))
+    .sort((one, other) => rank(one) - rank(other))
 }
 
 /** For the bar, where it moves nothing when it appears. */
@@ -76,20 +76,70 @@ export function ProblemsLink({ fleet }: { readonly fleet: Fleet }): JSX.Element 
   )
 }
 
-export function Problems({ fleet }: { readonly fleet: Fleet }): JSX.Element {
+interface ProblemsProps {
+  readonly fleet: Fleet
+  /** Each takes one line, and unfolds. */
+  readonly isBrief?: boolean
+}
+
+export function Problems({ fleet, isBrief }: ProblemsProps): JSX.Element | null {
+  const findings = findingsOf(fleet)
+  const sinceOf = ({ since }: Finding): string =>
+    `since ${formatTime(since)} (${formatSpan(fleet.now - since)})`
+  if (findings.length === 0) return null
+  if (!isBrief) {
+    return (
+      <>
+        {findings.map(finding => (
+          <Notice
+            key={finding.advice.remedy}
+            tone={finding.advice.tone}
+            title={finding.title}
+            aside={sinceOf(finding)}
+          >
+            <Help {...finding} />
+          </Notice>
+        ))}
+      </>
+    )
+  }
+  return (
+    <section class="briefs" aria-label="Problems">
+      {findings.map(finding => (
+        <details key={finding.advice.remedy} class={`notice ${finding.advice.tone}`}>
+          <summary>
+            <strong>{finding.title}</strong>{' '}
+            <span class="muted">
+              {[namesOf(finding), sinceOf(finding)].filter(Boolean).join(' · ')}
+            </span>
+          </summary>
+          <Help {...finding} />
+        </details>
+      ))}
+    </section>
+  )
+}
+
+function namesOf({ subjects }: Finding): string {
+  const names = subjects.slice(0, 3).map(({ pool, site }) => pool ?? site)
+  return [...names, ...(subjects.length > names.length ? ['…'] : [])].join(', ')
+}
+
+function Help({ advice: { manual }, remedy, details, subjects }: Finding): JSX.Element {
+  const more = subjects.length - SUBJECTS_SHOWN
   return (
     <>
-      {findingsOf(fleet).map(({ advice: { tone, remedy, manual }, title, since, details }) => (
-        <Notice
-          key={remedy}
-          tone={tone}
-          title={title}
-          aside={`since ${formatTime(since)} (${formatSpan(fleet.now - since)})`}
-        >
-          <p>{remedy.split('`').map((text, at) => (at % 2 === 1 ? <code>{text}</code> : text))}</p>
-          <small>{[...details, `Manual: ${manual.join(' › ')}`].filter(Boolean).join(' · ')}</small>
-        </Notice>
+      {subjects.slice(0, SUBJECTS_SHOWN).map(({ pool, site = '', detail }) => (
+        <p key={pool ?? site}>
+          <a href={pool ? linkTo('pools', { search: pool }) : linkTo('sites', { site })}>
+            {pool ?? site}
+          </a>
+          : {detail}
+        </p>
       ))}
+      {more > 0 && <p>and {formatNumber(more)} more</p>}
+      <p>{remedy.split('`').map((text, at) => (at % 2 === 1 ? <code>{text}</code> : text))}</p>
+      <small>{[...details, `Manual: ${manual.join(' › ')}`].join(' · ')}</small>
     </>
   )
 }

@@ -8,7 +8,7 @@ import type {
   NamedCurves,
 } from '../../src/features/fleet/fleet-types.ts'
 import { lastHour } from '../lib/connection.ts'
-import { formatClock, formatMs, formatNumber } from '../lib/format.ts'
+import { formatClock, formatNumber, formatSeconds } from '../lib/format.ts'
 import { useStore } from '../lib/store.ts'
 import { Button, Card } from '../parts/basics.tsx'
 import { type Column, Table } from '../parts/table.tsx'
@@ -33,10 +33,6 @@ const SPAN_MS_MIN = 5 * 60_000
 const MARKS_LISTED = 6
 
 type Group = keyof typeof GROUPS
-
-function formatSeconds(seconds: number | null): string {
-  return formatMs(seconds === null ? null : seconds * 1000)
-}
 
 export function Traffic(): JSX.Element | null {
   const history = useStore(lastHour)
@@ -93,7 +89,8 @@ export function Traffic(): JSX.Element | null {
         )}
         <p class="footnote">
           {history[group].length > 0 ? 'Choose a name to see its curves.' : 'No requests yet.'}{' '}
-          These are the requests that agents answer, not those for your sites.
+          These are the requests that agents answer, not those of visitors, which the view Sites
+          has.
           {history.incomplete.length > 0 &&
             ` Those of ${history.incomplete.join(', ')} may be missing.`}
         </p>

@@ -2,6 +2,7 @@ import type { JSX } from 'preact'
 import { useMemo } from 'preact/hooks'
 import type { CurrentVersion, KeyHistory, KeyVersion } from '../../src/features/keys/api-types.ts'
 import { getJson } from '../lib/api.ts'
+import { download } from '../lib/download.ts'
 import { formatBytes, formatSpan } from '../lib/format.ts'
 import { usePolled } from '../lib/polling.ts'
 import { useRights } from '../lib/rights.ts'
@@ -42,7 +43,7 @@ export function KeyDetail({ name }: { readonly name: string }): JSX.Element {
   const { current = null, versions = [] } = polled.data ?? {}
   const tools = current && !draft && (
     <>
-      <Button kind="quiet" onClick={() => download(name, current)}>
+      <Button kind="quiet" onClick={() => save(name, current)}>
         Download
       </Button>
       {mayWrite && (
@@ -179,12 +180,6 @@ function askToDelete(key: string, from: CurrentVersion): void {
   )
 }
 
-function download(key: string, { value }: CurrentVersion): void {
-  const link = document.createElement('a')
-  link.href = URL.createObjectURL(
-    new Blob([decodeValue(value).bytes], { type: 'application/octet-stream' }),
-  )
-  link.download = key.split('/').at(-1) || 'value'
-  link.click()
-  URL.revokeObjectURL(link.href)
+function save(key: string, { value }: CurrentVersion): void {
+  download(key.split('/').at(-1) || 'value', decodeValue(value).bytes)
 }

@@ -31,12 +31,17 @@ export function client(): Client {
   return connect([ENDPOINT], { token: token.value, followLeader: false, fetch: send })
 }
 
-export function getJson<Data>(path: string, signal: AbortSignal): Promise<Data> {
+export function getJson<Data>(path: string, signal?: AbortSignal): Promise<Data> {
   return client().request('GET', path, { signal, timeoutMs: READ_MS })
 }
 
 export function postJson<Data>(path: string, json: unknown): Promise<Data> {
   return client().request('POST', path, { json })
+}
+
+/** For a POST that changes nothing, such as a preview. */
+export function askJson<Data>(path: string, json: unknown, signal?: AbortSignal): Promise<Data> {
+  return client().request('POST', path, { json, signal, repeatable: true })
 }
 
 /** Sends a change. @throws ClientError unless it succeeds */
@@ -54,12 +59,21 @@ export function codeOf(error: unknown): string {
   return error instanceof ClientError ? error.code : ''
 }
 
+/** Whether a write has named the index of a rule or site that has another one by now. */
+export function isOutdated(error: unknown): boolean {
+  return codeOf(error) === 'CONFLICT' && messageOf(error).includes('meanwhile')
+}
+
 export function describeError(error: unknown): string {
+  return capitalize(messageOf(error))
+}
+
+export function messageOf(error: unknown): string {
   if (statusOf(error) === 412)
     return 'Somebody has changed this key meanwhile; nothing was written.'
   if (codeOf(error) === 'PROVE_PEER') {
     return 'This change needs a token, since you are on another host. Run the command on a host of the cluster, or create a token there with “raft-nginx acl add”.'
   }
   const message = error instanceof Error ? error.message : String(error)
-  return capitalize(message.replaceAll(`${ENDPOINT}: `, '').replace(/\.?\n/g, '. '))
+  return message.replaceAll(`${ENDPOINT}: `, '').replace(/\.?\n/g, '. ')
 }

@@ -25,6 +25,21 @@ export function formatMs(ms: number | null): string {
   return ms < 10_000 ? `${formatNumber(ms / 1000)} s` : formatSpan(ms)
 }
 
+export function formatSeconds(seconds: number | null): string {
+  // nginx logs whole milliseconds.
+  if (seconds === 0) return '< 1 ms'
+  return formatMs(seconds === null ? null : seconds * 1000)
+}
+
+/** A part of 1, in percent. Only 0 and 1 read as none and all. */
+export function formatShare(share: number | null): string {
+  if (share === null) return NONE
+  if (share > 0 && share < 0.0001) return '< 0.01 %'
+  return share > 0.99 && share < 1
+    ? `${Math.floor(share * 1000) / 10} %`
+    : `${formatNumber(100 * share)} %`
+}
+
 /** In whole seconds, minutes, hours or days. */
 export function formatSpan(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1000))
@@ -75,4 +90,16 @@ function octal(text: string): string {
 export function commandLine(words: string, ...operands: readonly string[]): string {
   const separator = operands.some(operand => operand.startsWith('-')) ? ['--'] : []
   return ['raft-nginx', words, ...separator, ...operands.map(shellWord)].join(' ')
+}
+
+/** As `commandLine`, with options whose values are text of users too. */
+export function commandWith(
+  words: string,
+  operands: readonly string[],
+  options: readonly string[],
+): string {
+  const quoted = options.map(shellWord)
+  if (operands.some(operand => operand.startsWith('-')))
+    return commandLine([words, ...quoted].join(' '), ...operands)
+  return [commandLine(words, ...operands), ...quoted].join(' ')
 }

@@ -6,12 +6,23 @@ export interface Place {
   readonly query: URLSearchParams
 }
 
+/** Kinds of rules that the view Rules does not list, with the view that shows them. Links to them lead there. */
+export const MOVED_KINDS: ReadonlyMap<string, string> = new Map([
+  ['site', 'sites'],
+  ['pool', 'pools'],
+  ['canary', 'pools'],
+  ['health', 'pools'],
+  ['registered', 'pools'],
+])
+
 export const place = new Store<Place>(readPlace())
 addEventListener('hashchange', () => place.set(readPlace()))
 
 function readPlace(): Place {
   const [, view = '', query = ''] = /^#\/([^?]*)\??(.*)$/.exec(location.hash) ?? []
-  return { view, query: new URLSearchParams(query) }
+  const parameters = new URLSearchParams(query)
+  const moved = view === 'rules' && MOVED_KINDS.get(parameters.get('kind') ?? '')
+  return { view: moved || view, query: parameters }
 }
 
 /** Leaves out empty parameters. */

@@ -23,16 +23,30 @@ export class Rights {
   }
 
   get seesRules(): boolean {
-    return this.seesFleet || this.caller.allow.some(scope => !scope.startsWith('cert:'))
-  }
-
-  get seesCertificates(): boolean {
-    return this.seesFleet || this.#scopes.hasKind('site') || this.#scopes.hasKind('cert')
+    return this.seesFleet || this.caller.allow.some(scope => !/^(?:cert|pool|canary):/.test(scope))
   }
 
   /** Null if it may write no key. */
   get writablePrefix(): string | null {
     return this.caller.rules.find(({ access }) => access === 'write')?.prefix ?? null
+  }
+
+  /** Whether it may create something that needs a scope of one of these kinds. The API checks the name. */
+  mayCreate(...kinds: readonly string[]): boolean {
+    return this.isAdmin || (this.caller.mayOperate && this.#hasAny(kinds))
+  }
+
+  mayChange(kind: string, name: string): boolean {
+    return this.isAdmin || (this.caller.mayOperate && this.#scopes.covers(kind, name))
+  }
+
+  /** Whether it sees some of what has a scope of one of these kinds. */
+  sees(...kinds: readonly string[]): boolean {
+    return this.seesFleet || this.#hasAny(kinds)
+  }
+
+  #hasAny(kinds: readonly string[]): boolean {
+    return kinds.some(kind => this.#scopes.hasKind(kind))
   }
 
   mayChangeCertificate(names: readonly string[]): boolean {

@@ -1,5 +1,5 @@
 /** Changes: a dialog asks once, and a message says what was done and offers to undo it. */
-import type { JSX } from 'preact'
+import { Fragment, type JSX, type RefObject } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { describeError, token } from '../lib/api.ts'
 import { refresh } from '../lib/polling.ts'
@@ -19,9 +19,38 @@ const lastDone = new Store<Done | null>(null)
 // Another token may not undo it.
 token.listen(() => lastDone.set(null))
 
-/** Opens a `Confirm`. */
+let asked = 0
+
+/** Opens a `Confirm` or a `Form`, in place of the one that is open. */
 export function ask(question: JSX.Element): void {
-  dialog.set(question)
+  dialog.set(<Fragment key={asked++}>{question}</Fragment>)
+}
+
+/** For a button that loads something first. Its error becomes a message. */
+export function attempt(work: Promise<unknown>): void {
+  work.catch((error: unknown) => lastDone.set({ message: describeError(error) }))
+}
+
+interface Dialog {
+  readonly close: () => void
+  readonly attributes: {
+    readonly ref: RefObject<HTMLDialogElement | null>
+    readonly onCancel: (event: Event) => void
+    readonly onClose: () => void
+  }
+}
+
+export function useDialog(isRunning: boolean): Dialog {
+  const ref = useRef<HTMLDialogElement>(null)
+  const close = (): void => {
+    ref.current?.close()
+    dialog.set(null)
+  }
+  useLayoutEffect(() => ref.current?.showModal(), [])
+  // A request that is under way cannot be taken back, and its error needs a place. A file input has this event too.
+  const onCancel = (event: Event): void =>
+    isRunning || event.target !== ref.current ? event.preventDefault() : close()
+  return { close, attributes: { ref, onCancel, onClose: () => ref.current && close() } }
 }
 
 export interface Action {
@@ -30,7 +59,7 @@ export interface Action {
   readonly submit: (event: Event) => void
 }
 
-export function useAction(run: () => Promise<Done>, onDone: () => void): Action {
+export function useAction(run: () => Promise<Done | null>, onDone: () => void): Action {
   const [state, setState] = useState({ isRunning: false, error: null as unknown })
   const execute = async (): Promise<void> => {
     setState({ isRunning: true, error: null })
@@ -71,26 +100,14 @@ export function Confirm({
   run,
   children,
 }: ConfirmProps): JSX.Element {
-  const element = useRef<HTMLDialogElement>(null)
   const cancel = useRef<HTMLButtonElement>(null)
-  const close = (): void => {
-    element.current?.close()
-    dialog.set(null)
-  }
-  const { isRunning, error, submit } = useAction(run, close)
+  const { isRunning, error, submit } = useAction(run, () => close())
+  const { close, attributes } = useDialog(isRunning)
   useLayoutEffect(() => {
-    element.current?.showModal()
-    if (element.current?.querySelector('input, select') === null) cancel.current?.focus()
+    if (attributes.ref.current?.querySelector('input, select') === null) cancel.current?.focus()
   }, [])
-  // A request that is under way cannot be taken back, and its error needs a place.
-  const onCancel = (event: Event): void => (isRunning ? event.preventDefault() : close())
   return (
-    <dialog
-      ref={element}
-      aria-label={title}
-      onCancel={onCancel}
-      onClose={() => element.current && close()}
-    >
+    <dialog aria-label={title} {...attributes}>
       <form class="stack" onSubmit={refusal ? event => event.preventDefault() : submit}>
         <h2>{title}</h2>
         {children}

@@ -2,17 +2,35 @@
 import type { ComponentChildren, JSX } from 'preact'
 import { useRef, useState } from 'preact/hooks'
 import { describeError } from '../lib/api.ts'
+import type { Condition, Tone } from '../lib/condition.ts'
 import type { Polled } from '../lib/polling.ts'
 
 export interface Parent {
   readonly children?: ComponentChildren
 }
 
-export type Tone = 'good' | 'warn' | 'bad' | 'idle'
-
 /** A word with a coloured dot. */
 export function State({ tone, children }: Parent & { readonly tone: Tone }): JSX.Element {
   return <span class={`state ${tone}`}>{children}</span>
+}
+
+interface HealthProps {
+  readonly of: Condition
+  /** The cause gets two lines at most. */
+  readonly isClipped?: boolean
+}
+
+export function Health({ of: { tone, text, cause }, isClipped }: HealthProps): JSX.Element {
+  return (
+    <div>
+      <State tone={tone}>{text}</State>
+      {cause && (
+        <small class={isClipped ? 'cause clipped' : 'cause'} title={isClipped ? cause : undefined}>
+          {cause}
+        </small>
+      )}
+    </div>
+  )
 }
 
 interface ButtonProps extends Parent {
@@ -30,14 +48,21 @@ export function Button({ kind, label, pressed, ...rest }: ButtonProps): JSX.Elem
 
 interface HeadingProps extends Parent {
   readonly title: string
+  /** a link to the view above this one */
+  readonly parent?: ComponentChildren
+  readonly tag?: ComponentChildren
   readonly summary?: ComponentChildren
 }
 
 /** The title of a view. Its children are buttons. */
-export function Heading({ title, summary, children }: HeadingProps): JSX.Element {
+export function Heading({ title, parent, tag, summary, children }: HeadingProps): JSX.Element {
   return (
     <div class="heading">
-      <h1>{title}</h1>
+      <div class="row">
+        {parent && <span class="parent">{parent}</span>}
+        <h1>{title}</h1>
+        {tag}
+      </div>
       <div class="row">{children}</div>
       <p class="muted">{summary}</p>
     </div>
@@ -46,14 +71,19 @@ export function Heading({ title, summary, children }: HeadingProps): JSX.Element
 
 interface CardProps extends Parent {
   readonly title: string
+  /** beside the title */
+  readonly aside?: ComponentChildren
   readonly tools?: ComponentChildren
 }
 
-export function Card({ title, tools, children }: CardProps): JSX.Element {
+export function Card({ title, aside, tools, children }: CardProps): JSX.Element {
   return (
     <section class="card" aria-label={title}>
       <header>
-        <h2>{title}</h2>
+        <div class="row title">
+          <h2>{title}</h2>
+          {aside}
+        </div>
         <div class="row">{tools}</div>
       </header>
       {children}

@@ -13,13 +13,15 @@ interface TableProps<Row> {
   readonly columns: readonly Column<Row>[]
   readonly rows: readonly Row[]
   readonly keyOf: (row: Row) => string | number
+  /** Its columns have fixed widths, so that those of several tables stand below each other. */
+  readonly isEven?: boolean
 }
 
 /** On a narrow screen each row becomes a block of labelled cells. */
-export function Table<Row>({ columns, rows, keyOf }: TableProps<Row>): JSX.Element {
+export function Table<Row>({ columns, rows, keyOf, isEven }: TableProps<Row>): JSX.Element {
   const [first, ...others] = columns
   return (
-    <table>
+    <table class={isEven ? 'even' : undefined}>
       <thead>
         <tr>
           {columns.map(({ title, kind }) => (

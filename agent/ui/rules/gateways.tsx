@@ -4,10 +4,11 @@ import type { FleetMember } from '../../src/features/fleet/fleet-types.ts'
 import type { GatewayReport, RulesState } from '../../src/platform/rules/gateway-report.ts'
 import { isWorthShowing, notesOf } from '../../src/platform/rules/gateway-state.ts'
 import { FIGURES } from '../fleet/figures.ts'
+import type { Tone } from '../lib/condition.ts'
 import { fleetNow } from '../lib/connection.ts'
 import { NONE } from '../lib/format.ts'
 import { useStore } from '../lib/store.ts'
-import { Card, State, type Tone } from '../parts/basics.tsx'
+import { Card, State } from '../parts/basics.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 
 const TONES: Readonly<Record<string, Tone>> = {

@@ -1,29 +1,36 @@
 import type { JSX } from 'preact'
-import type { ListedRule, RuleChange } from '../../src/platform/rules/api-types.ts'
-import { postJson } from '../lib/api.ts'
+import type { ListedRule } from '../../src/platform/rules/api-types.ts'
 import { commandLine } from '../lib/format.ts'
-import { ask, Confirm, type Done } from '../parts/actions.tsx'
+import { ask, attempt, Confirm, type Done } from '../parts/actions.tsx'
 import { Button } from '../parts/basics.tsx'
 import { ReloadNote } from './gateways.tsx'
-
-/** The cluster writes the results of health checks, and a purge cannot be taken back. */
-const READ_ONLY_KINDS = ['health', 'purge']
+import { RULE_FORMS } from './kind-forms.ts'
+import { editRule, writeRules as write } from './rule-form.tsx'
 
 export function RuleActions(listed: ListedRule): JSX.Element | null {
   const { kind, id, rule } = listed
-  if (READ_ONLY_KINDS.includes(kind)) return null
+  // A purge cannot be taken back.
+  if (kind === 'purge') return null
   const to = rule.off || rule.dryRun ? 'on' : 'off'
+  const form = RULE_FORMS.find(each => each.kind === kind)
   return (
     <>
-      {(kind !== 'pool' || to === 'on') && (
+      {form && (
         <Button
           kind="quiet"
-          label={`Turn ${to} ${kind} ${id}`}
-          onClick={() => askToSwitch(listed, to)}
+          label={`Edit ${kind} ${id}`}
+          onClick={() => attempt(editRule(form, id))}
         >
-          Turn {to}
+          Edit
         </Button>
       )}
+      <Button
+        kind="quiet"
+        label={`Turn ${to} ${kind} ${id}`}
+        onClick={() => askToSwitch(listed, to)}
+      >
+        Turn {to}
+      </Button>
       <Button kind="quiet" label={`Remove ${kind} ${id}`} onClick={() => askToRemove(listed)}>
         Remove
       </Button>
@@ -31,11 +38,10 @@ export function RuleActions(listed: ListedRule): JSX.Element | null {
   )
 }
 
-function write(change: RuleChange): Promise<unknown> {
-  return postJson('/v1/rules', { changes: [change] })
-}
-
-function askToSwitch({ kind, id, rule, index, summary }: ListedRule, to: 'on' | 'off'): void {
+export function askToSwitch(
+  { kind, id, rule, index, summary }: ListedRule,
+  to: 'on' | 'off',
+): void {
   const switched =
     to === 'on' ? { ...rule, off: undefined, dryRun: undefined } : { ...rule, off: true }
   const before = { off: rule.off ?? false, dryRun: rule.dryRun ?? false }
@@ -61,7 +67,7 @@ function askToSwitch({ kind, id, rule, index, summary }: ListedRule, to: 'on' | 
   )
 }
 
-function askToRemove({ kind, id, rule, index, summary }: ListedRule): void {
+export function askToRemove({ kind, id, rule, index, summary }: ListedRule): void {
   const run = async (): Promise<Done> => {
     await write({ kind, id, rule: null, index })
     return { message: `Removed ${kind} ${id}`, undo: () => write({ kind, id, rule, index: 0 }) }
@@ -75,6 +81,12 @@ function askToRemove({ kind, id, rule, index, summary }: ListedRule): void {
       run={run}
     >
       <p>This rule ends on all gateways at once: {summary}</p>
+      {kind === 'canary' && (
+        <p>
+          All requests go to {id} again. To keep the new version instead, run{' '}
+          <code>{commandLine('canary remove --promote', id)}</code>.
+        </p>
+      )}
       {kind === 'pool' && <p>Requests for this pool are then answered with 503.</p>}
       <ReloadNote />
     </Confirm>,

@@ -2,21 +2,34 @@ import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
 import type { ListedRule, RuleList } from '../../src/platform/rules/api-types.ts'
 import { formatNumber, formatTime, NONE, plural } from '../lib/format.ts'
-import { linkTo, place, replacePlace } from '../lib/location.ts'
+import { linkTo, MOVED_KINDS, place, replacePlace } from '../lib/location.ts'
 import { useJson } from '../lib/polling.ts'
 import { useRights } from '../lib/rights.ts'
 import { useStore } from '../lib/store.ts'
+import { ask } from '../parts/actions.tsx'
 import { Button, Empty, Heading, Notice, Pager, Progress, Search, State } from '../parts/basics.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 import { Gateways } from './gateways.tsx'
+import { RULE_FORMS } from './kind-forms.ts'
 import { RuleActions } from './rule-actions.tsx'
+import { KindChoice } from './rule-form.tsx'
 
 const PAGE_SIZE = 50
+
+/** The scope that owns rules of a kind, besides the one with its name. */
+const SCOPES: Readonly<Record<string, string>> = {
+  deny: 'ban',
+  limit: 'site',
+  redirect: 'site',
+  header: 'site',
+  maintenance: 'site',
+  purge: 'site',
+}
 
 const EXAMPLES = [
   'raft-nginx deny add 203.0.113.0/24 --for 2h --reason scan',
   'raft-nginx limit set login --match host:shop.example --match path:/login --rate 10/m --by ip',
-  'raft-nginx pool set shop 10.0.0.8:80 10.0.0.9:80 --check /health',
+  'raft-nginx redirect set shop.example/sale /offers',
 ]
 
 const COLUMNS: readonly Column<ListedRule>[] = [
@@ -36,14 +49,12 @@ const COLUMNS: readonly Column<ListedRule>[] = [
   {
     title: 'Hits',
     kind: 'number',
-    cell: ({ kind, hits }) => (kind === 'health' ? NONE : formatNumber(hits)),
+    cell: ({ hits }) => formatNumber(hits),
   },
   { title: 'Ends', cell: ({ rule }) => (rule.expires ? formatTime(rule.expires) : NONE) },
 ]
 
-function stateOf({ kind, rule }: ListedRule): JSX.Element | string {
-  // A result of health checks: green would read as healthy.
-  if (kind === 'health') return NONE
+function stateOf({ rule }: ListedRule): JSX.Element {
   if (rule.off) return <State tone="idle">off</State>
   return rule.dryRun ? <State tone="warn">count-only</State> : <State tone="good">on</State>
 }
@@ -58,6 +69,12 @@ function show({ kind, search, offset }: Filter): void {
   replacePlace(linkTo('rules', { kind, search, offset: offset > 0 ? String(offset) : '' }))
 }
 
+function countsOf(list: RuleList | null): [kind: string, count: number][] {
+  return Object.entries(list?.counts ?? {}).filter(
+    ([kind, count]) => count > 0 && !MOVED_KINDS.has(kind),
+  )
+}
+
 export function RulesView(): JSX.Element {
   const { query } = useStore(place)
   const [kind, search, offset] = [
@@ -69,15 +86,25 @@ export function RulesView(): JSX.Element {
     withQuery('/v1/rules', {
       kind: kind || undefined,
       search: search || undefined,
+      except: [...MOVED_KINDS.keys()].join(),
+      sort: 'order',
       offset,
       limit: PAGE_SIZE,
     }),
   )
   const { data } = polled
-  const count = Object.values(data?.counts ?? {}).reduce((sum, each) => sum + each, 0)
+  const count = countsOf(data).reduce((sum, [, each]) => sum + each, 0)
+  const rights = useRights()
+  const forms = RULE_FORMS.filter(({ kind }) => rights.mayCreate(kind, SCOPES[kind] ?? kind))
   return (
     <>
-      <Heading title="Rules" summary={data && `${plural(count, 'rule')} for all gateways`} />
+      <Heading title="Rules" summary={data && `${plural(count, 'rule')} for all gateways`}>
+        {forms.length > 0 && (
+          <Button kind="primary" onClick={() => ask(<KindChoice forms={forms} />)}>
+            New rule
+          </Button>
+        )}
+      </Heading>
       <Progress of={polled} />
       {count > 0 && data?.nginx.state !== 'off' && data?.nginx.detail && (
         <Notice tone="warn" title="The nginx of this member does not have all rules">
@@ -89,7 +116,6 @@ export function RulesView(): JSX.Element {
           <p>{fault}</p>
         </Notice>
       ))}
-      <Gateways />
       {data && (
         <div class="card">
           {count > 0 ? (
@@ -101,6 +127,7 @@ export function RulesView(): JSX.Element {
           )}
         </div>
       )}
+      <Gateways />
     </>
   )
 }
@@ -112,7 +139,7 @@ function Rules({
   readonly list: RuleList
   readonly filter: Filter
 }): JSX.Element {
-  const { rules, total, counts } = list
+  const { rules, total } = list
   const { kind, search, offset } = filter
   const end = offset + rules.length
   const { isAdmin, caller } = useRights()
@@ -134,18 +161,16 @@ function Rules({
           >
             All
           </Button>
-          {Object.entries(counts)
-            .filter(([, count]) => count > 0)
-            .map(([name, count]) => (
-              <Button
-                key={name}
-                kind="quiet"
-                pressed={kind === name}
-                onClick={() => show({ kind: name, search, offset: 0 })}
-              >
-                {name} ({formatNumber(count)})
-              </Button>
-            ))}
+          {countsOf(list).map(([name, count]) => (
+            <Button
+              key={name}
+              kind="quiet"
+              pressed={kind === name}
+              onClick={() => show({ kind: name, search, offset: 0 })}
+            >
+              {name} ({formatNumber(count)})
+            </Button>
+          ))}
         </div>
         <Search
           label="Search rules"
@@ -161,6 +186,9 @@ function Rules({
         />
       ) : (
         <Empty title="No rule matches" />
+      )}
+      {rules.some(({ rule }) => 'order' in rule) && (
+        <p class="footnote">Redirects and headers stand in the order in which they are tried.</p>
       )}
       <Pager
         onPrevious={offset > 0 ? () => show({ ...filter, offset: offset - PAGE_SIZE }) : null}

@@ -139,6 +139,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     ...CHANGE,
     name: 'certificates-import',
     permission: 'scoped',
+    forPage: true,
     summary: 'Store a certificate with its private key.',
     body: { schema: importRequest, large: true },
     examples: [{ name: 'an empty file', body: { pem: '' }, status: 409 }],

@@ -1,0 +1,81 @@
+import t from 'tap'
+import { z } from 'zod'
+import { RULE_KINDS } from '../../src/main/rule-kinds.ts'
+import type { ServerStatus } from '../../src/platform/pools/api-types.ts'
+import { siteSpec } from '../../src/platform/sites/site.ts'
+import { faultsOf } from '../../ui/forms/faults.ts'
+import { fieldsOf, placedFields, type Section } from '../../ui/forms/fields.ts'
+import { CANARY_FORM, POOL_FORM } from '../../ui/pools/forms.ts'
+import { serversCondition } from '../../ui/pools/health.ts'
+import { RULE_FORMS } from '../../ui/rules/kind-forms.ts'
+import { siteSections, specOf, valuesOf } from '../../ui/sites/site-fields.ts'
+import { WHOLE_SITE } from './samples.ts'
+
+interface JsonSchema {
+  readonly properties?: Readonly<Record<string, JsonSchema>>
+  readonly items?: JsonSchema
+}
+
+function pathsOfSchema({ properties, items }: JsonSchema, path = ''): string[] {
+  const inner = Object.entries(properties ?? items?.properties ?? {})
+  if (inner.length === 0) return [path]
+  return inner.flatMap(([name, schema]) => pathsOfSchema(schema, path ? `${path}.${name}` : name))
+}
+
+function pathsOfForm(sections: readonly Section[]): string[] {
+  return fieldsOf(sections).flatMap(({ path, row }) =>
+    row ? pathsOfForm(row.sections).map(inner => `${path}.${inner}`) : path,
+  )
+}
+
+t.test(
+  'the form of a site has every field of a spec, and gives back what it was given',
+  async t => {
+    const inForm = pathsOfForm(siteSections(true))
+    const inSpec = pathsOfSchema(z.toJSONSchema(siteSpec, { io: 'input' }) as JsonSchema)
+    t.strictSame(
+      inSpec.filter(path => !inForm.includes(path)),
+      [],
+    )
+    for (const spec of [WHOLE_SITE, { to: [] }, { paths: [{ path: '/a', pool: 'a' }] }])
+      t.strictSame(specOf(valuesOf(spec)), spec)
+    const redirected = {
+      ...valuesOf({ to: ['a:1'], check: '/' }),
+      target: 'redirect',
+      redirect: '/',
+    }
+    t.strictSame(specOf(redirected), { redirect: '/' }, 'fields that are not shown are not sent')
+  },
+)
+
+t.test('each kind of rule that people write has a form', async t => {
+  const withForm = [...RULE_FORMS, POOL_FORM, CANARY_FORM].map(({ kind }) => kind)
+  const without = RULE_KINDS.map(({ name }) => name).filter(name => !withForm.includes(name))
+  t.strictSame(without.sort(), ['health', 'registered', 'site'])
+})
+
+t.test("the API's errors stand at their fields", async t => {
+  const fields = placedFields(siteSections(true), valuesOf(WHOLE_SITE))
+  const placed = (message: string) => Object.fromEntries(faultsOf(message, fields))
+  t.strictSame(placed('paths.0.to.1: is no server; give HOST:PORT; limits.0.rate: too high'), {
+    'paths.0.to': 'Is no server; give HOST:PORT',
+    'limits.0.rate': 'Too high',
+  })
+  t.strictSame(placed('site "a; \\"b": bodySize "20m": too small; reason is missing'), {
+    bodySize: 'Too small',
+    reason: 'This is missing',
+  })
+  t.strictSame(placed('"X-Empty": is no name'), { headers: '"X-Empty": is no name' })
+  t.strictSame(placed('to reach it, wait'), { '': 'To reach it, wait' })
+})
+
+t.test('a pool is green only if a server is up and healthy, and none fails', async t => {
+  const toneOf = (...servers: [ServerStatus['state'], boolean | null][]) =>
+    serversCondition(servers.map(([state, healthy]) => ({ state, healthy }))).tone
+  t.equal(toneOf(['up', true], ['drain', false]), 'good')
+  t.equal(toneOf(['up', true], ['up', false]), 'warn')
+  t.equal(toneOf(['up', false], ['drain', true]), 'bad')
+  t.equal(toneOf(['drain', true]), 'bad')
+  t.equal(toneOf(), 'bad')
+  t.equal(toneOf(['up', null]), 'idle')
+})

@@ -1,0 +1,45 @@
+/** The colour and the words for a server and for a pool. Green means that a check passes, and that requests do not fail. */
+import type { PoolStatus, ServerStatus } from '../../src/platform/pools/api-types.ts'
+import type { TrafficRow } from '../../src/platform/traffic/api-types.ts'
+import { type Condition, worstOf } from '../lib/condition.ts'
+
+type Server = Pick<ServerStatus, 'healthy'> & { readonly state: string }
+
+/** What requests show, if that is bad. */
+export function byTraffic(row: TrafficRow | undefined): Condition[] {
+  if (row?.health === 'failing') return [{ tone: 'bad', text: 'failing', cause: row.cause }]
+  return row?.health === 'degraded' ? [{ tone: 'warn', text: 'degraded', cause: row.cause }] : []
+}
+
+export function serverCondition(server: ServerStatus, row: TrafficRow | undefined): Condition {
+  const { state, healthy, detail, address, isStarting } = server
+  if (state === 'down') return { tone: 'idle', text: 'down' }
+  if (state === 'drain')
+    return { tone: 'idle', text: 'drained', cause: healthy === false ? detail : '' }
+  if (address === null) return { tone: 'bad', text: 'no address', cause: detail }
+  if (healthy === false) return { tone: 'bad', text: 'unhealthy', cause: detail }
+  const own: Condition = healthy
+    ? { tone: 'good', text: isStarting ? 'starting' : 'healthy' }
+    : { tone: 'idle', text: 'not checked' }
+  return worstOf(own, ...byTraffic(row))
+}
+
+export function serversCondition(servers: readonly Server[]): Condition {
+  const up = servers.filter(({ state }) => state === 'up')
+  const count = (verdict: boolean): number => up.filter(({ healthy }) => healthy === verdict).length
+  const [healthy, failing] = [count(true), count(false)]
+  if (up.length === 0) return { tone: 'bad', text: 'no server is up' }
+  if (healthy + failing === 0) return { tone: 'idle', text: `${up.length} not checked` }
+  const tone = healthy === 0 ? 'bad' : failing > 0 ? 'warn' : 'good'
+  const cause = up.length < servers.length ? `${servers.length - up.length} drained or down` : ''
+  return { tone, text: `${healthy} of ${up.length} healthy`, cause }
+}
+
+export function poolCondition(
+  { mode, servers }: PoolStatus,
+  row: TrafficRow | undefined,
+): Condition {
+  if (mode !== 'on') return { tone: 'idle', text: mode }
+  const judged = servers.map(each => (each.address === null ? { ...each, healthy: false } : each))
+  return worstOf(serversCondition(judged), ...byTraffic(row))
+}

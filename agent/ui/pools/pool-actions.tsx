@@ -1,0 +1,161 @@
+/** The buttons of a server, a pool and a canary. */
+import type { JSX } from 'preact'
+import type { PoolStatus, ServerStatus } from '../../src/platform/pools/api-types.ts'
+import { postJson } from '../lib/api.ts'
+import { commandLine } from '../lib/format.ts'
+import { ask, attempt, Confirm, type Done } from '../parts/actions.tsx'
+import { Button, Notice } from '../parts/basics.tsx'
+import { ReloadNote } from '../rules/gateways.tsx'
+import { askToRemove, askToSwitch } from '../rules/rule-actions.tsx'
+import type { KindForm } from '../rules/rule-draft.ts'
+import { editRule, readRule } from '../rules/rule-form.tsx'
+import { CANARY_FORM, POOL_FORM } from './forms.ts'
+import { guardServers } from './guard.ts'
+
+export const GUARDED_POOL_FORM: KindForm = { ...POOL_FORM, guard: guardServers }
+
+const STATES = {
+  drain: [
+    'Drain',
+    'Drained',
+    'It gets no new requests. Running ones finish, and its checks go on.',
+  ],
+  up: ['Put back', 'Put back', 'It gets requests again, if it passes its check.'],
+} as const
+
+export function ServerAction({
+  pool,
+  server,
+}: {
+  readonly pool: PoolStatus
+  readonly server: ServerStatus
+}): JSX.Element {
+  const state = server.state === 'up' ? 'drain' : 'up'
+  const [verb] = STATES[state]
+  return (
+    <Button
+      kind="quiet"
+      label={`${verb} ${server.name} in ${pool.name}`}
+      onClick={() => askForState(pool, server, state)}
+    >
+      {verb}
+    </Button>
+  )
+}
+
+function askForState(
+  pool: PoolStatus,
+  { name, state: before }: ServerStatus,
+  state: keyof typeof STATES,
+): void {
+  const [verb, done, effect] = STATES[state]
+  const set = (to: string): Promise<unknown> =>
+    postJson('/v1/pools/state', { pool: pool.name, servers: [name], state: to })
+  const run = async (): Promise<Done> => {
+    await set(state)
+    return { message: `${done} ${name} in pool ${pool.name}`, undo: () => set(before) }
+  }
+  const isLast =
+    state === 'drain' &&
+    !pool.servers.some(
+      other => other.name !== name && other.state === 'up' && other.healthy !== false,
+    )
+  ask(
+    <Confirm
+      title={`${verb} ${name}?`}
+      verb={verb}
+      isDangerous={isLast}
+      command={commandLine(`pool ${state}`, pool.name, name)}
+      run={run}
+    >
+      <p>{effect}</p>
+      {isLast && (
+        <Notice
+          tone="bad"
+          title={`No other server of ${pool.name} is up and healthy, so visitors will get errors.`}
+        />
+      )}
+      <ReloadNote />
+    </Confirm>,
+  )
+}
+
+/** The dialogs of rules need the whole rule. */
+function withRule(kind: string, id: string, open: typeof askToRemove): void {
+  attempt(
+    readRule(kind, id).then(listed => {
+      if (listed === null) throw new Error(`there is no ${kind} ${id} any more`)
+      open(listed)
+    }),
+  )
+}
+
+interface PoolActionsProps {
+  readonly pool: PoolStatus
+  readonly mayChangeCanary: boolean
+  readonly mayRemove: boolean
+}
+
+export function PoolActions({ pool, mayChangeCanary, mayRemove }: PoolActionsProps): JSX.Element {
+  const { name, mode, canary } = pool
+  return (
+    <>
+      {mode !== 'on' && (
+        <Button
+          kind="quiet"
+          label={`Turn on pool ${name}`}
+          onClick={() => withRule('pool', name, rule => askToSwitch(rule, 'on'))}
+        >
+          Turn on
+        </Button>
+      )}
+      {mayChangeCanary && canary && <CanaryActions name={name} />}
+      {mayChangeCanary && canary === null && (
+        <Button
+          kind="quiet"
+          label={`Start a canary of ${name}`}
+          onClick={() => attempt(editRule(CANARY_FORM, name, { percent: 5 }))}
+        >
+          Start a canary
+        </Button>
+      )}
+      <Button
+        kind="quiet"
+        label={`Edit pool ${name}`}
+        onClick={() => attempt(editRule(GUARDED_POOL_FORM, name))}
+      >
+        Edit
+      </Button>
+      {mayRemove && (
+        <Button
+          kind="quiet"
+          label={`Remove pool ${name}`}
+          onClick={() => withRule('pool', name, askToRemove)}
+        >
+          Remove
+        </Button>
+      )}
+    </>
+  )
+}
+
+function CanaryActions({ name }: { readonly name: string }): JSX.Element {
+  return (
+    <>
+      <Button
+        kind="quiet"
+        label={`Move the share of ${name}`}
+        onClick={() => attempt(editRule(CANARY_FORM, name))}
+      >
+        Move the share
+      </Button>
+      <Button
+        kind="quiet"
+        label={`End the canary of ${name}`}
+        onClick={() => withRule('canary', name, askToRemove)}
+      >
+        End the canary
+      </Button>
+    </>
+  )
+}

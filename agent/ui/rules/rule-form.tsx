@@ -1,0 +1,130 @@
+/** Creates and edits a rule of any kind. */
+import type { JSX } from 'preact'
+import { withQuery } from '../../src/client/encoding.ts'
+import type {
+  ListedRule,
+  RuleChange,
+  RuleList,
+  RulesChanged,
+} from '../../src/platform/rules/api-types.ts'
+import type { Values } from '../forms/fields.ts'
+import { Form } from '../forms/form.tsx'
+import { askJson, codeOf, getJson, isOutdated, messageOf, postJson } from '../lib/api.ts'
+import { ask, attempt, type Done, useDialog } from '../parts/actions.tsx'
+import { Button, Notice } from '../parts/basics.tsx'
+import { ReloadNote } from './gateways.tsx'
+import { type KindForm, RuleDraft, type Stored } from './rule-draft.ts'
+
+export function writeRules(...changes: readonly RuleChange[]): Promise<RulesChanged> {
+  return postJson('/v1/rules', { changes })
+}
+
+export async function readRule(kind: string, id: string): Promise<ListedRule | null> {
+  return (await getJson<RuleList>(withQuery('/v1/rules', { kind, id }))).rules[0] ?? null
+}
+
+/** It reads the rule first, since a list may be some seconds old. @param given values of a rule that does not exist */
+export async function editRule(form: KindForm, id: string, given: Values = {}): Promise<void> {
+  const stored = await readRule(form.kind, id)
+  const draft = new RuleDraft(form, stored, stored ? {} : { ...given, id })
+  const title = `${stored ? 'Edit' : 'New'} ${form.kind} ${id}`
+  ask(<RuleForm draft={draft} title={title} stored={stored} reopen={() => editRule(form, id)} />)
+}
+
+export function newRule(form: KindForm, given: Values = {}): void {
+  if (typeof form.id === 'string') attempt(editRule(form, form.id))
+  else
+    ask(
+      <RuleForm
+        draft={new RuleDraft(form, null)}
+        title={`New ${form.kind}`}
+        stored={null}
+        given={given}
+      />,
+    )
+}
+
+interface RuleFormProps {
+  readonly draft: RuleDraft
+  readonly title: string
+  readonly stored: Stored | null
+  readonly given?: Values
+  readonly reopen?: () => Promise<void>
+}
+
+function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.Element {
+  const { kind, about } = draft.form
+  const preview = (change: RuleChange, signal?: AbortSignal): Promise<RulesChanged> =>
+    askJson('/v1/rules/preview', { changes: [change] }, signal)
+  /** The API names no field for a bad id. It is the id if even the removal gets the same error. */
+  const blameId = async (error: unknown, change: RuleChange): Promise<never> => {
+    if (reopen) throw error
+    if (isOutdated(error)) throw new Error(`id: this ${kind} exists; edit it in the list`)
+    const [other, message] = [
+      await preview({ ...change, rule: null }).catch(messageOf),
+      messageOf(error),
+    ]
+    const isId = codeOf(error) === 'BAD_RULE' && other === message
+    throw isId ? new Error(message.replace(/^\w+ ".*?["…]: /, 'id: ')) : error
+  }
+  const save = async (values: Values, isForced: boolean): Promise<Done> => {
+    const change = draft.change(values)
+    await preview(change).catch(error => blameId(error, change))
+    if (!isForced) await draft.guard(values)
+    await writeRules(change)
+    const verb = kind === 'purge' ? 'Purged' : `${stored ? 'Saved' : 'Added'} ${kind}`
+    return { message: `${verb} ${change.id}` }
+  }
+  return (
+    <Form
+      title={title}
+      verb={kind === 'purge' ? 'Purge' : stored ? 'Save' : 'Add'}
+      sections={draft.sections}
+      initial={{ ...draft.initial, ...given }}
+      command={(values, isForced) => draft.command(values, isForced)}
+      preview={async (values, signal) => {
+        const change = draft.change(values)
+        await preview(change, signal).catch(error => blameId(error, change))
+        return null
+      }}
+      save={save}
+      reopen={reopen}
+    >
+      <p class="muted">{about}</p>
+      <ReloadNote />
+      <Owner file={stored?.rule.applied?.file} />
+    </Form>
+  )
+}
+
+export function Owner({ file }: { readonly file: string | undefined }): JSX.Element | null {
+  if (file === undefined) return null
+  return (
+    <Notice tone="warn" title={`The file ${file} owns this`}>
+      <p>
+        Change it there too, or its next <code>apply</code> undoes your edit.
+      </p>
+    </Notice>
+  )
+}
+
+export function KindChoice({ forms }: { readonly forms: readonly KindForm[] }): JSX.Element {
+  const { close, attributes } = useDialog(false)
+  return (
+    <dialog aria-label="New rule" {...attributes}>
+      <div class="stack">
+        <h2>New rule</h2>
+        <div class="kinds">
+          {forms.map(form => (
+            <Button key={form.kind} kind="quiet" onClick={() => newRule(form)}>
+              <strong>{form.kind}</strong> <span>{form.about}</span>
+            </Button>
+          ))}
+        </div>
+        <div class="row end">
+          <Button onClick={close}>Cancel</Button>
+        </div>
+      </div>
+    </dialog>
+  )
+}

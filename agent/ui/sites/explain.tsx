@@ -1,0 +1,83 @@
+/** What a request would meet. */
+import type { JSX } from 'preact'
+import type { ExplainStep, Explanation } from '../../src/platform/explain.ts'
+import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
+import { Form } from '../forms/form.tsx'
+import { askJson } from '../lib/api.ts'
+import type { Tone } from '../lib/condition.ts'
+import { capitalize, commandWith } from '../lib/format.ts'
+import { Notice, State } from '../parts/basics.tsx'
+
+const SECTIONS: readonly Section[] = [
+  {
+    fields: [
+      { path: 'url', label: 'URL', placeholder: 'https://shop.example/login', isRequired: true },
+      {
+        path: 'from',
+        label: 'From address',
+        placeholder: '203.0.113.9',
+        flag: '--from',
+        isHalf: true,
+      },
+      { path: 'method', label: 'Method', placeholder: 'GET', flag: '--method', isHalf: true },
+    ],
+  },
+  {
+    title: 'Headers',
+    fields: [
+      {
+        path: 'headers',
+        label: 'Headers of the request',
+        input: 'lines',
+        placeholder: 'Cookie: beta=1',
+        flag: '--header',
+      },
+    ],
+  },
+]
+
+const TONES: Readonly<Record<ExplainStep['effect'], Tone>> = {
+  passes: 'good',
+  'may-answer': 'warn',
+  answers: 'idle',
+}
+
+function commandOf(values: Values): string {
+  const { url = 'URL' } = values
+  return commandWith('explain', [String(url)], optionsOf(fieldsOf(SECTIONS), values))
+}
+
+async function explain(values: Values, signal?: AbortSignal): Promise<JSX.Element> {
+  const { steps, outcome, gateway } = await askJson<Explanation>('/v1/explain', values, signal)
+  const tone = outcome.kind === 'refused' ? 'bad' : 'good'
+  return (
+    <div class="stack">
+      <Notice tone={tone} title={capitalize(outcome.text)} aside={`on ${gateway}`} />
+      <ol class="steps">
+        {steps.map(({ stage, effect, text }) => (
+          <li key={stage + text}>
+            <State tone={effect === 'answers' ? tone : TONES[effect]}>{stage}</State>
+            <span>{text}</span>
+          </li>
+        ))}
+      </ol>
+    </div>
+  )
+}
+
+export function Explain({ url }: { readonly url: string }): JSX.Element {
+  return (
+    <Form
+      title="Explain a URL"
+      verb="Explain"
+      sections={SECTIONS}
+      initial={url ? { url } : {}}
+      command={commandOf}
+      preview={explain}
+    >
+      <p class="muted">
+        Which site, rules, pool and certificate a request would meet. No request is sent.
+      </p>
+    </Form>
+  )
+}

@@ -1,0 +1,57 @@
+/** The colour and the words for a site and its parts. */
+import type { SiteStatus } from '../../src/platform/sites/api-types.ts'
+import type { SiteCertificate } from '../../src/platform/sites/certificate.ts'
+import type { TrafficRow } from '../../src/platform/traffic/api-types.ts'
+import { type Condition, type Tone, worstOf } from '../lib/condition.ts'
+import { plural } from '../lib/format.ts'
+import { byTraffic, serversCondition } from '../pools/health.ts'
+
+const FEW_DAYS = 14
+
+const TONES: Readonly<Record<SiteStatus['state'], Tone>> = {
+  live: 'good',
+  pending: 'warn',
+  degraded: 'warn',
+  down: 'bad',
+  maintenance: 'idle',
+  off: 'idle',
+}
+
+/** @param site undefined: a `server` block of the operator's, or a removed site, of which only the traffic is known */
+export function siteCondition(
+  site: SiteStatus | undefined,
+  row: TrafficRow | undefined,
+): Condition {
+  const own: Condition = site
+    ? { tone: TONES[site.state], text: site.state, cause: site.problems[0] ?? '' }
+    : { tone: 'idle', text: 'only counted' }
+  return worstOf(own, ...byTraffic(row))
+}
+
+export function certificateCondition({
+  state,
+  source,
+  daysLeft,
+  error,
+}: SiteCertificate): Condition {
+  if (state === 'off') return { tone: 'idle', text: 'no TLS' }
+  if (state !== 'valid')
+    return { tone: state === 'failed' || state === 'partial' ? 'bad' : 'warn', text: state }
+  const isEnding = source === 'imported' && (daysLeft ?? 0) < FEW_DAYS
+  return {
+    tone: error !== null || isEnding ? 'warn' : 'good',
+    text: `${plural(daysLeft ?? 0, 'day')} left`,
+  }
+}
+
+export function gatewaysCondition({ serving, lacking }: SiteStatus['gateways']): Condition {
+  const tone = serving === 0 ? 'bad' : lacking.length > 0 ? 'warn' : 'good'
+  return { tone, text: `${serving} of ${serving + lacking.length} serve it` }
+}
+
+/** Of several pools, one without a healthy server must not hide among the others. */
+export function poolsCondition({ pools }: SiteStatus): Condition {
+  const all = serversCondition(pools.flatMap(({ servers }) => servers))
+  const hasDead = pools.some(({ servers }) => serversCondition(servers).tone === 'bad')
+  return hasDead ? { ...all, tone: 'bad' } : all
+}

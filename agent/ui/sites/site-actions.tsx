@@ -1,0 +1,95 @@
+/** The buttons of a site. */
+import type { JSX } from 'preact'
+import type { SiteChanged, SiteInfo } from '../../src/platform/sites/api-types.ts'
+import { placesOf } from '../../src/platform/sites/parts.ts'
+import { client, getJson } from '../lib/api.ts'
+import { download } from '../lib/download.ts'
+import { commandLine } from '../lib/format.ts'
+import { linkTo } from '../lib/location.ts'
+import { ask, attempt, Confirm, type Done } from '../parts/actions.tsx'
+import { Button } from '../parts/basics.tsx'
+import { PURGE_FORM } from '../rules/kind-forms.ts'
+import { newRule } from '../rules/rule-form.tsx'
+import { specCommand } from './site-fields.ts'
+import { editSite, outcomeOf, pathOf, putSite } from './site-form.tsx'
+
+export function SiteActions({ site }: { readonly site: SiteInfo }): JSX.Element {
+  const { name, spec } = site
+  return (
+    <>
+      {placesOf(spec).some(([, { cache }]) => cache) && (
+        <Button onClick={() => newRule(PURGE_FORM, { id: name })}>Purge the cache</Button>
+      )}
+      <Button onClick={() => askForMaintenance(site)}>
+        {spec.maintenance?.on ? 'End maintenance' : 'Maintenance'}
+      </Button>
+      <Button onClick={() => askToRemove(site)}>Remove</Button>
+      <Button kind="primary" onClick={() => attempt(editSite(name))}>
+        Edit
+      </Button>
+    </>
+  )
+}
+
+function askForMaintenance({ name, spec, index }: SiteInfo): void {
+  const { maintenance, ...others } = spec
+  const on = !maintenance?.on
+  const isNeeded = on || Object.keys(maintenance).length > 1
+  const after = isNeeded ? { ...spec, maintenance: { ...maintenance, on } } : others
+  const run = async (): Promise<Done> => {
+    const changed = await putSite(name, { spec: after, index })
+    return { message: outcomeOf(`${on ? 'Closed' : 'Opened'} ${name}`, changed) }
+  }
+  ask(
+    <Confirm
+      title={on ? `Close ${name} for maintenance?` : `Open ${name} again?`}
+      verb={on ? 'Close' : 'Open'}
+      isDangerous={on}
+      command={specCommand(name, after, spec)}
+      run={run}
+    >
+      <p>
+        {on
+          ? 'Visitors get the maintenance page with status 503, except those on the allow list.'
+          : 'Visitors reach the site again.'}
+      </p>
+    </Confirm>,
+  )
+}
+
+function askToRemove({ name, names, spec, index, pools }: SiteInfo): void {
+  const own = pools.filter(({ isOwn }) => isOwn)
+  const run = async (): Promise<Done> => {
+    const changed = await client().request<SiteChanged>('DELETE', pathOf(name), { json: { index } })
+    location.hash = linkTo('sites')
+    return {
+      message: outcomeOf(`Removed ${name}`, changed),
+      undo: () => putSite(name, { spec, index: 0 }),
+    }
+  }
+  ask(
+    <Confirm
+      title={`Remove ${name}?`}
+      verb="Remove"
+      isDangerous
+      command={commandLine('site remove', name)}
+      run={run}
+    >
+      <p>
+        All gateways stop serving {names.join(', ')}.
+        {own.length > 0 && ' Its own pools go with it, unless something else uses them.'}
+      </p>
+    </Confirm>,
+  )
+}
+
+/** Browsers trust the cluster's CA only once they have its root. */
+export function RootDownload(): JSX.Element {
+  const save = async (): Promise<void> =>
+    download('raft-nginx-root.crt', (await getJson<{ pem: string }>('/v1/certificates/root')).pem)
+  return (
+    <Button kind="quiet" onClick={() => attempt(save())}>
+      Download the root
+    </Button>
+  )
+}

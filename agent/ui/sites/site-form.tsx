@@ -1,0 +1,104 @@
+/** Creates and edits a site. */
+import type { JSX } from 'preact'
+import type { SiteChanged, SiteInfo, SitePut } from '../../src/platform/sites/api-types.ts'
+import { Slip } from '../forms/faults.ts'
+import type { Values } from '../forms/fields.ts'
+import { Form } from '../forms/form.tsx'
+import { client, codeOf, getJson, isOutdated, messageOf } from '../lib/api.ts'
+import { capitalize } from '../lib/format.ts'
+import { linkTo } from '../lib/location.ts'
+import { ask, type Done } from '../parts/actions.tsx'
+import { Owner, readRule } from '../rules/rule-form.tsx'
+import { siteCommand, siteSections, specOf, valuesOf } from './site-fields.ts'
+
+export function pathOf(name: string): string {
+  return `/v1/sites/${encodeURIComponent(name)}`
+}
+
+export function readSite(name: string, signal?: AbortSignal): Promise<SiteInfo> {
+  return getJson(pathOf(name), signal)
+}
+
+export function putSite(name: string, json: SitePut, signal?: AbortSignal): Promise<SiteChanged> {
+  return client().request('PUT', pathOf(name), { json, signal, repeatable: json.preview === true })
+}
+
+/** A change that some gateways lack must not read as done. */
+export function outcomeOf(done: string, { lacking }: SiteChanged): string {
+  const [first] = lacking
+  if (first === undefined) return done
+  return `${done}, but not yet on ${lacking.map(({ node }) => node).join(', ')}: ${first.detail}`
+}
+
+export function newSite(): void {
+  ask(<SiteForm stored={null} />)
+}
+
+export async function editSite(name: string): Promise<void> {
+  const [site, listed] = await Promise.all([readSite(name), readRule('site', name)])
+  ask(<SiteForm stored={site} file={listed?.rule.applied?.file} />)
+}
+
+interface SiteFormProps {
+  readonly stored: SiteInfo | null
+  /** that owns the site */
+  readonly file?: string | undefined
+}
+
+function SiteForm({ stored, file }: SiteFormProps): JSX.Element {
+  const put = (
+    values: Values,
+    options: Partial<SitePut>,
+    signal?: AbortSignal,
+  ): Promise<SiteChanged> => {
+    const { name = stored?.name, binding } = values
+    const json = { spec: specOf(values), index: stored?.index ?? 0, binding, ...options } as SitePut
+    return putSite(String(name), json, signal).catch((error: unknown) => {
+      if (codeOf(error) === 'SERVERS_SILENT') throw new Slip(messageOf(error))
+      if (isOutdated(error) && !stored) throw new Error('name: this site exists; edit it there')
+      throw error
+    })
+  }
+  const save = async (values: Values, force: boolean): Promise<Done> => {
+    const changed = await put(values, { force })
+    location.hash = linkTo('sites', { site: changed.name })
+    return { message: outcomeOf(`${stored ? 'Saved' : 'Added'} ${changed.name}`, changed) }
+  }
+  return (
+    <Form
+      title={stored ? `Edit ${stored.name}` : 'New site'}
+      verb={stored ? 'Save' : 'Add'}
+      sections={siteSections(stored === null)}
+      initial={stored ? valuesOf(stored.spec) : { target: 'to' }}
+      command={(values, isForced) => siteCommand(values, stored, isForced)}
+      // With `force` no server is asked, whose address may be half typed.
+      preview={async (values, signal) => (
+        <Preview {...(await put(values, { preview: true, force: true }, signal))} />
+      )}
+      save={save}
+      reopen={stored ? () => editSite(stored.name) : undefined}
+    >
+      <Owner file={file} />
+    </Form>
+  )
+}
+
+function Preview({ result, changes, warnings, site }: SiteChanged): JSX.Element {
+  const { source = 'off', summary = '', terms } = site?.certificate ?? {}
+  const isOrdering = source !== 'off' && site?.certificate.state !== 'valid'
+  return (
+    <ul>
+      {result === 'unchanged' && <li>Nothing is changed yet.</li>}
+      {result === 'changed' && changes.map(line => <li key={line}>{line}</li>)}
+      {isOrdering && <li>Certificate: {summary}</li>}
+      {isOrdering && terms && !summary.includes(terms) && (
+        <li>These terms of the CA apply: {terms}</li>
+      )}
+      {warnings.map(line => (
+        <li key={line} class="warn toned">
+          {capitalize(line)}
+        </li>
+      ))}
+    </ul>
+  )
+}

@@ -1,0 +1,233 @@
+/** One site: its parts, its traffic, its servers and its gateways. */
+import type { JSX } from 'preact'
+import { withQuery } from '../../src/client/encoding.ts'
+import type { PoolList, PoolStatus } from '../../src/platform/pools/api-types.ts'
+import type { SiteInfo } from '../../src/platform/sites/api-types.ts'
+import type { TrafficDetail, TrafficRow } from '../../src/platform/traffic/api-types.ts'
+import { getJson, statusOf } from '../lib/api.ts'
+import { type Condition, worstOf } from '../lib/condition.ts'
+import { capitalize, formatShare } from '../lib/format.ts'
+import { linkTo } from '../lib/location.ts'
+import { useJson, usePolled } from '../lib/polling.ts'
+import { useRights } from '../lib/rights.ts'
+import { ask } from '../parts/actions.tsx'
+import {
+  Button,
+  Card,
+  Empty,
+  Failure,
+  Heading,
+  Health,
+  Notice,
+  Progress,
+} from '../parts/basics.tsx'
+import { type Column, columnsFor, Table } from '../parts/table.tsx'
+import { byTraffic } from '../pools/health.ts'
+import { PoolCard } from '../pools/pool-card.tsx'
+import { figureColumns, Missing, useRange } from '../traffic/figures.tsx'
+import { Busiest, Curves } from '../traffic/site-traffic.tsx'
+import { Explain } from './explain.tsx'
+import { certificateCondition, gatewaysCondition, poolsCondition, siteCondition } from './health.ts'
+import { RootDownload, SiteActions } from './site-actions.tsx'
+import { readSite } from './site-form.tsx'
+
+export function SiteView({ name }: { readonly name: string }): JSX.Element {
+  const polled = usePolled(name, signal =>
+    readSite(name, signal).catch((error: unknown) => {
+      // A `server` block of the operator's has only traffic, and may have any name.
+      if (statusOf(error) === 404 || statusOf(error) === 400) return false as const
+      throw error
+    }),
+  )
+  const mayExplain = useRights().seesFleet
+  const site = polled.data || undefined
+  const [range, ranges] = useRange('1h')
+  const counted = useJson<TrafficDetail>(withQuery('/v1/traffic/detail', { site: name, range }))
+  const traffic = counted.data
+  const row = traffic?.sites.find(each => each.name === name)
+  const isUnknown = polled.data === false && !traffic?.total.requests
+  const condition = siteCondition(site, row)
+  const url = `${site?.certificate.state === 'off' ? 'http' : 'https'}://${name.replace('*', 'www')}/`
+  return (
+    <>
+      <Heading
+        title={name}
+        parent={<a href={linkTo('sites')}>Sites</a>}
+        tag={site && <span class={`tag ${condition.tone}`}>{condition.text}</span>}
+        summary={site ? summaryOf(site) : polled.data === false && 'Not a site of the cluster'}
+      >
+        {mayExplain && <Button onClick={() => ask(<Explain url={url} />)}>Explain a URL</Button>}
+        {site?.mayChange && <SiteActions site={site} />}
+      </Heading>
+      <Progress of={polled} />
+      <Causes
+        condition={condition}
+        causes={[...(site?.problems ?? []), ...byTraffic(row).map(({ cause }) => cause ?? '')]}
+      />
+      {site && <Parts site={site} />}
+      {traffic && <Missing {...traffic} />}
+      <Card title="Traffic" tools={ranges}>
+        {isUnknown ? (
+          <Empty title="No requests in this time">
+            No site has this name. A server block of your own shows here once it has had requests.
+          </Empty>
+        ) : (
+          <>
+            <Failure error={counted.error} />
+            {traffic && <Curves traffic={traffic} />}
+          </>
+        )}
+      </Card>
+      {!isUnknown && polled.data !== null && (
+        <>
+          <Pools site={site} traffic={traffic} />
+          <Gateways site={site} rows={traffic?.gateways ?? []} />
+          {traffic && <Busiest traffic={traffic} />}
+        </>
+      )}
+    </>
+  )
+}
+
+function summaryOf({ names, summary, spec }: SiteInfo): string {
+  return [names.length > 1 && `also ${names.slice(1).join(', ')}`, summary, spec.reason]
+    .filter(Boolean)
+    .join(' · ')
+}
+
+function Causes({
+  condition,
+  causes,
+}: {
+  readonly condition: Condition
+  readonly causes: readonly string[]
+}): JSX.Element | null {
+  const [first, ...others] = new Set(causes.filter(Boolean))
+  if (first === undefined) return null
+  return (
+    <Notice tone={condition.tone === 'bad' ? 'bad' : 'warn'} title={capitalize(first)}>
+      {others.map(cause => (
+        <p key={cause}>{capitalize(cause)}</p>
+      ))}
+    </Notice>
+  )
+}
+
+function Parts({ site }: { readonly site: SiteInfo }): JSX.Element {
+  const { pools, certificate, gateways, state } = site
+  const idle = (text: string): Condition => ({ tone: 'idle', text })
+  return (
+    <div class="card parts">
+      <div>
+        <small>Servers</small>
+        <Health of={pools.length > 0 ? poolsCondition(site) : idle('none needed')} />
+      </div>
+      <div>
+        <small>Gateways</small>
+        <Health of={state === 'off' ? idle('off') : gatewaysCondition(gateways)} />
+      </div>
+      <div>
+        <small>Certificate</small>
+        <div class="row">
+          <Health of={certificateCondition(certificate)} />
+          {certificate.state !== 'off' && (
+            <small>
+              {certificate.state === 'valid' && !certificate.error
+                ? certificate.issuer
+                : certificate.summary}
+            </small>
+          )}
+          {certificate.source === 'internal' && <RootDownload />}
+        </div>
+      </div>
+    </div>
+  )
+}
+
+interface PoolsProps {
+  readonly site: SiteInfo | undefined
+  readonly traffic: TrafficDetail | null
+}
+
+/** Each pool is followed by the pool of its canary. */
+async function loadPools(names: readonly string[], signal: AbortSignal): Promise<PoolStatus[]> {
+  const read = async (pool: string): Promise<readonly PoolStatus[]> =>
+    (await getJson<PoolList>(withQuery('/v1/pools', { pool }), signal)).pools
+  const withCanary = async (name: string): Promise<PoolStatus[]> => {
+    const pools = await read(name)
+    const to = pools[0]?.canary?.to
+    // A token for the site may not see the other pool.
+    return [...pools, ...(to === undefined ? [] : await read(to).catch(() => []))]
+  }
+  const all = (await Promise.all(names.map(withCanary))).flat()
+  return [...new Map(all.map(pool => [pool.name, pool])).values()]
+}
+
+function Pools({ site, traffic }: PoolsProps): JSX.Element {
+  const used = (site?.pools ?? traffic?.pools ?? []).map(({ name }) => name)
+  const { data, error } = usePolled(used.toSorted().join(' '), signal => loadPools(used, signal))
+  return (
+    <>
+      <Failure error={error} />
+      {data?.map(pool => {
+        const use = site?.pools.find(({ name }) => name === pool.name)
+        return (
+          <PoolCard
+            key={pool.name}
+            pool={pool}
+            traffic={traffic}
+            note={used.includes(pool.name) ? use && `for ${use.paths.join(' ')}` : 'canary'}
+            site={use?.isOwn ? site : undefined}
+          />
+        )
+      })}
+    </>
+  )
+}
+
+function Gateways({
+  site,
+  rows,
+}: {
+  readonly site: SiteInfo | undefined
+  readonly rows: readonly TrafficRow[]
+}): JSX.Element | null {
+  const lacking = site?.gateways.lacking ?? []
+  const nodes = [
+    ...new Set([...rows.map(({ name }) => name), ...lacking.map(({ node }) => node)]),
+  ].sort()
+  const rowOf = (node: string): TrafficRow | undefined => rows.find(({ name }) => name === node)
+  const conditionOf = (node: string): Condition => {
+    const lack = lacking.find(each => each.node === node)
+    const own: Condition = lack
+      ? { tone: lack.state === 'waiting' ? 'warn' : 'bad', text: lack.state, cause: lack.detail }
+      : site?.state === 'off'
+        ? { tone: 'idle', text: 'off' }
+        : { tone: 'good', text: 'serving' }
+    return worstOf(own, ...byTraffic(rowOf(node)))
+  }
+  const total = rows.reduce((sum, { requests }) => sum + requests, 0)
+  const columns: Column<string>[] = [
+    { title: 'Gateway', kind: 'text', cell: node => node },
+    { title: 'State', kind: 'text', cell: node => <Health of={conditionOf(node)} /> },
+    {
+      title: 'Share',
+      kind: 'number',
+      cell: node => formatShare(total > 0 ? (rowOf(node)?.requests ?? 0) / total : null),
+    },
+    ...figureColumns(rowOf),
+    // The figures then stand below those of the servers.
+    { title: 'Actions', kind: 'actions', cell: () => null },
+  ]
+  if (nodes.length === 0) return null
+  return (
+    <Card title="Gateways">
+      <Table
+        isEven
+        columns={columnsFor(columns, site?.mayChange === true)}
+        rows={nodes}
+        keyOf={node => node}
+      />
+    </Card>
+  )
+}

@@ -1,0 +1,141 @@
+/** The requests of one site: curves, gateways, and who asks for what. */
+import type { ComponentChildren, JSX } from 'preact'
+import type { TrafficDetail } from '../../src/platform/traffic/api-types.ts'
+import { Chart, type Curve } from '../fleet/chart.tsx'
+import { formatBytes, formatNumber, formatSeconds, formatShare, plural } from '../lib/format.ts'
+import { linkTo } from '../lib/location.ts'
+import { useRights } from '../lib/rights.ts'
+import { Button, Card } from '../parts/basics.tsx'
+import { DENY_FORM } from '../rules/kind-forms.ts'
+import { newRule } from '../rules/rule-form.tsx'
+
+const CLASSES = [
+  ['2xx', 'accent'],
+  ['3xx', 'second'],
+  ['4xx', 'warn'],
+  ['5xx', 'bad'],
+] as const
+/** A young site shows only the time in which it was counted, but at least so many steps. */
+const STEPS_MIN = 12
+const BUSIEST_SHOWN = 10
+
+interface TrafficProps {
+  readonly traffic: TrafficDetail
+}
+
+export function Curves({ traffic }: TrafficProps): JSX.Element {
+  const { curves, total, from, stepMs, range } = traffic
+  const { length } = curves.requests
+  const first = Math.max(0, Math.min(length - STEPS_MIN, curves.requests.findIndex(Boolean) - 1))
+  const times = curves.requests.map((_, at) => from + (at + 1) * stepMs).slice(first)
+  const curve = (
+    name: keyof typeof curves,
+    label: string,
+    colour: Curve['colour'],
+    overall: string,
+  ): Curve => ({
+    label,
+    colour,
+    overall,
+    values: curves[name].slice(first),
+  })
+  const rateOf = (count: number): string =>
+    formatNumber((total.rate * count) / (total.requests || 1))
+  const shareOf = (count: number): string =>
+    formatShare(total.requests > 0 ? count / total.requests : null)
+  const shared = { times, marks: [] }
+  return (
+    <>
+      <div class="charts" key={range}>
+        <Chart
+          {...shared}
+          title="Requests"
+          format={formatNumber}
+          curves={[
+            curve('requests', 'Requests/s', 'accent', formatNumber(total.rate)),
+            curve('refused', 'Refused/s', 'warn', rateOf(total.refused)),
+            curve('errors', 'Errors/s', 'bad', rateOf(total.errors)),
+          ]}
+        />
+        <Chart
+          {...shared}
+          title="Status classes"
+          format={formatNumber}
+          curves={CLASSES.map(([name, colour]) =>
+            curve(name, name, colour, shareOf(total.statuses[name])),
+          )}
+        />
+        <Chart
+          {...shared}
+          title="Latency"
+          format={formatSeconds}
+          curves={[
+            curve('p50', 'p50', 'accent', formatSeconds(total.p50)),
+            curve('p95', 'p95', 'second', formatSeconds(total.p95)),
+            curve('p99', 'p99', 'warn', formatSeconds(total.p99)),
+          ]}
+        />
+      </div>
+      <p class="footnote">
+        {plural(total.requests, 'request')} in this time · {formatBytes(total.bytesOut)} sent ·{' '}
+        {formatBytes(total.bytesIn)} received · {formatNumber(total.refused)} refused by rules ·{' '}
+        {plural(total.errors, 'error')}
+      </p>
+    </>
+  )
+}
+
+export function Busiest({ traffic: { paths, addresses, refusals } }: TrafficProps): JSX.Element {
+  const mayBan = useRights().isAdmin
+  const ban = (id: string): JSX.Element => (
+    <Button kind="quiet" label={`Deny ${id}`} onClick={() => newRule(DENY_FORM, { id })}>
+      Deny
+    </Button>
+  )
+  return (
+    <div class="thirds">
+      <Ranking title="Busiest paths" entries={paths} />
+      <Ranking title="Busiest addresses" entries={addresses} action={mayBan ? ban : undefined} />
+      <Ranking
+        title="Refusals by rule"
+        entries={refusals.map(({ rule, requests }) => ({ name: rule, requests }))}
+        label={ruleLink}
+      />
+    </div>
+  )
+}
+
+/** @param rule `KIND/ID`, or only a kind */
+function ruleLink(rule: string): ComponentChildren {
+  const [, kind, id] = /^(\w+)\/(.+)$/s.exec(rule) ?? []
+  if (kind === undefined || id === undefined) return rule
+  if (id.startsWith('site:')) return `${kind} of the site ${id.replace(/^[^/#]*/, '')}`
+  return <a href={linkTo('rules', { kind, search: id })}>{`${kind} ${id}`}</a>
+}
+
+interface RankingProps {
+  readonly title: string
+  readonly entries: TrafficDetail['paths']
+  readonly label?: (name: string) => ComponentChildren
+  readonly action?: ((name: string) => JSX.Element) | undefined
+}
+
+function Ranking({ title, entries, label, action }: RankingProps): JSX.Element {
+  const most = Math.max(1, ...entries.map(({ requests }) => requests))
+  return (
+    <Card title={title}>
+      {entries.length === 0 && <p class="footnote">None in this time.</p>}
+      <ol class="ranking">
+        {entries.slice(0, BUSIEST_SHOWN).map(({ name, requests }) => (
+          <li key={name}>
+            <span title={name} style={{ '--share': `${(100 * requests) / most}%` }}>
+              {label?.(name) ?? name}
+            </span>
+            {formatNumber(requests)}
+            {action?.(name)}
+          </li>
+        ))}
+      </ol>
+    </Card>
+  )
+}
