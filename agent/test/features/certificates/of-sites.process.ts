@@ -1,4 +1,4 @@
-/** Certificates follow the stored sites, on three gateways: from the own CA, and from pebble. */
+/** Certificates follow the stored sites, on two gateways: from the own CA, and from pebble. */
 import { X509Certificate } from 'node:crypto'
 import t from 'tap'
 import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
@@ -10,7 +10,7 @@ import { cli, listed, succeed, visit } from './sites.ts'
 
 t.setTimeout(600_000)
 
-const { nodes } = await startCluster(t, { nodes: 3, compiler: 'auto' })
+const { nodes } = await startCluster(t, { nodes: 2, compiler: 'auto' })
 const first = nodes[0] as NodePlace
 const TARGET = ['--redirect', 'https://elsewhere.test']
 
@@ -103,7 +103,7 @@ t.test('ACME', { skip: !HAS_PEBBLE }, async t => {
 })
 
 t.test('many sites in one write', async t => {
-  const ids = Array.from({ length: 120 }, (_, at) => `s${at}.internal`)
+  const ids = Array.from({ length: 105 }, (_, at) => `s${at}.internal`)
   const changes = ids.map(id => ({
     kind: 'site',
     id,

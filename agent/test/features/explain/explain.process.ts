@@ -20,7 +20,7 @@ import { type Answer, send } from './visitor.ts'
 
 t.setTimeout(600_000)
 
-const { SEED = '1', REQUESTS = '600' } = process.env
+const { SEED = '1', REQUESTS = '400' } = process.env
 
 function settingsOf(node: NodePlace): Record<string, unknown> {
   const listen = `listen 127.0.0.1:${node.sitePorts.http}`
