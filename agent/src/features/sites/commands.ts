@@ -6,10 +6,9 @@ import { failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
 import { SITES_PATH, type SiteInfo, type SiteList } from '../../platform/sites/api-types.ts'
 import { commandLine, settingLines } from '../../platform/sites/command-words.ts'
-import { notInForce, partLines, siteTable } from './cli/report.ts'
+import { awaitLacking, partLines, siteTable } from './cli/report.ts'
 import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'
-import { lackLines } from './status.ts'
 
 export { BadSite, parseSpec, planSite, type Stored, specOf } from './changes.ts'
 export { awaitSites, deadPoolWarnings, partLines, requireInForce } from './cli/report.ts'
@@ -94,7 +93,7 @@ async function removeSite(
   ]
   if (!context.json) for (const line of changed.warnings) context.stderr.write(`warning: ${line}\n`)
   reportChange(context, { summary: lines, json: changed })
-  if (changed.lacking.length > 0) throw notInForce(lackLines(changed.lacking))
+  await awaitLacking(context, changed)
 }
 
 function stateCommands({ pools }: SiteInfo): string[] {

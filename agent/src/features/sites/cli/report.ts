@@ -3,9 +3,15 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { firstLines } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable } from '../../../cli/context.ts'
-import { SITES_PATH, type SiteList, type SiteStatus } from '../../../platform/sites/api-types.ts'
+import { type FleetRules, GATEWAYS_PATH } from '../../../platform/rules/gateway-report.ts'
+import {
+  SITES_PATH,
+  type SiteChanged,
+  type SiteList,
+  type SiteStatus,
+} from '../../../platform/sites/api-types.ts'
 import { awaitAllServed } from '../../certificates/commands.ts'
-import { lackLines, NO_GATEWAY, OBSTACLE_MS, patienceFor } from '../status.ts'
+import { gatewaysOf, lackLines, NO_GATEWAY, OBSTACLE_MS, patienceFor } from '../status.ts'
 
 export const WAIT_MS = 120_000
 const GATEWAYS_MS = 30_000
@@ -71,7 +77,26 @@ export function requireInForce(sites: readonly SiteStatus[]): void {
   if (lines.length > 0) throw notInForce(lines)
 }
 
-export function notInForce(lines: readonly string[]): CommandError {
+/**
+ * Waits for the gateways that still lacked a write when the leader responded.
+ * @throws CommandError if some go on lacking it
+ */
+export async function awaitLacking(context: Context, changed: SiteChanged): Promise<void> {
+  const startedAt = performance.now() - OBSTACLE_MS
+  let { lacking } = changed
+  let index: number | undefined
+  while (performance.now() - startedAt < patienceFor(lacking, GATEWAYS_MS)) {
+    await pause(POLL_MS)
+    const fleet = await context.client.get<FleetRules>(GATEWAYS_PATH).catch(() => null)
+    if (fleet === null) continue
+    index ??= fleet.index
+    const goal = { reloaded: changed.site === null ? index : 0, inForce: index }
+    lacking = gatewaysOf(changed.name, goal, fleet.gateways).lacking
+  }
+  if (lacking.length > 0) throw notInForce(lackLines(lacking))
+}
+
+function notInForce(lines: readonly string[]): CommandError {
   const title = 'stored, but not in force everywhere; the cluster keeps trying:'
   return new CommandError(EXIT.unsettled, [title, ...firstLines(lines)].join('\n'), null)
 }

@@ -12,11 +12,10 @@ import { commandLine } from '../../../platform/sites/command-words.ts'
 import { placesOf } from '../../../platform/sites/parts.ts'
 import type { SiteSpec } from '../../../platform/sites/site.ts'
 import { readInput } from '../../rules/commands.ts'
-import { lackLines } from '../status.ts'
 import { editSpec } from './edit.ts'
 import { readInputs } from './inputs.ts'
 import { type Step, withSiteOptions } from './options.ts'
-import { awaitSites, deadPoolWarnings, notInForce, partLines, requireInForce } from './report.ts'
+import { awaitLacking, awaitSites, deadPoolWarnings, partLines, requireInForce } from './report.ts'
 import { parseName, readSite, writeSite } from './requests.ts'
 
 interface Options extends YesOption {
@@ -151,7 +150,7 @@ async function attempt(context: Context, wish: Wish, options: Options): Promise<
 }
 
 async function conclude(context: Context, changed: SiteChanged, { wait }: Options): Promise<void> {
-  const { name, before, lacking } = changed
+  const { name, before } = changed
   const { preview } = context
   if (changed.site === null) throw failure(`the site ${name} was removed meanwhile`)
   const [status] = preview ? [] : await awaitSites(context, [name], wait, [changed.site])
@@ -170,7 +169,8 @@ async function conclude(context: Context, changed: SiteChanged, { wait }: Option
   })
   if (preview) return
   requireInForce([site])
-  if (status === changed.site && lacking.length > 0) throw notInForce(lackLines(lacking))
+  // They may lack only the addresses of a host name.
+  if (status === changed.site) await awaitLacking(context, changed)
 }
 
 function headOf(context: Context, { name, result, changes }: SiteChanged): string[] {
