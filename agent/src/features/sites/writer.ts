@@ -36,7 +36,7 @@ type Asker = Pick<Request, 'api' | 'caller' | 'head'>
 
 const WAIT_MS = 5_000
 const LOOKUP_MS = 2_000
-const POLL_MS = 40
+const POLL_MS = 75
 
 const CHANGED_MEANWHILE = refuse(
   409,

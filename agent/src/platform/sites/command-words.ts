@@ -61,6 +61,19 @@ export const OFF_BY_DEFAULT: readonly string[] = [
   'off',
 ]
 
+/** Where a missing option does not mean none. */
+const DEFAULTS: Readonly<Record<string, string>> = {
+  ...{
+    tls: 'auto',
+    check: 'default',
+    protocol: 'http',
+    status: '301',
+    verify: 'on',
+    compress: 'default',
+  },
+  ...{ 'body-size': 'default', 'server-timeout': 'default', 'connect-timeout': 'default' },
+}
+
 const SHOWN_CHARS_MAX = 80
 
 /** One thing that a site sets. */
@@ -104,7 +117,10 @@ export function commandLine(name: string, spec: SiteSpec, before?: SiteSpec | nu
 /** Such as `limit 100/s` and `/api: to 10.0.0.8:80`. */
 export function settingLines(spec: SiteSpec): string[] {
   return [...settingsOf(spec)].flatMap(([key, settings]) =>
-    [...settings].map(([name, { text }]) => `${key && `${key}: `}${name} ${text}`),
+    [...settings].map(
+      ([name, { text }]) =>
+        `${key && `${key}: `}${name === 'off' ? 'switched off' : `${name} ${text}`}`,
+    ),
   )
 }
 
@@ -116,11 +132,16 @@ export function changeLines(before: SiteSpec, after: SiteSpec): string[] {
     return [...names].flatMap(name => {
       const [from, to] = [old.get(key)?.get(name), all.get(key)?.get(name)]
       if (isSame(from, to)) return []
-      const text =
-        from?.text === to?.text ? 'is replaced' : `${from?.text ?? 'none'} → ${to?.text ?? 'none'}`
-      return `${key && `${key}: `}${name} ${text}`
+      return `${key && `${key}: `}${changeText(name, from, to)}`
     })
   })
+}
+
+function changeText(name: string, from: Setting | undefined, to: Setting | undefined): string {
+  if (name === 'off') return to ? 'switched off' : 'switched on'
+  if (from?.text === to?.text) return `${name} is replaced`
+  const none = OFF_BY_DEFAULT.includes(name) ? 'off' : (DEFAULTS[name] ?? 'none')
+  return `${name} ${from?.text ?? none} → ${to?.text ?? none}`
 }
 
 function hasPath({ paths = [] }: SiteSpec, key: string): boolean {

@@ -107,7 +107,11 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
   const total = gateways.serving + gateways.lacking.length
   const verb = site.state === 'off' ? 'have switched it off' : 'serve it'
   const closed = site.state === 'maintenance' ? ', closed for maintenance' : ''
-  const nodes = gateways.lacking.map(({ node }) => node).join(', ')
+  const nodesOf = (isPartial: boolean, words: string): string => {
+    const some = gateways.lacking.filter(({ state }) => (state === 'partial') === isPartial)
+    return some.length === 0 ? '' : `; ${words} ${some.map(({ node }) => node).join(', ')}`
+  }
+  const others = nodesOf(true, 'only in part:') + nodesOf(false, 'not')
   const rows = [
     ...pools.map(pool => [
       'servers',
@@ -117,12 +121,7 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
     ['certificate', certificate.summary],
     ...(isPreview
       ? []
-      : [
-          [
-            'gateways',
-            `${gateways.serving} of ${total} ${verb}${closed}${nodes && `; not ${nodes}`}`,
-          ],
-        ]),
+      : [['gateways', `${gateways.serving} of ${total} ${verb}${closed}${others}`]]),
   ]
   return formatTable(rows).split('\n')
 }
