@@ -128,6 +128,11 @@ export class Tab {
     }
   }
 
+  /** As `inspect`, but only with `--screenshots`: for a screen whose parts are inspected elsewhere. */
+  async picture(t: Test, name: string): Promise<void> {
+    if (OPTIONS.screenshots) await this.inspect(t, name)
+  }
+
   async #findings(): Promise<string[]> {
     const violations = await this.page.evaluate<AxeResults['violations']>(
       'axe.run({ preload: false, resultTypes: ["violations"] }).then(all => all.violations)',

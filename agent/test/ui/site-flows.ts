@@ -29,7 +29,7 @@ export async function firstSite(t: Test, { tab, open, backends, visit }: SiteSce
   await open('')
   await tab.sees('No sites yet')
   await tab.sees('3 of 3 members ready')
-  await tab.inspect(t, 'no-sites')
+  await tab.picture(t, 'no-sites')
   await tab.button('New site').press('Enter')
   t.equal(await tab.page.getByRole('textbox').count(), 2, 'a name and a server')
   await tab.page.keyboard.type(`${SHOP}:443`)
@@ -78,7 +78,7 @@ export async function traffic(t: Test, scene: SiteScene): Promise<void> {
   await tab.link('Sites').first().press('Enter')
   await tab.sees('3 sites')
   await tab.sees('no TLS', tab.row('docs.example'))
-  await tab.inspect(t, 'sites')
+  await tab.picture(t, 'sites')
 }
 
 export async function questions(
@@ -193,7 +193,7 @@ export async function canaries(
   await tab.inspect(t, 'canary')
   await tab.link('Pools').press('Enter')
   await tab.sees('2 pools')
-  await tab.inspect(t, 'pools')
+  await tab.picture(t, 'pools')
   await tab.button(`End the canary of ${SHOP}`).press('Enter')
   await tab.confirm('Removed canary')
   t.notMatch(await shell('raft-nginx canary list'), SHOP)
@@ -219,10 +219,10 @@ export async function ruleForms(t: Test, { tab, open }: SiteScene): Promise<void
   await tab.field('Pattern').fill('/a')
   await tab.field('Target').fill('new')
   await faultAt(tab, tab.field('Target'), 'Must begin with')
-  await tab.inspect(t, 'new-rule')
+  await tab.picture(t, 'new-rule')
   await tab.field('Target').fill('/new')
   await tab.confirm('redirect (2)')
-  await tab.inspect(t, 'ordered-rules')
+  await tab.picture(t, 'ordered-rules')
   const redirects = async () => (await namesInTable(tab)).filter(name => name.startsWith('/'))
   t.strictSame(await redirects(), ['/z', '/a'])
   t.equal(
@@ -242,7 +242,7 @@ export async function ruleForms(t: Test, { tab, open }: SiteScene): Promise<void
   await tab.field('Names').fill('a_b!.example')
   await tab.confirm('host name')
   await faultAt(tab, tab.field('Names'), 'host name')
-  await tab.inspect(t, 'issue')
+  await tab.picture(t, 'issue')
   await tab.field('Names').fill('a.example')
   const command = await tab.confirm('ECONNREFUSED')
   t.equal(command, 'raft-nginx cert add a.example --directory https://127.0.0.1:1/directory')
@@ -274,7 +274,7 @@ export async function deadServers(
       .count(),
     0,
   )
-  await tab.inspect(t, 'dead-site')
+  await tab.picture(t, 'dead-site')
 }
 
 export async function manySites(t: Test, { tab, open, store }: SiteScene): Promise<void> {
@@ -288,7 +288,7 @@ export async function manySites(t: Test, { tab, open, store }: SiteScene): Promi
   await tab.sees(`${MANY} sites`)
   await tab.sees('live', tab.row('customer-0.example'))
   t.match((await namesInTable(tab))[0], SHOP)
-  await tab.inspect(t, 'many-sites')
+  await tab.picture(t, 'many-sites')
   await tab.page.keyboard.press('/')
   await tab.page.keyboard.type('customer-497')
   await tab.row('customer-497.example').waitFor()

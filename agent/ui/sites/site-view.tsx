@@ -47,7 +47,6 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
   const row = traffic?.sites.find(each => each.name === name)
   const isUnknown = polled.data === false && !traffic?.total.requests
   const condition = siteCondition(site, row)
-  const url = `${site?.certificate.state === 'off' ? 'http' : 'https'}://${name.replace('*', 'www')}/`
   return (
     <>
       <Heading
@@ -56,7 +55,9 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
         tag={site && <span class={`tag ${condition.tone}`}>{condition.text}</span>}
         summary={site ? summaryOf(site) : polled.data === false && 'Not a site of the cluster'}
       >
-        {mayExplain && <Button onClick={() => ask(<Explain url={url} />)}>Explain a URL</Button>}
+        {mayExplain && (
+          <Button onClick={() => ask(<Explain url={urlOf(name, site)} />)}>Explain a URL</Button>
+        )}
         {site?.mayChange && <SiteActions site={site} />}
       </Heading>
       <Progress of={polled} />
@@ -87,6 +88,10 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
       )}
     </>
   )
+}
+
+function urlOf(name: string, site: SiteInfo | undefined): string {
+  return `${site?.certificate.state === 'off' ? 'http' : 'https'}://${name.replace('*', 'www')}/`
 }
 
 function summaryOf({ names, summary, spec }: SiteInfo): string {
