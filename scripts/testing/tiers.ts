@@ -91,6 +91,7 @@ export const ALSO_OLDEST_LONG: readonly string[] = [
   'gateway/gateway.process.ts',
   'install.process.ts',
   'proxies.process.ts',
+  'sites/served.process.ts',
   'tls-and-tokens.process.ts',
   'traffic/logs.process.ts',
 ]

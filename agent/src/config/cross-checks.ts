@@ -18,6 +18,7 @@ export function crossFaults(settings: Partial<Settings>, rawNodes: unknown): rea
     ...countFaults(settings),
     ...timeFaults(settings),
     ...limitFaults(settings),
+    ...siteFaults(settings),
     ...peerFaults(settings),
   ]
 }
@@ -121,6 +122,11 @@ function limitFaults({ limits }: Partial<Settings>): readonly Fault[] {
   if (limits === undefined || limits.value_bytes_max <= limits.body_bytes_max) return []
   const problem = `must be at most limits.body_bytes_max (${limits.body_bytes_max}), is ${limits.value_bytes_max}`
   return [{ path: ['limits', 'value_bytes_max'], problem }]
+}
+
+function siteFaults({ sites }: Partial<Settings>): readonly Fault[] {
+  if (sites === undefined || sites.http !== sites.https) return []
+  return [{ path: ['sites', 'https'], problem: `must differ from sites.http (${sites.http})` }]
 }
 
 /** Agents need exactly one way to authenticate each other, unless they listen on a loopback address only. */

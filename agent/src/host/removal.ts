@@ -1,10 +1,11 @@
 /** Takes a node off its host, and leaves nginx's directory as it was before. */
 
 import { existsSync, realpathSync } from 'node:fs'
-import { dirname, join, resolve } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import { readConfig } from '../config/config.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { flatten, parseDirectives } from '../lib/nginx-syntax.ts'
+import { SITES_LINE_FILE } from '../nginx/sites-line.ts'
 import { endedStep, removeUserStep } from './account.ts'
 import { serviceEnvironment } from './agent-files.ts'
 import {
@@ -143,6 +144,7 @@ function retreat(host: Host, { purge, site }: Removal, { files, fault }: Before)
       join(places.nginx, OWN_SERVER),
       join(places.nginx, EARLY_CONF),
       join(places.nginx, CONF),
+      ...[...sites].filter(file => basename(file) === SITES_LINE_FILE && isWithin(file, host.root)),
       ...(keepsLink ? [] : [places.configSyncLink]),
     ]
       .filter(isThere)
@@ -233,7 +235,7 @@ function dependentsOf({ folder, files }: Configuration, doomed: readonly string[
     isNamed(path) || (existsSync(path) && isNamed(realpathSync(path)))
   const links = files.filter(file => !isNamed(file) && isDoomed(file))
   const directives = files
-    .filter(file => !isDoomed(file))
+    .filter(file => !isDoomed(file) && basename(file) !== SITES_LINE_FILE)
     .flatMap(file => {
       const text = bytesAsText(file)
       return flatten(parseDirectives(withoutInclude(text))).map(directive => ({

@@ -2,6 +2,7 @@
 import type { Outcome } from '../../platform/explain.ts'
 import { pathKey, placeFor } from '../../platform/sites/parts.ts'
 import { type FullPlace, fullPlaces } from '../../platform/sites/places.ts'
+import { isForwarded } from '../../platform/sites/ports.ts'
 import type { Site } from '../../platform/sites/site.ts'
 import { asUrl, bodySizeOf } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
@@ -33,7 +34,8 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   const path = String(visit.path)
   if (path.startsWith(CHALLENGES)) return trail.end('path', CHALLENGE)
   if (visitor.scheme === 'http' && site.tls !== 'off' && !site.keepHttp) {
-    const port = world.ports.https === 443 ? '' : `:${world.ports.https}`
+    const isUsual = world.ports.https === 443 || (isForwarded(world.ports) && visit.port === null)
+    const port = isUsual ? '' : `:${world.ports.https}`
     const location = `https://${visit.host}${port}${visit.target}`
     return trail.end('site', redirected(308, location, 'the site sends HTTP to HTTPS'))
   }

@@ -1,5 +1,6 @@
 /** What visitors meet at sites, on the nginx of `NGINX_PROGRAM`. */
 import { once } from 'node:events'
+import { symlinkSync } from 'node:fs'
 import { connect } from 'node:http2'
 import { dirname, join } from 'node:path'
 import t from 'tap'
@@ -8,6 +9,7 @@ import { runNginx } from '../../../src/nginx/nginx-binary.ts'
 import { hashPassword } from '../../../src/platform/sites/passwords.ts'
 import type { Site } from '../../../src/platform/sites/site.ts'
 import { NGINX } from '../../nginx-program.ts'
+import { besideOwnServers, heldPort, takingOver } from './beside.ts'
 import { Served, startServers } from './served.ts'
 
 t.setTimeout(300_000)
@@ -18,6 +20,8 @@ const LONG = `${'long-'.repeat(12)}a.${'name-'.repeat(12)}b.example`
 const www = dirname(gateway.save('www/$a "b"/index.html', 'home'))
 for (const name of ['app.css', 'sub/index.html', '.env', '../secret'])
   gateway.save(`www/$a "b"/${name}`, name)
+const link = join(www, '../link')
+symlinkSync('/etc', link)
 const plain = (site: Site): Site => ({ tls: 'off', pool: 'app', ...site })
 const basic = (login: string) => ({ headers: { Authorization: `Basic ${btoa(login)}` } })
 const service = { url: `http://${servers.app}/check`, headers: ['Remote-User', 'Remote-Asked'] }
@@ -36,6 +40,7 @@ const SITES: Readonly<Record<string, Site>> = {
   },
   'own.shop.example': { tls: 'off', redirect: 'https://new.example/', keepPath: true },
   'paths.example': plain({
+    aliases: ['*.paths.example'],
     ...{ headers: { 'X-Odd': ODD, 'X-Powered-By': '' }, requestHeaders: { 'X-Odd': ODD } },
     paths: [
       { path: '/a $b"', pool: 'app', strip: true, headers: { 'X-More': '1' } },
@@ -44,11 +49,12 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/files', directory: www },
       { path: '/spa', directory: www, fallback: '/index.html' },
       { path: '/app.css', exact: true, directory: www },
+      { path: '/link', directory: link },
       { path: '/etc', directory: '/etc' },
       { path: '/small', bodySize: '1k', timeout: '1s', compress: false },
     ],
   }),
-  'files.example': { tls: 'off', directory: www, fallback: '/index.html' },
+  'files.example': { tls: 'off', directory: www, fallback: '/index.html', paths: [{ path: '/app.css', headers: { 'X-More': '1' } }] },
   'cached.example': plain({ cache: '10m' }),
   'staff.example': plain({
     access: { allow: ['127.0.0.0/24'], deny: ['127.0.0.9'], users: { ann: hashPassword('pw') } },
@@ -70,10 +76,11 @@ const SITES: Readonly<Record<string, Site>> = {
     ...{ pool: 'broken', protocol: 'https' },
     serverTls: { ca: '-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----' },
   }),
-  'refused.example': plain({ timeout: '1s', access: { service: { url: 'http://127.0.0.1:0/' } } }),
+  'refused.paths.example': plain({ timeout: '1s', access: { service: { url: 'http://127.0.0.1:0/' } } }),
 }
 
 const pool = (address: string) => ({ servers: [{ address }] })
+await t.test('a port that another program holds', t => heldPort(t, gateway))
 await gateway.write({
   ...{ 'pool/app': pool(servers.app), 'pool/grpc': pool(servers.grpc) },
   ...Object.fromEntries(
@@ -99,15 +106,18 @@ t.test('names, HTTPS and the way to it', async t => {
     await gateway.redirect('http://own.shop.example/a%2Fb?c'),
     '301 https://new.example/a%2Fb?c',
   )
+  await t.rejects(gateway.status('https://own.shop.example/'), /unrecognized name/)
   t.equal(await gateway.status('http://unknown.example/'), 404)
   await t.rejects(gateway.status('https://unknown.example/'), /unrecognized name/)
 })
 
 t.test('one faulty site holds back no other', async t => {
   t.match(await gateway.problemOf('broken.example'), /^left out: serverTls.ca is damaged/)
-  t.match(await gateway.problemOf('refused.example'), /^left out: nginx refuses it: .*invalid port/)
-  t.match(await gateway.problemOf('paths.example'), /^partly: the directory \/etc is not below/)
-  t.equal(await gateway.status('http://paths.example/etc/passwd'), 503)
+  t.match(await gateway.problemOf('refused.paths.example'), /^left out: nginx refuses it: .*invalid port/)
+  t.match(await gateway.problemOf('paths.example'), /partly: the directory \/etc is not below/)
+  for (const path of ['/etc/passwd', '/link/passwd'])
+    t.equal(await gateway.status(`http://paths.example${path}`), 503)
+  t.equal(await gateway.status('http://refused.paths.example/'), 503, 'no wildcard gets its name')
   t.equal((await gateway.report()).problem, '')
   const { prefix } = gateway.node
   t.notMatch(runNginx(NGINX, ['-t', '-p', prefix, '-c', join(prefix, 'nginx.conf')]).text, /\[/)
@@ -177,7 +187,8 @@ t.test('directories', async t => {
   t.equal(await gateway.redirect('http://paths.example/files?a'), '301 /files/?a')
   t.equal(await gateway.redirect('http://paths.example/files/sub'), '301 /files/sub/')
   t.equal(await bodyOf('paths.example/files/sub/'), 'sub/index.html')
-  t.equal(await bodyOf('paths.example/spa/app.css'), 'app.css')
+  for (const url of ['paths.example/spa/app.css', 'files.example/app.css'])
+    t.equal(await bodyOf(url), 'app.css', url)
   for (const url of ['paths.example/files/', 'paths.example/spa/a/b', 'files.example/a/b'])
     t.equal(await bodyOf(url), 'home', url)
   for (const url of ['paths.example/files/none', 'paths.example/files/.env', 'files.example/.env'])
@@ -204,6 +215,8 @@ t.test('the cache', async t => {
     (await gateway.seen(`http://cached.example${path}`, { headers })).count
   const first = await countAt('/page')
   t.equal(await countAt('/page', { Cookie: 'a=1' }), first)
+  const stream = { method: 'POST', body: 'ask', headers: { Accept: 'text/event-stream' } }
+  t.match(await gateway.seen('http://cached.example/', stream), { headers: { 'content-length': '3' } })
   t.not(await countAt('/page', { Authorization: 'x' }), first)
   t.not(await countAt('/mine', { Cookie: 'a=1' }), await countAt('/mine'), 'may be personal')
   await gateway.write({ 'purge/cached.example/page': {} })
@@ -252,3 +265,6 @@ t.test('the maintenance page', async t => {
   t.match(closed.headers, { 'content-type': 'text/html; charset=utf-8', 'retry-after': /\d/ })
   t.equal(await gateway.status('http://closed.example/health'), 200)
 })
+
+t.test('a site can be taken over', t => takingOver(t, gateway))
+t.test("beside the operator's servers", t => besideOwnServers(t, gateway))

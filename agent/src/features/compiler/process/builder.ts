@@ -22,6 +22,7 @@ import {
 } from './generations.ts'
 import { minimalMain } from './minimal-main.ts'
 import type { RenderedSites, SiteBuilder } from './site-builder.ts'
+import { TestedSites } from './tested-sites.ts'
 
 export interface BuilderOptions {
   readonly paths: LinkPaths
@@ -60,6 +61,7 @@ class Refused extends Error {
 export class Builder {
   readonly #options: BuilderOptions
   #part: { readonly from: string; readonly result: RenderedPart | string } | null = null
+  readonly #tested: TestedSites
   #passedKey = ''
   /** as of the last build that had the newest sites */
   #sites = { changes: -1, index: 0 }
@@ -67,6 +69,7 @@ export class Builder {
 
   constructor(options: BuilderOptions) {
     this.#options = options
+    this.#tested = new TestedSites(options.paths.workDirectory)
   }
 
   /**
@@ -80,7 +83,7 @@ export class Builder {
     const newest = async () => {
       const part = this.#renderPart(current(), reload)
       if (typeof part === 'string') throw new Refused(part)
-      return this.#buildWith(current(), part, sites.render(part.folders ?? []), [])
+      return this.#buildWith(current(), part, sites.render(part), [])
     }
     const withPrevious = (what: string, fault: Refused, own: RenderedSites | null) => {
       const omission = `the files of the ${what} stay as they were: ${fault.message}`
@@ -88,8 +91,7 @@ export class Builder {
     }
     const attempts = [
       async (fault: Refused) => ((await sites.sift()) ? newest() : Promise.reject(fault)),
-      (fault: Refused) =>
-        withPrevious('certificates', fault, sites.render(this.#activePart().folders ?? [])),
+      (fault: Refused) => withPrevious('certificates', fault, sites.render(this.#activePart())),
       (fault: Refused) => withPrevious('sites and certificates', fault, null),
     ]
     return attempts.reduce(
@@ -110,6 +112,7 @@ export class Builder {
   forgetTests(): void {
     this.#passedKey = ''
     this.#refusals.clear()
+    this.#tested.forget()
     this.#options.sites.forgetTests()
   }
 
@@ -181,7 +184,7 @@ export class Builder {
     if (partFiles) generations.writePart(description.part, partFiles)
     const name = generations.write(description, files)
     try {
-      if (key !== this.#passedKey) await this.#test(name, files, key)
+      if (key !== this.#passedKey) await this.#test(name, files, description.part, key)
       generations.link(name, description, files)
     } catch (error) {
       generations.discard(name)
@@ -190,13 +193,17 @@ export class Builder {
   }
 
   /** @throws Refused */
-  async #test(name: string, files: Files, key: string): Promise<void> {
+  async #test(name: string, files: Files, part: Part, key: string): Promise<void> {
     const { paths, generations, configuration } = this.#options
     const { survey, refusal } = configuration
     const directory = generations.pathOf(name)
     const isUsable = refusal === null && survey?.includesLink === true
-    const own = isUsable ? {} : { mainText: minimalMain(paths, files, survey?.dump ?? '') }
-    const output = await testMirrored(paths, { directory, flag: '-t', ...own })
+    const run = (directory: string, own = {}) =>
+      testMirrored(paths, { directory, flag: '-t', ...own })
+    const text = files.get(SITES) ?? ''
+    const output = isUsable
+      ? await this.#tested.test({ directory, text, part, survey: survey.digest }, run)
+      : await run(directory, { mainText: minimalMain(paths, files, survey?.dump ?? '') })
     if (output.ok) {
       this.#passedKey = key
       return
@@ -242,6 +249,11 @@ function withSites(surroundings: Surroundings, sites: SitesPart | undefined): Su
   return isPlain ? surroundings : { ...surroundings, poolUses }
 }
 
-function foldersOf(files: Files): string[] {
-  return [...files.keys()].flatMap(name => /^certificates\/(.+)\/tls\.conf$/.exec(name)?.[1] ?? [])
+function foldersOf(files: Files): Record<string, string> {
+  const folders = new Map<string, string>()
+  for (const [name, text] of files) {
+    const [top, folder = ''] = name.split('/')
+    if (top === 'certificates') folders.set(folder, digestOf(`${folders.get(folder)} ${text}`))
+  }
+  return Object.fromEntries(folders)
 }

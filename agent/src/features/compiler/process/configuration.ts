@@ -12,10 +12,10 @@ import {
   testMirrored,
 } from '../../../nginx/mirrored-test.ts'
 import { defaultAccessLog, type NginxOutput } from '../../../nginx/nginx-binary.ts'
+import { SITES_LINE_TEXT } from '../../../nginx/sites-line.ts'
 import { type RepeatedLogs, repeatedLogs } from '../../../platform/rules/access-logs.ts'
 import type { Surroundings } from '../../../platform/rules/compiled.ts'
 import { Sites } from '../../../platform/rules/sites.ts'
-import { SITES_LINE_TEXT } from '../../../platform/sites/include-line.ts'
 import { surroundingsOf } from '../../rules/commands.ts'
 import { MAIN } from './generations.ts'
 

@@ -29,8 +29,8 @@ export interface Part {
   readonly key: string
   readonly http: string
   readonly report?: unknown
-  /** those in `certificates/` */
-  readonly folders?: readonly string[]
+  /** digest of each folder in `certificates/`, by its name */
+  readonly folders?: Readonly<Record<string, string>>
 }
 
 /** See `SiteFiles`. */

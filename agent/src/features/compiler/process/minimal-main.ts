@@ -2,8 +2,9 @@
 import { join } from 'node:path'
 import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
 import { findJsModule, runNginx } from '../../../nginx/nginx-binary.ts'
-import { type Files, MAIN } from './generations.ts'
+import { type Files, MAIN, SITES } from './generations.ts'
 
+const OUR_VARIABLES = /(?<=\$\{?)(?:raft|rn)_\w+/g
 const TEMP_PATHS = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
 
 /**
@@ -18,7 +19,7 @@ export function minimalMain(paths: LinkPaths, files: Files, dump: string): strin
   const jsModule = module ?? findJsModule(binary)
   // The snippets define some of these. nginx lets the generation define the others again.
   const variables = new Set(
-    [...files.values()].flatMap(text => text.match(/(?<=\$\{?)(?:raft|rn)_\w+/g) ?? []),
+    [...files].flatMap(([name, text]) => (name !== SITES && text.match(OUR_VARIABLES)) || []),
   )
   return [
     jsModule === null ? '' : `load_module ${jsModule};`,

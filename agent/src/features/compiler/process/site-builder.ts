@@ -4,12 +4,12 @@ import { dirname, join, resolve } from 'node:path'
 import type { Config } from '../../../config/config.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../../nginx/mirrored-test.ts'
-import { SITES_LINE_FILE, SITES_LINE_TEXT } from '../../../platform/sites/include-line.ts'
+import { SITES_LINE_FILE, SITES_LINE_TEXT } from '../../../nginx/sites-line.ts'
 import type { Site } from '../../../platform/sites/site.ts'
 import type { RuleFiles } from '../../rules/commands.ts'
 import * as compiled from '../../sites/commands.ts'
 import { type Configuration, digestOf, type Survey } from './configuration.ts'
-import { type Generations, MAIN, SITES, type SitesPart } from './generations.ts'
+import { type Generations, MAIN, type Part, SITES, type SitesPart } from './generations.ts'
 import { WorkerFiles } from './worker-files.ts'
 
 export interface SiteBuilderOptions {
@@ -127,16 +127,16 @@ export class SiteBuilder {
 
   /**
    * Null while they cannot be tested in the operator's configuration.
-   * @param folders of the certificates; missing: each site has one
+   * @param certificates missing: each site has its folder
    */
-  render(folders?: readonly string[]): RenderedSites | null {
+  render(certificates?: Part): RenderedSites | null {
     const { survey, refusal } = this.#options.configuration
     if (this.#isEmpty) return { part: undefined, text: '' }
     if (survey?.includesLink !== true || refusal !== null || this.#nginx === null) return null
     if (this.#lookedAt !== this.changes) this.#lookAtFiles(this.#nginx)
     const from = `${this.changes} ${survey.digest} ${this.hostKey} ${this.#siftings}`
     if (this.#last?.from !== from) this.#last = { from, files: this.#render(survey, {}) }
-    const present = folders && new Set(folders)
+    const present = certificates && new Set(Object.keys(certificates.folders ?? {}))
     const lacks = ([id = '']: readonly string[]) => present?.has(compiled.folderOf(id)) === false
     const { text, files, served, ...rest } = this.#last.files.names.some(lacks)
       ? this.#render(survey, { certificates: present })

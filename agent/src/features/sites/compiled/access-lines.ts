@@ -32,7 +32,10 @@ export function accessLines(
     ...(allow ? [...allow.map(network => `allow ${network};`), 'deny all;'] : []),
     ...when(!hasList && (outer.allow || outer.deny?.length), 'allow all;'),
     ...(users
-      ? ['auth_basic $host;', `auth_basic_user_file ${context.file('htpasswd', entries.join(''))};`]
+      ? [
+          'auth_basic Restricted;',
+          `auth_basic_user_file ${context.file('htpasswd', entries.join(''))};`,
+        ]
       : when(outer.users, 'auth_basic off;')),
     ...(service ? askLines(service, services) : when(outer.service, 'auth_request off;')),
   ]
@@ -76,6 +79,7 @@ export function serviceLocations(services: readonly Service[], context: SiteCont
   const byName = new Map(services.map(service => [locationOf(service, services), service]))
   const signIn = block('location @sign-in', [
     'if ($rn_al = "") { return 401; }',
+    'set $raft_rule auth;',
     ...['allow all;', 'auth_basic off;', 'auth_request off;'],
     'js_content raft_site.more.variables.signIn;',
   ])

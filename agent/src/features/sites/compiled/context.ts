@@ -6,8 +6,8 @@ export interface SiteContext {
   readonly names: readonly string[]
   /** `listen`, and what belongs to it */
   readonly listen: Lines
-  /** port for the redirect from HTTP; null: there is none */
-  readonly httpsPort: number | null
+  /** what follows the host in the redirect from HTTP; null: there is none */
+  readonly httpsPort: string | null
   /** names of the directives in the operator's `http {}` */
   readonly inherited: ReadonlySet<string>
   /** By name: the `add_header` lines that a block with its own would hide. */

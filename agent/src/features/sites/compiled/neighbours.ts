@@ -3,12 +3,12 @@ import { isIPv6, SocketAddress } from 'node:net'
 import { readDump } from '../../../lib/nginx-dump.ts'
 import { flatten } from '../../../lib/nginx-syntax.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
 import { COMPILED_LINK, type PoolUse } from '../../../platform/rules/compiled.ts'
 import { quoted } from '../../../platform/rules/native-tables.ts'
 import { unescaped } from '../../../platform/rules/pool-headers.ts'
 import { poolLocations, usesOfAll } from '../../../platform/rules/pool-locations.ts'
 import { called, type Line, linesOf, Sites, within } from '../../../platform/rules/sites.ts'
-import { SITES_INCLUDE } from '../../../platform/sites/include-line.ts'
 
 /** One `listen` line for TCP. */
 export interface Listen {
@@ -42,7 +42,7 @@ export class Neighbours {
   readonly http: readonly Line[]
   readonly poolUses: readonly PoolUse[]
   readonly keepsSlashes: boolean
-  readonly nameCount: number
+  readonly names: readonly string[]
   readonly #exact = new Map<string, Name[]>()
   readonly #wide: (Name & { readonly overlaps: (name: string) => boolean })[] = []
   readonly #sites: Sites
@@ -70,7 +70,7 @@ export class Neighbours {
       ({ name, args }) => name === 'merge_slashes' && args[0] === 'off',
     )
     const names = servers.flatMap(({ line, listens }) => namesOf(line, listens))
-    this.nameCount = names.length
+    this.names = names.map(({ text }) => text)
     for (const name of names) this.#addName(name)
   }
 

@@ -13,6 +13,8 @@ const TYPES = [
   'image/avif avif; image/x-icon ico; font/woff woff; font/woff2 woff2; font/ttf ttf; font/otf otf;',
   'audio/mpeg mp3; audio/ogg ogg; video/mp4 mp4; video/webm webm;',
 ]
+/** An upload must not lead out of the directory. */
+const OWN_LINKS = 'disable_symlinks if_not_owner from=$document_root;'
 /** Quoting makes a character up to 8 bytes. */
 const PAGE_PART = /.{1,480}/gsu
 
@@ -37,13 +39,15 @@ export function directoryLines(place: FullPlace, isFolder: boolean): Lines {
   const { directory = '', fallback, base, path, exact } = place
   const folder = inert(posix.join(directory, '/'))
   const last = fallback === undefined ? '=404' : `${word(inert(fallback))} =404`
-  if (!isFolder && !exact) return [`return 301 ${word(`${inert(asUrl(path))}/$is_args$args`)};`]
+  if (!isFolder && !exact && base !== '')
+    return [`return 301 ${word(`${inert(asUrl(path))}/$is_args$args`)};`]
   const name = base === '' ? path : path.slice(path.lastIndexOf('/'))
   const file = word(inert(name.replace(/\/$/, '/index.html')))
-  if (exact) return [`root ${word(folder)};`, `try_files ${file} ${last};`]
+  if (exact) return [`root ${word(folder)};`, OWN_LINKS, `try_files ${file} ${last};`]
   return [
     String.raw`if ($uri ~ "/\.(?!well-known/)") { return 404; }`,
     `${base === '' ? 'root' : 'alias'} ${word(folder)};`,
+    OWN_LINKS,
     `index index.html${fallback === undefined ? '' : ` ${word(inert(base + fallback))}`};`,
     ...when(fallback, `try_files $uri $uri/ ${last};`),
   ]

@@ -4,6 +4,7 @@
  *     neighbours.ts    the operator's sockets and names
  *     host-facts.ts    ports in use, directories, what nginx can do
  *     sockets.ts       where sites listen
+ *     http-lines.ts    what all sites share
  *     site-text.ts     the `server` block of one site (access-lines.ts, pool-lines.ts, own-targets.ts)
  *
  * What must never happen: a site takes a name or the default from the operator's servers; a request for an unknown name
@@ -14,17 +15,18 @@ import { isIPv4 } from 'node:net'
 import { join } from 'node:path'
 import type { Config } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
+import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
+import { isWildcard, normalName } from '../../../platform/host-names.ts'
 import { COMPILED_LINK, type PoolUse, type SiteProblem } from '../../../platform/rules/compiled.ts'
-import { called } from '../../../platform/rules/sites.ts'
-import { SITES_INCLUDE } from '../../../platform/sites/include-line.ts'
 import { namesOf } from '../../../platform/sites/parts.ts'
 import { fullPlaces } from '../../../platform/sites/places.ts'
 import type { Site } from '../../../platform/sites/site.ts'
 import type { SiteContext } from './context.ts'
 import type { HostFacts } from './host-facts.ts'
+import { cacheLine, hashLines, lengthFault } from './http-lines.ts'
 import { addressOf, type Neighbours } from './neighbours.ts'
 import { moduleOf, useOf, usesCache } from './pool-lines.ts'
-import { definitionsFor, siteText } from './site-text.ts'
+import { definitionsFor, httpsPortText, siteText } from './site-text.ts'
 import { listenText, type PortPlan, planPort, type Socket } from './sockets.ts'
 import { block, type Lines, when } from './words.ts'
 
@@ -62,18 +64,11 @@ interface Served {
 }
 
 const CACHE_ZONE = 'raft_sites'
-/** nginx's usual server_names_hash_bucket_size, what a name takes of a bucket beside its letters, and the names that fit. */
-const BUCKET = { usual: 64, overhead: 18, namesMax: 40, ours: 512 }
-const NAMES_OF_LARGE_HASH = 200
+const TLS_VERSIONS = 'ssl_protocols TLSv1.2 TLSv1.3;'
 const PLAIN_HEADERS = `include ${COMPILED_LINK}/plain-headers*.conf;`
 
 export function folderOf(id: string): string {
   return id.replace('*', '_')
-}
-
-export function cacheLine(directory: string, zone: string, sizeMb: number): string {
-  const keysMb = Math.min(256, Math.ceil(sizeMb / 100))
-  return `proxy_cache_path ${directory} levels=1:2 keys_zone=${zone}:${keysMb}m max_size=${sizeMb}m min_free=256m inactive=1d use_temp_path=off;`
 }
 
 export function renderSites(input: SitesInput): SiteFiles {
@@ -87,6 +82,7 @@ class Renderer {
   readonly #files = new Map<string, string>()
   readonly #problems = new Map<string, SiteProblem & { sites: string[] }>()
   readonly #uses = new Map<string, PoolUse>()
+  readonly #reserved: string[] = []
   readonly #servers = new Map<string, Served>()
 
   constructor(input: SitesInput) {
@@ -113,7 +109,7 @@ class Renderer {
   }
 
   render(): SiteFiles {
-    const { sites, refused } = this.#input
+    const { sites, refused, neighbours, settings, directories } = this.#input
     for (const [id, problem] of refused) this.#note(id, false, problem)
     for (const [id, site] of [...sites].sort(([a], [b]) => (a < b ? -1 : 1))) {
       try {
@@ -123,21 +119,30 @@ class Renderer {
       }
     }
     const servers = [...this.#servers.values()].map(({ text }) => text).join('\n')
+    const reserving = this.#reservingServers()
+    const served = [...this.#servers.values()]
+    const names = [...served.flatMap(each => each.names), ...this.#reserved]
+    const hasCache = served.some(({ site }) => fullPlaces(site).some(usesCache))
     const head = [
       '# The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".',
-      ...[...this.#httpLines(), ...definitionsFor(servers), ...this.#defaultServer()],
+      ...hashLines(names, neighbours),
+      ...when(hasCache, cacheLine(directories.cache, CACHE_ZONE, settings.cacheMb)),
+      ...definitionsFor(servers, settings),
+      ...this.#defaultServer(),
     ]
     const secure = this.#secure()
     const { http, https } = this.#ports
     const sockets = [...(servers ? http.sockets : []), ...(secure.length > 0 ? https.sockets : [])]
     return {
-      text: servers && `${head.join('\n')}\n\n${servers}`,
+      text:
+        servers &&
+        `${head.join('\n')}\n\n${servers}${reserving.map(line => `\n${line}`).join('')}\n`,
       files: this.#files,
       served: [...this.#servers.keys()],
       problems: [...this.#problems.values()],
       names: secure.map(([id, { site }]) => namesOf(id, site)),
       sockets: sockets.map(({ address, port }) => ({ address, port })),
-      poolUses: [...this.#input.neighbours.poolUses, ...this.#uses.values()],
+      poolUses: [...neighbours.poolUses, ...this.#uses.values()],
     }
   }
 
@@ -155,7 +160,12 @@ class Renderer {
     if (faults[0]) throw new Error(faults[0])
     const names = namesOf(id, site).filter((_, at) => !faults[at])
     const listen = [...this.#listenLines(hasTls), ...when(hasTls, this.#certificateLine(id))]
-    const context = { ...this.#shared, names, listen, httpsPort: redirects ? settings.https : null }
+    const context = {
+      ...this.#shared,
+      names,
+      listen,
+      httpsPort: redirects ? httpsPortText(settings) : null,
+    }
     this.#servers.set(id, { text: siteText(site, context), site, names })
     const places = fullPlaces(site)
     for (const use of places.flatMap(place => (place.pool ? useOf(place, context) : [])))
@@ -177,11 +187,9 @@ class Renderer {
 
   #faultOfName(name: string): string | null {
     const { neighbours, settings } = this.#input
-    const size = called(neighbours.http, 'server_names_hash_bucket_size')[0]?.args[0]
-    const room = Math.ceil(Number(size) / BUCKET.usual) * BUCKET.usual - BUCKET.overhead
-    if (keyLength(name) > room)
-      return `${name} is too long for "server_names_hash_bucket_size ${size};": remove or raise that line`
-    return neighbours.claimOn(name, [settings.http, settings.https])
+    return (
+      lengthFault(name, neighbours) ?? neighbours.claimOn(name, [settings.http, settings.https])
+    )
   }
 
   #directoryProblem(directory: string): string | null {
@@ -208,21 +216,28 @@ class Renderer {
       : null
   }
 
-  /** Before nginx 1.25.1, HTTP/2 would also change the operator's servers on that socket. */
+  /** For HTTP and for HTTPS. Before nginx 1.25.1, HTTP/2 would also change the operator's servers on that socket. */
+  #socketLines(): [Lines, Lines] {
+    const { http, https } = this.#ports
+    const optionsOf = (socket: Socket) =>
+      this.#input.host.http2 === 'socket' && isOursAlone(socket) ? 'ssl http2' : 'ssl'
+    return [
+      http.sockets.map(socket => `listen ${listenText(socket)};`),
+      https.sockets.map(socket => `listen ${listenText(socket)} ${optionsOf(socket)};`),
+    ]
+  }
+
   #listenLines(hasTls: boolean): Lines {
     const { host, settings } = this.#input
     const { http, https } = this.#ports
-    const secure = hasTls ? https.sockets : []
-    const optionsOf = (socket: Socket) =>
-      host.http2 === 'socket' && isOursAlone(socket) ? 'ssl http2' : 'ssl'
+    const [plain, secure] = this.#socketLines()
     const only = settings.address === null ? null : addressOf(settings.address)
-    const isWider = only && [...http.sockets, ...secure].some(({ address }) => address !== only)
+    const isWider = [...http.sockets, ...https.sockets].some(({ address }) => address !== only)
     return [
-      ...http.sockets.map(socket => `listen ${listenText(socket)};`),
-      ...secure.map(socket => `listen ${listenText(socket)} ${optionsOf(socket)};`),
+      ...[...plain, ...when(hasTls, ...secure)],
       ...when(host.http2 === 'server', 'http2 on;'),
-      ...when(secure.length > 0 && !this.#shared.inherited.has('ssl_protocols'), TLS_VERSIONS),
-      ...when(isWider, `if ($server_addr != "${only}") { return 404; }`),
+      ...when(hasTls && !this.#shared.inherited.has('ssl_protocols'), TLS_VERSIONS),
+      ...when(only && isWider, `if ($server_addr != "${only}") { return 404; }`),
     ]
   }
 
@@ -250,26 +265,34 @@ class Renderer {
     ])
   }
 
-  /** A second line of these would stop nginx, and the operator may write one. So they are there only if they are needed. */
-  #httpLines(): Lines {
-    const { neighbours, directories, settings } = this.#input
-    const servers = [...this.#servers.values()]
-    const names = servers.flatMap(server => server.names)
-    const count = names.length + neighbours.nameCount
-    const isLong = (name: string) => keyLength(name) > BUCKET.usual - BUCKET.overhead
-    const line = (isNeeded: boolean, name: string, value: number) =>
-      when(isNeeded && !this.#shared.inherited.has(name), `${name} ${value};`)
-    const isCrowded = count > BUCKET.namesMax || names.some(isLong)
-    const hasCache = servers.some(({ site }) => fullPlaces(site).some(usesCache))
+  /** For the names of sites that are missing from a port, which the wildcard of another site would otherwise get. */
+  #reservingServers(): Lines {
+    const { sites, refused } = this.#input
+    const { http, https } = this.#ports
+    const stored = [...refused.keys(), ...[...sites].flatMap(([id, site]) => namesOf(id, site))]
+    const reserve = (served: readonly Served[], sockets: readonly Socket[], lines: Lines) => {
+      const taken = new Set(served.flatMap(({ names }) => names))
+      const endings = [...taken].filter(isWildcard).map(name => name.slice(1))
+      const names = [...new Set(stored)]
+        .filter(name => !taken.has(name) && endings.some(ending => name.endsWith(ending)))
+        .filter(name => normalName(name) === name && this.#faultOfName(name) === null)
+        .sort()
+      this.#reserved.push(...names)
+      const own = names.map(name => `server_name ${name};`)
+      return when(names.length * sockets.length, ...block('server', [...lines, ...own]))
+    }
+    const secure = this.#secure().map(([, served]) => served)
+    const [plainLines, secureLines] = this.#socketLines()
     return [
-      ...line(isCrowded, 'server_names_hash_bucket_size', BUCKET.ours),
-      ...line(count > NAMES_OF_LARGE_HASH, 'server_names_hash_max_size', Math.max(8_192, count)),
-      ...when(hasCache, cacheLine(directories.cache, CACHE_ZONE, settings.cacheMb)),
+      ...reserve([...this.#servers.values()], http.sockets, [...plainLines, 'return 503;']),
+      ...reserve(secure, https.sockets, [
+        ...secureLines,
+        'ssl_reject_handshake on;',
+        'return 404;',
+      ]),
     ]
   }
 }
-
-const TLS_VERSIONS = 'ssl_protocols TLSv1.2 TLSv1.3;'
 
 function isOursAlone({ shared }: Socket): boolean {
   return shared.length === 0
@@ -277,9 +300,4 @@ function isOursAlone({ shared }: Socket): boolean {
 
 function hasHttp2({ shared }: Socket): boolean {
   return shared.some(({ options }) => options.includes('http2'))
-}
-
-/** nginx keeps a wildcard label by label. */
-function keyLength(name: string): number {
-  return name.startsWith('*') ? Math.max(...name.split('.').map(each => each.length)) : name.length
 }

@@ -1,5 +1,6 @@
 /** One site as a `server` block, which uses our snippets as an operator would. Pure. */
 import { type FullPlace, fullPlaces } from '../../../platform/sites/places.ts'
+import { isForwarded, type Ports } from '../../../platform/sites/ports.ts'
 import type { Site } from '../../../platform/sites/site.ts'
 import {
   accessLines,
@@ -14,6 +15,7 @@ import { directoryLines, maintenanceLocation, redirectLines, typeLines } from '.
 import * as pools from './pool-lines.ts'
 import { block, DOLLAR, inert, type Lines, when, word } from './words.ts'
 
+const PORT = '$rn_sp'
 const SNIPPETS = 'snippets/raft-nginx'
 /** Not text/event-stream. nginx always includes text/html. */
 const COMPRESSED =
@@ -27,9 +29,15 @@ export function siteText(site: Site, context: SiteContext): string {
   return `${new Server(site, context).lines().join('\n')}\n`
 }
 
+export function httpsPortText(ports: Ports): string {
+  if (isForwarded(ports)) return PORT
+  return ports.https === 443 ? '' : `:${ports.https}`
+}
+
 /** What these `server` blocks need at http level. nginx's table of variables is small, so only what they use. */
-export function definitionsFor(servers: string): Lines {
+export function definitionsFor(servers: string, { https }: Ports): Lines {
   return [
+    ...when(servers.includes(`$host${PORT}$`), `map $http_host ${PORT} { "~:[0-9]+$" :${https}; }`),
     ...when(servers.includes(`\${${DOLLAR}}`), `geo $${DOLLAR} { default "$"; }`),
     ...when(servers.includes(` $${pools.NOT_STORED} `), pools.NOT_STORED_MAP),
   ]
@@ -55,21 +63,21 @@ class Server {
       (group: Group): Group =>
       place =>
         place.pool === undefined ? [] : group(place)
-    const groups: Group[] = [
-      place => [`client_max_body_size ${bodySizeOf(place)};`],
-      compressionLines,
-      ofPools(pools.timeoutLines),
-      ofPools(place => pools.requestHeaderLines(place, identityHeaders(place.access, accesses))),
-      ofPools(place => pools.serverTlsLines(place, context)),
-      ofPools(place => hidingLines(place)),
-      place => headerLines(place, context),
+    const ofSite = (group: Group) => [group, group(places[0])] as const
+    // Only pools read these, and each has its own complete lines. So the server can have those of any.
+    const ofAny = (group: Group) =>
+      [group, places.map(group).find(lines => lines.length > 0) ?? []] as const
+    this.#groups = [
+      ofSite(place => [`client_max_body_size ${bodySizeOf(place)};`]),
+      ofSite(compressionLines),
+      ofAny(ofPools(pools.timeoutLines)),
+      ofAny(
+        ofPools(each => pools.requestHeaderLines(each, identityHeaders(each.access, accesses))),
+      ),
+      ofAny(ofPools(place => pools.serverTlsLines(place, context))),
+      ofSite(ofPools(hidingLines)),
+      ofSite(place => headerLines(place, context)),
     ]
-    // A group that the site itself lacks must not reach it from a path.
-    const isShared = (at: number) => at >= 2 && at <= 4
-    this.#groups = groups.map((group, at) => [
-      group,
-      (isShared(at) ? places.map(group).find(lines => lines.length > 0) : group(places[0])) ?? [],
-    ])
   }
 
   lines(): Lines {
@@ -99,7 +107,7 @@ class Server {
     const { names, httpsPort, hasTraffic, keepsSlashes } = this.#context
     const toHttps = block('if ($raft_scheme = http)', [
       String.raw`rewrite ^(/\.well-known/acme-challenge/.*) $1 last;`,
-      `return 308 https://$host${httpsPort === 443 ? '' : `:${httpsPort}`}$request_uri;`,
+      `return 308 https://$host${httpsPort}$request_uri;`,
     ])
     const hasOwnAccess = this.#site.paths?.some(({ access }) => access)
     return [
@@ -136,7 +144,7 @@ class Server {
     const { redirect, directory } = place
     const isRefused = directory !== undefined && this.#context.refusalOf(directory) !== null
     if (directory !== undefined && !isRefused)
-      return [...settings, ...directoryLines({ ...place }, isFolder)]
+      return [...settings, ...directoryLines(place, isFolder)]
     const answer =
       redirect === undefined ? [`return ${isRefused ? 503 : 404};`] : redirectLines(place)
     if (!isGuarded(place.access)) return [...settings, ...answer]
@@ -153,7 +161,7 @@ class Server {
     return [
       ...settings,
       `error_page 418 = ${name};`,
-      'if ($http_upgrade = websocket) { return 418; }',
+      'if ($http_upgrade ~* websocket) { return 418; }',
       'if ($http_accept ~ text/event-stream) { return 418; }',
       ...(place.cache ? pools.cacheLines(place, this.#context) : []),
       ...pass,

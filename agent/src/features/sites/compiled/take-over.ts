@@ -7,9 +7,10 @@ import { fullPlaces } from '../../../platform/sites/places.ts'
 import type { Site } from '../../../platform/sites/site.ts'
 import type { SiteContext } from './context.ts'
 import { ROOT_FILES } from './host-facts.ts'
+import { cacheLine, NAME_CHARS_USUAL } from './http-lines.ts'
 import { usesCache } from './pool-lines.ts'
-import { cacheLine, folderOf } from './site-files.ts'
-import { definitionsFor, siteText } from './site-text.ts'
+import { folderOf } from './site-files.ts'
+import { definitionsFor, httpsPortText, siteText } from './site-text.ts'
 import { listenText } from './sockets.ts'
 import { type Lines, when } from './words.ts'
 
@@ -21,7 +22,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   const context: SiteContext = {
     names: namesOf(id, site),
     listen: listenLines(id, hasTls, settings),
-    httpsPort: hasTls && !site.keepHttp ? settings.https : null,
+    httpsPort: hasTls && !site.keepHttp ? httpsPortText(settings) : null,
     ...{ inherited: new Set(), hiddenHeaders: new Map(), keepsSlashes: false, hasTraffic: true },
     ...{ cacheZone: name, roots: ROOT_FILES[0], resolvers: ['127.0.0.53'] },
     addressOf: host => (host === 'localhost' ? '127.0.0.1' : undefined),
@@ -34,10 +35,19 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   }
   const limits = new Map(site.limits?.length ? [[id, `set $${SITE_LIMIT_VARIABLE} limit;`]] : [])
   const server = withSiteLines(siteText(site, context), limits)
-  const cache = cacheLine(`/var/cache/raft-nginx-${name}`, name, settings.cacheMb)
-  const http = [...definitionsFor(server), ...when(fullPlaces(site).some(usesCache), cache)]
+  const cache = cacheLine(`cache-${name}`, name, settings.cacheMb)
+  const http = [
+    ...definitionsFor(server, settings),
+    ...when(fullPlaces(site).some(usesCache), cache),
+  ]
   const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
   if (server.includes(' resolver ')) notes.push('', 'Give the line "resolver" your name server.')
+  if (http.includes(cache))
+    notes.push('', "Give the cache a directory; this one is in nginx's prefix.")
+  if (context.names.some(each => each.length > NAME_CHARS_USUAL))
+    notes.push('', 'A name this long needs "server_names_hash_bucket_size 512;" in http {}.')
+  if (hasTls)
+    notes.push('', 'From nginx 1.25.1, write "http2 on;" in place of the word in "listen".')
   return [...notes.map(note => `# ${note}`.trim()), ...http, '', server].join('\n')
 }
 
@@ -58,7 +68,6 @@ function fileNote([text, name]: readonly [string, string]): Lines {
   return ['', `Save these lines as ${name} beside nginx.conf:`, ...lines.map(line => `  ${line}`)]
 }
 
-/** Newer versions of nginx prefer `http2 on;`, but read this too. */
 function listenLines(id: string, hasTls: boolean, settings: Config['sites']): Lines {
   const addresses = settings.address === null ? ['0.0.0.0', '::'] : [settings.address]
   const on = (port: number, options: string) =>

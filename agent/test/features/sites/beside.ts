@@ -1,0 +1,77 @@
+/** The cases of served.process.ts in which sites share their nginx and their host. */
+import { readFileSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:net'
+import { join } from 'node:path'
+import type { Test } from 'tap'
+import { compilerServer } from '../../../../scripts/lib/compiler-server.ts'
+import { gatewayServer, startGateway } from '../../../../scripts/lib/gateway-server.ts'
+import { endServer, killServer } from '../../../../scripts/lib/processes.ts'
+import { until } from '../../../../scripts/lib/until.ts'
+import { listen } from '../../../src/os/sockets.ts'
+import { hashPassword } from '../../../src/platform/sites/passwords.ts'
+import { succeed } from '../certificates/sites.ts'
+import type { Served } from './served.ts'
+
+export async function heldPort(t: Test, gateway: Served): Promise<void> {
+  const other = createServer(socket => socket.destroy())
+  t.teardown(() => void other.close())
+  await listen(other, { host: gateway.node.host, port: gateway.ports.https })
+  await gateway.write({
+    'site/first.example': { redirect: '/there' },
+    'site/plain.example': { redirect: '/there', tls: 'off' },
+  })
+  t.match(await gateway.problemOf('first.example'), /^left out: another program listens on port/)
+  t.equal(await gateway.status('http://plain.example/'), 301)
+  other.close()
+  await until('it is served', () => gateway.status('https://first.example/').catch(() => null))
+  t.equal(await gateway.problemOf('first.example'), '')
+}
+
+export async function takingOver(t: Test, gateway: Served): Promise<void> {
+  const { node } = gateway
+  const access = { users: { ann: hashPassword('pw') } }
+  const site = { pool: 'app', cache: true, access, headers: { 'X-Price': '$5' } }
+  await gateway.write({ 'site/mine.example': site })
+  const text = await succeed([node], 'site', 'show', 'mine.example', '--nginx')
+  const [, name = '', users = ''] = /Save these lines as (\S+).*\n# +(.*)/.exec(text) ?? []
+  writeFileSync(join(node.prefix, name), users)
+  gateway.save(`${node.id}/nginx/sites/mine.conf`, text)
+  await succeed([node], 'rules', 'compile')
+  t.match(await gateway.problemOf('mine.example'), /^left out: your own server in \S+mine.conf:\d+/)
+  await succeed([node], 'site', 'remove', 'mine.example', '--keep')
+  await succeed([node], 'rules', 'compile')
+  const headers = { Authorization: `Basic ${btoa('ann:pw')}` }
+  const page = await gateway.visit('https://mine.example/', { headers })
+  t.match(page, { status: 200, headers: { 'x-price': '$5' } })
+  t.equal(await gateway.status('https://mine.example/'), 401)
+}
+
+export async function besideOwnServers(t: Test, gateway: Served): Promise<void> {
+  const { node, ports } = gateway
+  const server = (names: string, body: string) =>
+    `server { listen ${node.host}:${ports.http}; server_name ${names}; return 200 ${body}; }\n`
+  const own = [server('old.example', 'first'), server('a.shop.example *.old.example', 'second')]
+  gateway.save(`${node.id}/nginx/sites/a.conf`, own.join(''))
+  // As on a host, whose nginx.conf is the operator's.
+  const main = join(node.prefix, 'nginx.conf')
+  writeFileSync(main, readFileSync(main, 'utf8').replace(/include \S+sites\*\.conf;/, ''))
+  await succeed([node], 'rules', 'compile')
+  await gateway.write({
+    'site/new.example': { tls: 'off', redirect: '/there', aliases: ['old.example'] },
+    'site/b.old.example': { tls: 'off', redirect: '/there' },
+  })
+  t.match(await gateway.problemOf('new.example'), /^partly: .*a.conf:1 has the name old.example$/)
+  t.match(await gateway.problemOf('b.old.example'), /^left out: .*a.conf:2 .* by \*.old.example/)
+  const answers = async () => {
+    const hosts = ['unknown', 'old', 'a.shop', 'b.old', 'new']
+    const pages = await Promise.all(hosts.map(host => gateway.visit(`http://${host}.example/`)))
+    return pages.map(({ status, body }) => (status === 200 ? body : status))
+  }
+  t.strictSame(await answers(), ['first', 'first', 'second', 'second', 301])
+
+  await killServer(compilerServer(node))
+  await endServer(gatewayServer(node), 5_000)
+  await startGateway(node)
+  await until('nginx serves', () => answers().catch(() => null))
+  t.strictSame(await answers(), ['first', 'first', 'second', 'second', 301], 'without the compiler')
+}

@@ -1,0 +1,121 @@
+/** Where sites listen and which names they get, beside configurations as operators have them. */
+import t from 'tap'
+import {
+  type HostFacts,
+  Neighbours,
+  renderSites,
+  type SitesInput,
+} from '../../../src/features/sites/commands.ts'
+import type { Site } from '../../../src/platform/sites/site.ts'
+
+const OURS = 'include raft-compiled/sites*.conf;'
+const SETTINGS = { http: 80, https: 443, address: null, roots: ['/srv'], cacheMb: 100 }
+const HOST: HostFacts = {
+  ...{ listeners: [], hasIpv6: true, http2: 'server', hasTraffic: true },
+  ...{ roots: '/roots.pem', resolvers: ['10.0.0.53'], addresses: {}, directories: {} },
+}
+
+interface Case {
+  readonly name?: string
+  readonly site?: Site
+  readonly host?: Partial<HostFacts>
+  readonly settings?: Partial<SitesInput['settings']>
+  /** lines after those of the sites */
+  readonly after?: string
+  readonly top?: string
+}
+
+function neighboursOf(http: string, top = ''): Neighbours {
+  return new Neighbours(`# configuration file /etc/nginx/nginx.conf:\nhttp { ${http} } ${top}`)
+}
+
+function render(http: string, given: Case = {}) {
+  const { name = 'shop.example', site = { pool: 'shop' }, after = '' } = given
+  const { text, problems } = renderSites({
+    ...{ sites: new Map([[name, site]]), refused: new Map() },
+    ...{ settings: { ...SETTINGS, ...given.settings }, host: { ...HOST, ...given.host } },
+    neighbours: neighboursOf(`${http}\n${OURS} ${after}`, given.top),
+    directories: { files: '/files', cache: '/cache' },
+  })
+  const listens = [...new Set(text.match(/(?<=listen )[^;]+/g))].join(', ')
+  const problem = problems.map(each => `${each.isServed ? 'partly' : 'left out'}: ${each.problem}`)
+  return { text, listens, problem: problem.join('\n') }
+}
+
+const server = (...listens: string[]) =>
+  `server { ${listens.map(each => `listen ${each};`).join(' ')} }`
+const plain = { site: { pool: 'shop', tls: 'off' } } as const
+const open = (address: string, isOfNginx: boolean) => ({
+  ...plain,
+  host: { listeners: [{ address, port: 80, isOfNginx }] },
+})
+
+t.test('sockets', async t => {
+  const cases: readonly (readonly [own: string, given: Case, listens: string, problem?: RegExp])[] = [
+    ['', {}, '80, [::]:80, 443 ssl, [::]:443 ssl'],
+    ['', { host: { hasIpv6: false, http2: 'socket' } }, '80, 443 ssl http2'],
+    [server('443 ssl'), { host: { hasIpv6: false, http2: 'socket' } }, '80, 443 ssl'],
+    [server('80 default_server proxy_protocol reuseport'), plain, '80, [::]:80'],
+    [server('80', '10.0.0.1', '10.0.0.2:8080', 'unix:/a'), plain, '80, 10.0.0.1:80, [::]:80'],
+    [server('10.0.0.1:80'), plain, '10.0.0.1:80, [::]:80'],
+    [server('127.0.0.1:80'), open('0.0.0.0', true), '80, 127.0.0.1:80, [::]:80'],
+    [server('localhost'), plain, '127.0.0.1:80, [::]:80', /^partly: .* only at 127.0.0.1/],
+    [server('[::0]:80 ipv6only=off'), plain, '[::]:80'],
+    [server('80'), { ...plain, settings: { address: '10.0.0.1' } }, '80'],
+    ['', open('127.0.0.1', false), '', /^left out: another program listens on port 80/],
+    ['', { ...open('127.0.0.1', false), settings: { address: '10.0.0.1' } }, '10.0.0.1:80'],
+    ['', { top: `stream { ${server('443')} }` }, '', /^left out: .*nginx.conf:2 uses port 443/],
+    [server('443 quic'), { top: `stream { ${server('80 udp')} }` }, render('').listens],
+    [server('80 ssl', '[::]:80 ssl'), plain, '', /uses port 80 with TLS/],
+    ['', { ...plain, after: server('80 default_server') }, '80, [::]:80'],
+    ['', { ...plain, after: server('80', '[::]:80') }, '', /^left out: .*add "default_server"/],
+  ]
+  for (const [own, given, listens, problem = /^$/] of cases) {
+    const result = render(own, given)
+    t.equal(result.listens, listens, `${own} ${JSON.stringify(given)}`)
+    t.match(result.problem, problem)
+    t.notMatch(result.text, 'default_server')
+  }
+})
+
+t.test('names', async t => {
+  const cases = [
+    ['Shop.Example;', 'shop.example', true],
+    ['.shop.example;', 'shop.example', true],
+    ['*.example;', '*.shop.example', true],
+    ['*.example; # raft-nginx: intended', 'shop.example', false],
+    ['shop.*;', 'shop.example', true],
+    ['a.shop.example *.b.shop.example;', '*.shop.example', false],
+    [String.raw`~^(?P<user>\w+)\.example$;`, 'shop.example', true],
+    [String.raw`"~^app\d{2}\.shop\.example$";`, '*.shop.example', true],
+    [String.raw`~^app\d\.other\.example$;`, '*.shop.example', false],
+    ['_ ~^.*$;', 'shop.example', false],
+  ] as const
+  for (const [own, name, isTaken] of cases) {
+    const { problem } = render(`server { server_name ${own}\n}`, { name })
+    t.match(problem, isTaken ? /^left out: your own server in \S+:1 has the name/ : /^$/, own)
+  }
+  t.equal(render('server { listen 8080; server_name shop.example; }').problem, '')
+})
+
+t.test("the operator's http block", async t => {
+  const name = `${'a'.repeat(50)}.example`
+  t.notMatch(render('').text, 'server_names_hash')
+  t.match(render('', { name }).text, 'server_names_hash_bucket_size 512;')
+  t.match(render('server_names_hash_bucket_size 64;', { name }).problem, /is too long for/)
+  t.notMatch(render('server_names_hash_bucket_size 128;', { name }).text, 'server_names_hash')
+  const lines = `add_header A 'x "y"' always; add_header B $mine; add_header C c;`
+  const { text } = render(lines, { site: { pool: 'shop', headers: { c: 'own' } } })
+  t.strictSame(text.match(/add_header.*/g), [
+    'add_header c own always;',
+    String.raw`add_header "A" "x \"y\"" "always";`,
+  ])
+  const includes = 'include conf.d/*.conf; include /etc/nginx/sites-enabled/*; include last.conf;'
+  t.equal(neighboursOf(includes).lastFolder, '/etc/nginx/sites-enabled')
+})
+
+t.test('behind forwarded ports, the redirect names a port only if the visitor has', async t => {
+  const { text } = render('', { settings: { http: 8180, https: 8143 } })
+  t.match(text, 'map $http_host $rn_sp { "~:[0-9]+$" :8143; }')
+  t.match(text, 'return 308 https://$host$rn_sp$request_uri;')
+})
