@@ -17,8 +17,8 @@ export async function heldPort(t: Test, gateway: Served): Promise<void> {
   t.teardown(() => void other.close())
   await listen(other, { host: gateway.node.host, port: gateway.ports.https })
   await gateway.write({
-    'site/first.example': { redirect: '/there' },
-    'site/plain.example': { redirect: '/there', tls: 'off' },
+    'site/first.example': { redirect: 'https://there.example/' },
+    'site/plain.example': { redirect: 'https://there.example/', tls: 'off' },
   })
   t.match(await gateway.problemOf('first.example'), /^left out: another program listens on port/)
   t.equal(await gateway.status('http://plain.example/'), 301)
@@ -57,8 +57,12 @@ export async function besideOwnServers(t: Test, gateway: Served): Promise<void> 
   writeFileSync(main, readFileSync(main, 'utf8').replace(/include \S+sites\*\.conf;/, ''))
   await succeed([node], 'rules', 'compile')
   await gateway.write({
-    'site/new.example': { tls: 'off', redirect: '/there', aliases: ['old.example'] },
-    'site/b.old.example': { tls: 'off', redirect: '/there' },
+    'site/new.example': {
+      tls: 'off',
+      redirect: 'https://there.example/',
+      aliases: ['old.example'],
+    },
+    'site/b.old.example': { tls: 'off', redirect: 'https://there.example/' },
   })
   t.match(await gateway.problemOf('new.example'), /^partly: .*a.conf:1 has the name old.example$/)
   t.match(await gateway.problemOf('b.old.example'), /^left out: .*a.conf:2 .* by \*.old.example/)

@@ -54,7 +54,12 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/small', bodySize: '1k', timeout: '1s', compress: false },
     ],
   }),
-  'files.example': { tls: 'off', directory: www, fallback: '/index.html', paths: [{ path: '/app.css', headers: { 'X-More': '1' } }] },
+  'files.example': {
+    tls: 'off',
+    directory: www,
+    fallback: '/index.html',
+    paths: [{ path: '/app.css', headers: { 'X-More': '1' } }],
+  },
   'cached.example': plain({ cache: '10m' }),
   'staff.example': plain({
     access: { allow: ['127.0.0.0/24'], deny: ['127.0.0.9'], users: { ann: hashPassword('pw') } },
@@ -76,20 +81,28 @@ const SITES: Readonly<Record<string, Site>> = {
     ...{ pool: 'broken', protocol: 'https' },
     serverTls: { ca: '-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----' },
   }),
-  'refused.paths.example': plain({ timeout: '1s', access: { service: { url: 'http://127.0.0.1:0/' } } }),
+  'refused.paths.example': plain({
+    timeout: '1s',
+    access: { service: { url: 'http://127.0.0.1:0/' } },
+  }),
 }
 
 const pool = (address: string) => ({ servers: [{ address }] })
-await t.test('a port that another program holds', t => heldPort(t, gateway))
-await gateway.write({
-  ...{ 'pool/app': pool(servers.app), 'pool/grpc': pool(servers.grpc) },
-  ...Object.fromEntries(
-    ['secure', 'wrong', 'unknown', 'broken'].map(name => [`pool/${name}`, pool(servers.secure)]),
-  ),
-  'header//*': { headers: { 'X-Fleet': 'all' } },
-  ...Object.fromEntries(Object.entries(SITES).map(([id, site]) => [`site/${id}`, site])),
+
+t.test('a port that another program holds', t => heldPort(t, gateway))
+
+t.test('many sites at once', async t => {
+  await gateway.write({
+    ...{ 'pool/app': pool(servers.app), 'pool/grpc': pool(servers.grpc) },
+    ...Object.fromEntries(
+      ['secure', 'wrong', 'unknown', 'broken'].map(name => [`pool/${name}`, pool(servers.secure)]),
+    ),
+    'header//*': { headers: { 'X-Fleet': 'all' } },
+    ...Object.fromEntries(Object.entries(SITES).map(([id, site]) => [`site/${id}`, site])),
+  })
+  const status = () => gateway.status('https://shop.example').catch(() => null)
+  t.equal(await until('it has a certificate', status), 200)
 })
-await until('it has a certificate', () => gateway.status('https://shop.example').catch(() => null))
 
 t.test('names, HTTPS and the way to it', async t => {
   const { https } = gateway.ports
@@ -113,7 +126,10 @@ t.test('names, HTTPS and the way to it', async t => {
 
 t.test('one faulty site holds back no other', async t => {
   t.match(await gateway.problemOf('broken.example'), /^left out: serverTls.ca is damaged/)
-  t.match(await gateway.problemOf('refused.paths.example'), /^left out: nginx refuses it: .*invalid port/)
+  t.match(
+    await gateway.problemOf('refused.paths.example'),
+    /^left out: nginx refuses it: .*invalid port/,
+  )
   t.match(await gateway.problemOf('paths.example'), /partly: the directory \/etc is not below/)
   for (const path of ['/etc/passwd', '/link/passwd'])
     t.equal(await gateway.status(`http://paths.example${path}`), 503)
@@ -216,7 +232,9 @@ t.test('the cache', async t => {
   const first = await countAt('/page')
   t.equal(await countAt('/page', { Cookie: 'a=1' }), first)
   const stream = { method: 'POST', body: 'ask', headers: { Accept: 'text/event-stream' } }
-  t.match(await gateway.seen('http://cached.example/', stream), { headers: { 'content-length': '3' } })
+  t.match(await gateway.seen('http://cached.example/', stream), {
+    headers: { 'content-length': '3' },
+  })
   t.not(await countAt('/page', { Authorization: 'x' }), first)
   t.not(await countAt('/mine', { Cookie: 'a=1' }), await countAt('/mine'), 'may be personal')
   await gateway.write({ 'purge/cached.example/page': {} })

@@ -51,25 +51,26 @@ const open = (address: string, isOfNginx: boolean) => ({
 })
 
 t.test('sockets', async t => {
-  const cases: readonly (readonly [own: string, given: Case, listens: string, problem?: RegExp])[] = [
-    ['', {}, '80, [::]:80, 443 ssl, [::]:443 ssl'],
-    ['', { host: { hasIpv6: false, http2: 'socket' } }, '80, 443 ssl http2'],
-    [server('443 ssl'), { host: { hasIpv6: false, http2: 'socket' } }, '80, 443 ssl'],
-    [server('80 default_server proxy_protocol reuseport'), plain, '80, [::]:80'],
-    [server('80', '10.0.0.1', '10.0.0.2:8080', 'unix:/a'), plain, '80, 10.0.0.1:80, [::]:80'],
-    [server('10.0.0.1:80'), plain, '10.0.0.1:80, [::]:80'],
-    [server('127.0.0.1:80'), open('0.0.0.0', true), '80, 127.0.0.1:80, [::]:80'],
-    [server('localhost'), plain, '127.0.0.1:80, [::]:80', /^partly: .* only at 127.0.0.1/],
-    [server('[::0]:80 ipv6only=off'), plain, '[::]:80'],
-    [server('80'), { ...plain, settings: { address: '10.0.0.1' } }, '80'],
-    ['', open('127.0.0.1', false), '', /^left out: another program listens on port 80/],
-    ['', { ...open('127.0.0.1', false), settings: { address: '10.0.0.1' } }, '10.0.0.1:80'],
-    ['', { top: `stream { ${server('443')} }` }, '', /^left out: .*nginx.conf:2 uses port 443/],
-    [server('443 quic'), { top: `stream { ${server('80 udp')} }` }, render('').listens],
-    [server('80 ssl', '[::]:80 ssl'), plain, '', /uses port 80 with TLS/],
-    ['', { ...plain, after: server('80 default_server') }, '80, [::]:80'],
-    ['', { ...plain, after: server('80', '[::]:80') }, '', /^left out: .*add "default_server"/],
-  ]
+  const cases: readonly (readonly [own: string, given: Case, listens: string, problem?: RegExp])[] =
+    [
+      ['', {}, '80, [::]:80, 443 ssl, [::]:443 ssl'],
+      ['', { host: { hasIpv6: false, http2: 'socket' } }, '80, 443 ssl http2'],
+      [server('443 ssl'), { host: { hasIpv6: false, http2: 'socket' } }, '80, 443 ssl'],
+      [server('80 default_server proxy_protocol reuseport'), plain, '80, [::]:80'],
+      [server('80', '10.0.0.1', '10.0.0.2:8080', 'unix:/a'), plain, '80, 10.0.0.1:80, [::]:80'],
+      [server('10.0.0.1:80'), plain, '10.0.0.1:80, [::]:80'],
+      [server('127.0.0.1:80'), open('0.0.0.0', true), '80, 127.0.0.1:80, [::]:80'],
+      [server('localhost'), plain, '127.0.0.1:80, [::]:80', /^partly: .* only at 127.0.0.1/],
+      [server('[::0]:80 ipv6only=off'), plain, '[::]:80'],
+      [server('80'), { ...plain, settings: { address: '10.0.0.1' } }, '80'],
+      ['', open('127.0.0.1', false), '', /^left out: another program listens on port 80/],
+      ['', { ...open('127.0.0.1', false), settings: { address: '10.0.0.1' } }, '10.0.0.1:80'],
+      ['', { top: `stream { ${server('443')} }` }, '', /^left out: .*nginx.conf:2 uses port 443/],
+      [server('443 quic'), { top: `stream { ${server('80 udp')} }` }, render('').listens],
+      [server('80 ssl', '[::]:80 ssl'), plain, '', /uses port 80 with TLS/],
+      ['', { ...plain, after: server('80 default_server') }, '80, [::]:80'],
+      ['', { ...plain, after: server('80', '[::]:80') }, '', /^left out: .*add "default_server"/],
+    ]
   for (const [own, given, listens, problem = /^$/] of cases) {
     const result = render(own, given)
     t.equal(result.listens, listens, `${own} ${JSON.stringify(given)}`)
