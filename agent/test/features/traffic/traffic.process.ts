@@ -1,9 +1,10 @@
 /** Traffic and problems, with real nginx, compilers and backends, and with TLS between the members. */
 import { once } from 'node:events'
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { gatewayPid } from '../../../../scripts/lib/gateway-server.ts'
 import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
@@ -15,7 +16,7 @@ import {
   startNginx,
 } from '../../../../scripts/lib/operations.ts'
 import { signalGroup } from '../../../../scripts/lib/processes.ts'
-import { until } from '../../../../scripts/lib/until.ts'
+import { poll, until } from '../../../../scripts/lib/until.ts'
 import type { Fleet } from '../../../src/features/fleet/fleet-types.ts'
 import { sendRequest } from '../../../src/os/http-request.ts'
 import type { TrafficDetail } from '../../../src/platform/traffic/api-types.ts'
@@ -65,19 +66,19 @@ async function scene(t: Test) {
   const get = async <Json>(path: string) => (await (await fetch(url + path)).json()) as Json
   const detail = (query = `site=${SITE}`) => get<TrafficDetail>(`/v1/traffic/detail?${query}`)
   /** Waits until `/v1/fleet` has exactly these. */
-  const problems = (...alerts: string[]) =>
-    until(
-      `the problems are [${alerts}]`,
-      async () => {
-        const found = (await get<Fleet>('/v1/fleet')).problems.filter(one =>
-          SERVING.test(one.alert),
-        )
-        return found.map(({ alert }) => alert.slice(9)).join() === alerts.join() && found
-      },
-      90_000,
-    )
+  const problems = async (...alerts: string[]) => {
+    let found: Fleet['problems'] = []
+    const isSo = async () => {
+      await pause(200)
+      found = (await get<Fleet>('/v1/fleet')).problems.filter(one => SERVING.test(one.alert))
+      return found.map(({ alert }) => alert.slice(9)).join() === alerts.join()
+    }
+    if (await poll(isSo, 90_000)) return found
+    throw new Error(`the problems are not [${alerts}], but ${JSON.stringify(found)}`)
+  }
   const counted = (requests: number, query?: string) =>
     until(`${requests} requests are counted`, async () => {
+      await pause(200)
       const found = await detail(query)
       return found.total.requests >= requests && found
     })
@@ -207,6 +208,7 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
       { node: 'node1', detail: 'is down', remedy: 'Start nginx' },
     ])
     t.match((await cli('status')).stdout, 'problem: nginx on node1 is down')
+    rmSync(join(second.directory, 'own.sock'))
     await startNginx(place, second)
     t.strictSame(await problems(), [])
   })
