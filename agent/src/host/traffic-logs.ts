@@ -1,7 +1,7 @@
 /** The traffic logs of an installed host. After a boot, systemd-tmpfiles creates the same. */
 
 import { chmodSync, existsSync, writeFileSync } from 'node:fs'
-import { TRAFFIC_MODES, trafficLogs } from '../platform/traffic-logs.ts'
+import { TRAFFIC_MODES, trafficLogs } from '../nginx/traffic-logs.ts'
 import { folderStep } from './account.ts'
 import { must } from './programs.ts'
 import { checkStep, type Step } from './steps.ts'

@@ -4,7 +4,7 @@
  */
 
 import { dirname, join } from 'node:path'
-import { TRAFFIC_MODES, trafficLogs } from '../platform/traffic-logs.ts'
+import { TRAFFIC_MODES, trafficLogs } from '../nginx/traffic-logs.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,

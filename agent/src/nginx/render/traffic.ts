@@ -10,7 +10,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { dirname } from 'node:path'
-import { FLUSH_MS, TRAFFIC_MODES, trafficLogs } from '../../platform/traffic-logs.ts'
+import { FLUSH_MS, TRAFFIC_MODES, trafficLogs } from '../traffic-logs.ts'
 import type { TrafficOptions } from './input.ts'
 
 const LOG_BYTES_MIN = 2 ** 22
