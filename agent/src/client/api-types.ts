@@ -584,7 +584,7 @@ type SiteRuleInput = {
     readonly service?: {
       /** It answers 2xx to let a request in, else 401 or 403. */
       readonly url: string
-      /** Passed from its answer to the servers. */
+      /** Passed from its response to the servers. */
       readonly headers?: ReadonlyArray<string> | undefined
       /** Visitors who get a 401 are sent to this URL. */
       readonly signIn?: string | undefined
@@ -657,7 +657,7 @@ type SiteRuleInput = {
       readonly service?: {
         /** It answers 2xx to let a request in, else 401 or 403. */
         readonly url: string
-        /** Passed from its answer to the servers. */
+        /** Passed from its response to the servers. */
         readonly headers?: ReadonlyArray<string> | undefined
         /** Visitors who get a 401 are sent to this URL. */
         readonly signIn?: string | undefined
@@ -728,7 +728,7 @@ type SiteSpecInput = {
     readonly service?: {
       /** It answers 2xx to let a request in, else 401 or 403. */
       readonly url: string
-      /** Passed from its answer to the servers. */
+      /** Passed from its response to the servers. */
       readonly headers?: ReadonlyArray<string> | undefined
       /** Visitors who get a 401 are sent to this URL. */
       readonly signIn?: string | undefined
@@ -813,7 +813,7 @@ type SiteSpecInput = {
       readonly service?: {
         /** It answers 2xx to let a request in, else 401 or 403. */
         readonly url: string
-        /** Passed from its answer to the servers. */
+        /** Passed from its response to the servers. */
         readonly headers?: ReadonlyArray<string> | undefined
         /** Visitors who get a 401 are sent to this URL. */
         readonly signIn?: string | undefined
@@ -1532,7 +1532,7 @@ type SiteRule = {
     readonly service?: {
       /** It answers 2xx to let a request in, else 401 or 403. */
       readonly url: string
-      /** Passed from its answer to the servers. */
+      /** Passed from its response to the servers. */
       readonly headers?: ReadonlyArray<string> | undefined
       /** Visitors who get a 401 are sent to this URL. */
       readonly signIn?: string | undefined
@@ -1605,7 +1605,7 @@ type SiteRule = {
       readonly service?: {
         /** It answers 2xx to let a request in, else 401 or 403. */
         readonly url: string
-        /** Passed from its answer to the servers. */
+        /** Passed from its response to the servers. */
         readonly headers?: ReadonlyArray<string> | undefined
         /** Visitors who get a 401 are sent to this URL. */
         readonly signIn?: string | undefined

@@ -231,8 +231,8 @@ const RULES: Readonly<Record<string, string>> = {
   'visitors who are counted [without shared memory](rate-limits.md#without-shared-memory)': count(
     constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'PLACES'),
   ),
-  'rate, in requests a second': count(constantIn('features/limits', 'PER_SECOND_MAX')),
-  burst: count(constantIn('features/limits', 'BURST_MAX')),
+  'rate, in requests a second': count(constantIn('platform/rules', 'PER_SECOND_MAX')),
+  burst: count(constantIn('platform/rules', 'BURST_MAX')),
   'conditions of one limit': count(maximumOf('features/limits', 'match')),
   'memory for visitors that is rationed': bytes(
     constantIn('../../njs/src/limits', 'RESERVE_BYTES'),
@@ -300,6 +300,28 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   ),
 }
 
+const SITE = 'platform/sites/site.ts'
+
+const SITES: Readonly<Record<string, string>> = {
+  'names of one site': count(maximumOf(SITE, 'aliases') + 1),
+  'paths of one site': count(constantIn(SITE, 'PATHS_MAX')),
+  'characters of a path': count(numberIn(SITE, 'such as /api, of at most ')),
+  'limits of one site': count(maximumOf(SITE, 'limits')),
+  'paths that stay open during its maintenance': count(maximumOf(SITE, 'except')),
+  'headers of a site or path, in each direction': count(
+    numberIn('platform/sites', 'MAX = { headers: '),
+  ),
+  "characters of such a header's name": count(numberIn(SITE, 'header, of at most ')),
+  'characters of its value': count(numberIn(SITE, 'HEADER_NAME,\\s+LINE\\.max\\(')),
+  'users, and networks of each address list, of a site or path': count(
+    numberIn('platform/sites', 'MAX = {.* users: '),
+  ),
+  'characters of a password': count(numberIn(SITE, 'USER, LINE.*max\\(')),
+  'cost of a bcrypt hash': count(constantIn('platform/sites', 'BCRYPT_COST_MAX')),
+  'characters of a maintenance page, or of a file of roots': count(maximumOf(SITE, 'page')),
+  'sites in one `GET /v1/sites`': count(constantIn('features/sites', 'PAGE_SITES_MAX')),
+}
+
 const keysZoneMiB = numberIn('nginx', "const DEFAULT_EDGE_SIZE = '")
 
 const ZONES: Readonly<Record<string, string>> = {
@@ -314,7 +336,7 @@ t.test('limits.md lists the limits of the source code, each once', async t => {
   const page = read('../../docs/limits.md').replace(/^\|.*\n\| ---.*$/gm, '')
   const rows = [...page.matchAll(/^\| ([^|*]+) \| ([^|]+) \| /gm)]
   const found = rows.map(([, limit = '', value = '']) => [limit, value] as const)
-  const expected = { ...STORE, ...SQL, ...RULES, ...CERTIFICATES_AND_FILES, ...ZONES }
+  const expected = { ...STORE, ...SQL, ...RULES, ...SITES, ...CERTIFICATES_AND_FILES, ...ZONES }
   t.strictSame(Object.fromEntries(found), expected)
   t.equal(found.length, Object.keys(expected).length)
 })

@@ -171,7 +171,8 @@ function checkScope(_: Sites | null, request: Asked): Refusal | null {
 
 async function listSites(sites: Sites, request: Request): Promise<SiteList | Refusal> {
   const { api, head, target } = request
-  const parsed = listQuery.safeParse(Object.fromEntries(target.query))
+  const given = Object.keys(listQuery.shape).map(name => [name, target.query.get(name)])
+  const parsed = listQuery.safeParse(Object.fromEntries(given))
   if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
   const { search, offset, limit } = parsed.data
   await api.node.readBarrier(LEADER_WAIT_MS)

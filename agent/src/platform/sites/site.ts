@@ -81,7 +81,7 @@ const access = z.strictObject({
         .array(HEADER_NAME)
         .max(16)
         .optional()
-        .describe('Passed from its answer to the servers.'),
+        .describe('Passed from its response to the servers.'),
       signIn: LINE.max(500).optional().describe('Visitors who get a 401 are sent to this URL.'),
     })
     .optional(),
