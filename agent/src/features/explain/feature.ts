@@ -13,7 +13,7 @@ import { BadQuestion, visitOf } from './visit.ts'
 import type { World } from './world.ts'
 
 const BARRIER_MS = 1_000
-const COMPILER_MS = 3_000
+const COMPILER_MS = 5_000
 
 interface Needs {
   readonly rules: RuleBook

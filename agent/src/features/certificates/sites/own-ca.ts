@@ -3,6 +3,7 @@
  * encrypted like those of the sites, so every leader can sign and a backup has it.
  */
 import { createPrivateKey, randomBytes } from 'node:crypto'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import type { Operation } from '../../../machine/kv/transaction.ts'
 import { createKeyPair, keyText } from '../../../os/key-pairs.ts'
@@ -19,15 +20,16 @@ import {
   rootOf,
   type State,
 } from '../store.ts'
+import { type Party, signCa, signServer } from './signing.ts'
 
 const DAY_MS = 86_400_000
 const SERVER_MS = 90 * DAY_MS
 const ROOT_MS = 20 * 365 * DAY_MS
 const BRIDGES_MAX = 4
 /** Certificates in one write. */
-const BATCH = 100
-
-const load = () => import('./signing.ts')
+const BATCH = 250
+/** So many take a few milliseconds. */
+const PER_TURN = 4
 
 export interface CaContext {
   readonly store: CertificateStore
@@ -46,14 +48,14 @@ export async function issueDue(context: CaContext): Promise<void> {
   const due = dueAtOwnCa(await context.store.read(), Date.now()).slice(0, BATCH)
   if (due.length === 0) return
   const root = await usableRoot(context)
-  const { signerOf } = await load()
-  const signer = await signerOf(root.name, context.storeKey().decrypt(root.encryptedKey))
+  const issuer = partyOf(root.name, context.storeKey().decrypt(root.encryptedKey))
   const signed: (readonly [Certificate, KeyPair])[] = []
   for (const each of due) {
     const names = each.wanted?.names ?? []
     const { privateKey } = createKeyPair()
-    const leaf = await signer.server(names, privateKey, Date.now() + SERVER_MS)
+    const leaf = signServer(issuer, { names, key: privateKey }, Date.now() + SERVER_MS)
     signed.push([each, ownPair(leaf + root.bridges.join(''), privateKey, names)])
+    if (signed.length % PER_TURN === 0) await nextTurn()
   }
   await context.change(state =>
     signed.flatMap(([begun, pair]) => {
@@ -75,11 +77,11 @@ export async function usableRoot(context: CaContext): Promise<Root> {
   if (root && key) {
     if (root.notAfter - Date.now() > ROOT_MS / 2) return root
     // Name and key stay, so clients with the earlier certificate accept all that follows, until theirs expires.
-    return store(context, root, { ...root, ...(await selfSigned(root.name, key)) }, key)
+    return store(context, root, { ...root, ...selfSigned(root.name, key) }, key)
   }
   if (root && issuedIn(state).some(({ directory }) => directory === OWN_CA))
     throw new Error("the key file does not open the key of the cluster's CA for sites")
-  const { made, key: newKey } = await newRoot()
+  const { made, key: newKey } = newRoot()
   return store(context, root, { ...made, bridges: [] }, newKey)
 }
 
@@ -91,26 +93,29 @@ export async function usableRoot(context: CaContext): Promise<Root> {
 export async function replaceRoot(context: CaContext, round: string): Promise<void> {
   const old = rootOf(await context.store.read())
   if (old === null || old.round === round) return
-  const { made, key } = await newRoot()
+  const { made, key } = newRoot()
   const storeKey = context.storeKey()
   const oldKey = parsedOrNull(() => storeKey.decrypt(old.encryptedKey))
-  const signer = oldKey === null ? null : await (await load()).signerOf(old.name, oldKey)
-  const bridge = await signer?.ca(made.name, createPrivateKey(key), old.notAfter)
+  const bridge = oldKey && signCa(partyOf(old.name, oldKey), partyOf(made.name, key), old.notAfter)
   const bridges = bridge ? [bridge, ...old.bridges].slice(0, BRIDGES_MAX) : []
   await store(context, old, { ...made, bridges, round }, key)
 }
 
-async function newRoot() {
+function newRoot() {
   // Clients may trust the roots of several clusters, and look them up by name.
   const name = `raft-nginx CA for sites ${randomBytes(4).toString('hex')}`
   const key = keyText(createKeyPair().privateKey)
-  return { made: { name, ...(await selfSigned(name, key)) }, key }
+  return { made: { name, ...selfSigned(name, key) }, key }
 }
 
-async function selfSigned(name: string, key: string): Promise<Pick<Root, 'pem' | 'notAfter'>> {
+function partyOf(name: string, pem: string): Party {
+  return { name, key: createPrivateKey(pem) }
+}
+
+function selfSigned(name: string, key: string): Pick<Root, 'pem' | 'notAfter'> {
   const notAfter = Math.floor((Date.now() + ROOT_MS) / 1000) * 1000
-  const signer = await (await load()).signerOf(name, key)
-  return { pem: await signer.ca(name, createPrivateKey(key), notAfter), notAfter }
+  const root = partyOf(name, key)
+  return { pem: signCa(root, root, notAfter), notAfter }
 }
 
 /** @returns the root that the store has then: another request may have been faster */

@@ -1,85 +1,136 @@
-/** The certificates of the cluster's CA for sites. Loaded on demand: the library is large. */
-import 'reflect-metadata'
-import {
-  createPrivateKey,
-  createPublicKey,
-  type KeyObject,
-  randomBytes,
-  webcrypto,
-} from 'node:crypto'
-import { isIP } from 'node:net'
-import {
-  AuthorityKeyIdentifierExtension,
-  BasicConstraintsExtension,
-  cryptoProvider,
-  ExtendedKeyUsage,
-  ExtendedKeyUsageExtension,
-  type Extension,
-  KeyUsageFlags,
-  KeyUsagesExtension,
-  PublicKey,
-  SubjectAlternativeNameExtension,
-  SubjectKeyIdentifierExtension,
-  X509CertificateGenerator,
-} from '@peculiar/x509'
+/**
+ * The certificates of the cluster's CA for sites (RFC 5280), with P-256 keys. They are encoded here, because the library for
+ * X.509 takes three times as long, and one `apply` may need hundreds. Nothing is parsed.
+ */
+import { createPublicKey, hash, type KeyObject, randomBytes, sign } from 'node:crypto'
+import { isIPv4 } from 'node:net'
+import { pemOf } from '../pem.ts'
 
-const KEY = { name: 'ECDSA', namedCurve: 'P-256' } as const
-const SIGNATURE = { ...KEY, hash: 'SHA-256' } as const
 /** For clients with a slow clock. */
 const CLOCK_SLACK_MS = 3_600_000
+const COMMON_NAME_MAX = 64
 
-cryptoProvider.set(webcrypto)
+/** X.690 */
+const TAG = {
+  ...{ boolean: 0x01, integer: 0x02, bits: 0x03, octets: 0x04, oid: 0x06, text: 0x0c },
+  ...{ utcTime: 0x17, time: 0x18, sequence: 0x30, set: 0x31 },
+  ...{ keyId: 0x80, dnsName: 0x82, address: 0x87, version: 0xa0, extensions: 0xa3 },
+}
+const OID = {
+  commonName: '550403',
+  subjectKeyId: '551d0e',
+  keyUsage: '551d0f',
+  subjectAltName: '551d11',
+  basicConstraints: '551d13',
+  authorityKeyId: '551d23',
+  extendedKeyUsage: '551d25',
+  serverAuth: '2b06010505070301',
+  ecdsaWithSha256: '2a8648ce3d040302',
+}
+const TRUE = der(TAG.boolean, Buffer.of(0xff))
+/** The first byte counts the unused bits. */
+const DIGITAL_SIGNATURE = der(TAG.bits, Buffer.of(7, 0x80))
+const SIGNS_CERTIFICATES_AND_LISTS = der(TAG.bits, Buffer.of(1, 0x06))
 
-/** Both return PEM. `key` is the private key of the subject. */
-export interface Signer {
-  server(names: readonly string[], key: KeyObject, notAfter: number): Promise<string>
-  /** For its own name and key, a root. */
-  ca(name: string, key: KeyObject, notAfter: number): Promise<string>
+export interface Party {
+  readonly name: string
+  /** private */
+  readonly key: KeyObject
 }
 
-/** @param issuer common name of the CA @param pem its private key */
-export async function signerOf(issuer: string, pem: string): Promise<Signer> {
-  const own = createPrivateKey(pem)
-  const der = own.export({ type: 'pkcs8', format: 'der' })
-  const signingKey = await webcrypto.subtle.importKey('pkcs8', der, KEY, false, ['sign'])
-  const authority = await AuthorityKeyIdentifierExtension.create(publicKeyOf(own))
-  const forServers = [
-    new BasicConstraintsExtension(false, undefined, true),
-    new KeyUsagesExtension(KeyUsageFlags.digitalSignature, true),
-    new ExtendedKeyUsageExtension([ExtendedKeyUsage.serverAuth]),
-  ]
-  const sign = async (name: string, publicKey: PublicKey, notAfter: number, more: Extension[]) => {
-    const certificate = await X509CertificateGenerator.create({
-      serialNumber: `4${randomBytes(16).toString('hex').slice(1)}`,
-      subject: [{ CN: [name.slice(0, 64)] }],
-      issuer: [{ CN: [issuer] }],
-      notBefore: new Date(Date.now() - CLOCK_SLACK_MS),
-      notAfter: new Date(notAfter),
-      signingAlgorithm: SIGNATURE,
-      publicKey,
-      signingKey,
-      extensions: [...more, authority],
-    })
-    return `${certificate.toString('pem')}\n`
-  }
-  return {
-    server(names, key, notAfter) {
-      const all = names.map(value => ({ type: isIP(value) === 0 ? 'dns' : 'ip', value }) as const)
-      const extensions = [...forServers, new SubjectAlternativeNameExtension(all)]
-      return sign(names[0] ?? '', publicKeyOf(key), notAfter, extensions)
-    },
-    async ca(name, key, notAfter) {
-      const publicKey = publicKeyOf(key)
-      return sign(name, publicKey, notAfter, [
-        // No limit of the path's length: a root vouches for its successor.
-        new BasicConstraintsExtension(true, undefined, true),
-        new KeyUsagesExtension(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign, true),
-        await SubjectKeyIdentifierExtension.create(publicKey),
-      ])
-    },
-  }
+/** @param names host names and IPv4 addresses @returns PEM */
+export function signServer(
+  issuer: Party,
+  { names, key }: { readonly names: readonly string[]; readonly key: KeyObject },
+  notAfter: number,
+): string {
+  const all = names.map(name =>
+    isIPv4(name)
+      ? der(TAG.address, Buffer.from(name.split('.').map(Number)))
+      : der(TAG.dnsName, Buffer.from(name)),
+  )
+  return certificate(issuer, { name: names[0] ?? '', key }, notAfter, [
+    extension('basicConstraints', sequence(), true),
+    extension('keyUsage', DIGITAL_SIGNATURE, true),
+    extension('extendedKeyUsage', sequence(oid('serverAuth'))),
+    extension('subjectAltName', sequence(...all)),
+  ])
 }
 
-function publicKeyOf(key: KeyObject): PublicKey {
-  return new PublicKey(createPublicKey(key).export({ type: 'spki', format: 'der' }))
+/** A root, if both are the same. There is no limit of the path's length: a root vouches for its successor. @returns PEM */
+export function signCa(issuer: Party, subject: Party, notAfter: number): string {
+  return certificate(issuer, subject, notAfter, [
+    extension('basicConstraints', sequence(TRUE), true),
+    extension('keyUsage', SIGNS_CERTIFICATES_AND_LISTS, true),
+  ])
+}
+
+function certificate(issuer: Party, subject: Party, notAfter: number, more: Buffer[]): string {
+  const algorithm = sequence(oid('ecdsaWithSha256'))
+  const publicKey = publicKeyOf(subject)
+  const extensions = sequence(
+    ...more,
+    extension('subjectKeyId', der(TAG.octets, keyIdOf(publicKey))),
+    extension('authorityKeyId', sequence(der(TAG.keyId, keyIdOf(publicKeyOf(issuer))))),
+  )
+  const signed = sequence(
+    der(TAG.version, der(TAG.integer, Buffer.of(2))),
+    // Positive, and without a leading zero.
+    der(TAG.integer, Buffer.of(0x40), randomBytes(15)),
+    algorithm,
+    nameOf(issuer),
+    sequence(timeOf(Date.now() - CLOCK_SLACK_MS), timeOf(notAfter)),
+    nameOf(subject),
+    publicKey,
+    der(TAG.extensions, extensions),
+  )
+  const signature = der(TAG.bits, Buffer.of(0), sign('sha256', signed, issuer.key))
+  return pemOf('CERTIFICATE', sequence(signed, algorithm, signature))
+}
+
+/** The export costs more than a signature. */
+const publicKeys = new WeakMap<KeyObject, Buffer>()
+
+function publicKeyOf({ key }: Party): Buffer {
+  const known = publicKeys.get(key) ?? createPublicKey(key).export({ type: 'spki', format: 'der' })
+  publicKeys.set(key, known)
+  return known
+}
+
+/** RFC 7093, 2 */
+function keyIdOf(publicKey: Buffer): Buffer {
+  return hash('sha256', publicKey, 'buffer').subarray(0, 20)
+}
+
+function nameOf({ name }: Party): Buffer {
+  const text = der(TAG.text, Buffer.from(name.slice(0, COMMON_NAME_MAX)))
+  return sequence(der(TAG.set, sequence(oid('commonName'), text)))
+}
+
+/** Years before 2050 have two digits. */
+function timeOf(ms: number): Buffer {
+  const text = new Date(ms).toISOString().replace(/[-:T]|\.\d+/g, '')
+  return text < '2050'
+    ? der(TAG.utcTime, Buffer.from(text.slice(2)))
+    : der(TAG.time, Buffer.from(text))
+}
+
+function extension(name: keyof typeof OID, value: Buffer, isCritical = false): Buffer {
+  return sequence(oid(name), ...(isCritical ? [TRUE] : []), der(TAG.octets, value))
+}
+
+function oid(name: keyof typeof OID): Buffer {
+  return der(TAG.oid, Buffer.from(OID[name], 'hex'))
+}
+
+function sequence(...parts: Buffer[]): Buffer {
+  return der(TAG.sequence, ...parts)
+}
+
+/** A certificate with 100 names has less than 64 KiB. */
+function der(tag: number, ...parts: Buffer[]): Buffer {
+  const content = Buffer.concat(parts)
+  const { length } = content
+  const size = length < 128 ? [length] : length < 256 ? [0x81, length] : [0x82, length >> 8, length]
+  return Buffer.concat([Buffer.of(tag, ...size), content])
 }

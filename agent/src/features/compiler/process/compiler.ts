@@ -141,6 +141,8 @@ export class Compiler {
     const order = this.#agent.known?.order ?? null
     const isAsked = order !== null && order !== this.#done
     const isOrdered = isAsked && !order.endsWith(ONLY_LOOK)
+    // They are large, and only whoever has given the order reads them.
+    if (order === null && this.#audit?.servers) this.#audit = { ...this.#audit, servers: undefined }
     await this.#nginx.look()
     this.#report()
     await this.#lookAtFiles(isOrdered, isAsked)
