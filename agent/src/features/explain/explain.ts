@@ -9,14 +9,14 @@
  * What must never happen: an explanation counts a hit, fills a bucket, or reaches a server.
  */
 import type { Explanation, Outcome } from '../../platform/explain.ts'
-import type { OwnServer } from '../../platform/rules/own-servers.ts'
+import type { OwnLocation, OwnServer } from '../../platform/rules/own-servers.ts'
 import { namesOf } from '../../platform/sites/parts.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import { type Visitor, visitorOf } from './proxy.ts'
 import { applyRules } from './rule-steps.ts'
 import { runScript, type Scene } from './script.ts'
 import { locationFor, type Port, portFor, problemsOf, type Server, serverFor } from './servers.ts'
-import { type Arrival, CHALLENGE, CHALLENGES, explainSite } from './site-steps.ts'
+import { type Arrival, CHALLENGE, CHALLENGES, explainSite, withSlash } from './site-steps.ts'
 import type { Visit } from './visit.ts'
 import { refused, served, Trail, type World } from './world.ts'
 
@@ -179,6 +179,11 @@ function explainOwn({ world, scene, trail }: Arrival, server: OwnServer): Outcom
   const path = String(scene.visit.path)
   if (server.answersChallenges && path.startsWith(CHALLENGES)) return trail.end('path', CHALLENGE)
   const location = locationFor(server.locations, path)
+  const isNamed = (name: string) => (each: OwnLocation) =>
+    each.words.at(-1) === name && !each.words[0]?.startsWith('~')
+  // nginx does that for a location with `proxy_pass`.
+  if (server.locations.find(isNamed(`${path}/`))?.pool && !server.locations.some(isNamed(path)))
+    return trail.end('path', withSlash(scene.visit))
   const answer = served('own-server', `your lines in ${(location ?? server).place} answer`)
   if (location === undefined) return answer
   trail.facts.path = location.words.join(' ')

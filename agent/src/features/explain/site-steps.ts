@@ -72,10 +72,14 @@ function beforeAccess(
     return refused('bad-request', 413, `the body may have at most ${size}`)
   if (place.directory === undefined || place.exact || rootFault(world, id, place)) return null
   const path = String(visit.path)
-  if (path === place.path && path !== '/')
-    return redirected(301, `${asUrl(path)}/${queryOf(visit)}`, 'a directory ends with a slash')
+  if (path === place.path && path !== '/') return withSlash(visit)
   const isHidden = /\/\.(?!well-known\/)/.test(path)
   return isHidden ? refused('no-path', 404, 'names that begin with a dot are not served') : null
+}
+
+export function withSlash(visit: Visit): Outcome {
+  const location = `${asUrl(String(visit.path))}/${queryOf(visit)}`
+  return redirected(301, location, 'this path needs a final slash')
 }
 
 function rootFault(world: World, id: string, { directory }: FullPlace): string | undefined {

@@ -6,7 +6,7 @@ import { until } from '../../../../scripts/lib/until.ts'
 import type { CertificateList } from '../../../src/features/certificates/api-types.ts'
 import { startCluster, temporaryDirectory } from '../../cluster/harness.ts'
 import { HAS_PEBBLE, startPebble } from './pebble.ts'
-import { cli, listed, succeed, visit } from './sites.ts'
+import { cli, listed, sitePortsOf, succeed, visit } from './sites.ts'
 
 t.setTimeout(600_000)
 
@@ -19,7 +19,7 @@ const setSite = (...args: string[]) => cli(nodes, 'site', 'set', ...args, ...TAR
 /** At each gateway. With `ca`, as a client that trusts only that. */
 function serials(name: string, ca?: string): Promise<(string | undefined)[]> {
   const options = (node: NodePlace) => ({
-    port: node.sitePorts.https,
+    port: sitePortsOf(node).https,
     ...(ca && { ca, rejectUnauthorized: true }),
   })
   return Promise.all(nodes.map(async node => (await visit(node, name, options(node)))?.serial))
@@ -57,7 +57,7 @@ t.test('the own CA', async t => {
 })
 
 t.test('ACME', { skip: !HAS_PEBBLE }, async t => {
-  const ports = { port: first.gatewayPort + 30, httpPort: first.sitePorts.http }
+  const ports = { port: first.gatewayPort + 30, httpPort: sitePortsOf(first).http }
   const pebble = await startPebble(t, temporaryDirectory(t), {
     ...ports,
     isSlow: false,

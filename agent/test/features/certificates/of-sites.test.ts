@@ -101,7 +101,7 @@ t.test('internal names get the own CA, which clients accept across its changes',
   const sites = { 'wiki.internal': { aliases: ['*.wiki.internal', '127.0.0.1'] } }
   await leader.follow(sites, { isAnswered: false })
   const first = rootOf(leader.state)
-  if (first === null) return t.fail('there is no root')
+  if (first === null) throw new Error('there is no root')
   t.notMatch(JSON.stringify([...leader.state.roots]), 'PRIVATE KEY')
   t.match(leader.stateOf('wiki.internal', sites['wiki.internal']), {
     state: 'valid',

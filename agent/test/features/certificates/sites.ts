@@ -12,6 +12,11 @@ import { type Ran, run } from '../../cli/harness.ts'
 
 export const tlsPort = ({ gatewayPort }: NodePlace): number => gatewayPort + 21
 
+export function sitePortsOf({ sitePorts }: NodePlace): { http: number; https: number } {
+  if (sitePorts === null) throw new Error('this node serves no sites')
+  return sitePorts
+}
+
 export function writeSite({ prefix }: NodePlace, text: string): void {
   mkdirSync(join(prefix, 'sites'), { recursive: true })
   writeFileSync(join(prefix, 'sites/site.conf'), text)

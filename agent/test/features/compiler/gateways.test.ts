@@ -83,6 +83,7 @@ function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
     clock: { now: () => time.now },
     local: {
       report: () => SETTLED,
+      ownServers: async () => [],
       findings: async () => ({ findings: [], failure: '', lack: '', isReloading: false }),
       latestIndex: async () => 7,
       compile: async () => {},

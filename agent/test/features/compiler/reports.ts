@@ -18,6 +18,7 @@ export const LATE: GatewayReport = {
 export function compilerWith(report: GatewayReport): { readonly gateways: Gateways } {
   const local: LocalGateway = {
     report: () => report,
+    ownServers: async () => [],
     findings: async () => ({ findings: [], failure: '', lack: '', isReloading: false }),
     latestIndex: async () => 7,
     compile: async () => {},

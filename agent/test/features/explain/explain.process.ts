@@ -15,7 +15,7 @@ import type { RuleList } from '../../../src/platform/rules/api-types.ts'
 import { hashPassword } from '../../../src/platform/sites/passwords.ts'
 import { startCluster } from '../../cluster/harness.ts'
 import { withoutMemory } from '../../nginx-program.ts'
-import { cli, succeed, writeSite } from '../certificates/sites.ts'
+import { cli, sitePortsOf, succeed, writeSite } from '../certificates/sites.ts'
 import { type Answer, send } from './visitor.ts'
 
 t.setTimeout(600_000)
@@ -23,7 +23,7 @@ t.setTimeout(600_000)
 const { SEED = '1', REQUESTS = '400' } = process.env
 
 function settingsOf(node: NodePlace): Record<string, unknown> {
-  const listen = `listen 127.0.0.1:${node.sitePorts.http}`
+  const listen = `listen 127.0.0.1:${sitePortsOf(node).http}`
   const snippet = (name: string) => `include snippets/raft-nginx/${name}.conf;`
   const pool = (name: string) => `{ set $raft_pool ${name}; ${snippet('pool')} }`
   writeSite(
@@ -31,7 +31,7 @@ function settingsOf(node: NodePlace): Record<string, unknown> {
     `server { ${listen} default_server; location / { return 204; } }
      server { ${listen}; server_name own.test .all.test taken.test; ${snippet('rules')}
        location / ${pool('shop')} location ^~ /api ${pool('api')} location = /api/x { return 204; }
-       location ~* \\.PDF$ ${pool('empty')} }
+       location /docs/ ${pool('api')} location ~* \\.PDF$ ${pool('empty')} }
      server { ${listen}; server_name mail.* "~^(?<n>\\d+)\\.test$";
        ${snippet('rules-base')} ${snippet('rules-redirect')} ${snippet('rules-deny')} location / ${pool('$host')} }`,
   )
@@ -40,7 +40,7 @@ function settingsOf(node: NodePlace): Record<string, unknown> {
 
 const { nodes } = await startCluster(t, { nodes: 1, compiler: 'auto' }, settingsOf)
 const node = nodes[0] as NodePlace
-const { http, https } = node.sitePorts
+const { http, https } = sitePortsOf(node)
 const www = join(dirname(node.directory), 'www')
 mkdirSync(www, { recursive: true })
 writeFileSync(join(www, 'index.html'), 'hello')
@@ -135,7 +135,7 @@ const CHOICES = {
   hosts: `shop.test shop.test shop.test SHOP.test. a.shop.test a.b.shop.test www.shop.test closed.shop.test plain.test bare.test
     off.test own.test all.test a.all.test taken.test mail.test 7.test 8.test other.test`,
   starts: `/ /api /api /%61pi /apix /admin /admin /docs /DOCS /docs/old /files /dead /old /login /item-7 /%C3%BC%20b
-    /.well-known/acme-challenge`,
+    /.well-known/acme-challenge/t`,
   rests: '/ /x /x /a.pdf /A.PDF // /. /.. /../admin /%2e%2e /%2Fx /.git /%25 /%ff /%zz ;p=1 /\\',
   queries: '? ?a=1 ?A=%31 ?k=a+b ?k=a%20b&z ?x=/../y',
   addresses: '127.0.0.1 127.0.1.1 127.0.1.1 127.0.1.9 127.0.2.7 127.0.3.1 127.0.3.7 127.0.9.1',
@@ -182,7 +182,7 @@ function compared(
     : location
   const statuses = { pool: [200], directory: [200, 403, 404, 405], 'own-server': [204] }
   const possible = outcome.status ? [outcome.status] : statuses[outcome.kind as 'pool']
-  const pools = outcome.kind === 'pool' ? servers.map(each => each.pool) : [undefined]
+  const pools: unknown[] = outcome.kind === 'pool' ? servers.map(each => each.pool) : [undefined]
   const announced = met('limit').filter(id => !id.startsWith('site:'))
   return [
     {
