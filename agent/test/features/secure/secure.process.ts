@@ -41,6 +41,12 @@ function changeSettings({ places }: EnrolledHost, more: object): void {
   writeFileSync(places.config, JSON.stringify({ ...settings, ...more }))
 }
 
+/** Those of `status`, except that these hosts have not started their nginx. */
+async function problemsOn(host: EnrolledHost): Promise<unknown[]> {
+  const { problems } = await json(host, 'status')
+  return problems.filter(({ name }: { name: string }) => name !== 'RaftNginxNginxDown')
+}
+
 /** Starts the agent. @returns what is closed in its first response */
 async function start(host: EnrolledHost): Promise<string[] | null> {
   let closed: string[] | null = null
@@ -66,7 +72,7 @@ t.test('init --secure is closed from the first response, and so are hosts that j
     t.ok(host.config.secure)
     t.strictSame(await start(host), OPENING_NAMES)
   }
-  t.strictSame((await json(second, 'status')).problems, [])
+  t.strictSame(await problemsOn(second), [])
   t.match(await second.ask('secure'), { code: 0, stdout: /^unchanged.*\nin force on: a, b, c\n/ })
 })
 
@@ -83,7 +89,7 @@ t.test('what is opened again is a problem everywhere, and stays open over a rest
     code: 0,
     stdout: new RegExp(`\nproblem: ${OPENING} is open.*\n.*nginx secure`),
   })
-  t.equal((await json(third, 'status')).problems.length, 1, 'once for all members')
+  t.equal((await problemsOn(third)).length, 1, 'once for all members')
   t.match((await third.ask('secure', 'list')).stdout, new RegExp(`${OPENING} +OPEN`))
   const get = async (path: string) => (await fetch(`http://${third.address}${path}`)).text()
   const { problems }: Fleet = JSON.parse(await get('/v1/fleet'))
