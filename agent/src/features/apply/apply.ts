@@ -46,9 +46,11 @@ export async function applyFile(
 ): Promise<void> {
   const source = await readSource(context, file, options)
   const { label, entries } = source
-  // Each of its mistakes is named, also without a cluster.
-  if (options.check || source.mistakes.length > 0 || entries.length === 0) {
-    const { mistakes, notes } = planFile({ ...source, stored: null, nowMs: Date.now() })
+  if (options.check || source.hasMistakes || entries.length === 0) {
+    // The mistakes are named also if no agent answers.
+    const asks = !options.check && entries.length > 0
+    const stored = asks ? await listRules(context, {}).then(storedOf, () => null) : null
+    const { mistakes, notes } = planFile({ ...source, stored, nowMs: Date.now() })
     refuseMistakes(context, source, mistakes)
     if (entries.length === 0 && !options.allowRemoval)
       throw failure(
@@ -108,6 +110,7 @@ async function readSource(context: Context, file: string, options: ApplyOptions)
     mistakes,
     owner,
     takesOver: options.takeOver ?? false,
+    hasMistakes: mistakes.length > 0,
   }
 }
 

@@ -16,7 +16,7 @@ import type { Section } from './file/sections.ts'
 import { type Mark, marksOf, type OwnRule, ownRules } from './marks.ts'
 import type { Owner } from './owner.ts'
 import { mistakesOf } from './refusals.ts'
-import { unusedPools } from './unused-pools.ts'
+import { freedPools, unusedPools } from './site-pools.ts'
 import { type Findings, nameOf, titleOf, wantedOf } from './wanted.ts'
 
 export interface Input {
@@ -27,6 +27,8 @@ export interface Input {
   /** Null: there is no cluster to ask, so pools that the file lacks are assumed to exist. */
   readonly stored: Stored | null
   readonly takesOver: boolean
+  /** Some entries could not be read, so none counts as removed. */
+  readonly hasMistakes: boolean
   readonly nowMs: number
 }
 
@@ -52,10 +54,11 @@ export function planFile(input: Input): Plan {
   const before: Stored = stored ?? (() => new Map())
   const findings: Findings = { mistakes: [], notes: [] }
   const entries = input.entries.filter(entry => !hasExpired(entry, nowMs, findings))
-  const wanted = wantedOf(entries, before, nowMs, findings)
-  const named = new Set([...entries.map(nameOf), ...wanted.keys()])
   const own = new Map(ownRules(sections, owner, before).map(each => [nameOf(each), each]))
-  const dropped = [...own.values()].filter(each => !named.has(nameOf(each)))
+  const freed = freedPools(entries, own, before)
+  const wanted = wantedOf(entries, overlay(before, freed), nowMs, findings)
+  const named = new Set([...entries.map(nameOf), ...wanted.keys()])
+  const dropped = [...own.values()].filter(each => !named.has(nameOf(each)) && !input.hasMistakes)
   const gone = dropped.filter(({ wasEdited }) => !wasEdited)
   const drafts: RuleChange[] = [
     ...[...wanted.values()].map(({ kind, id, rule }) => ({ kind, id, rule })),
@@ -72,6 +75,7 @@ export function planFile(input: Input): Plan {
   const changed = new Set([...wanted.values()].filter(differs).map(({ entry }) => entry))
   const written = entries.filter(entry => wanted.has(nameOf(entry)))
   const marks = marksOf(written, { ...input, changed, before, after }, findings)
+  for (const { id } of freed) if (wanted.has(`pool/${id}`)) marks.set(`pool/${id}`, null)
   for (const each of dropped.filter(({ wasEdited }) => wasEdited)) {
     findings.notes.push(
       `${titleOf(each)} stays, because it was edited since this file wrote it; the file no longer owns it`,
@@ -111,7 +115,7 @@ function changeOf(
   const applied = marks.get(`${kind}/${id}`)
   const mark = (applied === undefined ? {} : { applied }) as RuleFields
   if (!isChanged) return { kind, id, index, rule: mark, merge: true }
-  return { kind, id, index, rule: rule && { ...rule, ...(applied && mark) } }
+  return { kind, id, index, rule: rule && { ...rule, ...mark } }
 }
 
 function hasExpired(entry: Entry, nowMs: number, { notes }: Findings): boolean {

@@ -183,10 +183,10 @@ export class ChangePlan implements RuleView {
     checkTyped(kind, id, change.rule)
     const merged = () =>
       Object.entries({ ...old, ...change.rule }).filter(field => field[1] !== null)
-    // A rule that is replaced still belongs to its file.
-    const replaced = () =>
-      old?.applied ? { ...change.rule, applied: change.rule?.applied ?? old.applied } : change.rule
-    const rule = parseRule(kind, id, merge ? Object.fromEntries(merged()) : replaced())
+    // A rule that is replaced still belongs to its file, unless `applied` is null.
+    const { applied = old?.applied, ...fields } = change.rule ?? {}
+    const replaced = applied ? { ...fields, applied } : fields
+    const rule = parseRule(kind, id, merge ? Object.fromEntries(merged()) : replaced)
     if (rule.expires !== undefined && Date.parse(rule.expires) < this.#nowMs - JUST_ENDED_MS) {
       const now = new Date(this.#nowMs).toISOString()
       throw badRule(kind, id, `it expires at ${rule.expires}, but the leader's clock shows ${now}`)

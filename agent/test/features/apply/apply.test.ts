@@ -58,50 +58,56 @@ rules:
     /x: {to: /3, status: 302}
 `
 
-t.test('a file is applied at once, and then neither it nor an export changes anything', async t => {
-  t.match(await apply('shop.yaml', SHOP, '--preview'), { code: 0, stdout: 'would add 10' })
-  t.equal(await state(), '')
-  const { code, stdout } = await apply('shop.yaml', SHOP)
-  t.equal(code, STORED)
-  t.match(stdout, '+ site shop.example: ')
-  t.notMatch(stdout, /secret|apr1/)
-  t.equal(new Set((await rules.list()).map(({ index }) => index)).size, 1)
-  for (const line of [
-    'pool drain shop.example 127.0.0.1:1',
-    'pool down api 127.0.0.1:4',
-    'deny add 198.51.100.1 --for 1h',
-  ])
-    t.equal((await cli(line)).code, 0)
-  await rules.change([
-    { kind: 'site', id: 'shop.example', rule: { maintenance: { on: true } }, merge: true },
-  ])
-  const before = await state()
-  t.match(await apply('elsewhere/renamed.yaml', SHOP), {
-    code: STORED,
-    stdout: /^unchanged/,
-    stderr: /stays in maintenance.*127.0.0.1:1 \(drain\)/s,
-  })
-  t.equal(await state(), before)
-  t.match(await apply('shop.yaml', SHOP.replace('tls: off', 'tls: off\n    maintenance: false')), {
-    stdout: '~ site shop.example: maintenance.on true → none',
-  })
-  const opened = await state()
-  for (const line of ['export', 'export --json', 'export --name shop']) {
-    const exported = await cli(line)
-    t.match(exported.stdout, /\$schema.*apply\.schema\.json/)
-    t.notMatch(exported.stdout, /198\.51|drain/)
+longTest(
+  'a file is applied at once, and then neither it nor an export changes anything',
+  async t => {
+    t.match(await apply('shop.yaml', SHOP, '--preview'), { code: 0, stdout: 'would add 10' })
+    t.equal(await state(), '')
+    const { code, stdout } = await apply('shop.yaml', SHOP)
+    t.equal(code, STORED)
+    t.match(stdout, '+ site shop.example: ')
+    t.notMatch(stdout, /secret|apr1/)
+    t.equal(new Set((await rules.list()).map(({ index }) => index)).size, 1)
+    for (const line of [
+      'pool drain shop.example 127.0.0.1:1',
+      'pool down api 127.0.0.1:4',
+      'deny add 198.51.100.1 --for 1h',
+    ])
+      t.equal((await cli(line)).code, 0)
+    await rules.change([
+      { kind: 'site', id: 'shop.example', rule: { maintenance: { on: true } }, merge: true },
+    ])
+    const before = await state()
+    t.match(await apply('elsewhere/renamed.yaml', SHOP), {
+      code: STORED,
+      stdout: /^unchanged/,
+      stderr: /stays in maintenance.*127.0.0.1:1 \(drain\)/s,
+    })
+    t.equal(await state(), before)
     t.match(
-      await apply('export.yaml', exported.stdout),
-      { code: STORED, stdout: /^unchanged/ },
-      line,
+      await apply('shop.yaml', SHOP.replace('tls: off', 'tls: off\n    maintenance: false')),
+      {
+        stdout: '~ site shop.example: maintenance.on true → none',
+      },
     )
-  }
-  t.equal(await state(), opened)
-  const { text } = await connect(base).request<{ text: string }>('GET', '/v1/export')
-  t.equal(text.replace(/.*/, ''), (await cli('export')).stdout.replace(/.*/, ''))
-})
+    const opened = await state()
+    for (const line of ['export', 'export --json', 'export --name shop']) {
+      const exported = await cli(line)
+      t.match(exported.stdout, /\$schema.*apply\.schema\.json/)
+      t.notMatch(exported.stdout, /198\.51|drain/)
+      t.match(
+        await apply('export.yaml', exported.stdout),
+        { code: STORED, stdout: /^unchanged/ },
+        line,
+      )
+    }
+    t.equal(await state(), opened)
+    const { text } = await connect(base).request<{ text: string }>('GET', '/v1/export')
+    t.equal(text.replace(/.*/, ''), (await cli('export')).stdout.replace(/.*/, ''))
+  },
+)
 
-t.test('redirects follow the order of the file, and pools go with their site', async t => {
+longTest('redirects follow the order of the file, and pools go with their site', async t => {
   const next = SHOP.replace('    /z: /1\n', '    /w: /0\n')
     .replace(/ +- \{path: \/old.*\n/, '')
     .concat('    /z: /1\n')
@@ -125,6 +131,15 @@ t.test('redirects follow the order of the file, and pools go with their site', a
   t.match(await apply('shop.yaml', 'name: shop\n', '--allow-removal'), { code: 0 })
   t.match(await state(), /^purge \S+ \d+\ndeny 198.51.100.1 \d+$/)
   await cli('deny remove 198.51.100.1')
+})
+
+longTest("a pool of the file becomes its site's own, and goes with it", async t => {
+  const site = (fields: string) => `sites:\n  a.example: {tls: off, ${fields}}\n`
+  await apply('own.yaml', `${site('pool: a.example')}pools: {a.example: 127.0.0.1:1}\n`)
+  t.match(await apply('own.yaml', site('to: 127.0.0.1:1')), { code: STORED })
+  t.match(await apply('own.yaml', site('to: 127.0.0.1:1')), { stdout: /^unchanged/ })
+  t.match(await apply('own.yaml', site('redirect: https://b.example')), { code: STORED })
+  t.strictSame(await idsOf('pool'), [])
 })
 
 t.test('a file removes only what it has made, and nobody has edited', async t => {

@@ -2,9 +2,10 @@
 import type { z } from 'zod'
 import type { RuleFields } from '../../../platform/rules/api-types.ts'
 import { LINE } from '../../../platform/rules/kind.ts'
-import { faultsOf } from '../../../platform/sites/faults.ts'
-import type { SiteSpec } from '../../../platform/sites/site.ts'
+import { placesOf } from '../../../platform/sites/parts.ts'
+import { type SiteSpec, siteSpec } from '../../../platform/sites/site.ts'
 import { parseServerWord } from '../../pools/commands.ts'
+import { BadSite, planSite } from '../../sites/commands.ts'
 import { type Mistake, quoted } from './mistakes.ts'
 import type { Section } from './sections.ts'
 import { type Field, readTrees, type Tree } from './tree.ts'
@@ -162,18 +163,35 @@ function checked(
 ): RuleFields | null {
   const whole = completed(kind.name, given)
   const { data } = schema.safeParse(whole)
-  if (data === undefined) {
-    for (const issue of schema.safeParse(whole, { reportInput: true }).error?.issues ?? []) {
-      const path = issue.path.join('.')
-      if (!reader.hasRefused(path)) reader.refuse(path, issueText(path, issue))
-    }
-  } else if (kind.name === 'site' && reader.isValid) {
-    for (const { field, message } of faultsOf(data as SiteSpec, id))
-      reader.refuse(field, `${field}: ${message}`)
+  const issues = data ? [] : (schema.safeParse(whole, { reportInput: true }).error?.issues ?? [])
+  for (const issue of issues) {
+    const path = issue.path.join('.')
+    if (!reader.hasRefused(path)) reader.refuse(path, issueText(path, issue))
   }
+  // Those of a valid site are found when it is planned.
+  if (kind.name === 'site' && !reader.isValid) checkServers(id, given, reader)
   const fault = reader.isValid ? kind.typedFault?.(whole) : null
   if (fault) reader.refuse('', fault)
   return reader.isValid ? (data as RuleFields) : null
+}
+
+/** The servers of a site that has other mistakes. */
+function checkServers(id: string, site: SiteSpec, reader: TypedReader): void {
+  for (const [prefix, place] of placesOf(site)) {
+    // A path with a mistake is undefined.
+    const { data } = siteSpec.safeParse({
+      to: place?.to,
+      backup: place?.backup,
+      protocol: place?.protocol,
+    })
+    try {
+      if (data?.to) planSite(id, data, () => new Map())
+    } catch (error) {
+      if (!(error instanceof BadSite)) throw error
+      for (const { field, message } of error.errors)
+        reader.refuse(prefix + field, `${prefix}${field}: ${message}`)
+    }
+  }
 }
 
 /** What a file may spell more briefly than the schema. */

@@ -64,7 +64,7 @@ function sectionSchema({ kind: { name }, idField, shape }: Section): object {
   }
 }
 
-function widened({ short, id: _, pattern, ...rest }: Shape): object {
+function widened({ short, id: _, format: __, pattern, ...rest }: Shape): object {
   const inner = (each: unknown): object => widened(shapeOf(each) ?? {})
   const { properties, additionalProperties, propertyNames, items, anyOf, description } = rest
   const values = shapeOf(additionalProperties)
@@ -81,6 +81,7 @@ function widened({ short, id: _, pattern, ...rest }: Shape): object {
     propertyNames: propertyNames && inner(propertyNames),
     items: items && inner(items),
     anyOf: anyOf?.map(inner),
+    allOf: rest.allOf?.map(inner),
   }
   const bare = short ? properties?.[short] : items
   // A pattern that fits 0, as that of a size does.

@@ -52,8 +52,12 @@ export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree
   const documents = yaml.parseAllDocuments(forParser(text), { ...options, lineCounter })
   const lineAt = (offset: number): number => lineCounter.linePos(offset).line
   const errors = new Map<number, Yaml.YAMLError>()
-  for (const error of documents.flatMap(document => document.errors))
-    if (!errors.has(lineAt(error.pos[0]))) errors.set(lineAt(error.pos[0]), error)
+  for (const error of documents.flatMap(document => document.errors)) {
+    // After a mistake, the lines below only seem to be indented wrongly.
+    const follows =
+      errors.has(lineAt(error.pos[0])) || (errors.size > 0 && error.code === 'BAD_INDENT')
+    if (!follows) errors.set(lineAt(error.pos[0]), error)
+  }
   for (const [line, { code, message }] of errors)
     mistakes.push({ line, text: ADVICE[code] ?? `invalid YAML or JSON: ${restored(message)}` })
   if (errors.size > 0) return []
@@ -67,9 +71,12 @@ export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree
 
 /** Lines keep their numbers. */
 function forParser(text: string): string {
-  const isJson = /^\s*(?:\/\/.*\s*)*\{/.test(text.slice(0, 10_000))
-  // Web pages indent with no-break spaces.
-  const spaced = text.replace(/^ ?\u00a0[ \u00a0]*/gm, start => ' '.repeat(start.length))
+  const isJson = /^\s*(?:\/\/.*\s*)*\{/.test(text.slice(0, 10_000).replace(/^```\w*$/m, ''))
+  // Text from a web page has no-break spaces, and perhaps the fence of Markdown.
+  const spaced = text
+    .replace(/^ ?\u00a0[ \u00a0]*/gm, start => ' '.repeat(start.length))
+    .replace(/^([ \t]*(?:-|(?:- )?\S+:))\u00a0/gm, '$1 ')
+    .replace(/^```\w*$/gm, '')
   // Beside lines that are indented with spaces, nobody knows how wide a tab is.
   const hasOnlyTabs = isJson || !/^ +[^\s#]/m.test(spaced)
   const indented = hasOnlyTabs ? spaced.replace(/^\t+/gm, tabs => '  '.repeat(tabs.length)) : spaced

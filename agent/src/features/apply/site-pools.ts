@@ -1,8 +1,11 @@
-/** A site's own pools go when the site no longer has them, unless something else uses them once the whole file is applied. */
+/** The pools that hold the servers which a site names. They have no owner of their own, and come and go with the site. */
 import type { RuleChange } from '../../platform/rules/api-types.ts'
 import { poolsOf } from '../../platform/sites/parts.ts'
+import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
 import { overlay, type Stored } from './declared.ts'
-import type { Findings } from './wanted.ts'
+import type { Entry } from './file/entries.ts'
+import type { OwnRule } from './marks.ts'
+import { type Findings, nameOf } from './wanted.ts'
 
 /** The pools that sites and canaries use, each with one of its users. */
 function usersOf(stored: Stored): Map<string, string> {
@@ -18,7 +21,22 @@ function usersOf(stored: Stored): Map<string, string> {
   return new Map([...registered, ...canaries, ...sites])
 }
 
-/** @param named `kind/id` of all that the file has */
+/** A pool that the file has had below `pools:` becomes a site's own if the site now names the servers. */
+export function freedPools(
+  entries: readonly Entry[],
+  own: ReadonlyMap<string, OwnRule>,
+  before: Stored,
+): RuleChange[] {
+  const named = new Set(entries.map(nameOf))
+  const sites = entries.filter(({ section }) => section.kind.name === 'site')
+  return [...before('pool').values()].flatMap(({ id, rule }) => {
+    const isFree = own.has(`pool/${id}`) && !named.has(`pool/${id}`)
+    const site = isFree && sites.find(each => isPoolNameOf(each.id, id))
+    return site ? { kind: 'pool', id, rule: { ...rule, site: site.id } } : []
+  })
+}
+
+/** Those that no site has any more go, unless something else uses them. @param named `kind/id` of all that the file has */
 export function unusedPools(
   drafts: readonly RuleChange[],
   named: ReadonlySet<string>,
