@@ -74,6 +74,7 @@ export async function traffic(t: Test, scene: SiteScene): Promise<void> {
   await tab.page.waitForResponse(/range=7d/)
   await tab.button('Deny 127.0.0.1').press('Enter')
   await tab.sees('raft-nginx deny add 127.0.0.1')
+  await tab.sees('This address is internal')
   await tab.button('Cancel').press('Enter')
   await tab.link('Sites').first().press('Enter')
   await tab.sees('3 sites')

@@ -1,6 +1,6 @@
 /** What the reader may do, as the agent describes it. The views offer nothing else. */
 import type { CallerJson } from '../../src/platform/caller.ts'
-import { Scopes } from '../../src/platform/scopes.ts'
+import { Scopes, splitScope } from '../../src/platform/scopes.ts'
 import { Store, useStore } from './store.ts'
 
 type Access = CallerJson['rules'][number]['access']
@@ -46,7 +46,7 @@ export class Rights {
   }
 
   #hasAny(kinds: readonly string[]): boolean {
-    return kinds.some(kind => this.#scopes.hasKind(kind))
+    return this.caller.allow.some(scope => kinds.includes(splitScope(scope)[0]))
   }
 
   mayChangeCertificate(names: readonly string[]): boolean {

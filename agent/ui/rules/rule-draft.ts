@@ -36,6 +36,8 @@ export interface KindForm {
   /** For a form whose values are not the rule's. */
   toValues?(rule: Values): Values
   toRule?(values: Values, stored: Values): Values
+  /** For valid values that may do harm. */
+  warning?(values: Values): string | null
   /** Runs before the write. @throws if the change looks like a slip */
   guard?(rule: Values, stored: Values): Promise<void>
 }

@@ -9,7 +9,7 @@ import type {
 } from '../../src/platform/rules/api-types.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
-import { askJson, codeOf, getJson, isOutdated, messageOf, postJson } from '../lib/api.ts'
+import { askJson, codeOf, getJson, isOutdated, messageOf, postJson, statusOf } from '../lib/api.ts'
 import { ask, attempt, type Done, useDialog } from '../parts/actions.tsx'
 import { Button, Notice } from '../parts/basics.tsx'
 import { ReloadNote } from './gateways.tsx'
@@ -54,8 +54,11 @@ interface RuleFormProps {
 
 function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.Element {
   const { kind, about } = draft.form
-  const preview = (change: RuleChange, signal?: AbortSignal): Promise<RulesChanged> =>
-    askJson('/v1/rules/preview', { changes: [change] }, signal)
+  const preview = (change: RuleChange, signal?: AbortSignal): Promise<unknown> =>
+    askJson('/v1/rules/preview', { changes: [change] }, signal).catch((error: unknown) => {
+      // A leader of version 1.1 has no preview, and checks only the write.
+      if (statusOf(error) !== 404) throw error
+    })
   /** The API names no field for a bad id. It is the id if even the removal gets the same error. */
   const blameId = async (error: unknown, change: RuleChange): Promise<never> => {
     if (reopen) throw error
@@ -85,7 +88,8 @@ function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.E
       preview={async (values, signal) => {
         const change = draft.change(values)
         await preview(change, signal).catch(error => blameId(error, change))
-        return null
+        const warning = draft.form.warning?.(values)
+        return warning && <p class="warn toned">{warning}</p>
       }}
       save={save}
       reopen={reopen}

@@ -24,10 +24,10 @@ interface TrafficProps {
 }
 
 export function Curves({ traffic }: TrafficProps): JSX.Element {
-  const { curves, total, from, stepMs, range } = traffic
+  const { curves, total, from, stepMs, range, now } = traffic
   const { length } = curves.requests
   const first = Math.max(0, Math.min(length - STEPS_MIN, curves.requests.findIndex(Boolean) - 1))
-  const times = curves.requests.map((_, at) => from + (at + 1) * stepMs).slice(first)
+  const times = curves.requests.map((_, at) => Math.min(now, from + (at + 1) * stepMs)).slice(first)
   const curve = (
     name: keyof typeof curves,
     label: string,
