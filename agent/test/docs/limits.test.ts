@@ -283,7 +283,7 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
     constantIn('features/certificates', 'FOLDERS_MAX'),
   ),
   'names of one ordered certificate': count(
-    numberIn('features/certificates', "\\.max\\((?=\\d+, 'a certificate has)"),
+    numberIn('platform/host-names.ts', "\\.max\\((?=\\d+, 'a certificate has)"),
   ),
   'trials that run at a time': count(constantIn('features/certificates', 'TRIALS_MAX')),
   "time of the shipped hook's tool": `${constantIn('features/certificates', 'TOOL_SECONDS')} s`,

@@ -52,10 +52,15 @@ const UNSETTLED = {
 }
 const EXAMPLE = `${SITES_PATH}/shop.example`
 
+const whole = z
+  .string()
+  .regex(/^\d{1,16}$/, 'must be a whole number')
+  .transform(Number)
+  .pipe(z.int())
 const listQuery = z.object({
   search: z.string().toLowerCase().default(''),
-  offset: z.coerce.number().int().min(0).default(0),
-  limit: z.coerce.number().int().min(0).max(PAGE_SITES_MAX).default(PAGE_SITES_MAX),
+  offset: whole.default(0),
+  limit: whole.transform(count => Math.min(count, PAGE_SITES_MAX)).default(PAGE_SITES_MAX),
 })
 
 export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
@@ -98,7 +103,7 @@ export const SITE_ROUTES: readonly RouteOf<Sites>[] = [
     parameters: [
       query('search', 'Only sites with this text in a name, in their summary or in their reason.'),
       query('offset', 'Skip this many sites.', index),
-      query('limit', 'At most this many sites: 10,000 by default.', index),
+      query('limit', 'At most this many sites: by default, and never more than, 10,000.', index),
     ],
     reply: { description: 'One page of sites.', schema: siteList },
     responses: { 400: { description: 'A parameter is invalid.' }, ...THROUGH_GATEWAY },
