@@ -117,7 +117,6 @@ export type PoolStatus = Json<typeof poolStatus>
 export type PoolList = Json<typeof poolList>
 export type Registration = Json<typeof registration>
 export type Registered = Json<typeof registered>
-export type Deregistration = Json<typeof deregistration>
 export type StateChange = Json<typeof stateChange>
 export type RequestsQuestion = Json<typeof requestsQuestion>
 export type GatewayRequests = Json<typeof gatewayRequests>
