@@ -97,5 +97,5 @@ export async function lossOfTheLeader(t: Test, fleet: Gateways): Promise<void> {
     const found = ((await response.json()) as PoolList).pools[0]?.servers ?? []
     return !found.some(({ address }) => address === b.address) && found
   })
-  t.match(servers, [{ address: a.address, state: 'drain' }], living?.output())
+  t.match(servers, [{ address: a.address, state: 'drain' }], living?.output() ?? '')
 }
