@@ -9,7 +9,7 @@ import { linkTo } from '../lib/location.ts'
 import { ask, attempt, Confirm, type Done } from '../parts/actions.tsx'
 import { Button } from '../parts/basics.tsx'
 import { PURGE_FORM } from '../rules/kind-forms.ts'
-import { newRule } from '../rules/rule-form.tsx'
+import { newRule, writeRules } from '../rules/rule-form.tsx'
 import { specCommand } from './site-fields.ts'
 import { editSite, outcomeOf, pathOf, putSite } from './site-form.tsx'
 
@@ -18,7 +18,7 @@ export function SiteActions({ site }: { readonly site: SiteInfo }): JSX.Element 
   return (
     <>
       {placesOf(spec).some(([, { cache }]) => cache) && (
-        <Button onClick={() => newRule(PURGE_FORM, { id: name })}>Purge the cache</Button>
+        <Button onClick={() => askToPurge(site)}>Purge the cache</Button>
       )}
       <Button onClick={() => askForMaintenance(site)}>
         {spec.maintenance?.on ? 'End maintenance' : 'Maintenance'}
@@ -29,6 +29,31 @@ export function SiteActions({ site }: { readonly site: SiteInfo }): JSX.Element 
       </Button>
     </>
   )
+}
+
+/** A purge names hosts, and takes no wildcard. */
+function askToPurge({ name, names }: SiteInfo): void {
+  const hosts = names.filter(each => !each.startsWith('*'))
+  const run = async (): Promise<Done> => {
+    await writeRules(...hosts.map(id => ({ kind: 'purge', id, rule: {} })))
+    return { message: `Purged ${hosts.join(', ')}` }
+  }
+  if (hosts.length === 0) newRule(PURGE_FORM)
+  else
+    ask(
+      <Confirm
+        title={`Purge the cache of ${name}?`}
+        verb="Purge"
+        command={commandLine('purge', ...hosts)}
+        run={run}
+      >
+        <p>
+          All gateways fetch the pages of {hosts.join(', ')} again.
+          {hosts.length < names.length && ' Names below a wildcard are not purged.'} For single
+          pages or other names, add a purge in the view Rules.
+        </p>
+      </Confirm>,
+    )
 }
 
 function askForMaintenance({ name, spec, index }: SiteInfo): void {
