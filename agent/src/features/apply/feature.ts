@@ -21,7 +21,7 @@ const NO_SITES = refuse(501, 'NO_KEYS', 'this agent stores no sites')
 const EXPORTED_MAX = 1_500
 
 /** Each is null if this agent stores no sites. */
-interface Service {
+export interface Service {
   readonly rules: RuleBook | null
   readonly certificates: SiteCertificates | null
 }

@@ -15,7 +15,7 @@ import type { World } from './world.ts'
 const BARRIER_MS = 1_000
 const COMPILER_MS = 5_000
 
-interface Needs {
+export interface Needs {
   readonly rules: RuleBook
   readonly gateway: LocalGateway
   readonly certificates: SiteFollower
