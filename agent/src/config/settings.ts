@@ -167,7 +167,7 @@ const rules = z.strictObject({
     .enum(['auto', 'manual'])
     .default('manual')
     .describe(
-      'Who reloads the nginx of this node after rules were compiled. auto: the compiler. manual: you, or `raft-nginx rules compile`; the files are written all the same.',
+      'Who reloads the nginx of this node after rules were compiled. auto: the compiler. manual: you, or `raft-nginx rules compile`, except for sites; the files are written all the same.',
     ),
   exact_hits_below: whole(0, 1e9)
     .default(500)

@@ -11,13 +11,18 @@ export const NAME_CHARS_USUAL = BUCKET_BYTES.usual - BUCKET_BYTES.overhead
 const NAMES_MAX = { bucket: 40, hash: 200 }
 
 /** A second line of these would stop nginx, and the operator may write one. So they are there only if they are needed. */
-export function hashLines(ours: readonly string[], neighbours: Neighbours): Lines {
+export function hashLines(
+  ours: readonly string[],
+  hasVariables: boolean,
+  neighbours: Neighbours,
+): Lines {
   const names = [...ours, ...neighbours.names]
   const line = (isNeeded: boolean, name: string, value: number) =>
     when(isNeeded && called(neighbours.http, name).length === 0, `${name} ${value};`)
   const { length } = names
   const isCrowded = length > NAMES_MAX.bucket || names.some(name => keyOf(name) > NAME_CHARS_USUAL)
   return [
+    ...line(hasVariables, 'variables_hash_max_size', 4_096),
     ...line(isCrowded, BUCKET_SIZE, BUCKET_BYTES.ours),
     ...line(length > NAMES_MAX.hash, 'server_names_hash_max_size', length > 8_192 ? 65_536 : 8_192),
   ]

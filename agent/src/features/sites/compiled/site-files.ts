@@ -123,11 +123,12 @@ class Renderer {
     const served = [...this.#servers.values()]
     const names = [...served.flatMap(each => each.names), ...this.#reserved]
     const hasCache = served.some(({ site }) => fullPlaces(site).some(usesCache))
+    const definitions = definitionsFor(servers, settings)
     const head = [
       '# The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".',
-      ...hashLines(names, neighbours),
+      ...hashLines(names, definitions.length > 0 || servers.includes(' auth_request '), neighbours),
       ...when(hasCache, cacheLine(directories.cache, CACHE_ZONE, settings.cacheMb)),
-      ...definitionsFor(servers, settings),
+      ...definitions,
       ...this.#defaultServer(),
     ]
     const secure = this.#secure()
