@@ -13,6 +13,7 @@ import { type Configuration, digestOf, reloadFileOf } from './configuration.ts'
 import {
   type Description,
   type Files,
+  FOLDER_FILE,
   type Generations,
   MAIN,
   NO_PART,
@@ -252,8 +253,8 @@ function withSites(surroundings: Surroundings, sites: SitesPart | undefined): Su
 function foldersOf(files: Files): Record<string, string> {
   const folders = new Map<string, string>()
   for (const [name, text] of files) {
-    const [top, folder = ''] = name.split('/')
-    if (top === 'certificates') folders.set(folder, digestOf(`${folders.get(folder)} ${text}`))
+    const folder = FOLDER_FILE.exec(name)?.[1]
+    if (folder) folders.set(folder, digestOf(`${folders.get(folder)} ${name} ${text}`))
   }
   return Object.fromEntries(folders)
 }

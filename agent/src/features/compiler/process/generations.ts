@@ -7,8 +7,9 @@
  *                                 generation.json   what it was made from
  *                                 certificates -> ../../parts/<key>/certificates
  *
- * The certificates are thousands of files that seldom change, so generations share them by a link. `current`, beside
- * `generations`, leads to the newest one too: a container's /etc/nginx does not outlast a restart.
+ * The certificates are thousands of files that seldom change, so generations share them by a link, and parts share
+ * the folder of each site in the same way. `current`, beside `generations`, leads to the newest one too: a
+ * container's /etc/nginx does not outlast a restart.
  */
 import { linkSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -83,6 +84,7 @@ const NAME = /^[0-9]+-[\w-]+$/
 const PART = 'part.json'
 const PART_KEY = /^[\w-]+$/
 const PART_FILE = /^(?:[^./\0][^/\0]*\/)+[^./\0][^/\0]*$/
+export const FOLDER_FILE = /^certificates\/([^/]+)\/(.+)$/
 export const NO_PART: Part = { digest: null, key: '', http: '' }
 /** An nginx that has read `http.conf` just before the link was switched still needs the other files. */
 const KEPT_MS = 20_000
@@ -94,6 +96,7 @@ export class Generations {
   activeFiles: Files = new Map()
   readonly #directories: LinkedDirectories
   readonly #parts: LinkedDirectories
+  readonly #folders: LinkedDirectories
   readonly #link: string
   readonly #current: string
   readonly #onCrashPoint: (point: CrashPoint) => void
@@ -108,10 +111,13 @@ export class Generations {
     const link = this.#link
     this.#directories = new LinkedDirectories({ parent, link, names: NAME, mode: 0o700 })
     this.#current = join(paths.workDirectory, 'current')
-    this.#parts = new LinkedDirectories({
-      ...{ parent: join(paths.workDirectory, 'parts'), link: this.#current },
-      ...{ names: PART_KEY, mode: 0o700 },
-    })
+    const shared = (name: string) =>
+      new LinkedDirectories({
+        ...{ parent: join(paths.workDirectory, name), link: this.#current },
+        ...{ names: PART_KEY, mode: 0o700 },
+      })
+    this.#parts = shared('parts')
+    this.#folders = shared('folders')
   }
 
   /** Reads what is on disk, and removes what a crash has left. @throws Error if something else has the link's name */
@@ -121,6 +127,7 @@ export class Generations {
       throw new Error(`${this.#link} exists and is not a symbolic link: move it away`)
     }
     this.#parts.open()
+    this.#folders.open()
     this.mendCurrent()
     const active = directories.active()
     const names = directories.names().sort((a, b) => serialOf(a) - serialOf(b))
@@ -152,12 +159,28 @@ export class Generations {
   writePart(part: Part, files: Files): void {
     if (part.key === '' || this.#parts.has(part.key)) return
     this.#parts.write(part.key, staged => {
+      const folders = new Map<string, [name: string, text: string][]>()
       for (const [file, text] of files) {
         if (!PART_FILE.test(file)) throw new Error(`${JSON.stringify(file)} is not a file name`)
-        this.#add(staged, file, text, this.activeText(file) === text)
+        const [, folder = '', name = ''] = FOLDER_FILE.exec(file) ?? []
+        if (part.folders?.[folder])
+          folders.set(folder, [...(folders.get(folder) ?? []), [name, text]])
+        else this.#add(staged, file, text, this.activeText(file) === text)
       }
+      if (folders.size > 0) mkdirSync(join(staged, 'certificates'), { recursive: true })
+      for (const [folder, own] of folders)
+        this.#linkFolder(join(staged, 'certificates', folder), part.folders?.[folder] ?? '', own)
       writeDurable(join(staged, PART), JSON.stringify(part), 0o600)
     })
+  }
+
+  #linkFolder(path: string, digest: string, files: readonly [string, string][]): void {
+    if (!this.#folders.has(digest)) {
+      this.#folders.write(digest, staged => {
+        for (const [name, text] of files) writeDurable(join(staged, name), text, 0o600)
+      })
+    }
+    symlinkSync(`../../../folders/${digest}`, path)
   }
 
   /** Reads a file of the active generation; null: it has none of that name. */
@@ -245,6 +268,8 @@ export class Generations {
     for (const key of this.#parts.names()) {
       if (!this.#linked.some(({ part }) => part.key === key)) this.#parts.remove(key)
     }
+    const used = new Set(this.#linked.flatMap(({ part }) => Object.values(part.folders ?? {})))
+    for (const digest of this.#folders.names()) if (!used.has(digest)) this.#folders.remove(digest)
   }
 
   #add(staged: string, file: string, text: string, isUnchanged: boolean): void {

@@ -27,7 +27,7 @@ export interface PortPlan {
   readonly problem: string
 }
 
-export interface PortWish {
+interface PortWish {
   readonly port: number
   readonly isTls: boolean
   /** null: all */
