@@ -322,6 +322,29 @@ const SITES: Readonly<Record<string, string>> = {
   'sites in one `GET /v1/sites`': count(constantIn('features/sites', 'PAGE_SITES_MAX')),
 }
 
+const TRAFFIC_CODE = 'features/traffic'
+
+const HISTORY: Readonly<Record<string, string>> = {
+  '[history of traffic](traffic.md#what-is-kept) of one gateway, on disk': bytes(
+    constantIn(TRAFFIC_CODE, 'FILE_BYTES_MAX'),
+  ),
+  'the same in memory, on a node without a disk': bytes(
+    constantIn(TRAFFIC_CODE, 'MEMORY_BYTES_MAX'),
+  ),
+  'busiest paths, and addresses, of a site in a step': count(
+    constantIn(TRAFFIC_CODE, 'RANKED_MAX'),
+  ),
+  'rules in the refusals of a site': count(constantIn(TRAFFIC_CODE, 'REFUSALS_MAX')),
+  "sites, pools or servers in a member's traffic": count(constantIn(TRAFFIC_CODE, 'ROWS_MAX')),
+  'different questions about traffic at a time': count(constantIn(TRAFFIC_CODE, 'QUESTIONS_MAX')),
+  'sites, pools or servers in `/metrics`, each': count(
+    constantIn(`${TRAFFIC_CODE}/totals.ts`, 'NAMES_MAX'),
+  ),
+  'sites or pools with the same problem, for each member': count(
+    constantIn(TRAFFIC_CODE, 'LISTED_MAX'),
+  ),
+}
+
 const keysZoneMiB = numberIn('nginx', "const DEFAULT_EDGE_SIZE = '")
 
 const ZONES: Readonly<Record<string, string>> = {
@@ -336,7 +359,15 @@ t.test('limits.md lists the limits of the source code, each once', async t => {
   const page = read('../../docs/limits.md').replace(/^\|.*\n\| ---.*$/gm, '')
   const rows = [...page.matchAll(/^\| ([^|*]+) \| ([^|]+) \| /gm)]
   const found = rows.map(([, limit = '', value = '']) => [limit, value] as const)
-  const expected = { ...STORE, ...SQL, ...RULES, ...SITES, ...CERTIFICATES_AND_FILES, ...ZONES }
+  const expected = {
+    ...STORE,
+    ...SQL,
+    ...RULES,
+    ...SITES,
+    ...CERTIFICATES_AND_FILES,
+    ...HISTORY,
+    ...ZONES,
+  }
   t.strictSame(Object.fromEntries(found), expected)
   t.equal(found.length, Object.keys(expected).length)
 })

@@ -103,14 +103,16 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
   }),
 ]
 
+type QuerySchema<Fields> = z.ZodType<Fields> & { readonly shape: object }
 type Given = Omit<Query, 'scopes'> & { readonly scopes?: string | undefined }
 
 async function queryOf<Fields extends Given>(
   traffic: FleetTraffic,
   { target, caller }: Request,
-  schema: z.ZodType<Fields>,
+  schema: QuerySchema<Fields>,
 ): Promise<(Omit<Fields, 'scopes'> & Query) | Refusal> {
-  const parsed = schema.safeParse(Object.fromEntries(target.query))
+  const given = Object.keys(schema.shape).map(name => [name, target.query.get(name)])
+  const parsed = schema.safeParse(Object.fromEntries(given))
   if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
   const rights = caller.rights()
   const own = isRefusal(rights) ? [] : scopesOf(rights)
@@ -124,7 +126,7 @@ async function queryOf<Fields extends Given>(
 async function reply(
   traffic: FleetTraffic,
   request: Request,
-  schema: z.ZodType<Omit<Given, 'scopes'>>,
+  schema: QuerySchema<Omit<Given, 'scopes'>>,
 ): Promise<Reply | Refusal> {
   const query = await queryOf(traffic, request, schema)
   if (isRefusal(query)) return query
