@@ -304,6 +304,9 @@ const SITE = 'platform/sites/site.ts'
 
 const SITES: Readonly<Record<string, string>> = {
   'names of one site': count(maximumOf(SITE, 'aliases') + 1),
+  "bytes of a header's value or a redirect in nginx's syntax, where `$` takes 8": count(
+    constantIn('features/sites/compiled/words.ts', 'WORD_BYTES_MAX'),
+  ),
   'paths of one site': count(constantIn(SITE, 'PATHS_MAX')),
   'characters of a path': count(numberIn(SITE, 'such as /api, of at most ')),
   'limits of one site': count(maximumOf(SITE, 'limits')),
