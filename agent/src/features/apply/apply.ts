@@ -76,7 +76,11 @@ export async function applyFile(
         .map(line => `${line}\n`)
         .join(''),
     )
-  const notes = [...plan.notes, ...idleNotes(plan), ...placeNotes(source, plan)]
+  const notes = [
+    ...plan.notes,
+    ...idleNotes(plan),
+    ...(context.preview ? [] : placeNotes(source, plan)),
+  ]
   printNotes(context, notes)
   await guardRemovals(context, plan, source.text, options)
   await guardServers(context, plan, options)

@@ -6,7 +6,13 @@ import { poolsOf } from '../../platform/sites/parts.ts'
 import { probe } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
 import { confirmChanges } from '../rules/commands.ts'
-import { awaitSites, deadPoolWarnings, partLines, requireInForce } from '../sites/commands.ts'
+import {
+  awaitRemoval,
+  awaitSites,
+  deadPoolWarnings,
+  partLines,
+  requireInForce,
+} from '../sites/commands.ts'
 import type { Difference } from './difference.ts'
 import type { Section } from './file/sections.ts'
 import type { Plan } from './plan.ts'
@@ -69,8 +75,11 @@ export async function report(
   reportChange(context, { summary, json })
   if (context.preview) return
   requireInForce(sites)
-  const others = plan.steps.flatMap(({ section: { kind }, id, action }) =>
-    kind.name === 'site' && action !== 'remove'
+  // One reload takes all removed sites away.
+  const removed = difference.find(({ kind, action }) => kind === 'site' && action === 'remove')
+  if (removed) await awaitRemoval(context, removed.id)
+  const others = plan.steps.flatMap(({ section: { kind }, id }) =>
+    kind.name === 'site'
       ? []
       : { kind: kind.name, id, rule: plan.after(kind.name).get(id)?.rule ?? null },
   )

@@ -11,7 +11,13 @@ import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'
 
 export { BadSite, parseSpec, planSite, type Stored, specOf } from './changes.ts'
-export { awaitSites, deadPoolWarnings, partLines, requireInForce } from './cli/report.ts'
+export {
+  awaitRemoval,
+  awaitSites,
+  deadPoolWarnings,
+  partLines,
+  requireInForce,
+} from './cli/report.ts'
 
 export function addSiteCommands(program: Command): void {
   const site = program.command('site').description('serve host names on all gateways')

@@ -17,7 +17,7 @@ type Finding = readonly [state: State, problem: string]
 
 /** An obstacle may be that of an earlier attempt. */
 export const OBSTACLE_MS = 2_500
-const ON_ITS_WAY = 'the change is on its way'
+export const ON_ITS_WAY = 'the change is on its way'
 export const NO_GATEWAY = 'no member has an nginx'
 const MEMORY_FULL = "nginx's memory is full: remove rules, or render with a larger --edge-reads"
 const WORST_FIRST: readonly State[] = ['down', 'degraded', 'pending']

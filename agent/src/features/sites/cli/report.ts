@@ -11,7 +11,14 @@ import {
   type SiteStatus,
 } from '../../../platform/sites/api-types.ts'
 import { awaitAllServed } from '../../certificates/commands.ts'
-import { gatewaysOf, lackLines, NO_GATEWAY, OBSTACLE_MS, patienceFor } from '../status.ts'
+import {
+  gatewaysOf,
+  lackLines,
+  NO_GATEWAY,
+  OBSTACLE_MS,
+  ON_ITS_WAY,
+  patienceFor,
+} from '../status.ts'
 
 export const WAIT_MS = 120_000
 const GATEWAYS_MS = 30_000
@@ -81,7 +88,10 @@ export function requireInForce(sites: readonly SiteStatus[]): void {
  * Waits for the gateways that still lacked a write when the leader responded.
  * @throws CommandError if some go on lacking it
  */
-export async function awaitLacking(context: Context, changed: SiteChanged): Promise<void> {
+export async function awaitLacking(
+  context: Context,
+  changed: Pick<SiteChanged, 'name' | 'site' | 'lacking'>,
+): Promise<void> {
   const startedAt = performance.now() - OBSTACLE_MS
   let { lacking } = changed
   let index: number | undefined
@@ -94,6 +104,12 @@ export async function awaitLacking(context: Context, changed: SiteChanged): Prom
     lacking = gatewaysOf(changed.name, goal, fleet.gateways).lacking
   }
   if (lacking.length > 0) throw notInForce(lackLines(lacking))
+}
+
+/** For a site that was removed as a rule, so that no gateway has been asked yet. @throws CommandError */
+export function awaitRemoval(context: Context, name: string): Promise<void> {
+  const lacking = [{ node: 'the gateways', state: 'waiting', detail: ON_ITS_WAY }] as const
+  return awaitLacking(context, { name, site: null, lacking })
 }
 
 function notInForce(lines: readonly string[]): CommandError {
