@@ -38,7 +38,7 @@ const step = z.strictObject({
 const outcome = z.strictObject({
   kind: z
     .enum(['pool', 'directory', 'redirect', 'refused', 'own-server'])
-    .describe("own-server: a server block of the operator's answers."),
+    .describe('own-server: one of your own server blocks responds.'),
   status: z.int().nullable().describe("Null: not nginx's choice, or there is no response."),
   location: textOrNull.describe('Of a redirect.'),
   reason: z

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { BackupSource } from '../../src/features/backup/backup-writer.ts'
 import { openBackups } from '../../src/features/backup/feature.ts'
+import { SiteFollower } from '../../src/features/certificates/sites/site-certificates.ts'
 import { Revisions } from '../../src/features/config-sync/revisions/revisions.ts'
 import type { ConfigSyncTracker } from '../../src/features/config-sync/status.ts'
 import type { EdgeCacheStatus } from '../../src/features/edge-reads/status.ts'
@@ -91,6 +92,7 @@ export async function serve(
   })
   const watches = new Watches(feed)
   fleet.recorder.start({})
+  const certificates = idleCertificates(node, feed, directory)
   const mounted = mountFeatures({
     tokens,
     fleet,
@@ -101,7 +103,12 @@ export async function serve(
     rotation,
     ...(settings.traffic && { traffic: settings.traffic.service({ node, send }) }),
     certificates: {
-      certificates: idleCertificates(node, feed, directory),
+      certificates,
+      sites: new SiteFollower(certificates, {
+        read: async () => new Map(),
+        now: () => new Map(),
+        onChange: () => () => {},
+      }),
       configPrefix: configSync?.prefix ?? null,
     },
     ...(backup && { backup: await openBackups(backup) }),

@@ -32,9 +32,9 @@ const HEADER = /^([\w!#$%&'*+.^`|~-]+):[ \t]*([^\0\r\n]*)$/
 
 /** The path stays as it was typed, with its dots and escapes: a browser would resolve them, other clients do not. */
 export function visitOf({ url, from, method = 'GET', headers = [] }: ExplainRequest): Visit {
-  const [, given = 'https', authority = '', rest = ''] = URL_PARTS.exec(url.trim()) ?? []
+  const [, given = 'https', hostAndPort = '', rest = ''] = URL_PARTS.exec(url.trim()) ?? []
   const scheme = { ws: 'http', wss: 'https' }[given.toLowerCase()] ?? given.toLowerCase()
-  const origin = authority === '' ? null : URL.parse(`${scheme}://${authority}`)
+  const origin = hostAndPort === '' ? null : URL.parse(`${scheme}://${hostAndPort}`)
   if (origin === null || (scheme !== 'http' && scheme !== 'https'))
     throw new BadQuestion('url: must be a URL such as https://shop.example/login')
   const target = rest.replace(/^(?!\/)/, '/').replace(/[^!-~]+/g, escaped)
@@ -71,8 +71,8 @@ function unescaped(text: string): Buffer {
   return Buffer.from(text.replace(/%([\da-f]{2})/gi, byte), 'latin1')
 }
 
-function hostOf(authority: string): string {
-  return authority.toLowerCase().replace(/:\d*$/, '').replace(/\.$/, '')
+function hostOf(hostAndPort: string): string {
+  return hostAndPort.toLowerCase().replace(/:\d*$/, '').replace(/\.$/, '')
 }
 
 function headerOf(line: string, at: number): [string, string] {
