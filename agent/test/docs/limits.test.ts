@@ -279,6 +279,16 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
     constantIn('features/certificates/cli', 'FILE_BYTES_MAX'),
   ),
   'size of `pem` in an import': bytes(constantIn('features/certificates', 'PEM_BYTES_MAX')),
+  'former roots of the own CA that clients may still use': count(
+    constantIn('features/certificates', 'BRIDGES_MAX'),
+  ),
+  'headers given to `explain`': count(numberIn('platform/explain.ts', '\\)\\)\\n +\\.max\\(')),
+  'characters of a URL or header given to `explain`': count(
+    maximumOf('platform/explain.ts', 'url'),
+  ),
+  'what `explain` is told of your own servers': bytes(
+    constantIn('platform/rules/own-servers.ts', 'BYTES_MAX'),
+  ),
   'folders in `raft-compiled/certificates`': count(
     constantIn('features/certificates', 'FOLDERS_MAX'),
   ),
