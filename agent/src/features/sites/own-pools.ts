@@ -1,7 +1,7 @@
 /** Between the servers that a spec names for one place, and the pool that holds them. Pure. */
 import { isIP } from 'node:net'
 import type { FieldError } from '../../platform/sites/api-types.ts'
-import type { SpecPlace } from '../../platform/sites/parts.ts'
+import { protocolOf, type SpecPlace, schemeOf } from '../../platform/sites/parts.ts'
 import { POOL, type Pool, type PoolServer, parseServerWord } from '../pools/feature.ts'
 
 type Check = NonNullable<Pool['check']>
@@ -29,7 +29,7 @@ export function poolFor(
   const words = (['to', 'backup'] as const).flatMap(list =>
     (place[list] ?? []).map((word, at) => ({ word, field: `${list}.${at}`, list })),
   )
-  const protocol = place.protocol ?? words.map(({ word }) => schemeOf(word)).find(Boolean)
+  const protocol = protocolOf(place)
   const errors: FieldError[] = []
   const servers: PoolServer[] = []
   for (const { word, field, list } of words) {
@@ -78,10 +78,6 @@ export function serverFieldsOf(pool: Pool, { serverTls }: Transport): ServerFiel
     slowStart: pool.slowStartMs === undefined ? undefined : durationOf(pool.slowStartMs),
     ...(isImplied && { serverTls: Object.keys(rest).length > 0 ? rest : undefined }),
   }
-}
-
-export function schemeOf(word: string): Protocol | undefined {
-  return URL_WORD.exec(word)?.[1]?.toLowerCase() as Protocol | undefined
 }
 
 /** Reads what people type: also `http://10.0.0.8:3000/`, `localhost:3000`, `:3000` and `3000`. A text is the mistake. */

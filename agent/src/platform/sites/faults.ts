@@ -2,7 +2,15 @@
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { RUNS_RULES } from '../rules/limit-fields.ts'
 import type { FieldError } from './api-types.ts'
-import { namesOf, pathKey, placeFor, placesOf, type SpecPath, type SpecPlace } from './parts.ts'
+import {
+  namesOf,
+  pathKey,
+  placeFor,
+  placesOf,
+  protocolOf,
+  type SpecPath,
+  type SpecPlace,
+} from './parts.ts'
 import type { SiteSpec } from './site.ts'
 
 const TARGETS = ['to', 'pool', 'redirect', 'directory'] as const
@@ -73,7 +81,8 @@ function ofSite(site: SiteSpec, name: string): Candidate[] {
 
 function ofTarget(place: SpecPlace): Candidate[] {
   const [first, second = ''] = targetsOf(place)
-  const { redirect, directory, protocol = 'http', check } = place
+  const { redirect, directory, check } = place
+  const protocol = protocolOf(place) ?? 'http'
   return [
     [second, second && `requests go to one place, and ${first} is given too`],
     ...BESIDE.map(

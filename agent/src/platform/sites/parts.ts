@@ -20,6 +20,16 @@ export function poolsOf(site: Site): string[] {
   return [...new Set(placesOf(site).flatMap(([, { pool }]) => pool ?? []))]
 }
 
+/** What a server that is given as a URL says of its protocol. */
+export function schemeOf(server: string): SpecPlace['protocol'] {
+  return /^(https?|grpcs?):\/\//i.exec(server)?.[1]?.toLowerCase() as SpecPlace['protocol']
+}
+
+/** The one that is named, or else that of the servers' URLs. */
+export function protocolOf({ protocol, to = [], backup = [] }: SpecPlace): SpecPlace['protocol'] {
+  return protocol ?? [...to, ...backup].map(schemeOf).find(Boolean)
+}
+
 /** As the command line names a path: `/api`, or `=/api` if it is exact. Empty for the site itself. */
 export function pathKey({ path = '', exact }: Pick<Place, 'path' | 'exact'>): string {
   return exact ? `=${path}` : path.replace(/(.)\/$/, '$1')

@@ -137,6 +137,14 @@ longTest('it reads what people type, and a second command changes only what it n
   t.match(await set(t, `${name} --path /api --user ann`, '', 'new\n'), 'user:ann is replaced')
 })
 
+longTest('a URL gives the protocol that the options for TLS need', async t => {
+  await set(t, 'secure.example --to https://127.0.0.1:1 --server-name app.test --no-verify')
+  t.match(await specOf('secure.example'), {
+    protocol: 'https',
+    serverTls: { name: 'app.test', verify: false },
+  })
+})
+
 longTest('mistakes name their option or field, and change nothing', async t => {
   for (const [line, fault] of Object.entries({
     'two.example --no-tls': '--to: a site needs servers',
@@ -150,6 +158,8 @@ longTest('mistakes name their option or field, and change nothing', async t => {
     'one.example --path /a --to http://127.0.0.1:1/b':
       '--path /a --to: "http://127.0.0.1:1/b" must be only',
     'one.example --to :1 https://127.0.0.1:2 http://127.0.0.1:3': 'the same protocol',
+    'one.example --to grpc://127.0.0.1:1 --check /health': 'must be tcp for gRPC',
+    'one.example --to http://127.0.0.1:1 --server-name a.test': 'needs the protocol https',
     'one.example --limit 5': '--limit 5: must be a whole number per',
     'one.example --user ann:secret': 'could read a password',
     [`one.example --user ann:$2y$14$${'a'.repeat(53)}`]: '--user ann: would hold up all sites',

@@ -7,9 +7,8 @@ import {
   SITE_OPTIONS,
   valueAt,
 } from '../../../platform/sites/command-words.ts'
-import { pathKey } from '../../../platform/sites/parts.ts'
+import { pathKey, schemeOf } from '../../../platform/sites/parts.ts'
 import { PATH, type SiteSpec } from '../../../platform/sites/site.ts'
-import { schemeOf } from '../own-pools.ts'
 import type { Step } from './options.ts'
 
 type Fields = Record<string, unknown>
