@@ -4,7 +4,7 @@ import { pathKey, placeFor } from '../../platform/sites/parts.ts'
 import { type FullPlace, fullPlaces } from '../../platform/sites/places.ts'
 import { isForwarded } from '../../platform/sites/ports.ts'
 import type { Site } from '../../platform/sites/site.ts'
-import { asUrl, bodySizeOf } from '../sites/feature.ts'
+import { asUrl, bodySizeOf, isOddSpelling } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import type { Visitor } from './proxy.ts'
@@ -21,6 +21,12 @@ export const CHALLENGE: Outcome = refused(
   'nginx answers ACME challenges itself, and knows only the tokens of running orders',
 )
 
+const ODD_SPELLING: Outcome = refused(
+  'bad-request',
+  400,
+  'the servers may read this spelling as a path with other access',
+)
+
 export interface Arrival {
   readonly world: World
   readonly scene: Scene
@@ -32,13 +38,10 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   const { world, scene, visitor, trail } = arrival
   const { visit } = scene
   const path = String(visit.path)
+  const isSentOn = visitor.scheme === 'http' && site.tls !== 'off' && !site.keepHttp
+  if (!isSentOn && isOddSpelling(site, visit.target, path)) return trail.end('path', ODD_SPELLING)
   if (path.startsWith(CHALLENGES)) return trail.end('path', CHALLENGE)
-  if (visitor.scheme === 'http' && site.tls !== 'off' && !site.keepHttp) {
-    const isUsual = world.ports.https === 443 || (isForwarded(world.ports) && visit.port === null)
-    const port = isUsual ? '' : `:${world.ports.https}`
-    const location = `https://${visit.host}${port}${visit.target}`
-    return trail.end('site', redirected(308, location, 'the site sends HTTP to HTTPS'))
-  }
+  if (isSentOn) return trail.end('site', toHttps(world, visit))
   const [whole, ...places] = fullPlaces(site)
   const covering = placeFor(site, path)
   const place = places.find((_, at) => site.paths?.[at] === covering) ?? whole
@@ -52,6 +55,12 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   if (choice === null) return ownAnswer(arrival, id, place)
   if (place.cache) noteCache(arrival)
   return explainPool(world, choice, trail)
+}
+
+function toHttps({ ports }: World, visit: Visit): Outcome {
+  const isUsual = ports.https === 443 || (isForwarded(ports) && visit.port === null)
+  const location = `https://${visit.host}${isUsual ? '' : `:${ports.https}`}${visit.target}`
+  return redirected(308, location, 'the site sends HTTP to HTTPS')
 }
 
 function targetOf({ pool, redirect, directory, strip }: FullPlace): string {

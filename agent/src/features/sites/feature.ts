@@ -42,3 +42,4 @@ export const SITES: Feature<Sites, Needs> = {
       ? { ...refuse(400, 'BAD_SITE', error.message), errors: error.errors }
       : null,
 }
+export { isOddSpelling } from './compiled/spellings.ts'

@@ -51,6 +51,9 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/app.css', exact: true, directory: www },
       { path: '/link', directory: link },
       { path: '/etc', directory: '/etc' },
+      { path: '/in/side', access: { deny: ['127.0.0.0/8'] } },
+      { path: '/stats', exact: true, access: { deny: ['127.0.0.0/8'] } },
+      { path: '/Stats', exact: true, redirect: '/' },
       { path: '/small', bodySize: '1k', timeout: '1s', compress: false },
     ],
   }),
@@ -72,6 +75,7 @@ const SITES: Readonly<Record<string, Site>> = {
     access: { service: { ...service, signIn: 'https://login.example/start' } },
     paths: [
       { path: '/open', access: {} },
+      { path: '/kept', cache: '10m' },
       { path: '/portal', access: { service: { url: `${service.url}?portal` } } },
       { path: '/lost', access: { service: { url: 'http://lost.invalid/check' } } },
     ],
@@ -237,6 +241,9 @@ t.test('the cache', async t => {
   })
   t.not(await countAt('/page', { Authorization: 'x' }), first)
   t.not(await countAt('/mine', { Cookie: 'a=1' }), await countAt('/mine'), 'may be personal')
+  const forged = { headers: { Forwarded: 'host=x', 'X-Forwarded-Prefix': '//x' } }
+  const { headers } = await gateway.seen('http://cached.example/links', forged)
+  t.strictSame([headers.forwarded, headers['x-forwarded-prefix']], [undefined, undefined])
   await gateway.write({ 'purge/cached.example/page': {} })
   t.not(await countAt('/page'), first)
 })
@@ -254,7 +261,20 @@ t.test('address lists and passwords', async t => {
   t.equal(await statusOf('/', 'ann:pw', '127.0.1.1'), 403)
   t.strictSame([await statusOf('/away', 'x:y'), await statusOf('/away', 'ann:pw')], [401, 301])
   t.equal(await statusOf('/open', 'x:y', '127.0.1.1'), 200)
-  t.equal(await statusOf('/open/../', 'x:y'), 401)
+  for (const path of ['/open/../', '/open/..;/', '/a/..%2Fopen'])
+    t.equal(await statusOf(path, 'x:y'), 400, path)
+})
+
+t.test('no spelling gets around the access of a path', async t => {
+  for (const [status, paths] of Object.entries({
+    403: '/in/side //in//side/a /%69n/./side /in%2Fside /stats',
+    400: String.raw`/IN/side /in/side;a /in;a/side/b /;/in/.;/side /in;%2F/side /in\side /a/..;/in/side
+      /in/side/../b /in/side/%2e%2E /stats/ /stats;a /STATS`,
+    200: `/in /in/sides /in/.side /a;b/in/side /a..b/..c?/../ /stats/a /in${'/;'.repeat(2_000)}/b`,
+    301: '/Stats',
+  }))
+    for (const path of paths.split(/\s+/))
+      t.equal(await gateway.status(`http://paths.example${path}`), +status, path.slice(0, 40))
 })
 
 t.test('an access service', async t => {
@@ -275,6 +295,16 @@ t.test('an access service', async t => {
     (await gateway.seen('http://sso.example/open', as('x'))).headers['remote-user'],
     undefined,
   )
+})
+
+t.test("behind an access service, nobody gets another's page from the cache", async t => {
+  const countOf = async (user: string, reply = {}) => {
+    const headers = { Cookie: 'user=ann', 'X-User': user, ...reply }
+    return (await gateway.seen('http://sso.example/kept', { headers })).count
+  }
+  const first = await countOf('ann', { 'Reply-Cache-Control': 'max-age=60' })
+  t.equal(await countOf('ann'), first)
+  t.not(await countOf('cy'), first)
 })
 
 t.test('the maintenance page', async t => {

@@ -130,6 +130,7 @@ let count = 0
 /** `/events` never ends, and `/check` is an access service. A header `Reply-X` becomes the response's header `X`. */
 function application(request: http.IncomingMessage, response: http.ServerResponse): void {
   const { url = '', headers, socket } = request.resume()
+  const { 'x-user': user = 'ann' } = headers
   for (const [name, value = ''] of Object.entries(headers)) {
     if (name.startsWith('reply-')) response.setHeader(name.slice('reply-'.length), value)
   }
@@ -140,7 +141,7 @@ function application(request: http.IncomingMessage, response: http.ServerRespons
   } else if (url.startsWith('/check')) {
     const status = { 'user=ann': 200, 'user=bob': 403 }[headers.cookie ?? ''] ?? 401
     const asked = `${headers['x-original-method']} ${headers['x-original-url']}`
-    const own = { 'Remote-User': 'ann', 'Remote-Asked': asked, 'Set-Cookie': 'fresh=1' }
+    const own = { 'Remote-User': user, 'Remote-Asked': asked, 'Set-Cookie': 'fresh=1' }
     const location = url.endsWith('?portal') ? { Location: 'https://portal.example/in' } : {}
     response.writeHead(status, { ...own, ...location }).end()
   } else {

@@ -15,6 +15,9 @@ export const NOT_STORED = 'rn_sk'
 /** A response without caching headers may be one visitor's own page, or endless. */
 export const NOT_STORED_MAP = `map "$upstream_http_cache_control$upstream_http_expires|$upstream_http_content_type|$http_cookie" $${NOT_STORED} { volatile; "~^[|](?:text/event-stream|[^|]*[|].)" 1; }`
 
+/** Frameworks build links from these, so one visitor could put false links into a stored page. */
+const NOT_IN_KEY = { Forwarded: '""', 'X-Forwarded-Port': '""', 'X-Forwarded-Prefix': '""' }
+
 export function moduleOf({ protocol }: Place): Module {
   return protocol?.startsWith('grpc') ? 'grpc' : 'proxy'
 }
@@ -47,6 +50,7 @@ export function requestHeaderLines(place: Place, identity: Record<string, string
     module === 'proxy' ? upgrade : {},
     { 'X-Real-IP': '$remote_addr', 'X-Forwarded-For': '$proxy_add_x_forwarded_for' },
     { 'X-Forwarded-Proto': '$raft_scheme' },
+    place.cache ? NOT_IN_KEY : {},
     place.strip && place.path ? { 'X-Forwarded-Prefix': word(inert(encodeURI(place.path))) } : {},
     identity,
     Object.fromEntries(own.map(([name, value]) => [name, word(inert(value))])),
@@ -113,12 +117,15 @@ export function usesCache(place: Place): boolean {
   return hindersStreams(place) && Boolean(place.cache)
 }
 
-export function cacheLines({ cache }: Place, { cacheZone }: SiteContext): Lines {
-  const hasTime = typeof cache === 'string'
+/** Behind an access service, any header may say who asks. So only the servers can tell that a page is for all. */
+export function cacheLines({ cache, access }: Place, { cacheZone }: SiteContext): Lines {
+  const hasTime = typeof cache === 'string' && access?.service === undefined
+  const identity = (access?.service?.headers ?? []).map((_, at) => ` $rn_a${at}`).join('')
+  const key = `$raft_cache_generation:$raft_pool_name:$raft_scheme://$host$request_uri${identity}`
   return [
     'proxy_buffering on;',
     `proxy_cache ${cacheZone};`,
-    'proxy_cache_key $raft_cache_generation:$raft_pool_name:$raft_scheme://$host$request_uri;',
+    `proxy_cache_key ${identity === '' ? key : `"${key}"`};`,
     ...when(hasTime, `proxy_cache_valid ${cache};`),
     'proxy_cache_revalidate on;',
     'proxy_cache_bypass $http_authorization;',

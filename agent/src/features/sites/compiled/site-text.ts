@@ -13,6 +13,7 @@ import {
 import type { SiteContext } from './context.ts'
 import { directoryLines, maintenanceLocation, redirectLines, typeLines } from './own-targets.ts'
 import * as pools from './pool-lines.ts'
+import { spellingLines } from './spellings.ts'
 import { block, DOLLAR, inert, type Lines, when, word } from './words.ts'
 
 const PORT = '$rn_sp'
@@ -118,6 +119,7 @@ class Server {
       ...when(httpsPort !== null, ...toHttps),
       // The servers may read //admin as /admin.
       ...when(keepsSlashes && hasOwnAccess, 'if ($uri ~ //) { return 400; }'),
+      ...spellingLines(this.#site),
     ]
   }
 
