@@ -4,7 +4,6 @@ import { existsSync } from 'node:fs'
 import { connect } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { trafficLogs } from '../nginx/traffic-logs.ts'
 import { sendRequest } from '../os/http-request.ts'
 import { relaySocketPath } from '../os/sockets.ts'
 import { processesOf } from './account.ts'
@@ -104,11 +103,7 @@ export function startAdvice(input: ServiceInput, isOutdated: boolean): string {
   return [
     `The agent was not started. With systemd, run: systemctl enable --now ${input.units.join(' ')}. Without, run as root:`,
     ...input.units.map(unit => `  ${commandByHand(unit, input)}`),
-    `After each boot, before nginx: install -d -m 750 -o ${USER} -g ${input.group} ${input.places.run}; install -d -m 700 -o ${USER} ${dirname(input.places.edgeSocket)}; install -d -m 750 -g ${input.group} ${input.places.traffic}; ${trafficLogs(
-      input.places.traffic,
-    )
-      .map(log => `install -m 660 -g ${input.group} /dev/null ${log}`)
-      .join('; ')}`,
+    `After each boot, before nginx: install -d -m 750 -o ${USER} -g ${input.group} ${input.places.run}; install -d -m 700 -o ${USER} ${dirname(input.places.edgeSocket)}`,
   ].join('\n')
 }
 

@@ -1,7 +1,6 @@
 /** The traffic logs of an installed host. After a boot, systemd-tmpfiles creates the same. */
 
-import { chmodSync, existsSync, writeFileSync } from 'node:fs'
-import { TRAFFIC_MODES, trafficLogs } from '../nginx/traffic-logs.ts'
+import { mendTrafficFiles, TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
 import { folderStep } from './account.ts'
 import { must } from './programs.ts'
 import { checkStep, type Step } from './steps.ts'
@@ -9,13 +8,10 @@ import { checkStep, type Step } from './steps.ts'
 /** @param group that of nginx's workers and the agent; null: the files keep the group of this process */
 export function trafficLogSteps(directory: string, group: string | null): Step[] {
   const owner = group === null ? null : `root:${group}`
-  const logs = trafficLogs(directory)
+  const files = trafficFiles(directory).map(({ path }) => path)
   const create = async (): Promise<void> => {
-    for (const log of logs) {
-      if (!existsSync(log)) writeFileSync(log, '')
-      chmodSync(log, TRAFFIC_MODES.log)
-    }
-    if (owner !== null) must('chown', [owner, directory, ...logs])
+    mendTrafficFiles(directory, null)
+    if (owner !== null) must('chown', [owner, directory, ...files])
   }
   return [
     folderStep(directory, { mode: TRAFFIC_MODES.directory, owner, keeps: false }),

@@ -4,7 +4,7 @@
  */
 
 import { dirname, join } from 'node:path'
-import { TRAFFIC_MODES, trafficLogs } from '../nginx/traffic-logs.ts'
+import { TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -197,14 +197,15 @@ export function commandByHand(unit: Unit, input: HostUnitInput): string {
 
 /** Creates the sockets' directories and the traffic logs at boot, before nginx or any service of ours needs them. */
 export function tmpfilesText({ run, edgeSocket, traffic }: Places, group: string): string {
-  const { directory, log } = TRAFFIC_MODES
+  const files = trafficFiles(traffic).map(({ path, mode, text }) =>
+    `f ${path} 0${mode.toString(8)} root ${group} - ${text}`.trim(),
+  )
   return `${SIGNATURE}.
 d ${run} 0750 ${USER} ${group} -
 d ${dirname(edgeSocket)} 0700 ${USER} ${group} -
-d ${traffic} 0${directory.toString(8)} root ${group} -
-${trafficLogs(traffic)
-  .map(file => `f ${file} 0${log.toString(8)} root ${group} -\n`)
-  .join('')}`
+d ${traffic} 0${TRAFFIC_MODES.directory.toString(8)} root ${group} -
+${files.join('\n')}
+`
 }
 
 /**
@@ -216,13 +217,14 @@ export function nginxUnitText(
   { edgeSocket, run, tmpfiles, traffic }: Places,
   addressScript: string | null,
 ): string {
+  const files = trafficFiles(traffic).map(({ path }) => path)
   const address = `# The host may not have the store's address yet.
 ExecCondition=-/bin/sh -c "${addressScript}"
 `
   return `${HEAD}
 [Service]
 # nginx uses sockets and logs in these directories.
-ExecCondition=-/bin/sh -c "test -d ${run} -a -d ${dirname(edgeSocket)} -a -f ${trafficLogs(traffic).join(' -a -f ')} || systemd-tmpfiles --create ${tmpfiles}"
+ExecCondition=-/bin/sh -c "test -d ${run} -a -d ${dirname(edgeSocket)} -a -f ${files.join(' -a -f ')} || systemd-tmpfiles --create ${tmpfiles}"
 ${addressScript === null ? '' : address}# A killed nginx leaves that socket's file, and could not bind to it again.
 ExecStartPre=-/bin/rm -f ${edgeSocket}
 `

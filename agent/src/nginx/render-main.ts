@@ -10,7 +10,7 @@ import { inputFrom, MAIN_FILE, required } from './render/gather.ts'
 import type { RenderOptions } from './render/input.ts'
 import { installDropIn, installPrefix, removeStaleSocket } from './render/install.ts'
 import { render } from './render/render.ts'
-import { createTrafficLogs } from './render/traffic.ts'
+import { mendTrafficFiles, trafficGroupOf } from './traffic-logs.ts'
 
 export const LEFT_OUT =
   "This nginx has no njs 0.8 or later. Reads from nginx's memory are left out, a change of rules needs a reload, and limits count for each gateway."
@@ -42,7 +42,7 @@ export async function main(
   }
   if (!line.check && !approve(installationOf(line, rendering.files))) return 0
   const { traffic, socket } = input.options
-  if (traffic) createTrafficLogs(traffic.directory, socket)
+  if (traffic) mendTrafficFiles(traffic.directory, trafficGroupOf(socket))
   const result = await install(line, { binary, files: rendering.files, edge: input.options.edge })
   process.stderr.write(result.text)
   if (input.options.edge === null && !hasSharedDict(binary, input.options.jsModule)) {

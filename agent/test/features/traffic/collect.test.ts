@@ -1,11 +1,12 @@
 /** From the lines in the traffic logs to tallies. logs.process.ts has the real nginx. */
+
 import { appendFileSync, mkdtempSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { Busiest } from '../../../src/features/traffic/collect/busiest.ts'
 import { bucketOf, latencyQuantile } from '../../../src/features/traffic/collect/latency.ts'
-import { createTrafficLogs } from '../../../src/nginx/render/traffic.ts'
+import { mendTrafficFiles } from '../../../src/nginx/traffic-logs.ts'
 import { Counted } from './counted.ts'
 
 /** The turn of the first log begins. */
@@ -23,7 +24,7 @@ function line(fields: Partial<typeof FIELDS> = {}, second = START): string {
 function logsOf(t: Test) {
   const directory = mkdtempSync(join(tmpdir(), 'traffic-'))
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
-  createTrafficLogs(directory, join(directory, 'agent.sock'))
+  mendTrafficFiles(directory, null)
   const time = { ms: 1000 * START }
   const clock = { wallMs: () => time.ms, now: () => time.ms, every: () => () => {} }
   const [counted, log] = [new Counted({ directory, clock }), join(directory, '0.log')]
@@ -129,7 +130,7 @@ t.test('lost lines become gaps', async t => {
   rmSync(directory, { recursive: true })
   await counted.start().collect()
   t.match(counted.collector.problem, /ENOENT.*traffic-/)
-  createTrafficLogs(directory, log)
+  mendTrafficFiles(directory, null)
   utimesSync(directory, START + 100, START + 100)
   await write(line({}, START + 101))
   t.strictSame(counted.gaps, [{ from: START + 10, to: START + 100 }], 'a reboot')

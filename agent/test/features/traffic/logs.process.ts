@@ -1,6 +1,6 @@
 /** The traffic logs of a real nginx, with a real compiler. The collector runs in the test. */
 import { once } from 'node:events'
-import { readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import http from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { connect } from 'node:net'
@@ -188,5 +188,16 @@ t.test('the traffic of a real nginx', async t => {
       readFileSync(gatewayErrorLog(gateway.node), 'utf8'),
       /\[(?:alert|crit)\]|cannot limit/,
     )
+  })
+
+  await t.test('nginx does not need the directory, and the compiler brings it back', async t => {
+    const isWritten = async () =>
+      (await send(gateway, '/own')) && logs.some(log => existsSync(log) && statSync(log).size > 0)
+    await counted.collector.close()
+    rmSync(gateway.path('traffic'), { recursive: true })
+    t.ok(gateway.passesTest())
+    gateway.startCompiler()
+    await until('nginx writes to the new logs, without a reload', isWritten)
+    t.strictSame(logs.map(log => statSync(log).mode & 0o777), [0o660, 0o660])
   })
 })

@@ -62,7 +62,7 @@ async function runCompiler(context: Context, options: CompilerOptions): Promise<
   const paths = pathsOf(options)
   const result = readConfig({ file: options.config, env, overrides: {} })
   if (result.kind === 'faults') throw failure(result.faults.join('\n'))
-  const { file: configFile, server, raftDir, sites } = result.config
+  const { file: configFile, server, raftDir, sites, traffic } = result.config
   if (server.socket === null) {
     throw failure(`${configFile} has no server.socket, by which the compiler finds its agent`)
   }
@@ -73,6 +73,7 @@ async function runCompiler(context: Context, options: CompilerOptions): Promise<
     const compiler = new Compiler({
       ...{ paths, raftDir, sites, renderPart, onCrashPoint },
       agentSocket: server.socket,
+      trafficDirectory: traffic.directory,
       kinds: context.ruleKinds,
       log(text, level) {
         const line = `compiler: ${text}\n`

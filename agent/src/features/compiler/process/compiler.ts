@@ -9,6 +9,7 @@
  *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (lacks.ts)
  *     running-nginx.ts     finds out what the workers run, whoever has started them
  *     configuration.ts     knows the operator's own files
+ *     traffic-keeper.ts    brings deleted traffic logs back
  *
  * One loop does one thing at a time. Neither nginx nor the agent needs it to serve.
  *
@@ -35,13 +36,14 @@ import { Reloader } from './reloader.ts'
 import { reportOf } from './report-of.ts'
 import { RunningNginx } from './running-nginx.ts'
 import { SiteBuilder, type SiteBuilderOptions } from './site-builder.ts'
+import { TrafficKeeper, type TrafficKeeperOptions } from './traffic-keeper.ts'
 
 export interface CompilerOptions
-  extends Pick<BuilderOptions, 'paths' | 'agentSocket' | 'raftDir' | 'renderPart'> {
+  extends Pick<BuilderOptions, 'paths' | 'agentSocket' | 'raftDir' | 'renderPart'>,
+    TrafficKeeperOptions {
   readonly kinds: readonly RuleKind[]
   readonly sites: SiteBuilderOptions['sites']
   readonly onCrashPoint: (point: CrashPoint) => void
-  readonly log: (text: string, level?: 'warning') => void
 }
 
 /** How often nginx's workers are looked at; while they change, the second. */
@@ -72,6 +74,7 @@ export class Compiler {
   readonly #sites: SiteBuilder
   readonly #nginx: RunningNginx
   readonly #reloader: Reloader
+  readonly #traffic: TrafficKeeper
   readonly #budget = new CpuBudget()
   readonly #lacks = new LackTimes()
   #built: Built | null = null
@@ -107,6 +110,7 @@ export class Compiler {
     this.#builder = new Builder({ ...parts, sites: this.#sites })
     this.#nginx = new RunningNginx({ control, configuration, generations, directory })
     this.#reloader = new Reloader(paths, control)
+    this.#traffic = new TrafficKeeper(options)
     const onNews = (what: 'changed' | 'other' | 'gone'): void => {
       if (what === 'changed') this.#dirtyAt ??= performance.now()
       if (what === 'gone') this.#isFlushDue = true
@@ -179,6 +183,7 @@ export class Compiler {
     const configuration = this.#configuration
     const intervalMs = Math.max(FILES_MS, FILES_MS_EACH * configuration.fileCount)
     if (isAsked || performance.now() > this.#filesAt + intervalMs) {
+      this.#traffic.look(this.#control.masterPid())
       if (!isAsked) await configuration.afterEdits()
       await configuration.refresh(isOrdered)
       this.#filesAt = performance.now()
@@ -290,7 +295,9 @@ export class Compiler {
     if (active === null) return null
     // An order also loads an edit, which would otherwise hold up the next change.
     const isDoubtful =
-      !isSure || (isOrdered && (workers.verified.length === 0 || editedFile !== null))
+      !isSure ||
+      this.#traffic.isMissedBy(this.#nginx.loadedAt) ||
+      (isOrdered && (workers.verified.length === 0 || editedFile !== null))
     return lackOf(generation, active) ?? (isDoubtful ? 'urgent' : null)
   }
 

@@ -13,6 +13,7 @@ import {
 } from '../../../nginx/mirrored-test.ts'
 import { defaultAccessLog, type NginxOutput } from '../../../nginx/nginx-binary.ts'
 import { SITES_LINE_TEXT } from '../../../nginx/sites-line.ts'
+import { TRAFFIC_LINES } from '../../../nginx/traffic-logs.ts'
 import { type RepeatedLogs, repeatedLogs } from '../../../platform/rules/access-logs.ts'
 import type { Surroundings } from '../../../platform/rules/compiled.ts'
 import { Sites } from '../../../platform/rules/sites.ts'
@@ -141,7 +142,9 @@ function surveyOf(output: string, paths: LinkPaths, last: Survey | null): Survey
   const root = dirname(paths.mainFile)
   const ours = [join(root, paths.linkName), join(paths.workDirectory, 'generations')]
   const isOurs = (path: string) =>
-    ours.some(folder => path.startsWith(`${folder}/`)) || path === reloadFileOf(paths)
+    ours.some(folder => path.startsWith(`${folder}/`)) ||
+    path === reloadFileOf(paths) ||
+    basename(path).startsWith(TRAFFIC_LINES)
   const files = [...filesOfDump(output)].filter(([path]) => !isOurs(path))
   const dump = files.map(([path, text]) => `# configuration file ${path}:\n${text}`).join('')
   const digest = digestOf(dump)
