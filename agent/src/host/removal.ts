@@ -1,6 +1,6 @@
 /** Takes a node off its host, and leaves nginx's directory as it was before. */
 
-import { existsSync, realpathSync } from 'node:fs'
+import { existsSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { readConfig } from '../config/config.ts'
 import { messageOf } from '../lib/error-message.ts'
@@ -58,6 +58,9 @@ export interface Removal {
   readonly copy?: readonly Step[]
 }
 
+const NO_SITES =
+  "after the removal this host serves none of the cluster's sites: take it out of their DNS records or load balancer"
+
 /** nginx's configuration before the removal. */
 interface Before {
   readonly files: readonly string[]
@@ -73,6 +76,9 @@ export async function removeHost(host: Host, removal: Removal): Promise<Outcome>
   )
   checkNoDependents(host, removal, before)
   const logs = separateLog(host)
+  const hadSites = Boolean(
+    statSync(join(host.places.compiledLink, 'sites.conf'), { throwIfNoEntry: false })?.size,
+  )
   const done = await performAll(retreat(host, removal, before), host)
   done.push(...(await performEach(cleaning(host, removal), host)))
   const kept = [
@@ -80,6 +86,7 @@ export async function removeHost(host: Host, removal: Removal): Promise<Outcome>
     ...(host.root === '' ? [`the user ${USER}`] : []),
   ]
   return outcomeOf(done, [
+    ...(hadSites ? [NO_SITES] : []),
     ...host.policy.notes('Do that with systemctl: they still run with files that were removed'),
     ...(removal.purge || host.installed === null
       ? []

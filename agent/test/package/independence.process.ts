@@ -34,6 +34,10 @@ const FAILURES: Readonly<Record<string, readonly [string, string]>> = {
     `systemctl stop ${OURS} nginx; rm -r /run/raft-nginx; systemctl start nginx`,
     '',
   ],
+  'stopped, and the traffic logs are gone': [
+    `systemctl stop ${OURS}; rm -r /run/raft-nginx-traffic`,
+    '',
+  ],
 }
 
 let visitors: Visitors
@@ -59,6 +63,7 @@ await onThreeHosts(t, ['trixie', 'bookworm', 'trixie'], async (t, hosts): Promis
     'a cluster with sites': step => deploy(step, t, hosts, [released, current, current]),
     'the upgrade from 1.1.0': t => upgradeRelease(t, upgraded, current),
     'the upgraded host reloads when its operator says so': t => reloadByHand(t, upgraded),
+    'the first site needs one command': t => firstSite(t, hosts),
     ...Object.fromEntries(onEach),
   }
 })
@@ -105,6 +110,16 @@ async function reloadByHand(t: Test, host: SystemdHost): Promise<void> {
   t.equal(await host.run(WORKERS), workers, 'a change reloads nothing')
   await host.run('raft-nginx --timeout 120 rules compile')
   t.not(await host.run(WORKERS), workers, '"rules compile" does')
+}
+
+async function firstSite(t: Test, hosts: Three): Promise<void> {
+  t.match(await visitors.setSite(hosts[0]), '3 of 3 serve it')
+  for (const host of hosts) await servesSoon(t, host, `${host.name} serves it`)
+  const isCounted = async (): Promise<boolean> => {
+    const table = await hosts[0].run('raft-nginx top blog.example --once')
+    return hosts.every(({ name }) => new RegExp(`^${name} +ok +\\S+ +[1-9]`, 'm').test(table))
+  }
+  await until('each gateway has counted its visits', isCounted, 60_000)
 }
 
 async function withoutProcesses(t: Test, host: SystemdHost): Promise<void> {

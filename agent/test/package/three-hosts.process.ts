@@ -145,6 +145,8 @@ async function removeAndReturn(
   install: string,
   before: string,
 ): Promise<void> {
+  await host.run('raft-nginx site set blog.example --to :80 --cache --wait 120')
+  t.match(await host.run('raft-nginx host remove --preview'), "none of the cluster's sites")
   await host.run(`echo 'js_import own from /usr/share/raft-nginx/njs/raft-kv.js;' >${OWN_FILE}`)
   await t.rejects(
     host.run('apt remove -y raft-nginx'),
@@ -159,6 +161,8 @@ async function removeAndReturn(
   t.match(await host.run('ls /var/lib/raft-nginx'), 'kv.sqlite')
   await host.run(install)
   t.equal(await readiness(host), '200', 'installing again brings the node back')
+  const site = 'curl -ks --resolve blog.example:443:127.0.0.1 https://blog.example/ || true'
+  await until('and its site', async () => (await host.run(site)) !== '', 60_000)
 }
 
 async function purge(t: Test, hosts: Three, before: string): Promise<void> {

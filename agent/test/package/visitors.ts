@@ -58,6 +58,7 @@ interface Visit {
   readonly from?: string
   readonly tls?: boolean
   readonly body?: string
+  readonly headers?: Readonly<Record<string, string>>
 }
 
 const VISITS: Readonly<Record<string, Visit>> = {
@@ -70,6 +71,17 @@ const VISITS: Readonly<Record<string, Visit>> = {
   maintenance: { expected: '503', name: 'closed.example' },
 }
 
+const SITE = `echo of-the-visitor | raft-nginx site set blog.example --to ${SERVER.host}:${SERVER.port} --wait 120 \\
+  --path /files --directory /var/www/html --path /admin --user ann`
+const BLOG = { name: 'blog.example', tls: true }
+const LOGIN = { Authorization: `Basic ${btoa('ann:of-the-visitor')}` }
+
+const SITE_VISITS: Readonly<Record<string, Visit>> = {
+  site: { ...BLOG, expected: '200' },
+  "the site's directory": { ...BLOG, expected: '200', path: '/files/index.nginx-debian.html' },
+  "the site's password": { ...BLOG, expected: '200', path: '/admin', headers: LOGIN },
+}
+
 export interface Watched {
   readonly rounds: number
   /** responses other than the expected one */
@@ -79,11 +91,12 @@ export interface Watched {
 }
 
 export class Visitors {
-  readonly #ca: string
+  readonly #roots: string[]
   readonly #downloads: ServerResponse[]
+  #visits = VISITS
 
   private constructor(ca: string, downloads: ServerResponse[]) {
-    this.#ca = ca
+    this.#roots = [ca]
     this.#downloads = downloads
   }
 
@@ -112,6 +125,14 @@ export class Visitors {
     return host.run(`echo '${SITES}' >/etc/nginx/conf.d/sites.conf; systemctl reload nginx`)
   }
 
+  /** Stores a site, which is visited too from now on. @returns what the command has printed */
+  async setSite(host: SystemdHost): Promise<string> {
+    const printed = await host.run(SITE)
+    this.#roots.push(await host.run('raft-nginx cert root'))
+    this.#visits = { ...VISITS, ...SITE_VISITS }
+    return printed
+  }
+
   /** Makes each visit once. @returns those that went wrong */
   async faults(host: SystemdHost): Promise<string[]> {
     return (await this.#round(host)).map(fault => fault.join(': '))
@@ -119,7 +140,7 @@ export class Visitors {
 
   /** Repeats all visits while `work` runs. */
   async during(host: SystemdHost, work: () => Promise<unknown>): Promise<Watched> {
-    const lost = Object.fromEntries(Object.keys(VISITS).map(name => [name, 0]))
+    const lost = Object.fromEntries(Object.keys(this.#visits).map(name => [name, 0]))
     const wrong: string[] = []
     let [rounds, isOver] = [0, false]
     const visiting = (async () => {
@@ -155,7 +176,7 @@ export class Visitors {
   }
 
   async #round(host: SystemdHost): Promise<(readonly [string, string])[]> {
-    const all = Object.entries(VISITS).map(async ([name, visit]) => {
+    const all = Object.entries(this.#visits).map(async ([name, visit]) => {
       const seen = await this.#visit(host, visit)
       const isRight = seen === visit.expected || seen.startsWith(`${visit.expected} `)
       return isRight ? [] : [[name, seen] as const]
@@ -165,10 +186,16 @@ export class Visitors {
 
   async #visit(host: SystemdHost, visit: Visit): Promise<string> {
     const { name = 'shop.example', path = '/', from = SERVER.host, tls = false, body } = visit
-    const options = { localAddress: from, ca: this.#ca, servername: name }
+    const options = { localAddress: from, ca: this.#roots, servername: name }
     try {
       const { status, headers } = await sendRequest({
-        ...{ host: addressOf(host), port: tls ? 443 : 80, path, tls, headers: { Host: name } },
+        ...{
+          host: addressOf(host),
+          port: tls ? 443 : 80,
+          path,
+          tls,
+          headers: { Host: name, ...visit.headers },
+        },
         ...(body !== undefined && { method: 'POST', body }),
         agent: tls ? new TlsAgent(options) : new Agent(options),
         timeoutMs: 20_000,

@@ -198,6 +198,9 @@ t.test('the traffic of a real nginx', async t => {
     t.ok(gateway.passesTest())
     gateway.startCompiler()
     await until('nginx writes to the new logs, without a reload', isWritten)
-    t.strictSame(logs.map(log => statSync(log).mode & 0o777), [0o660, 0o660])
+    t.strictSame(
+      logs.map(log => statSync(log).mode & 0o777),
+      [0o660, 0o660],
+    )
   })
 })
