@@ -1,6 +1,5 @@
 /** Checks that `agent/docs/limits.md` has the figures of the source code. */
 
-import { readdirSync, readFileSync } from 'node:fs'
 import t from 'tap'
 import { settings } from '../../src/config/settings.ts'
 import { OPERATIONS_MAX } from '../../src/features/consul/txn.ts'
@@ -14,72 +13,17 @@ import {
 import { DEFAULTS } from '../../src/nginx/render/render.ts'
 import { SERVERS_MAX, SLOW_START_MS, TTL_MS, WEIGHT } from '../../src/platform/pools/api-types.ts'
 import { DEFAULT_LIMITS } from '../../src/raft/state.ts'
-
-const read = (path: string): string => readFileSync(new URL(path, import.meta.url), 'utf8')
-
-/** The text of all files below a folder of the repository. */
-function textBelow(folder: string): string {
-  const url = new URL(`../../../${folder}`, import.meta.url)
-  return readdirSync(url, { recursive: true, withFileTypes: true })
-    .filter(entry => entry.isFile())
-    .map(({ parentPath, name }) => readFileSync(`${parentPath}/${name}`, 'utf8'))
-    .join('\n')
-}
-
-/** A product such as `8 * 1024` or `10_000`. */
-const NUMBER = '([\\d_]+(?: \\* [\\d_]+)*)'
-
-function productOf(factors: string): number {
-  return factors
-    .replaceAll('_', '')
-    .split(' * ')
-    .reduce((product, factor) => product * Number(factor), 1)
-}
-
-/** The number that follows the pattern `before`, which must occur exactly once in `text`. */
-function numberAfter(before: string, text: string): number {
-  const [first, ...others] = text.matchAll(new RegExp(before + NUMBER, 'gm'))
-  if (first?.[1] === undefined) throw new Error(`the source has no number after ${before}`)
-  if (others.length > 0) throw new Error(`the source has several numbers after ${before}`)
-  return productOf(first[1])
-}
-
-/** @param place a file or a folder, relative to `agent/src` */
-function numberIn(place: string, before: string): number {
-  const isFile = place.endsWith('.ts')
-  return numberAfter(before, isFile ? read(`../../src/${place}`) : textBelow(`agent/src/${place}`))
-}
-
-/** The value of a constant such as `const BYTES_MAX = 8 * 1024`, exported or not. */
-const constantIn = (place: string, name: string): number => numberIn(place, `\\bconst ${name} = `)
-
-/** The bound of a schema's field, such as `weight: z.int().max(1000)`. */
-const maximumOf = (place: string, field: string): number =>
-  numberIn(place, `\\b${field}: z\\b.*(?:\\n +\\..*)*?\\.max\\(`)
-
-const zoneSize = (zone: string): string =>
-  `${numberAfter(`zone=${zone}:`, textBelow('nginx/snippets'))} MiB`
-
-const count = (value: number): string => value.toLocaleString('en-US')
-
-function inUnits(value: number, units: readonly (readonly [string, number])[]): string {
-  const [name, size] = units.find(([, size]) => value % size === 0) ?? units.at(-1) ?? ['', 1]
-  return `${value / size} ${name}`
-}
-
-const bytes = (value: number): string =>
-  inUnits(value, [
-    ['MiB', 2 ** 20],
-    ['KiB', 2 ** 10],
-    ['bytes', 1],
-  ])
-
-const time = (ms: number): string =>
-  inUnits(ms, [
-    ['h', 3_600_000],
-    ['min', 60_000],
-    ['s', 1000],
-  ])
+import {
+  bytes,
+  constantIn,
+  count,
+  maximumOf,
+  numberAfter,
+  numberIn,
+  read,
+  time,
+  zoneSize,
+} from './source-figures.ts'
 
 const NODES = [{ id: 'node0', address: 'a:1', raft_bind: 'a:2' }]
 const defaults = settings.parse({ nodes: NODES })
@@ -337,7 +281,24 @@ const SITES: Readonly<Record<string, string>> = {
 
 const TRAFFIC_CODE = 'features/traffic'
 
+const APPLIED: Readonly<Record<string, string>> = {
+  'size of a file': `${constantIn('features/apply', 'FILE_MIB_MAX')} MiB`,
+  'values in it, with every use of an anchor': count(constantIn('features/apply', 'VALUES_MAX')),
+  'characters of its name': count(numberIn('features/apply', 'FILE_NAME = .*\\.max\\(')),
+  'mistakes that one run shows': count(constantIn('features/apply', 'MISTAKES_SHOWN')),
+  'entries in `GET /v1/export`': count(constantIn('features/apply', 'EXPORTED_MAX')),
+}
+
+/** nginx cuts the time, which has 14 characters, and the path as one text. */
+const loggedPathBytes =
+  numberAfter('"~\\^2000:.*\\{0,', read('../../../nginx/snippets/raft-nginx/traffic-http.conf')) -
+  constantIn(TRAFFIC_CODE, 'TIME_CHARS')
+
 const HISTORY: Readonly<Record<string, string>> = {
+  'each of the two [traffic logs](traffic.md#how-nginx-counts)': bytes(
+    2 ** numberIn('nginx/render/traffic.ts', 'LOG_BYTES_MAX = 2 \\*\\* '),
+  ),
+  'a path in the traffic': bytes(loggedPathBytes),
   '[history of traffic](traffic.md#what-is-kept) of one gateway, on disk': bytes(
     constantIn(TRAFFIC_CODE, 'FILE_BYTES_MAX'),
   ),
@@ -377,6 +338,7 @@ t.test('limits.md lists the limits of the source code, each once', async t => {
     ...SQL,
     ...RULES,
     ...SITES,
+    ...APPLIED,
     ...CERTIFICATES_AND_FILES,
     ...HISTORY,
     ...ZONES,

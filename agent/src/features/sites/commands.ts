@@ -10,7 +10,7 @@ import { awaitLacking, partLines, siteTable } from './cli/report.ts'
 import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'
 
-export { BadSite, parseSpec, planSite, type Stored, specOf } from './changes.ts'
+export { BadSite, planSite } from './changes.ts'
 export {
   awaitRemoval,
   awaitSites,

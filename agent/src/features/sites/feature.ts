@@ -11,7 +11,7 @@ import { SITE } from './kind.ts'
 import { SITE_ROUTES } from './routes.ts'
 import { Sites } from './sites.ts'
 
-export { BadSite, parseSpec, planSite, type Stored, specOf } from './changes.ts'
+export { planSite, specOf } from './changes.ts'
 export { bodySizeOf } from './compiled/site-text.ts'
 export { asUrl } from './compiled/words.ts'
 export { SITE }

@@ -243,7 +243,7 @@ t.test('the cache', async t => {
   t.not(await countAt('/mine', { Cookie: 'a=1' }), await countAt('/mine'), 'may be personal')
   const forged = { headers: { Forwarded: 'host=x', 'X-Forwarded-Prefix': '//x' } }
   const { headers } = await gateway.seen('http://cached.example/links', forged)
-  t.strictSame([headers.forwarded, headers['x-forwarded-prefix']], [undefined, undefined])
+  for (const name of ['forwarded', 'x-forwarded-prefix']) t.equal(headers[name], undefined, name)
   await gateway.write({ 'purge/cached.example/page': {} })
   t.not(await countAt('/page'), first)
 })
