@@ -23,6 +23,9 @@ export const siteName = parsedBy(text => {
   if (name !== null) return name
   if (/^[^:/]+:\d+$/.test(bare))
     throw new Error('must have no port: the settings sites.http and sites.https choose the ports')
+  if (/\S[\s,]+\S/.test(bare)) throw new Error('must be one name: further names are aliases')
+  if (/^[^:/]+\/./.test(bare))
+    throw new Error('must have no path: a site has its paths as settings')
   throw new Error('must be a host name like shop.example or *.shop.example')
 })
 
@@ -122,7 +125,10 @@ const TARGET = {
     .optional()
     .describe('Of the redirect. Default: 301.'),
   keepPath: z.boolean().optional().describe('Append the rest of the path to the redirect.'),
-  directory: LINE.max(500).startsWith('/').optional().describe('On each gateway.'),
+  directory: LINE.max(500)
+    .startsWith('/', 'must be a full path, such as /var/www/shop')
+    .optional()
+    .describe('On each gateway.'),
   fallback: PATH.optional().describe(
     'File of the directory for paths without one, such as /index.html.',
   ),

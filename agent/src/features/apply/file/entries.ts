@@ -31,6 +31,9 @@ export interface RuleFile {
   readonly mistakes: readonly Mistake[]
 }
 
+/** Stands in for an invalid name, so that the entry's other mistakes are found too. */
+const ANY_NAME = 'invalid'
+
 export const FILE_NAME = LINE.trim().min(1).max(300)
 
 export async function readEntries(text: string, sections: readonly Section[]): Promise<RuleFile> {
@@ -74,7 +77,9 @@ class FileReader {
     const kind = [key, key.replace(/s$/, '')].find(name => this.#rules.has(name))
     const advice = kind
       ? `; write ${kind}: below rules:`
-      : didYouMean(key, ['name', ...this.#top.keys(), 'rules'])
+      : key.includes('.')
+        ? '; a site stands below sites:'
+        : didYouMean(key, ['name', ...this.#top.keys(), 'rules'])
     this.#refuse(line, `unknown section ${quoted(key)}${advice}`)
   }
 
@@ -131,7 +136,9 @@ class FileReader {
     const reader = new TypedReader(subject, line, this.mistakes)
     if (id.error) reader.refuse('#id', id.error.issues[0]?.message ?? 'invalid name', line)
     const given = (reader.read(value, section.shape) ?? {}) as RuleFields
-    const fields = reader.hasRefused('') ? null : checked(section, id.data ?? key, given, reader)
+    const fields = reader.hasRefused('')
+      ? null
+      : checked(section, id.data ?? ANY_NAME, given, reader)
     if (id.error) return
     const name = `${kind.name}/${id.data}`
     const first = this.entries.get(name)

@@ -33,6 +33,11 @@ export function didYouMean(word: string, known: readonly string[]): string {
   return meant === null ? `; there are ${known.join(', ')}` : `, did you mean ${meant}?`
 }
 
+function adviceFor(field: string, known: readonly string[]): string {
+  const isBuiltIn = /^(?:web[-_]?sockets?|http2)$/i.test(field) && known.includes('to')
+  return isBuiltIn ? '; that works without a field' : didYouMean(field, known)
+}
+
 export function shapeOf(shape: unknown): Shape | undefined {
   return typeof shape === 'object' && shape !== null ? (shape as Shape) : undefined
 }
@@ -119,8 +124,9 @@ export class TypedReader {
   }
 
   #unknown(key: string, line: number, around: string, known: readonly string[]): void {
-    const advice = didYouMean(key, known)
-    const meant = /did you mean (\w+)/.exec(advice)?.[1] ?? key
+    const isPath = key.startsWith('/') && known.includes('path')
+    const advice = isPath ? `; paths are a list: write "- path: ${key}"` : adviceFor(key, known)
+    const meant = isPath ? 'path' : (/did you mean (\w+)/.exec(advice)?.[1] ?? key)
     // The field that was meant is not reported as missing too.
     const path = around === '' ? meant : `${around}.${meant}`
     this.refuse(path, `unknown field ${quoted(key)}${around && ` in ${around}`}${advice}`, line)
