@@ -4,9 +4,14 @@ import { checkPermission } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
 import { type RouteOf, route } from '../../http/route.ts'
 import { askAgent, type MemberFailed } from '../../platform/members.ts'
+import { gatewayReport } from '../../platform/rules/gateway-report.ts'
+import { visibleReport } from '../../platform/rules/visible-report.ts'
 
 const STATUS_MS = 1500
-const anyStatus = z.looseObject({ me: z.looseObject({ id: z.string() }) })
+const anyStatus = z.looseObject({
+  me: z.looseObject({ id: z.string() }),
+  rules: z.unknown().optional(),
+})
 
 /** The caller's token stays on this node: agents that do not authenticate each other would send it in plain HTTP. */
 export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/status', {
@@ -28,7 +33,11 @@ export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/stat
     if (member === undefined) return refuse(404, 'NOT_FOUND', '?member= must name a member')
     // The member tells an agent the problems of all sites.
     const hidden = checkPermission(caller, 'monitor', target.query) && { serving: null }
-    const parse = (json: unknown) => ({ ...anyStatus.parse(json), ...hidden })
+    const parse = (json: unknown) => {
+      const status = anyStatus.parse(json)
+      const rules = hidden && gatewayReport.safeParse(status.rules).data
+      return { ...status, ...hidden, ...(rules && { rules: visibleReport(rules, caller) }) }
+    }
     const question = { path: '/status', timeoutMs: STATUS_MS, parse }
     return askAgent(api.peers.send, member, question).catch(({ message }: MemberFailed) =>
       refuse(409, 'MEMBER_SILENT', `${member.id} does not answer: ${message}`),

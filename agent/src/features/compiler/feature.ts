@@ -5,6 +5,7 @@ import { messageOf } from '../../lib/error-message.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { PartSource } from '../../platform/generation-part.ts'
 import { gatewayReport } from '../../platform/rules/gateway-report.ts'
+import { visibleReport } from '../../platform/rules/visible-report.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { Gateways } from './gateways.ts'
@@ -39,9 +40,9 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
   status: {
     field: 'rules',
     schema: gatewayReport,
-    of({ gateways }, { incoming }) {
+    of({ gateways }, { incoming, caller }) {
       const report = gateways.local.report()
-      if (!cameThroughGateway(incoming)) return report
+      if (!cameThroughGateway(incoming)) return visibleReport(report, caller)
       // These name files of nginx's configuration, and quote them.
       const { siteProblems, ...open } = report
       return { ...open, waiting: report.waiting && HIDDEN, problem: report.problem && HIDDEN }

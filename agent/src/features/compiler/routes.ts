@@ -13,6 +13,7 @@ import {
   GATEWAYS_PATH,
   memberRules,
 } from '../../platform/rules/gateway-report.ts'
+import { visibleReport } from '../../platform/rules/visible-report.ts'
 import { NODE_ID } from '../../raft/types.ts'
 import type { Gateways } from './gateways.ts'
 
@@ -75,7 +76,11 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
         return refuse(400, 'BAD_QUERY', `only must be ${WITHOUT_MEMORY}`)
       const index = await newestIndex(gateways, request)
       const found = await (only ? gateways.withoutMemory(head.token) : gateways.all(head.token))
-      return { node: api.node.status().id, index, gateways: found }
+      const visible = found.map(each => ({
+        ...each,
+        rules: each.rules && visibleReport(each.rules, request.caller),
+      }))
+      return { node: api.node.status().id, index, gateways: visible }
     },
   }),
   route(`GET ${FINDINGS_PATH}`, {

@@ -1,0 +1,22 @@
+/** A gateway's report names the sites that it cannot serve, and their directories. */
+import type { Caller } from '../../http/permissions.ts'
+import { isRefusal } from '../../http/reply.ts'
+import type { GatewayRules } from './compiled.ts'
+
+/** A limited token learns only of its own sites. */
+export function visibleReport<Report extends Pick<GatewayRules, 'siteProblems'>>(
+  report: Report,
+  caller: Caller,
+): Report {
+  if (report.siteProblems === undefined) return report
+  const rights = caller.rights()
+  if (isRefusal(rights)) return { ...report, siteProblems: [] }
+  if (rights.unrestricted || rights.role === 'monitor' || rights.accessor === null) return report
+  const siteProblems = report.siteProblems
+    .map(each => ({
+      ...each,
+      sites: each.sites.filter(site => rights.scopes.covers('site', site)),
+    }))
+    .filter(({ sites }) => sites.length > 0)
+  return { ...report, siteProblems }
+}
