@@ -18,7 +18,7 @@ export function manualPage(commands: readonly CommandHelp[], version: string, da
   return [
     `.TH RAFT-NGINX 1 ${day} "raft-nginx ${version}" "User Commands"`,
     '.nh\n.ad l\n.SH NAME',
-    'raft-nginx \\- strongly consistent key-value store for nginx gateways',
+    'raft-nginx \\- replicated store that runs the sites of nginx gateways',
     '.SH SYNOPSIS\n.B raft\\-nginx\n[options] command [arguments]',
     '.SH DESCRIPTION',
     ...commands.slice(0, 1).flatMap(paragraphs),

@@ -29,7 +29,7 @@ import type { Command } from './command.ts'
 export { looksLikeJoinToken } from '../features/enrolment/commands.ts'
 export { RULE_KINDS }
 
-const RULES = 'Rules for all gateways:'
+const RULES = 'Sites and rules for all gateways:'
 const FOR_HOST =
   /^(?:init|join|join-token|restore|tls|nginx|companion|compiler|host|operators|agent|relay|dev|config)$/
 

@@ -63,6 +63,7 @@ Exit status:
 
 Examples:
   raft-nginx dev                       start three agents on this host, to try it
+  raft-nginx site set shop.example --to 10.0.0.8:80
   raft-nginx kv set user1 batman
   raft-nginx kv show user1
   raft-nginx --endpoint 10.0.0.1:8185,10.0.0.2:8185 status`
@@ -122,7 +123,11 @@ export async function runProgram(
     await createProgram(io, options, json).parseAsync([...args], { from: 'user' })
     return EXIT.done
   } catch (error) {
-    return reportError(error, io, json)
+    const code = reportError(error, io, json)
+    const isUnknown = error instanceof CommanderError && error.code === 'commander.unknownOption'
+    // No name of a site begins with a dash.
+    if (isUnknown && !json && words[0] !== 'site') io.stderr.write(`${DASH_HINT}\n`)
+    return code
   }
 }
 
@@ -141,7 +146,7 @@ function addGlobalOptions(program: Command, version: string): void {
   const timeout = new Option('--timeout <seconds>', 'how long to retry a request')
   timeout.argParser(parseSeconds).default(TIMEOUT_MS, String(TIMEOUT_MS / 1000))
   program
-    .description('A strongly consistent key-value store for a fleet of nginx gateways.')
+    .description('A replicated store inside a fleet of nginx gateways, which runs their sites.')
     .version(version, '--version', 'print the version')
     .helpOption('-h, --help', 'show this help')
     .option(
@@ -233,7 +238,6 @@ function reportError(error: unknown, io: ProcessIo, json: boolean): ExitCode {
   if (error instanceof CommanderError) {
     if (error.exitCode === 0) return EXIT.done
     if (json) return reportError(usageError(usageMessage(error)), io, json)
-    if (error.code === 'commander.unknownOption') stderr.write(`${DASH_HINT}\n`)
     return EXIT.usage
   }
   if (!(error instanceof CommandError)) throw error

@@ -46,7 +46,7 @@ export class Sites {
   readonly book: RuleBook
   readonly certificates: SiteCertificates
   readonly #gateways: SitesOptions['gateways']
-  readonly #settings: Config['sites']
+  readonly settings: Config['sites']
   /** By site: since which log index it has needed no reload, as far as this agent has seen. */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
 
@@ -54,7 +54,7 @@ export class Sites {
     this.book = book
     this.#gateways = gateways
     this.certificates = certificates
-    this.#settings = settings
+    this.settings = settings
   }
 
   /** With every change that this node has applied. The maps follow later changes. */
@@ -140,7 +140,7 @@ export class Sites {
     }
     if (!asNginx) return info
     try {
-      return { ...info, nginx: takeOverText(name, shown, this.#settings) }
+      return { ...info, nginx: takeOverText(name, shown, this.settings) }
     } catch (error) {
       throw new BadSite([{ field: '', message: messageOf(error) }])
     }

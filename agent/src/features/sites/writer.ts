@@ -7,7 +7,7 @@ import { catchUp } from '../../platform/records.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../../platform/sites/api-types.ts'
 import { changeLines, settingLines } from '../../platform/sites/command-words.ts'
-import { namesOf, pathKey, placesOf } from '../../platform/sites/parts.ts'
+import { namesOf, pathKey, placesOf, type SpecPlace } from '../../platform/sites/parts.ts'
 import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
 import type { SiteSpec } from '../../platform/sites/site.ts'
 import { serversOfPool } from '../pools/feature.ts'
@@ -83,7 +83,11 @@ export async function writeSite(
     name,
     result: resultOf(before, now, planned.counts.written + planned.counts.removed),
     changes: before && now ? changeLines(before, now) : settingLines(now ?? {}),
-    warnings: [...plan.warnings, ...accessWarnings(before, now)],
+    warnings: [
+      ...plan.warnings,
+      ...accessWarnings(before, now),
+      ...circleWarnings(now, sites.settings),
+    ],
     before,
   }
   if (preview) {
@@ -182,6 +186,25 @@ function accessWarnings(before: SiteSpec | null, after: SiteSpec | null): string
       return `${pathKey(path)} has its own access, so that of the site (${lost.join(', ')}) does not apply there`
     })
   return lines(after).filter(line => !lines(before).includes(line))
+}
+
+/** Not refused, because another program may have that port. */
+function circleWarnings(
+  spec: SiteSpec | null,
+  { http, https, address }: Sites['settings'],
+): string[] {
+  const own = [http, https].map(port => `${address ?? '127.0.0.1'}:${port}`)
+  const keepsHost = (place: SpecPlace): boolean =>
+    !Object.keys({ ...spec?.requestHeaders, ...place.requestHeaders }).some(name =>
+      /^host$/i.test(name),
+    )
+  return placesOf(spec ?? {})
+    .flatMap(([, place]) => (keepsHost(place) ? (place.to ?? []) : []))
+    .filter(word => own.includes(word.replace(/\*\d+$/, '')))
+    .map(
+      word =>
+        `${word} is where the gateway itself serves sites, so requests may go in a circle: name the application's port`,
+    )
 }
 
 /** Waits until no gateway is about to get the change. */

@@ -1,7 +1,10 @@
 /** The commands and routes of sites, on an agent without nginx. site-set.process.ts has real gateways. */
 import t, { type Test } from 'tap'
 import { RuleSet } from '../../../src/features/rules/rule-set.ts'
+import type { Caller } from '../../../src/http/permissions.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { visibleReport } from '../../../src/platform/rules/visible-report.ts'
+import { Scopes } from '../../../src/platform/scopes.ts'
 import type { SiteInfo } from '../../../src/platform/sites/api-types.ts'
 import { commandWords } from '../../../src/platform/sites/command-words.ts'
 import { hashPassword } from '../../../src/platform/sites/passwords.ts'
@@ -44,6 +47,24 @@ const specOf = async (name: string): Promise<SiteSpec> =>
 
 await cli('site set one.example www.one.example --to :1 --no-tls')
 await cli('pool set taken.example 127.0.0.1:1')
+
+t.test('the slips of a newcomer are named with their remedy', async t => {
+  for (const [line, stderr] of [
+    ['localhost:3000', /write --to localhost:3000/],
+    ['--root /srv/a', /served by --directory/],
+    ['--to localhost --preview', /127\.0\.0\.1:80 is where the gateway itself serves sites/],
+  ] as const)
+    t.match(await cli(`site set slip.example ${line}`), { stderr }, line)
+})
+
+t.test("a gateway's report tells a limited token only of its own sites", async t => {
+  const rights = { role: 'client', accessor: 'a', scopes: new Scopes(['site:a.example']) }
+  const problemOf = (...sites: string[]) => ({ sites, isServed: false, problem: 'a cause' })
+  const report = { siteProblems: [problemOf('a.example', 'b.example'), problemOf('c.example')] }
+  t.strictSame(visibleReport(report, { rights: () => rights } as Caller), {
+    siteProblems: [problemOf('a.example')],
+  })
+})
 
 const FULL: SiteSpec = {
   aliases: ['www.full.example', '*.full.example'],

@@ -1,6 +1,7 @@
 /** The options of `site set`. Their order counts, since `--path` says which path the following ones concern. */
 import { Option } from 'commander'
 import type { Command } from '../../../cli/command.ts'
+import { usageError } from '../../../cli/command-error.ts'
 import { BALANCE_WORDS } from '../../../platform/pools/api-types.ts'
 
 /** One option with one of its values. A switch has `on` or `off`. */
@@ -106,6 +107,14 @@ const GROUPS: Readonly<Record<string, readonly (readonly [flags: string, text: s
   ],
 }
 
+/** What users of other products type, and what they need here. */
+const FOREIGN: Readonly<Record<string, readonly string[]>> = {
+  'servers follow --to': ['upstream', 'backend', 'proxy', 'proxy-pass'],
+  'files are served by --directory': ['root'],
+  'WebSockets and HTTP/2 work without an option': ['websocket', 'websockets', 'http2'],
+  'HTTPS is the default; see --tls': ['ssl', 'https', 'force-ssl'],
+}
+
 /** @returns takes the options that were given, in their order */
 export function withSiteOptions(command: Command): () => Step[] {
   const steps: Step[] = []
@@ -114,6 +123,13 @@ export function withSiteOptions(command: Command): () => Step[] {
     command.addOption(option).on(`option:${option.name()}`, (value?: string | null) => {
       steps.push([name, option.negate ? 'off' : (value ?? 'on')])
     })
+  }
+  for (const [advice, names] of Object.entries(FOREIGN)) {
+    for (const name of names) {
+      command.addOption(new Option(`--${name} [value]`).hideHelp()).on(`option:${name}`, () => {
+        throw usageError(`there is no option --${name}: ${advice}`)
+      })
+    }
   }
   for (const [title, options] of Object.entries(GROUPS)) {
     for (const [flags, text] of options) {

@@ -43,6 +43,7 @@ const LINE_CHARS_MAX = 140
 export function addSetCommand(parent: Command): void {
   const command = parent
     .command('set')
+    .alias('add')
     .description(
       'create a site, or change what the options name; returns when every gateway serves it',
     )
@@ -71,13 +72,21 @@ export function addSetCommand(parent: Command): void {
     .writes(async (context: Context, first: string, others: string[], options: Options) => {
       const given = takeSteps()
       const name = parseName(first)
-      const aliases = [...new Set(others.map(parseName))].filter(alias => alias !== name)
+      const aliases = [...new Set(others.map(parseAlias))].filter(alias => alias !== name)
       const defaults: Step[] = /^http:\/\//i.test(first) ? [['tls', 'off']] : []
       const binding = await bindingOf(context, options)
       const steps = await readInputs(context, given)
       const changed = await write(context, { name, aliases, steps, defaults, binding }, options)
       await conclude(context, changed, options)
     })
+}
+
+function parseAlias(text: string): string {
+  if (/^(?:\w+:\/\/)?[\w.-]*:\d+\/?$/.test(text))
+    throw usageError(
+      `${text} has a port, so it is no name of a site; for a server write --to ${text}`,
+    )
+  return parseName(text)
 }
 
 async function bindingOf(
