@@ -4,9 +4,9 @@ import { type Pool, probeServers, type ServerProbe } from '../pools/feature.ts'
 import { type SitePlan, type Stored, storedPool, storedSite } from './changes.ts'
 
 /** A server that drops packets must not hold up the command. */
-const PROBE_MS_MAX = 1_500
+export const PROBE_MS_MAX = 1_500
 
-function upOf(pool: Pool | undefined): string[] {
+export function upOf(pool: Pool | undefined): string[] {
   return (pool?.servers ?? []).filter(({ state }) => state === 'up').map(({ address }) => address)
 }
 

@@ -22,6 +22,7 @@ import {
   storedSite,
 } from './changes.ts'
 import { probeChanged, whySilent } from './guard.ts'
+import { trustWarnings } from './server-trust.ts'
 import type { Sites, Survey } from './sites.ts'
 import { gatewaysOf, patienceFor } from './status.ts'
 
@@ -75,6 +76,7 @@ export async function writeSite(
   if (planned.kind === 'refused') checkUse(name, spec, stored)
   if (planned.kind !== 'changed') return failureOf(planned, api)
   const probes = probeChanged(plan, stored)
+  const untrusted = trustWarnings(name, plan)
   const refusal = await checkOutside(sites, asker, { write, plan, stored, probes })
   if (refusal !== null) return refusal
   const after = withPlan(stored, plan)
@@ -96,11 +98,13 @@ export async function writeSite(
       stored: after,
       probes: await probes,
     }
+    report.warnings.push(...(await untrusted))
     return { ...report, site: sites.infoOf(name, survey, true), lacking: [] }
   }
   const written = await sites.book.write(plan.changes, [], api.node, authorOf(asker))
   if (written.kind !== 'changed') return failureOf(written, api)
-  return { ...report, ...(await arrival(sites, asker, write, probes)) }
+  const arrived = await arrival(sites, asker, write, probes)
+  return { ...report, warnings: [...report.warnings, ...(await untrusted)], ...arrived }
 }
 
 function resultOf(

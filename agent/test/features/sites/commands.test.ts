@@ -13,6 +13,7 @@ import type { SiteSpec } from '../../../src/platform/sites/site.ts'
 import { run, speaker } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
 import { longTest } from '../../tier.ts'
+import { startServers } from './served.ts'
 
 const { base } = await realAgent(t)
 /** `openssl passwd -apr1 -salt abcdefgh secret` */
@@ -164,6 +165,20 @@ longTest('a URL gives the protocol that the options for TLS need', async t => {
     protocol: 'https',
     serverTls: { name: 'app.test', verify: false },
   })
+})
+
+longTest('it warns of servers that nginx will not trust', async t => {
+  const { app, secure, ca } = await startServers(t)
+  const warningsOf = async (server: string, serverTls: object) => {
+    const spec = { to: [`https://${server}`], serverTls }
+    const { json } = await send('PUT', '/v1/sites/trust.example', { spec, preview: true })
+    return String(json.warnings)
+  }
+  t.equal(await warningsOf(secure, { ca, name: 'app.internal' }), '')
+  t.equal(await warningsOf(secure, { verify: false }), '')
+  t.match(await warningsOf(secure, { ca }), 'has no certificate for trust.example')
+  t.match(await warningsOf(secure, { name: 'app.internal' }), /502.*is not trusted/)
+  t.match(await warningsOf(app, { ca }), 'does not speak TLS')
 })
 
 longTest('mistakes name their option or field, and change nothing', async t => {
