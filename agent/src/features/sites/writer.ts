@@ -7,7 +7,7 @@ import { catchUp } from '../../platform/records.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../../platform/sites/api-types.ts'
 import { changeLines, settingLines } from '../../platform/sites/command-words.ts'
-import { namesOf, pathKey, placesOf, type SpecPlace } from '../../platform/sites/parts.ts'
+import { namesOf, pathKey, pathsAround, placesOf, type SpecPlace } from '../../platform/sites/parts.ts'
 import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
 import type { SiteSpec } from '../../platform/sites/site.ts'
 import { serversOfPool } from '../pools/feature.ts'
@@ -183,11 +183,12 @@ function withPlan(stored: Stored, { changes }: SitePlan): Stored {
 /** Whoever adds an address list to a path does not expect that this ends the site's password there. */
 function accessWarnings(before: SiteSpec | null, after: SiteSpec | null): string[] {
   const lines = (spec: SiteSpec | null): string[] =>
-    (spec?.paths ?? []).flatMap(path => {
+    (spec?.paths ?? []).flatMap((path, _, paths) => {
+      const outer = pathsAround(paths, path).findLast(({ access }) => access)
       const own = Object.keys(path.access ?? {})
-      const lost = Object.keys(spec?.access ?? {}).filter(field => !own.includes(field))
+      const lost = Object.keys((outer ?? spec)?.access ?? {}).filter(field => !own.includes(field))
       if (own.length === 0 || lost.length === 0) return []
-      return `${pathKey(path)} has its own access, so that of the site (${lost.join(', ')}) does not apply there`
+      return `${pathKey(path)} has its own access, so that of ${outer?.path ?? 'the site'} (${lost.join(', ')}) does not apply there`
     })
   return lines(after).filter(line => !lines(before).includes(line))
 }

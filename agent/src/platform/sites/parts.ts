@@ -42,3 +42,13 @@ export function placeFor(site: SiteSpec, path: string): SpecPlace {
   )
   return covering.sort((a, b) => pathKey(b).length - pathKey(a).length)[0] ?? site
 }
+
+/** The other paths that cover this one, the longest last. */
+export function pathsAround<T extends Pick<Place, 'path' | 'exact'>>(
+  paths: readonly T[],
+  own: Pick<Place, 'path' | 'exact'>,
+): T[] {
+  return paths
+    .filter(each => each !== own && !each.exact && `${own.path}/`.startsWith(`${pathKey(each)}/`))
+    .sort((a, b) => pathKey(a).length - pathKey(b).length)
+}

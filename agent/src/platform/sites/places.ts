@@ -1,8 +1,8 @@
 /** The settings that each part of a site has in the end. */
-import { type Place, pathKey } from './parts.ts'
+import { type Place, pathKey, pathsAround } from './parts.ts'
 import type { Site } from './site.ts'
 
-/** With all that it has from the site. */
+/** With all that it has from the site, and from the paths around it. */
 export interface FullPlace extends Place {
   /** `/` for the site itself */
   readonly path: string
@@ -12,18 +12,24 @@ export interface FullPlace extends Place {
 
 /** The site itself, then its paths. */
 export function fullPlaces(site: Site): [FullPlace, ...FullPlace[]] {
-  const { access, bodySize, timeout, connectTimeout, compress, cache } = site
   const { pool, protocol, serverTls, redirect, status, keepPath, directory, fallback } = site
-  const settings = { access, bodySize, timeout, connectTimeout, compress, cache }
   const target = { pool, protocol, serverTls, redirect, status, keepPath, directory, fallback }
   const complete = (own: Place & { readonly path: string }): FullPlace => {
     const hasTarget = (own.pool ?? own.redirect ?? own.directory) !== undefined
+    const levels = [site, ...pathsAround(site.paths ?? [], own), own]
+    const nearest = <Field extends keyof Place & keyof Site>(field: Field) =>
+      levels.findLast(level => level[field] !== undefined)?.[field]
+    const settings = {
+      ...{ access: nearest('access'), bodySize: nearest('bodySize'), cache: nearest('cache') },
+      ...{ timeout: nearest('timeout'), connectTimeout: nearest('connectTimeout') },
+      compress: nearest('compress'),
+    }
     return {
       ...{ ...settings, ...(hasTarget ? {} : target), ...own },
       path: own.exact ? own.path : pathKey(own),
       base: hasTarget || own.strip ? own.path.replace(/\/$/, '') : '',
-      headers: merged(site.headers, own.headers),
-      requestHeaders: merged(site.requestHeaders, own.requestHeaders),
+      headers: merged(...levels.map(({ headers }) => headers)),
+      requestHeaders: merged(...levels.map(({ requestHeaders }) => requestHeaders)),
     }
   }
   return [complete({ path: '/' }), ...(site.paths ?? []).map(complete)]

@@ -90,7 +90,7 @@ const access = z.strictObject({
     .optional(),
 })
 
-/** A path has the site's value of each of these, unless it has its own. */
+/** A path has the value of the path or site around it, unless it has its own. */
 const INHERITED = {
   access: access.optional().describe('On a path, {} lets everybody in.'),
   headers: HEADERS.optional().describe("For responses. They replace the servers'; empty removes."),

@@ -52,6 +52,9 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/link', directory: link },
       { path: '/etc', directory: '/etc' },
       { path: '/in/side', access: { deny: ['127.0.0.0/8'] } },
+      { path: '/in/side/up', exact: true, bodySize: '1g' },
+      { path: '/in/side/api', pool: 'app' },
+      { path: '/in/side/open', access: {} },
       { path: '/stats', exact: true, access: { deny: ['127.0.0.0/8'] } },
       { path: '/Stats', exact: true, redirect: '/' },
       { path: '/small', bodySize: '1k', timeout: '1s', compress: false },
@@ -267,10 +270,10 @@ t.test('address lists and passwords', async t => {
 
 t.test('no spelling gets around the access of a path', async t => {
   for (const [status, paths] of Object.entries({
-    403: '/in/side //in//side/a /%69n/./side /in%2Fside /stats',
+    403: '/in/side //in//side/a /%69n/./side /in%2Fside /stats /in/side/up /in/side/up/ /in/side/api/a',
     400: String.raw`/IN/side /in/side;a /in;a/side/b /;/in/.;/side /in;%2F/side /in\side /a/..;/in/side
       /in/side/../b /in/side/%2e%2E /stats/ /stats;a /STATS`,
-    200: `/in /in/sides /in/.side /a;b/in/side /a..b/..c?/../ /stats/a /in${'/;'.repeat(2_000)}/b`,
+    200: `/in /in/side/open /in/sides /in/.side /a;b/in/side /a..b/..c?/../ /stats/a /in${'/;'.repeat(2_000)}/b`,
     301: '/Stats',
   }))
     for (const path of paths.split(/\s+/))

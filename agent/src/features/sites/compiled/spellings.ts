@@ -6,6 +6,7 @@
  *
  * nginx and `explain` use the same expressions. No input makes them backtrack far.
  */
+import { pathsAround } from '../../../platform/sites/parts.ts'
 import { type FullPlace, fullPlaces } from '../../../platform/sites/places.ts'
 import type { Site } from '../../../platform/sites/site.ts'
 import { isGuarded } from './access-lines.ts'
@@ -49,11 +50,15 @@ function spellingsOf(site: Site): Spelling[] {
   const guarded = places.filter(
     ({ pool, access }) => pool !== undefined && access !== whole.access && isGuarded(access),
   )
-  return guarded.map(place => {
-    const [loose, own] = [looseOf(place), strictOf(place)]
-    const twins = places.filter(({ path }) => begins(path, loose, 'i') && !begins(path, own))
-    return { loose, strict: [own, ...twins.map(strictOf)].join('|') }
-  })
+  const isCovered = (place: FullPlace) =>
+    pathsAround(guarded, place).at(-1)?.access === place.access
+  return guarded
+    .filter(place => !isCovered(place))
+    .map(place => {
+      const [loose, own] = [looseOf(place), strictOf(place)]
+      const twins = places.filter(({ path }) => begins(path, loose, 'i') && !begins(path, own))
+      return { loose, strict: [own, ...twins.map(strictOf)].join('|') }
+    })
 }
 
 function strictOf({ path, exact }: FullPlace): string {
