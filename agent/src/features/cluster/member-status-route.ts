@@ -3,9 +3,9 @@ import { query } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
 import { type RouteOf, route } from '../../http/route.ts'
+import { visibleReport } from '../../http/visible-report.ts'
 import { askAgent, type MemberFailed } from '../../platform/members.ts'
 import { gatewayReport } from '../../platform/rules/gateway-report.ts'
-import { visibleReport } from '../../platform/rules/visible-report.ts'
 
 const STATUS_MS = 1500
 const anyStatus = z.looseObject({

@@ -1,11 +1,11 @@
 /** The agent's part of the compiler. `process/compiler.ts` has the overview. */
 import { cameThroughGateway } from '../../http/access.ts'
 import { refuse } from '../../http/reply.ts'
+import { visibleReport } from '../../http/visible-report.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { PartSource } from '../../platform/generation-part.ts'
 import { gatewayReport } from '../../platform/rules/gateway-report.ts'
-import { visibleReport } from '../../platform/rules/visible-report.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { Gateways } from './gateways.ts'

@@ -4,6 +4,7 @@ import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
+import { visibleReport } from '../../http/visible-report.ts'
 import { FINDINGS_MS, FINDINGS_PATH, memberFindings } from '../../platform/rules/findings.ts'
 import {
   COMPILE_MS_DEFAULT,
@@ -13,7 +14,6 @@ import {
   GATEWAYS_PATH,
   memberRules,
 } from '../../platform/rules/gateway-report.ts'
-import { visibleReport } from '../../platform/rules/visible-report.ts'
 import { NODE_ID } from '../../raft/types.ts'
 import type { Gateways } from './gateways.ts'
 

@@ -1,7 +1,8 @@
 /** A gateway's report names the sites that it cannot serve, and their directories. */
-import type { Caller } from '../../http/permissions.ts'
-import { isRefusal } from '../../http/reply.ts'
-import type { GatewayRules } from './compiled.ts'
+
+import type { GatewayRules } from '../platform/rules/compiled.ts'
+import type { Caller } from './permissions.ts'
+import { isRefusal } from './reply.ts'
 
 /** A limited token learns only of its own sites. */
 export function visibleReport<Report extends Pick<GatewayRules, 'siteProblems'>>(
