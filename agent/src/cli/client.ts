@@ -1,5 +1,5 @@
 import { keyPath } from '../client/encoding.ts'
-import { ClientError, refusalOf } from '../client/errors.ts'
+import { ClientError, refusalOf, withPortHint } from '../client/errors.ts'
 import { Keys } from '../client/keys.ts'
 import { Requests } from '../client/requests.ts'
 import { Sender, type SentRequest } from '../client/sender.ts'
@@ -148,11 +148,9 @@ export function jsonRequest<Method extends Request['method']>(
 
 /** An error with exit status 1 and the message of a refused request. */
 export function answerError(answer: Answer): CommandError {
-  const { message, code } = refusalOf({
-    ...answer,
-    headers: answer.headers as HeaderMap,
-    inDoubt: false,
-  })
+  const { message, code } = withPortHint(
+    refusalOf({ ...answer, headers: answer.headers as HeaderMap, inDoubt: false }),
+  )
   return new CommandError(EXIT.failed, message, { status: answer.status, code })
 }
 

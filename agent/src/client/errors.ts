@@ -28,6 +28,14 @@ export class ClientError extends Error {
   }
 }
 
+/** A gateway says this with 400 of a route that it does not serve. */
+export function withPortHint(error: ClientError): ClientError {
+  const { message, code, status } = error
+  if (status !== 400 || message !== 'refused by the gateway') return error
+  const hint = "; sites, rules and the cluster need an agent's own port, such as 8185"
+  return new ClientError(message + hint, { code, status })
+}
+
 /** The error for a response, whose body is JSON (`{"code","detail"}`) or, on Consul's routes, plain text. */
 export function refusalOf({ status, headers, body, inDoubt }: Answer): ClientError {
   const type = headers['content-type'] ?? ''

@@ -1,6 +1,6 @@
 /** Typed calls of the operators' routes. Their types come from the routes' own schemas: see api-types.ts. */
 import type { Bodies, Replies } from './api-types.ts'
-import { ClientError, expectSuccess } from './errors.ts'
+import { ClientError, expectSuccess, refusalOf, withPortHint } from './errors.ts'
 import { bodyOf, type RequestOptions, type Requests } from './requests.ts'
 import type { Method } from './transport.ts'
 
@@ -23,7 +23,9 @@ export function callOf(requests: Requests): Call {
     const [method, pattern = ''] = route.split(' ')
     const path = pattern.replace('{name}', () => encodeURIComponent(checkName(name)))
     const request = { ...input, signal, timeoutMs, repeatable }
-    return bodyOf(expectSuccess(await requests.send(method as Method, path, request)))
+    const answer = await requests.send(method as Method, path, request)
+    if (answer.status === 400) throw withPortHint(refusalOf(answer))
+    return bodyOf(expectSuccess(answer))
   }
 }
 

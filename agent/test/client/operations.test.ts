@@ -46,3 +46,8 @@ t.test('a wait for requests ends with their gateway; a missing name sends nothin
   await t.rejects(sites.remove(''), TypeError)
   await t.rejects(rules.get('deny', ''), TypeError)
 })
+
+t.test("a gateway's refusal says which port these calls need", async t => {
+  const fetch = async () => new Response('refused by the gateway', { status: 400 })
+  await t.rejects(connect('a', { fetch }).sites.list(), { status: 400, message: /own port/ })
+})
