@@ -132,7 +132,7 @@ function summaryOf(facts: Omit<SiteCertificate, 'summary'>): string {
   const lead = {
     off: 'not renewed while the site is off',
     waiting: `waits until the gateways answer the challenges; it will come ${from}`,
-    ordering: `being ordered ${from}`,
+    ordering: `will come ${from}`,
     failed: expires === null ? 'none' : `the earlier one, ${until}`,
     partial: `${until}, but not for ${uncovered.slice(0, 4).join(', ')}`,
     valid: `${until}, ${from}`,
