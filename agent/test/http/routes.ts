@@ -17,6 +17,10 @@ type Schema = Parameters<typeof z.fromJSONSchema>[0]
 /** A schema of the document, which may refer to its components. */
 export function schemaOf(schema: Schema): z.ZodType {
   const { schemas: $defs } = (OPEN_API as { components: { schemas: object } }).components
-  const whole = JSON.stringify({ $defs, ...(schema as object) })
+  // JSON Schema reads patterns with the flag `u`, and zod without it.
+  const whole = JSON.stringify({ $defs, ...(schema as object) }).replaceAll(
+    String.raw`\\p{Cc}\\p{Cs}`,
+    String.raw`\\x00-\\x1f\\x7f-\\x9f`,
+  )
   return z.fromJSONSchema(JSON.parse(whole.replaceAll('#/components/schemas/', '#/$defs/')))
 }
