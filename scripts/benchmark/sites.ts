@@ -27,6 +27,7 @@ import {
   measureLimit,
   measurePool,
   measureRules,
+  measureSite,
   measureTraffic,
   measureWorst,
   pageSite,
@@ -44,6 +45,7 @@ usage: scripts/bench sites [options]
 
   --only LIST           some of these rows:
                           pool           a page of 1 kB through a pool
+                          site           a site with that pool
                           download       1 GB through a pool
                           handshake      a full TLS handshake, with the certificate included by its name
                           snippet        the same with certificates.conf alone
@@ -78,6 +80,7 @@ interface RowKind {
 /** Rows with the same `reload` share a fleet, whose rules grow in this order. */
 const ROWS = {
   pool: { reload: 'auto', measure: measurePool },
+  site: { reload: 'auto', measure: measureSite },
   download: { reload: 'auto', measure: measureDownload },
   handshake: {
     reload: 'auto',
@@ -105,6 +108,7 @@ export type RowName = keyof typeof ROWS
 /** In the order of the table. */
 const SHOWN: readonly RowName[] = [
   'pool',
+  'site',
   'rules',
   'traffic',
   'limit',

@@ -32,6 +32,7 @@ import {
   visitorFor,
 } from './stage.ts'
 import type { Comparison } from './turns.ts'
+import { HOST } from './visitors.ts'
 
 /** The visitor gets ahead of this rate, which shows afterwards that its requests were counted. */
 const SLOW_RATE = 500
@@ -61,6 +62,25 @@ export async function measurePool(stage: Stage, fleet: Fleet): Promise<Row> {
   await compile(fleet, [poolOf(stage.origin.servers)])
   const ours = await measure(stage, fleet, 'pool')
   return { label: 'a pool', must: 1.25, ...ours, ...(await beside(stage, 'pool')) }
+}
+
+/** A site has `traffic.conf`, so it may cost that much more than a pool. */
+export async function measureSite(stage: Stage, fleet: Fleet): Promise<Row> {
+  const { node } = fleet
+  const port = node.sitePorts?.http ?? 0
+  const site = { kind: 'site', id: HOST }
+  await compile(fleet, [
+    poolOf(stage.origin.servers),
+    { ...site, rule: { pool: POOL, tls: 'off', compress: false } },
+  ])
+  const ours = await againstPlain(
+    stage,
+    sideOf(node, () => visitorFor(port, 'pool')),
+    plainPages('pool'),
+  )
+  await checkPool(port, stage.origin.servers)
+  await compile(fleet, [{ ...site, rule: null }])
+  return { label: 'a site with that pool, whose traffic is counted', must: 1.4, ...ours }
 }
 
 export async function measureRules(stage: Stage, fleet: Fleet): Promise<Row> {
