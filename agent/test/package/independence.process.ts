@@ -120,6 +120,8 @@ async function firstSite(t: Test, hosts: Three): Promise<void> {
     return hosts.every(({ name }) => new RegExp(`^${name} +ok +\\S+ +[1-9]`, 'm').test(table))
   }
   await until('each gateway has counted its visits', isCounted, 60_000)
+  await hosts[2].run('rm /etc/nginx/sites-enabled/zzz-*; systemctl restart nginx')
+  await servesSoon(t, hosts[2], 'the line that includes the sites comes back, and into force')
 }
 
 async function withoutProcesses(t: Test, host: SystemdHost): Promise<void> {

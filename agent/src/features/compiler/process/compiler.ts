@@ -222,7 +222,11 @@ export class Compiler {
     const { active: before } = generations
     const [begin, cpuBefore] = [performance.now(), cpuMs()]
     await this.#configuration.refresh()
+    const { hasLostLine } = this.#sites
+    // Otherwise our new line would look like an edit after the operator's reload.
+    if (hasLostLine) await this.#nginx.lookAtRest()
     await this.#sites.prepare(this.#control.masterPid())
+    if (hasLostLine) this.#nginx.forgetGeneration()
     const changedAt = this.#dirtyAt ?? begin
     this.#dirtyAt = null
     this.#isFlushDue = false

@@ -5,6 +5,7 @@
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { NginxControl } from '../../../nginx/nginx-control.ts'
 import {
   bootId,
@@ -68,6 +69,8 @@ export class RunningNginx {
   #looks = 0
   /** `startedAt` of the last load, also if its master is gone. The next load has read the link after that. */
   #lastStart = Number.NEGATIVE_INFINITY
+  /** A load by somebody else that begins before this time may lack a part of its generation. */
+  #partialUntil = Number.NEGATIVE_INFINITY
 
   constructor(options: RunningNginxOptions) {
     this.#options = options
@@ -155,6 +158,22 @@ export class RunningNginx {
     }
   }
 
+  /** Looks until workers are no longer being replaced, for a short while. */
+  async lookAtRest(): Promise<void> {
+    const deadline = performance.now() + SLACK_MS
+    await this.look()
+    while (this.state === 'changing' && performance.now() < deadline) {
+      await sleep(OVERLAP_MS)
+      await this.look()
+    }
+  }
+
+  /** Until now, the configuration has not included all of a generation. So what nginx has read counts as none. */
+  forgetGeneration(): void {
+    this.#partialUntil = uptimeMs() + SLACK_MS + 3 * this.#options.configuration.readMs
+    if (this.#load !== null) this.#keep({ ...this.#load, candidates: [null] })
+  }
+
   async #meet(
     master: { readonly pid: number; readonly name: string },
     { accepting, fresh }: { readonly accepting: number[]; readonly fresh: number[] },
@@ -231,6 +250,7 @@ export class RunningNginx {
   }
 
   async #identify(startedAt: number, perhaps: Load | null): Promise<Load['candidates']> {
+    if (startedAt < this.#partialUntil) return [null]
     const { generations, configuration } = this.#options
     const { all } = generations
     const id = await askForId(configuration.survey?.fillSocket ?? null)

@@ -59,6 +59,14 @@ export class SiteBuilder {
     return this.#options.rules.changesOf(KIND)
   }
 
+  /** Whether somebody has deleted the line that includes the sites, as by emptying sites-enabled. */
+  get hasLostLine(): boolean {
+    const { configuration, generations } = this.#options
+    const { survey } = configuration
+    if (survey === null || !generations.active?.sites?.key) return false
+    return !this.#neighboursOf(survey).includesSites
+  }
+
   get #sites(): ReadonlyMap<string, Site> {
     return this.#options.rules.all<Site>(KIND)
   }
