@@ -24,7 +24,7 @@ const silent = { info: () => {}, warn: () => {}, error: () => {} }
 export async function realAgent(
   t: { teardown(end: () => Promise<void>): void },
   file: string | null = null,
-): Promise<{ readonly http: HttpServer; readonly base: string }> {
+): Promise<{ readonly http: HttpServer; readonly base: string; featureLevel(): number }> {
   const id = asNodeId('node0')
   const addresses = { id, address: '127.0.0.1:8185', raftBind: '127.0.0.1:8186', gateway: null }
   const stateMachine = new KvStateMachine({ file })
@@ -84,7 +84,11 @@ export async function realAgent(
     rmSync(directory, { recursive: true, force: true })
   })
   await until('the node is ready', () => node.status().ready)
-  return { http, base: `http://127.0.0.1:${http.port}` }
+  return {
+    http,
+    base: `http://127.0.0.1:${http.port}`,
+    featureLevel: () => node.status().featureLevel,
+  }
 }
 
 function configIn(directory: string): Config {
