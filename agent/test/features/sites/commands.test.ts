@@ -172,7 +172,8 @@ longTest('it warns of servers that nginx will not trust', async t => {
   const warningsOf = async (server: string, serverTls: object) => {
     const spec = { to: [`https://${server}`], serverTls }
     const { json } = await send('PUT', '/v1/sites/trust.example', { spec, preview: true })
-    return String(json.warnings)
+    const { warnings } = json
+    return String(warnings)
   }
   t.equal(await warningsOf(secure, { ca, name: 'app.internal' }), '')
   t.equal(await warningsOf(secure, { verify: false }), '')
