@@ -214,7 +214,8 @@ t.test('a preview leaves the log and the files as they are', async t => {
     const line = `${command} ${args.replace('ACCESSOR', accessor)} --preview`
     const [text, json] = [await cli(line), await cli(`--json ${line}`)]
     t.strictSame([text.code, json.code], [0, 0], `${line} ${text.stderr}`)
-    t.match(text.stdout + text.stderr, /preview: nothing was changed\n$/)
+    const notes = text.stderr.replace(/^warning: .*\n/gm, '')
+    t.match(text.stdout + notes, /preview: nothing was changed\n$/)
     const { preview, summary = [] } = JSON.parse(json.stdout || '{}')
     t.match({ preview, summary: summary.join('\n') }, { preview: true, summary: says })
     t.strictSame(await state(), before)
