@@ -24,7 +24,9 @@ const PATIENT = { timeoutMs: 90_000 }
 t.test('the built client is one small file', async t => {
   const code = readFileSync(BUNDLE, 'utf8')
   t.ok(gzipSync(code).length < 15_000)
-  t.notMatch(code, /\b(?:import|require|process|Buffer)\b/)
+  // `certificates.import` is a method, and its route ends with the word.
+  const rest = code.replace(/\bimport\([^()]*\)\{|\/import"/g, '')
+  t.equal(rest.match(/\b(?:import|require|process|Buffer)\b/g), null)
 })
 
 t.test('three nodes', async t => {
