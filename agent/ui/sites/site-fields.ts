@@ -109,7 +109,7 @@ export function siteSections(isNew: boolean): Section[] {
           path: 'paths',
           label: 'Path',
           input: 'rows',
-          hint: "/api covers /api and all below it; the longest wins. A path has the settings of the path or site around it, unless it has its own.",
+          hint: '/api covers /api and all below it; the longest wins. A path has the settings of the path or site around it, unless it has its own.',
           row: { noun: 'path', sections: PATH, fresh: { target: 'to' } },
         },
       ],

@@ -7,7 +7,13 @@ import { catchUp } from '../../platform/records.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../../platform/sites/api-types.ts'
 import { changeLines, settingLines } from '../../platform/sites/command-words.ts'
-import { namesOf, pathKey, pathsAround, placesOf, type SpecPlace } from '../../platform/sites/parts.ts'
+import {
+  namesOf,
+  pathKey,
+  pathsAround,
+  placesOf,
+  type SpecPlace,
+} from '../../platform/sites/parts.ts'
 import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
 import type { SiteSpec } from '../../platform/sites/site.ts'
 import { serversOfPool } from '../pools/feature.ts'
