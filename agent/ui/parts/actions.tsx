@@ -46,7 +46,11 @@ export function useDialog(isRunning: boolean): Dialog {
     ref.current?.close()
     dialog.set(null)
   }
-  useLayoutEffect(() => ref.current?.showModal(), [])
+  useLayoutEffect(() => {
+    ref.current?.showModal()
+    // In a low window, the browser would focus the part that scrolls.
+    ref.current?.querySelector<HTMLElement>('input, select, textarea')?.focus()
+  }, [])
   // A request that is under way cannot be taken back, and its error needs a place. A file input has this event too.
   const onCancel = (event: Event): void =>
     isRunning || event.target !== ref.current ? event.preventDefault() : close()
