@@ -113,7 +113,7 @@ export async function edits(
   await tab.button('Edit').press('Enter')
   await unfold(tab, 'Cache')
   await tab.field('Largest body of a request').fill('5m')
-  await tab.sees('body-size none → 5m')
+  await tab.sees('body-size default → 5m')
   await shell(`raft-nginx site set ${SHOP} --reason theirs`)
   await tab.confirm('Somebody has changed this meanwhile')
   t.notOk((await readSite(SHOP)).spec.bodySize, 'nothing is overwritten')
