@@ -2,7 +2,9 @@
 
 import t, { type Test } from 'tap'
 import { z } from 'zod'
+import { until } from '../../../scripts/lib/until.ts'
 import { HEADER_NAMES } from '../../src/http/head.ts'
+import { FEATURE_LEVEL } from '../../src/raft/configuration.ts'
 import { realAgent } from './real-agent.ts'
 import { OPEN_API } from './routes.ts'
 
@@ -88,7 +90,9 @@ function isRead(method: string, { operationId }: Operation): boolean {
 }
 
 t.test('a handler reads exactly the documented parameters', async t => {
-  const { base } = await realAgent(t)
+  const { base, featureLevel } = await realAgent(t)
+  // An example adds a member that never answers, after which the level cannot rise.
+  await until('the feature level is raised', () => featureLevel() === FEATURE_LEVEL)
   const read = recordLookups(t)
   for (const { method, operation } of OPERATIONS) {
     const { operationId } = operation
