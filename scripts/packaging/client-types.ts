@@ -7,9 +7,7 @@ import { z } from 'zod'
 import { mountFeatures, type Services } from '../../agent/src/main/features.ts'
 import { RULE_KINDS } from '../../agent/src/main/rule-kinds.ts'
 import { ROOT } from '../lib/layout.ts'
-
-type Schema = z.core.JSONSchema.JSONSchema
-type Io = 'input' | 'output'
+import { declarationsOf, type NamedSchema, type Schema } from './type-text.ts'
 
 export const CLIENT_TYPES_FILE = join(ROOT, 'agent/src/client/api-types.ts')
 
@@ -35,22 +33,24 @@ export function clientTypes(): string {
   const kinds = RULE_KINDS.map(({ name, schema }) => [name, schema] as const)
   const parts = [
     '/** Generated from the schemas of the routes by `npm run reference`. */',
-    ...declarations('input', { Bodies: bodies, RuleInputs: kinds }),
-    ...declarations('output', { Replies: replies, StoredRules: kinds }),
+    ...declarationsOf([
+      ...typesOf('output', { Replies: replies, StoredRules: kinds }),
+      ...typesOf('input', { Bodies: bodies, RuleInputs: kinds }),
+    ]),
   ]
   return `${parts.join('\n\n')}\n`
 }
 
 /** A schema with a name gets a type of its own. In requests its name ends in `Input`, since defaults may be left out there. */
-function declarations(
-  io: Io,
+function typesOf(
+  io: 'input' | 'output',
   groups: Readonly<Record<string, readonly (readonly [string, z.ZodType])[]>>,
-): string[] {
+): NamedSchema[] {
   const shapes = Object.entries(groups).map(([name, all]) => [
     name,
     z.object(Object.fromEntries(all)),
   ])
-  const { properties = {}, $defs = {} } = z.toJSONSchema(z.object(Object.fromEntries(shapes)), {
+  const all = z.toJSONSchema(z.object(Object.fromEntries(shapes)), {
     io,
     unrepresentable: 'any',
     override({ zodSchema, jsonSchema }) {
@@ -58,48 +58,20 @@ function declarations(
       if (zodSchema._zod.def.type === 'transform') jsonSchema.type = 'string'
     },
   })
+  const { properties = {}, $defs = {} } = all
   const suffix = io === 'input' ? 'Input' : ''
-  const named = Object.entries($defs).sort(([a], [b]) => (a < b ? -1 : 1))
+  const resolved = (schema: unknown): Schema =>
+    JSON.parse(JSON.stringify(schema), (_, value) => {
+      if (typeof value?.$ref !== 'string') return value
+      const { $ref, ...own } = value
+      return { ...resolved($defs[$ref.split('/').at(-1)]), description: undefined, ...own }
+    })
   return [
-    ...Object.entries(properties).map(
-      ([name, schema]) => `export type ${name} = ${typeOf(schema, suffix, '')}`,
-    ),
-    ...named.map(
-      ([name, schema]) =>
-        `${commentOf(schema, '')}type ${name}${suffix} = ${typeOf(schema, suffix, '')}`,
-    ),
+    ...Object.entries(properties).map(([name, schema]) => {
+      return { name, schema: resolved(schema), isExported: true }
+    }),
+    ...Object.entries($defs)
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+      .map(([name, schema]) => ({ name: `${name}${suffix}`, schema: resolved(schema) })),
   ]
-}
-
-function commentOf(schema: Schema | boolean, indent: string): string {
-  const text = typeof schema === 'boolean' ? undefined : schema.description
-  return text === undefined ? '' : `${indent}/** ${text.replaceAll('*/', '*\\/')} */\n`
-}
-
-function typeOf(schema: Schema | boolean, suffix: string, indent: string): string {
-  if (typeof schema === 'boolean') return 'unknown'
-  const inner = (each: Schema | boolean): string => typeOf(each, suffix, indent)
-  const { $ref, type, items = true, prefixItems, anyOf = schema.oneOf } = schema
-  if ($ref) return `${$ref.split('/').at(-1)}${suffix}`
-  if (anyOf) return anyOf.map(inner).join(' | ')
-  if (Array.isArray(type)) return type.map(each => inner({ ...schema, type: each })).join(' | ')
-  const values = 'const' in schema ? [schema.const] : schema.enum
-  if (values) return values.map(value => JSON.stringify(value).replaceAll('"', "'")).join(' | ')
-  if (prefixItems) return `readonly [${prefixItems.map(inner).join(', ')}]`
-  if (type === 'array') return `ReadonlyArray<${[items].flat().map(inner).join(' | ')}>`
-  if (type === 'object') return objectType(schema, suffix, indent)
-  return type === 'integer' ? 'number' : (type ?? 'unknown')
-}
-
-function objectType(schema: Schema, suffix: string, indent: string): string {
-  const { properties, required = [], additionalProperties = true } = schema
-  if (properties === undefined)
-    return `Readonly<Record<string, ${typeOf(additionalProperties, suffix, indent)}>>`
-  const deeper = `${indent}  `
-  const lines = Object.entries(properties).map(([name, field]) => {
-    const [key, type] = [/^\w+$/.test(name) ? name : `'${name}'`, typeOf(field, suffix, deeper)]
-    const rest = required.includes(name) ? `: ${type}` : `?: ${type} | undefined`
-    return `${commentOf(field, deeper)}${deeper}readonly ${key}${rest}\n`
-  })
-  return `{\n${lines.join('')}${indent}}`
 }

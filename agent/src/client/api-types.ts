@@ -1,121 +1,142 @@
 /** Generated from the schemas of the routes by `npm run reference`. */
 
+export type Replies = {
+  readonly 'POST /v1/rules': Rules
+  readonly 'POST /v1/rules/preview': Rules
+  readonly 'GET /v1/rules': RuleList
+  readonly 'GET /v1/pools': {
+    readonly pools: ReadonlyArray<PoolStatus>
+  }
+  readonly 'POST /v1/pools/requests': {
+    /** No gateway has a request at these servers, or sends them one. */
+    readonly isDone: boolean
+    readonly gateways: ReadonlyArray<{
+      readonly node: string
+      /** Connections of its nginx, by address. Idle ones close within 4 s. */
+      readonly open: Readonly<Record<string, number>>
+      /** Why more requests may come, or are not seen. Usually empty. */
+      readonly obstacle: string
+    }>
+  }
+  readonly 'POST /v1/pools/register': {
+    /** false: a renewal. */
+    readonly isNew: boolean
+    /** An operator may have drained it. */
+    readonly state: 'up' | 'drain' | 'down'
+    readonly ttlMs: number
+  }
+  readonly 'POST /v1/pools/state': Rules
+  readonly 'POST /v1/pools/deregister': {
+    readonly wasRegistered: boolean
+  }
+  readonly 'GET /v1/certificates': CertificateList
+  readonly 'GET /v1/certificates/root': {
+    readonly name: string
+    readonly pem: string
+    /** SHA-256 */
+    readonly fingerprint: string
+    readonly expires: string
+  }
+  readonly 'POST /v1/certificates/issue': {
+    readonly name: string
+  }
+  readonly 'POST /v1/certificates/import': {
+    readonly name: string
+    /** What was left out or added, and what clients may miss. */
+    readonly warnings?: ReadonlyArray<string> | undefined
+    /** The same certificate was stored with other issuers. */
+    readonly isNewChain?: true | undefined
+  }
+  readonly 'POST /v1/certificates/renew': {
+    readonly name: string
+  }
+  readonly 'POST /v1/certificates/remove': {
+    readonly name: string
+    /** This site has asked for it, and gets a new one. */
+    readonly site?: string | undefined
+    /** It was the last one, so the cluster replaces the account key, and perhaps the key file. */
+    readonly replacesKeys?: boolean | undefined
+  }
+  readonly 'POST /v1/certificates/revoke': {
+    readonly name: string
+    readonly serial: string
+  }
+  readonly 'POST /v1/certificates/trial': CertificatesTrial
+  readonly 'GET /v1/certificates/trial': CertificatesTrial
+  readonly 'PUT /v1/sites/{name}': SiteChanged
+  readonly 'GET /v1/sites': SiteList
+  readonly 'GET /v1/sites/{name}': SiteInfo
+  readonly 'DELETE /v1/sites/{name}': SiteChanged
+}
+
+export type StoredRules = {
+  readonly maintenance: MaintenanceRule
+  readonly proxy: ProxyRule
+  readonly site: SiteRule
+  readonly pool: PoolRule
+  readonly canary: CanaryRule
+  readonly health: HealthRule
+  readonly registered: RegisteredRule
+  readonly limit: LimitRule
+  readonly allow: AllowRule
+  readonly purge: PurgeRule
+  readonly deny: AllowRule
+  readonly header: HeaderRule
+  readonly redirect: RedirectRule
+}
+
 export type Bodies = {
   readonly 'POST /v1/rules': {
     readonly changes: ReadonlyArray<{
-      readonly kind: 'maintenance'
       readonly id: string
-      readonly rule: MaintenanceRuleInput
       /** Change only the given fields; null removes a field. */
       readonly merge?: boolean | undefined
       /** The index that the rule must have; 0: none exists. */
       readonly index?: number | undefined
+    } & ({
+      readonly kind: 'maintenance'
+      readonly rule: MaintenanceRuleInput
     } | {
       readonly kind: 'proxy'
-      readonly id: string
       readonly rule: ProxyRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
     } | {
       readonly kind: 'site'
-      readonly id: string
-      readonly rule: SiteRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
+      readonly rule: SiteRule
     } | {
       readonly kind: 'pool'
-      readonly id: string
       readonly rule: PoolRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
     } | {
       readonly kind: 'canary'
-      readonly id: string
-      readonly rule: CanaryRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
+      readonly rule: CanaryRule
     } | {
       readonly kind: 'health'
-      readonly id: string
-      readonly rule: HealthRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
+      readonly rule: HealthRule
     } | {
       readonly kind: 'registered'
-      readonly id: string
       readonly rule: RegisteredRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
     } | {
       readonly kind: 'limit'
-      readonly id: string
       readonly rule: LimitRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
     } | {
       readonly kind: 'allow'
-      readonly id: string
-      readonly rule: AllowRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
+      readonly rule: AllowRule
     } | {
       readonly kind: 'purge'
-      readonly id: string
       readonly rule: PurgeRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
     } | {
       readonly kind: 'deny'
-      readonly id: string
-      readonly rule: DenyRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
+      readonly rule: AllowRule
     } | {
       readonly kind: 'header'
-      readonly id: string
-      readonly rule: HeaderRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
+      readonly rule: HeaderRule
     } | {
       readonly kind: 'redirect'
-      readonly id: string
       readonly rule: RedirectRuleInput
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
     } | {
       readonly kind: string
-      readonly id: string
       /** See `raft-nginx rules schema`. null removes the rule. */
       readonly rule: Readonly<Record<string, unknown>> | null
-      /** Change only the given fields; null removes a field. */
-      readonly merge?: boolean | undefined
-      /** The index that the rule must have; 0: none exists. */
-      readonly index?: number | undefined
-    }>
+    })>
   }
   readonly 'POST /v1/rules/preview': {
     readonly changes: ReadonlyArray<{
@@ -155,23 +176,7 @@ export type Bodies = {
     readonly pool: string
     readonly address: string
   }
-  readonly 'POST /v1/certificates/issue': {
-    readonly names?: ReadonlyArray<string> | undefined
-    /** In place of names: a key whose value lists them. */
-    readonly list?: string | undefined
-    readonly directory?: string | undefined
-    /** PEM: roots of the directory's certificate. */
-    readonly ca?: string | undefined
-    readonly email?: string | undefined
-    readonly agreeToTerms?: boolean | undefined
-    readonly binding?: {
-      readonly kid: string
-      readonly hmacKey: string
-    } | undefined
-    readonly dns?: boolean | undefined
-    readonly keyType?: 'ecdsa' | 'rsa' | undefined
-    readonly profile?: string | undefined
-  }
+  readonly 'POST /v1/certificates/issue': CertificatesIssue
   readonly 'POST /v1/certificates/import': {
     /** The certificate, its intermediates, which may be in PKCS #7, and its private key without a passphrase. */
     readonly pem: string
@@ -192,23 +197,7 @@ export type Bodies = {
     /** PEM: roots of the directory's certificate. */
     readonly ca?: string | undefined
   }
-  readonly 'POST /v1/certificates/trial': {
-    readonly names?: ReadonlyArray<string> | undefined
-    /** In place of names: a key whose value lists them. */
-    readonly list?: string | undefined
-    readonly directory?: string | undefined
-    /** PEM: roots of the directory's certificate. */
-    readonly ca?: string | undefined
-    readonly email?: string | undefined
-    readonly agreeToTerms?: boolean | undefined
-    readonly binding?: {
-      readonly kid: string
-      readonly hmacKey: string
-    } | undefined
-    readonly dns?: boolean | undefined
-    readonly keyType?: 'ecdsa' | 'rsa' | undefined
-    readonly profile?: string | undefined
-  }
+  readonly 'POST /v1/certificates/trial': CertificatesIssue
   readonly 'PUT /v1/sites/{name}': {
     readonly spec: SiteSpecInput
     /** The index that the site must have; 0: none exists. */
@@ -218,10 +207,7 @@ export type Bodies = {
     /** Default: true, respond when the gateways have the change, or after 5 s. */
     readonly wait?: boolean | undefined
     /** For an ACME CA that demands one. It is not stored. */
-    readonly binding?: {
-      readonly kid: string
-      readonly hmacKey: string
-    } | undefined
+    readonly binding?: CertificatesIssueBinding | undefined
     /** Replace working servers by some that do not answer. */
     readonly force?: boolean | undefined
   }
@@ -240,1091 +226,24 @@ export type Bodies = {
 export type RuleInputs = {
   readonly maintenance: MaintenanceRuleInput
   readonly proxy: ProxyRuleInput
-  readonly site: SiteRuleInput
+  readonly site: SiteRule
   readonly pool: PoolRuleInput
-  readonly canary: CanaryRuleInput
-  readonly health: HealthRuleInput
+  readonly canary: CanaryRule
+  readonly health: HealthRule
   readonly registered: RegisteredRuleInput
   readonly limit: LimitRuleInput
-  readonly allow: AllowRuleInput
+  readonly allow: AllowRule
   readonly purge: PurgeRuleInput
-  readonly deny: DenyRuleInput
-  readonly header: HeaderRuleInput
+  readonly deny: AllowRule
+  readonly header: HeaderRule
   readonly redirect: RedirectRuleInput
 }
 
-/** Exempts a network from the deny list, rate limits and maintenance. */
-type AllowRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  /** confirms that 0.0.0.0/0 or ::/0 is meant */
-  readonly everyone?: boolean | undefined
-}
-
-/** Sends a part of a pool's requests to another pool. */
-type CanaryRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  readonly to: string
-  readonly percent?: number | undefined
-  readonly header?: string | undefined
-  readonly cookie?: string | undefined
-  readonly sticky?: boolean | undefined
-  readonly by?: string | undefined
-}
-
-/** Refuses a network with status 403. */
-type DenyRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  /** confirms that 0.0.0.0/0 or ::/0 is meant */
-  readonly everyone?: boolean | undefined
-}
-
-/** Adds headers to the responses to matching requests. */
-type HeaderRuleInput = {
-  /** values by name; $1 to $9 are captures, $0 is the whole path */
-  readonly headers: Readonly<Record<string, string>>
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  readonly ignoreCase?: boolean | undefined
-  /** the lowest matching rule wins; default: after all others */
-  readonly order?: number | undefined
-  /** chosen by the leader, for http:// and a host name without a dot */
-  readonly httpOnly?: boolean | undefined
-}
-
-/** The results of the health checks of a pool. Only the cluster writes them. */
-type HealthRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** the member that holds the lock */
-  readonly checker: string
-  readonly servers: Readonly<Record<string, {
-    readonly healthy: boolean
-    readonly since: string
-    /** result of the check that changed the verdict */
-    readonly detail: string
-  }>>
-  /** addresses of servers with a host name */
-  readonly names: Readonly<Record<string, ReadonlyArray<string>>>
-  /** what SRV records say of these addresses; the best priority is 0 */
-  readonly services?: Readonly<Record<string, Readonly<Record<string, {
-    readonly weight: number
-    readonly priority: number
-  }>>>> | undefined
-  /** when the slow start of each server began, in Unix ms; 0: it is over */
-  readonly started?: Readonly<Record<string, number>> | undefined
-}
-
-/** Limits the rate of matching requests over all gateways. */
-type LimitRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  readonly rate: string
-  readonly burst?: number | undefined
-  readonly by?: string | undefined
-  readonly match?: ReadonlyArray<string> | undefined
-  readonly headers?: boolean | undefined
-  readonly serial?: number | undefined
-}
-
-/** Closes a host name with status 503. */
-type MaintenanceRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** seconds, for Retry-After */
-  readonly retryAfter?: number | undefined
-  /** paths that stay open */
-  readonly except?: ReadonlyArray<string> | undefined
-}
-
-/** The servers to which a location passes its requests. */
-type PoolRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** besides those that register themselves */
-  readonly servers: ReadonlyArray<{
-    readonly address: string
-    readonly weight?: number | undefined
-    readonly state?: 'up' | 'drain' | 'down' | undefined
-    /** gets requests only while the others cannot */
-    readonly backup?: boolean | undefined
-  }>
-  readonly check?: {
-    readonly path: string
-    readonly host?: string | undefined
-    readonly tls?: boolean | undefined
-    /** without it, 200 to 399 pass */
-    readonly status?: number | undefined
-    readonly intervalMs?: number | undefined
-    readonly timeoutMs?: number | undefined
-    readonly fall?: number | undefined
-    readonly rise?: number | undefined
-  } | undefined
-  /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
-  readonly balance?: string | undefined
-  /** A server that is new or back reaches its weight within this time. */
-  readonly slowStartMs?: number | undefined
-  /** no longer needed: nginx always connects to the servers itself */
-  readonly relay?: boolean | undefined
-  /** set by the agent: these serve until new host names are looked up */
-  readonly previous?: ReadonlyArray<{
-    readonly address: string
-    readonly weight?: number | undefined
-    readonly state?: 'up' | 'drain' | 'down' | undefined
-    /** gets requests only while the others cannot */
-    readonly backup?: boolean | undefined
-  }> | undefined
-  /** the site whose own pool this is. Other writes keep it */
-  readonly site?: string | undefined
-  /** set by the agent: hides the addresses in the cookie of a sticky pool */
-  readonly salt?: string | undefined
-}
-
-/** Load balancers or a CDN whose word on the visitor counts. It is in force after a reload. */
-type ProxyRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** addresses and networks of the proxies */
-  readonly from: ReadonlyArray<string>
-  /** the header with the visitor's address, or proxy_protocol */
-  readonly header?: string | undefined
-  /** a header; http or https for all; own: that of the connection to nginx; port: https if the PROXY protocol names port 443. Default: X-Forwarded-Proto, or port with proxy_protocol */
-  readonly scheme?: string | undefined
-  /** for proxies that change Host */
-  readonly hostHeader?: string | undefined
-  /** for proxies that change Host's port */
-  readonly portHeader?: string | undefined
-}
-
-/** Gives cached pages a new cache key. */
-type PurgeRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** chosen by the leader at each write */
-  readonly generation?: number | undefined
-}
-
-/** Redirects matching requests. */
-type RedirectRuleInput = {
-  /** a path or URL; $1 to $9 are captures, $0 is the whole path */
-  readonly to: string
-  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-  /** do not pass the request's query on */
-  readonly dropQuery?: boolean | undefined
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  readonly ignoreCase?: boolean | undefined
-  /** the lowest matching rule wins; default: after all others */
-  readonly order?: number | undefined
-  /** chosen by the leader, for http:// and a host name without a dot */
-  readonly httpOnly?: boolean | undefined
-}
-
-/** The servers that have registered themselves in a pool: see /v1/pools/register. */
-type RegisteredRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  readonly servers: ReadonlyArray<{
-    readonly address: string
-    readonly weight?: number | undefined
-    readonly state?: 'up' | 'drain' | 'down' | undefined
-    /** gets requests only while the others cannot */
-    readonly backup?: boolean | undefined
-    readonly ttlMs: number
-  }>
-}
-
-/** Host names that all gateways serve. /v1/sites writes a site with its pools. */
-type SiteRuleInput = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** Further names, wildcards too. */
-  readonly aliases?: ReadonlyArray<string> | undefined
-  /** Default: auto. */
-  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
-  readonly acme?: {
-    readonly directory?: string | undefined
-    /** Roots of the directory's own certificate, as PEM. */
-    readonly ca?: string | undefined
-    readonly email?: string | undefined
-    readonly dns?: boolean | undefined
-  } | undefined
-  /** Serve HTTP too, in place of the redirect to HTTPS. */
-  readonly keepHttp?: boolean | undefined
-  readonly pool?: string | undefined
-  /** Of the servers. Default: http. */
-  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
-  readonly serverTls?: {
-    /** In the servers' certificates. */
-    readonly name?: string | undefined
-    /** Roots, as PEM. Default: the host's. */
-    readonly ca?: string | undefined
-    /** Default: true. */
-    readonly verify?: boolean | undefined
-  } | undefined
-  /** A URL or a path. */
-  readonly redirect?: string | undefined
-  /** Of the redirect. Default: 301. */
-  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-  /** Append the rest of the path to the redirect. */
-  readonly keepPath?: boolean | undefined
-  /** On each gateway. */
-  readonly directory?: string | undefined
-  /** File of the directory for paths without one, such as /index.html. */
-  readonly fallback?: string | undefined
-  /** On a path, {} lets everybody in. */
-  readonly access?: {
-    /** Only these addresses and networks get in. */
-    readonly allow?: ReadonlyArray<string> | undefined
-    /** These do not. */
-    readonly deny?: ReadonlyArray<string> | undefined
-    /** Basic authentication: the hash of each password, as in a htpasswd file. */
-    readonly users?: Readonly<Record<string, string>> | undefined
-    readonly service?: {
-      /** It answers 2xx to let a request in, else 401 or 403. */
-      readonly url: string
-      /** Passed from its response to the servers. */
-      readonly headers?: ReadonlyArray<string> | undefined
-      /** Visitors who get a 401 are sent to this URL. */
-      readonly signIn?: string | undefined
-    } | undefined
-  } | undefined
-  /** For responses. They replace the servers'; empty removes. */
-  readonly headers?: Readonly<Record<string, string>> | undefined
-  /** For the servers; empty removes. */
-  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-  /** Largest body of a request. */
-  readonly bodySize?: string | undefined
-  /** How long a server may be silent. */
-  readonly timeout?: string | undefined
-  readonly connectTimeout?: string | undefined
-  /** gzip for text. Default: true. */
-  readonly compress?: boolean | undefined
-  /** true: as the servers allow. A time: also that long where they say nothing. */
-  readonly cache?: boolean | string | undefined
-  readonly limits?: ReadonlyArray<{
-    /** Such as 100/s or 10/m, over all gateways. */
-    readonly rate: string
-    /** Further requests at once. Default: so that the whole number of the rate may come at once. */
-    readonly burst?: number | undefined
-    /** As for a rate limit. Default: ip. */
-    readonly by?: string | undefined
-    readonly path?: string | undefined
-  }> | undefined
-  readonly maintenance?: {
-    readonly on: boolean
-    /** HTML, sent with status 503. */
-    readonly page?: string | undefined
-    readonly except?: ReadonlyArray<string> | undefined
-  } | undefined
-  readonly paths?: ReadonlyArray<{
-    /** /api covers /api and /api/…. The longest wins. */
-    readonly path: string
-    /** Only this very path. */
-    readonly exact?: boolean | undefined
-    /** The servers get the rest of the path. */
-    readonly strip?: boolean | undefined
-    readonly pool?: string | undefined
-    /** Of the servers. Default: http. */
-    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
-    readonly serverTls?: {
-      /** In the servers' certificates. */
-      readonly name?: string | undefined
-      /** Roots, as PEM. Default: the host's. */
-      readonly ca?: string | undefined
-      /** Default: true. */
-      readonly verify?: boolean | undefined
-    } | undefined
-    /** A URL or a path. */
-    readonly redirect?: string | undefined
-    /** Of the redirect. Default: 301. */
-    readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-    /** Append the rest of the path to the redirect. */
-    readonly keepPath?: boolean | undefined
-    /** On each gateway. */
-    readonly directory?: string | undefined
-    /** File of the directory for paths without one, such as /index.html. */
-    readonly fallback?: string | undefined
-    /** On a path, {} lets everybody in. */
-    readonly access?: {
-      /** Only these addresses and networks get in. */
-      readonly allow?: ReadonlyArray<string> | undefined
-      /** These do not. */
-      readonly deny?: ReadonlyArray<string> | undefined
-      /** Basic authentication: the hash of each password, as in a htpasswd file. */
-      readonly users?: Readonly<Record<string, string>> | undefined
-      readonly service?: {
-        /** It answers 2xx to let a request in, else 401 or 403. */
-        readonly url: string
-        /** Passed from its response to the servers. */
-        readonly headers?: ReadonlyArray<string> | undefined
-        /** Visitors who get a 401 are sent to this URL. */
-        readonly signIn?: string | undefined
-      } | undefined
-    } | undefined
-    /** For responses. They replace the servers'; empty removes. */
-    readonly headers?: Readonly<Record<string, string>> | undefined
-    /** For the servers; empty removes. */
-    readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-    /** Largest body of a request. */
-    readonly bodySize?: string | undefined
-    /** How long a server may be silent. */
-    readonly timeout?: string | undefined
-    readonly connectTimeout?: string | undefined
-    /** gzip for text. Default: true. */
-    readonly compress?: boolean | undefined
-    /** true: as the servers allow. A time: also that long where they say nothing. */
-    readonly cache?: boolean | string | undefined
-  }> | undefined
-}
-
-type SiteSpecInput = {
-  readonly off?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** Further names, wildcards too. */
-  readonly aliases?: ReadonlyArray<string> | undefined
-  /** Default: auto. */
-  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
-  readonly acme?: {
-    readonly directory?: string | undefined
-    /** Roots of the directory's own certificate, as PEM. */
-    readonly ca?: string | undefined
-    readonly email?: string | undefined
-    readonly dns?: boolean | undefined
-  } | undefined
-  /** Serve HTTP too, in place of the redirect to HTTPS. */
-  readonly keepHttp?: boolean | undefined
-  readonly pool?: string | undefined
-  /** Of the servers. Default: http. */
-  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
-  readonly serverTls?: {
-    /** In the servers' certificates. */
-    readonly name?: string | undefined
-    /** Roots, as PEM. Default: the host's. */
-    readonly ca?: string | undefined
-    /** Default: true. */
-    readonly verify?: boolean | undefined
-  } | undefined
-  /** A URL or a path. */
-  readonly redirect?: string | undefined
-  /** Of the redirect. Default: 301. */
-  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-  /** Append the rest of the path to the redirect. */
-  readonly keepPath?: boolean | undefined
-  /** On each gateway. */
-  readonly directory?: string | undefined
-  /** File of the directory for paths without one, such as /index.html. */
-  readonly fallback?: string | undefined
-  /** On a path, {} lets everybody in. */
-  readonly access?: {
-    /** Only these addresses and networks get in. */
-    readonly allow?: ReadonlyArray<string> | undefined
-    /** These do not. */
-    readonly deny?: ReadonlyArray<string> | undefined
-    /** Basic authentication: the hash of each password, as in a htpasswd file. */
-    readonly users?: Readonly<Record<string, string>> | undefined
-    readonly service?: {
-      /** It answers 2xx to let a request in, else 401 or 403. */
-      readonly url: string
-      /** Passed from its response to the servers. */
-      readonly headers?: ReadonlyArray<string> | undefined
-      /** Visitors who get a 401 are sent to this URL. */
-      readonly signIn?: string | undefined
-    } | undefined
-    /** Further users, each with a password. Only its hash is stored. */
-    readonly passwords?: Readonly<Record<string, string>> | undefined
-  } | undefined
-  /** For responses. They replace the servers'; empty removes. */
-  readonly headers?: Readonly<Record<string, string>> | undefined
-  /** For the servers; empty removes. */
-  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-  /** Largest body of a request. */
-  readonly bodySize?: string | undefined
-  /** How long a server may be silent. */
-  readonly timeout?: string | undefined
-  readonly connectTimeout?: string | undefined
-  /** gzip for text. Default: true. */
-  readonly compress?: boolean | undefined
-  /** true: as the servers allow. A time: also that long where they say nothing. */
-  readonly cache?: boolean | string | undefined
-  readonly limits?: ReadonlyArray<{
-    /** Such as 100/s or 10/m, over all gateways. */
-    readonly rate: string
-    /** Further requests at once. Default: so that the whole number of the rate may come at once. */
-    readonly burst?: number | undefined
-    /** As for a rate limit. Default: ip. */
-    readonly by?: string | undefined
-    readonly path?: string | undefined
-  }> | undefined
-  readonly maintenance?: {
-    readonly on: boolean
-    /** HTML, sent with status 503. */
-    readonly page?: string | undefined
-    readonly except?: ReadonlyArray<string> | undefined
-  } | undefined
-  /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
-  readonly to?: ReadonlyArray<string> | undefined
-  /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */
-  readonly check?: string | false | undefined
-  /** Servers that get requests only while the others cannot. */
-  readonly backup?: ReadonlyArray<string> | undefined
-  /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
-  readonly balance?: string | undefined
-  /** A server that is new or back reaches its weight in this time. */
-  readonly slowStart?: string | undefined
-  readonly paths?: ReadonlyArray<{
-    /** /api covers /api and /api/…. The longest wins. */
-    readonly path: string
-    /** Only this very path. */
-    readonly exact?: boolean | undefined
-    /** The servers get the rest of the path. */
-    readonly strip?: boolean | undefined
-    readonly pool?: string | undefined
-    /** Of the servers. Default: http. */
-    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
-    readonly serverTls?: {
-      /** In the servers' certificates. */
-      readonly name?: string | undefined
-      /** Roots, as PEM. Default: the host's. */
-      readonly ca?: string | undefined
-      /** Default: true. */
-      readonly verify?: boolean | undefined
-    } | undefined
-    /** A URL or a path. */
-    readonly redirect?: string | undefined
-    /** Of the redirect. Default: 301. */
-    readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-    /** Append the rest of the path to the redirect. */
-    readonly keepPath?: boolean | undefined
-    /** On each gateway. */
-    readonly directory?: string | undefined
-    /** File of the directory for paths without one, such as /index.html. */
-    readonly fallback?: string | undefined
-    /** On a path, {} lets everybody in. */
-    readonly access?: {
-      /** Only these addresses and networks get in. */
-      readonly allow?: ReadonlyArray<string> | undefined
-      /** These do not. */
-      readonly deny?: ReadonlyArray<string> | undefined
-      /** Basic authentication: the hash of each password, as in a htpasswd file. */
-      readonly users?: Readonly<Record<string, string>> | undefined
-      readonly service?: {
-        /** It answers 2xx to let a request in, else 401 or 403. */
-        readonly url: string
-        /** Passed from its response to the servers. */
-        readonly headers?: ReadonlyArray<string> | undefined
-        /** Visitors who get a 401 are sent to this URL. */
-        readonly signIn?: string | undefined
-      } | undefined
-      /** Further users, each with a password. Only its hash is stored. */
-      readonly passwords?: Readonly<Record<string, string>> | undefined
-    } | undefined
-    /** For responses. They replace the servers'; empty removes. */
-    readonly headers?: Readonly<Record<string, string>> | undefined
-    /** For the servers; empty removes. */
-    readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-    /** Largest body of a request. */
-    readonly bodySize?: string | undefined
-    /** How long a server may be silent. */
-    readonly timeout?: string | undefined
-    readonly connectTimeout?: string | undefined
-    /** gzip for text. Default: true. */
-    readonly compress?: boolean | undefined
-    /** true: as the servers allow. A time: also that long where they say nothing. */
-    readonly cache?: boolean | string | undefined
-    /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
-    readonly to?: ReadonlyArray<string> | undefined
-    /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */
-    readonly check?: string | false | undefined
-    /** Servers that get requests only while the others cannot. */
-    readonly backup?: ReadonlyArray<string> | undefined
-    /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
-    readonly balance?: string | undefined
-    /** A server that is new or back reaches its weight in this time. */
-    readonly slowStart?: string | undefined
-  }> | undefined
-}
-
-export type Replies = {
-  readonly 'POST /v1/rules': {
-    readonly written: number
-    readonly removed: number
-    /** Rules that were already as requested. */
-    readonly unchanged: number
-  }
-  readonly 'POST /v1/rules/preview': {
-    readonly written: number
-    readonly removed: number
-    /** Rules that were already as requested. */
-    readonly unchanged: number
-  }
-  readonly 'GET /v1/rules': RuleList
-  readonly 'GET /v1/pools': {
-    readonly pools: ReadonlyArray<PoolStatus>
-  }
-  readonly 'POST /v1/pools/requests': {
-    /** No gateway has a request at these servers, or sends them one. */
-    readonly isDone: boolean
-    readonly gateways: ReadonlyArray<{
-      readonly node: string
-      /** Connections of its nginx, by address. Idle ones close within 4 s. */
-      readonly open: Readonly<Record<string, number>>
-      /** Why more requests may come, or are not seen. Usually empty. */
-      readonly obstacle: string
-    }>
-  }
-  readonly 'POST /v1/pools/register': {
-    /** false: a renewal. */
-    readonly isNew: boolean
-    /** An operator may have drained it. */
-    readonly state: 'up' | 'drain' | 'down'
-    readonly ttlMs: number
-  }
-  readonly 'POST /v1/pools/state': {
-    readonly written: number
-    readonly removed: number
-    /** Rules that were already as requested. */
-    readonly unchanged: number
-  }
-  readonly 'POST /v1/pools/deregister': {
-    readonly wasRegistered: boolean
-  }
-  readonly 'GET /v1/certificates': CertificateList
-  readonly 'GET /v1/certificates/root': {
-    readonly name: string
-    readonly pem: string
-    /** SHA-256 */
-    readonly fingerprint: string
-    readonly expires: string
-  }
-  readonly 'POST /v1/certificates/issue': {
-    readonly name: string
-  }
-  readonly 'POST /v1/certificates/import': {
-    readonly name: string
-    /** What was left out or added, and what clients may miss. */
-    readonly warnings?: ReadonlyArray<string> | undefined
-    /** The same certificate was stored with other issuers. */
-    readonly isNewChain?: true | undefined
-  }
-  readonly 'POST /v1/certificates/renew': {
-    readonly name: string
-  }
-  readonly 'POST /v1/certificates/remove': {
-    readonly name: string
-    /** This site has asked for it, and gets a new one. */
-    readonly site?: string | undefined
-    /** It was the last one, so the cluster replaces the account key, and perhaps the key file. */
-    readonly replacesKeys?: boolean | undefined
-  }
-  readonly 'POST /v1/certificates/revoke': {
-    readonly name: string
-    readonly serial: string
-  }
-  readonly 'POST /v1/certificates/trial': {
-    readonly name: string
-    readonly directory: string
-    readonly state: 'ordering' | 'passed' | 'failed'
-    readonly error: string | null
-    readonly issuer: string | null
-    /** Names for which the CA has relied on an earlier validation. */
-    readonly remembered: ReadonlyArray<string>
-  }
-  readonly 'GET /v1/certificates/trial': {
-    readonly name: string
-    readonly directory: string
-    readonly state: 'ordering' | 'passed' | 'failed'
-    readonly error: string | null
-    readonly issuer: string | null
-    /** Names for which the CA has relied on an earlier validation. */
-    readonly remembered: ReadonlyArray<string>
-  }
-  readonly 'PUT /v1/sites/{name}': SiteChanged
-  readonly 'GET /v1/sites': SiteList
-  readonly 'GET /v1/sites/{name}': SiteInfo
-  readonly 'DELETE /v1/sites/{name}': SiteChanged
-}
-
-export type StoredRules = {
-  readonly maintenance: MaintenanceRule
-  readonly proxy: ProxyRule
-  readonly site: SiteRule
-  readonly pool: PoolRule
-  readonly canary: CanaryRule
-  readonly health: HealthRule
-  readonly registered: RegisteredRule
-  readonly limit: LimitRule
-  readonly allow: AllowRule
-  readonly purge: PurgeRule
-  readonly deny: DenyRule
-  readonly header: HeaderRule
-  readonly redirect: RedirectRule
-}
-
-/** Exempts a network from the deny list, rate limits and maintenance. */
-type AllowRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  /** confirms that 0.0.0.0/0 or ::/0 is meant */
-  readonly everyone?: boolean | undefined
-}
-
-/** Sends a part of a pool's requests to another pool. */
-type CanaryRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  readonly to: string
-  readonly percent?: number | undefined
-  readonly header?: string | undefined
-  readonly cookie?: string | undefined
-  readonly sticky?: boolean | undefined
-  readonly by?: string | undefined
-}
-
-type Certificate = {
-  /** The first of `names`; identifies the certificate. */
-  readonly name: string
-  readonly names: ReadonlyArray<string>
-  readonly state: 'wanted' | 'issued' | 'renewed' | 'imported' | 'expired'
-  /** An order is due or under way. */
-  readonly ordering: boolean
-  /** URL of the ACME directory; internal: the cluster's own CA; null: the certificate is not renewed. */
-  readonly directory: string | null
-  /** The site that it follows. */
-  readonly site?: string | undefined
-  /** Null, like the next three fields, while the state is wanted. */
-  readonly issuer: string | null
-  readonly serial: string | null
-  readonly expires: string | null
-  readonly daysLeft: number | null
-  /** Time of the renewal, or of the next attempt after an error. */
-  readonly nextOrder: string | null
-  /** Why the last order failed. */
-  readonly error: string | null
-  /** Nodes whose nginx has this certificate. */
-  readonly servedBy: ReadonlyArray<string>
-}
-
-type CertificateList = {
-  readonly certificates: ReadonlyArray<Certificate>
-  readonly gateways: ReadonlyArray<{
-    readonly node: string
-    /** Why its nginx may lack certificates. */
-    readonly problem: string | null
-    /** Visitors get the last change with a reload: by the compiler, or by an operator. */
-    readonly reload?: 'due' | 'manual' | undefined
-  }>
-  /** Keys whose values list the names that need certificates. */
-  readonly lists: ReadonlyArray<{
-    readonly key: string
-    readonly faults: ReadonlyArray<string>
-  }>
-  /** Those under way, and those of the last day. */
-  readonly revocations?: ReadonlyArray<{
-    readonly name: string
-    readonly serial: string
-    /** It is waiting for the replacement, for the CA, or for the next attempt. */
-    readonly state: 'waiting' | 'revoked' | 'refused'
-    /** Why the last attempt failed. */
-    readonly error: string | null
-  }> | undefined
-}
-
-/** Refuses a network with status 403. */
-type DenyRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  /** confirms that 0.0.0.0/0 or ::/0 is meant */
-  readonly everyone?: boolean | undefined
-}
-
-/** Adds headers to the responses to matching requests. */
-type HeaderRule = {
-  /** values by name; $1 to $9 are captures, $0 is the whole path */
-  readonly headers: Readonly<Record<string, string>>
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  readonly ignoreCase?: boolean | undefined
-  /** the lowest matching rule wins; default: after all others */
-  readonly order?: number | undefined
-  /** chosen by the leader, for http:// and a host name without a dot */
-  readonly httpOnly?: boolean | undefined
-}
-
-/** The results of the health checks of a pool. Only the cluster writes them. */
-type HealthRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** the member that holds the lock */
-  readonly checker: string
-  readonly servers: Readonly<Record<string, {
-    readonly healthy: boolean
-    readonly since: string
-    /** result of the check that changed the verdict */
-    readonly detail: string
-  }>>
-  /** addresses of servers with a host name */
-  readonly names: Readonly<Record<string, ReadonlyArray<string>>>
-  /** what SRV records say of these addresses; the best priority is 0 */
-  readonly services?: Readonly<Record<string, Readonly<Record<string, {
-    readonly weight: number
-    readonly priority: number
-  }>>>> | undefined
-  /** when the slow start of each server began, in Unix ms; 0: it is over */
-  readonly started?: Readonly<Record<string, number>> | undefined
-}
-
-/** Limits the rate of matching requests over all gateways. */
-type LimitRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  readonly rate: string
-  readonly burst: number
-  readonly by: string
-  readonly match: ReadonlyArray<string>
-  readonly headers?: boolean | undefined
-  readonly serial?: number | undefined
-}
-
-/** Closes a host name with status 503. */
-type MaintenanceRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** seconds, for Retry-After */
-  readonly retryAfter: number
-  /** paths that stay open */
-  readonly except: ReadonlyArray<string>
-}
-
-/** The servers to which a location passes its requests. */
-type PoolRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** besides those that register themselves */
-  readonly servers: ReadonlyArray<{
-    readonly address: string
-    readonly weight: number
-    readonly state: 'up' | 'drain' | 'down'
-    /** gets requests only while the others cannot */
-    readonly backup?: boolean | undefined
-  }>
-  readonly check?: {
-    readonly path: string
-    readonly host?: string | undefined
-    readonly tls?: boolean | undefined
-    /** without it, 200 to 399 pass */
-    readonly status?: number | undefined
-    readonly intervalMs: number
-    readonly timeoutMs: number
-    readonly fall: number
-    readonly rise: number
-  } | undefined
-  /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
-  readonly balance?: string | undefined
-  /** A server that is new or back reaches its weight within this time. */
-  readonly slowStartMs?: number | undefined
-  /** no longer needed: nginx always connects to the servers itself */
-  readonly relay?: boolean | undefined
-  /** set by the agent: these serve until new host names are looked up */
-  readonly previous?: ReadonlyArray<{
-    readonly address: string
-    readonly weight: number
-    readonly state: 'up' | 'drain' | 'down'
-    /** gets requests only while the others cannot */
-    readonly backup?: boolean | undefined
-  }> | undefined
-  /** the site whose own pool this is. Other writes keep it */
-  readonly site?: string | undefined
-  /** set by the agent: hides the addresses in the cookie of a sticky pool */
-  readonly salt?: string | undefined
-}
-
-type PoolStatus = {
-  readonly name: string
-  readonly mode: 'on' | 'off' | 'count-only'
-  /** Log index of the last change of its rule. */
-  readonly index: number
-  readonly balance: string
-  readonly slowStartMs: number | null
-  /** The path of its health check, or tcp. */
-  readonly check: string | null
-  /** The member that checks. */
-  readonly checker: string | null
-  readonly canary: {
-    readonly to: string
-    readonly percent: number
-    readonly summary: string
-  } | null
-  readonly servers: ReadonlyArray<{
-    /** As the pool lists it. Commands and routes take this name. */
-    readonly name: string
-    /** IP:PORT or unix:/PATH. A name has a row for each address; null: it has none. */
-    readonly address: string | null
-    readonly weight: number
-    readonly state: 'up' | 'drain' | 'down'
-    /** Also an SRV record without the best priority. */
-    readonly backup: boolean
-    /** Of the requests by weight, from 0 to 1. 0: it gets none now. */
-    readonly share: number
-    /** null: not checked. */
-    readonly healthy: boolean | null
-    /** The result of its check, or why there is none. */
-    readonly detail: string
-    /** When `healthy` last changed. */
-    readonly since: string | null
-    /** Its slow start has not ended. */
-    readonly isStarting: boolean
-    /** Its lifetime, if it has registered itself. */
-    readonly ttlMs: number | null
-  }>
-}
-
-/** Load balancers or a CDN whose word on the visitor counts. It is in force after a reload. */
-type ProxyRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** addresses and networks of the proxies */
-  readonly from: ReadonlyArray<string>
-  /** the header with the visitor's address, or proxy_protocol */
-  readonly header: string
-  /** a header; http or https for all; own: that of the connection to nginx; port: https if the PROXY protocol names port 443. Default: X-Forwarded-Proto, or port with proxy_protocol */
-  readonly scheme?: string | undefined
-  /** for proxies that change Host */
-  readonly hostHeader?: string | undefined
-  /** for proxies that change Host's port */
-  readonly portHeader?: string | undefined
-}
-
-/** Gives cached pages a new cache key. */
-type PurgeRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** chosen by the leader at each write */
-  readonly generation: number
-}
-
-/** Redirects matching requests. */
-type RedirectRule = {
-  /** a path or URL; $1 to $9 are captures, $0 is the whole path */
-  readonly to: string
-  readonly status: 301 | 302 | 303 | 307 | 308
-  /** do not pass the request's query on */
-  readonly dropQuery?: boolean | undefined
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** name of the imported list that has the rule */
-  readonly source?: string | undefined
-  readonly ignoreCase?: boolean | undefined
-  /** the lowest matching rule wins; default: after all others */
-  readonly order?: number | undefined
-  /** chosen by the leader, for http:// and a host name without a dot */
-  readonly httpOnly?: boolean | undefined
-}
-
-/** The servers that have registered themselves in a pool: see /v1/pools/register. */
-type RegisteredRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  readonly servers: ReadonlyArray<{
-    readonly address: string
-    readonly weight: number
-    readonly state: 'up' | 'drain' | 'down'
-    /** gets requests only while the others cannot */
-    readonly backup?: boolean | undefined
-    readonly ttlMs: number
-  }>
+type Rules = {
+  readonly written: number
+  readonly removed: number
+  /** Rules that were already as requested. */
+  readonly unchanged: number
 }
 
 type RuleList = {
@@ -1376,6 +295,794 @@ type RuleList = {
   readonly silentMembers: ReadonlyArray<string>
 }
 
+type PoolStatus = {
+  readonly name: string
+  readonly mode: 'on' | 'off' | 'count-only'
+  /** Log index of the last change of its rule. */
+  readonly index: number
+  readonly balance: string
+  readonly slowStartMs: number | null
+  /** The path of its health check, or tcp. */
+  readonly check: string | null
+  /** The member that checks. */
+  readonly checker: string | null
+  readonly canary: {
+    readonly to: string
+    readonly percent: number
+    readonly summary: string
+  } | null
+  readonly servers: ReadonlyArray<{
+    /** As the pool lists it. Commands and routes take this name. */
+    readonly name: string
+    /** IP:PORT or unix:/PATH. A name has a row for each address; null: it has none. */
+    readonly address: string | null
+    readonly weight: number
+    readonly state: 'up' | 'drain' | 'down'
+    /** Also an SRV record without the best priority. */
+    readonly backup: boolean
+    /** Of the requests by weight, from 0 to 1. 0: it gets none now. */
+    readonly share: number
+    /** null: not checked. */
+    readonly healthy: boolean | null
+    /** The result of its check, or why there is none. */
+    readonly detail: string
+    /** When `healthy` last changed. */
+    readonly since: string | null
+    /** Its slow start has not ended. */
+    readonly isStarting: boolean
+    /** Its lifetime, if it has registered itself. */
+    readonly ttlMs: number | null
+  }>
+}
+
+type CertificateList = {
+  readonly certificates: ReadonlyArray<Certificate>
+  readonly gateways: ReadonlyArray<{
+    readonly node: string
+    /** Why its nginx may lack certificates. */
+    readonly problem: string | null
+    /** Visitors get the last change with a reload: by the compiler, or by an operator. */
+    readonly reload?: 'due' | 'manual' | undefined
+  }>
+  /** Keys whose values list the names that need certificates. */
+  readonly lists: ReadonlyArray<{
+    readonly key: string
+    readonly faults: ReadonlyArray<string>
+  }>
+  /** Those under way, and those of the last day. */
+  readonly revocations?: ReadonlyArray<{
+    readonly name: string
+    readonly serial: string
+    /** It is waiting for the replacement, for the CA, or for the next attempt. */
+    readonly state: 'waiting' | 'revoked' | 'refused'
+    /** Why the last attempt failed. */
+    readonly error: string | null
+  }> | undefined
+}
+
+type CertificatesTrial = {
+  readonly name: string
+  readonly directory: string
+  readonly state: 'ordering' | 'passed' | 'failed'
+  readonly error: string | null
+  readonly issuer: string | null
+  /** Names for which the CA has relied on an earlier validation. */
+  readonly remembered: ReadonlyArray<string>
+}
+
+type SiteChanged = {
+  readonly name: string
+  readonly result: 'added' | 'changed' | 'unchanged' | 'removed'
+  /** One line for each field that differs. */
+  readonly changes: ReadonlyArray<string>
+  readonly warnings: ReadonlyArray<string>
+  /** Puts the site back as it was. */
+  readonly before: Readonly<Record<string, unknown>> | null
+  /** null after a removal. In a preview: as it would be. */
+  readonly site: SiteInfo | null
+  /** Gateways that do not have the change yet. */
+  readonly lacking: ReadonlyArray<SiteChangedLacking>
+}
+
+type SiteList = {
+  /** Sorted by name. */
+  readonly sites: ReadonlyArray<SiteStatus>
+  /** Sites that match the query, on all pages. */
+  readonly total: number
+}
+
+type SiteInfo = SiteStatus & {
+  /** A SiteSpec. Password hashes are shown only to those who may change the site. */
+  readonly spec: Readonly<Record<string, unknown>>
+  readonly mayChange: boolean
+  /** With ?nginx=1: a configuration to take over. */
+  readonly nginx?: string | undefined
+}
+
+/** Closes a host name with status 503. */
+type MaintenanceRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** seconds, for Retry-After */
+  readonly retryAfter: number
+  /** paths that stay open */
+  readonly except: ReadonlyArray<string>
+}
+
+/** Load balancers or a CDN whose word on the visitor counts. It is in force after a reload. */
+type ProxyRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** addresses and networks of the proxies */
+  readonly from: ReadonlyArray<string>
+  /** the header with the visitor's address, or proxy_protocol */
+  readonly header: string
+  /** a header; http or https for all; own: that of the connection to nginx; port: https if the PROXY protocol names port 443. Default: X-Forwarded-Proto, or port with proxy_protocol */
+  readonly scheme?: string | undefined
+  /** for proxies that change Host */
+  readonly hostHeader?: string | undefined
+  /** for proxies that change Host's port */
+  readonly portHeader?: string | undefined
+}
+
+/** Host names that all gateways serve. /v1/sites writes a site with its pools. */
+type SiteRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** Further names, wildcards too. */
+  readonly aliases?: ReadonlyArray<string> | undefined
+  /** Default: auto. */
+  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
+  readonly acme?: SiteRuleAcme | undefined
+  /** Serve HTTP too, in place of the redirect to HTTPS. */
+  readonly keepHttp?: boolean | undefined
+  readonly pool?: string | undefined
+  /** Of the servers. Default: http. */
+  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+  readonly serverTls?: SiteRuleServerTls | undefined
+  /** A URL or a path. */
+  readonly redirect?: string | undefined
+  /** Of the redirect. Default: 301. */
+  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
+  /** Append the rest of the path to the redirect. */
+  readonly keepPath?: boolean | undefined
+  /** On each gateway. */
+  readonly directory?: string | undefined
+  /** File of the directory for paths without one, such as /index.html. */
+  readonly fallback?: string | undefined
+  /** On a path, {} lets everybody in. */
+  readonly access?: SiteRuleAccess | undefined
+  /** For responses. They replace the servers'; empty removes. */
+  readonly headers?: Readonly<Record<string, string>> | undefined
+  /** For the servers; empty removes. */
+  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+  /** Largest body of a request. */
+  readonly bodySize?: string | undefined
+  /** How long a server may be silent. */
+  readonly timeout?: string | undefined
+  readonly connectTimeout?: string | undefined
+  /** gzip for text. Default: true. */
+  readonly compress?: boolean | undefined
+  /** true: as the servers allow. A time: also that long where they say nothing. */
+  readonly cache?: boolean | string | undefined
+  readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
+  readonly maintenance?: SiteRuleMaintenance | undefined
+  readonly paths?: ReadonlyArray<{
+    /** /api covers /api and /api/…. The longest wins. */
+    readonly path: string
+    /** Only this very path. */
+    readonly exact?: boolean | undefined
+    /** The servers get the rest of the path. */
+    readonly strip?: boolean | undefined
+    readonly pool?: string | undefined
+    /** Of the servers. Default: http. */
+    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+    readonly serverTls?: SiteRuleServerTls | undefined
+    /** A URL or a path. */
+    readonly redirect?: string | undefined
+    /** Of the redirect. Default: 301. */
+    readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
+    /** Append the rest of the path to the redirect. */
+    readonly keepPath?: boolean | undefined
+    /** On each gateway. */
+    readonly directory?: string | undefined
+    /** File of the directory for paths without one, such as /index.html. */
+    readonly fallback?: string | undefined
+    /** On a path, {} lets everybody in. */
+    readonly access?: SiteRuleAccess | undefined
+    /** For responses. They replace the servers'; empty removes. */
+    readonly headers?: Readonly<Record<string, string>> | undefined
+    /** For the servers; empty removes. */
+    readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+    /** Largest body of a request. */
+    readonly bodySize?: string | undefined
+    /** How long a server may be silent. */
+    readonly timeout?: string | undefined
+    readonly connectTimeout?: string | undefined
+    /** gzip for text. Default: true. */
+    readonly compress?: boolean | undefined
+    /** true: as the servers allow. A time: also that long where they say nothing. */
+    readonly cache?: boolean | string | undefined
+  }> | undefined
+}
+
+/** The servers to which a location passes its requests. */
+type PoolRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** besides those that register themselves */
+  readonly servers: ReadonlyArray<PoolRuleServers>
+  readonly check?: {
+    readonly path: string
+    readonly host?: string | undefined
+    readonly tls?: boolean | undefined
+    /** without it, 200 to 399 pass */
+    readonly status?: number | undefined
+    readonly intervalMs: number
+    readonly timeoutMs: number
+    readonly fall: number
+    readonly rise: number
+  } | undefined
+  /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
+  readonly balance?: string | undefined
+  /** A server that is new or back reaches its weight within this time. */
+  readonly slowStartMs?: number | undefined
+  /** no longer needed: nginx always connects to the servers itself */
+  readonly relay?: boolean | undefined
+  /** set by the agent: these serve until new host names are looked up */
+  readonly previous?: ReadonlyArray<PoolRuleServers> | undefined
+  /** the site whose own pool this is. Other writes keep it */
+  readonly site?: string | undefined
+  /** set by the agent: hides the addresses in the cookie of a sticky pool */
+  readonly salt?: string | undefined
+}
+
+/** Sends a part of a pool's requests to another pool. */
+type CanaryRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  readonly to: string
+  readonly percent?: number | undefined
+  readonly header?: string | undefined
+  readonly cookie?: string | undefined
+  readonly sticky?: boolean | undefined
+  readonly by?: string | undefined
+}
+
+/** The results of the health checks of a pool. Only the cluster writes them. */
+type HealthRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** the member that holds the lock */
+  readonly checker: string
+  readonly servers: Readonly<Record<string, {
+    readonly healthy: boolean
+    readonly since: string
+    /** result of the check that changed the verdict */
+    readonly detail: string
+  }>>
+  /** addresses of servers with a host name */
+  readonly names: Readonly<Record<string, ReadonlyArray<string>>>
+  /** what SRV records say of these addresses; the best priority is 0 */
+  readonly services?: Readonly<Record<string, Readonly<Record<string, {
+    readonly weight: number
+    readonly priority: number
+  }>>>> | undefined
+  /** when the slow start of each server began, in Unix ms; 0: it is over */
+  readonly started?: Readonly<Record<string, number>> | undefined
+}
+
+/** The servers that have registered themselves in a pool: see /v1/pools/register. */
+type RegisteredRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  readonly servers: ReadonlyArray<PoolRuleServers & {
+    readonly ttlMs: number
+  }>
+}
+
+/** Limits the rate of matching requests over all gateways. */
+type LimitRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  readonly rate: string
+  readonly burst: number
+  readonly by: string
+  readonly match: ReadonlyArray<string>
+  readonly headers?: boolean | undefined
+  readonly serial?: number | undefined
+}
+
+/** Exempts a network from the deny list, rate limits and maintenance. */
+type AllowRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** name of the imported list that has the rule */
+  readonly source?: string | undefined
+  /** confirms that 0.0.0.0/0 or ::/0 is meant */
+  readonly everyone?: boolean | undefined
+}
+
+/** Gives cached pages a new cache key. */
+type PurgeRule = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** chosen by the leader at each write */
+  readonly generation: number
+}
+
+/** Adds headers to the responses to matching requests. */
+type HeaderRule = {
+  /** values by name; $1 to $9 are captures, $0 is the whole path */
+  readonly headers: Readonly<Record<string, string>>
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** name of the imported list that has the rule */
+  readonly source?: string | undefined
+  readonly ignoreCase?: boolean | undefined
+  /** the lowest matching rule wins; default: after all others */
+  readonly order?: number | undefined
+  /** chosen by the leader, for http:// and a host name without a dot */
+  readonly httpOnly?: boolean | undefined
+}
+
+/** Redirects matching requests. */
+type RedirectRule = {
+  /** a path or URL; $1 to $9 are captures, $0 is the whole path */
+  readonly to: string
+  readonly status: 301 | 302 | 303 | 307 | 308
+  /** do not pass the request's query on */
+  readonly dropQuery?: boolean | undefined
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** name of the imported list that has the rule */
+  readonly source?: string | undefined
+  readonly ignoreCase?: boolean | undefined
+  /** the lowest matching rule wins; default: after all others */
+  readonly order?: number | undefined
+  /** chosen by the leader, for http:// and a host name without a dot */
+  readonly httpOnly?: boolean | undefined
+}
+
+/** Closes a host name with status 503. */
+type MaintenanceRuleInput = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** seconds, for Retry-After */
+  readonly retryAfter?: number | undefined
+  /** paths that stay open */
+  readonly except?: ReadonlyArray<string> | undefined
+}
+
+/** Load balancers or a CDN whose word on the visitor counts. It is in force after a reload. */
+type ProxyRuleInput = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** addresses and networks of the proxies */
+  readonly from: ReadonlyArray<string>
+  /** the header with the visitor's address, or proxy_protocol */
+  readonly header?: string | undefined
+  /** a header; http or https for all; own: that of the connection to nginx; port: https if the PROXY protocol names port 443. Default: X-Forwarded-Proto, or port with proxy_protocol */
+  readonly scheme?: string | undefined
+  /** for proxies that change Host */
+  readonly hostHeader?: string | undefined
+  /** for proxies that change Host's port */
+  readonly portHeader?: string | undefined
+}
+
+/** The servers to which a location passes its requests. */
+type PoolRuleInput = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** besides those that register themselves */
+  readonly servers: ReadonlyArray<PoolRuleInputServers>
+  readonly check?: {
+    readonly path: string
+    readonly host?: string | undefined
+    readonly tls?: boolean | undefined
+    /** without it, 200 to 399 pass */
+    readonly status?: number | undefined
+    readonly intervalMs?: number | undefined
+    readonly timeoutMs?: number | undefined
+    readonly fall?: number | undefined
+    readonly rise?: number | undefined
+  } | undefined
+  /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
+  readonly balance?: string | undefined
+  /** A server that is new or back reaches its weight within this time. */
+  readonly slowStartMs?: number | undefined
+  /** no longer needed: nginx always connects to the servers itself */
+  readonly relay?: boolean | undefined
+  /** set by the agent: these serve until new host names are looked up */
+  readonly previous?: ReadonlyArray<PoolRuleInputServers> | undefined
+  /** the site whose own pool this is. Other writes keep it */
+  readonly site?: string | undefined
+  /** set by the agent: hides the addresses in the cookie of a sticky pool */
+  readonly salt?: string | undefined
+}
+
+/** The servers that have registered themselves in a pool: see /v1/pools/register. */
+type RegisteredRuleInput = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  readonly servers: ReadonlyArray<PoolRuleInputServers & {
+    readonly ttlMs: number
+  }>
+}
+
+/** Limits the rate of matching requests over all gateways. */
+type LimitRuleInput = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  readonly rate: string
+  readonly burst?: number | undefined
+  readonly by?: string | undefined
+  readonly match?: ReadonlyArray<string> | undefined
+  readonly headers?: boolean | undefined
+  readonly serial?: number | undefined
+}
+
+/** Gives cached pages a new cache key. */
+type PurgeRuleInput = {
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** chosen by the leader at each write */
+  readonly generation?: number | undefined
+}
+
+/** Redirects matching requests. */
+type RedirectRuleInput = {
+  /** a path or URL; $1 to $9 are captures, $0 is the whole path */
+  readonly to: string
+  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
+  /** do not pass the request's query on */
+  readonly dropQuery?: boolean | undefined
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** name of the imported list that has the rule */
+  readonly source?: string | undefined
+  readonly ignoreCase?: boolean | undefined
+  /** the lowest matching rule wins; default: after all others */
+  readonly order?: number | undefined
+  /** chosen by the leader, for http:// and a host name without a dot */
+  readonly httpOnly?: boolean | undefined
+}
+
+type CertificatesIssue = {
+  readonly names?: ReadonlyArray<string> | undefined
+  /** In place of names: a key whose value lists them. */
+  readonly list?: string | undefined
+  readonly directory?: string | undefined
+  /** PEM: roots of the directory's certificate. */
+  readonly ca?: string | undefined
+  readonly email?: string | undefined
+  readonly agreeToTerms?: boolean | undefined
+  readonly binding?: CertificatesIssueBinding | undefined
+  readonly dns?: boolean | undefined
+  readonly keyType?: 'ecdsa' | 'rsa' | undefined
+  readonly profile?: string | undefined
+}
+
+type SiteSpecInput = {
+  readonly off?: boolean | undefined
+  readonly expires?: string | undefined
+  readonly reason?: string | undefined
+  /** Further names, wildcards too. */
+  readonly aliases?: ReadonlyArray<string> | undefined
+  /** Default: auto. */
+  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
+  readonly acme?: SiteRuleAcme | undefined
+  /** Serve HTTP too, in place of the redirect to HTTPS. */
+  readonly keepHttp?: boolean | undefined
+  readonly pool?: string | undefined
+  /** Of the servers. Default: http. */
+  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+  readonly serverTls?: SiteRuleServerTls | undefined
+  /** A URL or a path. */
+  readonly redirect?: string | undefined
+  /** Of the redirect. Default: 301. */
+  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
+  /** Append the rest of the path to the redirect. */
+  readonly keepPath?: boolean | undefined
+  /** On each gateway. */
+  readonly directory?: string | undefined
+  /** File of the directory for paths without one, such as /index.html. */
+  readonly fallback?: string | undefined
+  /** On a path, {} lets everybody in. */
+  readonly access?: SiteSpecInputAccess | undefined
+  /** For responses. They replace the servers'; empty removes. */
+  readonly headers?: Readonly<Record<string, string>> | undefined
+  /** For the servers; empty removes. */
+  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+  /** Largest body of a request. */
+  readonly bodySize?: string | undefined
+  /** How long a server may be silent. */
+  readonly timeout?: string | undefined
+  readonly connectTimeout?: string | undefined
+  /** gzip for text. Default: true. */
+  readonly compress?: boolean | undefined
+  /** true: as the servers allow. A time: also that long where they say nothing. */
+  readonly cache?: boolean | string | undefined
+  readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
+  readonly maintenance?: SiteRuleMaintenance | undefined
+  /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
+  readonly to?: ReadonlyArray<string> | undefined
+  /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */
+  readonly check?: string | false | undefined
+  /** Servers that get requests only while the others cannot. */
+  readonly backup?: ReadonlyArray<string> | undefined
+  /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
+  readonly balance?: string | undefined
+  /** A server that is new or back reaches its weight in this time. */
+  readonly slowStart?: string | undefined
+  readonly paths?: ReadonlyArray<{
+    /** /api covers /api and /api/…. The longest wins. */
+    readonly path: string
+    /** Only this very path. */
+    readonly exact?: boolean | undefined
+    /** The servers get the rest of the path. */
+    readonly strip?: boolean | undefined
+    readonly pool?: string | undefined
+    /** Of the servers. Default: http. */
+    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+    readonly serverTls?: SiteRuleServerTls | undefined
+    /** A URL or a path. */
+    readonly redirect?: string | undefined
+    /** Of the redirect. Default: 301. */
+    readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
+    /** Append the rest of the path to the redirect. */
+    readonly keepPath?: boolean | undefined
+    /** On each gateway. */
+    readonly directory?: string | undefined
+    /** File of the directory for paths without one, such as /index.html. */
+    readonly fallback?: string | undefined
+    /** On a path, {} lets everybody in. */
+    readonly access?: SiteSpecInputAccess | undefined
+    /** For responses. They replace the servers'; empty removes. */
+    readonly headers?: Readonly<Record<string, string>> | undefined
+    /** For the servers; empty removes. */
+    readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+    /** Largest body of a request. */
+    readonly bodySize?: string | undefined
+    /** How long a server may be silent. */
+    readonly timeout?: string | undefined
+    readonly connectTimeout?: string | undefined
+    /** gzip for text. Default: true. */
+    readonly compress?: boolean | undefined
+    /** true: as the servers allow. A time: also that long where they say nothing. */
+    readonly cache?: boolean | string | undefined
+    /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
+    readonly to?: ReadonlyArray<string> | undefined
+    /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */
+    readonly check?: string | false | undefined
+    /** Servers that get requests only while the others cannot. */
+    readonly backup?: ReadonlyArray<string> | undefined
+    /** How a server is chosen: round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME. Default: round-robin. */
+    readonly balance?: string | undefined
+    /** A server that is new or back reaches its weight in this time. */
+    readonly slowStart?: string | undefined
+  }> | undefined
+}
+
+type CertificatesIssueBinding = {
+  readonly kid: string
+  readonly hmacKey: string
+}
+
+type Certificate = {
+  /** The first of `names`; identifies the certificate. */
+  readonly name: string
+  readonly names: ReadonlyArray<string>
+  readonly state: 'wanted' | 'issued' | 'renewed' | 'imported' | 'expired'
+  /** An order is due or under way. */
+  readonly ordering: boolean
+  /** URL of the ACME directory; internal: the cluster's own CA; null: the certificate is not renewed. */
+  readonly directory: string | null
+  /** The site that it follows. */
+  readonly site?: string | undefined
+  /** Null, like the next three fields, while the state is wanted. */
+  readonly issuer: string | null
+  readonly serial: string | null
+  readonly expires: string | null
+  readonly daysLeft: number | null
+  /** Time of the renewal, or of the next attempt after an error. */
+  readonly nextOrder: string | null
+  /** Why the last order failed. */
+  readonly error: string | null
+  /** Nodes whose nginx has this certificate. */
+  readonly servedBy: ReadonlyArray<string>
+}
+
+type SiteChangedLacking = {
+  readonly node: string
+  /** waiting: for a reload. partial, refused: it leaves a part out, or the site. down: its agent or its nginx. */
+  readonly state: 'waiting' | 'partial' | 'refused' | 'down'
+  /** Cause and remedy. */
+  readonly detail: string
+}
+
+type SiteStatus = {
+  readonly name: string
+  /** The name and the aliases. */
+  readonly names: ReadonlyArray<string>
+  /** Where its requests go, in one line. */
+  readonly summary: string
+  /** Log index of the last change of the site or of its own pools. */
+  readonly index: number
+  /** pending: a change or a certificate is on its way. degraded: some parts fail. */
+  readonly state: 'live' | 'pending' | 'degraded' | 'down' | 'maintenance' | 'off'
+  /** Why it is pending, degraded or down. */
+  readonly problems: ReadonlyArray<string>
+  readonly pools: ReadonlyArray<SiteInfoPools>
+  readonly certificate: SiteCertificate
+  readonly gateways: SiteInfoGateways
+}
+
+type AllowRuleApplied = {
+  readonly file: string
+  readonly digest: string
+}
+
+type SiteRuleAcme = {
+  readonly directory?: string | undefined
+  /** Roots of the directory's own certificate, as PEM. */
+  readonly ca?: string | undefined
+  readonly email?: string | undefined
+  readonly dns?: boolean | undefined
+}
+
+type SiteRuleServerTls = {
+  /** In the servers' certificates. */
+  readonly name?: string | undefined
+  /** Roots, as PEM. Default: the host's. */
+  readonly ca?: string | undefined
+  /** Default: true. */
+  readonly verify?: boolean | undefined
+}
+
+type SiteRuleAccess = {
+  /** Only these addresses and networks get in. */
+  readonly allow?: ReadonlyArray<string> | undefined
+  /** These do not. */
+  readonly deny?: ReadonlyArray<string> | undefined
+  /** Basic authentication: the hash of each password, as in a htpasswd file. */
+  readonly users?: Readonly<Record<string, string>> | undefined
+  readonly service?: SiteRuleAccessService | undefined
+}
+
+type SiteRuleLimits = {
+  /** Such as 100/s or 10/m, over all gateways. */
+  readonly rate: string
+  /** Further requests at once. Default: so that the whole number of the rate may come at once. */
+  readonly burst?: number | undefined
+  /** As for a rate limit. Default: ip. */
+  readonly by?: string | undefined
+  readonly path?: string | undefined
+}
+
+type SiteRuleMaintenance = {
+  readonly on: boolean
+  /** HTML, sent with status 503. */
+  readonly page?: string | undefined
+  readonly except?: ReadonlyArray<string> | undefined
+}
+
+type PoolRuleServers = {
+  readonly address: string
+  readonly weight: number
+  readonly state: 'up' | 'drain' | 'down'
+  /** gets requests only while the others cannot */
+  readonly backup?: boolean | undefined
+}
+
+type PoolRuleInputServers = {
+  readonly address: string
+  readonly weight?: number | undefined
+  readonly state?: 'up' | 'drain' | 'down' | undefined
+  /** gets requests only while the others cannot */
+  readonly backup?: boolean | undefined
+}
+
+type SiteSpecInputAccess = SiteRuleAccess & {
+  /** Further users, each with a password. Only its hash is stored. */
+  readonly passwords?: Readonly<Record<string, string>> | undefined
+}
+
+type SiteInfoPools = {
+  readonly name: string
+  /** The spec names its servers, and it goes with the site. */
+  readonly isOwn: boolean
+  /** Those that go to it. / is the site itself. */
+  readonly paths: ReadonlyArray<string>
+  readonly servers: ReadonlyArray<{
+    /** As its pool lists it. */
+    readonly name: string
+    readonly address: string
+    /** up, drain or down */
+    readonly state: string
+    /** null: it is not checked, or not yet. */
+    readonly healthy: boolean | null
+    /** Result of the check; may be empty. */
+    readonly detail: string
+  }>
+}
+
 type SiteCertificate = {
   /** valid: every name has a certificate; partial: some have. waiting: for the gateways to answer challenges. */
   readonly state: 'off' | 'waiting' | 'ordering' | 'failed' | 'partial' | 'valid'
@@ -1399,275 +1106,18 @@ type SiteCertificate = {
   readonly summary: string
 }
 
-type SiteChanged = {
-  readonly name: string
-  readonly result: 'added' | 'changed' | 'unchanged' | 'removed'
-  /** One line for each field that differs. */
-  readonly changes: ReadonlyArray<string>
-  readonly warnings: ReadonlyArray<string>
-  /** Puts the site back as it was. */
-  readonly before: Readonly<Record<string, unknown>> | null
-  /** null after a removal. In a preview: as it would be. */
-  readonly site: SiteInfo | null
-  /** Gateways that do not have the change yet. */
-  readonly lacking: ReadonlyArray<{
-    readonly node: string
-    /** waiting: for a reload. partial, refused: it leaves a part out, or the site. down: its agent or its nginx. */
-    readonly state: 'waiting' | 'partial' | 'refused' | 'down'
-    /** Cause and remedy. */
-    readonly detail: string
-  }>
+type SiteInfoGateways = {
+  /** Gateways that serve the site as it is stored. */
+  readonly serving: number
+  /** The others. */
+  readonly lacking: ReadonlyArray<SiteChangedLacking>
 }
 
-type SiteInfo = {
-  readonly name: string
-  /** The name and the aliases. */
-  readonly names: ReadonlyArray<string>
-  /** Where its requests go, in one line. */
-  readonly summary: string
-  /** Log index of the last change of the site or of its own pools. */
-  readonly index: number
-  /** pending: a change or a certificate is on its way. degraded: some parts fail. */
-  readonly state: 'live' | 'pending' | 'degraded' | 'down' | 'maintenance' | 'off'
-  /** Why it is pending, degraded or down. */
-  readonly problems: ReadonlyArray<string>
-  readonly pools: ReadonlyArray<{
-    readonly name: string
-    /** The spec names its servers, and it goes with the site. */
-    readonly isOwn: boolean
-    /** Those that go to it. / is the site itself. */
-    readonly paths: ReadonlyArray<string>
-    readonly servers: ReadonlyArray<{
-      /** As its pool lists it. */
-      readonly name: string
-      readonly address: string
-      /** up, drain or down */
-      readonly state: string
-      /** null: it is not checked, or not yet. */
-      readonly healthy: boolean | null
-      /** Result of the check; may be empty. */
-      readonly detail: string
-    }>
-  }>
-  readonly certificate: SiteCertificate
-  readonly gateways: {
-    /** Gateways that serve the site as it is stored. */
-    readonly serving: number
-    /** The others. */
-    readonly lacking: ReadonlyArray<{
-      readonly node: string
-      /** waiting: for a reload. partial, refused: it leaves a part out, or the site. down: its agent or its nginx. */
-      readonly state: 'waiting' | 'partial' | 'refused' | 'down'
-      /** Cause and remedy. */
-      readonly detail: string
-    }>
-  }
-  /** A SiteSpec. Password hashes are shown only to those who may change the site. */
-  readonly spec: Readonly<Record<string, unknown>>
-  readonly mayChange: boolean
-  /** With ?nginx=1: a configuration to take over. */
-  readonly nginx?: string | undefined
-}
-
-type SiteList = {
-  /** Sorted by name. */
-  readonly sites: ReadonlyArray<SiteStatus>
-  /** Sites that match the query, on all pages. */
-  readonly total: number
-}
-
-/** Host names that all gateways serve. /v1/sites writes a site with its pools. */
-type SiteRule = {
-  readonly off?: boolean | undefined
-  readonly dryRun?: boolean | undefined
-  readonly expires?: string | undefined
-  readonly reason?: string | undefined
-  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
-  readonly applied?: {
-    readonly file: string
-    readonly digest: string
-  } | undefined
-  /** Further names, wildcards too. */
-  readonly aliases?: ReadonlyArray<string> | undefined
-  /** Default: auto. */
-  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
-  readonly acme?: {
-    readonly directory?: string | undefined
-    /** Roots of the directory's own certificate, as PEM. */
-    readonly ca?: string | undefined
-    readonly email?: string | undefined
-    readonly dns?: boolean | undefined
-  } | undefined
-  /** Serve HTTP too, in place of the redirect to HTTPS. */
-  readonly keepHttp?: boolean | undefined
-  readonly pool?: string | undefined
-  /** Of the servers. Default: http. */
-  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
-  readonly serverTls?: {
-    /** In the servers' certificates. */
-    readonly name?: string | undefined
-    /** Roots, as PEM. Default: the host's. */
-    readonly ca?: string | undefined
-    /** Default: true. */
-    readonly verify?: boolean | undefined
-  } | undefined
-  /** A URL or a path. */
-  readonly redirect?: string | undefined
-  /** Of the redirect. Default: 301. */
-  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-  /** Append the rest of the path to the redirect. */
-  readonly keepPath?: boolean | undefined
-  /** On each gateway. */
-  readonly directory?: string | undefined
-  /** File of the directory for paths without one, such as /index.html. */
-  readonly fallback?: string | undefined
-  /** On a path, {} lets everybody in. */
-  readonly access?: {
-    /** Only these addresses and networks get in. */
-    readonly allow?: ReadonlyArray<string> | undefined
-    /** These do not. */
-    readonly deny?: ReadonlyArray<string> | undefined
-    /** Basic authentication: the hash of each password, as in a htpasswd file. */
-    readonly users?: Readonly<Record<string, string>> | undefined
-    readonly service?: {
-      /** It answers 2xx to let a request in, else 401 or 403. */
-      readonly url: string
-      /** Passed from its response to the servers. */
-      readonly headers?: ReadonlyArray<string> | undefined
-      /** Visitors who get a 401 are sent to this URL. */
-      readonly signIn?: string | undefined
-    } | undefined
-  } | undefined
-  /** For responses. They replace the servers'; empty removes. */
-  readonly headers?: Readonly<Record<string, string>> | undefined
-  /** For the servers; empty removes. */
-  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-  /** Largest body of a request. */
-  readonly bodySize?: string | undefined
-  /** How long a server may be silent. */
-  readonly timeout?: string | undefined
-  readonly connectTimeout?: string | undefined
-  /** gzip for text. Default: true. */
-  readonly compress?: boolean | undefined
-  /** true: as the servers allow. A time: also that long where they say nothing. */
-  readonly cache?: boolean | string | undefined
-  readonly limits?: ReadonlyArray<{
-    /** Such as 100/s or 10/m, over all gateways. */
-    readonly rate: string
-    /** Further requests at once. Default: so that the whole number of the rate may come at once. */
-    readonly burst?: number | undefined
-    /** As for a rate limit. Default: ip. */
-    readonly by?: string | undefined
-    readonly path?: string | undefined
-  }> | undefined
-  readonly maintenance?: {
-    readonly on: boolean
-    /** HTML, sent with status 503. */
-    readonly page?: string | undefined
-    readonly except?: ReadonlyArray<string> | undefined
-  } | undefined
-  readonly paths?: ReadonlyArray<{
-    /** /api covers /api and /api/…. The longest wins. */
-    readonly path: string
-    /** Only this very path. */
-    readonly exact?: boolean | undefined
-    /** The servers get the rest of the path. */
-    readonly strip?: boolean | undefined
-    readonly pool?: string | undefined
-    /** Of the servers. Default: http. */
-    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
-    readonly serverTls?: {
-      /** In the servers' certificates. */
-      readonly name?: string | undefined
-      /** Roots, as PEM. Default: the host's. */
-      readonly ca?: string | undefined
-      /** Default: true. */
-      readonly verify?: boolean | undefined
-    } | undefined
-    /** A URL or a path. */
-    readonly redirect?: string | undefined
-    /** Of the redirect. Default: 301. */
-    readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
-    /** Append the rest of the path to the redirect. */
-    readonly keepPath?: boolean | undefined
-    /** On each gateway. */
-    readonly directory?: string | undefined
-    /** File of the directory for paths without one, such as /index.html. */
-    readonly fallback?: string | undefined
-    /** On a path, {} lets everybody in. */
-    readonly access?: {
-      /** Only these addresses and networks get in. */
-      readonly allow?: ReadonlyArray<string> | undefined
-      /** These do not. */
-      readonly deny?: ReadonlyArray<string> | undefined
-      /** Basic authentication: the hash of each password, as in a htpasswd file. */
-      readonly users?: Readonly<Record<string, string>> | undefined
-      readonly service?: {
-        /** It answers 2xx to let a request in, else 401 or 403. */
-        readonly url: string
-        /** Passed from its response to the servers. */
-        readonly headers?: ReadonlyArray<string> | undefined
-        /** Visitors who get a 401 are sent to this URL. */
-        readonly signIn?: string | undefined
-      } | undefined
-    } | undefined
-    /** For responses. They replace the servers'; empty removes. */
-    readonly headers?: Readonly<Record<string, string>> | undefined
-    /** For the servers; empty removes. */
-    readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-    /** Largest body of a request. */
-    readonly bodySize?: string | undefined
-    /** How long a server may be silent. */
-    readonly timeout?: string | undefined
-    readonly connectTimeout?: string | undefined
-    /** gzip for text. Default: true. */
-    readonly compress?: boolean | undefined
-    /** true: as the servers allow. A time: also that long where they say nothing. */
-    readonly cache?: boolean | string | undefined
-  }> | undefined
-}
-
-type SiteStatus = {
-  readonly name: string
-  /** The name and the aliases. */
-  readonly names: ReadonlyArray<string>
-  /** Where its requests go, in one line. */
-  readonly summary: string
-  /** Log index of the last change of the site or of its own pools. */
-  readonly index: number
-  /** pending: a change or a certificate is on its way. degraded: some parts fail. */
-  readonly state: 'live' | 'pending' | 'degraded' | 'down' | 'maintenance' | 'off'
-  /** Why it is pending, degraded or down. */
-  readonly problems: ReadonlyArray<string>
-  readonly pools: ReadonlyArray<{
-    readonly name: string
-    /** The spec names its servers, and it goes with the site. */
-    readonly isOwn: boolean
-    /** Those that go to it. / is the site itself. */
-    readonly paths: ReadonlyArray<string>
-    readonly servers: ReadonlyArray<{
-      /** As its pool lists it. */
-      readonly name: string
-      readonly address: string
-      /** up, drain or down */
-      readonly state: string
-      /** null: it is not checked, or not yet. */
-      readonly healthy: boolean | null
-      /** Result of the check; may be empty. */
-      readonly detail: string
-    }>
-  }>
-  readonly certificate: SiteCertificate
-  readonly gateways: {
-    /** Gateways that serve the site as it is stored. */
-    readonly serving: number
-    /** The others. */
-    readonly lacking: ReadonlyArray<{
-      readonly node: string
-      /** waiting: for a reload. partial, refused: it leaves a part out, or the site. down: its agent or its nginx. */
-      readonly state: 'waiting' | 'partial' | 'refused' | 'down'
-      /** Cause and remedy. */
-      readonly detail: string
-    }>
-  }
+type SiteRuleAccessService = {
+  /** It answers 2xx to let a request in, else 401 or 403. */
+  readonly url: string
+  /** Passed from its response to the servers. */
+  readonly headers?: ReadonlyArray<string> | undefined
+  /** Visitors who get a 401 are sent to this URL. */
+  readonly signIn?: string | undefined
 }
