@@ -1,12 +1,12 @@
 /** The file with a user's contexts. It holds tokens, so only its owner may read it. */
-import { closeSync, fstatSync, openSync, readFileSync, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import { type FileHandle, mkdir, open, realpath, rename, rm } from 'node:fs/promises'
 import { dirname, isAbsolute, join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
 import { messageOf } from '../lib/error-message.ts'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
-import { codeOf, decodeText, syncDirectory } from '../os/files.ts'
+import { codeOf, decodeText, readPrivately, syncDirectory } from '../os/files.ts'
 import { CommandError, failure } from './command-error.ts'
 import type { ProcessIo } from './context.ts'
 import { parseFingerprints } from './tls.ts'
@@ -17,7 +17,6 @@ export const CONTEXT_NAME = /^[A-Za-z0-9][\w.-]{0,63}$/
 export const TOKEN_TEXT = /^[!-~]+$/
 const FILE_BYTES_MAX = 1024 * 1024
 const LOCK_WAIT_MS = 3000
-const GROUP_AND_OTHERS = 0o077
 
 /** Strict: with a misspelt `cluster_ca`, a context would trust the public CAs. */
 const savedContext = z.strictObject({
@@ -55,7 +54,9 @@ export function contextFileOf({ XDG_CONFIG_HOME: folder = '', HOME = '' }: Env):
 export function readContexts(env: Env): SavedContexts {
   const file = contextFileOf(env)
   try {
-    return file === null ? NONE : parse(readPrivately(file))
+    return file === null
+      ? NONE
+      : parse(decodeText(readPrivately(file, { bytesMax: FILE_BYTES_MAX, subject: 'it' })))
   } catch (error) {
     if (['ENOENT', 'ENOTDIR'].includes(codeOf(error) ?? '')) return NONE
     throw failure(`cannot use ${file}: ${messageOf(error)}`)
@@ -68,19 +69,6 @@ export function currentContext(env: Env): SavedContext | null {
   const saved = owner === process.getuid?.() ? readContexts(env) : NONE
   const name = saved.current ?? LOCAL
   return name === LOCAL ? null : findContext(saved, name)
-}
-
-function readPrivately(file: string): string {
-  const descriptor = openSync(file, 'r')
-  try {
-    const { mode, size } = fstatSync(descriptor)
-    if ((mode & GROUP_AND_OTHERS) !== 0)
-      throw new Error('other users can read or change it, and it holds tokens: run chmod 600 on it')
-    if (size > FILE_BYTES_MAX) throw new Error('it is larger than 1 MiB')
-    return decodeText(readFileSync(descriptor))
-  } finally {
-    closeSync(descriptor)
-  }
 }
 
 function parse(text: string): SavedContexts {

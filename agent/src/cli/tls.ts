@@ -29,7 +29,7 @@ const CHAIN_MAX = 8
 const FINGERPRINT = /^(?:sha-?256(?: fingerprint)?[:=] *)?((?:[0-9a-f]{2}:?){31}[0-9a-f]{2})$/i
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g
 
-export function fingerprintOf({ fingerprint256 }: X509Certificate): string {
+export function pinOf({ fingerprint256 }: X509Certificate): string {
   return `sha256:${fingerprint256.replaceAll(':', '').toLowerCase()}`
 }
 
@@ -53,7 +53,7 @@ export function parseClusterCa(text: string, source: string): string[] {
       decodeAsciiText(readFileSync(text)).replace(/\r\n?/g, '\n').match(CERTIFICATE) ?? []
     const authorities = pems.map(pem => new X509Certificate(pem)).filter(({ ca }) => ca)
     if (authorities.length === 0) throw new Error(`${text} has no CA's certificate in PEM format`)
-    return authorities.map(fingerprintOf)
+    return authorities.map(pinOf)
   } catch (error) {
     throw usageError(
       `${source} must be the fingerprint that "raft-nginx context invite" prints, or the file ca.pem: ${messageOf(error)}`,
@@ -103,7 +103,7 @@ function voterProblem(
   [own, ...others]: readonly X509Certificate[],
   { clusterCa, context }: TlsSettings,
 ): string | null {
-  const ca = others.find(each => clusterCa.includes(fingerprintOf(each)))
+  const ca = others.find(each => clusterCa.includes(pinOf(each)))
   if (own === undefined || ca === undefined || !own.verify(ca.publicKey)) {
     const remedy =
       context === null

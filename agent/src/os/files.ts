@@ -5,6 +5,8 @@ import { type FileHandle, open, readFile, rename, statfs } from 'node:fs/promise
 import { dirname } from 'node:path'
 import { promisify } from 'node:util'
 
+const GROUP_AND_OTHERS = 0o077
+
 /** The code of a system error, such as `ENOENT`; undefined if `error` has none. */
 export function codeOf(error: unknown): string | undefined {
   if (!(error instanceof Error) || !('code' in error)) return undefined
@@ -184,6 +186,29 @@ async function blockBytes(directory: string): Promise<number> {
  */
 export function createFilesPrivately(): void {
   process.umask(0o077)
+}
+
+/**
+ * Reads a file with credentials. Its group must have no access either: the agent's group is that of nginx's workers.
+ * `subject` is what the messages call the file.
+ * @throws Error if it is too large or no regular file, or if other users can read or change it
+ */
+export function readPrivately(
+  path: string,
+  { bytesMax = 2 ** 20, subject = path } = {},
+): Uint8Array {
+  // Opening a named pipe would otherwise wait for a writer.
+  const descriptor = fs.openSync(path, fs.constants.O_RDONLY | fs.constants.O_NONBLOCK)
+  try {
+    const found = fs.fstatSync(descriptor)
+    if (!found.isFile() || found.size > bytesMax)
+      throw new Error(`${subject} must be a file of at most ${bytesMax / 1024} KiB`)
+    if ((found.mode & GROUP_AND_OTHERS) !== 0)
+      throw new Error(`${subject} can be read or changed by other users: run chmod 600 on it`)
+    return fs.readFileSync(descriptor)
+  } finally {
+    fs.closeSync(descriptor)
+  }
 }
 
 /**

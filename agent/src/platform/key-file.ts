@@ -13,11 +13,11 @@ import {
   type KeyObject,
   randomBytes,
 } from 'node:crypto'
-import { existsSync, readFileSync, statSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
-import { decodeAsciiText, replaceDurably } from '../os/files.ts'
+import { decodeAsciiText, readPrivately, replaceDurably } from '../os/files.ts'
 import { createKeyPair, keyText } from '../os/key-pairs.ts'
 import { oneAtATime } from '../os/one-at-a-time.ts'
 
@@ -93,11 +93,7 @@ export class StoreKey {
 /** Empty if there is no such file. @throws Error for the operator */
 export function readKeyFile(file: string): StoreKey[] {
   if (!existsSync(file)) return []
-  // The agent's group is that of nginx's workers.
-  if ((statSync(file).mode & 0o077) !== 0) {
-    throw new Error(`other users of this host can read ${file}: run chmod 600 on it`)
-  }
-  const lines: string[] = decodeAsciiText(readFileSync(file)).match(/\S+/g) ?? []
+  const lines: string[] = decodeAsciiText(readPrivately(file)).match(/\S+/g) ?? []
   if (lines.every(line => KEY_LINE.test(line))) return lines.map(line => new StoreKey(line))
   throw new Error(`${file} is not a key file: each line must be 32 bytes in base64`)
 }

@@ -49,7 +49,7 @@ function pairOf(
     names,
     chain,
     key,
-    fingerprint: fingerprintOf(leaf),
+    fingerprint: shortFingerprintOf(leaf),
     issuer: ['O', 'CN'].flatMap(field).join(' '),
     serial: leaf.serialNumber,
     notBefore: Date.parse(leaf.validFrom),
@@ -71,7 +71,7 @@ export function quickText(key: KeyObject): string {
   return key.export({ type: 'sec1', format: 'pem' }).toString()
 }
 
-function fingerprintOf({ fingerprint256 }: X509Certificate): string {
+function shortFingerprintOf({ fingerprint256 }: X509Certificate): string {
   return fingerprint256.replaceAll(':', '').slice(0, 24)
 }
 

@@ -1,9 +1,9 @@
 /** The certificate authority (CA) as a voter has it: `peer_tls.ca` and `peer_tls.ca_key`. */
 
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
-import { existsSync, readFileSync, statSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import type { Config } from '../../config/config.ts'
-import { decodeAsciiText } from '../../os/files.ts'
+import { decodeAsciiText, readPrivately } from '../../os/files.ts'
 import { isP256, keyText } from '../../os/key-pairs.ts'
 import {
   type Credentials,
@@ -15,7 +15,6 @@ import type { Member } from '../../raft/configuration.ts'
 import type { NodeId } from '../../raft/types.ts'
 
 const CERTIFICATE_DAYS = 365
-const GROUP_AND_OTHERS = 0o077
 
 export interface Ca {
   readonly certificate: X509Certificate
@@ -35,11 +34,7 @@ export function readCertificates({ file, peers, clusterName, nodeId }: Config): 
 export function readCa(config: Config): Ca | null {
   const { caKey: file } = config
   if (file === undefined || !existsSync(file)) return null
-  // The agent's group is that of nginx's workers.
-  if ((statSync(file).mode & GROUP_AND_OTHERS) !== 0) {
-    throw new Error(`${file} can be read by other users of this host: run chmod 600 on it`)
-  }
-  return caOf(readCertificates(config), decodeAsciiText(readFileSync(file)), file)
+  return caOf(readCertificates(config), decodeAsciiText(readPrivately(file)), file)
 }
 
 /** Finds the CA that a key belongs to. @param source of the key, for errors */

@@ -15,7 +15,7 @@ import { type AddressInfo, createServer as createTcpServer, type Server } from '
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { parseEndpoint, transportTo } from '../../../src/cli/endpoint.ts'
-import { fingerprintOf } from '../../../src/cli/tls.ts'
+import { pinOf } from '../../../src/cli/tls.ts'
 import { type Ca, newCa } from '../../../src/features/enrolment/ca.ts'
 import {
   issueNodeCertificate,
@@ -28,7 +28,7 @@ import { asNodeId } from '../../../src/raft/types.ts'
 import { run, speaker } from '../../cli/harness.ts'
 
 const [ours, foreign] = [await newCa('prod'), await newCa('prod')]
-const PIN = fingerprintOf(ours.certificate)
+const PIN = pinOf(ours.certificate)
 const MEMBERS = '{"leader":"n1","members":[]}'
 
 /** @param sent the CA's certificate that follows in the chain */
@@ -110,7 +110,7 @@ t.test('only a voter of the cluster gets the token', async t => {
   for (const typed of [
     PIN,
     `SHA256 Fingerprint=${ours.certificate.fingerprint256}\r\n`,
-    `${fingerprintOf(foreign.certificate)}, ${PIN}`,
+    `${pinOf(foreign.certificate)}, ${PIN}`,
   ]) {
     const env = { RAFT_NGINX_ENDPOINT: name, RAFT_NGINX_CLUSTER_CA: typed, RAFT_NGINX_TOKEN: 's' }
     t.match(await cli('members', env), { code: 0 }, typed)
@@ -215,7 +215,7 @@ t.test('flags and variables come before the current context', async t => {
   for (const line of ['list', 'show', 'show b --json', 'list --json'])
     t.match(await cli(`context ${line}`), { code: 0, stdout: /^(?!.*secret-).*https/s }, line)
 
-  await cli(`context set a --cluster-ca ${fingerprintOf(foreign.certificate)} --no-check`)
+  await cli(`context set a --cluster-ca ${pinOf(foreign.certificate)} --no-check`)
   t.match(await reached(''), /raft-nginx context set a --cluster-ca FINGERPRINT\n$/)
   await cli(`context set a --cluster-ca ${PIN}`)
   t.equal(await reached(''), 'a secret-a')

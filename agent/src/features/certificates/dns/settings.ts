@@ -1,8 +1,7 @@
 /** The file of the DNS hook: lines of `NAME=value`. Its errors never repeat a line, which may hold a credential. */
-import { readFileSync, statSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { userInfo } from 'node:os'
-import { codeOf, decodeAsciiText } from '../../../os/files.ts'
+import { codeOf, decodeAsciiText, readPrivately } from '../../../os/files.ts'
 import { parseHostPort } from '../../../os/sockets.ts'
 
 const DEFAULT_FILE = '/etc/raft-nginx/dns-hook.env'
@@ -10,7 +9,6 @@ const SETTINGS_BYTES_MAX = 64 * 1024
 const WAIT_SECONDS = 300
 /** With the time of the tool, this fits into the time that the agent gives a hook. */
 const WAIT_SECONDS_MAX = 450
-const GROUP_AND_OTHERS = 0o077
 const OWN_PREFIX = 'DNS_HOOK_'
 const LINE = /^(?:export\s+)?([A-Za-z_]\w*)\s*=\s*(?:"(.*)"|'(.*)'|([^"'].*|))$/
 
@@ -34,7 +32,7 @@ export function readSettings({ DNS_HOOK_FILE: given }: NodeJS.ProcessEnv): Setti
     DNS_HOOK_RESOLVER: resolver = null,
     DNS_HOOK_WAIT: wait = String(WAIT_SECONDS),
     ...variables
-  } = parseLines(readPrivately(file), fault)
+  } = parseLines(readSettingsFile(file), fault)
   const unknown = Object.keys(variables).find(name => name.startsWith(OWN_PREFIX))
   if (unknown !== undefined) {
     throw fault(
@@ -55,17 +53,9 @@ export function readSettings({ DNS_HOOK_FILE: given }: NodeJS.ProcessEnv): Setti
   return { file, provider, resolver, waitMs: Number(wait) * 1000, variables }
 }
 
-function readPrivately(file: string): string {
+function readSettingsFile(file: string): string {
   try {
-    const found = statSync(file)
-    if (!found.isFile() || found.size > SETTINGS_BYTES_MAX) {
-      throw new Error(`${file} must be a file of at most ${SETTINGS_BYTES_MAX / 1024} KiB`)
-    }
-    // The agent's group is that of nginx's workers.
-    if ((found.mode & GROUP_AND_OTHERS) !== 0) {
-      throw new Error(`${file} can be read by other users of this host: run chmod 600 on it`)
-    }
-    return decodeAsciiText(readFileSync(file))
+    return decodeAsciiText(readPrivately(file, { bytesMax: SETTINGS_BYTES_MAX }))
   } catch (error) {
     if (codeOf(error) === 'ENOENT') {
       throw new Error(
