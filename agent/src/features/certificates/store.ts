@@ -207,7 +207,7 @@ export interface Replaced extends Pick<Issued, 'notAfter'> {
   readonly name: string
   /** its fingerprint */
   readonly publicKey: string
-  /** What a revocation needs; null if it was imported, or is from the own CA. */
+  /** What a revocation needs; null if it was imported, or is from the cluster's CA. */
   readonly issued: Issued | null
 }
 

@@ -4,7 +4,10 @@ import type { Range } from '../../platform/traffic/api-types.ts'
 /** nginx's buffer and the collector hold a request back this long. Newer seconds would show as a dip. */
 const SETTLE_SECONDS = 2
 
-/** `fine` and `coarse` are steps that the history stores. `small` is that of an overview's curves. */
+/**
+ * `span` is the length of the range. The history stores counts in steps of `fine` and of `coarse` seconds. A detailed
+ * curve has a point for each `fine` seconds, and the small curve in an overview for each `small` seconds.
+ */
 const STEPS: Readonly<Record<Range, Record<'span' | 'fine' | 'coarse' | 'small', number>>> = {
   '1m': { span: 60, fine: 1, coarse: 1, small: 2 },
   '5m': { span: 300, fine: 10, coarse: 10, small: 10 },
@@ -17,11 +20,13 @@ export interface Window {
   readonly from: number
   /** the first second that is left out */
   readonly end: number
-  /** of curves. The last one lasts until `end`, and is between a half and one and a half of this */
+  /** Seconds for each point of a curve. The last point lasts until `end`, so it covers 0.5 to 1.5 steps. */
   readonly step: number
+  /** number of points */
   readonly steps: number
-  /** the stored steps that make up a curve, and those that suffice for sums */
+  /** The step of the stored counts from which curves are drawn. */
   readonly curveTier: number
+  /** The step of the stored counts from which totals are summed. */
   readonly sumTier: number
 }
 

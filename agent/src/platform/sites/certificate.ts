@@ -39,7 +39,7 @@ export const accountBinding = z.strictObject({
 export type AccountBinding = z.output<typeof accountBinding>
 
 export interface SiteCertificates {
-  /** Call it once before `stateOf` and `fault`, which read only memory. On the leader it waits for the own CA. */
+  /** Call it once before `stateOf` and `fault`, which read only memory. On the leader it waits for the cluster's CA. */
   refresh(): Promise<void>
   stateOf(id: string, site: SiteTls): SiteCertificate
   /**
@@ -48,7 +48,7 @@ export interface SiteCertificates {
    */
   fault(id: string, site: SiteTls, isLimited: boolean): string | null
   /**
-   * On the leader, after `fault` and before the write: makes the key file, the own CA, or the account at a CA that the site names.
+   * On the leader, after `fault` and before the write: makes the key file, the cluster's CA, or the account at a CA that the site names.
    * @returns why that has failed; null if it has not
    */
   prepare(id: string, site: SiteTls, binding?: AccountBinding): Promise<string | null>

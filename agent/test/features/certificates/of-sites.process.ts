@@ -1,4 +1,4 @@
-/** Certificates follow the stored sites, on two gateways: from the own CA, and from pebble. */
+/** Certificates follow the stored sites, on two gateways: from the cluster's CA, and from pebble. */
 import { X509Certificate } from 'node:crypto'
 import t from 'tap'
 import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
@@ -33,7 +33,7 @@ async function untilServed(name: string, id: string, ca?: string): Promise<strin
   return (await listed(nodes, id))?.serial ?? ''
 }
 
-t.test('the own CA', async t => {
+t.test("the cluster's CA", async t => {
   t.match(await cli(nodes, 'cert', 'root'), { code: 1, stderr: /no CA for sites yet/ })
   t.match(await setSite('wiki.internal', '*.wiki.internal'), { code: 0, stdout: /own CA/ })
   const root = await succeed(nodes, 'cert', 'root')

@@ -96,7 +96,7 @@ class Leader extends LockHolder {
   }
 }
 
-t.test('internal names get the own CA, which clients accept across its changes', async t => {
+t.test("internal names get the cluster's CA, which clients accept across its changes", async t => {
   const leader = new Leader()
   const sites = { 'wiki.internal': { aliases: ['*.wiki.internal', '127.0.0.1'] } }
   await leader.follow(sites, { isAnswered: false })

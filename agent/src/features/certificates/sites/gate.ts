@@ -27,7 +27,7 @@ export class Gate {
     return this.#clock.now() - this.#open.at < FRESH_MS && this.#open.sites.has(siteDigest(names))
   }
 
-  /** Works in the background, so that a member that hangs does not delay the own CA. @param waiting the names of each site, its id first */
+  /** Works in the background, so that a member that hangs does not delay the cluster's CA. @param waiting the names of each site, its id first */
   ask(waiting: readonly (readonly string[])[]): void {
     if (this.#isAsking) return
     this.#isAsking = true

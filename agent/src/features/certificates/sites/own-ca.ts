@@ -43,7 +43,7 @@ export function dueAtOwnCa({ certificates }: State, now: number): Certificate[] 
   )
 }
 
-/** Issues one batch of what is due. */
+/** Signs and stores up to `BATCH` of the certificates that the cluster's CA should have issued or renewed by now. */
 export async function issueDue(context: CaContext): Promise<void> {
   const due = dueAtOwnCa(await context.store.read(), Date.now()).slice(0, BATCH)
   if (due.length === 0) return

@@ -97,7 +97,7 @@ function leftOvers(
   }
 }
 
-/** A certificate of the same CA that has the names stays until its renewal. The own CA issues exactly what is wanted. */
+/** A certificate of the same CA that has the names stays until its renewal. The cluster's CA issues exactly what is wanted. */
 function withSite({ state, now }: Stock, before: Certificate, wanted: Wanted): Certificate {
   if (isSameRequest(before.wanted, wanted)) return { ...before, wanted }
   const { name, issued, advice } = before

@@ -35,7 +35,7 @@ const RETRY_MS = 2_000
 const STOCK_MS = 5_000
 const CHANGES_MAX = 250
 const REFRESH_MS = 500
-/** The compiler waits this long for the own CA. */
+/** The compiler waits this long for the cluster's CA. */
 const HOLD_MS = 1_000
 
 export interface StoredSites {
@@ -89,7 +89,7 @@ export class SiteFollower implements SiteCertificates {
     }
   }
 
-  /** Whether the own CA is about to issue for a site that has just changed. */
+  /** Whether the cluster's CA is about to issue for a site that has just changed. */
   isIssuing(): boolean {
     if (this.#certificates.options.clock.now() > this.#changedAt + HOLD_MS) return false
     const stock = this.#stockOf()

@@ -170,7 +170,7 @@ function rowLines<Row extends TrafficRow>(
   })
 }
 
-/** The visitors' text comes last, so that its width moves nothing. */
+/** Each line has the count first: visitors choose the paths, and a long one would otherwise shift the column of counts. */
 function rankingLines(title: string, ranking: TrafficDetail['paths']): Line[] {
   const lines = ranking
     .slice(0, RANKED)
