@@ -97,7 +97,7 @@ function typeOf(schema: Schema | boolean, hint: string, object: ObjectWriter): s
 
 /** Fields that all members have alike stand once, before them. */
 function unionOf(nested: readonly Schema[], write: (schema: Schema) => string): string {
-  const members = nested.flatMap(each => each.anyOf ?? each.oneOf ?? each)
+  const members = nested.flatMap<Schema>(each => each.anyOf ?? each.oneOf ?? [each])
   const [first = {}] = members
   const lines = members.map(each => fieldsOf(each, '', inFull))
   const shared = Object.entries(first.properties ?? {}).filter((_, at) =>
