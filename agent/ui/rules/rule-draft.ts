@@ -1,6 +1,8 @@
 /** From the values of a form to the change of a rule, and to the command that makes the same change. */
+
 import { parseDuration } from '../../src/lib/duration.ts'
 import type { ListedRule, RuleChange } from '../../src/platform/rules/api-types.ts'
+import { LEADERS_FIELDS } from '../../src/platform/rules/leaders-fields.ts'
 import {
   type FieldSpec,
   fieldsOf,
@@ -43,18 +45,6 @@ export interface KindForm {
 }
 
 export type Stored = Pick<ListedRule, 'id' | 'rule' | 'index'>
-
-/** The leader chooses these, or carries them over. */
-const LEADERS_FIELDS = [
-  'order',
-  'httpOnly',
-  'serial',
-  'generation',
-  'previous',
-  'salt',
-  'site',
-  'applied',
-]
 
 export const REASON: FieldSpec = {
   path: 'reason',

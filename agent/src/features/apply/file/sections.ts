@@ -1,6 +1,7 @@
 /** The form of a file: one section for each kind of rule. Its fields are those of the kind's own schema, so a new kind needs no line here. */
 import { z } from 'zod'
 import type { RuleKind } from '../../../platform/rules/kind.ts'
+import { LEADERS_FIELDS, LEADERS_KINDS } from '../../../platform/rules/leaders-fields.ts'
 import { siteSpec } from '../../../platform/sites/site.ts'
 import { type Shape, shapeOf } from './typed.ts'
 
@@ -42,22 +43,9 @@ const FORMS: Readonly<Record<string, Form>> = {
   proxy: { short: { '': 'from' } },
 }
 
-/** Only the cluster writes these kinds and fields. */
-const OWN_KINDS = ['health', 'registered']
-const OWN_FIELDS = [
-  'applied',
-  'order',
-  'httpOnly',
-  'serial',
-  'generation',
-  'previous',
-  'salt',
-  'site',
-]
-
 /** Sites and pools come first. */
 export function sectionsOf(kinds: readonly RuleKind[]): Section[] {
-  const all = kinds.filter(({ name }) => !OWN_KINDS.includes(name)).map(sectionOf)
+  const all = kinds.filter(({ name }) => !LEADERS_KINDS.includes(name)).map(sectionOf)
   return [...all.filter(({ topKey }) => topKey), ...all.filter(({ topKey }) => !topKey)]
 }
 
@@ -72,7 +60,7 @@ function sectionOf(kind: RuleKind): Section {
   const shape = inlined(root, $defs)
   const { properties = {} } = shape
   const isOrdered = 'order' in properties
-  for (const name of OWN_FIELDS) delete properties[name]
+  for (const name of LEADERS_FIELDS) delete properties[name]
   for (const [name, field] of Object.entries(short)) {
     const outer = name === '' ? shape : shapeOf(properties[name])
     Object.assign(shapeOf(outer?.items) ?? outer ?? {}, { short: field })
