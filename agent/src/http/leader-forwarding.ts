@@ -2,6 +2,7 @@ import type { Proof } from '../node/node-api.ts'
 import type { AgentResponse } from '../platform/agent-client.ts'
 import { isTrustedReplica } from './agent-rights.ts'
 import type { Api, Exchange } from './exchange.ts'
+import { originHeaders } from './origin.ts'
 import {
   outcomeReply,
   problemReply,
@@ -76,6 +77,7 @@ export async function forwardToLeader(
           [FORWARDED_HEADER]: fromTls ? 'tls' : '1',
           ...(sender !== null && { [SENDER_HEADER]: JSON.stringify(sender) }),
           ...(isValue && valueHeaders(exchange)),
+          ...originHeaders({ ...exchange, api }),
           ...(token !== null && { 'X-Consul-Token': token }),
         },
         signal: AbortSignal.timeout(api.limits.leaderAnswerMs),

@@ -44,6 +44,8 @@ export interface Rights {
   readonly role: 'client' | 'monitor' | 'admin'
   /** public id of the token; null if the request has none that counts */
   readonly accessor: string | null
+  /** of that token */
+  readonly name?: string
   /** may do everything: an admin, or a request without a token while tokens are off */
   readonly unrestricted: boolean
   readonly rules: KeyRules

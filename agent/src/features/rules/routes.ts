@@ -2,6 +2,7 @@
 
 import { z } from 'zod'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
 import { accessorOf, checkPermission } from '../../http/permissions.ts'
 import { isRefusal, outcomeReply, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, firstFault, type Request, type RouteOf, route } from '../../http/route.ts'
@@ -107,9 +108,9 @@ const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
     { name: 'deny a network', body: ban('192.0.2.0/24'), status: 200 },
     { name: 'a typing error', body: ban('192.0.2.0/42'), status: 400 },
   ],
-  async handle(book: RuleBook, { api, caller, body }) {
+  async handle(book: RuleBook, { api, caller, incoming, body }) {
     const planned = await atLevel(api, () =>
-      book.preview(body.changes, api.node, authorOf({ api, caller })),
+      book.preview(body.changes, api.node, authorOf({ api, caller, incoming })),
     )
     return planned.kind === 'changed' ? planned.counts : failureOf(planned, api)
   },
@@ -203,9 +204,11 @@ function seenWith(rights: RuleRights, { kinds }: RuleBook, list: RuleList): Rule
   return { ...list, rules, ...(rights.hasScopes && { own }) }
 }
 
-export function authorOf({ api, caller }: Pick<Request, 'api' | 'caller'>): Author {
+export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>): Author {
+  const { api, caller } = request
   return {
     accessor: accessorOf({ caller }),
+    origin: originOf(request),
     rights() {
       const rights = caller.rights()
       if (isRefusal(rights)) throw new Forbidden(rights.detail)
@@ -217,11 +220,16 @@ export function authorOf({ api, caller }: Pick<Request, 'api' | 'caller'>): Auth
 
 export async function changeRules(
   book: RuleBook,
-  { api, caller, body: { changes } }: Pick<Request<RuleChanges>, 'api' | 'caller' | 'body'>,
+  {
+    api,
+    caller,
+    incoming,
+    body: { changes },
+  }: Pick<Request<RuleChanges>, 'api' | 'caller' | 'incoming' | 'body'>,
 ): Promise<RulesChanged | Reply | Refusal> {
   // `api.node` refuses writes while a disk is nearly full.
   const written = await atLevel(api, () =>
-    book.write(changes, [], api.node, authorOf({ api, caller })),
+    book.write(changes, [], api.node, authorOf({ api, caller, incoming })),
   )
   return written.kind === 'changed' ? written.counts : failureOf(written, api)
 }
@@ -235,10 +243,10 @@ async function atLevel(api: Request['api'], write: () => Promise<RuleWrite>): Pr
 
 async function importRules(
   book: RuleBook,
-  { api, caller, body }: Request<ImportPart>,
+  { api, caller, incoming, body }: Request<ImportPart>,
 ): Promise<ImportProgress | Reply | Refusal> {
   if (body.part === 0) await hasLevelSoon(api.node, RULES_12_LEVEL)
-  const progress = await book.import(body, api.node, authorOf({ api, caller }))
+  const progress = await book.import(body, api.node, authorOf({ api, caller, incoming }))
   switch (progress.kind) {
     case 'receiving':
     case 'storing':

@@ -5,6 +5,7 @@ import type { WriteOutcome } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { finishInTurns } from '../../os/turns.ts'
+import { BY_THE_CLUSTER, type Origin } from '../../platform/history/api-types.ts'
 import { catchUp, commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
 import type { RuleChange, RuleRoom, RulesChanged } from '../../platform/rules/api-types.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
@@ -42,11 +43,13 @@ export type RuleWrite =
 export interface Author {
   /** of its token; null: it has none */
   readonly accessor: string | null
+  /** for the history */
+  readonly origin: Origin
   /** At this moment. Null: all. @throws Forbidden */
   rights(): RuleRights | null
 }
 
-export const THE_CLUSTER: Author = { accessor: null, rights: () => null }
+export const THE_CLUSTER: Author = { accessor: null, origin: BY_THE_CLUSTER, rights: () => null }
 
 interface Planned {
   readonly plan: ChangePlan

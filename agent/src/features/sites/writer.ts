@@ -39,7 +39,7 @@ export type SiteWrite = Omit<SitePut, 'spec'> &
     readonly spec: SiteSpec | null
   }
 
-type Asker = Pick<Request, 'api' | 'caller' | 'head'>
+type Asker = Pick<Request, 'api' | 'caller' | 'incoming' | 'head'>
 
 const WAIT_MS = 5_000
 const LOOKUP_MS = 2_000

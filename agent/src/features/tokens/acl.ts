@@ -204,9 +204,9 @@ function stateOf(
   }
 }
 
-function rightsOfToken({ role, accessor, rules, allow = [] }: Token): Rights {
+function rightsOfToken({ role, accessor, name, rules, allow = [] }: Token): Rights {
   const unrestricted = role === 'admin'
-  return { role, accessor, unrestricted, rules: new Rules(rules), scopes: new Scopes(allow) }
+  return { role, accessor, name, unrestricted, rules: new Rules(rules), scopes: new Scopes(allow) }
 }
 
 /**
