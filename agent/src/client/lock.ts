@@ -142,9 +142,11 @@ class LockSession {
     for (let index = 0; ; ) {
       const query = { index, wait: `${WAIT_MS}ms` }
       const request = { ...this.#whileAlive(), query, waitMs: index && WAIT_MS }
-      const [entry] = entriesOf(await this.#requests.send('GET', this.#path, request, true))
+      const answer = await this.#requests.send('GET', this.#path, request, true)
+      const [entry] = entriesOf(answer)
       if (entry === undefined || !condition(entry.session)) return index > 0
-      index = entry.modifyIndex
+      // After a restore, the header is above the key's own index.
+      index = Number(answer.headers['x-consul-index']) || entry.modifyIndex
     }
   }
 

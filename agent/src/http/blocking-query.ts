@@ -1,5 +1,7 @@
 import { randomInt } from 'node:crypto'
+import { setTimeout as pause } from 'node:timers/promises'
 import type { WatchTarget } from '../machine/kv/change.ts'
+import { restoredIndex } from '../platform/restored.ts'
 import type { IncomingRequest } from './body.ts'
 import type { Api } from './exchange.ts'
 
@@ -7,6 +9,10 @@ import type { Api } from './exchange.ts'
 export interface Block {
   readonly index: number
   readonly waitMs: number
+}
+
+interface Indexed {
+  readonly index: number
 }
 
 interface BlockingQuery {
@@ -21,6 +27,9 @@ interface BlockingQuery {
 
 /** As in Consul: up to 1/16 is added to each wait, so that queries that began together do not all end together. */
 const JITTER_DIVISOR = 16
+/** Keeps a client that waits on a key's `ModifyIndex`, which a restore does not change, from polling without a pause. */
+const UNCHANGED_PAUSE_MS = 250
+const LEADER_WAIT_MS = 5_000
 
 /**
  * Runs `read`, again after each change of `target`, until the response's index is above `block.index` or the wait is
@@ -30,14 +39,47 @@ const JITTER_DIVISOR = 16
  * agent process. An early answer without a change would mislead clients: Patroni adds its pause to the next wait.
  * @returns null if the agent already serves its maximum of waiting clients
  */
-export async function blockingRead<Answer extends { readonly index: number }>(
+export async function blockingRead<Answer extends Indexed>(
   api: Api,
   query: BlockingQuery,
   read: () => Promise<Answer>,
 ): Promise<Answer | null> {
-  const { block, incoming } = query
+  const { block } = query
   if (block === null) return read()
   if (api.changeFeed.listenerCount >= api.limits.watchersMax) return null
+  const first = restoredIndex(api.node.status())
+  if (first === 0) return await readAfterChange(api, query, block, read)
+  // A restore counts as a change of everything: the client may know of writes that were lost.
+  const answer = (await isOfOtherCluster(api, block.index, first))
+    ? await readPaced(block, read)
+    : await readAfterChange(api, query, block, read)
+  return { ...answer, index: Math.max(answer.index, first) }
+}
+
+/** An index beyond the end of the log is from an earlier restore of the same backup. */
+async function isOfOtherCluster({ node }: Api, index: number, first: number): Promise<boolean> {
+  if (index <= node.status().appliedIndex) return index < first
+  const barrier = await node.readBarrier(LEADER_WAIT_MS)
+  return barrier.kind === 'ready' && index > node.status().appliedIndex
+}
+
+async function readPaced<Answer extends Indexed>(
+  { index, waitMs }: Block,
+  read: () => Promise<Answer>,
+): Promise<Answer> {
+  const answer = await read()
+  if (answer.index !== index) return answer
+  await pause(Math.min(waitMs, UNCHANGED_PAUSE_MS))
+  return await read()
+}
+
+async function readAfterChange<Answer extends Indexed>(
+  api: Api,
+  query: BlockingQuery,
+  block: Block,
+  read: () => Promise<Answer>,
+): Promise<Answer> {
+  const { incoming } = query
   const jitterMs = randomInt(0, Math.max(1, Math.floor(block.waitMs / JITTER_DIVISOR)))
   const deadline = performance.now() + block.waitMs + jitterMs
   for (;;) {

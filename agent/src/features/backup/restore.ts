@@ -16,6 +16,7 @@ import { createStateMachine } from '../../machine/registry.ts'
 import type { BackupInfo, ClusterStart, StateMachine } from '../../machine/state-machine.ts'
 import { syncFile } from '../../os/files.ts'
 import { CLOSED_PREFIX, closedBySetting, OPENING_NAMES, SECURED } from '../../platform/openings.ts'
+import { RESTORED } from '../../platform/restored.ts'
 import { decodeConfiguration, encodeConfiguration } from '../../raft/codec.ts'
 import type { Configuration } from '../../raft/configuration.ts'
 import { LEDGER_LEVEL, type LedgerLines, NO_LINES } from '../../raft/ledger.ts'
@@ -155,9 +156,10 @@ async function createData(copy: string, restore: Restore): Promise<RestoreResult
     const begin = (found: BackupInfo): ClusterStart => {
       const { clusterId, applied } = found
       backup = { clusterId, applied: { index: applied.index, term: applied.term } }
-      ledger = keptLines(found, config)
+      const position = startPosition(found, restore)
+      ledger = newLedger(found, config, position)
       const configuration = encodeConfiguration(singleVoter(config, identity, ledger))
-      return { position: startPosition(found, restore), configuration }
+      return { position, configuration }
     }
     const { index, term, configuration } = await adopt(
       stateMachine,
@@ -183,13 +185,19 @@ async function createData(copy: string, restore: Restore): Promise<RestoreResult
  * The ledger of the new cluster: what was closed stays closed, and the setting `secure` closes all. The other lines are about
  * hosts and join tokens of the old cluster, which count for nothing under the new name.
  */
-function keptLines({ configuration }: BackupInfo, { secure }: Config): LedgerLines {
+function newLedger(
+  { configuration }: BackupInfo,
+  { secure }: Config,
+  start: LogPosition,
+): LedgerLines {
   const before = (configuration && decodeConfiguration(configuration).ledger) ?? NO_LINES
   const names = [
     ...closedBySetting(secure).map(name => CLOSED_PREFIX + name),
     ...[...before.keys()].filter(name => name.startsWith(CLOSED_PREFIX)),
   ]
-  return names.length === 0 ? NO_LINES : new Map([...names, SECURED].sort().map(name => [name, '']))
+  const lines = new Map((names.length === 0 ? [] : [...names, SECURED]).map(name => [name, '']))
+  lines.set(RESTORED, String(start.index))
+  return new Map([...lines].sort(([a], [b]) => (a < b ? -1 : 1)))
 }
 
 type RestorableStateMachine = Pick<
@@ -260,7 +268,8 @@ function singleVoter(
   return {
     members: [{ ...own, role: 'voter', incarnation }],
     outgoing: [],
-    ...(ledger.size === 0 ? { featureLevel: 0 } : { featureLevel: LEDGER_LEVEL, ledger }),
+    featureLevel: LEDGER_LEVEL,
+    ledger,
   }
 }
 

@@ -20,6 +20,7 @@ import { awaitConsistency, LINEARIZABLE } from '../../http/read-write.ts'
 import { isRefusal, quote, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { checkReservedKeys } from '../../http/reserved-keys.ts'
 import { FOR_KEYS, type Request, type RouteOf, route } from '../../http/route.ts'
+import { restoredIndex } from '../../platform/restored.ts'
 import type { Acl } from '../tokens/feature.ts'
 import {
   changeResult,
@@ -254,8 +255,8 @@ async function getRelease(
   } as const
   const release = await blockingRead(api, query, async () => {
     const { index, files } = await revisions.store.release(api.node.status().id)
-    // As in `/v1/kv`, the index is never 0.
-    return { index: Math.max(1, index), files }
+    // As in `/v1/kv`, the index is never 0. After a restore it is above all that a companion has applied.
+    return { index: Math.max(1, index, restoredIndex(api.node.status())), files }
   })
   if (release === null) return refuse(503, 'OVERLOADED', 'too many requests are waiting. Try again')
   const rows = [...release.files].map(([name, content]) => ({

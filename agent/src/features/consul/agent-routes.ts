@@ -151,7 +151,7 @@ async function catalogReply(
   const node = api.node.status()
   if (answer === null) return textReply(TOO_MANY_WAITING, node)
   const reply = jsonReply(node, { text: JSON.stringify(contentOf(node)) })
-  return withIndexHeaders(reply, node, { index: CATALOG_INDEX, applied: node.appliedIndex })
+  return withIndexHeaders(reply, node, { index: answer.index, applied: node.appliedIndex })
 }
 
 function leaderAddress({ members, leader }: NodeStatus): string {

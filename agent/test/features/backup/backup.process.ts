@@ -186,6 +186,16 @@ t.test(
     t.teardown(() => gateway.close())
 
     const [key, { index: known }] = [...expected][7] ?? ['', { index: 0 }]
+    // A query that waited for its ten minutes would fail the test.
+    const blocked = (path: string, after: number, wait = '10m') =>
+      gateway.get(`/v1/${path}index=${after}&wait=${wait}`)
+    const begin = String(index + 1 + SKIPPED)
+    for (const path of [`kv/${key}?`, 'kv/?recurse&stale&', 'kv/lost?', 'session/list?'])
+      for (const after of [known, index + 5, 2 * SKIPPED])
+        t.equal((await blocked(path, after)).headers['x-consul-index'], begin, `${path}${after}`)
+    const began = performance.now()
+    await blocked(`kv/${key}?`, Number(begin), '500ms')
+    t.ok(performance.now() - began > 450, 'with the new index a query waits again')
     const cas = (wanted: number) =>
       gateway.ask({ method: 'PUT', path: `/v1/kv/${key}?cas=${wanted}`, body: 'new' })
     t.equal((await cas(known + 1)).body.trim(), 'false')

@@ -129,7 +129,8 @@ t.test('restore makes a backup the first node of a new cluster, with higher inde
   t.strictSame(decodeConfiguration(applied.configuration), {
     members: [{ ...own, role: 'voter', incarnation: identity.incarnation }],
     outgoing: [],
-    featureLevel: 0,
+    featureLevel: 4,
+    ledger: new Map([['restored', String(position.index)]]),
   })
   await isRestored(t, config, position.index)
   const again = restore({ file, config, skipIndexes: 1000 })
