@@ -2,6 +2,7 @@ import { LIMIT } from '../features/limits/limit.ts'
 import { CANARY, HEALTH, POOL, REGISTERED } from '../features/pools/kinds.ts'
 import { PROXY } from '../features/proxies/kind.ts'
 import { ALLOW, DENY } from '../features/rules/kinds/address-lists.ts'
+import { GATEWAY, GROUP } from '../features/rules/kinds/groups.ts'
 import { HEADER } from '../features/rules/kinds/header.ts'
 import { MAINTENANCE } from '../features/rules/kinds/maintenance.ts'
 import { PURGE } from '../features/rules/kinds/purge.ts'
@@ -11,6 +12,8 @@ import type { RuleKind } from '../platform/rules/kind.ts'
 
 /** Every kind of rule. If nginx's memory is too small for all rules, the last kinds lose theirs. */
 export const RULE_KINDS: readonly RuleKind[] = [
+  GATEWAY,
+  GROUP,
   MAINTENANCE,
   PROXY,
   SITE,

@@ -176,6 +176,11 @@ export class Records<Value> {
     return operation('delete', this.#key(id))
   }
 
+  /** At most `DELETE_TREE_KEYS_MAX` records. */
+  deleteAll(): Operation {
+    return operation('delete-tree', this.#prefixBytes)
+  }
+
   #key(id: string): Buffer {
     return Buffer.from(this.#prefix + id)
   }

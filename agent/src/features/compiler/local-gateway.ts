@@ -19,7 +19,7 @@ export function localGateway(
       const memory = rules.inNginx()
       const facts = {
         state: service.state(),
-        hasRules: rules.kinds.some(kind => rules.all(kind).size > 0),
+        hasRules: rules.kinds.some(kind => rules.here.all(kind).size > 0),
         hasSites: service.hasSites(),
         hasNginx,
         memoryProblem: memory.state === 'off' ? '' : memory.detail,

@@ -124,6 +124,7 @@ export const CANARY: RuleKind<Canary> = {
     const missing = canary && [id, canary.to].find(name => !after.all(POOL).has(name))
     return missing ? `there is no pool ${missing}; create it with "raft-nginx pool set"` : null
   },
+  requires: ({ to }) => [['pool', to]],
   // It is part of the pool's row.
   compiler: () => wholeCompiler(() => new Map()),
 }

@@ -1,4 +1,5 @@
 /** Turns the changes of one request into the rules to store. */
+
 import type { Work } from '../../lib/work.ts'
 import {
   CHANGES_MAX,
@@ -7,10 +8,11 @@ import {
   type RulesChanged,
 } from '../../platform/rules/api-types.ts'
 import { RULES_12_LEVEL, type RuleKind, type RuleView } from '../../platform/rules/kind.ts'
+import { groupConflict } from './group-checks.ts'
 import { type NamedSocket, socketsOf } from './own-sockets.ts'
 import type { RuleRights } from './rights.ts'
 import type { RuleSet } from './rule-set.ts'
-import { badRule, checkTyped, kindNamed, parseId, parseRule } from './validation.ts'
+import { badRule, checkTyped, kindNamed, parseId, parseRule, splitName } from './validation.ts'
 
 /** A rule may end while a long import is under way. An earlier end is a mistake, or shows a wrong clock. */
 const JUST_ENDED_MS = 300_000
@@ -70,6 +72,22 @@ export class ChangePlan implements RuleView {
     const old = (this.writes.has(name) ? this.writes.get(name) : stored?.rule) ?? undefined
     const rule = change.rule && this.#ruleAfter(kind, { ...change, id }, old)
     if (rule) this.#requireNew(this.#rights, kind, id, rule)
+    this.#put(kind, id, rule, old)
+  }
+
+  /** For a rule that an earlier plan has completed and allowed. @param name `kind/id` */
+  addAsIs(name: string, rule: CommonFields | null): void {
+    if (rule === null && this.#rules.faults.has(name)) {
+      this.writes.set(name, null)
+      return
+    }
+    const [kindName, id] = splitName(name)
+    const kind = kindNamed(this.#rules.kinds, kindName)
+    this.#put(kind, id, rule, this.#rules.stored(kind).get(id)?.rule)
+  }
+
+  #put(kind: RuleKind, id: string, rule: CommonFields | null, old: CommonFields | undefined): void {
+    const name = `${kind.name}/${id}`
     if (JSON.stringify(rule) === JSON.stringify(old ?? null)) {
       this.#unchanged += 1
       return
@@ -97,7 +115,11 @@ export class ChangePlan implements RuleView {
 
   /** Why a change does not fit the rules as they will be; null if it does. @param rule null: removed, or off */
   conflictOf(kind: RuleKind, id: string, rule: CommonFields | null): string | null {
-    return kind.conflict?.(id, rule, this) ?? this.#unmet(kind, id, rule)
+    return (
+      kind.conflict?.(id, rule, this) ??
+      this.#unmet(kind, id, rule) ??
+      groupConflict(this.#rules.kinds, [kind, id, rule], this)
+    )
   }
 
   /** Checks the rights again, for a plan that has waited while others could write. @throws Forbidden */
@@ -124,7 +146,9 @@ export class ChangePlan implements RuleView {
   }
 
   #newIn12(kind: RuleKind, id: string, active: CommonFields | null): string | null {
-    if (this.writes.get(`${kind.name}/${id}`)?.applied) return 'a rule that a file owns'
+    const { applied, group } = this.writes.get(`${kind.name}/${id}`) ?? {}
+    if (applied) return 'a rule that a file owns'
+    if (group !== undefined) return 'a rule for one group'
     return (active && kind.newIn12?.(active, id)) ?? null
   }
 

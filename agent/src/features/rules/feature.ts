@@ -10,6 +10,8 @@ import { RuleBook } from './rule-book.ts'
 import { ZoneSizes } from './zone-sizes.ts'
 
 export { authorOf, changeRules as writeRules, failureOf } from './routes.ts'
+export type { Author, RuleWrite } from './rule-writer.ts'
+export { BadRule } from './validation.ts'
 export type { RuleBook }
 
 /** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */
@@ -35,7 +37,16 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
       peers.onNotice((from, notice) => zones.onNotice(from, notice))
       const ownSockets = [config.server.socket, config.edge.socket].filter(path => path !== null)
       const feed = machine.changes
-      const rules = new RuleBook({ kinds, node, feed, zones, ownSockets, clock, logger })
+      const rules = new RuleBook({
+        kinds,
+        node,
+        gateway: config.nodeId,
+        feed,
+        zones,
+        ownSockets,
+        clock,
+        logger,
+      })
       untilStopping(agent, serveNginx(agent, rules, zones))
       return rules
     },
@@ -65,7 +76,7 @@ function serveNginx(
   const publish = (): void => {
     // The markers of an earlier agent stay, as the rows in nginx's memory do.
     if (knowledge !== 'current') return
-    const isSampled = rules.kinds.some(kind => kind.isSampled && rules.all(kind).size > 0)
+    const isSampled = rules.kinds.some(kind => kind.isSampled && rules.here.all(kind).size > 0)
     ways.setVersions(rules.versions, isSampled)
   }
   if (filler !== null) rules.inNginx = () => filler.status()

@@ -269,6 +269,8 @@ export function failureOf(
   switch (written.kind) {
     case 'no-room':
       return refuse(409, 'NO_ROOM', written.why)
+    case 'rollout-running':
+      return refuse(409, 'ROLLOUT_RUNNING', written.why)
     case 'forbidden':
       return refuse(403, 'FORBIDDEN', written.why)
     case 'refused':

@@ -3,7 +3,7 @@
  * (platform/rules/kind.ts), and main/rule-kinds.ts lists the kinds.
  *
  *     POST /v1/rules ─► leader: rule-writer.ts, with the checks of change-plan.ts and room.ts ─► Raft log ─► storage.ts
- *     each agent: rule-reader.ts ─► rule-set.ts parses and compiles ─► filler.ts ─► nginx's memory
+ *     each agent: rule-reader.ts ─► rule-set.ts parses ─► gateway-view.ts chooses and compiles ─► filler.ts ─► nginx's memory
  *     each compiler: compiled/rule-files.ts ─► nginx's own configuration
  *     a request that a rule may concern: njs/src/rules/steps.ts ─► rules-answer.conf returns its status
  *
@@ -13,6 +13,7 @@
  * takes "I know nothing yet" for "there are no rules", and opens a site that is closed; a request passes although a step
  * has given it a status; a request sees a part of a change.
  */
+
 import type { Logger } from '../../lib/logger.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { NotServing } from '../../node/node-api.ts'
@@ -35,17 +36,21 @@ import type {
 import type { RulesSince, Workers } from '../../platform/rules/compiled.ts'
 import type { RuleKind, RuleView } from '../../platform/rules/kind.ts'
 import { ChangeJournal } from './compiled/change-journal.ts'
+import { Groups } from './groups.ts'
 import type { WritingNode } from './import-store.ts'
 import { ImportUploads, type Progress } from './import-uploads.ts'
 import { RuleReader } from './rule-reader.ts'
 import { RuleSet } from './rule-set.ts'
 import { type Author, type RuleWrite, RuleWriter, THE_CLUSTER } from './rule-writer.ts'
 import { SlowLane } from './slow-lane.ts'
+import { StagedWriter } from './staged-writer.ts'
 import type { ZoneSizes } from './zone-sizes.ts'
 
 export interface RuleBookOptions {
   readonly kinds: readonly RuleKind[]
   readonly node: WritingNode
+  /** This member's id. Missing: it applies the rules of all groups. */
+  readonly gateway?: string
   readonly feed: RecordFeed
   readonly zones: Pick<ZoneSizes, 'ask' | 'smallest'>
   /** Paths of the sockets of this agent and its nginx. No rule may send visitors there. */
@@ -85,6 +90,8 @@ export class RuleBook implements RuleView {
   nginx: LocalNginx | null = null
   /** Process ids of some workers of this host's nginx, as the compiler has last seen them. */
   workers: readonly number[] = []
+  readonly groups: Groups
+  readonly staged: StagedWriter
   readonly #journal = new ChangeJournal()
   readonly #options: RuleBookOptions
   readonly #rules: RuleSet
@@ -98,20 +105,34 @@ export class RuleBook implements RuleView {
 
   constructor(options: RuleBookOptions) {
     this.#options = options
-    this.#rules = new RuleSet(options.kinds, (name, exists) => this.#journal.note(name, exists))
+    this.#rules = new RuleSet(
+      options.kinds,
+      (name, exists) => this.#journal.note(name, exists),
+      options.gateway ?? null,
+    )
+    this.groups = new Groups(this.#rules)
     const { node, zones, clock } = options
     this.#reader = new RuleReader(node, this.#rules)
+    const read = () => this.current().then(() => this.#reader.head)
     this.#writer = new RuleWriter({
       node,
       rules: this.#rules,
       ownSockets: options.ownSockets ?? [],
-      read: () => this.current().then(() => this.#reader.head),
+      read,
       room: async mayWait => {
         const responses = zones.ask()
         if (mayWait) await responses
         return this.room()
       },
       clock,
+      stages: () => this.staged,
+    })
+    this.staged = new StagedWriter({
+      node,
+      rules: this.#rules,
+      read,
+      inTurn: this.#writer.inTurn,
+      import: (id, changes, author) => this.#writer.import(id, changes, node, author),
     })
     this.#slowLane = new SlowLane(
       (changes, guards) => this.#writer.write(changes, guards, node, THE_CLUSTER),
@@ -181,6 +202,12 @@ export class RuleBook implements RuleView {
     }
   }
 
+  /** The rules that this member's gateway applies: see gateway-view.ts. */
+  get here(): RuleView {
+    return this.#rules.here
+  }
+
+  /** The stored rules of all groups. */
   all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
     return this.#rules.all(kind)
   }
@@ -199,7 +226,7 @@ export class RuleBook implements RuleView {
   room(): RuleRoom {
     const { kinds, zones } = this.#options
     const sum = (of: (kind: RuleKind) => number) => kinds.reduce((all, kind) => all + of(kind), 0)
-    const used = sum(kind => this.#rules.rowsOf(kind).bytes)
+    const used = sum(kind => this.#rules.bytesOf(kind))
     return { rules: sum(kind => this.all(kind).size), used, ...zones.smallest() }
   }
 

@@ -5,6 +5,7 @@ import type { CommonFields } from '../../platform/rules/api-types.ts'
 import type { RuleSet } from './rule-set.ts'
 import { type Head, RULES, readHead, readJournal } from './storage.ts'
 import { readPacked, readPart } from './stored-import.ts'
+import { readStaged } from './stored-stage.ts'
 
 const RULES_PER_TURN = 125
 /** Writes may come faster than all rules can be read. Then rules that are nearly current are better than none. */
@@ -32,6 +33,7 @@ export class RuleReader {
         await this.#readAll()
         wholeReads++
       }
+      this.#rules.setStaged(await readStaged(this.#node, this.#rules.kinds, this.#rules.staged))
       this.head = head
     }
     this.isWhole = true

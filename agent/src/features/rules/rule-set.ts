@@ -1,17 +1,18 @@
-/** The parsed rules in an agent's memory, and their compilation into rows for nginx. */
+/** The parsed rules in an agent's memory: those of the whole cluster, and in `here` those that its gateway applies. */
 import { messageOf } from '../../lib/error-message.ts'
 import type { Work } from '../../lib/work.ts'
 import type { Stored } from '../../platform/records.ts'
 import type { CommonFields, RuleFault } from '../../platform/rules/api-types.ts'
 import {
-  type Compiler,
   introduce,
   type Reviewer,
   type RuleKind,
   type RuleView,
 } from '../../platform/rules/kind.ts'
-import { KindRows } from './compiled/versions.ts'
-import { kindNamed, parseRule } from './validation.ts'
+import { ActiveRules, type CompiledRules, type RowsChanged } from './active-rules.ts'
+import { GatewayView } from './gateway-view.ts'
+import type { Staged } from './stored-stage.ts'
+import { kindNamed, parseRule, splitName } from './validation.ts'
 
 export interface StoredRule {
   readonly rule: CommonFields
@@ -21,10 +22,6 @@ export interface StoredRule {
 
 interface OfKind {
   readonly stored: Map<string, StoredRule>
-  /** those that are not switched off, and those that derive from other rules */
-  readonly active: Map<string, CommonFields>
-  readonly compiler: Compiler<CommonFields>
-  readonly rows: KindRows
   reviewer?: Reviewer<CommonFields> | undefined
   /** the ids at the last listing, and those that have changed since */
   listed?: { readonly ids: readonly string[]; readonly changed: Set<string> } | undefined
@@ -39,17 +36,42 @@ export class RuleSet implements RuleView {
   readonly #byKind = new Map<string, OfKind>()
   /** Unix ms, by `kind/id` */
   readonly #expiries = new Map<string, number>()
-  #changedKinds = new Set<string>()
+  /** those that are not switched off, and those that derive from other rules */
+  readonly #active: ActiveRules
+  readonly #view: GatewayView
+  readonly #node: string | null
+  #staged: Staged | null = null
 
-  readonly #onPut: (name: string, isActive: boolean) => void
-
-  /** @param onPut called after each change of a rule, with its `kind/id` */
+  /** For `onChange` and `node`, see `GatewayViewOptions`. */
   constructor(
     kinds: readonly RuleKind[],
-    onPut: (name: string, isActive: boolean) => void = () => {},
+    onChange: (name: string, isActive: boolean) => void = () => {},
+    node: string | null = null,
   ) {
     this.kinds = kinds
-    this.#onPut = onPut
+    this.#node = node
+    this.#active = new ActiveRules(kinds, (kind, id, rule) =>
+      this.#of(kind).reviewer?.update(id, rule),
+    )
+    this.#view = new GatewayView({ kinds, node, stored: kind => this.stored(kind), onChange })
+  }
+
+  /** The rules that this gateway applies. */
+  get here(): RuleView {
+    return this.#view.here.active
+  }
+
+  get staged(): Staged | null {
+    return this.#staged
+  }
+
+  /** It takes effect with the next `compile`. */
+  setStaged(staged: Staged | null): void {
+    if (staged === this.#staged) return
+    if (staged?.writes !== this.#staged?.writes) this.nextExpiryMs = 0
+    this.#staged = staged
+    const isReached = this.#node !== null && staged?.change.gateways.includes(this.#node)
+    this.#view.setStaged(staged && isReached ? staged.writes : null)
   }
 
   /** As of the last `compile`: `deny=1f… pool=0 …` */
@@ -57,26 +79,32 @@ export class RuleSet implements RuleView {
     return this.kinds.map(kind => `${kind.name}=${this.rowsOf(kind).version}`).join(' ')
   }
 
-  /** As of the last `compile`. */
-  rowsOf(kind: RuleKind): Pick<KindRows, 'rows' | 'version' | 'bytes'> {
-    return this.#of(kind).rows
+  /** Of this gateway, as of the last `compile`. */
+  rowsOf(kind: RuleKind): ReturnType<CompiledRules['rowsOf']> {
+    return this.#view.here.rowsOf(kind)
   }
 
-  /** @param name `kind/id` @returns null unless it is in force */
+  /** What the rules of all groups together would take of nginx's memory. */
+  bytesOf(kind: RuleKind): number {
+    return this.rowsOf(kind).bytes + this.#view.elsewhere.rowsOf(kind).bytes
+  }
+
+  /** @param name `kind/id` @returns null unless this gateway applies it */
   activeRule(name: string): CommonFields | null {
-    const slash = name.indexOf('/')
-    return this.#byKind.get(name.slice(0, slash))?.active.get(name.slice(slash + 1)) ?? null
+    const [kind, id] = splitName(name)
+    return this.#view.here.active.all({ name: kind }).get(id) ?? null
   }
 
+  /** Of all groups, without the staged change. */
   all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
-    return this.#of(kind).active as Map<string, Rule>
+    return this.#active.all(kind)
   }
 
   *reviewerOf(kind: RuleKind): Work<Reviewer<CommonFields> | undefined> {
     const rules = this.#of(kind)
     if (rules.reviewer !== undefined || kind.reviewer === undefined) return rules.reviewer
     rules.reviewer = kind.reviewer()
-    return yield* introduce(rules.reviewer, rules.active)
+    return yield* introduce(rules.reviewer, this.all(kind))
   }
 
   /** By id, with the rules that are switched off. */
@@ -111,24 +139,15 @@ export class RuleSet implements RuleView {
 
   /** @param name `kind/id` @param record null: deleted */
   put(name: string, record: Pick<Stored<CommonFields>, 'index' | 'json'> | null): void {
-    this.#put(name, record)
-    this.#onPut(name, this.activeRule(name) !== null)
-  }
-
-  #put(name: string, record: Pick<Stored<CommonFields>, 'index' | 'json'> | null): void {
-    const kindName = name.slice(0, name.indexOf('/'))
-    const id = name.slice(kindName.length + 1)
+    const [kindName, id] = splitName(name)
     this.#remove(kindName, id)
-    if (record === null) return
     try {
-      const kind = kindNamed(this.kinds, kindName)
-      const rule = parseRule(kind, id, record.json())
-      if (!rule.off) this.#activate(kind, id, rule)
-      this.#of(kind).stored.set(id, { rule, index: record.index })
-      if (rule.expires !== undefined) this.#expireAt(name, Date.parse(rule.expires))
+      if (record !== null) this.#add(kindNamed(this.kinds, kindName), id, record)
     } catch (error) {
       this.faults.set(name, { kind: kindName, id, fault: messageOf(error) })
     }
+    const kind = this.kinds.find(each => each.name === kindName)
+    if (kind !== undefined) this.#view.place(kind, id)
   }
 
   /** Drops expired rules. Each agent does so by its own clock, so a ban ends on a node that is cut off, too. */
@@ -143,28 +162,33 @@ export class RuleSet implements RuleView {
       this.put(name, null)
       yield 1
     }
+    this.#expireStaged(nowMs)
   }
 
-  /** The kinds and rows that have changed since the last call. A kind that fails to compile keeps its rows. */
-  *compile(): Work<{ kinds: ReadonlySet<string>; rows: ReadonlyMap<string, string | null> }> {
-    const kinds = this.#changedKinds
-    this.#changedKinds = new Set()
-    const rows = new Map<string, string | null>()
-    for (const kind of this.kinds) {
-      if (![kind.name, ...(kind.uses ?? [])].some(name => kinds.has(name))) continue
-      this.faults.delete(`${kind.name}/`)
-      try {
-        for (const [name, text] of this.#of(kind).compiler.compile(this)) {
-          rows.set(name, text)
-          this.#of(kind).rows.set(name, text)
-          yield 1
-        }
-      } catch (error) {
-        const fault = `cannot compile the rules of kind ${kind.name}: ${messageOf(error)}`
-        this.faults.set(`${kind.name}/`, { kind: kind.name, id: '', fault })
-      }
+  /** The kinds and rows of this gateway that have changed since the last call. */
+  compile(): Work<RowsChanged> {
+    return this.#view.compile(this.faults)
+  }
+
+  /** A staged rule that has expired becomes a removal. */
+  #expireStaged(nowMs: number): void {
+    const staged = this.#staged
+    if (staged === null) return
+    const ended: (readonly [string, null])[] = []
+    for (const [name, rule] of staged.writes) {
+      const atMs = rule?.expires === undefined ? Infinity : Date.parse(rule.expires)
+      if (atMs <= nowMs) ended.push([name, null])
+      else this.nextExpiryMs = Math.min(this.nextExpiryMs, atMs)
     }
-    return { kinds, rows }
+    if (ended.length > 0)
+      this.setStaged({ ...staged, writes: new Map([...staged.writes, ...ended]) })
+  }
+
+  #add(kind: RuleKind, id: string, record: Pick<Stored<CommonFields>, 'index' | 'json'>): void {
+    const rule = parseRule(kind, id, record.json())
+    if (!rule.off) this.#active.set(kind, id, rule)
+    this.#of(kind).stored.set(id, { rule, index: record.index })
+    if (rule.expires !== undefined) this.#expireAt(`${kind.name}/${id}`, Date.parse(rule.expires))
   }
 
   #expireAt(name: string, atMs: number): void {
@@ -179,31 +203,13 @@ export class RuleSet implements RuleView {
       rules.listed = undefined
     if (!rules?.stored.delete(id)) return
     this.#expiries.delete(`${kind}/${id}`)
-    if (rules.active.has(id)) this.#activate(kindNamed(this.kinds, kind), id, null)
-  }
-
-  /** Puts a rule in force, with those that derive from it. @param rule null ends them */
-  #activate(kind: RuleKind, id: string, rule: CommonFields | null): void {
-    const { active, compiler, reviewer } = this.#of(kind)
-    const source = rule ?? active.get(id)
-    compiler.update(id, rule)
-    reviewer?.update(id, rule)
-    if (rule === null) active.delete(id)
-    else active.set(id, rule)
-    this.#changedKinds.add(kind.name)
-    for (const [name, otherId, other] of (source && kind.derive?.(source, id)) ?? [])
-      this.#activate(kindNamed(this.kinds, name), otherId, rule && other)
+    this.#active.set(kindNamed(this.kinds, kind), id, null)
   }
 
   #of(kind: RuleKind): OfKind {
     let rules = this.#byKind.get(kind.name)
     if (rules === undefined) {
-      rules = {
-        stored: new Map(),
-        active: new Map(),
-        compiler: kind.compiler(),
-        rows: new KindRows(),
-      }
+      rules = { stored: new Map() }
       this.#byKind.set(kind.name, rules)
     }
     return rules

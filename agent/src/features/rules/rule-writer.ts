@@ -17,7 +17,7 @@ import { checkRoom, isUrgent, NoRoom, URGENT_CHANGES_MAX } from './room.ts'
 import type { RuleSet } from './rule-set.ts'
 import { type Head, headOperations, ruleOperations } from './storage.ts'
 import { IMPORT, partsOf, type RuleWrites } from './stored-import.ts'
-import { BadRule } from './validation.ts'
+import { BadRule, RolloutRunning } from './validation.ts'
 
 export interface RuleWriterOptions {
   readonly node: WritingNode
@@ -28,6 +28,34 @@ export interface RuleWriterOptions {
   /** @param mayWait for the members to tell their sizes */
   readonly room: (mayWait: boolean) => Promise<RuleRoom>
   readonly clock: Clock
+  readonly stages: () => Stages
+}
+
+export type InTurn = <Result>(step: () => Promise<Result>) => Promise<Result>
+
+/** A write that has passed all checks. */
+export interface CheckedWrite {
+  readonly changes: readonly RuleChange[]
+  readonly plan: ChangePlan
+  readonly counts: RulesChanged
+  readonly author: Author
+}
+
+/** See staged-writer.ts. */
+export interface Stages {
+  /**
+   * Stages a write if that is wanted; else null.
+   * @param lastStep gets the step that stores the change. Null: a preview
+   * @throws BadRule
+   */
+  divert(
+    write: CheckedWrite,
+    node: RecordNode,
+    guards: readonly Operation[],
+    lastStep: InTurn | null,
+  ): Promise<RuleWrite | null>
+  /** For a write that takes effect at once: what its transaction must do to the staged change. @throws RolloutRunning */
+  makeWay(write: CheckedWrite): Promise<readonly Operation[]>
 }
 
 export type RuleWrite =
@@ -35,6 +63,7 @@ export type RuleWrite =
   | { readonly kind: 'refused'; readonly why: string }
   | { readonly kind: 'forbidden'; readonly why: string }
   | { readonly kind: 'no-room'; readonly why: string }
+  | { readonly kind: 'rollout-running'; readonly why: string }
   /** A guard or an `index` did not hold; nothing was changed. */
   | { readonly kind: 'conflict' }
   | { readonly kind: 'failed'; readonly outcome: WriteOutcome }
@@ -45,20 +74,22 @@ export interface Author {
   readonly accessor: string | null
   /** for the history */
   readonly origin: Origin
+  /** An undo or rollback: it is never staged, and drops a staged change that is in its way. */
+  readonly overrules?: boolean
+  /** The write commits the staged change, with these further operations. Its rules are complete. */
+  readonly commits?: readonly Operation[]
   /** At this moment. Null: all. @throws Forbidden */
   rights(): RuleRights | null
 }
 
 export const THE_CLUSTER: Author = { accessor: null, origin: BY_THE_CLUSTER, rights: () => null }
 
-interface Planned {
-  readonly plan: ChangePlan
-  readonly counts: RulesChanged
+interface Planned extends CheckedWrite {
   /** The plan holds while this term lasts: no other node has written then. */
   readonly term: number
 }
 
-const CONFLICT: RuleWrite = { kind: 'conflict' }
+export const CONFLICT: RuleWrite = { kind: 'conflict' }
 /** Members read an import faster from its parts than from the records, so they get time for that. */
 const UNPACK_AFTER_MS = 5_000
 
@@ -66,6 +97,8 @@ export class RuleWriter {
   readonly #options: RuleWriterOptions
   readonly #store: ImportStore
   readonly #writing = oneAtATime()
+  /** Runs a step while no write does. */
+  readonly inTurn: InTurn = this.#writing
   readonly #importing = oneAtATime()
   /** Writes of these kinds wait for the running import, whose checks they could make wrong. */
   #running: { readonly kinds: ReadonlySet<string>; readonly ended: Promise<unknown> } | null = null
@@ -90,7 +123,12 @@ export class RuleWriter {
       await this.#running.ended
     return this.#writing(async () => {
       const planned = await this.#plan(changes, node, author)
-      return planned === null ? CONFLICT : this.#commit(planned, guards, node)
+      if (planned === null) return CONFLICT
+      const staged = await this.#options.stages().divert(planned, node, guards, step => {
+        this.#checkTerm(planned.term)
+        return step()
+      })
+      return staged ?? this.#commit(planned, guards, node)
     }).catch(outcomeOf)
   }
 
@@ -98,7 +136,10 @@ export class RuleWriter {
   preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
     return this.#writing(async (): Promise<RuleWrite> => {
       const planned = await this.#plan(changes, node, author)
-      return planned === null ? CONFLICT : { kind: 'changed', counts: planned.counts }
+      if (planned === null) return CONFLICT
+      const staged = await this.#options.stages().divert(planned, node, [], null)
+      if (staged === null) await this.#options.stages().makeWay(planned)
+      return staged ?? { kind: 'changed', counts: planned.counts }
     }).catch(outcomeOf)
   }
 
@@ -158,6 +199,14 @@ export class RuleWriter {
     const planned = await this.#plan(changes, node, author)
     if (planned === null) return CONFLICT
     const { plan, counts, term } = planned
+    const staged = await this.#options.stages().divert(planned, node, [], step =>
+      this.#writing(async () => {
+        await finishInTurns(plan.confirm(author.rights()))
+        this.#checkTerm(term)
+        return step()
+      }),
+    )
+    if (staged !== null) return staged
     const parts = await finishInTurns(collect(partsOf(plan.writes)))
     const ifIndex = parts.length > 1 ? await this.#store.writeParts(node, id, parts) : 0
     return this.#writing(async () => {
@@ -168,6 +217,7 @@ export class RuleWriter {
       if (parts.length <= 1) return this.#commit(planned, [], node)
       const serial = Math.max(head.serial, plan.serial)
       const operations = [
+        ...(await this.#options.stages().makeWay(planned)),
         IMPORT.set('', { id, parts: parts.length, counts }, { ifIndex }),
         ...headOperations({ ...head, serial }, { names: [], import: id }),
       ]
@@ -203,7 +253,7 @@ export class RuleWriter {
     const { term } = this.#options.node.status()
     const head = await read()
     const plan = new ChangePlan(rules, head.serial, this.#nowMs(), author.rights())
-    await finishInTurns(addAll(plan, changes))
+    await finishInTurns(addAll(plan, changes, author))
     if (plan.isOutdated) return null
     await refuseOwnSockets(plan.sockets, this.#options.ownSockets)
     const counts = await finishInTurns(plan.finish(this.#options.node.status().featureLevel))
@@ -211,22 +261,25 @@ export class RuleWriter {
       const known = await room(!isUrgent(rules.kinds, plan.writes))
       await finishInTurns(checkRoom(rules, plan.writes, known))
     }
-    return { plan, counts, term }
+    return { changes, plan, counts, author, term }
   }
 
   async #commit(
-    { plan, counts, term }: Planned,
+    planned: Planned,
     guards: readonly Operation[],
     node: RecordNode,
   ): Promise<RuleWrite> {
     const { read } = this.#options
-    if (plan.writes.size === 0) return { kind: 'changed', counts }
+    const { plan, counts, term } = planned
+    const forStages = await this.#options.stages().makeWay(planned)
+    if (plan.writes.size + forStages.length === 0) return { kind: 'changed', counts }
     if (!(await this.#store.makeWayFor(plan.writes.keys()))) return CONFLICT
     const head = await read()
     this.#checkTerm(term)
     const serial = Math.max(head.serial, plan.serial)
     const operations = [
       ...guards,
+      ...forStages,
       ...headOperations({ ...head, serial }, { names: [...plan.writes.keys()] }),
       ...ruleOperations(plan.writes, this.#nowMs()),
     ]
@@ -251,9 +304,14 @@ export class RuleWriter {
   }
 }
 
-function* addAll(plan: ChangePlan, changes: readonly RuleChange[]): Work<void> {
+function* addAll(
+  plan: ChangePlan,
+  changes: readonly RuleChange[],
+  { commits }: Author,
+): Work<void> {
   for (const change of changes) {
-    plan.add(change)
+    if (commits) plan.addAsIs(`${change.kind}/${change.id}`, change.rule)
+    else plan.add(change)
     yield 1
   }
 }
@@ -267,9 +325,10 @@ function* collect(parts: Iterable<RuleWrites>): Work<RuleWrites[]> {
   return all
 }
 
-function outcomeOf(error: unknown): RuleWrite {
+export function outcomeOf(error: unknown): RuleWrite {
   if (error instanceof WriteFailed) return { kind: 'failed', outcome: error.outcome }
   if (!(error instanceof BadRule)) throw error
+  if (error instanceof RolloutRunning) return { kind: 'rollout-running', why: error.message }
   if (error instanceof Forbidden) return { kind: 'forbidden', why: error.message }
   return { kind: error instanceof NoRoom ? 'no-room' : 'refused', why: error.message }
 }

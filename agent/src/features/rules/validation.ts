@@ -9,6 +9,15 @@ export class BadRule extends Error {
   override readonly name = 'BadRule'
 }
 
+/** A write is refused because of the staged change. */
+export class RolloutRunning extends BadRule {
+  constructor(id: number | undefined, why: string) {
+    super(
+      `${id === undefined ? 'another rollout' : `rollout ${id}`} ${why}. Nothing was changed. Wait for its end (see "raft-nginx rollout status"), or end it with "raft-nginx rollout abort"`,
+    )
+  }
+}
+
 const SHOWN_CHARS_MAX = 100
 
 function shown(value: unknown): string {
@@ -18,6 +27,12 @@ function shown(value: unknown): string {
 
 export function badRule(kind: RuleKind, id: string, fault: string): BadRule {
   return new BadRule(`${kind.name} ${shown(id)}: ${fault}`)
+}
+
+/** @param name `kind/id` */
+export function splitName(name: string): readonly [kind: string, id: string] {
+  const slash = name.indexOf('/')
+  return [name.slice(0, slash), name.slice(slash + 1)]
 }
 
 /** @throws BadRule */

@@ -156,7 +156,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
       errors.push(...result.map(error => ({ ...error, field: prefix + error.field })))
       return fields
     }
-    pools.set(id, { ...result.pool, expires: spec.expires })
+    pools.set(id, { ...result.pool, expires: spec.expires, group: spec.group })
     return { ...fields, ...result.transport, pool: id }
   })
   errors.push(...faultsOf(spec, name))

@@ -18,6 +18,8 @@ export interface CommonFields {
   readonly expires?: string | undefined
   /** A note for operators; clients never see it. */
   readonly reason?: string | undefined
+  /** Only the gateways of this group apply the rule: see groups.ts. */
+  readonly group?: string | undefined
   /** The file that owns the rule, and a digest of the rule as that file has written it: see features/apply. */
   readonly applied?: { readonly file: string; readonly digest: string } | undefined
 }
@@ -42,6 +44,7 @@ export const rulesChanged = z.strictObject({
   written: count,
   removed: count,
   unchanged: count.describe('Rules that were already as requested.'),
+  rollout: count.optional().describe('The changes are staged, and go out with this rollout.'),
 })
 
 export const importPart = z.strictObject({

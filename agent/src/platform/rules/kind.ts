@@ -8,6 +8,7 @@ import type { Work } from '../../lib/work.ts'
 import type { CommonFields, RuleFields } from './api-types.ts'
 import type { NativePart, Surroundings } from './compiled.ts'
 import type { Finding } from './findings.ts'
+import { ALL_GATEWAYS } from './groups.ts'
 import type { Sites } from './sites.ts'
 
 /** The feature level from which all members understand the rules of release 1.2.0. */
@@ -64,6 +65,8 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   newIn12?(rule: Rule, id: string): string | null
   /** As `conflict`, for a kind with so many rules that it needs an index of them. */
   reviewer?(): Reviewer<Rule>
+  /** For findings about the rule of another kind with the same id: those that hold where a staged version of that rule is applied. */
+  readonly follows?: { readonly kind: string; whileStaged(rule: Rule): Rule }
   /** Names of other kinds whose changes make this kind compile again. */
   readonly uses?: readonly string[]
   compiler(): Compiler<Rule>
@@ -200,11 +203,17 @@ export const RULE_NAME = z
     'must be 1 to 64 letters, digits, dots, dashes or underscores',
   )
 
+export const GROUP_NAME = RULE_NAME.refine(
+  name => name !== ALL_GATEWAYS,
+  `"${ALL_GATEWAYS}" is no group: a rule without a group is for all gateways`,
+)
+
 export const COMMON_FIELDS = {
   off: z.boolean().optional(),
   dryRun: z.boolean().optional(),
   expires: z.iso.datetime({ offset: true }).optional(),
   reason: LINE.max(200).optional(),
+  group: GROUP_NAME.optional().describe('only the gateways of this group apply it'),
   applied: z
     .strictObject({ file: LINE.min(1).max(300), digest: z.string().regex(/^[\w-]{1,64}$/) })
     .optional()

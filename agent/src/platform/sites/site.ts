@@ -215,12 +215,13 @@ export const siteSchema = z.strictObject({
   paths: z.array(z.strictObject(PATH_FIELDS)).max(PATHS_MAX).optional(),
 })
 
-const { off, expires, reason } = COMMON_FIELDS
+const { off, expires, reason, group } = COMMON_FIELDS
 
 export const siteSpec = z.strictObject({
   off,
   expires,
   reason,
+  group,
   ...SITE_FIELDS,
   ...TYPED,
   paths: z

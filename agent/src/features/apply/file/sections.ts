@@ -7,7 +7,7 @@ import { type Shape, shapeOf } from './typed.ts'
 
 export interface Section {
   readonly kind: RuleKind
-  /** `sites` or `pools`; null: it stands below `rules`, under the name of its kind */
+  /** such as `sites`; null: it stands below `rules`, under the name of its kind */
   readonly topKey: string | null
   /** The field with the id, for entries that are written as a list. */
   readonly idField: string
@@ -33,6 +33,8 @@ const FORMS: Readonly<Record<string, Form>> = {
     short: { '': 'to', limits: 'rate', maintenance: 'on' },
   },
   pool: { topKey: 'pools', short: { '': 'servers', servers: 'address', check: 'path' } },
+  group: { topKey: 'groups' },
+  gateway: { topKey: 'gateways' },
   canary: { idField: 'pool' },
   limit: { short: { '': 'rate' } },
   redirect: { idField: 'from', short: { '': 'to' } },

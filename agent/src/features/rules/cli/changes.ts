@@ -15,6 +15,7 @@ import {
   type RuleList,
   type RulesChanged,
 } from '../../../platform/rules/api-types.ts'
+import { GROUP_KIND } from '../../../platform/rules/groups.ts'
 import { introduce, type RuleKind } from '../../../platform/rules/kind.ts'
 import { ChangePlan, type StoredRules } from '../change-plan.ts'
 import { confirmReloaded } from '../check/gateways.ts'
@@ -170,7 +171,9 @@ export async function updateRules(
       return await changeRules(context, changes, { wording })
     } catch (error) {
       const isConflict =
-        error instanceof CommandError && error.status === 409 && error.code !== 'NO_ROOM'
+        error instanceof CommandError &&
+        error.status === 409 &&
+        !['NO_ROOM', 'ROLLOUT_RUNNING'].includes(error.code ?? '')
       if (!isConflict || attempt === ATTEMPTS) throw error
     }
     await pause(randomInt(PAUSE_MS_MAX))
@@ -244,6 +247,7 @@ async function readTouched(
   const whole = new Set([
     ...(touched.some(kind => related.includes(kind)) ? related : []),
     ...(changes.length > SINGLE_READS_MAX ? touched : []),
+    ...(changes.some(({ rule }) => rule?.group !== undefined) ? [GROUP_KIND] : []),
     ...context.ruleKinds
       .filter(({ name, reviewer }) => context.preview && reviewer && touched.includes(name))
       .map(({ name }) => name),

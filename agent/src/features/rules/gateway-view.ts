@@ -1,0 +1,125 @@
+/**
+ * Decides which rules one gateway applies: the stored rules, with the staged change on top if it has reached the gateway,
+ * without those of groups that the gateway is not in. nginx's memory, the compiler, limits and `explain` all get these.
+ */
+import type { Work } from '../../lib/work.ts'
+import type { CommonFields, RuleFault } from '../../platform/rules/api-types.ts'
+import { isMembershipKind, selects } from '../../platform/rules/groups.ts'
+import type { RuleKind } from '../../platform/rules/kind.ts'
+import type { RuleWriteMap } from '../../platform/rules/staged.ts'
+import { CompiledRules, type RowsChanged } from './active-rules.ts'
+import { GATEWAY, GROUP } from './kinds/groups.ts'
+import { splitName } from './validation.ts'
+
+export interface GatewayViewOptions {
+  readonly kinds: readonly RuleKind[]
+  /** null: every rule is for it, as for the compiler, whose agent has chosen them */
+  readonly node: string | null
+  stored(kind: RuleKind): ReadonlyMap<string, { readonly rule: CommonFields }>
+  /** Called after each change of a rule of this gateway, with its `kind/id`. */
+  onChange(name: string, isActive: boolean): void
+}
+
+const NO_WRITES: RuleWriteMap = new Map()
+
+export class GatewayView {
+  readonly here: CompiledRules
+  /** The rules of other groups. They are compiled so that the leader knows how much memory they take there. */
+  readonly elsewhere: CompiledRules
+  readonly #options: GatewayViewOptions
+  #groups: ReadonlySet<string> = new Set()
+  #mayHaveOtherGroups = false
+  #staged = NO_WRITES
+  /** `kind/id` of rules that were or are staged, and wait for the next `compile` */
+  readonly #due = new Set<string>()
+
+  constructor(options: GatewayViewOptions) {
+    this.#options = options
+    this.here = new CompiledRules(options.kinds)
+    this.elsewhere = new CompiledRules(options.kinds)
+  }
+
+  /** @param writes null: no staged change has reached this gateway */
+  setStaged(writes: RuleWriteMap | null): void {
+    const [old, next] = [this.#staged, writes ?? NO_WRITES]
+    if (old === next) return
+    for (const [name, rule] of old) if (next.get(name) !== rule) this.#due.add(name)
+    for (const [name, rule] of next) if (old.get(name) !== rule) this.#due.add(name)
+    this.#staged = next
+  }
+
+  /** Call it after each change of a stored rule. */
+  place(kind: RuleKind, id: string): void {
+    if (isMembershipKind(kind.name)) {
+      this.#mayHaveOtherGroups = true
+      return
+    }
+    const given = this.#ruleOf(kind, id)
+    const rule = given?.off ? null : given
+    const isHere =
+      rule?.group === undefined || this.#options.node === null || this.#groups.has(rule.group)
+    this.elsewhere.active.set(kind, id, isHere ? null : rule)
+    if (this.here.active.set(kind, id, isHere ? rule : null))
+      this.#options.onChange(`${kind.name}/${id}`, isHere && rule !== null)
+  }
+
+  *compile(faults: Map<string, RuleFault>): Work<RowsChanged> {
+    yield* this.#placeStaged()
+    if (this.#mayHaveOtherGroups) yield* this.#regroup()
+    yield* this.elsewhere.compile(new Map())
+    return yield* this.here.compile(faults)
+  }
+
+  #ruleOf<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string): Rule | null {
+    const stored = (this.#options.stored(kind).get(id)?.rule ?? null) as Rule | null
+    if (this.#staged.size === 0) return stored
+    const staged = this.#staged.get(`${kind.name}/${id}`)
+    if (staged !== undefined) return staged as Rule | null
+    const { follows } = kind
+    return stored && follows && this.#staged.has(`${follows.kind}/${id}`)
+      ? follows.whileStaged(stored)
+      : stored
+  }
+
+  *#placeStaged(): Work<void> {
+    for (const name of this.#due) {
+      this.#due.delete(name)
+      const [kindName, id] = splitName(name)
+      for (const kind of this.#options.kinds)
+        if (kind.name === kindName || kind.follows?.kind === kindName) this.place(kind, id)
+      yield 1
+    }
+  }
+
+  *#regroup(): Work<void> {
+    this.#mayHaveOtherGroups = false
+    const [old, groups] = [this.#groups, this.#ownGroups()]
+    if (old.size === groups.size && [...old].every(group => groups.has(group))) return
+    this.#groups = groups
+    // Derived rules have no group: they move with their source.
+    for (const kind of this.#options.kinds) {
+      for (const [id, { group }] of this.#allOf(kind)) {
+        if (group !== undefined && old.has(group) !== groups.has(group)) this.place(kind, id)
+        yield group === undefined ? 0.01 : 1
+      }
+    }
+  }
+
+  *#allOf(kind: RuleKind): Iterable<readonly [string, CommonFields]> {
+    yield* this.here.active.all(kind)
+    yield* this.elsewhere.active.all(kind)
+  }
+
+  #ownGroups(): Set<string> {
+    const { node, stored } = this.#options
+    const labels = (node !== null && this.#ruleOf(GATEWAY, node)?.labels) || {}
+    const staged = [...this.#staged.keys()].filter(name => name.startsWith(`${GROUP.name}/`))
+    const names = [...stored(GROUP).keys(), ...staged.map(name => splitName(name)[1])]
+    return new Set(
+      names.filter(name => {
+        const group = this.#ruleOf(GROUP, name)
+        return group !== null && selects(group.select, labels)
+      }),
+    )
+  }
+}
