@@ -70,6 +70,8 @@ export type Replies = {
 }
 
 export type StoredRules = {
+  readonly gateway: GatewayRule
+  readonly group: GroupRule
   readonly maintenance: MaintenanceRule
   readonly proxy: ProxyRule
   readonly site: SiteRule
@@ -94,6 +96,12 @@ export type Bodies = {
       /** The index that the rule must have; 0: none exists. */
       readonly index?: number | undefined
     } & ({
+      readonly kind: 'gateway'
+      readonly rule: GatewayRule
+    } | {
+      readonly kind: 'group'
+      readonly rule: GroupRule
+    } | {
       readonly kind: 'maintenance'
       readonly rule: MaintenanceRuleInput
     } | {
@@ -224,6 +232,8 @@ export type Bodies = {
 }
 
 export type RuleInputs = {
+  readonly gateway: GatewayRule
+  readonly group: GroupRule
   readonly maintenance: MaintenanceRuleInput
   readonly proxy: ProxyRuleInput
   readonly site: SiteRule
@@ -244,6 +254,8 @@ type Rules = {
   readonly removed: number
   /** Rules that were already as requested. */
   readonly unchanged: number
+  /** The changes are staged, and go out with this rollout. */
+  readonly rollout?: number | undefined
 }
 
 type RuleList = {
@@ -399,12 +411,31 @@ type SiteInfo = SiteStatus & {
   readonly nginx?: string | undefined
 }
 
+/** The labels of one gateway. */
+type GatewayRule = {
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  readonly labels: Readonly<Record<string, string>>
+}
+
+/** The gateways that have certain labels. Other rules can be limited to them. */
+type GroupRule = {
+  readonly reason?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** A gateway is in the group if it has all these labels. */
+  readonly select: Readonly<Record<string, string>>
+}
+
 /** Closes a host name with status 503. */
 type MaintenanceRule = {
   readonly off?: boolean | undefined
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** seconds, for Retry-After */
@@ -419,6 +450,8 @@ type ProxyRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** addresses and networks of the proxies */
@@ -439,6 +472,8 @@ type SiteRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** Further names, wildcards too. */
@@ -524,6 +559,8 @@ type PoolRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** besides those that register themselves */
@@ -559,6 +596,8 @@ type CanaryRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   readonly to: string
@@ -575,6 +614,8 @@ type HealthRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** the member that holds the lock */
@@ -602,6 +643,8 @@ type RegisteredRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   readonly servers: ReadonlyArray<PoolRuleServers & {
@@ -615,6 +658,8 @@ type LimitRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   readonly rate: string
@@ -631,6 +676,8 @@ type AllowRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** name of the imported list that has the rule */
@@ -645,6 +692,8 @@ type PurgeRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** chosen by the leader at each write */
@@ -659,6 +708,8 @@ type HeaderRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** name of the imported list that has the rule */
@@ -681,6 +732,8 @@ type RedirectRule = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** name of the imported list that has the rule */
@@ -698,6 +751,8 @@ type MaintenanceRuleInput = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** seconds, for Retry-After */
@@ -712,6 +767,8 @@ type ProxyRuleInput = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** addresses and networks of the proxies */
@@ -732,6 +789,8 @@ type PoolRuleInput = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** besides those that register themselves */
@@ -767,6 +826,8 @@ type RegisteredRuleInput = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   readonly servers: ReadonlyArray<PoolRuleInputServers & {
@@ -780,6 +841,8 @@ type LimitRuleInput = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   readonly rate: string
@@ -796,6 +859,8 @@ type PurgeRuleInput = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** chosen by the leader at each write */
@@ -813,6 +878,8 @@ type RedirectRuleInput = {
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** name of the imported list that has the rule */
@@ -843,6 +910,8 @@ type SiteSpecInput = {
   readonly off?: boolean | undefined
   readonly expires?: string | undefined
   readonly reason?: string | undefined
+  /** only the gateways of this group apply it */
+  readonly group?: string | undefined
   /** Further names, wildcards too. */
   readonly aliases?: ReadonlyArray<string> | undefined
   /** Default: auto. */
