@@ -68,6 +68,7 @@ export const LONG_ONLY: readonly string[] = [
   'traffic/logs.process.ts',
   'package/independence.process.ts',
   'traffic/traffic.process.ts',
+  'ui/changes.process.ts',
   'ui/sites.process.ts',
   'upgrade.process.ts',
   'variants.process.ts',

@@ -16,6 +16,7 @@ export const ENTRY_POINTS = [
   'machine/sql/query-child',
   'machine/sqlite/checkpoint-worker',
   'machine/sqlite/snapshot-worker',
+  'main/apply-worker',
 ] as const
 
 export type EntryPoint = (typeof ENTRY_POINTS)[number]

@@ -287,6 +287,10 @@ const APPLIED: Readonly<Record<string, string>> = {
   'characters of its name': count(numberIn('features/apply', 'FILE_NAME = .*\\.max\\(')),
   'mistakes that one run shows': count(constantIn('features/apply', 'MISTAKES_SHOWN')),
   'entries in `GET /v1/export`': count(constantIn('features/apply', 'EXPORTED_MAX')),
+  'rules that one `POST /v1/apply` writes': count(constantIn('platform/rules', 'CHANGES_MAX')),
+  'stored rules that it compares with, without bans that expire or were imported': count(
+    constantIn('features/apply', 'COMPARED_MAX'),
+  ),
 }
 
 /** nginx cuts the time, which has 14 characters, and the path as one text. */

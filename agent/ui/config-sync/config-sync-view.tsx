@@ -15,7 +15,8 @@ import { useJson } from '../lib/polling.ts'
 import { useRights } from '../lib/rights.ts'
 import { useStore } from '../lib/store.ts'
 import { ask, Confirm, type Done } from '../parts/actions.tsx'
-import { Button, Card, Empty, Heading, Listing, Notice, Progress, State } from '../parts/basics.tsx'
+import { Button, Card, Empty, Heading, Notice, Progress, State } from '../parts/basics.tsx'
+import { DifferenceLines } from '../parts/difference.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 
 /** A revision never changes; only a failed request needs repeating. */
@@ -189,8 +190,6 @@ function Revisions({ newest, mayRead, mayWrite }: RevisionsProps): JSX.Element {
   )
 }
 
-const LINE_CLASSES: Readonly<Record<string, string>> = { '+': 'good', '-': 'bad', '@': 'muted' }
-
 function Diff({ query }: { readonly query: string }): JSX.Element {
   const polled = useJson<RevisionDiff>(`/v1/structure/diff?${query}`, DIFF_EVERY_MS)
   return (
@@ -198,19 +197,14 @@ function Diff({ query }: { readonly query: string }): JSX.Element {
       <Progress of={polled} />
       {polled.data?.files.length === 0 && <p class="muted">No file differs.</p>}
       {polled.data?.files.map(({ name, kind, patch, hidden }) => (
-        <div key={name} class="field diff">
+        <div key={name} class="field">
           <p class="row">
             <code>{name}</code>
             <span class="tag">{kind}</span>
           </p>
-          <Listing>
-            {hidden
-              ? `Not shown: ${hidden}`
-              : patch
-                  .trimEnd()
-                  .split('\n')
-                  .map(line => <span class={LINE_CLASSES[line.charAt(0)]}>{line}</span>)}
-          </Listing>
+          <DifferenceLines
+            lines={hidden ? [`Not shown: ${hidden}`] : patch.trimEnd().split('\n')}
+          />
         </div>
       ))}
     </>

@@ -15,6 +15,8 @@ interface FormProps extends Parent {
   readonly title: string
   /** text of the button */
   readonly verb: string
+  /** With it the reader sees the outcome of `preview`, below the fields, before anything is saved. Until then the button has this text. */
+  readonly firstVerb?: string
   readonly sections: readonly Section[]
   readonly initial: Values
   readonly command: (values: Values, isForced: boolean) => string
@@ -28,24 +30,30 @@ interface FormProps extends Parent {
 
 interface Checked {
   readonly outcome?: ComponentChildren
+  /** that the outcome is about */
+  readonly values?: Values
   readonly error?: unknown
   /** It is that of the write, not of a preview. */
   readonly isFinal?: boolean
 }
 
 export function Form(props: FormProps): JSX.Element {
-  const { title, verb, sections, initial, command, preview, save, reopen, children } = props
+  const { title, firstVerb, sections, initial, command, preview, save, reopen, children } = props
   const [values, setValues] = useState(initial)
   const [checked, setChecked] = useState<Checked>({})
   const [isLeaving, setLeaving] = useState(false)
   /** The values of the last attempt to save, and whether they may be saved despite a `Slip`. */
   const tried = useRef({ values: {}, isSlip: false })
   const isForced = tried.current.values === values && tried.current.isSlip
+  const isUnseen = firstVerb !== undefined && checked.values !== values && !isForced
+  const verb = isUnseen ? firstVerb : props.verb
+  const isSaving = save !== undefined && !isUnseen
+  const isInFoot = save !== undefined && firstVerb === undefined
   const run = async (): Promise<Done | null> => {
     tried.current = { values, isSlip: isForced }
     try {
-      if (save) return await save(values, isForced)
-      setChecked({ outcome: await preview?.(values) })
+      if (isSaving) return await save(values, isForced)
+      setChecked({ outcome: await preview?.(values), values })
       return null
     } catch (error) {
       tried.current.isSlip ||= error instanceof Slip
@@ -53,7 +61,7 @@ export function Form(props: FormProps): JSX.Element {
       throw error
     }
   }
-  const { isRunning, submit } = useAction(run, () => save && close())
+  const { isRunning, submit } = useAction(run, () => isSaving && close())
   const { close, attributes } = useDialog(isRunning)
   const fields = placedFields(sections, values)
   const isComplete = fields.every(({ spec, value }) => !spec.isRequired || value !== undefined)
@@ -61,7 +69,7 @@ export function Form(props: FormProps): JSX.Element {
     if (!preview || !isComplete) return setChecked({})
     return afterPause(async signal => {
       const result = await preview(values, signal).then(
-        outcome => ({ outcome }),
+        outcome => ({ outcome, values }),
         (error: unknown) => ({ error }),
       )
       // A late preview must not replace the error of the write.
@@ -87,10 +95,10 @@ export function Form(props: FormProps): JSX.Element {
         <div class="stack body">
           {children}
           <Sections sections={sections} values={values} onChange={setValues} faults={faults} />
-          {!save && verdict}
+          {!isInFoot && verdict}
         </div>
         <div class="stack foot">
-          {save && verdict}
+          {isInFoot && verdict}
           <div class="field">
             The same on the command line
             <Command line={command(values, isForced)} />

@@ -1,11 +1,11 @@
-/** The colour and the words for a server and for a pool. Green means that a check passes, and that requests do not fail. */
+/** Turns the status of a server or pool into a `Condition`: a colour and a short text. Green needs a health check that passes, and requests that succeed. */
 import type { PoolStatus, ServerStatus } from '../../src/platform/pools/api-types.ts'
 import type { TrafficRow } from '../../src/platform/traffic/api-types.ts'
 import { type Condition, worstOf } from '../lib/condition.ts'
 
 type Server = Pick<ServerStatus, 'healthy'> & { readonly state: string }
 
-/** What requests show, if that is bad. */
+/** One condition if too many of the visitors' requests fail, else none. Callers spread it into `worstOf`. */
 export function byTraffic(row: TrafficRow | undefined): Condition[] {
   if (row?.health === 'failing') return [{ tone: 'bad', text: 'failing', cause: row.cause }]
   return row?.health === 'degraded' ? [{ tone: 'warn', text: 'degraded', cause: row.cause }] : []

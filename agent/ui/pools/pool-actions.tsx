@@ -11,6 +11,7 @@ import type { KindForm } from '../rules/rule-draft.ts'
 import { editRule, readRule } from '../rules/rule-form.tsx'
 import { CANARY_FORM, POOL_FORM } from './forms.ts'
 import { guardServers } from './guard.ts'
+import { askToPromote } from './promotion.tsx'
 
 export const GUARDED_POOL_FORM: KindForm = { ...POOL_FORM, guard: guardServers }
 
@@ -148,6 +149,13 @@ function CanaryActions({ name }: { readonly name: string }): JSX.Element {
         onClick={() => attempt(editRule(CANARY_FORM, name))}
       >
         Move the share
+      </Button>
+      <Button
+        kind="quiet"
+        label={`Promote the canary of ${name}`}
+        onClick={() => attempt(askToPromote(name))}
+      >
+        Promote
       </Button>
       <Button
         kind="quiet"

@@ -82,10 +82,7 @@ export function askToRemove({ kind, id, rule, index, summary }: ListedRule): voi
     >
       <p>This rule ends on all gateways at once: {summary}</p>
       {kind === 'canary' && (
-        <p>
-          All requests go to {id} again. To keep the new version instead, run{' '}
-          <code>{commandLine('canary remove --promote', id)}</code>.
-        </p>
+        <p>All requests go to {id} again. To keep the new version instead, promote it.</p>
       )}
       {kind === 'pool' && <p>Requests for this pool are then answered with 503.</p>}
       <ReloadNote />

@@ -20,8 +20,7 @@ export function Export(): JSX.Element {
       run={save}
     >
       <p>
-        Keep the file in version control, or edit it. This command shows the difference, and makes
-        it so in one transaction:
+        Keep the file in version control, or edit it. Bring it back with “Apply a file”, or with:
       </p>
       <Command line="raft-nginx apply sites.yaml" />
     </Confirm>

@@ -1,4 +1,4 @@
-/** The colour and the words for a site and its parts. */
+/** Turns the status of a site, its certificate, gateways and pools into a `Condition`: a colour and a short text. */
 import type { SiteStatus } from '../../src/platform/sites/api-types.ts'
 import type { SiteCertificate } from '../../src/platform/sites/certificate.ts'
 import type { TrafficRow } from '../../src/platform/traffic/api-types.ts'
@@ -6,6 +6,7 @@ import { type Condition, type Tone, worstOf } from '../lib/condition.ts'
 import { plural } from '../lib/format.ts'
 import { byTraffic, serversCondition } from '../pools/health.ts'
 
+/** Nothing renews an imported certificate, so the page warns this many days before it expires. */
 const FEW_DAYS = 14
 
 const TONES: Readonly<Record<SiteStatus['state'], Tone>> = {
@@ -17,7 +18,10 @@ const TONES: Readonly<Record<SiteStatus['state'], Tone>> = {
   off: 'idle',
 }
 
-/** @param site undefined: a `server` block of the operator's, or a removed site, of which only the traffic is known */
+/**
+ * The worse of the site's own state and the health of its traffic.
+ * @param site undefined if the name has traffic but is no site: a `server` block that the operator wrote, or a removed site
+ */
 export function siteCondition(
   site: SiteStatus | undefined,
   row: TrafficRow | undefined,
@@ -49,7 +53,7 @@ export function gatewaysCondition({ serving, lacking }: SiteStatus['gateways']):
   return { tone, text: `${serving} of ${serving + lacking.length} serve it` }
 }
 
-/** Of several pools, one without a healthy server must not hide among the others. */
+/** Counts the servers of all the site's pools together. It is red if any one pool has no healthy server, however good the sum looks. */
 export function poolsCondition({ pools }: SiteStatus): Condition {
   const all = serversCondition(pools.flatMap(({ servers }) => servers))
   const hasDead = pools.some(({ servers }) => serversCondition(servers).tone === 'bad')

@@ -10,6 +10,7 @@ import { ask, attempt, Confirm, type Done } from '../parts/actions.tsx'
 import { Button } from '../parts/basics.tsx'
 import { PURGE_FORM } from '../rules/kind-forms.ts'
 import { newRule, writeRules } from '../rules/rule-form.tsx'
+import { showNginx } from './nginx-text.tsx'
 import { specCommand } from './site-fields.ts'
 import { editSite, outcomeOf, pathOf, putSite } from './site-form.tsx'
 
@@ -23,6 +24,7 @@ export function SiteActions({ site }: { readonly site: SiteInfo }): JSX.Element 
       <Button onClick={() => askForMaintenance(site)}>
         {spec.maintenance?.on ? 'End maintenance' : 'Maintenance'}
       </Button>
+      <Button onClick={() => attempt(showNginx(name))}>As nginx text</Button>
       <Button onClick={() => askToRemove(site)}>Remove</Button>
       <Button kind="primary" onClick={() => attempt(editSite(name))}>
         Edit

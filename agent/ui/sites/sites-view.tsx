@@ -18,6 +18,7 @@ import { Button, Empty, Heading, Health, Progress } from '../parts/basics.tsx'
 import { usePages } from '../parts/pages.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 import { figureColumns, Missing, Sparkline, useRange } from '../traffic/figures.tsx'
+import { ApplyForm } from './apply-form.tsx'
 import { Explain } from './explain.tsx'
 import { Export } from './file.tsx'
 import { certificateCondition, poolsCondition, siteCondition } from './health.ts'
@@ -133,6 +134,7 @@ function AllSites(): JSX.Element {
         {rows.length > 0 && rights.isAdmin && (
           <Button onClick={() => ask(<Export />)}>Export</Button>
         )}
+        {rights.isAdmin && <Button onClick={() => ask(<ApplyForm />)}>Apply a file</Button>}
         {rights.mayCreate('site') && (
           <Button kind="primary" onClick={newSite}>
             New site

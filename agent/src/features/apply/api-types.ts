@@ -1,6 +1,7 @@
-/** The JSON of `/v1/apply/tls` and `/v1/export`. */
+/** The JSON of `/v1/apply`, `/v1/apply/tls` and `/v1/export`. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { LINE } from '../../platform/rules/kind.ts'
 import { siteName, siteSchema } from '../../platform/sites/site.ts'
 
 export const TLS_PATH = '/v1/apply/tls'
@@ -25,5 +26,36 @@ export const exportedFile = z.strictObject({
   notes: z.array(z.string()),
 })
 
+export const FILE_NAME = LINE.trim().min(1).max(300)
+
+export const fileQuestion = z.strictObject({
+  text: z.string().describe('YAML or JSON'),
+  name: FILE_NAME.optional().describe('By which the file owns its entries. Default: its "name:".'),
+  takeOver: z.boolean().optional().describe('Also change the entries of another file.'),
+  allowRemoval: z.boolean().optional().describe('Write despite a doubt.'),
+  preview: z.boolean().optional().describe('Write nothing.'),
+  digest: z.string().optional().describe('Of a preview: write only if its difference still holds.'),
+})
+
+const pool = z.looseObject({})
+
+export const fileAnswer = z.strictObject({
+  name: z.string().nullable().describe('Null: the file has no name, and owns nothing.'),
+  mistakes: z
+    .array(z.strictObject({ line: z.int(), text: z.string() }))
+    .describe('With any of them, nothing is written.'),
+  difference: z.array(z.string()).describe('A line for each entry, which begins with +, ~ or -.'),
+  digest: z.string(),
+  unchanged: z.int(),
+  adopted: z.int().describe('Entries that exist already, and that the file owns from now on.'),
+  notes: z.array(z.string()),
+  doubt: z.string().nullable().describe('Why the file may be cut off, or the wrong one.'),
+  pools: z
+    .array(z.strictObject({ id: z.string(), before: pool, after: pool }))
+    .describe('The pools that change. This route does not ask their servers.'),
+})
+
+export type FileQuestion = z.output<typeof fileQuestion>
+export type FileAnswer = Json<typeof fileAnswer>
 export type TlsQuestion = z.output<typeof tlsQuestion>
 export type TlsFaults = Json<typeof tlsFaults>

@@ -2,35 +2,30 @@
 import { basename } from 'node:path'
 import { z } from 'zod'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
-import { isRefusal, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, type Request, route } from '../../http/route.ts'
+import { refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, route } from '../../http/route.ts'
 import type { RuleFields } from '../../platform/rules/api-types.ts'
 import type { RuleKind } from '../../platform/rules/kind.ts'
-import type { SiteCertificates } from '../../platform/sites/certificate.ts'
-import { namesOf } from '../../platform/sites/parts.ts'
 import type { Feature } from '../feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
-import { exportedFile, TLS_PATH, type TlsQuestion, tlsFaults, tlsQuestion } from './api-types.ts'
+import { exportedFile, TLS_PATH, tlsFaults, tlsQuestion } from './api-types.ts'
 import { type Held, storedOf } from './declared.ts'
 import { exportOf, isTransient, yamlOf } from './export.ts'
 import { fileSchema, SCHEMA_FILE } from './file/json-schema.ts'
 import { sectionsOf } from './file/sections.ts'
+import { FILE_ROUTE } from './file-route.ts'
+import { checkTls, NO_SITES, type Service } from './service.ts'
 
-const NO_SITES = refuse(501, 'NO_KEYS', 'this agent stores no sites')
 /** The agent does nothing else while it writes the text. */
 const EXPORTED_MAX = 1_500
 
-/** Each is null if this agent stores no sites. */
-export interface Service {
-  readonly rules: RuleBook | null
-  readonly certificates: SiteCertificates | null
-}
+export type { Service }
 
 export function applyFeature(kinds: readonly RuleKind[]): Feature<Service, Service> {
   let schema: Record<string, unknown> | undefined
   return {
     start: (_agent, needs) => needs,
     routes: [
+      FILE_ROUTE,
       route('GET /v1/apply/schema', {
         name: 'apply-schema',
         // Editors have no token.
@@ -82,29 +77,6 @@ export function applyFeature(kinds: readonly RuleKind[]): Feature<Service, Servi
       }),
     ],
   }
-}
-
-async function checkTls({ certificates }: Service, { caller, body }: Request<TlsQuestion>) {
-  const rights = caller.rights()
-  if (isRefusal(rights)) return rights
-  if (certificates === null) return NO_SITES
-  const { unrestricted, scopes } = rights
-  const lacking = body.sites
-    .flatMap(site => namesOf(site.name, site))
-    .find(name => !unrestricted && !scopes.covers('site', name))
-  if (lacking !== undefined) return refuse(403, 'FORBIDDEN', scopes.lacking(`site:${lacking}`))
-  await certificates.refresh()
-  const faults = body.sites.flatMap(site => {
-    const fault = certificates.fault(site.name, site, !unrestricted)
-    return fault === null ? [] : { name: site.name, fault }
-  })
-  // Only admins choose CAs. The leader's job does all that the other sites need.
-  if (faults.length > 0 || body.preview || !unrestricted) return { faults }
-  for (const site of body.sites) {
-    const fault = await certificates.prepare(site.name, site)
-    if (fault !== null) return { faults: [{ name: site.name, fault }] }
-  }
-  return { faults }
 }
 
 async function exportAll({ rules: book }: Service) {

@@ -8,7 +8,7 @@ import { CHANGES_MAX } from '../../platform/rules/api-types.ts'
 import type { Site } from '../../platform/sites/site.ts'
 import { awaitAnswers, type GuardOptions } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
-import { TLS_PATH, TLS_SITES_MAX, type TlsFaults } from './api-types.ts'
+import { TLS_PATH, TLS_SITES_MAX, type TlsFaults, type TlsQuestion } from './api-types.ts'
 import type { Entry } from './file/entries.ts'
 import type { Mistake } from './file/mistakes.ts'
 import type { Plan } from './plan.ts'
@@ -19,27 +19,33 @@ export interface RemovalOptions extends GuardOptions {
 
 /** So many entries may go unless none is left: a small file loses most of them by an ordinary edit. */
 const FREE_REMOVALS = 2
+const CUT_OFF =
+  'the file would remove entries, and ends in the middle of a line, as if it were cut off'
 const PROBES_AT_ONCE = 16
 const PREVIEW_BYTES_MAX = 1_000_000
 
-/** Refuses removals that look like those of a file that was cut off, or of the wrong file. */
+/** Why the removals look like those of a file that was cut off, or of the wrong file. Null if they do not. */
+export function doubtOf({ steps, owned }: Plan, text: string): string | null {
+  const { length } = steps.filter(({ action }) => action === 'remove')
+  if (length === 0) return null
+  if (length === owned || (length > FREE_REMOVALS && 2 * length > owned))
+    return `the file would remove ${length} of the ${owned} entries that it owns`
+  return /(?:\n[ \t]*|\}\s*)$/.test(text) ? null : CUT_OFF
+}
+
 export async function guardRemovals(
   context: Context,
-  { steps, owned }: Plan,
+  plan: Plan,
   text: string,
   options: RemovalOptions,
 ): Promise<void> {
-  const gone = steps.filter(({ action }) => action === 'remove')
-  if (gone.length === 0 || options.allowRemoval) return
-  const advice = 'If it is whole and the right one, add --allow-removal'
-  if (gone.length === owned || (gone.length > FREE_REMOVALS && 2 * gone.length > owned))
+  if (options.allowRemoval) return
+  const doubt = doubtOf(plan, text)
+  if (doubt !== null)
     throw failure(
-      `nothing was changed: the file would remove ${gone.length} of the ${owned} entries that it owns. ${advice}`,
+      `nothing was changed: ${doubt}. If it is whole and the right one, add --allow-removal${doubt === CUT_OFF ? ', or end its last line' : ''}`,
     )
-  if (!/(?:\n[ \t]*|\}\s*)$/.test(text))
-    throw failure(
-      `nothing was changed: the file would remove entries, and ends in the middle of a line, as if it were cut off. ${advice}, or end its last line`,
-    )
+  const gone = plan.steps.filter(({ action }) => action === 'remove')
   const sites = gone.filter(({ section }) => section.kind.name === 'site')
   if (sites.length > 0)
     await askTerminal(context, `Remove ${countOf(sites.length, 'site')}?`, options)
@@ -62,36 +68,45 @@ export async function guardLeader({ client }: Context, plan: Plan): Promise<void
   await client.with({ mayWrite: true }).expect({ ...request, repeatable: true })
 }
 
+export function changedPools(plan: Plan): { id: string; before: Pool; after: Pool }[] {
+  return plan.changes.flatMap(({ kind, id, merge }) => {
+    const [before, after] = [plan.before, plan.after].map(
+      stored => stored(kind).get(id)?.rule as Pool | undefined,
+    )
+    return kind === 'pool' && !merge && before && after ? { id, before, after } : []
+  })
+}
+
 /** As `pool set`: working servers stay until their successors answer. */
 export async function guardServers(
   context: Context,
   plan: Plan,
   options: GuardOptions,
 ): Promise<void> {
-  const pools = plan.changes.flatMap(({ kind, id, merge }) => {
-    const [before, after] = [plan.before, plan.after].map(
-      stored => stored(kind).get(id)?.rule as Pool | undefined,
-    )
-    return kind === 'pool' && !merge && before && after ? { id, before, after } : []
-  })
+  const pools = changedPools(plan)
   for (let at = 0; at < pools.length; at += PROBES_AT_ONCE) {
     const some = pools.slice(at, at + PROBES_AT_ONCE)
     await Promise.all(some.map(pool => awaitAnswers(context, pool, { ...options, yes: true })))
   }
 }
 
-/** Asks the leader about the sites that change. @param preview false also opens their accounts at CAs */
-export async function tlsMistakes(
-  { client }: Context,
-  { steps, after }: Plan,
-  entries: readonly Entry[],
-  preview: boolean,
-): Promise<Mistake[]> {
-  const sites = steps.flatMap(({ section, id: name, action }) => {
+/** The sites with TLS that change. */
+export function tlsSites({ steps, after }: Plan): TlsQuestion['sites'] {
+  return steps.flatMap(({ section, id: name, action }) => {
     const site = section.kind.name === 'site' && action !== 'none' && after('site').get(name)?.rule
     const { aliases, tls, acme, off } = (site || {}) as Site
     return site && tls !== 'off' ? { name, aliases, tls, acme, off } : []
   })
+}
+
+/** Asks the leader about the sites that change. @param preview false also opens their accounts at CAs */
+export async function tlsMistakes(
+  { client }: Context,
+  plan: Plan,
+  entries: readonly Entry[],
+  preview: boolean,
+): Promise<Mistake[]> {
+  const sites = tlsSites(plan)
   const mistakes: Mistake[] = []
   for (let at = 0; at < sites.length; at += TLS_SITES_MAX) {
     const request = jsonRequest('POST', TLS_PATH, {

@@ -1,4 +1,7 @@
-/** The row by which nginx knows a pool, on both ways. It depends only on the rules, never on the time or the gateway. */
+/**
+ * Describes each pool for nginx as one row of JSON: its servers, their weights, how to balance, and its canary. The row in
+ * shared memory and the compiled configuration are both made of it. It depends only on the rules, so all gateways get the same.
+ */
 import { hash } from 'node:crypto'
 import type { Balance, CanaryRow, PoolRow, Ramp, ServerGroup } from '../../platform/njs-types.ts'
 import { variableOf } from '../../platform/rules/kind.ts'
@@ -8,13 +11,14 @@ import { resolvedServers, serverGroups, withRegistered } from './servers.ts'
 const GOLDEN_SECTION = 0.618
 const ID_DIGITS = 16
 
-/** Each by the name of its pool. */
+/** The other rules that belong to a pool. The key of each map is the pool's name. */
 interface Parts {
   readonly health: ReadonlyMap<string, Health>
   readonly canaries: ReadonlyMap<string, Canary>
   readonly registered: ReadonlyMap<string, RegisteredServers>
 }
 
+/** How a pool chooses a server. `balance` is undefined for round-robin; `salt` goes into the servers' ids. */
 interface Manner {
   readonly balance: Balance | undefined
   readonly salt: string
@@ -22,7 +26,7 @@ interface Manner {
 
 export function poolRows(pools: ReadonlyMap<string, Pool>, parts: Parts): Map<string, string> {
   const manners = new Map([...pools].map(([name, pool]) => [name, mannerOf(name, pool)]))
-  // Without this, a canary would break the sessions of its share of the visitors.
+  // A canary's pool that sets no `balance` takes that of the stable pool. Otherwise its visitors would lose their sticky sessions.
   for (const [name, pool] of pools) {
     const to = parts.canaries.get(name)?.to ?? ''
     if (pool.balance && !pools.get(to)?.balance) manners.set(to, mannerOf(name, pool))
@@ -77,7 +81,7 @@ function groupOf(servers: readonly PoolServer[], { balance, salt }: Manner): Ser
   }
 }
 
-/** Until the checker has seen the pool, all servers count as started. */
+/** Slow start: since when each server has been taking requests. Undefined if all have their full share, as they do before the first health check. */
 function rampOf(
   { slowStartMs: ms }: Pool,
   servers: readonly PoolServer[],
@@ -89,7 +93,10 @@ function rampOf(
   return since.some(time => time !== 0) ? { ms, since } : undefined
 }
 
-/** A step that visits each of `total` places once in a round, far from the previous one: a heavy server gets no bursts. */
+/**
+ * Round-robin gives each server as many of `total` slots as its weight, and advances by this stride. The stride has no divisor
+ * in common with `total`, so a round visits every slot once. It is long, so a heavy server does not get its requests in a row.
+ */
 function strideFor(total: number): number {
   let stride = Math.round(total * GOLDEN_SECTION)
   while (greatestCommonDivisor(stride, total) !== 1) stride++
@@ -100,7 +107,7 @@ function greatestCommonDivisor(a: number, b: number): number {
   return b === 0 ? a : greatestCommonDivisor(b, a % b)
 }
 
-/** What the pool keeps on one server, the canary keeps on one side. */
+/** If the pool ties a visitor to a server by a cookie or hash, the same means ties the visitor to the stable side or the canary. */
 function canaryPart(pool: string, canary: Canary, balance: Balance | undefined): CanaryRow {
   const { to, percent = 0, sticky, by, dryRun } = canary
   const matches = (['header', 'cookie'] as const).flatMap(source => {

@@ -45,6 +45,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET snapshot': 'rwa',
   'GET openapi': 'nrwma',
   'GET apply-schema': 'nrwma',
+  'POST apply': 'a',
   'POST apply-tls': 'sa',
   'GET export': 'a',
   'GET caller': 'nrwma',

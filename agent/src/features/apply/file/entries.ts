@@ -1,11 +1,11 @@
 /** Reads a file into entries, each checked by itself. It needs no cluster. */
 import type { z } from 'zod'
 import type { RuleFields } from '../../../platform/rules/api-types.ts'
-import { LINE } from '../../../platform/rules/kind.ts'
 import { placesOf } from '../../../platform/sites/parts.ts'
 import { type SiteSpec, siteSpec } from '../../../platform/sites/site.ts'
 import { parseServerWord } from '../../pools/commands.ts'
 import { BadSite, planSite } from '../../sites/commands.ts'
+import { FILE_NAME } from '../api-types.ts'
 import { type Mistake, quoted } from './mistakes.ts'
 import type { Section } from './sections.ts'
 import { type Field, readTrees, type Tree } from './tree.ts'
@@ -33,8 +33,6 @@ export interface RuleFile {
 
 /** Stands in for an invalid name, so that the entry's other mistakes are found too. */
 const ANY_NAME = 'invalid'
-
-export const FILE_NAME = LINE.trim().min(1).max(300)
 
 export async function readEntries(text: string, sections: readonly Section[]): Promise<RuleFile> {
   const reader = new FileReader(sections)

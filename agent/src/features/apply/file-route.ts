@@ -1,0 +1,127 @@
+/** `POST /v1/apply`: what the command does with a file, for the web page, which cannot plan by itself. */
+import { once } from 'node:events'
+import { THROUGH_GATEWAY } from '../../http/operation.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
+import { startWorkerThread } from '../../os/worker-files.ts'
+import { CHANGES_MAX, type RuleFields } from '../../platform/rules/api-types.ts'
+import { type RuleBook, writeRules } from '../rules/feature.ts'
+import { type FileAnswer, type FileQuestion, fileAnswer, fileQuestion } from './api-types.ts'
+import type { Held } from './declared.ts'
+import { isTransient } from './export.ts'
+import type { Planned } from './plan-thread.ts'
+import { checkTls, NO_SITES, type Service } from './service.ts'
+
+/** The agent does nothing else while it copies them to the thread. */
+const COMPARED_MAX = 50_000
+const THREADS_MAX = 3
+
+const BUSY = refuse(503, 'OVERLOADED', 'other files are being planned; try again')
+const OUTDATED = refuse(
+  409,
+  'CONFLICT',
+  'nothing was changed: somebody else has changed these rules meanwhile, so the difference is another one',
+)
+
+let threads = 0
+
+export const FILE_ROUTE: RouteOf<Service> = route('POST /v1/apply', {
+  ...FOR_ADMINS,
+  name: 'apply',
+  needsKeys: true,
+  forPage: true,
+  on: 'leader',
+  tag: 'cluster',
+  summary: 'Make sites, pools and rules as a file has them, in one transaction.',
+  body: { schema: fileQuestion, large: true },
+  reply: { description: 'The mistakes of the file, or its difference.', schema: fileAnswer },
+  responses: {
+    400: { description: 'The leader refuses a rule.' },
+    ...THROUGH_GATEWAY,
+    409: { description: 'The difference is not that of the preview, or there is a doubt.' },
+    413: { description: 'There are too many rules; use the command.' },
+    503: { description: 'There is no leader, or other files are being planned.' },
+  },
+  examples: [
+    {
+      name: 'a preview',
+      body: { text: 'rules:\n  deny: [203.0.113.0/24]\n', preview: true },
+      status: 200,
+    },
+  ],
+  handle: applyFile,
+})
+
+function tooMany(what: string): Refusal {
+  return refuse(413, 'TOO_LARGE', `${what}; run "raft-nginx apply"`)
+}
+
+async function applyFile(
+  service: Service,
+  request: Request<FileQuestion>,
+): Promise<FileAnswer | Reply | Refusal> {
+  const { rules: book } = service
+  const { body, caller } = request
+  if (book === null) return NO_SITES
+  const planned = await plan(book, body)
+  if (isRefusal(planned)) return planned
+  const { answer, sites, lines } = planned
+  if (answer.mistakes.length > 0) return answer
+  const changes = withinLimit(planned)
+  if (changes === null) return tooMany(`the file would write more than ${CHANGES_MAX} rules`)
+  const refusal = whyNot(body, answer)
+  if (refusal !== null) return refusal
+  const tls = await checkTls(service, { caller, body: { sites, preview: body.preview } })
+  if (isRefusal(tls)) return tls
+  const mistakes = tls.faults.map(({ name, fault }) => ({
+    line: lines.get(name) ?? 1,
+    text: `site ${name}: ${fault}`,
+  }))
+  if (mistakes.length > 0 || body.preview || changes.length === 0) return { ...answer, mistakes }
+  const written = await writeRules(book, { ...request, body: { changes } })
+  return 'written' in written ? answer : written
+}
+
+function whyNot(body: FileQuestion, { digest, doubt }: FileAnswer): Refusal | null {
+  if (body.preview) return null
+  if ((body.digest ?? digest) !== digest) return OUTDATED
+  if (doubt === null || body.allowRemoval) return null
+  return refuse(409, 'CONFLICT', `nothing was changed: ${doubt}`)
+}
+
+/** A large file does without the changes that only check the index of an entry that stays. */
+function withinLimit({ changes }: Planned): Planned['changes'] | null {
+  const writing = changes.filter(({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0)
+  return [changes, writing].find(({ length }) => length <= CHANGES_MAX) ?? null
+}
+
+async function plan(book: RuleBook, question: FileQuestion): Promise<Planned | Refusal> {
+  if (threads >= THREADS_MAX) return BUSY
+  const worker = startWorkerThread('main/apply-worker', question)
+  threads++
+  try {
+    const [named] = await once(worker, 'message')
+    const rules = await storedRules(book, named)
+    if (rules === null) return tooMany(`the cluster has more than ${COMPARED_MAX} rules`)
+    worker.postMessage(rules)
+    return (await once(worker, 'message'))[0]
+  } finally {
+    threads--
+    void worker.terminate()
+  }
+}
+
+/** Without the long lists of bans, apart from the addresses that the file names. @param named `KIND/ID` */
+async function storedRules(book: RuleBook, named: ReadonlySet<string>): Promise<Held[] | null> {
+  const current = await book.current()
+  const rules: (Held & { kind: string })[] = []
+  for (const kind of book.kinds) {
+    for (const [id, stored] of current.stored(kind)) {
+      const rule = stored.rule as RuleFields
+      if (isTransient(kind.name, rule) && !rule.applied && !named.has(`${kind.name}/${id}`))
+        continue
+      if (rules.push({ kind: kind.name, id, rule, index: stored.index }) > COMPARED_MAX) return null
+    }
+  }
+  return rules
+}

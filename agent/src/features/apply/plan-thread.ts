@@ -1,0 +1,70 @@
+/**
+ * Plans a file for `file-route.ts`. A large file takes seconds, in which the agent's own thread could send no heartbeat.
+ * The thread first names the file's entries, then gets the stored rules, and answers with the plan.
+ */
+import { hash } from 'node:crypto'
+import { once } from 'node:events'
+import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
+import type { RuleChange } from '../../platform/rules/api-types.ts'
+import type { RuleKind } from '../../platform/rules/kind.ts'
+import type { FileAnswer, FileQuestion, TlsQuestion } from './api-types.ts'
+import { storedOf } from './declared.ts'
+import { differenceOf, idleNotes } from './difference.ts'
+import { readEntries } from './file/entries.ts'
+import { inOrder } from './file/mistakes.ts'
+import { sectionsOf } from './file/sections.ts'
+import { changedPools, doubtOf, tlsSites } from './guards.ts'
+import { planFile } from './plan.ts'
+import { nameOf } from './wanted.ts'
+
+export interface Planned {
+  readonly answer: FileAnswer
+  readonly changes: readonly RuleChange[]
+  readonly sites: TlsQuestion['sites']
+  /** of each site's `tls`, by its name */
+  readonly lines: ReadonlyMap<string, number>
+}
+
+export async function planInThread(kinds: readonly RuleKind[]): Promise<void> {
+  const port = parentPort as MessagePort
+  const question = workerData as FileQuestion
+  const text = question.text.replace(/\r{0,2}\n|\r/g, '\n').replaceAll('\ufeff', '')
+  const sections = sectionsOf(kinds)
+  const { entries, ...file } = await readEntries(text, sections)
+  port.postMessage(new Set(entries.map(nameOf)))
+  const [rules] = await once(port, 'message')
+  const name = question.name ?? file.name
+  const takesOver = question.takeOver === true
+  const own = [...file.mistakes]
+  if (takesOver && name === null) own.push({ line: 1, text: 'to take over, the file needs a name' })
+  const plan = planFile({
+    kinds,
+    sections,
+    entries,
+    owner: { name, place: null },
+    stored: storedOf(rules),
+    takesOver,
+    hasMistakes: own.length > 0,
+    nowMs: Date.now(),
+  })
+  const mistakes = inOrder([...own, ...plan.mistakes])
+  const isValid = mistakes.length === 0
+  const difference = isValid ? differenceOf(plan).map(({ line }) => line) : []
+  const sites = entries.filter(({ section }) => section.kind.name === 'site')
+  port.postMessage({
+    answer: {
+      name,
+      mistakes,
+      difference,
+      digest: hash('sha256', difference.join('\n'), 'base64url'),
+      unchanged: plan.steps.length - difference.length,
+      adopted: plan.adopted,
+      notes: isValid ? [...plan.notes, ...idleNotes(plan)] : [],
+      doubt: entries.length === 0 ? 'the file has no sites, pools or rules' : doubtOf(plan, text),
+      pools: changedPools(plan),
+    },
+    changes: plan.changes,
+    sites: isValid ? tlsSites(plan) : [],
+    lines: new Map(sites.map(({ id, lineOf }) => [id, lineOf('tls')])),
+  } satisfies Planned)
+}

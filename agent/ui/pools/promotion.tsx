@@ -1,0 +1,92 @@
+/** Gives a pool the servers of its canary, as `canary remove --promote` does. */
+import type { JSX } from 'preact'
+import type { ListedRule } from '../../src/platform/rules/api-types.ts'
+import { Slip } from '../forms/faults.ts'
+import { statusOf } from '../lib/api.ts'
+import { commandLine } from '../lib/format.ts'
+import { ask, Confirm, type Done } from '../parts/actions.tsx'
+import { Notice } from '../parts/basics.tsx'
+import { ReloadNote } from '../rules/gateways.tsx'
+import { readRule, writeRules } from '../rules/rule-form.tsx'
+import { serversOf } from './forms.ts'
+import { guardServers } from './guard.ts'
+
+interface Sides {
+  readonly canary: ListedRule
+  readonly stable: ListedRule
+  readonly next: ListedRule
+  /** Why it looks like a slip. */
+  readonly warning: string | null
+}
+
+async function existing(kind: string, id: string): Promise<ListedRule> {
+  const listed = await readRule(kind, id)
+  if (listed === null) throw new Error(`there is no ${kind} ${id} any more`)
+  return listed
+}
+
+function promotedFields({ rule: { servers, check } }: ListedRule): ListedRule['rule'] {
+  return { servers, ...(check !== undefined && { check }) }
+}
+
+export async function askToPromote(name: string): Promise<void> {
+  const [canary, stable] = await Promise.all([existing('canary', name), existing('pool', name)])
+  const { to } = canary.rule
+  const next = await existing('pool', String(to))
+  const registered = await readRule('registered', next.id).catch((error: unknown) => {
+    if (statusOf(error) !== 403) throw error
+  })
+  if (registered)
+    throw new Error(
+      `servers have registered themselves in ${next.id}, and cannot be moved. Let them register in ${name} too, and then end the canary`,
+    )
+  if (!serversOf(next.rule).some(({ state }) => state === 'up'))
+    throw new Error(`no server of ${next.id} is up`)
+  const warning = await guardServers({ ...stable.rule, ...promotedFields(next) }, stable.rule).then(
+    () => null,
+    (error: unknown) => {
+      if (!(error instanceof Slip)) throw error
+      return error.message.replace('servers: w', 'W')
+    },
+  )
+  ask(<Promotion canary={canary} stable={stable} next={next} warning={warning} />)
+}
+
+function Promotion({ canary, stable, next, warning }: Sides): JSX.Element {
+  const { id } = stable
+  const run = async (): Promise<Done> => {
+    // The results of the checks move with the servers.
+    const health = await readRule('health', next.id)
+    await writeRules(
+      { kind: 'canary', id, index: canary.index, rule: null },
+      { kind: 'pool', id, index: stable.index, merge: true, rule: promotedFields(next) },
+      { kind: 'health', id, rule: health?.rule ?? null },
+    )
+    return { message: `Promoted ${next.id}: ${id} has its servers` }
+  }
+  const listOf = ({ rule }: ListedRule): string =>
+    serversOf(rule)
+      .map(({ address }) => address)
+      .join(', ') || 'none'
+  return (
+    <Confirm
+      title={`Promote the canary of ${id}?`}
+      verb={warning ? 'Promote anyway' : 'Promote'}
+      isDangerous={warning !== null}
+      command={commandLine(`canary remove --promote${warning ? ' --force' : ''}`, id)}
+      run={run}
+    >
+      <p>
+        The canary ends, and {id} gets the servers and the check of {next.id}, in one write.
+      </p>
+      <dl>
+        <dt>Now</dt>
+        <dd>{listOf(stable)}</dd>
+        <dt>Then</dt>
+        <dd>{listOf(next)}</dd>
+      </dl>
+      {warning && <Notice tone="bad" title={warning} />}
+      <ReloadNote />
+    </Confirm>
+  )
+}

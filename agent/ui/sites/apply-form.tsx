@@ -1,0 +1,143 @@
+/** Applies a file: its mistakes or its difference come first. */
+import type { JSX } from 'preact'
+import { useRef } from 'preact/hooks'
+import type { FileAnswer } from '../../src/features/apply/api-types.ts'
+import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
+import { Form } from '../forms/form.tsx'
+import { askJson, postJson } from '../lib/api.ts'
+import { capitalize, commandWith, formatNumber, plural } from '../lib/format.ts'
+import type { Done } from '../parts/actions.tsx'
+import { Notice } from '../parts/basics.tsx'
+import { DifferenceLines } from '../parts/difference.tsx'
+import { guardServers } from '../pools/guard.ts'
+
+const MISTAKES_SHOWN = 100
+const NOTES_SHOWN = 20
+
+const SECTIONS: readonly Section[] = [
+  {
+    fields: [
+      {
+        path: 'text',
+        label: 'YAML or JSON',
+        input: 'area',
+        placeholder: 'name: shop\nsites:\n  shop.example:\n    to: [10.0.0.8:80, 10.0.0.9:80]',
+        isRequired: true,
+      },
+    ],
+  },
+  {
+    title: 'What the file owns',
+    fields: [
+      {
+        path: 'name',
+        label: 'Name of the file',
+        hint: 'Empty: its line “name:”. A file removes only what it has applied under this name.',
+        flag: '--name',
+      },
+      {
+        path: 'takeOver',
+        label: 'Also own and change the entries of another file',
+        input: 'check',
+        flag: '--take-over',
+      },
+      {
+        path: 'allowRemoval',
+        label: 'Accept a file that is empty, or removes most of what it owns',
+        input: 'check',
+        flag: '--allow-removal',
+      },
+    ],
+  },
+]
+
+/** On standard input the file has no path, as here. So it owns the same entries. */
+function commandOf(values: Values, isForced: boolean): string {
+  const options = [...optionsOf(fieldsOf(SECTIONS), values), ...(isForced ? ['--force'] : [])]
+  return `${commandWith('apply -', [], options)} < sites.yaml`
+}
+
+export function ApplyForm(): JSX.Element {
+  const shown = useRef<FileAnswer | null>(null)
+  const preview = async (values: Values, signal?: AbortSignal): Promise<JSX.Element> => {
+    const answer = await askJson<FileAnswer>('/v1/apply', { ...values, preview: true }, signal)
+    shown.current = answer
+    const { text, allowRemoval } = values
+    if (answer.mistakes.length > 0) return <Mistakes {...answer} text={String(text)} />
+    return <Plan {...answer} doubt={allowRemoval ? null : answer.doubt} />
+  }
+  const save = async (values: Values, isForced: boolean): Promise<Done> => {
+    const { digest, pools = [] } = shown.current ?? {}
+    if (!isForced) await Promise.all(pools.map(({ before, after }) => guardServers(after, before)))
+    const answer = await postJson<FileAnswer>('/v1/apply', { ...values, digest })
+    const [first] = answer.mistakes
+    if (first) throw new Error(`nothing was changed: line ${first.line}: ${first.text}`)
+    return { message: `Applied the file: ${totalsOf(answer)}` }
+  }
+  return (
+    <Form
+      title="Apply a file"
+      verb="Apply"
+      firstVerb="Show the difference"
+      sections={SECTIONS}
+      initial={{}}
+      command={commandOf}
+      preview={preview}
+      save={save}
+    >
+      <p class="muted">Sites, pools and rules become as the file has them, in one transaction.</p>
+    </Form>
+  )
+}
+
+function totalsOf({ difference, unchanged }: FileAnswer): string {
+  const counts = Object.entries({ '+': 'new', '~': 'changed', '-': 'removed' }).flatMap(
+    ([sign, word]) => {
+      const { length } = difference.filter(line => line.startsWith(sign))
+      return length > 0 ? `${formatNumber(length)} ${word}` : []
+    },
+  )
+  return [...counts, `${formatNumber(unchanged)} unchanged`].join(', ')
+}
+
+function Mistakes({ mistakes, text }: FileAnswer & { readonly text: string }): JSX.Element {
+  const lines = text.split(/\r{0,2}\n|\r/)
+  return (
+    <Notice tone="bad" title={`The file has ${plural(mistakes.length, 'mistake')}`}>
+      {mistakes.slice(0, MISTAKES_SHOWN).map(({ line, text: mistake }) => (
+        <div key={`${line} ${mistake}`}>
+          <b>Line {line}:</b> {mistake}
+          <code class="muted clipped">{lines[line - 1]}</code>
+        </div>
+      ))}
+    </Notice>
+  )
+}
+
+function Plan(answer: FileAnswer): JSX.Element {
+  const { difference, notes, doubt, adopted, name } = answer
+  const all = [
+    ...(name === null ? ['the file has no name, so it owns nothing, and removes nothing'] : []),
+    ...(adopted > 0 ? [`the file will own ${formatNumber(adopted)} that exist already`] : []),
+    ...notes,
+  ]
+  // Removals come first, where they are seen.
+  const lines = ['-', '~', '+'].flatMap(sign => difference.filter(line => line.startsWith(sign)))
+  return (
+    <div class="field">
+      <strong>{totalsOf(answer)}</strong>
+      {doubt && (
+        <Notice tone="warn" title={capitalize(doubt)}>
+          If it is whole and the right one, accept that below “What the file owns”.
+        </Notice>
+      )}
+      {lines.length > 0 && <DifferenceLines lines={lines} />}
+      {all.slice(0, NOTES_SHOWN).map(note => (
+        <small key={note}>{capitalize(note)}.</small>
+      ))}
+      {all.length > NOTES_SHOWN && (
+        <small>And {plural(all.length - NOTES_SHOWN, 'more note')}.</small>
+      )}
+    </div>
+  )
+}
