@@ -1,0 +1,120 @@
+/**
+ * The format of a file in a series: tar, compressed with gzip, and encrypted with age (age-encryption.org/v1) for the
+ * public half of the recovery key. So `age -d -i KEY FILE | tar xz` opens it. It is stored data.
+ *
+ *     manifest.json      what the file is
+ *     certificates.key   the leader's key file at that time; empty if it had none
+ *     agent.json         the leader's configuration; empty in a log file
+ *     data               what `raft-nginx backup FILE` writes; or log entries, as `encodeEntry` writes them
+ */
+import { pipeline, Readable } from 'node:stream'
+import { createGunzip, createGzip } from 'node:zlib'
+import { Decrypter, Encrypter, generateX25519Identity, identityToRecipient } from 'age-encryption'
+import { z } from 'zod'
+import { messageOf } from '../../../lib/error-message.ts'
+import { readTar, type TarFile, writeTar } from './tar.ts'
+
+export const FORMAT = 1
+
+const manifest = z.object({
+  format: z.number(),
+  kind: z.enum(['full', 'log']),
+  cluster: z.string(),
+  /** the member that wrote it, and its release */
+  node: z.string(),
+  version: z.string(),
+  timeMs: z.number(),
+  /** its last log entry */
+  index: z.number(),
+})
+
+/** All of a file but its data. */
+export interface Label {
+  readonly manifest: z.infer<typeof manifest>
+  readonly keyFile: string
+  readonly agentJson: string
+}
+
+/** The file was encrypted for another recovery key. */
+export class WrongKey extends Error {
+  override readonly name = 'WrongKey'
+}
+
+export interface RecoveryKey {
+  /** AGE-SECRET-KEY-1… */
+  readonly secret: string
+  /** age1… */
+  readonly recipient: string
+}
+
+export async function createRecoveryKey(): Promise<RecoveryKey> {
+  return parseRecoveryKey(await generateX25519Identity())
+}
+
+/** @param text the key, or a file with it among other lines @throws Error for the operator */
+export async function parseRecoveryKey(text: string): Promise<RecoveryKey> {
+  const secret = /AGE-SECRET-KEY-1[0-9A-Z]+/i.exec(text)?.[0].toUpperCase()
+  if (secret === undefined) throw new Error('a recovery key begins with AGE-SECRET-KEY-1')
+  try {
+    return { secret, recipient: await identityToRecipient(secret) }
+  } catch {
+    // The library's message would show the key.
+    throw new Error('the recovery key is incomplete or mistyped: its checksum is wrong')
+  }
+}
+
+/** The bytes of a file. */
+export async function* pack(
+  label: Label,
+  data: Omit<TarFile, 'name'>,
+  recipient: string,
+): AsyncGenerator<Uint8Array> {
+  const texts = {
+    'manifest.json': `${JSON.stringify(label.manifest)}\n`,
+    'certificates.key': label.keyFile,
+    'agent.json': label.agentJson,
+  }
+  const files = Object.entries(texts).map(([name, text]) => ({
+    name,
+    bytes: Buffer.byteLength(text),
+    content: [Buffer.from(text)],
+  }))
+  const tar = writeTar([...files, { name: 'data', ...data }], label.manifest.timeMs)
+  const encrypter = new Encrypter()
+  encrypter.addRecipient(recipient)
+  // The host also serves visitors, so speed matters more than the last tenth of the size.
+  const compressed = pipeline(tar, createGzip({ level: 1, chunkSize: 64 * 1024 }), ignore)
+  yield* await encrypter.encrypt(ReadableStream.from(compressed))
+}
+
+/**
+ * Reads a whole file, and passes its data on piece by piece. The data is good only if this resolves.
+ * @throws WrongKey | Error
+ */
+export async function unpack(
+  file: AsyncIterable<Uint8Array>,
+  key: RecoveryKey,
+  onData: (piece: Buffer) => unknown,
+): Promise<Label> {
+  const decrypter = new Decrypter()
+  decrypter.addIdentity(key.secret)
+  const compressed = await decrypter.decrypt(ReadableStream.from(file)).catch(error => {
+    if (!messageOf(error).startsWith('no identity matched')) throw error
+    throw new WrongKey('it was encrypted for another recovery key')
+  })
+  const tar = pipeline(Readable.from(compressed), createGunzip({ chunkSize: 64 * 1024 }), ignore)
+  const pieces = new Map<string, Buffer[]>()
+  for await (const { name, piece } of readTar(tar)) {
+    if (name === 'data') await onData(piece)
+    else pieces.set(name, [...(pieces.get(name) ?? []), piece])
+  }
+  const text = (name: string) => Buffer.concat(pieces.get(name) ?? []).toString()
+  const json = JSON.parse(text('manifest.json') || '{}')
+  if (json.format > FORMAT) throw new Error(`it needs release ${json.version} or a newer one`)
+  const parsed = manifest.safeParse(json)
+  if (!parsed.success) throw new Error('it is not a backup of raft-nginx')
+  return { manifest: parsed.data, keyFile: text('certificates.key'), agentJson: text('agent.json') }
+}
+
+/** An error reaches the reader of the pipeline's last stream. */
+function ignore(): void {}

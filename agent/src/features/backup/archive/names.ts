@@ -1,0 +1,110 @@
+/**
+ * The files in a place. Each cluster writes a series of its own, so a restored cluster never touches the files of the
+ * old one. Names are stored data.
+ *
+ *     prod-3fa94c1e/                                                         a series: the cluster, and a random id
+ *       full/2026-03-01T060000.120Z-4711.tar.gz.age                          all data up to log entry 4711
+ *       log/0000000000004720-from-4712-2026-03-01T060004.250Z.tar.gz.age     the log entries 4712 to 4720
+ *
+ * Log files sort by their last entry, so a listing can begin at any entry. They may overlap: two leaders can have shipped
+ * the same committed entries. Nothing in a file is later than the time in its name.
+ */
+import type { Listed, Storage } from '../storage/storage.ts'
+
+export interface FullBackup {
+  /** relative to the place */
+  readonly path: string
+  readonly bytes: number
+  /** Unix ms */
+  readonly timeMs: number
+  /** last log entry that it contains */
+  readonly index: number
+}
+
+export interface LogFile extends FullBackup {
+  readonly first: number
+}
+
+export const EXTENSION = '.tar.gz.age'
+export const SERIES = /^[\w.-]+-[0-9a-f]{8}\/$/
+const TIME = String.raw`(?<time>\d{4}-\d\d-\d\dT\d{6}\.\d{3}Z)`
+const NAMES = {
+  full: new RegExp(String.raw`^${TIME}-(?<index>\d+)\.tar\.gz\.age$`),
+  log: new RegExp(String.raw`^(?<index>\d{16})-from-(?<first>\d+)-${TIME}\.tar\.gz\.age$`),
+}
+
+/** @param id 8 hexadecimal digits @returns its folder, which ends in `/` */
+export function seriesName(cluster: string, id: string): string {
+  return `${cluster.replace(/^\.|[^\w.-]/g, '_')}-${id}/`
+}
+
+export function fullPath(
+  series: string,
+  { timeMs, index }: Omit<FullBackup, keyof Stored>,
+): string {
+  return `${series}full/${timeText(timeMs)}-${index}${EXTENSION}`
+}
+
+export function logPath(series: string, file: Omit<LogFile, keyof Stored>): string {
+  return `${series}log/${padded(file.index)}-from-${file.first}-${timeText(file.timeMs)}${EXTENSION}`
+}
+
+type Stored = Pick<FullBackup, 'path' | 'bytes'>
+
+/** Oldest first. */
+export async function listFullBackups(storage: Storage, series: string): Promise<FullBackup[]> {
+  const found: FullBackup[] = []
+  for await (const listed of storage.list(`${series}full/`)) {
+    const file = parse(series, 'full', listed)
+    if (file !== null) found.push(file)
+  }
+  return found.sort((a, b) => a.index - b.index || a.timeMs - b.timeMs)
+}
+
+/** The log files that end after an entry, by their last entry. */
+export async function* listLogFiles(
+  storage: Storage,
+  series: string,
+  after: number,
+): AsyncGenerator<LogFile> {
+  for await (const listed of storage.list(`${series}log/`, padded(after + 1))) {
+    const file = parse(series, 'log', listed)
+    if (file !== null) yield file
+  }
+}
+
+/** The log files that continue the log after an entry without a gap, and the first file behind a gap. */
+export async function logChain(
+  storage: Storage,
+  series: string,
+  after: number,
+): Promise<{ readonly files: LogFile[]; readonly behindGap: LogFile | null }> {
+  const files: LogFile[] = []
+  let behindGap: LogFile | null = null
+  for await (const file of listLogFiles(storage, series, after)) {
+    const end = files.at(-1)?.index ?? after
+    if (file.first > end + 1) behindGap ??= file
+    else if (file.index > end) {
+      files.push(file)
+      behindGap = null
+    }
+  }
+  return { files, behindGap }
+}
+
+function parse(series: string, kind: keyof typeof NAMES, { name, bytes }: Listed): LogFile | null {
+  const { time, index, first } = NAMES[kind].exec(name)?.groups ?? {}
+  const timeMs = Date.parse(time?.replace(/T(\d\d)(\d\d)/, 'T$1:$2:') ?? '')
+  if (Number.isNaN(timeMs)) return null
+  const path = `${series}${kind}/${name}`
+  return { path, bytes, timeMs, index: Number(index), first: Number(first ?? 0) }
+}
+
+/** Without colons, which some file systems refuse. */
+function timeText(timeMs: number): string {
+  return new Date(timeMs).toISOString().replaceAll(':', '')
+}
+
+function padded(index: number): string {
+  return String(index).padStart(16, '0')
+}

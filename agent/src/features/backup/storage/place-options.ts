@@ -1,0 +1,109 @@
+/** How commands name a place and its credentials. */
+import { readFileSync } from 'node:fs'
+import { resolve } from 'node:path'
+import type { Command } from '../../../cli/command.ts'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { decodeText } from '../../../os/files.ts'
+import { type Access, type Credentials, type Place, S3_NAMES } from './storage.ts'
+
+export interface PlaceOptions {
+  readonly s3Endpoint?: string
+  readonly s3Region?: string
+  readonly s3Credentials?: string
+}
+
+type Variable =
+  | 'AWS_ACCESS_KEY_ID'
+  | 'AWS_SECRET_ACCESS_KEY'
+  | 'AWS_SESSION_TOKEN'
+  | 'AWS_REGION'
+  | 'AWS_DEFAULT_REGION'
+  | 'AWS_ENDPOINT_URL'
+  | 'AWS_ENDPOINT_URL_S3'
+type Environment = Readonly<Partial<Record<Variable, string | undefined>>>
+
+export function addPlaceOptions(command: Command): Command {
+  return command
+    .option('--s3-endpoint <url>', "URL of the storage (default: AWS_ENDPOINT_URL, or Amazon's)")
+    .option('--s3-region <region>', 'region of the bucket (default: AWS_REGION, or us-east-1)')
+    .option(
+      '--s3-credentials <file>',
+      'file with the lines AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=… (default: these variables)',
+    )
+}
+
+/** @param text a path, or `s3://BUCKET/PREFIX` @throws CommandError */
+export function accessOf(text: string, options: PlaceOptions, env: Environment): Access {
+  if (text.startsWith('s3://')) {
+    return { place: bucketOf(text, options, env), credentials: credentialsOf(options, env) }
+  }
+  if (/^\w+:/.test(text)) {
+    throw usageError(
+      'name a directory or s3://BUCKET/PREFIX; the URL of the storage belongs in --s3-endpoint',
+    )
+  }
+  if ((options.s3Endpoint ?? options.s3Region ?? options.s3Credentials) !== undefined) {
+    throw usageError(`${text} is a directory; the options --s3-… need s3://BUCKET/PREFIX`)
+  }
+  return { place: { kind: 'directory', path: resolve(text) }, credentials: null }
+}
+
+function bucketOf(text: string, options: PlaceOptions, env: Environment): Place {
+  const [bucket = '', ...folders] = text.slice('s3://'.length).split('/')
+  const prefix = folders.filter(folder => folder !== '').join('/')
+  if (!S3_NAMES.bucket.test(bucket)) {
+    throw usageError('the name of a bucket has 3 to 63 letters, digits, dots and hyphens')
+  }
+  if (!S3_NAMES.prefix.test(prefix)) {
+    throw usageError(
+      `the prefix "${prefix}" may have 512 letters, digits and characters of ._-/, and no folder may begin with a dot`,
+    )
+  }
+  const region = options.s3Region || env.AWS_REGION || env.AWS_DEFAULT_REGION || 'us-east-1'
+  if (!S3_NAMES.region.test(region)) throw usageError(`"${region}" is not the name of a region`)
+  const given = options.s3Endpoint || env.AWS_ENDPOINT_URL_S3 || env.AWS_ENDPOINT_URL
+  const url = parsedOrNull(() => new URL(given || `https://s3.${region}.amazonaws.com`))
+  if (url === null || !S3_NAMES.endpoint.test(url.origin) || url.href !== `${url.origin}/`) {
+    throw usageError(
+      'the endpoint of the storage must be a URL without path and user, such as https://s3.example.com',
+    )
+  }
+  return { kind: 's3', endpoint: url.origin, region, bucket, prefix }
+}
+
+function credentialsOf({ s3Credentials: file }: PlaceOptions, env: Environment): Credentials {
+  const values = file === undefined ? env : variablesIn(file)
+  const { AWS_ACCESS_KEY_ID: accessKeyId, AWS_SECRET_ACCESS_KEY: secretAccessKey } = values
+  if (!accessKeyId || !secretAccessKey) {
+    throw usageError(
+      file === undefined
+        ? 'S3 needs credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (sudo drops them), or use --s3-credentials FILE'
+        : `${file} needs the lines AWS_ACCESS_KEY_ID=… and AWS_SECRET_ACCESS_KEY=…`,
+    )
+  }
+  if (values.AWS_SESSION_TOKEN) {
+    throw usageError('temporary credentials (AWS_SESSION_TOKEN) do not work: use an access key')
+  }
+  if (![accessKeyId, secretAccessKey].every(key => S3_NAMES.key.test(key))) {
+    throw usageError('access key and secret key have up to 256 ASCII characters, and no spaces')
+  }
+  return { accessKeyId, secretAccessKey }
+}
+
+/** Reads a file of shell variables, or one like ~/.aws/credentials with a single profile. */
+function variablesIn(file: string): Environment {
+  let text: string
+  try {
+    text = decodeText(readFileSync(file))
+  } catch (error) {
+    throw failure(`cannot read ${file}: ${messageOf(error)}`)
+  }
+  const lines = [...text.matchAll(/^\s*(?:export\s+)?(aws_\w+)\s*=[ \t]*["']?([^\s"']*)/gim)]
+  const pairs = lines.map(([, name = '', value]) => [name.toUpperCase(), value] as const)
+  if (pairs.filter(([name]) => name === 'AWS_ACCESS_KEY_ID').length > 1) {
+    throw usageError(`${file} has several access keys; name a file with one`)
+  }
+  return Object.fromEntries(pairs)
+}
