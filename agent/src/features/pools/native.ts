@@ -2,6 +2,7 @@
 import type { NativePart } from '../../platform/rules/compiled.ts'
 import type { NativeInput } from '../../platform/rules/kind.ts'
 import { KeyHash, placeOf, split } from '../../platform/rules/native-tables.ts'
+import { poolLinesKey } from '../../platform/sites/site-lines.ts'
 import { nativeHeaders } from './native-headers.ts'
 import {
   isUniform,
@@ -54,7 +55,17 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
     rows: [...rows, ...scripted.rows],
     grpcServers: scripted.grpcServers,
     servers: [...servers, ...scripted.leastKeys],
+    siteLines: [...poolBlocks].map(([name, block]) => [poolLinesKey(name), directWay(name, block)]),
   }
+}
+
+/**
+ * For a location of a site: the first attempt of most requests, without the lookups of pool-choice.conf. With a variable in
+ * `proxy_pass`, nginx would also search the upstream blocks of all sites for each request.
+ */
+function directWay(name: string, block: string): string {
+  const notes = `set $raft_stage :; set $raft_chosen ${name}; set $raft_pool_name ${name};`
+  return `set $raft_key $raft_stage$raft_weight; if ($raft_key = 0) { ${notes} proxy_pass http://${block}; break; }`
 }
 
 /** Those whose server nginx can choose by itself. It compares the names of upstream blocks without case. */

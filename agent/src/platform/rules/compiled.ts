@@ -118,8 +118,8 @@ export interface NativePart {
   readonly servers?: readonly string[]
   /** The same for pools with gRPC, each with the name of its pool. */
   readonly grpcServers?: readonly string[]
-  /** By site: directives for its server, in one line. */
-  readonly siteLines?: readonly (readonly [site: string, directives: string])[]
+  /** Directives for the servers of sites, in one line each: see platform/sites/site-lines.ts. */
+  readonly siteLines?: readonly (readonly [key: string, directives: string])[]
   /** Further files of the generation, which snippets include. */
   readonly files?: readonly (readonly [name: string, text: string])[]
 }

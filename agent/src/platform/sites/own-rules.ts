@@ -13,17 +13,11 @@ export const SITE_VARIABLE = 'rn_site'
 /** Not empty: the limits' step runs for all requests of this server. */
 export const SITE_LIMIT_VARIABLE = 'rn_sl'
 
-const SITE_LINE = new RegExp(`^( *set \\$${SITE_VARIABLE} (\\S+);).*`, 'gm')
 const RETRY_AFTER_SECONDS = 60
 
 /** Null if the rule with this id does not derive from a site. */
 export function siteOfOwnRule(id: string): string | null {
   return /^site:([^/#]+)/.exec(id)?.[1] ?? null
-}
-
-/** Puts directives beside each line that names a site, in place of earlier ones. They are no reason for a reload. */
-export function withSiteLines(servers: string, lines: ReadonlyMap<string, string>): string {
-  return servers.replace(SITE_LINE, (_, line, site) => `${line} ${lines.get(site) ?? ''}`.trimEnd())
 }
 
 export function ownRules({ limits = [], maintenance }: Site, name: string): DerivedRule[] {

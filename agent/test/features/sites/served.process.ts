@@ -1,6 +1,6 @@
 /** What visitors meet at sites, on the nginx of `NGINX_PROGRAM`. */
 import { once } from 'node:events'
-import { symlinkSync } from 'node:fs'
+import { readFileSync, symlinkSync } from 'node:fs'
 import { connect } from 'node:http2'
 import { dirname, join } from 'node:path'
 import t from 'tap'
@@ -66,6 +66,7 @@ const SITES: Readonly<Record<string, Site>> = {
     fallback: '/index.html',
     paths: [{ path: '/app.css', headers: { 'X-More': '1' } }],
   },
+  'half.example': plain({ pool: 'half', paths: [{ path: '/inner', pool: 'app' }] }),
   'cached.example': plain({ cache: '10m' }),
   'staff.example': plain({
     access: { allow: ['127.0.0.0/24'], deny: ['127.0.0.9'], users: { ann: hashPassword('pw') } },
@@ -104,6 +105,7 @@ t.test('many sites at once', async t => {
     ...Object.fromEntries(
       ['secure', 'wrong', 'unknown', 'broken'].map(name => [`pool/${name}`, pool(servers.secure)]),
     ),
+    'pool/half': { servers: [{ address: '127.0.0.1:1' }, { address: servers.app }] },
     'header//*': { headers: { 'X-Fleet': 'all' } },
     ...Object.fromEntries(Object.entries(SITES).map(([id, site]) => [`site/${id}`, site])),
   })
@@ -315,6 +317,19 @@ t.test('the maintenance page', async t => {
   t.strictSame([closed.status, closed.body], [503, page])
   t.match(closed.headers, { 'content-type': 'text/html; charset=utf-8', 'retry-after': /\d/ })
   t.equal(await gateway.status('http://closed.example/health'), 200)
+})
+
+t.test('the direct way to a pool retries, and follows a change at once', async t => {
+  const file = join(gateway.node.prefix, 'raft-compiled/sites.conf')
+  t.match(readFileSync(file, 'utf8'), 'proxy_pass http://half.raft;')
+  for (let turn = 0; turn < 6; turn++) {
+    const { url } = await gateway.seen('http://half.example/a%2Fb?c', { method: 'POST', body: 'x' })
+    t.equal(url, '/a%2Fb?c')
+  }
+  const headers = { 'Reply-X-Accel-Redirect': '/inner/no-replies?d' }
+  t.equal((await gateway.seen('http://half.example/', { headers })).url, '/inner/no-replies?d')
+  await gateway.write({ 'pool/half': pool('127.0.0.1:1') })
+  t.equal(await gateway.status('http://half.example/'), 502)
 })
 
 t.test('a site can be taken over', t => takingOver(t, gateway))

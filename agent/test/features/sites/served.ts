@@ -132,7 +132,8 @@ function application(request: http.IncomingMessage, response: http.ServerRespons
   const { url = '', headers, socket } = request.resume()
   const { 'x-user': user = 'ann' } = headers
   for (const [name, value = ''] of Object.entries(headers)) {
-    if (name.startsWith('reply-')) response.setHeader(name.slice('reply-'.length), value)
+    if (name.startsWith('reply-') && !url.includes('no-replies'))
+      response.setHeader(name.slice('reply-'.length), value)
   }
   if (url.endsWith('/silent')) return
   if (url.includes('/events')) {

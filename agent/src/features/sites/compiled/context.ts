@@ -15,6 +15,8 @@ export interface SiteContext {
   /** whether nginx may leave `//` in a path */
   readonly keepsSlashes: boolean
   readonly hasTraffic: boolean
+  /** false: the operator takes the text over, so no generation adds to it */
+  readonly isCompiled: boolean
   readonly cacheZone: string
   /** file with the host's trusted roots */
   readonly roots: string

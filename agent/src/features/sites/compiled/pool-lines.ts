@@ -4,6 +4,7 @@ import { isIP } from 'node:net'
 import type { PoolUse } from '../../../platform/rules/compiled.ts'
 import type { Place } from '../../../platform/sites/parts.ts'
 import { type FullPlace, merged } from '../../../platform/sites/places.ts'
+import { DIRECT_MARK } from '../../../platform/sites/site-lines.ts'
 import type { SiteContext } from './context.ts'
 import { inert, type Lines, pattern, when, word } from './words.ts'
 
@@ -133,11 +134,18 @@ export function cacheLines({ cache, access }: Place, { cacheZone }: SiteContext)
   ]
 }
 
-export function passLines(place: FullPlace): Lines {
+/** A subrequest would overwrite what the direct way notes for a retry, and TLS would cost a second context for each location. */
+function mayGoDirect(place: FullPlace, { isCompiled, inherited }: SiteContext): boolean {
+  const { protocol = 'http', strip, access } = place
+  const hasSubrequests = access?.service || inherited.has('auth_request') || inherited.has('mirror')
+  return isCompiled && protocol === 'http' && !strip && !hasSubrequests
+}
+
+export function passLines(place: FullPlace, context: SiteContext): Lines {
   const { pool = '', protocol = 'http', strip, base } = place
   const module = moduleOf(place)
   return [
-    `set $raft_pool ${word(pool)};`,
+    `set $raft_pool ${word(pool)};${mayGoDirect(place, context) ? ` ${DIRECT_MARK}` : ''}`,
     'include snippets/raft-nginx/pool-choice.conf;',
     ...when(strip && base, `rewrite ${word(`(?s)^${pattern(base)}/?(.*)`)} /$1 break;`),
     // A call may be a stream of requests.

@@ -96,6 +96,7 @@ class Renderer {
       inherited: new Set(neighbours.http.map(({ name }) => name)),
       hiddenHeaders: neighbours.plainHeaders.set('', PLAIN_HEADERS),
       keepsSlashes: neighbours.keepsSlashes,
+      isCompiled: true,
       cacheZone: CACHE_ZONE,
       addressOf: name => (Object.hasOwn(host.addresses, name) ? host.addresses[name] : undefined),
       refusalOf: directory =>

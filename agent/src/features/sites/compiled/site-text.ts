@@ -156,7 +156,7 @@ class Server {
   }
 
   #poolContent(place: FullPlace, settings: Lines): Lines {
-    const pass = pools.passLines(place)
+    const pass = pools.passLines(place, this.#context)
     if (!pools.hindersStreams(place)) return [...settings, ...pass]
     const plain = this.#settings({ ...place, cache: false, timeout: undefined })
     const name = this.#addNamed(place, 'stream', [...plain, ...pass])

@@ -1,10 +1,11 @@
 /** A site as a file for the operator's own configuration. Pure. */
 import type { Config } from '../../../config/config.ts'
 import { COMPILED_LINK } from '../../../platform/rules/compiled.ts'
-import { SITE_LIMIT_VARIABLE, withSiteLines } from '../../../platform/sites/own-rules.ts'
+import { SITE_LIMIT_VARIABLE } from '../../../platform/sites/own-rules.ts'
 import { namesOf, poolsOf } from '../../../platform/sites/parts.ts'
 import { fullPlaces } from '../../../platform/sites/places.ts'
 import type { Site } from '../../../platform/sites/site.ts'
+import { withSiteLines } from '../../../platform/sites/site-lines.ts'
 import type { SiteContext } from './context.ts'
 import { ROOT_FILES } from './host-facts.ts'
 import { cacheLine, NAME_CHARS_USUAL } from './http-lines.ts'
@@ -26,6 +27,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     ...{ inherited: new Set(), hiddenHeaders: new Map(), keepsSlashes: false, hasTraffic: true },
     ...{ cacheZone: name, roots: ROOT_FILES[0], resolvers: ['127.0.0.53'] },
     addressOf: host => (host === 'localhost' ? '127.0.0.1' : undefined),
+    isCompiled: false,
     refusalOf: () => null,
     file(extension, text) {
       const number = files.size === 0 ? '' : `-${files.size + 1}`
