@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
+import { sized } from '../tier.ts'
 import { run } from './harness.ts'
 
 t.setTimeout(150_000)
@@ -36,7 +37,7 @@ const SHELL_PROGRAMS: readonly (readonly [string, string])[] = [
 ]
 
 t.test('every program names an option that it does not know, in one sentence', async t => {
-  const waiting = [...SOURCES]
+  const waiting = SOURCES.slice(0, sized(4, SOURCES.length))
   const worker = async () => {
     for (let file = waiting.shift(); file !== undefined; file = waiting.shift()) {
       const loader = join(ROOT, 'node_modules/tsx/dist/loader.mjs')

@@ -47,7 +47,7 @@ async function ground(t: Test, below = ''): Promise<{ data: string; basePort: nu
   return { data, basePort: await freeBasePort(DEFAULT_SHAPE) }
 }
 
-t.test(
+longTest(
   'cluster: up, status, each command on a node, down, and up again with the same data',
   async t => {
     const { data, basePort } = await ground(t)

@@ -142,7 +142,7 @@ test('a failed renewal keeps the old certificate, and waits', async (t, node) =>
   t.not((await info('shop.test'))?.serial, serial)
 })
 
-test('the orderer is killed at each step, and nothing is ordered twice', async t => {
+longTest('the orderer is killed at each step, and nothing is ordered twice', async t => {
   const before = [count('/order-plz'), count('/finalize')]
   const steps = ['/order-plz', '/authZ', '/chalZ', '/finalize', '/certZ']
   let restarted: Promise<unknown> = Promise.resolve()
