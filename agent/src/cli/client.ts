@@ -24,6 +24,8 @@ export interface ClientOptions {
   readonly mayWrite?: boolean
   /** false: a follower forwards a write, instead of naming the leader. Default: true */
   readonly followLeader?: boolean
+  /** sent with every write */
+  readonly writeHeaders?: Readonly<Record<string, string>>
 }
 
 export interface ClientRequest extends Request {
@@ -37,8 +39,10 @@ export interface ClientRequest extends Request {
 class CommandSender extends Sender {
   readonly #endpoints: readonly Endpoint[]
   readonly #mayWrite: boolean
+  readonly #writeHeaders: ClientOptions['writeHeaders']
 
-  constructor({ endpoints, timeoutMs, mayWrite = true, followLeader = true }: ClientOptions) {
+  constructor(options: ClientOptions) {
+    const { endpoints, timeoutMs, mayWrite = true, followLeader = true } = options
     super({
       endpoints: endpoints.map(({ name }) => name),
       transport: transportTo(endpoints),
@@ -50,6 +54,7 @@ class CommandSender extends Sender {
     })
     this.#endpoints = endpoints
     this.#mayWrite = mayWrite
+    this.#writeHeaders = options.writeHeaders
   }
 
   override get endpoints(): readonly string[] {
@@ -61,7 +66,8 @@ class CommandSender extends Sender {
       this.#mayWrite || request.method === 'GET',
       'a preview, or a command that reads, sends no write',
     )
-    return super.send(request)
+    if (request.method === 'GET') return super.send(request)
+    return super.send({ ...request, headers: { ...this.#writeHeaders, ...request.headers } })
   }
 }
 

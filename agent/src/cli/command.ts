@@ -1,4 +1,4 @@
-import { Command as Commander, type OptionValues } from 'commander'
+import { Command as Commander, type Option, type OptionValues } from 'commander'
 import { usageError } from './command-error.ts'
 import type { Context } from './context.ts'
 
@@ -15,7 +15,7 @@ type Action<Args extends unknown[]> = (context: Context, ...args: Args) => Promi
 /** What a command may ask of agents. */
 export type Access = 'none' | 'read' | 'write'
 
-/** @param options those of the command and the global ones */
+/** @param options those of the command and the global ones; `commandName` is such as `redirect import` */
 export type ContextFactory = (options: OptionValues, access: Access, isForHost: boolean) => Context
 
 /** A command gets its action by `reads`, `writes` or `runs`, never by `action`. */
@@ -58,6 +58,19 @@ export class Command extends Commander {
     return this.#isForHost || (parent instanceof Command && parent.#actsOnHost)
   }
 
+  /** Without the program's name. */
+  get #fullName(): string {
+    const { parent } = this
+    return parent instanceof Command ? `${parent.#fullName} ${this.name()}`.trim() : ''
+  }
+
+  /** Gives the option to this command and those below it, if they write and do not have it. */
+  addToWriting(create: () => Option): void {
+    const option = this.effect === 'writes' ? create() : null
+    if (option && this.options.every(({ long }) => long !== option.long)) this.addOption(option)
+    for (const command of this.subcommands) command.addToWriting(create)
+  }
+
   reads<Args extends unknown[]>(action: Action<Args>): this {
     return this.#does('reads', action)
   }
@@ -78,7 +91,11 @@ export class Command extends Commander {
         throw usageError(`"${this.name()}" runs a service and has no --preview`)
       const access = effect === 'reads' || options.preview ? 'read' : 'write'
       const isForHost = this.#actsOnHost || options.config !== undefined
-      const context = this.#contextOf(options, this.#isOffline ? 'none' : access, isForHost)
+      const context = this.#contextOf(
+        { ...options, commandName: this.#fullName },
+        this.#isOffline ? 'none' : access,
+        isForHost,
+      )
       return action(context, ...(args as Args))
     })
   }

@@ -26,6 +26,7 @@ import { type CommandHelp, helpOf } from './command-help.ts'
 import { addCommands, looksLikeJoinToken, RULE_KINDS } from './commands.ts'
 import { COMPLETIONS } from './completion.ts'
 import { type Context, type ProcessIo, parseList, parseSeconds, printResult } from './context.ts'
+import { MESSAGE_HINT, messageOption, noteHeaders } from './notes.ts'
 import {
   DEFAULT_ENDPOINT,
   readToken,
@@ -46,6 +47,7 @@ Changes:
   it has changed: on stderr if scripts read its stdout, as with keys and tokens.
   With --preview it only reads, and prints what would change. So a preview does
   not prove that a token may write. With --json the lines are in "summary".
+  With -m TEXT it gives the reason, which "raft-nginx log" shows.
 
 Endpoints:
   An endpoint is the address of an agent, such as 127.0.0.1:8185 or
@@ -78,6 +80,8 @@ const GLOBAL_OPTIONS_HINT =
 interface GlobalOptions extends TargetOptions {
   readonly json?: boolean
   readonly preview?: boolean
+  readonly commandName: string
+  readonly message?: string
 }
 
 export interface ProgramOptions extends Services {
@@ -95,6 +99,7 @@ export function createProgram(io: ProcessIo, options: ProgramOptions, json = fal
     writeErr: text => json || io.stderr.write(text),
   })
   addCommands(program, options)
+  program.addToWriting(messageOption)
   addHelpCommands(program, options.version)
   return program
 }
@@ -182,7 +187,9 @@ function addGlobalOptions(program: Command, version: string): void {
     .addHelpText('after', EPILOGUE)
     .addHelpText('afterAll', ({ command }) => {
       const writes = command instanceof Command && command.effect === 'writes'
-      return command === program ? '' : (writes ? PREVIEW_HINT : '') + GLOBAL_OPTIONS_HINT
+      return command === program
+        ? ''
+        : (writes ? PREVIEW_HINT + MESSAGE_HINT : '') + GLOBAL_OPTIONS_HINT
     })
 }
 
@@ -228,7 +235,9 @@ function createContext(
   // With --json, stderr has only errors, and the result names the context.
   if (contextName !== null && (access === 'write' || preview) && !json)
     io.stderr.write(`context: ${contextName}\n`)
-  const client = new Client({ endpoints, timeoutMs: timeout, mayWrite: access === 'write' })
+  const mayWrite = access === 'write'
+  const writeHeaders = mayWrite ? noteHeaders(io, options.commandName, options.message) : {}
+  const client = new Client({ endpoints, timeoutMs: timeout, mayWrite, writeHeaders })
   return { ...io, client, installed, contextName, joinToken, ruleKinds: RULE_KINDS, json, preview }
 }
 

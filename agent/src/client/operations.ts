@@ -2,9 +2,14 @@
 import type { Bodies, Replies } from './api-types.ts'
 import { ClientError, expectSuccess, refusalOf, withPortHint } from './errors.ts'
 import { bodyOf, type RequestOptions, type Requests } from './requests.ts'
-import type { Method } from './transport.ts'
+import type { HeaderMap, Method } from './transport.ts'
 
-export type OperationOptions = Pick<RequestOptions, 'signal' | 'timeoutMs' | 'repeatable'>
+export type OperationOptions = Pick<RequestOptions, 'signal' | 'timeoutMs' | 'repeatable'> & {
+  /** For a write: its reason, which `raft-nginx log` shows. Cut after 500 characters. */
+  readonly message?: string | undefined
+}
+
+const MESSAGE_LENGTH_MAX = 500
 
 type Input<Route> = Pick<RequestOptions, 'query'> & {
   /** stands for `{name}` in the path */
@@ -19,14 +24,20 @@ export type Call = <Route extends keyof Replies>(
 ) => Promise<Replies[Route]>
 
 export function callOf(requests: Requests): Call {
-  return async (route, { name, ...input }, { signal, timeoutMs, repeatable } = {}) => {
+  return async (route, { name, ...input }, { signal, timeoutMs, repeatable, message } = {}) => {
     const [method, pattern = ''] = route.split(' ')
     const path = pattern.replace('{name}', () => encodeURIComponent(checkName(name)))
-    const request = { ...input, signal, timeoutMs, repeatable }
+    const request = { ...input, signal, timeoutMs, repeatable, headers: messageHeader(message) }
     const answer = await requests.send(method as Method, path, request)
     if (answer.status === 400) throw withPortHint(refusalOf(answer))
     return bodyOf(expectSuccess(answer))
   }
+}
+
+function messageHeader(message = ''): HeaderMap {
+  // `encodeURIComponent` refuses half a character.
+  const text = [...message.replace(/\p{Cs}/gu, '')].slice(0, MESSAGE_LENGTH_MAX).join('')
+  return text === '' ? {} : { 'x-raft-message': encodeURIComponent(text) }
 }
 
 /** Without this check, an undefined variable would name the site `undefined`, or all rules. */

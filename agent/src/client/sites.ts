@@ -45,13 +45,13 @@ export class Sites {
 
   /** Adds or replaces a site. `lacking` in the result names the gateways that do not serve it yet. */
   set(name: string, spec: SiteSpec, options: SiteOptions = {}): Promise<SiteChanged> {
-    const { signal, timeoutMs, repeatable, ...rest } = options
+    const { signal, timeoutMs, repeatable, message, ...rest } = options
     return this.#call('PUT /v1/sites/{name}', { name, json: { ...rest, spec } }, options)
   }
 
   /** @returns null if there is no such site */
   remove(name: string, options: Removal & OperationOptions = {}): Promise<SiteChanged | null> {
-    const { signal, timeoutMs, repeatable, ...json } = options
+    const { signal, timeoutMs, repeatable, message, ...json } = options
     return this.#call('DELETE /v1/sites/{name}', { name, json }, options).catch(nullIfMissing)
   }
 }

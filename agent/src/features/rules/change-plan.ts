@@ -5,6 +5,7 @@ import {
   CHANGES_MAX,
   type CommonFields,
   type RuleChange,
+  type RuleFields,
   type RulesChanged,
 } from '../../platform/rules/api-types.ts'
 import { RULES_12_LEVEL, type RuleKind, type RuleView } from '../../platform/rules/kind.ts'
@@ -35,6 +36,8 @@ export class ChangePlan implements RuleView {
   readonly sockets: NamedSocket[] = []
   /** A rule no longer has the `index` that its change names. */
   isOutdated = false
+  /** The rules were stored once, and come back as they were. */
+  isRestoring = false
   /** of the next change */
   serial: number
   readonly #rules: StoredRules
@@ -204,7 +207,7 @@ export class ChangePlan implements RuleView {
   #ruleAfter(kind: RuleKind, change: RuleChange, old: CommonFields | undefined): CommonFields {
     const { id, merge } = change
     if (merge && old === undefined) throw badRule(kind, id, 'there is no such rule')
-    checkTyped(kind, id, change.rule)
+    if (!this.isRestoring) checkTyped(kind, id, change.rule)
     const merged = () =>
       Object.entries({ ...old, ...change.rule }).filter(field => field[1] !== null)
     // A rule that is replaced still belongs to its file, unless `applied` is null.
@@ -216,7 +219,10 @@ export class ChangePlan implements RuleView {
       throw badRule(kind, id, `it expires at ${rule.expires}, but the leader's clock shows ${now}`)
     }
     const stored = (other: string) => this.#rules.stored(kind).get(other)?.rule
-    return kind.complete?.(rule, { id, old, serial: this.serial++, stored }) ?? rule
+    const whole = kind.complete?.(rule, { id, old, serial: this.serial++, stored }) ?? rule
+    if (!this.isRestoring) return whole
+    const { site, httpOnly } = rule as RuleFields
+    return { ...whole, ...{ site, httpOnly } }
   }
 }
 

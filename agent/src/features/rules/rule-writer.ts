@@ -5,13 +5,15 @@ import type { WriteOutcome } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import { BY_THE_CLUSTER, type Origin } from '../../platform/history/api-types.ts'
+import { BY_THE_CLUSTER } from '../../platform/history/api-types.ts'
+import { commitChange, type PreparedChange } from '../../platform/history/record.ts'
 import { catchUp, commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
 import type { RuleChange, RuleRoom, RulesChanged } from '../../platform/rules/api-types.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
 import { ChangePlan } from './change-plan.ts'
 import { ImportStore, type WritingNode } from './import-store.ts'
 import { refuseOwnSockets } from './own-sockets.ts'
+import { type Recorded, RuleRecorder } from './recording.ts'
 import { Forbidden, type RuleRights } from './rights.ts'
 import { checkRoom, isUrgent, NoRoom, URGENT_CHANGES_MAX } from './room.ts'
 import type { RuleSet } from './rule-set.ts'
@@ -59,7 +61,8 @@ export interface Stages {
 }
 
 export type RuleWrite =
-  | { readonly kind: 'changed'; readonly counts: RulesChanged }
+  /** `change`: the number of an undo or rollback in the history */
+  | { readonly kind: 'changed'; readonly counts: RulesChanged; readonly change?: number }
   | { readonly kind: 'refused'; readonly why: string }
   | { readonly kind: 'forbidden'; readonly why: string }
   | { readonly kind: 'no-room'; readonly why: string }
@@ -69,13 +72,9 @@ export type RuleWrite =
   | { readonly kind: 'failed'; readonly outcome: WriteOutcome }
 
 /** Who writes. */
-export interface Author {
+export interface Author extends Recorded {
   /** of its token; null: it has none */
   readonly accessor: string | null
-  /** for the history */
-  readonly origin: Origin
-  /** An undo or rollback: it is never staged, and drops a staged change that is in its way. */
-  readonly overrules?: boolean
   /** The write commits the staged change, with these further operations. Its rules are complete. */
   readonly commits?: readonly Operation[]
   /** At this moment. Null: all. @throws Forbidden */
@@ -89,6 +88,11 @@ interface Planned extends CheckedWrite {
   readonly term: number
 }
 
+interface Ready extends Planned {
+  /** null: no change for the history */
+  readonly entry: PreparedChange | null
+}
+
 export const CONFLICT: RuleWrite = { kind: 'conflict' }
 /** Members read an import faster from its parts than from the records, so they get time for that. */
 const UNPACK_AFTER_MS = 5_000
@@ -96,6 +100,7 @@ const UNPACK_AFTER_MS = 5_000
 export class RuleWriter {
   readonly #options: RuleWriterOptions
   readonly #store: ImportStore
+  readonly #recorder: RuleRecorder
   readonly #writing = oneAtATime()
   /** Runs a step while no write does. */
   readonly inTurn: InTurn = this.#writing
@@ -108,6 +113,7 @@ export class RuleWriter {
 
   constructor(options: RuleWriterOptions) {
     this.#options = options
+    this.#recorder = new RuleRecorder(options.rules)
     this.#store = new ImportStore(options.node, () => this.#nowMs())
   }
 
@@ -128,7 +134,7 @@ export class RuleWriter {
         this.#checkTerm(planned.term)
         return step()
       })
-      return staged ?? this.#commit(planned, guards, node)
+      return staged ?? this.#commit(await this.#record(planned, node), guards, node)
     }).catch(outcomeOf)
   }
 
@@ -207,6 +213,7 @@ export class RuleWriter {
       }),
     )
     if (staged !== null) return staged
+    const recorded = await this.#record(planned, node)
     const parts = await finishInTurns(collect(partsOf(plan.writes)))
     const ifIndex = parts.length > 1 ? await this.#store.writeParts(node, id, parts) : 0
     return this.#writing(async () => {
@@ -214,17 +221,16 @@ export class RuleWriter {
       this.#checkTerm(term)
       if (ifIndex === null) return CONFLICT
       await finishInTurns(plan.confirm(author.rights()))
-      if (parts.length <= 1) return this.#commit(planned, [], node)
+      if (parts.length <= 1) return this.#commit(recorded, [], node)
       const serial = Math.max(head.serial, plan.serial)
       const operations = [
         ...(await this.#options.stages().makeWay(planned)),
         IMPORT.set('', { id, parts: parts.length, counts }, { ifIndex }),
         ...headOperations({ ...head, serial }, { names: [], import: id }),
       ]
-      if (!(await commit(node, operations))) return CONFLICT
-      await this.#options.read()
+      const written = await this.#propose(recorded, operations, node)
       this.#unpackAt = this.#options.clock.now() + this.#unpackDelayMs()
-      return { kind: 'changed', counts }
+      return written
     })
   }
 
@@ -253,6 +259,7 @@ export class RuleWriter {
     const { term } = this.#options.node.status()
     const head = await read()
     const plan = new ChangePlan(rules, head.serial, this.#nowMs(), author.rights())
+    plan.isRestoring = author.reverts !== undefined
     await finishInTurns(addAll(plan, changes, author))
     if (plan.isOutdated) return null
     await refuseOwnSockets(plan.sockets, this.#options.ownSockets)
@@ -265,14 +272,15 @@ export class RuleWriter {
   }
 
   async #commit(
-    planned: Planned,
+    planned: Ready,
     guards: readonly Operation[],
     node: RecordNode,
   ): Promise<RuleWrite> {
     const { read } = this.#options
     const { plan, counts, term } = planned
     const forStages = await this.#options.stages().makeWay(planned)
-    if (plan.writes.size + forStages.length === 0) return { kind: 'changed', counts }
+    if (plan.writes.size + forStages.length === 0 && planned.entry === null)
+      return { kind: 'changed', counts }
     if (!(await this.#store.makeWayFor(plan.writes.keys()))) return CONFLICT
     const head = await read()
     this.#checkTerm(term)
@@ -283,9 +291,26 @@ export class RuleWriter {
       ...headOperations({ ...head, serial }, { names: [...plan.writes.keys()] }),
       ...ruleOperations(plan.writes, this.#nowMs()),
     ]
-    if (!(await commit(node, operations))) return CONFLICT
-    await read()
-    return { kind: 'changed', counts }
+    return this.#propose(planned, operations, node)
+  }
+
+  async #record(planned: Planned, node: RecordNode): Promise<Ready> {
+    const { plan, author } = planned
+    const recorded = { ...author, isScoped: author.rights() !== null }
+    const entry = await this.#recorder.prepare(node, plan.writes, recorded, this.#nowMs())
+    return { ...planned, entry }
+  }
+
+  async #propose(
+    { entry, author, counts }: Ready,
+    own: readonly Operation[],
+    node: RecordNode,
+  ): Promise<RuleWrite> {
+    const operations = [...own, ...(author.reverts?.operations ?? [])]
+    const change = entry && (await commitChange(node, entry, operations, this.#nowMs()))
+    if (entry ? change === null : !(await commit(node, operations))) return CONFLICT
+    await this.#options.read()
+    return { kind: 'changed', counts, ...(change && author.reverts && { change }) }
   }
 
   /** @throws WriteFailed */

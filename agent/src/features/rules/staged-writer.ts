@@ -7,6 +7,7 @@
  *     or one that breaks a staged rule
  *     any other write                   passes
  */
+
 import { createHash, randomUUID } from 'node:crypto'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { Work } from '../../lib/work.ts'
@@ -19,6 +20,7 @@ import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
 import type { RolloutStart, RuleWriteMap, Stager } from '../../platform/rules/staged.ts'
 import { ChangePlan, NEEDS_UPGRADE } from './change-plan.ts'
 import type { WritingNode } from './import-store.ts'
+import { storedRule } from './recording.ts'
 import type { RuleSet } from './rule-set.ts'
 import {
   type Author,
@@ -110,7 +112,8 @@ export class StagedWriter implements Stages {
     const { plan, counts, changes, author } = write
     const { rules } = this.#options
     if (this.stager === null || !mayBeStaged(write)) return null
-    const before = (name: string): CommonFields | null => storedRule(rules, name)
+    const before = (name: string): CommonFields | null =>
+      storedRule(rules, ...splitName(name))?.rule ?? null
     const group = groupOf(plan.writes, before)
     const start = await this.stager.begin({ writes: plan.writes, before, group, author })
     if (start === null) return null
@@ -142,12 +145,12 @@ export class StagedWriter implements Stages {
       ? `changes the ${splitName(held).join(' ')} too`
       : await breakage(rules, write.plan.writes, staged.writes)
     if (why === null && shared.length === 0) return []
-    if (why !== null && !author.overrules) throw new RolloutRunning(change.id, why)
+    if (why !== null && !author.reverts) throw new RolloutRunning(change.id, why)
     const skipped = [...change.skipped, ...shared]
     const isLeft = skipped.length <= SKIPPED_MAX && shared.length < staged.writes.size
-    if (why === null && isLeft && !author.overrules)
+    if (why === null && isLeft && !author.reverts)
       return [STAGED.set('', { ...change, skipped }, { ifIndex: record.index })]
-    const cause = author.overrules
+    const cause = author.reverts
       ? `an undo or rollback has overtaken it: it ${why ?? 'changes the same rules'}`
       : 'a later write has changed the same rules'
     return [...((await this.stager?.overtaken(change, cause)) ?? []), ...removal(staged)]
@@ -212,15 +215,9 @@ function removal({ record }: Staged): Operation[] {
 }
 
 function mayBeStaged({ author, plan }: CheckedWrite): boolean {
-  if (author === THE_CLUSTER || author.overrules || author.commits) return false
+  if (author === THE_CLUSTER || author.reverts || author.commits) return false
   for (const name of plan.writes.keys()) if (!NEVER_STAGED.includes(splitName(name)[0])) return true
   return false
-}
-
-function storedRule(rules: RuleSet, name: string): CommonFields | null {
-  const [kindName, id] = splitName(name)
-  const kind = rules.kinds.find(each => each.name === kindName)
-  return (kind && rules.stored(kind).get(id)?.rule) ?? null
 }
 
 function groupOf(

@@ -2,9 +2,7 @@
 import { hash } from 'node:crypto'
 import type { Need } from '../../platform/rules/kind.ts'
 import { type Place, placesOf, poolsOf } from '../../platform/sites/parts.ts'
-import { HIDDEN, type Site } from '../../platform/sites/site.ts'
-
-const SECRET_HEADER = /auth|token|key|secret|pass|cookie/i
+import { HIDDEN, SECRET_HEADER, type Site } from '../../platform/sites/site.ts'
 
 export function needsOf(site: Site): Need[] {
   const { aliases = [], acme = {}, limits = [] } = site

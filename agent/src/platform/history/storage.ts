@@ -38,8 +38,8 @@ export interface Entry {
 }
 
 export interface RecordedObject extends ChangedObject {
-  /** What undo needs besides `before`. No route returns it. */
-  readonly withheld?: unknown
+  /** Of the secrets that `before` and `after` leave out. No route returns them. */
+  readonly digests?: Partial<Record<'before' | 'after', string | undefined>>
 }
 
 export const HEAD = new Records<Head>('history-head')

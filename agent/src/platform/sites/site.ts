@@ -15,6 +15,8 @@ import { PASSWORD_HASH } from './passwords.ts'
 const PATHS_MAX = 64
 /** Stands for a secret that the reader may not see. */
 export const HIDDEN = '(hidden)'
+/** The names of headers whose values count as secrets. */
+export const SECRET_HEADER = /auth|token|key|secret|pass|cookie|signature|credential(?!s)/i
 
 /** Also reads `https://Shop.Example/`. An IPv4 address is a name too. */
 export const siteName = parsedBy(text => {

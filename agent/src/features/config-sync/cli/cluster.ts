@@ -1,7 +1,6 @@
 /** The requests that the commands of `config-sync` share. */
 
 import { randomUUID } from 'node:crypto'
-import { hostname, userInfo } from 'node:os'
 import { answerError, type ClientRequest, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -94,13 +93,4 @@ export function tooLarge(): Error {
   return failure(
     'the files are too large for one transaction (limits.body_bytes_max); push a part of them first',
   )
-}
-
-export function defaultAuthor({ env: { SUDO_USER } }: Context): string {
-  try {
-    return `${SUDO_USER ?? userInfo().username}@${hostname()}`
-  } catch {
-    // In a container, the user may have no name.
-    return `${process.getuid?.()}@${hostname()}`
-  }
 }

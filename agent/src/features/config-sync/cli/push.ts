@@ -5,6 +5,7 @@ import type { Command } from 'commander'
 import { did, PREVIEW_NOTICE } from '../../../cli/changes.ts'
 import { CommandError, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
+import { claimedAuthor } from '../../../cli/notes.ts'
 import type { FileDiff, FleetStatus, PushResult, Revision } from '../api-types.ts'
 import { readPrefix } from '../companion/agent.ts'
 import { TAKEN_NAME } from '../companion/taken-names.ts'
@@ -23,7 +24,6 @@ import type { PushRequest } from '../revisions/requests.ts'
 import type { MemberStatus } from './cluster.ts'
 import {
   askRevisions,
-  defaultAuthor,
   fetchFleetStatus,
   fetchStored,
   NO_REVISIONS,
@@ -170,7 +170,7 @@ function requestOf(context: Context, { directory, options, edits, base }: Plan):
   )
   return {
     ...{ message, force, dryRun: context.preview },
-    author: author ?? defaultAuthor(context),
+    author: author ?? claimedAuthor(context),
     // A pipeline names itself, and has a new directory each time.
     directory: author === undefined ? resolve(directory) : '',
     files: [...edits].map(([name, content]) => ({

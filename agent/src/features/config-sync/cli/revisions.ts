@@ -3,6 +3,7 @@
 import { did, firstLines, reportChange } from '../../../cli/changes.ts'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
+import { claimedAuthor } from '../../../cli/notes.ts'
 import type {
   FileDiff,
   FleetStatus,
@@ -13,7 +14,7 @@ import type {
   RevisionList,
 } from '../api-types.ts'
 import { diffFiles, formatDiff, printable } from '../revisions/files.ts'
-import { defaultAuthor, fetchStored, requireRevisions, sendRollback } from './cluster.ts'
+import { fetchStored, requireRevisions, sendRollback } from './cluster.ts'
 import { readFiles } from './directory.ts'
 import { awaitResults, reportResults, trialText } from './progress.ts'
 
@@ -96,7 +97,7 @@ export async function rollback(
   options: ChangeOptions,
 ): Promise<void> {
   if (context.preview) return previewRollback(context, to)
-  const { author = defaultAuthor(context), message = '' } = options
+  const { author = claimedAuthor(context), message = '' } = options
   const result = await sendRollback(context, { to, author, message })
   const { revision, canary } = result
   const lines = [canary && trialText(canary), revision && revisionText(revision, [])]
