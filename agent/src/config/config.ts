@@ -120,6 +120,7 @@ export interface Config {
     readonly reload: Settings['rules']['reload']
     /** requests per second; 0: hits of headers and pools are always estimated */
     readonly exactHitsBelow: number
+    readonly firstLabels?: Readonly<Record<string, string>>
   }
   readonly sites: {
     readonly http: number
@@ -291,7 +292,7 @@ function toConfig(valid: Settings, file: string): Config {
     allowedPages: { origins: server.allowed_origins, hosts: server.allowed_hosts },
     traffic: { directory: pathOrNull(valid.traffic.directory) },
     edge: { socket: pathOrNull(edge.socket), prefixes: edge.prefixes },
-    rules: { reload: valid.rules.reload, exactHitsBelow: valid.rules.exact_hits_below },
+    rules: { reload: valid.rules.reload, exactHitsBelow: valid.rules.exact_hits_below, ...(valid.rules.first_labels && { firstLabels: valid.rules.first_labels }) },
     sites: siteSettings(valid, directory),
     ...(tracing.endpoint !== undefined && {
       tracing: { endpoint: tracing.endpoint, perSecondMax: tracing.per_second_max },

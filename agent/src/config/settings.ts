@@ -4,6 +4,7 @@
  * written for the earlier program still load.
  */
 
+import { LABELS } from '../lib/labels.ts'
 import { isIP } from 'node:net'
 import { z } from 'zod'
 import { AGENT_SOCKET_BYTES_MAX } from '../os/sockets.ts'
@@ -174,6 +175,9 @@ const rules = z.strictObject({
     .describe(
       'Requests per second below which this gateway counts every hit. Above it, hits of headers and pools are estimated, which is faster. 0: always estimated.',
     ),
+  first_labels: LABELS.optional().describe(
+    'Written by `raft-nginx init --label`: the labels that this node gives itself once, as the leader. To change them, use `raft-nginx gateway label`.',
+  ),
 })
 
 const sites = z.strictObject({

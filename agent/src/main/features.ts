@@ -89,6 +89,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     sites: certificates && new SiteSecrets(certificates.certificates),
   })
   const gateway = compiler?.gateways.local ?? null
+  const pools = await start(POOLS, { book: rules, gateway })
   const traffic = await start(TRAFFIC, { rules, gateway, edgeReads })
   return {
     tokens,
@@ -104,8 +105,9 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       certificates: certificates?.sites,
       buckets: limits?.buckets,
     }),
-    pools: await start(POOLS, { book: rules, gateway: compiler?.gateways.local ?? null }),
+    pools,
     sites: await start(SITES, {
+      prober: pools?.rounds ?? null,
       rules,
       tokens,
       gateways: compiler?.gateways ?? null,
@@ -117,7 +119,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     cluster: null,
     backup: await start(BACKUP, undefined),
     enrolment: await start(ENROLMENT, undefined),
-    joinTokens: await start(JOIN_TOKENS, undefined),
+    joinTokens: await start(JOIN_TOKENS, rules),
     rotation,
     tracing: await start(TRACING, undefined),
     certificates,
@@ -126,6 +128,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       edgeCache: edgeReads,
       configSync: configSync?.tracker ?? null,
       rules: gateway,
+      groups: rules?.groups ?? null,
       visitors: traffic?.monitor ?? null,
       openings: secure,
       secrets: rotation,

@@ -1,11 +1,12 @@
 /** The way of `raft-nginx apply`: read the file, plan, show the difference, write, wait. */
+import { ALL_GATEWAYS, isMembershipKind } from '../../platform/rules/groups.ts'
 import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
 import { listRules, readInput, sendChanges } from '../rules/commands.ts'
 import { storedOf } from './declared.ts'
 import { type Difference, differenceOf, idleNotes } from './difference.ts'
-import { readEntries } from './file/entries.ts'
+import { type Entry, readEntries } from './file/entries.ts'
 import { inOrder, type Mistake } from './file/mistakes.ts'
 import { sectionsOf } from './file/sections.ts'
 import { FILE_MIB_MAX } from './file/tree.ts'
@@ -23,6 +24,7 @@ import { report, totalsOf } from './report.ts'
 export interface ApplyOptions extends RemovalOptions {
   readonly name?: string
   readonly takeOver?: boolean
+  readonly group?: string
   readonly check?: boolean
 }
 
@@ -110,12 +112,18 @@ async function readSource(context: Context, file: string, options: ApplyOptions)
     text,
     kinds,
     sections,
-    entries,
+    entries: entries.map(entry => limitedTo(options.group, entry)),
     mistakes,
     owner,
     takesOver: options.takeOver ?? false,
     hasMistakes: mistakes.length > 0,
   }
+}
+
+function limitedTo(group: string | undefined, entry: Entry): Entry {
+  const { fields, section } = entry
+  if (!fields || !group || group === ALL_GATEWAYS || isMembershipKind(section.kind.name)) return entry
+  return { ...entry, fields: { group, ...fields } }
 }
 
 async function planOnCluster(context: Context, source: Source): Promise<Plan> {

@@ -26,6 +26,7 @@ export function addApplyCommands(program: Command): void {
       'the name by which the file owns its entries (default: its line "name:", or its host and path)',
       parseName,
     )
+    .option('--group <name>', 'limit the entries that name no group to this one')
     .option('--take-over', 'also own and change the entries that belong to another file')
     .option('--allow-removal', 'accept a file that is empty, or removes most of what it owns')
     .option(

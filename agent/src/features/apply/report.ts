@@ -76,14 +76,18 @@ export async function report(
   if (context.preview) return
   requireInForce(sites)
   // One reload takes all removed sites away.
-  const removed = difference.find(({ kind, action }) => kind === 'site' && action === 'remove')
-  if (removed) await awaitRemoval(context, removed.id)
+  const removed = difference.filter(({ kind, action }) => kind === 'site' && action === 'remove')
+  const byGroup = new Map(removed.map(({ id }) => [plan.before('site').get(id)?.rule.group, id]))
+  for (const [group, id] of byGroup) await awaitRemoval(context, id, { group })
   const others = plan.steps.flatMap(({ section: { kind }, id }) =>
     kind.name === 'site'
       ? []
       : { kind: kind.name, id, rule: plan.after(kind.name).get(id)?.rule ?? null },
   )
-  await confirmChanges(context, others, difference.length > 0)
+  const versions = plan.steps.flatMap(({ section: { kind }, id }) =>
+    [plan.before, plan.after].map(stored => stored(kind.name).get(id)?.rule),
+  )
+  await confirmChanges(context, others, difference.length > 0, versions)
 }
 
 /** The health checks have no verdict on a new server yet, so the servers of the sites that are shown are asked once. */
@@ -103,12 +107,12 @@ async function siteStatuses(
     .slice(0, LINES_MAX)
   const pools = new Set(shown.flatMap(name => poolsOf(after('site').get(name)?.rule ?? {})))
   const asked = [...pools].map(async name => {
-    const { servers = [], check } = (after('pool').get(name)?.rule ?? {}) as Partial<Pool>
+    const { servers = [], check, group } = (after('pool').get(name)?.rule ?? {}) as Partial<Pool>
     // Each gateway has its own socket.
     const up = servers.flatMap(({ address, state }) =>
       state === 'up' && !address.startsWith('unix:') ? address : [],
     )
-    return [name, await probe(context, up, check).catch(() => [])] as const
+    return [name, await probe(context, up, { check, group }).catch(() => [])] as const
   })
   const [sites, results] = await Promise.all([
     awaitSites(context, names, waitMs),

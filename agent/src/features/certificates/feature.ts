@@ -1,16 +1,16 @@
 /** The certificates of sites. `certificates.ts` has the overview. */
 
+import { storedSites } from './sites/stored-sites.ts'
 import type { Tokens } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import { isClosed } from '../../platform/openings.ts'
-import type { SiteTls } from '../../platform/sites/certificate.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { Certificates } from './certificates.ts'
 import { CertificateFiller } from './filler.ts'
 import { CERTIFICATE_ROUTES, type CertificateService } from './routes.ts'
-import { SiteFollower, type StoredSites } from './sites/site-certificates.ts'
+import { SiteFollower } from './sites/site-certificates.ts'
 import type { Certificate } from './store.ts'
 
 export { SiteSecrets } from './site-secrets.ts'
@@ -56,25 +56,6 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no certificates'),
   metrics: ({ certificates }, into) => addMetrics(into, certificates),
-}
-
-function storedSites(rules: RuleBook): StoredSites {
-  const kind = rules.kinds.find(({ name }) => name === 'site')
-  let sites: ReadonlyMap<string, SiteTls> | null = null
-  const now = () => {
-    sites ??= new Map<string, SiteTls>(kind && rules.all(kind))
-    return sites
-  }
-  return {
-    now,
-    read: () => rules.current().then(now),
-    onChange: listener =>
-      rules.onChange(kinds => {
-        if (!kinds.has('site')) return
-        sites = null
-        listener()
-      }),
-  }
 }
 
 function addMetrics(into: Metrics, { store, gateway }: Certificates): void {

@@ -1,4 +1,5 @@
 /** The part of `status` about rules. A cluster without rules has none. */
+import { labelText } from '../../platform/rules/groups.ts'
 import { formatTable } from '../../cli/context.ts'
 import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
 import { isWorthShowing, notesOf } from '../../platform/rules/gateway-state.ts'
@@ -13,8 +14,10 @@ const HEADER = ['gateway', 'rules', 'newest', 'in-force', 'compiled', 'reload']
 
 /** Lines to append; the first is empty. */
 export function rulesText(members: readonly Member[]): string[] {
-  if (!members.some(({ status }) => isWorthShowing(status?.rules))) return []
-  return ['', formatTable([HEADER, ...members.map(rowOf)]), ...noteLines(members)]
+  const hasLabels = members.some(({ status }) => status?.rules?.labels)
+  if (!hasLabels && !members.some(({ status }) => isWorthShowing(status?.rules))) return []
+  const header = hasLabels ? [...HEADER, 'groups', 'labels'] : HEADER
+  return ['', formatTable([header, ...members.map(rowOf)]), ...noteLines(members)]
 }
 
 /** Each note once, after the members that have it. */
@@ -30,7 +33,7 @@ function noteLines(members: readonly Member[]): string[] {
 function rowOf({ id, status }: Member): string[] {
   if (status === null) return [id, 'silent']
   if (!status.rules) return [id, 'unknown']
-  const { state, latest, inForce, compiled, reload, hasNginx } = status.rules
+  const { state, latest, inForce, compiled, reload, hasNginx, labels, groups = [] } = status.rules
   const indexes = [latest, inForce, compiled].map(index => String(index ?? '-'))
-  return [id, state, ...indexes, hasNginx ? reload : '-']
+  return [id, state, ...indexes, hasNginx ? reload : '-', ...(labels ? [groups.join(' ') || '-', labelText(labels)] : [])]
 }

@@ -33,7 +33,7 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
     const { node, clock, peers } = agent
     const local = localGateway(agent, rules, await startService(agent, rules, certificates))
     return {
-      gateways: new Gateways({ node, clock, local, send: peers.send ?? sendToOperatorPort }),
+      gateways: new Gateways({ node, clock, local, send: peers.send ?? sendToOperatorPort, groupsOf: id => rules.groups.groupsOf(id) }),
     }
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
@@ -44,7 +44,7 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
       const report = gateways.local.report()
       if (!cameThroughGateway(incoming)) return visibleReport(report, caller)
       // These name files of nginx's configuration, and quote them.
-      const { siteProblems, ...open } = report
+      const { siteProblems, labels, groups, ...open } = report
       return { ...open, waiting: report.waiting && HIDDEN, problem: report.problem && HIDDEN }
     },
   },

@@ -38,6 +38,7 @@ export interface LocalGateway {
 export interface GatewaysOptions extends Members {
   readonly local: LocalGateway
   readonly clock: Pick<Clock, 'now'>
+  groupsOf?(node: string): string[]
 }
 
 export interface Order {
@@ -71,7 +72,7 @@ export class Gateways {
 
   async all(token: string | null): Promise<MemberRules[]> {
     const results = await askAll(this.#options, this.#survey(token))
-    return results.map(({ member, value }) => ({ node: member.id, ...value }))
+    return results.map(({ member, value }) => ({ ...this.#named(member.id), ...value }))
   }
 
   /** As `all`, but a member to which this one has lost its link gets little time. */
@@ -81,7 +82,7 @@ export class Gateways {
     const results = members.map(async member => {
       const isLost = links.some(({ peer, lastError }) => peer === member.id && lastError !== null)
       const question = isLost ? { ...survey, timeoutMs: LOST_MS } : survey
-      return { node: member.id, ...(await askOne(this.#options, member, question)) }
+      return { ...this.#named(member.id), ...(await askOne(this.#options, member, question)) }
     })
     return Promise.all(results)
   }
@@ -96,10 +97,10 @@ export class Gateways {
       if (!members.some(member => member.id === name)) this.#known.delete(name)
     }
     const results = members.map(async member => {
-      if (member.id === id) return { node: id, rules: this.local.report(), failure: '' }
+      if (member.id === id) return { ...this.#named(id), rules: this.local.report(), failure: '' }
       const link = links.find(({ peer }) => peer === member.id)
       const result = await this.#ifWithoutMemory(member, link?.lastError ?? null, token)
-      return result === null ? [] : { node: member.id, ...result }
+      return result === null ? [] : { ...this.#named(member.id), ...result }
     })
     return (await Promise.all(results)).flat()
   }
@@ -142,6 +143,11 @@ export class Gateways {
       },
     })
     return { ...result, node }
+  }
+
+  #named(node: string): Pick<MemberRules, 'node' | 'groups'> {
+    const groups = this.#options.groupsOf?.(node) ?? []
+    return groups.length === 0 ? { node } : { node, groups }
   }
 
   async #ifWithoutMemory(

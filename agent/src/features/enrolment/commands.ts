@@ -1,3 +1,6 @@
+import type { Labels } from '../../platform/rules/groups.ts'
+import { parseLabels } from '../../lib/labels.ts'
+import { messageOf } from '../../lib/error-message.ts'
 import { InvalidArgumentError } from 'commander'
 import type { z } from 'zod'
 import type { Command } from '../../cli/command.ts'
@@ -68,6 +71,7 @@ function withNodeOptions(command: Command): Command {
       'URL of this nginx for redirected clients (default: from --listen)',
       parserOf(gateway),
     )
+    .option('--label <name=value>', 'a label of this gateway, for groups; may be repeated', parseLabel)
   return withSetUpOptions(command)
 }
 
@@ -77,5 +81,13 @@ function parserOf(setting: z.ZodType): (text: string) => string {
     const issue = setting.safeParse(text).error?.issues.at(-1)
     if (issue === undefined) return text
     throw new InvalidArgumentError(`It ${issue.message}.`)
+  }
+}
+
+function parseLabel(text: string, earlier: Labels = {}): Labels {
+  try {
+    return parseLabels([...Object.entries(earlier).map(pair => pair.join('=')), ...text.split(',')])
+  } catch (error) {
+    throw new InvalidArgumentError(`${messageOf(error)}.`)
   }
 }

@@ -1,5 +1,6 @@
 /** Certificates for new hosts and for members. Each body carries its own proof, which the `Registrar` checks. */
 
+import type { RuleBook } from '../rules/feature.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { route } from '../../http/route.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
@@ -98,10 +99,10 @@ export const ENROLMENT: Feature<Enrolment> = {
 }
 
 /** The leader's part in join tokens. On every node: the leader may be one without `peer_tls.ca_key`. */
-export const JOIN_TOKENS: Feature<TokenKeeper> = {
+export const JOIN_TOKENS: Feature<TokenKeeper, RuleBook | null> = {
   routes: TOKEN_ROUTES,
-  start(agent) {
-    const keeper = new TokenKeeper(agent)
+  start(agent, rules) {
+    const keeper = new TokenKeeper({ ...agent, rules })
     untilStopping(
       agent,
       agent.ledger.onChange(() => keeper.tidy()),

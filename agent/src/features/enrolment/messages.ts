@@ -1,4 +1,5 @@
 /** What hosts send each other to join and to renew certificates. `registrar.ts` shows the order. */
+import { LABELS } from '../../lib/labels.ts'
 import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
 import { parseHostPort } from '../../os/sockets.ts'
@@ -37,6 +38,8 @@ export const application = z.object({
       return host !== '' && port > 0
     }),
   voter: z.boolean(),
+  /** They replace those of an earlier node with its name. */
+  labels: LABELS.optional(),
   /** PEM */
   publicKey: z.string(),
 })
@@ -91,6 +94,8 @@ export const welcome = z.object({
   members: z.array(z.object({ id: z.string(), address: z.string(), raftBind: z.string() })),
   /** `certificates.key_file`, encrypted for the applicant; only in the step `join` */
   keyFile: z.object({ publicKey: z.string(), encrypted: z.string() }).nullish(),
+  /** Missing: a member is older than version 1.2, and the labels were dropped. */
+  takesLabels: z.boolean().optional(),
   /** for `agent.json` */
   settings: z.record(z.string(), z.unknown()),
 })

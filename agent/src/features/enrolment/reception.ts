@@ -73,6 +73,7 @@ export class Reception {
         .filter(({ address }) => address !== '')
         .sort((a, b) => Number(b.id === config.nodeId) - Number(a.id === config.nodeId))
         .map(({ id, address, raftBind }) => ({ id, address, raftBind })),
+      ...(applied.labels && ledger.isAvailable && { takesLabels: true }),
       settings: sharedSettings(config, this.#options.node.status()),
       // Without it, the new agent fetches the key when it needs it.
       keyFile: joins ? parsedOrNull(() => wrapKeyFile(config.certificates.keyFile, pem)) : null,

@@ -1,4 +1,5 @@
 /** Applies the rules of `admission.ts` on the leader. It needs no key of the CA, which a new leader may lack. */
+import { type RuleBook, writeLabels } from '../rules/feature.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MembershipChange } from '../../node/node-api.ts'
 import { catchUp, WriteFailed } from '../../platform/records.ts'
@@ -19,7 +20,10 @@ import { EnrolmentRefused } from './registrar.ts'
 const PENDING_MS = 4_000
 const RETRY_MS = 20
 
-type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger'>
+type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger'> & {
+  /** Null: the state machine stores no rules. */
+  readonly rules?: RuleBook | null
+}
 
 /** The methods reject with `EnrolmentRefused` or `WriteFailed`. */
 export class TokenKeeper {
@@ -32,6 +36,22 @@ export class TokenKeeper {
 
   async admit(request: AdmissionRequest): Promise<NodeId> {
     return (await this.#change(state => planAdmission(state, request))).node
+  }
+
+  /** Before the host's agent starts, so that it has the rules of its groups from its first request on. */
+  async #label(node: NodeId, { labels, step }: AdmissionRequest): Promise<void> {
+    const { rules } = this.#options
+    if (labels === undefined || step === 'withdraw') return
+    if (!rules)
+      throw new EnrolmentRefused('BAD_CHANGE', 'this cluster stores no rules: leave out --label')
+    if (step === 'check') return
+    const written = await writeLabels(rules, node, labels)
+    if (written.kind === 'failed') throw new WriteFailed(written.outcome)
+    if (written.kind !== 'changed')
+      throw new EnrolmentRefused(
+        'CHANGE_PENDING',
+        `the labels are not stored: ${'why' in written ? written.why : 'try again'}`,
+      )
   }
 
   async enter(entry: TokenEntry, by: NodeId): Promise<void> {

@@ -26,6 +26,7 @@ const ANY_ADDRESS = '192.0.2.1'
 export function explain(world: World, visit: Visit): Explanation {
   const trail = new Trail()
   if (world.lag !== null) trail.note('gateway', world.lag, { effect: 'may-answer' })
+  noteGateway(world, trail)
   const port = portFor(world, visit)
   const unsafe =
     visit.scheme === 'https' && port.isTls ? handshake(world, visit, port, trail) : null
@@ -39,6 +40,16 @@ export function explain(world: World, visit: Visit): Explanation {
     outcome:
       unsafe && outcome.reason === 'no-site' ? { ...outcome, status: null } : (unsafe ?? outcome),
   }
+}
+
+/** Why other gateways may answer otherwise. */
+function noteGateway({ groups = [], rollout }: World, trail: Trail): void {
+  if (groups.length > 0) trail.note('gateway', `with the rules of its groups: ${groups.join(', ')}`)
+  if (rollout)
+    trail.note(
+      'gateway',
+      `${rollout.isHere ? 'with' : 'without'} the staged change of rollout ${rollout.id}`,
+    )
 }
 
 function malformed({ scheme, path, method }: Visit, { isTls, number }: Port): Outcome | null {
@@ -130,10 +141,12 @@ function whyNoSite(
   { host, scheme }: Visit,
   server: Server | undefined,
 ): string | null {
-  const all = [...world.sites].map(([id, site]) => ({ id, site, names: namesOf(id, site) }))
+  const all = [...(world.otherSites ?? []), ...world.sites].map(([id, site]) => ({ id, site, names: namesOf(id, site) }))
   const { id, site } = serverFor(all, host)?.server ?? {}
   if (id === undefined || site === undefined || (server?.kind === 'site' && server.id === id))
     return null
+  if (world.otherSites?.has(id))
+    return `the site ${id} is limited to the group ${site.group}, and ${world.gateway} is not in it`
   if (site.off) return `the site ${id} is switched off`
   if (site.tls === 'off' && scheme === 'https') return `the site ${id} has no TLS`
   const [problem] = problemsOf(world, id)

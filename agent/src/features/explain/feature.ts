@@ -74,6 +74,9 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
   const report = gateway.report()
   const kindOf = (name: string) => rules.kinds.find(kind => kind.name === name)
   const kind = kindOf('site')
+  const stored = [...(kind ? set.stored(kind) : [])].map(([id, { rule }]) => [id, rule as Site] as const)
+  const served = new Map<string, Site>(kind && rules.here.all(kind))
+  const [{ nodeId }, staged] = [agent.config, rules.staged.current]
   const steps = rules.kinds
     .flatMap(({ name, step }) => (step ? { name, order: step.order } : []))
     .sort((a, b) => a.order - b.order)
@@ -81,13 +84,16 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
   const isBehind = Math.min(report.inForce ?? 0, report.reloaded ?? 0) < rules.index
   const cause = obstacleOf(report) || 'they are on their way'
   return {
-    ...{ gateway: agent.config.nodeId, ports: agent.config.sites, ownServers, steps },
-    sites: new Map([...(kind ? set.stored(kind) : [])].map(([id, { rule }]) => [id, rule as Site])),
+    ...{ gateway: nodeId, ports: agent.config.sites, ownServers, steps },
+    sites: new Map([...stored.filter(([, { off }]) => off), ...served]),
+    otherSites: new Map(stored.filter(([id, { off, group }]) => group && !off && !served.has(id))),
+    groups: rules.groups.groupsOf(nodeId),
+    rollout: staged && { id: staged.id, isHere: staged.gateways.includes(nodeId) },
     siteProblems: report.siteProblems ?? [],
     lag: isBehind ? `this is by the stored rules, which nginx may not have yet: ${cause}` : null,
     rule(name, id) {
       const kind = kindOf(name)
-      const rule = kind && rules.all(kind).get(id)
+      const rule = kind && rules.here.all(kind).get(id)
       return kind && rule ? { rule, summary: kind.summary(rule, id) } : null
     },
     row: name =>
@@ -95,7 +101,7 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
         ? steps.join(' ')
         : rules.kinds.map(kind => set.rowsOf(kind).rows.get(name)).find(text => text !== undefined),
     debtOf: key => buckets.debtOf(key, agent.clock.now()),
-    serversOf: pool => serversOfPool(rules, pool),
+    serversOf: pool => serversOfPool(rules.here, pool),
     certificateFor: host => certificates.servedFor(host),
     certificateOf: (id, site) => certificates.stateOf(id, site).summary,
   }

@@ -12,6 +12,12 @@ export interface World {
   readonly ports: { readonly http: number; readonly https: number }
   /** also those that are switched off */
   readonly sites: ReadonlyMap<string, Site>
+  /** those of groups that this gateway is not in */
+  readonly otherSites?: ReadonlyMap<string, Site>
+  /** those that it is in */
+  readonly groups?: readonly string[]
+  /** the one that runs, and whether its change has reached this gateway */
+  readonly rollout?: { readonly id: number; readonly isHere: boolean } | null
   readonly siteProblems: readonly SiteProblem[]
   /** A string says why they are not known. */
   readonly ownServers: readonly OwnServer[] | string

@@ -26,7 +26,7 @@ export const FLEET = {
   },
 } satisfies Feature<
   FleetView,
-  Pick<FleetOptions, 'edgeCache' | 'configSync' | 'rules' | 'openings' | 'secrets' | 'visitors'>
+  Pick<FleetOptions, 'edgeCache' | 'configSync' | 'rules' | 'groups' | 'openings' | 'secrets' | 'visitors'>
 >
 
 /**

@@ -100,6 +100,8 @@ const member = z.object({
     .string()
     .nullable()
     .describe('Why the responding member has no Raft connection to it; null: it has one.'),
+  labels: z.record(z.string(), z.string()).optional().describe('Missing if it has none.'),
+  groups: z.array(z.string()).optional().describe('Those that it is in; missing without labels.'),
   status: memberState.nullable().describe('Null: its agent does not respond.'),
 })
 const problem = condition.extend({

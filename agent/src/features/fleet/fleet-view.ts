@@ -25,6 +25,7 @@ import { HOUR_MS, ofLastHour, STEP_MS } from './report.ts'
 
 export interface FleetOptions extends RecorderOptions, Pick<Fleet, 'cluster' | 'machine'> {
   readonly send: SendToAgent
+  readonly groups?: { membershipOf(node: string): Pick<FleetMember, 'labels' | 'groups'> } | null
 }
 
 type Received = MemberAnswer & { readonly offsetMs: number }
@@ -198,6 +199,7 @@ export class FleetView {
       membership: role,
       address,
       gateway,
+      ...this.#options.groups?.membershipOf(id),
       lag: id === leader?.id ? 0 : (lags.find(({ peer }) => peer === id)?.lag ?? null),
       linkError: link === undefined || link.connected ? null : (link.lastError ?? 'not connected'),
       status: own && { ...own.status, startedAt: own.status.startedAt + own.offsetMs },

@@ -18,7 +18,7 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
       nginx: socket === null ? null : new NginxCounters(socket),
       findRule: (name, id) => {
         const kind = kinds.get(name)
-        return kind && rules.all(kind).get(id)
+        return kind && (rules.here.all(kind).get(id) ?? rules.all(kind).get(id))
       },
       onRequests: requests => rules.nginx?.countRequests(requests),
       peers: () => node.status().members.flatMap(({ id }) => (id === config.nodeId ? [] : id)),
@@ -31,8 +31,10 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
     rules.silentMembers = () => counts.silentMembers
     rules.crowdedLimits = () => counts.crowding.limits
     const follow = () => {
-      const hasRules = rules.kinds.some(kind => rules.all(kind).size > 0)
-      counts.follow({ hasRules, hasLimits: rules.all(LIMIT).size > 0 })
+      // Also without rules of its own: the others would take this member for silent.
+      const hasRules =
+        rules.staged.current !== null || rules.kinds.some(kind => rules.all(kind).size > 0)
+      counts.follow({ hasRules, hasLimits: rules.here.all(LIMIT).size > 0 })
     }
     follow()
     untilStopping(agent, rules.onChange(follow), () => counts.stop())

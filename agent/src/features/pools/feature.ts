@@ -7,6 +7,7 @@
  *
  * njs/src/pools/pool.ts has the way of a request.
  */
+import { Rounds } from './rounds.ts'
 import { refuse } from '../../http/reply.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
@@ -25,10 +26,13 @@ export { probeServers, type ServerProbe } from './probe.ts'
 export type { Pool, PoolServer } from './schema.ts'
 export { serverStatuses, serversOfPool } from './status.ts'
 
+export type Prober = Pick<Rounds, 'probe'>
+
 export interface Pools {
   readonly book: RuleBook
   readonly registry: Registry
   readonly requests: RequestWatch
+  readonly rounds: Rounds
 }
 
 export interface Needs {
@@ -51,14 +55,16 @@ export const POOLS: Feature<Pools, Needs> = {
       fillSocket,
       report: () => gateway.report(),
     })
+    const rounds = new Rounds({ book, node, send })
     untilStopping(
       agent,
-      startHealthChecks({ book, node, clock, logger }),
+      startHealthChecks({ book, rounds, node, clock, logger }),
+      book.onChange(() => rounds.forgetOutdated()),
       registry.start(),
       book.onChange(kinds => requests.note(kinds)),
     )
     if (fillSocket !== null) void withdrawTunnels(fillSocket)
-    return { book, registry, requests }
+    return { book, registry, requests, rounds }
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no pools'),
 }

@@ -1,10 +1,11 @@
 /**
- * Active health checks. One member checks the servers of all pools and looks up their host names (`cluster-job.ts`).
+ * Active health checks. One member has the servers of all pools checked, and their host names looked up (`cluster-job.ts`).
  *
- *     pool ─▶ pool-monitor.ts ─▶ rule of the kind `health` ─▶ every agent: kinds.ts ─▶ its nginx
+ *     pool ─▶ rounds.ts ─▶ pool-monitor.ts ─▶ rule of the kind `health` ─▶ every agent: kinds.ts ─▶ its nginx
  *
  * Only a changed verdict is written. Verdicts do not expire, so a gateway that is cut off keeps the last ones, and the
- * next checker continues from them.
+ * next checker continues from them. A staged version of a pool has findings of its own, so a wrong check in it takes no server
+ * from the other gateways.
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
@@ -16,11 +17,9 @@ import {
   startClusterJob,
 } from '../../platform/cluster-job.ts'
 import type { RuleBook } from '../rules/feature.ts'
-import { hasHostName } from './addresses.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
-import { PoolMonitor } from './pool-monitor.ts'
+import { needsMonitor, type Round, type Rounds, stagedPool } from './rounds.ts'
 import type { Health, Pool, RegisteredServers } from './schema.ts'
-import { withRegistered } from './servers.ts'
 
 const TICK_MS = 50
 /** Time between two lookups of host names in a pool without a check. */
@@ -28,15 +27,23 @@ const LOOKUP_MS = 5_000
 
 export interface HealthCheckerOptions extends Pick<ClusterJobOptions, 'node' | 'clock' | 'logger'> {
   readonly book: RuleBook
+  readonly rounds: Pick<Rounds, 'run'>
+}
+
+/** What the findings about one pool depend on. */
+interface Versions {
+  readonly stored: Pool | undefined
+  readonly staged: Pool | undefined
+  readonly registered: RegisteredServers | undefined
 }
 
 interface Watch {
-  readonly monitor: PoolMonitor
-  /** as it was in the last round; a change makes the next one due */
-  pool: Pool | undefined
-  registered: RegisteredServers | undefined
-  dueAt: number
+  /** as they were in the last round; a change makes the next one due */
+  readonly versions: Versions
+  readonly dueAt: number
   isBusy: boolean
+  /** No member of its group has answered. */
+  isUnchecked: boolean
 }
 
 /** Call it on every member. @returns stops it */
@@ -51,16 +58,23 @@ export function startHealthChecks(options: HealthCheckerOptions): Cancel {
 
 /** Includes pools whose findings are left to be removed. */
 function poolsToWatch(book: RuleBook): Set<string> {
-  const registered = book.all(REGISTERED)
-  const watched = [...book.all(POOL)].filter(([name, pool]) =>
-    needsMonitor(pool, registered.get(name)),
-  )
-  return new Set([...watched.map(([name]) => name), ...book.all(HEALTH).keys()])
+  const names = [...book.all(POOL).keys(), ...book.staged.idsOf(POOL.name)].filter(name => {
+    const { stored, staged, registered } = versionsOf(book, name)
+    return [stored, staged].some(pool => pool && needsMonitor(pool, registered))
+  })
+  return new Set([...names, ...book.all(HEALTH).keys()])
 }
 
-function needsMonitor(pool: Pool, registered: RegisteredServers | undefined): boolean {
-  if ((pool.check ?? pool.slowStartMs) !== undefined) return true
-  return withRegistered(pool, registered).servers.some(server => hasHostName(server.address))
+function versionsOf(book: RuleBook, name: string): Versions {
+  const [stored, registered] = [book.all(POOL).get(name), book.all(REGISTERED).get(name)]
+  return { stored, staged: stagedPool(book, name), registered }
+}
+
+function isCurrent(book: RuleBook, name: string, { versions }: Watch): boolean {
+  const { stored, staged, registered } = versionsOf(book, name)
+  return (
+    stored === versions.stored && staged === versions.staged && registered === versions.registered
+  )
 }
 
 async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promise<void> {
@@ -68,14 +82,13 @@ async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promi
   const watches = new Map<string, Watch>()
   const failed = new AbortController()
   const startIfDue = (name: string): void => {
-    const pool = book.all(POOL).get(name)
-    const watch = watches.get(name) ?? newWatch(book.all(HEALTH).get(name))
+    const last = watches.get(name)
+    if (last && (last.isBusy || (isCurrent(book, name, last) && clock.now() < last.dueAt))) return
+    const versions = versionsOf(book, name)
+    const { intervalMs = LOOKUP_MS } = versions.stored?.check ?? versions.staged?.check ?? {}
+    const isUnchecked = last?.isUnchecked ?? false
+    const watch = { versions, dueAt: clock.now() + intervalMs, isBusy: true, isUnchecked }
     watches.set(name, watch)
-    if (watch.isBusy || (isCurrent(book, name, watch) && clock.now() < watch.dueAt)) return
-    watch.pool = pool
-    watch.registered = book.all(REGISTERED).get(name)
-    watch.dueAt = clock.now() + (pool?.check?.intervalMs ?? LOOKUP_MS)
-    watch.isBusy = true
     runRound(options, lease, name, watch).catch(error => failed.abort(error))
   }
   for (let names = poolsToWatch(book); names.size > 0; names = poolsToWatch(book)) {
@@ -86,32 +99,45 @@ async function checkPools(options: HealthCheckerOptions, lease: JobLease): Promi
   }
 }
 
-function newWatch(stored: Health | undefined): Watch {
-  const monitor = new PoolMonitor(stored)
-  return { monitor, pool: undefined, registered: undefined, dueAt: 0, isBusy: false }
-}
-
-function isCurrent(book: RuleBook, name: string, { pool, registered }: Watch): boolean {
-  return book.all(POOL).get(name) === pool && book.all(REGISTERED).get(name) === registered
-}
-
 async function runRound(
-  { book, node, logger }: HealthCheckerOptions,
+  { book, rounds, logger }: HealthCheckerOptions,
   { signal, guard }: JobLease,
   name: string,
   watch: Watch,
 ): Promise<void> {
-  const { pool, registered, monitor } = watch
-  const isNeeded = pool !== undefined && needsMonitor(pool, registered)
-  const findings = isNeeded ? await monitor.round(withRegistered(pool, registered)) : null
-  const health = findings && { checker: node.status().id, ...findings }
+  const { versions } = watch
+  const [own, staged] = await Promise.all(
+    [versions.stored, versions.staged].map((pool, at) =>
+      pool && needsMonitor(pool, versions.registered) ? rounds.run(name, pool, at === 1) : undefined,
+    ),
+  )
+  const isUnchecked = own === null || staged === null
+  if (isUnchecked && !watch.isUnchecked)
+    logger.warn({ pool: name }, "no gateway of the pool's group answers, so its verdicts stay")
+  watch.isUnchecked = isUnchecked
   const stored = book.all(HEALTH).get(name) ?? null
+  const health = own === null ? stored : healthOf(own, staged, versions.staged !== undefined)
   if (!signal.aborted && isCurrent(book, name, watch) && !isDeepStrictEqual(health, stored)) {
     const { kind } = await book.writeBehind({ kind: HEALTH.name, id: name, rule: health }, guard)
     if (kind !== 'changed') throw new Error(`cannot store the health of the pool ${name} (${kind})`)
     logVerdicts(logger, name, health, stored)
   }
   watch.isBusy = false
+}
+
+/** The addresses of staged host names are also kept with the others, so that every gateway has them at the commit. */
+function healthOf(
+  own: Round | undefined,
+  staged: Round | null | undefined,
+  isStaged: boolean,
+): Health | null {
+  const checker = (own ?? staged)?.checker
+  if (checker === undefined) return null
+  const nothing = { servers: {}, names: {} }
+  const health = { checker, ...(own?.findings ?? nothing) }
+  if (!isStaged) return health
+  const findings = staged?.findings ?? nothing
+  return { ...health, names: { ...findings.names, ...health.names }, staged: findings }
 }
 
 function logVerdicts(

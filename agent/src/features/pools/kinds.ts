@@ -139,6 +139,10 @@ export const HEALTH: RuleKind<Health> = {
   scope: { kind: 'pool', names: id => [id] },
   servers: ({ names }) => Object.values(names).flat(),
   newIn12: ({ services, started }) => ((services ?? started) ? 'SRV records or slow start' : null),
+  follows: {
+    kind: 'pool',
+    whileStaged: health => (health.staged ? { checker: health.checker, ...health.staged } : health),
+  },
   summary({ checker, servers, started }) {
     const all = Object.entries(servers)
     if (all.length === 0 && started) return `slow starts are timed by ${checker}`

@@ -64,14 +64,16 @@ export class RequestWatch {
             : `its agent does not answer (${message}), and its nginx may still send requests`,
         ),
     })
-    return summed(answers.map(({ member, value }) => ({ ...value, node: member.id })))
+    const group = book.all(POOL).get(question.pool)?.group
+    const concerned = answers.filter(({ member }) => book.groups.isIn(member.id, group))
+    return summed(concerned.map(({ member, value }) => ({ ...value, node: member.id })))
   }
 
   async #own({ pool, servers, index = 0 }: RequestsQuestion): Promise<Own> {
     const { book, fillSocket } = this.#options
     const report = this.#options.report()
     if (!report.hasNginx) return blocked('')
-    const names = book.all(HEALTH).get(pool)?.names
+    const names = book.here.all(HEALTH).get(pool)?.names
     const resolved = await Promise.all(
       servers.map(async name => (hasHostName(name) ? (names?.[name] ?? lookUp(name)) : [name])),
     )
@@ -92,11 +94,11 @@ export class RequestWatch {
   }
 
   #served(name: string): string[] {
-    const { book } = this.#options
-    const pool = book.all(POOL).get(name)
+    const { here } = this.#options.book
+    const pool = here.all(POOL).get(name)
     if (pool === undefined || pool.dryRun) return []
-    const whole = withRegistered(pool, book.all(REGISTERED).get(name))
-    return usableServers(whole, book.all(HEALTH).get(name)).map(({ address }) => address)
+    const whole = withRegistered(pool, here.all(REGISTERED).get(name))
+    return usableServers(whole, here.all(HEALTH).get(name)).map(({ address }) => address)
   }
 }
 

@@ -3,10 +3,8 @@
 import { hasHostName, socketPathOf } from './addresses.ts'
 import { HostNames } from './host-names.ts'
 import { type ProbeResult, probe } from './probe.ts'
-import type { Check, Health, Pool, Verdict } from './schema.ts'
+import type { Check, Findings, Health, Pool, Verdict } from './schema.ts'
 import { resolvedServers, servingServers } from './servers.ts'
-
-export type Findings = Pick<Health, 'servers' | 'names' | 'services' | 'started'>
 
 export class PoolMonitor {
   readonly #names: HostNames

@@ -1,4 +1,5 @@
 /** `/v1/pools`: the routes that store nothing. server-routes.ts has the others. */
+import { GROUP_NAME } from '../../platform/rules/kind.ts'
 import { z } from 'zod'
 import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
@@ -17,8 +18,8 @@ import { authorOf, type RuleBook } from '../rules/feature.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
 import { POOL } from './kinds.ts'
 import type { RequestWatch } from './open-requests.ts'
-import { probeServers } from './probe.ts'
-import { checkSchema, PROBE_PATH } from './schema.ts'
+import { ROUND_PATH, type Rounds, roundAnswer, roundQuestion } from './rounds.ts'
+import { checkSchema, PROBE_PATH, probeAnswer } from './schema.ts'
 import { poolStatus } from './status.ts'
 
 /** Without a leader, a node goes by the rules that it has. */
@@ -27,12 +28,7 @@ const LEADER_WAIT_MS = 1_000
 const question = z.strictObject({
   servers: z.array(SERVER_ADDRESS).max(SERVERS_MAX),
   check: checkSchema.optional().describe('Without it, a server passes if it accepts a connection.'),
-})
-
-const answer = z.strictObject({
-  servers: z.array(
-    z.strictObject({ address: z.string(), passed: z.boolean(), detail: z.string() }),
-  ),
+  group: GROUP_NAME.optional().describe('A member of this group asks, if one answers.'),
 })
 
 /** Tells which pools the caller may read. */
@@ -56,7 +52,7 @@ const FOR_VIEWERS = {
   responses: THROUGH_GATEWAY,
 } as const
 
-export const POOL_ROUTES: readonly RouteOf<{ book: RuleBook; requests: RequestWatch }>[] = [
+export const POOL_ROUTES: readonly RouteOf<{ book: RuleBook; requests: RequestWatch; rounds: Rounds }>[] = [
   route(`GET ${POOLS_PATH}`, {
     ...FOR_VIEWERS,
     name: 'pools',
@@ -99,14 +95,30 @@ export const POOL_ROUTES: readonly RouteOf<{ book: RuleBook; requests: RequestWa
   route(`POST ${PROBE_PATH}`, {
     ...FOR_ADMINS,
     name: 'pools-probe',
+    forPeers: true,
     needsKeys: true,
     forPage: true,
     tag: 'cluster',
     summary: 'Check servers once, from this member. Nothing is stored.',
     body: { schema: question },
-    reply: { description: 'The results, in the same order.', schema: answer },
+    reply: { description: 'The results, in the same order.', schema: probeAnswer },
     responses: THROUGH_GATEWAY,
     examples: [{ name: 'a closed port', body: { servers: ['127.0.0.1:1'] }, status: 200 }],
-    handle: async (_, { body }) => ({ servers: await probeServers(body.servers, body.check) }),
+    handle: async ({ rounds }, { body }) => ({
+      servers: await rounds.probe(body.servers, body.check, body.group),
+    }),
+  }),
+  route(`POST ${ROUND_PATH}`, {
+    ...FOR_ADMINS,
+    name: 'pools-round',
+    needsKeys: true,
+    forPeers: true,
+    tag: 'cluster',
+    summary: "For the leader: one round of a pool's health checks, by a member of its group.",
+    body: { schema: roundQuestion },
+    reply: { description: 'The leader stores them.', schema: roundAnswer },
+    responses: THROUGH_GATEWAY,
+    examples: [{ name: 'no such pool', body: { pool: 'none', isStaged: false, index: 0 }, status: 200 }],
+    handle: async ({ rounds }, { body }) => ({ findings: await rounds.answer(body) }),
   }),
 ]

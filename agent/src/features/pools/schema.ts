@@ -99,9 +99,7 @@ const verdict = z.strictObject({
 })
 
 /** What the checker has found out about the servers of a pool. */
-export const healthSchema = z.strictObject({
-  ...COMMON_FIELDS,
-  checker: LINE.describe('the member that holds the lock'),
+export const findingsSchema = z.strictObject({
   servers: z.record(IP_AND_PORT, verdict),
   names: z.record(LINE, z.array(IP_AND_PORT)).describe('addresses of servers with a host name'),
   services: z
@@ -114,5 +112,19 @@ export const healthSchema = z.strictObject({
     .describe('when the slow start of each server began, in Unix ms; 0: it is over'),
 })
 
+export const healthSchema = z.strictObject({
+  ...COMMON_FIELDS,
+  checker: LINE.describe('the member that asks the servers'),
+  ...findingsSchema.shape,
+  staged: findingsSchema.optional().describe('for the pool as the staged change has it'),
+})
+
+export const probeAnswer = z.strictObject({
+  servers: z.array(
+    z.strictObject({ address: z.string(), passed: z.boolean(), detail: z.string() }),
+  ),
+})
+
+export type Findings = z.infer<typeof findingsSchema>
 export type Verdict = z.infer<typeof verdict>
 export type Health = z.infer<typeof healthSchema>

@@ -1,5 +1,6 @@
 /** `rules …`, which works on every kind of rule, and the commands of this feature's own kinds. */
 
+import { addGroupCommands } from './cli/group-commands.ts'
 import { InvalidArgumentError } from 'commander'
 import { z } from 'zod'
 import type { Command } from '../../cli/command.ts'
@@ -83,6 +84,7 @@ export function addRuleCommands(program: Command, kinds: Kinds): Command {
   addAddressCommands(program)
   addPatternCommands(program)
   addMaintenanceCommands(program)
+  addGroupCommands(program)
   return parent
 }
 

@@ -1,4 +1,5 @@
 /** Rules that all gateways share. `rule-book.ts` has the overview. */
+import { labelFirstNode } from './first-labels.ts'
 import { refuse } from '../../http/reply.ts'
 import type { Cancel } from '../../os/clock.ts'
 import type { RuleKind } from '../../platform/rules/kind.ts'
@@ -12,6 +13,7 @@ import { ZoneSizes } from './zone-sizes.ts'
 export { authorOf, changeRules as writeRules, failureOf } from './routes.ts'
 export type { Author, RuleWrite } from './rule-writer.ts'
 export { BadRule } from './validation.ts'
+export { writeLabels } from './first-labels.ts'
 export type { RuleBook }
 
 /** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */
@@ -47,7 +49,7 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
         clock,
         logger,
       })
-      untilStopping(agent, serveNginx(agent, rules, zones))
+      untilStopping(agent, serveNginx(agent, rules, zones), labelFirstNode(agent, rules))
       return rules
     },
     // Only now have the other features begun to listen for changes.

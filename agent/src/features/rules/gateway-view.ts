@@ -63,11 +63,13 @@ export class GatewayView {
       this.#options.onChange(`${kind.name}/${id}`, isHere && rule !== null)
   }
 
+  /** @returns the rows of this gateway, and the kinds of all groups */
   *compile(faults: Map<string, RuleFault>): Work<RowsChanged> {
     yield* this.#placeStaged()
     if (this.#mayHaveOtherGroups) yield* this.#regroup()
-    yield* this.elsewhere.compile(new Map())
-    return yield* this.here.compile(faults)
+    const others = yield* this.elsewhere.compile(new Map())
+    const { kinds, rows } = yield* this.here.compile(faults)
+    return { kinds: new Set([...kinds, ...others.kinds]), rows }
   }
 
   #ruleOf<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string): Rule | null {

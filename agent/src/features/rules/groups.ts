@@ -19,6 +19,12 @@ export class Groups {
     return [...this.#rules.all(GROUP).keys()].filter(group => this.isIn(node, group)).sort()
   }
 
+  /** For reports; empty without labels. */
+  membershipOf(node: string): { labels?: Labels; groups?: string[] } {
+    const labels = this.#rules.all(GATEWAY).get(node)?.labels
+    return labels ? { labels, groups: this.groupsOf(node) } : {}
+  }
+
   /** @param group of a rule; missing: the rule is for all gateways */
   isIn(node: string, group: string | null | undefined): boolean {
     if (group === undefined || group === null) return true

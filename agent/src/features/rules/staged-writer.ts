@@ -43,6 +43,7 @@ const NEVER_STAGED: readonly string[] = ['health', 'registered', 'purge']
 const OVERTAKING: readonly string[] = ['deny', 'allow', 'purge']
 /** Beyond it, the staged change is dropped. */
 const SKIPPED_MAX = 1_000
+const NO_WRITES: RuleWriteMap = new Map()
 
 export interface StagedWriterOptions {
   readonly node: WritingNode
@@ -59,6 +60,7 @@ export class StagedWriter implements Stages {
   stager: Stager<Author> | null = null
   readonly #options: StagedWriterOptions
   #isStarting = false
+  #ids: { readonly writes: RuleWriteMap; readonly byKind: Map<string, string[]> } | null = null
 
   constructor(options: StagedWriterOptions) {
     this.#options = options
@@ -71,7 +73,18 @@ export class StagedWriter implements Stages {
   }
 
   get writes(): RuleWriteMap {
-    return this.#options.rules.staged?.writes ?? new Map()
+    return this.#options.rules.staged?.writes ?? NO_WRITES
+  }
+
+  /** Of the staged rules of a kind, also removals. */
+  idsOf(kind: string): readonly string[] {
+    const { writes } = this
+    if (this.#ids?.writes !== writes) this.#ids = { writes, byKind: new Map() }
+    const ids =
+      this.#ids.byKind.get(kind) ??
+      [...writes.keys()].filter(name => name.startsWith(`${kind}/`)).map(name => splitName(name)[1])
+    this.#ids.byKind.set(kind, ids)
+    return ids
   }
 
   /** @param gateways all that apply it from now on */

@@ -3,7 +3,7 @@ import { refuse } from '../../http/reply.ts'
 import type { SiteCertificates } from '../../platform/sites/certificate.ts'
 import type { Gateways } from '../compiler/feature.ts'
 import { type Feature, untilStopping } from '../feature.ts'
-import { POOL } from '../pools/feature.ts'
+import { POOL, type Prober } from '../pools/feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import type { Acl } from '../tokens/feature.ts'
 import { BadSite } from './changes.ts'
@@ -21,13 +21,14 @@ export interface Needs {
   readonly tokens: Pick<Acl, 'siteOfPool'>
   readonly gateways: Gateways | null
   readonly certificates: SiteCertificates | null
+  readonly prober: Prober | null
 }
 
 export const SITES: Feature<Sites, Needs> = {
   routes: SITE_ROUTES,
-  start(agent, { rules, tokens, gateways, certificates }) {
-    if (rules === null || gateways === null || certificates === null) return null
-    const sites = new Sites({ book: rules, gateways, certificates, settings: agent.config.sites })
+  start(agent, { rules, tokens, gateways, certificates, prober }) {
+    if (rules === null || gateways === null || certificates === null || prober === null) return null
+    const sites = new Sites({ book: rules, gateways, certificates, prober, settings: agent.config.sites })
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
     // So that it sees each change that needs a reload. The rule book logs why it cannot read.
     const follow = (kinds: ReadonlySet<string>): void => {

@@ -8,6 +8,7 @@
  * What must never happen: two sites have one name; a site loses a pool that it uses; a site's limit or maintenance meets a request
  * of another; a write is reported as in force while a gateway lacks it.
  */
+import { membersFor } from '../../platform/rules/groups.ts'
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import type { MemberRules } from '../../platform/rules/gateway-report.ts'
@@ -17,7 +18,7 @@ import type { SiteCertificates } from '../../platform/sites/certificate.ts'
 import { namesOf, pathKey, placesOf, poolsOf } from '../../platform/sites/parts.ts'
 import type { Site } from '../../platform/sites/site.ts'
 import type { Gateways } from '../compiler/feature.ts'
-import { HEALTH, REGISTERED, type ServerProbe, serverStatuses } from '../pools/feature.ts'
+import { HEALTH, type Prober, REGISTERED, type ServerProbe, serverStatuses } from '../pools/feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
 import { takeOverText } from './compiled/take-over.ts'
@@ -39,18 +40,21 @@ interface SitesOptions {
   readonly book: RuleBook
   readonly gateways: Pick<Gateways, 'promptly' | 'compile'>
   readonly certificates: SiteCertificates
+  readonly prober: Prober
   readonly settings: Config['sites']
 }
 
 export class Sites {
   readonly book: RuleBook
   readonly certificates: SiteCertificates
+  readonly prober: Prober
   readonly #gateways: SitesOptions['gateways']
   readonly settings: Config['sites']
   /** By site: since which log index it has needed no reload, as far as this agent has seen. */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
 
-  constructor({ book, gateways, certificates, settings }: SitesOptions) {
+  constructor({ book, gateways, certificates, prober, settings }: SitesOptions) {
+    this.prober = prober
     this.book = book
     this.#gateways = gateways
     this.certificates = certificates
@@ -122,7 +126,10 @@ export class Sites {
         servers: this.#serversOf(pool, survey),
       })),
       certificate: this.certificates.stateOf(name, site),
-      gateways: gatewaysOf(name, this.goalOf(name, stored), members),
+      gateways: {
+...gatewaysOf(name, this.goalOf(name, stored), membersFor(members, [site])),
+...(site.group && { group: site.group }),
+},
     }
     const [names, summary] = [namesOf(name, site), SITE.summary(site, name)]
     return { name, names, summary, index: indexOf(name, stored), ...stateOf(site, parts), ...parts }

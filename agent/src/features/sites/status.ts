@@ -18,9 +18,14 @@ type Finding = readonly [state: State, problem: string]
 /** An obstacle may be that of an earlier attempt. */
 export const OBSTACLE_MS = 2_500
 export const ON_ITS_WAY = 'the change is on its way'
-export const NO_GATEWAY = 'no member has an nginx'
 const MEMORY_FULL = "nginx's memory is full: remove rules, or render with a larger --edge-reads"
 const WORST_FIRST: readonly State[] = ['down', 'degraded', 'pending']
+
+export function whyNoGateway({ group }: Parts['gateways']): string {
+  return group === undefined
+    ? 'no member has an nginx'
+    : `no gateway is in the group ${group}; see "raft-nginx group list"`
+}
 
 export function gatewaysOf(
   name: string,
@@ -87,8 +92,9 @@ export function lackLines(lacking: readonly LackingGateway[]): string[] {
   })
 }
 
-function ofGateways({ serving, lacking }: Parts['gateways']): Finding[] {
-  if (serving + lacking.length === 0) return [['down', NO_GATEWAY]]
+function ofGateways(gateways: Parts['gateways']): Finding[] {
+  const { serving, lacking } = gateways
+  if (serving + lacking.length === 0) return [['down', whyNoGateway(gateways)]]
   const isNowhere =
     serving === 0 && lacking.every(({ state }) => state === 'refused' || state === 'down')
   const isUnderWay = lacking.every(({ state }) => state === 'waiting')

@@ -1,4 +1,5 @@
 /** The leader's part of PUT and DELETE: checks, writes, and waits for the gateways. */
+import { membersFor } from '../../platform/rules/groups.ts'
 import { setTimeout as pause } from 'node:timers/promises'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
@@ -15,7 +16,7 @@ import {
   type SpecPlace,
 } from '../../platform/sites/parts.ts'
 import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
-import type { SiteSpec } from '../../platform/sites/site.ts'
+import type { Site, SiteSpec } from '../../platform/sites/site.ts'
 import { serversOfPool } from '../pools/feature.ts'
 import { authorOf, failureOf } from '../rules/feature.ts'
 import {
@@ -81,7 +82,7 @@ export async function writeSite(
   const planned = await sites.book.preview(plan.changes, api.node, authorOf(asker))
   if (planned.kind === 'refused') checkUse(name, spec, stored)
   if (planned.kind !== 'changed') return failureOf(planned, api)
-  const probes = probeChanged(plan, stored)
+  const probes = probeChanged(sites.prober, plan, stored)
   const untrusted = trustWarnings(name, plan)
   const refusal = await checkOutside(sites, asker, { write, plan, stored, probes })
   if (refusal !== null) return refusal
@@ -98,18 +99,21 @@ export async function writeSite(
     ],
     before,
   }
+  const foreseen = async () => {
+    const survey = { ...(await sites.survey(asker.head.token)), probes: await probes }
+    return { site: sites.infoOf(name, { ...survey, stored: after }, true), lacking: [] }
+  }
   if (preview) {
-    const survey = {
-      ...(await sites.survey(asker.head.token)),
-      stored: after,
-      probes: await probes,
-    }
     report.warnings.push(...(await untrusted))
-    return { ...report, site: sites.infoOf(name, survey, true), lacking: [] }
+    return { ...report, ...(await foreseen()) }
   }
   const written = await sites.book.write(plan.changes, [], api.node, authorOf(asker))
   if (written.kind !== 'changed') return failureOf(written, api)
-  const arrived = await arrival(sites, asker, write, probes)
+  const { rollout } = written.counts
+  const arrived =
+    rollout === undefined
+      ? await arrival(sites, asker, { ...write, old }, probes)
+      : { ...(await foreseen()), rollout }
   return { ...report, warnings: [...report.warnings, ...(await untrusted)], ...arrived }
 }
 
@@ -151,7 +155,7 @@ interface Attempt {
 
 /** The checks that ask servers or a CA. They come after those of the caller's rights. @throws BadSite */
 async function checkOutside(
-  { certificates }: Sites,
+  { certificates, prober }: Sites,
   { caller }: Asker,
   { write, plan, stored, probes }: Attempt,
 ): Promise<Refusal | null> {
@@ -163,7 +167,7 @@ async function checkOutside(
   if (isRefusal(rights)) return rights
   const fault = certificates.fault(name, site, !rights.unrestricted)
   if (fault !== null) throw badTls(fault)
-  const silent = force ? null : await whySilent(name, plan, stored, probes)
+  const silent = force ? null : await whySilent(prober, name, { plan, stored }, probes)
   if (silent !== null) return refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent}`)
   const failure = preview ? null : await certificates.prepare(name, site, binding)
   if (failure !== null) throw badTls(failure)
@@ -222,7 +226,7 @@ function circleWarnings(
 async function arrival(
   sites: Sites,
   { api, head }: Asker,
-  { name, spec, wait = true }: SiteWrite,
+  { name, spec, old, wait = true }: SiteWrite & { readonly old: Site | undefined },
   probing: Attempt['probes'],
 ): Promise<Pick<SiteChanged, 'site' | 'lacking'>> {
   const startedAt = performance.now()
@@ -241,7 +245,7 @@ async function arrival(
   for (;;) {
     const site = spec && sites.infoOf(name, { ...survey, probes }, true)
     const reloaded = site ? sites.goalOf(name, survey.stored).reloaded : index
-    const { lacking } = gatewaysOf(name, { reloaded, inForce }, survey.members)
+    const { lacking } = gatewaysOf(name, { reloaded, inForce }, membersFor(survey.members, [old, spec]))
     const isIssuing = site?.certificate.source === 'internal' && site.state === 'pending'
     if (waitedMs() >= (isIssuing ? WAIT_MS : patienceFor(lacking, WAIT_MS)))
       return { site, lacking }

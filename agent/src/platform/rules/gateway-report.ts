@@ -21,6 +21,8 @@ export const gatewayReport = z
         'none: there are no rules, so `problem` does no harm. stored: no nginx of this member applies them. compiled, live: the newest rules are in force, that way. changing: a change is on its way. behind: it has not arrived for seconds.',
       ),
     fitted: z.int().min(0).optional().describe(FITTED),
+    labels: z.record(z.string(), z.string()).optional().describe('Missing if it has none.'),
+    groups: z.array(z.string()).optional().describe('Those that it is in; missing without labels.'),
     hasNginx: z.boolean().describe('false: its configuration names no nginx.'),
     isExpected: z
       .boolean()
@@ -35,6 +37,7 @@ export const memberRules = z
     node: z.string(),
     rules: gatewayReport.nullable().describe('null: the member gives no report.'),
     failure: z.string().describe('Why it gives none, and the remedy; else empty.'),
+    groups: z.array(z.string()).optional().describe('Those that it is in; missing if there is none.'),
   })
   .meta({ id: 'MemberRules' })
 

@@ -13,10 +13,6 @@ export const GATEWAY_KIND = 'gateway'
 export const GROUP_KIND = 'group'
 /** In place of a group's name: the rule is not limited. */
 export const ALL_GATEWAYS = 'all'
-/** Of one gateway, and of one selector. */
-export const LABELS_MAX = 32
-/** For names and values of labels. */
-export const LABEL_WORD = /^[A-Za-z0-9][\w.-]{0,62}$/
 
 export type Labels = Readonly<Record<string, string>>
 
@@ -31,22 +27,19 @@ export function labelText(labels: Labels): string {
     .join(' ')
 }
 
-/** @param words each `NAME=VALUE` @throws Error */
-export function parseLabels(words: readonly string[]): Labels {
-  const labels = new Map<string, string>()
-  for (const word of words) {
-    const [, name = '', value = ''] = /^([^=]*)=(.*)$/.exec(word) ?? []
-    if (!LABEL_WORD.test(name) || !LABEL_WORD.test(value))
-      throw new Error(
-        `${JSON.stringify(word)} is no label: write NAME=VALUE, each 1 to 63 letters, digits, dots, dashes or underscores, such as region=eu`,
-      )
-    if ((labels.get(name) ?? value) !== value) throw new Error(`the label ${name} has two values`)
-    labels.set(name, value)
-  }
-  if (labels.size > LABELS_MAX) throw new Error(`at most ${LABELS_MAX} labels are allowed`)
-  return Object.fromEntries(labels)
-}
-
 export function isMembershipKind(kind: string): boolean {
   return kind === GATEWAY_KIND || kind === GROUP_KIND
+}
+
+/** A rule before or after a change; missing if there is none. */
+export type RuleVersion = { readonly group?: string | undefined } | null | undefined
+
+/** The members that a change concerns. Without any version of a rule that is all of them. */
+export function membersFor<Member extends { readonly groups?: readonly string[] | undefined }>(
+  members: readonly Member[],
+  versions: readonly RuleVersion[],
+): readonly Member[] {
+  const wanted = new Set(versions.flatMap(rule => (rule ? [rule.group] : [])))
+  if (wanted.size === 0 || wanted.has(undefined)) return members
+  return members.filter(({ groups = [] }) => groups.some(group => wanted.has(group)))
 }

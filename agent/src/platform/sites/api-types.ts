@@ -49,6 +49,7 @@ const siteStatus = z
     gateways: z.strictObject({
       serving: count.describe('Gateways that serve the site as it is stored.'),
       lacking: z.array(lackingGateway).describe('The others.'),
+      group: z.string().optional().describe('Only the gateways of this group are counted.'),
     }),
   })
   .meta({ id: 'SiteStatus' })
@@ -103,6 +104,9 @@ export const siteChanged = z
     before: shownSpec.nullable().describe('Puts the site back as it was.'),
     site: siteInfo.nullable().describe('null after a removal. In a preview: as it would be.'),
     lacking: z.array(lackingGateway).describe('Gateways that do not have the change yet.'),
+    rollout: count
+      .optional()
+      .describe('The change is staged, and goes out with this rollout. `site` is as it will be.'),
   })
   .meta({ id: 'SiteChanged' })
 

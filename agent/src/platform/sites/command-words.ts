@@ -49,6 +49,7 @@ export const SITE_OPTIONS = {
   off: 'off',
   until: 'expires',
   reason: 'reason',
+  group: 'group',
 } as const
 
 /** Switches whose default is off. */
@@ -65,6 +66,7 @@ export const OFF_BY_DEFAULT: readonly string[] = [
 const DEFAULTS: Readonly<Record<string, string>> = {
   ...{
     tls: 'auto',
+    group: 'all',
     check: 'default',
     protocol: 'http',
     status: '301',

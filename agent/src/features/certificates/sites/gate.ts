@@ -8,17 +8,21 @@ const LAGGARD_MS = 20_000
 /** What the gateways have said counts this long. */
 const FRESH_MS = 2_000
 
-type Reports = () => Promise<readonly Pick<GatewayReport, 'sites'>[]>
+type Reports = () => Promise<readonly (Pick<GatewayReport, 'sites'> & { readonly member?: { readonly id: string } })[]>
+/** Whether a member is meant to serve the site with this id. */
+type IsFor = (node: string, site: string) => boolean
 
 export class Gate {
   readonly #reports: Reports
+  readonly #isFor: IsFor
   readonly #clock: Pick<Clock, 'now'>
   /** by the digest of a site's names: since when a gateway serves the site */
   #since = new Map<string, number>()
   #open = { sites: new Set<string>(), at: 0 }
   #isAsking = false
 
-  constructor(reports: Reports, clock: Pick<Clock, 'now'>) {
+  constructor(reports: Reports, clock: Pick<Clock, 'now'>, isFor: IsFor = () => true) {
+    this.#isFor = isFor
     this.#reports = reports
     this.#clock = clock
   }
@@ -40,15 +44,20 @@ export class Gate {
 
   /** A member that is down, or has no compiler, is not counted. */
   async #learn(waiting: readonly (readonly string[])[]): Promise<void> {
-    const gateways = (await this.#reports()).flatMap(({ sites }) => (sites ? new Set(sites) : []))
-    const now = this.#clock.now()
-    const begun = waiting
-      .filter(names => gateways.some(each => each.has(siteDigest(names.slice(0, 1)))))
-      .map(siteDigest)
-    this.#since = new Map(begun.map(site => [site, this.#since.get(site) ?? now]))
-    const open = [...this.#since].filter(
-      ([site, since]) => now - since >= LAGGARD_MS || gateways.every(each => each.has(site)),
+    const gateways = (await this.#reports()).flatMap(({ sites, member }) =>
+      sites ? { id: member?.id ?? '', sites: new Set(sites) } : [],
     )
-    this.#open = { sites: new Set(open.map(([site]) => site)), at: now }
+    const now = this.#clock.now()
+    const [since, open] = [new Map<string, number>(), new Set<string>()]
+    for (const names of waiting) {
+      const own = gateways.filter(({ id }) => this.#isFor(id, names[0] ?? ''))
+      if (!own.some(({ sites }) => sites.has(siteDigest(names.slice(0, 1))))) continue
+      const site = siteDigest(names)
+      const begunAt = this.#since.get(site) ?? now
+      since.set(site, begunAt)
+      if (now - begunAt >= LAGGARD_MS || own.every(({ sites }) => sites.has(site))) open.add(site)
+    }
+    this.#since = since
+    this.#open = { sites: open, at: now }
   }
 }

@@ -39,11 +39,13 @@ const REFRESH_MS = 500
 const HOLD_MS = 1_000
 
 export interface StoredSites {
-  /** Those that are switched on, with all that this node has applied. The same map while none has changed. */
+  /** Those that are switched on, also staged ones, with all that this node has applied. The same map while none has changed. */
   read(): Promise<ReadonlyMap<string, SiteTls>>
   /** As of the last change that the listeners were told. */
   now(): ReadonlyMap<string, SiteTls>
   onChange(listener: () => void): Cancel
+  /** Whether a member is meant to serve a site. None is while the site's names are staged: a CA would meet gateways without them. */
+  isFor?(node: string, site: string): boolean
 }
 
 export class SiteFollower implements SiteCertificates {
@@ -66,7 +68,7 @@ export class SiteFollower implements SiteCertificates {
     this.#certificates = certificates
     this.#sites = sites
     this.#write = operations => commit(options.node, operations)
-    this.#gate = new Gate(() => certificates.reports(), options.clock)
+    this.#gate = new Gate(() => certificates.reports(), options.clock, sites.isFor)
     this.#ca = {
       store,
       change: plan => store.change(this.#write, plan),

@@ -1,3 +1,4 @@
+import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { requireConfig } from '../../../cli/local-agent.ts'
@@ -27,6 +28,7 @@ import {
   reportNode,
   setUpAgain,
   setUpNewNode,
+  waitForLabels,
 } from './new-node.ts'
 
 interface InitOptions extends NodeOptions {
@@ -48,7 +50,7 @@ export async function init(context: Context, options: InitOptions): Promise<void
   reportNode(
     context,
     host,
-    { ...outcome, ...invitation },
+    { ...(await waitForLabels(host, outcome, options)), ...invitation },
     invitation ? `\n\n${invitationText(invitation)}` : '',
   )
 }
@@ -82,6 +84,7 @@ async function create(host: Host, options: InitOptions): Promise<NodeOutcome> {
   const settings = {
     machine,
     secure: secure || 'basic',
+    ...(options.label && { rules: { ...AUTO_RELOAD.rules, first_labels: options.label } }),
     ...(structure && { structure: { enabled: true } }),
   }
   const outcome = await setUpNewNode(

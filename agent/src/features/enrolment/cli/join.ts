@@ -1,4 +1,4 @@
-import { CommandError, EXIT, usageError } from '../../../cli/command-error.ts'
+import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Config } from '../../../config/config.ts'
 import { hostOf } from '../../../host/commands.ts'
@@ -29,6 +29,7 @@ import {
   reportNode,
   setUpAgain,
   setUpNewNode,
+  waitForLabels,
   waitUntilVoter,
 } from './new-node.ts'
 
@@ -52,7 +53,8 @@ export async function join(context: Context, member: HostPort, given: JoinOption
     await checkStillMember(installed, member)
     outcome = await setUpAgain(host, installed, options)
   }
-  reportNode(context, host, await waitUntilVoter(host, outcome, options.wait))
+  outcome = await waitUntilVoter(host, outcome, options.wait)
+  reportNode(context, host, await waitForLabels(host, outcome, options))
 }
 
 function joinTokenOf({ joinToken, client }: Context): JoinToken {
@@ -100,9 +102,12 @@ async function enrol(
     names,
     raftBind: addressText(raftAddress(address)),
     voter,
+    labels: options.label,
     publicKey: keyText(publicKey),
   }
   const offer = await apply(contact, { ...application, step: 'check' })
+  if (options.label && !offer.takesLabels)
+    throw failure('--label needs version 1.2 on all members. Nothing was changed')
   await checkRaftPort(offer)
   const welcome = host.dryRun ? offer : await apply(contact, { ...application, step: 'join' })
   const { cluster, node, members } = welcome

@@ -1,5 +1,6 @@
 /** What `init` and `join` share: the files of a new node, and the wait for its agent. */
 
+import { type Labels, labelText, selects } from '../../../platform/rules/groups.ts'
 import type { KeyObject } from 'node:crypto'
 import { existsSync, readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -22,12 +23,14 @@ import { addressText, checkOwnAddress, raftAddress } from './addresses.ts'
 
 const FILES = { ca: 'tls/ca.pem', cert: 'tls/node.pem', key: 'tls/node.key', ca_key: 'tls/ca.key' }
 const POLL_MS = 100
+const LABELS_MS = 3_000
 const START_ANEW = 'To delete that node with its data, run: sudo raft-nginx host remove --purge'
 
 export interface NodeOptions extends SetUpOptions {
   readonly address?: HostPort
   readonly node?: string
   readonly gateway?: string
+  readonly label?: Labels
 }
 
 export interface NewNode {
@@ -174,6 +177,22 @@ export async function waitUntilVoter(
     if (performance.now() > deadline) return { ...outcome, ready: false, reason }
     await sleep(POLL_MS)
   }
+}
+
+/** The first node writes its labels itself, and a repeated command changes none. So this says if they are missing. */
+export async function waitForLabels(
+  host: Host,
+  outcome: NodeOutcome,
+  { label }: NodeOptions,
+): Promise<NodeOutcome> {
+  if (label === undefined || outcome.ready !== true) return outcome
+  const config = requireConfig(host.places.config)
+  for (const deadline = performance.now() + LABELS_MS; performance.now() < deadline; ) {
+    if (selects(label, (await fetchStatusAsNode(config))?.rules?.labels ?? {})) return outcome
+    await sleep(POLL_MS)
+  }
+  const note = `this node lacks some of its labels. To set them: raft-nginx gateway label ${outcome.node} ${labelText(label)}`
+  return { ...outcome, notes: [...outcome.notes, note] }
 }
 
 /** @param more text after the summary @throws CommandError with exit status 3 if the agent is not ready */

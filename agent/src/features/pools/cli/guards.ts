@@ -45,7 +45,7 @@ export async function awaitAnswers(
   const waitMs = context.preview ? 0 : (options.wait ?? WAIT_MS)
   const end = performance.now() + waitMs
   const silentOf = async (servers: readonly string[]): Promise<ServerProbe[]> =>
-    (await probe(context, servers, after.check)).filter(({ passed }) => !passed)
+    (await probe(context, servers, after)).filter(({ passed }) => !passed)
   let silent = await silentOf(coming)
   if (silent.length === 0 || !(await worksAny(context, leaving, before))) return
   if (waitMs > 0 && !context.json) {
@@ -72,7 +72,7 @@ export async function guardRest(
   let warning = `no server of ${id} is up, so gateways answer 503`
   if (staying.length > 0) {
     if (!isAtStake) return
-    const results = await probe(context, staying, after.check)
+    const results = await probe(context, staying, after)
     if (results.some(({ passed }) => passed) || !(await worksAny(context, leaving, before))) return
     warning = `no server that stays in ${id} answers: ${listOf(results)}`
   }
@@ -83,20 +83,22 @@ export async function guardRest(
 /** If all servers fail their checks, all get requests. So one that accepts a connection may still be working. */
 async function worksAny(context: Context, servers: string[], pool: Pool): Promise<boolean> {
   const passes = async (names: string[], check?: Check): Promise<boolean> =>
-    (await probe(context, names, check)).some(({ passed }) => passed)
+    (await probe(context, names, { check, group: pool.group })).some(({ passed }) => passed)
   if (await passes(servers, pool.check)) return true
   return pool.check !== undefined && !(await passes(upOf(pool), pool.check)) && passes(servers)
 }
 
-/** A preview sends no POST, an agent of 1.1.0 has no such route, and only admins may use it: then this host asks. */
+/**
+ * This host asks if the agent is of 1.1.0, if the token is no admin's, and in a preview, unless only a group reaches the servers.
+ */
 export async function probe(
   context: Context,
   servers: readonly string[],
-  check: Check | undefined,
+  { check, group }: Pick<Pool, 'check' | 'group'>,
 ): Promise<readonly ServerProbe[]> {
-  if (context.preview) return probeServers(servers, check)
-  const request = jsonRequest('POST', PROBE_PATH, { servers, check })
-  const answer = await context.client.send({ ...request, repeatable: true })
+  if (context.preview && group === undefined) return probeServers(servers, check)
+  const request = jsonRequest('POST', PROBE_PATH, { servers, check, group })
+  const answer = await context.client.with({ mayWrite: true }).send({ ...request, repeatable: true })
   if (answer.status === 404 || answer.status === 403) return probeServers(servers, check)
   if (answer.status !== 200) throw answerError(answer)
   return parseBody<{ servers: ServerProbe[] }>(answer).servers

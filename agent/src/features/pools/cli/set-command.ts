@@ -92,7 +92,9 @@ export function setPool(
       }
       const known = old?.servers ?? []
       const servers = serversOf(id, words, options, old)
-      if (!options.force) await refuseUnknownNames(known, servers)
+      // Only the gateways of its group may know the names.
+      if (!options.force && (options.group ?? old?.group) === undefined)
+        await refuseUnknownNames(known, servers)
       const balance = options.balance ?? old?.balance
       const kept = {
         check: checkOf(options, old),
@@ -100,6 +102,7 @@ export function setPool(
         slowStartMs: (options.slowStart ?? old?.slowStartMs) || undefined,
         relay: options.relay ?? old?.relay,
         reason: old?.reason,
+        group: old?.group,
       }
       const rule = { servers, ...kept, ...commonFields(options) }
       if (old !== null) await guardSet(context, { id, before: old, rule }, options)

@@ -1,4 +1,5 @@
 /** Asks gateways about their nginx configuration, and waits for the reload that a kind without a live way needs. */
+import { membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
 import { setTimeout as pause } from 'node:timers/promises'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -29,12 +30,13 @@ export async function settledFindings({ client }: Context, query = ''): Promise<
 export async function confirmReloaded(
   context: Context,
   changes: readonly RuleChange[],
+  versions: readonly RuleVersion[],
 ): Promise<void> {
   const kinds = context.ruleKinds.filter(({ needsReload }) => needsReload).map(({ name }) => name)
   const own = changes.filter(({ kind }) => kinds.includes(kind))
   if (own.length === 0) return
   const topics = own.flatMap(({ kind, rule }) => (rule === null || rule.off ? [] : kind))
-  const lines = await obstacles(context, topics).catch((error: unknown) => [
+  const lines = await obstacles(context, topics, versions).catch((error: unknown) => [
     `the gateways cannot be asked: ${messageOf(error)}`,
   ])
   if (lines.length === 0) return
@@ -42,10 +44,10 @@ export async function confirmReloaded(
   throw new CommandError(EXIT.unsettled, [title, ...lines].join('\n'), null)
 }
 
-async function obstacles(context: Context, topics: readonly string[]): Promise<string[]> {
+async function obstacles(context: Context, topics: readonly string[], versions: readonly RuleVersion[]): Promise<string[]> {
   const { index, gateways } = await context.client.get<FleetRules>(GATEWAYS_PATH)
   const results = await Promise.all(
-    gateways.map(({ node }) => settledFindings(context, `node=${node}&index=${index}`)),
+    membersFor(gateways, versions).map(({ node }) => settledFindings(context, `node=${node}&index=${index}`)),
   )
   return results.flatMap(({ node, lack, findings }) => {
     const inTheWay = findings?.filter(({ topic }) => topics.includes(topic)) ?? []

@@ -87,7 +87,7 @@ export function usualLine(context: Context, change: Planned): string {
   if (before === null || after === null) {
     const mode = modeOf(rule)
     const until = after?.expires && `until ${timeText(after.expires)}`
-    return `${start}: ${[summary(rule), mode !== 'on' && mode, until].filter(Boolean).join(', ')}`
+    return `${start}: ${[summary(rule), mode !== 'on' && mode, rule.group && `in the group ${rule.group}`, until].filter(Boolean).join(', ')}`
   }
   // A list of objects, such as the servers of a pool, reads best as the kind sums it up.
   const [old, now] = [fieldTexts(before), fieldTexts(after)]

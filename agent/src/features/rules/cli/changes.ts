@@ -1,5 +1,6 @@
 /** Reads and changes the stored rules. To say what a change does, a command plans it as the leader will. */
 
+import { groupWarnings, refuseWidening } from './group-guards.ts'
 import { randomInt } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
 import { reportChange } from '../../../cli/changes.ts'
@@ -15,7 +16,7 @@ import {
   type RuleList,
   type RulesChanged,
 } from '../../../platform/rules/api-types.ts'
-import { GROUP_KIND } from '../../../platform/rules/groups.ts'
+import { GROUP_KIND, type RuleVersion } from '../../../platform/rules/groups.ts'
 import { introduce, type RuleKind } from '../../../platform/rules/kind.ts'
 import { ChangePlan, type StoredRules } from '../change-plan.ts'
 import { confirmReloaded } from '../check/gateways.ts'
@@ -92,13 +93,15 @@ interface ChangeOptions {
   readonly notes?: readonly string[]
   /** thrown instead of a report if no rule is removed */
   readonly unlessRemoved?: CommandError
+  /** The command has `--group`, so a limited rule goes to all gateways only by `--group all`. */
+  readonly guardsGroups?: boolean
 }
 
 /** Makes the changes, or previews them, and says what they do. */
 export async function changeRules(
   context: Context,
   changes: readonly RuleChange[],
-  { wording, existing, notes = [], unlessRemoved }: ChangeOptions = {},
+  { wording, existing, notes = [], unlessRemoved, guardsGroups }: ChangeOptions = {},
 ): Promise<void> {
   const plan = await planChanges(context, changes, existing).catch((error: unknown) => {
     const isRefusal =
@@ -110,28 +113,32 @@ export async function changeRules(
     // The leader decides: it may be of another version.
     return null
   })
+  const planned = plan?.planned ?? []
+  if (guardsGroups) refuseWidening(changes, planned)
   const counts = context.preview && plan ? plan.counts : await sendChanges(context, changes)
   if (unlessRemoved && counts.removed === 0) throw unlessRemoved
-  const planned = plan?.planned ?? []
   const listed = planned.map(change => {
     const { kind, id, before, after } = change
     return { kind, id, action: actionOf(change), ...(context.preview && { before, after }) }
   })
   const summary = summaryOf(context, { planned, counts, notes, wording })
   reportChange(context, { summary, json: { ...counts, changes: listed } })
+  if (!context.json)
+    for (const line of await groupWarnings(context, planned)) context.stderr.write(`warning: ${line}\n`)
   // Also if nothing has changed: this may be the repetition of a command that ended unsettled.
   if (context.preview) return
-  await confirmChanges(context, changes, counts.written > 0)
+  await confirmChanges(context, changes, counts.written > 0, planned.flatMap(({ before, after }) => [before, after]))
 }
 
-/** Waits until the gateways run the changes, and fails if they do not. */
+/** Waits until the gateways run the changes, and fails if they do not. @param versions of their rules, before and after */
 export async function confirmChanges(
   context: Context,
   changes: readonly RuleChange[],
   hasWritten: boolean,
+  versions: readonly RuleVersion[],
 ): Promise<void> {
-  await confirm(context, hasWritten, changes.length > STEP_CHANGES_MAX)
-  await confirmReloaded(context, changes)
+  await confirm(context, hasWritten, changes.length > STEP_CHANGES_MAX, versions)
+  await confirmReloaded(context, changes, versions)
 }
 
 /** Like `changeRules`, but refuses a count-only rule that would replace a rule in force: that would change responses. */
@@ -147,7 +154,7 @@ export async function setRules(
       `the ${kind} rule ${id} is in force, and a count-only rule would replace it; if you mean that, first run "raft-nginx rules count-only ${kind} '${id}'"`,
     )
   }
-  await changeRules(context, changes, options)
+  await changeRules(context, changes, { ...options, guardsGroups: true })
 }
 
 /** Fails if none of the rules exists. */
@@ -274,16 +281,17 @@ function storedRules(rules: readonly ListedRule[]): Pick<StoredRules, 'stored' |
 }
 
 /** Fails unless the gateways run the stored rules. Warns if the agent's nginx cannot apply them. */
-async function confirm(context: Context, hasWritten: boolean, isImport: boolean): Promise<void> {
+async function confirm(context: Context, hasWritten: boolean, isImport: boolean, versions: readonly RuleVersion[]): Promise<void> {
   const warns = hasWritten && !context.json
   // The rules are stored, so the command has succeeded whatever these requests do.
   const mode = hasWritten ? 'written' : undefined
   const [arrival, list] = await Promise.all([
-    awaitReloads(context, isImport ? 'import' : mode).catch(unknownArrival),
+    awaitReloads(context, isImport ? 'import' : mode, versions).catch(unknownArrival),
     warns ? rulePage(context, { limit: '0' }).catch(() => null) : null,
   ])
   const { own, lacking, warnings } = arrival
-  const lack = list === null || lacking.length > 0 ? '' : lackOf(own, list.nginx)
+  const isElsewhere = own === null && versions.some(rule => rule?.group)
+  const lack = list === null || lacking.length > 0 || isElsewhere ? '' : lackOf(own, list.nginx)
   const lines =
     lack === '' ? warnings : [`stored, but this agent's nginx lacks rules: ${lack}`, ...warnings]
   if (!context.json) for (const line of lines) context.stderr.write(`warning: ${line}\n`)

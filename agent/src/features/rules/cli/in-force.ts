@@ -2,6 +2,7 @@
  * After a change, a command waits until it is in force. With shared memory that takes milliseconds, or seconds for an import. An
  * nginx without gets it by a reload.
  */
+import { membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
 import { setTimeout as pause } from 'node:timers/promises'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -42,15 +43,16 @@ export interface Arrival {
  * Waits, for the client's timeout at most, until the gateways run the stored rules.
  * @param mode `own`: only that of the agent that is asked. `import`: they may take longer. `written`: only the last change
  * counts, so it is no failure if a full memory lacks other rules
+ * @param versions of the changed rules: only the gateways of their groups count
  */
-export async function awaitReloads(context: Context, mode?: Mode): Promise<Arrival> {
+export async function awaitReloads(context: Context, mode?: Mode, versions: readonly RuleVersion[] = []): Promise<Arrival> {
   const startedAt = performance.now()
   const timeoutMs = Math.max(context.client.timeoutMs, mode === 'import' ? IMPORT_MS : 0)
   const first = await readGateways(context, mode, mode === 'import' ? undefined : QUICK_MS)
   if (first === null) return { own: null, lacking: [], warnings: [] }
   for (let fleet = first; ; ) {
     const waitedMs = performance.now() - startedAt
-    const members = fleet.gateways.filter(({ node }) => mode !== 'own' || node === first.node)
+    const members = membersFor(fleet.gateways, versions).filter(({ node }) => mode !== 'own' || node === first.node)
     const late = members.flatMap(({ node, rules }) =>
       rules !== null && isLate(rules, first.index, mode) ? { node, rules } : [],
     )

@@ -1,5 +1,6 @@
 /** What the commands of all kinds of rules share. */
 
+import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import { InvalidArgumentError } from 'commander'
 import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
@@ -17,6 +18,7 @@ export interface CommonOptions {
   /** ms */
   readonly for?: number
   readonly reason?: string
+  readonly group?: string
   readonly countOnly?: boolean
 }
 
@@ -27,6 +29,7 @@ export function withCommonOptions(command: Command): Command {
       'end the rule after this time, such as 30m, 2h or 7d',
       parseLifetime,
     )
+    .option('--group <name>', 'only the gateways of this group apply it; "all": every gateway')
     .option('--reason <text>', 'a note for operators')
     .option('--count-only', 'store the rule and count its hits, but change no response')
     .optionAlias('--dry-run', '--count-only')
@@ -44,11 +47,12 @@ export function parseLifetime(text: string): number {
   throw new InvalidArgumentError('It must be a duration from 1s to 3650d, such as 30m, 2h or 7d.')
 }
 
-export function commonFields({ for: ms, reason, countOnly }: CommonOptions): RuleFields {
+export function commonFields({ for: ms, reason, group, countOnly }: CommonOptions): RuleFields {
   return {
     ...(countOnly && { dryRun: true }),
     ...(ms !== undefined && { expires: new Date(Date.now() + ms).toISOString() }),
     ...(reason !== undefined && { reason }),
+    ...(group !== undefined && { group: group === ALL_GATEWAYS ? undefined : group }),
   }
 }
 
@@ -58,7 +62,7 @@ export async function printRules(context: Context, query: Query): Promise<void> 
   rules.sort((a, b) => a.kind.localeCompare(b.kind) || order(a) - order(b))
   const rows = rules.map(({ kind, id, rule, summary, hits }) => {
     const expires = rule.expires?.replace(/\.\d+/, '') ?? '-'
-    return [kind, id, summary, modeOf(rule), String(hits), expires, rule.reason ?? '']
+    return [kind, id, rule.group ? `${summary} (group ${rule.group})` : summary, modeOf(rule), String(hits), expires, rule.reason ?? '']
   })
   const table = formatTable([['KIND', 'ID', 'RULE', 'MODE', 'HITS', 'EXPIRES', 'REASON'], ...rows])
   printResult(context, rules, rules.length === 0 ? 'no rules' : table)

@@ -1,11 +1,10 @@
 /** The labels of a gateway, and a group: see platform/rules/groups.ts. nginx gets neither. */
+import { LABELS } from '../../../lib/labels.ts'
 import { z } from 'zod'
 import type { CommonFields } from '../../../platform/rules/api-types.ts'
 import {
   GATEWAY_KIND,
   GROUP_KIND,
-  LABEL_WORD,
-  LABELS_MAX,
   labelText,
 } from '../../../platform/rules/groups.ts'
 import {
@@ -16,25 +15,12 @@ import {
 } from '../../../platform/rules/kind.ts'
 import { NODE_ID } from '../../../raft/types.ts'
 
-const word = z
-  .string()
-  .regex(LABEL_WORD, 'must be 1 to 63 letters, digits, dots, dashes or underscores')
-
-/** Sorted, so that the same labels are the same rule. */
-const labels = z
-  .record(word, word)
-  .refine(given => Object.keys(given).length > 0, 'give at least one label')
-  .refine(given => Object.keys(given).length <= LABELS_MAX, `has more than ${LABELS_MAX} labels`)
-  .overwrite(given =>
-    Object.fromEntries(Object.entries(given).sort(([a], [b]) => (a < b ? -1 : 1))),
-  )
-
 const { reason, applied } = COMMON_FIELDS
-const gatewaySchema = z.strictObject({ reason, applied, labels })
+const gatewaySchema = z.strictObject({ reason, applied, labels: LABELS })
 const groupSchema = z.strictObject({
   reason,
   applied,
-  select: labels.describe('A gateway is in the group if it has all these labels.'),
+  select: LABELS.describe('A gateway is in the group if it has all these labels.'),
 })
 
 export const GATEWAY: RuleKind<CommonFields & z.output<typeof gatewaySchema>> = {

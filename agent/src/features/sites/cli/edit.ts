@@ -1,4 +1,5 @@
 /** Applies the options of `site set` to a spec. What they do not name stays. Pure; `parseSpec` checks the result. */
+import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import { usageError } from '../../../cli/command-error.ts'
 import { meantBy } from '../../../lib/nearest.ts'
 import {
@@ -287,6 +288,8 @@ function readValue(name: string, text: string): unknown {
       return numberOf(text)
     case 'tls':
       return word === 'auto' || word === 'on' ? undefined : word
+    case 'group':
+      return text === ALL_GATEWAYS ? undefined : text
     case 'check':
       return word !== 'off' && text
     case 'cache':

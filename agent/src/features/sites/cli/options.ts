@@ -103,6 +103,7 @@ const GROUPS: Readonly<Record<string, readonly (readonly [flags: string, text: s
     ['--on', 'serve it again'],
     ['--for <duration>', 'remove it after this time, such as 2h or 7d'],
     ['--until <time>', 'the same, as ISO 8601'],
+    ['--group <name>', 'only the gateways of this group serve it; "all": every gateway again'],
     ['--reason <text>', 'a note for operators'],
   ],
 }

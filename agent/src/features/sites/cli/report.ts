@@ -1,4 +1,5 @@
 /** How commands wait for sites, and what they say of them. */
+import { membersFor } from '../../../platform/rules/groups.ts'
 import { setTimeout as pause } from 'node:timers/promises'
 import { firstLines } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
@@ -14,7 +15,7 @@ import { awaitAllServed } from '../../certificates/commands.ts'
 import {
   gatewaysOf,
   lackLines,
-  NO_GATEWAY,
+  whyNoGateway,
   OBSTACLE_MS,
   ON_ITS_WAY,
   patienceFor,
@@ -74,10 +75,11 @@ function patienceOf({ certificate, gateways: { serving, lacking } }: SiteStatus)
 
 /** @throws CommandError unless all gateways serve these sites as they are stored, with their certificates */
 export function requireInForce(sites: readonly SiteStatus[]): void {
-  const lines = sites.flatMap(({ name, state, certificate, gateways: { serving, lacking } }) => {
+  const lines = sites.flatMap(({ name, state, certificate, gateways }) => {
+    const { serving, lacking } = gateways
     const isReady = state === 'off' || certificate.state === 'valid' || certificate.state === 'off'
     return [
-      ...(serving + lacking.length === 0 ? [NO_GATEWAY] : lackLines(lacking)),
+      ...(serving + lacking.length === 0 ? [whyNoGateway(gateways)] : lackLines(lacking)),
       ...(isReady ? [] : [`certificate: ${certificate.summary}`]),
     ].map(line => (sites.length > 1 ? `${name}: ${line}` : line))
   })
@@ -90,7 +92,7 @@ export function requireInForce(sites: readonly SiteStatus[]): void {
  */
 export async function awaitLacking(
   context: Context,
-  changed: Pick<SiteChanged, 'name' | 'site' | 'lacking'>,
+  changed: Pick<SiteChanged, 'name' | 'site' | 'before' | 'lacking'>,
 ): Promise<void> {
   const startedAt = performance.now() - OBSTACLE_MS
   let { lacking } = changed
@@ -101,15 +103,15 @@ export async function awaitLacking(
     if (fleet === null) continue
     index ??= fleet.index
     const goal = { reloaded: changed.site === null ? index : 0, inForce: index }
-    lacking = gatewaysOf(changed.name, goal, fleet.gateways).lacking
+    lacking = gatewaysOf(changed.name, goal, membersFor(fleet.gateways, [changed.before, changed.site?.spec])).lacking
   }
   if (lacking.length > 0) throw notInForce(lackLines(lacking))
 }
 
 /** For a site that was removed as a rule, so that no gateway has been asked yet. @throws CommandError */
-export function awaitRemoval(context: Context, name: string): Promise<void> {
+export function awaitRemoval(context: Context, name: string, before: SiteChanged['before']): Promise<void> {
   const lacking = [{ node: 'the gateways', state: 'waiting', detail: ON_ITS_WAY }] as const
-  return awaitLacking(context, { name, site: null, lacking })
+  return awaitLacking(context, { name, site: null, before, lacking })
 }
 
 function notInForce(lines: readonly string[]): CommandError {
@@ -137,9 +139,13 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
     ['certificate', certificate.summary],
     ...(isPreview
       ? []
-      : [['gateways', `${gateways.serving} of ${total} ${verb}${closed}${others}`]]),
+      : [['gateways', `${gateways.serving} of ${total}${inGroup(gateways)} ${verb}${closed}${others}`]]),
   ]
   return formatTable(rows).split('\n')
+}
+
+function inGroup({ group }: SiteStatus['gateways']): string {
+  return group === undefined ? '' : ` in ${group}`
 }
 
 function serversText({ name, servers }: SiteStatus['pools'][number]): string {
@@ -178,7 +184,7 @@ export function siteTable(sites: readonly SiteStatus[]): string {
       source === 'off'
         ? '-'
         : `${source}, ${certificate.state === 'valid' ? `${daysLeft} days` : certificate.state}`,
-      `${gateways.serving} of ${gateways.serving + gateways.lacking.length}`,
+      `${gateways.serving} of ${gateways.serving + gateways.lacking.length}${inGroup(gateways)}`,
       summary,
     ]
   })

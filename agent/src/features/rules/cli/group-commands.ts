@@ -1,0 +1,186 @@
+/** `raft-nginx gateway` and `raft-nginx group`: see platform/rules/groups.ts. */
+import { parseLabels } from '../../../lib/labels.ts'
+import { did } from '../../../cli/changes.ts'
+import type { Command } from '../../../cli/command.ts'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import { type Context, formatTable, parseList, printResult } from '../../../cli/context.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { meantBy } from '../../../lib/nearest.ts'
+import type { CommonFields } from '../../../platform/rules/api-types.ts'
+import {
+  GATEWAY_KIND,
+  GROUP_KIND,
+  type Labels,
+  labelText,
+  selects,
+} from '../../../platform/rules/groups.ts'
+import type { Planned } from './change-text.ts'
+import { listRules, readRule, removeRules, updateRules } from './changes.ts'
+
+type Gateway = CommonFields & { readonly labels: Labels }
+type Group = CommonFields & { readonly select: Labels }
+
+interface LabelOptions {
+  readonly remove?: readonly string[]
+  readonly force?: boolean
+}
+
+interface Fleet {
+  readonly members: readonly string[]
+  /** by node; also of nodes that are no members */
+  readonly labels: ReadonlyMap<string, Labels>
+  /** by group */
+  readonly selectors: ReadonlyMap<string, Labels>
+}
+
+export function addGroupCommands(program: Command): void {
+  const gateway = program.command('gateway').description('label gateways, and list their groups')
+  gateway
+    .command('label')
+    .alias('set')
+    .description('add or change labels of a gateway; its other labels stay')
+    .argument('<node>', 'as in "members"')
+    .argument('[label...]', 'NAME=VALUE')
+    .option('--remove <names>', 'labels to take away, separated by commas', parseList)
+    .option('--force', 'label a node that is no member yet')
+    .examples(
+      'raft-nginx gateway label node1 region=eu tier=edge',
+      'raft-nginx gateway label node1 --remove tier',
+    )
+    .writes(label)
+  gateway
+    .command('list')
+    .description('list the gateways with their labels and groups')
+    .reads(listGateways)
+  const group = program
+    .command('group')
+    .description('name the gateways that have certain labels, for --group')
+  group
+    .command('set')
+    .alias('add')
+    .description('create a group, or replace its labels')
+    .argument('<name>', 'such as europe')
+    .argument('<label...>', 'NAME=VALUE; a gateway is in the group if it has all of them')
+    .examples('raft-nginx group set europe region=eu')
+    .writes(setGroup)
+  group
+    .command('remove')
+    .description('remove groups to which nothing is limited')
+    .argument('<name...>', 'as "list" shows it')
+    .examples('raft-nginx group remove europe')
+    .writes((context, names: string[]) => removeRules(context, GROUP_KIND, names))
+  group.command('list').description('list the groups with their gateways').reads(listGroups)
+}
+
+function labelsIn(words: readonly string[]): Labels {
+  try {
+    return parseLabels(words)
+  } catch (error) {
+    throw usageError(messageOf(error))
+  }
+}
+
+async function readFleet(context: Context): Promise<Fleet> {
+  const [{ members }, gateways, groups] = await Promise.all([
+    context.client.get<{ members: { id: string }[] }>('/v1/cluster/members'),
+    listRules(context, { kind: GATEWAY_KIND }),
+    listRules(context, { kind: GROUP_KIND }),
+  ])
+  return {
+    members: members.map(({ id }) => id),
+    labels: new Map(gateways.map(({ id, rule: { labels } }) => [id, labels as Labels])),
+    selectors: new Map(groups.map(({ id, rule: { select } }) => [id, select as Labels])),
+  }
+}
+
+function groupsWith({ selectors }: Fleet, labels: Labels = {}): string[] {
+  return [...selectors].flatMap(([name, select]) => (selects(select, labels) ? name : []))
+}
+
+function gatewaysWith({ members, labels }: Fleet, select: Labels | undefined): string[] {
+  return members.filter(id => select && selects(select, labels.get(id) ?? {}))
+}
+
+/** Such as `a, b (no longer c)`. */
+function movesText(before: readonly string[], after: readonly string[]): string {
+  const lost = before.filter(name => !after.includes(name))
+  return `${after.join(', ') || 'none'}${lost.length > 0 ? ` (no longer ${lost.join(', ')})` : ''}`
+}
+
+async function label(
+  context: Context,
+  id: string,
+  words: string[],
+  { remove = [], force }: LabelOptions,
+): Promise<void> {
+  const given = labelsIn(words)
+  if (words.length + remove.length === 0)
+    throw usageError('give labels as NAME=VALUE, or --remove NAME')
+  const odd = remove.find(name => name.includes('=') || Object.hasOwn(given, name))
+  if (odd !== undefined)
+    throw usageError(`--remove ${odd}: give only the name, of a label that this command does not set`)
+  const fleet = await readFleet(context)
+  if (!force && words.length > 0 && !fleet.members.includes(id)) {
+    const meant = meantBy(id, fleet.members)
+    throw failure(
+      `there is no member ${id}${meant ? `; did you mean ${meant}?` : '.'} Add --force if it joins later`,
+    )
+  }
+  const wording = ({ before, after }: Planned): string => {
+    const [old, now] = [before, after].map(rule => (rule as Gateway | null)?.labels)
+    const groups = movesText(groupsWith(fleet, old), groupsWith(fleet, now))
+    return `${did(context, 'set')} the labels of ${id}: ${labelText(now ?? {}) || 'none'}; groups: ${groups}`
+  }
+  const changesNow = async () => {
+    const { rule: old, index } = await readRule<Gateway>(context, GATEWAY_KIND, id)
+    const kept = Object.entries({ ...old?.labels, ...given }).filter(([name]) => !remove.includes(name))
+    const rule = kept.length === 0 ? null : { ...old, labels: Object.fromEntries(kept) }
+    return [{ kind: GATEWAY_KIND, id, index, rule }]
+  }
+  await updateRules(context, changesNow, wording)
+}
+
+async function setGroup(context: Context, id: string, words: string[]): Promise<void> {
+  const select = labelsIn(words)
+  const fleet = await readFleet(context)
+  const wording = ({ before }: Planned): string => {
+    const old = gatewaysWith(fleet, (before as Group | null)?.select)
+    return `${did(context, before ? 'change' : 'add')} group ${id}: ${labelText(select)}; gateways: ${movesText(old, gatewaysWith(fleet, select))}`
+  }
+  const changesNow = async () => {
+    const { rule: old, index } = await readRule<Group>(context, GROUP_KIND, id)
+    return [{ kind: GROUP_KIND, id, index, rule: { ...old, select } }]
+  }
+  await updateRules(context, changesNow, wording)
+}
+
+async function listGateways(context: Context): Promise<void> {
+  const fleet = await readFleet(context)
+  const gateways = [...new Set([...fleet.members, ...fleet.labels.keys()])].map(node => {
+    const labels = fleet.labels.get(node) ?? {}
+    return { node, isMember: fleet.members.includes(node), labels, groups: groupsWith(fleet, labels) }
+  })
+  const rows = gateways.map(({ node, isMember, labels, groups }) => [
+    isMember ? node : `${node} (no member)`,
+    labelText(labels) || '-',
+    groups.join(' ') || '-',
+  ])
+  printResult(context, gateways, formatTable([['GATEWAY', 'LABELS', 'GROUPS'], ...rows]))
+}
+
+async function listGroups(context: Context): Promise<void> {
+  const fleet = await readFleet(context)
+  const groups = [...fleet.selectors].map(([name, select]) => ({
+    name,
+    select,
+    gateways: gatewaysWith(fleet, select),
+  }))
+  const rows = groups.map(({ name, select, gateways }) => [
+    name,
+    labelText(select),
+    gateways.join(' ') || 'none',
+  ])
+  const table = formatTable([['GROUP', 'LABELS', 'GATEWAYS'], ...rows])
+  const none = 'no groups; create one with "raft-nginx group set NAME LABEL=VALUE"'
+  printResult(context, groups, groups.length === 0 ? none : table)
+}

@@ -1,0 +1,47 @@
+/** The labels that `init --label` and `join --label` give a new node. From then on they are rules like any other. */
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { Cancel } from '../../os/clock.ts'
+import { Records } from '../../platform/records.ts'
+import { GATEWAY_KIND, type Labels } from '../../platform/rules/groups.ts'
+import type { Agent } from '../feature.ts'
+import type { RuleBook } from './rule-book.ts'
+import type { RuleWrite } from './rule-writer.ts'
+
+/** By node: it has got the labels of its setting. So labels that were removed since do not come back at a restart. */
+const LABELLED = new Records<true>('labelled/')
+const RETRY_MS = 100
+
+/** Replaces the labels of a node. Works on the leader only. */
+export function writeLabels(
+  book: RuleBook,
+  node: string,
+  labels: Labels,
+  guards: readonly Operation[] = [],
+): Promise<RuleWrite> {
+  return book.write([{ kind: GATEWAY_KIND, id: node, rule: { labels } }], guards)
+}
+
+/** `init` may end before the agent runs, so it leaves the labels in a setting. */
+export function labelFirstNode({ config, node, clock }: Agent, book: RuleBook): Cancel {
+  const { nodeId, rules } = config
+  const labels = rules.firstLabels
+  if (labels === undefined) return () => {}
+  const isDone = async (): Promise<boolean> => {
+    const { role, ready } = node.status()
+    if (!ready) return false
+    if ((await LABELLED.get(node, nodeId)) !== null) return true
+    if (role !== 'leader') return false
+    const written = await writeLabels(book, nodeId, labels, [LABELLED.set(nodeId, true)])
+    return written.kind === 'changed'
+  }
+  let isStopped = false
+  const attempt = async (): Promise<void> => {
+    if (!(await isDone().catch(() => false)) && !isStopped)
+      cancel = clock.after(RETRY_MS, () => void attempt())
+  }
+  let cancel = clock.after(0, () => void attempt())
+  return () => {
+    isStopped = true
+    cancel()
+  }
+}
