@@ -292,7 +292,7 @@ function toConfig(valid: Settings, file: string): Config {
     allowedPages: { origins: server.allowed_origins, hosts: server.allowed_hosts },
     traffic: { directory: pathOrNull(valid.traffic.directory) },
     edge: { socket: pathOrNull(edge.socket), prefixes: edge.prefixes },
-    rules: { reload: valid.rules.reload, exactHitsBelow: valid.rules.exact_hits_below, ...(valid.rules.first_labels && { firstLabels: valid.rules.first_labels }) },
+    rules: ruleSettings(valid),
     sites: siteSettings(valid, directory),
     ...(tracing.endpoint !== undefined && {
       tracing: { endpoint: tracing.endpoint, perSecondMax: tracing.per_second_max },
@@ -309,6 +309,11 @@ function toConfig(valid: Settings, file: string): Config {
       bodyBytesMax: limits.body_bytes_max,
     },
   }
+}
+
+function ruleSettings({ rules }: Settings): Config['rules'] {
+  const { reload, exact_hits_below: exactHitsBelow, first_labels: firstLabels } = rules
+  return { reload, exactHitsBelow, ...(firstLabels && { firstLabels }) }
 }
 
 function siteSettings({ sites }: Settings, directory: string): Config['sites'] {

@@ -4,9 +4,9 @@
  * written for the earlier program still load.
  */
 
-import { LABELS } from '../lib/labels.ts'
 import { isIP } from 'node:net'
 import { z } from 'zod'
+import { LABELS } from '../lib/labels.ts'
 import { AGENT_SOCKET_BYTES_MAX } from '../os/sockets.ts'
 import { tracing, traffic } from './monitoring.ts'
 import {

@@ -1,8 +1,9 @@
 /** The way of `raft-nginx apply`: read the file, plan, show the difference, write, wait. */
-import { ALL_GATEWAYS, isMembershipKind } from '../../platform/rules/groups.ts'
+
 import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
+import { ALL_GATEWAYS, isMembershipKind } from '../../platform/rules/groups.ts'
 import { listRules, readInput, sendChanges } from '../rules/commands.ts'
 import { storedOf } from './declared.ts'
 import { type Difference, differenceOf, idleNotes } from './difference.ts'
@@ -122,7 +123,8 @@ async function readSource(context: Context, file: string, options: ApplyOptions)
 
 function limitedTo(group: string | undefined, entry: Entry): Entry {
   const { fields, section } = entry
-  if (!fields || !group || group === ALL_GATEWAYS || isMembershipKind(section.kind.name)) return entry
+  if (!fields || !group || group === ALL_GATEWAYS || isMembershipKind(section.kind.name))
+    return entry
   return { ...entry, fields: { group, ...fields } }
 }
 

@@ -1,6 +1,5 @@
 /** The certificates of sites. `certificates.ts` has the overview. */
 
-import { storedSites } from './sites/stored-sites.ts'
 import type { Tokens } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
 import type { Metrics } from '../../platform/metrics.ts'
@@ -11,6 +10,7 @@ import { Certificates } from './certificates.ts'
 import { CertificateFiller } from './filler.ts'
 import { CERTIFICATE_ROUTES, type CertificateService } from './routes.ts'
 import { SiteFollower } from './sites/site-certificates.ts'
+import { storedSites } from './sites/stored-sites.ts'
 import type { Certificate } from './store.ts'
 
 export { SiteSecrets } from './site-secrets.ts'

@@ -1,8 +1,9 @@
 /** The part of `status` about rules. A cluster without rules has none. */
-import { labelText } from '../../platform/rules/groups.ts'
+
 import { formatTable } from '../../cli/context.ts'
 import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
 import { isWorthShowing, notesOf } from '../../platform/rules/gateway-state.ts'
+import { labelText } from '../../platform/rules/groups.ts'
 
 interface Member {
   readonly id: string
@@ -35,5 +36,11 @@ function rowOf({ id, status }: Member): string[] {
   if (!status.rules) return [id, 'unknown']
   const { state, latest, inForce, compiled, reload, hasNginx, labels, groups = [] } = status.rules
   const indexes = [latest, inForce, compiled].map(index => String(index ?? '-'))
-  return [id, state, ...indexes, hasNginx ? reload : '-', ...(labels ? [groups.join(' ') || '-', labelText(labels)] : [])]
+  return [
+    id,
+    state,
+    ...indexes,
+    hasNginx ? reload : '-',
+    ...(labels ? [groups.join(' ') || '-', labelText(labels)] : []),
+  ]
 }

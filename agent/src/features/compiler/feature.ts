@@ -33,7 +33,13 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
     const { node, clock, peers } = agent
     const local = localGateway(agent, rules, await startService(agent, rules, certificates))
     return {
-      gateways: new Gateways({ node, clock, local, send: peers.send ?? sendToOperatorPort, groupsOf: id => rules.groups.groupsOf(id) }),
+      gateways: new Gateways({
+        node,
+        clock,
+        local,
+        send: peers.send ?? sendToOperatorPort,
+        groupsOf: id => rules.groups.groupsOf(id),
+      }),
     }
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),

@@ -24,7 +24,10 @@ export function localGateway(
         hasNginx,
         memoryProblem: memory.state === 'off' ? '' : memory.detail,
       }
-      const report = { ...reporter.report(facts, clock.now()), ...rules.groups.membershipOf(config.nodeId) }
+      const report = {
+        ...reporter.report(facts, clock.now()),
+        ...rules.groups.membershipOf(config.nodeId),
+      }
       return memory.fitted === undefined ? report : { ...report, fitted: memory.fitted }
     },
     latestIndex: () => rules.current().then(() => rules.index),

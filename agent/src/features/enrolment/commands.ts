@@ -1,11 +1,11 @@
-import type { Labels } from '../../platform/rules/groups.ts'
-import { parseLabels } from '../../lib/labels.ts'
-import { messageOf } from '../../lib/error-message.ts'
 import { InvalidArgumentError } from 'commander'
 import type { z } from 'zod'
 import type { Command } from '../../cli/command.ts'
 import { settings } from '../../config/settings.ts'
 import { withSetUpOptions } from '../../host/commands.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { parseLabels } from '../../lib/labels.ts'
+import type { Labels } from '../../platform/rules/groups.ts'
 import { parseAddress } from './cli/addresses.ts'
 import { init } from './cli/init.ts'
 import { join } from './cli/join.ts'
@@ -71,7 +71,11 @@ function withNodeOptions(command: Command): Command {
       'URL of this nginx for redirected clients (default: from --listen)',
       parserOf(gateway),
     )
-    .option('--label <name=value>', 'a label of this gateway, for groups; may be repeated', parseLabel)
+    .option(
+      '--label <name=value>',
+      'a label of this gateway, for groups; may be repeated',
+      parseLabel,
+    )
   return withSetUpOptions(command)
 }
 

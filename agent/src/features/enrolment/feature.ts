@@ -1,10 +1,10 @@
 /** Certificates for new hosts and for members. Each body carries its own proof, which the `Registrar` checks. */
 
-import type { RuleBook } from '../rules/feature.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { route } from '../../http/route.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import { type Feature, untilStopping } from '../feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
 import { CA_KEY_PATH, ENROLMENT_PATH, pemReply, provenMessage, RENEWAL_PATH } from './messages.ts'
 import { Reception } from './reception.ts'
 import { EnrolmentRefused, Registrar } from './registrar.ts'

@@ -1,7 +1,8 @@
 /** What hosts send each other to join and to renew certificates. `registrar.ts` shows the order. */
-import { LABELS } from '../../lib/labels.ts'
+
 import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
+import { LABELS } from '../../lib/labels.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import { JOIN_ROLES } from '../../platform/join-records.ts'
 import { NODE_ID } from '../../raft/types.ts'

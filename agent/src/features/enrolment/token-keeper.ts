@@ -1,11 +1,12 @@
 /** Applies the rules of `admission.ts` on the leader. It needs no key of the CA, which a new leader may lack. */
-import { type RuleBook, writeLabels } from '../rules/feature.ts'
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MembershipChange } from '../../node/node-api.ts'
 import { catchUp, WriteFailed } from '../../platform/records.ts'
 import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
 import type { NodeId } from '../../raft/types.ts'
 import type { Agent } from '../feature.ts'
+import { type RuleBook, writeLabels } from '../rules/feature.ts'
 import {
   type ClusterState,
   listTokens,
@@ -35,7 +36,9 @@ export class TokenKeeper {
   }
 
   async admit(request: AdmissionRequest): Promise<NodeId> {
-    return (await this.#change(state => planAdmission(state, request))).node
+    const { node } = await this.#change(state => planAdmission(state, request))
+    await this.#label(node, request)
+    return node
   }
 
   /** Before the host's agent starts, so that it has the rules of its groups from its first request on. */

@@ -141,7 +141,11 @@ function whyNoSite(
   { host, scheme }: Visit,
   server: Server | undefined,
 ): string | null {
-  const all = [...(world.otherSites ?? []), ...world.sites].map(([id, site]) => ({ id, site, names: namesOf(id, site) }))
+  const all = [...(world.otherSites ?? []), ...world.sites].map(([id, site]) => ({
+    id,
+    site,
+    names: namesOf(id, site),
+  }))
   const { id, site } = serverFor(all, host)?.server ?? {}
   if (id === undefined || site === undefined || (server?.kind === 'site' && server.id === id))
     return null

@@ -74,7 +74,9 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
   const report = gateway.report()
   const kindOf = (name: string) => rules.kinds.find(kind => kind.name === name)
   const kind = kindOf('site')
-  const stored = [...(kind ? set.stored(kind) : [])].map(([id, { rule }]) => [id, rule as Site] as const)
+  const stored = [...(kind ? set.stored(kind) : [])].map(
+    ([id, { rule }]) => [id, rule as Site] as const,
+  )
   const served = new Map<string, Site>(kind && rules.here.all(kind))
   const [{ nodeId }, staged] = [agent.config, rules.staged.current]
   const steps = rules.kinds

@@ -26,7 +26,10 @@ export const FLEET = {
   },
 } satisfies Feature<
   FleetView,
-  Pick<FleetOptions, 'edgeCache' | 'configSync' | 'rules' | 'groups' | 'openings' | 'secrets' | 'visitors'>
+  Pick<
+    FleetOptions,
+    'edgeCache' | 'configSync' | 'rules' | 'groups' | 'openings' | 'secrets' | 'visitors'
+  >
 >
 
 /**

@@ -7,7 +7,7 @@
  *
  * njs/src/pools/pool.ts has the way of a request.
  */
-import { Rounds } from './rounds.ts'
+
 import { refuse } from '../../http/reply.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
@@ -17,6 +17,7 @@ import { startHealthChecks } from './health-checker.ts'
 import { withdrawTunnels } from './old-tunnels.ts'
 import { RequestWatch } from './open-requests.ts'
 import { Registry } from './registry.ts'
+import { Rounds } from './rounds.ts'
 import { POOL_ROUTES } from './routes.ts'
 import { SERVER_ROUTES } from './server-routes.ts'
 

@@ -108,7 +108,9 @@ async function runRound(
   const { versions } = watch
   const [own, staged] = await Promise.all(
     [versions.stored, versions.staged].map((pool, at) =>
-      pool && needsMonitor(pool, versions.registered) ? rounds.run(name, pool, at === 1) : undefined,
+      pool && needsMonitor(pool, versions.registered)
+        ? rounds.run(name, pool, at === 1)
+        : undefined,
     ),
   )
   const isUnchecked = own === null || staged === null

@@ -85,7 +85,11 @@ export class Rounds {
   }
 
   /** For the member that runs the checks. */
-  async answer({ pool, isStaged, index }: z.output<typeof roundQuestion>): Promise<Findings | null> {
+  async answer({
+    pool,
+    isStaged,
+    index,
+  }: z.output<typeof roundQuestion>): Promise<Findings | null> {
     const { book, node } = this.#options
     if (!(await node.waitApplied(asLogIndex(index), APPLY_MS))) return null
     await book.current()
@@ -95,12 +99,16 @@ export class Rounds {
   /** As `probeServers`. If no member of the group answers, this one asks. */
   async probe(servers: readonly string[], check?: Check, group?: string): Promise<ServerProbe[]> {
     const question = {
-      method: 'POST', path: PROBE_PATH, body: { servers, check },
+      method: 'POST',
+      path: PROBE_PATH,
+      body: { servers, check },
       timeoutMs: Math.min(check?.timeoutMs ?? SPARE_MS, SPARE_MS) + SPARE_MS,
       parse: (json: unknown) => probeAnswer.parse(json).servers,
     } as const
     const found = await this.#inGroup(group, async (_, member) =>
-      member === null ? probeServers(servers, check) : askAgent(this.#options.send, member, question),
+      member === null
+        ? probeServers(servers, check)
+        : askAgent(this.#options.send, member, question),
     )
     return found ?? probeServers(servers, check)
   }

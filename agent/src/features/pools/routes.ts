@@ -1,5 +1,5 @@
 /** `/v1/pools`: the routes that store nothing. server-routes.ts has the others. */
-import { GROUP_NAME } from '../../platform/rules/kind.ts'
+
 import { z } from 'zod'
 import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
@@ -14,6 +14,7 @@ import {
   SERVERS_MAX,
 } from '../../platform/pools/api-types.ts'
 import type { CommonFields } from '../../platform/rules/api-types.ts'
+import { GROUP_NAME } from '../../platform/rules/kind.ts'
 import { authorOf, type RuleBook } from '../rules/feature.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
 import { POOL } from './kinds.ts'
@@ -52,7 +53,11 @@ const FOR_VIEWERS = {
   responses: THROUGH_GATEWAY,
 } as const
 
-export const POOL_ROUTES: readonly RouteOf<{ book: RuleBook; requests: RequestWatch; rounds: Rounds }>[] = [
+export const POOL_ROUTES: readonly RouteOf<{
+  book: RuleBook
+  requests: RequestWatch
+  rounds: Rounds
+}>[] = [
   route(`GET ${POOLS_PATH}`, {
     ...FOR_VIEWERS,
     name: 'pools',
@@ -118,7 +123,9 @@ export const POOL_ROUTES: readonly RouteOf<{ book: RuleBook; requests: RequestWa
     body: { schema: roundQuestion },
     reply: { description: 'The leader stores them.', schema: roundAnswer },
     responses: THROUGH_GATEWAY,
-    examples: [{ name: 'no such pool', body: { pool: 'none', isStaged: false, index: 0 }, status: 200 }],
+    examples: [
+      { name: 'no such pool', body: { pool: 'none', isStaged: false, index: 0 }, status: 200 },
+    ],
     handle: async ({ rounds }, { body }) => ({ findings: await rounds.answer(body) }),
   }),
 ]

@@ -1,6 +1,5 @@
 /** `rules …`, which works on every kind of rule, and the commands of this feature's own kinds. */
 
-import { addGroupCommands } from './cli/group-commands.ts'
 import { InvalidArgumentError } from 'commander'
 import { z } from 'zod'
 import type { Command } from '../../cli/command.ts'
@@ -12,6 +11,7 @@ import type { RuleKind } from '../../platform/rules/kind.ts'
 import { checkDump, checkStored } from './check/command.ts'
 import { addAddressCommands } from './cli/address-commands.ts'
 import { changeRules, removeRules, setRules } from './cli/changes.ts'
+import { addGroupCommands } from './cli/group-commands.ts'
 import { faultLines } from './cli/import.ts'
 import { readInput } from './cli/input.ts'
 import {

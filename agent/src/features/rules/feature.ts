@@ -1,19 +1,20 @@
 /** Rules that all gateways share. `rule-book.ts` has the overview. */
-import { labelFirstNode } from './first-labels.ts'
+
 import { refuse } from '../../http/reply.ts'
 import type { Cancel } from '../../os/clock.ts'
 import type { RuleKind } from '../../platform/rules/kind.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { Ways } from './compiled/ways.ts'
 import { type Knowledge, RuleFiller } from './filler.ts'
+import { labelFirstNode } from './first-labels.ts'
 import { ruleRoutes } from './routes.ts'
 import { RuleBook } from './rule-book.ts'
 import { ZoneSizes } from './zone-sizes.ts'
 
+export { writeLabels } from './first-labels.ts'
 export { authorOf, changeRules as writeRules, failureOf } from './routes.ts'
 export type { Author, RuleWrite } from './rule-writer.ts'
 export { BadRule } from './validation.ts'
-export { writeLabels } from './first-labels.ts'
 export type { RuleBook }
 
 /** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */

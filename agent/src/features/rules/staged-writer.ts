@@ -15,7 +15,7 @@ import type { Operation } from '../../machine/kv/transaction.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { catchUp, commit, type RecordNode } from '../../platform/records.ts'
 import type { CommonFields, RuleChange } from '../../platform/rules/api-types.ts'
-import { GROUP_KIND } from '../../platform/rules/groups.ts'
+import { GATEWAY_KIND, GROUP_KIND } from '../../platform/rules/groups.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
 import type { RolloutStart, RuleWriteMap, Stager } from '../../platform/rules/staged.ts'
 import { ChangePlan, NEEDS_UPGRADE } from './change-plan.ts'
@@ -37,10 +37,10 @@ import { partsOf, type RuleWrites } from './stored-import.ts'
 import { STAGED, STAGED_PARTS, type Staged, type StagedRecord } from './stored-stage.ts'
 import { BadRule, kindNamed, parseId, RolloutRunning, splitName } from './validation.ts'
 
-/** Findings of the cluster, and purges: withdrawing a purge would bring the purged pages back. */
-const NEVER_STAGED: readonly string[] = ['health', 'registered', 'purge']
+/** A write of only these passes at once. Withdrawing a purge would bring the purged pages back. */
+const NEVER_STAGED: readonly string[] = ['health', 'registered', 'purge', GATEWAY_KIND]
 /** Their rules do not depend on each other, so one can leave a staged change. */
-const OVERTAKING: readonly string[] = ['deny', 'allow', 'purge']
+const OVERTAKING: readonly string[] = ['deny', 'allow', ...NEVER_STAGED]
 /** Beyond it, the staged change is dropped. */
 const SKIPPED_MAX = 1_000
 const NO_WRITES: RuleWriteMap = new Map()
@@ -229,8 +229,9 @@ function removal({ record }: Staged): Operation[] {
 
 function mayBeStaged({ author, plan }: CheckedWrite): boolean {
   if (author === THE_CLUSTER || author.reverts || author.commits) return false
-  for (const name of plan.writes.keys()) if (!NEVER_STAGED.includes(splitName(name)[0])) return true
-  return false
+  const kinds = new Set(Array.from(plan.writes.keys(), name => splitName(name)[0]))
+  // A server that registers may also create its pool, and renews at once.
+  return !kinds.has('registered') && [...kinds].some(kind => !NEVER_STAGED.includes(kind))
 }
 
 function groupOf(

@@ -28,7 +28,13 @@ export const SITES: Feature<Sites, Needs> = {
   routes: SITE_ROUTES,
   start(agent, { rules, tokens, gateways, certificates, prober }) {
     if (rules === null || gateways === null || certificates === null || prober === null) return null
-    const sites = new Sites({ book: rules, gateways, certificates, prober, settings: agent.config.sites })
+    const sites = new Sites({
+      book: rules,
+      gateways,
+      certificates,
+      prober,
+      settings: agent.config.sites,
+    })
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
     // So that it sees each change that needs a reload. The rule book logs why it cannot read.
     const follow = (kinds: ReadonlySet<string>): void => {

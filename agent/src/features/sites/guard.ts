@@ -10,15 +10,23 @@ export function upOf(pool: Pool | undefined): string[] {
   return (pool?.servers ?? []).filter(({ state }) => state === 'up').map(({ address }) => address)
 }
 
-function probe(prober: Prober, servers: readonly string[], { check, group }: Pick<Pool, 'check' | 'group'>): Promise<ServerProbe[]> {
+function probe(
+  prober: Prober,
+  servers: readonly string[],
+  { check, group }: Pick<Pool, 'check' | 'group'>,
+): Promise<ServerProbe[]> {
   const { path = 'tcp', timeoutMs = PROBE_MS_MAX } = check ?? {}
   const usual = { intervalMs: 1_000, fall: 1, rise: 1 }
-  return prober.probe(servers, {
-    ...usual,
-    ...check,
-    path,
-    timeoutMs: Math.min(timeoutMs, PROBE_MS_MAX),
-  }, group)
+  return prober.probe(
+    servers,
+    {
+      ...usual,
+      ...check,
+      path,
+      timeoutMs: Math.min(timeoutMs, PROBE_MS_MAX),
+    },
+    group,
+  )
 }
 
 /** By pool, for the own pools whose servers or check change. Never rejects. */
@@ -30,7 +38,8 @@ export function probeChanged(
   const results = [...pools].flatMap(([name, pool]) => {
     const old = storedPool(name, stored)
     const isSame =
-      JSON.stringify([upOf(old), old?.check, old?.group]) === JSON.stringify([upOf(pool), pool.check, pool.group])
+      JSON.stringify([upOf(old), old?.check, old?.group]) ===
+      JSON.stringify([upOf(pool), pool.check, pool.group])
     // Each gateway has its own socket.
     const asked = upOf(pool).filter(address => !address.startsWith('unix:/'))
     return isSame ? [] : probe(prober, asked, pool).then(probes => [name, probes] as const)
@@ -53,7 +62,10 @@ export async function whySilent(
     const leaving = upOf(before).filter(address => !upOf(after).includes(address))
     if (after === undefined || leaving.length === 0) return null
     // If all fail their check, all get requests. So one that accepts a connection may be working.
-    const [results, left] = await Promise.all([probes, probe(prober, leaving, { group: before?.group })])
+    const [results, left] = await Promise.all([
+      probes,
+      probe(prober, leaving, { group: before?.group }),
+    ])
     const all = results.get(place.pool ?? '') ?? []
     const silent = all.filter(({ address, passed }) => !passed && !upOf(before).includes(address))
     const failing = silent.length === 0 && all.every(({ passed }) => !passed) ? all : silent

@@ -8,17 +8,24 @@
  * What must never happen: two sites have one name; a site loses a pool that it uses; a site's limit or maintenance meets a request
  * of another; a write is reported as in force while a gateway lacks it.
  */
-import { membersFor } from '../../platform/rules/groups.ts'
+
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import type { MemberRules } from '../../platform/rules/gateway-report.ts'
 import { hasInForce } from '../../platform/rules/gateway-state.ts'
+import { membersFor } from '../../platform/rules/groups.ts'
 import type { SiteInfo, SiteStatus } from '../../platform/sites/api-types.ts'
 import type { SiteCertificates } from '../../platform/sites/certificate.ts'
 import { namesOf, pathKey, placesOf, poolsOf } from '../../platform/sites/parts.ts'
 import type { Site } from '../../platform/sites/site.ts'
 import type { Gateways } from '../compiler/feature.ts'
-import { HEALTH, type Prober, REGISTERED, type ServerProbe, serverStatuses } from '../pools/feature.ts'
+import {
+  HEALTH,
+  type Prober,
+  REGISTERED,
+  type ServerProbe,
+  serverStatuses,
+} from '../pools/feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
 import { takeOverText } from './compiled/take-over.ts'
@@ -127,9 +134,9 @@ export class Sites {
       })),
       certificate: this.certificates.stateOf(name, site),
       gateways: {
-...gatewaysOf(name, this.goalOf(name, stored), membersFor(members, [site])),
-...(site.group && { group: site.group }),
-},
+        ...gatewaysOf(name, this.goalOf(name, stored), membersFor(members, [site])),
+        ...(site.group && { group: site.group }),
+      },
     }
     const [names, summary] = [namesOf(name, site), SITE.summary(site, name)]
     return { name, names, summary, index: indexOf(name, stored), ...stateOf(site, parts), ...parts }

@@ -1,10 +1,11 @@
 /** The leader's part of PUT and DELETE: checks, writes, and waits for the gateways. */
-import { membersFor } from '../../platform/rules/groups.ts'
+
 import { setTimeout as pause } from 'node:timers/promises'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
+import { membersFor } from '../../platform/rules/groups.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../../platform/sites/api-types.ts'
 import { changeLines, settingLines } from '../../platform/sites/command-words.ts'
@@ -245,7 +246,11 @@ async function arrival(
   for (;;) {
     const site = spec && sites.infoOf(name, { ...survey, probes }, true)
     const reloaded = site ? sites.goalOf(name, survey.stored).reloaded : index
-    const { lacking } = gatewaysOf(name, { reloaded, inForce }, membersFor(survey.members, [old, spec]))
+    const { lacking } = gatewaysOf(
+      name,
+      { reloaded, inForce },
+      membersFor(survey.members, [old, spec]),
+    )
     const isIssuing = site?.certificate.source === 'internal' && site.state === 'pending'
     if (waitedMs() >= (isIssuing ? WAIT_MS : patienceFor(lacking, WAIT_MS)))
       return { site, lacking }

@@ -37,7 +37,10 @@ export const memberRules = z
     node: z.string(),
     rules: gatewayReport.nullable().describe('null: the member gives no report.'),
     failure: z.string().describe('Why it gives none, and the remedy; else empty.'),
-    groups: z.array(z.string()).optional().describe('Those that it is in; missing if there is none.'),
+    groups: z
+      .array(z.string())
+      .optional()
+      .describe('Those that it is in; missing if there is none.'),
   })
   .meta({ id: 'MemberRules' })
 

@@ -8,7 +8,9 @@ const LAGGARD_MS = 20_000
 /** What the gateways have said counts this long. */
 const FRESH_MS = 2_000
 
-type Reports = () => Promise<readonly (Pick<GatewayReport, 'sites'> & { readonly member?: { readonly id: string } })[]>
+type Reports = () => Promise<
+  readonly (Pick<GatewayReport, 'sites'> & { readonly member?: { readonly id: string } })[]
+>
 /** Whether a member is meant to serve the site with this id. */
 type IsFor = (node: string, site: string) => boolean
 

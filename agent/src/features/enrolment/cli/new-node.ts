@@ -1,6 +1,5 @@
 /** What `init` and `join` share: the files of a new node, and the wait for its agent. */
 
-import { type Labels, labelText, selects } from '../../../platform/rules/groups.ts'
 import type { KeyObject } from 'node:crypto'
 import { existsSync, readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -18,6 +17,7 @@ import { checkHost, setUpHost } from '../../../host/set-up.ts'
 import type { Outcome } from '../../../host/steps.ts'
 import { keyText } from '../../../os/key-pairs.ts'
 import { type HostPort, parseHostPort } from '../../../os/sockets.ts'
+import { type Labels, labelText, selects } from '../../../platform/rules/groups.ts'
 import { fetchStatusAsNode } from '../../cluster/commands.ts'
 import { addressText, checkOwnAddress, raftAddress } from './addresses.ts'
 

@@ -98,7 +98,9 @@ export async function probe(
 ): Promise<readonly ServerProbe[]> {
   if (context.preview && group === undefined) return probeServers(servers, check)
   const request = jsonRequest('POST', PROBE_PATH, { servers, check, group })
-  const answer = await context.client.with({ mayWrite: true }).send({ ...request, repeatable: true })
+  const answer = await context.client
+    .with({ mayWrite: true })
+    .send({ ...request, repeatable: true })
   if (answer.status === 404 || answer.status === 403) return probeServers(servers, check)
   if (answer.status !== 200) throw answerError(answer)
   return parseBody<{ servers: ServerProbe[] }>(answer).servers

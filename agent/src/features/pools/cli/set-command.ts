@@ -1,4 +1,5 @@
 /** `raft-nginx pool set` */
+
 import { InvalidArgumentError } from 'commander'
 import { askTerminal } from '../../../cli/ask.ts'
 import type { Command } from '../../../cli/command.ts'
@@ -6,6 +7,7 @@ import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, parseCount } from '../../../cli/context.ts'
 import { parseDuration } from '../../../lib/duration.ts'
 import { BALANCE, BALANCE_WORDS, SLOW_START_MS } from '../../../platform/pools/api-types.ts'
+import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import { type CommonOptions, commonFields, readRule, updateRules } from '../../rules/commands.ts'
 import { hasHostName, SERVER_ADDRESS, SERVER_WORDS } from '../addresses.ts'
 import { addressesOf } from '../host-names.ts'
@@ -92,9 +94,7 @@ export function setPool(
       }
       const known = old?.servers ?? []
       const servers = serversOf(id, words, options, old)
-      // Only the gateways of its group may know the names.
-      if (!options.force && (options.group ?? old?.group) === undefined)
-        await refuseUnknownNames(known, servers)
+      if (!options.force && !isLimited(options, old)) await refuseUnknownNames(known, servers)
       const balance = options.balance ?? old?.balance
       const kept = {
         check: checkOf(options, old),
@@ -110,6 +110,11 @@ export function setPool(
     },
     withUndo(context),
   )
+}
+
+/** Then only the gateways of its group may know the names of its servers. */
+function isLimited({ group }: SetOptions, old: Pool | null): boolean {
+  return (group ?? old?.group ?? ALL_GATEWAYS) !== ALL_GATEWAYS
 }
 
 /** Without any, the pool keeps its servers. With only backups, it keeps the others. */

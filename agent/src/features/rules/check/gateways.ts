@@ -1,5 +1,5 @@
 /** Asks gateways about their nginx configuration, and waits for the reload that a kind without a live way needs. */
-import { membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
+
 import { setTimeout as pause } from 'node:timers/promises'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -12,6 +12,7 @@ import {
   type MemberFindings,
 } from '../../../platform/rules/findings.ts'
 import { type FleetRules, GATEWAYS_PATH } from '../../../platform/rules/gateway-report.ts'
+import { membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
 
 const POLL_MS = 400
 /** Twice what the compiler's policy allows an urgent reload. */
@@ -44,10 +45,16 @@ export async function confirmReloaded(
   throw new CommandError(EXIT.unsettled, [title, ...lines].join('\n'), null)
 }
 
-async function obstacles(context: Context, topics: readonly string[], versions: readonly RuleVersion[]): Promise<string[]> {
+async function obstacles(
+  context: Context,
+  topics: readonly string[],
+  versions: readonly RuleVersion[],
+): Promise<string[]> {
   const { index, gateways } = await context.client.get<FleetRules>(GATEWAYS_PATH)
   const results = await Promise.all(
-    membersFor(gateways, versions).map(({ node }) => settledFindings(context, `node=${node}&index=${index}`)),
+    membersFor(gateways, versions).map(({ node }) =>
+      settledFindings(context, `node=${node}&index=${index}`),
+    ),
   )
   return results.flatMap(({ node, lack, findings }) => {
     const inTheWay = findings?.filter(({ topic }) => topics.includes(topic)) ?? []

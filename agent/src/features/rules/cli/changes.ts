@@ -1,6 +1,5 @@
 /** Reads and changes the stored rules. To say what a change does, a command plans it as the leader will. */
 
-import { groupWarnings, refuseWidening } from './group-guards.ts'
 import { randomInt } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
 import { reportChange } from '../../../cli/changes.ts'
@@ -25,6 +24,7 @@ import { RuleRights } from '../rights.ts'
 import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../room.ts'
 import { BadRule, kindNamed, parseId } from '../validation.ts'
 import { actionOf, type Planned, summaryOf, type Wording } from './change-text.ts'
+import { groupWarnings, refuseWidening } from './group-guards.ts'
 import { awaitReloads, lackOf, notInForce, unknownArrival } from './in-force.ts'
 import { STEP_CHANGES_MAX, sendChanges } from './send.ts'
 
@@ -124,10 +124,16 @@ export async function changeRules(
   const summary = summaryOf(context, { planned, counts, notes, wording })
   reportChange(context, { summary, json: { ...counts, changes: listed } })
   if (!context.json)
-    for (const line of await groupWarnings(context, planned)) context.stderr.write(`warning: ${line}\n`)
+    for (const line of await groupWarnings(context, planned))
+      context.stderr.write(`warning: ${line}\n`)
   // Also if nothing has changed: this may be the repetition of a command that ended unsettled.
   if (context.preview) return
-  await confirmChanges(context, changes, counts.written > 0, planned.flatMap(({ before, after }) => [before, after]))
+  await confirmChanges(
+    context,
+    changes,
+    counts.written > 0,
+    planned.flatMap(({ before, after }) => [before, after]),
+  )
 }
 
 /** Waits until the gateways run the changes, and fails if they do not. @param versions of their rules, before and after */
@@ -281,7 +287,12 @@ function storedRules(rules: readonly ListedRule[]): Pick<StoredRules, 'stored' |
 }
 
 /** Fails unless the gateways run the stored rules. Warns if the agent's nginx cannot apply them. */
-async function confirm(context: Context, hasWritten: boolean, isImport: boolean, versions: readonly RuleVersion[]): Promise<void> {
+async function confirm(
+  context: Context,
+  hasWritten: boolean,
+  isImport: boolean,
+  versions: readonly RuleVersion[],
+): Promise<void> {
   const warns = hasWritten && !context.json
   // The rules are stored, so the command has succeeded whatever these requests do.
   const mode = hasWritten ? 'written' : undefined

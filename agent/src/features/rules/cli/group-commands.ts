@@ -1,10 +1,11 @@
 /** `raft-nginx gateway` and `raft-nginx group`: see platform/rules/groups.ts. */
-import { parseLabels } from '../../../lib/labels.ts'
+
 import { did } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, parseList, printResult } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
+import { parseLabels } from '../../../lib/labels.ts'
 import { meantBy } from '../../../lib/nearest.ts'
 import type { CommonFields } from '../../../platform/rules/api-types.ts'
 import {
@@ -118,7 +119,9 @@ async function label(
     throw usageError('give labels as NAME=VALUE, or --remove NAME')
   const odd = remove.find(name => name.includes('=') || Object.hasOwn(given, name))
   if (odd !== undefined)
-    throw usageError(`--remove ${odd}: give only the name, of a label that this command does not set`)
+    throw usageError(
+      `--remove ${odd}: give only the name, of a label that this command does not set`,
+    )
   const fleet = await readFleet(context)
   if (!force && words.length > 0 && !fleet.members.includes(id)) {
     const meant = meantBy(id, fleet.members)
@@ -133,7 +136,9 @@ async function label(
   }
   const changesNow = async () => {
     const { rule: old, index } = await readRule<Gateway>(context, GATEWAY_KIND, id)
-    const kept = Object.entries({ ...old?.labels, ...given }).filter(([name]) => !remove.includes(name))
+    const kept = Object.entries({ ...old?.labels, ...given }).filter(
+      ([name]) => !remove.includes(name),
+    )
     const rule = kept.length === 0 ? null : { ...old, labels: Object.fromEntries(kept) }
     return [{ kind: GATEWAY_KIND, id, index, rule }]
   }
@@ -158,7 +163,12 @@ async function listGateways(context: Context): Promise<void> {
   const fleet = await readFleet(context)
   const gateways = [...new Set([...fleet.members, ...fleet.labels.keys()])].map(node => {
     const labels = fleet.labels.get(node) ?? {}
-    return { node, isMember: fleet.members.includes(node), labels, groups: groupsWith(fleet, labels) }
+    return {
+      node,
+      isMember: fleet.members.includes(node),
+      labels,
+      groups: groupsWith(fleet, labels),
+    }
   })
   const rows = gateways.map(({ node, isMember, labels, groups }) => [
     isMember ? node : `${node} (no member)`,

@@ -102,7 +102,11 @@ export async function importRules(
   const made = changes.filter(({ id }) => !kept.has(id))
   const isMeant = options.allowRemoval || (options.allowEmpty && entries.length === 0)
   const refusal = isMeant ? null : massRemoval(importer, made, existing, options.source)
-  await changeRules(refusal ? { ...context, preview: true } : context, made, { existing, notes, guardsGroups: true })
+  await changeRules(refusal ? { ...context, preview: true } : context, made, {
+    existing,
+    notes,
+    guardsGroups: true,
+  })
   if (refusal) throw failure(refusal)
 }
 

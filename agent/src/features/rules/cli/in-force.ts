@@ -2,7 +2,7 @@
  * After a change, a command waits until it is in force. With shared memory that takes milliseconds, or seconds for an import. An
  * nginx without gets it by a reload.
  */
-import { membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
+
 import { setTimeout as pause } from 'node:timers/promises'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -15,6 +15,7 @@ import {
   type MemberRules,
 } from '../../../platform/rules/gateway-report.ts'
 import { hasInForce, MANUAL_RELOAD, obstacleOf } from '../../../platform/rules/gateway-state.ts'
+import { membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
 
 const POLL_MS = 50
 /** A compiler may be restarting, and a problem may be that of an earlier attempt. */
@@ -45,14 +46,20 @@ export interface Arrival {
  * counts, so it is no failure if a full memory lacks other rules
  * @param versions of the changed rules: only the gateways of their groups count
  */
-export async function awaitReloads(context: Context, mode?: Mode, versions: readonly RuleVersion[] = []): Promise<Arrival> {
+export async function awaitReloads(
+  context: Context,
+  mode?: Mode,
+  versions: readonly RuleVersion[] = [],
+): Promise<Arrival> {
   const startedAt = performance.now()
   const timeoutMs = Math.max(context.client.timeoutMs, mode === 'import' ? IMPORT_MS : 0)
   const first = await readGateways(context, mode, mode === 'import' ? undefined : QUICK_MS)
   if (first === null) return { own: null, lacking: [], warnings: [] }
   for (let fleet = first; ; ) {
     const waitedMs = performance.now() - startedAt
-    const members = membersFor(fleet.gateways, versions).filter(({ node }) => mode !== 'own' || node === first.node)
+    const members = membersFor(fleet.gateways, versions).filter(
+      ({ node }) => mode !== 'own' || node === first.node,
+    )
     const late = members.flatMap(({ node, rules }) =>
       rules !== null && isLate(rules, first.index, mode) ? { node, rules } : [],
     )

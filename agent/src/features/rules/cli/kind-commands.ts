@@ -1,6 +1,5 @@
 /** What the commands of all kinds of rules share. */
 
-import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import { InvalidArgumentError } from 'commander'
 import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
@@ -8,6 +7,7 @@ import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { parseDuration } from '../../../lib/duration.ts'
 import type { ListedRule, RuleFields } from '../../../platform/rules/api-types.ts'
+import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import { kindNamed } from '../validation.ts'
 import { fieldTexts, modeOf } from './change-text.ts'
 import { listRules, noSuchRule, type Query, removeRules, rulePage } from './changes.ts'
@@ -62,7 +62,15 @@ export async function printRules(context: Context, query: Query): Promise<void> 
   rules.sort((a, b) => a.kind.localeCompare(b.kind) || order(a) - order(b))
   const rows = rules.map(({ kind, id, rule, summary, hits }) => {
     const expires = rule.expires?.replace(/\.\d+/, '') ?? '-'
-    return [kind, id, rule.group ? `${summary} (group ${rule.group})` : summary, modeOf(rule), String(hits), expires, rule.reason ?? '']
+    return [
+      kind,
+      id,
+      rule.group ? `${summary} (group ${rule.group})` : summary,
+      modeOf(rule),
+      String(hits),
+      expires,
+      rule.reason ?? '',
+    ]
   })
   const table = formatTable([['KIND', 'ID', 'RULE', 'MODE', 'HITS', 'EXPIRES', 'REASON'], ...rows])
   printResult(context, rules, rules.length === 0 ? 'no rules' : table)

@@ -1,12 +1,9 @@
 /** The labels of a gateway, and a group: see platform/rules/groups.ts. nginx gets neither. */
-import { LABELS } from '../../../lib/labels.ts'
+
 import { z } from 'zod'
+import { LABELS } from '../../../lib/labels.ts'
 import type { CommonFields } from '../../../platform/rules/api-types.ts'
-import {
-  GATEWAY_KIND,
-  GROUP_KIND,
-  labelText,
-} from '../../../platform/rules/groups.ts'
+import { GATEWAY_KIND, GROUP_KIND, labelText } from '../../../platform/rules/groups.ts'
 import {
   COMMON_FIELDS,
   GROUP_NAME,

@@ -1,7 +1,8 @@
 /** Applies the options of `site set` to a spec. What they do not name stays. Pure; `parseSpec` checks the result. */
-import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
+
 import { usageError } from '../../../cli/command-error.ts'
 import { meantBy } from '../../../lib/nearest.ts'
+import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import {
   OFF_BY_DEFAULT,
   PLACE_OPTIONS,

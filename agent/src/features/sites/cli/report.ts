@@ -1,10 +1,11 @@
 /** How commands wait for sites, and what they say of them. */
-import { membersFor } from '../../../platform/rules/groups.ts'
+
 import { setTimeout as pause } from 'node:timers/promises'
 import { firstLines } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable } from '../../../cli/context.ts'
 import { type FleetRules, GATEWAYS_PATH } from '../../../platform/rules/gateway-report.ts'
+import { membersFor } from '../../../platform/rules/groups.ts'
 import {
   SITES_PATH,
   type SiteChanged,
@@ -15,10 +16,10 @@ import { awaitAllServed } from '../../certificates/commands.ts'
 import {
   gatewaysOf,
   lackLines,
-  whyNoGateway,
   OBSTACLE_MS,
   ON_ITS_WAY,
   patienceFor,
+  whyNoGateway,
 } from '../status.ts'
 
 export const WAIT_MS = 120_000
@@ -103,13 +104,21 @@ export async function awaitLacking(
     if (fleet === null) continue
     index ??= fleet.index
     const goal = { reloaded: changed.site === null ? index : 0, inForce: index }
-    lacking = gatewaysOf(changed.name, goal, membersFor(fleet.gateways, [changed.before, changed.site?.spec])).lacking
+    lacking = gatewaysOf(
+      changed.name,
+      goal,
+      membersFor(fleet.gateways, [changed.before, changed.site?.spec]),
+    ).lacking
   }
   if (lacking.length > 0) throw notInForce(lackLines(lacking))
 }
 
 /** For a site that was removed as a rule, so that no gateway has been asked yet. @throws CommandError */
-export function awaitRemoval(context: Context, name: string, before: SiteChanged['before']): Promise<void> {
+export function awaitRemoval(
+  context: Context,
+  name: string,
+  before: SiteChanged['before'],
+): Promise<void> {
   const lacking = [{ node: 'the gateways', state: 'waiting', detail: ON_ITS_WAY }] as const
   return awaitLacking(context, { name, site: null, before, lacking })
 }
@@ -139,7 +148,12 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
     ['certificate', certificate.summary],
     ...(isPreview
       ? []
-      : [['gateways', `${gateways.serving} of ${total}${inGroup(gateways)} ${verb}${closed}${others}`]]),
+      : [
+          [
+            'gateways',
+            `${gateways.serving} of ${total}${inGroup(gateways)} ${verb}${closed}${others}`,
+          ],
+        ]),
   ]
   return formatTable(rows).split('\n')
 }
