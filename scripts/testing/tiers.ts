@@ -16,6 +16,7 @@ export const LONG_ONLY: readonly string[] = [
   'client/client.process.ts',
   'client/package.process.ts',
   'apply/served.process.ts',
+  'rules/groups.process.ts',
   'automation.process.ts',
   'clock-jumps.process.ts',
   'mixed-roles.process.ts',

@@ -18,6 +18,18 @@ export type Replies = {
       readonly obstacle: string
     }>
   }
+  readonly 'POST /v1/pools/round': {
+    /** Null: this member does not have the pool. */
+    readonly findings: {
+      readonly servers: Readonly<Record<string, HealthRuleServers>>
+      /** addresses of servers with a host name */
+      readonly names: Readonly<Record<string, ReadonlyArray<string>>>
+      /** what SRV records say of these addresses; the best priority is 0 */
+      readonly services?: Readonly<Record<string, Readonly<Record<string, HealthRuleServices>>>> | undefined
+      /** when the slow start of each server began, in Unix ms; 0: it is over */
+      readonly started?: Readonly<Record<string, number>> | undefined
+    } | null
+  }
   readonly 'POST /v1/pools/register': {
     /** false: a renewal. */
     readonly isNew: boolean
@@ -163,6 +175,13 @@ export type Bodies = {
     readonly servers: ReadonlyArray<string>
     /** Only between agents: reply for the own gateway. */
     readonly index?: number | undefined
+  }
+  readonly 'POST /v1/pools/round': {
+    readonly pool: string
+    /** As the staged change has the pool. */
+    readonly isStaged: boolean
+    /** With the rules of this log index, or newer ones. */
+    readonly index: number
   }
   readonly 'POST /v1/pools/register': {
     /** It is made if it does not exist. */
@@ -347,6 +366,18 @@ type PoolStatus = {
   }>
 }
 
+type HealthRuleServers = {
+  readonly healthy: boolean
+  readonly since: string
+  /** result of the check that changed the verdict */
+  readonly detail: string
+}
+
+type HealthRuleServices = {
+  readonly weight: number
+  readonly priority: number
+}
+
 type CertificateList = {
   readonly certificates: ReadonlyArray<Certificate>
   readonly gateways: ReadonlyArray<{
@@ -394,6 +425,8 @@ type SiteChanged = {
   readonly site: SiteInfo | null
   /** Gateways that do not have the change yet. */
   readonly lacking: ReadonlyArray<SiteChangedLacking>
+  /** The change is staged, and goes out with this rollout. `site` is as it will be. */
+  readonly rollout?: number | undefined
 }
 
 type SiteList = {
@@ -618,23 +651,25 @@ type HealthRule = {
   readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
-  /** the member that holds the lock */
+  /** the member that asks the servers */
   readonly checker: string
-  readonly servers: Readonly<Record<string, {
-    readonly healthy: boolean
-    readonly since: string
-    /** result of the check that changed the verdict */
-    readonly detail: string
-  }>>
+  readonly servers: Readonly<Record<string, HealthRuleServers>>
   /** addresses of servers with a host name */
   readonly names: Readonly<Record<string, ReadonlyArray<string>>>
   /** what SRV records say of these addresses; the best priority is 0 */
-  readonly services?: Readonly<Record<string, Readonly<Record<string, {
-    readonly weight: number
-    readonly priority: number
-  }>>>> | undefined
+  readonly services?: Readonly<Record<string, Readonly<Record<string, HealthRuleServices>>>> | undefined
   /** when the slow start of each server began, in Unix ms; 0: it is over */
   readonly started?: Readonly<Record<string, number>> | undefined
+  /** for the pool as the staged change has it */
+  readonly staged?: {
+    readonly servers: Readonly<Record<string, HealthRuleServers>>
+    /** addresses of servers with a host name */
+    readonly names: Readonly<Record<string, ReadonlyArray<string>>>
+    /** what SRV records say of these addresses; the best priority is 0 */
+    readonly services?: Readonly<Record<string, Readonly<Record<string, HealthRuleServices>>>> | undefined
+    /** when the slow start of each server began, in Unix ms; 0: it is over */
+    readonly started?: Readonly<Record<string, number>> | undefined
+  } | undefined
 }
 
 /** The servers that have registered themselves in a pool: see /v1/pools/register. */
@@ -1180,6 +1215,8 @@ type SiteInfoGateways = {
   readonly serving: number
   /** The others. */
   readonly lacking: ReadonlyArray<SiteChangedLacking>
+  /** Only the gateways of this group are counted. */
+  readonly group?: string | undefined
 }
 
 type SiteRuleAccessService = {

@@ -105,7 +105,6 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       certificates: certificates?.sites,
       buckets: limits?.buckets,
     }),
-    pools,
     sites: await start(SITES, {
       prober: pools?.rounds ?? null,
       rules,
@@ -122,8 +121,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     joinTokens: await start(JOIN_TOKENS, rules),
     rotation,
     tracing: await start(TRACING, undefined),
-    certificates,
-    compiler,
+    ...{ certificates, compiler, pools },
     fleet: FLEET.start(agent, {
       edgeCache: edgeReads,
       configSync: configSync?.tracker ?? null,

@@ -137,8 +137,9 @@ export const HEALTH: RuleKind<Health> = {
     description: 'The results of the health checks of a pool. Only the cluster writes them.',
   }),
   scope: { kind: 'pool', names: id => [id] },
-  servers: ({ names }) => Object.values(names).flat(),
-  newIn12: ({ services, started }) => ((services ?? started) ? 'SRV records or slow start' : null),
+  servers: ({ names, staged }) => [names, staged?.names ?? {}].flatMap(Object.values).flat(),
+  newIn12: ({ services, started, staged }) =>
+    (services ?? started ?? staged) ? 'SRV records or slow start' : null,
   follows: {
     kind: 'pool',
     whileStaged: health => (health.staged ? { checker: health.checker, ...health.staged } : health),

@@ -63,6 +63,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'PUT site': 'sa',
   'DELETE site': 'sa',
   'POST pools-probe': 'a',
+  'POST pools-round': 'a',
   'POST pools-register': 'sa',
   'POST pools-state': 'sa',
   'POST pools-deregister': 'sa',

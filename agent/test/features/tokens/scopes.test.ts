@@ -131,6 +131,7 @@ t.test('one pool', async t => {
   t.strictSame(await root.ids('pool'), ['bank', 'shop', 'shop-next'], 'nothing of a batch is made')
   for (const line of [
     'POST /v1/pools/probe',
+    'POST /v1/pools/round',
     'GET /v1/rules/findings',
     'POST /v1/rules/compile',
     'POST /v1/cluster/acl/tokens',

@@ -1,5 +1,6 @@
 /** Asks gateways about their nginx configuration, and waits for the reload that a kind without a live way needs. */
 
+import { obstacleOf } from '../../../platform/rules/gateway-state.ts'
 import { setTimeout as pause } from 'node:timers/promises'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -12,9 +13,12 @@ import {
   type MemberFindings,
 } from '../../../platform/rules/findings.ts'
 import { type FleetRules, GATEWAYS_PATH } from '../../../platform/rules/gateway-report.ts'
-import { membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
+import { GATEWAY_KIND, GROUP_KIND, membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
 
+const NOT_EVERYWHERE = 'stored, but not in force on every gateway:'
+const NOT_RELOADED = 'nginx is not reloaded yet'
 const POLL_MS = 400
+const QUICK_POLL_MS = 100
 /** Twice what the compiler's policy allows an urgent reload. */
 const RELOAD_MS = 30_000
 
@@ -41,8 +45,29 @@ export async function confirmReloaded(
     `the gateways cannot be asked: ${messageOf(error)}`,
   ])
   if (lines.length === 0) return
-  const title = 'stored, but not in force on every gateway:'
-  throw new CommandError(EXIT.unsettled, [title, ...lines].join('\n'), null)
+  throw new CommandError(EXIT.unsettled, [NOT_EVERYWHERE, ...lines].join('\n'), null)
+}
+
+/** After a change of labels or groups: fails unless the gateways have reloaded for the sites that they have gained or lost. */
+export async function confirmRegrouped(
+  { client }: Context,
+  changes: readonly RuleChange[],
+): Promise<void> {
+  const isConcerned = (node: string): boolean =>
+    changes.some(({ kind, id }) => kind === GROUP_KIND || (kind === GATEWAY_KIND && id === node))
+  const end = performance.now() + RELOAD_MS
+  for (let index: number | undefined; ; await pause(QUICK_POLL_MS)) {
+    const fleet = await client.get<FleetRules>(GATEWAYS_PATH)
+    const wanted = index ?? fleet.index
+    index = wanted
+    const late = fleet.gateways.flatMap(({ node, rules }) =>
+      isConcerned(node) && rules?.isExpected && (rules.reloaded ?? 0) < wanted ? { node, rules } : [],
+    )
+    if (late.length === 0) return
+    if (performance.now() < end && late.some(({ rules }) => rules.compiler === 'running')) continue
+    const lines = late.map(({ node, rules }) => `${node}: ${obstacleOf(rules) || NOT_RELOADED}`)
+    throw new CommandError(EXIT.unsettled, [NOT_EVERYWHERE, ...lines].join('\n'), null)
+  }
 }
 
 async function obstacles(

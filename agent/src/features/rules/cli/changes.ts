@@ -15,10 +15,10 @@ import {
   type RuleList,
   type RulesChanged,
 } from '../../../platform/rules/api-types.ts'
-import { GROUP_KIND, type RuleVersion } from '../../../platform/rules/groups.ts'
+import { GROUP_KIND, isMembershipKind, type RuleVersion } from '../../../platform/rules/groups.ts'
 import { introduce, type RuleKind } from '../../../platform/rules/kind.ts'
 import { ChangePlan, type StoredRules } from '../change-plan.ts'
-import { confirmReloaded } from '../check/gateways.ts'
+import { confirmRegrouped, confirmReloaded } from '../check/gateways.ts'
 import type { MemberAddresses } from '../guarded-servers.ts'
 import { RuleRights } from '../rights.ts'
 import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../room.ts'
@@ -145,6 +145,15 @@ export async function confirmChanges(
 ): Promise<void> {
   await confirm(context, hasWritten, changes.length > STEP_CHANGES_MAX, versions)
   await confirmReloaded(context, changes, versions)
+  if (changes.some(({ kind }) => isMembershipKind(kind)) && (await hasLimitedFiles(context)))
+    await confirmRegrouped(context, changes)
+}
+
+/** Whether a rule that needs a reload, such as a site, is limited to a group. */
+async function hasLimitedFiles(context: Context): Promise<boolean> {
+  const kinds = context.ruleKinds.filter(({ needsReload }) => needsReload)
+  const rules = await Promise.all(kinds.map(({ name }) => listRules(context, { kind: name })))
+  return rules.flat().some(({ rule }) => rule.group !== undefined)
 }
 
 /** Like `changeRules`, but refuses a count-only rule that would replace a rule in force: that would change responses. */

@@ -36,6 +36,10 @@ export const GROUP: RuleKind<CommonFields & z.output<typeof groupSchema>> = {
     id: 'GroupRule',
     description: 'The gateways that have certain labels. Other rules can be limited to them.',
   }),
+  // Any of their rules may be limited to a group.
+  readers: 'site pool canary limit ban deny allow redirect header maintenance purge proxy'.split(
+    ' ',
+  ),
   newIn12: () => 'a group',
   summary: ({ select }) => `gateways with ${labelText(select)}`,
   compiler: () => wholeCompiler(() => new Map()),
