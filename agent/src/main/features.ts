@@ -92,13 +92,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
   const pools = await start(POOLS, { book: rules, gateway })
   const traffic = await start(TRAFFIC, { rules, gateway, edgeReads })
   return {
-    tokens,
-    traffic,
-    secure,
-    edgeReads,
-    configSync,
-    rules,
-    limits,
+    ...{ tokens, traffic, secure, edgeReads, configSync, rules, limits },
     explain: await start(EXPLAIN, {
       rules,
       gateway: compiler?.gateways.local,

@@ -1,5 +1,5 @@
 /** The gateway of this node, as operators see and command it. */
-import { MANUAL_RELOAD, obstacleOf } from '../../platform/rules/gateway-state.ts'
+import { MANUAL_RELOAD, NOT_RELOADED, obstacleOf } from '../../platform/rules/gateway-state.ts'
 import type { Agent } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import type { LocalGateway } from './gateways.ts'
@@ -44,7 +44,7 @@ export function localGateway(
       if (typeof audit === 'string')
         return { findings: null, failure: audit, lack: lackOf(audit), isReloading: false }
       const isManual = report.reload === 'manual' && report.problem === ''
-      const cause = isManual ? MANUAL_RELOAD : obstacleOf(report) || 'nginx is not reloaded yet'
+      const cause = isManual ? MANUAL_RELOAD : obstacleOf(report) || NOT_RELOADED
       const lack = audit.loaded === 'yes' ? '' : lackOf(cause)
       const isReloading = lack !== '' && audit.loaded === 'soon' && report.problem === ''
       return { findings: audit.findings, failure: '', lack, isReloading }

@@ -9,6 +9,8 @@ export const STOPPED = 'nginx is not running; it gets the newest files when it s
 
 export const RELOAD_FOLLOWS = 'a reload follows shortly'
 
+export const NOT_RELOADED = 'nginx is not reloaded yet'
+
 export const MANUAL_RELOAD =
   'rules.reload is "manual": reload nginx, or run "raft-nginx rules compile"'
 

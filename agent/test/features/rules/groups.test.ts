@@ -13,7 +13,7 @@ type Rules = Readonly<Record<string, RuleChange['rule']>>
 
 const NOW: Author = { ...THE_CLUSTER }
 const STAGES: Author = { ...THE_CLUSTER }
-const UNDO: Author = { ...THE_CLUSTER, overrules: true }
+const UNDO: Author = { ...THE_CLUSTER, reverts: { marks: {}, objects: [], operations: [] } }
 const SHOWN = ['site', 'pool', 'limit', 'deny', 'redirect']
 const pool = (port: number) => ({ servers: [{ address: `192.0.2.1:${port}` }] })
 

@@ -1,6 +1,5 @@
 /** Asks gateways about their nginx configuration, and waits for the reload that a kind without a live way needs. */
 
-import { obstacleOf } from '../../../platform/rules/gateway-state.ts'
 import { setTimeout as pause } from 'node:timers/promises'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -13,10 +12,15 @@ import {
   type MemberFindings,
 } from '../../../platform/rules/findings.ts'
 import { type FleetRules, GATEWAYS_PATH } from '../../../platform/rules/gateway-report.ts'
-import { GATEWAY_KIND, GROUP_KIND, membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
+import { NOT_RELOADED, obstacleOf } from '../../../platform/rules/gateway-state.ts'
+import {
+  GATEWAY_KIND,
+  GROUP_KIND,
+  membersFor,
+  type RuleVersion,
+} from '../../../platform/rules/groups.ts'
 
 const NOT_EVERYWHERE = 'stored, but not in force on every gateway:'
-const NOT_RELOADED = 'nginx is not reloaded yet'
 const POLL_MS = 400
 const QUICK_POLL_MS = 100
 /** Twice what the compiler's policy allows an urgent reload. */
@@ -61,7 +65,9 @@ export async function confirmRegrouped(
     const wanted = index ?? fleet.index
     index = wanted
     const late = fleet.gateways.flatMap(({ node, rules }) =>
-      isConcerned(node) && rules?.isExpected && (rules.reloaded ?? 0) < wanted ? { node, rules } : [],
+      isConcerned(node) && rules?.isExpected && (rules.reloaded ?? 0) < wanted
+        ? { node, rules }
+        : [],
     )
     if (late.length === 0) return
     if (performance.now() < end && late.some(({ rules }) => rules.compiler === 'running')) continue
