@@ -7,6 +7,7 @@
 export const LONG_ONLY: readonly string[] = [
   'attackers.process.ts',
   'backup/backup.process.ts',
+  'backup/init-from.test.ts',
   'bench.process.ts',
   'certificates/authorities.process.ts',
   'certificates/files.process.ts',

@@ -1,7 +1,7 @@
 /** Steps for the files and directories of the agent. */
 
 import { X509Certificate } from 'node:crypto'
-import { existsSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { dirname, isAbsolute, join, relative } from 'node:path'
 import { parseEnv } from 'node:util'
 import { type Config, loadConfig } from '../config/config.ts'
@@ -12,7 +12,8 @@ import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { isWithin, type Places, USER } from './places.ts'
 import { HIDDEN } from './program.ts'
-import type { Step } from './steps.ts'
+import { must } from './programs.ts'
+import { actStep, type Step } from './steps.ts'
 import { trafficLogSteps } from './traffic-logs.ts'
 import { serviceVariables } from './units.ts'
 
@@ -26,6 +27,13 @@ export interface HostFile {
   readonly rootOnly?: boolean
 }
 
+export interface FirstData {
+  /** an imperative */
+  readonly what: string
+  /** Fills the empty data directory. After an error it is still empty. */
+  write(config: Config): Promise<void>
+}
+
 export interface AgentFiles {
   readonly config: Config
   /** text of agent.json */
@@ -33,6 +41,7 @@ export interface AgentFiles {
   readonly files: readonly HostFile[]
   /** group of nginx's workers */
   readonly group: string
+  readonly data?: FirstData | undefined
 }
 
 export interface AgentFileSteps {
@@ -74,7 +83,7 @@ export function credentialsOf({ peers }: Config): string[] {
 /** @throws Error if the agent would lack a file or could not use a directory */
 export function agentFileSteps(
   host: Host,
-  { config, text, files, group }: AgentFiles,
+  { config, text, files, group, data }: AgentFiles,
 ): AgentFileSteps {
   const { places } = host
   const folder = dirname(places.config)
@@ -100,6 +109,7 @@ export function agentFileSteps(
   const isInstalled = existsSync(places.config) && isSameText(places.config, text)
   return {
     contents: [
+      ...(data === undefined ? [] : dataSteps(config, data, owner)),
       ...[...new Set(renewed)].map(each => folderStep(each, { mode: 0o700, owner, keeps: false })),
       ...files.map(file => fileStep(pathOf(file), file.content, file.mode ?? 0o600)),
       // Last, because this file says that the host is a node.
@@ -114,6 +124,31 @@ export function agentFileSteps(
     ],
     writable: [...new Set([...renewed, ...logs])],
   }
+}
+
+/** They come before agent.json: after an interruption, no agent may start on an empty directory. */
+function dataSteps(config: Config, { what, write }: FirstData, owner: string | null): Step[] {
+  const folder = config.raftDir
+  const fill: Step = {
+    ...actStep(what, async () => {
+      const before = process.umask(0o077)
+      await write(config).finally(() => process.umask(before))
+    }),
+    undo: () => {
+      for (const name of readdirSync(folder).filter(each => each !== 'lost+found'))
+        rmSync(join(folder, name), { recursive: true })
+      return `empty ${folder}`
+    },
+  }
+  const give = (to: string) =>
+    actStep(`give ${folder} to the user ${USER}`, () =>
+      must('chown', ['--recursive', '--no-dereference', to, realpathSync(folder)]),
+    )
+  return [
+    folderStep(folder, { mode: 0o700, owner: null, keeps: true }),
+    fill,
+    ...(owner === null ? [] : [give(owner)]),
+  ]
 }
 
 /** Settings that do not work under the service as their author may expect. */

@@ -10,6 +10,7 @@ import {
   type AgentFileSteps,
   agentFileSteps,
   configNotes,
+  type FirstData,
   type HostFile,
   parseConfig,
   readConfigText,
@@ -60,6 +61,8 @@ export interface SetUp {
   readonly config?: string | undefined
   /** certificates and the like */
   readonly files?: readonly HostFile[]
+  /** what a new node begins with; default: nothing */
+  readonly data?: FirstData | undefined
   readonly settings?: GivenSettings
   /** how long to wait for the agent to become ready */
   readonly waitMs?: number | undefined
@@ -183,7 +186,13 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
   const nodeHost = parseHostPort(own?.address ?? '')?.host ?? 'localhost'
   const settings = await checkHost(host, request.settings ?? {}, nodeHost, program)
   const group = workerGroup(host)
-  const files = agentFileSteps(host, { config, text, files: request.files ?? [], group })
+  const files = agentFileSteps(host, {
+    config,
+    text,
+    files: request.files ?? [],
+    group,
+    data: request.data,
+  })
   const gateway = await gatewaySteps(host, { settings, program, config: text })
   const services = {
     places,

@@ -230,7 +230,7 @@ function withoutCommand({ index, term }: Entry): CommittedEntry {
 }
 
 /** Entries other than commands only advance the position of the state machine. */
-function committed(entry: Entry): CommittedEntry {
+export function committed(entry: Entry): CommittedEntry {
   if (entry.kind !== 'command') return withoutCommand(entry)
   const position: LogPosition = { index: entry.index, term: entry.term }
   // Listed field by field: a spread is measurably slower here.

@@ -93,7 +93,12 @@ export class StoreKey {
 /** Empty if there is no such file. @throws Error for the operator */
 export function readKeyFile(file: string): StoreKey[] {
   if (!existsSync(file)) return []
-  const lines: string[] = decodeAsciiText(readPrivately(file)).match(/\S+/g) ?? []
+  return parseKeyFile(decodeAsciiText(readPrivately(file)), file)
+}
+
+/** @param file names the text in an error @throws Error for the operator */
+export function parseKeyFile(text: string, file: string): StoreKey[] {
+  const lines: string[] = text.match(/\S+/g) ?? []
   if (lines.every(line => KEY_LINE.test(line))) return lines.map(line => new StoreKey(line))
   throw new Error(`${file} is not a key file: each line must be 32 bytes in base64`)
 }

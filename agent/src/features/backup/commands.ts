@@ -17,13 +17,15 @@ import { certificateProblem } from '../../cli/local-agent.ts'
 import { type Config, readConfig } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { createFilesPrivately, syncDirectory } from '../../os/files.ts'
+import { SKIP_INDEXES } from './restore-target.ts'
 
-/**
- * Default gap between the end of a backup and the start of the restored log. The old cluster has written further entries
- * after the backup; with the gap, the new cluster uses none of their indexes again. Clients that remember an index,
- * for `cas` or a watch, then cannot mistake a new entry for an old one.
- */
-const SKIP_INDEXES = 1_000_000_000
+export { addRecoveryOptions, type RecoveryOptions } from './recovery/options.ts'
+export type { Recovered } from './recovery/recovery.ts'
+
+/** Loaded late, so that only a restore loads the state machines. */
+export function loadRecovery(): Promise<typeof import('./recovery/recovery.ts')> {
+  return import('./recovery/recovery.ts')
+}
 
 const RESTORE_EPILOGUE = `
 The agent of the node must be stopped, and its raft_dir must be empty. The new

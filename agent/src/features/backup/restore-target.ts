@@ -4,6 +4,13 @@ import { basename, dirname, join, relative } from 'node:path'
 import { makeDirectoryDurably, systemDisk, writeFileDurably } from '../../log/disk.ts'
 import { lockDirectory, UNFINISHED_RESTORE, unexpectedFiles } from '../../log/identity-file.ts'
 
+/**
+ * Default gap between the end of a backup and the start of the restored log. The old cluster has written further entries
+ * after the backup; with the gap, the new cluster uses none of their indexes again. Clients that remember an index,
+ * for `cas` or a watch, then cannot mistake a new entry for an old one.
+ */
+export const SKIP_INDEXES = 1_000_000_000
+
 /** Absolute paths from the configuration of the node that is restored. */
 export interface RestoreDirectories {
   readonly data: string

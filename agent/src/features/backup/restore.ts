@@ -36,6 +36,10 @@ export interface RestoreOptions {
   readonly config: Config
   /** How many log indexes to leave unused between the end of the backup and the start of the new log. */
   readonly skipIndexes: number
+  /** The node has a CA of its own, by which old and new members refuse each other. So the cluster may keep its name. */
+  readonly hasNewCa?: boolean
+  /** further lines of the old ledger that the new cluster takes over */
+  readonly keptLines?: readonly string[]
   /** For tests: called after each step at which a crash would leave the restore incomplete. */
   readonly onStep?: (step: RestoreStep) => void
 }
@@ -124,7 +128,7 @@ async function checkOptions({ file, config }: RestoreOptions): Promise<void> {
 }
 
 /** Decompresses `raft-nginx backup - | gzip`. */
-async function copyBackup(file: string, copy: string): Promise<void> {
+export async function copyBackup(file: string, copy: string): Promise<void> {
   // `copyFile` would give the copy the mode of the backup, which everybody may be able to read.
   const target = createWriteStream(copy, { mode: 0o600 })
   if (!(await isGzip(file))) return await pipeline(createReadStream(file), target)
@@ -143,7 +147,10 @@ async function isGzip(path: string): Promise<boolean> {
   }
 }
 
-type Restore = Required<RestoreOptions> & { readonly identity: Identity }
+type Restore = RestoreOptions & {
+  readonly identity: Identity
+  readonly onStep: (step: RestoreStep) => void
+}
 
 /** Writes the state machine's files and the log. @param copy of the backup; it may be changed and moved */
 async function createData(copy: string, restore: Restore): Promise<RestoreResult> {
@@ -157,7 +164,7 @@ async function createData(copy: string, restore: Restore): Promise<RestoreResult
       const { clusterId, applied } = found
       backup = { clusterId, applied: { index: applied.index, term: applied.term } }
       const position = startPosition(found, restore)
-      ledger = newLedger(found, config, position)
+      ledger = newLedger(found, restore, position)
       const configuration = encodeConfiguration(singleVoter(config, identity, ledger))
       return { position, configuration }
     }
@@ -187,15 +194,16 @@ async function createData(copy: string, restore: Restore): Promise<RestoreResult
  */
 function newLedger(
   { configuration }: BackupInfo,
-  { secure }: Config,
+  { config, keptLines = [] }: Restore,
   start: LogPosition,
 ): LedgerLines {
   const before = (configuration && decodeConfiguration(configuration).ledger) ?? NO_LINES
   const names = [
-    ...closedBySetting(secure).map(name => CLOSED_PREFIX + name),
+    ...closedBySetting(config.secure).map(name => CLOSED_PREFIX + name),
     ...[...before.keys()].filter(name => name.startsWith(CLOSED_PREFIX)),
   ]
   const lines = new Map((names.length === 0 ? [] : [...names, SECURED]).map(name => [name, '']))
+  for (const [name, value] of before) if (keptLines.includes(name)) lines.set(name, value)
   lines.set(RESTORED, String(start.index))
   return new Map([...lines].sort(([a], [b]) => (a < b ? -1 : 1)))
 }
@@ -214,10 +222,17 @@ async function openStateMachine(
   return machine
 }
 
-/** Changes the copy of the backup so that it belongs to the new cluster. */
-async function adopt(
+export interface BackupCopy {
+  /** names the backup in errors */
+  readonly file: string
+  /** may be changed and moved */
+  readonly copy: string
+}
+
+/** Changes the copy of the backup so that it belongs to the state machine's cluster. @throws RestoreError */
+export async function adopt(
   stateMachine: RestorableStateMachine,
-  { file, copy }: { readonly file: string; readonly copy: string },
+  { file, copy }: BackupCopy,
   begin: (backup: BackupInfo) => ClusterStart,
 ) {
   if (stateMachine.adopt === undefined) {
@@ -246,9 +261,9 @@ async function adopt(
 
 function startPosition(
   { clusterId, applied }: BackupInfo,
-  { config, skipIndexes }: Restore,
+  { config, skipIndexes, hasNewCa }: Restore,
 ): LogPosition {
-  if (clusterId === config.clusterName) {
+  if (clusterId === config.clusterName && !hasNewCa) {
     throw new RestoreError(
       `the backup is from a cluster that is also named ${clusterId}; choose another name with --cluster-name, so that members of the old cluster cannot join the new one`,
     )

@@ -36,6 +36,7 @@ export { awaitAllServed } from './cli/cluster.ts'
 export { renderCertificateFiles } from './compiled/files.ts'
 // For the companion of config sync.
 export { FILES_PATH, type FilesReply } from './messages.ts'
+export { storedCertificates } from './store.ts'
 
 const WITHIN_MS = 180_000
 interface IssueOptions

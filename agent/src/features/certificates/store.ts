@@ -328,6 +328,24 @@ export function issuedIn({ certificates }: State): (Issued & { readonly name: st
   )
 }
 
+/** For the report of a restore. `byDns`: the certificates whose renewal needs the DNS hook. */
+export async function storedCertificates(
+  machine: RecordReader,
+): Promise<{ count: number; keyId: string | null; byDns: string[] }> {
+  const state = stateOf(await RECORDS.all(machine), 0)
+  const byDns = [...state.certificates.values()].filter(
+    ({ wanted }) =>
+      wanted !== null &&
+      wanted.settings.directory !== OWN_CA &&
+      (wanted.settings.dns || wanted.names.some(name => name.startsWith('*'))),
+  )
+  return {
+    count: issuedIn(state).length,
+    keyId: secretsOf(state)?.keyId ?? null,
+    byDns: byDns.map(({ name }) => name),
+  }
+}
+
 function stateOf(records: readonly Stored<unknown>[], version: number): State {
   const all = <Kind extends keyof RecordKinds>(kind: Kind): Map<string, RecordKinds[Kind]> =>
     new Map(

@@ -6,6 +6,7 @@ import { withSetUpOptions } from '../../host/commands.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { parseLabels } from '../../lib/labels.ts'
 import type { Labels } from '../../platform/rules/groups.ts'
+import { addRecoveryOptions } from '../backup/commands.ts'
 import { parseAddress } from './cli/addresses.ts'
 import { init } from './cli/init.ts'
 import { join } from './cli/join.ts'
@@ -22,17 +23,30 @@ export function addEnrolCommands(program: Command): void {
   const initCommand = program
     .command('init')
     .description('start a new cluster on this host, and print the command for the other hosts')
-    .requiredOption('--name <name>', 'name of the cluster', parserOf(settings.shape.cluster_name))
-    .requiredOption('--address <address>', ADDRESS, parseAddress)
+    .option(
+      '--name <name>',
+      'name of the cluster (required; with --from, default: the old name)',
+      parserOf(settings.shape.cluster_name),
+    )
+    .option(
+      '--address <address>',
+      `${ADDRESS} (required; with --from, default: its only private address)`,
+      parseAddress,
+    )
     .option(
       '--machine <name>',
       'state machine; cannot be changed later (default: sqlite-kv)',
       parserOf(settings.shape.machine),
     )
     .option('--secure', 'start with all openings closed: see "secure --help"')
+    .option(
+      '--from <backup>',
+      'begin with the data of a backup: a directory, s3://BUCKET/PREFIX, or a file',
+    )
     .writes(reporting(init))
-  withNodeOptions(initCommand).examples(
+  withNodeOptions(addRecoveryOptions(initCommand)).examples(
     'sudo raft-nginx init --secure --name prod --address 10.0.0.1',
+    'sudo raft-nginx init --from /mnt/backups --recovery-key recovery.key --at 14:05',
   )
   const joinCommand = program
     .command('join')

@@ -10,7 +10,7 @@ export function sharedSettings(
   config: Config,
   { ledger }: Pick<NodeStatus, 'ledger'>,
 ): RawSettings {
-  const { allowedPages, structure, limits, snapshot, tracing } = config
+  const { allowedPages, structure, limits, sites, snapshot, tracing } = config
   const values = {
     machine: config.machine,
     // Otherwise the new node would be open until it has caught up.
@@ -31,6 +31,7 @@ export function sharedSettings(
     log: { trailing_logs: config.log.trailingLogs },
     transport: { timeout_sec: config.transport.timeoutSec },
     server: { allowed_origins: allowedPages.origins, allowed_hosts: allowedPages.hosts },
+    sites: { http: sites.http, https: sites.https, roots: sites.roots },
     edge: { prefixes: config.edge.prefixes },
     ...(tracing && {
       tracing: { endpoint: tracing.endpoint, per_second_max: tracing.perSecondMax },

@@ -61,6 +61,7 @@ export { sendChanges } from './cli/send.ts'
 // For the compiler.
 export { RuleFiles } from './compiled/rule-files.ts'
 export { PLAIN_SURROUNDINGS, surroundingsOf } from './compiled/surroundings.ts'
+export { recordsOfKind } from './storage.ts'
 
 type Kinds = readonly RuleKind[]
 

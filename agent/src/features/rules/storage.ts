@@ -18,6 +18,11 @@ const HEAD = new Records<Omit<Head, 'index'>>('rules-head')
 const JOURNAL = new Records<JournalEntry & { version: number }>('rules-journal/')
 const JOURNAL_LENGTH = 64
 
+/** The rules of one kind, by id, for a reader that has no `RuleBook`. */
+export function recordsOfKind<Rule>(kind: string): Records<Rule> {
+  return new Records(`rules/${kind}/`)
+}
+
 interface JournalEntry {
   /** of the rules that the write has changed */
   readonly names: string[]

@@ -1,14 +1,15 @@
-import { failure } from '../../../cli/command-error.ts'
+import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { requireConfig } from '../../../cli/local-agent.ts'
 import type { Config } from '../../../config/config.ts'
+import { isObject, type RawSettings } from '../../../config/overrides.ts'
 import { hostOf } from '../../../host/commands.ts'
 import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
 import type { Host } from '../../../host/host.ts'
 import { createKeyPair } from '../../../os/key-pairs.ts'
-import type { HostPort } from '../../../os/sockets.ts'
 import { StoreKey } from '../../../platform/key-file.ts'
 import { asNodeId } from '../../../raft/types.ts'
+import { loadRecovery, type Recovered, type RecoveryOptions } from '../../backup/commands.ts'
 import { certify, newCa } from '../ca.ts'
 import { defaultNames } from './addresses.ts'
 import {
@@ -23,6 +24,7 @@ import {
   alreadyANode,
   checkNewHost,
   installedNode,
+  type NewNode,
   type NodeOptions,
   type NodeOutcome,
   reportNode,
@@ -30,23 +32,55 @@ import {
   setUpNewNode,
   waitForLabels,
 } from './new-node.ts'
+import {
+  NEW_CLUSTER_NOTES,
+  onlyPrivateAddress,
+  originFile,
+  requireSameOrigin,
+  scratchOf,
+} from './restored-node.ts'
 
-interface InitOptions extends NodeOptions {
-  readonly name: string
-  readonly address: HostPort
-  readonly machine?: string
+interface InitOptions extends NodeOptions, RecoveryOptions {
+  readonly name?: string
+  readonly from?: string
   readonly secure?: boolean
+}
+
+/** The first node without its name and credentials. */
+type Beginning = Pick<
+  NewNode,
+  'cluster' | 'address' | 'gateway' | 'settings' | 'keyFile' | 'restored'
+>
+
+interface InitOutcome extends NodeOutcome {
+  readonly restored?: Recovered['report']
 }
 
 const NOT_SECURE =
   'without --secure the cluster has openings of release 1.1.0. To close them: sudo raft-nginx secure'
+const CONFIG_SYNC = 'the cluster uses config sync: add --structure to each join'
+/** A guess would either show private keys to clients, or run as root what clients have written. */
+const UNKNOWN_CONFIG_SYNC =
+  'the backup has keys below nginx/: add --structure if they are the files of config sync, else --no-structure'
+const ONLY_WITH_FROM = [
+  'at',
+  'recoveryKey',
+  'certificatesKey',
+  's3Endpoint',
+  's3Region',
+  's3Credentials',
+] as const
 
 /** `raft-nginx init`: makes this host the first node of a new cluster. */
 export async function init(context: Context, options: InitOptions): Promise<void> {
+  const begin =
+    options.from === undefined ? beginEmpty(options) : beginRestored(context, options.from, options)
   const host = hostOf(context, options)
   const installed = installedNode(host, options)
-  const outcome = await (installed ? repeat(host, installed, options) : create(host, options))
-  const invitation = host.dryRun ? null : await inviteOthers(requireConfig(host.places.config))
+  const outcome: InitOutcome = await (installed ? repeat(host, installed, options) : begin(host))
+  const invitation = host.dryRun
+    ? null
+    : await inviteOthers(requireConfig(host.places.config), options, outcome)
   reportNode(
     context,
     host,
@@ -55,16 +89,84 @@ export async function init(context: Context, options: InitOptions): Promise<void
   )
 }
 
-/** The agent may not run yet. A secure cluster gets a token for two more voters. */
-function inviteOthers(config: Config): Promise<Invitation> {
-  const hosts = config.secure === true ? ({ role: 'voter', uses: 2 } as const) : ANY_HOSTS
+/** The agent may not run yet. A secure or restored cluster gets a token for two more voters, or for as many as it had. */
+function inviteOthers(
+  config: Config,
+  { from }: InitOptions,
+  { restored }: InitOutcome,
+): Promise<Invitation> {
+  const uses = Math.max(2, (restored?.voters ?? 0) - 1)
+  const hosts =
+    config.secure === true || from !== undefined ? ({ role: 'voter', uses } as const) : ANY_HOSTS
   return invite(config, { ...hosts, ttlMs: TOKEN_TTL_MS, patienceMs: null })
 }
 
-async function create(host: Host, options: InitOptions): Promise<NodeOutcome> {
-  const { name: cluster, address, machine, structure, secure } = options
+type Begin = (host: Host) => Promise<InitOutcome>
+
+/** Checks the options at once. */
+function beginEmpty(options: InitOptions): Begin {
+  const { name: cluster, address, machine, secure } = options
+  if (ONLY_WITH_FROM.some(name => options[name] !== undefined))
+    throw usageError('--at, and the options for keys and S3, need --from BACKUP')
+  if (cluster === undefined) throw usageError("required option '--name <name>' not specified")
+  if (address === undefined) throw usageError("required option '--address <address>' not specified")
+  return async host => {
+    const gateway = await checkNewHost(host, address, options)
+    const settings = { machine, secure: secure || 'basic' }
+    return await create(
+      host,
+      { cluster, address, gateway, settings, keyFile: new StoreKey().line() },
+      options,
+    )
+  }
+}
+
+function beginRestored(context: Context, from: string, options: InitOptions): Begin {
+  return async host => {
+    const address = options.address ?? onlyPrivateAddress()
+    const gateway = await checkNewHost(host, address, options)
+    const { withRecovered, reportLines } = await loadRecovery()
+    const request = { ...options, from, scratch: scratchOf(host), say: host.say }
+    return await withRecovered(context, request, async recovered => {
+      const { report, text, restoreInto } = recovered
+      const beginning = {
+        cluster: options.name ?? report.cluster,
+        address,
+        gateway,
+        settings: {
+          ...recovered.settings,
+          secure: options.secure || recovered.wasSecure || 'basic',
+        },
+        keyFile: recovered.keyFile === '' ? new StoreKey().line() : recovered.keyFile,
+        restored: {
+          data: { what: `restore the backup into ${host.places.data}`, write: restoreInto },
+          origin: originFile({ from, at: options.at }),
+        },
+      }
+      const structure = options.structure ?? recovered.hadConfigSync
+      if (structure === null) throw usageError(UNKNOWN_CONFIG_SYNC)
+      const outcome = await create(host, beginning, { ...options, structure })
+      const notes = [
+        ...outcome.notes,
+        '',
+        `${host.dryRun ? 'would restore' : 'restored'} ${text}`,
+        ...reportLines(report),
+        ...(structure ? [CONFIG_SYNC] : []),
+        ...NEW_CLUSTER_NOTES,
+        '',
+      ]
+      return { ...outcome, notes, restored: report }
+    })
+  }
+}
+
+async function create(
+  host: Host,
+  beginning: Beginning,
+  options: InitOptions,
+): Promise<NodeOutcome> {
+  const { cluster, address } = beginning
   const node = asNodeId(options.node ?? defaultNames(address)[0])
-  const gateway = await checkNewHost(host, address, options)
   const step = `create the CA of the cluster ${cluster}, and a certificate for ${node}`
   host.say(host.dryRun ? `would ${step}` : step)
   const authority = await newCa(cluster)
@@ -79,25 +181,31 @@ async function create(host: Host, options: InitOptions): Promise<NodeOutcome> {
     certificate,
     key,
     caKey: authority.key,
-    keyFile: new StoreKey().line(),
   }
-  const settings = {
-    machine,
-    secure: secure || 'basic',
-    ...(options.label && { rules: { ...AUTO_RELOAD.rules, first_labels: options.label } }),
-    ...(structure && { structure: { enabled: true } }),
-  }
+  const settings = withOptions(beginning.settings, options)
   const outcome = await setUpNewNode(
     host,
-    { cluster, node, address, gateway, settings, ...credentials },
+    { ...beginning, node, settings, ...credentials },
     options,
   )
-  const notes = [...outcome.notes, ...(secure ? [] : [NOT_SECURE])]
+  const { secure } = settings
+  const notes = [...outcome.notes, ...(secure === true ? [] : [NOT_SECURE])]
   return { ...outcome, steps: [step, ...outcome.steps], notes }
 }
 
+function withOptions(settings: RawSettings, { label, structure }: InitOptions): RawSettings {
+  const group = (name: string) => (isObject(settings[name]) ? settings[name] : {})
+  return {
+    ...settings,
+    rules: { ...AUTO_RELOAD.rules, ...group('rules'), first_labels: label },
+    ...(structure && { structure: { ...group('structure'), enabled: true } }),
+  }
+}
+
 function repeat(host: Host, config: Config, options: InitOptions): Promise<NodeOutcome> {
-  if (config.clusterName !== options.name) throw alreadyANode(config, 'cannot be renamed')
+  const { from, at, name = config.clusterName } = options
+  if (from !== undefined) requireSameOrigin(config, { from, at })
+  if (config.clusterName !== name) throw alreadyANode(config, 'cannot be renamed')
   if (options.machine !== undefined && options.machine !== config.machine) {
     throw alreadyANode(config, `runs the state machine ${config.machine}`)
   }

@@ -9,6 +9,7 @@ import { requireConfig } from '../../../cli/local-agent.ts'
 import type { Config } from '../../../config/config.ts'
 import { isLoopback } from '../../../config/cross-checks.ts'
 import type { RawSettings } from '../../../config/overrides.ts'
+import type { FirstData, HostFile } from '../../../host/agent-files.ts'
 import { printOutcome, type SetUpOptions } from '../../../host/commands.ts'
 import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
 import type { Host } from '../../../host/host.ts'
@@ -47,6 +48,8 @@ export interface NewNode {
   readonly caKey?: KeyObject
   /** text of `certificates.key_file` */
   readonly keyFile: string | null
+  /** of a restored cluster */
+  readonly restored?: { readonly data: FirstData; readonly origin: HostFile } | undefined
 }
 
 export interface NodeOutcome extends Outcome {
@@ -114,7 +117,7 @@ export async function setUpNewNode(
   created: NewNode,
   options: NodeOptions,
 ): Promise<NodeOutcome> {
-  const { cluster, node, address, gateway, caKey, keyFile } = created
+  const { cluster, node, address, gateway, caKey, keyFile, restored } = created
   const own = {
     id: node,
     address: addressText(address),
@@ -135,11 +138,13 @@ export async function setUpNewNode(
     { name: FILES.key, content: keyText(created.key) },
     ...(caKey === undefined ? [] : [{ name: FILES.ca_key, content: keyText(caKey) }]),
     ...(keyFile === null ? [] : [{ name: 'tls/certificates.key', content: keyFile }]),
+    ...(restored === undefined ? [] : [restored.origin]),
   ]
   const config = `${JSON.stringify(settings, null, 2)}\n`
   const outcome = await setUpHost(host, {
     config,
     files,
+    data: restored?.data,
     keepsStarted: true,
     settings: options,
     waitMs: options.wait,

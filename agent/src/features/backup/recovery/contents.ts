@@ -1,0 +1,96 @@
+/** What a backup contains, and what that depends on besides the backup. */
+import { existsSync } from 'node:fs'
+import { countOf, firstLines } from '../../../cli/changes.ts'
+import { query, type RecordReader } from '../../../platform/records.ts'
+import { GATEWAY_KIND, type Labels, labelText } from '../../../platform/rules/groups.ts'
+import type { Site } from '../../../platform/sites/site.ts'
+import { storedCertificates } from '../../certificates/commands.ts'
+import { recordsOfKind } from '../../rules/commands.ts'
+
+const PAGE_KEYS = 10_000
+/** A server that only the gateway's own host reaches. */
+const LOCAL_SERVER = /^(?:unix:|127\.|localhost:|\[::1\])/
+
+export interface Contents {
+  readonly counts: { readonly keys: number; readonly sites: number; readonly certificates: number }
+  /** of the key that encrypts the private keys of certificates; null: there are none */
+  readonly keyId: string | null
+  /** whether there are keys below the usual prefix of config sync */
+  readonly hasNginxKeys: boolean
+  /** what no backup has */
+  readonly missing: readonly string[]
+  /** what is restored, but was meant for the old hosts */
+  readonly notes: readonly string[]
+}
+
+export async function contentsOf(machine: RecordReader): Promise<Contents> {
+  const sites = await rulesOf<Site>(machine, 'site')
+  const pools = await rulesOf<{ servers: { address: string }[] }>(machine, 'pool')
+  const certificates = await storedCertificates(machine)
+  const directories = sites.flatMap(([name, site]) =>
+    [site, ...(site.paths ?? [])].flatMap(({ directory }) =>
+      directory === undefined
+        ? []
+        : `${directory} of ${name}${existsSync(directory) ? '' : ' (not on this host)'}`,
+    ),
+  )
+  const servers = pools.flatMap(([, pool]) => pool.servers.map(({ address }) => address))
+  const gateways = await rulesOf<{ labels: Labels }>(machine, GATEWAY_KIND)
+  const { sessions } = await query(machine, { kind: 'sessions', id: null })
+  return {
+    counts: {
+      keys: await countKeys(machine),
+      sites: sites.length,
+      certificates: certificates.count,
+    },
+    keyId: certificates.keyId,
+    hasNginxKeys: (await countKeys(machine, 'nginx/')) > 0,
+    missing: [
+      ...listLine('the directories that sites serve', directories),
+      ...listLine(
+        'the servers that ran on the gateways themselves',
+        servers.filter(address => LOCAL_SERVER.test(address)),
+      ),
+      ...listLine('the DNS hook and its credentials, for the renewal of', certificates.byDns),
+    ],
+    notes: [
+      ...listLine(
+        'a node serves the sites of a group only with --label, or with the name of an old one',
+        gateways.map(([node, { labels }]) => `${node} (${labelText(labels)})`),
+      ),
+      ...listLine(
+        'these sessions have no TTL, and keep their locks until they are destroyed',
+        sessions.filter(({ ttlMs }) => ttlMs === 0).map(({ id }) => id),
+      ),
+    ],
+  }
+}
+
+export function countsText({ keys, sites, certificates }: Contents['counts']): string {
+  return `${countOf(keys, 'key')}, ${countOf(sites, 'site')} and ${countOf(certificates, 'certificate')}`
+}
+
+/** One line, or none for an empty list. */
+export function listLine(title: string, items: readonly string[]): string[] {
+  return items.length === 0 ? [] : [`${title}: ${firstLines([...new Set(items)]).join(', ')}`]
+}
+
+async function rulesOf<Rule>(machine: RecordReader, kind: string): Promise<[string, Rule][]> {
+  const rules: [string, Rule][] = []
+  for await (const page of recordsOfKind<Rule>(kind).pages(machine))
+    for (const record of page) rules.push([record.id, record.json()])
+  return rules
+}
+
+/** The keys of clients: they sort behind the hidden ones, which begin with a NUL byte. */
+async function countKeys(machine: RecordReader, prefix = ''): Promise<number> {
+  const all = { kind: 'keys', prefix: Buffer.from(prefix), separator: Buffer.alloc(0) } as const
+  let count = 0
+  for (let after: Uint8Array | undefined = Buffer.from([0, 255]); after !== undefined; ) {
+    const page: { after: Uint8Array; limit: number } = { after, limit: PAGE_KEYS }
+    const { keys } = await query(machine, { ...all, page })
+    count += keys?.length ?? 0
+    after = keys?.at(-1)
+  }
+  return count
+}

@@ -1,0 +1,72 @@
+/** The two keys that an operator gives to a restore. No message shows a part of them. */
+import { createReadStream } from 'node:fs'
+import { createInterface } from 'node:readline'
+import { Writable } from 'node:stream'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { codeOf, decodeAsciiText } from '../../../os/files.ts'
+import { parseKeyFile, type StoreKey } from '../../../platform/key-file.ts'
+import { parseRecoveryKey, type RecoveryKey } from '../archive/archive.ts'
+
+const BYTES_MAX = 64 * 1024
+/** A key as it is typed from paper or comes out of a mail: perhaps in groups, or over several lines. */
+const SPACED_KEY = /AGE\W*SECRET\W*KEY\W*1((?:[\s>]*[0-9A-Z]){58})/i
+
+/** @param file `-`: standard input; undefined: asks at a terminal @throws CommandError */
+export async function readRecoveryKey(
+  context: Context,
+  file: string | undefined,
+): Promise<RecoveryKey> {
+  if (/AGE-SECRET-KEY-1/i.test(file ?? '')) {
+    throw usageError(
+      '--recovery-key takes a file, since all users can see a command line. Leave it out to be asked for the key',
+    )
+  }
+  const isAsked = file === undefined || (file === '-' && context.stdin.isTTY)
+  const text = isAsked ? await askForKey(context) : await readText(context, file)
+  const spaced = SPACED_KEY.exec(text)?.[1]?.replaceAll(/\W/g, '')
+  return parseRecoveryKey(spaced ? `AGE-SECRET-KEY-1${spaced}` : text).catch(error => {
+    const hint = /\bage1[0-9a-z]{58}/.test(text) ? '; age1… is only its public half' : ''
+    const problem = messageOf(error) + (/AGE-SECRET/i.test(text) ? '' : hint)
+    throw failure(isAsked || file === '-' ? problem : `${file}: ${problem}`)
+  })
+}
+
+/** Reads a copy of `certificates.key`. @throws CommandError */
+export async function readCertificatesKey(context: Context, file: string): Promise<StoreKey[]> {
+  return parseKeyFile(await readText(context, file), file)
+}
+
+/** Also reads a pipe, as of `<(pass show backup)`. */
+async function readText({ stdin }: Context, file: string): Promise<string> {
+  const chunks: Buffer[] = []
+  let bytes = 0
+  try {
+    for await (const chunk of file === '-' ? stdin : createReadStream(file)) {
+      chunks.push(Buffer.from(chunk))
+      bytes += chunk.length
+      if (bytes > BYTES_MAX)
+        throw new Error(`a file with a key has at most ${BYTES_MAX / 1024} KiB`)
+    }
+  } catch (error) {
+    const problem = codeOf(error) === 'ENOENT' ? 'there is no such file' : messageOf(error)
+    throw failure(`cannot read ${file === '-' ? 'standard input' : file}: ${problem}`)
+  }
+  return decodeAsciiText(Buffer.concat(chunks))
+}
+
+async function askForKey({ stdin, stderr }: Context): Promise<string> {
+  if (!stdin.isTTY) {
+    throw usageError('the backup is encrypted: name the file with its key by --recovery-key FILE')
+  }
+  // The terminal's own echo is off while readline has it, and readline's goes nowhere.
+  const output = new Writable({ write: (_chunk, _encoding, done) => done() })
+  const lines = createInterface({ input: stdin, output, terminal: true })
+  stderr.write('recovery key (not shown): ')
+  let key = ''
+  for await (key of lines) if (!key.startsWith('#')) break
+  lines.close()
+  stderr.write('\n')
+  return key
+}

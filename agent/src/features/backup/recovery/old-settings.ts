@@ -1,0 +1,31 @@
+/** Which settings of the old `agent.json` the new cluster takes over. */
+import { isObject, type RawSettings } from '../../../config/overrides.ts'
+
+/** `init` and the service's unit set these anew, or they have no meaning in a new cluster. */
+const REPLACED =
+  /^(?:cluster_name|node_id|nodes|join|voter|machine|raft_dir|in_memory|skip_entries|bootstrap_expect|single_node|secure|peer_\w+|server\.socket(?:_mode)?|edge\.socket|rules\.first_labels|certificates\.key_file)$/
+/** Addresses and files of the old host. */
+const OF_THE_HOST = /^(?:\w+\.address|log\.log_dir|certificates\.dns_hook|traffic\.directory)$/
+
+export interface SortedSettings {
+  readonly kept: RawSettings
+  /** such as `sites.address = "192.0.2.1"` */
+  readonly left: readonly string[]
+}
+
+export function sortSettings(old: RawSettings, group = ''): SortedSettings {
+  const kept: Record<string, unknown> = {}
+  const left: string[] = []
+  for (const [name, value] of Object.entries(old)) {
+    const path = group + name
+    if (REPLACED.test(path)) continue
+    if (OF_THE_HOST.test(path)) left.push(`${path} = ${JSON.stringify(value)}`)
+    else if (!isObject(value)) kept[name] = value
+    else {
+      const inner = sortSettings(value, `${path}.`)
+      left.push(...inner.left)
+      if (Object.keys(inner.kept).length > 0) kept[name] = inner.kept
+    }
+  }
+  return { kept, left }
+}

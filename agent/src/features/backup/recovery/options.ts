@@ -1,0 +1,29 @@
+/** The options that `init --from` and `backup verify` share. */
+import type { Command } from '../../../cli/command.ts'
+import { addPlaceOptions, type PlaceOptions } from '../storage/place-options.ts'
+
+export interface RecoveryOptions extends PlaceOptions {
+  readonly at?: string
+  readonly recoveryKey?: string
+  /** false: `--no-certificates-key` */
+  readonly certificatesKey?: string | false
+  readonly machine?: string
+}
+
+export function addRecoveryOptions(command: Command): Command {
+  command
+    .option(
+      '--at <time>',
+      'the moment to go back to, such as 14:05 or 2026-03-01T14:05:00Z (default: the last one)',
+    )
+    .option(
+      '--recovery-key <file>',
+      'file with the recovery key, or - for stdin (default: ask at a terminal)',
+    )
+    .option(
+      '--certificates-key <file>',
+      'your copy of certificates.key, for a file of "raft-nginx backup FILE"',
+    )
+    .option('--no-certificates-key', 'go on without that key; no stored certificate is served')
+  return addPlaceOptions(command)
+}

@@ -1,0 +1,235 @@
+/**
+ * `raft-nginx init --from BACKUP` and `raft-nginx backup verify BACKUP`.
+ *
+ *     series or file ─► sources.ts ─► replay.ts ─► contents.ts    in a temporary directory; `verify` ends here
+ *                                         │ one file, as of the chosen moment
+ *                                         ▼
+ *                                     restore.ts ─► the node's data directory, as a step of the host's set-up
+ *
+ * All that can be wrong with a backup shows before the host is changed. What must never happen: a restore stops short of
+ * the moment that was asked for, and does not say so.
+ */
+import { createReadStream, rmSync, statSync } from 'node:fs'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { join, resolve } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import type { Config } from '../../../config/config.ts'
+import { isObject, type RawSettings } from '../../../config/overrides.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { parseMoment } from '../../../lib/moment.ts'
+import { parseKeyFile } from '../../../platform/key-file.ts'
+import { isClosed, OPENING_NAMES } from '../../../platform/openings.ts'
+import { EXTENSION } from '../archive/names.ts'
+import { openSeries } from '../archive/reader.ts'
+import { restore } from '../restore.ts'
+import { SKIP_INDEXES } from '../restore-target.ts'
+import { accessOf } from '../storage/place-options.ts'
+import { type Contents, contentsOf, countsText, listLine } from './contents.ts'
+import { readCertificatesKey, readRecoveryKey } from './key-input.ts'
+import { sortSettings } from './old-settings.ts'
+import type { RecoveryOptions } from './options.ts'
+import { type Replayed, replayFile, replaySeries, timeText, type Wish } from './sources.ts'
+
+const SCHEDULE = 'backup/settings'
+const AGE_HEADER = 'age-encryption.org/'
+const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
+
+/** `--json` prints it as it is. */
+export interface RecoveryReport {
+  readonly cluster: string
+  /** RFC 3339; null: the backup has no time */
+  readonly moment: string | null
+  /** last log entry */
+  readonly index: number
+  /** null: the state machine has no keys */
+  readonly counts: Contents['counts'] | null
+  readonly voters: number
+  /** why newer full backups could not be read */
+  readonly damaged: readonly string[]
+  readonly warnings: readonly string[]
+  /** what no backup has */
+  readonly missing: readonly string[]
+  readonly notes: readonly string[]
+}
+
+export interface Recovered {
+  readonly report: RecoveryReport
+  /** such as `the cluster prod as of …, with 3 keys, …` */
+  readonly text: string
+  /** for the new `agent.json` */
+  readonly settings: RawSettings
+  /** whether all openings were closed */
+  readonly wasSecure: boolean
+  /** null: the backup does not tell, but it has keys below `nginx/` */
+  readonly hadConfigSync: boolean | null
+  /** text of the key file; empty: there was none; null: its key is lost */
+  readonly keyFile: string | null
+  /** Fills the empty data directory of the first node, which must have a new CA. */
+  restoreInto(config: Config): Promise<void>
+}
+
+export interface RecoveryRequest extends RecoveryOptions {
+  readonly from: string
+  /** where the temporary directory is made */
+  readonly scratch: string
+  readonly say: (line: string) => void
+}
+
+/** @param use may call `restoreInto` until it resolves @throws CommandError | Error for the operator */
+export function withRecovered<Result>(
+  context: Context,
+  request: RecoveryRequest,
+  use: (recovered: Recovered) => Promise<Result> | Result,
+): Promise<Result> {
+  const { at, machine, say } = request
+  const atMs = at === undefined ? null : momentOf(at)
+  return inTemporaryDirectory(request.scratch, async directory => {
+    const replayed = await replayOf(context, request, { atMs, machine, directory, say })
+    const file = join(directory, 'replayed')
+    let found: Omit<Recovered, 'restoreInto'>
+    try {
+      found = await describe(context, request, replayed)
+      await replayed.replay.writeTo(file)
+    } finally {
+      await replayed.replay.close()
+    }
+    await rm(join(directory, 'machine'), { recursive: true })
+    const restoreInto = async (config: Config): Promise<void> => {
+      await restore({
+        file,
+        config,
+        skipIndexes: SKIP_INDEXES,
+        hasNewCa: true,
+        keptLines: [SCHEDULE],
+      })
+    }
+    return await use({ ...found, restoreInto })
+  })
+}
+
+function momentOf(text: string): number {
+  try {
+    return parseMoment(text, Date.now())
+  } catch (error) {
+    throw usageError(`--at ${messageOf(error)}`)
+  }
+}
+
+/** The directory has the cluster's data without encryption, so Ctrl-C deletes it too. */
+async function inTemporaryDirectory<Result>(
+  parent: string,
+  act: (directory: string) => Promise<Result>,
+): Promise<Result> {
+  const directory = await mkdtemp(join(parent, 'raft-nginx-restore-'))
+  const remove = (): void => {
+    for (const signal of SIGNALS) process.off(signal, onSignal)
+    rmSync(directory, { recursive: true, force: true })
+  }
+  const onSignal = (signal: NodeJS.Signals): void => {
+    remove()
+    process.kill(process.pid, signal)
+  }
+  for (const signal of SIGNALS) process.on(signal, onSignal)
+  try {
+    return await act(directory)
+  } finally {
+    remove()
+  }
+}
+
+async function replayOf(context: Context, request: RecoveryRequest, wish: Wish): Promise<Replayed> {
+  const access = accessOf(request.from, request, context.env)
+  const path = access.place.kind === 'directory' ? resolve(request.from) : null
+  const found = path === null ? null : statSync(path, { throwIfNoEntry: false })
+  if (found === undefined) throw failure(`${path}: there is no such file or directory`)
+  if (path !== null && found?.isFile() && !path.endsWith(EXTENSION)) {
+    const head = await buffer(createReadStream(path, { end: AGE_HEADER.length - 1 }))
+    if (head.toString() !== AGE_HEADER) return await replayFile(path, wish)
+    throw failure(`${path} is encrypted: give it a name that ends in ${EXTENSION} again`)
+  }
+  const key = await readRecoveryKey(context, request.recoveryKey)
+  return await replaySeries(await openSeries(access, key, wish.atMs), wish)
+}
+
+async function describe(
+  context: Context,
+  request: RecoveryRequest,
+  replayed: Replayed,
+): Promise<Omit<Recovered, 'restoreInto'>> {
+  const { replay, machine, momentMs, settings } = replayed
+  const { cluster, index, configured, configuration } = replay
+  const contents = configured.kind === 'keys' ? await contentsOf(configured.machine) : null
+  const keyFile = await keyFileOf(context, request, replayed, contents?.keyId ?? null)
+  const { secure, structure } = settings ?? {}
+  const { enabled } = isObject(structure) ? structure : { enabled: false }
+  const { kept, left } = sortSettings(settings ?? {})
+  const ledger = {
+    get: (name: string) => configuration.ledger?.get(name) ?? null,
+    startsSecure: secure === true,
+  }
+  const moment = momentMs === null ? null : timeText(momentMs)
+  const report = {
+    cluster,
+    moment,
+    index,
+    counts: contents?.counts ?? null,
+    voters: configuration.members.filter(({ role }) => role === 'voter').length,
+    damaged: replayed.damaged,
+    warnings: [...replayed.warnings, ...(keyFile === null ? [NO_KEY] : [])],
+    missing: [
+      'your own nginx files: nginx.conf, and all that it includes except the files of config sync',
+      ...(contents?.missing ?? []),
+      ...(settings === null ? ['the settings in agent.json'] : []),
+      ...listLine('addresses and files that the old agent.json names', left),
+      'the operators of each host, the options of init and join, and /etc/default/raft-nginx',
+      'the traffic history and the cache of sites',
+    ],
+    notes: contents?.notes ?? [],
+  }
+  const time = moment === null ? '' : `${moment}, `
+  return {
+    report,
+    text: `the cluster ${cluster} as of ${time}log entry ${index}${contents ? `, with ${countsText(contents.counts)}` : ''}`,
+    settings: { ...kept, machine },
+    wasSecure: OPENING_NAMES.every(name => isClosed(ledger, name)),
+    hadConfigSync: settings === null && contents?.hasNginxKeys ? null : enabled === true,
+    keyFile,
+  }
+}
+
+const NO_KEY =
+  'no stored certificate can be served until its key is in /etc/raft-nginx/tls/certificates.key on one node'
+
+/** All keys that the backup and the operator have, newest first. @param keyId of the one that the certificates need */
+async function keyFileOf(
+  context: Context,
+  { certificatesKey: file }: RecoveryRequest,
+  { keyFiles }: Replayed,
+  keyId: string | null,
+): Promise<string | null> {
+  const keys = [
+    ...parseKeyFile(keyFiles.join('\n'), 'certificates.key in the backup'),
+    ...(file ? await readCertificatesKey(context, file) : []),
+  ]
+  if (keyId === null || keys.some(({ id }) => id === keyId))
+    return [...new Set(keys.map(key => key.line()))].join('')
+  if (file === false) return null
+  throw failure(
+    file === undefined
+      ? 'the backup has certificates, but not the key that decrypts them: name your copy of certificates.key with --certificates-key FILE, or go on with --no-certificates-key'
+      : `${file} does not have the key that decrypts the certificates in this backup: it is older, or of another cluster`,
+  )
+}
+
+/** For the end of a command's output. */
+export function reportLines({ damaged, warnings, missing, notes }: RecoveryReport): string[] {
+  return [
+    ...damaged.map(problem => `WARNING: ${problem}. An older full backup and its log were used`),
+    ...warnings.map(warning => `WARNING: ${warning}`),
+    'No backup has:',
+    ...missing.map(line => `  ${line}`),
+    ...notes,
+  ]
+}

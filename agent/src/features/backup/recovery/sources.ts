@@ -1,0 +1,151 @@
+/** Brings a `Replay` to the moment that the operator has asked for: from a series, or from a file of `raft-nginx backup FILE`. */
+import { join } from 'node:path'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import { isObject, type RawSettings } from '../../../config/overrides.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { BUILT_IN_MACHINES } from '../../../machine/built-in-names.ts'
+import { DEFAULT_MACHINE } from '../../../machine/registry.ts'
+import { committed } from '../../../node/applier.ts'
+import { type Label, WrongKey } from '../archive/archive.ts'
+import type { FullBackup } from '../archive/names.ts'
+import type { Series } from '../archive/reader.ts'
+import { copyBackup } from '../restore.ts'
+import { Replay } from './replay.ts'
+
+export interface Wish {
+  /** Unix ms; null: as late as possible */
+  readonly atMs: number | null
+  /** `--machine` */
+  readonly machine: string | undefined
+  /** an empty directory */
+  readonly directory: string
+  readonly say: (line: string) => void
+}
+
+export interface Replayed {
+  /** The caller closes it. */
+  readonly replay: Replay
+  readonly machine: string
+  /** The data is as it was at this time, Unix ms; null: the backup has no time. */
+  readonly momentMs: number | null
+  /** the key files in the backup, newest first */
+  readonly keyFiles: readonly string[]
+  /** `agent.json` of the member that has made the backup; null: the backup has none */
+  readonly settings: RawSettings | null
+  /** why newer full backups could not be read */
+  readonly damaged: readonly string[]
+  /** how the result differs from what was asked for */
+  readonly warnings: readonly string[]
+}
+
+export function timeText(unixMs: number): string {
+  return new Date(unixMs).toISOString()
+}
+
+export async function replayFile(file: string, wish: Wish): Promise<Replayed> {
+  const { atMs, machine = DEFAULT_MACHINE, directory } = wish
+  if (atMs !== null) {
+    throw usageError(`${file} has the data of one moment and no log, so --at does not work with it`)
+  }
+  const copy = join(directory, 'copy')
+  await copyBackup(file, copy)
+  const replay = await Replay.open(machine, join(directory, 'machine'), { file, copy })
+  return {
+    replay,
+    machine,
+    momentMs: null,
+    keyFiles: [],
+    settings: null,
+    damaged: [],
+    warnings: [],
+  }
+}
+
+export async function replaySeries(series: Series, wish: Wish): Promise<Replayed> {
+  const { atMs } = wish
+  const { backup, label, ...begun } = await newestIntact(series, wish)
+  const { replay, damaged } = begun
+  const keyFiles = new Set([label.keyFile])
+  /** Nothing before this time is missing. */
+  let endMs = label.manifest.timeMs
+  if (atMs !== null && atMs < endMs) {
+    await replay.close()
+    throw failure(`${series.text} is of ${timeText(endMs)}, which is after --at ${timeText(atMs)}`)
+  }
+  try {
+    for await (const part of series.logAfter(backup, atMs)) {
+      if (part.kind === 'gap') throw missingEntries(series, part.afterIndex, part.next)
+      await replay.apply(part.entries)
+      keyFiles.add(part.label.keyFile)
+      // A new leader's clock may be behind.
+      endMs = part.entries.reduce(
+        (latest, entry) => Math.max(latest, committed(entry).timeMs),
+        Math.max(endMs, part.label.manifest.timeMs),
+      )
+    }
+  } catch (error) {
+    if (atMs === null || atMs > endMs) {
+      await replay.close()
+      const advice = `The backup is whole up to ${timeText(endMs)}. To go without what came later, add: --at ${timeText(endMs)}`
+      throw failure([...damaged, messageOf(error), advice].join('\n'))
+    }
+  }
+  return {
+    ...begun,
+    momentMs: Math.min(endMs, atMs ?? endMs),
+    keyFiles: [...keyFiles].reverse(),
+    warnings: endWarnings(backup, endMs, atMs),
+  }
+}
+
+/** Begins with the newest full backup that can be read. The log after an older one leads to the same moment. */
+async function newestIntact(series: Series, wish: Wish) {
+  const { atMs, directory, say } = wish
+  const damaged: string[] = []
+  for (const backup of series.backupsUntil(atMs)) {
+    const file = backup.index === 0 ? series.text : `the full backup of ${timeText(backup.timeMs)}`
+    say(`read ${file}${backup.index === 0 ? '' : ` in ${series.text}, and the log after it`}`)
+    const copy = join(directory, 'copy')
+    const label = await series.fetch(backup, copy).catch((error: Error) => error)
+    if (label instanceof WrongKey) throw failure([...damaged, label.message].join('\n'))
+    if (label instanceof Error) {
+      damaged.push(label.message)
+      continue
+    }
+    const settings = settingsIn(label)
+    const machine = machineOf(settings, wish)
+    const replay = await Replay.open(machine, join(directory, 'machine'), { file, copy })
+    return { backup, label, settings, machine, replay, damaged }
+  }
+  throw failure(damaged.join('\n'))
+}
+
+function settingsIn({ agentJson }: Label): RawSettings {
+  const settings: unknown = parsedOrNull(() => JSON.parse(agentJson))
+  return isObject(settings) ? settings : {}
+}
+
+/** A module runs as root here, so the operator names it, and never the backup. */
+function machineOf({ machine = DEFAULT_MACHINE }: RawSettings, wish: Wish): string {
+  const name = wish.machine ?? BUILT_IN_MACHINES.find(each => each === machine)
+  if (name !== undefined) return name
+  throw failure(
+    `the backup is of the state machine ${JSON.stringify(machine)}: put that module on this host, and name it with --machine`,
+  )
+}
+
+function missingEntries(series: Series, afterIndex: number, next: FullBackup): Error {
+  return new Error(
+    `${series.text} lacks the log after entry ${afterIndex}; it goes on with ${next.path}`,
+  )
+}
+
+function endWarnings(backup: FullBackup, endMs: number, atMs: number | null): string[] {
+  if (backup.index === 0)
+    return ['this is one file, without the log after it. For a later moment, name its directory']
+  if (atMs === null || atMs <= endMs) return []
+  return [
+    `the backup has no write between ${timeText(endMs)} and --at ${timeText(atMs)}: there was none, or it was not shipped`,
+  ]
+}
