@@ -3,7 +3,7 @@ import { Option } from 'commander'
 import type { Command } from '../../cli/command.ts'
 import { usageError } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
-import {
+import { commonFields, GROUP_OPTION,
   listRules,
   readNetworks,
   removeRules,
@@ -23,6 +23,7 @@ type Options = Parameters<typeof readNetworks>[2] & {
   readonly hostHeader?: string
   readonly portHeader?: string
   readonly reason?: string
+  readonly group?: string
 }
 
 export function addProxyCommands(program: Command): void {
@@ -51,6 +52,7 @@ export function addProxyCommands(program: Command): void {
     .option('--host-header <name>', 'for proxies that change Host, such as X-Forwarded-Host')
     .option('--port-header <name>', "for proxies that change Host's port, such as X-Forwarded-Port")
     .option('--reason <text>', 'a note for operators')
+    .option(...GROUP_OPTION)
   withListOptions(set)
     .addHelpText('after', '\nThe exit status is 3 unless the setting is in force on every gateway.')
     .examples(
@@ -73,13 +75,13 @@ export function addProxyCommands(program: Command): void {
 }
 
 async function setProxies(context: Context, networks: string[], options: Options): Promise<void> {
-  const { file: files = [], proxyProtocol, scheme, hostHeader, portHeader, reason } = options
+  const { file: files = [], proxyProtocol, scheme, hostHeader, portHeader } = options
   if (networks.length + files.length === 0)
     throw usageError('name the networks of the proxies, or a --file that has them')
   const listed = await Promise.all(files.map(file => readNetworks(context, file, options)))
   const from = [...new Set([...networks.flatMap(word => word.split(',')), ...listed.flat()])]
   const header = proxyProtocol ? PROXY_PROTOCOL : options.header
-  const rule = { from, header, scheme, hostHeader, portHeader, reason }
+  const rule = { from, header, scheme, hostHeader, portHeader, ...commonFields(options) }
   await setRules(context, [{ kind, id: PROXY_ID, rule }])
 }
 

@@ -52,6 +52,7 @@ export {
   addShow,
   type CommonOptions,
   commonFields,
+  GROUP_OPTION,
   parseLifetime,
   showRule,
   withCommonOptions,

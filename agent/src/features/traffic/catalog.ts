@@ -12,6 +12,8 @@ export interface KnownSite {
   readonly isOff: boolean
   readonly isClosed: boolean
   readonly pools: readonly string[]
+  /** For a site that is limited to a group: whether a member is in it. */
+  isFor?(node: string): boolean
 }
 
 export type KnownServer = Pick<
@@ -63,6 +65,12 @@ function read(book: RuleBook, rules: Awaited<ReturnType<RuleBook['current']>>): 
     const [servers, owner] = [serversOfPool(book, name), (rule as Pool).site ?? null]
     pools.set(name, { isOff: !acts(rule), servers, canary, sites: [], owner })
   }
+  // A staged change may have brought this gateway a pool that is not stored yet.
+  for (const [name, { site = null }] of book.here.all(POOL)) {
+    if (pools.has(name)) continue
+    const servers = serversOfPool(book.here, name)
+    pools.set(name, { isOff: false, servers, canary: null, sites: [], owner: site })
+  }
   const sites = new Map<string, KnownSite>()
   for (const [name, { rule, index }] of stored('site')) {
     const site = rule as Site
@@ -72,6 +80,7 @@ function read(book: RuleBook, rules: Awaited<ReturnType<RuleBook['current']>>): 
       isOff: !acts(site),
       isClosed: site.maintenance?.on || isClosed('*') || namesOf(name, site).every(isClosed),
       pools: own,
+      ...(site.group && { isFor: (node: string) => book.groups.isIn(node, site.group) }),
     })
     for (const pool of withCanaries(own, pools)) pools.get(pool)?.sites.push(name)
   }

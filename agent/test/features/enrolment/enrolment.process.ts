@@ -75,7 +75,7 @@ t.test('init has a dry run, can be repeated, and does not replace a node', async
     t.match(await first.setUp('init', '--name', 'edge', ...wrong), { code: 2, stderr: /It must/ })
   }
   t.strictSame(first.files(), before)
-  const created = await first.setUp('init', '--name', 'edge')
+  const created = await first.setUp('init', '--name', 'edge', '--label', 'region=eu')
   t.match(created, { code: 0, stdout: `sudo raft-nginx join ${first.address} --token rn1.` })
   const again = JSON.parse((await first.setUp('init', '--name', 'edge', '--json')).stdout)
   t.match(again, { changed: false, cluster: 'edge' })
@@ -107,6 +107,9 @@ t.test('previews of init, join and host change neither a host nor the cluster', 
   )
   await first.until('it has recorded the tokens of init', () =>
     first.files().every(file => !file.includes('join-token.')),
+  )
+  await first.until('it has its label', async () =>
+    (await first.ask('gateway', 'list')).stdout.includes('region=eu'),
   )
   // Stores the setting `secure` now, if the leader has not done so yet.
   await first.ask('secure', 'close', 'remote-config')

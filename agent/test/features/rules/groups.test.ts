@@ -1,4 +1,5 @@
 /** Which rules a gateway applies: by its groups, and by the staged change. */
+import { PURGE } from '../../../src/features/rules/kinds/purge.ts'
 import t from 'tap'
 import { HEALTH, POOL } from '../../../src/features/pools/kinds.ts'
 import { RuleBook } from '../../../src/features/rules/rule-book.ts'
@@ -93,6 +94,14 @@ t.test('no gateway gets a rule without what it requires', async t => {
   await write({ 'site/s.example': { pool: 'q' } })
   t.match(await write({ 'pool/q': { ...pool(81), group: 'eu' } }), 'the site s.example uses it')
   t.match(await write({ 'group/eu': null }), 'the pool p is limited to it')
+})
+
+t.test('a purge for one group ends no earlier purge of other gateways', async t => {
+  const { b, write } = await started()
+  await write({ 'purge/tag:a': {} })
+  await write({ 'purge/tag:a': { group: 'eu' }, 'purge/tag:b': { group: 'eu' } })
+  await b.current()
+  t.strictSame([...b.here.all(PURGE).keys()], ['tag:a'])
 })
 
 t.test('a member of 1.1.0 keeps groups and stages out', async t => {

@@ -1,4 +1,5 @@
 /** The commands that bring back a pool as it was before it lost servers. */
+import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import type { Context } from '../../../cli/context.ts'
 import { usualLine, type Wording } from '../../rules/commands.ts'
 import { type Check, checkSchema, type Pool, type PoolServer } from '../schema.ts'
@@ -31,6 +32,7 @@ function commandsFor(id: string, before: Pool, after: Pool | null): string[][] {
     ...mannerWords(before, after),
     ...(check ? checkWords(check) : after?.check ? ['--no-check'] : []),
     ...(reason && reason !== after?.reason ? [`--reason=${reason}`] : []),
+    ...(before.group === after?.group ? [] : ['--group', before.group ?? ALL_GATEWAYS]),
     ...(seconds ? ['--for', `${seconds}s`] : []),
     ...(dryRun && (after === null || after.dryRun) ? ['--count-only'] : []),
   ]

@@ -121,11 +121,16 @@ function outlasts(rule: RuleFields, other: RuleFields): boolean {
   return !rule.dryRun === !other.dryRun ? end(rule) > end(other) : !rule.dryRun
 }
 
-/** A ban of ten minutes by fail2ban must not replace the operator's ban for ever, nor may a count-only list. */
+/**
+ * A ban of ten minutes by fail2ban must not replace the operator's ban for ever, nor may a count-only list, or a list for one
+ * group. A limited rule gives way, since the new one would otherwise not be in force.
+ */
 export function mayReplace(rule: RuleFields, old: RuleFields | undefined): boolean {
-  if (old === undefined || outlasts(rule, old)) return true
+  if (old === undefined) return true
   const [{ source }, { source: owner }] = [rule, old]
-  return source !== undefined && source === owner
+  if (source !== undefined && source === owner) return true
+  if (rule.group === old.group) return outlasts(rule, old)
+  return old.group !== undefined && (!rule.dryRun || old.dryRun === true)
 }
 
 function withoutWeaker(rules: Rules, existing: readonly ListedRule[], mayDrift: boolean): Rules {

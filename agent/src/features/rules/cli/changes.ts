@@ -218,7 +218,7 @@ async function planChanges(
     .filter(change => !isLeftOut(change))
     .map(change => ({ ...change, id: parseId(kindNamed(kinds, change.kind), change.id) }))
   const rights = context.preview ? await ownRights(context) : null
-  const stored = storedRules(existing ?? (await readTouched(context, valid)))
+  const stored = storedRules(await withGroups(context, valid, existing ?? (await readTouched(context, valid))))
   // Lists leave out the rules of others, but a request for one of them is refused.
   for (const { kind, id } of rights ? valid.slice(0, SINGLE_READS_MAX) : [])
     await rulePage(context, { kind, id })
@@ -269,7 +269,6 @@ async function readTouched(
   const whole = new Set([
     ...(touched.some(kind => related.includes(kind)) ? related : []),
     ...(changes.length > SINGLE_READS_MAX ? touched : []),
-    ...(changes.some(({ rule }) => rule?.group !== undefined) ? [GROUP_KIND] : []),
     ...context.ruleKinds
       .filter(({ name, reviewer }) => context.preview && reviewer && touched.includes(name))
       .map(({ name }) => name),
@@ -279,6 +278,18 @@ async function readTouched(
     ...changes.filter(({ kind }) => !whole.has(kind)).map(({ kind, id }) => ({ kind, id })),
   ]
   return (await Promise.all(queries.map(query => listRules(context, query)))).flat()
+}
+
+/** Adds the groups if a rule is limited. A preview of a group's removal needs all rules, which may be limited to it. */
+async function withGroups(
+  context: Context,
+  changes: readonly RuleChange[],
+  rules: readonly ListedRule[],
+): Promise<readonly ListedRule[]> {
+  if (context.preview && changes.some(({ kind, rule }) => kind === GROUP_KIND && rule === null))
+    return listRules(context, {})
+  const isLimited = [changes, rules].some(some => some.some(({ rule }) => rule?.group))
+  return isLimited ? [...rules, ...(await listRules(context, { kind: GROUP_KIND }))] : rules
 }
 
 function storedRules(rules: readonly ListedRule[]): Pick<StoredRules, 'stored' | 'all'> {

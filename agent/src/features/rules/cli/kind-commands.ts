@@ -22,6 +22,11 @@ export interface CommonOptions {
   readonly countOnly?: boolean
 }
 
+export const GROUP_OPTION = [
+  '--group <name>',
+  'only the gateways of this group apply it; "all": every gateway',
+] as const
+
 export function withCommonOptions(command: Command): Command {
   return command
     .option(
@@ -29,7 +34,7 @@ export function withCommonOptions(command: Command): Command {
       'end the rule after this time, such as 30m, 2h or 7d',
       parseLifetime,
     )
-    .option('--group <name>', 'only the gateways of this group apply it; "all": every gateway')
+    .option(...GROUP_OPTION)
     .option('--reason <text>', 'a note for operators')
     .option('--count-only', 'store the rule and count its hits, but change no response')
     .optionAlias('--dry-run', '--count-only')

@@ -87,9 +87,10 @@ export const PURGE: RuleKind<Purge> = {
     return id.startsWith(TAG) ? null : expressionFault(parsePattern(id), {})
   },
   reviewer: () => new AlikeExpressions(),
-  // A count-only purge leaves an earlier purge as it is: its end would bring purged pages back.
+  // A count-only purge leaves an earlier purge as it is: its end would bring purged pages back. So would a smaller group.
   complete(rule, { old, serial }) {
-    if (!rule.dryRun) return { ...rule, generation: serial }
+    const { group, ...forAll } = rule
+    if (!rule.dryRun) return { ...(old && old.group !== group ? forAll : rule), generation: serial }
     return old?.generation ? old : { ...rule, generation: 0 }
   },
   native: ({ rows }) => (rows.size === 0 ? { text: 'js_var $rn_pg 0.0;' } : {}),

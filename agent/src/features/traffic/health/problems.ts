@@ -129,7 +129,8 @@ function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
   if (!rules?.hasNginx || nginx.state !== 'up') return []
   const found = new Map<string, Suspicion>()
   const add = (site: string, detail: string, waitMs: number): void => {
-    if (catalog.sites.get(site)?.isOff !== false || found.has(site)) return
+    const known = catalog.sites.get(site)
+    if (known?.isOff !== false || known.isFor?.(node) === false || found.has(site)) return
     const remedy = `Remove that cause; ${node} then serves the site by itself`
     found.set(site, { alert: 'RaftNginxSiteNotServed', site, detail, remedy, waitMs })
   }

@@ -86,7 +86,8 @@ export class RowHealth {
 
   /** Null if every gateway serves the site. */
   #onGateways(site: string): Verdict | null {
-    const gateways = this.#members.filter(({ nginx }) => nginx !== 'unknown')
+    const { isFor = () => true } = this.#catalog.sites.get(site) ?? {}
+    const gateways = this.#members.filter(({ node, nginx }) => nginx !== 'unknown' && isFor(node))
     const lacks = gateways.flatMap(
       ({ problems }) =>
         problems.find(
