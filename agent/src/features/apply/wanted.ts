@@ -81,7 +81,9 @@ function rulesOf(entry: Entry, stored: Stored, findings: Findings): Omit<Wanted,
   const outlasts =
     fields?.expires && Date.parse(old?.expires ?? '9999') >= Date.parse(fields.expires)
   // A machine's longer ban would come back at once.
-  return kind === 'deny' && source && outlasts && !old?.group ? [] : [{ kind, id, rule: { ...fields } }]
+  return kind === 'deny' && source && outlasts && !old?.group
+    ? []
+    : [{ kind, id, rule: { ...fields } }]
 }
 
 /** A server keeps its state, unless the file gives it one. */

@@ -3,7 +3,9 @@ import { Option } from 'commander'
 import type { Command } from '../../cli/command.ts'
 import { usageError } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
-import { commonFields, GROUP_OPTION,
+import {
+  commonFields,
+  GROUP_OPTION,
   listRules,
   readNetworks,
   removeRules,

@@ -1,7 +1,8 @@
 /** Which rules a gateway applies: by its groups, and by the staged change. */
-import { PURGE } from '../../../src/features/rules/kinds/purge.ts'
+
 import t from 'tap'
 import { HEALTH, POOL } from '../../../src/features/pools/kinds.ts'
+import { PURGE } from '../../../src/features/rules/kinds/purge.ts'
 import { RuleBook } from '../../../src/features/rules/rule-book.ts'
 import { type Author, THE_CLUSTER } from '../../../src/features/rules/rule-writer.ts'
 import { STAGED_PARTS } from '../../../src/features/rules/stored-stage.ts'

@@ -1,6 +1,7 @@
 /** The commands that bring back a pool as it was before it lost servers. */
-import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
+
 import type { Context } from '../../../cli/context.ts'
+import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import { usualLine, type Wording } from '../../rules/commands.ts'
 import { type Check, checkSchema, type Pool, type PoolServer } from '../schema.ts'
 

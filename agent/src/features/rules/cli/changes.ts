@@ -218,7 +218,9 @@ async function planChanges(
     .filter(change => !isLeftOut(change))
     .map(change => ({ ...change, id: parseId(kindNamed(kinds, change.kind), change.id) }))
   const rights = context.preview ? await ownRights(context) : null
-  const stored = storedRules(await withGroups(context, valid, existing ?? (await readTouched(context, valid))))
+  const stored = storedRules(
+    await withGroups(context, valid, existing ?? (await readTouched(context, valid))),
+  )
   // Lists leave out the rules of others, but a request for one of them is refused.
   for (const { kind, id } of rights ? valid.slice(0, SINGLE_READS_MAX) : [])
     await rulePage(context, { kind, id })
