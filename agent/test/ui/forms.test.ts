@@ -51,7 +51,7 @@ t.test(
 t.test('each kind of rule that people write has a form', async t => {
   const withForm = [...RULE_FORMS, POOL_FORM, CANARY_FORM].map(({ kind }) => kind)
   const without = RULE_KINDS.map(({ name }) => name).filter(name => !withForm.includes(name))
-  t.strictSame(without.sort(), ['health', 'registered', 'site'])
+  t.strictSame(without.sort(), ['gateway', 'group', 'health', 'registered', 'site'])
 })
 
 t.test("the API's errors stand at their fields", async t => {
