@@ -44,6 +44,7 @@ export const LONG_ONLY: readonly string[] = [
   'far-behind.test.ts',
   'full-disk.process.ts',
   'guards/overwrite.test.ts',
+  'history/history.test.ts',
   'hop.process.ts',
   'join-tokens.process.ts',
   'enrolment/enrolment.process.ts',

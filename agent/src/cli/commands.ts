@@ -9,6 +9,7 @@ import { addConfigSyncCommands } from '../features/config-sync/commands.ts'
 import { addContextCommands } from '../features/contexts/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../features/enrolment/commands.ts'
 import { addExplainCommand } from '../features/explain/commands.ts'
+import { addHistoryCommands } from '../features/history/commands.ts'
 import { addKvCommands } from '../features/keys/commands.ts'
 import { addLimitCommands } from '../features/limits/commands.ts'
 import { addPoolCommands } from '../features/pools/commands.ts'
@@ -44,6 +45,8 @@ export function addCommands(program: Command, services: Services): void {
   addProxyCommands(program)
   addExplainCommand(program)
   addApplyCommands(program)
+  program.commandsGroup('History:')
+  addHistoryCommands(program)
   program.commandsGroup('Cluster:')
   addEnrolCommands(program)
   addClusterCommands(program)

@@ -6,10 +6,13 @@ import {
   NOTE_LENGTH_MAX,
   type Origin,
 } from '../platform/history/api-types.ts'
+import type { Asker } from '../platform/history/other-kinds.ts'
 import { cameThroughGateway, isLocal } from './access.ts'
 import type { IncomingRequest } from './body.ts'
 import type { Api, Exchange } from './exchange.ts'
+import { checkRead, checkWrite } from './permissions.ts'
 import { isRefusal } from './reply.ts'
+import { checkReservedKeys } from './reserved-keys.ts'
 
 /** The author as the forwarding agent has verified it: JSON, percent-encoded. Only voters are believed. */
 const AUTHOR_HEADER = 'X-Raft-Author'
@@ -27,6 +30,18 @@ export function originOf(sender: Sender): Origin {
     ...(message && { message }),
     ...(via && { via }),
     ...(byHand && { byHand: true }),
+  }
+}
+
+/** The client of a request to the history, with its rights on keys. */
+export function askerOf(request: Sender & Pick<Exchange, 'head'>): Asker {
+  return {
+    origin: originOf(request),
+    may(access, key) {
+      const bytes = Buffer.from(key)
+      const denied = access === 'read' ? checkRead(request, bytes) : checkWrite(request, [bytes])
+      return !denied && !checkReservedKeys(request.api, request, [{ kind: 'key', bytes }])
+    },
   }
 }
 

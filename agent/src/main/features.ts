@@ -13,6 +13,7 @@ import { ENROLMENT, JOIN_TOKENS } from '../features/enrolment/feature.ts'
 import { EXPLAIN } from '../features/explain/feature.ts'
 import { type Agent, type Feature, mount } from '../features/feature.ts'
 import { FLEET } from '../features/fleet/feature.ts'
+import { HISTORY } from '../features/history/feature.ts'
 import { KEYS } from '../features/keys/feature.ts'
 import { LIMITS } from '../features/limits/feature.ts'
 import { POOLS } from '../features/pools/feature.ts'
@@ -50,6 +51,7 @@ const FEATURES = {
   explain: EXPLAIN,
   tracing: TRACING,
   apply: applyFeature(RULE_KINDS),
+  history: HISTORY,
   secure: SECURE,
   rotation: ROTATION,
   tokens: TOKENS,
@@ -108,6 +110,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     }),
     keys: await start(KEYS, undefined),
     apply: await start(FEATURES.apply, { rules, certificates: certificates?.sites ?? null }),
+    history: await start(HISTORY, { rules, others: [] }),
     consul: null,
     cluster: null,
     backup: await start(BACKUP, undefined),

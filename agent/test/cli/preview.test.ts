@@ -50,6 +50,8 @@ const WITH_AGENT: Cases = {
   'rules count-only': ['limit login', 'would change limit login: mode on → count-only'],
   'rules off': ['limit login', 'would change limit login: mode on → off'],
   apply: ['@/sites.yaml', 'would add 1; 0 unchanged'],
+  undo: ['1', 'would take back change 1 (deny: 1 removed)'],
+  rollback: ['--to 2', '- redirect /a: to /b'],
   'rules import': ['@/rules.json', 'would add deny 192.0.2.7'],
   'deny add': ['192.0.2.9 --dry-run', 'would add deny 192.0.2.9: refused with 403, count-only'],
   'deny import': ['@/addresses', 'would add deny 192.0.2.8'],

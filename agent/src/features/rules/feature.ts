@@ -12,6 +12,8 @@ import { RuleBook } from './rule-book.ts'
 import { ZoneSizes } from './zone-sizes.ts'
 
 export { writeLabels } from './first-labels.ts'
+export { mayAccess, RuleRestorer } from './restoring.ts'
+export { Forbidden } from './rights.ts'
 export { authorOf, changeRules as writeRules, failureOf } from './routes.ts'
 export type { Author, RuleWrite } from './rule-writer.ts'
 export { BadRule } from './validation.ts'

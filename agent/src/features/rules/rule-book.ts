@@ -14,6 +14,7 @@
  * has given it a status; a request sees a part of a change.
  */
 
+import { randomUUID } from 'node:crypto'
 import type { Logger } from '../../lib/logger.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { NotServing } from '../../node/node-api.ts'
@@ -39,6 +40,7 @@ import { ChangeJournal } from './compiled/change-journal.ts'
 import { Groups } from './groups.ts'
 import type { WritingNode } from './import-store.ts'
 import { ImportUploads, type Progress } from './import-uploads.ts'
+import { URGENT_CHANGES_MAX } from './room.ts'
 import { RuleReader } from './rule-reader.ts'
 import { RuleSet } from './rule-set.ts'
 import { type Author, type RuleWrite, RuleWriter, THE_CLUSTER } from './rule-writer.ts'
@@ -218,7 +220,7 @@ export class RuleBook implements RuleView {
   }
 
   /** The rules, with every change that this node has applied. */
-  current(): Promise<Pick<RuleSet, 'stored' | 'sortedIds' | 'faults' | 'rowsOf'>> {
+  current(): Promise<Pick<RuleSet, 'kinds' | 'stored' | 'sortedIds' | 'faults' | 'rowsOf'>> {
     return this.#reading(() => this.#read()).then(() => this.#rules)
   }
 
@@ -239,6 +241,13 @@ export class RuleBook implements RuleView {
   ): Promise<RuleWrite> {
     this.#slowLane.giveWay()
     return this.#writer.write(changes, guards, node, author)
+  }
+
+  /** Like `write`, for any number of changes. */
+  writeAll(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
+    return changes.length > URGENT_CHANGES_MAX
+      ? this.#writer.import(randomUUID(), changes, node, author)
+      : this.write(changes, [], node, author)
   }
 
   /** What `write` would answer. Nothing is written. */

@@ -18,7 +18,6 @@ export const NOTE_HEADERS = {
 
 /** In characters. */
 export const NOTE_LENGTH_MAX = 500
-export const NAMED_OBJECTS_MAX = 10
 
 const count = z.int().min(0)
 const number = z.int().min(1)
@@ -71,7 +70,7 @@ export const changeList = z.strictObject({
     .array(change.extend({ canUndo: z.boolean().describe('Undo knows its kinds of objects.') }))
     .describe('The newest first.'),
   next: number.optional().describe('`before` for the next page; missing on the last.'),
-  automatic: count.describe('Automatic changes that history has, listed or not.'),
+  automatic: count.describe('Automatic changes after `since`, listed or not.'),
 })
 
 const state = z.record(z.string(), z.unknown()).nullable()
@@ -85,6 +84,7 @@ const changedObject = z.strictObject({
 export const difference = z.strictObject({
   change: change.optional().describe('If one change was asked for.'),
   since: count.optional().describe('The last change that is not included; 0: none.'),
+  automatic: count.optional().describe('Automatic changes since then, included or not.'),
   counts,
   objects: z.array(changedObject).describe('One page.'),
   total: count.describe('Objects on all pages.'),
@@ -97,12 +97,14 @@ export const rollbackRequest = z.strictObject({
     .union([count, z.iso.datetime({ offset: true })])
     .describe('A time, or the number of the last change that stays.'),
   withBans: z.boolean().optional().describe('Also takes back the bans of programs.'),
+  newest: count.optional().describe('As in the preview. A later change refuses the rollback.'),
 })
 
 export const reverted = z.strictObject({
   change: number.optional().describe('The new change. Missing: a preview, or nothing to do.'),
   ...difference.pick({ counts: true, objects: true, total: true }).shape,
   left: z.array(z.string()).describe('What stays as it is, and why; one sentence each.'),
+  newest: count.describe('The last change before this one that is not automatic.'),
 })
 
 export type Author = Json<typeof author>

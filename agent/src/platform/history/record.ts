@@ -12,9 +12,9 @@ import type { Work } from '../../lib/work.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { commit, execute, type RecordNode } from '../records.ts'
-import { type Change, NAMED_OBJECTS_MAX, type Origin } from './api-types.ts'
+import type { Change, Origin } from './api-types.ts'
 import { ENTRIES, type Entry, HEAD, OPEN, PARTS, type RecordedObject, readHead } from './storage.ts'
-import { countsOf, summaryOf, verbOf } from './words.ts'
+import { outlineOf } from './words.ts'
 
 export interface Draft extends Pick<Change, 'automatic' | 'undoes' | 'rollsBackTo'> {
   readonly origin: Origin
@@ -57,17 +57,7 @@ export async function recordChange(
 /** The slow half of `recordChange`, for a caller that holds up others during the second half. @throws WriteFailed */
 export async function prepareChange(node: Node, draft: Draft): Promise<PreparedChange> {
   const { origin, objects: all, summary, timeMs = Date.now(), ...marks } = draft
-  const objects = all
-    .slice(0, NAMED_OBJECTS_MAX)
-    .map(object => ({ kind: object.kind, id: object.id, verb: verbOf(object) }))
-  const counts = countsOf(all)
-  const change = {
-    ...origin,
-    summary: summary ?? summaryOf({ counts, objects }),
-    counts,
-    objects,
-    ...marks,
-  }
+  const change = { ...origin, ...outlineOf(all), ...(summary && { summary }), ...marks }
   const packed = await finishInTurns(pack(all))
   const parts = { id: randomBytes(8).toString('hex'), count: packed.length }
   const own = Buffer.byteLength(JSON.stringify(change)) + OVERHEAD_BYTES

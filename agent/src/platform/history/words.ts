@@ -4,6 +4,8 @@ import type { Author, Change, ChangedObject, KindCounts } from './api-types.ts'
 const VERBS = ['added', 'changed', 'removed'] as const
 /** More objects are counted, not named. */
 const NAMED_MAX = 3
+const SUMMARY_LENGTH_MAX = 300
+const LISTED_MAX = 10
 
 export function verbOf({ before, after }: ChangedObject): (typeof VERBS)[number] {
   if (before === null) return 'added'
@@ -32,13 +34,30 @@ export function totalOf(counts: KindCounts): number {
   return counts.reduce((sum, { added, changed, removed }) => sum + added + changed + removed, 0)
 }
 
-/** Such as `changed site shop.example`, or `redirect: 2 added, 195 removed`. */
-export function summaryOf({ counts, objects }: Pick<Change, 'counts' | 'objects'>): string {
-  if (totalOf(counts) === objects.length && objects.length <= NAMED_MAX)
-    return objects.map(({ verb, kind, id }) => `${verb} ${kind} ${id}`).join(', ')
+/** What a list of changes says about these objects. The summary is such as `changed site shop.example`, or counts them. */
+export function outlineOf(
+  all: readonly ChangedObject[],
+): Pick<Change, 'summary' | 'counts' | 'objects'> {
+  const counts = countsOf(all)
+  const objects = all
+    .slice(0, LISTED_MAX)
+    .map(object => ({ kind: object.kind, id: object.id, verb: verbOf(object) }))
+  const named = objects.map(({ verb, kind, id }) => `${verb} ${kind} ${id}`).join(', ')
+  const isShort = all.length <= NAMED_MAX && named.length <= SUMMARY_LENGTH_MAX
+  return { summary: isShort ? named : countsText(counts), counts, objects }
+}
+
+/** Such as `redirect: 2 added, 195 removed; site: 1 changed`. */
+export function countsText(counts: KindCounts): string {
   const ofKind = (each: KindCounts[number]): string =>
     VERBS.filter(verb => each[verb] > 0)
       .map(verb => `${each[verb].toLocaleString('en-US')} ${verb}`)
       .join(', ')
   return counts.map(each => `${each.kind}: ${ofKind(each)}`).join('; ')
+}
+
+/** The summary; that of an undo or rollback begins with what it has taken back. */
+export function titleOf({ summary, undoes, rollsBackTo }: Change): string {
+  if (undoes !== undefined) return `undo of ${undoes}: ${summary}`
+  return rollsBackTo === undefined ? summary : `rollback to ${rollsBackTo}: ${summary}`
 }

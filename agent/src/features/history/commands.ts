@@ -1,0 +1,207 @@
+/** `raft-nginx log`, `diff`, `undo` and `rollback`. */
+import { InvalidArgumentError } from 'commander'
+import { reportChange } from '../../cli/changes.ts'
+import { jsonRequest, parseBody } from '../../cli/client.ts'
+import type { Command } from '../../cli/command.ts'
+import { usageError } from '../../cli/command-error.ts'
+import { type Context, parseCount, printResult } from '../../cli/context.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { meantBy } from '../../lib/nearest.ts'
+import {
+  CHANGES_PATH,
+  type ChangeList,
+  DIFF_PATH,
+  type Difference,
+  type Reverted,
+  ROLLBACK_PATH,
+  type RollbackRequest,
+  UNDO_PATH,
+} from '../../platform/history/api-types.ts'
+import { totalOf } from '../../platform/history/words.ts'
+import { MOMENT_EXAMPLES, parseMoment } from '../../platform/moment.ts'
+import { confirmChanges } from '../rules/commands.ts'
+import type { Point } from './reader.ts'
+import { differenceText, logText, pointText, revertedLines } from './text.ts'
+
+type Query = Readonly<Record<string, string | number | boolean | undefined>>
+
+interface LogOptions {
+  readonly limit: number
+  readonly since?: Point
+  readonly author?: string
+  readonly all?: boolean
+}
+
+interface DiffOptions {
+  readonly since?: Point
+  readonly all?: boolean
+  readonly full?: boolean
+}
+
+const PAGE_CHANGES = 1_000
+const PAGE_OBJECTS = 10_000
+const OBJECTS_SHOWN = 200
+/** Without `--all`, the log shows so many automatic changes. */
+const AUTOMATIC_SHOWN = 3
+/** What a large undo gets besides `--timeout`. */
+const MS_PER_OBJECT = 1
+
+export function addHistoryCommands(program: Command): void {
+  program
+    .command('log')
+    .description('list who has changed what, when and why, the newest change first')
+    .argument('[kind]', 'only this kind of object, such as site, redirect, token or nginx-file')
+    .argument('[id]', 'only this object')
+    .option('-n, --limit <count>', 'at most this many changes', parseCount, 20)
+    .option('--since <time>', 'only changes after this time, or this change', parsePoint)
+    .option('--author <text>', 'only changes with this text in their verified or claimed author')
+    .option('--all', 'all automatic changes too, such as the bans of programs')
+    .examples('raft-nginx log', 'raft-nginx log site shop.example --since yesterday')
+    .reads(log)
+  program
+    .command('diff')
+    .description('show what has changed since a time, or what one change has done')
+    .argument('[when]', `the number of a change, or a time: ${MOMENT_EXAMPLES}`)
+    .option('--since <when>', 'all that came after this time, or this change', parsePoint)
+    .option('--all', 'automatic changes too, such as the bans of programs')
+    .option('--full', `list more than ${OBJECTS_SHOWN} objects`)
+    .examples('raft-nginx diff 14:05', 'raft-nginx diff 412', 'raft-nginx diff --since 412')
+    .reads(diff)
+  program
+    .command('undo')
+    .description('take one change back, unless later ones build on it')
+    .argument('<change>', 'its number in "raft-nginx log"', parseNumber)
+    .examples('raft-nginx undo 412 -m "wrong file"')
+    .writes(undo)
+  program
+    .command('rollback')
+    .description('bring sites, pools, rules and nginx files back to an earlier state, in one step')
+    .requiredOption(
+      '--to <when>',
+      `the last change that stays, or a time: ${MOMENT_EXAMPLES}`,
+      parsePoint,
+    )
+    .option('--with-bans', 'also take back what programs have banned and unbanned since')
+    .examples('raft-nginx rollback --to 14:05 --preview', 'raft-nginx rollback --to 411')
+    .writes(rollBack)
+}
+
+function parseNumber(text: string): number {
+  const number = parseCount(text.replace(/^#/, ''))
+  if (number > 0) return number
+  throw new InvalidArgumentError('The first change has the number 1.')
+}
+
+function parsePoint(text: string): Point {
+  if (/^#?\d{1,15}$/.test(text)) return Number(text.replace('#', ''))
+  try {
+    return new Date(parseMoment(text, Date.now())).toISOString()
+  } catch (error) {
+    throw usageError(messageOf(error))
+  }
+}
+
+function pathWith(path: string, query: Query): string {
+  const given = Object.entries(query).flatMap(([name, value]) =>
+    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
+  )
+  return `${path}?${given.join('&')}`
+}
+
+async function log(
+  context: Context,
+  kind: string | undefined,
+  id: string | undefined,
+  { limit, since, author, all }: LogOptions,
+): Promise<void> {
+  if (kind !== undefined && /^#?\d+$/.test(kind)) return diff(context, kind, {})
+  const query = { kind, id, since, author }
+  const isSearch = (kind ?? author) !== undefined
+  const list = await listUpTo(context, { ...query, automatic: all || isSearch }, limit)
+  const changes = [...list.changes]
+  if (!all && !isSearch && list.automatic > 0) {
+    const latest = await listUpTo(context, { ...query, automatic: true }, limit)
+    changes.push(...latest.changes.filter(each => each.automatic).slice(0, AUTOMATIC_SHOWN))
+    changes.sort((a, b) => b.number - a.number).splice(limit)
+  }
+  const shown = changes.filter(each => each.automatic).length
+  const hidden = all || isSearch ? 0 : list.automatic - shown
+  const kinds = context.ruleKinds.map(({ name }) => name)
+  const meant = kind && changes.length === 0 && !kinds.includes(kind) ? meantBy(kind, kinds) : null
+  const hasOlder = list.next !== undefined
+  printResult(context, { ...list, changes }, logText(changes, { hidden, hasOlder, meant }))
+}
+
+async function listUpTo({ client }: Context, query: Query, limit: number): Promise<ChangeList> {
+  const changes: ChangeList['changes'][number][] = []
+  for (let before: number | undefined; ; ) {
+    const size = Math.max(1, Math.min(PAGE_CHANGES, limit - changes.length))
+    const path = pathWith(CHANGES_PATH, { ...query, before, limit: size })
+    const page: ChangeList = await client.get(path)
+    changes.push(...page.changes)
+    before = page.next
+    if (before === undefined || changes.length >= limit) return { ...page, changes }
+  }
+}
+
+async function diff(
+  context: Context,
+  when: string | undefined,
+  { since, all, full }: DiffOptions,
+): Promise<void> {
+  const point = when === undefined ? since : parsePoint(when)
+  if (point === undefined || (when !== undefined && since !== undefined))
+    throw usageError('give a time or the number of a change, as in: raft-nginx diff 14:05')
+  const isOne = since === undefined && typeof point === 'number'
+  const query = { [isOne ? 'change' : 'since']: point, automatic: all }
+  const isWhole = full || context.json
+  const limit = isWhole ? PAGE_OBJECTS : OBJECTS_SHOWN
+  const objects: Difference['objects'][number][] = []
+  for (;;) {
+    const path = pathWith(DIFF_PATH, { ...query, limit, offset: objects.length })
+    const page = await context.client.get<Difference>(path)
+    objects.push(...page.objects)
+    if (isWhole && page.objects.length > 0 && objects.length < page.total) continue
+    const found = { ...page, objects }
+    return printResult(context, found, differenceText(found, point, all ?? false))
+  }
+}
+
+function undo(context: Context, change: number): Promise<void> {
+  const involved = { since: change - 1, before: change + 1 }
+  return revert(context, { path: UNDO_PATH, body: { change }, what: `change ${change}`, involved })
+}
+
+function rollBack(context: Context, { to, withBans }: RollbackRequest): Promise<void> {
+  const what = `all since ${pointText(to)}`
+  return revert(context, {
+    path: ROLLBACK_PATH,
+    body: { to, withBans },
+    what,
+    involved: { since: to },
+  })
+}
+
+interface Reversal {
+  readonly path: string
+  readonly body: Query
+  /** is taken back, such as `change 412` */
+  readonly what: string
+  /** lists those changes */
+  readonly involved: Query
+}
+
+async function revert(context: Context, { path, body, what, involved }: Reversal): Promise<void> {
+  const { changes } = await listUpTo(context, { ...involved, automatic: true }, PAGE_CHANGES)
+  const size = changes.reduce((sum, { counts }) => sum + totalOf(counts), 0)
+  const timeoutMs = context.client.timeoutMs + Math.floor(size * MS_PER_OBJECT)
+  const client = context.client.with({ timeoutMs })
+  const result: Reverted = context.preview
+    ? await client.get(pathWith(path, body))
+    : parseBody(await client.expect({ ...jsonRequest('POST', path, body), repeatable: true }))
+  reportChange(context, { summary: revertedLines(context, result, what), json: result })
+  if (context.preview) return
+  const written = result.objects.map(({ kind, id, after }) => ({ kind, id, rule: after }))
+  const versions = result.objects.flatMap(({ before, after }) => [before, after])
+  await confirmChanges(context, written, result.total > 0, versions)
+}

@@ -1,0 +1,67 @@
+/**
+ * Who has changed what, and the way back.
+ *
+ *     a feature's write ─► platform/history/record.ts, in the write's own transaction ─► platform/history/storage.ts
+ *     log, diff         ─► routes.ts ─► listing.ts ─► reader.ts, fold.ts; sight.ts says what the caller may see
+ *     undo, rollback    ─► routes.ts ─► reverter.ts ─► targets.ts ─► rules/restoring.ts ─► a write of rules, itself recorded
+ *
+ * What must never happen: a change without its record, or a record without its change; a secret in a record or a reply; an undo
+ * that overwrites a later change, or that does what its token could not do otherwise.
+ */
+import { refuse } from '../../http/reply.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import type { Cancel } from '../../os/clock.ts'
+import { oneAtATime } from '../../os/one-at-a-time.ts'
+import type { OtherKind } from '../../platform/history/other-kinds.ts'
+import { followChanges, WriteFailed } from '../../platform/records.ts'
+import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import { Forbidden, type RuleBook } from '../rules/feature.ts'
+import { NotInHistory } from './reader.ts'
+import { Reverter } from './reverter.ts'
+import { HISTORY_ROUTES, type Service } from './routes.ts'
+import { Journal, trim } from './upkeep.ts'
+
+export interface Needs {
+  readonly rules: RuleBook | null
+  readonly others: readonly OtherKind[]
+}
+
+const TRIM_MS = 5_000
+
+export const HISTORY: Feature<Service, Needs> = {
+  routes: HISTORY_ROUTES,
+  start(agent, { rules, others }) {
+    const { machine, node, clock, logger } = agent
+    if (machine.kind !== 'keys' || rules === null) return null
+    const [journal, writing] = [new Journal(node, logger, clock.wallMs()), oneAtATime()]
+    untilStopping(
+      agent,
+      followChanges({ feed: machine.changes, clock }, () => writing(() => journal.writeNew())),
+      keepTrimmed(agent),
+    )
+    const reverter = new Reverter(rules, others, clock)
+    return { kinds: rules.kinds, others, reverter, inTurn: oneAtATime() }
+  },
+  off: refuse(501, 'NO_KEYS', 'this agent stores no history'),
+  replyFor(error) {
+    if (error instanceof Forbidden) return refuse(403, 'FORBIDDEN', error.message)
+    return error instanceof NotInHistory ? refuse(404, 'NO_CHANGE', error.message) : null
+  },
+}
+
+function keepTrimmed({ node, clock, logger, stopping }: Agent): Cancel {
+  let isRunning = false
+  return clock.every(TRIM_MS, () => {
+    const { role, ready } = node.status()
+    if (isRunning || role !== 'leader' || !ready) return
+    isRunning = true
+    void trim(node, clock.wallMs())
+      .catch((error: unknown) => {
+        if (!(error instanceof WriteFailed || stopping.aborted))
+          logger.warn({}, `cannot drop old changes from the history: ${messageOf(error)}`)
+      })
+      .finally(() => {
+        isRunning = false
+      })
+  })
+}

@@ -1,0 +1,129 @@
+/** The list of changes, and differences, as far as the caller may see them. */
+import { z } from 'zod'
+import type { Change, ChangeList, Difference } from '../../platform/history/api-types.ts'
+import { type Entry, LANES } from '../../platform/history/storage.ts'
+import { authorText, outlineOf, totalOf } from '../../platform/history/words.ts'
+import { fold, isChanged, pageOf } from './fold.ts'
+import { type History, isAfter, NotInHistory } from './reader.ts'
+import type { Sight } from './sight.ts'
+
+const CHANGES_MAX = 1_000
+const OBJECTS_MAX = 10_000
+/** A request looks at so many changes. The caller goes on with `next`. */
+const SEARCHED_MAX = 5_000
+
+export const whole = z
+  .string()
+  .regex(/^\d{1,15}$/, 'must be a whole number')
+  .transform(Number)
+export const point = z.union([whole, z.iso.datetime({ offset: true })], {
+  error: 'must be the number of a change, or a time such as 2026-12-24T14:05:00Z',
+})
+export const flag = z
+  .stringbool({ truthy: ['1', 'true', ''], falsy: ['0', 'false'] })
+  .default(false)
+
+export const listQuery = z.object({
+  limit: whole.pipe(z.number().min(1).max(CHANGES_MAX)).default(50),
+  before: whole.optional(),
+  since: point.optional(),
+  kind: z.string().optional(),
+  id: z.string().optional(),
+  author: z.string().optional(),
+  automatic: flag,
+})
+
+export const diffQuery = z
+  .object({
+    change: whole.optional(),
+    since: point.optional(),
+    automatic: flag,
+    offset: whole.default(0),
+    limit: whole.pipe(z.number().max(OBJECTS_MAX)).default(1_000),
+  })
+  .refine(({ change, since }) => (change === undefined) !== (since === undefined), {
+    path: ['change'],
+    error: 'give it, or since',
+  })
+
+type ListQuery = z.output<typeof listQuery>
+
+export async function listChanges(
+  history: History,
+  query: ListQuery,
+  sight: Sight,
+  canUndo: (kind: string) => boolean,
+): Promise<ChangeList> {
+  const { limit, before = Number.POSITIVE_INFINITY, since = 0 } = query
+  const changes: ChangeList['changes'][number][] = []
+  const automatic = history.head.programs.next - (await history.positionAfter('programs', since))
+  let searched = 0
+  for await (const entry of history.upTo(query.automatic ? LANES : ['people'], before - 1)) {
+    if (!isAfter(entry.change, since)) break
+    if (changes.length === limit || searched++ === SEARCHED_MAX)
+      return { changes, next: entry.change.number + 1, automatic }
+    const change = await matching(history, entry, query, sight).catch(nullIfDropped)
+    if (change)
+      changes.push({ ...change, canUndo: change.counts.some(({ kind }) => canUndo(kind)) })
+  }
+  return { changes, automatic }
+}
+
+function nullIfDropped(error: unknown): null {
+  if (error instanceof NotInHistory) return null
+  throw error
+}
+
+async function matching(
+  history: History,
+  entry: Entry,
+  { kind, id, author }: ListQuery,
+  sight: Sight,
+): Promise<Change | null> {
+  const { change } = entry
+  const authors = [authorText(change.author), change.author.accessor, change.claimed]
+  if (author !== undefined && !authors.some(text => text?.includes(author))) return null
+  const hasKind = (name: string): boolean => name === (kind ?? name)
+  if (!change.counts.some(each => hasKind(each.kind))) return null
+  if (id !== undefined) {
+    const isNamed = (object: { id: string }): boolean => object.id === id
+    if (totalOf(change.counts) === change.objects.length && !change.objects.some(isNamed))
+      return null
+    const filter = { kind: hasKind, object: isNamed }
+    if (![...(await fold(history, [entry], filter)).values()].some(sight.sees)) return null
+  }
+  const seen = await visible(history, entry, sight)
+  return seen?.counts.some(each => hasKind(each.kind)) ? seen : null
+}
+
+/** The change, as if it had only the objects that the caller may see. Null if there is none. */
+async function visible(history: History, entry: Entry, sight: Sight): Promise<Change | null> {
+  const { change } = entry
+  if (change.counts.every(({ kind }) => sight.ofKind(kind) === 'all')) return change
+  const objects = [...(await fold(history, [entry], filterOf(sight))).values()]
+  return objects.length === 0 ? null : { ...change, ...outlineOf(objects) }
+}
+
+function filterOf(sight: Sight) {
+  return { kind: (kind: string) => sight.ofKind(kind) !== 'none', object: sight.sees }
+}
+
+/** @throws NotInHistory */
+export async function differenceOf(
+  history: History,
+  query: z.output<typeof diffQuery>,
+  sight: Sight,
+): Promise<Difference> {
+  if (query.change !== undefined) {
+    const entry = await history.find(query.change)
+    const change = await visible(history, entry, sight)
+    if (change === null) throw new NotInHistory(`this token may not see change ${query.change}`)
+    const objects = await fold(history, [entry], filterOf(sight))
+    return { change, ...pageOf([...objects.values()], query) }
+  }
+  const since = await history.numberAt(query.since ?? 0)
+  const entries = history.after(query.automatic ? LANES : ['people'], since)
+  const objects = await fold(history, entries, filterOf(sight))
+  const automatic = history.head.programs.next - (await history.positionAfter('programs', since))
+  return { since, automatic, ...pageOf([...objects.values()].filter(isChanged), query) }
+}

@@ -1,0 +1,135 @@
+/** Reads the records of platform/history/storage.ts from this node's own data. */
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { inflateRawSync } from 'node:zlib'
+import type { Change } from '../../platform/history/api-types.ts'
+import {
+  ENTRIES,
+  type Entry,
+  type Head,
+  LANES,
+  type LaneName,
+  PARTS,
+  type RecordedObject,
+  readHead,
+} from '../../platform/history/storage.ts'
+import type { RecordReader } from '../../platform/records.ts'
+
+/** What was asked for is not in the history. The message is for the operator. */
+export class NotInHistory extends Error {
+  override readonly name = 'NotInHistory'
+}
+
+/** The number of a change, or a time in ISO 8601. */
+export type Point = number | string
+
+const ENTRIES_PER_TURN = 100
+
+/** The history as of one change. Old changes may be dropped while it is read. */
+export class History {
+  readonly head: Head
+  readonly #node: RecordReader
+
+  constructor(node: RecordReader, head: Head) {
+    this.#node = node
+    this.head = head
+  }
+
+  static async of(node: RecordReader): Promise<History> {
+    return new History(node, (await readHead(node)).head)
+  }
+
+  async at(lane: LaneName, position: number): Promise<Entry | null> {
+    if (position < this.head[lane].first || position >= this.head[lane].next) return null
+    return (await ENTRIES.get(this.#node, `${lane}/${position}`))?.json() ?? null
+  }
+
+  /** @throws NotInHistory */
+  async find(number: number): Promise<Entry> {
+    this.#requirePast(number)
+    for (const lane of LANES) {
+      const entry = await this.at(lane, await this.positionAfter(lane, number - 1))
+      if (entry?.change.number === number) return entry
+    }
+    throw new NotInHistory(`the history no longer has change ${number}`)
+  }
+
+  /** Of the lane's first change after that point. @param from no earlier position is looked at */
+  async positionAfter(lane: LaneName, point: Point, from = 0): Promise<number> {
+    let [low, high] = [Math.max(from, this.head[lane].first), this.head[lane].next]
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2)
+      const entry = await this.at(lane, middle)
+      if (entry !== null && isAfter(entry.change, point)) high = middle
+      else low = middle + 1
+    }
+    return low
+  }
+
+  /** The number of the last change up to that point; 0: none. @throws NotInHistory unless all of people's since then are there */
+  async numberAt(point: Point): Promise<number> {
+    const { forgotten } = this.head.people
+    if (forgotten && isAfter(forgotten, point))
+      throw new NotInHistory(
+        `the history reaches back only to change ${forgotten.number}, of ${forgotten.time}`,
+      )
+    if (typeof point === 'number') return this.#requirePast(point)
+    let last = 0
+    for (const lane of LANES) {
+      const entry = await this.at(lane, (await this.positionAfter(lane, point)) - 1)
+      const change = entry?.change ?? this.head[lane].forgotten
+      if (change && !isAfter(change, point)) last = Math.max(last, change.number)
+    }
+    return last
+  }
+
+  /** The changes after that point, the oldest first. */
+  after(lanes: readonly LaneName[], point: Point): AsyncGenerator<Entry> {
+    return this.#walk(lanes, point, 1)
+  }
+
+  /** The changes up to that point, the newest first. */
+  upTo(lanes: readonly LaneName[], point: Point): AsyncGenerator<Entry> {
+    return this.#walk(lanes, point, -1)
+  }
+
+  /** Part by part. @throws NotInHistory */
+  async *objectsOf({ change, parts }: Entry): AsyncGenerator<RecordedObject[]> {
+    for (let number = 0; number < parts.count; number++) {
+      const part = await PARTS.get(this.#node, `${parts.id}/${number}`)
+      if (part === null) throw new NotInHistory(`the history no longer has change ${change.number}`)
+      yield JSON.parse(inflateRawSync(part.bytes).toString()) as RecordedObject[]
+      if (parts.count > 1) await nextTurn()
+    }
+  }
+
+  async *#walk(lanes: readonly LaneName[], point: Point, step: 1 | -1): AsyncGenerator<Entry> {
+    const cursors = await Promise.all(
+      lanes.map(async lane => {
+        const position = (await this.positionAfter(lane, point)) + Math.min(0, step)
+        return { lane, position, entry: await this.at(lane, position) }
+      }),
+    )
+    const rank = ({ entry }: (typeof cursors)[number]): number =>
+      entry ? entry.change.number * step : Number.MAX_SAFE_INTEGER
+    for (let count = 1; ; count++) {
+      const [next] = cursors.sort((a, b) => rank(a) - rank(b))
+      if (!next?.entry) return
+      yield next.entry
+      next.position += step
+      next.entry = await this.at(next.lane, next.position)
+      if (count % ENTRIES_PER_TURN === 0) await nextTurn()
+    }
+  }
+
+  #requirePast(number: number): number {
+    const { last } = this.head
+    if (number <= last) return number
+    throw new NotInHistory(
+      `there is no change ${number}; ${last === 0 ? 'the history is empty' : `the last is ${last}`}`,
+    )
+  }
+}
+
+export function isAfter({ number, time }: Pick<Change, 'number' | 'time'>, point: Point): boolean {
+  return typeof point === 'number' ? number > point : Date.parse(time) > Date.parse(point)
+}

@@ -1,0 +1,174 @@
+/**
+ * Undo and rollback. Each is an ordinary write of rules by its caller, with all checks of rights and room, so it can do
+ * nothing that the caller could not type. The write fails if one of its objects has changed since the plan, and is planned again.
+ */
+import { askerOf } from '../../http/origin.ts'
+import { type Refusal, type Reply, refuse } from '../../http/reply.ts'
+import type { Request } from '../../http/route.ts'
+import type { Clock } from '../../os/clock.ts'
+import { oneAtATime } from '../../os/one-at-a-time.ts'
+import type {
+  Change,
+  Reverted,
+  RollbackRequest,
+  UndoRequest,
+} from '../../platform/history/api-types.ts'
+import type { OtherKind, WayBack } from '../../platform/history/other-kinds.ts'
+import type { RecordedObject } from '../../platform/history/storage.ts'
+import { catchUp } from '../../platform/records.ts'
+import { CHANGES_MAX } from '../../platform/rules/api-types.ts'
+import {
+  authorOf,
+  failureOf,
+  mayAccess,
+  type RuleBook,
+  RuleRestorer,
+  type RuleWrite,
+} from '../rules/feature.ts'
+import { fold, pageOf } from './fold.ts'
+import { History } from './reader.ts'
+import { CannotRevert, rollbackTargets, type Scene, type Targets, undoTargets } from './targets.ts'
+
+type Outcome = Reverted | Reply | Refusal
+type Sender = Request<unknown>
+
+interface Aim extends Targets {
+  readonly marks: Pick<Change, 'undoes' | 'rollsBackTo'>
+  readonly mayHaveSecrets: boolean
+}
+
+const ATTEMPTS = 3
+const FIRST_PAGE = { offset: 0, limit: 1_000 }
+const LEFT_MAX = 20
+
+export class Reverter {
+  readonly #book: RuleBook
+  readonly #others: readonly OtherKind[]
+  readonly #clock: Pick<Clock, 'wallMs'>
+  /** A client that repeats its request finds the work done. */
+  readonly #inTurn = oneAtATime()
+
+  constructor(book: RuleBook, others: readonly OtherKind[], clock: Pick<Clock, 'wallMs'>) {
+    this.#book = book
+    this.#others = others
+    this.#clock = clock
+  }
+
+  /** @throws NotInHistory, WriteFailed */
+  undo(sender: Sender, { change: number }: UndoRequest, isPreview: boolean): Promise<Outcome> {
+    return this.#revert(sender, isPreview, `change ${number} cannot be undone`, async scene => {
+      const entry = await scene.history.find(number)
+      const objects = [...(await fold(scene.history, [entry])).values()]
+      const author = authorOf(sender)
+      const rights = author.rights()
+      if (rights && !objects.every(each => mayAccess(this.#book.kinds, rights, 'write', each)))
+        return refuse(403, 'FORBIDDEN', `change ${number} reaches beyond the scopes of this token`)
+      return {
+        ...(await undoTargets(scene, entry, objects)),
+        marks: { undoes: number },
+        // A token could read them afterwards, though they were replaced before it was made.
+        mayHaveSecrets: rights === null || entry.change.author.accessor === author.accessor,
+      }
+    })
+  }
+
+  /** For admins. @throws NotInHistory, WriteFailed */
+  rollBack(sender: Sender, request: RollbackRequest, isPreview: boolean): Promise<Outcome> {
+    return this.#revert(sender, isPreview, 'the rollback is not possible', async scene => {
+      const number = await scene.history.numberAt(request.to)
+      const targets = await rollbackTargets(scene, number, request)
+      const newest = await newestIn(scene.history)
+      if (newest > (request.newest ?? newest))
+        throw new CannotRevert(`change ${newest} has come since the preview`)
+      return { ...targets, marks: { rollsBackTo: number }, mayHaveSecrets: true }
+    })
+  }
+
+  /** @param title begins the message of a refusal */
+  #revert(
+    sender: Sender,
+    isPreview: boolean,
+    title: string,
+    aimAt: (scene: Scene) => Promise<Aim | Refusal>,
+  ): Promise<Outcome> {
+    const attempts = async (): Promise<Outcome> => {
+      for (let attempt = 1; ; attempt++) {
+        const scene = await this.#scene(sender)
+        const aim = await aimAt(scene)
+        if (!('marks' in aim)) return aim
+        const { written, report } = await this.#write(sender, scene, aim, isPreview)
+        if (written.kind === 'changed') return report
+        if (written.kind === 'refused') throw new CannotRevert(written.why)
+        if (written.kind !== 'conflict' || attempt === ATTEMPTS)
+          return failureOf(written, sender.api)
+      }
+    }
+    return this.#inTurn(attempts).catch((error: unknown) => {
+      if (!(error instanceof CannotRevert)) throw error
+      return refuse(409, 'CANNOT_UNDO', `${title}: ${error.message}`)
+    })
+  }
+
+  async #scene({ api }: Sender): Promise<Scene> {
+    await catchUp(api.node)
+    const history = await History.of(api.node)
+    const restorer = new RuleRestorer(await this.#book.current(), this.#clock.wallMs())
+    return { history, restorer, otherKinds: this.#others.map(({ kind }) => kind) }
+  }
+
+  async #write(
+    sender: Sender,
+    { history, restorer }: Scene,
+    aim: Aim,
+    isPreview: boolean,
+  ): Promise<{ readonly written: RuleWrite; readonly report: Reverted }> {
+    const { node } = sender.api
+    const plan = await restorer.plan(aim.rules, aim.mayHaveSecrets ? node : null)
+    if (typeof plan === 'string') throw new CannotRevert(plan)
+    const { left, ...others } = await this.#waysBack(sender, aim.others)
+    const author = { ...authorOf(sender), reverts: { marks: aim.marks, ...others } }
+    // The check of so many would hold up other writes.
+    const checked = plan.changes.length > CHANGES_MAX ? [] : plan.changes
+    const written = isPreview
+      ? await this.#book.preview(checked, node, author)
+      : await this.#book.writeAll(plan.changes, node, author)
+    const notes = [...this.#rolloutNote(aim, isPreview), ...left, ...aim.left]
+    const more = notes.length - LEFT_MAX
+    const report = {
+      ...(written.kind === 'changed' && written.change && { change: written.change }),
+      ...pageOf([...plan.objects, ...others.objects], FIRST_PAGE),
+      left: [...notes.slice(0, LEFT_MAX), ...(more > 0 ? [`and ${more} more stay`] : [])],
+      newest: await newestIn(history),
+    }
+    return { written, report }
+  }
+
+  async #waysBack(sender: Sender, objects: readonly RecordedObject[]): Promise<WayBack> {
+    const ways: WayBack[] = []
+    for (const other of this.#others) {
+      const own = objects.filter(({ kind }) => kind === other.kind)
+      const plain = own.map(({ kind, id, before, after }) => ({ kind, id, before, after }))
+      if (plain.length === 0) continue
+      const way = await other.planBack(plain, askerOf(sender))
+      if (typeof way === 'string') throw new CannotRevert(way)
+      ways.push(way)
+    }
+    return {
+      operations: ways.flatMap(way => way.operations),
+      objects: ways.flatMap(way => way.objects),
+      left: ways.flatMap(way => way.left),
+    }
+  }
+
+  #rolloutNote({ marks }: Aim, isPreview: boolean): string[] {
+    const id = this.#book.staged.current?.id
+    if (id === undefined || marks.rollsBackTo === undefined) return []
+    const unless = isPreview ? ', unless it has the same rules' : ''
+    return [`rollout ${id} goes on${unless}; "raft-nginx rollout abort ${id}" withdraws it`]
+  }
+}
+
+/** The number of the last change that is not automatic. */
+async function newestIn(history: History): Promise<number> {
+  return (await history.at('people', history.head.people.next - 1))?.change.number ?? 0
+}

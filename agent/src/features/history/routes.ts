@@ -1,0 +1,187 @@
+/** `/v1/changes`: who has changed what, the differences, undo and rollback. */
+import { z } from 'zod'
+import { header, index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { askerOf } from '../../http/origin.ts'
+import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, firstFault, type Request, type RouteOf, route } from '../../http/route.ts'
+import {
+  CHANGES_PATH,
+  type ChangedObject,
+  changeList,
+  DIFF_PATH,
+  difference,
+  NOTE_HEADERS,
+  ROLLBACK_PATH,
+  reverted,
+  rollbackRequest,
+  UNDO_PATH,
+  undoRequest,
+} from '../../platform/history/api-types.ts'
+import type { OtherKind } from '../../platform/history/other-kinds.ts'
+import type { RuleKind } from '../../platform/rules/kind.ts'
+import { differenceOf, diffQuery, flag, listChanges, listQuery, point, whole } from './listing.ts'
+import { History } from './reader.ts'
+import type { Reverter } from './reverter.ts'
+import { sightOf } from './sight.ts'
+
+export interface Service {
+  readonly kinds: readonly RuleKind[]
+  readonly others: readonly OtherKind[]
+  readonly reverter: Reverter
+  /** A difference may have millions of objects in memory, so there is one at a time. */
+  readonly inTurn: <Result>(work: () => Promise<Result>) => Promise<Result>
+}
+
+/** Without a leader, a node shows the history that it has. */
+const LEADER_WAIT_MS = 1_000
+
+const COMMON = { ...FOR_ADMINS, needsKeys: true, forPage: true, tag: 'cluster' } as const
+const BAD_QUERY = { 400: { description: 'A parameter is invalid.' } }
+const NOT_FOUND = { 404: { description: 'The history does not have that change or time.' } }
+const REVERTING = {
+  ...COMMON,
+  on: 'leader',
+  responses: {
+    ...THROUGH_GATEWAY,
+    ...NOT_FOUND,
+    409: { description: 'It is not possible, for the reason given; nothing was changed.' },
+    503: { description: 'There is no leader; nothing was changed.' },
+    504: { description: 'Not committed in time. Send it again.' },
+  },
+} as const
+const PREVIEW = {
+  ...REVERTING,
+  reply: { description: 'What would change: the first 1,000 objects.', schema: reverted },
+  responses: { ...REVERTING.responses, ...BAD_QUERY },
+} as const
+const WRITING = {
+  ...REVERTING,
+  parameters: [header(NOTE_HEADERS.message, 'The reason, percent-encoded.')],
+  reply: { description: 'What has changed: the first 1,000 objects.', schema: reverted },
+} as const
+
+const POINT = 'the change with this number, or this time in ISO 8601'
+const AUTOMATIC = query('automatic', '1: also the routine of programs, such as bans.')
+
+export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
+  route(`GET ${CHANGES_PATH}`, {
+    ...COMMON,
+    name: 'changes',
+    permission: 'viewer',
+    summary: 'List who has changed what, when and why, the newest change first.',
+    parameters: [
+      query('limit', 'At most this many changes: 50 by default, up to 1,000.', index),
+      query('before', 'Only changes with a lower number.', index),
+      query('since', `Only changes after ${POINT}.`),
+      query('kind', 'Only changes of objects of this kind.'),
+      query('id', 'Only changes of the object with this id.'),
+      query('author', 'Only changes with this text in their verified or claimed author.'),
+      AUTOMATIC,
+    ],
+    reply: { description: 'One page of changes.', schema: changeList },
+    responses: { ...BAD_QUERY, ...THROUGH_GATEWAY },
+    examples: [{ name: 'the last ten', target: `${CHANGES_PATH}?limit=10`, status: 200 }],
+    handle: withQuery(listQuery, async ({ kinds, others }, request, asked) => {
+      const undoable = [...kinds.map(({ name }) => name), ...others.map(({ kind }) => kind)]
+      const canUndo = (kind: string): boolean => kind !== 'purge' && undoable.includes(kind)
+      return listChanges(await historyFor(request), asked, sightOf(request, kinds), canUndo)
+    }),
+  }),
+  route(`GET ${DIFF_PATH}`, {
+    ...COMMON,
+    name: 'changes-diff',
+    permission: 'viewer',
+    summary: 'Show the objects before and after one change, or all changes since a time.',
+    parameters: [
+      query('change', 'The number of one change.', index),
+      query('since', `In place of that: all after ${POINT}.`),
+      AUTOMATIC,
+      query('offset', 'Skip this many objects.', index),
+      query('limit', 'At most this many objects: 1,000 by default, up to 10,000.', index),
+    ],
+    reply: { description: 'One page of objects.', schema: difference },
+    responses: { ...BAD_QUERY, ...THROUGH_GATEWAY, ...NOT_FOUND },
+    examples: [{ name: 'everything', target: `${DIFF_PATH}?since=0`, status: 200 }],
+    handle: withQuery(diffQuery, async (service, request, asked) => {
+      const [history, sight] = [await historyFor(request), sightOf(request, service.kinds)]
+      const found = await service.inTurn(() => differenceOf(history, asked, sight))
+      return revealed(service, request, found)
+    }),
+  }),
+  route(`GET ${UNDO_PATH}`, {
+    ...PREVIEW,
+    name: 'changes-undo',
+    permission: 'scoped',
+    summary: 'Say what an undo would change, and write nothing.',
+    parameters: [query('change', 'The number of the change.', index)],
+    examples: [{ name: 'no such change', target: `${UNDO_PATH}?change=999999`, status: 404 }],
+    handle: withQuery(z.object({ change: whole }), async (service, request, asked) =>
+      revealed(service, request, await service.reverter.undo(request, asked, true)),
+    ),
+  }),
+  route(`POST ${UNDO_PATH}`, {
+    ...WRITING,
+    name: 'changes-undo',
+    permission: 'scoped',
+    summary: 'Take one change back by a new change, unless later ones build on it.',
+    body: { schema: undoRequest },
+    examples: [{ name: 'no such change', body: { change: 999_999 }, status: 404 }],
+    handle: async (service, request) =>
+      revealed(service, request, await service.reverter.undo(request, request.body, false)),
+  }),
+  route(`GET ${ROLLBACK_PATH}`, {
+    ...PREVIEW,
+    name: 'changes-rollback',
+    summary: 'Say what a rollback would change, and write nothing.',
+    parameters: [
+      query('to', `To the state after ${POINT}.`),
+      query('withBans', '1: also takes back the bans of programs.'),
+    ],
+    examples: [{ name: 'no such change', target: `${ROLLBACK_PATH}?to=999999`, status: 404 }],
+    handle: withQuery(z.object({ to: point, withBans: flag }), async (service, request, asked) =>
+      revealed(service, request, await service.reverter.rollBack(request, asked, true)),
+    ),
+  }),
+  route(`POST ${ROLLBACK_PATH}`, {
+    ...WRITING,
+    name: 'changes-rollback',
+    summary:
+      'Bring sites, pools, rules and nginx files back to an earlier state, by one new change.',
+    body: { schema: rollbackRequest },
+    examples: [{ name: 'no such change', body: { to: 999_999 }, status: 404 }],
+    handle: async (service, request) =>
+      revealed(service, request, await service.reverter.rollBack(request, request.body, false)),
+  }),
+]
+
+function withQuery<Query, Result>(
+  schema: z.ZodType<Query>,
+  handle: (service: Service, request: Request, asked: Query) => Promise<Result>,
+): (service: Service, request: Request) => Promise<Result | Refusal> {
+  return async (service, request) => {
+    const parsed = schema.safeParse(Object.fromEntries(request.target.query))
+    if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
+    return handle(service, request, parsed.data)
+  }
+}
+
+async function historyFor({ api }: Request): Promise<History> {
+  await api.node.readBarrier(LEADER_WAIT_MS)
+  return History.of(api.node)
+}
+
+/** With what other features add to their objects, such as the patch of a file. */
+async function revealed<Page extends { readonly objects: readonly ChangedObject[] }>(
+  { others }: Service,
+  request: Request<unknown>,
+  page: Page | Reply | Refusal,
+): Promise<Page | Reply | Refusal> {
+  if (isRefusal(page) || !('objects' in page)) return page
+  const objects: ChangedObject[] = []
+  for (const kind of new Set(page.objects.map(object => object.kind))) {
+    const own = page.objects.filter(object => object.kind === kind)
+    const other = others.find(each => each.kind === kind)
+    objects.push(...(other ? await other.reveal(own, askerOf(request)) : own))
+  }
+  return { ...page, objects }
+}

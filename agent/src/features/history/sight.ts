@@ -1,0 +1,32 @@
+/** What a caller may read of the history: no more than the routes for the objects themselves would show it. */
+import { checkPermission } from '../../http/permissions.ts'
+import type { Request } from '../../http/route.ts'
+import type { RecordedObject } from '../../platform/history/storage.ts'
+import type { RuleKind } from '../../platform/rules/kind.ts'
+import { authorOf, mayAccess } from '../rules/feature.ts'
+
+const FOR_ADMINS_ONLY = ['token', 'acl', 'join-token', 'keys', 'key-versions']
+
+export interface Sight {
+  /** `some`: `sees` decides. */
+  ofKind(kind: string): 'all' | 'some' | 'none'
+  sees(object: RecordedObject): boolean
+}
+
+export function sightOf(request: Request, kinds: readonly RuleKind[]): Sight {
+  const rights = authorOf(request).rights()
+  const isMonitor = checkPermission(request.caller, 'monitor', request.target.query) === null
+  const ofKind: Sight['ofKind'] = name => {
+    if (rights === null) return 'all'
+    if (isMonitor) return FOR_ADMINS_ONLY.includes(name) ? 'none' : 'all'
+    const kind = kinds.find(each => each.name === name)
+    return kind ? rights.readableOf(kind) : 'none'
+  }
+  return {
+    ofKind,
+    sees(object) {
+      const part = ofKind(object.kind)
+      return part === 'some' && rights ? mayAccess(kinds, rights, 'read', object) : part === 'all'
+    },
+  }
+}

@@ -1,0 +1,147 @@
+/** Which objects an undo or a rollback brings back to their `before`. It reads only. */
+import type { Work } from '../../lib/work.ts'
+import { finishInTurns } from '../../os/turns.ts'
+import type { Change, RollbackRequest } from '../../platform/history/api-types.ts'
+import { whyLeft } from '../../platform/history/other-kinds.ts'
+import { type Entry, LANES, type RecordedObject } from '../../platform/history/storage.ts'
+import { authorText } from '../../platform/history/words.ts'
+import type { RuleRestorer } from '../rules/feature.ts'
+import { type Folded, fold, isChanged, nameOf } from './fold.ts'
+import { type History, isAfter } from './reader.ts'
+
+/** Nothing was changed. The message is for the operator. */
+export class CannotRevert extends Error {
+  override readonly name = 'CannotRevert'
+}
+
+export interface Targets {
+  readonly rules: readonly RecordedObject[]
+  /** of the kinds that have a way back of their own; `after` is their state now */
+  readonly others: readonly RecordedObject[]
+  readonly left: readonly string[]
+}
+
+export interface Scene {
+  readonly history: History
+  readonly restorer: RuleRestorer
+  readonly otherKinds: readonly string[]
+}
+
+const CONFLICTS_SHOWN = 3
+
+/** @param objects of that change @throws CannotRevert */
+export async function undoTargets(
+  scene: Scene,
+  { change }: Entry,
+  objects: readonly Folded[],
+): Promise<Targets> {
+  const { rules, others, left } = await finishInTurns(sorted(scene, objects))
+  if (objects.length === left.length) throw new CannotRevert(left.slice(0, 10).join('\n'))
+  const edited = await finishInTurns(those(rules, rule => !scene.restorer.isAs(rule, 'after')))
+  const later = await laterOnes(scene.history, change, [...edited, ...others])
+  const stateOf = (object: RecordedObject) => (later.get(nameOf(object)) ?? object).after
+  const open = others.filter(each => isChanged({ ...each, after: stateOf(each) }))
+  const conflicts = [
+    ...edited,
+    ...open.filter(each => isChanged({ ...each, before: stateOf(each) })),
+  ]
+  if (conflicts.length > 0) throw new CannotRevert(conflictText(change, conflicts, later))
+  return { rules, others: open, left }
+}
+
+export async function rollbackTargets(
+  scene: Scene,
+  number: number,
+  { withBans = false }: RollbackRequest,
+): Promise<Targets> {
+  const { history, restorer } = scene
+  const entries = history.after(withBans ? LANES : ['people'], number)
+  const folded = await fold(history, entries, {
+    kind: (kind, { automatic }) => !automatic || kind === 'deny',
+  })
+  // Where a ban is not as people have left it, a program has had the last word.
+  const isTarget = (object: Folded): boolean =>
+    restorer.isRule(object)
+      ? withBans || object.kind !== 'deny' || restorer.isAs(object, 'after')
+      : isChanged(object)
+  const targets = await finishInTurns(those(folded.values(), isTarget))
+  const { left, ...rest } = await finishInTurns(sorted(scene, targets))
+  return { ...rest, left: [...(await programsNote(history, number, withBans)), ...left] }
+}
+
+/** Leaves out the rules that are as before already. */
+function* sorted({ restorer, otherKinds }: Scene, objects: readonly Folded[]): Work<Targets> {
+  const rules: RecordedObject[] = []
+  const others: RecordedObject[] = []
+  const left: string[] = []
+  for (const object of objects) {
+    yield 0.5
+    if (otherKinds.includes(object.kind)) others.push(object)
+    else if (!restorer.isRule(object)) left.push(whyLeft(object))
+    else {
+      const obstacle = restorer.obstacle(object)
+      if (obstacle !== null) left.push(`${nameOf(object)} stays as it is: ${obstacle}`)
+      else if (!restorer.isAs(object, 'before')) rules.push(object)
+    }
+  }
+  return { rules, others, left }
+}
+
+function* those<Item>(items: Iterable<Item>, isWanted: (item: Item) => boolean): Work<Item[]> {
+  const wanted: Item[] = []
+  for (const item of items) {
+    if (isWanted(item)) wanted.push(item)
+    yield 0.5
+  }
+  return wanted
+}
+
+/** What the changes after this one have done to these objects. */
+async function laterOnes(
+  history: History,
+  { number }: Change,
+  objects: readonly RecordedObject[],
+): Promise<ReadonlyMap<string, Folded>> {
+  if (objects.length === 0) return new Map()
+  const [kinds, names] = [new Set(objects.map(({ kind }) => kind)), new Set(objects.map(nameOf))]
+  return fold(history, history.after(LANES, number), {
+    kind: kind => kinds.has(kind),
+    object: object => names.has(nameOf(object)),
+  })
+}
+
+function conflictText(
+  { number }: Change,
+  conflicts: readonly RecordedObject[],
+  later: ReadonlyMap<string, Folded>,
+): string {
+  const lines = conflicts.slice(0, CONFLICTS_SHOWN).map(object => {
+    const { by, after } = later.get(nameOf(object)) ?? {}
+    if (by === undefined) return `${nameOf(object)} has changed since`
+    const reason = by.message === undefined ? '' : ` (${by.message})`
+    const verb = after === null ? 'removed' : 'changed'
+    return `change ${by.number} by ${authorText(by.author)}${reason} has ${verb} ${nameOf(object)}`
+  })
+  const more = conflicts.length - lines.length
+  return [
+    'later changes build on it:',
+    ...[...lines, ...(more > 0 ? [`and ${more} more`] : [])].map(line => `  ${line}`),
+    `Undo those first, or take all back with "raft-nginx rollback --to ${number - 1}"`,
+  ].join('\n')
+}
+
+async function programsNote(history: History, to: number, withBans: boolean): Promise<string[]> {
+  const { next, forgotten } = history.head.programs
+  if (withBans)
+    return forgotten && isAfter(forgotten, to)
+      ? [`the bans of programs up to ${forgotten.time} stay: the history no longer has them`]
+      : []
+  for await (const { change } of history.after(['programs'], to)) {
+    if (!change.counts.some(({ kind }) => kind === 'deny')) continue
+    const count = next - (await history.positionAfter('programs', to))
+    return [
+      `the bans of programs stay (automatic changes since then: ${count}); --with-bans takes them back too`,
+    ]
+  }
+  return []
+}

@@ -1,0 +1,81 @@
+/** What the commands of the history print. Times are in the local zone. */
+import { countOf } from '../../cli/changes.ts'
+import { type Context, formatTable } from '../../cli/context.ts'
+import type { Change, Difference, Reverted } from '../../platform/history/api-types.ts'
+import { objectLines } from '../../platform/history/object-lines.ts'
+import { authorText, countsText, titleOf } from '../../platform/history/words.ts'
+import { momentText } from '../../platform/moment.ts'
+import type { Point } from './reader.ts'
+
+/** For an undo or rollback that was made. */
+const OBJECTS_SHOWN = 20
+
+interface LogNotes {
+  /** automatic changes that are not listed */
+  readonly hidden: number
+  readonly hasOlder: boolean
+  /** the kind that a typing error may have meant */
+  readonly meant: string | null
+}
+
+export function pointText(point: Point): string {
+  return typeof point === 'number' ? `change ${point}` : momentText(Date.parse(point))
+}
+
+export function logText(changes: readonly Change[], { hidden, hasOlder, meant }: LogNotes): string {
+  if (changes.length === 0) return `no changes${meant === null ? '' : `; did you mean ${meant}?`}`
+  const rows = changes.map(change => {
+    const { number, time, author, claimed, message, automatic } = change
+    const reason = message === undefined ? '' : `  "${message}"`
+    const what = `${titleOf(change)}${automatic ? ' (automatic)' : ''}${reason}`
+    return [String(number), pointText(time), authorText(author), claimed ?? '-', what]
+  })
+  return [
+    formatTable([['CHANGE', 'TIME', 'AUTHOR', 'CLAIMS TO BE', 'WHAT'], ...rows]),
+    ...(hidden > 0 ? [`${countOf(hidden, 'more automatic change')}: add --all`] : []),
+    ...(hasOlder ? ['there are older changes: raise --limit'] : []),
+  ].join('\n')
+}
+
+export function differenceText(found: Difference, point: Point, hasAutomatic: boolean): string {
+  const { change, total, objects, counts, automatic = 0 } = found
+  const since = `since ${pointText(point)}`
+  const title = total === 0 ? `nothing has changed ${since}` : `${since}: ${countsText(counts)}`
+  return [
+    ...(change ? changeLines(change) : [title]),
+    ...objects.flatMap(objectLines),
+    ...(total > objects.length ? [`and ${total - objects.length} more: add --full`] : []),
+    ...(automatic > 0 && !hasAutomatic
+      ? [`left out: ${countOf(automatic, 'automatic change')}; add --all`]
+      : []),
+  ].join('\n')
+}
+
+function changeLines(change: Change): string[] {
+  const { number, time, author, claimed, via, message } = change
+  const { kind, accessor, host, address } = author
+  const places = [accessor, address && `from ${address}`, kind !== 'user' && host && `at ${host}`]
+  const place = places.filter(Boolean).join(', ')
+  const facts = [
+    ['time:', pointText(time)],
+    ['author:', authorText(author) + (place && ` (${place})`)],
+    ['claims to be:', claimed],
+    ['command:', via],
+    ['message:', message],
+  ].filter((row): row is string[] => row[1] !== undefined)
+  return [`change ${number}: ${titleOf(change)}`, formatTable(facts)]
+}
+
+/** @param what was taken back, such as `change 412` */
+export function revertedLines({ preview }: Context, result: Reverted, what: string): string[] {
+  const { change, total, counts, left } = result
+  if (total === 0) return [`unchanged: nothing is left to take back of ${what}`, ...left]
+  const objects = preview ? result.objects : result.objects.slice(0, OBJECTS_SHOWN)
+  const end = change === undefined ? '' : `. This is change ${change}`
+  return [
+    ...objects.flatMap(objectLines),
+    ...(total > objects.length ? [`and ${total - objects.length} more`] : []),
+    `${preview ? 'would take' : 'took'} back ${what} (${countsText(counts)})${end}`,
+    ...left,
+  ]
+}

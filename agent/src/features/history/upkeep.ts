@@ -1,0 +1,104 @@
+/** The leader keeps the history within its bounds, and each member writes a line for each change into its journal. */
+import type { Logger } from '../../lib/logger.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import {
+  ENTRIES,
+  type Entry,
+  HEAD,
+  LANES,
+  type Lane,
+  type LaneName,
+  OPEN,
+  PARTS,
+  readHead,
+} from '../../platform/history/storage.ts'
+import { authorText, titleOf } from '../../platform/history/words.ts'
+import { commit, type RecordNode, type RecordReader } from '../../platform/records.ts'
+import { History } from './reader.ts'
+
+export type Bounds = Readonly<Record<LaneName, { readonly bytes: number; readonly days: number }>>
+
+export const BOUNDS: Bounds = {
+  people: { bytes: 64 * 2 ** 20, days: 90 },
+  programs: { bytes: 16 * 2 ** 20, days: 7 },
+}
+
+/** One log entry is applied without a pause. */
+const OPERATIONS_MAX = 250
+/** The write that has begun these parts has failed by then. */
+const ABANDONED_MS = 3_600_000
+
+type Node = Pick<RecordNode, 'query' | 'propose'>
+
+/** Drops the oldest changes, and the parts of writes that have failed. Works on the leader only. @throws WriteFailed */
+export async function trim(node: Node, nowMs: number, bounds = BOUNDS): Promise<void> {
+  for (const name of LANES) {
+    for (;;) {
+      const { head, index } = await readHead(node)
+      const { lane, operations } = await excess(new History(node, head), name, nowMs, bounds)
+      if (operations.length === 0) break
+      await commit(node, [
+        ...operations,
+        HEAD.set('', { ...head, [name]: lane }, { ifIndex: index }),
+      ])
+    }
+  }
+  for (const record of await OPEN.all(node)) {
+    const { timeMs, count } = record.json()
+    if (timeMs + ABANDONED_MS > nowMs) continue
+    const parts = partDeletions({ id: record.id, count })
+    await commit(node, [OPEN.check(record), OPEN.delete(record.id), ...parts])
+  }
+}
+
+/** The newest change stays whatever its size: it is the one that somebody wants to undo. */
+async function excess(history: History, name: LaneName, nowMs: number, bounds: Bounds) {
+  const { bytes, days } = bounds[name]
+  const operations: Operation[] = []
+  let lane: Lane = history.head[name]
+  while (operations.length < OPERATIONS_MAX) {
+    const entry = await history.at(name, lane.first)
+    if (entry === null) break
+    const { number, time } = entry.change
+    const isOld = Date.parse(time) + days * 86_400_000 < nowMs
+    if (!isOld && (lane.bytes <= bytes || lane.first === lane.next - 1)) break
+    operations.push(ENTRIES.delete(`${name}/${lane.first}`), ...partDeletions(entry.parts))
+    const forgotten = { number, time }
+    lane = { ...lane, first: lane.first + 1, bytes: lane.bytes - entry.bytes, forgotten }
+  }
+  return { lane, operations }
+}
+
+function partDeletions({ id, count }: Entry['parts']): Operation[] {
+  return Array.from({ length: count }, (_, number) => PARTS.delete(`${id}/${number}`))
+}
+
+export class Journal {
+  readonly #node: RecordReader
+  readonly #logger: Logger
+  /** Earlier changes are left out: an agent that starts may apply them a second time. */
+  readonly #start: string
+  /** number of the last change that it has seen */
+  #seen = 0
+
+  constructor(node: RecordReader, logger: Logger, startMs: number) {
+    this.#node = node
+    this.#logger = logger
+    this.#start = new Date(startMs - 1).toISOString()
+  }
+
+  /** One call at a time. */
+  async writeNew(): Promise<void> {
+    const history = await History.of(this.#node)
+    if (history.head.last <= this.#seen) return
+    for await (const { change } of history.after(LANES, this.#seen || this.#start)) {
+      const { number, author, claimed, via, message, automatic } = change
+      const reason = message === undefined ? '' : ` (${message})`
+      this.#logger.info(
+        { change: number, author, claimed, via, automatic },
+        `change ${number} by ${authorText(author)}: ${titleOf(change)}${reason}`,
+      )
+      this.#seen = number
+    }
+  }
+}
