@@ -33,6 +33,7 @@ import {
   type Method,
   type Transport,
 } from './transport.ts'
+import { Versions } from './versions.ts'
 import { type WatchEvent, type WatchOptions, watch } from './watch.ts'
 
 export type { Certificate, CertificateOrder } from './certificates.ts'
@@ -63,6 +64,7 @@ export type {
   RulesChanged,
 } from './rules.ts'
 export type { SiteChanged, SiteInfo, SiteOptions, SiteSpec, SiteStatus } from './sites.ts'
+export type { KeyVersion, Moment, PastEntry, RolledBack, VersionsOptions } from './versions.ts'
 export type { Change } from './watch.ts'
 export type {
   Answer,
@@ -130,6 +132,7 @@ function transportOf(options: ConnectOptions): Transport {
 }
 
 class Client extends Keys {
+  readonly versions: Versions
   /** These four need the agents' own ports as endpoints: a gateway does not serve their routes. */
   readonly sites: Sites
   readonly pools: Pools
@@ -139,6 +142,7 @@ class Client extends Keys {
 
   constructor(requests: Requests) {
     super(requests)
+    this.versions = new Versions(requests)
     const call = callOf(requests)
     this.sites = new Sites(call)
     this.rules = new Rules(call)

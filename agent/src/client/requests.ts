@@ -18,7 +18,7 @@ export interface RequestOptions extends WriteOptions, Pick<SentRequest, 'waitMs'
 }
 
 /** The routes of data: they heed `Idempotency-Key` and `X-Raft-Min-Index`. */
-const DATA_PATH = /^\/(?:key|fsm|v1\/(?:kv|txn|session))(?:[/?]|$)/
+const DATA_PATH = /^\/(?:key|fsm|v1\/(?:kv|txn|session|versions))(?:[/?]|$)/
 
 /** Adds the headers by which a write takes effect once, and a read shows everything that this client has seen. */
 export class Requests {

@@ -52,7 +52,8 @@ export function receiveRequest(api: Api, incoming: IncomingMessage): Received | 
   if (isRefusal(target)) return target
   const { socket, method = '' } = incoming
   const parsed = { head: isOverTls(socket) ? { ...head, fromTls: true } : head, target }
-  if (cameThroughGateway(incoming) || !needsUser(api, socket, method, parsed))
+  const isAuthor = isLocalVersionedWrite(api, incoming, parsed) && !api.hostUsers.of(socket)
+  if (cameThroughGateway(incoming) || !(isAuthor || needsUser(api, socket, method, parsed)))
     return admitParsed(api, incoming, parsed, isFromPage)
   return api.hostUsers.identify(socket).then(() => admitParsed(api, incoming, parsed, isFromPage))
 }
@@ -64,8 +65,9 @@ function admitParsed(
   isFromPage: boolean,
 ): Received {
   const isTls = isOverTls(incoming.socket)
-  if (!isFromPage && !isTls && !isOperatorsKey(api, incoming, parsed))
-    return admitRequest(api, incoming, parsed)
+  const isForwarded =
+    isOperatorsKey(api, incoming, parsed) || isLocalVersionedWrite(api, incoming, parsed)
+  if (!isFromPage && !isTls && !isForwarded) return admitRequest(api, incoming, parsed)
   const exchange =
     (isTls ? checkTlsRequest(api, parsed) : null) ??
     (isFromPage ? checkPageRequest(api, incoming, parsed) : null) ??
@@ -82,6 +84,15 @@ function isOperatorsKey(
   if (reservedPrefix === null || cameThroughGateway(incoming) || !isLocal(incoming.socket))
     return false
   return includesReserved(keysOf(target), reservedPrefix)
+}
+
+/** A follower forwards it for the same reason: the version gets the user as its author. */
+function isLocalVersionedWrite(api: Api, incoming: IncomingMessage, { target }: Parsed): boolean {
+  const prefixes = api.changeFeed.versionedPrefixes
+  if (prefixes.isEmpty || incoming.method === 'GET') return false
+  if (cameThroughGateway(incoming) || !isLocal(incoming.socket)) return false
+  if (target.route.name === 'versions-rollback') return true
+  return keysOf(target).some(scope => prefixes.concern(scope))
 }
 
 /**

@@ -11,6 +11,7 @@ import type { ChangeFeed } from '../machine/kv/change-feed.ts'
 import type { KvAnswer, KvQuery } from '../machine/kv/query.ts'
 import type { PlugInAnswer, Routes } from '../machine/plugin/api.ts'
 import { type NodeApi, type NodeStatus, NotServing, type WriteOutcome } from '../node/node-api.ts'
+import type { Origin } from '../platform/history/api-types.ts'
 import type { Ledger } from '../platform/ledger.ts'
 import type { Metrics } from '../platform/metrics.ts'
 import type { PeerSockets } from './access.ts'
@@ -67,6 +68,8 @@ export interface Api {
   readonly forwardsWrites: boolean
   /** Only operators may read and write keys with this prefix; null: there are no such keys. */
   readonly reservedPrefix: Uint8Array | null
+  /** Called on the leader after a client's request about such keys was applied. */
+  readonly onReservedWrite: Set<(index: number, origin: Origin) => void>
   /** Setting `structure.gateway_access`: clients of gateways may use those keys too. */
   readonly gatewayAccess: boolean
   readonly peers: PeerSockets

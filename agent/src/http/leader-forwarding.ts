@@ -62,7 +62,7 @@ export async function forwardToLeader(
 ): Promise<Reply | null> {
   const { leader, members } = api.node.status()
   const to = members.find(member => member.id === leader)
-  const { forwarded, fromTls, token } = exchange.head
+  const { forwarded, fromTls, token, idempotencyKey } = exchange.head
   if (forwarded || to === undefined || to.address === '') return null
   const { method = 'POST' } = exchange.incoming
   const isValue = typeof body !== 'string'
@@ -77,6 +77,7 @@ export async function forwardToLeader(
           [FORWARDED_HEADER]: fromTls ? 'tls' : '1',
           ...(sender !== null && { [SENDER_HEADER]: JSON.stringify(sender) }),
           ...(isValue && valueHeaders(exchange)),
+          ...(idempotencyKey !== null && { 'Idempotency-Key': idempotencyKey }),
           ...originHeaders({ ...exchange, api }),
           ...(token !== null && { 'X-Consul-Token': token }),
         },
@@ -102,13 +103,12 @@ export function senderOf(api: Api, exchange: Exchange): Proof | null {
 }
 
 function valueHeaders({ head }: Exchange): Record<string, string> {
-  const { contentType, contentEncoding, ifMatch, ifNoneMatch, idempotencyKey } = head
+  const { contentType, contentEncoding, ifMatch, ifNoneMatch } = head
   return {
     ...(contentType !== null && { 'Content-Type': contentType }),
     ...(contentEncoding !== null && { 'Content-Encoding': contentEncoding }),
     ...(ifMatch !== null && { 'If-Match': ifMatch }),
     ...(ifNoneMatch !== null && { 'If-None-Match': ifNoneMatch }),
-    ...(idempotencyKey !== null && { 'Idempotency-Key': idempotencyKey }),
   }
 }
 

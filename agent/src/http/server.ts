@@ -198,6 +198,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     acl,
     forwardsWrites: options.forwardsWrites ?? false,
     reservedPrefix: options.reservedPrefix ?? null,
+    onReservedWrite: new Set(),
     gatewayAccess: options.gatewayAccess ?? false,
     hostUsers: options.hostUsers ?? new HostUsers(null),
     peers: new PeerSockets(sendToAgent, peerInsecure),

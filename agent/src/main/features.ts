@@ -6,7 +6,7 @@ import { BACKUP } from '../features/backup/feature.ts'
 import { CERTIFICATES, SiteSecrets } from '../features/certificates/feature.ts'
 import { CLUSTER } from '../features/cluster/feature.ts'
 import { COMPILER } from '../features/compiler/feature.ts'
-import { CONFIG_SYNC, reservedPrefixOf } from '../features/config-sync/feature.ts'
+import { CONFIG_SYNC, filesInHistory, reservedPrefixOf } from '../features/config-sync/feature.ts'
 import { CONSUL } from '../features/consul/feature.ts'
 import { EDGE_READS } from '../features/edge-reads/feature.ts'
 import { ENROLMENT, JOIN_TOKENS } from '../features/enrolment/feature.ts'
@@ -14,6 +14,7 @@ import { EXPLAIN } from '../features/explain/feature.ts'
 import { type Agent, type Feature, mount } from '../features/feature.ts'
 import { FLEET } from '../features/fleet/feature.ts'
 import { HISTORY } from '../features/history/feature.ts'
+import { KEY_VERSIONS } from '../features/key-versions/feature.ts'
 import { KEYS } from '../features/keys/feature.ts'
 import { LIMITS } from '../features/limits/feature.ts'
 import { POOLS } from '../features/pools/feature.ts'
@@ -33,6 +34,7 @@ import { RULE_KINDS } from './rule-kinds.ts'
 /** In the order of the OpenAPI document, whose examples end with the one that turns tokens on. */
 const FEATURES = {
   keys: KEYS,
+  keyVersions: KEY_VERSIONS,
   consul: CONSUL,
   cluster: CLUSTER,
   fleet: FLEET,
@@ -109,10 +111,11 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       certificates: certificates?.sites ?? null,
     }),
     keys: await start(KEYS, undefined),
+    keyVersions: await start(KEY_VERSIONS, undefined),
     apply: await start(FEATURES.apply, { rules, certificates: certificates?.sites ?? null }),
-    history: await start(HISTORY, { rules, others: [] }),
+    history: await start(HISTORY, { rules, others: configSync ? [filesInHistory(configSync)] : [] }),
     consul: null,
-    cluster: null,
+    cluster: await start(CLUSTER, undefined),
     backup: await start(BACKUP, undefined),
     enrolment: await start(ENROLMENT, undefined),
     joinTokens: await start(JOIN_TOKENS, rules),

@@ -20,6 +20,8 @@ type Cases = Readonly<Record<string, readonly [args: string, says: string | RegE
 
 const SET_UP = [
   'kv set a old',
+  'kv versions enable v/',
+  'kv set v/a 1',
   'deny add 192.0.2.1',
   'allow add 192.0.2.2',
   'redirect set /a /b',
@@ -44,6 +46,9 @@ const WITH_AGENT: Cases = {
   'kv set': ['a new', 'would replace key "a": "old" → "new"'],
   'kv add': ['b 1', 'would add key "b": "1"'],
   'kv remove': ['a', 'would remove key "a"'],
+  'kv versions enable': ['w/', 'would start keeping versions of the keys below "w/": 30 days'],
+  'kv versions disable': ['v/', 'would remove all versions of the keys below "v/"'],
+  'kv rollback': ['v/ --to 0s', 'unchanged: the keys below "v/" are as at index'],
   'rules set': ['limit api rate=5/s burst=2', 'would add limit api: 5/s by ip, burst 2'],
   'rules remove': ['deny 192.0.2.1', 'would remove deny 192.0.2.1: refused with 403'],
   'rules on': ['limit trial', 'would change limit trial: mode count-only → on'],

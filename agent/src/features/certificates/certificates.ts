@@ -26,6 +26,7 @@ import { LocalGateway, type LocalOptions } from './local-gateway.ts'
 import { GATEWAY_PATH, gatewayReport, type MemberReport } from './messages.ts'
 import { type KeyTrust, NameLists } from './name-lists.ts'
 import type { Orderer } from './order-context.ts'
+import { OWN_WORK, recordingWrite } from './recording.ts'
 import { errorOf, nextOrderAt } from './schedule.ts'
 import { type Certificate, CertificateStore, type State, type Write } from './store.ts'
 import { changeTask, dueTasks, runTasks, type Task } from './tasks.ts'
@@ -119,7 +120,13 @@ export class Certificates {
 
   #work(lease: JobLease): Promise<void> {
     const { settings, logger } = this.options
-    const write: Write = async operations => (await lease.write(operations)).kind === 'rows'
+    const recorded = recordingWrite(this.options.node, this.store, OWN_WORK)
+    const write: Write = async operations => {
+      if (await recorded([lease.guard, ...operations])) return true
+      // Throws if it was the lock that has failed.
+      await lease.write([])
+      return false
+    }
     // Changes at the same time would only make each other plan again.
     const inTurn = oneAtATime()
     const orderer: Omit<Orderer, 'signal'> = {

@@ -8,7 +8,13 @@ import type { Scopes } from '../../platform/scopes.ts'
 import type { CertificateList } from './api-types.ts'
 import type { IssueRequest } from './messages.ts'
 import { settingsOf } from './requests.ts'
-import { type Certificate, type CertificateStore, put, type State, type Write } from './store.ts'
+import {
+  type Certificate,
+  type CertificateStore,
+  recordIn,
+  type State,
+  type Write,
+} from './store.ts'
 
 export class Forbidden extends Error {}
 
@@ -58,25 +64,17 @@ export function checkedWrite(caller: Caller, store: CertificateStore, write: Wri
   return operations => {
     const scopes = scopesOf(caller)
     if (scopes === null) return write(operations)
-    for (const { key, value } of operations) {
-      if (idIn('lists', key) !== null)
+    for (const operation of operations) {
+      if (recordIn('lists', operation) !== null)
         throw new Forbidden(scopes.lacking('the role admin for --from-key'))
-      const name = idIn('certificates', key)
-      if (name === null) continue
-      const after = value.length === 0 ? undefined : JSON.parse(Buffer.from(value).toString())
-      requireNames(scopes, [...namesOf(store.state.certificates.get(name)), ...namesOf(after)])
+      const written = recordIn('certificates', operation)
+      if (written === null) continue
+      const before = store.state.certificates.get(written.id)
+      requireNames(scopes, [...namesOf(before), ...namesOf(written.record ?? undefined)])
     }
     // Its order does not make a CA the default.
-    return write(operations.filter(({ key }) => idIn('authorities', key) === null))
+    return write(operations.filter(each => recordIn('authorities', each) === null))
   }
-}
-
-/** Null if the key is that of another kind of record. */
-function idIn(kind: Parameters<typeof put>[0], key: Uint8Array): string | null {
-  const [prefix = '', text = ''] = [put(kind, '', null).key, key].map(
-    each => `${Buffer.from(each)}`,
-  )
-  return text.startsWith(prefix) ? text.slice(prefix.length) : null
 }
 
 /** A monitor sees all certificates; another token those that have one of its names. */

@@ -2,6 +2,7 @@
 import { X509Certificate } from 'node:crypto'
 import { z } from 'zod'
 import { index, inPath, query, TEXT } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
 import { checkReadAll } from '../../http/permissions.ts'
 import { awaitConsistency, LINEARIZABLE } from '../../http/read-write.ts'
 import { contentReply, noStore, type Refusal, refuse } from '../../http/reply.ts'
@@ -37,6 +38,7 @@ import {
   STORE_KEY_PATH,
   TRIAL_PATH,
 } from './messages.ts'
+import { recordingWrite } from './recording.ts'
 import {
   type Action,
   describeTrial,
@@ -155,7 +157,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     summary: 'Have a certificate renewed now.',
     body: { schema: renewRequest },
     examples: [UNKNOWN],
-    handle: changeBy(renew),
+    handle: changeBy(renew, ({ name }) => `asked to renew certificate ${name}`),
   }),
   route(`POST ${CERTIFICATES_PATH}/remove`, {
     ...CHANGE,
@@ -176,8 +178,8 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     body: { schema: revokeRequest },
     examples: [UNKNOWN],
     reply: { description: 'Stored. The list shows how it goes on.', schema: revokedName },
-    handle: ({ certificates }, { api, body }) =>
-      revoke(certificates, operations => commit(api.node, operations), body).catch(refused),
+    handle: ({ certificates }, request) =>
+      revoke(certificates, writeOf(certificates, request), request.body).catch(refused),
   }),
   route(`POST ${TRIAL_PATH}`, {
     ...CHANGE,
@@ -300,16 +302,17 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
   }),
 ]
 
-function changeBy<Body>(act: Action<Body>) {
+function changeBy<Body>(act: Action<Body>, summary?: (body: Body) => string) {
   return ({ certificates }: CertificateService, request: Request<Body>) =>
-    act(certificates, writeOf(certificates, request), request.body).then(
+    act(certificates, writeOf(certificates, request, summary?.(request.body)), request.body).then(
       name => ({ name }),
       refused,
     )
 }
 
-function writeOf({ store }: Certificates, { api, caller }: Request<unknown>) {
-  return checkedWrite(caller, store, operations => commit(api.node, operations))
+function writeOf({ store }: Certificates, request: Request<unknown>, summary?: string) {
+  const signed = { origin: originOf(request), ...(summary && { summary }) }
+  return checkedWrite(request.caller, store, recordingWrite(request.api.node, store, signed))
 }
 
 function refused(error: unknown): Refusal {

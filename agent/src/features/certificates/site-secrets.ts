@@ -6,8 +6,8 @@ import { X509Certificate } from 'node:crypto'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { fingerprintOf } from '../../peers/member-keys.ts'
 import { addToKeyFile, keyFromFile, StoreKey } from '../../platform/key-file.ts'
-import { commit } from '../../platform/records.ts'
 import type { Certificates } from './certificates.ts'
+import { OWN_WORK, recordingWrite } from './recording.ts'
 import { accountKeyChange, revocationOf } from './replacing.ts'
 import { emptyCertificate, nextOrderAt, withNewKey } from './schedule.ts'
 import { replaceRoot } from './sites/own-ca.ts'
@@ -97,7 +97,7 @@ export class SiteSecrets {
   /** Notes every certificate as one whose key may be known, and has it ordered again. @param round of this rotation */
   async replaceSiteKeys(round: string): Promise<void> {
     const { store, gateway, options } = this.#certificates
-    const write = (operations: readonly Operation[]) => commit(options.node, operations)
+    const write = recordingWrite(options.node, store, OWN_WORK)
     await replaceRoot(
       { store, change: plan => store.change(write, plan), storeKey: () => gateway.storeKey() },
       round,
@@ -204,14 +204,11 @@ export class SiteSecrets {
   async #inBatches(plan: (state: State) => readonly (readonly Operation[])[]): Promise<void> {
     const { store, options } = this.#certificates
     for (let hasMore = true; hasMore; ) {
-      await store.change(
-        operations => commit(options.node, operations),
-        state => {
-          const batch = plan(state).slice(0, BATCH).flat()
-          hasMore = batch.length > 0
-          return batch
-        },
-      )
+      await store.change(recordingWrite(options.node, store, OWN_WORK), state => {
+        const batch = plan(state).slice(0, BATCH).flat()
+        hasMore = batch.length > 0
+        return batch
+      })
     }
   }
 }

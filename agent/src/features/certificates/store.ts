@@ -302,6 +302,17 @@ export function put<Kind extends keyof RecordKinds>(
   return record === null ? RECORDS.delete(`${kind}/${id}`) : RECORDS.set(`${kind}/${id}`, record)
 }
 
+/** The inverse of `put`. Null if the operation is about another kind of record. */
+export function recordIn<Kind extends keyof RecordKinds>(
+  kind: Kind,
+  { key, value }: Operation,
+): { readonly id: string; readonly record: RecordKinds[Kind] | null } | null {
+  const [prefix, text] = [`${Buffer.from(put(kind, '', null).key)}`, `${Buffer.from(key)}`]
+  if (!text.startsWith(prefix)) return null
+  const record = value.length === 0 ? null : JSON.parse(Buffer.from(value).toString())
+  return { id: text.slice(prefix.length), record }
+}
+
 /** All records, of every kind. */
 export function recordsIn({ version: _version, bytes: _bytes, ...kinds }: State) {
   return (Object.keys(kinds) as (keyof RecordKinds)[]).flatMap(kind =>

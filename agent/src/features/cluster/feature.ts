@@ -1,9 +1,14 @@
 /** Members, leadership, and the status and metrics of this node. */
 import type { Feature } from '../feature.ts'
+import { followMembers } from './member-history.ts'
 import { MEMBER_ROUTES } from './member-routes.ts'
 import { MEMBER_STATUS_ROUTE } from './member-status-route.ts'
 import { STATUS_ROUTES } from './status-routes.ts'
 
-export const CLUSTER: Feature<null> = {
+export const CLUSTER: Feature<object> = {
   routes: [...STATUS_ROUTES, MEMBER_STATUS_ROUTE, ...MEMBER_ROUTES],
+  start(agent) {
+    if (agent.machine.kind === 'keys') followMembers(agent)
+    return {}
+  },
 }

@@ -4,6 +4,7 @@ import { isTrustedReplica } from '../../http/agent-rights.ts'
 import type { Api, Exchange } from '../../http/exchange.ts'
 import { leaderReply, senderOf } from '../../http/leader-forwarding.ts'
 import { inPath, query, type Responses, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
 import { outcomeReply, problemReply, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
 import { unreachable } from '../../lib/assert.ts'
@@ -11,6 +12,7 @@ import type { Json } from '../../lib/json-type.ts'
 import type { MemberStatus, MembershipChange, NodeStatus } from '../../node/node-api.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import { keyEdits, type Proof } from '../../peers/member-keys.ts'
+import { noteMemberChange } from '../../platform/history/members.ts'
 import { isClosed } from '../../platform/openings.ts'
 import { planChange } from '../../raft/configuration.ts'
 import { asNodeId, NODE_ID, type NodeId } from '../../raft/types.ts'
@@ -99,7 +101,8 @@ const ADD = {
     expected:
       'the body must be {"id": "<name>", "addr": "<host:port of its Raft port>"}; add "voter": false for a node that never votes',
   },
-  handle: (_none: unknown, { api, body }: Request<NewMember>) => change(api, additionOf(body)),
+  handle: (_none: unknown, request: Request<NewMember>) =>
+    change(request, additionOf(request.body)),
 } as const
 
 const MEMBER_CONNECTED = refuse(
@@ -186,11 +189,11 @@ export const MEMBER_ROUTES: readonly RouteOf<unknown>[] = [
           ...(ledger.length > 0 && { ledger }),
         }
       }
-      if (incarnation === undefined) return change(api, removal())
+      if (incarnation === undefined) return change(request, removal())
       // Confirms that this node still leads. A deposed leader could respond 200 although the member was added again since.
       const { kind } = await api.node.readBarrier(api.limits.consistentWaitMs)
       if (kind !== 'ready') return outcomeReply({ kind }, api.node.status())
-      return change(api, removal())
+      return change(request, removal())
     },
   }),
   route(`POST ${MEMBERS}/{id}/promote`, {
@@ -204,7 +207,7 @@ export const MEMBER_ROUTES: readonly RouteOf<unknown>[] = [
       { name: 'an unknown member', target: `${MEMBERS}/node9/promote`, status: 409 },
     ],
     guard: (_none, request) => checkMemberId(request),
-    handle: (_none, request) => change(request.api, { kind: 'promote', id: memberIdOf(request) }),
+    handle: (_none, request) => change(request, { kind: 'promote', id: memberIdOf(request) }),
   }),
   // By joint consensus (§6).
   route('PUT /v1/cluster/voters', {
@@ -222,8 +225,8 @@ export const MEMBER_ROUTES: readonly RouteOf<unknown>[] = [
       { name: 'no change', body: { voters: ['node0'] }, status: 200 },
       { name: 'no voters', body: { voters: [] }, status: 400 },
     ],
-    handle: (_none, { api, body }) =>
-      change(api, { kind: 'reconfigure', voters: body.voters.map(asNodeId) }),
+    handle: (_none, request) =>
+      change(request, { kind: 'reconfigure', voters: request.body.voters.map(asNodeId) }),
   }),
   route('POST /v1/cluster/leader', {
     ...CHANGE,
@@ -275,7 +278,7 @@ async function join(request: Request<NewMember>): Promise<MemberList | Reply | R
   if (refusal !== null) return refusal
   const forwarded = await leaderReply(api, request, JSON.stringify(body))
   if (forwarded !== null) return forwarded
-  return isOwn ? addItself(api, sender, body) : change(api, additionOf(body))
+  return isOwn ? addItself(request, sender) : change(request, additionOf(body))
 }
 
 function checkSelfJoin(api: Api, sender: Proof, { id, addr, voter }: NewMember): Refusal | null {
@@ -292,14 +295,14 @@ function checkSelfJoin(api: Api, sender: Proof, { id, addr, voter }: NewMember):
 
 /** Decides and proposes in one step. A member's request is never proposed: its removal could come first. */
 async function addItself(
-  api: Api,
+  request: Request<NewMember>,
   sender: Proof,
-  body: NewMember,
 ): Promise<MemberList | Reply | Refusal> {
+  const { api, body } = request
   const [status, addition] = [api.node.status(), additionOf(body)]
   if (status.members.every(({ id }) => id !== body.id)) {
     const ledger = api.ledger.isAvailable ? keyEdits(api.ledger, sender.node, [sender.key]) : []
-    return checkSelfJoin(api, sender, body) ?? change(api, { ...addition, ledger })
+    return checkSelfJoin(api, sender, body) ?? change(request, { ...addition, ledger })
   }
   if (status.role !== 'leader') return outcomeReply({ kind: 'no-leader' }, status)
   const members = status.members.map(each => ({ ...each, incarnation: each.identified ? '?' : '' }))
@@ -307,7 +310,12 @@ async function addItself(
   return plan.kind === 'refused' ? refuse(409, 'BAD_CHANGE', plan.why) : listOf(status)
 }
 
-async function change({ node }: Api, wanted: MembershipChange): Promise<MemberList | Reply> {
+async function change(
+  request: Request<unknown>,
+  wanted: MembershipChange,
+): Promise<MemberList | Reply> {
+  const { node, plugin } = request.api
+  if (plugin === null) noteMemberChange(node, wanted, originOf(request))
   const outcome = await node.changeMembership(wanted)
   const status = node.status()
   switch (outcome.kind) {

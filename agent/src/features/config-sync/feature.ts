@@ -3,11 +3,13 @@ import type { Config } from '../../config/config.ts'
 import { cameThroughGateway } from '../../http/access.ts'
 import { refuse } from '../../http/reply.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import type { OtherKind } from '../../platform/history/other-kinds.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
 import { ConfigSyncRefusal } from './revisions/requests.ts'
 import { Revisions } from './revisions/revisions.ts'
 import { RevisionUpkeep } from './revisions/upkeep.ts'
+import { FilesInHistory } from './revisions/way-back.ts'
 import { CONFIG_SYNC_ROUTES, type ConfigSyncService } from './routes.ts'
 import {
   CONFIG_SYNC_STATES,
@@ -32,6 +34,9 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
       new RevisionUpkeep({ revisions, node, feed: machine.changes, log }).run(stopping)
     return { tracker, revisions, tokens }
   },
+  serving({ revisions }, api) {
+    api.onReservedWrite.add((index, origin) => revisions.plainWriters.note(index, origin))
+  },
   off: refuse(
     409,
     'STRUCTURE_OFF',
@@ -53,6 +58,11 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
     },
   },
   metrics: ({ tracker }, into) => registerConfigSync(into, tracker.status()),
+}
+
+/** For undo, rollback and diff of the cluster's history. */
+export function filesInHistory({ revisions }: ConfigSyncService): OtherKind {
+  return new FilesInHistory(revisions.store, revisions.prefix)
 }
 
 /** Only operators may read and write keys with this prefix; null: there are no such keys. */

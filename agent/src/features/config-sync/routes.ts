@@ -7,6 +7,7 @@ import { blockingRead } from '../../http/blocking-query.ts'
 import { type Api, type Exchange, uncachedJson } from '../../http/exchange.ts'
 import { checkKey } from '../../http/key-names.ts'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
 import {
   accessorOf,
   checkPermission,
@@ -292,10 +293,11 @@ function numbersOf({ target }: Exchange, ...names: string[]): (number | undefine
 
 function requesterOf(
   { tokens, revisions: { prefix } }: ConfigSyncService,
-  exchange: Exchange,
+  exchange: Request<unknown>,
 ): Requester {
   const accessor = accessorOf(exchange)
   return {
+    origin: originOf(exchange),
     tokenName:
       accessor && (tokens.tokens.find(token => token.accessor === accessor)?.name || accessor),
     secret: exchange.head.token,

@@ -3,13 +3,14 @@ import { valueTooLarge } from '../../http/consul-errors.ts'
 import { failedWriteReply, jsonReply, textReply } from '../../http/consul-reply.ts'
 import { type Api, bodyLimits, type Exchange, type Handler } from '../../http/exchange.ts'
 import type { Head } from '../../http/head.ts'
+import { proposeKeyWrite } from '../../http/key-writes.ts'
 import { checkOperations } from '../../http/permissions.ts'
 import { type Precondition, preconditionOf } from '../../http/preconditions.ts'
-import { consistencyProblem, propose, readStateMachine } from '../../http/read-write.ts'
+import { consistencyProblem, readStateMachine } from '../../http/read-write.ts'
 import { isRefusal, quote, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { parseUint64, parseWholeNumber } from '../../http/values.ts'
 import { parseDuration } from '../../lib/duration.ts'
-import { encodeCommand, type KvCommand } from '../../machine/kv/command.ts'
+import type { KvCommand } from '../../machine/kv/command.ts'
 import { DELETE_TREE_KEYS_MAX } from '../../machine/kv/row.ts'
 import {
   decodeOutcome,
@@ -33,7 +34,7 @@ export async function proposeCommand(
   command: KvCommand,
   requested?: Uint8Array,
 ): Promise<WriteResult> {
-  const outcome = await propose(api, exchange, encodeCommand(command), requested)
+  const outcome = await proposeKeyWrite(api, exchange, command, requested)
   if (outcome.kind === 'applied' && outcome.result.kind === 'done') {
     const { value } = outcome.result
     const answer = value === null ? NO_ROWS : decodeOutcome(value)

@@ -14,6 +14,8 @@ export const JOIN_TOKENS_PATH = '/v1/cluster/join-tokens'
 export const ADMISSION_PATH = '/v1/cluster/admission'
 
 export const USES_MAX = 1000
+/** People know a join token by so many digits of its hash. */
+export const ID_CHARS = 12
 
 export const provenMessage = z.object({
   message: z.string().describe('The text that the proof covers.'),

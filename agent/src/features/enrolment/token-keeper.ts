@@ -2,6 +2,9 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { MembershipChange } from '../../node/node-api.ts'
+import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
+import { noteMemberChange } from '../../platform/history/members.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
 import { catchUp, WriteFailed } from '../../platform/records.ts'
 import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
 import type { NodeId } from '../../raft/types.ts'
@@ -14,14 +17,14 @@ import {
   planEntry,
   planTidying,
 } from './admission.ts'
-import type { AdmissionRequest, TokenEntry, TokenList } from './messages.ts'
+import { type AdmissionRequest, ID_CHARS, type TokenEntry, type TokenList } from './messages.ts'
 import { EnrolmentRefused } from './registrar.ts'
 
 /** One change of the configuration is under way at a time; the others wait this long. */
 const PENDING_MS = 4_000
 const RETRY_MS = 20
 
-type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger'> & {
+type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger' | 'machine'> & {
   /** Null: the state machine stores no rules. */
   readonly rules?: RuleBook | null
 }
@@ -36,7 +39,9 @@ export class TokenKeeper {
   }
 
   async admit(request: AdmissionRequest): Promise<NodeId> {
-    const { node } = await this.#change(state => planAdmission(state, request))
+    const name = `${request.token.hash.slice(0, ID_CHARS)} (join token)`
+    const origin: Origin = { author: { kind: 'token', name } }
+    const { node } = await this.#change(state => planAdmission(state, request), origin)
     await this.#label(node, request)
     return node
   }
@@ -57,11 +62,20 @@ export class TokenKeeper {
       )
   }
 
-  async enter(entry: TokenEntry, by: NodeId): Promise<void> {
-    await this.#change(state => ({ change: ledgerChange(planEntry(state, entry, by)) }))
+  async enter(entry: TokenEntry, by: NodeId, origin: Origin): Promise<void> {
+    const { node, logger: log, machine } = this.#options
     const { hash, ...rest } = entry
+    const { change, wasValid } = await this.#change(
+      state => ({
+        change: ledgerChange(planEntry(state, entry, by)),
+        wasValid: listTokens(state).tokens.some(each => each.hash === hash && !each.revoked),
+      }),
+      origin,
+    )
+    if (change !== null && wasValid === entry.revoked && machine.kind === 'keys')
+      await recordAfterwards({ node, log }, { origin, objects: [objectOf(entry)] })
     const what = entry.revoked ? 'revoked a join token' : 'recorded a join token'
-    this.#options.logger.info({ token: hash, by, ...rest }, what)
+    log.info({ token: hash, by, ...rest }, what)
   }
 
   async list(): Promise<TokenList> {
@@ -87,12 +101,14 @@ export class TokenKeeper {
   /** Plans anew after another change has come first. */
   async #change<Plan extends { readonly change: MembershipChange | null }>(
     plan: (state: ClusterState) => Plan,
+    origin: Origin,
   ): Promise<Plan> {
-    const { node, clock } = this.#options
+    const { node, clock, machine } = this.#options
     for (const deadline = clock.now() + PENDING_MS; clock.now() < deadline; await sleep(RETRY_MS)) {
       await this.#catchUp()
       const planned = plan(this.#state())
       if (planned.change === null) return planned
+      if (machine.kind === 'keys') noteMemberChange(node, planned.change, origin)
       const outcome = await node.changeMembership(planned.change)
       if (outcome.kind === 'applied' || outcome.kind === 'unchanged') return planned
       if (outcome.kind === 'change-pending') continue
@@ -124,6 +140,13 @@ export function noLedger({ members }: Pick<ClusterState, 'members'>): EnrolmentR
   return members.length === 1
     ? new EnrolmentRefused('CHANGE_PENDING', 'the cluster is starting. Try again')
     : new EnrolmentRefused('NO_LEDGER', NO_LEDGER)
+}
+
+/** For the history. */
+function objectOf({ hash, role, uses, expires, revoked }: TokenEntry): ChangedObject {
+  const state = { role, uses, expires: new Date(expires).toISOString() }
+  const [before, after] = revoked ? [state, null] : [null, state]
+  return { kind: 'join-token', id: hash.slice(0, ID_CHARS), before, after }
 }
 
 function ledgerChange(ledger: readonly LedgerEdit[]): MembershipChange | null {

@@ -1,5 +1,6 @@
 /** What voters ask of the leader about join tokens. Root on a voter asks with the node's certificate. */
 import { z } from 'zod'
+import { originOf } from '../../http/origin.ts'
 import { type Request, type RouteOf, route } from '../../http/route.ts'
 import type { NodeId } from '../../raft/types.ts'
 import {
@@ -60,7 +61,7 @@ export const TOKEN_ROUTES: readonly RouteOf<TokenKeeper>[] = [
     reply: { description: 'It holds at every voter.', schema: z.strictObject({}) },
     examples: [{ ...NOT_A_VOTER, body: { ...TOKEN, uses: 1, revoked: false } }],
     async handle(keeper, request) {
-      await keeper.enter(request.body, requireVoter(request))
+      await keeper.enter(request.body, requireVoter(request), originOf(request))
       return {}
     },
   }),

@@ -6,14 +6,17 @@ import { commandErrorOf } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
 import { type Context, parseIntegerText, printResult } from '../../cli/context.ts'
+import { type Content, contentOf } from '../../client/encoding.ts'
 import type { Entry, Written } from '../../client/keys.ts'
 import { watchJson } from '../../client/watch.ts'
 import { HTTP_LIMITS } from '../../http/limits.ts'
 import { parseDuration } from '../../lib/duration.ts'
 import { bufferOf } from '../../os/buffers.ts'
+import { addVersionCommands, atOption, type Moment, readPast } from '../key-versions/commands.ts'
 
 interface ReadOptions {
   readonly stale?: boolean
+  readonly at?: Moment
 }
 
 interface WriteOptions {
@@ -37,6 +40,7 @@ export function addKvCommands(program: Command): void {
   const kv = program.command('kv').description('read, write and watch keys')
   addWriteCommands(kv)
   addReadCommands(kv)
+  addVersionCommands(kv)
 }
 
 function addReadCommands(kv: Command): void {
@@ -46,6 +50,7 @@ function addReadCommands(kv: Command): void {
     .description('print the value of a key')
     .argument('<key>')
     .option('--stale', STALE)
+    .addOption(atOption())
     .reads(get)
   getCommand.examples(
     'raft-nginx kv show user1',
@@ -60,6 +65,7 @@ function addReadCommands(kv: Command): void {
       'print each folder once instead of its keys; names of folders end with this text',
     )
     .option('--stale', STALE)
+    .addOption(atOption().conflicts('separator'))
     .reads(list)
   listCommand.examples(
     'raft-nginx kv list users/',
@@ -120,11 +126,20 @@ function addWriteCommands(kv: Command): void {
   deleteCommand.examples('raft-nginx kv remove user1', 'raft-nginx kv remove users/ --recurse')
 }
 
-async function get(context: Context, key: string, { stale }: ReadOptions): Promise<void> {
+async function get(context: Context, key: string, { stale, at }: ReadOptions): Promise<void> {
+  if (at !== undefined) return getPast(context, key, at)
   const entry = await context.client.withKeys(key, keys => keys.get(key, { stale }))
   if (entry === null) throw failure(`there is no key ${JSON.stringify(key)}`)
   if (context.json) printResult(context, resultOf(entry), '')
   else printValue(context, bufferOf(entry.bytes))
+}
+
+async function getPast(context: Context, key: string, at: Moment): Promise<void> {
+  const [row] = await readPast(context, key, at, 'key')
+  if (row === undefined) throw failure(`there was no key ${JSON.stringify(key)} then`)
+  const content = contentOf(row.value, row.flags)
+  if (context.json) printResult(context, { key, ...contentResult(content) }, '')
+  else printValue(context, content.bytes)
 }
 
 /** Writes the exact bytes, so that a redirected file is identical. On a terminal a line end follows. */
@@ -253,11 +268,12 @@ async function watchKeys(
 async function list(
   context: Context,
   prefix: string,
-  { separator, stale }: ReadOptions & { readonly separator?: string },
+  { separator, stale, at }: ReadOptions & { readonly separator?: string },
 ): Promise<void> {
-  const { keys } = await context.client.withKeys(prefix, store =>
-    store.keys(prefix, { separator, stale }),
-  )
+  const { keys } =
+    at === undefined
+      ? await context.client.withKeys(prefix, store => store.keys(prefix, { separator, stale }))
+      : { keys: (await readPast(context, prefix, at, 'keys')).map(({ key }) => key) }
   if (context.json || keys.length > 0) printResult(context, keys, keys.join('\n'))
 }
 
@@ -265,15 +281,13 @@ function parseIndex(text: string): number {
   return Number(parseIntegerText(text))
 }
 
-/** The result for `--json`. `value` is null if the bytes are not UTF-8 text. */
-function resultOf({ key, value: text, bytes, flags, createIndex, modifyIndex }: Entry): object {
+/** The result for `--json`. */
+function resultOf({ key, createIndex, modifyIndex, ...content }: Entry): object {
+  return { key, ...contentResult(content), createIndex, modifyIndex }
+}
+
+/** `value` is null if the bytes are not UTF-8 text. */
+function contentResult({ value: text, bytes, flags }: Content): object {
   const value = Buffer.from(text).equals(bytes) ? text : null
-  return {
-    key,
-    value,
-    base64: bufferOf(bytes).toString('base64'),
-    flags: Number(flags),
-    createIndex,
-    modifyIndex,
-  }
+  return { value, base64: bufferOf(bytes).toString('base64'), flags: Number(flags) }
 }

@@ -4,6 +4,7 @@ import { z } from 'zod'
 import { bufferedBodyText, checkBodyHeaders, isBuffered, readBodyText } from '../../http/body.ts'
 import { type Api, bodyLimits, type Exchange, type Handler } from '../../http/exchange.ts'
 import { READ_KEY, WRITE, WRITE_JSON } from '../../http/fast/pipelining.ts'
+import { proposeKeyWrite } from '../../http/key-writes.ts'
 import { HTTP_LIMITS } from '../../http/limits.ts'
 import {
   IDEMPOTENCY,
@@ -18,11 +19,11 @@ import {
   WRITE_PROBLEMS,
 } from '../../http/operation.ts'
 import { checkRead, checkWrite } from '../../http/permissions.ts'
-import { awaitConsistency, maxStaleOf, propose, readStateMachine } from '../../http/read-write.ts'
+import { awaitConsistency, maxStaleOf, readStateMachine } from '../../http/read-write.ts'
 import { contentReply, isRefusal, noStore, outcomeReply, type Reply } from '../../http/reply.ts'
 import { checkReservedKeys } from '../../http/reserved-keys.ts'
 import { FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
-import { encodeCommand } from '../../machine/kv/command.ts'
+import type { KvCommand } from '../../machine/kv/command.ts'
 import type { AnswerTo, KeyScope } from '../../machine/kv/query.ts'
 import type { NodeStatus } from '../../node/node-api.ts'
 import { bufferOf } from '../../os/buffers.ts'
@@ -43,7 +44,7 @@ const postPairs: Handler = async (api, exchange) => {
   const keys = pairs.map(({ key }) => key)
   const refused =
     checkReservedKeys(api, exchange, scopesOf(api, keys)) ?? checkWrite(exchange, keys)
-  return refused ?? write(api, exchange, encodeCommand({ kind: 'set', pairs }))
+  return refused ?? write(api, exchange, { kind: 'set', pairs })
 }
 
 function scopesOf({ reservedPrefix }: Api, keys: readonly Uint8Array[]): readonly KeyScope[] {
@@ -54,7 +55,7 @@ function scopesOf({ reservedPrefix }: Api, keys: readonly Uint8Array[]): readonl
 const deleteKey: Handler = async (api, exchange) => {
   const { key } = exchange.target
   const denied = checkWrite(exchange, [key])
-  return denied ?? write(api, exchange, encodeCommand({ kind: 'delete', key }))
+  return denied ?? write(api, exchange, { kind: 'delete', key })
 }
 
 /**
@@ -84,8 +85,10 @@ const getKey: Handler = async (api, exchange) => {
   return consistent ? noStore(reply) : reply
 }
 
-function write(api: Api, exchange: Exchange, command: Uint8Array): Promise<Reply> {
-  return propose(api, exchange, command).then(outcome => outcomeReply(outcome, api.node.status()))
+function write(api: Api, exchange: Exchange, command: KvCommand): Promise<Reply> {
+  return proposeKeyWrite(api, exchange, command).then(outcome =>
+    outcomeReply(outcome, api.node.status()),
+  )
 }
 
 /** `{"<key>":"<value>"}`. Bytes that are not valid UTF-8 are shown as U+FFFD; below `/v1/kv/` they can be read exactly. */

@@ -6,11 +6,10 @@
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { assert } from '../../lib/assert.ts'
 import { parseDuration } from '../../lib/duration.ts'
-import type { Operation } from '../../machine/kv/transaction.ts'
-import { commit, type RecordNode } from '../../platform/records.ts'
 import { SCOPED_MARK } from '../../platform/scopes.ts'
 import { type Acl, switchWrite, TOKENS, type Token } from './acl.ts'
 import type { CreatedToken, NewToken, SwitchJson, TokenChange, TokenJson } from './api-types.ts'
+import { commitWrites, switchObject, tokenObject, type Write, type Writer } from './recording.ts'
 import { scopesFault } from './scope-text.ts'
 import {
   ANONYMOUS,
@@ -20,8 +19,6 @@ import {
   type StoredToken,
   type TokenFields,
 } from './token.ts'
-
-type Writer = Pick<RecordNode, 'propose'>
 
 /** Limited because each node reads all tokens again whenever one of them changes. */
 const TOKENS_MAX = 1_000
@@ -57,41 +54,45 @@ const BOOTSTRAPPED = refuse(
 
 export async function setSwitch(
   acl: Acl,
-  node: Writer,
+  writer: Writer,
   enabled: boolean,
 ): Promise<SwitchJson | Refusal> {
   if (enabled === acl.enabled) return switchOf(acl)
   if (enabled && permanentAdmins(acl).length === 0) return LAST_ADMIN
-  await commit(node, [switchWrite(enabled)])
+  await commitWrites(writer, {
+    operation: switchWrite(enabled),
+    object: switchObject(!enabled, enabled),
+  })
   return switchOf(acl)
 }
 
 export async function createToken(
   acl: Acl,
-  node: Writer,
+  writer: Writer,
   { ttl, ...fields }: NewToken,
 ): Promise<CreatedToken | Refusal> {
   if (acl.tokens.length >= TOKENS_MAX) return TOO_MANY
   const fault = scopesFault(fields)
   if (fault !== null) return refuse(400, 'BAD_BODY', fault)
   const created = generateToken(acl, { ...fields, expiresAt: expiryOf(acl, ttl) })
-  return (await store(node, created.write)) ?? withSecret(acl, created)
+  return (await store(writer, created.write)) ?? withSecret(acl, created)
 }
 
 export async function deleteToken(
   acl: Acl,
-  node: Writer,
+  writer: Writer,
   accessor: string,
 ): Promise<{ deleted: string } | Refusal> {
   if (isLastAdmin(acl, accessor)) return LAST_ADMIN
-  await commit(node, [TOKENS.delete(accessor)])
+  const object = tokenObject(accessor, findToken(acl, accessor), null)
+  await commitWrites(writer, { operation: TOKENS.delete(accessor), object })
   return { deleted: accessor }
 }
 
 /** @param denied why the caller may not have the first token */
 export async function bootstrap(
   acl: Acl,
-  node: Writer,
+  writer: Writer,
   denied: Refusal | null,
 ): Promise<CreatedToken | Refusal> {
   const isReset = acl.bootstrapped
@@ -100,15 +101,16 @@ export async function bootstrap(
   const fields = { name: 'bootstrap', role: 'admin', rules: [], expiresAt: null } as const
   const created = generateToken(acl, { ...fields, rules: [] })
   // If two requests arrive at the same time, the condition makes the second one fail.
-  const switchOn = switchWrite(true, isReset ? {} : { ifIndex: 0 })
-  if (!(await commit(node, [switchOn, created.write]))) return BOOTSTRAPPED
+  const operation = switchWrite(true, isReset ? {} : { ifIndex: 0 })
+  const switchOn = { operation, object: switchObject(acl.enabled, true) }
+  if (!(await commitWrites(writer, switchOn, created.write))) return BOOTSTRAPPED
   if (isReset) acl.finishReset()
   return withSecret(acl, created)
 }
 
 export async function changeToken(
   acl: Acl,
-  node: Writer,
+  writer: Writer,
   accessor: string,
   body: TokenChange,
 ): Promise<TokenJson | Refusal> {
@@ -130,7 +132,7 @@ export async function changeToken(
   const { hash, name, role, rules, allow } = fields
   const token = { hash, name, role, rules, allow, expiresAt }
   const write = tokenWrite(acl, { accessor, token, index: old?.modifyIndex ?? 0 })
-  return (await store(node, write)) ?? tokenOf(acl, accessor)
+  return (await store(writer, write)) ?? tokenOf(acl, accessor)
 }
 
 /** `anonymous` before its first change: the rights of requests without a token. */
@@ -153,9 +155,9 @@ function givenFields({ name, role, rules, allow }: TokenChange): Partial<TokenFi
   }
 }
 
-async function store(node: Writer, write: Operation): Promise<Refusal | null> {
-  if (write.value.length > TOKEN_BYTES_MAX) return TOO_LARGE
-  return (await commit(node, [write])) ? null : CONFLICT
+async function store(writer: Writer, write: Write): Promise<Refusal | null> {
+  if (write.operation.value.length > TOKEN_BYTES_MAX) return TOO_LARGE
+  return (await commitWrites(writer, write)) ? null : CONFLICT
 }
 
 export function switchOf({ enabled, bootstrapped, tokens }: Acl): SwitchJson {
@@ -217,7 +219,7 @@ function permanentAdmins({ tokens }: Acl): readonly Token[] {
 interface GeneratedToken {
   readonly accessor: string
   readonly secret: string
-  readonly write: Operation
+  readonly write: Write
 }
 
 /** A token with a new secret. Only its hash is stored, so the response to this request is the only copy of the secret. */
@@ -240,11 +242,12 @@ interface TokenWrite {
  * The operation that stores a token. An expired token is refused at once; its record is deleted somewhat later, like every
  * key with a TTL.
  */
-function tokenWrite(acl: Acl, { accessor, token, index }: TokenWrite): Operation {
+function tokenWrite(acl: Acl, { accessor, token, index }: TokenWrite): Write {
   const { allow = [], ...fields } = token
   const { expiresAt } = fields
   const stored: StoredToken =
     allow.length === 0 ? { version: 1, ...fields } : { version: 2, ...fields, allow }
   const ttlMs = expiresAt === null ? 0 : Math.max(1, Math.ceil(expiresAt - acl.nowMs))
-  return TOKENS.set(accessor, stored, { ifIndex: index, ttlMs })
+  const operation = TOKENS.set(accessor, stored, { ifIndex: index, ttlMs })
+  return { operation, object: tokenObject(accessor, findToken(acl, accessor), token) }
 }

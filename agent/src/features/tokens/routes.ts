@@ -4,6 +4,7 @@
  */
 import { z } from 'zod'
 import { inPath, type Responses } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
 import { accessorOf, checkPermission } from '../../http/permissions.ts'
 import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type JsonBody, type Request, type RouteOf, route } from '../../http/route.ts'
@@ -19,6 +20,7 @@ import {
   tokenList,
   tokenSchema,
 } from './api-types.ts'
+import type { Writer } from './recording.ts'
 import {
   bootstrap,
   changeToken,
@@ -124,7 +126,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
       { name: 'on, without an admin token', body: { enabled: true }, status: 409 },
       { name: 'without a value', body: {}, status: 400 },
     ],
-    handle: (acl, { api, body }) => setSwitch(acl, api.node, body.enabled),
+    handle: (acl, request) => setSwitch(acl, writerOf(request), request.body.enabled),
   }),
   route('POST /v1/cluster/acl/tokens', {
     ...ADMIN,
@@ -156,7 +158,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
     ],
     async handle(acl, request) {
       const body = await withScopes(acl, request)
-      return isRefusal(body) ? body : createToken(acl, request.api.node, body)
+      return isRefusal(body) ? body : createToken(acl, writerOf(request), body)
     },
   }),
   route('GET /v1/cluster/acl/tokens', {
@@ -200,9 +202,9 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
       { name: 'an unknown token', target: `${TOKENS}/nobody`, body: {}, status: 404 },
     ],
     async handle(acl, request) {
-      const { api, target } = request
+      const accessor = accessorIn(request.target.path)
       const body = await withScopes(acl, request)
-      return isRefusal(body) ? body : changeToken(acl, api.node, accessorIn(target.path), body)
+      return isRefusal(body) ? body : changeToken(acl, writerOf(request), accessor, body)
     },
   }),
   route('GET /v1/cluster/acl/tokens/{accessor}', {
@@ -242,7 +244,7 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
       ...REFUSED,
     },
     examples: [{ name: 'a token that does not exist', target: `${TOKENS}/nobody`, status: 200 }],
-    handle: (acl, { api, target }) => deleteToken(acl, api.node, accessorIn(target.path)),
+    handle: (acl, request) => deleteToken(acl, writerOf(request), accessorIn(request.target.path)),
   }),
   route('POST /v1/cluster/acl/bootstrap', {
     ...ADMIN,
@@ -262,17 +264,22 @@ export const TOKEN_ROUTES: readonly RouteOf<Acl>[] = [
       { name: 'once', status: 200 },
       { name: 'not a second time', status: 403 },
     ],
-    handle(acl, { api, caller, target }) {
+    handle(acl, request) {
+      const { caller, target } = request
       // Any token lets a request from another host come this far.
       const hasToken = accessorOf({ caller }) !== null
       return bootstrap(
         acl,
-        api.node,
+        writerOf(request),
         hasToken ? checkPermission(caller, 'admin', target.query) : null,
       )
     },
   }),
 ]
+
+function writerOf(request: Request<unknown>): Writer {
+  return { node: request.api.node, origin: originOf(request) }
+}
 
 function accessorIn(path: string): string {
   return path.slice(path.lastIndexOf('/') + 1)

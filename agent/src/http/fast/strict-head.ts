@@ -74,6 +74,9 @@ type ProtocolHeader =
   | 'trailer'
   | 'x-raft-hop'
   | 'x-raft-gateway'
+  | 'x-raft-author'
+  | 'x-raft-claimed-author'
+  | 'x-raft-message'
   | 'user-agent'
   | 'accept-language'
 /** A header that the API reads and that is missing here does not compile. All other headers are skipped. */
@@ -106,6 +109,10 @@ const TREATMENTS: Readonly<Record<HeaderName | ProtocolHeader, Treatment>> = {
   'proxy-connection': 'unsupported',
   te: 'unsupported',
   trailer: 'unsupported',
+  // For the versions of keys. Only the requests that Node reads keep such headers.
+  'x-raft-author': 'unsupported',
+  'x-raft-claimed-author': 'unsupported',
+  'x-raft-message': 'unsupported',
 }
 
 interface KnownHeader {

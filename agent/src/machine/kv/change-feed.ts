@@ -4,6 +4,7 @@ import { ChangeSegment } from './change-segment.ts'
 import { keyValueBytes, type Lifetime } from './command.ts'
 import { ChangeListeners, type Listener } from './listeners.ts'
 import type { KeptFields } from './row.ts'
+import { VersionedPrefixes } from './versions/prefixes.ts'
 
 /** Size of the changes that are kept, counted by `sizeOf`. */
 const KEPT_BYTES_MAX = 16 * 1024 * 1024
@@ -38,6 +39,8 @@ export interface EncodedRecentChanges {
  * Changes are kept encoded and decoded on demand.
  */
 export class ChangeFeed {
+  /** As of the last applied entry. */
+  readonly versionedPrefixes: VersionedPrefixes = new VersionedPrefixes()
   readonly #bytesMax: number
   readonly #listeners = new ChangeListeners()
   readonly #batchListeners = new Set<() => void>()

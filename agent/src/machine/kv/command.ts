@@ -61,6 +61,20 @@ export interface Session extends NewSession {
   readonly renewIndex: number
 }
 
+/** How many versions of the keys with a prefix are kept. */
+export interface VersionBounds {
+  readonly prefix: Uint8Array
+  /** 0: none */
+  readonly bytesMax: number
+  readonly ageMsMax: number
+}
+
+/** A log index, or a time of the log in Unix ms. */
+export interface Moment {
+  readonly kind: 'index' | 'time'
+  readonly value: number
+}
+
 /** Change of one log entry: takes effect as a whole, or not at all. */
 export type KvCommand =
   | { readonly kind: 'set'; readonly pairs: readonly KvPair[] }
@@ -78,6 +92,10 @@ export type KvCommand =
    * renewed since.
    */
   | { readonly kind: 'expire'; readonly expiries: readonly Expiry[] }
+  /* The commands of versions/writer.ts. They need feature level 4. */
+  | ({ readonly kind: 'keep-versions' } & VersionBounds)
+  | { readonly kind: 'trim-versions'; readonly prefix: Uint8Array }
+  | { readonly kind: 'roll-back'; readonly prefix: Uint8Array; readonly to: Moment }
 
 export interface KvPair {
   readonly key: Uint8Array
@@ -96,6 +114,11 @@ const CREATE_SESSION = 4
 const RENEW_SESSION = 5
 const DESTROY_SESSION = 6
 const EXPIRE = 7
+const KEEP_VERSIONS = 8
+const TRIM_VERSIONS = 9
+const ROLL_BACK = 10
+/** Not a command, but the author of the one that follows. */
+const AUTHOR = 11
 
 /** Stored as the position in the list: append only. */
 const EXPIRING_KINDS: readonly ExpiringKind[] = ['session', 'key', 'lock-delay']
@@ -128,9 +151,41 @@ export function encodeCommand(command: KvCommand): Uint8Array {
       return new ByteWriter().u8(VERSION_2).u8(DESTROY_SESSION).ascii(command.id).view()
     case 'expire':
       return encodeList(EXPIRE, command.expiries, writeExpiry)
+    case 'keep-versions':
+      return withPrefix(KEEP_VERSIONS, command).f64(command.bytesMax).f64(command.ageMsMax).view()
+    case 'trim-versions':
+      return withPrefix(TRIM_VERSIONS, command).view()
+    case 'roll-back': {
+      const { kind, value } = command.to
+      return withPrefix(ROLL_BACK, command)
+        .u8(Number(kind === 'time'))
+        .f64(value)
+        .view()
+    }
     default:
       return unreachable(command)
   }
+}
+
+function withPrefix(kind: number, { prefix }: { readonly prefix: Uint8Array }): ByteWriter {
+  return new ByteWriter().u8(VERSION_2).u8(kind).bytes(prefix)
+}
+
+/** Adds who has sent a command, for the versions that it makes. Needs feature level 4. */
+export function withAuthor(command: Uint8Array, author: Uint8Array): Uint8Array {
+  const writer = new ByteWriter(HEADER_BYTES + LENGTH_BYTES + author.length + command.length)
+  return writer.u8(VERSION_2).u8(AUTHOR).bytes(author).raw(command).view()
+}
+
+const NO_AUTHOR = new Uint8Array(0)
+
+/** Like `decodeCommand`, also for what `withAuthor` wrote. @throws DecodeError */
+export function decodeWithAuthor(bytes: Uint8Array): { command: KvCommand; author: Uint8Array } {
+  if (bytes[0] !== VERSION_2 || bytes[1] !== AUTHOR)
+    return { command: decodeCommand(bytes), author: NO_AUTHOR }
+  const reader = new ByteReader(bytes, HEADER_BYTES)
+  const author = reader.bytes()
+  return { command: decodeCommand(reader.raw(reader.remaining)), author }
 }
 
 /**
@@ -173,6 +228,14 @@ function decodeVersion2(kind: number, reader: ByteReader): KvCommand {
       return { kind: 'destroy-session', id: reader.ascii() }
     case EXPIRE:
       return { kind: 'expire', expiries: readToEnd(reader, readExpiry) }
+    case KEEP_VERSIONS: {
+      const prefix = reader.bytes()
+      return { kind: 'keep-versions', prefix, bytesMax: reader.f64(), ageMsMax: reader.f64() }
+    }
+    case TRIM_VERSIONS:
+      return { kind: 'trim-versions', prefix: reader.bytes() }
+    case ROLL_BACK:
+      return { kind: 'roll-back', prefix: reader.bytes(), to: readMoment(reader) }
     default:
       throw new DecodeError(`unknown kind of command ${kind} in version 2`)
   }
@@ -231,6 +294,12 @@ function readSession(reader: ByteReader): NewSession {
   const behavior = BEHAVIORS[code]
   if (behavior === undefined) throw new DecodeError(`unknown behavior of a session ${code}`)
   return { id, name, node, behavior, ttlMs: reader.f64(), lockDelayMs: reader.f64() }
+}
+
+function readMoment(reader: ByteReader): Moment {
+  const code = reader.u8()
+  if (code > 1) throw new DecodeError(`unknown kind of moment ${code}`)
+  return { kind: code === 0 ? 'index' : 'time', value: reader.f64() }
 }
 
 function readUtf8(reader: ByteReader): string {

@@ -3,14 +3,19 @@ import { unreachable } from '../../lib/assert.ts'
 import { finish, type Work } from '../../lib/work.ts'
 import { latin1 } from '../../os/buffers.ts'
 import type { LogPosition } from '../../raft/types.ts'
+import type { EntryContext } from '../sqlite/engine.ts'
 import type { Result } from '../state-machine.ts'
 import type { ChangeRecorder } from './change.ts'
-import type { Expiry, KvCommand, NewSession } from './command.ts'
+import type { Expiry, KvCommand, Moment, NewSession } from './command.ts'
 import { KvTable } from './kv-table.ts'
 import { LockSessions } from './lock-sessions.ts'
 import type { KeyScope, KvAnswer, KvQuery } from './query.ts'
-import { encodeOutcome, type FailureReason } from './transaction.ts'
+import { encodeOutcome, type FailureReason, operation } from './transaction.ts'
 import { OperationRunner, TransactionRunner } from './transaction-runner.ts'
+import { VersionedPrefixes } from './versions/prefixes.ts'
+import { VersionReader } from './versions/reader.ts'
+import { summarize } from './versions/rollback.ts'
+import { VersionWriter } from './versions/writer.ts'
 
 const DONE: Result = { kind: 'done', value: null }
 
@@ -19,18 +24,29 @@ export class Executor {
   readonly table: KvTable
   readonly sessions: LockSessions
   readonly transactions: TransactionRunner
+  readonly versions: VersionReader
+  readonly versionWriter: VersionWriter
+  readonly #versionedPrefixes: VersionedPrefixes
+  readonly #operations: OperationRunner
   readonly #recorder: ChangeRecorder
 
-  constructor(db: Database, recorder: ChangeRecorder) {
+  constructor(
+    db: Database,
+    recorder: ChangeRecorder,
+    versioned: VersionedPrefixes = new VersionedPrefixes(),
+  ) {
     this.#recorder = recorder
     this.table = new KvTable(db)
     this.sessions = new LockSessions(db)
-    const operations = new OperationRunner(this.table, this.sessions, recorder)
-    this.transactions = new TransactionRunner(db, operations, recorder)
+    this.#operations = new OperationRunner(this.table, this.sessions, recorder)
+    this.transactions = new TransactionRunner(db, this.#operations, recorder)
+    this.#versionedPrefixes = versioned
+    this.versions = new VersionReader(db, this.table)
+    this.versionWriter = new VersionWriter(this.table, this.versions, versioned)
   }
 
-  /** @param index of the log entry */
-  execute(command: KvCommand, index: number): Result {
+  execute(command: KvCommand, context: EntryContext): Result {
+    const { index } = context
     switch (command.kind) {
       case 'set':
         for (const { key, value } of command.pairs) {
@@ -52,9 +68,30 @@ export class Executor {
       case 'expire':
         for (const expiry of command.expiries) this.#expire(expiry, index)
         return DONE
+      case 'keep-versions':
+        return doneAsJson(this.versionWriter.keep(command, context))
+      case 'trim-versions':
+        this.versionWriter.trim(command.prefix, context)
+        return DONE
+      case 'roll-back':
+        return this.#rollBack(command.prefix, command.to, index)
       default:
         return unreachable(command)
     }
+  }
+
+  /** The result is a `RollbackSummary` or `NoPast`, as JSON. */
+  #rollBack(keys: Uint8Array, to: Moment, index: number): Result {
+    const prefix = this.#versionedPrefixes.find(keys)
+    if (prefix === null) return doneAsJson('not-versioned')
+    const plan = finish(this.versions.plan(keys, to, index - 1))
+    if (typeof plan === 'string') return doneAsJson(plan)
+    for (const step of plan.steps) {
+      if (step.action === 'skip') continue
+      const then = this.versions.replacedBy(prefix, step)
+      this.#operations.run(operation(then ? 'set' : 'delete', step.key, { ...then }), index)
+    }
+    return doneAsJson({ ...summarize(plan), index })
   }
 
   /** An existing id means that the same request was proposed twice: its session exists already. */
@@ -132,6 +169,10 @@ function done(value: Uint8Array): Result {
   return { kind: 'done', value }
 }
 
+function doneAsJson(value: object | string): Result {
+  return done(Buffer.from(JSON.stringify(value)))
+}
+
 function failed(reason: FailureReason): Result {
   return done(encodeOutcome({ kind: 'failures', failures: [{ operationIndex: 0, reason }] }))
 }
@@ -141,7 +182,7 @@ function failed(reason: FailureReason): Result {
  * @param applied the position up to which entries are applied
  */
 export function answerQuery(
-  { table, sessions, transactions }: Executor,
+  { table, sessions, transactions, versions }: Executor,
   applied: LogPosition,
   query: KvQuery,
 ): KvAnswer {
@@ -150,10 +191,13 @@ export function answerQuery(
       return { kind: 'get', applied, row: table.getCached(query.key) }
     case 'rows':
       if (query.scope.kind === 'key') return answerKey(table, applied, query.scope)
-      return finish(answerInSteps({ table, transactions }, applied, query))
+      return finish(answerInSteps({ table, transactions, versions }, applied, query))
     case 'keys':
     case 'transaction':
-      return finish(answerInSteps({ table, transactions }, applied, query))
+    case 'key-changes':
+    case 'past':
+    case 'rollback-plan':
+      return finish(answerInSteps({ table, transactions, versions }, applied, query))
     case 'sessions': {
       const session = query.id === null ? null : sessions.get(query.id)
       const found = query.id === null ? sessions.all() : session === null ? [] : [session]
@@ -163,6 +207,15 @@ export function answerQuery(
       return { kind: 'lifetimes', applied, lifetimes: sessions.lifetimes() }
     case 'page':
       return { kind: 'page', applied, rows: table.page(query.after, query.bytesMax) }
+    case 'versioned-prefixes': {
+      const states = versions.states()
+      const prefixes = states.map(state => ({ ...state, trimDueMs: versions.trimDueMs(state) }))
+      return { kind: 'versioned-prefixes', applied, prefixes }
+    }
+    case 'versions': {
+      const found = versions.versions(query.key, query.before, query.limit)
+      return { kind: 'versions', applied, found }
+    }
     default:
       return unreachable(query)
   }
@@ -175,7 +228,10 @@ function answerKey(table: KvTable, applied: LogPosition, scope: KeyScope): KvAns
 }
 
 /** Queries whose answers can have many rows. Of the kind `rows` only those of a prefix. */
-export type LongQuery = Extract<KvQuery, { kind: 'rows' | 'keys' | 'transaction' }>
+export type LongQuery = Extract<
+  KvQuery,
+  { kind: 'rows' | 'keys' | 'transaction' | 'key-changes' | 'past' | 'rollback-plan' }
+>
 
 export function isLongQuery(query: KvQuery): query is LongQuery {
   switch (query.kind) {
@@ -183,6 +239,9 @@ export function isLongQuery(query: KvQuery): query is LongQuery {
       return query.scope.kind === 'prefix'
     case 'keys':
     case 'transaction':
+    case 'key-changes':
+    case 'past':
+    case 'rollback-plan':
       return true
     default:
       return false
@@ -191,7 +250,7 @@ export function isLongQuery(query: KvQuery): query is LongQuery {
 
 /** Like `answerQuery`, with pauses. The tables must not change meanwhile. */
 export function* answerInSteps(
-  { table, transactions }: Pick<Executor, 'table' | 'transactions'>,
+  { table, transactions, versions }: Pick<Executor, 'table' | 'transactions' | 'versions'>,
   applied: LogPosition,
   query: LongQuery,
 ): Work<KvAnswer> {
@@ -218,6 +277,18 @@ export function* answerInSteps(
     case 'transaction': {
       const outcome = yield* transactions.read(query.operations)
       return { kind: 'transaction', applied, outcome }
+    }
+    case 'key-changes': {
+      const found = yield* versions.changes(query.prefix, query.before, query.limit)
+      return { kind: 'key-changes', applied, found }
+    }
+    case 'past': {
+      const found = yield* versions.past(query.scope, query.at, applied.index, query.hasValues)
+      return { kind: 'past', applied, found }
+    }
+    case 'rollback-plan': {
+      const found = yield* versions.plan(query.prefix, query.to, applied.index)
+      return { kind: 'rollback-plan', applied, found }
     }
     default:
       return unreachable(query)

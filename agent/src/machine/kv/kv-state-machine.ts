@@ -17,7 +17,8 @@
  * Files in the order in which a write passes them: command.ts (decodes it); for the fast path
  * write-buffer.ts, otherwise executor.ts, transaction-runner.ts, kv-table.ts and lock-sessions.ts;
  * then change-feed.ts, which notifies watchers through listeners.ts; at COMMIT change-table.ts. A
- * read passes write-buffer.ts, row-cache.ts and kv-table.ts.
+ * read passes write-buffer.ts, row-cache.ts and kv-table.ts. Keys with versions never take the fast
+ * path: see versions/writer.ts.
  *
  * A write that the client has a response for may be in memory only, for up to two seconds. It is not
  * lost if the process is killed: a majority has it in the Raft log, and the node applies all
@@ -40,14 +41,22 @@ import type { Result } from '../state-machine.ts'
 import { ChangeRecorder } from './change.ts'
 import { ChangeFeed } from './change-feed.ts'
 import { ChangeTable } from './change-table.ts'
-import { decodeCommand, fastSetKeyLength, type KvCommand, keyOffset } from './command.ts'
+import { decodeWithAuthor, fastSetKeyLength, type KvCommand, keyOffset } from './command.ts'
 import { answerInSteps, answerQuery, Executor, isLongQuery, type LongQuery } from './executor.ts'
 import type { AnswerTo, KvAnswer, KvQuery } from './query.ts'
 import { CHANGES_TABLE, forbidNondeterministicFunctions, KV_SCHEMA } from './schema.ts'
+import type { Stamp } from './versions/codec.ts'
+import { TRIMMED_ROWS_MAX } from './versions/writer.ts'
 import { flushBeforeCommand, flushBeforeQuery, type WriteBuffer } from './write-buffer.ts'
 
 const DONE: Result = { kind: 'done', value: null }
 const UNDECODABLE: Result = { kind: 'rejected', code: 'UNDECODABLE' }
+
+const CAUSES: Partial<Record<KvCommand['kind'], Stamp['cause']>> = {
+  expire: 'expiry',
+  'destroy-session': 'session-end',
+  'roll-back': 'rollback',
+}
 
 export interface KvStateMachineOptions {
   /** Path of the database in an existing directory; null keeps everything in memory. */
@@ -108,23 +117,32 @@ class KvEngine implements Engine<KvQuery, KvAnswer> {
     forbidNondeterministicFunctions(db)
     this.#changeFeed = changeFeed
     this.#changeTable = new ChangeTable(db, changeFeed)
-    this.#executor = new Executor(db, this.#recorder)
+    this.#executor = new Executor(db, this.#recorder, changeFeed.versionedPrefixes)
     this.#writeBuffer = this.#executor.table.writeBuffer
     this.#writeOrFail = writeOrFail
   }
 
   onOpen({ index }: LogPosition): void {
+    this.#executor.versionWriter.load()
     this.#changeTable.load(index)
   }
 
-  execute(command: Uint8Array, { index }: EntryContext): Result {
+  execute(command: Uint8Array, context: EntryContext): Result {
+    const { index } = context
     const keyLength = fastSetKeyLength(command)
-    if (keyLength !== -1) return this.#fastSet(command, keyLength, index)
-    const decoded = decodeOrNull(decodeCommand, command)
-    if (decoded === null) return UNDECODABLE
+    if (keyLength !== -1 && !this.#isVersioned(command, keyLength))
+      return this.#fastSet(command, keyLength, index)
+    const authored = decodeOrNull(decodeWithAuthor, command)
+    if (authored === null) return UNDECODABLE
+    const { command: decoded, author } = authored
     if (this.#writeBuffer.unflushedRows > 0) flushBeforeCommand(decoded, this.#writeBuffer)
     this.#changedRows += estimateChangedRows(decoded)
-    const result = this.#executor.execute(decoded, index)
+    const result = this.#executor.execute(decoded, context)
+    const { versionWriter } = this.#executor
+    if (versionWriter.hasNotes) {
+      const cause = CAUSES[decoded.kind] ?? 'write'
+      this.#changedRows += versionWriter.record(index, { timeMs: context.timeMs, cause, author })
+    }
     const changes = this.#recorder.take(index)
     if (changes !== null) this.#changeFeed.add(changes)
     return result
@@ -188,6 +206,12 @@ class KvEngine implements Engine<KvQuery, KvAnswer> {
 
   close(): void {}
 
+  #isVersioned(fastSet: Uint8Array, keyLength: number): boolean {
+    const prefixes = this.#changeFeed.versionedPrefixes
+    if (prefixes.isEmpty) return false
+    return prefixes.find(fastSet.subarray(keyOffset(0), keyOffset(0) + keyLength)) !== null
+  }
+
   /** Executes a fast-path set without SQL, unless the key is new in the buffer. */
   #fastSet(command: Uint8Array, keyLength: number, index: number): Result {
     this.#writeBuffer.enforceLimits()
@@ -208,6 +232,8 @@ function estimateChangedRows(command: KvCommand): number {
       return command.operations.length
     case 'expire':
       return command.expiries.length
+    case 'trim-versions':
+      return TRIMMED_ROWS_MAX
     default:
       return 1
   }

@@ -46,6 +46,8 @@ export class KvTable {
   readonly tombstones: Tombstones
   readonly keyListing: KeyListing
   readonly writeBuffer: WriteBuffer
+  /** Called before a command changes or deletes a key. Null while no prefix has versions. */
+  beforeChange: ((key: Uint8Array) => void) | null = null
   readonly #cache = new RowCache()
   readonly #file: string
   readonly #fastSet: FastSetStatements
@@ -112,6 +114,7 @@ export class KvTable {
   /** Inserts or replaces a whole row. */
   put(row: StoredRow): void {
     const { key, value, createIndex, modifyIndex, flags, lockIndex, session } = row
+    this.beforeChange?.(key)
     this.#forget(key)
     this.#replace.run(
       key,
@@ -127,8 +130,14 @@ export class KvTable {
     )
   }
 
+  /** Stores a reserved key that has nothing but a value. */
+  putReserved(key: Uint8Array, value: Uint8Array, index: number): void {
+    this.#fastSet.put(key, value, { keyText: latin1(key), createIndex: index, modifyIndex: index })
+  }
+
   /** Executes the command `set` for one key. @returns the new row */
   setValue(key: Uint8Array, value: Uint8Array, index: number): KvRow {
+    this.beforeChange?.(key)
     this.writeBuffer.forget(key)
     const indexes = { createIndex: index, modifyIndex: index }
     this.#fastSet.put(key, value, { keyText: latin1(key), ...indexes })
@@ -139,6 +148,7 @@ export class KvTable {
 
   /** @returns false if the key does not exist */
   delete(key: Uint8Array, index: number): boolean {
+    this.beforeChange?.(key)
     this.#forget(key)
     if (this.#delete.run(key).changes === 0) return false
     if (!isReservedKey(key)) this.tombstones.add({ kind: 'key', bytes: key }, index)
@@ -154,6 +164,7 @@ export class KvTable {
     const keys: Uint8Array[] = []
     finish(this.#selectKeys.visit(prefix, ({ key }) => keys.push(key) <= DELETE_TREE_KEYS_MAX))
     if (keys.length > DELETE_TREE_KEYS_MAX) return null
+    if (this.beforeChange !== null) for (const key of keys) this.beforeChange(key)
     this.#deletePrefix.run(prefix)
     // Enough, because buffer and cache have no other keys with this prefix: all buffered rows are
     // flushed.

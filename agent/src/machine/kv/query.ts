@@ -1,7 +1,9 @@
 import type { LogPosition } from '../../raft/types.ts'
-import type { Lifetime, Session } from './command.ts'
+import type { Lifetime, Moment, Session } from './command.ts'
 import type { KeyedRow, KvRow } from './row.ts'
 import type { KvOutcome, Operation } from './transaction.ts'
+import type { PrefixState } from './versions/codec.ts'
+import type { ChangePage, NoPast, PastKeys, RollbackPlan, VersionPage } from './versions/reader.ts'
 
 /** One key, or all keys with a prefix. */
 export interface KeyScope {
@@ -41,6 +43,27 @@ export type KvQuery =
    * left.
    */
   | { readonly kind: 'page'; readonly after: Uint8Array | null; readonly bytesMax: number }
+  /* The queries of versions/reader.ts. */
+  | { readonly kind: 'versioned-prefixes' }
+  | {
+      readonly kind: 'versions'
+      readonly key: Uint8Array
+      readonly before: number
+      readonly limit: number
+    }
+  | {
+      readonly kind: 'past'
+      readonly scope: KeyScope
+      readonly at: Moment
+      readonly hasValues: boolean
+    }
+  | {
+      readonly kind: 'key-changes'
+      readonly prefix: Uint8Array
+      readonly before: number
+      readonly limit: number
+    }
+  | { readonly kind: 'rollback-plan'; readonly prefix: Uint8Array; readonly to: Moment }
 
 /** The kind of answer that belongs to a kind of query. */
 export type AnswerTo<Query extends KvQuery> = Extract<KvAnswer, { kind: Query['kind'] }>
@@ -72,6 +95,14 @@ export type KvAnswer =
   | (AnswerBase & { readonly kind: 'lifetimes'; readonly lifetimes: readonly Lifetime[] })
   /** empty after the last row */
   | (AnswerBase & { readonly kind: 'page'; readonly rows: readonly KeyedRow[] })
+  | (AnswerBase & {
+      readonly kind: 'versioned-prefixes'
+      readonly prefixes: readonly (PrefixState & { readonly trimDueMs: number | null })[]
+    })
+  | (AnswerBase & { readonly kind: 'versions'; readonly found: VersionPage | NoPast })
+  | (AnswerBase & { readonly kind: 'key-changes'; readonly found: ChangePage | NoPast })
+  | (AnswerBase & { readonly kind: 'past'; readonly found: PastKeys | NoPast })
+  | (AnswerBase & { readonly kind: 'rollback-plan'; readonly found: RollbackPlan | NoPast })
 
 interface AnswerBase {
   /** the applied position at which the query ran */

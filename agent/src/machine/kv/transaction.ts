@@ -215,11 +215,11 @@ function readRow(reader: ByteReader): ResultRow {
 }
 
 /** 64 bits as two u32, the lower half first. */
-function writeFlags(writer: ByteWriter, flags: bigint): void {
+export function writeFlags(writer: ByteWriter, flags: bigint): void {
   writer.u32(Number(flags & LOW_32_BITS)).u32(Number(flags >> 32n))
 }
 
-function readFlags(reader: ByteReader): bigint {
+export function readFlags(reader: ByteReader): bigint {
   const low = BigInt(reader.u32())
   return low | (BigInt(reader.u32()) << 32n)
 }

@@ -306,6 +306,12 @@ export function flushBeforeCommand(command: KvCommand, buffer: WriteBuffer): voi
       break
     case 'create-session':
     case 'renew-session':
+    case 'trim-versions':
+    case 'roll-back':
+      break
+    case 'keep-versions':
+      // From then on these keys bypass the buffer.
+      buffer.flushPrefix(command.prefix)
       break
     case 'destroy-session':
       buffer.flushHeldBy(new Set([command.id]))
@@ -342,6 +348,11 @@ export function flushBeforeQuery(
   switch (query.kind) {
     case 'get':
     case 'sessions':
+    case 'versioned-prefixes':
+    case 'versions':
+    case 'key-changes':
+    case 'past':
+    case 'rollback-plan':
       return true
     case 'rows':
       return query.scope.kind === 'key' || buffer.flushPrefix(query.scope.bytes, rowsMax)

@@ -34,7 +34,7 @@ const author = z
   })
   .describe('What the cluster has verified.')
 
-const origin = z.strictObject({
+export const origin = z.strictObject({
   author,
   claimed: z.string().optional().describe('Who the client says it is. Nobody has checked it.'),
   message: z.string().optional(),

@@ -32,10 +32,11 @@ export interface OtherKind {
 /** Why undo and rollback leave an object of a kind that has no way back, and what an operator can do. */
 export function whyLeft({ kind, id, before, after }: ChangedObject): string {
   const advice = ADVICE[kind]?.(id) ?? NO_ADVICE
-  if (before === null) return `${kind} ${id} stays: ${advice.added}`
+  const name = `${kind} ${(after ?? before)?.name || id}`
+  if (before === null) return `${name} stays: ${advice.added}`
   return after === null
-    ? `${kind} ${id} stays removed: ${advice.removed}`
-    : `${kind} ${id} stays as it is: ${advice.changed}`
+    ? `${name} stays removed: ${advice.removed}`
+    : `${name} stays as it is: ${advice.changed}`
 }
 
 type Advice = Readonly<Record<'added' | 'changed' | 'removed', string>>
@@ -44,19 +45,19 @@ const forAll = (text: string): Advice => ({ added: text, changed: text, removed:
 const NO_ADVICE = forAll('this agent cannot take it back')
 
 const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
-  token: () => ({
-    added: 'programs may use it by now. "raft-nginx acl remove" revokes it',
-    changed: 'rights are never changed in passing. "raft-nginx acl set" changes them',
+  token: id => ({
+    added: `programs may use it by now. "raft-nginx acl remove ${id}" revokes it`,
+    changed: `undo gives and takes no rights. "raft-nginx acl set ${id}" does`,
     removed: 'its secret is gone. "raft-nginx acl add" makes a new one',
   }),
   acl: () => forAll('"raft-nginx acl enable" and "acl disable" switch tokens on and off'),
   'join-token': () => ({
-    ...forAll('"raft-nginx token" manages join tokens'),
-    removed: 'its secret is gone. "raft-nginx token add" makes a new one',
+    ...forAll('"raft-nginx join-token" manages join tokens'),
+    removed: 'its secret is gone. "raft-nginx join-token" makes a new one',
   }),
   member: id => ({
     added: `it may hold a vote. "raft-nginx members remove ${id}" removes it`,
-    changed: 'votes are never moved in passing. See "raft-nginx members"',
+    changed: 'undo moves no votes. See "raft-nginx members"',
     removed: 'its host has to join again, with "raft-nginx join"',
   }),
   certificate: id => ({
@@ -67,5 +68,5 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   'certificate-list': () => forAll('see --from-key of "raft-nginx cert add" and "cert remove"'),
   revocation: () => forAll('no CA takes a revocation back'),
   'key-versions': () => forAll('"raft-nginx kv versions" turns versions on and off'),
-  keys: id => forAll(`"raft-nginx kv rollback ${id}" rolls keys back`),
+  keys: id => forAll(`"raft-nginx kv rollback ${id} --to …" rolls keys back`),
 }

@@ -8,6 +8,8 @@
  */
 import { randomBytes } from 'node:crypto'
 import { deflateRawSync } from 'node:zlib'
+import { messageOf } from '../../lib/error-message.ts'
+import type { Logger } from '../../lib/logger.ts'
 import type { Work } from '../../lib/work.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { finishInTurns } from '../../os/turns.ts'
@@ -52,6 +54,22 @@ export async function recordChange(
   operations: readonly Operation[] = [],
 ): Promise<number | null> {
   return commitChange(node, await prepareChange(node, draft), operations, draft.timeMs)
+}
+
+/**
+ * For a change that cannot be part of a transaction, such as one of the members. It is in force already, so a failure to
+ * record it fails no request: the journal gets the change instead.
+ */
+export async function recordAfterwards(
+  { node, log }: { readonly node: Node; readonly log: Logger },
+  draft: Draft,
+): Promise<void> {
+  try {
+    await recordChange(node, draft)
+  } catch (error) {
+    const { origin, objects } = draft
+    log.warn({ origin, objects }, `a change is missing in the history: ${messageOf(error)}`)
+  }
 }
 
 /** The slow half of `recordChange`, for a caller that holds up others during the second half. @throws WriteFailed */

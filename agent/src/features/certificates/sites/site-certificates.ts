@@ -12,7 +12,6 @@
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Operation } from '../../../machine/kv/transaction.ts'
 import type { Cancel } from '../../../os/clock.ts'
-import { commit } from '../../../platform/records.ts'
 import type {
   AccountBinding,
   SiteCertificate,
@@ -20,6 +19,7 @@ import type {
   SiteTls,
 } from '../../../platform/sites/certificate.ts'
 import type { Certificates } from '../certificates.ts'
+import { OWN_WORK, recordingWrite } from '../recording.ts'
 import { register, sharedKey } from '../requests.ts'
 import { dueNow } from '../schedule.ts'
 import { OWN_CA, put, type State, type Wanted, type Write } from '../store.ts'
@@ -67,7 +67,7 @@ export class SiteFollower implements SiteCertificates {
     const { store, gateway, options } = certificates
     this.#certificates = certificates
     this.#sites = sites
-    this.#write = operations => commit(options.node, operations)
+    this.#write = recordingWrite(options.node, store, OWN_WORK)
     this.#gate = new Gate(() => certificates.reports(), options.clock, sites.isFor)
     this.#ca = {
       store,

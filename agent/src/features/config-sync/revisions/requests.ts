@@ -1,6 +1,7 @@
 /** What clients may ask of config sync, and how it refuses. */
 
 import { z } from 'zod'
+import type { Origin } from '../../../platform/history/api-types.ts'
 
 const count = z.int().min(0)
 const line = (max: number) =>
@@ -61,6 +62,7 @@ export type RollbackRequest = z.infer<typeof rollbackRequest>
 
 /** The client of a request. */
 export interface Requester {
+  readonly origin: Origin
   /** name or accessor of its token */
   readonly tokenName: string | null
   /** for requests to other agents on its behalf */

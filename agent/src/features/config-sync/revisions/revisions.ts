@@ -4,6 +4,7 @@
  *     revisions.ts   push, rollback, log and diff; the leader makes one change at a time
  *       conflicts.ts   would a push undo somebody's change?
  *       store.ts       revisions as records, written in one transaction with the configuration keys
+ *       recording.ts   a revision is also a change in the cluster's history; way-back.ts undoes one
  *     upkeep.ts      in the background: records plain writes of keys, promotes or withdraws a trial push
  *       gateways.ts    what the nginx of each member runs, and whether its sites respond
  *
@@ -37,6 +38,7 @@ import {
   withEdits,
 } from './files.ts'
 import { Gateways, type GatewaysOptions } from './gateways.ts'
+import { PlainWriters, withNotes } from './recording.ts'
 import {
   ConfigSyncRefusal,
   type PushRequest,
@@ -50,13 +52,10 @@ import {
   type State,
   type StoredRevision,
   type StoredTrial,
+  UNSIGNED,
 } from './store.ts'
 
 const RECORD_WAIT_MS = 1_500
-const UNSIGNED = {
-  ...{ id: '', author: '', token: null, directory: '', message: '' },
-  ...{ forced: [], replaced: [], restored: null, canary: null },
-} as const
 
 export class Revisions {
   readonly prefix: string
@@ -66,6 +65,7 @@ export class Revisions {
   readonly trialListeners = new Set<() => void>()
   /** The token of the client that has started the running trial push, if it did so on this leader. */
   trialSecret: string | null = null
+  readonly plainWriters: PlainWriters = new PlainWriters()
   readonly #node: RevisionNode
   readonly #inTurn = oneAtATime()
   /** False as long as the keys may be older than the first revision. */
@@ -118,7 +118,9 @@ export class Revisions {
   }
 
   async push(request: PushRequest, requester: Requester): Promise<PushResult> {
-    const { id = randomUUID(), author, message, directory, base, canary } = request
+    const { id = randomUUID(), author, directory, base, canary } = request
+    const message = request.message || (requester.origin.message ?? '')
+    const origin = withNotes(requester.origin, request)
     const given: Edits = new Map(
       request.files.map(({ name, content }) => [
         name,
@@ -131,7 +133,16 @@ export class Revisions {
       refuseDuringTrial(state)
       const edits = editsBetween(state.files, withEdits(state.files, given))
       const token = requester.tokenName
-      const signed: Draft = { ...UNSIGNED, kind: 'push', id, author, token, directory, message }
+      const signed: Draft = {
+        ...UNSIGNED,
+        kind: 'push',
+        id,
+        author,
+        token,
+        directory,
+        message,
+        origin,
+      }
       const push = { state, draft: signed, edits, base }
       const draft = { ...signed, ...(await checkConflicts(this.store, push, request.force)) }
       replaced = draft.replaced
@@ -151,7 +162,9 @@ export class Revisions {
   }
 
   rollback(request: RollbackRequest, requester: Requester): Promise<ChangeResult> {
-    const { id = randomUUID(), author, message } = request
+    const { id = randomUUID(), author } = request
+    const message = request.message || (requester.origin.message ?? '')
+    const origin = withNotes(requester.origin, request)
     const token = requester.tokenName
     return this.#changeOnce(id, async state => {
       const { newest, canary } = state.head
@@ -168,7 +181,16 @@ export class Revisions {
       const restored = request.to ?? (withdrawn ? newest : previousOf(newest))
       const edits = await this.#editsTo(restored, state)
       this.#requireRights(edits, requester)
-      const draft: Draft = { ...UNSIGNED, kind: 'rollback', id, author, token, message, restored }
+      const draft: Draft = {
+        ...UNSIGNED,
+        kind: 'rollback',
+        id,
+        author,
+        token,
+        message,
+        restored,
+        origin,
+      }
       if (edits.size > 0) await this.store.commit(state, draft, edits, withdrawn)
       else if (withdrawn) await this.store.setTrial(state, withdrawn)
     })
@@ -256,9 +278,15 @@ export class Revisions {
     await catchUp(this.#node)
     const state = await this.store.state()
     const { newest, canary } = state.head
+    const origin = this.plainWriters.take(state.index)
     if (changesBetween(await this.store.manifest(newest), manifestOf(state.files)).length > 0) {
       const kind = newest > 0 || this.#hasSeenKeys ? 'keys' : 'initial'
-      await this.store.commit(state, { ...UNSIGNED, kind }, new Map(), canary)
+      await this.store.commit(
+        state,
+        { ...UNSIGNED, kind, ...(origin && { origin }) },
+        new Map(),
+        canary,
+      )
       return { ...state, ...(await this.store.head()) }
     }
     this.#hasSeenKeys = true

@@ -14,6 +14,8 @@ import { randomUUID } from 'node:crypto'
 import type { KvAnswer, KvQuery } from '../../../machine/kv/query.ts'
 import { type Operation, operation } from '../../../machine/kv/transaction.ts'
 import type { NodeApi } from '../../../node/node-api.ts'
+import type { ChangedObject, Origin } from '../../../platform/history/api-types.ts'
+import { recordChange } from '../../../platform/history/record.ts'
 import { commit, query, Records } from '../../../platform/records.ts'
 import type { Revision, TrialPush } from '../api-types.ts'
 import {
@@ -24,6 +26,7 @@ import {
   manifestOf,
   withEdits,
 } from './files.ts'
+import { fileObjects, isRoutine } from './recording.ts'
 import { ConfigSyncRefusal } from './requests.ts'
 
 export type RevisionNode = NodeApi<KvQuery, KvAnswer>
@@ -38,9 +41,23 @@ export interface Draft extends Omit<Revision, 'number' | 'index' | 'time' | 'cha
   /** of the request */
   readonly id: string
   readonly directory: string
+  /** For the cluster's history. Missing: nobody is known. */
+  readonly origin?: Origin
 }
 
-export type StoredRevision = Revision & Draft
+export const UNSIGNED = {
+  ...{ id: '', author: '', token: null, directory: '', message: '' },
+  ...{ forced: [], replaced: [], restored: null, canary: null },
+} as const
+
+export type StoredRevision = Revision & Omit<Draft, 'origin'>
+
+/** The transaction of a new revision, and what the cluster's history says of it. */
+interface Planned {
+  readonly operations: readonly Operation[]
+  readonly objects: readonly ChangedObject[]
+  readonly isRoutine: boolean
+}
 
 export type LastChange = Pick<StoredRevision, 'number' | 'kind' | 'author' | 'token' | 'directory'>
 
@@ -169,8 +186,8 @@ export class RevisionStore {
   }
 
   /**
-   * Applies the edits to the configuration keys and adds the revision, in one transaction. Without edits it records the
-   * keys as they are.
+   * Applies the edits to the configuration keys and adds the revision and the change in the history, in one transaction.
+   * Without edits it records the keys as they are.
    * @param canary replaces the stored one
    */
   async commit(
@@ -179,11 +196,28 @@ export class RevisionStore {
     edits: Edits,
     canary: StoredTrial | null,
   ): Promise<void> {
+    const { operations, objects, isRoutine } = await this.plan(state, draft, edits, canary)
+    // Otherwise a rollback to before the first revision would delete files that are older.
+    if (draft.kind === 'initial' || objects.length === 0) return this.#write(operations)
+    const { id: host } = this.#node.status()
+    const origin = draft.origin ?? { author: { kind: 'unknown', name: '', host } }
+    const change = { origin, objects, ...(isRoutine && { automatic: true }) }
+    if ((await recordChange(this.#node, change, operations)) === null) throw overtaken()
+  }
+
+  /** The first half of `commit`. It writes only contents that are not stored yet. */
+  async plan(
+    state: State,
+    { origin: _origin, ...draft }: Draft,
+    edits: Edits,
+    canary: StoredTrial | null,
+  ): Promise<Planned> {
     const { head } = state
     const number = head.newest + 1
     const files = withEdits(state.files, edits)
     const manifest = manifestOf(files)
-    const changes = changesBetween(await this.manifest(head.newest), manifest)
+    const before = await this.manifest(head.newest)
+    const changes = changesBetween(before, manifest)
     const time = Date.now()
     const revision = {
       ...draft,
@@ -208,7 +242,7 @@ export class RevisionStore {
     const trial =
       head.canary?.state === 'running' && canary?.state !== 'running' ? head.canary : null
     await this.#writeContents(files, new Map([...manifest].filter(([, hash]) => !stored.has(hash))))
-    await this.#write([
+    const operations = [
       headWrite(state, { newest: number, lastChanges: [...lastChanges], canary }),
       REVISIONS.set(`${number}`, revision),
       MANIFESTS.set(`${number}`, [...manifest]),
@@ -221,7 +255,8 @@ export class RevisionStore {
           ? operation('delete-cas', key, { index })
           : operation('cas', key, { index, value })
       }),
-    ])
+    ]
+    return { operations, objects: fileObjects(before, manifest), isRoutine: isRoutine(all) }
   }
 
   async #unused(
@@ -253,12 +288,15 @@ export class RevisionStore {
   }
 
   async #write(operations: readonly Operation[]): Promise<void> {
-    if (await commit(this.#node, operations)) return
-    throw new ConfigSyncRefusal(
-      'CONFLICT',
-      'another client has changed some of these keys at the same time; nothing was written, try again',
-    )
+    if (!(await commit(this.#node, operations))) throw overtaken()
   }
+}
+
+function overtaken(): ConfigSyncRefusal {
+  return new ConfigSyncRefusal(
+    'CONFLICT',
+    'another client has changed some of these keys at the same time; nothing was written, try again',
+  )
 }
 
 function headWrite({ head, headIndex: ifIndex }: State, changed: Partial<Head>): Operation {

@@ -4,6 +4,7 @@ import { assert } from '../../../lib/assert.ts'
 import type { JoinRole } from '../../../platform/join-records.ts'
 import { type Ca, readCa } from '../ca.ts'
 import { createJoinToken, factsOf, parseJoinToken } from '../join-token.ts'
+import { ID_CHARS } from '../messages.ts'
 import { addWaitingToken } from '../waiting-tokens.ts'
 import { DEFAULT_PORT } from './addresses.ts'
 import { LeaderLink } from './leader-link.ts'
@@ -11,7 +12,6 @@ import { ownAddress } from './new-node.ts'
 
 export const TOKEN_TTL_MS = 3_600_000
 export const ANY_HOSTS = { role: 'any', uses: null } as const
-const ID_CHARS = 12
 
 export interface Wish {
   readonly ttlMs: number

@@ -1,0 +1,90 @@
+/** Certificates in the history: names, settings and what is public of the issued one. No key, not even an encrypted one. */
+import type { Operation } from '../../machine/kv/transaction.ts'
+import { BY_THE_CLUSTER, type ChangedObject } from '../../platform/history/api-types.ts'
+import { type Draft, recordChange } from '../../platform/history/record.ts'
+import { commit, type RecordNode } from '../../platform/records.ts'
+import {
+  type Certificate,
+  type CertificateStore,
+  recordIn,
+  type State,
+  type Write,
+} from './store.ts'
+
+type Node = Pick<RecordNode, 'query' | 'propose'>
+
+/** Orders, renewals and what sites ask for. */
+export const OWN_WORK = { origin: BY_THE_CLUSTER, automatic: true } as const
+
+/**
+ * Writes, and records what that changes for an operator. The steps of an order change nothing of it.
+ * @param signed with a `summary`, it also records a certificate that looks the same afterwards
+ */
+export function recordingWrite(
+  node: Node,
+  store: CertificateStore,
+  signed: Omit<Draft, 'objects'>,
+): Write {
+  return async operations => {
+    const objects = operations
+      .flatMap(operation => objectOf(store.state, operation) ?? [])
+      .filter(
+        ({ before, after }) => signed.summary || JSON.stringify(before) !== JSON.stringify(after),
+      )
+    if (objects.length === 0) return commit(node, operations)
+    const summary = signed.summary ?? summaryOf(objects)
+    const draft = { ...signed, objects, ...(summary && { summary }) }
+    return (await recordChange(node, draft, operations)) !== null
+  }
+}
+
+/** `CertificateStore.change` fails the write unless `state` is still the stored one. */
+function objectOf(state: State, operation: Operation): ChangedObject | null {
+  const certificate = recordIn('certificates', operation)
+  if (certificate !== null) {
+    const { id, record } = certificate
+    const [before, after] = [stateOf(state.certificates.get(id) ?? null), stateOf(record)]
+    return { kind: 'certificate', id, before, after }
+  }
+  const list = recordIn('lists', operation)
+  if (list !== null) {
+    const [before, after] = [state.lists.get(list.id)?.settings, list.record?.settings]
+    const shown = (settings?: object) => (settings ? { ...settings } : null)
+    return { kind: 'certificate-list', id: list.id, before: shown(before), after: shown(after) }
+  }
+  const revocation = recordIn('revocations', operation)
+  if (!revocation?.record) return null
+  const { name, serial, reason, state: progress } = revocation.record
+  const old = state.revocations.get(revocation.id)
+  return {
+    kind: 'revocation',
+    id: `${name} ${serial}`,
+    before: old ? { reason: old.reason, state: old.state } : null,
+    after: { reason, state: progress },
+  }
+}
+
+function stateOf(certificate: Certificate | null): ChangedObject['after'] {
+  if (certificate === null) return null
+  const { wanted, issued } = certificate
+  return {
+    names: (wanted ?? issued)?.names ?? [],
+    ...wanted?.settings,
+    ...(wanted?.list && { list: wanted.list }),
+    ...(wanted?.site && { site: wanted.site }),
+    ...(issued && {
+      source: issued.origin,
+      issuer: issued.issuer,
+      serial: issued.serial,
+      fingerprint: issued.fingerprint,
+      expires: new Date(issued.notAfter).toISOString(),
+    }),
+  }
+}
+
+/** Such as `renewed certificate shop.example`; null: the usual words do. */
+function summaryOf([object, other]: readonly ChangedObject[]): string | null {
+  if (object?.after?.fingerprint === undefined || other !== undefined) return null
+  const isNew = object.after.fingerprint !== object.before?.fingerprint
+  return isNew ? `${object.after.source} certificate ${object.id}` : null
+}

@@ -1,0 +1,71 @@
+/**
+ * nginx's files in the history of the cluster. A file may contain a password, so the history has only its hash; the contents
+ * stay with the revisions, under the rights of the configuration keys.
+ */
+import type { ChangedObject, Origin } from '../../../platform/history/api-types.ts'
+import { NOTE_LENGTH_MAX } from '../../../platform/history/api-types.ts'
+import { authorText } from '../../../platform/history/words.ts'
+import type { Revision } from '../api-types.ts'
+import { changesBetween, type Manifest } from './files.ts'
+
+export const NGINX_FILE = 'nginx-file'
+
+/** Writes that change nothing make no revision, and would pile up. */
+const NOTED_WRITES_MAX = 256
+/** So many revisions of plain writes within this time are the routine of a program. */
+const ROUTINE = { revisions: 10, withinMs: 600_000 }
+
+export function fileObjects(before: Manifest, after: Manifest): ChangedObject[] {
+  const stateOf = (sha256: string | undefined) => (sha256 === undefined ? null : { sha256 })
+  return changesBetween(before, after).map(({ name }) => ({
+    kind: NGINX_FILE,
+    id: name,
+    before: stateOf(before.get(name)),
+    after: stateOf(after.get(name)),
+  }))
+}
+
+/** The files that exist on one side of the objects. */
+export function manifestAt(side: 'before' | 'after', objects: readonly ChangedObject[]): Manifest {
+  return new Map(
+    objects.flatMap(object => (object[side] ? [[object.id, `${object[side].sha256}`]] : [])),
+  )
+}
+
+/** Push and rollback have author and message in their bodies. */
+export function withNotes(origin: Origin, notes: Pick<Revision, 'author' | 'message'>): Origin {
+  const [claimed, message] = [notes.author, notes.message].map(text =>
+    [...text.replace(/[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]+/gu, ' ').trim()]
+      .slice(0, NOTE_LENGTH_MAX)
+      .join(''),
+  )
+  return { ...origin, ...(claimed && { claimed }), ...(message && { message }) }
+}
+
+/** Who has written configuration keys as plain keys on this leader, since the last revision. */
+export class PlainWriters {
+  #writes: { readonly index: number; readonly origin: Origin }[] = []
+
+  note(index: number, origin: Origin): void {
+    this.#writes = [...this.#writes.slice(-NOTED_WRITES_MAX), { index, origin }]
+  }
+
+  /** Of the last write up to this log index. Null unless all of them have the same author. */
+  take(index: number): Origin | null {
+    const taken = this.#writes.filter(each => each.index <= index).map(({ origin }) => origin)
+    this.#writes = this.#writes.filter(each => each.index > index)
+    const authors = new Set(taken.map(({ author }) => authorText(author)))
+    return authors.size === 1 ? (taken.at(-1) ?? null) : null
+  }
+}
+
+/** @param revisions the new one first */
+export function isRoutine(revisions: readonly Pick<Revision, 'kind' | 'time'>[]): boolean {
+  const [newest] = revisions
+  const earlier = revisions.filter(({ kind }) => kind === 'keys')[ROUTINE.revisions]
+  return (
+    newest?.kind === 'keys' &&
+    earlier !== undefined &&
+    newest.time - earlier.time < ROUTINE.withinMs
+  )
+}

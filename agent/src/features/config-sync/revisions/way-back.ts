@@ -1,0 +1,81 @@
+/** What `raft-nginx undo`, `rollback` and `diff` do with nginx's files. Going back makes a revision, like any other change. */
+import { randomUUID } from 'node:crypto'
+import type { ChangedObject } from '../../../platform/history/api-types.ts'
+import type { Asker, OtherKind, WayBack } from '../../../platform/history/other-kinds.ts'
+import { authorText } from '../../../platform/history/words.ts'
+import {
+  changesBetween,
+  diffFiles,
+  editsBetween,
+  manifestOf,
+  printable,
+  withEdits,
+} from './files.ts'
+import { manifestAt, NGINX_FILE } from './recording.ts'
+import { type Draft, type RevisionStore, type StoredTrial, UNSIGNED } from './store.ts'
+
+const NOT_KEPT = 'config sync no longer keeps that content'
+
+export class FilesInHistory implements OtherKind {
+  readonly kind: string = NGINX_FILE
+  readonly #store: RevisionStore
+  readonly #prefix: string
+
+  constructor(store: RevisionStore, prefix: string) {
+    this.#store = store
+    this.#prefix = prefix
+  }
+
+  async planBack(objects: readonly ChangedObject[], asker: Asker): Promise<WayBack | string> {
+    const store = this.#store
+    const denied = objects.find(({ id }) => !asker.may('write', this.#prefix + id))
+    if (denied) return `Permission denied: you may not write ${this.#prefix}${denied.id}`
+    const state = await store.state()
+    const { newest, canary } = state.head
+    if (changesBetween(await store.manifest(newest), manifestOf(state.files)).length > 0)
+      return "nginx's files were written as keys a moment ago; try again"
+    const contents = await store.contents(manifestAt('before', objects))
+    const lost = objects.find(({ id, before }) => before !== null && !contents.has(id))
+    // The other files may need it, so none goes back.
+    if (lost) return `${NGINX_FILE} ${lost.id} cannot go back: ${NOT_KEPT}`
+    const wanted = new Map(objects.map(({ id }) => [id, contents.get(id) ?? null]))
+    const edits = editsBetween(state.files, withEdits(state.files, wanted))
+    if (edits.size === 0) return { operations: [], objects: [], left: [] }
+    const { author, claimed = authorText(author), message = '' } = asker.origin
+    const token = author.kind === 'token' ? author.name || (author.accessor ?? null) : null
+    const draft: Draft = {
+      ...UNSIGNED,
+      kind: 'push',
+      id: randomUUID(),
+      author: claimed,
+      token,
+      message,
+    }
+    const withdrawn: StoredTrial | null =
+      canary?.state === 'running'
+        ? { ...canary, state: 'withdrawn', reason: `rollback by ${claimed}` }
+        : null
+    const { operations, objects: changed } = await store.plan(state, draft, edits, withdrawn)
+    return { operations, objects: changed, left: [] }
+  }
+
+  async reveal(objects: readonly ChangedObject[], asker: Asker): Promise<ChangedObject[]> {
+    const revealed: ChangedObject[] = []
+    for (const object of objects) {
+      const patch = asker.may('read', this.#prefix + object.id)
+        ? await this.#patchOf(object)
+        : '(not shown: you may not read this file)'
+      const side = object.after === null ? 'before' : 'after'
+      revealed.push({ ...object, [side]: { ...object[side], patch } })
+    }
+    return revealed
+  }
+
+  async #patchOf(object: ChangedObject): Promise<string> {
+    const [old, next] = [manifestAt('before', [object]), manifestAt('after', [object])]
+    const [before, after] = [await this.#store.contents(old), await this.#store.contents(next)]
+    if (before.size < old.size || after.size < next.size) return `(not shown: ${NOT_KEPT})`
+    const [diff] = await diffFiles(before, after)
+    return diff?.hidden ? `(not shown: ${diff.hidden})` : printable(diff?.patch ?? '')
+  }
+}

@@ -1,0 +1,115 @@
+/** The JSON of `/v1/versions`. Imports nothing of Node. */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+import { origin } from '../../platform/history/api-types.ts'
+
+export const VERSIONS_PATH = '/v1/versions'
+
+const MIB = 1024 * 1024
+export const DAY_MS = 86_400_000
+export const DEFAULT_BOUNDS = { maxBytes: 64 * MIB, maxDays: 30 } as const
+
+const count = z.int().min(0)
+const prefix = z.string().min(1)
+const maxBytes = z
+  .int()
+  .min(64 * 1024, 'must be at least 64 KiB')
+  .max(256 * MIB, 'must be at most 256 MiB')
+const maxDays = z.int().min(1).max(3_650)
+
+const versionedPrefix = z
+  .strictObject({
+    prefix,
+    maxBytes,
+    maxDays,
+    bytes: count.describe('What its versions take now.'),
+    sinceIndex: count.describe('Reads and rollbacks go back to this log index.'),
+    since: z.iso.datetime().describe('The same as a time.'),
+  })
+  .meta({ id: 'VersionedPrefix' })
+
+export const prefixList = z.strictObject({ prefixes: z.array(versionedPrefix) })
+
+export const keepRequest = z.strictObject({
+  prefix,
+  maxBytes: maxBytes.optional().describe('Default: as before, or 64 MiB.'),
+  maxDays: maxDays.optional().describe('Default: as before, or 30.'),
+})
+
+const content = {
+  value: z.string().describe('Base64.'),
+  flags: z.string().describe('Decimal, since it has 64 bits.'),
+  contentType: z.string(),
+  ttlMs: count.describe('0: it was written without a TTL.'),
+  session: z.string().describe('That had locked the key; empty if none had.'),
+}
+
+const cause = z.enum(['write', 'expiry', 'session-end', 'rollback'])
+const next = count.nullable().describe('`before` for the next page; null on the last.')
+
+const version = z
+  .strictObject({
+    index: count.describe('The log entry that wrote it.'),
+    time: z.iso.datetime().nullable().describe('Null: it is older than the kept versions.'),
+    cause: cause.nullable(),
+    ...origin.partial().shape,
+    ...content,
+    value: content.value.nullable().describe('Base64; null: the key was deleted.'),
+  })
+  .meta({ id: 'KeptVersion' })
+
+export const versionPage = z.strictObject({
+  versions: z.array(version).describe('The newest first.'),
+  next,
+})
+
+export const pastKeys = z.strictObject({
+  index: count.describe('The keys are as they were after this log entry.'),
+  keys: z.array(z.strictObject({ key: z.string(), ...content })).describe('In byte order.'),
+})
+
+export const moment = z.union([count, z.iso.datetime({ offset: true })], {
+  error: 'must be a log index, or a time such as 2026-12-24T14:05:00Z',
+})
+
+export const rollbackRequest = z.strictObject({
+  prefix,
+  to: moment.describe('A log index, or a time.'),
+})
+
+const action = z.enum(['add', 'replace', 'remove'])
+
+const keyChange = z.strictObject({
+  index: count,
+  time: z.iso.datetime(),
+  cause,
+  ...origin.partial().shape,
+  count: count.describe('The keys with the prefix that it has changed.'),
+  keys: z.array(z.strictObject({ key: z.string(), action })).describe('The first ten.'),
+})
+
+export const changePage = z.strictObject({
+  changes: z.array(keyChange).describe('One for each log entry, the newest first.'),
+  next,
+})
+
+export const rolledBack = z.strictObject({
+  to: count.describe('The keys are as they were after this log entry.'),
+  index: count.optional().describe('The log entry of the rollback; missing in a preview.'),
+  counts: z
+    .strictObject({ add: count, replace: count, remove: count, skip: count })
+    .describe('skip: keys that a session has locked, or had locked then.'),
+  keys: z
+    .array(z.strictObject({ key: z.string(), action: z.enum([...action.options, 'skip']) }))
+    .describe('Ten of each action.'),
+})
+
+export type VersionedPrefix = Json<typeof versionedPrefix>
+export type PrefixList = Json<typeof prefixList>
+export type KeepRequest = Json<typeof keepRequest>
+export type KeptVersion = Json<typeof version>
+export type VersionPage = Json<typeof versionPage>
+export type ChangePage = Json<typeof changePage>
+export type PastKeys = Json<typeof pastKeys>
+export type RollbackRequest = Json<typeof rollbackRequest>
+export type RolledBack = Json<typeof rolledBack>

@@ -1,0 +1,44 @@
+/** Versions of keys. The state machine keeps them (machine/kv/versions); here are the routes, and the removal of old ones. */
+
+import { VERSIONS_LEVEL } from '../../http/key-writes.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { execute, query } from '../../platform/records.ts'
+import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import { VERSION_ROUTES } from './routes.ts'
+
+const TRIM_EVERY_MS = 5_000
+
+export const KEY_VERSIONS: Feature<object> = {
+  routes: VERSION_ROUTES,
+  start(agent) {
+    const { machine, clock, logger } = agent
+    if (machine.kind !== 'keys') return null
+    let isBusy = false
+    const tick = async (): Promise<void> => {
+      if (isBusy) return
+      isBusy = true
+      await trim(agent).catch(error =>
+        logger.warn({}, `cannot remove old versions of keys: ${messageOf(error)}`),
+      )
+      isBusy = false
+    }
+    untilStopping(
+      agent,
+      clock.every(TRIM_EVERY_MS, () => void tick()),
+    )
+    return {}
+  },
+}
+
+/** A write trims its own prefix. This is for prefixes that nobody writes, and for those that were turned off. */
+async function trim({ node, clock, stopping }: Agent): Promise<void> {
+  const nowMs = clock.wallMs()
+  for (;;) {
+    const { role, ready, featureLevel } = node.status()
+    if (role !== 'leader' || !ready || featureLevel < VERSIONS_LEVEL || stopping.aborted) return
+    const { prefixes } = await query(node, { kind: 'versioned-prefixes' })
+    const due = prefixes.find(({ trimDueMs }) => trimDueMs !== null && trimDueMs <= nowMs)
+    if (due === undefined || clock.wallMs() < nowMs) return
+    await execute(node, { kind: 'trim-versions', prefix: due.prefix })
+  }
+}

@@ -1,0 +1,201 @@
+/** Reads the versions of keys, and rolls them back. */
+import { proposeKeyWrite } from '../../http/key-writes.ts'
+import { originOf } from '../../http/origin.ts'
+import {
+  checkOperations,
+  checkRead,
+  checkReadAll,
+  checkReadAny,
+  readableKeyFilter,
+} from '../../http/permissions.ts'
+import { readStateMachine } from '../../http/read-write.ts'
+import { isRefusal, quote, type Refusal, refuse } from '../../http/reply.ts'
+import { checkReservedKeys } from '../../http/reserved-keys.ts'
+import type { Request } from '../../http/route.ts'
+import { parseWholeNumber } from '../../http/values.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { Moment } from '../../machine/kv/command.ts'
+import { DELETE_TREE_KEYS_MAX } from '../../machine/kv/row.ts'
+import { operation } from '../../machine/kv/transaction.ts'
+import type { Content, Stamp } from '../../machine/kv/versions/codec.ts'
+import type { NoPast, Version } from '../../machine/kv/versions/reader.ts'
+import { type RollbackSummary, summarize } from '../../machine/kv/versions/rollback.ts'
+import { bufferOf } from '../../os/buffers.ts'
+import { BY_THE_CLUSTER, type Origin } from '../../platform/history/api-types.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
+import { catchUp } from '../../platform/records.ts'
+import {
+  type ChangePage,
+  type KeptVersion,
+  moment,
+  type PastKeys,
+  type RollbackRequest,
+  type RolledBack,
+  type VersionPage,
+} from './api-types.ts'
+import { checkNoFiles, jsonResult, listPrefixes } from './prefixes.ts'
+
+export const PAGE_VERSIONS = { usual: 20, max: 1_000 } as const
+/** A client's clock may be this far ahead. */
+const CLOCK_AHEAD_MS = 60_000
+const NO_CONTENT = { value: null, flags: '0', contentType: '', ttlMs: 0, session: '' }
+
+function pageIn(query: ReadonlyMap<string, string>): { before: number; limit: number } | Refusal {
+  const before = parseWholeNumber(query.get('before') ?? `${Number.MAX_SAFE_INTEGER}`)
+  if (before === null) return refuse(400, 'BAD_INDEX', 'before must be a whole number below 2^53')
+  const limit = parseWholeNumber(query.get('limit') ?? `${PAGE_VERSIONS.usual}`) ?? 0
+  if (limit < 1 || limit > PAGE_VERSIONS.max)
+    return refuse(400, 'BAD_QUERY', `limit must be a number from 1 to ${PAGE_VERSIONS.max}`)
+  return { before, limit }
+}
+
+export async function readChanges(request: Request): Promise<ChangePage | Refusal> {
+  const { api, target } = request
+  const { key: prefix } = target
+  const page =
+    checkReadAll(request, prefix) ??
+    checkReservedKeys(api, request, [{ kind: 'prefix', bytes: prefix }], 'names') ??
+    pageIn(target.query)
+  if (isRefusal(page)) return page
+  const { found } = await readStateMachine(api, { kind: 'key-changes', prefix, ...page })
+  if (typeof found === 'string') return refusalFor(request, prefix, found)
+  const changes = found.changes.map(({ index, stamp, count, keys }) => ({
+    index,
+    ...stampJson(stamp),
+    count,
+    keys: keys.map(({ key, action }) => ({ key: bufferOf(key).toString(), action })),
+  }))
+  return { changes, next: found.next }
+}
+
+export async function readVersions(request: Request): Promise<VersionPage | Refusal> {
+  const { key, query } = request.target
+  const page = checkRead(request, key) ?? pageIn(query)
+  if (isRefusal(page)) return page
+  const { found } = await readStateMachine(request.api, { kind: 'versions', key, ...page })
+  if (typeof found === 'string') return refusalFor(request, key, found)
+  return { versions: found.versions.map(versionJson), next: found.next }
+}
+
+export async function readPast(request: Request): Promise<PastKeys | Refusal> {
+  const { api, target } = request
+  const { key: bytes, query } = target
+  const at = momentIn(query, 'at')
+  if (isRefusal(at)) return at
+  const hasValues = !query.has('keys')
+  const scope = { kind: query.has('recurse') || !hasValues ? 'prefix' : 'key', bytes } as const
+  const denied =
+    checkReservedKeys(api, request, [scope]) ??
+    (scope.kind === 'key' ? checkRead : checkReadAny)(request, bytes)
+  if (denied !== null) return denied
+  const { found } = await readStateMachine(api, { kind: 'past', scope, at, hasValues })
+  if (typeof found === 'string') return refusalFor(request, bytes, found)
+  const mayRead = readableKeyFilter(request) ?? (() => true)
+  const keys = found.rows
+    .filter(({ key }) => mayRead(key))
+    .map(row => ({ key: bufferOf(row.key).toString(), ...contentJson(row) }))
+  return { index: found.index, keys }
+}
+
+export async function previewRollback(request: Request): Promise<RolledBack | Refusal> {
+  const { query } = request.target
+  const prefix = Buffer.from(query.get('prefix') ?? '')
+  const to = checkRollback(request, prefix) ?? momentIn(query, 'to')
+  if (isRefusal(to)) return to
+  const { found } = await readStateMachine(request.api, { kind: 'rollback-plan', prefix, to })
+  return typeof found === 'string' ? refusalFor(request, prefix, found) : jsonOf(summarize(found))
+}
+
+export async function rollBack(request: Request<RollbackRequest>): Promise<RolledBack | Refusal> {
+  const { api, body } = request
+  const prefix = Buffer.from(body.prefix)
+  const to = checkRollback(request, prefix) ?? momentOf(body.to)
+  if (isRefusal(to)) return to
+  await catchUp(api.node)
+  // Without a versioned prefix the cluster may have members that do not know the command.
+  if (api.changeFeed.versionedPrefixes.find(prefix) === null)
+    return refusalFor(request, prefix, 'not-versioned')
+  const outcome = await proposeKeyWrite(api, request, { kind: 'roll-back', prefix, to })
+  const { result, index } = jsonResult<RollbackSummary | NoPast>(outcome)
+  if (typeof result === 'string') return refusalFor(request, prefix, result)
+  const { add: added, replace: changed, remove: removed } = result.counts
+  // A repeated request gets the result of the first one, with its index.
+  if (added + changed + removed > 0 && result.index === index) {
+    const after = { rolledBackTo: result.to, index, added, changed, removed }
+    await recordAfterwards(api, {
+      origin: originOf(request),
+      objects: [{ kind: 'keys', id: body.prefix, before: {}, after }],
+      summary: `rolled the keys below ${body.prefix} back to index ${result.to}`,
+    })
+  }
+  return jsonOf(result)
+}
+
+/** A rollback may change any key with the prefix, like the deletion of a tree. */
+function checkRollback(request: Request<unknown>, bytes: Uint8Array): Refusal | null {
+  if (bytes.length === 0 || bytes.includes(0))
+    return refuse(400, 'BAD_KEY', 'the prefix is empty, or contains a NUL byte')
+  return (
+    checkOperations(request, [operation('delete-tree', bytes)]) ?? checkNoFiles(request.api, bytes)
+  )
+}
+
+function momentIn(query: ReadonlyMap<string, string>, name: string): Moment | Refusal {
+  const text = query.get(name) ?? ''
+  const { data, error } = moment.safeParse(parseWholeNumber(text) ?? text)
+  return error ? refuse(400, 'BAD_QUERY', `${name} ${error.issues[0]?.message}`) : momentOf(data)
+}
+
+function momentOf(given: number | string): Moment | Refusal {
+  if (typeof given === 'number') return { kind: 'index', value: given }
+  const value = Math.max(0, Date.parse(given))
+  if (value <= Date.now() + CLOCK_AHEAD_MS) return { kind: 'time', value }
+  return refuse(400, 'IN_FUTURE', `${given} lies in the future`)
+}
+
+async function refusalFor(
+  { api }: Request<unknown>,
+  key: Uint8Array,
+  why: NoPast,
+): Promise<Refusal> {
+  const name = bufferOf(key).toString()
+  const all = await listPrefixes(api.node)
+  const own = all.find(({ prefix }) => name.startsWith(prefix))
+  if (why === 'not-versioned' || own === undefined) {
+    const detail = `versions are not turned on for ${quote(name)} or a prefix of it. "raft-nginx kv versions list" shows where they are`
+    return refuse(409, 'NOT_VERSIONED', detail)
+  }
+  if (why === 'too-old') {
+    const detail = `the versions of ${quote(own.prefix)} go back to ${own.since} (index ${own.sinceIndex}), and no further`
+    return refuse(410, 'COMPACTED', detail)
+  }
+  if (why === 'in-future') {
+    const detail = `the log ends at index ${api.node.status().appliedIndex}`
+    return refuse(400, 'IN_FUTURE', detail)
+  }
+  const detail = `a read has at most 16 MiB, and a rollback changes at most ${DELETE_TREE_KEYS_MAX} keys; use longer prefixes than ${quote(name)}`
+  return refuse(413, 'TOO_LARGE', detail)
+}
+
+function jsonOf(summary: RollbackSummary): RolledBack {
+  return { ...summary, keys: [...summary.keys] }
+}
+
+function versionJson({ index, stamp, content }: Version): KeptVersion {
+  return {
+    index,
+    ...(stamp === null ? { time: null, cause: null } : stampJson(stamp)),
+    ...(content === null ? NO_CONTENT : contentJson(content)),
+  }
+}
+
+function stampJson({ timeMs, cause, author }: Stamp) {
+  const sent = parsedOrNull(() => JSON.parse(bufferOf(author).toString()) as Origin)
+  const origin: Partial<Origin> | null = cause === 'expiry' ? BY_THE_CLUSTER : sent
+  return { time: new Date(timeMs).toISOString(), cause, ...origin }
+}
+
+function contentJson({ value, flags, contentType, ttlMs, session }: Content) {
+  const base64 = bufferOf(value).toString('base64')
+  return { value: base64, flags: String(flags), contentType, ttlMs, session }
+}

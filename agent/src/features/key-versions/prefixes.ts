@@ -1,0 +1,131 @@
+/** Turns versions on and off for a prefix. */
+import type { Api } from '../../http/exchange.ts'
+import { checkKey } from '../../http/key-names.ts'
+import { VERSIONS_LEVEL } from '../../http/key-writes.ts'
+import { originOf } from '../../http/origin.ts'
+import { quote, type Refusal, refuse } from '../../http/reply.ts'
+import { includesReserved } from '../../http/reserved-keys.ts'
+import type { Request } from '../../http/route.ts'
+import { encodeCommand, type KvCommand } from '../../machine/kv/command.ts'
+import { type KeepResult, VERSIONED_PREFIXES_MAX } from '../../machine/kv/versions/writer.ts'
+import type { WriteOutcome } from '../../node/node-api.ts'
+import { bufferOf } from '../../os/buffers.ts'
+import { hasLevelSoon } from '../../platform/feature-level.ts'
+import { recordAfterwards } from '../../platform/history/record.ts'
+import { catchUp, query, type RecordReader, WriteFailed } from '../../platform/records.ts'
+import {
+  DAY_MS,
+  DEFAULT_BOUNDS,
+  type KeepRequest,
+  type PrefixList,
+  type VersionedPrefix,
+} from './api-types.ts'
+
+const OLDER_MEMBERS = refuse(
+  409,
+  'CONFLICT',
+  'versions of keys need release 1.2.0 on all members: upgrade or remove the older ones, and try again some seconds after all are up',
+)
+const TOO_MANY = refuse(
+  409,
+  'CONFLICT',
+  `at most ${VERSIONED_PREFIXES_MAX} prefixes can have versions: use a shorter prefix for several`,
+)
+
+export async function listPrefixes(node: RecordReader): Promise<VersionedPrefix[]> {
+  const { prefixes } = await query(node, { kind: 'versioned-prefixes' })
+  return prefixes
+    .filter(({ bytesMax }) => bytesMax > 0)
+    .map(({ prefix, bytesMax, ageMsMax, bytes, sinceIndex, sinceMs }) => ({
+      prefix: bufferOf(prefix).toString(),
+      maxBytes: bytesMax,
+      maxDays: ageMsMax / DAY_MS,
+      bytes,
+      sinceIndex,
+      since: new Date(sinceMs).toISOString(),
+    }))
+}
+
+export async function turnOn(request: Request<KeepRequest>): Promise<PrefixList | Refusal> {
+  const { api, body } = request
+  const bytes = Buffer.from(body.prefix)
+  const invalid = checkKey(bytes, api.limits.keyBytesMax) ?? checkNoFiles(api, bytes)
+  if (invalid !== null) return invalid
+  await catchUp(api.node)
+  if (!(await hasLevelSoon(api.node, VERSIONS_LEVEL))) return OLDER_MEMBERS
+  return change(request, body.prefix, old => ({
+    maxBytes: body.maxBytes ?? (old ?? DEFAULT_BOUNDS).maxBytes,
+    maxDays: body.maxDays ?? (old ?? DEFAULT_BOUNDS).maxDays,
+  }))
+}
+
+export async function turnOff(
+  request: Request<unknown>,
+  prefix: string,
+): Promise<PrefixList | Refusal> {
+  await catchUp(request.api.node)
+  return change(request, prefix, () => null)
+}
+
+type Bounds = Pick<VersionedPrefix, 'maxBytes' | 'maxDays'>
+
+/** @param bounds null: off */
+async function change(
+  request: Request<unknown>,
+  prefix: string,
+  bounds: (old: Bounds | null) => Bounds | null,
+): Promise<PrefixList | Refusal> {
+  const { node } = request.api
+  const old = (await listPrefixes(node)).find(each => each.prefix === prefix)
+  const before = old ? { maxBytes: old.maxBytes, maxDays: old.maxDays } : null
+  const after = bounds(before)
+  const overlap = before === null ? checkOverlap(request, prefix) : null
+  if (overlap !== null) return overlap
+  if (JSON.stringify(before) !== JSON.stringify(after)) {
+    const refusal = await keep(request, prefix, after)
+    if (refusal !== null) return refusal
+    const objects = [{ kind: 'key-versions', id: prefix, before, after }]
+    const summary = `${after ? 'keeps' : 'dropped the'} versions of the keys below ${prefix}`
+    await recordAfterwards(request.api, { origin: originOf(request), objects, summary })
+  }
+  return { prefixes: await listPrefixes(node) }
+}
+
+async function keep(
+  request: Request<unknown>,
+  prefix: string,
+  bounds: Bounds | null,
+): Promise<Refusal | null> {
+  const { maxBytes: bytesMax = 0, maxDays = 0 } = bounds ?? {}
+  const command: KvCommand = {
+    kind: 'keep-versions',
+    prefix: Buffer.from(prefix),
+    bytesMax,
+    ageMsMax: maxDays * DAY_MS,
+  }
+  const { result } = jsonResult<KeepResult>(await request.api.node.propose(encodeCommand(command)))
+  if (result === 'done') return null
+  return checkOverlap(request, prefix) ?? TOO_MANY
+}
+
+/** Refuses a prefix that has keys of config sync. */
+export function checkNoFiles({ reservedPrefix }: Api, bytes: Uint8Array): Refusal | null {
+  if (!reservedPrefix || !includesReserved([{ kind: 'prefix', bytes }], reservedPrefix)) return null
+  const detail = `the keys below ${bufferOf(reservedPrefix)} are nginx's files, which have revisions instead: see "raft-nginx config-sync log"`
+  return refuse(409, 'CONFLICT', detail)
+}
+
+function checkOverlap({ api }: Request<unknown>, prefix: string): Refusal | null {
+  const other = api.changeFeed.versionedPrefixes.overlapping(Buffer.from(prefix))
+  if (other === null) return null
+  const detail = `${quote(prefix)} overlaps ${quote(bufferOf(other).toString())}, which has versions. They are turned on and off for a whole prefix, and prefixes cannot nest`
+  return refuse(409, 'CONFLICT', detail)
+}
+
+/** What the state machine has answered to a command about versions. @throws WriteFailed */
+export function jsonResult<Result>(outcome: WriteOutcome): { result: Result; index: number } {
+  if (outcome.kind !== 'applied' || outcome.result.kind !== 'done' || !outcome.result.value)
+    throw new WriteFailed(outcome)
+  const result = JSON.parse(bufferOf(outcome.result.value).toString()) as Result
+  return { result, index: outcome.position.index }
+}

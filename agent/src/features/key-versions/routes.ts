@@ -1,0 +1,152 @@
+/** `/v1/versions`. Every read shows all acknowledged writes, so it needs a leader. */
+import { IDEMPOTENCY, index, inPath, query, WRITE_PROBLEMS } from '../../http/operation.ts'
+import { checkReadAny } from '../../http/permissions.ts'
+import { FOR_ADMINS, FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
+import {
+  changePage,
+  keepRequest,
+  pastKeys,
+  prefixList,
+  rollbackRequest,
+  rolledBack,
+  VERSIONS_PATH,
+  versionPage,
+} from './api-types.ts'
+import {
+  PAGE_VERSIONS,
+  previewRollback,
+  readChanges,
+  readPast,
+  readVersions,
+  rollBack,
+} from './past.ts'
+import { listPrefixes, turnOff, turnOn } from './prefixes.ts'
+
+const READ = { ...FOR_KEYS, barrier: true, forPage: true, tag: 'keys' } as const
+const SETTING = {
+  ...FOR_ADMINS,
+  needsKeys: true,
+  on: 'leader',
+  tag: 'keys',
+  reply: { description: 'All prefixes that have versions now.', schema: prefixList },
+  responses: {
+    409: { description: 'It overlaps another prefix, or a member runs an older release.' },
+  },
+} as const
+const NOT_VERSIONED = {
+  400: { description: 'A parameter is not valid, or the moment lies in the future.' },
+  409: { description: 'Versions are not turned on for these keys.' },
+}
+const NO_PAST = {
+  ...NOT_VERSIONED,
+  410: { description: 'The versions do not go back that far.' },
+  413: { description: 'There are too many keys.' },
+}
+const PAGE = [
+  query('before', 'Only what was written before this log index.', index),
+  query('limit', `Default ${PAGE_VERSIONS.usual}, at most ${PAGE_VERSIONS.max}.`, index),
+]
+const MOMENT = 'A log index, or a time such as 2026-12-24T14:05:00Z.'
+
+export const VERSION_ROUTES: readonly RouteOf<unknown>[] = [
+  route(`POST ${VERSIONS_PATH}/enable`, {
+    ...SETTING,
+    name: 'versions-enable',
+    summary: 'Keep versions of the keys with a prefix from now on, or change their bounds.',
+    body: { schema: keepRequest },
+    examples: [
+      { name: 'for a week', body: { prefix: 'flags/', maxDays: 7 }, status: 200 },
+      { name: 'inside that prefix', body: { prefix: 'flags/shop/' }, status: 409 },
+    ],
+    handle: (_none, request) => turnOn(request),
+  }),
+  route(`GET ${VERSIONS_PATH}`, {
+    ...READ,
+    name: 'versions',
+    summary: 'List the prefixes whose keys have versions.',
+    reply: { description: 'Those of which the caller may read some key.', schema: prefixList },
+    examples: [{ name: 'all prefixes', status: 200 }],
+    handle: async (_none, request) => ({
+      prefixes: (await listPrefixes(request.api.node)).filter(
+        ({ prefix }) => checkReadAny(request, Buffer.from(prefix)) === null,
+      ),
+    }),
+  }),
+  route(`GET ${VERSIONS_PATH}/log/{key}`, {
+    ...READ,
+    name: 'versions-log',
+    parameter: 'key-path',
+    summary: 'List the versions of a key, with time and author.',
+    parameters: [inPath('key', 'The key, percent-encoded.'), ...PAGE],
+    reply: { description: 'One page; it ends early after 4 MiB.', schema: versionPage },
+    responses: NOT_VERSIONED,
+    examples: [
+      { name: 'a key', target: `${VERSIONS_PATH}/log/flags/shop`, status: 200 },
+      { name: 'a key without versions', target: `${VERSIONS_PATH}/log/user1`, status: 409 },
+    ],
+    handle: (_none, request) => readVersions(request),
+  }),
+  route(`GET ${VERSIONS_PATH}/changes/{key}`, {
+    ...READ,
+    name: 'versions-changes',
+    parameter: 'key-path',
+    summary: 'List who has changed which keys with a prefix, and when.',
+    parameters: [inPath('key', 'The prefix, percent-encoded.'), ...PAGE],
+    reply: { description: 'One page.', schema: changePage },
+    responses: NOT_VERSIONED,
+    examples: [{ name: 'a prefix', target: `${VERSIONS_PATH}/changes/flags/`, status: 200 }],
+    handle: (_none, request) => readChanges(request),
+  }),
+  route(`GET ${VERSIONS_PATH}/kv/{key}`, {
+    ...READ,
+    name: 'versions-kv',
+    parameter: 'key-path',
+    summary: 'Read a key, or the keys with a prefix, as of a log index or a time.',
+    parameters: [
+      inPath('key', 'The key or prefix, percent-encoded.'),
+      query('at', MOMENT),
+      query('recurse', 'All keys with this prefix. Has no value.'),
+      query('keys', 'The same, with empty values. Has no value.'),
+    ],
+    reply: { description: 'The keys that existed then.', schema: pastKeys },
+    responses: NO_PAST,
+    examples: [
+      { name: 'too early', target: `${VERSIONS_PATH}/kv/flags/?recurse&at=0`, status: 410 },
+      { name: 'without a moment', target: `${VERSIONS_PATH}/kv/flags/shop`, status: 400 },
+    ],
+    handle: (_none, request) => readPast(request),
+  }),
+  route(`GET ${VERSIONS_PATH}/rollback`, {
+    ...READ,
+    name: 'versions-rollback',
+    summary: 'Show what a rollback would change.',
+    parameters: [query('prefix', 'As in the POST.'), query('to', MOMENT)],
+    reply: { description: 'Nothing was changed.', schema: rolledBack },
+    responses: NO_PAST,
+    examples: [
+      { name: 'too early', target: `${VERSIONS_PATH}/rollback?prefix=flags/&to=0`, status: 410 },
+    ],
+    handle: (_none, request) => previewRollback(request),
+  }),
+  route(`POST ${VERSIONS_PATH}/rollback`, {
+    ...READ,
+    barrier: false,
+    name: 'versions-rollback',
+    on: 'leader',
+    summary: 'Make all keys with a prefix what they were, in one atomic write.',
+    parameters: [IDEMPOTENCY],
+    body: { schema: rollbackRequest },
+    reply: { description: 'Stored, as new versions.', schema: rolledBack },
+    responses: { ...WRITE_PROBLEMS, ...NO_PAST },
+    examples: [{ name: 'too early', body: { prefix: 'flags/', to: 0 }, status: 410 }],
+    handle: (_none, request) => rollBack(request),
+  }),
+  route(`POST ${VERSIONS_PATH}/disable`, {
+    ...SETTING,
+    name: 'versions-disable',
+    summary: 'Delete all versions of a prefix, and keep no more. The keys stay.',
+    body: { schema: keepRequest.pick({ prefix: true }) },
+    examples: [{ name: 'a prefix', body: { prefix: 'flags/' }, status: 200 }],
+    handle: (_none, request) => turnOff(request, request.body.prefix),
+  }),
+]

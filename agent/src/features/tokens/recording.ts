@@ -1,0 +1,51 @@
+/** Tokens in the history: what they allow, and neither their secret nor its hash. */
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
+import { recordChange } from '../../platform/history/record.ts'
+import { verbOf } from '../../platform/history/words.ts'
+import { commit, type RecordNode } from '../../platform/records.ts'
+import type { StoredToken } from './token.ts'
+
+/** Where a request writes, and who has sent it. */
+export interface Writer {
+  readonly node: Pick<RecordNode, 'query' | 'propose'>
+  readonly origin: Origin
+}
+
+/** An operation, and what it changes. */
+export interface Write {
+  readonly operation: Operation
+  readonly object: ChangedObject
+}
+
+type Shown = Omit<StoredToken, 'version' | 'hash'>
+
+/** @returns false if a condition did not hold */
+export async function commitWrites({ node, origin }: Writer, ...writes: Write[]): Promise<boolean> {
+  const operations = writes.map(({ operation }) => operation)
+  const objects = writes
+    .map(({ object }) => object)
+    .filter(({ before, after }) => JSON.stringify(before) !== JSON.stringify(after))
+  if (objects.length === 0) return commit(node, operations)
+  const summary = objects.map(summaryOf).join(', ')
+  return (await recordChange(node, { origin, objects, summary }, operations)) !== null
+}
+
+export function tokenObject(id: string, before: Shown | null, after: Shown | null): ChangedObject {
+  return { kind: 'token', id, before: before && stateOf(before), after: after && stateOf(after) }
+}
+
+export function switchObject(before: boolean, after: boolean): ChangedObject {
+  return { kind: 'acl', id: 'switch', before: { enabled: before }, after: { enabled: after } }
+}
+
+function stateOf({ name, role, rules, allow, expiresAt }: Shown): ChangedObject['after'] {
+  const expires = expiresAt === null ? null : new Date(expiresAt).toISOString()
+  return { name, role, rules, ...(allow?.length && { allow }), ...(expires && { expires }) }
+}
+
+function summaryOf(object: ChangedObject): string {
+  const { kind, id, before, after } = object
+  if (kind === 'acl') return `switched tokens ${after?.enabled ? 'on' : 'off'}`
+  return `${verbOf(object)} token ${(after ?? before)?.name || id}`
+}
