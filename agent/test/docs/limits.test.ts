@@ -3,6 +3,7 @@
 import t from 'tap'
 import { settings } from '../../src/config/settings.ts'
 import { OPERATIONS_MAX } from '../../src/features/consul/txn.ts'
+import { DEFAULT_BOUNDS } from '../../src/features/key-versions/api-types.ts'
 import { HTTP_LIMITS } from '../../src/http/limits.ts'
 import { IDEMPOTENCY_KEY_LIFETIME_MS, IDEMPOTENCY_KEYS_MAX } from '../../src/machine/idempotency.ts'
 import {
@@ -70,6 +71,11 @@ const STORE: Readonly<Record<string, string>> = {
   'log kept for a slow node that is connected': bytes(
     constantIn('node/compactor.ts', 'FOLLOWER_BYTES_MAX'),
   ),
+  'prefixes with versions': count(constantIn('machine/kv/versions', 'VERSIONED_PREFIXES_MAX')),
+  'size of the versions of a prefix, by default': bytes(DEFAULT_BOUNDS.maxBytes),
+  'age of a version, by default': `${DEFAULT_BOUNDS.maxDays} days`,
+  'keys that one rollback changes': count(DELETE_TREE_KEYS_MAX),
+  'versions in one page': count(numberIn('features/key-versions', 'usual: 20, max: ')),
   tokens: count(constantIn('features/tokens', 'TOKENS_MAX')),
   '[join tokens](hosts.md#join-tokens) that have not expired': count(
     constantIn('features/enrolment', 'TOKENS_MAX'),
