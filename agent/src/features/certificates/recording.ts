@@ -84,7 +84,8 @@ function stateOf(certificate: Certificate | null): ChangedObject['after'] {
 
 /** Such as `renewed certificate shop.example`; null: the usual words do. */
 function summaryOf([object, other]: readonly ChangedObject[]): string | null {
-  if (object?.after?.fingerprint === undefined || other !== undefined) return null
-  const isNew = object.after.fingerprint !== object.before?.fingerprint
-  return isNew ? `${object.after.source} certificate ${object.id}` : null
+  const { fingerprint, source } = object?.after ?? {}
+  const { fingerprint: old } = object?.before ?? {}
+  const isNew = other === undefined && fingerprint !== undefined && fingerprint !== old
+  return isNew ? `${source} certificate ${object?.id}` : null
 }

@@ -71,7 +71,8 @@ async function record(
   const { id, before, after } = object
   const name = `${verbOf(object)}/${id}`
   const noted = (await MEMBER_ORIGINS.get(node, name))?.json()
-  const isPromotion = before?.role === 'learner' && after?.role === 'voter'
+  const [{ role: was }, { role }] = [{ ...before }, { ...after }]
+  const isPromotion = was === 'learner' && role === 'voter'
   // Nobody has noted what a leader of an older release did, or a restore.
   const unknown = { author: { kind: 'unknown', name: '', host: node.status().id } } as const
   const origin = noted ?? (isPromotion ? BY_THE_CLUSTER : unknown)

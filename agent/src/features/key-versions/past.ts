@@ -80,14 +80,13 @@ export async function readVersions(request: Request): Promise<VersionPage | Refu
 export async function readPast(request: Request): Promise<PastKeys | Refusal> {
   const { api, target } = request
   const { key: bytes, query } = target
-  const at = momentIn(query, 'at')
-  if (isRefusal(at)) return at
   const hasValues = !query.has('keys')
   const scope = { kind: query.has('recurse') || !hasValues ? 'prefix' : 'key', bytes } as const
   const denied =
     checkReservedKeys(api, request, [scope]) ??
     (scope.kind === 'key' ? checkRead : checkReadAny)(request, bytes)
-  if (denied !== null) return denied
+  const at = denied ?? momentIn(query, 'at')
+  if (isRefusal(at)) return at
   const { found } = await readStateMachine(api, { kind: 'past', scope, at, hasValues })
   if (typeof found === 'string') return refusalFor(request, bytes, found)
   const mayRead = readableKeyFilter(request) ?? (() => true)

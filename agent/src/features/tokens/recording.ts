@@ -46,6 +46,7 @@ function stateOf({ name, role, rules, allow, expiresAt }: Shown): ChangedObject[
 
 function summaryOf(object: ChangedObject): string {
   const { kind, id, before, after } = object
-  if (kind === 'acl') return `switched tokens ${after?.enabled ? 'on' : 'off'}`
-  return `${verbOf(object)} token ${(after ?? before)?.name || id}`
+  const { enabled, name } = after ?? before ?? {}
+  if (kind === 'acl') return `switched tokens ${enabled ? 'on' : 'off'}`
+  return `${verbOf(object)} token ${name || id}`
 }

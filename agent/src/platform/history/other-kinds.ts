@@ -32,7 +32,8 @@ export interface OtherKind {
 /** Why undo and rollback leave an object of a kind that has no way back, and what an operator can do. */
 export function whyLeft({ kind, id, before, after }: ChangedObject): string {
   const advice = ADVICE[kind]?.(id) ?? NO_ADVICE
-  const name = `${kind} ${(after ?? before)?.name || id}`
+  const { name: given } = after ?? before ?? {}
+  const name = `${kind} ${given || id}`
   if (before === null) return `${name} stays: ${advice.added}`
   return after === null
     ? `${name} stays removed: ${advice.removed}`

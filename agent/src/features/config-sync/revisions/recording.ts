@@ -28,7 +28,10 @@ export function fileObjects(before: Manifest, after: Manifest): ChangedObject[] 
 /** The files that exist on one side of the objects. */
 export function manifestAt(side: 'before' | 'after', objects: readonly ChangedObject[]): Manifest {
   return new Map(
-    objects.flatMap(object => (object[side] ? [[object.id, `${object[side].sha256}`]] : [])),
+    objects.flatMap(object => {
+      const { sha256 } = object[side] ?? {}
+      return typeof sha256 === 'string' ? [[object.id, sha256]] : []
+    }),
   )
 }
 
