@@ -113,7 +113,10 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     keys: await start(KEYS, undefined),
     keyVersions: await start(KEY_VERSIONS, undefined),
     apply: await start(FEATURES.apply, { rules, certificates: certificates?.sites ?? null }),
-    history: await start(HISTORY, { rules, others: configSync ? [filesInHistory(configSync)] : [] }),
+    history: await start(HISTORY, {
+      rules,
+      others: configSync ? [filesInHistory(configSync)] : [],
+    }),
     consul: null,
     cluster: await start(CLUSTER, undefined),
     backup: await start(BACKUP, undefined),
