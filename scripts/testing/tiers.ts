@@ -45,6 +45,7 @@ export const LONG_ONLY: readonly string[] = [
   'full-disk.process.ts',
   'guards/overwrite.test.ts',
   'history/history.test.ts',
+  'history/undo.process.ts',
   'hop.process.ts',
   'join-tokens.process.ts',
   'enrolment/enrolment.process.ts',
