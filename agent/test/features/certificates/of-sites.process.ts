@@ -100,6 +100,11 @@ t.test('ACME', { skip: !HAS_PEBBLE }, async t => {
   await point('clear-a', { host: 'lost.shop.test.' })
   t.equal((await setSite(...names, ...ca)).code, 0, 'the same command tries again')
   t.match(await listed(nodes, 'shop.test'), { names, error: null })
+
+  await succeed(nodes, 'gateway', 'label', first.id, 'region=eu')
+  await succeed(nodes, 'group', 'set', 'europe', 'region=eu')
+  t.match(await setSite('eu.test', ...ca, '--group', 'europe'), { code: 0, stdout: 'in europe' })
+  t.same(await serials('eu.test'), [(await listed(nodes, 'eu.test'))?.serial, undefined])
 })
 
 t.test('many sites in one write', async t => {
