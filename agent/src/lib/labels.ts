@@ -4,7 +4,8 @@ import { z } from 'zod'
 /** Of one gateway, and of one selector. */
 const LABELS_MAX = 32
 /** For names and values of labels. */
-const LABEL_WORD = /^[A-Za-z0-9][\w.-]{0,62}$/
+const WORD_CHARS_MAX = 63
+const LABEL_WORD = new RegExp(`^[A-Za-z0-9][\\w.-]{0,${WORD_CHARS_MAX - 1}}$`)
 
 const word = z
   .string()

@@ -27,6 +27,8 @@ export interface LocalGateway {
   report(): GatewayReport
   /** Log index of the last write of rules that this node has applied. */
   latestIndex(): Promise<number>
+  /** The id of the staged change, if there is one. */
+  rollout?(): number | undefined
   /** Resolves when nginx runs that index, when it cannot, or when the signal aborts. */
   compile(index: number, signal: AbortSignal): Promise<unknown>
   /** Lets the compiler read nginx's configuration now. */

@@ -31,6 +31,7 @@ export function localGateway(
       return memory.fitted === undefined ? report : { ...report, fitted: memory.fitted }
     },
     latestIndex: () => rules.current().then(() => rules.index),
+    rollout: () => rules.staged.current?.id,
     compile: (index, signal) => service.compileNow(index, signal),
     async ownServers(signal) {
       const audit = hasNginx ? await service.audit(0, signal) : 'this node has no nginx'

@@ -76,11 +76,17 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
         return refuse(400, 'BAD_QUERY', `only must be ${WITHOUT_MEMORY}`)
       const index = await newestIndex(gateways, request)
       const found = await (only ? gateways.withoutMemory(head.token) : gateways.all(head.token))
+      const rollout = gateways.local.rollout?.()
       const visible = found.map(each => ({
         ...each,
         rules: each.rules && visibleReport(each.rules, request.caller),
       }))
-      return { node: api.node.status().id, index, gateways: visible }
+      return {
+        node: api.node.status().id,
+        index,
+        gateways: visible,
+        ...(rollout !== undefined && { rollout }),
+      }
     },
   }),
   route(`GET ${FINDINGS_PATH}`, {

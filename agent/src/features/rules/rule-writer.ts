@@ -58,6 +58,8 @@ export interface Stages {
   ): Promise<RuleWrite | null>
   /** For a write that takes effect at once: what its transaction must do to the staged change. @throws RolloutRunning */
   makeWay(write: CheckedWrite): Promise<readonly Operation[]>
+  /** Its counts, with the removals of rules that are only staged. */
+  countsOf(write: CheckedWrite): RulesChanged
 }
 
 export type RuleWrite =
@@ -291,7 +293,8 @@ export class RuleWriter {
       ...headOperations({ ...head, serial }, { names: [...plan.writes.keys()] }),
       ...ruleOperations(plan.writes, this.#nowMs()),
     ]
-    return this.#propose(planned, operations, node)
+    const all = forStages.length > 0 ? this.#options.stages().countsOf(planned) : counts
+    return this.#propose({ ...planned, counts: all }, operations, node)
   }
 
   async #record(planned: Planned, node: RecordNode): Promise<Ready> {

@@ -2,7 +2,7 @@
  * The leader's writes of the staged change (platform/rules/staged.ts), and what it means for all other writes:
  *
  *     a write that the stager wants     becomes the staged change; refused while there is another
- *     a ban or purge of a staged rule   passes, and that rule leaves the staged change
+ *     a ban, purge, label or verdict    passes. If the same rule is staged, it leaves the staged change
  *     another write of a staged rule,   is refused. An undo or rollback passes, and drops the staged change
  *     or one that breaks a staged rule
  *     any other write                   passes
@@ -14,7 +14,7 @@ import type { Work } from '../../lib/work.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { catchUp, commit, type RecordNode } from '../../platform/records.ts'
-import type { CommonFields, RuleChange } from '../../platform/rules/api-types.ts'
+import type { CommonFields, RuleChange, RulesChanged } from '../../platform/rules/api-types.ts'
 import { GATEWAY_KIND, GROUP_KIND } from '../../platform/rules/groups.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
 import type { RolloutStart, RuleWriteMap, Stager } from '../../platform/rules/staged.ts'
@@ -169,6 +169,14 @@ export class StagedWriter implements Stages {
     return [...((await this.stager?.overtaken(change, cause)) ?? []), ...removal(staged)]
   }
 
+  countsOf({ changes, counts, plan }: CheckedWrite): RulesChanged {
+    const names = changes.flatMap(change =>
+      change.rule ? [] : nameOf(this.#options.rules, change),
+    )
+    const { length } = names.filter(name => this.writes.get(name) && !plan.writes.has(name))
+    return { ...counts, removed: counts.removed + length, unchanged: counts.unchanged - length }
+  }
+
   /** The parts come first, so that a ban waits for one of them at most. */
   async #start(
     { plan, counts, author }: CheckedWrite,
@@ -255,15 +263,19 @@ function* digestOf(changes: readonly RuleChange[]): Work<string> {
   return digest.digest('base64url')
 }
 
+function nameOf({ kinds }: RuleSet, { kind, id }: RuleChange): string {
+  return `${kind}/${parsedOrNull(() => parseId(kindNamed(kinds, kind), id)) ?? id}`
+}
+
 /** Also where a change leaves the stored rule as it is: its author would believe that this rule is in force everywhere. */
 function* sharedNames(
-  { kinds }: RuleSet,
+  rules: RuleSet,
   changes: readonly RuleChange[],
   staged: RuleWriteMap,
 ): Work<string[]> {
   const names = new Set<string>()
-  for (const { kind, id } of changes) {
-    const name = `${kind}/${parsedOrNull(() => parseId(kindNamed(kinds, kind), id)) ?? id}`
+  for (const change of changes) {
+    const name = nameOf(rules, change)
     if (staged.has(name)) names.add(name)
     yield 1
   }

@@ -48,6 +48,7 @@ export const fleetRules = z.strictObject({
   node: z.string().describe('The member that responds.'),
   index: z.int().min(0).describe('Log index of the last write of rules; 0: there was none.'),
   gateways: z.array(memberRules),
+  rollout: z.int().optional().describe('The one whose staged change some gateways may apply.'),
 })
 
 export type RulesState = (typeof RULES_STATES)[number]

@@ -169,6 +169,14 @@ t.test('other writes during a rollout', async t => {
   t.strictSame(await applied(), Array(2).fill('p q 192.0.2.7 192.0.2.8'))
 })
 
+t.test('removing a ban that is only staged counts, and ends its rollout', async t => {
+  const { node, a, write, applied, changesOf } = await started()
+  await write({ 'deny/192.0.2.7': {} }, STAGES)
+  const removal = await a.write(changesOf({ 'deny/192.0.2.7/32': null }), [], node, NOW)
+  t.match(removal, { counts: { removed: 1, unchanged: 0 } })
+  t.strictSame([await applied(), a.staged.current], [['', ''], null])
+})
+
 t.test('the verdicts on a staged pool hold only where it is applied', async t => {
   const { a, b, write, applied } = await started()
   await write({ 'pool/p': pool(80) })

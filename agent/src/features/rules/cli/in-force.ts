@@ -68,7 +68,10 @@ export async function awaitReloads(
       return {
         own: members.find(({ node }) => node === first.node)?.rules ?? null,
         lacking: late.map(({ node, rules }) => `${node}: ${causeOf(rules, waitedMs)}`),
-        warnings: members.filter(({ node }) => node !== first.node).flatMap(warningOf),
+        warnings: [
+          ...members.filter(({ node }) => node !== first.node).flatMap(warningOf),
+          ...(mode === undefined ? rolloutWarnings(fleet) : []),
+        ],
       }
     }
     await pause(POLL_MS)
@@ -133,6 +136,13 @@ function causeOf(rules: GatewayReport, waitedMs: number): string {
   return (
     obstacleOf(rules) || `not reloaded in ${Math.round(waitedMs / 1000)} s; see "raft-nginx status"`
   )
+}
+
+/** Whoever applies an earlier file again, and reads "unchanged", must not think that this has ended the rollout. */
+function rolloutWarnings({ rollout }: FleetRules): string[] {
+  return rollout === undefined
+    ? []
+    : [`rollout ${rollout} goes on with its staged change; "raft-nginx rollout abort" ends it`]
 }
 
 /** A cluster works while a minority is down, and so do its commands. */
