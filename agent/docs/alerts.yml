@@ -107,6 +107,17 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "nginx beside {{ $labels.instance }} does not serve {{ $labels.site }} as it is stored"
+      - alert: RaftNginxRolloutWithdrawn
+        expr: max by (job) (raft_nginx_rollout_problem{name="withdrawn"}) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The leader of {{ $labels.job }} has withdrawn a change: see raft-nginx rollout status"
+      - alert: RaftNginxRolloutWaits
+        expr: max by (job) (raft_nginx_rollout_problem{name="waiting"}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A rollout of {{ $labels.job }} waits for a person: see raft-nginx rollout status"
       - alert: RaftNginxSiteCertificateExpires
         # A sixth of the lifetime, 30 days at most: 15 days of 90, one day of 6.
         expr: raft_nginx_site_certificate_expiry_timestamp_seconds - time() < clamp_max(raft_nginx_site_certificate_lifetime_seconds / 6, 30 * 86400)

@@ -51,6 +51,7 @@ export const LONG_ONLY: readonly string[] = [
   'enrolment/enrolment.process.ts',
   'enrolment/roles.process.ts',
   'limits/evasion.process.ts',
+  'rollouts.process.ts',
   'rotation.process.ts',
   'sites/site-set.process.ts',
   'rules/answer.process.ts',

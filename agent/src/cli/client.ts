@@ -26,7 +26,15 @@ export interface ClientOptions {
   readonly followLeader?: boolean
   /** sent with every write */
   readonly writeHeaders?: Readonly<Record<string, string>>
+  readonly aroundWrite?: AroundWrite
 }
+
+/** Sends each request of `Client.send` that is no GET. It may change the request, and hold back the response. */
+export type AroundWrite = (
+  client: Client,
+  request: ClientRequest,
+  send: (request: ClientRequest) => Promise<Answer>,
+) => Promise<Answer>
 
 export interface ClientRequest extends Request {
   /**
@@ -103,7 +111,13 @@ export class Client {
    * Returns a final response, which may also be an error such as 404. The statuses 421, 502, 503 and 504 are not final.
    * @throws CommandError with exit status 3 if there is no final response in time
    */
-  async send(request: ClientRequest): Promise<Answer> {
+  send(request: ClientRequest): Promise<Answer> {
+    const { aroundWrite } = this.#options
+    if (aroundWrite === undefined || request.method === 'GET') return this.#send(request)
+    return aroundWrite(this, request, changed => this.#send(changed))
+  }
+
+  async #send(request: ClientRequest): Promise<Answer> {
     try {
       const { status, headers, body } = await this.sender.send(request)
       return { status, headers, body: bufferOf(body) }

@@ -14,6 +14,7 @@ import { addKvCommands } from '../features/keys/commands.ts'
 import { addLimitCommands } from '../features/limits/commands.ts'
 import { addPoolCommands } from '../features/pools/commands.ts'
 import { addProxyCommands } from '../features/proxies/commands.ts'
+import { addRolloutCommands, addStagingOptions } from '../features/rollouts/commands.ts'
 import { addRotateCommands } from '../features/rotation/commands.ts'
 import { addRuleCommands } from '../features/rules/commands.ts'
 import { addSecureCommands } from '../features/secure/commands.ts'
@@ -28,6 +29,7 @@ import { RULE_KINDS } from '../main/rule-kinds.ts'
 import type { Command } from './command.ts'
 
 export { looksLikeJoinToken } from '../features/enrolment/commands.ts'
+export { stagedWrites } from '../features/rollouts/commands.ts'
 export { RULE_KINDS }
 
 const RULES = 'Sites and rules for all gateways:'
@@ -45,6 +47,11 @@ export function addCommands(program: Command, services: Services): void {
   addProxyCommands(program)
   addExplainCommand(program)
   addApplyCommands(program)
+  addStagingOptions(
+    program,
+    program.subcommands.filter(each => each.helpGroup() === RULES),
+  )
+  addRolloutCommands(program)
   program.commandsGroup('History:')
   addHistoryCommands(program)
   program.commandsGroup('Cluster:')

@@ -23,7 +23,7 @@ import { Client } from './client.ts'
 import { type Access, Command } from './command.ts'
 import { CommandError, EXIT, type ExitCode, usageError } from './command-error.ts'
 import { type CommandHelp, helpOf } from './command-help.ts'
-import { addCommands, looksLikeJoinToken, RULE_KINDS } from './commands.ts'
+import { addCommands, looksLikeJoinToken, RULE_KINDS, stagedWrites } from './commands.ts'
 import { COMPLETIONS } from './completion.ts'
 import { type Context, type ProcessIo, parseList, parseSeconds, printResult } from './context.ts'
 import { MESSAGE_HINT, messageOption, noteHeaders } from './notes.ts'
@@ -237,7 +237,8 @@ function createContext(
     io.stderr.write(`context: ${contextName}\n`)
   const mayWrite = access === 'write'
   const writeHeaders = mayWrite ? noteHeaders(io, options.commandName, options.message) : {}
-  const client = new Client({ endpoints, timeoutMs: timeout, mayWrite, writeHeaders })
+  const aroundWrite = stagedWrites(options, { stderr: io.stderr, json })
+  const client = new Client({ endpoints, timeoutMs: timeout, mayWrite, writeHeaders, aroundWrite })
   return { ...io, client, installed, contextName, joinToken, ruleKinds: RULE_KINDS, json, preview }
 }
 

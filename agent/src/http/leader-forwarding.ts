@@ -1,5 +1,6 @@
 import type { Proof } from '../node/node-api.ts'
 import type { AgentResponse } from '../platform/agent-client.ts'
+import { STAGING_HEADER } from '../platform/rollouts/api-types.ts'
 import { isTrustedReplica } from './agent-rights.ts'
 import type { Api, Exchange } from './exchange.ts'
 import { originHeaders } from './origin.ts'
@@ -67,6 +68,7 @@ export async function forwardToLeader(
   const { method = 'POST' } = exchange.incoming
   const isValue = typeof body !== 'string'
   const sender = senderOf(api, exchange)
+  const staging = exchange.incoming.headers[STAGING_HEADER.toLowerCase()]?.toString()
   try {
     const response = await api.peers.send(
       to,
@@ -79,6 +81,7 @@ export async function forwardToLeader(
           ...(isValue && valueHeaders(exchange)),
           ...(idempotencyKey !== null && { 'Idempotency-Key': idempotencyKey }),
           ...originHeaders({ ...exchange, api }),
+          ...(staging !== undefined && { [STAGING_HEADER]: staging }),
           ...(token !== null && { 'X-Consul-Token': token }),
         },
         signal: AbortSignal.timeout(api.limits.leaderAnswerMs),

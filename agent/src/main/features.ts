@@ -6,7 +6,7 @@ import { BACKUP } from '../features/backup/feature.ts'
 import { CERTIFICATES, SiteSecrets } from '../features/certificates/feature.ts'
 import { CLUSTER } from '../features/cluster/feature.ts'
 import { COMPILER } from '../features/compiler/feature.ts'
-import { CONFIG_SYNC, filesInHistory, reservedPrefixOf } from '../features/config-sync/feature.ts'
+import { CONFIG_SYNC, filesInHistory, reservedPrefixOf, trialsOf } from '../features/config-sync/feature.ts'
 import { CONSUL } from '../features/consul/feature.ts'
 import { EDGE_READS } from '../features/edge-reads/feature.ts'
 import { ENROLMENT, JOIN_TOKENS } from '../features/enrolment/feature.ts'
@@ -18,6 +18,7 @@ import { KEY_VERSIONS } from '../features/key-versions/feature.ts'
 import { KEYS } from '../features/keys/feature.ts'
 import { LIMITS } from '../features/limits/feature.ts'
 import { POOLS } from '../features/pools/feature.ts'
+import { ROLLOUTS } from '../features/rollouts/feature.ts'
 import { ROTATION } from '../features/rotation/feature.ts'
 import { rulesFeature } from '../features/rules/feature.ts'
 import { SECURE } from '../features/secure/feature.ts'
@@ -54,6 +55,7 @@ const FEATURES = {
   tracing: TRACING,
   apply: applyFeature(RULE_KINDS),
   history: HISTORY,
+  rollouts: ROLLOUTS,
   secure: SECURE,
   rotation: ROTATION,
   tokens: TOKENS,
@@ -95,8 +97,10 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
   const gateway = compiler?.gateways.local ?? null
   const pools = await start(POOLS, { book: rules, gateway })
   const traffic = await start(TRAFFIC, { rules, gateway, edgeReads })
+  const trials = configSync && trialsOf(configSync.revisions)
+  const rollouts = await start(ROLLOUTS, { rules, traffic, gateway, trials })
   return {
-    ...{ tokens, traffic, secure, edgeReads, configSync, rules, limits },
+    ...{ tokens, traffic, secure, edgeReads, configSync, rules, limits, rollouts },
     explain: await start(EXPLAIN, {
       rules,
       gateway: compiler?.gateways.local,
@@ -133,6 +137,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       visitors: traffic?.monitor ?? null,
       openings: secure,
       secrets: rotation,
+      rollouts,
     }),
   }
 }

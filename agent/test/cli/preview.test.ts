@@ -44,6 +44,7 @@ const SET_UP = [
 
 const WITH_AGENT: Cases = {
   'kv set': ['a new', 'would replace key "a": "old" → "new"'],
+  'rollout default': ['staged', 'would set the default: changes go out in stages of 90 s'],
   'kv add': ['b 1', 'would add key "b": "1"'],
   'kv remove': ['a', 'would remove key "a"'],
   'kv versions enable': ['w/', 'would start keeping versions of the keys below "w/": 30 days'],
@@ -128,6 +129,8 @@ const WITH_AGENT: Cases = {
 
 /** These need several members, a CA or a compiler, so a stand-in tells the state. */
 const WITH_STAND_IN: Cases = {
+  'rollout promote': ['', 'would take rollout 4 to 2 gateways'],
+  'rollout abort': ['4', 'would withdraw rollout 4: changed pool shop'],
   'rules compile': ['', 'n1: would compile and reload: index 5 → 7'],
   'members remove': ['n2', 'would remove n2 (h:4), leaving 1 voter'],
   remove: ['n2', 'would remove n2 (h:4), leaving 1 voter'],
@@ -280,7 +283,8 @@ t.test('previews of changes to members and certificates only read', async t => {
   const certificates = [{ name: 'shop.example', serial: '0A', directory: 'https://ca.example/' }]
   const gateways = [{ node: 'n1', rules: { hasNginx: true, compiled: 5, problem: '' } }]
   const rotation = { state: 'running', parts: [{ name: 'ca' }], left: [], revocable: 2 }
-  const state = { leader: 'n1', members, certificates, index: 7, gateways, ...rotation }
+  const rollouts = [{ id: 4, state: 'running', summary: 'changed pool shop', stage: 1, stages: [1, 2, 5] }]
+  const state = { leader: 'n1', members, certificates, index: 7, gateways, rollouts, ...rotation }
   const { name, seen } = await speaker(t, (_seen, answer) => answer(200, JSON.stringify(state)))
   for (const [command, [args, says]] of Object.entries(WITH_STAND_IN)) {
     const words = `${command} ${args}`.trim().split(' ')

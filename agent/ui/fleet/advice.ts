@@ -101,6 +101,19 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       'Run `sudo raft-nginx secure` on a voter, once every member runs release 1.2.0. With `--preview` it says what stops working. A node with `peer_insecure` needs `peer_tls` instead.',
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxRolloutWithdrawn: {
+    title: 'A change was withdrawn',
+    tone: 'warn',
+    remedy:
+      'The change is not in force. `raft-nginx rollout status` says why. Correct it, and make it again.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxRolloutWaits: {
+    title: 'A rollout waits for a person',
+    tone: 'warn',
+    remedy: 'Try the change, then run `raft-nginx rollout promote` or `raft-nginx rollout abort`.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxSecrets: {
     title: 'Secrets are not replaced yet',
     tone: 'warn',

@@ -11,6 +11,7 @@ import type { AgentResponse } from '../../platform/agent-client.ts'
 import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
 import type { Serving } from '../../platform/traffic/problems.ts'
 import { NODE_ID } from '../../raft/types.ts'
+import type { RolloutProblem } from '../rollouts/commands.ts'
 import type { SecretsProblem } from '../rotation/commands.ts'
 import { type OwnOpenings, problemsOf, problemsText } from '../secure/commands.ts'
 import { servingProblems } from '../traffic/commands.ts'
@@ -59,6 +60,8 @@ interface Status {
   readonly openings?: Partial<OwnOpenings> | null
   /** missing before version 1.2 */
   readonly secrets?: { readonly problems: readonly SecretsProblem[] } | null
+  /** missing before version 1.2 */
+  readonly rollouts?: { readonly problems: readonly RolloutProblem[] } | null
   /** missing before version 1.2 */
   readonly serving?: Serving | null
 }
@@ -227,7 +230,8 @@ async function status(context: Context, { config }: { readonly config?: string }
   const title = `leader: ${leader ?? 'unknown'} (according to ${first.me.id}); ${votersText(first, nodes)}`
   const openings = problemsOf(nodes.map(({ status }) => status?.openings))
   const secrets = problemsOf(nodes.map(({ status }) => status?.secrets))
-  const serving = servingProblems(nodes)
+  const rollouts = problemsOf(nodes.map(({ status }) => status?.rollouts))
+  const serving = [...servingProblems(nodes), ...rollouts]
   const problems = [...openings, ...secrets, ...serving]
   const lines = [
     title,

@@ -18,6 +18,8 @@ import {
   configSyncStatus,
 } from './status.ts'
 
+export { trialsOf } from './revisions/trials.ts'
+
 const STATUS_OF = { CONFLICT: 409, NO_REVISION: 404, FORBIDDEN: 403 } as const
 const HIDDEN = "shown on the agent's own port only"
 

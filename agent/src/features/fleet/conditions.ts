@@ -25,6 +25,7 @@ export interface Facts {
   readonly persistP99?: number
   readonly certificateDays?: number
   readonly openings?: readonly { readonly name: string; readonly risk: string }[]
+  readonly rollouts?: readonly { readonly name: string; readonly risk: string }[]
   readonly secrets?: readonly { readonly risk: string }[]
 }
 
@@ -87,6 +88,13 @@ function detailsOf(facts: Facts): readonly Detail[] {
     ...(facts.rules ? detailsOfRules(facts.rules) : []),
     ...(facts.openings ?? []).map(
       ({ name, risk }): Detail => ['RaftNginxOpening', true, `${name}: ${risk}`],
+    ),
+    ...(facts.rollouts ?? []).map(
+      ({ name, risk }): Detail => [
+        name === 'waiting' ? 'RaftNginxRolloutWaits' : 'RaftNginxRolloutWithdrawn',
+        true,
+        risk,
+      ],
     ),
     ...(facts.secrets ?? []).map(({ risk }): Detail => ['RaftNginxSecrets', true, risk]),
   ]

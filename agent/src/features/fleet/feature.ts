@@ -28,7 +28,14 @@ export const FLEET = {
   FleetView,
   Pick<
     FleetOptions,
-    'edgeCache' | 'configSync' | 'rules' | 'groups' | 'openings' | 'secrets' | 'visitors'
+    | 'edgeCache'
+    | 'configSync'
+    | 'rules'
+    | 'groups'
+    | 'openings'
+    | 'secrets'
+    | 'visitors'
+    | 'rollouts'
   >
 >
 

@@ -26,6 +26,8 @@ export type AlertName =
   | 'RaftNginxPoolDown'
   | 'RaftNginxSiteErrors'
   | 'RaftNginxSiteNotServed'
+  | 'RaftNginxRolloutWithdrawn'
+  | 'RaftNginxRolloutWaits'
 
 const part = z.object({ state: z.string(), index: z.number().nullable() }).nullable().default(null)
 

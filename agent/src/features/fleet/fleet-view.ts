@@ -50,6 +50,8 @@ const OF_CLUSTER: ReadonlySet<AlertName> = new Set([
   'RaftNginxDataUndecided',
   'RaftNginxLeaderChanges',
   'RaftNginxOpening',
+  'RaftNginxRolloutWithdrawn',
+  'RaftNginxRolloutWaits',
   'RaftNginxSecrets',
 ])
 

@@ -18,6 +18,7 @@ export interface RecorderOptions {
   readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
   readonly openings?: { problems(): NonNullable<Facts['openings']> }
   readonly secrets?: { problems(): NonNullable<Facts['secrets']> } | null
+  readonly rollouts?: { problems(): NonNullable<Facts['rollouts']> } | null
   readonly visitors?: { serving(): Serving } | null
 }
 
@@ -133,6 +134,7 @@ export class Recorder {
       rules: this.#options.rules?.report() ?? null,
       openings: this.#options.openings?.problems() ?? [],
       secrets: this.#options.secrets?.problems() ?? [],
+      rollouts: this.#options.rollouts?.problems() ?? [],
       isDiskShort: diskShort === 1,
       ...(expiry !== null && { certificateDays: (expiry * 1000 - now) / DAY_MS }),
     }

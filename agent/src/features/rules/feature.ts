@@ -12,11 +12,12 @@ import { RuleBook } from './rule-book.ts'
 import { ZoneSizes } from './zone-sizes.ts'
 
 export { writeLabels } from './first-labels.ts'
+export { isHuge } from './kinds/address-lists.ts'
 export { mayAccess, RuleRestorer } from './restoring.ts'
 export { Forbidden } from './rights.ts'
 export { authorOf, changeRules as writeRules, failureOf } from './routes.ts'
 export type { Author, RuleWrite } from './rule-writer.ts'
-export { BadRule } from './validation.ts'
+export { BadRule, splitName } from './validation.ts'
 export type { RuleBook }
 
 /** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */

@@ -7,6 +7,7 @@ import { accessorOf, checkPermission } from '../../http/permissions.ts'
 import { isRefusal, outcomeReply, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, firstFault, type Request, type RouteOf, route } from '../../http/route.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
+import { STAGING_HEADER } from '../../platform/rollouts/api-types.ts'
 import {
   CHANGES_MAX,
   IMPORTS_PATH,
@@ -209,6 +210,7 @@ export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>):
   return {
     accessor: accessorOf({ caller }),
     origin: originOf(request),
+    staging: request.incoming.headers[STAGING_HEADER.toLowerCase()]?.toString(),
     rights() {
       const rights = caller.rights()
       if (isRefusal(rights)) throw new Forbidden(rights.detail)

@@ -77,6 +77,8 @@ export type RuleWrite =
 export interface Author extends Recorded {
   /** of its token; null: it has none */
   readonly accessor: string | null
+  /** What the request says about stages, for the stager; unchecked. */
+  readonly staging?: string | undefined
   /** The write commits the staged change, with these further operations. Its rules are complete. */
   readonly commits?: readonly Operation[]
   /** At this moment. Null: all. @throws Forbidden */

@@ -21,6 +21,10 @@ import { TRAFFIC_ROUTES } from './routes.ts'
 import { Totals } from './totals.ts'
 import { scopesOf, View } from './view.ts'
 
+export { countOf, percentileOf, type Sums, slowerThan, totalOf } from './sums.ts'
+export { SETTLE_SECONDS } from './window.ts'
+export type { FleetTraffic }
+
 export interface Needs {
   readonly rules: RuleBook | null
   readonly gateway: { report(): GatewayReport } | null

@@ -20,15 +20,16 @@ import { finishInTurns } from '../../os/turns.ts'
 import { askAgent, MemberFailed, type Members } from '../../platform/members.ts'
 import type { Range } from '../../platform/traffic/api-types.ts'
 import type { ServingProblem } from '../../platform/traffic/problems.ts'
-import type { Catalog } from './catalog.ts'
+import { type Catalog, withCanaries } from './catalog.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
+import type { Reading } from './history/types.ts'
 import type { Intake } from './intake.ts'
 import { PART_PATH, type Part, part } from './part.ts'
 import { detailOf, overviewOf, type Survey } from './replies.ts'
 import type { Totals } from './totals.ts'
 import { type Query, View } from './view.ts'
-import { windowOf } from './window.ts'
+import { spanWindow, windowOf } from './window.ts'
 
 export interface TrafficOptions extends Members {
   readonly clock: Pick<Clock, 'wallMs'>
@@ -36,7 +37,7 @@ export interface TrafficOptions extends Members {
   readonly history: Pick<History, 'read'>
   readonly monitor: Monitor
   readonly totals: Totals
-  readonly intake: Pick<Intake, 'problem' | 'close'>
+  readonly intake: Pick<Intake, 'problem' | 'catchUp' | 'close'>
   catalog(): Promise<Catalog>
 }
 
@@ -122,6 +123,39 @@ export class FleetTraffic {
       ),
       failingServers: monitor.failingServers().filter(({ pool }) => view.hasPool(pool)),
     }
+  }
+
+  /**
+   * This gateway's sums of some pools, and of the sites that are named or use them.
+   * @param sites null: all
+   * @param spans Unix seconds by the clock of the member that asks, which shows `askedAt`
+   */
+  async ownSums(
+    {
+      sites,
+      pools,
+    }: { readonly sites: readonly string[] | null; readonly pools: readonly string[] },
+    spans: readonly (readonly [from: number, end: number])[],
+    askedAt: number,
+  ): Promise<Pick<Reading, 'rows' | 'lostSeconds'>[]> {
+    const { clock, history, intake, catalog } = this.#options
+    const now = clock.wallMs()
+    const skew = Math.abs(now - askedAt) < SKEW_MS_MIN ? 0 : Math.round((now - askedAt) / 1000)
+    await intake.catchUp()
+    const known = (await catalog()).pools
+    const users = pools.flatMap(pool => known.get(pool)?.sites ?? [])
+    const rows = [
+      { of: 'site', names: sites && [...new Set([...sites, ...users])] },
+      { of: 'pool', names: withCanaries(pools, known) },
+    ] as const
+    const readings: Reading[] = []
+    for (const [from, end] of spans) {
+      const window = spanWindow(from + skew, end + skew, now)
+      readings.push(
+        await history.read({ window, rows, curve: null, notes: null, isOverview: false }),
+      )
+    }
+    return readings
   }
 
   async #survey(query: Query, token: string | null): Promise<Survey> {

@@ -47,6 +47,12 @@ export class Intake {
     return this.#collector?.problem ?? null
   }
 
+  /** Takes all that nginx has written. */
+  async catchUp(): Promise<void> {
+    await this.#started
+    await this.#collector?.collect()
+  }
+
   async close(): Promise<void> {
     await this.#started
     await this.#collector?.close()

@@ -1,6 +1,6 @@
 /** The counts of some requests as one list of whole numbers, which is cheap to add, to send and to store. */
 import type { TrafficFigures } from '../../platform/traffic/api-types.ts'
-import { latencyQuantile } from './collect/latency.ts'
+import { bucketOf, latencyQuantile } from './collect/latency.ts'
 import type { Counts } from './collect/tally.ts'
 
 /** Indexed by `AT`. Zeros at the end are left out. */
@@ -51,6 +51,11 @@ export function totalOf(all: Iterable<readonly number[]>): Sums {
 export function percentileOf(quantile: number, sums: readonly number[]): number | null {
   const ms = latencyQuantile(quantile, sums.slice(AT.latency))
   return ms === null ? null : Math.round(ms * 10) / 10_000
+}
+
+/** Requests that are known to have taken longer. */
+export function slowerThan(ms: number, sums: readonly number[]): number {
+  return sums.slice(AT.latency + bucketOf(ms) + 1).reduce((sum, count) => sum + count, 0)
 }
 
 export function rateOf(count: number, seconds: number): number {

@@ -2,7 +2,7 @@
 import type { Range } from '../../platform/traffic/api-types.ts'
 
 /** nginx's buffer and the collector hold a request back this long. Newer seconds would show as a dip. */
-const SETTLE_SECONDS = 2
+export const SETTLE_SECONDS = 2
 
 /**
  * `span` is the length of the range. The history stores counts in steps of `fine` and of `coarse` seconds. A detailed
@@ -36,6 +36,12 @@ export function windowOf(range: Range, nowMs: number, isDetail: boolean): Window
   const from = Math.floor((end - span) / coarse) * coarse
   const [step, curveTier] = isDetail ? [fine, fine] : [small, coarse]
   return { from, end, step, steps: Math.round((end - from) / step), curveTier, sumTier: coarse }
+}
+
+/** One step. If it begins more than a minute ago, it has the steps of 10 s that begin within it. */
+export function spanWindow(from: number, end: number, nowMs: number): Window {
+  const tier = nowMs / 1000 - from > STEPS['1m'].span ? STEPS['1h'].fine : STEPS['1m'].fine
+  return { from, end, step: end - from, steps: 1, curveTier: tier, sumTier: tier }
 }
 
 export function positionOf({ from, step, steps }: Window, second: number): number {

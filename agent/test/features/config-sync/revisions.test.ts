@@ -10,7 +10,7 @@ import {
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { takenNames } from '../../../src/features/config-sync/companion/taken-names.ts'
-import { TrialWatch } from '../../../src/features/config-sync/revisions/upkeep.ts'
+import { conditionOf } from '../../../src/features/config-sync/revisions/trials.ts'
 import { run } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
 
@@ -238,21 +238,14 @@ t.test('a trial push leaves the keys alone; a stopped nginx is not done', async 
   t.match(await sync('push', a, '--wait'), { code: 1, stderr: 'node0: nginx is stopped' })
 })
 
-t.test('a trial push is promoted after an unbroken healthy period', async t => {
-  const ok = { state: 'ok', index: 7, tried: 7, error: null, toldMs: 0, runsCanaries: true }
-  const watch = new TrialWatch(7, 1_000, 0)
-  const judge = (now: number, changed = {}, failure: string | null = null) =>
-    watch.judge({ ...ok, ...changed }, now, async () => failure)
-  t.equal(await judge(0, { index: 6 }), 'wait')
-  t.equal(await judge(2_000), 'wait')
-  t.equal(await judge(3_000, {}, 'answers 502'), 'wait')
-  t.equal(await judge(3_500), 'wait')
-  t.equal(await judge(4_500, { toldMs: 900 }), 'wait')
-  t.equal(await judge(4_500), 'promote')
-  t.match(await judge(5_000, { state: 'rejected', error: 'typo' }), { withdraw: 'typo' })
-  t.match(await judge(5_000, { state: 'stopped' }), { withdraw: 'not running' })
-  t.equal(await judge(5_000, { state: 'silent' }), 'wait')
-  t.match(await judge(60_000, { state: 'silent' }), { withdraw: 'silent' })
+t.test('whether a gateway runs a trial push', async t => {
+  const ok = { state: 'ok', index: 7, tried: 7, error: null, toldMs: 900, runsCanaries: true }
+  const of = (changed = {}) => conditionOf({ ...ok, ...changed }, 7)
+  t.strictSame(of(), { kind: 'running', ageMs: 900 })
+  t.match(of({ index: 6 }), { kind: 'loading' })
+  t.match(of({ state: 'silent' }), { kind: 'loading', why: 'silent' })
+  t.match(of({ state: 'rejected', error: 'typo' }), { kind: 'failed', why: 'typo' })
+  t.match(of({ state: 'stopped' }), { kind: 'failed', why: 'not running' })
 })
 
 t.test("which servers take a name of the host's own site", async t => {

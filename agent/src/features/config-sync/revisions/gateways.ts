@@ -1,16 +1,11 @@
-/** Asks the members which configuration their nginx runs, and probes their sites. */
+/** Asks the members which configuration their nginx runs. */
 
-import { isIP } from 'node:net'
-import { messageOf } from '../../../lib/error-message.ts'
-import { openRequest, targetOf } from '../../../os/http-request.ts'
-import { parseHostPort } from '../../../os/sockets.ts'
 import { askAll, askOne, type Members, type Survey } from '../../../platform/members.ts'
 import type { ConfigSyncStatus } from '../status.ts'
 import { ConfigSyncRefusal } from './requests.ts'
 import type { RevisionNode } from './store.ts'
 
 const STATUS_MS = 2_000
-const PROBE_MS = 3_000
 
 /** What the agent of a member says about its companion. */
 export interface GatewayReport
@@ -64,14 +59,6 @@ export class Gateways {
     )
   }
 
-  /** Returns the first failure, or null. */
-  async probe(id: string, urls: readonly string[]): Promise<string | null> {
-    const host = parseHostPort(this.#member(id)?.address ?? '')?.host
-    if (host === undefined) return 'its address is unknown'
-    const results = await Promise.all(urls.map(url => probe(url, host)))
-    return results.find(result => result !== null) ?? null
-  }
-
   #survey(token: string | null): Survey<GatewayReport> {
     return {
       path: '/status',
@@ -91,23 +78,4 @@ export class Gateways {
 
 function without(state: string, error: string | null = null): GatewayReport {
   return { state, error, index: null, tried: null, toldMs: null }
-}
-
-/**
- * Requests the URL from `host`, whichever host the URL names: that name leads to any gateway of the fleet.
- * @returns why it has failed; null for a status below 400
- */
-async function probe(url: string, host: string): Promise<string | null> {
-  const parsed = new URL(url)
-  const target = targetOf(parsed)
-  const headers = { Host: parsed.host, 'User-Agent': 'raft-nginx canary' }
-  const name = isIP(target.host ?? '') === 0 && { servername: parsed.hostname }
-  const shown = parsed.origin + parsed.pathname
-  try {
-    const response = await openRequest({ ...target, ...name, host, headers, timeoutMs: PROBE_MS })
-    const { statusCode = 0 } = response.destroy()
-    return statusCode < 400 ? null : `${shown} answers ${statusCode}`
-  } catch (error) {
-    return `${shown}: ${messageOf(error)}`
-  }
 }

@@ -5,8 +5,9 @@
  *       conflicts.ts   would a push undo somebody's change?
  *       store.ts       revisions as records, written in one transaction with the configuration keys
  *       recording.ts   a revision is also a change in the cluster's history; way-back.ts undoes one
- *     upkeep.ts      in the background: records plain writes of keys, promotes or withdraws a trial push
- *       gateways.ts    what the nginx of each member runs, and whether its sites respond
+ *     upkeep.ts      in the background: records plain writes of keys
+ *     trials.ts      lets features/rollouts watch a trial push, and promote or withdraw it
+ *       gateways.ts    what the nginx of each member runs
  *
  * A trial push leaves the configuration keys alone: its edits are laid over them for one companion. So no other
  * gateway can get them early, whatever its version, and whichever process dies.

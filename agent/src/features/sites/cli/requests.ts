@@ -42,15 +42,21 @@ export async function readSite(
 
 /** @param body without `spec` it removes the site */
 export async function writeSite(
-  { client, preview }: Context,
+  context: Context,
   name: string,
   body: { readonly spec?: object; readonly [field: string]: unknown },
 ): Promise<SiteChanged> {
+  const { client, preview } = context
   const request = jsonRequest(body.spec ? 'PUT' : 'DELETE', pathOf(name), { ...body, preview })
   // The leader makes the preview, with the checks of the write.
   const patient = client.with({ mayWrite: true, timeoutMs: client.timeoutMs + WRITE_MS })
   const answer = await patient.send({ ...request, repeatable: true })
-  if (answer.status === 200) return parseBody(answer)
+  if (answer.status === 200) {
+    const changed = parseBody<SiteChanged>(answer)
+    // The response to a staged change is from before its rollout.
+    const isOld = changed.rollout !== undefined && changed.site !== null
+    return isOld ? { ...changed, site: await readSite(context, name) } : changed
+  }
   const error = answerError(answer)
   if (error.code !== 'BAD_SITE') throw error
   const lines = parseBody<{ errors: FieldError[] }>(answer).errors.map(

@@ -1,0 +1,25 @@
+/** Trial pushes, as features/rollouts drives them. */
+import type { Condition, Trials } from '../../../platform/rollouts/trials.ts'
+import type { GatewayReport } from './gateways.ts'
+import type { Revisions } from './revisions.ts'
+
+export function trialsOf(revisions: Revisions): Trials {
+  const { store, gateways } = revisions
+  return {
+    current: async () => (await store.head()).head.canary,
+    conditionOf: async node =>
+      conditionOf(await gateways.report(node, revisions.trialSecret), await store.trialIndex(node)),
+    finish: (id, failure) => revisions.finishTrial(id, failure),
+  }
+}
+
+/** @param goal log index from which the gateway has the trial push's configuration */
+export function conditionOf(report: GatewayReport, goal: number): Condition {
+  const { state, index, tried, error, toldMs, runsCanaries = false } = report
+  if (state === 'stopped') return { kind: 'failed', why: 'nginx is not running' }
+  if (state === 'rejected' && (tried ?? 0) >= goal) return { kind: 'failed', why: error ?? state }
+  if (runsCanaries && ['ok', 'pending'].includes(state) && (index ?? 0) >= goal)
+    return { kind: 'running', ageMs: toldMs ?? 0 }
+  const cause = error ?? `its state is ${state}`
+  return { kind: 'loading', why: `it does not run the configuration: ${cause}` }
+}

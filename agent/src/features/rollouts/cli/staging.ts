@@ -1,0 +1,122 @@
+/**
+ * `--staged`, for all commands that write sites, pools or rules. The client holds the response to a staged write back until its
+ * rollout is completed. So a command goes on as after any other write, and knows nothing of stages.
+ */
+import { InvalidArgumentError, Option, type OptionValues } from 'commander'
+import type { AroundWrite } from '../../../cli/client.ts'
+import type { Command } from '../../../cli/command.ts'
+import { usageError } from '../../../cli/command-error.ts'
+import { type Context, parseList, parseSeconds } from '../../../cli/context.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import {
+  probeUrl,
+  SIGNALS,
+  type Signal,
+  STAGING_HEADER,
+  type Staging,
+} from '../../../platform/rollouts/api-types.ts'
+import { awaitGateways, follow, readRollouts, requireCompleted } from './follow.ts'
+import { stateText } from './text.ts'
+
+/** Commands among the sites and rules whose writes are never staged. */
+const AT_ONCE = ['purge', 'gateway', 'compile', 'register', 'deregister']
+const HINT = 'With --staged the change goes to one gateway first: see "raft-nginx rollout --help".'
+
+/** @param groups the commands of sites, pools and rules */
+export function addStagingOptions(program: Command, groups: readonly Command[]): void {
+  const detail = (flags: string, description: string): Option =>
+    new Option(flags, `with --staged: ${description}`)
+  program
+    .option('--staged', 'a change of sites, pools or rules goes to one gateway, a tenth, then all')
+    .option('--no-staged', 'it goes to all at once, also if stages are the default')
+    .addOption(
+      detail('--stage-time <seconds>', 'how long each stage is watched').argParser(parseSeconds),
+    )
+    .addOption(detail('--stage-first <gateway>', 'where it begins'))
+    .addOption(
+      detail('--stage-probe <url>', 'must get a status below 400; may be repeated').argParser(
+        parseProbe,
+      ),
+    )
+    .addOption(
+      detail('--stage-expect <list>', `intended differences: ${SIGNALS.join(', ')}`).argParser(
+        parseSignals,
+      ),
+    )
+  const stageable = new Set<unknown>(groups.flatMap(writersOf))
+  for (const command of groups.flatMap(writersOf)) command.addHelpText('after', `\n${HINT}`)
+  program.hook('preAction', (_, command) => {
+    if (stageable.has(command) || !stagingOf(program.opts())?.staged) return
+    const hint = command.parent?.name() === 'config-sync' ? '; nginx files have --canary' : ''
+    throw usageError(`"${command.name()}" cannot go out in stages${hint}`)
+  })
+}
+
+function writersOf(command: Command): Command[] {
+  if (AT_ONCE.includes(command.name())) return []
+  return [
+    ...(command.effect === 'writes' ? [command] : []),
+    ...command.subcommands.flatMap(writersOf),
+  ]
+}
+
+function parseProbe(text: string, earlier: readonly string[] = []): readonly string[] {
+  if (probeUrl.safeParse(text).success) return [...earlier, text]
+  throw new InvalidArgumentError('It must be an http:// or https:// URL.')
+}
+
+function parseSignals(text: string, earlier: readonly string[] = []): readonly string[] {
+  const all = parseList(text, earlier)
+  if (all.every(word => SIGNALS.includes(word as Signal))) return all
+  throw new InvalidArgumentError(`It must be some of ${SIGNALS.join(', ')}.`)
+}
+
+/** Null: the cluster's default decides. */
+function stagingOf(options: OptionValues): Staging | null {
+  const { staged, stageTime, stageFirst: first, stageProbe: probes, stageExpect: expect } = options
+  const details = { seconds: stageTime && stageTime / 1000, first, probes, expect }
+  if (Object.values(details).every(value => value === undefined))
+    return staged === undefined ? null : { staged }
+  if (staged === false) throw usageError('--no-staged contradicts the options --stage-…')
+  return { staged: true, ...details }
+}
+
+/** @param options the global ones */
+export function stagedWrites(
+  options: OptionValues,
+  output: Pick<Context, 'stderr' | 'json'>,
+): AroundWrite {
+  const staging = stagingOf(options)
+  const header = staging && { [STAGING_HEADER]: encodeURIComponent(JSON.stringify(staging)) }
+  const { preview } = options
+  let isChecked = false
+  return async (client, request, send) => {
+    const follower = { ...output, client }
+    // An older agent would ignore the header, and send the change to everybody.
+    if (staging?.staged && !isChecked) await readRollouts(follower)
+    isChecked = true
+    const answer = await send({ ...request, headers: { ...request.headers, ...header } })
+    const id = answer.status === 200 ? rolloutIn(answer.body) : null
+    if (id === null || preview) return answer
+    const say = (line: string) => output.json || output.stderr.write(`rollout ${id}: ${line}\n`)
+    say('the change goes out in stages, also if this command ends')
+    const ended = await follow(follower, id)
+    await requireCompleted(follower, ended)
+    await awaitGateways(follower, ({ rules }) => rules !== null && rules.problem === '')
+    say(stateText(ended))
+    return answer
+  }
+}
+
+interface Written {
+  readonly rollout?: unknown
+  /** of an import */
+  readonly counts?: Written
+}
+
+function rolloutIn(body: Buffer): number | null {
+  if (!body.includes('"rollout"')) return null
+  const json = parsedOrNull(() => JSON.parse(body.toString()) as Written)
+  const id = json?.rollout ?? json?.counts?.rollout
+  return typeof id === 'number' ? id : null
+}

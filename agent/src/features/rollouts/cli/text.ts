@@ -1,0 +1,49 @@
+/** What the commands say about a rollout. */
+import { formatTable } from '../../../cli/context.ts'
+import type { Figures, RolloutList } from '../../../platform/rollouts/api-types.ts'
+import { gatewaysText } from '../../../platform/rollouts/words.ts'
+
+export type Listed = RolloutList['rollouts'][number]
+
+/** Such as `stage 1 of 3 on gw2`. */
+export function stageText(rollout: Omit<Listed, 'progress'>): string {
+  const { stage, stages, gateways } = rollout
+  if (gateways.length === 0) return 'no gateway has it yet'
+  return `stage ${stage} of ${stages.length} on ${gatewaysText(rollout)}`
+}
+
+/** One line, without the rollout's number. */
+export function stateText(rollout: Listed): string {
+  const { state, reason, seconds, progress, gateways } = rollout
+  if (state === 'completed') return `completed, on all gateways${reason && ` (${reason})`}`
+  if (state === 'withdrawn')
+    return `withdrawn${gateways.length > 0 ? ` from ${gatewaysText(rollout)}` : ''}: ${reason}`
+  if (state === 'waiting') return `waiting, ${stageText(rollout)}: ${progress?.note ?? reason}`
+  if (progress === null) return stageText(rollout)
+  const { watchedSeconds, changed, note } = progress
+  return `${stageText(rollout)}, ${watchedSeconds} of ${seconds} s, ${changed.requests} requests: ${note}`
+}
+
+export function detailText(rollout: Listed): string {
+  const { id, summary, author, startedAt, stages, progress } = rollout
+  const lines = [
+    `rollout ${id}: ${summary}, by ${author}, ${new Date(startedAt).toISOString()}`,
+    stateText(rollout),
+  ]
+  if (progress === null) return lines.join('\n')
+  const table = formatTable([
+    ['', 'gateways', 'requests', 'errors', 'refusals', 'redirects', '4xx', 'p95'],
+    rowOf('changed', progress.changed),
+    rowOf('unchanged', progress.unchanged),
+  ])
+  return [...lines, `gateways in each stage: ${stages.join(', ')}`, '', table].join('\n')
+}
+
+function rowOf(name: string, figures: Figures): string[] {
+  const { gateways, requests, errors, refusals, redirects, missing, p95 } = figures
+  const percent = (count: number): string =>
+    requests === 0 ? '-' : `${((100 * count) / requests).toFixed(1)} %`
+  const latency = p95 === null ? '-' : `${Math.round(1000 * p95)} ms`
+  const shares = [errors, refusals, redirects, missing].map(percent)
+  return [name, `${gateways}`, `${requests}`, ...shares, latency]
+}

@@ -1,0 +1,152 @@
+/** `raft-nginx rollout` */
+import { Argument } from 'commander'
+import { reportChange } from '../../cli/changes.ts'
+import { jsonRequest, parseBody } from '../../cli/client.ts'
+import type { Command } from '../../cli/command.ts'
+import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
+import {
+  type Context,
+  formatTable,
+  parseCount,
+  parseSeconds,
+  printResult,
+} from '../../cli/context.ts'
+import {
+  ABORT_PATH,
+  DEFAULT_PATH,
+  isUnderWay,
+  PROMOTE_PATH,
+  type Rollout,
+  STAGE_SECONDS,
+} from '../../platform/rollouts/api-types.ts'
+import { defaultText } from '../../platform/rollouts/words.ts'
+import { awaitGateways, follow, readRollouts, requireGone, unsettled } from './cli/follow.ts'
+import { detailText, type Listed, stateText } from './cli/text.ts'
+
+export { addStagingOptions, stagedWrites } from './cli/staging.ts'
+export type { RolloutProblem } from './problems.ts'
+
+const EPILOGUE = `
+With --staged, a change of sites, pools or rules goes to one gateway, then to a
+tenth, then to all. The leader watches each stage for ${STAGE_SECONDS} s, and withdraws the
+change if visitors fare worse there than at the other gateways.
+
+Such a command, and "rollout status", end with the exit status
+  0  the change is on all gateways
+  1  it was withdrawn
+  3  it is under way, or waits for more traffic or for you
+
+Examples:
+  raft-nginx apply sites.yaml --staged
+  raft-nginx site set new.example --to 10.0.0.8:80 --staged --stage-probe http://new.example/
+  raft-nginx redirect set shop.example/old /new --staged --stage-expect redirects
+  raft-nginx rollout status`
+
+export function addRolloutCommands(program: Command): void {
+  const group = program
+    .command('rollout')
+    .description('watch, promote or abort a change that goes out in stages')
+    .addHelpText('after', EPILOGUE)
+  const withId = (name: string, description: string, usual: string): Command =>
+    group
+      .command(name)
+      .description(description)
+      .argument('[id]', `number of the rollout (default: ${usual})`, parseCount)
+  withId('show', 'show its stage, and the traffic at changed and unchanged gateways', 'the newest')
+    .alias('status')
+    .option('--wait', 'wait until it has ended, or needs a person')
+    .reads(status)
+  group.command('list').description('list the last rollouts').reads(list)
+  withId('promote', 'take it to its next stage, without a verdict', 'the one under way')
+    .option('--all', 'to all gateways')
+    .writes(promote)
+  withId('abort', 'withdraw it', 'the one under way').writes(abort)
+  group
+    .command('default')
+    .description('show or set whether changes go out in stages without --staged')
+    .addArgument(new Argument('[mode]', 'how changes go out').choices(['staged', 'at-once']))
+    .option('--time <seconds>', 'how long each stage is watched', parseSeconds)
+    .examples('raft-nginx rollout default staged --time 120')
+    .writes(setDefault)
+}
+
+async function status(context: Context, id: number | undefined, options: { wait?: boolean }) {
+  const { rollouts, default: usual } = await readRollouts(context)
+  const found = rollouts.find(each => (id === undefined ? isUnderWay(each) : each.id === id))
+  if (id !== undefined && found === undefined) throw noSuchRollout(id)
+  const first = found ?? rollouts[0]
+  if (first === undefined)
+    return printResult(context, null, `there has been no rollout; ${defaultText(usual)}`)
+  const rollout = options.wait ? await follow(context, first.id) : first
+  printResult(context, rollout, detailText(rollout))
+  // The text has already shown the reason.
+  if (isUnderWay(rollout)) throw unsettled('')
+  if (rollout.state === 'withdrawn') throw new CommandError(EXIT.failed, '', null)
+}
+
+async function list(context: Context): Promise<void> {
+  const all = await readRollouts(context)
+  const rows = all.rollouts.map(each => {
+    const { id, startedAt, author, summary } = each
+    return [`${id}`, new Date(startedAt).toISOString(), author, summary, stateText(each)]
+  })
+  const table = formatTable([['ID', 'STARTED', 'AUTHOR', 'CHANGE', 'STATE'], ...rows])
+  printResult(context, all, `${table}\n${defaultText(all.default)}`)
+}
+
+async function promote(context: Context, wanted: number | undefined, { all }: { all?: boolean }) {
+  const before = await find(context, wanted)
+  const { id, stage, stages } = before
+  if (context.preview) {
+    const goal = all || stage + 1 >= stages.length ? 'all' : stages[stage]
+    return reportChange(context, { summary: [`would take rollout ${id} to ${goal} gateways`] })
+  }
+  const rollout = await post(context, PROMOTE_PATH, { id, stage, all })
+  const isEverywhere = rollout.state === 'completed' && rollout.of === 'rules'
+  const lacking = isEverywhere ? await awaitGateways(context, ({ rules }) => rules !== null) : []
+  reportChange(context, { json: rollout, summary: [`rollout ${id}: ${stateText(rollout)}`] })
+  if (lacking.length > 0)
+    throw unsettled(['stored, but not in force everywhere:', ...lacking].join('\n'))
+}
+
+async function abort(context: Context, wanted: number | undefined): Promise<void> {
+  const { id, summary } = await find(context, wanted)
+  if (context.preview)
+    return reportChange(context, { summary: [`would withdraw rollout ${id}: ${summary}`] })
+  const rollout = await post(context, ABORT_PATH, { id })
+  const text = `rollout ${id}: ${stateText(rollout)}`
+  await requireGone(context, rollout, text)
+  reportChange(context, { json: rollout, summary: [text] })
+}
+
+async function setDefault(context: Context, mode: string | undefined, { time }: { time?: number }) {
+  const { default: before } = await readRollouts(context)
+  if (mode === undefined && time === undefined)
+    return printResult(context, before, defaultText(before))
+  const staged = mode === undefined ? before.staged : mode === 'staged'
+  const after = { staged, seconds: time === undefined ? before.seconds : time / 1000 }
+  if (!context.preview)
+    await context.client.expect({ ...jsonRequest('PUT', DEFAULT_PATH, after), repeatable: true })
+  const verb = context.preview ? 'would set' : 'set'
+  reportChange(context, { json: after, summary: [`${verb} the default: ${defaultText(after)}`] })
+}
+
+async function find(context: Context, id: number | undefined): Promise<Listed> {
+  const { rollouts } = await readRollouts(context)
+  const found = rollouts.find(each => (id === undefined ? isUnderWay(each) : each.id === id))
+  if (found && context.preview && !isUnderWay(found))
+    throw failure(`rollout ${found.id} is ${stateText(found)}`)
+  if (found !== undefined) return found
+  if (id !== undefined) throw noSuchRollout(id)
+  const last = rollouts[0] ? `; rollout ${rollouts[0].id} is ${stateText(rollouts[0])}` : ''
+  throw failure(`no rollout is under way${last}`)
+}
+
+function noSuchRollout(id: number): CommandError {
+  return failure(`there is no rollout ${id}; "raft-nginx rollout list" has those that are kept`)
+}
+
+async function post({ client }: Context, path: string, body: object): Promise<Listed> {
+  const answer = await client.expect({ ...jsonRequest('POST', path, body), repeatable: true })
+  return { ...parseBody<Rollout>(answer), progress: null }
+}

@@ -1,0 +1,203 @@
+/** The traffic of one stage, as the leader has collected it. Pure; `judge.ts` draws the conclusions. */
+import type { Figures, Progress, Signal } from '../../platform/rollouts/api-types.ts'
+import { countOf, percentileOf, type Sums, totalOf } from '../traffic/feature.ts'
+import {
+  COUNTED,
+  type Counted,
+  doubtIn,
+  type Evidence,
+  type Finding,
+  harmIn,
+  type Stretch,
+  shareOf,
+} from './judge.ts'
+import { type Pace, paceOf, requestsDue } from './pace.ts'
+import { Dispersion } from './statistics.ts'
+
+/** What one gateway has counted in some seconds, by subject: `site NAME`, `pool NAME` or `ALL`. */
+export type Reading = Readonly<Record<string, Sums>>
+
+/** The readings of the same seconds, by gateway. */
+export interface Slice {
+  readonly seconds: number
+  readonly changed: ReadonlyMap<string, Reading>
+  readonly unchanged: ReadonlyMap<string, Reading>
+}
+
+/** By gateway: steps of `STEP_SECONDS` before the change, the newest first. */
+export type Baseline = ReadonlyMap<string, readonly Reading[]>
+
+/** The subject that sums up the affected traffic. */
+export const ALL = 'the affected traffic'
+/** A stage needs so many requests at the changed gateways, and some of them in its last third. */
+export const REQUESTS_MIN = 30
+const LATE_REQUESTS_MIN = 5
+/** Further subjects are judged only as a part of `ALL`. */
+export const SUBJECTS_MAX = 200
+const SLICES_MAX = 600
+
+const NOTHING: Stretch = { changed: [], unchanged: [], due: 0 }
+
+interface Track {
+  /** running sums, one for each of `#times` */
+  readonly sums: Stretch[]
+  readonly dispersions: ReadonlyMap<Counted, Dispersion>
+  /** by gateway */
+  readonly before: ReadonlyMap<string, Sums>
+  /** by gateway; missing if its traffic was too thin or fitful */
+  readonly paces: ReadonlyMap<string, Pace>
+}
+
+export class Comparison {
+  readonly #baseline: Baseline
+  readonly #intended: readonly Signal[]
+  readonly #tracks = new Map<string, Track>()
+  /** seconds since the beginning, at which slices have ended */
+  readonly #times = [0]
+  #last: Slice = { seconds: 0, changed: new Map(), unchanged: new Map() }
+
+  constructor(baseline: Baseline, intended: readonly Signal[]) {
+    this.#baseline = baseline
+    this.#intended = intended
+    this.#track(ALL)
+  }
+
+  add(slice: Slice): void {
+    for (const reading of [...slice.changed.values(), ...slice.unchanged.values()])
+      for (const subject of Object.keys(reading)) this.#track(subject)
+    this.#last = slice
+    const dropped = this.#times.push(this.#now + slice.seconds) > SLICES_MAX ? 1 : 0
+    this.#times.splice(0, dropped)
+    for (const [subject, track] of this.#tracks) {
+      extend(track, subject, slice)
+      track.sums.splice(0, dropped)
+    }
+  }
+
+  harm(): Finding | null {
+    return this.#find(harmIn)
+  }
+
+  doubt(): Finding | null {
+    return this.#find(doubtIn)
+  }
+
+  /**
+   * What had too few requests in the last seconds; null if nothing had.
+   * @param needs the subjects of each entry count together
+   */
+  lack(needs: readonly (readonly string[])[], seconds: number): string | null {
+    // Where fewer requests are intended, the unchanged gateways show that there are visitors.
+    const sides = this.#intended.includes('rate') ? SIDES : SIDES.slice(0, 1)
+    const requestsOf = (subjects: readonly string[], from: number): number =>
+      subjects
+        .flatMap(subject => sides.map(side => this.#stretch(subject, from, 0)[side]))
+        .reduce((sum, sums) => sum + countOf(sums, 'requests'), 0)
+    const lacking = needs.flatMap(subjects => {
+      const [all, late] = [requestsOf(subjects, seconds), requestsOf(subjects, seconds / 3)]
+      if (all < REQUESTS_MIN)
+        return `${subjects[0]} had ${all} of the ${REQUESTS_MIN} requests needed`
+      return late < LATE_REQUESTS_MIN ? `${subjects[0]} has fallen silent` : []
+    })
+    const more = lacking.length > 3 ? `, and ${lacking.length - 3} more have too few` : ''
+    return lacking.length === 0 ? null : lacking.slice(0, 3).join(', ') + more
+  }
+
+  figures(): Pick<Progress, 'changed' | 'unchanged'> {
+    const { changed, unchanged } = this.#tracks.get(ALL)?.sums.at(-1) ?? NOTHING
+    return {
+      changed: figuresOf(changed, this.#last.changed.size),
+      unchanged: figuresOf(unchanged, this.#last.unchanged.size),
+    }
+  }
+
+  get #now(): number {
+    return this.#times.at(-1) ?? 0
+  }
+
+  #track(subject: string): void {
+    if (this.#tracks.has(subject) || this.#tracks.size > SUBJECTS_MAX) return
+    const [before, paces] = [new Map<string, Sums>(), new Map<string, Pace>()]
+    for (const [gateway, readings] of this.#baseline) {
+      const steps = readings.map(reading => reading[subject] ?? [])
+      const pace = paceOf(steps)
+      before.set(gateway, totalOf(steps))
+      if (pace !== null) paces.set(gateway, pace)
+    }
+    const dispersions = new Map(COUNTED.map(signal => [signal, new Dispersion()]))
+    this.#tracks.set(subject, { sums: this.#times.map(() => NOTHING), dispersions, before, paces })
+  }
+
+  /** A site or pool is named rather than `ALL`, which is tracked first. */
+  #find(judge: typeof harmIn): Finding | null {
+    const [all, ...others] = this.#tracks
+    for (const [subject, track] of all ? [...others, all] : []) {
+      const beforeAt = (side: Side): Sums =>
+        totalOf([...this.#last[side].keys()].map(gateway => track.before.get(gateway) ?? []))
+      const evidence: Evidence = {
+        seconds: this.#now - (this.#times[0] ?? 0),
+        before: { changed: beforeAt('changed'), unchanged: beforeAt('unchanged') },
+        stretch: (from, to) => this.#stretch(subject, from, to),
+        clump: signal => track.dispersions.get(signal)?.clump ?? 1,
+      }
+      // Requests may be meant to go to another pool.
+      const found = judge(evidence, [...this.#intended, ...(isPool(subject) ? RATE : [])])
+      if (found !== null) return { ...found, text: `${subject}: ${found.text}` }
+    }
+    return null
+  }
+
+  #stretch(subject: string, from: number, to: number): Stretch {
+    const sums = this.#tracks.get(subject)?.sums ?? []
+    const [first, last] = [from, to].map(ago => {
+      const at = this.#times.findLastIndex(time => time <= this.#now - ago)
+      return sums[Math.max(0, at)] ?? NOTHING
+    }) as [Stretch, Stretch]
+    const between = (side: Side): Sums => last[side].map((n, at) => n - (first[side][at] ?? 0))
+    return {
+      changed: between('changed'),
+      unchanged: between('unchanged'),
+      due: last.due - first.due,
+    }
+  }
+}
+
+const SIDES = ['changed', 'unchanged'] as const
+type Side = (typeof SIDES)[number]
+const RATE = ['rate'] as const
+
+export function isPool(subject: string): boolean {
+  return subject.startsWith('pool ')
+}
+
+function extend({ sums, dispersions, paces }: Track, subject: string, slice: Slice): void {
+  const last = sums.at(-1) ?? NOTHING
+  const at = (side: Side) => [...slice[side].values()].map(reading => reading[subject] ?? [])
+  const [changed, unchanged] = [at('changed'), at('unchanged')]
+  for (const [signal, dispersion] of dispersions)
+    dispersion.add(unchanged.map(own => shareOf(signal, own)))
+  const pacedAt = (side: Side) =>
+    Array.from(slice[side], ([gateway, own]) => ({
+      now: own[subject] ?? [],
+      pace: paces.get(gateway),
+    }))
+  const due = requestsDue(pacedAt('changed'), pacedAt('unchanged'), slice.seconds)
+  sums.push({
+    changed: totalOf([last.changed, ...changed]),
+    unchanged: totalOf([last.unchanged, ...unchanged]),
+    due: last.due + due,
+  })
+}
+
+function figuresOf(sums: Sums, gateways: number): Figures {
+  const partOf = (signal: Counted): number => shareOf(signal, sums).part
+  return {
+    gateways,
+    requests: countOf(sums, 'requests'),
+    errors: partOf('errors'),
+    refusals: partOf('refusals'),
+    redirects: partOf('redirects'),
+    missing: partOf('missing'),
+    p95: percentileOf(0.95, sums),
+  }
+}

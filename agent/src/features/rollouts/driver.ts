@@ -1,0 +1,143 @@
+/** The leader's job: once a second, it takes each rollout a step further. */
+import { setTimeout as pause } from 'node:timers/promises'
+import type { NodeApi } from '../../node/node-api.ts'
+import type { Clock } from '../../os/clock.ts'
+import { restoredIndex } from '../../platform/restored.ts'
+import { isUnderWay, type Progress } from '../../platform/rollouts/api-types.ts'
+import type { Trial, Trials } from '../../platform/rollouts/trials.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import type { Moves, Person } from './moves.ts'
+import type { ConditionOf, Observer, Watch } from './observer.ts'
+import { conditionOf } from './sample.ts'
+import { stagesFor } from './stages.ts'
+import type { StoredRollout } from './store.ts'
+
+export interface DriverOptions {
+  readonly node: Pick<NodeApi<never, unknown>, 'status'>
+  readonly book: Pick<RuleBook, 'staged' | 'groups' | 'current'>
+  readonly trials: Trials | null
+  readonly moves: Moves
+  readonly observer: Observer
+  readonly clock: Pick<Clock, 'now' | 'wallMs'>
+  /** as this member has applied them */
+  read(): Promise<{ readonly all: readonly StoredRollout[]; readonly trial: Trial | null }>
+}
+
+const STEP_MS = 1_000
+/** After so long without a gateway that could take it, a rollout says that it waits. */
+const SEARCH_MS = 10_000
+
+export class Driver {
+  readonly #options: DriverOptions
+  /** by rollout */
+  readonly #watches = new Map<number, { readonly stage: number; readonly watch: Watch }>()
+
+  constructor(options: DriverOptions) {
+    this.#options = options
+  }
+
+  progressOf({ id, stage }: StoredRollout): Progress | null {
+    const known = this.#watches.get(id)
+    return known?.stage === stage ? known.watch.stage.progress : null
+  }
+
+  async hasWork(): Promise<boolean> {
+    const { all, trial } = await this.#options.read()
+    return trial?.state === 'running' || all.some(each => isUnderWay(each) || each.unlogged)
+  }
+
+  async run(signal: AbortSignal): Promise<void> {
+    try {
+      while (!signal.aborted && (await this.hasWork())) {
+        const next = pause(STEP_MS, null, { signal, ref: false }).catch(() => {})
+        if (!(await this.#step())) await next
+      }
+    } finally {
+      this.#watches.clear()
+    }
+  }
+
+  /** To the next stage, or to all after the last that is watched. @returns whether it has moved */
+  async advance(rollout: StoredRollout, remark: string, by: Person): Promise<boolean> {
+    const { moves, observer } = this.#options
+    const { stage, stages, gateways } = rollout
+    if (stage + 1 >= stages.length) return moves.complete(rollout, remark, by)
+    const others = this.#concerned(rollout).filter(node => !gateways.includes(node))
+    const { serving } = await observer.rank(rollout, others)
+    const wider = [...gateways, ...serving].slice(0, stages[stage])
+    return moves.widen(rollout, { gateways: wider, stages, stage: stage + 1 })
+  }
+
+  /** @returns whether something has moved */
+  async #step(): Promise<boolean> {
+    const { node, book, moves, read } = this.#options
+    await book.current()
+    const { all, trial } = await read()
+    if (trial?.state === 'running' && !all.some(each => each.trial === trial.id))
+      return moves.adopt(trial, all, node.status().members.length)
+    const steps = all.map(rollout => {
+      if (isUnderWay(rollout)) return this.#stepOf(rollout, all, trial)
+      this.#watches.delete(rollout.id)
+      return rollout.unlogged ? moves.log(rollout, rollout.unlogged) : false
+    })
+    return (await Promise.all(steps)).includes(true)
+  }
+
+  async #stepOf(
+    rollout: StoredRollout,
+    all: readonly StoredRollout[],
+    trial: Trial | null,
+  ): Promise<boolean> {
+    const { node, moves, clock } = this.#options
+    if (rollout.of === 'files' && (trial?.id !== rollout.trial || trial?.state !== 'running'))
+      return moves.close(rollout)
+    if (rollout.index < restoredIndex(node.status()))
+      return moves.withdraw(rollout, 'the cluster was restored from a backup', null)
+    if (rollout.gateways.length === 0) return this.#begin(rollout)
+    const { kind, why } = await (await this.#watchOf(rollout, all)).step(clock.now())
+    if (kind === 'withdraw') return moves.withdraw(rollout, why, null)
+    if (kind === 'pass') return this.advance(rollout, why, null)
+    return kind === 'hold' && rollout.state === 'running' && moves.hold(rollout, why)
+  }
+
+  /** The write does not wait for this choice: it would hold up a ban. */
+  async #begin(rollout: StoredRollout): Promise<boolean> {
+    const { moves, observer, clock } = this.#options
+    const { serving, unfit, gateways } = await observer.rank(rollout, this.#concerned(rollout))
+    const first = serving.find(node => node === (rollout.first ?? node))
+    if (first !== undefined)
+      return moves.widen(rollout, { gateways: [first], stages: stagesFor(gateways), stage: 1 })
+    if (rollout.state === 'waiting' || clock.wallMs() < rollout.startedAt + SEARCH_MS) return false
+    const causes = unfit.slice(0, 3).join('; ') || 'its group is empty'
+    return moves.hold(rollout, `no gateway can try it (${causes})`)
+  }
+
+  async #watchOf(rollout: StoredRollout, all: readonly StoredRollout[]): Promise<Watch> {
+    const { id, stage } = rollout
+    const known = this.#watches.get(id)
+    if (known?.stage === stage) return known.watch
+    const trying = all.filter(isUnderWay).flatMap(({ gateways }) => gateways)
+    const others = this.#concerned(rollout).filter(node => !trying.includes(node))
+    const watch = await this.#options.observer.watch(rollout, others, all, this.#judgeOf(rollout))
+    this.#watches.set(id, { stage, watch })
+    return watch
+  }
+
+  #judgeOf(rollout: StoredRollout): ConditionOf {
+    const { trials } = this.#options
+    if (rollout.of === 'files' && trials) return node => trials.conditionOf(node)
+    // The record has changed together with the rules of these gateways, and since then at most to say that it waits.
+    const index = Math.min(rollout.index, this.#options.book.staged.current?.index ?? Infinity)
+    return (_, own, known) =>
+      typeof own === 'string'
+        ? { kind: 'loading', why: own }
+        : conditionOf(own, { ...rollout, index }, known)
+  }
+
+  /** The members to which the change applies. */
+  #concerned({ of }: StoredRollout): string[] {
+    const { node, book } = this.#options
+    const group = of === 'rules' ? book.staged.current?.group : null
+    return node.status().members.flatMap(({ id }) => (book.groups.isIn(id, group) ? id : []))
+  }
+}

@@ -1,0 +1,62 @@
+/** Changes that go out in stages. `rollouts.ts` has the overview. */
+import { cameThroughGateway } from '../../http/access.ts'
+import { checkPermission } from '../../http/permissions.ts'
+import { refuse } from '../../http/reply.ts'
+import { isUnderWay } from '../../platform/rollouts/api-types.ts'
+import type { Trials } from '../../platform/rollouts/trials.ts'
+import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
+import type { Feature } from '../feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import type { FleetTraffic } from '../traffic/feature.ts'
+import { ownRollouts, PROBLEM_NAMES } from './problems.ts'
+import { RolloutRefusal, Rollouts } from './rollouts.ts'
+import { ROLLOUT_ROUTES } from './routes.ts'
+import { withdrawalsOf } from './store.ts'
+
+export interface Needs {
+  readonly rules: RuleBook | null
+  readonly traffic: FleetTraffic | null
+  readonly gateway: { report(): GatewayReport } | null
+  readonly trials: Trials | null
+}
+
+const STATUS_OF = { NOT_FOUND: 404, CONFLICT: 409, FORBIDDEN: 403 } as const
+
+export const ROLLOUTS: Feature<Rollouts, Needs> = {
+  routes: ROLLOUT_ROUTES,
+  start(agent, { rules: book, traffic, ...rest }) {
+    const { machine } = agent
+    if (machine.kind !== 'keys' || book === null || traffic === null) return null
+    return new Rollouts(agent, { ...rest, book, traffic, feed: machine.changes })
+  },
+  serving: (rollouts, { closing }) => closing.addEventListener('abort', rollouts.start()),
+  off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
+  replyFor: error =>
+    error instanceof RolloutRefusal
+      ? refuse(STATUS_OF[error.code], error.code, error.message)
+      : null,
+  status: {
+    field: 'rollouts',
+    schema: ownRollouts.describe('Only for monitors and admins, and not through a gateway.'),
+    of(rollouts, { incoming, caller }) {
+      const isHidden =
+        cameThroughGateway(incoming) || checkPermission(caller, 'monitor', new Map()) !== null
+      return { problems: isHidden ? [] : rollouts.problems() }
+    },
+  },
+  metrics(rollouts, into) {
+    const { known } = rollouts
+    const found = rollouts.problems().map(({ name }) => name)
+    into.gauge('rollouts_under_way', 'Rollouts that run or wait.', known.filter(isUnderWay).length)
+    into.counter(
+      'rollouts_withdrawn_total',
+      'Rollouts that the leader has withdrawn by itself, in the whole cluster.',
+      withdrawalsOf(known),
+    )
+    const help = '1 while a rollout waits for a person, or for an hour after a withdrawal.'
+    into.gauges(
+      { name: 'rollout_problem', help, labels: ['name'] },
+      PROBLEM_NAMES.map(name => [Number(found.includes(name)), { name }]),
+    )
+  },
+}

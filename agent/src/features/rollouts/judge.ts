@@ -1,0 +1,197 @@
+/**
+ * Whether the visitors of one site or pool fare worse at the changed gateways. Pure.
+ *
+ * A share, such as that of errors, is worse if its lower bound exceeds, by a margin, the upper bound at the unchanged gateways in the
+ * same seconds. What the two sides differed before the change is allowed for. It is harm only if it is worse in each third of a
+ * stretch that ends now. Stretches of several lengths are tried: gross harm shows in seconds, slight harm in minutes.
+ *
+ * So none of these is harm: a fault of all gateways, a gateway that has always been slower, one burst of errors, or a scanner,
+ * whose requests come on top of those of the visitors.
+ */
+import type { Signal } from '../../platform/rollouts/api-types.ts'
+import { countOf, percentileOf, type Sums, slowerThan, totalOf } from '../traffic/feature.ts'
+import { boundsOf, fractionOf, type Share } from './statistics.ts'
+
+export interface Sides {
+  readonly changed: Sums
+  readonly unchanged: Sums
+}
+
+export interface Stretch extends Sides {
+  /** Requests that the changed gateways would have had without the change; their own number where that is unknown. */
+  readonly due: number
+}
+
+export interface Evidence {
+  /** For how long it was watched. */
+  readonly seconds: number
+  /** The same gateways before the change. */
+  readonly before: Sides
+  /** Between these many seconds ago. */
+  stretch(from: number, to: number): Stretch
+  /** How many requests count as one observation. */
+  clump(signal: Counted): number
+}
+
+export interface Finding {
+  readonly signal: Signal
+  /** with the figures, for an operator */
+  readonly text: string
+}
+
+export const COUNTED = ['errors', 'refusals', 'redirects', 'missing'] as const
+export type Counted = (typeof COUNTED)[number]
+
+/** Seconds of a third. */
+const THIRDS = [5, 10, 20, 30, 60, 180]
+/** Harm to half of all requests needs less time. */
+const GROSS = { third: 2, margin: 0.5 }
+const MARGINS = { errors: 0.01, refusals: 0.05, redirects: 0.05, missing: 0.05, latency: 0.1 }
+/** Fewer requests are no basis for a comparison. */
+const REFERENCE_MIN = 20
+/** Without any basis, as for a new site, this share of errors is allowed. */
+const ERRORS_ALLOWED = 0.05
+/** A page is about so many requests. */
+const PAGE_REQUESTS = 10
+const DOUBT = { seconds: [3, 6, 12, 25, 50, 100], requests: 20, bad: 3 }
+
+const WORDS: Readonly<Record<Counted, string>> = {
+  errors: 'failed',
+  refusals: 'were refused',
+  redirects: 'were redirected',
+  missing: 'got a 4xx status',
+}
+
+interface Measure {
+  readonly signal: Exclude<Signal, 'rate'>
+  readonly words: string
+  readonly clump: number
+  shareOf(sums: Sums): Share
+}
+
+export function shareOf(signal: Counted, sums: Sums): Share {
+  const [whole, refused] = [countOf(sums, 'requests'), countOf(sums, 'refused')]
+  const parts = {
+    // A retry hides a server that does not respond.
+    errors: Math.max(countOf(sums, 'errors'), countOf(sums, 'failedAttempts')),
+    refusals: refused,
+    redirects: countOf(sums, '3xx'),
+    missing: Math.max(0, countOf(sums, '4xx') - refused),
+  }
+  return { part: Math.min(whole, parts[signal]), whole }
+}
+
+/** @param intended signals that are not judged */
+export function harmIn(evidence: Evidence, intended: readonly Signal[]): Finding | null {
+  for (const third of [GROSS.third, ...THIRDS]) {
+    if (3 * third > evidence.seconds) break
+    const whole = evidence.stretch(3 * third, 0)
+    const thirds = [0, 1, 2].map(at => evidence.stretch((at + 1) * third, at * third))
+    const isGross = third === GROSS.third
+    const measure = measuresOf(evidence, whole, intended).find(measure => {
+      if (isGross && measure.signal === 'latency') return false
+      const usual = usualOf(measure, whole, evidence.before)
+      const margin = isGross ? GROSS.margin : MARGINS[measure.signal]
+      return thirds.every(part => {
+        const own = ownShare(measure, part)
+        const reference = Math.max(usual, fractionOf(measure.shareOf(part.unchanged)))
+        return own.part >= 2 && boundsOf(own, measure.clump).low > limitOf(reference, margin)
+      })
+    })
+    if (measure) return findingOf(measure, whole, evidence.before, 3 * third)
+    if (!isGross && !intended.includes('rate') && thirds.every(hasLostRequests)) {
+      const [got, due] = [countOf(whole.changed, 'requests'), Math.round(whole.due)]
+      return { signal: 'rate', text: `${got} requests in ${3 * third} s, where ${due} were due` }
+    }
+  }
+  return null
+}
+
+/** What looks worse in the last requests, but is no harm so far. A stage does not end while there is such a thing. */
+export function doubtIn(evidence: Evidence, intended: readonly Signal[]): Finding | null {
+  const isEnough = (seconds: number): boolean =>
+    countOf(evidence.stretch(seconds, 0).changed, 'requests') >= DOUBT.requests
+  const seconds = Math.min(evidence.seconds, DOUBT.seconds.find(isEnough) ?? evidence.seconds)
+  const last = evidence.stretch(seconds, 0)
+  const measure = measuresOf(evidence, last, intended).find(measure => {
+    const own = ownShare(measure, last)
+    const usual = usualOf(measure, last, evidence.before, fractionOf)
+    return own.part >= DOUBT.bad && fractionOf(own) > limitOf(usual, MARGINS[measure.signal])
+  })
+  return measure ? findingOf(measure, last, evidence.before, seconds) : null
+}
+
+function measuresOf(evidence: Evidence, now: Sides, intended: readonly Signal[]): Measure[] {
+  const counted = COUNTED.map(signal => ({
+    signal,
+    words: WORDS[signal],
+    clump: evidence.clump(signal),
+    shareOf: (sums: Sums) => shareOf(signal, sums),
+  }))
+  const bases = [now.unchanged, evidence.before.changed].filter(isBasis)
+  const slow = (bases.length === 0 ? [] : [0.5, 0.95]).map((quantile): Measure => {
+    const usualMs = 1000 * Math.max(...bases.map(sums => percentileOf(quantile, sums) ?? 0))
+    const ms = Math.round(2 * usualMs + 50)
+    return {
+      signal: 'latency',
+      words: `took more than ${ms} ms`,
+      clump: 2,
+      shareOf: sums => ({ part: slowerThan(ms, sums), whole: countOf(sums, 'requests') }),
+    }
+  })
+  return [...counted, ...slow].filter(({ signal }) => !intended.includes(signal))
+}
+
+function isBasis(sums: Sums): boolean {
+  return countOf(sums, 'requests') >= REFERENCE_MIN
+}
+
+/** The share that the changed gateways might have without the change. */
+function usualOf(
+  { signal, shareOf, clump }: Measure,
+  now: Sides,
+  before: Sides,
+  estimate = (share: Share): number => boundsOf(share, clump).high,
+): number {
+  if (isBasis(now.unchanged)) {
+    const gap = fractionOf(shareOf(before.changed)) - fractionOf(shareOf(before.unchanged))
+    return estimate(shareOf(now.unchanged)) + (isBasis(before.changed) ? Math.max(0, gap) : 0)
+  }
+  const known = shareOf(totalOf([now.unchanged, before.changed]))
+  if (signal !== 'errors') return known.whole === 0 ? 1 : estimate(known)
+  return Math.min(estimate(known), fractionOf(known) + ERRORS_ALLOWED)
+}
+
+/**
+ * Harm takes good responses away. Requests beyond those that were due take none away, so they are left out first. If there are
+ * many, as from a scanner, half of the due number is allowed for its error.
+ */
+function ownShare({ signal, shareOf }: Measure, { changed, due }: Stretch): Share {
+  const { part, whole } = shareOf(changed)
+  if (signal === 'errors' || signal === 'latency') return { part, whole }
+  const surplus = whole - (whole > 1.5 * due ? due / 2 : due)
+  const strangers = Math.min(part, Math.max(0, surplus))
+  return { part: part - strangers, whole: whole - strangers }
+}
+
+function limitOf(usual: number, margin: number): number {
+  return usual + Math.max(0, (usual * (1 - usual)) / 2) + margin
+}
+
+/** Less than half of what was due. */
+function hasLostRequests({ changed, unchanged, due }: Stretch): boolean {
+  const [own, others] = [countOf(changed, 'requests'), countOf(unchanged, 'requests')]
+  const { high } = boundsOf({ part: own, whole: own + others }, PAGE_REQUESTS)
+  return high < fractionOf({ part: due / 2, whole: due / 2 + others })
+}
+
+function findingOf(measure: Measure, now: Sides, before: Sides, seconds: number): Finding {
+  const { signal, words, shareOf } = measure
+  const percent = (sums: Sums): string =>
+    `${Number((100 * fractionOf(shareOf(sums))).toPrecision(3))} %`
+  const own = `${percent(now.changed)} of ${countOf(now.changed, 'requests')} requests in ${Math.round(seconds)} s ${words}`
+  if (isBasis(now.unchanged))
+    return { signal, text: `${own}, and ${percent(now.unchanged)} at unchanged gateways` }
+  const earlier = isBasis(before.changed) ? `, and ${percent(before.changed)} before` : ''
+  return { signal, text: own + earlier }
+}

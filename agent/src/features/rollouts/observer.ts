@@ -1,0 +1,244 @@
+/** The leader's questions to the gateways during a rollout. */
+import { messageOf } from '../../lib/error-message.ts'
+import type { MemberStatus } from '../../node/node-api.ts'
+import type { Clock } from '../../os/clock.ts'
+import { parseHostPort } from '../../os/sockets.ts'
+import { askOne, type Members } from '../../platform/members.ts'
+import type { Condition } from '../../platform/rollouts/trials.ts'
+import { SETTLE_SECONDS } from '../traffic/feature.ts'
+import { Comparison, type Reading } from './comparison.ts'
+import { STEP_SECONDS } from './pace.ts'
+import { type ProbeTarget, probeAll } from './probes.ts'
+import { isServing, SAMPLE_PATH, type Sample, type Span, sample, siteFaults } from './sample.ts'
+import { StageWatch, type Verdict } from './stage-watch.ts'
+import { ranked } from './stages.ts'
+import type { StoredRollout } from './store.ts'
+
+export interface ObserverOptions extends Members {
+  readonly clock: Pick<Clock, 'now' | 'wallMs'>
+  own(rollout: StoredRollout, spans: readonly Span[], askedAt: number): Promise<Sample>
+  /** for agents that do not authenticate each other */
+  token(): string | null
+}
+
+/** A text says why a member has given none. */
+export type Samples = ReadonlyMap<string, Sample | string>
+
+/** Whether a changed gateway runs the change. @param known faults of sites that unchanged gateways have too */
+export type ConditionOf = (
+  node: string,
+  own: Sample | string,
+  known: ReadonlySet<string>,
+) => Condition | Promise<Condition>
+
+const ASK_MS = 2_000
+/** Unchanged gateways with which a stage is compared. */
+const CONTROLS_MAX = 8
+/** The steps of the traffic before a change: so many are read, from so far back. */
+const BEFORE = { stepSeconds: STEP_SECONDS, steps: 12, stepsBack: 60 }
+/** Seconds of the traffic by which gateways are chosen, and of the longest slice. */
+const RECENT_SECONDS = 30
+/** A withdrawn change may be in force so much longer. */
+const AFTERMATH_SECONDS = 3
+
+export class Observer {
+  readonly #options: ObserverOptions
+
+  constructor(options: ObserverOptions) {
+    this.#options = options
+  }
+
+  /** The first second that the gateways have not counted to its end. */
+  get settled(): number {
+    return Math.floor(this.#options.clock.wallMs() / 1000) - SETTLE_SECONDS
+  }
+
+  async ask(
+    rollout: StoredRollout,
+    nodes: readonly string[],
+    spans: readonly Span[],
+  ): Promise<Samples> {
+    const { clock, own, token } = this.#options
+    const now = Math.round(clock.wallMs())
+    const query = `id=${rollout.id}&spans=${spans.map(span => span.join('-')).join()}&now=${now}`
+    const survey = {
+      path: `${SAMPLE_PATH}?${query}`,
+      token: token(),
+      timeoutMs: ASK_MS,
+      parse: (json: unknown): Sample | string => sample.parse(json),
+      own: () => own(rollout, spans, now),
+      failed: (failure: Error) => `its agent does not answer: ${messageOf(failure)}`,
+    }
+    const answers = nodes.map(async node => {
+      const member = this.#member(node)
+      const answer = member ? await askOne(this.#options, member, survey) : 'it is no member'
+      const isOther = typeof answer !== 'string' && answer.node !== node
+      return [node, isOther ? `${answer.node} answers at its address` : answer] as const
+    })
+    return new Map(await Promise.all(answers))
+  }
+
+  /** Those of the nodes that serve, the best for a stage first; why the others do not; and how many have an nginx. */
+  async rank(
+    rollout: StoredRollout,
+    nodes: readonly string[],
+  ): Promise<{ readonly serving: string[]; readonly unfit: string[]; readonly gateways: number }> {
+    const { id: leader } = this.#options.node.status()
+    const end = this.settled
+    const samples = [...(await this.ask(rollout, nodes, [[end - RECENT_SECONDS, end]]))]
+    const candidates = samples.flatMap(([node, own]) => {
+      if (typeof own === 'string' || !isServing(own)) return []
+      const isUnfit = node === leader || siteFaults(own, rollout.sites).length > 0
+      return { node, reading: own.readings[0] ?? {}, seconds: RECENT_SECONDS, isUnfit }
+    })
+    const serving = ranked(candidates, rollout)
+    const unfit = samples
+      .filter(([node]) => !serving.includes(node))
+      .map(([node, own]) => `${node}: ${typeof own === 'string' ? own : 'no nginx applies rules'}`)
+    const gateways = samples.filter(([, own]) => typeof own === 'string' || own.rules?.hasNginx)
+    return { serving, unfit, gateways: gateways.length }
+  }
+
+  /**
+   * Begins to watch the present stage.
+   * @param others the gateways that the change concerns, and that have no change on trial
+   * @param earlier the traffic during a withdrawn one is no basis
+   */
+  async watch(
+    rollout: StoredRollout,
+    others: readonly string[],
+    earlier: readonly StoredRollout[],
+    conditionOf: ConditionOf,
+  ): Promise<Watch> {
+    const from = this.settled + SETTLE_SECONDS
+    const controls =
+      others.length > CONTROLS_MAX
+        ? (await this.rank(rollout, others)).serving.slice(0, CONTROLS_MAX)
+        : others
+    const spans = spansBefore(rollout, earlier)
+    const before = await this.ask(rollout, [...rollout.gateways, ...controls], spans)
+    const baseline = new Map(
+      Array.from(before, ([node, own]) => {
+        const readings = typeof own === 'string' ? [] : own.readings
+        return [node, readings.map(reading => reading ?? {})] as const
+      }),
+    )
+    const terms = {
+      ...rollout,
+      hasProbes: rollout.probes.length > 0,
+      passesInSilence: rollout.of === 'files',
+    }
+    const comparison = new Comparison(baseline, rollout.expect)
+    const stage = new StageWatch(terms, comparison, this.#options.clock.now())
+    return new Watch(this, { rollout, controls, stage, from, conditionOf })
+  }
+
+  /** Only a voter is believed where it serves sites. Null: its address is unknown. */
+  targetOf(node: string, own: Sample | string | undefined, hasSites: boolean): ProbeTarget | null {
+    const member = this.#member(node)
+    const sites = hasSites && typeof own === 'object' ? own.sites : null
+    const host =
+      (member?.role === 'voter' && sites?.address) || parseHostPort(member?.address ?? '')?.host
+    return host ? { node, host, ports: sites } : null
+  }
+
+  #member(id: string): MemberStatus | undefined {
+    return this.#options.node.status().members.find(member => member.id === id)
+  }
+}
+
+interface WatchOptions {
+  readonly rollout: StoredRollout
+  readonly controls: readonly string[]
+  readonly stage: StageWatch
+  /** the first second that is compared */
+  readonly from: number
+  readonly conditionOf: ConditionOf
+}
+
+/** Feeds the watch over one stage. */
+export class Watch {
+  readonly stage: StageWatch
+  readonly #observer: Observer
+  readonly #options: WatchOptions
+  #from: number
+
+  constructor(observer: Observer, options: WatchOptions) {
+    this.#observer = observer
+    this.#options = options
+    this.stage = options.stage
+    this.#from = options.from
+  }
+
+  /** @param now monotonic ms */
+  async step(now: number): Promise<Verdict> {
+    const { rollout, controls, conditionOf } = this.#options
+    const { gateways, sites } = rollout
+    const end = this.#observer.settled
+    const from = Math.max(this.#from, end - RECENT_SECONDS)
+    const spans: Span[] = from < end ? [[from, end]] : []
+    const samples = await this.#observer.ask(rollout, [...gateways, ...controls], spans)
+    const changed = readingsOf(samples, gateways)
+    if (changed.size > 0) {
+      const unchanged = readingsOf(samples, controls)
+      this.stage.comparison.add({ seconds: end - from, changed, unchanged })
+      this.#from = end
+    }
+    const known = new Set(answered(samples, controls).flatMap(own => siteFaults(own, sites)))
+    // Traffic is counted late, and a stage must not end before all of it is seen.
+    const lagMs = changed.size > 0 || spans.length === 0 ? 1000 * SETTLE_SECONDS : 0
+    const conditions = gateways.map(async node => {
+      const found = await conditionOf(node, samples.get(node) ?? '', known)
+      const ageMs = found.kind === 'running' ? Math.max(found.ageMs, lagMs) : 0
+      return [node, { ...found, ageMs }] as const
+    })
+    const look = {
+      conditions: new Map(await Promise.all(conditions)),
+      probe: () => this.#probe(samples),
+    }
+    return this.stage.judge(look, now)
+  }
+
+  async #probe(samples: Samples): Promise<string | null> {
+    const { rollout, controls } = this.#options
+    const { probes, gateways, expect, of } = rollout
+    if (probes.length === 0) return null
+    const targetOf = (node: string) =>
+      this.#observer.targetOf(node, samples.get(node), of === 'rules')
+    const changed = gateways.flatMap(node => targetOf(node) ?? [])
+    if (changed.length < gateways.length) return 'the address of a gateway is unknown'
+    const control = answered(samples, controls).find(isServing)
+    const compares = control && of === 'rules' && !expect.includes('redirects')
+    return probeAll(probes, changed, compares ? targetOf(control.node) : null)
+  }
+}
+
+function answered(samples: Samples, nodes: readonly string[]): Sample[] {
+  return nodes.map(node => samples.get(node)).filter(own => typeof own === 'object')
+}
+
+function readingsOf(samples: Samples, nodes: readonly string[]): Map<string, Reading> {
+  return new Map(
+    answered(samples, nodes).flatMap(({ node, readings: [reading] }) =>
+      reading ? [[node, reading] as const] : [],
+    ),
+  )
+}
+
+/** The newest first. */
+function spansBefore({ startedAt }: StoredRollout, earlier: readonly StoredRollout[]): Span[] {
+  const { stepSeconds, steps, stepsBack } = BEFORE
+  const last = Math.floor((startedAt / 1000 - SETTLE_SECONDS) / stepSeconds) * stepSeconds
+  const withdrawn = earlier.filter(({ state }) => state === 'withdrawn')
+  const isClean = ([from, end]: Span): boolean =>
+    withdrawn.every(
+      each =>
+        end <= each.startedAt / 1000 || from >= (each.endedAt ?? 0) / 1000 + AFTERMATH_SECONDS,
+    )
+  return Array.from({ length: stepsBack }, (_, at): Span => {
+    const end = last - at * stepSeconds
+    return [end - stepSeconds, end]
+  })
+    .filter(isClean)
+    .slice(0, steps)
+}

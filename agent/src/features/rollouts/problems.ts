@@ -1,0 +1,35 @@
+/** What `status`, the page and the alerts say about rollouts. Pure. */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+import type { Rollout } from '../../platform/rollouts/api-types.ts'
+import { withdrawalText } from '../../platform/rollouts/words.ts'
+
+export const PROBLEM_NAMES = ['withdrawn', 'waiting'] as const
+/** A withdrawal is a problem for so long, unless a later rollout completes. */
+const WITHDRAWN_MS = 3_600_000
+
+const problem = z.object({ name: z.enum(PROBLEM_NAMES), risk: z.string(), remedy: z.string() })
+/** The field `rollouts` of `/status`. */
+export const ownRollouts = z.object({ problems: z.array(problem) })
+
+export type RolloutProblem = Json<typeof problem>
+
+/** @param all the newest first */
+export function problemsOf(all: readonly Rollout[], nowMs: number): RolloutProblem[] {
+  const waiting = all.find(({ state }) => state === 'waiting')
+  const last = all.find(
+    ({ state, endedBy }) => state === 'completed' || (state === 'withdrawn' && endedBy === null),
+  )
+  const problems: RolloutProblem[] = []
+  if (waiting) {
+    const risk = `rollout ${waiting.id} (${waiting.summary}) waits: ${waiting.reason}`
+    const remedy =
+      'Try the change, then run "raft-nginx rollout promote" or "raft-nginx rollout abort"'
+    problems.push({ name: 'waiting', risk, remedy })
+  }
+  if (last?.state === 'withdrawn' && nowMs < (last.endedAt ?? 0) + WITHDRAWN_MS) {
+    const remedy = 'The change is not in force. Correct it, and make it again'
+    problems.push({ name: 'withdrawn', risk: `the leader ${withdrawalText(last)}`, remedy })
+  }
+  return problems
+}

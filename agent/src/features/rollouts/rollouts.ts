@@ -1,0 +1,177 @@
+/**
+ * Rollouts: a change goes to one gateway, then to a tenth, then to all, and is withdrawn if visitors fare worse where it is.
+ *
+ *     a write of rules ─► stager.ts, reach.ts ─► a staged change (features/rules) and its rollout (store.ts), in one transaction
+ *     a trial push of config sync ─────────────► a rollout of one stage
+ *
+ *     the leader, each second:  driver.ts ─► observer.ts ─► sample.ts of some gateways; probes.ts
+ *                                            stage-watch.ts ─► comparison.ts ─► judge.ts          pure
+ *                                         ─► moves.ts: the next stage (stages.ts), all, or withdrawn
+ *
+ * The log has the stage and its gateways. What the leader has seen of a stage is in its memory, so a new leader watches it anew.
+ *
+ * What must never happen: a change goes on although nobody has met it; a ban waits for a rollout; a rollout and its staged change
+ * disagree; a withdrawal leaves no line in the history.
+ */
+import { messageOf } from '../../lib/error-message.ts'
+import { onBeat } from '../../os/beat.ts'
+import type { Cancel } from '../../os/clock.ts'
+import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import { startClusterJob } from '../../platform/cluster-job.ts'
+import type { Origin } from '../../platform/history/api-types.ts'
+import { authorText } from '../../platform/history/words.ts'
+import { cachedUntilChange, catchUp, type RecordFeed } from '../../platform/records.ts'
+import { isUnderWay, type PromoteRequest } from '../../platform/rollouts/api-types.ts'
+import type { Trial, Trials } from '../../platform/rollouts/trials.ts'
+import type { Agent } from '../feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import { Driver } from './driver.ts'
+import { Moves } from './moves.ts'
+import { Observer } from './observer.ts'
+import { problemsOf, type RolloutProblem } from './problems.ts'
+import { type OwnGateway, ownSample, type Sample, type Span } from './sample.ts'
+import { stagerOf } from './stager.ts'
+import { readRollouts, type StoredRollout } from './store.ts'
+
+export interface RolloutsOptions extends Omit<OwnGateway, 'config'> {
+  readonly book: RuleBook
+  readonly trials: Trials | null
+  readonly feed: RecordFeed
+}
+
+/** Somebody who promotes or aborts. */
+export interface Operator {
+  readonly origin: Origin
+  may(rollout: StoredRollout): boolean
+}
+
+/** The message is for the operator. */
+export class RolloutRefusal extends Error {
+  override readonly name = 'RolloutRefusal'
+  readonly code: 'NOT_FOUND' | 'CONFLICT' | 'FORBIDDEN'
+
+  constructor(code: RolloutRefusal['code'], message: string) {
+    super(message)
+    this.code = code
+  }
+}
+
+const REFRESH_MS = 500
+const ATTEMPTS = 3
+
+export class Rollouts {
+  readonly driver: Driver
+  /** As this member has last read them, the newest first. */
+  known: readonly StoredRollout[] = []
+  /** Of the last admin or monitor who has asked. Only agents that do not authenticate each other need it. */
+  token: string | null = null
+  readonly #agent: Agent
+  readonly #own: OwnGateway
+  readonly #moves: Moves
+  readonly #read: () => Promise<{ all: readonly StoredRollout[]; trial: Trial | null }>
+
+  constructor(agent: Agent, { book, trials, feed, ...own }: RolloutsOptions) {
+    const { config, node, peers, clock, logger } = agent
+    this.#agent = agent
+    this.#own = { ...own, config }
+    this.#read = cachedUntilChange(feed, async () => {
+      const trial = (await trials?.current()) ?? null
+      this.known = await readRollouts(node)
+      return { all: this.known, trial }
+    })
+    const moves = new Moves({ node, book, trials, clock, logger })
+    const observer = new Observer({
+      ...{ node, clock, send: peers.send ?? sendToOperatorPort },
+      own: (rollout, spans, askedAt) => ownSample(this.#own, rollout, spans, askedAt),
+      token: () => (peers.send === null ? this.token : null),
+    })
+    this.#moves = moves
+    this.driver = new Driver({ node, book, trials, moves, observer, clock, read: this.#read })
+    book.staged.stager = stagerOf({ node, book, moves, clock })
+  }
+
+  start(): Cancel {
+    const { node, clock, logger } = this.#agent
+    const stops = [
+      startClusterJob({
+        ...{ name: 'rollouts', node, clock, logger },
+        isWanted: () => this.driver.hasWork(),
+        run: ({ signal }) => this.driver.run(signal),
+      }),
+      onBeat(REFRESH_MS, () => void this.#read().catch(messageOf)),
+    ]
+    return () => {
+      for (const stop of stops) stop()
+    }
+  }
+
+  async all(): Promise<readonly StoredRollout[]> {
+    return (await this.#read()).all
+  }
+
+  problems(): RolloutProblem[] {
+    return problemsOf(this.known, this.#agent.clock.wallMs())
+  }
+
+  /** @throws RolloutRefusal, WriteFailed */
+  async sample(id: number, spans: readonly Span[], askedAt: number): Promise<Sample> {
+    const find = async () => (await this.all()).find(each => each.id === id)
+    const rollout = (await find()) ?? (await catchUp(this.#agent.node).then(find))
+    if (rollout === undefined) throw new RolloutRefusal('NOT_FOUND', `there is no rollout ${id}`)
+    return ownSample(this.#own, rollout, spans, askedAt)
+  }
+
+  promote({ id, all, stage }: PromoteRequest, by: Operator): Promise<StoredRollout> {
+    const remark = `promoted by ${authorText(by.origin.author)}`
+    return this.#move(id, by, async rollout => {
+      if (rollout.state === 'completed') return true
+      if (rollout.state === 'withdrawn') throw ended(rollout)
+      if (all) return this.#moves.complete(rollout, remark, by.origin)
+      if (rollout.stage !== (stage ?? rollout.stage)) return true
+      if (rollout.gateways.length > 0) return this.driver.advance(rollout, remark, by.origin)
+      const problem = `no gateway has tried rollout ${rollout.id} yet; --all sends it to all`
+      throw new RolloutRefusal('CONFLICT', problem)
+    })
+  }
+
+  abort(id: number | undefined, by: Operator): Promise<StoredRollout> {
+    const reason = `aborted by ${authorText(by.origin.author)}`
+    return this.#move(id, by, async rollout => {
+      if (rollout.state === 'completed') throw ended(rollout)
+      return rollout.state === 'withdrawn' || this.#moves.withdraw(rollout, reason, by.origin)
+    })
+  }
+
+  /** @param move false: the leader's job has moved it meanwhile @throws RolloutRefusal, WriteFailed */
+  async #move(
+    wanted: number | undefined,
+    by: Operator,
+    move: (rollout: StoredRollout) => Promise<boolean>,
+  ): Promise<StoredRollout> {
+    const { id } = await this.#find(wanted, by)
+    for (let attempt = 0; attempt < ATTEMPTS; attempt++)
+      if (await move(await this.#find(id, by))) return this.#find(id, by)
+    throw new RolloutRefusal('CONFLICT', `rollout ${id} has moved meanwhile; try again`)
+  }
+
+  async #find(id: number | undefined, by: Operator): Promise<StoredRollout> {
+    await catchUp(this.#agent.node)
+    const all = await this.all()
+    const found = all.find(each => (id === undefined ? isUnderWay(each) : each.id === id))
+    if (found === undefined) {
+      const problem = id === undefined ? 'no rollout is under way' : `there is no rollout ${id}`
+      throw new RolloutRefusal('NOT_FOUND', `${problem}; see "raft-nginx rollout list"`)
+    }
+    if (by.may(found)) return found
+    const problem = `Permission denied: rollout ${found.id} needs an admin, or the token that has started it`
+    throw new RolloutRefusal('FORBIDDEN', problem)
+  }
+}
+
+function ended({ id, state }: StoredRollout): RolloutRefusal {
+  const remedy =
+    state === 'completed'
+      ? 'has reached all gateways; "raft-nginx undo" takes a change back'
+      : 'was withdrawn; make the change again'
+  return new RolloutRefusal('CONFLICT', `rollout ${id} ${remedy}`)
+}

@@ -1,0 +1,179 @@
+/** The routes below `/v1/rollouts`. See `rollouts.ts`. */
+import { z } from 'zod'
+import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
+import { accessorOf, checkPermission } from '../../http/permissions.ts'
+import { refuse } from '../../http/reply.ts'
+import {
+  FOR_ADMINS,
+  FOR_MONITORS,
+  firstFault,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../http/route.ts'
+import { hasLevelSoon } from '../../platform/feature-level.ts'
+import { recordChange } from '../../platform/history/record.ts'
+import { catchUp } from '../../platform/records.ts'
+import {
+  ABORT_PATH,
+  abortRequest,
+  DEFAULT_PATH,
+  PROMOTE_PATH,
+  promoteRequest,
+  ROLLOUTS_PATH,
+  type RolloutList,
+  rollout,
+  rolloutList,
+  STAGE_SECONDS,
+  type StagingDefault,
+  stagingDefault,
+} from '../../platform/rollouts/api-types.ts'
+import { defaultText } from '../../platform/rollouts/words.ts'
+import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
+import type { Operator, Rollouts } from './rollouts.ts'
+import { SAMPLE_PATH, type Span, sample } from './sample.ts'
+import { DEFAULT, publicRollout, readDefault, type StoredRollout } from './store.ts'
+
+const COMMON = {
+  ...FOR_ADMINS,
+  needsKeys: true,
+  forPage: true,
+  tag: 'cluster',
+  on: 'leader',
+} as const
+const NO_LEADER = { 503: { description: 'There is no leader; nothing was changed.' } }
+const MOVE = {
+  ...COMMON,
+  permission: 'scoped',
+  reply: { description: 'The rollout as it is now.', schema: rollout },
+  responses: {
+    ...THROUGH_GATEWAY,
+    404: { description: 'There is no such rollout.' },
+    409: { description: 'It has ended the other way.' },
+    ...NO_LEADER,
+  },
+  examples: [{ name: 'none is under way', body: {}, status: 404 }],
+} as const
+
+const sampleQuery = z.object({
+  id: z.coerce.number(),
+  now: z.coerce.number().default(0),
+  spans: z
+    .string()
+    .regex(/^(?:\d{1,11}-\d{1,11}(?:,|$)){0,20}$/, 'must be up to 20 times FROM-END')
+    .default(''),
+})
+
+export const ROLLOUT_ROUTES: readonly RouteOf<Rollouts>[] = [
+  route(`GET ${ROLLOUTS_PATH}`, {
+    ...COMMON,
+    name: 'rollouts',
+    permission: 'viewer',
+    summary: 'The last rollouts, with the comparison of those that are under way.',
+    reply: { description: 'A token with scopes gets its own.', schema: rolloutList },
+    responses: THROUGH_GATEWAY,
+    examples: [{ name: 'all', status: 200 }],
+    handle: list,
+  }),
+  route(`POST ${PROMOTE_PATH}`, {
+    ...MOVE,
+    name: 'rollouts-promote',
+    summary: 'Take a rollout to its next stage, or to all gateways, without a verdict.',
+    body: { schema: promoteRequest, required: false },
+    handle: async (rollouts: Rollouts, request) =>
+      publicRollout(await rollouts.promote(request.body, operatorOf(request))),
+  }),
+  route(`POST ${ABORT_PATH}`, {
+    ...MOVE,
+    name: 'rollouts-abort',
+    summary: 'Withdraw a rollout.',
+    body: { schema: abortRequest, required: false },
+    handle: async (rollouts: Rollouts, request) =>
+      publicRollout(await rollouts.abort(request.body.id, operatorOf(request))),
+  }),
+  route(`PUT ${DEFAULT_PATH}`, {
+    ...COMMON,
+    name: 'rollouts-default',
+    summary: 'Set whether changes of sites, pools and rules go out in stages by default.',
+    body: { schema: stagingDefault },
+    reply: { description: 'Stored.', schema: stagingDefault },
+    responses: {
+      ...THROUGH_GATEWAY,
+      409: { description: 'A member runs a version before 1.2.' },
+      ...NO_LEADER,
+    },
+    examples: [{ name: 'at once', body: { staged: false, seconds: STAGE_SECONDS }, status: 200 }],
+    handle: (_: Rollouts, request) => setDefault(request),
+  }),
+  route(`GET ${SAMPLE_PATH}`, {
+    ...FOR_MONITORS,
+    name: 'rollouts-self',
+    needsKeys: true,
+    forPeers: true,
+    tag: 'health',
+    summary: "This member's state and traffic, as far as a rollout concerns them. The leader asks.",
+    parameters: [
+      query('id', 'Of the rollout.'),
+      query('spans', 'FROM-END in Unix seconds, separated by commas.'),
+      query('now', 'Unix ms by the clock of the leader.'),
+    ],
+    reply: { description: 'Sums, as features/traffic/sums.ts lists them.', schema: sample },
+    responses: {
+      400: { description: 'A parameter is not valid.' },
+      ...THROUGH_GATEWAY,
+      404: { description: 'There is no such rollout.' },
+    },
+    examples: [{ name: 'an unknown rollout', target: `${SAMPLE_PATH}?id=0`, status: 404 }],
+    handle(rollouts: Rollouts, { target }) {
+      const given = Object.keys(sampleQuery.shape).map(name => [name, target.query.get(name)])
+      const { data, error } = sampleQuery.safeParse(Object.fromEntries(given))
+      if (data === undefined) return refuse(400, 'BAD_QUERY', firstFault(error))
+      const spans = Array.from(
+        data.spans.matchAll(/(\d+)-(\d+)/g),
+        ([, from, end]): Span => [Number(from), Number(end)],
+      )
+      return rollouts.sample(data.id, spans, data.now)
+    },
+  }),
+]
+
+type Asker = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
+
+function hasRole({ caller, target }: Asker, role: 'admin' | 'monitor'): boolean {
+  return checkPermission(caller, role, target.query) === null
+}
+
+function isOwn(asker: Asker, { accessor }: StoredRollout): boolean {
+  return accessor !== null && accessor === accessorOf(asker)
+}
+
+function operatorOf(asker: Asker): Operator {
+  return { origin: originOf(asker), may: each => hasRole(asker, 'admin') || isOwn(asker, each) }
+}
+
+async function list(rollouts: Rollouts, request: Request): Promise<RolloutList> {
+  const seesAll = hasRole(request, 'monitor')
+  if (seesAll) rollouts.token = request.head.token ?? rollouts.token
+  const visible = (await rollouts.all()).filter(each => seesAll || isOwn(request, each))
+  return {
+    default: await readDefault(request.api.node),
+    rollouts: visible.map(each => ({
+      ...publicRollout(each),
+      progress: each.endedAt === null ? rollouts.driver.progressOf(each) : null,
+    })),
+  }
+}
+
+async function setDefault(request: Request<StagingDefault>) {
+  const { api, body } = request
+  await catchUp(api.node)
+  if (body.staged && !(await hasLevelSoon(api.node, RULES_12_LEVEL)))
+    return refuse(409, 'CONFLICT', 'stages need version 1.2 on all members')
+  const before = await readDefault(api.node)
+  if (before.staged === body.staged && before.seconds === body.seconds) return body
+  const objects = [{ kind: 'rollout-default', id: 'cluster', before, after: body }]
+  const draft = { origin: originOf(request), objects, summary: `from now on ${defaultText(body)}` }
+  await recordChange(api.node, draft, [DEFAULT.set('', body)])
+  return body
+}

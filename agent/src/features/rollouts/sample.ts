@@ -1,0 +1,101 @@
+/** What a gateway tells the leader during a rollout: `GET /v1/rollouts/self`. */
+import { z } from 'zod'
+import type { Config } from '../../config/config.ts'
+import type { Json } from '../../lib/json-type.ts'
+import type { Rollout } from '../../platform/rollouts/api-types.ts'
+import type { Condition } from '../../platform/rollouts/trials.ts'
+import { type GatewayReport, gatewayReport } from '../../platform/rules/gateway-report.ts'
+import { hasInForce, obstacleOf, STOPPED } from '../../platform/rules/gateway-state.ts'
+import { NGINX_STATES } from '../../platform/traffic/problems.ts'
+import { countOf, type FleetTraffic, type Sums, totalOf } from '../traffic/feature.ts'
+import { ALL, type Reading, SUBJECTS_MAX } from './comparison.ts'
+
+export const SAMPLE_PATH = '/v1/rollouts/self'
+
+/** Unix seconds; the end is left out. */
+export type Span = readonly [from: number, end: number]
+
+export const sample = z.object({
+  node: z.string(),
+  nginx: z.enum(NGINX_STATES),
+  rules: gatewayReport.nullable(),
+  sites: z.object({ http: z.number(), https: z.number(), address: z.string().nullable() }),
+  readings: z
+    .array(z.record(z.string(), z.array(z.number()).max(400)).nullable())
+    .describe('For each span the sums by site and pool; null if requests may be missing.'),
+})
+
+export type Sample = Omit<Json<typeof sample>, 'readings'> & {
+  readonly readings: readonly (Reading | null)[]
+}
+
+export interface OwnGateway {
+  readonly config: Pick<Config, 'nodeId' | 'sites'>
+  readonly traffic: FleetTraffic
+  readonly gateway: { report(): GatewayReport } | null
+}
+
+/** @param askedAt Unix ms by the clock of the leader */
+export async function ownSample(
+  { config, traffic, gateway }: OwnGateway,
+  { sites, pools }: Pick<Rollout, 'sites' | 'pools'>,
+  spans: readonly Span[],
+  askedAt: number,
+): Promise<Sample> {
+  const found = await traffic.ownSums({ sites, pools: pools ?? [] }, spans, askedAt).catch(() => [])
+  const readings = spans.map((_, at) => {
+    const { rows, lostSeconds = 1 } = found[at] ?? {}
+    return rows && lostSeconds === 0 && traffic.intake.problem === null ? readingOf(rows) : null
+  })
+  const { http, https, address } = config.sites
+  const state = { nginx: traffic.monitor.nginx, rules: gateway?.report() ?? null }
+  return { node: config.nodeId, ...state, sites: { http, https, address }, readings }
+}
+
+function readingOf(rows: readonly { of: string; name: string; sums: Sums }[]): Reading {
+  const ofSites = rows.filter(({ of }) => of === 'site')
+  const busiest = rows
+    .toSorted((a, b) => countOf(b.sums, 'requests') - countOf(a.sums, 'requests'))
+    .slice(0, SUBJECTS_MAX)
+  return {
+    [ALL]: totalOf((ofSites.length > 0 ? ofSites : rows).map(({ sums }) => sums)),
+    ...Object.fromEntries(busiest.map(({ of, name, sums }) => [`${of} ${name}`, sums])),
+  }
+}
+
+/** Whether its nginx runs, and applies rules. */
+export function isServing({ nginx, rules }: Sample): boolean {
+  return nginx !== 'down' && nginx !== 'stuck' && rules?.isExpected === true
+}
+
+/** What keeps the gateway from serving these sites as they are. */
+export function siteFaults({ rules }: Sample, sites: Rollout['sites']): string[] {
+  return (rules?.siteProblems ?? []).flatMap(({ sites: own, isServed, problem }) =>
+    own
+      .filter(site => sites?.includes(site) ?? true)
+      .map(site => `it ${isServed ? 'serves only a part of' : 'cannot serve'} ${site}: ${problem}`),
+  )
+}
+
+/**
+ * Whether a gateway runs the rules of this log index.
+ * @param known faults that are not the change's
+ */
+export function conditionOf(
+  own: Sample,
+  goal: Pick<Rollout, 'sites'> & { readonly index: number; readonly needsReload: boolean },
+  known: ReadonlySet<string>,
+): Condition {
+  const { nginx, rules } = own
+  if (nginx === 'stuck') return { kind: 'stuck', why: 'nginx hangs' }
+  if (nginx === 'down' || rules === null || rules.waiting === STOPPED)
+    return { kind: 'stuck', why: 'nginx is not running' }
+  const isWritten = (rules.written ?? 0) >= goal.index
+  const fault = siteFaults(own, goal.sites).find(each => !known.has(each))
+  if (goal.needsReload && isWritten && fault) return { kind: 'failed', why: fault }
+  const isLoaded = !goal.needsReload || (rules.reloaded ?? rules.compiled ?? 0) >= goal.index
+  if (isLoaded && hasInForce(rules, goal.index)) return { kind: 'running', ageMs: 0 }
+  const kind = rules.problem !== '' || rules.fitted !== undefined ? 'stuck' : 'loading'
+  const cause = rules.fitted === undefined ? obstacleOf(rules) : "nginx's memory is full"
+  return { kind, why: `it has not loaded the change${cause && `: ${cause}`}` }
+}

@@ -1,0 +1,22 @@
+/** How the history, the command line and the page put rollouts into words. */
+import type { Rollout, StagingDefault } from './api-types.ts'
+
+const NAMED_MAX = 5
+
+export function gatewaysText({ gateways }: Pick<Rollout, 'gateways'>): string {
+  const more = gateways.length > NAMED_MAX ? ` and ${gateways.length - NAMED_MAX} more` : ''
+  return gateways.slice(0, NAMED_MAX).join(', ') + more
+}
+
+/** Such as `withdrew rollout 3 (changed pool shop, by ann@gw1) from gw2: …`. */
+export function withdrawalText(rollout: Rollout): string {
+  const { id, summary, author, gateways, reason } = rollout
+  const from = gateways.length > 0 ? ` from ${gatewaysText(rollout)}` : ''
+  return `withdrew rollout ${id} (${summary}, by ${author || 'an operator'})${from}: ${reason}`
+}
+
+export function defaultText({ staged, seconds }: StagingDefault): string {
+  return staged
+    ? `changes go out in stages of ${seconds} s, unless they have --no-staged`
+    : `changes take effect at once; with --staged, in stages of ${seconds} s`
+}

@@ -1,0 +1,169 @@
+/** The leader's verdicts on simulated traffic. */
+import t from 'tap'
+import { Noise, type Visit } from '../../../../scripts/rollouts/noise.ts'
+import { ALL, Comparison, type Reading } from '../../../src/features/rollouts/comparison.ts'
+import { StageWatch } from '../../../src/features/rollouts/stage-watch.ts'
+import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
+import { bucketOf } from '../../../src/features/traffic/collect/latency.ts'
+import { AT, totalOf } from '../../../src/features/traffic/sums.ts'
+import { type Signal, STAGE_SECONDS } from '../../../src/platform/rollouts/api-types.ts'
+import type { Condition } from '../../../src/platform/rollouts/trials.ts'
+import { sized } from '../../tier.ts'
+
+interface Case {
+  readonly seed?: number
+  readonly rate?: number
+  readonly gateways?: number
+  readonly expect?: readonly Signal[]
+  /** What the change makes of a visit; null: it does not arrive. @param lot runs from 0 to 99 */
+  change?(visit: Visit, lot: number, second: number): Visit | null
+}
+
+const RUNNING = { kind: 'running', ageMs: 0 } as const
+const TERMS = { seconds: STAGE_SECONDS, hasProbes: false, needs: [[ALL]], passesInSilence: false }
+
+function readingOf(visits: readonly Visit[]): Reading {
+  const sums: number[] = []
+  const count = (at: number): void => {
+    while (sums.length <= at) sums.push(0)
+    sums[at] = (sums[at] ?? 0) + 1
+  }
+  for (const { status, ms } of visits) {
+    for (const at of [AT.requests, Math.floor(status / 100), AT.latency + bucketOf(ms)]) count(at)
+    if (status >= 500) count(AT.errors)
+    if (status === 403) count(AT.refused)
+  }
+  return { [ALL]: sums }
+}
+
+/** One stage, after two minutes without the change. */
+async function stage({
+  seed = 1,
+  rate = 20,
+  gateways = 5,
+  expect = [],
+  change = own => own,
+}: Case) {
+  const noise = new Noise(seed, gateways, rate)
+  const nodes = Array.from({ length: gateways }, (_, at) => `${at}`)
+  const first = `${seed % gateways}`
+  const before = Array.from({ length: 120 }, () => noise.next().map(readingOf))
+  const stepsOf = (node: string): Reading[] =>
+    Array.from({ length: 12 }, (_, step) => {
+      const seconds = before.slice(110 - 10 * step, 120 - 10 * step)
+      return { [ALL]: totalOf(seconds.map(all => all[Number(node)]?.[ALL] ?? [])) }
+    })
+  const comparison = new Comparison(new Map(nodes.map(node => [node, stepsOf(node)])), expect)
+  const watch = new StageWatch(TERMS, comparison, 0)
+  const look = { conditions: new Map([[first, RUNNING]]), probe: async () => null }
+  for (let [second, turn] = [0, 0]; ; second++) {
+    const visits = noise.next()
+    const own = visits[Number(first)]?.flatMap(
+      one => change(one, (turn++ * 37) % 100, second) ?? [],
+    )
+    const others = nodes.filter(node => node !== first)
+    comparison.add({
+      seconds: 1,
+      changed: new Map([[first, readingOf(own ?? [])]]),
+      unchanged: new Map(others.map(node => [node, readingOf(visits[Number(node)] ?? [])])),
+    })
+    const verdict = await watch.judge(look, 1000 * second)
+    if (verdict.kind !== 'watch') return { ...verdict, second }
+  }
+}
+
+const giving =
+  (status: number, percent = 100, after = 0): NonNullable<Case['change']> =>
+  (visit, lot, second) =>
+    lot < percent && second >= after ? { ...visit, status } : visit
+
+t.test('harmless changes under noisy traffic are not withdrawn', async t => {
+  const others: string[] = []
+  for (let seed = 1; seed <= sized(20, 150); seed++) {
+    const { kind, why } = await stage({ seed, rate: [2, 5, 15][seed % 3] ?? 0 })
+    if (kind !== 'pass') others.push(`seed ${seed}: ${kind}: ${why}`)
+  }
+  t.strictSame(others, [])
+})
+
+t.test('harm is withdrawn', async t => {
+  const cases: readonly (readonly [string, Case, RegExp, seconds: number])[] = [
+    ['all fail', { change: giving(502) }, /100 % of \d+ requests in 6 s failed/, 15],
+    ['a tenth fails', { change: giving(502, 10) }, /failed/, STAGE_SECONDS],
+    ['failures after a minute', { change: giving(502, 100, 60) }, /failed/, 75],
+    [
+      'the same with one request a second',
+      { rate: 1, change: giving(502, 100, 60) },
+      /failed/,
+      120,
+    ],
+    ['failures in the last seconds', { change: giving(502, 100, 89) }, /failed/, 105],
+    ['redirects', { change: giving(301) }, /were redirected.*--stage-expect redirects/, 15],
+    ['a ban', { change: giving(403) }, /were refused/, 15],
+    ['a limit that refuses a third', { change: giving(403, 33) }, /were refused/, 60],
+    ['pages are missing', { change: giving(404) }, /4xx/, 15],
+    ['slow', { change: visit => ({ ...visit, ms: visit.ms + 800 }) }, /took more than/, 30],
+    ['requests hang', { change: () => null }, /0 requests in \d+ s, where \d+ were due/, 45],
+    ['the only gateway', { gateways: 1, change: giving(502) }, /failed, and .* before/, 15],
+  ]
+  for (const [name, given, why, seconds] of cases) {
+    const verdict = await stage(given)
+    t.match(verdict, { kind: 'withdraw', why }, name)
+    t.ok(verdict.second <= seconds, `after ${verdict.second} s`)
+  }
+})
+
+t.test('what is intended passes, and silence does not', async t => {
+  t.match(await stage({ change: giving(301), expect: ['redirects'] }), { kind: 'pass' })
+  t.match(await stage({ change: giving(502), expect: ['redirects'] }), { kind: 'withdraw' })
+  t.match(await stage({ rate: 0 }), { kind: 'hold', why: 'had 0 of the 30 requests' })
+  const fading: Case = { gateways: 1, change: (visit, _, second) => (second < 30 ? visit : null) }
+  t.match(await stage(fading), { kind: 'hold', why: 'has fallen silent' })
+})
+
+t.test('a stage needs an unbroken period in which its gateways run the change', async t => {
+  const judgeOf = () => {
+    const terms = { ...TERMS, seconds: 1, hasProbes: true }
+    const watch = new StageWatch(terms, new Comparison(new Map(), []), 0)
+    return async (now: number, condition: Condition = RUNNING, failure: string | null = null) => {
+      const look = { conditions: new Map([['a', condition]]), probe: async () => failure }
+      return (await watch.judge(look, now)).kind
+    }
+  }
+  let judge = judgeOf()
+  t.equal(await judge(0, { kind: 'loading', why: '' }), 'watch')
+  t.equal(await judge(2_000), 'watch')
+  t.equal(await judge(3_000, RUNNING, 'answers 502'), 'watch')
+  t.equal(await judge(3_500), 'watch')
+  t.equal(await judge(4_500, { ...RUNNING, ageMs: 900 }), 'watch')
+  t.equal(await judge(4_500), 'pass')
+  t.equal(await judge(5_000, { kind: 'failed', why: '' }), 'withdraw')
+  t.equal(await judge(5_000, { kind: 'loading', why: '' }), 'watch')
+  t.equal(await judge(60_000, { kind: 'loading', why: '' }), 'withdraw')
+  judge = judgeOf()
+  t.equal(await judge(0, { kind: 'stuck', why: '' }), 'watch')
+  t.equal(await judge(10_000, { kind: 'stuck', why: '' }), 'withdraw')
+  judge = judgeOf()
+  for (const kind of ['watch', 'watch', 'withdraw']) t.equal(await judge(0, RUNNING, '502'), kind)
+})
+
+t.test('the stages, and their gateways', async t => {
+  t.strictSame([1, 3, 5, 95].map(stagesFor), [
+    [1, 1],
+    [1, 3],
+    [1, 2, 5],
+    [1, 10, 95],
+  ])
+  const candidates = Object.entries({
+    silent: 0,
+    huge: 9_000,
+    leader: 1_500,
+    fit: 2_000,
+    thin: 40,
+  }).map(([node, requests]) => {
+    const reading = { 'site a': [requests], [ALL]: [requests] }
+    return { node, reading, seconds: 90, isUnfit: node === 'leader' }
+  })
+  const order = ranked(candidates, { needs: [['site a']], seconds: 90 })
+  t.strictSame(order, ['fit', 'huge', 'thin', 'leader', 'silent'])
+})
