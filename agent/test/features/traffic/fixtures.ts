@@ -132,7 +132,7 @@ export class FakeGateway {
       history: { read: async question => this.store.read(question) },
       monitor: this.monitor,
       totals: this.totals,
-      intake: { problem: null, close: async () => {} },
+      intake: { problem: null, catchUp: async () => {}, close: async () => {} },
       catalog: async () => this.catalog,
     })
   }
