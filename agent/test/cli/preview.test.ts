@@ -283,7 +283,9 @@ t.test('previews of changes to members and certificates only read', async t => {
   const certificates = [{ name: 'shop.example', serial: '0A', directory: 'https://ca.example/' }]
   const gateways = [{ node: 'n1', rules: { hasNginx: true, compiled: 5, problem: '' } }]
   const rotation = { state: 'running', parts: [{ name: 'ca' }], left: [], revocable: 2 }
-  const rollouts = [{ id: 4, state: 'running', summary: 'changed pool shop', stage: 1, stages: [1, 2, 5] }]
+  const rollouts = [
+    { id: 4, state: 'running', summary: 'changed pool shop', stage: 1, stages: [1, 2, 5] },
+  ]
   const state = { leader: 'n1', members, certificates, index: 7, gateways, rollouts, ...rotation }
   const { name, seen } = await speaker(t, (_seen, answer) => answer(200, JSON.stringify(state)))
   for (const [command, [args, says]] of Object.entries(WITH_STAND_IN)) {

@@ -336,6 +336,17 @@ const HISTORY: Readonly<Record<string, string>> = {
   ),
 }
 
+const STAGES: Readonly<Record<string, string>> = {
+  'time of a [stage](stages.md)': time(
+    1000 * numberIn('platform/rollouts', 'positive\\(\\).max\\('),
+  ),
+  'probes of a rollout': count(constantIn('platform/rollouts', 'PROBES_MAX')),
+  'sites and pools of a rollout that are judged one by one': count(
+    constantIn('features/rollouts', 'SUBJECTS_MAX'),
+  ),
+  'rollouts that are kept': count(constantIn('features/rollouts', 'KEPT')),
+}
+
 const keysZoneMiB = numberIn('nginx', "const DEFAULT_EDGE_SIZE = '")
 
 const ZONES: Readonly<Record<string, string>> = {
@@ -358,6 +369,7 @@ t.test('limits.md lists the limits of the source code, each once', async t => {
     ...APPLIED,
     ...CERTIFICATES_AND_FILES,
     ...HISTORY,
+    ...STAGES,
     ...ZONES,
   }
   t.strictSame(Object.fromEntries(found), expected)

@@ -11,6 +11,7 @@ import type { EdgeCacheStatus } from '../../src/features/edge-reads/status.ts'
 import { Crowding } from '../../src/features/limits/crowding.ts'
 import { FleetBuckets } from '../../src/features/limits/fleet-buckets.ts'
 import { HitCounts } from '../../src/features/limits/hit-counts.ts'
+import type { Rollouts } from '../../src/features/rollouts/rollouts.ts'
 import type { Rotator } from '../../src/features/rotation/rotator.ts'
 import { createPeerConnections } from '../../src/main/peer-connections.ts'
 import { withLowDiskGuard } from '../../src/main/storage.ts'
@@ -67,6 +68,7 @@ async function scrapeAll(t: Test): Promise<Scrape> {
     traffic,
     secure: openingsOf(config),
     rotation: { problems: () => [] } as unknown as Rotator,
+    rollouts: { known: [], problems: () => [], start: () => () => {} } as unknown as Rollouts,
     counts,
     compiler: compilerWith(SETTLED),
     configSync,

@@ -47,6 +47,7 @@ interface Settings {
   readonly counts?: Services['limits']
   readonly compiler?: Services['compiler']
   readonly secure?: Services['secure']
+  readonly rollouts?: Services['rollouts']
   readonly rotation?: Services['rotation']
   readonly traffic?: { service(members: Members): NonNullable<Services['traffic']> }
   readonly forwardsWrites?: boolean
@@ -67,6 +68,7 @@ export async function serve(
   const { fast = true, limits = {}, wallMs = () => 0 } = settings
   const { backup, edgeCache, forwardsWrites = false, configSync, reservedPrefix } = settings
   const { allowedPages, sendToAgent = null, rotation = null, compiler = null } = settings
+  const { rollouts = null } = settings
   const directory = mkdtempSync(join(tmpdir(), 'raft-http-'))
   const socket = join(directory, 'agent.sock')
   const node = new SimulatedNode()
@@ -101,6 +103,7 @@ export async function serve(
     compiler,
     ...(settings.secure && { secure: settings.secure }),
     rotation,
+    rollouts,
     ...(settings.traffic && { traffic: settings.traffic.service({ node, send }) }),
     certificates: {
       certificates,

@@ -16,7 +16,7 @@ type Write = Pick<StagedWrite<unknown>, 'writes' | 'before'>
 type Rules = RuleView & { readonly kinds: readonly RuleKind[] }
 type Reach = Pick<RolloutRecord, 'summary' | 'sites' | 'pools' | 'needs' | 'needsReload'>
 
-/** The answers to an attack or an outage, the cluster's findings, and what says where rules apply. */
+/** What stops an attack or closes a site, the cluster's findings, and what says where rules apply. */
 const URGENT_KINDS = [
   'deny',
   'allow',

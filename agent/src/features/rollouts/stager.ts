@@ -72,6 +72,4 @@ function checkWish(
   const withPort = author.rights() && probes.find(url => new URL(url).port !== '')
   if (withPort)
     throw new BadRule(`${withPort}: only an admin's probe may name a port; leave it out`)
-  const withLogin = probes.find(url => `${new URL(url).username}${new URL(url).password}` !== '')
-  if (withLogin) throw new BadRule('a probe must have no password, since monitors can read it')
 }

@@ -31,8 +31,8 @@ export interface StoredRollout extends RolloutRecord {
   readonly index: number
 }
 
-/** Ended ones that stay. */
-export const KEPT = 10
+/** Older ones go once they have ended. */
+const KEPT = 10
 
 const ROLLOUTS = new Records<RolloutRecord>('rollouts/each/')
 export const DEFAULT = new Records<StagingDefault>('rollouts/default')
@@ -82,5 +82,7 @@ export function withdrawalsOf(all: readonly RolloutRecord[]): number {
 export function publicRollout(stored: StoredRollout): Rollout {
   const { accessor: _a, needs: _n, needsReload: _r, first: _f, trial: _t, ...rest } = stored
   const { unlogged: _u, withdrawals: _w, index: _i, ...shown } = rest
-  return shown
+  // A password or a query may be secret.
+  const probes = shown.probes.map(text => new URL(text)).map(url => url.origin + url.pathname)
+  return { ...shown, probes }
 }

@@ -20,7 +20,7 @@ import { type Listed, stageText, stateText } from './text.ts'
 export type Follower = Pick<Context, 'client' | 'stderr' | 'json'>
 
 const POLL_MS = 400
-/** Without an answer for so long, a command gives up. The rollout goes on. */
+/** Without a response for so long, a command gives up. The rollout goes on. */
 const SILENCE_MS = 30_000
 const REPEAT_MS = 15_000
 const ARRIVAL_MS = 15_000
@@ -56,7 +56,9 @@ async function readPatiently(follower: Follower, id: number): Promise<Listed> {
     )
     if (typeof found !== 'string') return found
     if (performance.now() > deadline)
-      throw unsettled(`cannot follow rollout ${id}: ${found}\nSee "raft-nginx rollout status ${id}"`)
+      throw unsettled(
+        `cannot follow rollout ${id}: ${found}\nSee "raft-nginx rollout status ${id}"`,
+      )
   }
 }
 
