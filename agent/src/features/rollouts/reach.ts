@@ -1,7 +1,7 @@
 /** What a write of rules touches: whose traffic is compared, and whether it must pass at once. Pure. */
 import type { Work } from '../../lib/work.ts'
 import type { ChangedObject } from '../../platform/history/api-types.ts'
-import { countsOf, summaryOf, verbOf } from '../../platform/history/words.ts'
+import { outlineOf } from '../../platform/history/words.ts'
 import { isWildcard } from '../../platform/host-names.ts'
 import type { CommonFields } from '../../platform/rules/api-types.ts'
 import type { RuleKind, RuleView } from '../../platform/rules/kind.ts'
@@ -52,9 +52,7 @@ export function* reachOf({ writes, before }: Write, rules: Rules): Work<Reach> {
     for (const rule of [old, after]) if (kind && rule) subjects.add(kind, id, rule, after !== null)
     yield 1
   }
-  const named = objects.slice(0, 3).map(object => ({ ...object, verb: verbOf(object) }))
-  const summary = summaryOf({ counts: countsOf(objects), objects: named })
-  return { summary, needsReload, ...subjects.result() }
+  return { summary: outlineOf(objects).summary, needsReload, ...subjects.result() }
 }
 
 class Subjects {

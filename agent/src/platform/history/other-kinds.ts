@@ -69,5 +69,6 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   'certificate-list': () => forAll('see --from-key of "raft-nginx cert add" and "cert remove"'),
   revocation: () => forAll('no CA takes a revocation back'),
   'key-versions': () => forAll('"raft-nginx kv versions" turns versions on and off'),
+  'rollout-default': () => forAll('"raft-nginx rollout default" sets it'),
   keys: id => forAll(`"raft-nginx kv rollback ${id} --to …" rolls keys back`),
 }
