@@ -4,6 +4,7 @@
  */
 
 import { dirname, join } from 'node:path'
+import { http2FileIn, LACKS_HTTP2_COMMAND } from '../nginx/http2-file.ts'
 import { TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
 import {
   COMPANION_UNIT,
@@ -214,7 +215,7 @@ ${files.join('\n')}
  * @param addressScript see late-address.ts
  */
 export function nginxUnitText(
-  { edgeSocket, run, tmpfiles, traffic }: Places,
+  { compiled, edgeSocket, run, tmpfiles, traffic }: Places,
   addressScript: string | null,
 ): string {
   const files = trafficFiles(traffic).map(({ path }) => path)
@@ -225,6 +226,8 @@ ExecCondition=-/bin/sh -c "${addressScript}"
 [Service]
 # nginx uses sockets and logs in these directories.
 ExecCondition=-/bin/sh -c "test -d ${run} -a -d ${dirname(edgeSocket)} -a -f ${files.join(' -a -f ')} || systemd-tmpfiles --create ${tmpfiles}"
+# An nginx that was replaced by an older one may not know a directive of the sites.
+ExecCondition=-/bin/sh -c "${LACKS_HTTP2_COMMAND} && rm -f ${http2FileIn(compiled)}"
 ${addressScript === null ? '' : address}# A killed nginx leaves that socket's file, and could not bind to it again.
 ExecStartPre=-/bin/rm -f ${edgeSocket}
 `

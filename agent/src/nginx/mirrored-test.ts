@@ -21,8 +21,8 @@ export interface MirroredTest {
   readonly directory: string
   /** `-T` also prints each file that nginx has read */
   readonly flag: '-t' | '-T'
-  /** replaces the text of the main file */
-  readonly mainText?: string
+  /** Texts that nginx reads in place of files, by their paths relative to the main file's directory. */
+  readonly replaced?: ReadonlyMap<string, string>
 }
 
 /** Long, because nginx looks up host names while it tests, and each one that is not found takes a while. */
@@ -31,7 +31,7 @@ const TEST_MS = 60_000
 /** The output names the original files. `isIncluded` needs `-T`: whether nginx has read a file through the link. */
 export async function testMirrored(
   paths: LinkPaths,
-  { directory, flag, mainText }: MirroredTest,
+  { directory, flag, replaced = new Map() }: MirroredTest,
 ): Promise<NginxOutput & { readonly isIncluded: boolean }> {
   const { mainFile, linkName, workDirectory } = paths
   const mirror = join(workDirectory, 'check')
@@ -41,8 +41,12 @@ export async function testMirrored(
   try {
     mkdirSync(mirror, { recursive: true })
     symlinkSync(directory, join(mirror, linkName))
-    if (mainText !== undefined) writeFileSync(mirroredMain, mainText)
-    mirrorDirectory(original, mirror, name => name === linkName)
+    for (const [name, text] of replaced) {
+      mkdirSync(dirname(join(mirror, name)), { recursive: true })
+      writeFileSync(join(mirror, name), text)
+    }
+    for (const folder of new Set(['.', ...[...replaced.keys()].flatMap(foldersAbove)]))
+      mirrorDirectory(join(original, folder), join(mirror, folder), name => name === linkName)
     const { ok, stdout, stderr } = await testInPlace({ ...paths, mainFile: mirroredMain }, flag)
     const restored = (text: string) => text.replaceAll(`${mirror}/`, () => `${original}/`)
     const isIncluded = stdout.includes(`# configuration file ${mirror}/${linkName}/`)
@@ -50,6 +54,12 @@ export async function testMirrored(
   } finally {
     rmSync(mirror, { recursive: true, force: true })
   }
+}
+
+/** `a/b/c.conf` → `a/b`, `a` */
+function foldersAbove(name: string): string[] {
+  const folder = dirname(name)
+  return folder === '.' ? [] : [folder, ...foldersAbove(folder)]
 }
 
 /** Tests the configuration as it is. */

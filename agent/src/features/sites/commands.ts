@@ -117,4 +117,10 @@ function stateCommands({ pools }: SiteInfo): string[] {
 
 export { type HostFacts, hostFacts, http2Of, listenersOn } from './compiled/host-facts.ts'
 export { Neighbours } from './compiled/neighbours.ts'
-export { folderOf, renderSites, type SiteFiles, type SitesInput } from './compiled/site-files.ts'
+export {
+  folderOf,
+  renderSites,
+  type ServerBlocks,
+  type SiteFiles,
+  type SitesInput,
+} from './compiled/site-files.ts'

@@ -126,9 +126,16 @@ export interface NativePart {
 
 const index = z.int().min(0).nullable()
 
+/** The beginning of a `problem`, before the fault of the stored version. */
+export const KEEPS_EARLIER = 'the earlier version stays, because the new one is faulty'
+
 export const siteProblem = z.object({
   sites: z.array(z.string()).readonly(),
-  isServed: z.boolean().describe('true: a part is missing. false: the site is left out.'),
+  isServed: z
+    .boolean()
+    .describe(
+      'true: a part is missing, or the earlier version stays. false: the site is left out.',
+    ),
   problem: z.string().max(2_000).describe('Cause and remedy.'),
 })
 

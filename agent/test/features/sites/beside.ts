@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import type { Test } from 'tap'
-import { compilerServer } from '../../../../scripts/lib/compiler-server.ts'
+import { compilerServer, launchCompiler } from '../../../../scripts/lib/compiler-server.ts'
 import { gatewayServer, startGateway } from '../../../../scripts/lib/gateway-server.ts'
 import { endServer, killServer } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
@@ -25,6 +25,26 @@ export async function heldPort(t: Test, gateway: Served): Promise<void> {
   other.close()
   await until('it is served', () => gateway.status('https://first.example/').catch(() => null))
   t.equal(await gateway.problemOf('first.example'), '')
+}
+
+export async function faultyChange(t: Test, gateway: Served): Promise<void> {
+  const site = { tls: 'off', redirect: 'https://first.example/' } as const
+  const refused = { access: { service: { url: 'http://127.0.0.1:0/' } } }
+  const target = (host: string) => gateway.redirect(`http://${host}/`)
+  await gateway.write({ 'site/kept.example': { ...site, aliases: ['moved.example'] } })
+  await gateway.write({ 'site/kept.example': { ...site, ...refused } })
+  t.match(await gateway.problemOf('kept.example'), /earlier version stays.*nginx refuses it/)
+  t.equal(await target('moved.example'), '301 https://first.example/')
+
+  await killServer(compilerServer(gateway.node))
+  await launchCompiler(gateway.node)
+  await gateway.write({ 'site/moved.example': { ...site, redirect: 'https://other.example/' } })
+  t.equal(await target('kept.example'), '301 https://first.example/', 'with a new compiler')
+  t.equal(await target('moved.example'), '301 https://other.example/', 'its alias is free')
+
+  await gateway.write({ 'site/kept.example': { ...site, redirect: 'https://third.example/' } })
+  t.equal(await gateway.problemOf('kept.example'), '')
+  t.equal(await target('kept.example'), '301 https://third.example/')
 }
 
 export async function takingOver(t: Test, gateway: Served): Promise<void> {

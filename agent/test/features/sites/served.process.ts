@@ -9,7 +9,7 @@ import { runNginx } from '../../../src/nginx/nginx-binary.ts'
 import { hashPassword } from '../../../src/platform/sites/passwords.ts'
 import type { Site } from '../../../src/platform/sites/site.ts'
 import { NGINX } from '../../nginx-program.ts'
-import { besideOwnServers, heldPort, takingOver } from './beside.ts'
+import { besideOwnServers, faultyChange, heldPort, takingOver } from './beside.ts'
 import { Served, startServers } from './served.ts'
 
 t.setTimeout(300_000)
@@ -147,6 +147,8 @@ t.test('one faulty site holds back no other', async t => {
   const { prefix } = gateway.node
   t.notMatch(runNginx(NGINX, ['-t', '-p', prefix, '-c', join(prefix, 'nginx.conf')]).text, /\[/)
 })
+
+t.test('a faulty change leaves the earlier version', t => faultyChange(t, gateway))
 
 t.test('HTTP/2, gRPC, and TLS to the servers', async t => {
   const where = `https://${gateway.node.host}:${gateway.ports.https}`

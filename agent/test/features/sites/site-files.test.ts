@@ -23,6 +23,7 @@ interface Case {
   /** lines after those of the sites */
   readonly after?: string
   readonly top?: string
+  readonly earlier?: ReadonlyMap<string, Site>
 }
 
 function neighboursOf(http: string, top = ''): Neighbours {
@@ -32,10 +33,10 @@ function neighboursOf(http: string, top = ''): Neighbours {
 function render(http: string, given: Case = {}) {
   const { name = 'shop.example', site = { pool: 'shop' }, after = '' } = given
   const { text, problems } = renderSites({
-    ...{ sites: new Map([[name, site]]), refused: new Map() },
+    ...{ sites: new Map([[name, site]]), refused: new Map(), earlier: given.earlier ?? new Map() },
     ...{ settings: { ...SETTINGS, ...given.settings }, host: { ...HOST, ...given.host } },
     neighbours: neighboursOf(`${http}\n${OURS} ${after}`, given.top),
-    directories: { files: '/files', cache: '/cache' },
+    paths: { files: '/files', cache: '/cache', http2: '/http2.conf' },
   })
   const listens = [...new Set(text.match(/(?<=listen )[^;]+/g))].join(', ')
   const problem = problems.map(each => `${each.isServed ? 'partly' : 'left out'}: ${each.problem}`)
@@ -119,4 +120,15 @@ t.test('behind forwarded ports, the redirect names a port only if the visitor ha
   const { text } = render('', { settings: { http: 8180, https: 8143 } })
   t.match(text, 'map $http_host $rn_sp { "~:[0-9]+$" :8143; }')
   t.match(text, 'return 308 https://$host$rn_sp$request_uri;')
+})
+
+t.test('the earlier version of a faulty site', async t => {
+  const earlier = new Map<string, Site>([['shop.example', plain.site]])
+  const top = `stream { ${server('443')} }`
+  const kept = render('', { earlier, top })
+  t.match(kept.problem, /^partly: the earlier version stays.*uses port 443/)
+  t.equal(kept.listens, '80, [::]:80')
+  t.equal(render('', { earlier }).problem, '')
+  t.match(render('server { server_name shop.example; }', { earlier }).problem, /^left out/)
+  t.equal(render('', { earlier, name: 'other.example' }).text.includes('shop.example'), false)
 })

@@ -1,4 +1,5 @@
 /** Makes a generation: renders it, writes it, lets nginx test it, and switches the link. */
+import { basename } from 'node:path'
 import { messageOf } from '../../../lib/error-message.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../../nginx/mirrored-test.ts'
 import { VERSION } from '../../../os/package-files.ts'
@@ -18,6 +19,7 @@ import {
   MAIN,
   NO_PART,
   type Part,
+  SERVED_SITES,
   SITES,
   type SitesPart,
 } from './generations.ts'
@@ -74,8 +76,8 @@ export class Builder {
   }
 
   /**
-   * Certificates or sites that cannot be used do not hold up the rules. A site that nginx refuses is left out; otherwise the
-   * previous files stay.
+   * Certificates or sites that cannot be used do not hold up the rules. A site that nginx refuses keeps its earlier version, or
+   * is left out; otherwise the previous files stay.
    * @param current is called right before the rules are read
    * @throws Error with a message for the operator. The link then is as before.
    */
@@ -90,8 +92,12 @@ export class Builder {
       const omission = `the files of the ${what} stay as they were: ${fault.message}`
       return this.#buildWith(current(), this.#activePart(), own, [omission])
     }
+    const sifted = async (fault: Refused) =>
+      (await sites.sift()) ? newest() : Promise.reject(fault)
     const attempts = [
-      async (fault: Refused) => ((await sites.sift()) ? newest() : Promise.reject(fault)),
+      sifted,
+      // nginx may refuse the earlier version of a site too.
+      sifted,
       (fault: Refused) => withPrevious('certificates', fault, sites.render(this.#activePart())),
       (fault: Refused) => withPrevious('sites and certificates', fault, null),
     ]
@@ -124,7 +130,7 @@ export class Builder {
     newSites: RenderedSites | null,
     omissions: string[],
   ): Promise<Built> {
-    const { part: sites, text: sitesText } = newSites ?? this.#options.sites.previous()
+    const { part: sites, text: sitesText, served } = newSites ?? this.#options.sites.previous()
     const { rules, generations, configuration, agentSocket, paths } = this.#options
     const { active, activeFiles } = generations
     const { index } = known
@@ -146,7 +152,8 @@ export class Builder {
     const main = `${own.get(MAIN)}${part.http}\ninclude ${optional};\n`
     const hasLogs = !logs.needsSite || sitesText !== ''
     const files = new Map([...own, ...(hasLogs ? logs.files : []), [MAIN, main]])
-    if (sitesText !== '') files.set(SITES, withSiteLines(sitesText, siteLines))
+    if (sitesText !== '')
+      files.set(SITES, withSiteLines(sitesText, siteLines)).set(SERVED_SITES, served)
     const { length: count, 0: first } = rules.faults
     if (first)
       omissions.push(`${count} rules are left out: ${first.kind} ${first.id}: ${first.fault}`)
@@ -199,12 +206,16 @@ export class Builder {
     const { survey, refusal } = configuration
     const directory = generations.pathOf(name)
     const isUsable = refusal === null && survey?.includesLink === true
-    const run = (directory: string, own = {}) =>
-      testMirrored(paths, { directory, flag: '-t', ...own })
+    const run = (directory: string, replaced: Files) =>
+      testMirrored(paths, { directory, flag: '-t', replaced })
+    const minimal = () =>
+      new Map([[basename(paths.mainFile), minimalMain(paths, files, survey?.dump ?? '')]])
     const text = files.get(SITES) ?? ''
     const output = isUsable
-      ? await this.#tested.test({ directory, text, part, survey: survey.digest }, run)
-      : await run(directory, { mainText: minimalMain(paths, files, survey?.dump ?? '') })
+      ? await this.#tested.test({ directory, text, part, survey: survey.digest }, abridged =>
+          run(abridged, survey.quickFiles),
+        )
+      : await run(directory, minimal())
     if (output.ok) {
       this.#passedKey = key
       return

@@ -5,6 +5,7 @@ import { basename, dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { filesOfDump, readDump } from '../../../lib/nginx-dump.ts'
 import { flatten, named, parseDirectives } from '../../../lib/nginx-syntax.ts'
+import { http2FileIn } from '../../../nginx/http2-file.ts'
 import {
   type LinkPaths,
   refusalOf,
@@ -19,6 +20,7 @@ import type { Surroundings } from '../../../platform/rules/compiled.ts'
 import { Sites } from '../../../platform/rules/sites.ts'
 import { surroundingsOf } from '../../rules/commands.ts'
 import { MAIN } from './generations.ts'
+import { withoutScripts } from './without-scripts.ts'
 
 /** A configuration that nginx accepts, without the files of any generation. */
 export interface Survey {
@@ -39,6 +41,8 @@ export interface Survey {
   /** null: nginx has no shared memory of ours */
   readonly fillSocket: string | null
   readonly hasMinTimeout: boolean
+  /** for the tests of generations: see without-scripts.ts */
+  readonly quickFiles: ReadonlyMap<string, string>
 }
 
 const SITE_SNIPPET = /\/snippets\/raft-nginx\/(?:rules(?:-base)?|pool(?:-choice)?)\.conf$/
@@ -143,7 +147,7 @@ function surveyOf(output: string, paths: LinkPaths, last: Survey | null): Survey
   const ours = [join(root, paths.linkName), join(paths.workDirectory, 'generations')]
   const isOurs = (path: string) =>
     ours.some(folder => path.startsWith(`${folder}/`)) ||
-    path === reloadFileOf(paths) ||
+    [reloadFileOf(paths), http2FileIn(paths.workDirectory)].includes(path) ||
     basename(path).startsWith(TRAFFIC_LINES)
   const files = [...filesOfDump(output)].filter(([path]) => !isOurs(path))
   const dump = files.map(([path, text]) => `# configuration file ${path}:\n${text}`).join('')
@@ -169,6 +173,7 @@ function surveyOf(output: string, paths: LinkPaths, last: Survey | null): Survey
     hasSites: files.some(([path]) => SITE_SNIPPET.test(path)),
     fillSocket: /^\s*listen unix:([^;\s]+);/m.exec(edge?.[1] ?? '')?.[1] ?? null,
     hasMinTimeout: hasAtHttpLevel(dump, 'keepalive_min_timeout'),
+    quickFiles: withoutScripts(paths.mainFile, dump),
   }
 }
 

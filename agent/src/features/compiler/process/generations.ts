@@ -4,6 +4,7 @@
  *   /etc/nginx/raft-compiled -> /var/lib/raft-nginx-compiled/generations/17-<id>/
  *                                 http.conf         includes the other files
  *                                 sites.conf        nginx reads it after the operator's own servers
+ *                                 sites.json        the versions of the sites in it, in case later ones are faulty
  *                                 generation.json   what it was made from
  *                                 certificates -> ../../parts/<key>/certificates
  *
@@ -79,6 +80,7 @@ export type Files = ReadonlyMap<string, string>
 
 export const MAIN = 'http.conf'
 export const SITES = 'sites.conf'
+export const SERVED_SITES = 'sites.json'
 const DESCRIPTION = 'generation.json'
 const NAME = /^[0-9]+-[\w-]+$/
 const PART = 'part.json'

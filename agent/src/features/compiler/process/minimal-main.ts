@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
 import { findJsModule, runNginx } from '../../../nginx/nginx-binary.ts'
-import { type Files, MAIN, SITES } from './generations.ts'
+import { type Files, MAIN, SERVED_SITES, SITES } from './generations.ts'
 
 const OUR_VARIABLES = /(?<=\$\{?)(?:raft|rn)_\w+/g
 const TEMP_PATHS = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
@@ -19,7 +19,10 @@ export function minimalMain(paths: LinkPaths, files: Files, dump: string): strin
   const jsModule = module ?? findJsModule(binary)
   // The snippets define some of these. nginx lets the generation define the others again.
   const variables = new Set(
-    [...files].flatMap(([name, text]) => (name !== SITES && text.match(OUR_VARIABLES)) || []),
+    [...files].flatMap(
+      ([name, text]) =>
+        (name !== SITES && name !== SERVED_SITES && text.match(OUR_VARIABLES)) || [],
+    ),
   )
   return [
     jsModule === null ? '' : `load_module ${jsModule};`,

@@ -9,7 +9,15 @@ import type { Site } from '../../../platform/sites/site.ts'
 import type { RuleFiles } from '../../rules/commands.ts'
 import * as compiled from '../../sites/commands.ts'
 import { type Configuration, digestOf, type Survey } from './configuration.ts'
-import { type Generations, MAIN, type Part, SITES, type SitesPart } from './generations.ts'
+import {
+  type Generations,
+  MAIN,
+  type Part,
+  SERVED_SITES,
+  SITES,
+  type SitesPart,
+} from './generations.ts'
+import { Http2Keeper } from './http2-keeper.ts'
 import { WorkerFiles } from './worker-files.ts'
 
 export interface SiteBuilderOptions {
@@ -24,6 +32,8 @@ export interface RenderedSites {
   /** undefined: there are no sites */
   readonly part: SitesPart | undefined
   readonly text: string
+  /** `sites.json` */
+  readonly served: string
 }
 
 type NginxFacts = Pick<compiled.HostFacts, 'http2' | 'listeners'>
@@ -37,6 +47,7 @@ export class SiteBuilder {
   hostKey = ''
   readonly #options: SiteBuilderOptions
   readonly #files: WorkerFiles
+  readonly #http2: Http2Keeper
   #nginx: NginxFacts | null = null
   #host: compiled.HostFacts | null = null
   #master: number | null = null
@@ -45,6 +56,10 @@ export class SiteBuilder {
   #last: { readonly from: string; readonly files: compiled.SiteFiles } | null = null
   /** What nginx has said of a site, while neither it nor the operator's configuration has changed. */
   #verdicts = new WeakMap<Site, string>()
+  /** The `server` blocks of the last rendering, while the host and the operator's configuration are as they were. */
+  #blocks: { readonly from: string; readonly value: compiled.ServerBlocks } | null = null
+  /** The sites of the active generation. */
+  #served: { readonly text: string; readonly sites: ReadonlyMap<string, Site> } | null = null
   #lookedAt = -1
   #siftings = 0
   #sifted = ''
@@ -52,6 +67,7 @@ export class SiteBuilder {
   constructor(options: SiteBuilderOptions) {
     this.#options = options
     this.#files = new WorkerFiles(options.paths.workDirectory)
+    this.#http2 = new Http2Keeper(options.paths)
   }
 
   /** Changes with each write of a site. */
@@ -71,26 +87,35 @@ export class SiteBuilder {
     return this.#options.rules.all<Site>(KIND)
   }
 
+  get #earlier(): ReadonlyMap<string, Site> {
+    const text = this.previous().served
+    if (this.#served?.text !== text)
+      this.#served = { text, sites: new Map(parsedOrNull(() => JSON.parse(text)) ?? []) }
+    return this.#served.sites
+  }
+
   get #isEmpty(): boolean {
     return this.#sites.size === 0 && this.#refused().size === 0
   }
 
   /** @param master process id; null: nginx does not run */
   async look(master: number | null): Promise<void> {
-    const { paths, generations } = this.#options
+    const { generations } = this.#options
     const isSameNginx = master === this.#master
     this.#master = master
     this.#files.keepOnly(new Set(generations.all.flatMap(({ sites }) => sites?.files ?? [])))
     if (!isSameNginx) this.#nginx = null
-    if (this.#isEmpty) return
-    const http2 = this.#nginx?.http2 ?? compiled.http2Of(paths.binary)
+    // Until the agent has answered, the compiler knows no sites, but the active generation may have some.
+    if (this.#isEmpty && !generations.active?.sites) return
+    const http2 = this.#http2.look(master)
     this.#nginx = { http2, listeners: await this.#listeners() }
     this.#lookAtFiles(this.#nginx)
   }
 
   #lookAtFiles(nginx: NginxFacts): void {
     const { paths, sites: settings } = this.#options
-    this.#host = { ...compiled.hostFacts(this.#sites, settings, dirname(paths.mainFile)), ...nginx }
+    const sites = [...this.#sites.values(), ...this.#earlier.values()]
+    this.#host = { ...compiled.hostFacts(sites, settings, dirname(paths.mainFile)), ...nginx }
     this.hostKey = digestOf(JSON.stringify(this.#host))
     this.#lookedAt = this.changes
   }
@@ -130,7 +155,8 @@ export class SiteBuilder {
   /** Those of the active generation. */
   previous(): RenderedSites {
     const { active, activeFiles } = this.#options.generations
-    return { part: active?.sites, text: activeFiles.get(SITES) ?? '' }
+    const [text = '', served = '[]'] = [activeFiles.get(SITES), activeFiles.get(SERVED_SITES)]
+    return { part: active?.sites, text, served }
   }
 
   /**
@@ -139,7 +165,7 @@ export class SiteBuilder {
    */
   render(certificates?: Part): RenderedSites | null {
     const { survey, refusal } = this.#options.configuration
-    if (this.#isEmpty) return { part: undefined, text: '' }
+    if (this.#isEmpty) return { part: undefined, text: '', served: '[]' }
     if (survey?.includesLink !== true || refusal !== null || this.#nginx === null) return null
     if (this.#lookedAt !== this.changes) this.#lookAtFiles(this.#nginx)
     const from = `${this.changes} ${survey.digest} ${this.hostKey} ${this.#siftings}`
@@ -150,17 +176,18 @@ export class SiteBuilder {
       ? this.#render(survey, { certificates: present })
       : this.#last.files
     if (text !== '') this.#files.write(files)
-    return { text, part: { ...rest, key: text && digestOf(text), files: [...files.keys()] } }
+    const part = { ...rest, key: text && digestOf(text), files: [...files.keys()] }
+    return { text, part, served: JSON.stringify([...served]) }
   }
 
-  /** After nginx has refused a generation. @returns whether further sites are left out now */
+  /** After nginx has refused a generation. @returns whether it has found further versions of sites that nginx refuses */
   async sift(): Promise<boolean> {
     const { survey, refusal } = this.#options.configuration
     const last = this.#last
     if (survey === null || refusal !== null || last === null || this.#sifted === last.from)
       return false
     this.#sifted = last.from
-    const sites = [...this.#sites].filter(([id]) => last.files.served.includes(id))
+    const sites = [...last.files.served]
     const before = this.#siftings
     const common = await this.#test(survey, [['plain.invalid', { tls: 'off', pool: 'any' }]])
     if (common === null) await this.#search(survey, sites)
@@ -194,12 +221,19 @@ export class SiteBuilder {
   async #test(survey: Survey, sites: readonly [string, Site][]): Promise<string | null> {
     const { paths } = this.#options
     const directory = join(paths.workDirectory, 'sifting')
-    const { text } = this.#render(survey, { sites: new Map(sites), certificates: new Set() })
+    const refused = this.#refused()
+    for (const [id] of sites) refused.delete(id)
+    const own = { sites: new Map(sites), refused, earlier: new Map() }
+    const { text } = this.#render(survey, { ...own, certificates: new Set() })
     try {
       mkdirSync(directory, { recursive: true, mode: 0o700 })
       writeFileSync(join(directory, MAIN), '')
       writeFileSync(join(directory, SITES), text)
-      const output = await testMirrored(paths, { directory, flag: '-t' })
+      const output = await testMirrored(paths, {
+        directory,
+        flag: '-t',
+        replaced: survey.quickFiles,
+      })
       return output.ok
         ? null
         : refusalOf(output)
@@ -213,13 +247,14 @@ export class SiteBuilder {
   #render(survey: Survey, own: Partial<compiled.SitesInput>): compiled.SiteFiles {
     const { sites: settings, paths } = this.#options
     const neighbours = this.#neighboursOf(survey)
-    const directories = { files: this.#files.folder, cache: join(paths.workDirectory, 'cache') }
+    const cache = join(paths.workDirectory, 'cache')
+    const from = `${survey.digest} ${this.hostKey}`
+    if (this.#blocks?.from !== from) this.#blocks = { from, value: new WeakMap() }
     const input = {
-      sites: this.#sites,
-      refused: this.#refused(),
-      settings,
-      neighbours,
-      directories,
+      ...{ sites: this.#sites, refused: this.#refused(), settings, neighbours },
+      earlier: new Map([...this.#earlier].filter(([, site]) => !this.#verdicts.has(site))),
+      paths: { files: this.#files.folder, cache, http2: this.#http2.file },
+      blocks: this.#blocks.value,
     }
     if (this.#host === null) throw new Error('the compiler has not looked at its host')
     return compiled.renderSites({ ...input, host: this.#host, ...own })

@@ -4,9 +4,11 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { firstLines } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable } from '../../../cli/context.ts'
+import { KEEPS_EARLIER } from '../../../platform/rules/compiled.ts'
 import { type FleetRules, GATEWAYS_PATH } from '../../../platform/rules/gateway-report.ts'
 import { membersFor } from '../../../platform/rules/groups.ts'
 import {
+  type LackingGateway,
   SITES_PATH,
   type SiteChanged,
   type SiteList,
@@ -134,11 +136,10 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
   const total = gateways.serving + gateways.lacking.length
   const verb = site.state === 'off' ? 'have switched it off' : 'serve it'
   const closed = site.state === 'maintenance' ? ', closed for maintenance' : ''
-  const nodesOf = (isPartial: boolean, words: string): string => {
-    const some = gateways.lacking.filter(({ state }) => (state === 'partial') === isPartial)
-    return some.length === 0 ? '' : `; ${words} ${some.map(({ node }) => node).join(', ')}`
-  }
-  const others = nodesOf(true, 'only in part:') + nodesOf(false, 'not')
+  const others = [...new Set(gateways.lacking.map(lackWords))].map(words => {
+    const some = gateways.lacking.filter(each => lackWords(each) === words)
+    return `; ${words} ${some.map(({ node }) => node).join(', ')}`
+  })
   const rows = [
     ...pools.map(pool => [
       'servers',
@@ -151,7 +152,7 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
       : [
           [
             'gateways',
-            `${gateways.serving} of ${total}${inGroup(gateways)} ${verb}${closed}${others}`,
+            `${gateways.serving} of ${total}${inGroup(gateways)} ${verb}${closed}${others.join('')}`,
           ],
         ]),
   ]
@@ -160,6 +161,11 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
 
 function inGroup({ group }: SiteStatus['gateways']): string {
   return group === undefined ? '' : ` in ${group}`
+}
+
+function lackWords({ state, detail }: LackingGateway): string {
+  if (state !== 'partial') return 'not'
+  return detail.includes(KEEPS_EARLIER) ? 'the earlier version:' : 'only in part:'
 }
 
 function serversText({ name, servers }: SiteStatus['pools'][number]): string {

@@ -45,11 +45,11 @@ export function http2Of(binary: string): HostFacts['http2'] {
 
 /** @param folder of nginx's main file */
 export function hostFacts(
-  sites: ReadonlyMap<string, Site>,
+  sites: readonly Site[],
   { roots }: Config['sites'],
   folder: string,
 ): Omit<HostFacts, 'listeners' | 'http2'> {
-  const places = [...sites.values()].flatMap(site => [site, ...(site.paths ?? [])])
+  const places = sites.flatMap(site => [site, ...(site.paths ?? [])])
   const urls = places.flatMap(({ access }) => access?.service?.url ?? [])
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),

@@ -17,10 +17,16 @@ import type { Config } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
 import { isWildcard, normalName } from '../../../platform/host-names.ts'
-import { COMPILED_LINK, type PoolUse, type SiteProblem } from '../../../platform/rules/compiled.ts'
+import {
+  COMPILED_LINK,
+  KEEPS_EARLIER,
+  type PoolUse,
+  type SiteProblem,
+} from '../../../platform/rules/compiled.ts'
 import { namesOf } from '../../../platform/sites/parts.ts'
 import { fullPlaces } from '../../../platform/sites/places.ts'
 import type { Site } from '../../../platform/sites/site.ts'
+import { versionOf } from '../kind.ts'
 import type { SiteContext } from './context.ts'
 import type { HostFacts } from './host-facts.ts'
 import { cacheLine, hashLines, lengthFault } from './http-lines.ts'
@@ -28,27 +34,32 @@ import { addressOf, type Neighbours } from './neighbours.ts'
 import { moduleOf, useOf, usesCache } from './pool-lines.ts'
 import { definitionsFor, httpsPortText, siteText } from './site-text.ts'
 import { listenText, type PortPlan, planPort, type Socket } from './sockets.ts'
-import { block, type Lines, when } from './words.ts'
+import { block, type Lines, when, word } from './words.ts'
 
 export interface SitesInput {
   readonly sites: ReadonlyMap<string, Site>
-  /** By id: why a site is left out. */
+  /** By id: why the stored version of a site cannot be served. */
   readonly refused: ReadonlyMap<string, string>
+  /** By id: the version that the gateway has served so far. It stays if the stored one is faulty. */
+  readonly earlier?: ReadonlyMap<string, Site>
+  /** Saves the work for sites that have not changed. Give a new one when settings, neighbours, host or paths change. */
+  readonly blocks?: ServerBlocks
   readonly settings: Config['sites']
   readonly neighbours: Neighbours
   readonly host: HostFacts
   /** the folders in `certificates/` of the generation; missing: each site has one */
   readonly certificates?: ReadonlySet<string> | undefined
-  /** for files that nginx's workers read, and for their cache */
-  readonly directories: { readonly files: string; readonly cache: string }
+  /** the directories for files that nginx's workers read and for their cache, and the file of nginx/http2-file.ts */
+  readonly paths: { readonly files: string; readonly cache: string; readonly http2: string }
 }
 
 export interface SiteFiles {
   /** `sites.conf`; empty: no site is served */
   readonly text: string
-  /** by name in `directories.files` */
+  /** by name in `paths.files` */
   readonly files: ReadonlyMap<string, string>
-  readonly served: readonly string[]
+  /** by id, the version that `text` has */
+  readonly served: ReadonlyMap<string, Site>
   readonly problems: readonly SiteProblem[]
   /** of each served site with TLS */
   readonly names: readonly (readonly string[])[]
@@ -61,7 +72,15 @@ interface Served {
   readonly text: string
   readonly site: Site
   readonly names: readonly string[]
+  readonly certificateLine: string
+  readonly files: ReadonlyMap<string, string>
+  readonly uses: readonly PoolUse[]
+  readonly hasCache: boolean
+  /** why parts of it are missing */
+  readonly problems: readonly string[]
 }
+
+export type ServerBlocks = WeakMap<Site, Served>
 
 const CACHE_ZONE = 'raft_sites'
 const TLS_VERSIONS = 'ssl_protocols TLSv1.2 TLSv1.3;'
@@ -78,15 +97,13 @@ export function renderSites(input: SitesInput): SiteFiles {
 class Renderer {
   readonly #input: SitesInput
   readonly #ports: { readonly http: PortPlan; readonly https: PortPlan }
-  readonly #shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort'>
-  readonly #files = new Map<string, string>()
+  readonly #shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'file'>
   readonly #problems = new Map<string, SiteProblem & { sites: string[] }>()
-  readonly #uses = new Map<string, PoolUse>()
   readonly #reserved: string[] = []
   readonly #servers = new Map<string, Served>()
 
   constructor(input: SitesInput) {
-    const { settings, neighbours, host, directories } = input
+    const { settings, neighbours, host } = input
     const plan = (port: number, isTls: boolean) =>
       planPort({ ...host, port, isTls, address: settings.address }, neighbours)
     this.#input = input
@@ -101,34 +118,26 @@ class Renderer {
       addressOf: name => (Object.hasOwn(host.addresses, name) ? host.addresses[name] : undefined),
       refusalOf: directory =>
         host.directories[directory] === 'outside' ? this.#directoryProblem(directory) : null,
-      file: (extension, text) => {
-        const name = `${hash('sha256', text).slice(0, 32)}.${extension}`
-        this.#files.set(name, text)
-        return join(directories.files, name)
-      },
     }
   }
 
   render(): SiteFiles {
-    const { sites, refused, neighbours, settings, directories } = this.#input
-    for (const [id, problem] of refused) this.#note(id, false, problem)
-    for (const [id, site] of [...sites].sort(([a], [b]) => (a < b ? -1 : 1))) {
-      try {
-        if (!refused.has(id)) this.#add(id, site)
-      } catch (error) {
-        this.#note(id, false, messageOf(error))
-      }
+    const { sites, refused, neighbours, settings, paths } = this.#input
+    for (const id of [...new Set([...sites.keys(), ...refused.keys()])].sort()) {
+      const fault = refused.get(id) ?? this.#tryToAdd(id, sites.get(id) as Site)
+      if (fault !== null) this.#keepEarlier(id, fault)
     }
     const servers = [...this.#servers.values()].map(({ text }) => text).join('\n')
     const reserving = this.#reservingServers()
     const served = [...this.#servers.values()]
     const names = [...served.flatMap(each => each.names), ...this.#reserved]
-    const hasCache = served.some(({ site }) => fullPlaces(site).some(usesCache))
+    const hasCache = served.some(each => each.hasCache)
+    const uses = new Map(served.flatMap(each => each.uses.map(use => [JSON.stringify(use), use])))
     const definitions = definitionsFor(servers, settings)
     const head = [
       '# The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".',
       ...hashLines(names, definitions.length > 0 || servers.includes(' auth_request '), neighbours),
-      ...when(hasCache, cacheLine(directories.cache, CACHE_ZONE, settings.cacheMb)),
+      ...when(hasCache, cacheLine(paths.cache, CACHE_ZONE, settings.cacheMb)),
       ...definitions,
       ...this.#defaultServer(),
     ]
@@ -139,18 +148,55 @@ class Renderer {
       text:
         servers &&
         `${head.join('\n')}\n\n${servers}${reserving.map(line => `\n${line}`).join('')}\n`,
-      files: this.#files,
-      served: [...this.#servers.keys()],
+      files: new Map(served.flatMap(({ files }) => [...files])),
+      served: new Map([...this.#servers].map(([id, { site }]) => [id, site])),
       problems: [...this.#problems.values()],
       names: secure.map(([id, { site }]) => namesOf(id, site)),
       sockets: sockets.map(({ address, port }) => ({ address, port })),
-      poolUses: [...neighbours.poolUses, ...this.#uses.values()],
+      poolUses: [...neighbours.poolUses, ...uses.values()],
     }
   }
 
-  /** @throws Error if the site is left out */
-  #add(id: string, site: Site): void {
-    const { neighbours, settings } = this.#input
+  /** @returns why this version of the site cannot be served; null: it is */
+  #tryToAdd(id: string, site: Site): string | null {
+    const { blocks } = this.#input
+    const known = blocks?.get(site)
+    try {
+      const isCurrent =
+        known?.names[0] === id && known.certificateLine === this.#certificateLine(id)
+      const served = isCurrent ? known : this.#serve(id, site)
+      blocks?.set(site, served)
+      this.#servers.set(id, served)
+      for (const problem of served.problems) this.#note(id, true, problem)
+      return null
+    } catch (error) {
+      return messageOf(error)
+    }
+  }
+
+  /** @param fault of the stored version */
+  #keepEarlier(id: string, fault: string): void {
+    const { sites, earlier } = this.#input
+    const [site, stored] = [earlier?.get(id), sites.get(id)]
+    const isOther = site && (stored === undefined || versionOf(site) !== versionOf(stored))
+    const isKept = isOther && this.#tryToAdd(id, this.#withFreeNames(id, site)) === null
+    this.#note(id, isKept === true, isKept ? `${KEEPS_EARLIER}: ${fault}` : fault)
+  }
+
+  /** Another site may have taken a name that the stored version has given up. */
+  #withFreeNames(id: string, site: Site): Site {
+    const { aliases = [] } = site
+    const isTaken = (name: string) =>
+      [...this.#input.sites].some(
+        ([other, its]) => other !== id && namesOf(other, its).includes(name),
+      )
+    const free = aliases.filter(name => !isTaken(name))
+    return free.length === aliases.length ? site : { ...site, aliases: free }
+  }
+
+  /** @throws Error if the site cannot be served */
+  #serve(id: string, site: Site): Served {
+    const { neighbours, settings, paths } = this.#input
     const { http, https } = this.#ports
     const hasTls = site.tls !== 'off'
     const redirects = hasTls && !site.keepHttp
@@ -161,23 +207,31 @@ class Renderer {
     const faults = namesOf(id, site).map(name => this.#faultOfName(name))
     if (faults[0]) throw new Error(faults[0])
     const names = namesOf(id, site).filter((_, at) => !faults[at])
-    const listen = [...this.#listenLines(hasTls), ...when(hasTls, this.#certificateLine(id))]
-    const context = {
+    const certificateLine = this.#certificateLine(id)
+    const files = new Map<string, string>()
+    const context: SiteContext = {
       ...this.#shared,
       names,
-      listen,
+      listen: [...this.#listenLines(hasTls), ...when(hasTls, certificateLine)],
       httpsPort: redirects ? httpsPortText(settings) : null,
+      file(extension, text) {
+        const name = `${hash('sha256', text).slice(0, 32)}.${extension}`
+        files.set(name, text)
+        return join(paths.files, name)
+      },
     }
-    this.#servers.set(id, { text: siteText(site, context), site, names })
     const places = fullPlaces(site)
-    for (const use of places.flatMap(place => (place.pool ? useOf(place, context) : [])))
-      this.#uses.set(JSON.stringify(use), use)
     const problems = [
       ...[...faults, http.problem, hasTls && https.problem],
       ...places.map(({ directory }) => directory && this.#directoryProblem(directory)),
       places.some(place => moduleOf(place) === 'grpc') && this.#grpcProblem(hasTls),
     ]
-    for (const problem of new Set(problems)) if (problem) this.#note(id, true, problem)
+    return {
+      ...{ text: siteText(site, context), site, names, certificateLine, files },
+      uses: places.flatMap(place => (place.pool ? useOf(place, context) : [])),
+      hasCache: places.some(usesCache),
+      problems: [...new Set(problems)].flatMap(problem => problem || []),
+    }
   }
 
   #note(id: string, isServed: boolean, text: string): void {
@@ -230,14 +284,14 @@ class Renderer {
   }
 
   #listenLines(hasTls: boolean): Lines {
-    const { host, settings } = this.#input
+    const { host, settings, paths } = this.#input
     const { http, https } = this.#ports
     const [plain, secure] = this.#socketLines()
     const only = settings.address === null ? null : addressOf(settings.address)
     const isWider = [...http.sockets, ...https.sockets].some(({ address }) => address !== only)
     return [
       ...[...plain, ...when(hasTls, ...secure)],
-      ...when(host.http2 === 'server', 'http2 on;'),
+      ...when(host.http2 === 'server', `include ${word(`${paths.http2}*`)};`),
       ...when(hasTls && !this.#shared.inherited.has('ssl_protocols'), TLS_VERSIONS),
       ...when(only && isWider, `if ($server_addr != "${only}") { return 404; }`),
     ]

@@ -1,4 +1,5 @@
 /** Turns what a gateway knows into problems with cause and remedy. Pure. */
+import { KEEPS_EARLIER } from '../../../platform/rules/compiled.ts'
 import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
 import { obstacleOf } from '../../../platform/rules/gateway-state.ts'
 import type { ServingProblem } from '../../../platform/traffic/problems.ts'
@@ -32,6 +33,7 @@ const EMPTY_MS = 5_000
 /** Failed attempts that it takes, on all servers of a pool together. */
 const ATTEMPTS_MIN = 3
 const SERVERS_NAMED_MAX = 3
+const NOT_THE_LAST = 'does not serve the last change of'
 
 export function suspicionsOf(facts: Facts): Suspicion[] {
   const pools = [...facts.catalog.pools].flatMap(
@@ -135,13 +137,18 @@ function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
     found.set(site, { alert: 'RaftNginxSiteNotServed', site, detail, remedy, waitMs })
   }
   for (const { sites, isServed, problem } of rules.siteProblems ?? []) {
-    const how = isServed ? 'serves only a part of' : 'does not serve'
+    const how = lackWords(isServed, problem)
     for (const site of sites) add(site, `${node} ${how} site ${site}: ${problem}`, 0)
   }
   const running = rules.reloaded ?? rules.compiled
-  const how = running === null ? 'is not known to serve' : 'does not serve the last change of'
+  const how = running === null ? 'is not known to serve' : NOT_THE_LAST
   const cause = obstacleOf(rules) || 'nginx is not reloaded yet'
   for (const [site, { index }] of catalog.sites)
     if (index > (running ?? 0)) add(site, `${node} ${how} site ${site}: ${cause}`, RELOAD_MS)
   return [...found.values()]
+}
+
+function lackWords(isServed: boolean, problem: string): string {
+  if (!isServed) return 'does not serve'
+  return problem.startsWith(KEEPS_EARLIER) ? NOT_THE_LAST : 'serves only a part of'
 }
