@@ -1,6 +1,14 @@
 /** The traffic logs of a real nginx, with a real compiler. The collector runs in the test. */
 import { once } from 'node:events'
-import { existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import http from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { connect } from 'node:net'
@@ -196,6 +204,18 @@ t.test('the traffic of a real nginx', async t => {
     await counted.collector.close()
     rmSync(gateway.path('traffic'), { recursive: true })
     t.ok(gateway.passesTest())
+    const open = `/proc/${gatewayPid(gateway.node)}/fd`
+    const deleted = readdirSync(open)
+      .map(descriptor => `${open}/${descriptor}`)
+      .filter(path => /\/[01]\.log \(deleted\)$/.test(readlinkSync(path)))
+    t.equal(deleted.length, 2)
+    for (const path of deleted) writeFileSync(path, Buffer.alloc(LOG_BYTES_MAX + 1))
+    await until(
+      'nginx has emptied the deleted logs',
+      async () =>
+        (await send(gateway, '/own/many', 3_000)) &&
+        deleted.every(path => readFileSync(path, 'latin1').startsWith('#')),
+    )
     gateway.startCompiler()
     await until('nginx writes to the new logs, without a reload', isWritten)
     t.strictSame(
