@@ -47,12 +47,10 @@ export async function report(
     const { length } = difference.filter(each => each.action === action)
     return length > 0 ? `${did(context, action)} ${length}` : []
   })
-  const owns = context.preview ? 'would own' : 'now owns'
   const summary = [
     done.length === 0
       ? `unchanged: ${totalsOf(plan.steps)}`
       : `${done.join(', ')}; ${unchanged} unchanged`,
-    ...(plan.adopted > 0 ? [`the file ${owns} ${plan.adopted} that existed before`] : []),
     ...shown
       .slice(0, LINES_MAX)
       .flatMap(site => [site.name, ...partLines(site).map(line => `  ${line}`)]),
@@ -61,8 +59,16 @@ export async function report(
       : []),
   ]
   const warnings = shown.flatMap(deadPoolWarnings)
-  if (!context.json)
-    for (const line of firstLines(warnings)) context.stderr.write(`warning: ${line}\n`)
+  const owns = context.preview ? 'would own' : 'now owns'
+  const remarks = [
+    ...firstLines(warnings).map(line => `warning: ${line}`),
+    ...(plan.adopted > 0
+      ? [
+          `note: the file ${owns} ${plan.adopted} that existed before, and removes those that you take out of it`,
+        ]
+      : []),
+  ]
+  if (!context.json) for (const line of remarks) context.stderr.write(`${line}\n`)
   const json = {
     file: name,
     changes: difference,

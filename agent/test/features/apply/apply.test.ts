@@ -161,7 +161,7 @@ t.test('a file removes only what it has made, and nobody has edited', async t =>
   t.match(await apply('a/sites.yaml', denying(1).trimEnd()), { code: 1, stderr: 'cut off' })
   t.match(await apply('b/sites.yaml', denying(8)), { code: 1, stderr: 'remove 1 of the 1' })
   t.equal(await state(), before)
-  t.match(await apply('b/sites.yaml', denying(4, 5), '--take-over'), { stdout: 'now owns 1' })
+  t.match(await apply('b/sites.yaml', denying(4, 5), '--take-over'), { stderr: 'now owns 1' })
   t.match(await apply('a/sites.yaml', `name: a\n${denying(1)}`), {
     code: 0,
     stderr: '192.0.2.2 stays, because it was edited',
