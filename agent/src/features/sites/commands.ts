@@ -116,6 +116,7 @@ function stateCommands({ pools }: SiteInfo): string[] {
 }
 
 export { type HostFacts, hostFacts, http2Of, listenersOn } from './compiled/host-facts.ts'
+export { VARIABLES_SIZE } from './compiled/http-lines.ts'
 export { Neighbours } from './compiled/neighbours.ts'
 export {
   folderOf,

@@ -9,8 +9,9 @@ import type { SiteProblem, Surroundings } from '../../../platform/rules/compiled
 import type { Finding } from '../../../platform/rules/findings.ts'
 import { withSiteLines } from '../../../platform/sites/site-lines.ts'
 import { PLAIN_SURROUNDINGS, type RuleFiles } from '../../rules/commands.ts'
+import { VARIABLES_SIZE } from '../../sites/commands.ts'
 import type { Known } from './agent-link.ts'
-import { type Configuration, digestOf, reloadFileOf } from './configuration.ts'
+import { type Configuration, digestOf, reloadFileOf, type Survey } from './configuration.ts'
 import {
   type Description,
   type Files,
@@ -139,17 +140,23 @@ export class Builder {
       configuration.survey?.surroundings ?? active?.surroundings ?? PLAIN_SURROUNDINGS
     const logs = configuration.survey?.accessLogs ?? { files: [], needsSite: false }
     const reloaded = sites?.key ?? ''
+    const sizes = variablesLine(configuration.survey, sitesText)
     const {
       files: own,
       siteLines,
       ...rendered
     } = rules.render({
-      ...{ index, agentSocket, extra: `${VERSION} ${part.key}${logs.files}${reloaded}`, reloaded },
+      ...{
+        index,
+        agentSocket,
+        extra: `${VERSION} ${part.key}${logs.files}${reloaded}${sizes}`,
+        reloaded,
+      },
       surroundings: withSites(surroundings, sites),
     })
     const { files: partFiles, ...partDescription } = part
     const optional = reloadFileOf(paths).replace(/\.conf$/, '*.conf')
-    const main = `${own.get(MAIN)}${part.http}\ninclude ${optional};\n`
+    const main = `${own.get(MAIN)}${sizes}${part.http}\ninclude ${optional};\n`
     const hasLogs = !logs.needsSite || sitesText !== ''
     const files = new Map([...own, ...(hasLogs ? logs.files : []), [MAIN, main]])
     if (sitesText !== '')
@@ -252,6 +259,14 @@ export class Builder {
   #activePart(): RenderedPart {
     return this.#options.generations.active?.part ?? NO_PART
   }
+}
+
+/** A second such line would stop nginx, and the sites may have one. */
+function variablesLine(survey: Survey | null, sitesText: string): string {
+  const { name, value } = VARIABLES_SIZE
+  return survey?.isShortOfVariables && !sitesText.includes(`\n${name} `)
+    ? `${name} ${value};\n`
+    : ''
 }
 
 /** Sites change nothing else for the operator's servers. A generation's description has the operator's surroundings alone. */

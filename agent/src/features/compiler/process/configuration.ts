@@ -19,6 +19,7 @@ import { type RepeatedLogs, repeatedLogs } from '../../../platform/rules/access-
 import type { Surroundings } from '../../../platform/rules/compiled.ts'
 import { Sites } from '../../../platform/rules/sites.ts'
 import { surroundingsOf } from '../../rules/commands.ts'
+import { VARIABLES_SIZE } from '../../sites/commands.ts'
 import { MAIN } from './generations.ts'
 import { withoutScripts } from './without-scripts.ts'
 
@@ -41,6 +42,8 @@ export interface Survey {
   /** null: nginx has no shared memory of ours */
   readonly fillSocket: string | null
   readonly hasMinTimeout: boolean
+  /** nginx warns that its table of variables is too small, and the operator has not sized it */
+  readonly isShortOfVariables: boolean
   /** for the tests of generations: see without-scripts.ts */
   readonly quickFiles: ReadonlyMap<string, string>
 }
@@ -89,7 +92,7 @@ export class Configuration {
     this.#surveyedAt = performance.now()
     this.readMs = this.#surveyedAt - begin
     this.refusal = output.ok ? null : refusalOf(output).trim()
-    if (output.ok) this.survey = surveyOf(output.stdout, this.#paths, this.survey)
+    if (output.ok) this.survey = surveyOf(output, this.#paths, this.survey)
     const signature = this.#takeSignature()
     this.#signature = this.changedAfter(beginWall - TICK_MS) === null ? signature : null
   }
@@ -142,14 +145,14 @@ export function digestOf(text: string): string {
   return createHash('sha256').update(text).digest('base64url').slice(0, 22)
 }
 
-function surveyOf(output: string, paths: LinkPaths, last: Survey | null): Survey {
+function surveyOf(output: NginxOutput, paths: LinkPaths, last: Survey | null): Survey {
   const root = dirname(paths.mainFile)
   const ours = [join(root, paths.linkName), join(paths.workDirectory, 'generations')]
   const isOurs = (path: string) =>
     ours.some(folder => path.startsWith(`${folder}/`)) ||
     [reloadFileOf(paths), http2FileIn(paths.workDirectory)].includes(path) ||
     basename(path).startsWith(TRAFFIC_LINES)
-  const files = [...filesOfDump(output)].filter(([path]) => !isOurs(path))
+  const files = [...filesOfDump(output.stdout)].filter(([path]) => !isOurs(path))
   const dump = files.map(([path, text]) => `# configuration file ${path}:\n${text}`).join('')
   const digest = digestOf(dump)
   if (digest === last?.digest) return last
@@ -173,6 +176,9 @@ function surveyOf(output: string, paths: LinkPaths, last: Survey | null): Survey
     hasSites: files.some(([path]) => SITE_SNIPPET.test(path)),
     fillSocket: /^\s*listen unix:([^;\s]+);/m.exec(edge?.[1] ?? '')?.[1] ?? null,
     hasMinTimeout: hasAtHttpLevel(dump, 'keepalive_min_timeout'),
+    isShortOfVariables:
+      output.stderr.includes('optimal variables_hash') &&
+      !hasAtHttpLevel(dump, VARIABLES_SIZE.name),
     quickFiles: withoutScripts(paths.mainFile, dump),
   }
 }

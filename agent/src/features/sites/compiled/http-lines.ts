@@ -3,6 +3,7 @@ import { called } from '../../../platform/rules/sites.ts'
 import type { Neighbours } from './neighbours.ts'
 import { type Lines, when } from './words.ts'
 
+export const VARIABLES_SIZE = { name: 'variables_hash_max_size', value: 4_096 } as const
 const BUCKET_SIZE = 'server_names_hash_bucket_size'
 /** nginx's usual bucket, what a name takes of it beside its letters, and a bucket for any name. */
 const BUCKET_BYTES = { usual: 64, overhead: 18, ours: 512 }
@@ -22,7 +23,7 @@ export function hashLines(
   const { length } = names
   const isCrowded = length > NAMES_MAX.bucket || names.some(name => keyOf(name) > NAME_CHARS_USUAL)
   return [
-    ...line(hasVariables, 'variables_hash_max_size', 4_096),
+    ...line(hasVariables, VARIABLES_SIZE.name, VARIABLES_SIZE.value),
     ...line(isCrowded, BUCKET_SIZE, BUCKET_BYTES.ours),
     ...line(length > NAMES_MAX.hash, 'server_names_hash_max_size', length > 8_192 ? 65_536 : 8_192),
   ]
