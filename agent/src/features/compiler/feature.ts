@@ -16,7 +16,7 @@ import { COMPILER_ROUTES } from './routes.ts'
 import { CompilerService } from './service.ts'
 import { serveCompiler } from './socket.ts'
 
-export type { LocalGateway } from './gateways.ts'
+export type { LocalGateway, MemberSites } from './gateways.ts'
 export type { Gateways }
 
 export interface Needs {

@@ -22,6 +22,7 @@ import {
   memberRules,
 } from '../../platform/rules/gateway-report.ts'
 import type { OwnServer } from '../../platform/rules/own-servers.ts'
+import { serving } from '../../platform/traffic/problems.ts'
 
 export interface LocalGateway {
   report(): GatewayReport
@@ -50,6 +51,8 @@ export interface Order {
   readonly signal: AbortSignal
 }
 
+export type MemberSites = MemberRules & { readonly sitesWithErrors?: readonly string[] | undefined }
+
 type Result = Omit<MemberRules, 'node'>
 
 const REPORT_MS = 1_500
@@ -58,6 +61,7 @@ const LOST_MS = 300
 const RECHECK_MS = 2_000
 
 const TOO_OLD: Result = { rules: null, failure: 'it runs a version before 1.2: upgrade it' }
+const servingOfMember = z.object({ serving: serving.pick({ sitesWithErrors: true }).nullish() })
 const statusOfMember = z.object({ rules: gatewayReport.nullish() })
 
 /** `token` is a client's. Only agents that do not authenticate each other ask for it. */
@@ -77,10 +81,18 @@ export class Gateways {
     return results.map(({ member, value }) => ({ ...this.#named(member.id), ...value }))
   }
 
-  /** As `all`, but a member to which this one has lost its link gets little time. */
-  async promptly(token: string | null): Promise<MemberRules[]> {
+  /**
+   * As `all`, but a member to which this one has lost its link gets little time.
+   * @param ownErrors the sites that answer errors on this gateway
+   */
+  async promptly(token: string | null, ownErrors: readonly string[]): Promise<MemberSites[]> {
     const { members, links } = this.#options.node.status()
-    const survey = this.#survey(token)
+    const ofRules = this.#survey(token)
+    const survey: Survey<Omit<MemberSites, 'node'>> = {
+      ...ofRules,
+      parse: json => ({ ...ofRules.parse(json), ...servingOfMember.parse(json).serving }),
+      own: () => ({ rules: this.local.report(), failure: '', sitesWithErrors: ownErrors }),
+    }
     const results = members.map(async member => {
       const isLost = links.some(({ peer, lastError }) => peer === member.id && lastError !== null)
       const question = isLost ? { ...survey, timeoutMs: LOST_MS } : survey

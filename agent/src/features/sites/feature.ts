@@ -1,6 +1,7 @@
 /** Sites that all gateways serve. `sites.ts` has the overview. */
 import { refuse } from '../../http/reply.ts'
 import type { SiteCertificates } from '../../platform/sites/certificate.ts'
+import type { Serving } from '../../platform/traffic/problems.ts'
 import type { Gateways } from '../compiler/feature.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { POOL, type Prober } from '../pools/feature.ts'
@@ -22,11 +23,12 @@ export interface Needs {
   readonly gateways: Gateways | null
   readonly certificates: SiteCertificates | null
   readonly prober: Prober | null
+  readonly traffic: { serving(): Serving } | null
 }
 
 export const SITES: Feature<Sites, Needs> = {
   routes: SITE_ROUTES,
-  start(agent, { rules, tokens, gateways, certificates, prober }) {
+  start(agent, { rules, tokens, gateways, certificates, prober, traffic }) {
     if (rules === null || gateways === null || certificates === null || prober === null) return null
     const sites = new Sites({
       book: rules,
@@ -34,6 +36,7 @@ export const SITES: Feature<Sites, Needs> = {
       certificates,
       prober,
       settings: agent.config.sites,
+      ownErrors: () => traffic?.serving().sitesWithErrors ?? [],
     })
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
     // So that it sees each change that needs a reload. The rule book logs why it cannot read.

@@ -11,14 +11,13 @@
 
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
-import type { MemberRules } from '../../platform/rules/gateway-report.ts'
 import { hasInForce } from '../../platform/rules/gateway-state.ts'
 import { membersFor } from '../../platform/rules/groups.ts'
 import type { SiteInfo, SiteStatus } from '../../platform/sites/api-types.ts'
 import type { SiteCertificates } from '../../platform/sites/certificate.ts'
 import { namesOf, pathKey, placesOf, poolsOf } from '../../platform/sites/parts.ts'
 import type { Site } from '../../platform/sites/site.ts'
-import type { Gateways } from '../compiler/feature.ts'
+import type { Gateways, MemberSites } from '../compiler/feature.ts'
 import {
   HEALTH,
   type Prober,
@@ -31,12 +30,12 @@ import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from '.
 import { takeOverText } from './compiled/take-over.ts'
 import { SITE, versionOf } from './kind.ts'
 import { masked } from './rights.ts'
-import { type Goal, gatewaysOf, stateOf } from './status.ts'
+import { errorProblems, type Goal, gatewaysOf, stateOf } from './status.ts'
 
 /** What is known at one moment. */
 export interface Survey {
   readonly stored: Stored
-  readonly members: readonly MemberRules[]
+  readonly members: readonly MemberSites[]
   /** By pool. They stand in for verdicts that the checker has not stored yet. */
   readonly probes?: ReadonlyMap<string, readonly ServerProbe[]>
 }
@@ -49,6 +48,8 @@ interface SitesOptions {
   readonly certificates: SiteCertificates
   readonly prober: Prober
   readonly settings: Config['sites']
+  /** the sites that answer errors on this gateway */
+  ownErrors(): readonly string[]
 }
 
 export class Sites {
@@ -56,11 +57,13 @@ export class Sites {
   readonly certificates: SiteCertificates
   readonly prober: Prober
   readonly #gateways: SitesOptions['gateways']
+  readonly #ownErrors: SitesOptions['ownErrors']
   readonly settings: Config['sites']
   /** By site: since which log index it has needed no reload, as far as this agent has seen. */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
 
-  constructor({ book, gateways, certificates, prober, settings }: SitesOptions) {
+  constructor({ book, gateways, certificates, prober, settings, ownErrors }: SitesOptions) {
+    this.#ownErrors = ownErrors
     this.prober = prober
     this.book = book
     this.#gateways = gateways
@@ -90,7 +93,7 @@ export class Sites {
   /** @param token a client's: see `Gateways` */
   async survey(token: string | null): Promise<Survey> {
     const [members] = await Promise.all([
-      this.#gateways.promptly(token),
+      this.#gateways.promptly(token, this.#ownErrors()),
       this.certificates.refresh(),
     ])
     return { stored: await this.stored(), members }
@@ -139,7 +142,9 @@ export class Sites {
       },
     }
     const [names, summary] = [namesOf(name, site), SITE.summary(site, name)]
-    return { name, names, summary, index: indexOf(name, stored), ...stateOf(site, parts), ...parts }
+    const withErrors = members.filter(({ sitesWithErrors }) => sitesWithErrors?.includes(name))
+    const state = stateOf(site, parts, errorProblems(name, withErrors))
+    return { name, names, summary, index: indexOf(name, stored), ...state, ...parts }
   }
 
   /** Null if there is no such site. @param asNginx with a configuration for this gateway's ports */

@@ -66,9 +66,25 @@ function delayOf({ problem, waiting, written }: GatewayReport, index: number): s
   return problem || (isHeld && waiting) || ON_ITS_WAY
 }
 
-export function stateOf(site: Site, parts: Parts): Pick<SiteStatus, 'state' | 'problems'> {
+/** @param gateways on which the site answers errors */
+export function errorProblems(name: string, gateways: readonly MemberRules[]): string[] {
+  const nodes = gateways.map(({ node }) => node).join(', ')
+  return nodes === '' ? [] : [`${nodes}: it answers errors; "raft-nginx top ${name}" shows which`]
+}
+
+/** @param errors see `errorProblems` */
+export function stateOf(
+  site: Site,
+  parts: Parts,
+  errors: readonly string[] = [],
+): Pick<SiteStatus, 'state' | 'problems'> {
   if (site.off) return { state: 'off', problems: [] }
-  const findings = [...ofGateways(parts.gateways), ...ofCertificate(parts), ...ofPools(parts.pools)]
+  const findings = [
+    ...ofGateways(parts.gateways),
+    ...ofCertificate(parts),
+    ...ofPools(parts.pools),
+    ...errors.map((problem): Finding => ['degraded', problem]),
+  ]
   const worst = WORST_FIRST.find(state => findings.some(([own]) => own === state))
   const isClosed = site.maintenance?.on && parts.gateways.lacking.length === 0
   return {

@@ -7,7 +7,7 @@ import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
 import { membersFor } from '../../platform/rules/groups.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
-import type { SiteChanged, SitePut, SiteRemoval } from '../../platform/sites/api-types.ts'
+import type { SiteChanged, SiteInfo, SitePut, SiteRemoval } from '../../platform/sites/api-types.ts'
 import { changeLines, settingLines } from '../../platform/sites/command-words.ts'
 import {
   namesOf,
@@ -29,6 +29,7 @@ import {
   specOf,
   storedSite,
 } from './changes.ts'
+import { grpcWarnings } from './grpc-hint.ts'
 import { probeChanged, whySilent } from './guard.ts'
 import { trustWarnings } from './server-trust.ts'
 import type { Sites, Survey } from './sites.ts'
@@ -84,7 +85,7 @@ export async function writeSite(
   if (planned.kind === 'refused') checkUse(name, spec, stored)
   if (planned.kind !== 'changed') return failureOf(planned, api)
   const probes = probeChanged(sites.prober, plan, stored)
-  const untrusted = trustWarnings(name, plan)
+  const ofServers = Promise.all([trustWarnings(name, plan), grpcWarnings(name, plan, stored)])
   const refusal = await checkOutside(sites, asker, { write, plan, stored, probes })
   if (refusal !== null) return refusal
   const after = withPlan(stored, plan)
@@ -105,7 +106,7 @@ export async function writeSite(
     return { site: sites.infoOf(name, { ...survey, stored: after }, true), lacking: [] }
   }
   if (preview) {
-    report.warnings.push(...(await untrusted))
+    report.warnings.push(...(await ofServers).flat())
     return { ...report, ...(await foreseen()) }
   }
   const written = await sites.book.write(plan.changes, [], api.node, authorOf(asker))
@@ -115,7 +116,7 @@ export async function writeSite(
     rollout === undefined
       ? await arrival(sites, asker, { ...write, old }, probes)
       : { ...(await foreseen()), rollout }
-  return { ...report, warnings: [...report.warnings, ...(await untrusted)], ...arrived }
+  return { ...report, warnings: [...report.warnings, ...(await ofServers).flat()], ...arrived }
 }
 
 function resultOf(
@@ -251,12 +252,20 @@ async function arrival(
       { reloaded, inForce },
       membersFor(survey.members, [old, spec]),
     )
-    const isIssuing = site?.certificate.source === 'internal' && site.state === 'pending'
+    const isIssuing = site?.certificate.source === 'internal' && isPending(site)
     if (waitedMs() >= (isIssuing ? WAIT_MS : patienceFor(lacking, WAIT_MS)))
       return { site, lacking }
     await pause(POLL_MS)
     survey = await sites.survey(token)
   }
+}
+
+/** Errors of the version before do not end the wait for the certificate. */
+function isPending({ state, certificate }: SiteInfo): boolean {
+  return (
+    state === 'pending' ||
+    (state === 'degraded' && ['waiting', 'ordering'].includes(certificate.state))
+  )
 }
 
 function awaitsLookup({ book }: Sites, probes: NonNullable<Survey['probes']>): boolean {

@@ -22,7 +22,14 @@ const servingProblem = z.object({
 
 /** The field `serving` of `/status`. */
 export const serving = z
-  .object({ nginx: z.enum(NGINX_STATES), problems: z.array(servingProblem) })
+  .object({
+    nginx: z.enum(NGINX_STATES),
+    problems: z.array(servingProblem),
+    sitesWithErrors: z
+      .array(z.string())
+      .optional()
+      .describe('All that answer errors; `problems` names only the first.'),
+  })
   .meta({ id: 'Serving' })
 
 export type NginxState = (typeof NGINX_STATES)[number]

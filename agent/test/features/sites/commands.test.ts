@@ -1,9 +1,12 @@
 /** The commands and routes of sites, on an agent without nginx. site-set.process.ts has real gateways. */
+import { createServer } from 'node:http2'
+import type { AddressInfo } from 'node:net'
 import t, { type Test } from 'tap'
 import { RuleSet } from '../../../src/features/rules/rule-set.ts'
 import type { Caller } from '../../../src/http/permissions.ts'
 import { visibleReport } from '../../../src/http/visible-report.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { listen } from '../../../src/os/sockets.ts'
 import { Scopes } from '../../../src/platform/scopes.ts'
 import type { SiteInfo } from '../../../src/platform/sites/api-types.ts'
 import { commandWords } from '../../../src/platform/sites/command-words.ts'
@@ -222,6 +225,17 @@ longTest('mistakes name their option or field, and change nothing', async t => {
     { status: 409 },
     'a changed pool is a conflict',
   )
+})
+
+t.test('a gRPC server without grpc:// gets a hint', async t => {
+  const grpc = createServer()
+  await listen(grpc, { host: '127.0.0.1', port: 0 })
+  t.teardown(() => void grpc.close())
+  const server = `127.0.0.1:${(grpc.address() as AddressInfo).port}`
+  const preview = (to: string) => cli(`site set rpc.example --no-tls --preview --to ${to}`)
+  t.match(await preview(server), { stderr: `write grpc://${server}` })
+  t.notMatch(await preview(`grpc://${server}`), { stderr: 'HTTP/2' })
+  t.notMatch(await preview(new URL(base).host), { stderr: 'HTTP/2' })
 })
 
 t.test('working servers and used pools are guarded', async t => {

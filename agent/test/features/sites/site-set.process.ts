@@ -60,6 +60,18 @@ t.test('when the command returns, every gateway serves the site, or no longer do
   t.notOk((await everywhere('http://shop.example/').catch(() => [0])).includes(308))
 })
 
+t.test('a site that answers errors on one gateway is degraded', async t => {
+  const { name: failing } = await speaker(t, (_, answer) => answer(500))
+  await does(`site set failing.example --no-tls --to ${failing}`)
+  await statuses(10, 'http://failing.example/')
+  for (const node of [leader, follower]) {
+    const list = async () => (await run(['-e', agentUrl(node), 'site', 'list'])).stdout
+    await until('it is degraded', async () => /failing.example +degraded/.test(await list()))
+    t.match(await list(), `failing.example: ${leader.id}: it answers errors`)
+  }
+  await does('site remove failing.example')
+})
+
 t.test('limits and maintenance concern only their own site, on both ways', async t => {
   const gateway = new Gateway(leader)
   gateway.writeSite(`server {

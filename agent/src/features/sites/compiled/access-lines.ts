@@ -2,7 +2,7 @@
 import { isIP } from 'node:net'
 import type { Place } from '../../../platform/sites/parts.ts'
 import type { SiteContext } from './context.ts'
-import { tlsLines } from './pool-lines.ts'
+import { inheritsBuffers, tlsLines } from './pool-lines.ts'
 import { asUrl, block, inert, type Lines, when, word } from './words.ts'
 
 type Access = NonNullable<Place['access']>
@@ -113,6 +113,8 @@ function questionLines(url: URL, context: SiteContext): Lines {
     ...(protocol === 'https:' ? tlsLines('proxy', { name: hostname }, context) : []),
     ...['proxy_pass_request_body off;', 'client_max_body_size 0;', 'proxy_http_version 1.1;'],
     ...['proxy_connect_timeout 2s;', 'proxy_read_timeout 30s;'],
+    // Authentik responds with a whole token in a header.
+    ...when(!inheritsBuffers(context), 'proxy_buffer_size 32k;', 'proxy_buffers 8 16k;'),
     ...Object.entries(headers).map(([name, value]) => `proxy_set_header ${name} ${value};`),
     `proxy_pass ${word(`${protocol}//${inert(address)}${port && `:${port}`}${path}${late}`)};`,
   ]

@@ -23,15 +23,18 @@ export function moduleOf({ protocol }: Place): Module {
   return protocol?.startsWith('grpc') ? 'grpc' : 'proxy'
 }
 
+/** nginx refuses sizes of buffers that do not fit those of the operator. */
+export function inheritsBuffers({ inherited }: SiteContext): boolean {
+  return [...inherited].some(name => /^proxy_(?:bu(?:ffer(?:s|_)|sy)|.*temp_file)/.test(name))
+}
+
 /** For the whole site. Responses pass as they come, so that no stream stalls. */
-export function proxyLines({ inherited }: SiteContext): Lines {
-  const hasBuffers = [...inherited].some(name =>
-    /^proxy_(?:bu(?:ffer(?:s|_)|sy)|.*temp_file)/.test(name),
-  )
+export function proxyLines(context: SiteContext): Lines {
+  const { inherited } = context
   return [
     'proxy_http_version 1.1;',
     'proxy_buffering off;',
-    ...when(!hasBuffers, 'proxy_buffer_size 16k;', 'proxy_buffers 8 16k;'),
+    ...when(!inheritsBuffers(context), 'proxy_buffer_size 16k;', 'proxy_buffers 8 16k;'),
     ...['proxy_cache', 'proxy_intercept_errors'].flatMap(name =>
       when(inherited.has(name), `${name} off;`),
     ),

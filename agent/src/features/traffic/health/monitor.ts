@@ -144,7 +144,10 @@ export class Monitor {
       const remedy = `"raft-nginx top${option}" lists them`
       return [...all.slice(0, LISTED_MAX), { alert, since: next.since, detail, remedy }]
     })
-    return { nginx: this.nginx, problems }
+    const sitesWithErrors = visible.flatMap(({ alert, site }) =>
+      alert === 'RaftNginxSiteErrors' && site ? site : [],
+    )
+    return { nginx: this.nginx, problems, ...(sitesWithErrors.length > 0 && { sitesWithErrors }) }
   }
 
   #keepLasting(suspicions: readonly Suspicion[], at: number): void {
