@@ -4,6 +4,7 @@ import { existsSync, mkdtempSync, realpathSync, rmSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { join, relative } from 'node:path'
 import { messageOf } from '../lib/error-message.ts'
+import { fitHttp2File } from '../nginx/http2-file.ts'
 import { renderDropIn } from '../nginx/render-main.ts'
 import { parseHostPort } from '../os/sockets.ts'
 import { orWithoutGeneration } from './compiled-files.ts'
@@ -148,6 +149,7 @@ export function siteStep({ root }: Host, site: string, serverName: string | unde
 
 async function checkIncluded(host: Host): Promise<void> {
   const { nginx } = host.places
+  fitHttp2File(host.nginx, host.places.compiledLink)
   const files = await testNginx(host)
   // Below --root, nginx.conf may have the absolute paths of the host that the directory is made for.
   if (!files.every(file => isWithin(file, host.root))) return

@@ -4,6 +4,8 @@ import { existsSync } from 'node:fs'
 import path from 'node:path'
 import { messageWithCauses } from '../lib/error-message.ts'
 import { entryFile } from '../os/package-files.ts'
+import { COMPILED_LINK } from '../platform/rules/compiled.ts'
+import { fitHttp2File } from './http2-file.ts'
 import { hasSharedDict, type NginxResult, runNginx } from './nginx-binary.ts'
 import { type CommandLine, parseCommandLine, USAGE } from './render/command-line.ts'
 import { inputFrom, MAIN_FILE, required } from './render/gather.ts'
@@ -84,6 +86,7 @@ async function install(line: CommandLine, { binary, files, edge }: Rendered): Pr
   const { folder, files: own } = installationOf(line, files)
   const mainFile = path.join(folder, MAIN_FILE)
   const nginxArgs = isDropIn ? ['-c', mainFile] : ['-p', folder, '-c', mainFile]
+  if (!line.check) fitHttp2File(binary, path.join(folder, COMPILED_LINK))
   let result: NginxResult
   if (isDropIn) {
     const test = () => runNginx(binary, ['-t', '-q', ...nginxArgs])

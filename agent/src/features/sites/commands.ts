@@ -115,7 +115,7 @@ function stateCommands({ pools }: SiteInfo): string[] {
   )
 }
 
-export { type HostFacts, hostFacts, http2Of, listenersOn } from './compiled/host-facts.ts'
+export { type HostFacts, hostFacts, listenersOn } from './compiled/host-facts.ts'
 export { VARIABLES_SIZE } from './compiled/http-lines.ts'
 export { Neighbours } from './compiled/neighbours.ts'
 export {

@@ -1,16 +1,15 @@
 /** Knows how this host's nginx turns on HTTP/2, and keeps the file of nginx/http2-file.ts only while nginx can read it. */
 import { existsSync, renameSync, rmSync, statSync } from 'node:fs'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { HTTP2_TEXT, http2FileIn } from '../../../nginx/http2-file.ts'
+import { HTTP2_TEXT, type Http2Way, http2FileIn, http2Of } from '../../../nginx/http2-file.ts'
 import { writeDurable } from '../../../nginx/linked-directories.ts'
 import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
-import { type HostFacts, http2Of } from '../../sites/commands.ts'
 
 interface Seen {
   readonly master: number | null
   /** when the binary has last changed */
   readonly changedAt: number | null
-  readonly way: HostFacts['http2']
+  readonly way: Http2Way
 }
 
 export class Http2Keeper {
@@ -24,7 +23,7 @@ export class Http2Keeper {
   }
 
   /** @param master process id; null: nginx does not run */
-  look(master: number | null): HostFacts['http2'] {
+  look(master: number | null): Http2Way {
     const changedAt = parsedOrNull(() => statSync(this.#binary).ctimeMs)
     const last = this.#seen?.master === master ? this.#seen : null
     // A master that is older than the binary would refuse the directive.

@@ -5,7 +5,7 @@ import { endianness } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import type { Config } from '../../../config/config.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { runNginx } from '../../../nginx/nginx-binary.ts'
+import type { Http2Way } from '../../../nginx/http2-file.ts'
 import { socketsOf } from '../../../nginx/nginx-processes.ts'
 import type { Site } from '../../../platform/sites/site.ts'
 import { addressOf } from './neighbours.ts'
@@ -16,8 +16,7 @@ export interface HostFacts {
   /** on the ports of sites */
   readonly listeners: readonly Listener[]
   readonly hasIpv6: boolean
-  /** `server`: nginx can turn it on for one server. `socket`: only for all of a socket. */
-  readonly http2: 'server' | 'socket' | 'none'
+  readonly http2: Http2Way
   readonly hasTraffic: boolean
   readonly roots: string
   readonly resolvers: readonly string[]
@@ -35,13 +34,6 @@ export const ROOT_FILES = [
 ] as const
 const LISTEN_STATE = '0A'
 const CHUNK_BYTES = 16_384
-
-export function http2Of(binary: string): HostFacts['http2'] {
-  const { text } = runNginx(binary, ['-V'])
-  if (!text.includes('http_v2_module')) return 'none'
-  const version = /version: \w+\/([\d.]+)/.exec(text)?.[1] ?? '0'
-  return version.localeCompare('1.25.1', 'en', { numeric: true }) >= 0 ? 'server' : 'socket'
-}
 
 /** @param folder of nginx's main file */
 export function hostFacts(
