@@ -1,9 +1,11 @@
 /** What a gateway tells the leader during a rollout: `GET /v1/rollouts/self`. */
+
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
 import type { Json } from '../../lib/json-type.ts'
 import type { Rollout } from '../../platform/rollouts/api-types.ts'
 import type { Condition } from '../../platform/rollouts/trials.ts'
+import { KEEPS_EARLIER } from '../../platform/rules/compiled.ts'
 import { type GatewayReport, gatewayReport } from '../../platform/rules/gateway-report.ts'
 import { hasInForce, obstacleOf, STOPPED } from '../../platform/rules/gateway-state.ts'
 import { NGINX_STATES } from '../../platform/traffic/problems.ts'
@@ -70,11 +72,12 @@ export function isServing({ nginx, rules }: Sample): boolean {
 
 /** What keeps the gateway from serving these sites as they are. */
 export function siteFaults({ rules }: Sample, sites: Rollout['sites']): string[] {
-  return (rules?.siteProblems ?? []).flatMap(({ sites: own, isServed, problem }) =>
-    own
+  return (rules?.siteProblems ?? []).flatMap(({ sites: own, isServed, problem }) => {
+    const isPartial = isServed && !problem.startsWith(KEEPS_EARLIER)
+    return own
       .filter(site => sites?.includes(site) ?? true)
-      .map(site => `it ${isServed ? 'serves only a part of' : 'cannot serve'} ${site}: ${problem}`),
-  )
+      .map(site => `it ${isPartial ? 'serves only a part of' : 'cannot serve'} ${site}: ${problem}`)
+  })
 }
 
 /**
