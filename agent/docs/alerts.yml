@@ -83,6 +83,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Secrets of {{ $labels.job }} are not replaced yet ({{ $labels.name }}): see raft-nginx status"
+      - alert: RaftNginxBackups
+        expr: max by (job, name) (raft_nginx_backup_problem) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Backups of {{ $labels.job }} are late or fail ({{ $labels.name }}): see raft-nginx backups status"
       - alert: RaftNginxNginxDown
         expr: raft_nginx_nginx_state{state=~"down|stuck"} == 1
         for: 30s

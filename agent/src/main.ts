@@ -136,7 +136,7 @@ async function runAgent(
 function coreOf(
   config: Config,
   { clock, logger, quarantine, peers }: AgentContext,
-  { http: { node }, node: raftNode, storage, transport }: AgentNode,
+  { http: { node }, node: raftNode, storage, transport, logReader }: AgentNode,
   stopping: AbortSignal,
 ): Agent {
   const { identity, lastRepair, log, configuredMachine: machine } = storage
@@ -144,6 +144,7 @@ function coreOf(
   return {
     ...{ config, version, clock, logger, identity, lastRepair, node, log, machine, stopping },
     ledger: new Ledger(node, listener => raftNode.onConfiguration(listener), config.secure),
+    logReader,
     clientNode: withLowDiskGuard(config, node, { clock, logger }),
     peers: {
       send: peers.sendToAgent,

@@ -8,6 +8,7 @@ export const LONG_ONLY: readonly string[] = [
   'attackers.process.ts',
   'backup/backup.process.ts',
   'backup/init-from.test.ts',
+  'backup/schedule.process.ts',
   'bench.process.ts',
   'certificates/authorities.process.ts',
   'certificates/files.process.ts',
@@ -120,6 +121,7 @@ export const CALM: readonly string[] = [
 /** Run in this host's network: they download programs, or need a network interface besides loopback. */
 export const NEEDS_NETWORK: readonly string[] = [
   'attackers.process.ts',
+  'backup/schedule.process.ts',
   'consul-go-client.process.ts',
   'consul-programs.process.ts',
   'debian.process.ts',

@@ -11,6 +11,7 @@ import type { Binding, Request, RouteOf } from '../http/route.ts'
 import type { Logger } from '../lib/logger.ts'
 import type { LogStore } from '../log/log-store.ts'
 import type { ConfiguredMachine } from '../machine/registry.ts'
+import type { LogReader } from '../node/node-options.ts'
 import type { Clock } from '../os/clock.ts'
 import type { TcpTransport } from '../peers/tcp-transport.ts'
 import type { SendToAgent } from '../platform/agent-client.ts'
@@ -33,6 +34,8 @@ export interface Agent {
   readonly clientNode: Api['node']
   readonly ledger: Ledger
   readonly log: LogStore
+  /** Delays the compaction of `log`. For one feature only. */
+  readonly logReader: LogReader
   readonly machine: ConfiguredMachine
   readonly peers: Pick<TcpTransport, 'notify' | 'onNotice'> & {
     /** On the encrypted port. Null if agents do not authenticate each other. */

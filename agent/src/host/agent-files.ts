@@ -116,7 +116,9 @@ export function agentFileSteps(
       { ...fileStep(places.config, text), holds: () => isInstalled },
     ],
     access: [
-      ...[places.data, ...logs].map(each => folderStep(each, { mode: 0o700, owner, keeps: true })),
+      ...[places.data, places.backups, ...logs].map(each =>
+        folderStep(each, { mode: 0o700, owner, keeps: true }),
+      ),
       folderStep(places.run, { mode: 0o750, owner, keeps: false }),
       folderStep(fill, { mode: 0o700, owner, keeps: false }),
       ...trafficLogSteps(places.traffic, owner && group),

@@ -13,6 +13,8 @@ export interface Places {
   /** the operator's variables for the services */
   readonly environment: string
   readonly data: string
+  /** the directory in which the service may keep scheduled backups, or below which a share is mounted for them */
+  readonly backups: string
   /**
    * directory of the sockets of the agent and nginx; only the agent and nginx's group may enter it
    */
@@ -67,6 +69,7 @@ export function placesIn(root: string): Places {
     settings: at('/etc/raft-nginx/host.json'),
     environment: at('/etc/default/raft-nginx'),
     data: at('/var/lib/raft-nginx'),
+    backups: at('/var/backups/raft-nginx'),
     run: at('/run/raft-nginx'),
     agentSocket: at('/run/raft-nginx/agent.sock'),
     reloadPending: at('/run/raft-nginx-reload-pending'),

@@ -206,6 +206,7 @@ function cleaning(host: Host, { purge, copy = [] }: Removal): Step[] {
   ]
   const folders = [
     ...(installed?.created ?? []).map(name => join(places.nginx, name)),
+    places.backups,
     ...[places.nginxUnit, ...UNITS.map(unit => dropInOf(places, unit))].map(dirname),
   ]
   return [

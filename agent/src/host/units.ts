@@ -121,8 +121,9 @@ PrivateDevices=yes
 ReadWritePaths=${quoted(run)}`
 }
 
-function agentLines({ traffic }: Places): string {
-  return `ReadWritePaths=${quoted(`-${traffic}`)}\nStateDirectory=raft-nginx\nStateDirectoryMode=0700\n`
+function agentLines({ traffic, backups }: Places): string {
+  const writable = [traffic, backups].map(path => `ReadWritePaths=${quoted(`-${path}`)}\n`)
+  return `${writable.join('')}StateDirectory=raft-nginx\nStateDirectoryMode=0700\n`
 }
 
 /** No private view of the file system: "nginx -t" must see what nginx sees. */

@@ -24,3 +24,8 @@ export function parseDuration(text: string): number | null {
     ms += Number(number) * (UNITS_MS[unit ?? ''] ?? 0)
   return text.startsWith('-') ? 0 - ms : ms
 }
+
+/** Like `parseDuration`, but also reads days: `7d`, `1d12h`. */
+export function parseDays(text: string): number | null {
+  return parseDuration(text.replace(/^(\d+)d/, (_, days: string) => `${24 * Number(days)}h`))
+}

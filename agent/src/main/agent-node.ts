@@ -8,7 +8,7 @@ import { withoutKeyQueries } from '../http/exchange.ts'
 import type { HttpOptions } from '../http/server.ts'
 import type { FaultPointHook } from '../node/fault-points.ts'
 import { RaftNode } from '../node/node.ts'
-import type { NodeOptions } from '../node/node-options.ts'
+import type { LogReader, NodeOptions } from '../node/node-options.ts'
 import type { Clock } from '../os/clock.ts'
 import { TcpTransport } from '../peers/tcp-transport.ts'
 import type { NodeAddresses } from '../peers/transport.ts'
@@ -48,6 +48,7 @@ export interface AgentNode {
   /** How the node joins an existing cluster; null: it formed one, or is a member already. */
   readonly join: Config['join']
   readonly storage: Storage
+  readonly logReader: LogReader
   readonly transport: Pick<TcpTransport, 'stopAccepting' | 'notify' | 'onNotice'>
 }
 
@@ -76,8 +77,9 @@ async function createNode(config: Config, context: AgentContext): Promise<AgentN
   const storage = await prepareStorage(config)
   const { identity, rejoin, configuredMachine } = storage
   const join = rejoin ?? (await joinSetting(config, identity))
-  const options = nodeOptions(config, context, { storage, join })
-  const rest = { join, storage, transport: options.transport }
+  const logReader: LogReader = { needsAfter: null }
+  const options = nodeOptions(config, context, { storage, join, logReader })
+  const rest = { join, storage, logReader, transport: options.transport }
   if (configuredMachine.kind === 'keys') {
     const node = new RaftNode({ ...options, machine: configuredMachine.machine })
     return { ...rest, node, http: { node, changeFeed: configuredMachine.changes } }
@@ -93,7 +95,7 @@ type OptionsWithoutMachine = Omit<NodeOptions<never, unknown>, 'machine'>
 function nodeOptions(
   config: Config,
   context: AgentContext,
-  { storage, join }: Pick<AgentNode, 'storage' | 'join'>,
+  { storage, join, logReader }: Pick<AgentNode, 'storage' | 'join' | 'logReader'>,
 ): OptionsWithoutMachine & Pick<AgentNode, 'transport'> {
   const { clock, logger, addresses, quarantine, reach } = context
   const { identity, neverMetPeers, log, snapshotDirectory } = storage
@@ -105,7 +107,7 @@ function nodeOptions(
     initialMembers: join === null ? config.nodes : null,
     neverMetPeers,
     log,
-    snapshots: snapshotOptions(config, snapshotDirectory, logger),
+    snapshots: { ...snapshotOptions(config, snapshotDirectory, logger), reader: logReader },
     transport,
     keys: context.peers.keySource(transport),
     clock,

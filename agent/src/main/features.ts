@@ -2,7 +2,7 @@
 
 import { isLoopback } from '../config/cross-checks.ts'
 import { applyFeature } from '../features/apply/feature.ts'
-import { BACKUP } from '../features/backup/feature.ts'
+import { BACKUP, BACKUP_SCHEDULE } from '../features/backup/feature.ts'
 import { CERTIFICATES, SiteSecrets } from '../features/certificates/feature.ts'
 import { CLUSTER } from '../features/cluster/feature.ts'
 import { COMPILER } from '../features/compiler/feature.ts'
@@ -41,6 +41,7 @@ const FEATURES = {
   fleet: FLEET,
   traffic: TRAFFIC,
   backup: BACKUP,
+  backups: BACKUP_SCHEDULE,
   edgeReads: EDGE_READS,
   configSync: CONFIG_SYNC,
   enrolment: ENROLMENT,
@@ -94,6 +95,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     tokens,
     sites: certificates && new SiteSecrets(certificates.certificates),
   })
+  const { backup, backups } = await startBackups(agent, certificates)
   const gateway = compiler?.gateways.local ?? null
   const pools = await start(POOLS, { book: rules, gateway })
   const traffic = await start(TRAFFIC, { rules, gateway, edgeReads })
@@ -122,9 +124,8 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       rules,
       others: configSync ? [filesInHistory(configSync)] : [],
     }),
-    consul: null,
+    ...{ consul: null, backup, backups },
     cluster: await start(CLUSTER, undefined),
-    backup: await start(BACKUP, undefined),
     enrolment: await start(ENROLMENT, undefined),
     joinTokens: await start(JOIN_TOKENS, rules),
     rotation,
@@ -138,9 +139,16 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       visitors: traffic?.monitor ?? null,
       openings: secure,
       secrets: rotation,
-      rollouts,
+      ...{ rollouts, backups },
     }),
   }
+}
+
+async function startBackups(agent: Agent, service: Started<'certificates'>) {
+  const backup = (await BACKUP.start?.(agent)) ?? null
+  const obtainKey = async (id: string) => service?.certificates.gateway.obtainKey(id)
+  const backups = (await BACKUP_SCHEDULE.start?.(agent, { writer: backup, obtainKey })) ?? null
+  return { backup, backups }
 }
 
 /** What the HTTP server gets of the features. */

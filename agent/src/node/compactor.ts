@@ -204,7 +204,7 @@ export class Compactor {
         base,
         // The state machine may be ahead of what the core has been told.
         durable: asLogIndex(Math.min(durable.index, state.applied)),
-        followers: this.#followers(state, base),
+        followers: [...this.#followers(state, base), ...this.#reader(base)],
         sentSnapshot: lowestSentSnapshot(),
         bytesAfter: index => log.bytesAfter(index),
       },
@@ -212,6 +212,15 @@ export class Compactor {
     )
     const term = index === null ? null : termAt(found, index)
     return index === null || term === null ? null : { index, term }
+  }
+
+  /** Whoever reads the log outside of Raft counts like a live follower, so it may lag as far. */
+  #reader(base: LogIndex): readonly FollowerProgress[] {
+    const { log, settings } = this.#options
+    const after = settings.reader?.needsAfter ?? null
+    if (after === null) return []
+    const match = asLogIndex(Math.min(Math.max(after, base), log.state().last.index))
+    return [{ match, isLive: true, lagBytes: log.bytesAfter(match) }]
   }
 
   #followers({ role }: Readonly<State>, base: LogIndex): readonly FollowerProgress[] {

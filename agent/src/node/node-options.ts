@@ -6,7 +6,7 @@ import type { Clock } from '../os/clock.ts'
 import type { NodeAddresses, Transport } from '../peers/transport.ts'
 import type { Input } from '../raft/inputs-and-effects.ts'
 import type { State } from '../raft/state.ts'
-import type { Identity } from '../raft/types.ts'
+import type { Identity, LogIndex } from '../raft/types.ts'
 import type { QuarantineStore } from './divergence.ts'
 import type { FaultPointHook } from './fault-points.ts'
 import type { Recording } from './flight-recorder.ts'
@@ -33,6 +33,13 @@ export interface CompactionSettings {
   readonly threshold: number
   /** Entries kept in the log although they could be removed, for followers that lag a little. */
   readonly trailing: number
+  readonly reader?: LogReader
+}
+
+/** A part of the agent that reads the log at its own pace. */
+export interface LogReader {
+  /** Compaction spares the entries after this one, unless they have more than 256 MiB. Null: none are needed. */
+  needsAfter: LogIndex | null
 }
 
 export interface SnapshotOptions extends CompactionSettings {

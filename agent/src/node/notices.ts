@@ -15,4 +15,5 @@ export const NOTICE = {
   ruleHits: 8,
   ruleZone: 12,
   voterKeys: 13,
+  logShipped: 20,
 } as const

@@ -10,6 +10,7 @@ export const ENTRY_POINTS = [
   'relay',
   'dns-hook',
   'cli/raft-nginx',
+  'features/backup/schedule/uploader-child',
   'features/traffic/history/history-worker',
   'gateway/render-main',
   'machine/author',

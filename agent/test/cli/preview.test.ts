@@ -98,6 +98,10 @@ const WITH_AGENT: Cases = {
   'limit remove': ['login', 'would remove limit login'],
   'members add': ['far 127.0.0.1:9 --replica', 'would add far (127.0.0.1:9) as a read replica'],
   add: ['node1 127.0.0.1:9', 'would add node1 (127.0.0.1:9) as a member that votes'],
+  'backups set': [
+    '@/backups --every 1h',
+    /would set backups to \S+backups: a full backup every 1h/,
+  ],
   backup: ['@/today', /would create \S+today with everything that node0 has applied/],
   restore: [
     '--from @/backup.sqlite --config @/agent.json',
@@ -142,6 +146,8 @@ const WITH_STAND_IN: Cases = {
   rotate: ['ca', "would replace the CA and the nodes' keys"],
   'rotate revoke': ['', 'would revoke 2 replaced certificates'],
   'rotate confirm': ['tokens', 'would record that these are newer than the theft: tokens'],
+  'backups now': ['', 'would create a full backup in /backups/prod-0000000a'],
+  'backups off': ['', 'would stop the backups'],
   'rotate cancel': ['', 'would stop the rotation'],
 }
 
@@ -282,11 +288,14 @@ t.test('previews of changes to members and certificates only read', async t => {
   ]
   const certificates = [{ name: 'shop.example', serial: '0A', directory: 'https://ca.example/' }]
   const gateways = [{ node: 'n1', rules: { hasNginx: true, compiled: 5, problem: '' } }]
+  const place = { kind: 'directory', path: '/backups' }
+  const backups = { schedule: { place }, series: 'prod-0000000a/' }
   const rotation = { state: 'running', parts: [{ name: 'ca' }], left: [], revocable: 2 }
   const rollouts = [
     { id: 4, state: 'running', summary: 'changed pool shop', stage: 1, stages: [1, 2, 5] },
   ]
-  const state = { leader: 'n1', members, certificates, index: 7, gateways, rollouts, ...rotation }
+  const parts = { ...backups, ...rotation }
+  const state = { leader: 'n1', members, certificates, index: 7, gateways, rollouts, ...parts }
   const { name, seen } = await speaker(t, (_seen, answer) => answer(200, JSON.stringify(state)))
   for (const [command, [args, says]] of Object.entries(WITH_STAND_IN)) {
     const words = `${command} ${args}`.trim().split(' ')

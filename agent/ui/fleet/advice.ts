@@ -114,6 +114,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     remedy: 'Try the change, then run `raft-nginx rollout promote` or `raft-nginx rollout abort`.',
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxBackups: {
+    title: 'Backups are late or fail',
+    tone: 'warn',
+    remedy:
+      '`raft-nginx backups status` names the cause. The leader tries again by itself once the storage works.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxSecrets: {
     title: 'Secrets are not replaced yet',
     tone: 'warn',

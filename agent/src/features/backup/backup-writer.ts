@@ -79,13 +79,8 @@ export class BackupWriter {
    * @param signal ends the copying
    * @throws InsufficientDiskSpace | any error of the disk or the state machine
    */
-  async copy(signal: AbortSignal): Promise<BackupCopy> {
-    const { directory } = this.#source
-    if (directory !== null) await this.#requireSpace(directory)
-    const temporary = await mkdtemp(join(directory ?? tmpdir(), PREFIX))
-    try {
-      const path = join(temporary, 'copy')
-      const applied = await this.#write(path, signal)
+  copy(signal: AbortSignal): Promise<BackupCopy> {
+    return this.withCopy(signal, async (path, applied) => {
       const file = await open(path, 'r')
       try {
         return { applied, file, ...(await digest(file, signal)) }
@@ -93,6 +88,20 @@ export class BackupWriter {
         await file.close()
         throw error
       }
+    })
+  }
+
+  /** Like `copy`, for a caller that needs a path. The file is deleted when `use` has ended. */
+  async withCopy<Result>(
+    signal: AbortSignal,
+    use: (path: string, applied: Applied) => Promise<Result>,
+  ): Promise<Result> {
+    const { directory } = this.#source
+    if (directory !== null) await this.#requireSpace(directory)
+    const temporary = await mkdtemp(join(directory ?? tmpdir(), PREFIX))
+    try {
+      const path = join(temporary, 'copy')
+      return await use(path, await this.#write(path, signal))
     } finally {
       await rm(temporary, { recursive: true, force: true })
     }
@@ -116,7 +125,11 @@ export class BackupWriter {
   async #requireSpace(directory: string): Promise<void> {
     const { reserveBytes = RESERVE_BYTES } = this.#source
     const [{ free }, data] = await Promise.all([freeSpace(directory), dataBytes(directory)])
-    if (free - data < reserveBytes) throw new InsufficientDiskSpace(directory)
+    if (free - data < reserveBytes) {
+      throw new InsufficientDiskSpace(
+        `${directory} has too little free space for a copy of the data`,
+      )
+    }
   }
 }
 

@@ -27,6 +27,8 @@ import {
   removeLeftoverCopies,
 } from './backup-writer.ts'
 
+export { BACKUP_SCHEDULE } from './schedule/routes.ts'
+
 export const BACKUP: Feature<BackupWriter> = {
   routes: [
     route('GET /v1/cluster/backup', {

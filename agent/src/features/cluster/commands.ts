@@ -63,6 +63,8 @@ interface Status {
   /** missing before version 1.2 */
   readonly rollouts?: { readonly problems: readonly RolloutProblem[] } | null
   /** missing before version 1.2 */
+  readonly backups?: { readonly problems: readonly SecretsProblem[] } | null
+  /** missing before version 1.2 */
   readonly serving?: Serving | null
 }
 
@@ -230,8 +232,9 @@ async function status(context: Context, { config }: { readonly config?: string }
   const title = `leader: ${leader ?? 'unknown'} (according to ${first.me.id}); ${votersText(first, nodes)}`
   const openings = problemsOf(nodes.map(({ status }) => status?.openings))
   const secrets = problemsOf(nodes.map(({ status }) => status?.secrets))
+  const backups = problemsOf(nodes.map(({ status }) => status?.backups))
   const rollouts = problemsOf(nodes.map(({ status }) => status?.rollouts))
-  const serving = [...servingProblems(nodes), ...rollouts]
+  const serving = [...servingProblems(nodes), ...rollouts, ...backups]
   const problems = [...openings, ...secrets, ...serving]
   const lines = [
     title,
@@ -239,7 +242,10 @@ async function status(context: Context, { config }: { readonly config?: string }
     ...refusalsText(nodes, leader),
     ...rulesText(nodes),
     ...problemsText(openings),
-    ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
+    ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [
+      `problem: ${risk}`,
+      `  ${remedy}`,
+    ]),
   ]
   printResult(context, { asked: first.me.id, leader, nodes, problems }, lines.join('\n'))
 }

@@ -26,6 +26,7 @@ export interface Facts {
   readonly certificateDays?: number
   readonly openings?: readonly { readonly name: string; readonly risk: string }[]
   readonly rollouts?: readonly { readonly name: string; readonly risk: string }[]
+  readonly backups?: readonly { readonly risk: string }[]
   readonly secrets?: readonly { readonly risk: string }[]
 }
 
@@ -96,6 +97,7 @@ function detailsOf(facts: Facts): readonly Detail[] {
         risk,
       ],
     ),
+    ...(facts.backups ?? []).map(({ risk }): Detail => ['RaftNginxBackups', true, risk]),
     ...(facts.secrets ?? []).map(({ risk }): Detail => ['RaftNginxSecrets', true, risk]),
   ]
 }

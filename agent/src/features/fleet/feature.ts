@@ -36,6 +36,7 @@ export const FLEET = {
     | 'secrets'
     | 'visitors'
     | 'rollouts'
+    | 'backups'
   >
 >
 

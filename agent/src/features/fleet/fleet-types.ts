@@ -22,6 +22,7 @@ export type AlertName =
   | 'RaftNginxRulesNotCompiled'
   | 'RaftNginxOpening'
   | 'RaftNginxSecrets'
+  | 'RaftNginxBackups'
   | 'RaftNginxNginxDown'
   | 'RaftNginxPoolDown'
   | 'RaftNginxSiteErrors'

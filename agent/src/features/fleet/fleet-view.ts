@@ -53,11 +53,12 @@ const OF_CLUSTER: ReadonlySet<AlertName> = new Set([
   'RaftNginxRolloutWithdrawn',
   'RaftNginxRolloutWaits',
   'RaftNginxSecrets',
+  'RaftNginxBackups',
 ])
 
-/** Each opening, each thing about secrets, each site and each pool is a problem of its own. */
+/** Each opening, each thing about secrets or backups, each site and each pool is a problem of its own. */
 function subjectOf({ alert, detail, site, pool }: FleetProblem): string {
-  if (alert === 'RaftNginxOpening' || alert === 'RaftNginxSecrets') return detail
+  if (['RaftNginxOpening', 'RaftNginxSecrets', 'RaftNginxBackups'].includes(alert)) return detail
   return `${alert} ${site} ${pool}`
 }
 

@@ -17,6 +17,7 @@ export interface RecorderOptions {
   readonly configSync: PartOfAgent | null
   readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
   readonly openings?: { problems(): NonNullable<Facts['openings']> }
+  readonly backups?: { problems(): NonNullable<Facts['backups']> } | null
   readonly secrets?: { problems(): NonNullable<Facts['secrets']> } | null
   readonly rollouts?: { problems(): NonNullable<Facts['rollouts']> } | null
   readonly visitors?: { serving(): Serving } | null
@@ -133,6 +134,7 @@ export class Recorder {
       structure: this.#options.configSync?.status() ?? null,
       rules: this.#options.rules?.report() ?? null,
       openings: this.#options.openings?.problems() ?? [],
+      backups: this.#options.backups?.problems() ?? [],
       secrets: this.#options.secrets?.problems() ?? [],
       rollouts: this.#options.rollouts?.problems() ?? [],
       isDiskShort: diskShort === 1,

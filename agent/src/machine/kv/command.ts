@@ -360,3 +360,8 @@ function u32(bytes: Uint8Array, at: number): number {
   const [c, d] = [bytes[at + 2] as number, bytes[at + 3] as number]
   return (a | (b << 8) | (c << 16) | (d << 24)) >>> 0
 }
+
+/** Whether the command only renews a session. */
+export function isRenewal(command: Uint8Array): boolean {
+  return command[0] === VERSION_2 && command[1] === RENEW_SESSION
+}

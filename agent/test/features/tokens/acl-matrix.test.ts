@@ -118,6 +118,12 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET structure-diff': 'rwa',
   'GET structure-release': 'rwa',
   'GET backup': 'a',
+  'GET backups': 'ma',
+  'PUT backups-schedule': 'a',
+  'DELETE backups-schedule': 'a',
+  'GET backups-full': 'a',
+  'POST backups-full': 'a',
+  'POST backups-probe': 'a',
   'POST explain': 'ma',
   'GET certificates': 'sma',
   // With scopes too, once an admin has ordered at that CA.

@@ -12,9 +12,8 @@ import { createGunzip, createGzip } from 'node:zlib'
 import { Decrypter, Encrypter, generateX25519Identity, identityToRecipient } from 'age-encryption'
 import { z } from 'zod'
 import { messageOf } from '../../../lib/error-message.ts'
+import { FORMAT } from './names.ts'
 import { readTar, type TarFile, writeTar } from './tar.ts'
-
-export const FORMAT = 1
 
 const manifest = z.object({
   format: z.number(),

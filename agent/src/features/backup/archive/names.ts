@@ -25,6 +25,8 @@ export interface LogFile extends FullBackup {
   readonly first: number
 }
 
+/** Of the files that this release writes. */
+export const FORMAT = 1
 export const EXTENSION = '.tar.gz.age'
 export const SERIES = /^[\w.-]+-[0-9a-f]{8}\/$/
 const TIME = String.raw`(?<time>\d{4}-\d\d-\d\dT\d{6}\.\d{3}Z)`

@@ -5,7 +5,7 @@ import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
-import { parseDuration } from '../../../lib/duration.ts'
+import { parseDays } from '../../../lib/duration.ts'
 import type { ListedRule, RuleFields } from '../../../platform/rules/api-types.ts'
 import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import { kindNamed } from '../validation.ts'
@@ -38,11 +38,6 @@ export function withCommonOptions(command: Command): Command {
     .option('--reason <text>', 'a note for operators')
     .option('--count-only', 'store the rule and count its hits, but change no response')
     .optionAlias('--dry-run', '--count-only')
-}
-
-/** Like `parseDuration`, but also reads days: `7d`, `1d12h`. */
-export function parseDays(text: string): number | null {
-  return parseDuration(text.replace(/^(\d+)d/, (_, days: string) => `${24 * Number(days)}h`))
 }
 
 /** Returns milliseconds. */

@@ -1,0 +1,121 @@
+/** The bodies and replies of `/v1/backups`. Times are Unix ms. */
+import { z } from 'zod'
+import { S3_NAMES } from '../storage/storage.ts'
+
+export const BACKUPS_PATH = '/v1/backups'
+export const SCHEDULE_PATH = `${BACKUPS_PATH}/schedule`
+export const FULL_PATH = `${BACKUPS_PATH}/full`
+export const PROBE_PATH = `${BACKUPS_PATH}/probe`
+
+const HOUR_MS = 3_600_000
+export const EVERY_MS = { min: 60_000, max: 31 * 24 * HOUR_MS, usual: 6 * HOUR_MS } as const
+export const KEEP_MS = { min: 60_000, max: 3650 * 24 * HOUR_MS, usual: 7 * 24 * HOUR_MS } as const
+/** An X25519 recipient of age. */
+export const RECIPIENT = /^age1[02-9ac-hj-np-z]{58}$/
+
+const place = z
+  .discriminatedUnion('kind', [
+    z.strictObject({
+      kind: z.literal('directory'),
+      path: z
+        .string()
+        .regex(/^\/\P{Cc}{1,1023}$/u, 'must be an absolute path of up to 1,024 characters'),
+    }),
+    z.strictObject({
+      kind: z.literal('s3'),
+      endpoint: z.string().regex(S3_NAMES.endpoint).describe('A URL without a path.'),
+      region: z.string().regex(S3_NAMES.region),
+      bucket: z.string().regex(S3_NAMES.bucket),
+      prefix: z.string().regex(S3_NAMES.prefix),
+    }),
+  ])
+  .meta({ id: 'BackupPlace' })
+
+const recipient = z
+  .string()
+  .regex(RECIPIENT)
+  .describe('The public half of the recovery key, as `age-keygen` prints it.')
+const everyMs = z.int().min(EVERY_MS.min).max(EVERY_MS.max).describe('Between two full backups.')
+const keepMs = z.int().min(KEEP_MS.min).max(KEEP_MS.max).describe('How far back a restore can go.')
+const s3Key = z.string().regex(S3_NAMES.key)
+
+export const scheduleRequest = z
+  .strictObject({
+    place,
+    credentials: z.strictObject({ accessKeyId: s3Key, secretAccessKey: s3Key }),
+    recipient,
+    newKey: z.boolean().describe('Allows a `recipient` that differs from the stored one.'),
+    everyMs,
+    keepMs,
+  })
+  .partial()
+  .meta({ id: 'BackupScheduleChange', description: 'A field that is left out keeps its value.' })
+
+const schedule = z.object({
+  place,
+  recipient,
+  everyMs,
+  keepMs,
+  isLocal: z.boolean().describe('The directory is on the hosts themselves, and is lost with them.'),
+})
+
+export const fullBackup = z
+  .object({
+    path: z.string().describe('Within the place.'),
+    bytes: z.number(),
+    timeMs: z.number(),
+    index: z.number().describe('The last log entry in it.'),
+  })
+  .meta({ id: 'FullBackup' })
+
+export const PROBLEM_NAMES = ['overdue', 'full', 'log', 'retention'] as const
+const problem = z.object({ name: z.enum(PROBLEM_NAMES), risk: z.string(), remedy: z.string() })
+export const ownBackups = z.object({
+  problems: z.array(problem).describe('Only the leader knows others than `overdue`.'),
+})
+
+export const backupsStatus = ownBackups
+  .extend({
+    schedule: schedule.nullable().describe('Null: there is none.'),
+    series: z.string().nullable().describe("This cluster's folder in the place."),
+    node: z.string().describe('The member that makes the backups: the leader.'),
+    nowMs: z.number(),
+    last: fullBackup.nullable().describe('The newest full backup that was verified.'),
+    isBusy: z.boolean().describe('A full backup is under way, or about to begin.'),
+    shippedIndex: z.number().nullable().describe('The log is in the place up to this entry.'),
+    unshippedMs: z.number().describe('Age of the oldest change that is not in the place; 0: none.'),
+  })
+  .meta({ id: 'Backups' })
+
+export const scheduleChanged = backupsStatus.extend({ warnings: z.array(z.string()) })
+export const fullBackups = z.object({ backups: z.array(fullBackup).describe('Oldest first.') })
+
+/** A line of the ledger, so this is stored data. */
+export const storedSchedule = schedule.extend({
+  credentials: z
+    .object({ keyId: z.string(), encrypted: z.string() })
+    .nullable()
+    .describe('Encrypted with a key of the key file.'),
+})
+
+export const probeRequest = z.strictObject({
+  schedule: storedSchedule,
+  marker: z
+    .string()
+    .regex(/^probe-[0-9a-f]{16}$/)
+    .describe('A file that the leader has written.'),
+})
+export const probeReply = z.object({
+  problem: z.string().nullable(),
+  seesMarker: z.boolean(),
+  isOnDataDisk: z.boolean(),
+})
+
+export type Schedule = z.infer<typeof schedule>
+export type StoredSchedule = z.infer<typeof storedSchedule>
+export type ScheduleRequest = z.infer<typeof scheduleRequest>
+export type ScheduleChanged = z.infer<typeof scheduleChanged>
+export type BackupsStatus = z.infer<typeof backupsStatus>
+export type BackupProblem = z.infer<typeof problem>
+export type ProbeRequest = z.infer<typeof probeRequest>
+export type ProbeReply = z.infer<typeof probeReply>

@@ -1,0 +1,272 @@
+/** What the leader does for one series during one term. `scheduler.ts` has the overview. */
+import { messageOf } from '../../../lib/error-message.ts'
+import type { Logger } from '../../../lib/logger.ts'
+import type { Label } from '../archive/archive.ts'
+import type { FullBackup } from '../archive/names.ts'
+import type { BackupWriter } from '../backup-writer.ts'
+import type { BackupProblem, Schedule } from './api-types.ts'
+import { type LogBatch, LogShipper, type ShippedLog } from './log-shipper.ts'
+import type { Target } from './tasks.ts'
+import type { Uploader } from './uploader.ts'
+
+/** A change that waits longer for its upload is a problem. */
+const UNSHIPPED_MS_MAX = 10_000
+/** The full backups are listed this often, to notice that they are gone or that the storage is. */
+const LOOK_MS = 60_000
+const RETRY_MS = 2_000
+/** A full backup costs much, so the pause after a failed one doubles up to this. */
+const FULL_RETRY_MS_MAX = 300_000
+/** A restore applies the log entry by entry. A full backup is made early once the log has this size, and twice that of the last. */
+const LOG_BYTES_MAX = 256 * 2 ** 20
+const TIMEOUT_MS = { request: 20_000, listing: 120_000, full: 300_000, prune: 1_800_000 }
+/** Uploads get more time by their size, for a link of 1 Mbit/s. */
+const BYTES_PER_MS = 125
+
+const SLOW = 'the storage is slow, or does not respond'
+const GAP =
+  'the log was compacted before it was shipped, and the next full backup is not stored yet'
+
+export interface JobParts extends ShippedLog {
+  readonly schedule: Pick<Schedule, 'everyMs' | 'keepMs'>
+  /** @throws Error for the operator */
+  readonly target: () => Target
+  /** @throws Error for the operator */
+  readonly label: (fields: Pick<Label['manifest'], 'kind' | 'timeMs' | 'index'>) => Label
+  readonly writer: Pick<BackupWriter, 'tryAcquire' | 'withCopy'>
+  readonly sizeOf: (path: string) => Promise<number>
+  readonly startUploader: (isUrgent: boolean) => Uploader
+  /** Tells the cluster of a verified backup. */
+  readonly record: (backup: FullBackup) => Promise<unknown>
+  /** How far the leader before has shipped the log, if this node has heard of it. */
+  readonly shippedBefore: number | null
+  readonly logger: Logger
+}
+
+type Failure = Exclude<BackupProblem['name'], 'overdue'>
+
+/** One kind of work, of which one step runs at a time. `notBefore` is monotonic ms. */
+class Lane {
+  isRunning = false
+  notBefore = Number.NEGATIVE_INFINITY
+}
+
+export class BackupJob {
+  readonly #parts: JobParts
+  readonly #uploader: Uploader
+  readonly #stopped = new AbortController()
+  readonly #lanes = { log: new Lane(), full: new Lane(), retention: new Lane() }
+  readonly #failures = new Map<Failure, string>()
+  /** Null until it is known where the log continues. */
+  #shipper: LogShipper | null = null
+  /** The newest full backup that the shipped log continues; null: a restore could not reach the present. */
+  #base: FullBackup | null = null
+  /** Entries are missing in the place, and no full backup has followed them yet. */
+  #hasGap = false
+  #lookedAt: number | null = null
+  #logBytes = 0
+  #requestedMs: number | null = null
+  #fullRetryMs = RETRY_MS
+  #mustPrune = false
+
+  constructor(parts: JobParts) {
+    this.#parts = parts
+    this.#uploader = parts.startUploader(true)
+  }
+
+  get shipped(): number | null {
+    return this.#shipper?.shipped ?? null
+  }
+
+  get unshippedMs(): number {
+    const oldestMs = this.#shipper?.oldestMs ?? null
+    return oldestMs === null ? 0 : Math.max(0, Math.round(this.#parts.clock.wallMs() - oldestMs))
+  }
+
+  get isBusy(): boolean {
+    return this.#isFullDue() && !this.#failures.has('full')
+  }
+
+  /** Why things fail, by the name of the problem. */
+  failures(): ReadonlyMap<Failure, string> {
+    const found = new Map(this.#failures)
+    if (this.#hasGap) found.set('log', GAP)
+    else if (this.unshippedMs > UNSHIPPED_MS_MAX && !found.has('log')) found.set('log', SLOW)
+    return found
+  }
+
+  /** Makes a full backup now. */
+  request(): void {
+    this.#requestedMs = this.#parts.clock.wallMs()
+    this.#failures.delete('full')
+    this.#lanes.full.notBefore = Number.NEGATIVE_INFINITY
+  }
+
+  list(): Promise<FullBackup[]> {
+    return this.#uploader.run('list', TIMEOUT_MS.request, this.#parts.target())
+  }
+
+  /** Call it several times a second. Resolves when the steps that it has begun have ended; never rejects. */
+  async tick(): Promise<void> {
+    const isLookDue = this.#lookedAt === null || this.#parts.clock.now() - this.#lookedAt >= LOOK_MS
+    const needsLook = isLookDue || this.#isFullDue() || this.#failures.has('full')
+    await Promise.all([
+      this.#run('log', () => this.#ship()),
+      needsLook && this.#run('full', () => this.#lookAndBackUp()),
+      this.#mustPrune && this.#run('retention', () => this.#prune()),
+    ])
+  }
+
+  stop(): void {
+    this.#stopped.abort()
+    this.#uploader.close()
+  }
+
+  async #run(name: Failure, step: () => Promise<void>): Promise<void> {
+    const { clock, logger } = this.#parts
+    const lane = this.#lanes[name]
+    if (lane.isRunning || clock.now() < lane.notBefore) return
+    lane.isRunning = true
+    try {
+      await step()
+    } catch (error) {
+      if (this.#stopped.signal.aborted) return
+      const why = messageOf(error)
+      if (!this.#failures.has(name)) logger.warn({}, `backups (${name}) fail: ${why}`)
+      this.#failures.set(name, why)
+      lane.notBefore = Math.max(lane.notBefore, clock.now() + RETRY_MS)
+    } finally {
+      lane.isRunning = false
+    }
+  }
+
+  #succeeded(name: Failure): void {
+    if (this.#failures.delete(name)) this.#parts.logger.info({}, `backups (${name}) work again`)
+  }
+
+  #isFullDue(): boolean {
+    const { clock, schedule } = this.#parts
+    const base = this.#base
+    if (base === null || this.#requestedMs !== null) return true
+    // A clock that was set back must not stop the backups.
+    const isOld = Math.abs(clock.wallMs() - base.timeMs) >= schedule.everyMs
+    return isOld || this.#logBytes > Math.max(LOG_BYTES_MAX, 2 * base.bytes)
+  }
+
+  async #ship(): Promise<void> {
+    const shipper = this.#shipper
+    if (shipper === null) return
+    if (!shipper.isOutrun) return shipper.step()
+    this.#base = null
+    this.#hasGap = true
+  }
+
+  #shipAfter(index: number): void {
+    this.#shipper = new LogShipper(this.#parts, index, batch => this.#putLog(batch))
+  }
+
+  async #putLog({ first, index, timeMs, entries }: LogBatch): Promise<void> {
+    const { target, label } = this.#parts
+    const timeoutMs = TIMEOUT_MS.request + entries.length / BYTES_PER_MS
+    const args = [target(), label({ kind: 'log', timeMs, index }), first, entries] as const
+    const bytes = await this.#uploader.run('putLog', timeoutMs, ...args)
+    this.#logBytes += bytes
+    this.#succeeded('log')
+  }
+
+  /** The listing comes first, so that no copy of the data is made while the storage is down. */
+  async #lookAndBackUp(): Promise<void> {
+    const backups = await this.list()
+    if (this.#lookedAt === null) await this.#resume(backups.at(-1))
+    else if (backups.every(({ path }) => path !== this.#base?.path)) this.#base = null
+    this.#lookedAt = this.#parts.clock.now()
+    if (this.#isFullDue()) await this.#backUp()
+    if (this.#base === null) return
+    await this.#parts.record(this.#base)
+    this.#succeeded('full')
+  }
+
+  /** Only the place knows what it has: it may be a directory that another leader never wrote to. */
+  async #resume(newest: FullBackup | undefined): Promise<void> {
+    if (newest === undefined) return
+    const { log, target, shippedBefore } = this.#parts
+    const end = await this.#uploader.run('logEnd', TIMEOUT_MS.listing, target(), newest.index)
+    const { index: compacted } = log.state().base
+    this.#hasGap = end.index < compacted
+    if (this.#hasGap) return
+    // A full backup can be ahead of the log. The moments before it shall be restorable too.
+    const isBehind =
+      shippedBefore !== null && compacted <= shippedBefore && shippedBefore < newest.index
+    this.#shipAfter(isBehind ? shippedBefore : end.index)
+    this.#base = newest
+    this.#logBytes = end.bytes
+  }
+
+  async #backUp(): Promise<void> {
+    const { writer, clock, record, logger } = this.#parts
+    const release = writer.tryAcquire()
+    if (release === null) {
+      // An operator is downloading a backup.
+      this.#lanes.full.notBefore = clock.now() + RETRY_MS
+      return
+    }
+    const requestedMs = this.#requestedMs
+    try {
+      const backup = await writer.withCopy(this.#stopped.signal, (path, { index }) => {
+        release()
+        return this.#putFull(path, index)
+      })
+      this.#base = backup
+      this.#hasGap = false
+      this.#fullRetryMs = RETRY_MS
+      this.#mustPrune = true
+      logger.info(backup, 'backup stored and verified')
+      await record(backup)
+      if (this.#requestedMs === requestedMs) this.#requestedMs = null
+    } catch (error) {
+      this.#fullRetryMs = Math.min(2 * this.#fullRetryMs, FULL_RETRY_MS_MAX)
+      this.#lanes.full.notBefore = clock.now() + this.#fullRetryMs
+      throw error
+    } finally {
+      release()
+    }
+  }
+
+  async #putFull(path: string, index: number): Promise<FullBackup> {
+    const { target, label, clock, sizeOf } = this.#parts
+    const fields = { kind: 'full', timeMs: Math.ceil(clock.wallMs()), index } as const
+    if (this.#shipper?.isOutrun !== false) {
+      this.#base = null
+      this.#shipAfter(index)
+      this.#succeeded('log')
+    }
+    this.#logBytes = 0
+    const timeoutMs = TIMEOUT_MS.full + (await sizeOf(path)) / BYTES_PER_MS
+    // Node's timers take 31 bits.
+    const limitMs = Math.min(timeoutMs, 2 ** 31 - 1)
+    return this.#aside(uploader => uploader.run('putFull', limitMs, target(), label(fields), path))
+  }
+
+  async #prune(): Promise<void> {
+    const { target, clock, schedule } = this.#parts
+    // After a failure it waits for the next full backup.
+    this.#mustPrune = false
+    const sinceMs = clock.wallMs() - schedule.keepMs
+    await this.#aside(uploader => uploader.run('prune', TIMEOUT_MS.prune, target(), sinceMs))
+    this.#succeeded('retention')
+  }
+
+  /** Long work gets a process of its own, so that the log does not wait for it. */
+  async #aside<Result>(work: (uploader: Uploader) => Promise<Result>): Promise<Result> {
+    const { signal } = this.#stopped
+    signal.throwIfAborted()
+    const uploader = this.#parts.startUploader(false)
+    const close = () => uploader.close()
+    signal.addEventListener('abort', close)
+    try {
+      return await work(uploader)
+    } finally {
+      signal.removeEventListener('abort', close)
+      close()
+    }
+  }
+}

@@ -1,0 +1,277 @@
+/** `backups set`, `backups status`, `backups list`, `backups now`, `backups off` */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { InvalidArgumentError } from 'commander'
+import { askTerminal, YES_OPTION, type YesOption } from '../../../cli/ask.ts'
+import { did, reportChange } from '../../../cli/changes.ts'
+import { jsonRequest, parseBody } from '../../../cli/client.ts'
+import type { Command } from '../../../cli/command.ts'
+import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
+import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import { parseDays } from '../../../lib/duration.ts'
+import type { FullBackup } from '../archive/names.ts'
+import { accessOf, addPlaceOptions, type PlaceOptions } from '../storage/place-options.ts'
+import { placeText } from '../storage/storage.ts'
+import {
+  BACKUPS_PATH,
+  type BackupsStatus,
+  EVERY_MS,
+  FULL_PATH,
+  KEEP_MS,
+  RECIPIENT,
+  SCHEDULE_PATH,
+  type ScheduleChanged,
+  type ScheduleRequest,
+} from './api-types.ts'
+import { timeText } from './problems.ts'
+import { durationText, NO_SCHEDULE, scheduleText, statusText, storedText } from './words.ts'
+
+const POLL_MS = 250
+/** The members try the storage meanwhile. */
+const STORAGE_TIMEOUT_MS = 30_000
+
+const SET_EPILOGUE = `
+Every voter first proves that it can write there. The first time, the command prints
+the recovery key. It is shown only once, and no backup can be opened without it.
+Exit status 0 means that a full backup is in the place, and verified.
+
+Examples:
+  raft-nginx backups set /var/backups/raft-nginx/nas > recovery.key
+  raft-nginx backups set s3://backups/edge --s3-endpoint https://s3.example.com --s3-credentials s3.env
+  raft-nginx backups set --every 1h --keep 30d`
+
+/** @returns the group */
+export function addScheduleCommands(program: Command): Command {
+  const STATUS = 'show the schedule, the last full backup, and how far the log is shipped'
+  const group = program
+    .command('backups')
+    .description('make encrypted backups by schedule, and ship the log between them')
+    .reads(status)
+  const set = group
+    .command('set')
+    .description('begin to make backups, or change where, how often and for how long')
+    .argument('[place]', 'a directory that all voters share, or s3://BUCKET/PREFIX')
+    .option(
+      '--every <duration>',
+      'time between two full backups (at first: 6h)',
+      durationIn(EVERY_MS),
+    )
+    .option(
+      '--keep <duration>',
+      'how far back a restore can go (at first: 7d)',
+      durationIn(KEEP_MS),
+    )
+    .option('--new-key', 'replace the recovery key; the backups so far still need the old one')
+    .option('--recipient <age1…>', 'encrypt for your own key of "age-keygen"', parseRecipient)
+  addPlaceOptions(set).addHelpText('after', SET_EPILOGUE).writes(setSchedule).refuseEmptyArguments()
+  group.command('status').description(STATUS).reads(status)
+  group.command('list').description("list this cluster's full backups in the place").reads(list)
+  group
+    .command('now')
+    .description('make a full backup now, and wait until it is verified')
+    .writes(now)
+  group
+    .command('off')
+    .description('stop making backups; their files stay')
+    .option(...YES_OPTION)
+    .writes(off)
+  return group
+}
+
+function durationIn({ min, max }: { readonly min: number; readonly max: number }) {
+  return (text: string): number => {
+    const ms = parseDays(text)
+    if (ms !== null && ms >= min && ms <= max) return Math.round(ms)
+    throw new InvalidArgumentError(
+      `It must be a duration from ${durationText(min)} to ${durationText(max)}, such as 6h or 7d.`,
+    )
+  }
+}
+
+function parseRecipient(text: string): string {
+  if (RECIPIENT.test(text)) return text
+  // Commander's own message would repeat the text, which may be the secret half.
+  throw usageError('--recipient takes the public half of a key: age1 and 58 more characters')
+}
+
+async function fetchStatus({ client }: Context): Promise<BackupsStatus> {
+  return client.get<BackupsStatus>(BACKUPS_PATH).catch(error => {
+    if (!(error instanceof CommandError) || error.status !== 404) throw error
+    throw failure('this agent runs a release before 1.2.0: upgrade every member first')
+  })
+}
+
+function patient({ client }: Context) {
+  return client.with({ timeoutMs: Math.max(client.timeoutMs, STORAGE_TIMEOUT_MS) })
+}
+
+async function status(context: Context): Promise<void> {
+  const value = await fetchStatus(context)
+  printResult(context, value, statusText(value))
+}
+
+async function list(context: Context): Promise<void> {
+  const { schedule, series } = await fetchStatus(context)
+  if (schedule === null) throw failure(NO_SCHEDULE)
+  const value = await patient(context).get<{ backups: FullBackup[] }>(FULL_PATH)
+  const rows = value.backups.map(({ timeMs, index, bytes, path }) => [
+    ...[timeText(timeMs), String(index), String(bytes)],
+    placeText(schedule.place, path),
+  ])
+  const none = `there is no full backup in ${placeText(schedule.place, series ?? '')}`
+  const table = formatTable([['time', 'log entry', 'bytes', 'file'], ...rows])
+  printResult(context, value, rows.length === 0 ? none : table)
+}
+
+interface SetOptions extends PlaceOptions {
+  readonly every?: number
+  readonly keep?: number
+  readonly newKey?: boolean
+  readonly recipient?: string
+}
+
+function requestOf(
+  context: Context,
+  text: string | undefined,
+  options: SetOptions,
+): ScheduleRequest {
+  const { every, keep, newKey, recipient, s3Credentials, s3Endpoint, s3Region } = options
+  if (text === undefined && (s3Credentials ?? s3Endpoint ?? s3Region) !== undefined) {
+    throw usageError('with the options --s3-…, name the place too: s3://BUCKET/PREFIX')
+  }
+  const access = text === undefined ? null : accessOf(text, options, context.env)
+  if (access?.place.kind === 'directory' && !text?.startsWith('/')) {
+    throw usageError(
+      `the agents write to ${text} on their own hosts, so it must be an absolute path`,
+    )
+  }
+  return {
+    ...(access && { place: access.place }),
+    ...(access?.credentials && { credentials: access.credentials }),
+    ...(every && { everyMs: every }),
+    ...(keep && { keepMs: keep }),
+    ...(newKey && { newKey }),
+    ...(recipient && { recipient }),
+  }
+}
+
+async function setSchedule(
+  context: Context,
+  text: string | undefined,
+  options: SetOptions,
+): Promise<void> {
+  const request = requestOf(context, text, options)
+  const before = await fetchStatus(context)
+  const place = request.place ?? before.schedule?.place
+  if (place === undefined) throw usageError('name the place: a directory, or s3://BUCKET/PREFIX')
+  const needsKey = !request.recipient && (before.schedule === null || request.newKey === true)
+  if (context.preview) {
+    const usual = { everyMs: EVERY_MS.usual, keepMs: KEEP_MS.usual, ...before.schedule }
+    const { everyMs = usual.everyMs, keepMs = usual.keepMs } = request
+    const summary = [
+      `${did(context, 'set')} backups to ${placeText(place)}: ${scheduleText({ everyMs, keepMs })}`,
+      ...(needsKey ? [`${did(context, 'create')} a recovery key`] : []),
+      'a preview does not try the place',
+    ]
+    return reportChange(context, { summary, json: { place, everyMs, keepMs } })
+  }
+  // The key is made here, so that no member ever has it.
+  const key = needsKey ? await (await import('../archive/archive.ts')).createRecoveryKey() : null
+  const body = { ...request, ...(key && { recipient: key.recipient }) }
+  const after = await store(context, body, key !== null)
+  // Before the wait, which an operator may interrupt.
+  reportChange(context, {
+    summary: changeLines(before, after, key !== null),
+    json: { ...after, recoveryKey: key?.secret ?? null },
+    data: key?.secret ?? '',
+  })
+  if (after.last !== null) return
+  const verified = await awaitBackup(context, ({ last }) => last !== null)
+  context.stderr.write(`${storedText(verified)}\n`)
+}
+
+/** A new recovery key must be printed if its public half is stored, also after a response was lost. */
+async function store(
+  context: Context,
+  body: ScheduleRequest,
+  hasNewKey: boolean,
+): Promise<ScheduleChanged> {
+  try {
+    const request = { ...jsonRequest('PUT', SCHEDULE_PATH, body), repeatable: true }
+    return parseBody<ScheduleChanged>(await patient(context).expect(request))
+  } catch (error) {
+    if (!(error instanceof CommandError) || !hasNewKey) throw error
+    const found = await fetchStatus(context).catch(() => null)
+    if (found?.schedule && found.schedule.recipient === body.recipient)
+      return { ...found, warnings: [] }
+    if (error.exitCode !== EXIT.unsettled) throw error
+    const advice =
+      'The schedule may be stored, with a recovery key that nobody has: run this again with --new-key'
+    throw new CommandError(EXIT.unsettled, `${error.message}\n${advice}`, null)
+  }
+}
+
+function changeLines(before: BackupsStatus, after: ScheduleChanged, hasKey: boolean): string[] {
+  const { schedule, series, warnings } = after
+  if (schedule === null) return []
+  const former =
+    before.series !== series &&
+    before.schedule &&
+    placeText(before.schedule.place, before.series ?? '')
+  return [
+    `set backups to ${placeText(schedule.place, series ?? '')}: ${scheduleText(schedule)}`,
+    ...(former ? [`the earlier backups stay in ${former} until you delete them`] : []),
+    ...warnings.map(warning => `WARNING: ${warning}`),
+    hasKey
+      ? 'This is the recovery key. It is shown only now, and no backup opens without it. Keep it away from these hosts:'
+      : `they open with the recovery key of ${schedule.recipient}`,
+  ]
+}
+
+async function now(context: Context): Promise<void> {
+  const { schedule, series, nowMs, last: before } = await fetchStatus(context)
+  if (schedule === null) throw failure(NO_SCHEDULE)
+  if (context.preview) {
+    const line = `${did(context, 'create')} a full backup in ${placeText(schedule.place, series ?? '')}`
+    return reportChange(context, { summary: [line] })
+  }
+  await requestBackup(context)
+  const after = await awaitBackup(
+    context,
+    ({ last }) => last !== null && last.path !== before?.path && last.timeMs >= nowMs,
+  )
+  reportChange(context, { summary: [storedText(after)], json: { backup: after.last } })
+}
+
+async function requestBackup({ client }: Context): Promise<void> {
+  await client.expect({ method: 'POST', path: FULL_PATH, repeatable: true })
+}
+
+/** Waits as long as the leader works on it. */
+async function awaitBackup(
+  context: Context,
+  isDone: (status: BackupsStatus) => boolean,
+): Promise<BackupsStatus> {
+  for (;;) {
+    const state = await fetchStatus(context)
+    if (isDone(state)) return state
+    const problem = state.problems.find(({ name }) => name === 'full')
+    if (problem !== undefined) {
+      throw new CommandError(EXIT.unsettled, `${problem.risk}\n${problem.remedy}`, null)
+    }
+    // A new leader does not know of the request.
+    if (!state.isBusy) await requestBackup(context)
+    await sleep(POLL_MS)
+  }
+}
+
+async function off(context: Context, options: YesOption): Promise<void> {
+  const { schedule, series } = await fetchStatus(context)
+  if (schedule === null)
+    return reportChange(context, { summary: ['unchanged: no backups are scheduled'] })
+  const folder = placeText(schedule.place, series ?? '')
+  await askTerminal(context, `Stop making backups to ${folder}?`, options)
+  if (!context.preview)
+    await context.client.expect({ method: 'DELETE', path: SCHEDULE_PATH, repeatable: true })
+  const line = `${did(context, 'stop')} the backups; those in ${folder} stay until you delete them`
+  reportChange(context, { summary: [line], json: { folder } })
+}

@@ -1,0 +1,41 @@
+import { placeText } from '../storage/storage.ts'
+import type { BackupProblem, Schedule } from './api-types.ts'
+import type { StoredSeries } from './stored.ts'
+
+/** The last full backup is overdue after this many intervals. */
+const OVERDUE_INTERVALS = 1.5
+
+interface Facts {
+  readonly schedule: Schedule
+  readonly series: StoredSeries
+  /** why the leader's work fails; empty on other members */
+  readonly failures: ReadonlyMap<Exclude<BackupProblem['name'], 'overdue'>, string>
+  readonly node: string
+  readonly nowMs: number
+}
+
+export function problemsOf({ schedule, series, failures, node, nowMs }: Facts): BackupProblem[] {
+  const place = placeText(schedule.place)
+  const risks = {
+    full: `${node} cannot make or find full backups in ${place}`,
+    log: `the latest changes are not in ${place}, and would be lost with all hosts`,
+    retention: `${node} cannot delete old backups in ${place}`,
+  }
+  const remedy =
+    'Remove the cause, or change the place with "raft-nginx backups set". The leader keeps trying.'
+  const found = [...failures].map(
+    ([name, why]): BackupProblem => ({ name, risk: `${risks[name]}: ${why}`, remedy }),
+  )
+  const { last, beganMs } = series
+  if (nowMs - (last?.timeMs ?? beganMs) <= OVERDUE_INTERVALS * schedule.everyMs) return found
+  const risk =
+    last === null
+      ? `there is no full backup in ${place} yet`
+      : `the last full backup is overdue: it is from ${timeText(last.timeMs)}`
+  return [...found, { name: 'overdue', risk, remedy: 'Run "raft-nginx backups now" to see why.' }]
+}
+
+/** Such as `2026-03-01T06:00:00Z`. */
+export function timeText(unixMs: number): string {
+  return new Date(unixMs).toISOString().replace(/\.\d+/, '')
+}

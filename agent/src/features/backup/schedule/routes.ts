@@ -1,0 +1,165 @@
+/** Backups by schedule. `scheduler.ts` has the overview. */
+import { cameThroughGateway } from '../../../http/access.ts'
+import { refuse } from '../../../http/reply.ts'
+import { FOR_ADMINS, FOR_MONITORS, route } from '../../../http/route.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { LedgerRefused } from '../../../platform/ledger.ts'
+import type { Metrics } from '../../../platform/metrics.ts'
+import { type Feature, untilStopping } from '../../feature.ts'
+import {
+  BACKUPS_PATH,
+  backupsStatus,
+  FULL_PATH,
+  fullBackups,
+  ownBackups,
+  PROBE_PATH,
+  PROBLEM_NAMES,
+  probeReply,
+  probeRequest,
+  SCHEDULE_PATH,
+  scheduleChanged,
+  scheduleRequest,
+} from './api-types.ts'
+import { type Needs, Scheduler } from './scheduler.ts'
+import { OLD_MEMBER, probe, removeSchedule, setSchedule } from './setup.ts'
+
+const ON_LEADER = {
+  ...FOR_ADMINS,
+  name: 'backups',
+  tag: 'cluster',
+  barrier: true,
+  on: 'leader',
+  ifLeaderIsOlder: refuse(409, 'BAD_CHANGE', OLD_MEMBER),
+  reply: { description: 'The schedule, and how far it is kept.', schema: backupsStatus },
+  responses: {
+    409: { description: 'Refused; `detail` says why.' },
+    503: { description: 'There is no leader.' },
+  },
+} as const
+
+const NO_SCHEDULE = refuse(
+  409,
+  'BAD_CHANGE',
+  'this cluster has no scheduled backups: run "raft-nginx backups set"',
+)
+const NOT_BEGUN = refuse(503, 'NOT_SERVING', 'this leader has not taken over the backups yet')
+
+/** The leader's work, or why there is none. */
+function jobOf(scheduler: Scheduler) {
+  scheduler.refresh()
+  return scheduler.job ?? (scheduler.status().schedule === null ? NO_SCHEDULE : NOT_BEGUN)
+}
+
+export const BACKUP_SCHEDULE: Feature<Scheduler, Needs> = {
+  routes: [
+    route(`GET ${BACKUPS_PATH}`, {
+      ...ON_LEADER,
+      ...FOR_MONITORS,
+      forPage: true,
+      summary: 'The schedule of backups, the last one, and how far the log is shipped.',
+      examples: [{ name: 'a new cluster', status: 200 }],
+      handle: scheduler => scheduler.status(),
+    }),
+    route(`PUT ${SCHEDULE_PATH}`, {
+      ...ON_LEADER,
+      name: 'backups-schedule',
+      summary:
+        'Set the schedule of backups, once the voters have proved that they can use the place.',
+      body: { schema: scheduleRequest },
+      reply: { description: 'Stored. The first backup follows.', schema: scheduleChanged },
+      examples: [{ name: 'too often', body: { everyMs: 1000 }, status: 400 }],
+      handle: (scheduler, { body, head }) => setSchedule(scheduler, body, head.token),
+    }),
+    route(`DELETE ${SCHEDULE_PATH}`, {
+      ...ON_LEADER,
+      name: 'backups-schedule',
+      summary: 'Stop making backups. Their files stay.',
+      examples: [{ name: 'there is no schedule', status: 200 }],
+      handle: scheduler => removeSchedule(scheduler).then(() => scheduler.status()),
+    }),
+    route(`GET ${FULL_PATH}`, {
+      ...ON_LEADER,
+      name: 'backups-full',
+      summary: "List this cluster's full backups in the place.",
+      reply: { description: 'As the storage lists them.', schema: fullBackups },
+      examples: [{ name: 'there is no schedule', status: 409 }],
+      async handle(scheduler) {
+        const job = jobOf(scheduler)
+        if ('status' in job) return job
+        try {
+          const found = await job.list()
+          return { backups: found.map(each => fullBackups.shape.backups.element.parse(each)) }
+        } catch (error) {
+          return refuse(409, 'BAD_CHANGE', `cannot list the backups: ${messageOf(error)}`)
+        }
+      },
+    }),
+    route(`POST ${FULL_PATH}`, {
+      ...ON_LEADER,
+      name: 'backups-full',
+      summary: 'Make a full backup now, in the background.',
+      examples: [{ name: 'there is no schedule', status: 409 }],
+      handle(scheduler) {
+        const job = jobOf(scheduler)
+        if ('status' in job) return job
+        job.request()
+        return scheduler.status()
+      },
+    }),
+    route(`POST ${PROBE_PATH}`, {
+      ...FOR_ADMINS,
+      name: 'backups-probe',
+      tag: 'cluster',
+      summary: 'For the leader: try a place for backups from this member.',
+      body: { schema: probeRequest },
+      reply: { description: 'It has tried.', schema: probeReply },
+      examples: [{ name: 'no place', body: {}, status: 400 }],
+      handle: (scheduler, { body }) => probe(scheduler, body, false),
+    }),
+  ],
+  start(agent, { writer, obtainKey }) {
+    if (writer === null) return null
+    const scheduler = new Scheduler(agent, writer, obtainKey)
+    untilStopping(agent, scheduler.start())
+    return scheduler
+  },
+  off: refuse(409, 'BAD_CHANGE', 'this agent makes no backups'),
+  replyFor: error =>
+    error instanceof LedgerRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
+  status: {
+    field: 'backups',
+    schema: ownBackups,
+    of: (scheduler, { incoming }) => ({
+      problems: cameThroughGateway(incoming) ? [] : scheduler.problems(),
+    }),
+  },
+  metrics: addMetrics,
+}
+
+function addMetrics(scheduler: Scheduler, into: Metrics): void {
+  const { schedule, last, unshippedMs, problems } = scheduler.status()
+  const gauge = (name: string, help: string, value: number | undefined) =>
+    into.many({ name: `backup_${name}`, help, type: 'gauge' }, () =>
+      value === undefined ? [] : [[value, {}]],
+    )
+  gauge(
+    'interval_seconds',
+    'Time between two full backups; 0: none are scheduled.',
+    (schedule?.everyMs ?? 0) / 1000,
+  )
+  gauge(
+    'last_timestamp_seconds',
+    'When the last verified full backup was made, Unix time.',
+    last ? last.timeMs / 1000 : undefined,
+  )
+  gauge('last_bytes', 'Size of the last verified full backup.', last?.bytes)
+  gauge(
+    'unshipped_seconds',
+    'On the leader: age of the oldest change that the backups lack.',
+    scheduler.job ? unshippedMs / 1000 : undefined,
+  )
+  into.gauges(
+    { name: 'backup_problem', help: '1 while backups are overdue or fail.', labels: ['name'] },
+    PROBLEM_NAMES.map(name => [Number(problems.some(each => each.name === name)), { name }]),
+  )
+}

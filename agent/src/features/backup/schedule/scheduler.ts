@@ -1,0 +1,228 @@
+/**
+ * Backups by schedule. The leader makes them, so one member at a time does.
+ *
+ *     backups set ─► setup.ts: every voter tries the place ─► the schedule is stored in the ledger (stored.ts)
+ *     the leader  ─► backup-job.ts ─► a full backup when one is due, then retention
+ *                                  ─► log-shipper.ts: the entries since, every few seconds
+ *                    uploader.ts and tasks.ts encrypt, upload and read back, in other processes
+ *
+ * Progress of the log is not written to the log, or an idle cluster would ship its own bookkeeping for ever. A new leader
+ * lists the place instead, and continues where the files end. For that, every voter keeps the entries that are not
+ * shipped yet; the leader tells them how far it is. If they are gone all the same, it makes a full backup at once.
+ *
+ * A deposed leader may go on for a moment. That does no harm: it ships only committed entries, and files may overlap.
+ *
+ * What must never happen: the cluster waits for the storage; a file is deleted that a restore within the retention
+ * needs; a file of another series is touched.
+ */
+import { readFileSync } from 'node:fs'
+import { stat } from 'node:fs/promises'
+import { ByteReader, ByteWriter, decodeOrNull } from '../../../lib/bytes.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { isRenewal } from '../../../machine/kv/command.ts'
+import { NOTICE } from '../../../node/notices.ts'
+import type { Cancel } from '../../../os/clock.ts'
+import { readKeyFile } from '../../../platform/key-file.ts'
+import { asLogIndex, type NodeId } from '../../../raft/types.ts'
+import type { Agent } from '../../feature.ts'
+import type { Label } from '../archive/archive.ts'
+import { FORMAT, type FullBackup } from '../archive/names.ts'
+import type { BackupWriter } from '../backup-writer.ts'
+import type { BackupProblem, BackupsStatus, StoredSchedule } from './api-types.ts'
+import { BackupJob } from './backup-job.ts'
+import { problemsOf } from './problems.ts'
+import {
+  newSeries,
+  SCHEDULE_LINE,
+  SERIES_LINE,
+  type StoredSeries,
+  scheduleIn,
+  seriesIn,
+  unseal,
+} from './stored.ts'
+import { UploaderProcess } from './uploader.ts'
+
+const TICK_MS = 250
+/** How often the leader tells its progress, and a voter asks for a key that it lacks. */
+const SHARE_MS = 2_000
+
+export interface Needs {
+  readonly writer: BackupWriter | null
+  /** Fetches a key of the key file from another member, unless this node has it. */
+  readonly obtainKey: (id: string) => Promise<boolean | undefined>
+}
+
+export class Scheduler {
+  readonly agent: Agent
+  readonly obtainKey: Needs['obtainKey']
+  readonly #writer: BackupWriter
+  #schedule: StoredSchedule | null = null
+  #series: StoredSeries | null = null
+  #running: { readonly key: string; readonly job: BackupJob } | null = null
+  /** The last entry that is known to be shipped. */
+  #shipped: number | null = null
+  #sharedAt = Number.NEGATIVE_INFINITY
+  #heldKey: string | null = null
+  #stopTicking: Cancel | null = null
+
+  constructor(agent: Agent, writer: BackupWriter, obtainKey: Needs['obtainKey']) {
+    this.agent = agent
+    this.#writer = writer
+    this.obtainKey = obtainKey
+  }
+
+  /** @returns stops it */
+  start(): Cancel {
+    const { ledger, peers } = this.agent
+    peers.onNotice((from, notice) => this.#onNotice(from, notice))
+    const stopFollowing = ledger.onChange(() => this.refresh())
+    this.refresh()
+    return () => {
+      stopFollowing()
+      this.#stopTicking?.()
+      this.#endJob()
+    }
+  }
+
+  /** Reads the ledger again. Without a schedule no timer runs. */
+  refresh(): void {
+    const { ledger, clock, stopping } = this.agent
+    if (stopping.aborted) return
+    const series = seriesIn(ledger)
+    if (series?.folder !== this.#series?.folder) this.#shipped = null
+    this.#series = series
+    this.#schedule = scheduleIn(ledger)
+    if (this.#schedule !== null) this.#stopTicking ??= clock.every(TICK_MS, () => this.#tick())
+    else {
+      this.#stopTicking?.()
+      this.#stopTicking = null
+    }
+    this.#tick()
+  }
+
+  /** Null unless this node makes the backups. */
+  get job(): BackupJob | null {
+    return this.#running?.job ?? null
+  }
+
+  status(): BackupsStatus {
+    const { identity, clock } = this.agent
+    const { credentials: _sealed, ...schedule } = this.#schedule ?? { credentials: null }
+    return {
+      schedule: 'place' in schedule ? schedule : null,
+      series: this.#series?.folder ?? null,
+      node: identity.nodeId,
+      nowMs: Math.round(clock.wallMs()),
+      last: this.#series?.last ?? null,
+      isBusy: this.job?.isBusy ?? false,
+      shippedIndex: this.job?.shipped ?? null,
+      unshippedMs: this.job?.unshippedMs ?? 0,
+      problems: this.problems(),
+    }
+  }
+
+  problems(): BackupProblem[] {
+    const { identity, clock, node } = this.agent
+    const [schedule, series] = [this.#schedule, this.#series]
+    // A member that catches up has an old ledger.
+    if (schedule === null || series === null || !node.status().ready) return []
+    const failures = this.job?.failures() ?? new Map()
+    return problemsOf({ schedule, series, failures, node: identity.nodeId, nowMs: clock.wallMs() })
+  }
+
+  #tick(): void {
+    const { node, ledger, clock, logReader } = this.agent
+    const { role, term, id, members, quarantine } = node.status()
+    const [schedule, series] = [this.#schedule, this.#series]
+    const leads = schedule !== null && role === 'leader' && quarantine === null
+    const key = `${term} ${series?.folder} ${ledger.get(SCHEDULE_LINE)}`
+    if (!leads || key !== this.#running?.key) this.#endJob()
+    if (leads && series !== null) this.#running ??= { key, job: this.#newJob(schedule, series) }
+    void this.job?.tick()
+    this.#shipped = this.job?.shipped ?? this.#shipped
+    const mayLead =
+      schedule !== null && members.some(each => each.id === id && each.role !== 'edge')
+    logReader.needsAfter = mayLead ? asLogIndex(this.#shipped ?? 0) : null
+    if (!mayLead || clock.now() - this.#sharedAt < SHARE_MS) return
+    this.#sharedAt = clock.now()
+    void this.#keepKey(schedule)
+    if (leads) void this.#share().catch(() => null)
+  }
+
+  /** Before it is needed: the member that has the key may be the one whose loss makes this node the leader. */
+  async #keepKey({ credentials }: StoredSchedule): Promise<void> {
+    const id = credentials?.keyId ?? null
+    if (id === null || id === this.#heldKey) return
+    if (await this.obtainKey(id).catch(() => false)) this.#heldKey = id
+  }
+
+  /** Begins the series of a restored cluster, or tells the other voters how far the log is shipped. */
+  async #share(): Promise<void> {
+    const { node, ledger, peers, identity, clock } = this.agent
+    if (this.#series === null) {
+      const value = newSeries(identity.clusterId, Math.round(clock.wallMs()))
+      await ledger.change([{ name: SERIES_LINE, value, ifValue: ledger.get(SERIES_LINE) }])
+    } else if (this.#shipped !== null) {
+      const notice = new ByteWriter().u8(NOTICE.logShipped).f64(this.#shipped).view()
+      for (const { id, role } of node.status().members) {
+        if (role !== 'edge' && id !== identity.nodeId) peers.notify(id, notice)
+      }
+    }
+  }
+
+  #onNotice(from: NodeId, notice: Uint8Array): void {
+    if (notice[0] !== NOTICE.logShipped || from !== this.agent.node.status().leader) return
+    const read = (bytes: Uint8Array) => asLogIndex(new ByteReader(bytes, 1).f64())
+    this.#shipped = decodeOrNull(read, notice) ?? this.#shipped
+  }
+
+  #endJob(): void {
+    this.job?.stop()
+    this.#running = null
+  }
+
+  #newJob(schedule: StoredSchedule, { folder }: StoredSeries): BackupJob {
+    const { config, log, clock, logger, node, machine } = this.agent
+    const { keyFile } = config.certificates
+    return new BackupJob({
+      ...{ schedule, log, clock, logger, writer: this.#writer, shippedBefore: this.#shipped },
+      skippedEntries: config.skippedEntries,
+      appliedIndex: () => node.status().appliedIndex,
+      isIdle: command => machine.kind === 'keys' && isRenewal(command),
+      target: () => ({
+        access: unseal(schedule, keyFile),
+        series: folder,
+        recipient: schedule.recipient,
+      }),
+      label: fields => this.#label(fields),
+      sizeOf: async path => (await stat(path)).size,
+      startUploader: isUrgent => new UploaderProcess(isUrgent),
+      record: backup => this.#record(folder, backup),
+    })
+  }
+
+  /** Log files have the key file too: `rotate` adds keys between two full backups. */
+  #label(fields: Pick<Label['manifest'], 'kind' | 'timeMs' | 'index'>): Label {
+    const { config, identity, version } = this.agent
+    const { clusterId: cluster, nodeId: node } = identity
+    const keys = readKeyFile(config.certificates.keyFile)
+    const agentJson =
+      fields.kind === 'full' && parsedOrNull(() => readFileSync(config.file, 'utf8'))
+    return {
+      manifest: { format: FORMAT, cluster, node, version, ...fields },
+      keyFile: keys.map(key => key.line()).join(''),
+      agentJson: agentJson || '',
+    }
+  }
+
+  async #record(folder: string, last: FullBackup): Promise<void> {
+    const { ledger } = this.agent
+    const [series, ifValue] = [seriesIn(ledger), ledger.get(SERIES_LINE)]
+    if (series?.folder !== folder || (series.last?.index ?? -1) > last.index) return
+    const { path, bytes, timeMs, index } = last
+    if (series.last?.path === path) return
+    const value = JSON.stringify({ ...series, last: { path, bytes, timeMs, index } })
+    await ledger.change([{ name: SERIES_LINE, value, ifValue }])
+    this.refresh()
+  }
+}

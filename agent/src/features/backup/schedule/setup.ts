@@ -1,0 +1,176 @@
+/** Sets the schedule, after every voter has proved that it can write to the place: each may become the leader. */
+import { randomBytes } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
+import { isRefusal, type Refusal, refuse } from '../../../http/reply.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { sendToOperatorPort } from '../../../platform/agent-client.ts'
+import { hasLevelSoon } from '../../../platform/feature-level.ts'
+import { readKeyFile } from '../../../platform/key-file.ts'
+import { askAgent } from '../../../platform/members.ts'
+import { LEDGER_CONFLICT, LEDGER_LEVEL, type LedgerEdit } from '../../../raft/ledger.ts'
+import { placeText } from '../storage/storage.ts'
+import {
+  EVERY_MS,
+  KEEP_MS,
+  PROBE_PATH,
+  type ProbeReply,
+  type ProbeRequest,
+  probeReply,
+  type ScheduleChanged,
+  type ScheduleRequest,
+  type StoredSchedule,
+} from './api-types.ts'
+import type { Scheduler } from './scheduler.ts'
+import { newSeries, SCHEDULE_LINE, SERIES_LINE, scheduleIn, seal, unseal } from './stored.ts'
+import { UploaderProcess } from './uploader.ts'
+
+/** For the leader's probe, and again for those of the others. A follower waits 15 s for the leader's reply. */
+const PROBE_MS = 6_000
+export const OLD_MEMBER = 'scheduled backups need release 1.2.0 on every member: upgrade them first'
+
+/** On the leader. @param token of the caller, for agents that do not authenticate each other */
+export async function setSchedule(
+  scheduler: Scheduler,
+  request: ScheduleRequest,
+  token: string | null,
+): Promise<ScheduleChanged | Refusal> {
+  const { node, ledger, identity, clock, config, logger } = scheduler.agent
+  if (!(await hasLevelSoon(node, LEDGER_LEVEL))) return refuse(409, 'BAD_CHANGE', OLD_MEMBER)
+  const [before, ifValue] = [scheduleIn(ledger), ledger.get(SCHEDULE_LINE)]
+  const wanted = await merged(before, request, config.certificates.keyFile)
+  if (isRefusal(wanted)) return wanted
+  const proof = await proveOnVoters(scheduler, wanted, token)
+  if (isRefusal(proof)) return proof
+  const { isLocal, warnings } = proof
+  const edits: LedgerEdit[] = [
+    { name: SCHEDULE_LINE, value: JSON.stringify({ ...wanted, isLocal }), ifValue },
+  ]
+  // One recovery key opens a whole series.
+  if (before?.recipient !== wanted.recipient || !isDeepStrictEqual(before.place, wanted.place)) {
+    const value = newSeries(identity.clusterId, Math.round(clock.wallMs()))
+    edits.push({ name: SERIES_LINE, value })
+  }
+  if (!(await ledger.change(edits))) return refuse(409, 'BAD_CHANGE', LEDGER_CONFLICT)
+  logger.info({ place: placeText(wanted.place), recipient: wanted.recipient }, 'backups scheduled')
+  scheduler.refresh()
+  return { ...scheduler.status(), warnings }
+}
+
+/** On the leader. The files stay in the place. */
+export async function removeSchedule(scheduler: Scheduler): Promise<void> {
+  const { ledger, logger } = scheduler.agent
+  if (ledger.get(SCHEDULE_LINE) === null) return
+  await ledger.change([SCHEDULE_LINE, SERIES_LINE].map(name => ({ name, value: null })))
+  logger.info({}, 'scheduled backups turned off')
+  scheduler.refresh()
+}
+
+async function merged(
+  before: StoredSchedule | null,
+  request: ScheduleRequest,
+  keyFile: string,
+): Promise<StoredSchedule | Refusal> {
+  const { place = before?.place, recipient = before?.recipient, newKey } = request
+  const { everyMs = before?.everyMs ?? EVERY_MS.usual, keepMs = before?.keepMs ?? KEEP_MS.usual } =
+    request
+  if (place === undefined || recipient === undefined) {
+    return refuse(400, 'BAD_BODY', 'the first schedule needs a place and a recipient')
+  }
+  if (before !== null && recipient !== before.recipient && !newKey) {
+    const detail = `backups are encrypted for ${before.recipient}; to change that, add --new-key`
+    return refuse(409, 'BAD_CHANGE', detail)
+  }
+  const schedule = { place, recipient, everyMs, keepMs, isLocal: false }
+  if (place.kind === 'directory') return { ...schedule, credentials: null }
+  try {
+    if (request.credentials)
+      return { ...schedule, credentials: await seal(request.credentials, keyFile) }
+  } catch (error) {
+    return refuse(409, 'BAD_CHANGE', `cannot encrypt the credentials: ${messageOf(error)}`)
+  }
+  // Stored credentials never go to another server.
+  if (isDeepStrictEqual(before?.place, place))
+    return { ...schedule, credentials: before?.credentials ?? null }
+  return refuse(400, 'BAD_BODY', 'another bucket needs credentials')
+}
+
+async function proveOnVoters(
+  scheduler: Scheduler,
+  schedule: StoredSchedule,
+  token: string | null,
+): Promise<{ readonly isLocal: boolean; readonly warnings: string[] } | Refusal> {
+  const { node, peers, config } = scheduler.agent
+  const { id: leader, members } = node.status()
+  const place = placeText(schedule.place)
+  const unusable = (id: string, problem: string) =>
+    refuse(409, 'BAD_CHANGE', `nothing was changed, since ${id} cannot use ${place}: ${problem}`)
+  const body = { schedule, marker: `probe-${randomBytes(8).toString('hex')}` }
+  const own = await probe(scheduler, body, true)
+  if (own.problem !== null) return unusable(leader, own.problem)
+  const warnings: string[] = []
+  const question = { method: 'POST', path: PROBE_PATH, timeoutMs: PROBE_MS + 500 } as const
+  const replies = await Promise.all(
+    members
+      .filter(({ id, role }) => id !== leader && role !== 'edge')
+      .map(member =>
+        askAgent(peers.send ?? sendToOperatorPort, member, {
+          ...{ ...question, body, token },
+          parse: json => [{ id: member.id, ...probeReply.parse(json) }],
+        }).catch(error => {
+          warnings.push(`${member.id} was not tested (${messageOf(error)}): run this again later`)
+          return []
+        }),
+      ),
+  )
+  const access = unseal(schedule, config.certificates.keyFile)
+  await withUploader(uploader => uploader.run('remove', PROBE_MS, access, body.marker)).catch(
+    () => null,
+  )
+  const others = replies.flat()
+  for (const { id, problem } of others) if (problem !== null) return unusable(id, problem)
+  const apart = others.filter(({ seesMarker }) => !seesMarker).map(({ id }) => id)
+  if (apart.length > 0) {
+    warnings.push(
+      `${place} on ${leader} is not the same as on ${apart.join(', ')}. Each leader fills its own, so a backup is lost with its host. Use a shared file system or S3`,
+    )
+  } else if (own.isOnDataDisk) {
+    warnings.push(
+      `${place} is on the same file system as the data of ${leader}, so the backups are lost with that disk. Use a shared file system or S3`,
+    )
+  }
+  return { isLocal: apart.length > 0 || own.isOnDataDisk, warnings }
+}
+
+/** Tries the place from this node. @param leaves the marker there, for the other members to look for */
+export async function probe(
+  { agent: { config }, obtainKey }: Scheduler,
+  { schedule, marker }: ProbeRequest,
+  leaves: boolean,
+): Promise<ProbeReply> {
+  const { keyFile } = config.certificates
+  try {
+    const keyId = schedule.credentials?.keyId
+    if (keyId !== undefined) await obtainKey(keyId)
+    if (keyId !== undefined && readKeyFile(keyFile).every(({ id }) => id !== keyId)) {
+      throw new Error(
+        `it lacks the key of the credentials. Add the lines of the leader's key file to ${keyFile}`,
+      )
+    }
+    const args = [
+      unseal(schedule, keyFile),
+      { marker, leaves, recipient: schedule.recipient },
+      config.inMemory ? null : config.raftDir,
+    ] as const
+    const found = await withUploader(uploader => uploader.run('probe', PROBE_MS, ...args))
+    return { problem: null, ...found }
+  } catch (error) {
+    return { problem: messageOf(error), seesMarker: false, isOnDataDisk: false }
+  }
+}
+
+function withUploader<Result>(
+  use: (uploader: UploaderProcess) => Promise<Result>,
+): Promise<Result> {
+  const uploader = new UploaderProcess(true)
+  return use(uploader).finally(() => uploader.close())
+}

@@ -1,0 +1,49 @@
+/** What the cluster remembers of its backups. It is in the ledger, so that every state machine can have them. */
+import { randomBytes } from 'node:crypto'
+import { z } from 'zod'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { keyFromFile, ownKey } from '../../../platform/key-file.ts'
+import type { Ledger } from '../../../platform/ledger.ts'
+import { seriesName } from '../archive/names.ts'
+import type { Access, Credentials } from '../storage/storage.ts'
+import { fullBackup, type StoredSchedule, storedSchedule } from './api-types.ts'
+
+export const SCHEDULE_LINE = 'backup/settings'
+/** A restore drops this line, so the new cluster begins a series of its own. */
+export const SERIES_LINE = 'backup/series'
+
+const storedSeries = z.object({
+  folder: z.string(),
+  beganMs: z.number(),
+  last: fullBackup.nullable(),
+})
+export type StoredSeries = z.infer<typeof storedSeries>
+
+export function scheduleIn(ledger: Pick<Ledger, 'get'>): StoredSchedule | null {
+  return parsedOrNull(() => storedSchedule.parse(JSON.parse(ledger.get(SCHEDULE_LINE) ?? '')))
+}
+
+export function seriesIn(ledger: Pick<Ledger, 'get'>): StoredSeries | null {
+  return parsedOrNull(() => storedSeries.parse(JSON.parse(ledger.get(SERIES_LINE) ?? '')))
+}
+
+/** The value of `SERIES_LINE` for a series without files. */
+export function newSeries(cluster: string, beganMs: number): string {
+  const folder = seriesName(cluster, randomBytes(4).toString('hex'))
+  return JSON.stringify({ folder, beganMs, last: null } satisfies StoredSeries)
+}
+
+export async function seal(
+  credentials: Credentials,
+  keyFile: string,
+): Promise<StoredSchedule['credentials']> {
+  const key = await ownKey(keyFile)
+  return { keyId: key.id, encrypted: key.encrypt(JSON.stringify(credentials)) }
+}
+
+/** @throws Error for the operator if the key file lacks the key */
+export function unseal({ place, credentials }: StoredSchedule, keyFile: string): Access {
+  if (credentials === null) return { place, credentials }
+  const text = keyFromFile(keyFile, credentials.keyId).decrypt(credentials.encrypted)
+  return { place, credentials: JSON.parse(text) as Credentials }
+}

@@ -1,0 +1,162 @@
+/** Everything that touches the storage. It runs in the uploader's process: see `uploader.ts`. */
+import { createHash, randomBytes } from 'node:crypto'
+import { createReadStream } from 'node:fs'
+import { mkdir, readFile, realpath, stat } from 'node:fs/promises'
+import { Readable } from 'node:stream'
+import { messageOf } from '../../../lib/error-message.ts'
+import { codeOf } from '../../../os/files.ts'
+import { type Label, pack } from '../archive/archive.ts'
+import { type FullBackup, fullPath, listFullBackups, logChain, logPath } from '../archive/names.ts'
+import { type Access, openStorage, placeText, type Storage } from '../storage/storage.ts'
+
+/** Where and for whom a series is written. */
+export interface Target {
+  readonly access: Access
+  readonly series: string
+  readonly recipient: string
+}
+
+const DELETIONS_AT_ONCE = 8
+
+export const TASKS = {
+  list: async ({ access, series }: Target): Promise<FullBackup[]> =>
+    listFullBackups(await openStorage(access), series),
+
+  /** How far the log continues after a full backup, and its size. */
+  async logEnd({ access, series }: Target, after: number) {
+    const { files } = await logChain(await openStorage(access), series, after)
+    const bytes = files.reduce((sum, file) => sum + file.bytes, 0)
+    return { index: files.at(-1)?.index ?? after, bytes }
+  },
+
+  /** @returns the size of the file */
+  async putLog(target: Target, label: Label, first: number, entries: Uint8Array): Promise<number> {
+    const path = logPath(target.series, { ...label.manifest, first })
+    const content = pack(label, { bytes: entries.length, content: [entries] }, target.recipient)
+    return putVerified(await openStorage(target.access), path, content)
+  },
+
+  /** @param copy path of the data */
+  async putFull(target: Target, label: Label, copy: string): Promise<FullBackup> {
+    const { verifyBackup } = await import('../verify.ts')
+    await verifyBackup(copy).catch(error => {
+      throw new Error(`the copy of this node's data is damaged: ${messageOf(error)}`)
+    })
+    const { timeMs, index } = label.manifest
+    const path = fullPath(target.series, label.manifest)
+    const data = { bytes: (await stat(copy)).size, content: createReadStream(copy) }
+    const storage = await openStorage(target.access)
+    const bytes = await putVerified(storage, path, pack(label, data, target.recipient))
+    return { path, bytes, timeMs, index }
+  },
+
+  /** Deletes what no restore to `sinceMs` or later needs. So the last full backup before that time stays. */
+  async prune({ access, series }: Target, sinceMs: number): Promise<void> {
+    const storage = await openStorage(access)
+    const backups = await listFullBackups(storage, series)
+    const firstYoung = backups.findIndex(({ timeMs }) => timeMs > sinceMs)
+    const oldest = backups.at(firstYoung < 0 ? -1 : Math.max(0, firstYoung - 1))
+    if (oldest === undefined) return
+    const paths = backups.slice(0, backups.indexOf(oldest)).map(({ path }) => path)
+    for await (const { name } of storage.list(`${series}full/`)) {
+      // A leader has died during an upload.
+      if (name.endsWith('.part')) paths.push(`${series}full/${name}`)
+    }
+    for await (const { name } of storage.list(`${series}log/`)) {
+      const last = Number(/^(\d{16})-from-/.exec(name)?.[1])
+      if (last > oldest.index) break
+      if (!Number.isNaN(last)) paths.push(`${series}log/${name}`)
+    }
+    for (let at = 0; at < paths.length; at += DELETIONS_AT_ONCE) {
+      await Promise.all(paths.slice(at, at + DELETIONS_AT_ONCE).map(path => storage.remove(path)))
+    }
+  },
+
+  /**
+   * Does what backups need: writes, reads, lists and deletes a file. Creates a missing directory.
+   * @param marker the leader leaves this file in the place, and the other members look for it
+   * @param dataDirectory of this node
+   */
+  async probe(
+    access: Access,
+    { marker, leaves, recipient }: { marker: string; leaves: boolean; recipient: string },
+    dataDirectory: string | null,
+  ) {
+    const { place } = access
+    const isOnDataDisk = place.kind === 'directory' && (await prepare(place.path, dataDirectory))
+    const storage = await openStorage(access)
+    const path = `${marker}-${randomBytes(4).toString('hex')}`
+    const manifest = { format: 0, kind: 'log', cluster: '', node: '', version: '' } as const
+    const label = { manifest: { ...manifest, timeMs: 0, index: 0 }, keyFile: '', agentJson: '' }
+    const names: string[] = []
+    await putVerified(storage, path, pack(label, { bytes: 0, content: [] }, recipient))
+    try {
+      for await (const { name } of storage.list('', marker.slice(0, -1))) {
+        if (name > path) break
+        names.push(name)
+      }
+    } finally {
+      await storage.remove(path)
+    }
+    if (!names.includes(path)) throw new Error(`${placeText(place)} does not list a new file`)
+    if (leaves) await storage.put(marker, Readable.from([Buffer.from(marker)]))
+    return { isOnDataDisk, seesMarker: leaves || names.includes(marker) }
+  },
+
+  remove: async (access: Access, path: string): Promise<void> =>
+    (await openStorage(access)).remove(path),
+}
+
+/** Stores a file, and reads it back. The cluster cannot decrypt it, so it compares the encrypted bytes. @returns its size */
+export async function putVerified(
+  storage: Storage,
+  path: string,
+  content: AsyncIterable<Uint8Array>,
+): Promise<number> {
+  const [sent, received] = [createHash('sha256'), createHash('sha256')]
+  let bytes = 0
+  async function* counted() {
+    for await (const chunk of content) {
+      sent.update(chunk)
+      bytes += chunk.length
+      yield chunk
+    }
+  }
+  await storage.put(path, counted())
+  try {
+    for await (const chunk of storage.get(path)) received.update(chunk)
+    if (sent.digest().equals(received.digest())) return bytes
+    throw new Error('the storage returns other bytes than it was given')
+  } catch (error) {
+    await storage.remove(path).catch(() => null)
+    throw error
+  }
+}
+
+/** @returns whether the directory is on the file system of the node's data */
+async function prepare(directory: string, dataDirectory: string | null): Promise<boolean> {
+  const isIn = (folder: string) => `${directory}/`.startsWith(`${folder}/`)
+  if (dataDirectory !== null && (isIn(dataDirectory) || isIn(await realpath(dataDirectory)))) {
+    throw new Error(`${directory} lies in raft_dir, which a repair or a purge deletes`)
+  }
+  const mounts = await readFile('/proc/self/mountinfo', 'utf8').catch(() => '')
+  const hidden = ['/tmp', '/var/tmp'].filter(path => mounts.includes(`/tmp ${path} `))
+  if (mounts.includes('/systemd-private-') && hidden.some(isIn)) {
+    throw new Error(
+      `the service has a ${directory} of its own, which systemd deletes when it stops`,
+    )
+  }
+  await mkdir(directory, { recursive: true, mode: 0o700 })
+  return dataDirectory !== null && (await stat(directory)).dev === (await stat(dataDirectory)).dev
+}
+
+const SERVICE_HINT =
+  'An installed agent runs as the user raft-nginx, and can write below /var/backups/raft-nginx. For another directory, give it to that user, add "[Service]" and "ReadWritePaths=DIRECTORY" with "sudo systemctl edit raft-nginx", and restart the service'
+
+/** For the operator. */
+export function problemOf(error: unknown): string {
+  const isForbidden = ['EROFS', 'EACCES', 'EPERM'].includes(codeOf(error) ?? '')
+  // Node's recursive mkdir says ENOENT on a read-only file system.
+  const isNotCreated = Object(error).syscall === 'mkdir' && codeOf(error) === 'ENOENT'
+  return isForbidden || isNotCreated ? `${messageOf(error)}. ${SERVICE_HINT}` : messageOf(error)
+}

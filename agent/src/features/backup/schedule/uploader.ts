@@ -1,0 +1,122 @@
+/**
+ * Runs the tasks of `tasks.ts` in a process of its own. In the agent, a network file system that hangs would take up the
+ * threads that write the Raft log, and encryption would hold up requests. A process can also be killed.
+ */
+import { type ChildProcess, spawn } from 'node:child_process'
+import { setPriority } from 'node:os'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { nodeArguments } from '../../../os/worker-files.ts'
+import type { TASKS } from './tasks.ts'
+
+type Tasks = typeof TASKS
+
+export interface Call {
+  readonly id: number
+  readonly name: keyof Tasks
+  readonly args: readonly unknown[]
+}
+
+export interface Answer {
+  readonly id: number
+  readonly result?: unknown
+  readonly problem?: string
+}
+
+export interface Uploader {
+  /** @throws Error for the operator. After `timeoutMs` all tasks that are running fail */
+  run<Name extends keyof Tasks>(
+    name: Name,
+    timeoutMs: number,
+    ...args: Parameters<Tasks[Name]>
+  ): Promise<Awaited<ReturnType<Tasks[Name]>>>
+  /** Ends the running tasks, and refuses further ones. */
+  close(): void
+}
+
+/** Variables that say whom TLS trusts. The process gets no others. */
+const PASSED_ON = ['NODE_EXTRA_CA_CERTS', 'SSL_CERT_FILE', 'SSL_CERT_DIR']
+const NICE = 10
+/** The id of the answer that a process sends when it is ready. */
+const STARTED = 0
+const START_MS = 120_000
+const CLOSED = 'this node no longer makes the backups'
+/** The kernel does not end a process inside some file systems. No further one is started while so many linger. */
+const LINGERING_MAX = 4
+let lingering = 0
+
+export class UploaderProcess implements Uploader {
+  readonly #isUrgent: boolean
+  readonly #waiting = new Map<number, (answer: Answer) => void>()
+  #child: ChildProcess | null = null
+  #started: Promise<unknown> | null = null
+  #lastId = STARTED
+  #isClosed = false
+
+  /** @param isUrgent false: the process yields the processor to nginx and the agent */
+  constructor(isUrgent: boolean) {
+    this.#isUrgent = isUrgent
+  }
+
+  run: Uploader['run'] = async (name, timeoutMs, ...args) => {
+    if (this.#isClosed) throw new Error(CLOSED)
+    if (this.#child === null) {
+      this.#child = this.#start()
+      this.#started = this.#answerTo(STARTED, START_MS, 'the process that uploads does not start')
+    }
+    // On a busy host the start takes seconds, which are not the storage's fault.
+    await this.#started
+    const id = ++this.#lastId
+    this.#child?.send({ id, name, args } satisfies Call)
+    const late = `the storage has not responded in ${Math.round(timeoutMs / 1000)} s`
+    return (await this.#answerTo(id, timeoutMs, late)) as never
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#end(CLOSED)
+  }
+
+  #answerTo(id: number, timeoutMs: number, late: string): Promise<unknown> {
+    return new Promise((resolve, reject) => {
+      const timer = setTimeout(() => this.#end(late), timeoutMs)
+      this.#waiting.set(id, ({ result, problem }) => {
+        clearTimeout(timer)
+        this.#waiting.delete(id)
+        if (problem === undefined) resolve(result)
+        else reject(new Error(problem))
+      })
+    })
+  }
+
+  #start(): ChildProcess {
+    if (lingering >= LINGERING_MAX) throw new Error('the file system of the storage hangs')
+    const child = spawn(
+      process.execPath,
+      nodeArguments('features/backup/schedule/uploader-child'),
+      {
+        env: Object.fromEntries(PASSED_ON.map(name => [name, process.env[name]])),
+        stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
+        serialization: 'advanced',
+      },
+    )
+    const { pid } = child
+    if (!this.#isUrgent && pid !== undefined) parsedOrNull(() => setPriority(pid, NICE))
+    const onEnd = (why: unknown) => {
+      if (child === this.#child) this.#end(`the process that uploads has ended (${why})`)
+    }
+    child.on('message', (answer: Answer) => this.#waiting.get(answer.id)?.(answer))
+    child.on('exit', (status, signal) => onEnd(signal ?? `exit status ${status}`))
+    child.on('error', error => onEnd(error.message))
+    return child
+  }
+
+  #end(problem: string): void {
+    const child = this.#child
+    this.#child = null
+    if (child?.kill('SIGKILL')) {
+      lingering++
+      child.once('exit', () => lingering--)
+    }
+    for (const [id, settle] of this.#waiting) settle({ id, problem })
+  }
+}

@@ -1,0 +1,66 @@
+/** What the commands say about scheduled backups. */
+import { formatTable } from '../../../cli/context.ts'
+import { placeText } from '../storage/storage.ts'
+import type { BackupsStatus, Schedule } from './api-types.ts'
+import { timeText } from './problems.ts'
+
+export const NO_SCHEDULE = 'no backups are scheduled: see "raft-nginx backups set --help"'
+const UNITS_S = { d: 86_400, h: 3_600, m: 60, s: 1 }
+
+/** The two largest units, such as `1d12h`. */
+export function durationText(ms: number): string {
+  let left = Math.max(0, Math.round(ms / 1000))
+  const parts = Object.entries(UNITS_S).flatMap(([unit, seconds]) => {
+    const count = Math.floor(left / seconds)
+    left -= count * seconds
+    return count === 0 ? [] : [`${count}${unit}`]
+  })
+  return parts.slice(0, 2).join('') || '0s'
+}
+
+export function scheduleText({ everyMs, keepMs }: Pick<Schedule, 'everyMs' | 'keepMs'>): string {
+  return `a full backup every ${durationText(everyMs)} and the log in between, kept for ${durationText(keepMs)}`
+}
+
+export function storedText({ schedule, last }: BackupsStatus): string {
+  if (schedule === null || last === null) return NO_SCHEDULE
+  return `stored and verified ${placeText(schedule.place, last.path)} (${last.bytes} bytes)`
+}
+
+export function statusText(status: BackupsStatus): string {
+  const { schedule, series, last, nowMs, isBusy, node, problems } = status
+  if (schedule === null) return NO_SCHEDULE
+  const { place, everyMs, recipient, isLocal } = schedule
+  const next = last === null ? 'as soon as possible' : timeText(last.timeMs + everyMs)
+  const table = formatTable([
+    [
+      'place',
+      placeText(place, series ?? '') + (place.kind === 's3' ? ` at ${place.endpoint}` : ''),
+    ],
+    ['schedule', scheduleText(schedule)],
+    ['public key', recipient],
+    ['made by', `${node}, the leader`],
+    [
+      'last full',
+      last === null
+        ? 'none'
+        : `${timeText(last.timeMs)}, ${durationText(nowMs - last.timeMs)} ago, ${last.bytes} bytes, verified`,
+    ],
+    ['next full', isBusy ? 'under way' : next],
+    ['log', logText(status)],
+  ])
+  return [
+    table,
+    ...(isLocal
+      ? ['WARNING: the directory is on the hosts themselves, and is lost with them']
+      : []),
+    ...problems.flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
+  ].join('\n')
+}
+
+function logText({ shippedIndex, unshippedMs }: BackupsStatus): string {
+  if (shippedIndex === null) return 'this leader has not shipped any yet'
+  const rest =
+    unshippedMs === 0 ? 'no change waits' : `changes of the last ${durationText(unshippedMs)} wait`
+  return `shipped up to entry ${shippedIndex}; ${rest}`
+}
