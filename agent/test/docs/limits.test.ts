@@ -3,6 +3,7 @@
 import t from 'tap'
 import { settings } from '../../src/config/settings.ts'
 import { OPERATIONS_MAX } from '../../src/features/consul/txn.ts'
+import { BOUNDS, type Bounds } from '../../src/features/history/upkeep.ts'
 import { DEFAULT_BOUNDS } from '../../src/features/key-versions/api-types.ts'
 import { HTTP_LIMITS } from '../../src/http/limits.ts'
 import { IDEMPOTENCY_KEY_LIFETIME_MS, IDEMPOTENCY_KEYS_MAX } from '../../src/machine/idempotency.ts'
@@ -294,6 +295,20 @@ const SITES: Readonly<Record<string, string>> = {
 
 const TRAFFIC_CODE = 'features/traffic'
 
+const bound = ({ bytes: size, days }: Bounds['people']): string => `${bytes(size)}, ${days} days`
+
+const HISTORY: Readonly<Record<string, string>> = {
+  'changes of people': bound(BOUNDS.people),
+  'automatic changes': bound(BOUNDS.programs),
+  'replaced secrets': `${constantIn('features/rules', 'FORMER_SECRETS_DAYS')} days`,
+  'characters of a message, or of a claimed author': count(
+    constantIn('platform/history', 'NOTE_LENGTH_MAX'),
+  ),
+  'changes, and objects of a difference, in one reply': ['CHANGES_MAX', 'OBJECTS_MAX']
+    .map(name => count(constantIn('features/history', name)))
+    .join('; '),
+}
+
 const APPLIED: Readonly<Record<string, string>> = {
   'size of a file': `${constantIn('features/apply', 'FILE_MIB_MAX')} MiB`,
   'values in it, with every use of an anchor': count(constantIn('features/apply', 'VALUES_MAX')),
@@ -367,6 +382,7 @@ t.test('limits.md lists the limits of the source code, each once', async t => {
     ...RULES,
     ...SITES,
     ...APPLIED,
+    ...HISTORY,
     ...CERTIFICATES_AND_FILES,
     ...HISTORY,
     ...STAGES,

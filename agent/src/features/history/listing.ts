@@ -84,7 +84,7 @@ async function matching(
   const authors = [authorText(change.author), change.author.accessor, change.claimed]
   if (author !== undefined && !authors.some(text => text?.includes(author))) return null
   const hasKind = (name: string): boolean => name === (kind ?? name)
-  if (!change.counts.some(each => hasKind(each.kind))) return null
+  if (!kindsOf(change).some(hasKind)) return null
   if (id !== undefined) {
     const isNamed = (object: { id: string }): boolean => object.id === id
     if (totalOf(change.counts) === change.objects.length && !change.objects.some(isNamed))
@@ -93,13 +93,18 @@ async function matching(
     if (![...(await fold(history, [entry], filter)).values()].some(sight.sees)) return null
   }
   const seen = await visible(history, entry, sight)
-  return seen?.counts.some(each => hasKind(each.kind)) ? seen : null
+  return seen && kindsOf(seen).some(hasKind) ? seen : null
+}
+
+/** Only the withdrawal of a rollout has no objects. */
+function kindsOf({ counts }: Change): string[] {
+  return counts.length === 0 ? ['rollout'] : counts.map(({ kind }) => kind)
 }
 
 /** The change, as if it had only the objects that the caller may see. Null if there is none. */
 async function visible(history: History, entry: Entry, sight: Sight): Promise<Change | null> {
   const { change } = entry
-  if (change.counts.every(({ kind }) => sight.ofKind(kind) === 'all')) return change
+  if (kindsOf(change).every(kind => sight.ofKind(kind) === 'all')) return change
   const objects = [...(await fold(history, [entry], filterOf(sight))).values()]
   return objects.length === 0 ? null : { ...change, ...outlineOf(objects) }
 }

@@ -36,7 +36,8 @@ export async function undoTargets(
   objects: readonly Folded[],
 ): Promise<Targets> {
   const { rules, others, left } = await finishInTurns(sorted(scene, objects))
-  if (objects.length === left.length) throw new CannotRevert(left.slice(0, 10).join('\n'))
+  if (objects.length === left.length)
+    throw new CannotRevert(left.slice(0, CONFLICTS_SHOWN).join('\n') || 'it has stored nothing')
   const edited = await finishInTurns(those(rules, rule => !scene.restorer.isAs(rule, 'after')))
   const later = await laterOnes(scene.history, change, [...edited, ...others])
   const stateOf = (object: RecordedObject) => (later.get(nameOf(object)) ?? object).after

@@ -28,17 +28,24 @@ const newest = async () => JSON.parse(await does('log --json')).changes[0]
 const statuses = (path: string) =>
   Promise.all([follower, other].map(node => new Served(node).status(`http://a.example${path}`)))
 
-t.test('the author survives the hop to the leader, and a rollback is in force when it ends', async t => {
-  await does(`site set a.example --to ${server} --no-tls -m first`)
-  const first = await newest()
-  t.match(first, { author: { kind: 'user', host: follower.id }, claimed: /^ann@/, message: 'first' })
-  await does('site set a.example --path /x --user bob', 'password\n')
-  await does('site remove a.example')
-  await does(`undo ${first.number + 2}`)
-  t.strictSame(await statuses('/x'), [401, 401])
-  await does(`rollback --to ${first.number}`)
-  t.strictSame(await statuses('/x'), [200, 200])
-})
+t.test(
+  'the author survives the hop to the leader, and a rollback is in force when it ends',
+  async t => {
+    await does(`site set a.example --to ${server} --no-tls -m first`)
+    const first = await newest()
+    t.match(first, {
+      author: { kind: 'user', host: follower.id },
+      claimed: /^ann@/,
+      message: 'first',
+    })
+    await does('site set a.example --path /x --user bob', 'password\n')
+    await does('site remove a.example')
+    await does(`undo ${first.number + 2}`)
+    t.strictSame(await statuses('/x'), [401, 401])
+    await does(`rollback --to ${first.number}`)
+    t.strictSame(await statuses('/x'), [200, 200])
+  },
+)
 
 t.test('the next leader undoes an import, and each journal has one line for it', async t => {
   const rows = Array.from({ length: 1000 }, (_, at) => `/old/${at},/new`)

@@ -1,5 +1,6 @@
 /** The bounds of the history, its lines in the journal, and what counts as a program's routine. */
 import t from 'tap'
+import { listChanges, listQuery } from '../../../src/features/history/listing.ts'
 import { History } from '../../../src/features/history/reader.ts'
 import { Journal, trim } from '../../../src/features/history/upkeep.ts'
 import { RoutineJudge } from '../../../src/features/rules/routine.ts'
@@ -49,6 +50,17 @@ t.test('the journal gets one line for each change since the start', async t => {
     lines,
     [2, 3].map(number => `change ${number} by the cluster: added deny 192.0.2.1`),
   )
+})
+
+t.test('a change without objects is listed, but not to a token with scopes', async t => {
+  const node = new SimulatedNode()
+  await recordChange(node, { origin: BY_THE_CLUSTER, objects: [], summary: 'withdrawn' })
+  const listed = async (part: 'all' | 'none') => {
+    const sight = { ofKind: () => part, sees: () => part === 'all' }
+    const list = await listChanges(await History.of(node), listQuery.parse({}), sight, () => true)
+    return list.changes.map(({ summary, canUndo }) => [summary, canUndo])
+  }
+  t.strictSame([await listed('all'), await listed('none')], [[['withdrawn', false]], []])
 })
 
 t.test('which bans are the routine of a program', async t => {
