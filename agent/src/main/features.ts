@@ -6,7 +6,12 @@ import { BACKUP, BACKUP_SCHEDULE } from '../features/backup/feature.ts'
 import { CERTIFICATES, SiteSecrets } from '../features/certificates/feature.ts'
 import { CLUSTER } from '../features/cluster/feature.ts'
 import { COMPILER } from '../features/compiler/feature.ts'
-import { CONFIG_SYNC, filesInHistory, reservedPrefixOf, trialsOf } from '../features/config-sync/feature.ts'
+import {
+  CONFIG_SYNC,
+  filesInHistory,
+  reservedPrefixOf,
+  trialsOf,
+} from '../features/config-sync/feature.ts'
 import { CONSUL } from '../features/consul/feature.ts'
 import { EDGE_READS } from '../features/edge-reads/feature.ts'
 import { ENROLMENT, JOIN_TOKENS } from '../features/enrolment/feature.ts'
@@ -72,8 +77,7 @@ export type Services = { readonly [Of in Name]?: Started<Of> } & {
 
 /** Starts each feature after those that it needs. */
 export async function startFeatures(agent: Agent): Promise<Required<Services>> {
-  const start = async <Service, Needs>(feature: Feature<Service, Needs>, needs: Needs) =>
-    (await feature.start?.(agent, needs)) ?? null
+  const start = starterOf(agent)
   const tokens = TOKENS.start(agent, RULE_KINDS)
   const excludedPrefix = reservedPrefixOf(agent.config)
   const edgeReads = await start(EDGE_READS, { tokens: tokens.source, excludedPrefix })
@@ -85,24 +89,14 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     certificates: certificates?.certificates.gateway.source ?? null,
   })
   const limits = await start(LIMITS, rules)
-  const secure = SECURE.start(agent, () => ({
-    hasTokens: parsedOrNull(() => tokens.enabled) ?? true,
-    hasReplicas: agent.node.status().members.some(({ role }) => role === 'edge'),
-    isReachable: !isLoopback(parseHostPort(agent.config.server.listen)?.host ?? ''),
-    followsOpenKey: parsedOrNull(() => certificates?.certificates.followsOpenKey()) ?? false,
-  }))
-  const rotation = await start(ROTATION, {
-    tokens,
-    sites: certificates && new SiteSecrets(certificates.certificates),
-  })
-  const { backup, backups } = await startBackups(agent, certificates)
+  const upkeep = await startUpkeep(agent, { tokens, certificates })
   const gateway = compiler?.gateways.local ?? null
   const pools = await start(POOLS, { book: rules, gateway })
   const traffic = await start(TRAFFIC, { rules, gateway, edgeReads })
   const trials = configSync && trialsOf(configSync.revisions)
   const rollouts = await start(ROLLOUTS, { rules, traffic, gateway, trials })
   return {
-    ...{ tokens, traffic, secure, edgeReads, configSync, rules, limits, rollouts },
+    ...{ tokens, traffic, edgeReads, configSync, rules, limits, rollouts },
     explain: await start(EXPLAIN, {
       rules,
       gateway: compiler?.gateways.local,
@@ -124,11 +118,11 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       rules,
       others: configSync ? [filesInHistory(configSync)] : [],
     }),
-    ...{ consul: null, backup, backups },
+    ...upkeep,
+    consul: null,
     cluster: await start(CLUSTER, undefined),
     enrolment: await start(ENROLMENT, undefined),
     joinTokens: await start(JOIN_TOKENS, rules),
-    rotation,
     tracing: await start(TRACING, undefined),
     ...{ certificates, compiler, pools },
     fleet: FLEET.start(agent, {
@@ -137,18 +131,39 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       rules: gateway,
       groups: rules?.groups ?? null,
       visitors: traffic?.monitor ?? null,
-      openings: secure,
-      secrets: rotation,
-      ...{ rollouts, backups },
+      openings: upkeep.secure,
+      secrets: upkeep.rotation,
+      backups: upkeep.backups,
+      rollouts,
     }),
   }
 }
 
-async function startBackups(agent: Agent, service: Started<'certificates'>) {
-  const backup = (await BACKUP.start?.(agent)) ?? null
-  const obtainKey = async (id: string) => service?.certificates.gateway.obtainKey(id)
-  const backups = (await BACKUP_SCHEDULE.start?.(agent, { writer: backup, obtainKey })) ?? null
-  return { backup, backups }
+function starterOf(agent: Agent) {
+  return async <Service, Needs>(feature: Feature<Service, Needs>, needs: Needs) =>
+    (await feature.start?.(agent, needs)) ?? null
+}
+
+/** The features that guard the cluster's secrets and data. */
+async function startUpkeep(
+  agent: Agent,
+  { tokens, certificates }: Pick<Required<Services>, 'tokens' | 'certificates'>,
+) {
+  const start = starterOf(agent)
+  const secure = SECURE.start(agent, () => ({
+    hasTokens: parsedOrNull(() => tokens.enabled) ?? true,
+    hasReplicas: agent.node.status().members.some(({ role }) => role === 'edge'),
+    isReachable: !isLoopback(parseHostPort(agent.config.server.listen)?.host ?? ''),
+    followsOpenKey: parsedOrNull(() => certificates?.certificates.followsOpenKey()) ?? false,
+  }))
+  const rotation = await start(ROTATION, {
+    tokens,
+    sites: certificates && new SiteSecrets(certificates.certificates),
+  })
+  const backup = await start(BACKUP, undefined)
+  const obtainKey = async (id: string) => certificates?.certificates.gateway.obtainKey(id)
+  const backups = await start(BACKUP_SCHEDULE, { writer: backup, obtainKey })
+  return { secure, rotation, backup, backups }
 }
 
 /** What the HTTP server gets of the features. */

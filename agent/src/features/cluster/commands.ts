@@ -242,10 +242,7 @@ async function status(context: Context, { config }: { readonly config?: string }
     ...refusalsText(nodes, leader),
     ...rulesText(nodes),
     ...problemsText(openings),
-    ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [
-      `problem: ${risk}`,
-      `  ${remedy}`,
-    ]),
+    ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
   ]
   printResult(context, { asked: first.me.id, leader, nodes, problems }, lines.join('\n'))
 }
