@@ -6,8 +6,8 @@
 
 import { isIP } from 'node:net'
 import { z } from 'zod'
-import { LABELS } from '../lib/labels.ts'
 import { AGENT_SOCKET_BYTES_MAX } from '../os/sockets.ts'
+import { LABELS } from './labels.ts'
 import { tracing, traffic } from './monitoring.ts'
 import {
   baseUrl,

@@ -264,9 +264,9 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
 const SITE = 'platform/sites/site.ts'
 
 const SITES: Readonly<Record<string, string>> = {
-  'labels of one gateway, or of one group': count(constantIn('lib/labels.ts', 'LABELS_MAX')),
+  'labels of one gateway, or of one group': count(constantIn('config/labels.ts', 'LABELS_MAX')),
   "characters of a label's name, and of its value": count(
-    constantIn('lib/labels.ts', 'WORD_CHARS_MAX'),
+    constantIn('config/labels.ts', 'WORD_CHARS_MAX'),
   ),
   'rules of a staged change that later bans and purges may replace': count(
     constantIn('features/rules/staged-writer.ts', 'SKIPPED_MAX'),

@@ -2,7 +2,7 @@
 
 import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
-import { LABELS } from '../../lib/labels.ts'
+import { LABELS } from '../../config/labels.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import { JOIN_ROLES } from '../../platform/join-records.ts'
 import { NODE_ID } from '../../raft/types.ts'

@@ -1,7 +1,7 @@
 /** The labels of a gateway, and a group: see platform/rules/groups.ts. nginx gets neither. */
 
 import { z } from 'zod'
-import { LABELS } from '../../../lib/labels.ts'
+import { LABELS } from '../../../config/labels.ts'
 import type { CommonFields } from '../../../platform/rules/api-types.ts'
 import { GATEWAY_KIND, GROUP_KIND, labelText } from '../../../platform/rules/groups.ts'
 import {
