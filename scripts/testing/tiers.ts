@@ -65,6 +65,7 @@ export const LONG_ONLY: readonly string[] = [
   'npm.process.ts',
   'proxies.process.ts',
   'reads-and-restarts.process.ts',
+  'package/recovery.process.ts',
   'repair/repair.process.ts',
   'rolling-restart.process.ts',
   'secure.process.ts',
@@ -115,6 +116,7 @@ export const CALM: readonly string[] = [
   'nemesis.process.ts',
   'three-hosts.process.ts',
   'package/independence.process.ts',
+  'package/recovery.process.ts',
   'upgrade.process.ts',
 ]
 
@@ -130,6 +132,7 @@ export const NEEDS_NETWORK: readonly string[] = [
   'sqlite-versions.process.ts',
   'three-hosts.process.ts',
   'package/independence.process.ts',
+  'package/recovery.process.ts',
 ]
 
 /** Run through tsx and not as a bundle, because they load sources whose names are only known when they run. */

@@ -1,7 +1,11 @@
 /** The list of commands, in the order of `--help`. No other file of cli/ imports a feature. */
 
 import { addApplyCommands } from '../features/apply/commands.ts'
-import { addBackupCommands, addScheduleCommands } from '../features/backup/commands.ts'
+import {
+  addBackupCommands,
+  addScheduleCommands,
+  addVerifyCommand,
+} from '../features/backup/commands.ts'
 import { addCertCommands } from '../features/certificates/commands.ts'
 import { addClusterCommands } from '../features/cluster/commands.ts'
 import { addCompileCommand, addCompilerCommand } from '../features/compiler/commands.ts'
@@ -58,7 +62,7 @@ export function addCommands(program: Command, services: Services): void {
   addEnrolCommands(program)
   addClusterCommands(program)
   addTopCommand(program)
-  addScheduleCommands(program)
+  addVerifyCommand(addScheduleCommands(program))
   addBackupCommands(program)
   addContextCommands(program)
   program.commandsGroup('Security:')

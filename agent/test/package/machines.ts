@@ -11,6 +11,8 @@ import { NO_DEBIAN_TOOLS } from './build.ts'
 
 export type Three = readonly [SystemdHost, SystemdHost, SystemdHost]
 export type Steps = Readonly<Record<string, (t: Test) => Promise<void>>>
+/** Boots three more hosts, whose numbers begin with this one. */
+export type BootThree = (first: number) => Promise<Three>
 type Suite = Parameters<typeof makeBootableRoot>[1]
 
 const timeout = 900_000
@@ -22,13 +24,14 @@ const timeout = 900_000
 export async function onThreeHosts(
   t: Test,
   suites: readonly [Suite, Suite, Suite],
-  stepsOf: (t: Test, hosts: Three) => Promise<Steps>,
+  stepsOf: (t: Test, hosts: Three, bootThree: BootThree) => Promise<Steps>,
 ): Promise<void> {
   t.setTimeout(timeout)
   if (isInside()) {
     t.test('three hosts', { timeout }, async t => {
-      const hosts = await boot(t, process.argv.slice(2)).catch(error => skip(t, error))
-      if (hosts !== undefined) await takeSteps(t, hosts, await stepsOf(t, hosts))
+      const bootThree = booter(t, process.argv.slice(2))
+      const hosts = await bootThree(1).catch(error => skip(t, error))
+      if (hosts !== undefined) await takeSteps(t, hosts, await stepsOf(t, hosts, bootThree))
     })
     return
   }
@@ -54,17 +57,21 @@ async function rootOf(suite: Suite): Promise<string> {
   throw new Error("this Node.js can neither be included in the package, nor is it Debian 13's")
 }
 
-async function boot(t: Test, roots: readonly string[]): Promise<Three> {
-  const network = await Hosts.make('10.0.0')
-  const start = async (number: number): Promise<SystemdHost> => {
-    await network.add(`gw${number}`, number)
-    const host = new SystemdHost(`gw${number}`, String(roots[number - 1]))
-    t.teardown(() => host.powerOff())
-    return host
+function booter(t: Test, roots: readonly string[]): BootThree {
+  const made = Hosts.make('10.0.0')
+  return async first => {
+    const network = await made
+    const start = async (at: number): Promise<SystemdHost> => {
+      const name = `gw${first + at}`
+      await network.add(name, first + at)
+      const host = new SystemdHost(name, String(roots[at]))
+      t.teardown(() => host.powerOff())
+      return host
+    }
+    const hosts = [await start(0), await start(1), await start(2)] as const
+    await Promise.all(hosts.map(host => host.booted()))
+    return hosts
   }
-  const hosts = [await start(1), await start(2), await start(3)] as const
-  await Promise.all(hosts.map(host => host.booted()))
-  return hosts
 }
 
 async function takeSteps(t: Test, hosts: Three, steps: Steps): Promise<void> {
@@ -74,7 +81,7 @@ async function takeSteps(t: Test, hosts: Three, steps: Steps): Promise<void> {
   if (t.passing()) return
   for (const host of hosts) {
     const logs = "journalctl -n 40 -u 'raft-nginx*' -u nginx; tail /var/log/nginx/error.log"
-    t.comment(await host.run(logs))
+    t.comment(await host.run(logs).catch(messageOf))
   }
 }
 

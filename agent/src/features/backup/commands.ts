@@ -21,6 +21,7 @@ import { SKIP_INDEXES } from './restore-target.ts'
 
 export { addRecoveryOptions, type RecoveryOptions } from './recovery/options.ts'
 export type { Recovered } from './recovery/recovery.ts'
+export { addVerifyCommand } from './recovery/verify-command.ts'
 export { addScheduleCommands } from './schedule/commands.ts'
 
 /** Loaded late, so that only a restore loads the state machines. */

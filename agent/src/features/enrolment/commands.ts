@@ -46,7 +46,7 @@ export function addEnrolCommands(program: Command): void {
     .writes(reporting(init))
   withNodeOptions(addRecoveryOptions(initCommand)).examples(
     'sudo raft-nginx init --secure --name prod --address 10.0.0.1',
-    'sudo raft-nginx init --from /mnt/backups --recovery-key recovery.key --at 14:05',
+    'sudo raft-nginx init --from /var/backups/raft-nginx/nas --recovery-key recovery.key --at 14:05',
   )
   const joinCommand = program
     .command('join')

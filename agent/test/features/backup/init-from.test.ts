@@ -12,6 +12,7 @@ import { StoreKey } from '../../../src/platform/key-file.ts'
 import { Records } from '../../../src/platform/records.ts'
 import { decodeConfiguration, encodeConfiguration } from '../../../src/raft/codec.ts'
 import { asNodeId, type Entry } from '../../../src/raft/types.ts'
+import { run } from '../../cli/harness.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
 import { IDENTITY } from '../../machine/entries.ts'
 import { setText } from '../../machine/kv/kv-subject.ts'
@@ -188,6 +189,14 @@ t.test('each fallback is stated', async t => {
     await preview(place, ...at(60)),
     /12:09:00.000Z, log entry 9.*\nWARNING: cannot read .* older full backup.*\nWARNING: .* no write between/,
   )
+})
+
+t.test('"backups verify" fails for a damaged full backup, although a restore works', async t => {
+  const { place, newest } = await series()
+  const verify = () => run(['backups', 'verify', place, ...KEY])
+  t.match(await verify(), { code: 0, stdout: /^a restore brings back .* log entry 9/ })
+  truncateSync(newest, 300)
+  t.match(await verify(), { code: 1, stdout: /log entry 9/, stderr: /a full backup is damaged/ })
 })
 
 t.test('a file of "backup FILE" needs the key of its certificates', async t => {

@@ -25,14 +25,15 @@ import { EXTENSION } from '../archive/names.ts'
 import { openSeries } from '../archive/reader.ts'
 import { restore } from '../restore.ts'
 import { SKIP_INDEXES } from '../restore-target.ts'
+import { SCHEDULE_LINE, scheduleIn } from '../schedule/stored.ts'
 import { accessOf } from '../storage/place-options.ts'
+import { type Place, placeText } from '../storage/storage.ts'
 import { type Contents, contentsOf, countsText, listLine } from './contents.ts'
 import { readCertificatesKey, readRecoveryKey } from './key-input.ts'
 import { sortSettings } from './old-settings.ts'
 import type { RecoveryOptions } from './options.ts'
 import { type Replayed, replayFile, replaySeries, timeText, type Wish } from './sources.ts'
 
-const SCHEDULE = 'backup/settings'
 const AGE_HEADER = 'age-encryption.org/'
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
@@ -102,7 +103,7 @@ export function withRecovered<Result>(
         config,
         skipIndexes: SKIP_INDEXES,
         hasNewCa: true,
-        keptLines: [SCHEDULE],
+        keptLines: [SCHEDULE_LINE],
       })
     }
     return await use({ ...found, restoreInto })
@@ -186,7 +187,7 @@ async function describe(
       'the operators of each host, the options of init and join, and /etc/default/raft-nginx',
       'the traffic history and the cache of sites',
     ],
-    notes: contents?.notes ?? [],
+    notes: [...(contents?.notes ?? []), ...scheduleNotes(scheduleIn(ledger)?.place)],
   }
   const time = moment === null ? '' : `${moment}, `
   return {
@@ -197,6 +198,17 @@ async function describe(
     hadConfigSync: settings === null && contents?.hasNginxKeys ? null : enabled === true,
     keyFile,
   }
+}
+
+function scheduleNotes(place: Place | undefined): string[] {
+  if (place === undefined) return []
+  const access =
+    place.kind === 'directory'
+      ? ', where the user raft-nginx of each voter must be able to write'
+      : ''
+  return [
+    `the restored cluster makes its backups in a new folder of ${placeText(place)}${access}. See "raft-nginx backups status"; in a drill, run "raft-nginx backups off"`,
+  ]
 }
 
 const NO_KEY =
