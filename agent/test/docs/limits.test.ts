@@ -297,7 +297,7 @@ const TRAFFIC_CODE = 'features/traffic'
 
 const bound = ({ bytes: size, days }: Bounds['people']): string => `${bytes(size)}, ${days} days`
 
-const HISTORY: Readonly<Record<string, string>> = {
+const CHANGES: Readonly<Record<string, string>> = {
   'changes of people': bound(BOUNDS.people),
   'automatic changes': bound(BOUNDS.programs),
   'replaced secrets': `${constantIn('features/rules', 'FORMER_SECRETS_DAYS')} days`,
@@ -382,7 +382,7 @@ t.test('limits.md lists the limits of the source code, each once', async t => {
     ...RULES,
     ...SITES,
     ...APPLIED,
-    ...HISTORY,
+    ...CHANGES,
     ...CERTIFICATES_AND_FILES,
     ...HISTORY,
     ...STAGES,
