@@ -97,6 +97,11 @@ export class Client {
     this.sender = new CommandSender(options)
   }
 
+  /** For a command that sends its write by another way. */
+  get writeHeaders(): Readonly<Record<string, string>> {
+    return this.#options.writeHeaders ?? {}
+  }
+
   /** A client like this one, with some other options. */
   with(options: Partial<ClientOptions>): Client {
     return new Client({ ...this.#options, ...options })

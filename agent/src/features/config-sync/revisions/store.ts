@@ -200,8 +200,8 @@ export class RevisionStore {
     // Otherwise a rollback to before the first revision would delete files that are older.
     if (draft.kind === 'initial' || objects.length === 0) return this.#write(operations)
     const { id: host } = this.#node.status()
-    const origin = draft.origin ?? { author: { kind: 'unknown', name: '', host } }
-    const change = { origin, objects, ...(isRoutine && { automatic: true }) }
+    const origin: Origin = draft.origin ?? { author: { kind: 'unknown', name: '', host } }
+    const change = { origin, objects, ...(isRoutine && !origin.byHand && { automatic: true }) }
     if ((await recordChange(this.#node, change, operations)) === null) throw overtaken()
   }
 

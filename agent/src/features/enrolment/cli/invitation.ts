@@ -7,13 +7,15 @@ import { createJoinToken, factsOf, parseJoinToken } from '../join-token.ts'
 import { ID_CHARS } from '../messages.ts'
 import { addWaitingToken } from '../waiting-tokens.ts'
 import { DEFAULT_PORT } from './addresses.ts'
-import { LeaderLink } from './leader-link.ts'
+import { LeaderLink, type Notes } from './leader-link.ts'
 import { ownAddress } from './new-node.ts'
 
 export const TOKEN_TTL_MS = 3_600_000
 export const ANY_HOSTS = { role: 'any', uses: null } as const
 
 export interface Wish {
+  /** headers for the history */
+  readonly notes?: Notes
   readonly ttlMs: number
   readonly role: JoinRole
   /** null: any number */
@@ -56,7 +58,7 @@ export async function invite(config: Config, wish: Wish): Promise<Invitation> {
   const entry = { ...factsOf(parsed), uses, revoked: false }
   let listed = true
   try {
-    await new LeaderLink(config, patienceMs ?? 0).enter(entry)
+    await new LeaderLink(config, patienceMs ?? 0).enter(entry, wish.notes)
   } catch (error) {
     if (!(error instanceof CommandError)) throw error
     const needsRole = error.code === 'ROLE_REQUIRED' || (role === 'any' && config.secure === true)

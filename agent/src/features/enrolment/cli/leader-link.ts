@@ -13,6 +13,8 @@ import { NO_LEDGER } from '../token-keeper.ts'
 const ATTEMPT_MS = 5_000
 const RETRY_MS = 200
 
+export type Notes = Readonly<Record<string, string>>
+
 export class LeaderLink {
   readonly #config: Config
   readonly #patienceMs: number
@@ -27,12 +29,13 @@ export class LeaderLink {
     return tokenList.parse(JSON.parse(await this.#ask('GET', '')))
   }
 
-  async enter(entry: TokenEntry): Promise<void> {
-    await this.#ask('POST', JSON.stringify(entry))
+  /** @param notes headers for the history */
+  async enter(entry: TokenEntry, notes: Notes = {}): Promise<void> {
+    await this.#ask('POST', JSON.stringify(entry), notes)
   }
 
   /** Every request can be repeated. @throws CommandError; with exit status 3 if no leader has decided in time */
-  async #ask(method: string, body: string): Promise<string> {
+  async #ask(method: string, body: string, headers: Notes = {}): Promise<string> {
     const config = this.#config
     const send = sendAsNode(config)
     if (send === null)
@@ -42,7 +45,8 @@ export class LeaderLink {
     const deadline = performance.now() + this.#patienceMs
     for (let problem = ''; ; await sleep(RETRY_MS)) {
       for (const address of addresses) {
-        const request = { method, path: JOIN_TOKENS_PATH, signal: AbortSignal.timeout(ATTEMPT_MS) }
+        const signal = AbortSignal.timeout(ATTEMPT_MS)
+        const request = { method, path: JOIN_TOKENS_PATH, headers, signal }
         const answer = await send({ address }, request, body).catch(messageOf)
         if (typeof answer !== 'string' && isFinal(answer)) return bodyOf(answer)
         problem = typeof answer === 'string' ? answer : problemDetail(answer.body)

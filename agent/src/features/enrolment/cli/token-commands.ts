@@ -97,7 +97,7 @@ async function create(context: Context, options: TokenOptions): Promise<void> {
     reportChange(context, { summary: [`would create a join token ${admits}`] })
     return
   }
-  const invitation = await invite(config, wish)
+  const invitation = await invite(config, { ...wish, notes: context.client.writeHeaders })
   if (!invitation.listed) context.stderr.write(`note: ${NOT_LISTED_YET}\n`)
   printResult(context, invitation, invitationText(invitation))
 }
@@ -136,7 +136,7 @@ async function revoke(context: Context, config: Config, which: string): Promise<
   const id = idOf(found)
   if (!context.preview) {
     const entry = { hash, role, expires, uses: null, revoked: true }
-    await new LeaderLink(config, context.client.timeoutMs).enter(entry)
+    await new LeaderLink(config, context.client.timeoutMs).enter(entry, context.client.writeHeaders)
   }
   const joined = known?.joined ?? []
   const stay = `hosts that have joined with it stay, until "members remove": ${joined.join(' ')}`
