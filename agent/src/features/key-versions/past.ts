@@ -17,7 +17,7 @@ import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { Moment } from '../../machine/kv/command.ts'
 import { DELETE_TREE_KEYS_MAX } from '../../machine/kv/row.ts'
 import { operation } from '../../machine/kv/transaction.ts'
-import type { Content, Stamp } from '../../machine/kv/versions/codec.ts'
+import type { Content, Provenance } from '../../machine/kv/versions/codec.ts'
 import type { NoPast, Version } from '../../machine/kv/versions/reader.ts'
 import { type RollbackSummary, summarize } from '../../machine/kv/versions/rollback.ts'
 import { bufferOf } from '../../os/buffers.ts'
@@ -59,9 +59,9 @@ export async function readChanges(request: Request): Promise<ChangePage | Refusa
   if (isRefusal(page)) return page
   const { found } = await readStateMachine(api, { kind: 'key-changes', prefix, ...page })
   if (typeof found === 'string') return refusalFor(request, prefix, found)
-  const changes = found.changes.map(({ index, stamp, count, keys }) => ({
+  const changes = found.changes.map(({ index, provenance, count, keys }) => ({
     index,
-    ...stampJson(stamp),
+    ...provenanceJson(provenance),
     count,
     keys: keys.map(({ key, action }) => ({ key: bufferOf(key).toString(), action })),
   }))
@@ -180,15 +180,15 @@ function jsonOf(summary: RollbackSummary): RolledBack {
   return { ...summary, keys: [...summary.keys] }
 }
 
-function versionJson({ index, stamp, content }: Version): KeptVersion {
+function versionJson({ index, provenance, content }: Version): KeptVersion {
   return {
     index,
-    ...(stamp === null ? { time: null, cause: null } : stampJson(stamp)),
+    ...(provenance === null ? { time: null, cause: null } : provenanceJson(provenance)),
     ...(content === null ? NO_CONTENT : contentJson(content)),
   }
 }
 
-function stampJson({ timeMs, cause, author }: Stamp) {
+function provenanceJson({ timeMs, cause, author }: Provenance) {
   const sent = parsedOrNull(() => JSON.parse(bufferOf(author).toString()) as Origin)
   const origin: Partial<Origin> | null = cause === 'expiry' ? BY_THE_CLUSTER : sent
   return { time: new Date(timeMs).toISOString(), cause, ...origin }

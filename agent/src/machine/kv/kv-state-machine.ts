@@ -45,14 +45,14 @@ import { decodeWithAuthor, fastSetKeyLength, type KvCommand, keyOffset } from '.
 import { answerInSteps, answerQuery, Executor, isLongQuery, type LongQuery } from './executor.ts'
 import type { AnswerTo, KvAnswer, KvQuery } from './query.ts'
 import { CHANGES_TABLE, forbidNondeterministicFunctions, KV_SCHEMA } from './schema.ts'
-import type { Stamp } from './versions/codec.ts'
+import type { Provenance } from './versions/codec.ts'
 import { TRIMMED_ROWS_MAX } from './versions/writer.ts'
 import { flushBeforeCommand, flushBeforeQuery, type WriteBuffer } from './write-buffer.ts'
 
 const DONE: Result = { kind: 'done', value: null }
 const UNDECODABLE: Result = { kind: 'rejected', code: 'UNDECODABLE' }
 
-const CAUSES: Partial<Record<KvCommand['kind'], Stamp['cause']>> = {
+const CAUSES: Partial<Record<KvCommand['kind'], Provenance['cause']>> = {
   expire: 'expiry',
   'destroy-session': 'session-end',
   'roll-back': 'rollback',

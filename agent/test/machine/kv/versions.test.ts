@@ -128,11 +128,11 @@ t.test('a version has its author and cause; the same value again makes none', as
   const page = (before: number) => {
     const { found } = subject.machine.query({ kind: 'versions', key, before, limit: 2 })
     if (typeof found === 'string') return found
-    const lines = found.versions.map(({ index, stamp, content }) =>
+    const lines = found.versions.map(({ index, provenance, content }) =>
       [
         index,
-        stamp?.cause,
-        stamp && `${Buffer.from(stamp.author)}`,
+        provenance?.cause,
+        provenance && `${Buffer.from(provenance.author)}`,
         content && `${Buffer.from(content.value)}`,
       ].join(),
     )

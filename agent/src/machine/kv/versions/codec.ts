@@ -3,7 +3,7 @@
  * big-endian, so that keys sort by it.
  *
  *     \0versions/p/<prefix>                  `PrefixState`
- *     \0versions/l/<prefix>\0<index>         `Stamp` of a log entry that changed keys with the prefix
+ *     \0versions/l/<prefix>\0<index>         `Provenance` of a log entry that changed keys with the prefix
  *     \0versions/l/<prefix>\0<index><key>    `Content` of the key before that entry; empty if it did not exist
  *     \0versions/k/<key>\0<index>            empty; finds the entries that changed a key
  */
@@ -29,7 +29,7 @@ export interface PrefixState {
 export const CAUSES = ['write', 'expiry', 'session-end', 'rollback'] as const
 
 /** When, why and by whom a log entry was written. */
-export interface Stamp {
+export interface Provenance {
   readonly timeMs: number
   readonly cause: (typeof CAUSES)[number]
   /** as the command had it, see `withAuthor`; empty: none */
@@ -50,7 +50,7 @@ export function stateKey(prefix: Uint8Array): Buffer {
   return Buffer.concat([STATES, prefix])
 }
 
-/** Without `key`, the row of the entry's stamp. */
+/** Without `key`, the row of the entry's provenance. */
 export function logKey(prefix: Uint8Array, index: number, key: Uint8Array = EMPTY): Buffer {
   return Buffer.concat([LOG, prefix, NUL, indexBytes(index), key])
 }
@@ -110,11 +110,11 @@ export function decodeState(value: Uint8Array): PrefixState {
   }
 }
 
-export function encodeStamp({ timeMs, cause, author }: Stamp): Uint8Array {
+export function encodeProvenance({ timeMs, cause, author }: Provenance): Uint8Array {
   return new ByteWriter().f64(timeMs).u8(CAUSES.indexOf(cause)).bytes(author).view()
 }
 
-export function decodeStamp(value: Uint8Array): Stamp {
+export function decodeProvenance(value: Uint8Array): Provenance {
   const reader = new ByteReader(value)
   return { timeMs: reader.f64(), cause: CAUSES[reader.u8()] ?? 'write', author: reader.bytes() }
 }

@@ -11,7 +11,7 @@ import { ANSWER_ROWS_BYTES_MAX, DELETE_TREE_KEYS_MAX, type KeyedRow, rowBytes } 
 import {
   type Content,
   decodeContent,
-  decodeStamp,
+  decodeProvenance,
   decodeState,
   EMPTY,
   isSameContent,
@@ -23,7 +23,7 @@ import {
   pointerKey,
   pointersOf,
   STATES,
-  type Stamp,
+  type Provenance,
   stateKey,
 } from './codec.ts'
 
@@ -33,7 +33,7 @@ export type NoPast = 'not-versioned' | 'too-old' | 'in-future' | 'too-large'
 export interface Version {
   readonly index: number
   /** null: what the key was when the kept versions begin */
-  readonly stamp: Stamp | null
+  readonly provenance: Provenance | null
   /** null: deleted */
   readonly content: Content | null
 }
@@ -47,7 +47,7 @@ export interface VersionPage {
 /** What one log entry did to the keys with a prefix. */
 export interface KeyChanges {
   readonly index: number
-  readonly stamp: Stamp
+  readonly provenance: Provenance
   readonly count: number
   /** the first of them */
   readonly keys: readonly { readonly key: Uint8Array; readonly action: Action }[]
@@ -113,10 +113,10 @@ export class VersionReader {
     const row = this.logRowFrom(prefix, 0)
     if (row === null) return null
     const isOver = bytes > bytesMax || parseLogKey(prefix, row.key).index <= sinceIndex
-    return isOver ? 0 : decodeStamp(row.value).timeMs + ageMsMax
+    return isOver ? 0 : decodeProvenance(row.value).timeMs + ageMsMax
   }
 
-  /** The first row of the first entry from `index` on. After `sinceIndex` that is a stamp. */
+  /** The first row of the first entry from `index` on. After `sinceIndex` that is its provenance. */
   logRowFrom(prefix: Uint8Array, index: number): KeyedRow | null {
     const found = this.#first.get(logKey(prefix, index), logKey(prefix, LAST_INDEX))
     return found === undefined ? null : this.#table.get(found.key)
@@ -134,8 +134,8 @@ export class VersionReader {
       const content = this.#contentAt(prefix, key, index)
       if (found === undefined && content === null) break
       if (versions.length === limit || bytes >= PAGE_BYTES) return { versions, next: end }
-      const stamp = found === undefined ? null : decodeStamp(this.#value(logKey(prefix, index)))
-      versions.push({ index, stamp, content })
+      const provenance = found === undefined ? null : decodeProvenance(this.#value(logKey(prefix, index)))
+      versions.push({ index, provenance, content })
       bytes += content?.value.length ?? 0
       end = index
     }
@@ -168,8 +168,8 @@ export class VersionReader {
     })
     const actionAt = (key: Uint8Array): Action =>
       actionOf(this.replacedBy(prefix, { key, index }), this.#contentAt(prefix, key, index))
-    const stamp = decodeStamp(this.#value(logKey(prefix, index)))
-    return { index, stamp, count, keys: named.map(key => ({ key, action: actionAt(key) })) }
+    const provenance = decodeProvenance(this.#value(logKey(prefix, index)))
+    return { index, provenance, count, keys: named.map(key => ({ key, action: actionAt(key) })) }
   }
 
   /** A key, or the keys with a prefix, as they were. @param hasValues false: the values are left empty */
@@ -259,7 +259,7 @@ export class VersionReader {
     while (low < high) {
       const middle = low + Math.ceil((high - low) / 2)
       const row = this.logRowFrom(prefix, middle)
-      if (row === null || decodeStamp(row.value).timeMs > timeMs) high = middle - 1
+      if (row === null || decodeProvenance(row.value).timeMs > timeMs) high = middle - 1
       else low = parseLogKey(prefix, row.key).index
     }
     return low

@@ -18,17 +18,17 @@ import type { VersionBounds } from '../command.ts'
 import type { KvTable } from '../kv-table.ts'
 import { rowBytes, type StoredRow } from '../row.ts'
 import {
-  decodeStamp,
+  decodeProvenance,
   EMPTY,
   encodeContent,
-  encodeStamp,
+  encodeProvenance,
   encodeState,
   isSameContent,
   logKey,
   type PrefixState,
   parseLogKey,
   pointerKey,
-  type Stamp,
+  type Provenance,
   stateKey,
 } from './codec.ts'
 import type { VersionedPrefixes } from './prefixes.ts'
@@ -97,7 +97,7 @@ export class VersionWriter {
    * Stores what the entry has replaced. A transaction that failed has replaced nothing.
    * @returns the number of new rows
    */
-  record(index: number, stamp: Stamp): number {
+  record(index: number, provenance: Provenance): number {
     let rows = 0
     for (const [prefix, noted] of this.#noted) {
       const changed = [...noted.values()].filter(
@@ -105,12 +105,12 @@ export class VersionWriter {
       )
       const state = this.#reader.state(prefix)
       if (changed.length === 0 || state === null) continue
-      let bytes = state.bytes + this.#put(logKey(prefix, index), encodeStamp(stamp), index)
+      let bytes = state.bytes + this.#put(logKey(prefix, index), encodeProvenance(provenance), index)
       for (const { key, before } of changed) {
         bytes += this.#put(logKey(prefix, index, key), encodeContent(before), index)
         bytes += this.#put(pointerKey(key, index), EMPTY, index)
       }
-      this.#trimAndSave({ ...state, bytes }, { index, timeMs: stamp.timeMs }, changed.length)
+      this.#trimAndSave({ ...state, bytes }, { index, timeMs: provenance.timeMs }, changed.length)
       rows += 2 + 2 * changed.length
     }
     this.#noted.clear()
@@ -134,10 +134,10 @@ export class VersionWriter {
       if (row === null) break
       const oldest = parseLogKey(prefix, row.key)
       if (oldest.index > sinceIndex) {
-        const stamp = decodeStamp(row.value)
-        if (bytes <= bytesMax && stamp.timeMs + ageMsMax > timeMs) break
+        const provenance = decodeProvenance(row.value)
+        if (bytes <= bytesMax && provenance.timeMs + ageMsMax > timeMs) break
         sinceIndex = oldest.index
-        sinceMs = stamp.timeMs
+        sinceMs = provenance.timeMs
       }
       bytes -= this.#delete(row.key, row.value)
       if (oldest.key.length > 0) bytes -= this.#delete(pointerKey(oldest.key, oldest.index), EMPTY)
