@@ -18,12 +18,12 @@ import {
   logKey,
   type Pointer,
   type PrefixState,
+  type Provenance,
   parseLogKey,
   parsePointerKey,
   pointerKey,
   pointersOf,
   STATES,
-  type Provenance,
   stateKey,
 } from './codec.ts'
 
@@ -134,7 +134,8 @@ export class VersionReader {
       const content = this.#contentAt(prefix, key, index)
       if (found === undefined && content === null) break
       if (versions.length === limit || bytes >= PAGE_BYTES) return { versions, next: end }
-      const provenance = found === undefined ? null : decodeProvenance(this.#value(logKey(prefix, index)))
+      const provenance =
+        found === undefined ? null : decodeProvenance(this.#value(logKey(prefix, index)))
       versions.push({ index, provenance, content })
       bytes += content?.value.length ?? 0
       end = index

@@ -26,9 +26,9 @@ import {
   isSameContent,
   logKey,
   type PrefixState,
+  type Provenance,
   parseLogKey,
   pointerKey,
-  type Provenance,
   stateKey,
 } from './codec.ts'
 import type { VersionedPrefixes } from './prefixes.ts'
@@ -105,7 +105,8 @@ export class VersionWriter {
       )
       const state = this.#reader.state(prefix)
       if (changed.length === 0 || state === null) continue
-      let bytes = state.bytes + this.#put(logKey(prefix, index), encodeProvenance(provenance), index)
+      let bytes =
+        state.bytes + this.#put(logKey(prefix, index), encodeProvenance(provenance), index)
       for (const { key, before } of changed) {
         bytes += this.#put(logKey(prefix, index, key), encodeContent(before), index)
         bytes += this.#put(pointerKey(key, index), EMPTY, index)
