@@ -6,6 +6,7 @@ import { pino } from 'pino'
 import { collectDefaultMetrics } from 'prom-client'
 import t, { type Test } from 'tap'
 import { type Config, loadConfig } from '../../src/config/config.ts'
+import type { Scheduler } from '../../src/features/backup/schedule/scheduler.ts'
 import { ConfigSyncTracker } from '../../src/features/config-sync/status.ts'
 import type { EdgeCacheStatus } from '../../src/features/edge-reads/status.ts'
 import { Crowding } from '../../src/features/limits/crowding.ts'
@@ -64,9 +65,11 @@ async function scrapeAll(t: Test): Promise<Scrape> {
   traffic.count(countsOf(1))
   traffic.count(countsOf(1, 429), { refusal: 'limit login' })
   await traffic.after(0)
+  const backups = { last: { timeMs: 1, bytes: 1 }, unshippedMs: 0, problems: [] }
   const { tcp, node } = await serve(t, {
     traffic,
     secure: openingsOf(config),
+    backups: { status: () => backups, job: {} } as unknown as Scheduler,
     rotation: { problems: () => [] } as unknown as Rotator,
     rollouts: { known: [], problems: () => [], start: () => () => {} } as unknown as Rollouts,
     counts,

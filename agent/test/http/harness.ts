@@ -49,6 +49,7 @@ interface Settings {
   readonly secure?: Services['secure']
   readonly rollouts?: Services['rollouts']
   readonly rotation?: Services['rotation']
+  readonly backups?: Services['backups']
   readonly traffic?: { service(members: Members): NonNullable<Services['traffic']> }
   readonly forwardsWrites?: boolean
   readonly configSync?: ConfigSyncTracker
@@ -68,7 +69,7 @@ export async function serve(
   const { fast = true, limits = {}, wallMs = () => 0 } = settings
   const { backup, edgeCache, forwardsWrites = false, configSync, reservedPrefix } = settings
   const { allowedPages, sendToAgent = null, rotation = null, compiler = null } = settings
-  const { rollouts = null } = settings
+  const { rollouts = null, backups = null } = settings
   const directory = mkdtempSync(join(tmpdir(), 'raft-http-'))
   const socket = join(directory, 'agent.sock')
   const node = new SimulatedNode()
@@ -102,8 +103,7 @@ export async function serve(
     limits: settings.counts ?? null,
     compiler,
     ...(settings.secure && { secure: settings.secure }),
-    rotation,
-    rollouts,
+    ...{ rotation, rollouts, backups },
     ...(settings.traffic && { traffic: settings.traffic.service({ node, send }) }),
     certificates: {
       certificates,

@@ -71,7 +71,7 @@ t.test('another key, a mistyped key and a damaged file are told apart', async t 
   }
   await t.rejects(fetch(await createRecoveryKey()), { name: 'WrongKey' })
   await t.rejects(parseRecoveryKey(key.secret.slice(0, -1)), /mistyped/)
-  t.same(await parseRecoveryKey(`# a comment\r\n${key.secret}\r\n`), key)
+  t.same(await parseRecoveryKey(`AGE-SECRET-KEY-1OLD\r\n# a comment\r\n${key.secret}\r\n`), key)
   for (const bytes of [150_000, 100, 0]) {
     truncateSync(file, bytes)
     await t.rejects(fetch(key), { name: 'Error', message: /^cannot read .*-7\.tar\.gz\.age/ })

@@ -50,9 +50,12 @@ export async function createRecoveryKey(): Promise<RecoveryKey> {
   return parseRecoveryKey(await generateX25519Identity())
 }
 
-/** @param text the key, or a file with it among other lines @throws Error for the operator */
+/** @param text the key, or a file with it among other lines; of several, the last counts @throws Error for the operator */
 export async function parseRecoveryKey(text: string): Promise<RecoveryKey> {
-  const secret = /AGE-SECRET-KEY-1[0-9A-Z]+/i.exec(text)?.[0].toUpperCase()
+  const secret = text
+    .toUpperCase()
+    .match(/AGE-SECRET-KEY-1[0-9A-Z]+/g)
+    ?.at(-1)
   if (secret === undefined) throw new Error('a recovery key begins with AGE-SECRET-KEY-1')
   try {
     return { secret, recipient: await identityToRecipient(secret) }

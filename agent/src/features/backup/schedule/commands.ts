@@ -35,7 +35,7 @@ the recovery key. It is shown only once, and no backup can be opened without it.
 Exit status 0 means that a full backup is in the place, and verified.
 
 Examples:
-  raft-nginx backups set /var/backups/raft-nginx/nas > recovery.key
+  raft-nginx backups set /var/backups/raft-nginx/nas >> recovery.key
   raft-nginx backups set s3://backups/edge --s3-endpoint https://s3.example.com --s3-credentials s3.env
   raft-nginx backups set --every 1h --keep 30d`
 
@@ -223,7 +223,7 @@ function changeLines(before: BackupsStatus, after: ScheduleChanged, hasKey: bool
     ...warnings.map(warning => `WARNING: ${warning}`),
     hasKey
       ? 'This is the recovery key. It is shown only now, and no backup opens without it. Keep it away from these hosts:'
-      : `they open with the recovery key of ${schedule.recipient}`,
+      : `they open with the recovery key of ${schedule.recipient}, which is not shown again; if it is lost, add --new-key`,
   ]
 }
 

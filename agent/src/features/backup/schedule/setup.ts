@@ -53,6 +53,8 @@ export async function setSchedule(
   if (!(await ledger.change(edits))) return refuse(409, 'BAD_CHANGE', LEDGER_CONFLICT)
   logger.info({ place: placeText(wanted.place), recipient: wanted.recipient }, 'backups scheduled')
   scheduler.refresh()
+  // The first backup may have failed before, and must not wait for its next attempt.
+  if (scheduler.status().last === null) scheduler.job?.request()
   return { ...scheduler.status(), warnings }
 }
 

@@ -36,7 +36,7 @@ export interface Uploader {
 /** Variables that say whom TLS trusts. The process gets no others. */
 const PASSED_ON = ['NODE_EXTRA_CA_CERTS', 'SSL_CERT_FILE', 'SSL_CERT_DIR']
 const NICE = 10
-/** The id of the answer that a process sends when it is ready. */
+/** The id of the response that a process sends when it is ready. */
 const STARTED = 0
 const START_MS = 120_000
 const CLOSED = 'this node no longer makes the backups'
