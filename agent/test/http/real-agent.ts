@@ -56,6 +56,7 @@ export async function realAgent(
     await startFeatures({
       ...{ config: configIn(directory), version: '1.2.3', clock, logger: silent, identity, log },
       ...{ node, clientNode: node, lastRepair: '', stopping: stopping.signal },
+      logReader: { needsAfter: null },
       ledger: new Ledger(node, listener => node.onConfiguration(listener)),
       machine: {
         kind: 'keys',

@@ -58,7 +58,7 @@ function cluster(t: Test) {
     }),
     record: async () => {},
     shippedBefore: null,
-    logger: { debug: quiet, info: quiet, warn: quiet, error: quiet },
+    logger: { info: quiet, warn: quiet, error: quiet },
   }
   let job = new BackupJob(parts)
   return {

@@ -46,7 +46,7 @@ export class SeriesWriter {
   }
 }
 
-export function commandAt(index: number, timeMs: number, command = new Uint8Array(1)): Entry {
+export function commandAt(index: number, timeMs: number, command: Uint8Array = Buffer.of(0)): Entry {
   const payload = encodeEnvelope({ timeMs, idempotency: null, command })
   return { index: asLogIndex(index), term: asTerm(1), kind: 'command', payload }
 }
