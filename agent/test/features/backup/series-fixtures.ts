@@ -46,7 +46,11 @@ export class SeriesWriter {
   }
 }
 
-export function commandAt(index: number, timeMs: number, command: Uint8Array = Buffer.of(0)): Entry {
+export function commandAt(
+  index: number,
+  timeMs: number,
+  command: Uint8Array = Buffer.of(0),
+): Entry {
   const payload = encodeEnvelope({ timeMs, idempotency: null, command })
   return { index: asLogIndex(index), term: asTerm(1), kind: 'command', payload }
 }
