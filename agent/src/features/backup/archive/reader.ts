@@ -13,13 +13,8 @@ import { messageOf } from '../../../lib/error-message.ts'
 import { decodeEnvelope } from '../../../node/envelope.ts'
 import { decodeEntry } from '../../../raft/codec.ts'
 import type { Entry } from '../../../raft/types.ts'
-import {
-  type Access,
-  openStorage,
-  type Place,
-  placeText,
-  type Storage,
-} from '../storage/storage.ts'
+import { openStorage } from '../storage/open.ts'
+import { type Access, type Place, placeText, type Storage } from '../storage/storage.ts'
 import { type Label, type RecoveryKey, unpack, WrongKey } from './archive.ts'
 import {
   EXTENSION,

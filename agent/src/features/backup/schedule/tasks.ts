@@ -7,7 +7,8 @@ import { messageOf } from '../../../lib/error-message.ts'
 import { codeOf } from '../../../os/files.ts'
 import { type Label, pack } from '../archive/archive.ts'
 import { type FullBackup, fullPath, listFullBackups, logChain, logPath } from '../archive/names.ts'
-import { type Access, openStorage, placeText, type Storage } from '../storage/storage.ts'
+import { openStorage } from '../storage/open.ts'
+import { type Access, placeText, type Storage } from '../storage/storage.ts'
 
 /** Where and for whom a series is written. */
 export interface Target {

@@ -46,16 +46,6 @@ export interface Storage {
   remove(path: string): Promise<void>
 }
 
-export async function openStorage({ place, credentials }: Access): Promise<Storage> {
-  if (place.kind === 'directory') {
-    const { DirectoryStorage } = await import('./directory.ts')
-    return new DirectoryStorage(place.path)
-  }
-  if (credentials === null) throw new Error(`there are no credentials for ${placeText(place)}`)
-  const { S3Storage } = await import('./s3.ts')
-  return new S3Storage(place, credentials)
-}
-
 /** As an operator types it. @param path of a file or folder in the place */
 export function placeText(place: Place, path = ''): string {
   const parts = place.kind === 's3' ? [`s3://${place.bucket}`, place.prefix] : [place.path]

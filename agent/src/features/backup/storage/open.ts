@@ -1,0 +1,12 @@
+import { type Access, placeText, type Storage } from './storage.ts'
+
+/** The library for S3 is loaded only for a bucket. */
+export async function openStorage({ place, credentials }: Access): Promise<Storage> {
+  if (place.kind === 'directory') {
+    const { DirectoryStorage } = await import('./directory.ts')
+    return new DirectoryStorage(place.path)
+  }
+  if (credentials === null) throw new Error(`there are no credentials for ${placeText(place)}`)
+  const { S3Storage } = await import('./s3.ts')
+  return new S3Storage(place, credentials)
+}
