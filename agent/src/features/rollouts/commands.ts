@@ -103,7 +103,9 @@ async function promote(context: Context, wanted: number | undefined, { all }: { 
   }
   const rollout = await post(context, PROMOTE_PATH, { id, stage, all })
   const isEverywhere = rollout.state === 'completed' && rollout.of === 'rules'
-  const lacking = isEverywhere ? await awaitGateways(context, ({ rules }) => rules !== null) : []
+  const lacking = isEverywhere
+    ? await awaitGateways(context, rollout, ({ rules }) => rules !== null)
+    : []
   reportChange(context, { json: rollout, summary: [`rollout ${id}: ${stateText(rollout)}`] })
   if (lacking.length > 0)
     throw unsettled(['stored, but not in force everywhere:', ...lacking].join('\n'))

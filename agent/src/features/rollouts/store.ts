@@ -14,7 +14,6 @@ export interface RolloutRecord extends Rollout {
   readonly accessor: string | null
   /** What must have traffic: see `Comparison.lack`. */
   readonly needs: readonly (readonly string[])[]
-  /** A gateway runs it only after a reload. */
   readonly needsReload: boolean
   /** the gateway that its author has chosen */
   readonly first?: string | undefined
@@ -80,7 +79,7 @@ export function withdrawalsOf(all: readonly RolloutRecord[]): number {
 }
 
 export function publicRollout(stored: StoredRollout): Rollout {
-  const { accessor: _a, needs: _n, needsReload: _r, first: _f, trial: _t, ...rest } = stored
+  const { accessor: _a, needs: _n, first: _f, trial: _t, ...rest } = stored
   const { unlogged: _u, withdrawals: _w, index: _i, ...shown } = rest
   // A password or a query may be secret.
   const probes = shown.probes.map(text => new URL(text)).map(url => url.origin + url.pathname)

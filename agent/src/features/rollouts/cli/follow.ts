@@ -82,7 +82,9 @@ export async function requireGone(
   text: string,
 ): Promise<void> {
   if (rollout.of === 'files') return
-  const lacking = await awaitGateways(follower, ({ node }) => rollout.gateways.includes(node))
+  const lacking = await awaitGateways(follower, rollout, ({ node }) =>
+    rollout.gateways.includes(node),
+  )
   if (lacking.length > 0)
     throw unsettled([text, 'These gateways may still apply it:', ...lacking].join('\n'))
 }
@@ -90,6 +92,7 @@ export async function requireGone(
 /** Waits until these gateways run their newest rules and sites. @returns a line for each that does not */
 export async function awaitGateways(
   { client }: Follower,
+  { needsReload }: Rollout,
   isAwaited: (member: MemberRules) => boolean,
 ): Promise<string[]> {
   const deadline = performance.now() + ARRIVAL_MS
@@ -97,15 +100,19 @@ export async function awaitGateways(
   for (; ; await pause(POLL_MS / 4)) {
     const fleet = await client.get<FleetRules>(GATEWAYS_PATH).catch(() => null)
     index ??= fleet?.index
-    const late = fleet?.gateways.filter(isAwaited).flatMap(member => lackOf(member, index ?? 0))
+    const goal = { inForce: index ?? 0, reloaded: needsReload ? (index ?? 0) : 0 }
+    const late = fleet?.gateways.filter(isAwaited).flatMap(member => lackOf(member, goal))
     if (late?.length === 0 || performance.now() > deadline) return late ?? ['no agent answers']
   }
 }
 
-function lackOf({ node, rules, failure: cause }: MemberRules, index: number): string[] {
+function lackOf(
+  { node, rules, failure: cause }: MemberRules,
+  { inForce, reloaded }: { readonly inForce: number; readonly reloaded: number },
+): string[] {
   if (rules === null) return [`${node}: ${cause}`]
-  const isReloaded = rules.compiler !== 'running' || (rules.reloaded ?? index) >= index
-  if (!rules.isExpected || (isReloaded && hasInForce(rules, index))) return []
+  const isReloaded = rules.compiler !== 'running' || (rules.reloaded ?? reloaded) >= reloaded
+  if (!rules.isExpected || (isReloaded && hasInForce(rules, inForce))) return []
   return [`${node}: ${obstacleOf(rules) || 'nginx has not got the change yet'}`]
 }
 

@@ -48,7 +48,7 @@ export function addStagingOptions(program: Command, groups: readonly Command[]):
   program.hook('preAction', (_, command) => {
     if (stageable.has(command) || !stagingOf(program.opts())?.staged) return
     const hint = command.parent?.name() === 'config-sync' ? '; nginx files have --canary' : ''
-    throw usageError(`"${command.name()}" cannot go out in stages${hint}`)
+    throw usageError(`this command cannot go out in stages${hint}`)
   })
 }
 
@@ -102,7 +102,7 @@ export function stagedWrites(
     say('the change goes out in stages, also if this command ends')
     const ended = await follow(follower, id)
     await requireCompleted(follower, ended)
-    await awaitGateways(follower, ({ rules }) => rules !== null && rules.problem === '')
+    await awaitGateways(follower, ended, ({ rules }) => rules !== null && rules.problem === '')
     say(stateText(ended))
     return answer
   }
