@@ -26,11 +26,13 @@ export class PeerSockets {
   readonly send: SendToAgent
   /** Setting `peer_insecure`: everybody who reaches the agent's own port may change the cluster. */
   readonly insecure: boolean
+  readonly authenticates: boolean
 
   /** @param send null: agents do not authenticate each other, and use the operators' port */
   constructor(send: SendToAgent | null, insecure: boolean) {
     this.send = send ?? sendToOperatorPort
     this.insecure = insecure
+    this.authenticates = send !== null
   }
 
   /** Records that the other end of this connection has authenticated as `peer`. */

@@ -57,8 +57,16 @@ export function originHeaders(sender: Sender): Record<string, string> {
 
 function forwardedAuthor({ api, incoming }: Sender): Author | null {
   const text = incoming.headers[AUTHOR_HEADER.toLowerCase()]
-  if (typeof text !== 'string' || api.peers.peerOf(incoming.socket) === null) return null
+  if (typeof text !== 'string' || !isFromVoter(api, incoming)) return null
   return parsedOrNull(() => JSON.parse(decodeURIComponent(text)) as Author)
+}
+
+/** Agents that share a host and do not authenticate each other, as in the demo, are known by their user, who has all their data. */
+function isFromVoter({ peers, hostUsers }: Api, incoming: IncomingRequest): boolean {
+  if (peers.authenticates) return peers.peerOf(incoming.socket) !== null
+  const isPassedOn = incoming.headers['x-raft-passed-on'] !== undefined
+  const user = isPassedOn && !cameThroughGateway(incoming) ? hostUsers.of(incoming.socket) : null
+  return user !== null && user !== 'untold' && user.uid === process.geteuid?.()
 }
 
 function verifiedAuthor({ api, incoming, caller }: Sender): Author {

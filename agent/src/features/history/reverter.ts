@@ -45,8 +45,9 @@ export class Reverter {
   readonly #book: RuleBook
   readonly #others: readonly OtherKind[]
   readonly #clock: Pick<Clock, 'wallMs'>
-  /** A client that repeats its request finds the work done. */
   readonly #inTurn = oneAtATime()
+  /** By request. A follower waits only so long for the leader; its client then asks again, and gets the same outcome. */
+  readonly #running = new Map<string, Promise<Outcome>>()
 
   constructor(book: RuleBook, others: readonly OtherKind[], clock: Pick<Clock, 'wallMs'>) {
     this.#book = book
@@ -103,7 +104,12 @@ export class Reverter {
           return failureOf(written, sender.api)
       }
     }
-    return this.#inTurn(attempts).catch((error: unknown) => {
+    const { target, body, head } = sender
+    const key = JSON.stringify([isPreview, target.path, target.search, body, head.token])
+    const outcome =
+      this.#running.get(key) ?? this.#inTurn(attempts).finally(() => this.#running.delete(key))
+    this.#running.set(key, outcome)
+    return outcome.catch((error: unknown) => {
       if (!(error instanceof CannotRevert)) throw error
       return refuse(409, 'CANNOT_UNDO', `${title}: ${error.message}`)
     })
