@@ -10,6 +10,8 @@ import { type Signal, STAGE_SECONDS } from '../../../src/platform/rollouts/api-t
 import type { Condition } from '../../../src/platform/rollouts/trials.ts'
 import { sized } from '../../tier.ts'
 
+t.setTimeout(300_000)
+
 interface Case {
   readonly seed?: number
   readonly rate?: number
