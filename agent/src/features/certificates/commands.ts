@@ -171,14 +171,15 @@ async function requestOf(
   names: string[],
   options: Omit<IssueOptions, keyof WaitOptions>,
 ): Promise<object> {
-  const { fromKey, agreeTos, directoryCa, eabKid, eabKeyFile, ...rest } = options
+  const { fromKey, agreeTos, directoryCa, eabKid, eabKeyFile } = options
+  const { email, directory, dns, keyType, profile } = options
   if (names.length > 0 === (fromKey !== undefined)) throw usageError('give names or --from-key')
   const file = names.find(name => /\.(pem|crt|cer|key)$/i.test(name) && existsSync(name))
   if (file !== undefined)
     throw failure(`${file} is a file, not a host name; "raft-nginx cert import" stores files`)
   if (!eabKid !== !eabKeyFile) throw usageError('give both --eab-kid and --eab-key-file')
   return {
-    ...rest,
+    ...{ email, directory, dns, keyType, profile },
     ...(fromKey === undefined ? { names } : { list: fromKey }),
     ...(directoryCa && { ca: await readCertificates(directoryCa) }),
     ...(eabKeyFile && { binding: { kid: eabKid, hmacKey: readText(eabKeyFile).trim() } }),

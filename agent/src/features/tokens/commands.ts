@@ -292,9 +292,11 @@ function requireAdmin(tokens: readonly Token[]): void {
   )
 }
 
-function tokenBody({ rule, allow, ...rest }: TokenOptions): object {
+function tokenBody({ name, role, ttl, rule, allow }: TokenOptions): object {
   return {
-    ...rest,
+    name,
+    role,
+    ttl,
     ...(allow !== undefined && { allow: allow || [] }),
     ...(rule !== undefined && { rules: rule }),
   }

@@ -2,8 +2,8 @@ import type { LogPosition } from '../../raft/types.ts'
 import type { Lifetime, Moment, Session } from './command.ts'
 import type { KeyedRow, KvRow } from './row.ts'
 import type { KvOutcome, Operation } from './transaction.ts'
+import type { ChangePage, NoPast, PastKeys, RollbackPlan, VersionPage } from './versions/answers.ts'
 import type { PrefixState } from './versions/codec.ts'
-import type { ChangePage, NoPast, PastKeys, RollbackPlan, VersionPage } from './versions/reader.ts'
 
 /** One key, or all keys with a prefix. */
 export interface KeyScope {

@@ -1,5 +1,5 @@
 import { bufferOf } from '../../../os/buffers.ts'
-import type { RollbackPlan, RollbackStep } from './reader.ts'
+import type { RollbackPlan, RollbackStep } from './answers.ts'
 
 type Action = RollbackStep['action']
 
