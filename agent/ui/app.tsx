@@ -19,12 +19,14 @@ import './styles/shell.css'
 import './styles/views.css'
 import './styles/forms.css'
 import './styles/sites.css'
+import './styles/history.css'
 import { type JSX, render } from 'preact'
 import { useEffect, useMemo } from 'preact/hooks'
 import { CertificatesView } from './certificates/certificates-view.tsx'
 import { ConfigSyncView } from './config-sync/config-sync-view.tsx'
 import { FleetView } from './fleet/fleet-view.tsx'
 import { Bar, ConnectionLost, isSigningIn, SignIn } from './frame.tsx'
+import { HistoryView } from './history/history-view.tsx'
 import { KeysView } from './keys/keys-view.tsx'
 import { codeOf, statusOf } from './lib/api.ts'
 import { connection, fleetNow, startFollowing } from './lib/connection.ts'
@@ -34,6 +36,8 @@ import { useStore } from './lib/store.ts'
 import { Overlays } from './parts/actions.tsx'
 import { Empty, Failure, Heading } from './parts/basics.tsx'
 import { PoolsView } from './pools/pools-view.tsx'
+import { FollowRollouts } from './rollouts/following.ts'
+import { RolloutLine } from './rollouts/rollout-card.tsx'
 import { RulesView } from './rules/rules-view.tsx'
 import { SitesView } from './sites/sites-view.tsx'
 
@@ -59,6 +63,7 @@ const VIEWS = [
     Content: CertificatesView,
     isOpenTo: seesOwn('site', 'cert'),
   },
+  { name: 'history', title: 'History', Content: HistoryView, isOpenTo: seesFleet },
   { name: 'fleet', title: 'Fleet', Content: FleetView, isOpenTo: seesFleet },
   {
     name: 'keys',
@@ -130,6 +135,8 @@ function Main({ view }: { readonly view: View }): JSX.Element {
   return (
     <>
       {state.kind === 'lost' && <ConnectionLost since={state.since} fleet={fleet} />}
+      {machine === 'kv' && rights?.seesFleet && <FollowRollouts />}
+      {view.name !== 'history' && <RolloutLine />}
       {machine === 'kv' || view.name === 'fleet' ? (
         content
       ) : (
@@ -186,7 +193,7 @@ function OtherMachine({
   )
 }
 
-/** 1 to 7 choose a view, and / the search field. */
+/** 1 to 8 choose a view, and / the search field. */
 function handleShortcut(event: KeyboardEvent): void {
   const isBusy = document.querySelector('dialog[open], :is(input, textarea, select):focus') !== null
   if (isBusy || event.ctrlKey || event.metaKey || event.altKey) return

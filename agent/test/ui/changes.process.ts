@@ -3,6 +3,7 @@ import t, { type Test } from 'tap'
 import { startCluster } from '../cluster/harness.ts'
 import { BROWSER, openTab } from './browser.ts'
 import { files, promotion } from './file-flows.ts'
+import { groupsAndBackups, history, largeHistory, rollouts } from './history-flows.ts'
 import { sceneOf } from './scene.ts'
 import { type SiteScene, withSites } from './site-scene.ts'
 
@@ -11,6 +12,10 @@ const TIMEOUT_MS = 14 * 60_000
 const FLOWS: Readonly<Record<string, (t: Test, scene: SiteScene) => Promise<void>>> = {
   'a file is applied': files,
   'a canary is promoted, and a site is shown as nginx text': promotion,
+  'who, why, undo and rollback': history,
+  'very many changes, and a very large one': largeHistory,
+  'groups and backups': groupsAndBackups,
+  rollouts: rollouts,
 }
 
 t.setTimeout(TIMEOUT_MS)

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { Test } from 'tap'
 import type { SiteScene } from './site-scene.ts'
 
-const SHOP = 'shop.example'
+export const SHOP = 'shop.example'
 
 export async function files(t: Test, scene: SiteScene): Promise<void> {
   const { tab, open, shell, backends, cluster, readSite } = scene

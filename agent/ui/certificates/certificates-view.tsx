@@ -199,6 +199,7 @@ function askToRemove(name: string): void {
   ask(
     <Confirm
       title={`Remove ${name}?`}
+      takes="message"
       verb="Remove"
       isDangerous
       command={commandLine('cert remove', name)}

@@ -38,6 +38,7 @@ export function ImportForm(): JSX.Element {
   return (
     <Form
       title="Import a certificate"
+      takes="message"
       verb="Import"
       sections={SECTIONS}
       initial={{}}

@@ -98,6 +98,7 @@ export function IssueForm(): JSX.Element {
   return (
     <Form
       title="Issue a certificate"
+      takes="message"
       verb="Issue"
       sections={SECTIONS}
       initial={{}}

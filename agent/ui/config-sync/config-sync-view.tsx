@@ -228,6 +228,7 @@ function askToRollBack(to: number, newest: number): void {
   ask(
     <Confirm
       title={`Roll back to revision ${to}?`}
+      takes="message"
       verb="Roll back"
       command={`raft-nginx config-sync rollback ${to}`}
       run={() => rollBack({ to, newest })}

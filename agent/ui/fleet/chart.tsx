@@ -16,16 +16,26 @@ export interface Curve {
   readonly overall?: string
 }
 
+export interface ChartMark {
+  readonly kind: Mark['kind'] | 'change'
+  /** Unix ms */
+  readonly at: number
+  /** is shown while the pointer is near */
+  readonly text?: string
+}
+
 interface ChartProps {
   readonly title: string
   /** Unix ms */
   readonly times: readonly number[]
   readonly curves: readonly Curve[]
-  readonly marks: readonly Mark[]
+  /** the oldest first */
+  readonly marks: readonly ChartMark[]
   readonly format: (value: number | null) => string
 }
 
 const HEIGHT = 160
+const DASHES = { election: [5, 3], restart: [1, 3], change: [2, 2] } as const
 
 export function Chart(props: ChartProps): JSX.Element {
   const { title, times, curves, format } = props
@@ -52,7 +62,7 @@ export function Chart(props: ChartProps): JSX.Element {
       created.destroy()
     }
   }, [themeName])
-  useEffect(() => plot.current?.setData(dataOf(latest.current)), [times, curves])
+  useEffect(() => plot.current?.setData(dataOf(latest.current)), [times, curves, props.marks])
   return (
     <div class="chart">
       <div class="readings">
@@ -64,9 +74,17 @@ export function Chart(props: ChartProps): JSX.Element {
         ))}
       </div>
       <div class="plot" ref={box} role="img" aria-label={`${title} over time`} />
-      {pointed !== null && <small class="pointed">{formatTime(times[pointed] ?? 0)}</small>}
+      {pointed !== null && <small class="pointed">{labelAt(props, pointed)}</small>}
     </div>
   )
+}
+
+/** The time of a step, and what is marked nearer to it than to its neighbours. */
+function labelAt({ times, marks }: ChartProps, step: number): string {
+  const time = times[step] ?? 0
+  const reach = ((times[1] ?? 0) - (times[0] ?? 0)) / 2
+  const near = marks.flatMap(({ at, text }) => (text && Math.abs(at - time) <= reach ? text : []))
+  return [formatTime(time), ...near.toReversed()].join(' · ')
 }
 
 /** A later curve that is zero throughout is not drawn: a red line on the axis would read as errors. */
@@ -91,7 +109,11 @@ function optionsOf(
   onPoint: (at: number | null) => void,
 ): Plot.Options {
   const { curves, format } = props()
-  const markColours = { election: colourOf(element, 'warn'), restart: colourOf(element, 'muted') }
+  const markColours = {
+    election: colourOf(element, 'warn'),
+    restart: colourOf(element, 'muted'),
+    change: colourOf(element, 'second'),
+  }
   const axis = {
     stroke: markColours.restart,
     font: '11px Geist, sans-serif',
@@ -156,8 +178,8 @@ function lonePoints({ data }: Plot, series: number): number[] {
 
 function drawMarks(
   plot: Plot,
-  marks: readonly Mark[],
-  colours: Readonly<Record<Mark['kind'], string>>,
+  marks: readonly ChartMark[],
+  colours: Readonly<Record<ChartMark['kind'], string>>,
 ): void {
   const { ctx, bbox } = plot
   ctx.save()
@@ -166,7 +188,7 @@ function drawMarks(
     const x = Math.round(plot.valToPos(at, 'x', true)) + 0.5
     if (x < bbox.left) continue
     ctx.strokeStyle = colours[kind]
-    ctx.setLineDash([kind === 'election' ? 5 : 1, 3].map(length => length * devicePixelRatio))
+    ctx.setLineDash(DASHES[kind].map(length => length * devicePixelRatio))
     ctx.stroke(new Path2D(`M${x} ${bbox.top}v${bbox.height}`))
   }
   ctx.restore()

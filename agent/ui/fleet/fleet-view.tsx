@@ -18,7 +18,9 @@ import { useStore } from '../lib/store.ts'
 import { ask } from '../parts/actions.tsx'
 import { Button, Heading, Notice, State } from '../parts/basics.tsx'
 import { type Column, columnsFor, Table } from '../parts/table.tsx'
+import { Backups } from './backups.tsx'
 import { FIGURES } from './figures.ts'
+import { Groups } from './groups.tsx'
 import { AddMember, askToRemove, askToTransfer, spareVoters } from './member-actions.tsx'
 import { Problems } from './problems.tsx'
 import { Traffic } from './traffic.tsx'
@@ -45,6 +47,8 @@ export function FleetView(): JSX.Element {
   return (
     <>
       <Members />
+      <Backups />
+      <Groups />
       <Traffic />
     </>
   )

@@ -45,6 +45,7 @@ export function askToRemove(
   ask(
     <Confirm
       title={`Remove ${id} from the cluster?`}
+      takes="message"
       verb="Remove"
       isDangerous
       command={commandLine('members remove', id)}
@@ -92,7 +93,7 @@ export function AddMember(): JSX.Element {
     addr || 'HOST:PORT',
   )
   return (
-    <Confirm title="Add a member" verb="Add" command={command} run={run}>
+    <Confirm title="Add a member" takes="message" verb="Add" command={command} run={run}>
       <p>A new host joins by itself. Run this on a voter, and what it prints on the new host:</p>
       <Command line="sudo raft-nginx join-token" />
       <p>

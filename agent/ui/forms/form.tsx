@@ -2,8 +2,10 @@
 import type { ComponentChildren, JSX } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { describeError, isOutdated, messageOf } from '../lib/api.ts'
+import type { Intent } from '../lib/intent.ts'
 import { type Done, useAction, useDialog } from '../parts/actions.tsx'
-import { Button, Command, Notice, type Parent } from '../parts/basics.tsx'
+import { Button, Notice, type Parent } from '../parts/basics.tsx'
+import { IntentFields, type Takes } from '../parts/intent-fields.tsx'
 import { type Faults, faultsOf, Slip } from './faults.ts'
 import { placedFields, type Section, type Values } from './fields.ts'
 import { Sections } from './inputs.tsx'
@@ -20,6 +22,7 @@ interface FormProps extends Parent {
   readonly sections: readonly Section[]
   readonly initial: Values
   readonly command: (values: Values, isForced: boolean) => string
+  readonly takes?: Takes
   /** Writes nothing. @returns what the change would do */
   readonly preview?: (values: Values, signal?: AbortSignal) => Promise<ComponentChildren>
   /** Without it the form only asks a question, which `preview` answers. */
@@ -41,6 +44,7 @@ export function Form(props: FormProps): JSX.Element {
   const { title, firstVerb, sections, initial, command, preview, save, reopen, children } = props
   const [values, setValues] = useState(initial)
   const [checked, setChecked] = useState<Checked>({})
+  const [intent, setIntent] = useState<Intent>({})
   const [isLeaving, setLeaving] = useState(false)
   /** The values of the last attempt to save, and whether they may be saved despite a `Slip`. */
   const tried = useRef({ values: {}, isSlip: false })
@@ -61,7 +65,7 @@ export function Form(props: FormProps): JSX.Element {
       throw error
     }
   }
-  const { isRunning, submit } = useAction(run, () => isSaving && close())
+  const { isRunning, submit } = useAction(run, () => isSaving && close(), intent)
   const { close, attributes } = useDialog(isRunning)
   const fields = placedFields(sections, values)
   const isComplete = fields.every(({ spec, value }) => !spec.isRequired || value !== undefined)
@@ -99,10 +103,12 @@ export function Form(props: FormProps): JSX.Element {
         </div>
         <div class="stack foot">
           {isInFoot && verdict}
-          <div class="field">
-            The same on the command line
-            <Command line={command(values, isForced)} />
-          </div>
+          <IntentFields
+            takes={props.takes}
+            intent={intent}
+            onChange={setIntent}
+            command={command(values, isForced)}
+          />
           <div class="row end">
             <span role="status" class="muted">
               {isLeaving && 'Esc again discards your changes'}

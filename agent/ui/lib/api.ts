@@ -10,6 +10,7 @@ import {
 import { expectSuccess } from '../../src/client/errors.ts'
 import { indexOf } from '../../src/client/requests.ts'
 import { capitalize } from './format.ts'
+import { headersOf, type Intent } from './intent.ts'
 import { Store } from './store.ts'
 
 const ENDPOINT = new URL('api', location.href).href.replace(/\/\/[^/]*@/, '//')
@@ -20,6 +21,23 @@ export const token: Store<string> = Store.kept('sessionStorage', 'raft-nginx tok
 
 /** A follower may not have applied the page's last write yet, so reads wait for it for a while. */
 let lastWrite = { index: 0, until: 0 }
+
+/** Of the dialog whose change is under way. `rollout` is set by a response that says that the change is staged. */
+let sending: { readonly intent: Intent; rollout?: number } | null = null
+
+/** The writes of `work` carry the intent. One dialog is open at a time, so they need not pass it on themselves. */
+export async function withIntent<Result>(
+  intent: Intent,
+  work: () => Promise<Result>,
+): Promise<readonly [result: Result, rollout: number | undefined]> {
+  const own: typeof sending = { intent }
+  sending = own
+  try {
+    return [await work(), own.rollout]
+  } finally {
+    if (sending === own) sending = null
+  }
+}
 
 export function client(): Client {
   const index = performance.now() < lastWrite.until ? lastWrite.index : 0
@@ -35,8 +53,17 @@ export function getJson<Data>(path: string, signal?: AbortSignal): Promise<Data>
   return client().request('GET', path, { signal, timeoutMs: READ_MS })
 }
 
+export async function writeJson<Data>(method: Method, path: string, json: unknown, timeoutMs?: number): Promise<Data> {
+  const own = sending
+  const headers = headersOf(own?.intent ?? {})
+  const data = await client().request<Data>(method, path, { json, headers, timeoutMs })
+  const { rollout } = (data ?? {}) as { readonly rollout?: unknown }
+  if (own && typeof rollout === 'number') own.rollout = rollout
+  return data
+}
+
 export function postJson<Data>(path: string, json: unknown): Promise<Data> {
-  return client().request('POST', path, { json })
+  return writeJson('POST', path, json)
 }
 
 /** For a POST that changes nothing, such as a preview. */
@@ -46,7 +73,8 @@ export function askJson<Data>(path: string, json: unknown, signal?: AbortSignal)
 
 /** Sends a change. @throws ClientError unless it succeeds */
 export async function send(method: Method, path: string, options: RequestOptions): Promise<Answer> {
-  const answer = expectSuccess(await client().send(method, path, options))
+  const headers = { ...headersOf(sending?.intent ?? {}), ...options.headers }
+  const answer = expectSuccess(await client().send(method, path, { ...options, headers }))
   lastWrite = { index: indexOf(answer), until: performance.now() + READ_MS }
   return answer
 }

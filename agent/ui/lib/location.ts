@@ -13,6 +13,8 @@ export const MOVED_KINDS: ReadonlyMap<string, string> = new Map([
   ['canary', 'pools'],
   ['health', 'pools'],
   ['registered', 'pools'],
+  ['gateway', 'fleet'],
+  ['group', 'fleet'],
 ])
 
 export const place = new Store<Place>(readPlace())

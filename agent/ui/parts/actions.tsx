@@ -1,10 +1,13 @@
 /** Changes: a dialog asks once, and a message says what was done and offers to undo it. */
 import { Fragment, type JSX, type RefObject } from 'preact'
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
-import { describeError, token } from '../lib/api.ts'
+import { describeError, token, withIntent } from '../lib/api.ts'
+import type { Intent } from '../lib/intent.ts'
+import { linkTo } from '../lib/location.ts'
 import { refresh } from '../lib/polling.ts'
 import { Store, useStore } from '../lib/store.ts'
-import { Button, Command, Failure, type Parent } from './basics.tsx'
+import { Button, Failure, type Parent } from './basics.tsx'
+import { IntentFields, type Takes } from './intent-fields.tsx'
 
 export interface Done {
   readonly message: string
@@ -63,12 +66,24 @@ export interface Action {
   readonly submit: (event: Event) => void
 }
 
-export function useAction(run: () => Promise<Done | null>, onDone: () => void): Action {
+/** A change that goes out in stages is not done yet: the reader is led to its rollout. */
+async function runWith(intent: Intent, run: () => Promise<Done | null>): Promise<Done | null> {
+  const [done, rollout] = await withIntent(intent, run)
+  if (rollout === undefined) return done
+  location.hash = linkTo('history')
+  return { message: `The change goes out in stages, as rollout ${rollout}` }
+}
+
+export function useAction(
+  run: () => Promise<Done | null>,
+  onDone: () => void,
+  intent: Intent = {},
+): Action {
   const [state, setState] = useState({ isRunning: false, error: null as unknown })
   const execute = async (): Promise<void> => {
     setState({ isRunning: true, error: null })
     try {
-      lastDone.set(await run())
+      lastDone.set(await runWith(intent, run))
       setState({ isRunning: false, error: null })
       onDone()
     } catch (error) {
@@ -92,6 +107,7 @@ interface ConfirmProps extends Parent {
   readonly refusal?: string | null
   /** the command line that does the same */
   readonly command: string
+  readonly takes?: Takes
   readonly run: () => Promise<Done>
 }
 
@@ -101,24 +117,24 @@ export function Confirm({
   isDangerous,
   refusal,
   command,
+  takes,
   run,
   children,
 }: ConfirmProps): JSX.Element {
+  const [intent, setIntent] = useState<Intent>({})
   const cancel = useRef<HTMLButtonElement>(null)
-  const { isRunning, error, submit } = useAction(run, () => close())
+  const { isRunning, error, submit } = useAction(run, () => close(), intent)
   const { close, attributes } = useDialog(isRunning)
   useLayoutEffect(() => {
-    if (attributes.ref.current?.querySelector('input, select') === null) cancel.current?.focus()
+    if (attributes.ref.current?.querySelector('input:not(.intent *), select') === null)
+      cancel.current?.focus()
   }, [])
   return (
     <dialog aria-label={title} {...attributes}>
       <form class="stack" onSubmit={refusal ? event => event.preventDefault() : submit}>
         <h2>{title}</h2>
         {children}
-        <div class="field">
-          The same on the command line
-          <Command line={command} />
-        </div>
+        <IntentFields takes={takes} intent={intent} onChange={setIntent} command={command} />
         <Failure error={error} />
         {refusal && <p class="muted">{refusal}</p>}
         <div class="row end">
@@ -168,7 +184,10 @@ export function Overlays(): JSX.Element {
 async function undo(done: Done): Promise<void> {
   lastDone.set({ message: 'Undoing…' })
   try {
-    await done.undo?.()
+    // An undo never waits for stages.
+    await withIntent({ staged: false, message: `undo of: ${done.message}` }, async () =>
+      done.undo?.(),
+    )
     lastDone.set({ message: 'Undone' })
   } catch (error) {
     lastDone.set({ ...done, message: `Undo failed. ${describeError(error)}` })

@@ -1,4 +1,4 @@
-/** Lines that begin with +, - or ~, in their colours. */
+/** Lines that begin with +, - or ~, in their colours. So do those of a patch that is indented below such a line. */
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import { formatNumber } from '../lib/format.ts'
@@ -19,7 +19,7 @@ export function DifferenceLines({ lines }: { readonly lines: readonly string[] }
     <div class="diff">
       <Listing>
         {lines.slice(0, count).map(line => (
-          <span class={CLASSES[line.charAt(0)]}>{line}</span>
+          <span class={CLASSES[line.replace(/^ {4}/, '').charAt(0)]}>{line}</span>
         ))}
       </Listing>
       {lines.length > count && (

@@ -64,6 +64,7 @@ function askForState(
   ask(
     <Confirm
       title={`${verb} ${name}?`}
+      takes="stages"
       verb={verb}
       isDangerous={isLast}
       command={commandLine(`pool ${state}`, pool.name, name)}

@@ -71,6 +71,7 @@ function Promotion({ canary, stable, next, warning }: Sides): JSX.Element {
   return (
     <Confirm
       title={`Promote the canary of ${id}?`}
+      takes="stages"
       verb={warning ? 'Promote anyway' : 'Promote'}
       isDangerous={warning !== null}
       command={commandLine(`canary remove --promote${warning ? ' --force' : ''}`, id)}

@@ -55,12 +55,13 @@ export function askToSwitch(
   ask(
     <Confirm
       title={`Turn ${to} ${kind} ${id}?`}
+      takes="stages"
       verb={`Turn ${to}`}
       command={commandLine(`rules ${to}`, kind, id)}
       run={run}
     >
       <p>
-        All gateways {to === 'on' ? 'start' : 'stop'} applying this rule at once: {summary}
+        All gateways {to === 'on' ? 'start' : 'stop'} applying this rule: {summary}
       </p>
       <ReloadNote />
     </Confirm>,
@@ -75,12 +76,13 @@ export function askToRemove({ kind, id, rule, index, summary }: ListedRule): voi
   ask(
     <Confirm
       title={`Remove ${kind} ${id}?`}
+      takes="stages"
       verb="Remove"
       isDangerous
       command={commandLine('rules remove', kind, id)}
       run={run}
     >
-      <p>This rule ends on all gateways at once: {summary}</p>
+      <p>This rule ends on all gateways: {summary}</p>
       {kind === 'canary' && (
         <p>All requests go to {id} again. To keep the new version instead, promote it.</p>
       )}

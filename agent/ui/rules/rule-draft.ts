@@ -53,6 +53,13 @@ export const REASON: FieldSpec = {
   flag: '--reason',
 }
 
+export const GROUP: FieldSpec = {
+  path: 'group',
+  label: 'Only on the gateways of this group',
+  hint: 'The view Fleet lists the groups. Empty: all gateways.',
+  flag: '--group',
+}
+
 export class RuleDraft {
   readonly form: KindForm
   readonly sections: readonly Section[]
@@ -74,6 +81,7 @@ export class RuleDraft {
       { fields: [...asked, ...form.fields] },
       ...(form.folded ?? []),
       { title: form.isLasting ? 'Note' : 'Note and lifetime', fields: commonFields(form, stored) },
+      { title: 'Gateways', fields: [GROUP] },
     ]
   }
 

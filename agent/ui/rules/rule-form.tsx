@@ -81,6 +81,7 @@ function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.E
   return (
     <Form
       title={title}
+      takes={kind === 'purge' ? 'message' : 'stages'}
       verb={kind === 'purge' ? 'Purge' : stored ? 'Save' : 'Add'}
       sections={draft.sections}
       initial={{ ...draft.initial, ...given }}

@@ -33,7 +33,16 @@ const EXAMPLES = [
 ]
 
 const COLUMNS: readonly Column<ListedRule>[] = [
-  { title: 'Rule', kind: 'text', cell: ({ id }) => id },
+  {
+    title: 'Rule',
+    kind: 'text',
+    cell: ({ id, rule }) => (
+      <>
+        {id}
+        {rule.group && <small>only in group {rule.group}</small>}
+      </>
+    ),
+  },
   { title: 'Kind', cell: ({ kind }) => <span class="tag">{kind}</span> },
   {
     title: 'Effect',

@@ -10,6 +10,7 @@ import type { Done } from '../parts/actions.tsx'
 import { Notice } from '../parts/basics.tsx'
 import { DifferenceLines } from '../parts/difference.tsx'
 import { guardServers } from '../pools/guard.ts'
+import { GROUP } from '../rules/rule-draft.ts'
 
 const MISTAKES_SHOWN = 100
 const NOTES_SHOWN = 20
@@ -49,6 +50,7 @@ const SECTIONS: readonly Section[] = [
       },
     ],
   },
+  { title: 'Gateways', fields: [{ ...GROUP, hint: 'For the entries that name no group.' }] },
 ]
 
 /** On standard input the file has no path, as here. So it owns the same entries. */
@@ -61,7 +63,7 @@ export function ApplyForm(): JSX.Element {
   const shown = useRef<FileAnswer | null>(null)
   const preview = async (values: Values, signal?: AbortSignal): Promise<JSX.Element> => {
     const answer = await askJson<FileAnswer>('/v1/apply', { ...values, preview: true }, signal)
-    shown.current = answer
+    if (!signal?.aborted) shown.current = answer
     const { text, allowRemoval } = values
     if (answer.mistakes.length > 0) return <Mistakes {...answer} text={String(text)} />
     return <Plan {...answer} doubt={allowRemoval ? null : answer.doubt} />
@@ -77,6 +79,7 @@ export function ApplyForm(): JSX.Element {
   return (
     <Form
       title="Apply a file"
+      takes="stages"
       verb="Apply"
       firstVerb="Show the difference"
       sections={SECTIONS}

@@ -2,7 +2,7 @@
 import type { JSX } from 'preact'
 import type { SiteChanged, SiteInfo } from '../../src/platform/sites/api-types.ts'
 import { placesOf } from '../../src/platform/sites/parts.ts'
-import { client, getJson } from '../lib/api.ts'
+import { getJson, writeJson } from '../lib/api.ts'
 import { download } from '../lib/download.ts'
 import { commandLine } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
@@ -45,6 +45,7 @@ function askToPurge({ name, names }: SiteInfo): void {
     ask(
       <Confirm
         title={`Purge the cache of ${name}?`}
+        takes="message"
         verb="Purge"
         command={commandLine('purge', ...hosts)}
         run={run}
@@ -70,6 +71,7 @@ function askForMaintenance({ name, spec, index }: SiteInfo): void {
   ask(
     <Confirm
       title={on ? `Close ${name} for maintenance?` : `Open ${name} again?`}
+      takes="stages"
       verb={on ? 'Close' : 'Open'}
       isDangerous={on}
       command={specCommand(name, after, spec)}
@@ -87,7 +89,7 @@ function askForMaintenance({ name, spec, index }: SiteInfo): void {
 function askToRemove({ name, names, spec, index, pools }: SiteInfo): void {
   const own = pools.filter(({ isOwn }) => isOwn)
   const run = async (): Promise<Done> => {
-    const changed = await client().request<SiteChanged>('DELETE', pathOf(name), { json: { index } })
+    const changed = await writeJson<SiteChanged>('DELETE', pathOf(name), { index })
     location.hash = linkTo('sites')
     return {
       message: outcomeOf(`Removed ${name}`, changed),
@@ -97,6 +99,7 @@ function askToRemove({ name, names, spec, index, pools }: SiteInfo): void {
   ask(
     <Confirm
       title={`Remove ${name}?`}
+      takes="stages"
       verb="Remove"
       isDangerous
       command={commandLine('site remove', name)}

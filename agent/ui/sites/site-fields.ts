@@ -12,7 +12,7 @@ import {
 } from '../forms/fields.ts'
 import { shellWord } from '../lib/format.ts'
 import { VISITOR_HINT } from '../rules/kind-forms.ts'
-import { REASON } from '../rules/rule-draft.ts'
+import { GROUP, REASON } from '../rules/rule-draft.ts'
 import { access, PATH, REQUESTS, SERVERS, TARGETS, target } from './place-fields.ts'
 
 const usesAcme = ({ tls = 'auto' }: Values): boolean => tls === 'auto' || tls === 'acme'
@@ -152,6 +152,7 @@ export function siteSections(isNew: boolean): Section[] {
         REASON,
       ],
     },
+    { title: 'Gateways', fields: [GROUP] },
   ]
 }
 

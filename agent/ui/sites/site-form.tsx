@@ -4,7 +4,7 @@ import type { SiteChanged, SiteInfo, SitePut } from '../../src/platform/sites/ap
 import { Slip } from '../forms/faults.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
-import { client, codeOf, getJson, isOutdated, messageOf } from '../lib/api.ts'
+import { client, codeOf, getJson, isOutdated, messageOf, writeJson } from '../lib/api.ts'
 import { capitalize } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
 import { ask, type Done } from '../parts/actions.tsx'
@@ -20,7 +20,8 @@ export function readSite(name: string, signal?: AbortSignal): Promise<SiteInfo> 
 }
 
 export function putSite(name: string, json: SitePut, signal?: AbortSignal): Promise<SiteChanged> {
-  return client().request('PUT', pathOf(name), { json, signal, repeatable: json.preview === true })
+  if (!json.preview) return writeJson('PUT', pathOf(name), json)
+  return client().request('PUT', pathOf(name), { json, signal, repeatable: true })
 }
 
 /** A change that some gateways lack must not read as done. */
@@ -67,6 +68,7 @@ function SiteForm({ stored, file }: SiteFormProps): JSX.Element {
   return (
     <Form
       title={stored ? `Edit ${stored.name}` : 'New site'}
+      takes="stages"
       verb={stored ? 'Save' : 'Add'}
       sections={siteSections(stored === null)}
       initial={stored ? valuesOf(stored.spec) : { target: 'to' }}

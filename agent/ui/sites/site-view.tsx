@@ -4,6 +4,7 @@ import { withQuery } from '../../src/client/encoding.ts'
 import type { PoolList, PoolStatus } from '../../src/platform/pools/api-types.ts'
 import type { SiteInfo } from '../../src/platform/sites/api-types.ts'
 import type { TrafficDetail, TrafficRow } from '../../src/platform/traffic/api-types.ts'
+import type { Subject } from '../history/marks.tsx'
 import { getJson, statusOf } from '../lib/api.ts'
 import { type Condition, worstOf } from '../lib/condition.ts'
 import { capitalize, formatShare } from '../lib/format.ts'
@@ -75,7 +76,7 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
         ) : (
           <>
             <Failure error={counted.error} />
-            {traffic && <Curves traffic={traffic} />}
+            {traffic && <Curves traffic={traffic} subject={subjectOf(name, site, traffic)} />}
           </>
         )}
       </Card>
@@ -90,12 +91,21 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
   )
 }
 
+function subjectOf(name: string, site: SiteInfo | undefined, traffic: TrafficDetail): Subject {
+  return { site: name, pools: [...(site?.pools ?? []), ...traffic.pools].map(pool => pool.name) }
+}
+
 function urlOf(name: string, site: SiteInfo | undefined): string {
   return `${site?.certificate.state === 'off' ? 'http' : 'https'}://${name.replace('*', 'www')}/`
 }
 
 function summaryOf({ names, summary, spec }: SiteInfo): string {
-  return [names.length > 1 && `also ${names.slice(1).join(', ')}`, summary, spec.reason]
+  return [
+    names.length > 1 && `also ${names.slice(1).join(', ')}`,
+    summary,
+    spec.group && `only in group ${spec.group}`,
+    spec.reason,
+  ]
     .filter(Boolean)
     .join(' · ')
 }

@@ -2,6 +2,7 @@
 import type { ComponentChildren, JSX } from 'preact'
 import type { TrafficDetail } from '../../src/platform/traffic/api-types.ts'
 import { Chart, type Curve } from '../fleet/chart.tsx'
+import { type Subject, useChangeMarks } from '../history/marks.tsx'
 import { formatBytes, formatNumber, formatSeconds, formatShare, plural } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
 import { useRights } from '../lib/rights.ts'
@@ -23,7 +24,10 @@ interface TrafficProps {
   readonly traffic: TrafficDetail
 }
 
-export function Curves({ traffic }: TrafficProps): JSX.Element {
+export function Curves({
+  traffic,
+  subject,
+}: TrafficProps & { readonly subject: Subject }): JSX.Element {
   const { curves, total, from, stepMs, range, now } = traffic
   const { length } = curves.requests
   const first = Math.max(0, Math.min(length - STEPS_MIN, curves.requests.findIndex(Boolean) - 1))
@@ -43,7 +47,8 @@ export function Curves({ traffic }: TrafficProps): JSX.Element {
     formatNumber((total.rate * count) / (total.requests || 1))
   const shareOf = (count: number): string =>
     formatShare(total.requests > 0 ? count / total.requests : null)
-  const shared = { times, marks: [] }
+  const { marks, legend } = useChangeMarks(subject, from + first * stepMs)
+  const shared = { times, marks }
   return (
     <>
       <div class="charts" key={range}>
@@ -81,6 +86,7 @@ export function Curves({ traffic }: TrafficProps): JSX.Element {
         {formatBytes(total.bytesIn)} received · {formatNumber(total.refused)} refused by rules ·{' '}
         {plural(total.errors, 'error')}
       </p>
+      {legend}
     </>
   )
 }

@@ -31,6 +31,7 @@ export const FILE_NAME = LINE.trim().min(1).max(300)
 export const fileQuestion = z.strictObject({
   text: z.string().describe('YAML or JSON'),
   name: FILE_NAME.optional().describe('By which the file owns its entries. Default: its "name:".'),
+  group: z.string().optional().describe('For the entries that name no group.'),
   takeOver: z.boolean().optional().describe('Also change the entries of another file.'),
   allowRemoval: z.boolean().optional().describe('Write despite a doubt.'),
   preview: z.boolean().optional().describe('Write nothing.'),
@@ -48,6 +49,7 @@ export const fileAnswer = z.strictObject({
   digest: z.string(),
   unchanged: z.int(),
   adopted: z.int().describe('Entries that exist already, and that the file owns from now on.'),
+  rollout: z.int().optional().describe('The change is staged, and goes out with this rollout.'),
   notes: z.array(z.string()),
   doubt: z.string().nullable().describe('Why the file may be cut off, or the wrong one.'),
   pools: z

@@ -3,11 +3,10 @@
 import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
-import { ALL_GATEWAYS, isMembershipKind } from '../../platform/rules/groups.ts'
 import { listRules, readInput, sendChanges } from '../rules/commands.ts'
 import { storedOf } from './declared.ts'
 import { type Difference, differenceOf, idleNotes } from './difference.ts'
-import { type Entry, readEntries } from './file/entries.ts'
+import { limitedTo, readEntries } from './file/entries.ts'
 import { inOrder, type Mistake } from './file/mistakes.ts'
 import { sectionsOf } from './file/sections.ts'
 import { FILE_MIB_MAX } from './file/tree.ts'
@@ -119,13 +118,6 @@ async function readSource(context: Context, file: string, options: ApplyOptions)
     takesOver: options.takeOver ?? false,
     hasMistakes: mistakes.length > 0,
   }
-}
-
-function limitedTo(group: string | undefined, entry: Entry): Entry {
-  const { fields, section } = entry
-  if (!fields || !group || group === ALL_GATEWAYS || isMembershipKind(section.kind.name))
-    return entry
-  return { ...entry, fields: { group, ...fields } }
 }
 
 async function planOnCluster(context: Context, source: Source): Promise<Plan> {

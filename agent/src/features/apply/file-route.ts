@@ -79,7 +79,7 @@ async function applyFile(
   }))
   if (mistakes.length > 0 || body.preview || changes.length === 0) return { ...answer, mistakes }
   const written = await writeRules(book, { ...request, body: { changes } })
-  return 'written' in written ? answer : written
+  return 'written' in written ? { ...answer, rollout: written.rollout } : written
 }
 
 function whyNot(body: FileQuestion, { digest, doubt }: FileAnswer): Refusal | null {

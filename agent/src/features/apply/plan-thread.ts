@@ -10,7 +10,7 @@ import type { RuleKind } from '../../platform/rules/kind.ts'
 import type { FileAnswer, FileQuestion, TlsQuestion } from './api-types.ts'
 import { storedOf } from './declared.ts'
 import { differenceOf, idleNotes } from './difference.ts'
-import { readEntries } from './file/entries.ts'
+import { limitedTo, readEntries } from './file/entries.ts'
 import { inOrder } from './file/mistakes.ts'
 import { sectionsOf } from './file/sections.ts'
 import { changedPools, doubtOf, tlsSites } from './guards.ts'
@@ -30,7 +30,8 @@ export async function planInThread(kinds: readonly RuleKind[]): Promise<void> {
   const question = workerData as FileQuestion
   const text = question.text.replace(/\r{0,2}\n|\r/g, '\n').replaceAll('\ufeff', '')
   const sections = sectionsOf(kinds)
-  const { entries, ...file } = await readEntries(text, sections)
+  const file = await readEntries(text, sections)
+  const entries = file.entries.map(entry => limitedTo(question.group, entry))
   port.postMessage(new Set(entries.map(nameOf)))
   const [rules] = await once(port, 'message')
   const name = question.name ?? file.name

@@ -1,6 +1,7 @@
 /** Reads a file into entries, each checked by itself. It needs no cluster. */
 import type { z } from 'zod'
 import type { RuleFields } from '../../../platform/rules/api-types.ts'
+import { ALL_GATEWAYS, isMembershipKind } from '../../../platform/rules/groups.ts'
 import { placesOf } from '../../../platform/sites/parts.ts'
 import { type SiteSpec, siteSpec } from '../../../platform/sites/site.ts'
 import { parseServerWord } from '../../pools/commands.ts'
@@ -38,6 +39,14 @@ export async function readEntries(text: string, sections: readonly Section[]): P
   const reader = new FileReader(sections)
   for (const tree of await readTrees(text, reader.mistakes)) reader.document(tree)
   return { name: reader.name, entries: [...reader.entries.values()], mistakes: reader.mistakes }
+}
+
+/** Gives the group to an entry that names none. */
+export function limitedTo(group: string | undefined, entry: Entry): Entry {
+  const { fields, section } = entry
+  if (!fields || !group || group === ALL_GATEWAYS || isMembershipKind(section.kind.name))
+    return entry
+  return { ...entry, fields: { group, ...fields } }
 }
 
 class FileReader {

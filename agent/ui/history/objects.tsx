@@ -1,0 +1,20 @@
+/** The objects of a difference. */
+import type { JSX } from 'preact'
+import type { Difference } from '../../src/platform/history/api-types.ts'
+import { objectLines } from '../../src/platform/history/object-lines.ts'
+import { countsText } from '../../src/platform/history/words.ts'
+import { DifferenceLines } from '../parts/difference.tsx'
+
+export function Objects({
+  objects,
+  counts,
+  total,
+}: Pick<Difference, 'objects' | 'counts' | 'total'>): JSX.Element {
+  if (total === 0) return <p class="muted">Nothing differs.</p>
+  return (
+    <div class="field">
+      {total > 1 && <p>{countsText(counts)}</p>}
+      <DifferenceLines lines={objects.flatMap(objectLines)} />
+    </div>
+  )
+}

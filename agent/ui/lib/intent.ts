@@ -1,0 +1,39 @@
+/** What the reader says about a change besides its content: why, and whether it goes out in stages. */
+import type { NOTE_HEADERS } from '../../src/platform/history/api-types.ts'
+import { shellWord } from './format.ts'
+
+/** A copy, since their module would bring zod into the page. */
+const HEADERS: Omit<typeof NOTE_HEADERS, 'claimed'> = {
+  message: 'X-Raft-Message',
+  via: 'X-Raft-Via',
+  byHand: 'X-Raft-By-Hand',
+}
+
+export interface Intent {
+  readonly message?: string
+  /** undefined: as the cluster's default says */
+  readonly staged?: boolean | undefined
+}
+
+export function headersOf({ message = '', staged }: Intent): Record<string, string> {
+  const text = message.trim()
+  return {
+    [HEADERS.via]: 'page',
+    [HEADERS.byHand]: '1',
+    // Half of a surrogate pair cannot be encoded.
+    ...(text !== '' && { [HEADERS.message]: encodeURIComponent(text.replace(/\p{Cs}/gu, '?')) }),
+    ...(staged !== undefined && { 'X-Raft-Staging': JSON.stringify({ staged }) }),
+  }
+}
+
+/** Adds the options that say the same to a command line. */
+export function commandFor(line: string, { message = '', staged }: Intent): string {
+  const options = [
+    ...(staged === undefined ? [] : [staged ? '--staged' : '--no-staged']),
+    ...(message.trim() === '' ? [] : ['-m', shellWord(message.trim())]),
+  ]
+  // After `--` they would be operands.
+  if (line.includes(' -- '))
+    return line.replace(/^raft-nginx/, name => [name, ...options].join(' '))
+  return [line, ...options].join(' ')
+}
