@@ -57,7 +57,15 @@ export async function limitedTokens(
   }
 
   await signIn('watcher', { role: 'monitor' })
-  t.strictSame(await tabs(), ['Sites', 'Pools', 'Rules', 'Certificates', 'Fleet', 'Config sync'])
+  t.strictSame(await tabs(), [
+    'Sites',
+    'Pools',
+    'Rules',
+    'Certificates',
+    'History',
+    'Fleet',
+    'Config sync',
+  ])
   t.strictSame(await changing('fleet', 'members ready'), [])
   t.strictSame(await changing('rules', 'bank.example'), [])
   if (!IS_SHORT_RUN) await tab.inspect(t, 'monitor')

@@ -2,9 +2,9 @@
 import type { JSX } from 'preact'
 import { useRef } from 'preact/hooks'
 import { withQuery } from '../../src/client/encoding.ts'
-import { parseMoment } from '../../src/platform/moment.ts'
 import { parsedOrNull } from '../../src/lib/parsed-or-null.ts'
 import type { Change, Reverted, RollbackRequest } from '../../src/platform/history/api-types.ts'
+import { parseMoment } from '../../src/platform/moment.ts'
 import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { client, describeError, statusOf, writeJson } from '../lib/api.ts'
@@ -47,12 +47,10 @@ async function revert(path: string, json: object, text: string): Promise<Done> {
 }
 
 export async function askToUndo({ number, summary }: Change): Promise<void> {
-  const preview = await previewOf(`/v1/changes/undo?change=${number}`).catch(
-    (error: unknown) => {
-      if (statusOf(error) !== 409) throw error
-      return describeError(error)
-    },
-  )
+  const preview = await previewOf(`/v1/changes/undo?change=${number}`).catch((error: unknown) => {
+    if (statusOf(error) !== 409) throw error
+    return describeError(error)
+  })
   const isRefused = typeof preview === 'string'
   ask(
     <Confirm
@@ -135,8 +133,8 @@ export function RollbackForm({ to }: { readonly to: string }): JSX.Element {
       save={save}
     >
       <p class="muted">
-        Sites, pools, rules and nginx files become as they were, on all gateways at once. That is a new change,
-        so you can undo it.
+        Sites, pools, rules and nginx files become as they were, on all gateways at once. That is a
+        new change, so you can undo it.
       </p>
     </Form>
   )

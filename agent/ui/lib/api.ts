@@ -53,7 +53,12 @@ export function getJson<Data>(path: string, signal?: AbortSignal): Promise<Data>
   return client().request('GET', path, { signal, timeoutMs: READ_MS })
 }
 
-export async function writeJson<Data>(method: Method, path: string, json: unknown, timeoutMs?: number): Promise<Data> {
+export async function writeJson<Data>(
+  method: Method,
+  path: string,
+  json: unknown,
+  timeoutMs?: number,
+): Promise<Data> {
   const own = sending
   const headers = headersOf(own?.intent ?? {})
   const data = await client().request<Data>(method, path, { json, headers, timeoutMs })

@@ -12,9 +12,13 @@ interface Probe {
 }
 
 /** Only admins may ask; for others the guard stops nothing. */
-async function probe(servers: readonly string[], { check, group }: Values): Promise<readonly Probe[]> {
+async function probe(
+  servers: readonly string[],
+  { check, group }: Values,
+): Promise<readonly Probe[]> {
   try {
-    return (await askJson<{ servers: Probe[] }>('/v1/pools/probe', { servers, check, group })).servers
+    return (await askJson<{ servers: Probe[] }>('/v1/pools/probe', { servers, check, group }))
+      .servers
   } catch (error) {
     if (statusOf(error) === 403) return []
     throw error

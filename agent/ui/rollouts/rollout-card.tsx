@@ -116,8 +116,7 @@ function RolloutCard({
   readonly rollout: Live
   readonly isOld: boolean
 }): JSX.Element {
-  const { id, state, summary, author, startedAt, endedAt, progress, sites, pools } =
-    rollout
+  const { id, state, summary, author, startedAt, endedAt, progress, sites, pools } = rollout
   const mayDecide = useRights().isAdmin && endedAt === null
   const compared = [...new Set([...(sites ?? []), ...(pools ?? [])])]
   const note = progress?.note ?? verdictOf(rollout)
@@ -144,7 +143,9 @@ function RolloutCard({
         {state !== 'completed' && rollout.gateways.length > 0 && (
           <small>
             {endedAt === null ? 'It has reached' : 'It had reached'} {gatewaysText(rollout)}.
-            {endedAt === null && compared.length > 0 && ` The figures are of ${compared.length > 3 ? `${compared.length} sites and pools` : compared.join(', ')}.`}
+            {endedAt === null &&
+              compared.length > 0 &&
+              ` The figures are of ${compared.length > 3 ? `${compared.length} sites and pools` : compared.join(', ')}.`}
           </small>
         )}
       </div>
@@ -224,7 +225,7 @@ function askToPromote({ id, stage, stages, summary }: Rollout, all: boolean): vo
 }
 
 function askToAbort(rollout: Rollout): void {
- const { id, summary } = rollout
+  const { id, summary } = rollout
   const run = async (): Promise<Done> => {
     await postJson('/v1/rollouts/abort', { id })
     return { message: `Aborted rollout ${id}` }
