@@ -59,5 +59,7 @@ export async function promotion(t: Test, scene: SiteScene): Promise<void> {
   await tab.sees(`server_name ${SHOP}`)
   await tab.picture(t, 'nginx-text')
   const shown = await tab.page.locator('dialog pre').textContent()
-  t.equal(shown?.trim(), (await shell(await tab.command())).trim())
+  // Each member names its own port.
+  const common = (text: string | null): string => `${text}`.replace(/listen .*/g, '').trim()
+  t.equal(common(shown), common(await shell(await tab.command())))
 }

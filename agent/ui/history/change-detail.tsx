@@ -57,6 +57,8 @@ function Facts({ change }: { readonly change: Change }): JSX.Element {
   const { time, author, claimed, via, message, undoes, rollsBackTo } = change
   return (
     <dl>
+      <dt>What</dt>
+      <dd>{change.summary}</dd>
       <dt>Who</dt>
       <dd>
         {authorText(author)}
