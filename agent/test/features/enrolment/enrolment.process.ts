@@ -219,7 +219,8 @@ t.test('without the first host, a host joins and certificates are renewed', asyn
   const made = await run(['join-token', '--json', '--config', second.places.config])
   const args = ['--token', JSON.parse(made.stdout).token, '--edge', '--node', 'replica']
   t.match(await replica.setUp('join', third.address, ...args, '--label', 'region=us'), { code: 0 })
-  t.match((await third.ask('gateway', 'list')).stdout, 'region=us', 'before its agent starts')
+  const { stdout: labels } = await third.ask('gateway', 'list', '--token', admin)
+  t.match(labels, 'region=us', 'before its agent starts')
   await restartWith(200, replica, second)
   for (const host of [replica, second]) {
     await host.until('it has renewed', () => host.daysLeft === 365)
