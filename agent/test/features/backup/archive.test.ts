@@ -4,10 +4,7 @@ import { readFileSync, statSync, truncateSync } from 'node:fs'
 import { join } from 'node:path'
 import { Decrypter } from 'age-encryption'
 import t, { type Test } from 'tap'
-import {
-  createRecoveryKey,
-  parseRecoveryKey,
-} from '../../../src/features/backup/archive/archive.ts'
+import { createRecoveryKey } from '../../../src/features/backup/archive/archive.ts'
 import { openSeries } from '../../../src/features/backup/archive/reader.ts'
 import { DirectoryStorage } from '../../../src/features/backup/storage/directory.ts'
 import { commandAt, SeriesWriter } from './series-fixtures.ts'
@@ -31,7 +28,7 @@ function place(t: Test) {
     )
   }
   const restored = async (atMs: number | null): Promise<string> => {
-    const series = await openSeries(directory(root), key, atMs)
+    const series = await openSeries(directory(root), [key.secret], atMs)
     const words: unknown[] = []
     for (const backup of series.backupsUntil(atMs).slice(0, 1)) {
       words.push(`full ${backup.index}`)
@@ -51,7 +48,7 @@ t.test('a file opens with the recovery key, also with age and tar alone', async 
   const file = join(root, await full(7, data))
   t.equal(statSync(file).mode & 0o777, 0o600)
   for (const from of [root, join(root, 'prod-0000000a'), file]) {
-    const series = await openSeries(directory(from), key, null)
+    const series = await openSeries(directory(from), [key.secret], null)
     const labels = await Promise.all(series.backups.map(each => series.fetch(each, `${root}/out`)))
     t.match(labels, [{ keyFile: 'a key\n', manifest: { index: 7 } }])
     t.ok(data.equals(readFileSync(`${root}/out`)))
@@ -62,16 +59,19 @@ t.test('a file opens with the recovery key, also with age and tar alone', async 
   t.ok(data.equals(execFileSync('tar', ['xzO', 'data'], { input })))
 })
 
-t.test('another key, a mistyped key and a damaged file are told apart', async t => {
+t.test('another key and a damaged file are told apart', async t => {
   const { root, full } = place(t)
   const file = join(root, await full(7, randomBytes(200_000)))
-  const fetch = async (used: typeof key) => {
-    const series = await openSeries(directory(root), used, null)
+  const fetch = async (...used: (typeof key)[]) => {
+    const series = await openSeries(
+      directory(root),
+      used.map(each => each.secret),
+      null,
+    )
     await Promise.all(series.backups.map(each => series.fetch(each, `${root}/out`)))
   }
   await t.rejects(fetch(await createRecoveryKey()), { name: 'WrongKey' })
-  await t.rejects(parseRecoveryKey(key.secret.slice(0, -1)), /mistyped/)
-  t.same(await parseRecoveryKey(`AGE-SECRET-KEY-1OLD\r\n# a comment\r\n${key.secret}\r\n`), key)
+  await t.resolves(fetch(await createRecoveryKey(), key), 'one of several keys fits')
   for (const bytes of [150_000, 100, 0]) {
     truncateSync(file, bytes)
     await t.rejects(fetch(key), { name: 'Error', message: /^cannot read .*-7\.tar\.gz\.age/ })

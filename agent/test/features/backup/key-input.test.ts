@@ -2,14 +2,13 @@ import { Readable } from 'node:stream'
 import t from 'tap'
 import type { Context } from '../../../src/cli/context.ts'
 import { createRecoveryKey } from '../../../src/features/backup/archive/archive.ts'
-import { readRecoveryKey } from '../../../src/features/backup/recovery/key-input.ts'
+import { readRecoveryKeys } from '../../../src/features/backup/recovery/key-input.ts'
 
-const key = await createRecoveryKey()
-const { secret, recipient } = key
+const { secret, recipient } = await createRecoveryKey()
 
 function read(content: string | Buffer, { isTTY = false, file = '-' } = {}) {
   const stdin = Object.assign(Readable.from([Buffer.from(content)]), { isTTY })
-  return readRecoveryKey({ stdin, stderr: { write: () => {} } } as unknown as Context, file)
+  return readRecoveryKeys({ stdin, stderr: { write: () => {} } } as unknown as Context, file)
 }
 
 t.test('a recovery key is read as people save it', async t => {
@@ -20,8 +19,13 @@ t.test('a recovery key is read as people save it', async t => {
     'from a mail': `> ${secret.slice(0, 40)}\n> ${secret.slice(40)}\n`,
     'from paper': secret.replace(/(?<=-1.*).{4}/g, '$& '),
   }
-  for (const [name, text] of Object.entries(forms)) t.strictSame(await read(text), key, name)
-  t.strictSame(await read(`# prod\r${secret}\r`, { isTTY: true }), key, 'pasted')
+  for (const [name, text] of Object.entries(forms)) t.strictSame(await read(text), [secret], name)
+  t.strictSame(await read(`# prod\r${secret}\r`, { isTTY: true }), [secret], 'pasted')
+})
+
+t.test('every whole key of a file counts', async t => {
+  const { secret: newer } = await createRecoveryKey()
+  t.strictSame(await read(`${secret}\nAGE-SECRET-KEY-1CUT\n${newer}\n`), [secret, newer])
 })
 
 t.test('a wrong key is named, but not shown', async t => {

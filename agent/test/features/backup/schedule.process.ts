@@ -13,7 +13,6 @@ import t, { type Test } from 'tap'
 import { agentUrl, type NodePlace, ROOT } from '../../../../scripts/lib/layout.ts'
 import { kill, start } from '../../../../scripts/lib/operations.ts'
 import { until } from '../../../../scripts/lib/until.ts'
-import { parseRecoveryKey } from '../../../src/features/backup/archive/archive.ts'
 import { openSeries } from '../../../src/features/backup/archive/reader.ts'
 import type { BackupsStatus } from '../../../src/features/backup/schedule/api-types.ts'
 import { openStorage } from '../../../src/features/backup/storage/open.ts'
@@ -52,7 +51,7 @@ async function statusAt(node: NodePlace): Promise<Partial<BackupsStatus>> {
 
 /** The keys that a restore from the oldest full backup would have. */
 async function restorable(t: Test, access: Access, secret: string) {
-  const series = await openSeries(access, await parseRecoveryKey(secret), null)
+  const series = await openSeries(access, [secret.trim()], null)
   const file = join(temporaryDirectory(t), 'data')
   const keys = new Set<string>()
   const found = { keys, keyFile: '', hasGap: false }

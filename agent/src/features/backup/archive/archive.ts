@@ -39,7 +39,7 @@ export class WrongKey extends Error {
   override readonly name = 'WrongKey'
 }
 
-export interface RecoveryKey {
+interface RecoveryKey {
   /** AGE-SECRET-KEY-1… */
   readonly secret: string
   /** age1… */
@@ -47,22 +47,13 @@ export interface RecoveryKey {
 }
 
 export async function createRecoveryKey(): Promise<RecoveryKey> {
-  return parseRecoveryKey(await generateX25519Identity())
+  const secret = await generateX25519Identity()
+  return { secret, recipient: await identityToRecipient(secret) }
 }
 
-/** @param text the key, or a file with it among other lines; of several, the last counts @throws Error for the operator */
-export async function parseRecoveryKey(text: string): Promise<RecoveryKey> {
-  const secret = text
-    .toUpperCase()
-    .match(/AGE-SECRET-KEY-1[0-9A-Z]+/g)
-    ?.at(-1)
-  if (secret === undefined) throw new Error('a recovery key begins with AGE-SECRET-KEY-1')
-  try {
-    return { secret, recipient: await identityToRecipient(secret) }
-  } catch {
-    // The library's message would show the key.
-    throw new Error('the recovery key is incomplete or mistyped: its checksum is wrong')
-  }
+/** Whether this is a whole key, with the right checksum. The library's error would show the key. */
+export async function isRecoveryKey(secret: string): Promise<boolean> {
+  return (await identityToRecipient(secret).catch(() => null)) !== null
 }
 
 /** The bytes of a file. */
@@ -91,15 +82,16 @@ export async function* pack(
 
 /**
  * Reads a whole file, and passes its data on piece by piece. The data is good only if this resolves.
+ * @param secrets recovery keys, of which one must fit
  * @throws WrongKey | Error
  */
 export async function unpack(
   file: AsyncIterable<Uint8Array>,
-  key: RecoveryKey,
+  secrets: readonly string[],
   onData: (piece: Buffer) => unknown,
 ): Promise<Label> {
   const decrypter = new Decrypter()
-  decrypter.addIdentity(key.secret)
+  for (const secret of secrets) decrypter.addIdentity(secret)
   const compressed = await decrypter.decrypt(ReadableStream.from(file)).catch(error => {
     if (!messageOf(error).startsWith('no identity matched')) throw error
     throw new WrongKey('it was encrypted for another recovery key')

@@ -1,7 +1,7 @@
 /**
  * Reads a series for a restore.
  *
- *     const series = await openSeries(access, key, atMs)
+ *     const series = await openSeries(access, secrets, atMs)
  *     const [backup] = series.backupsUntil(atMs)                     // the others are older, in case this one is damaged
  *     const label = await series.fetch(backup, file)
  *     for await (const part of series.logAfter(backup, atMs)) …      // committed entries, without a gap
@@ -15,7 +15,7 @@ import { decodeEntry } from '../../../raft/codec.ts'
 import type { Entry } from '../../../raft/types.ts'
 import { openStorage } from '../storage/open.ts'
 import { type Access, type Place, placeText, type Storage } from '../storage/storage.ts'
-import { type Label, type RecoveryKey, unpack, WrongKey } from './archive.ts'
+import { type Label, unpack, WrongKey } from './archive.ts'
 import {
   EXTENSION,
   type FullBackup,
@@ -37,7 +37,7 @@ export type LogPart =
 interface Source {
   readonly storage: Storage
   readonly place: Place
-  readonly key: RecoveryKey
+  readonly secrets: readonly string[]
 }
 
 export class Series {
@@ -123,8 +123,8 @@ export class Series {
     kind: Label['manifest']['kind'],
     onData: (piece: Buffer) => unknown,
   ): Promise<Label> {
-    const { storage, key } = this.#source
-    const label = await unpack(storage.get(file.path), key, onData)
+    const { storage, secrets } = this.#source
+    const label = await unpack(storage.get(file.path), secrets, onData)
     if (label.manifest.kind !== kind) throw new Error(`it is not a ${kind} backup`)
     if (this.#folder === null || label.manifest.index === file.index) return label
     throw new Error('it ends at another log entry than its name says')
@@ -146,20 +146,21 @@ export class Series {
 /**
  * Finds the series that has a backup from before `atMs`. It never chooses among several: the newest may be that of a drill.
  * @param access names a place, one series in it, or the file of one full backup, whose time and index are then 0
+ * @param secrets recovery keys, of which one must fit
  * @throws Error for the operator
  */
 export async function openSeries(
   access: Access,
-  key: RecoveryKey,
+  secrets: readonly string[],
   atMs: number | null,
 ): Promise<Series> {
   const text = placeText(access.place)
   if (text.endsWith(EXTENSION)) {
     const place = parentOf(access.place)
-    const source = { storage: await openStorage({ ...access, place }), place, key }
+    const source = { storage: await openStorage({ ...access, place }), place, secrets }
     return new Series(source, null, [{ path: basename(text), bytes: 0, timeMs: 0, index: 0 }])
   }
-  const source = { storage: await openStorage(access), place: access.place, key }
+  const source = { storage: await openStorage(access), place: access.place, secrets }
   const all = await seriesIn(source)
   const [found, ...others] = all.filter(series => series.backupsUntil(atMs).length > 0)
   if (found !== undefined && others.length === 0) return found

@@ -7,17 +7,21 @@ import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { codeOf, decodeAsciiText } from '../../../os/files.ts'
 import { parseKeyFile, type StoreKey } from '../../../platform/key-file.ts'
-import { parseRecoveryKey, type RecoveryKey } from '../archive/archive.ts'
+import { isRecoveryKey } from '../archive/archive.ts'
 
 const BYTES_MAX = 64 * 1024
 /** A key as it is typed from paper or comes out of a mail: perhaps in groups, or over several lines. */
-const SPACED_KEY = /AGE\W*SECRET\W*KEY\W*1((?:[\s>]*[0-9A-Z]){58})/i
+const SPACED_KEY = /AGE\W*SECRET\W*KEY\W*1((?:[\s>]*[0-9A-Z]){58})/gi
 
-/** @param file `-`: standard input; undefined: asks at a terminal @throws CommandError */
-export async function readRecoveryKey(
+/**
+ * All keys of the file: `backups set --new-key >> FILE` adds one, and the earlier backups still need theirs.
+ * @param file `-`: standard input; undefined: asks at a terminal
+ * @throws CommandError
+ */
+export async function readRecoveryKeys(
   context: Context,
   file: string | undefined,
-): Promise<RecoveryKey> {
+): Promise<string[]> {
   if (/AGE-SECRET-KEY-1/i.test(file ?? '')) {
     throw usageError(
       '--recovery-key takes a file, since all users can see a command line. Leave it out to be asked for the key',
@@ -25,12 +29,19 @@ export async function readRecoveryKey(
   }
   const isAsked = file === undefined || (file === '-' && context.stdin.isTTY)
   const text = isAsked ? await askForKey(context) : await readText(context, file)
-  const spaced = SPACED_KEY.exec(text)?.[1]?.replaceAll(/\W/g, '')
-  return parseRecoveryKey(spaced ? `AGE-SECRET-KEY-1${spaced}` : text).catch(error => {
-    const hint = /\bage1[0-9a-z]{58}/.test(text) ? '; age1… is only its public half' : ''
-    const problem = messageOf(error) + (/AGE-SECRET/i.test(text) ? '' : hint)
-    throw failure(isAsked || file === '-' ? problem : `${file}: ${problem}`)
-  })
+  const secrets: string[] = []
+  for (const [, spaced = ''] of text.matchAll(SPACED_KEY)) {
+    const secret = `AGE-SECRET-KEY-1${spaced.replaceAll(/\W/g, '').toUpperCase()}`
+    if (await isRecoveryKey(secret)) secrets.push(secret)
+  }
+  if (secrets.length > 0) return secrets
+  throw failure(isAsked || file === '-' ? whyNoKey(text) : `${file}: ${whyNoKey(text)}`)
+}
+
+function whyNoKey(text: string): string {
+  if (/AGE\W*SECRET\W*KEY\W*1/i.test(text)) return 'the recovery key is incomplete or mistyped'
+  const hint = /\bage1[0-9a-z]{58}/.test(text) ? '; age1… is only its public half' : ''
+  return `a recovery key begins with AGE-SECRET-KEY-1${hint}`
 }
 
 /** Reads a copy of `certificates.key`. @throws CommandError */

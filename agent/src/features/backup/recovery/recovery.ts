@@ -29,7 +29,7 @@ import { SCHEDULE_LINE, scheduleIn } from '../schedule/stored.ts'
 import { accessOf } from '../storage/place-options.ts'
 import { type Place, placeText } from '../storage/storage.ts'
 import { type Contents, contentsOf, countsText, listLine } from './contents.ts'
-import { readCertificatesKey, readRecoveryKey } from './key-input.ts'
+import { readCertificatesKey, readRecoveryKeys } from './key-input.ts'
 import { sortSettings } from './old-settings.ts'
 import type { RecoveryOptions } from './options.ts'
 import { type Replayed, replayFile, replaySeries, timeText, type Wish } from './sources.ts'
@@ -150,8 +150,8 @@ async function replayOf(context: Context, request: RecoveryRequest, wish: Wish):
     if (head.toString() !== AGE_HEADER) return await replayFile(path, wish)
     throw failure(`${path} is encrypted: give it a name that ends in ${EXTENSION} again`)
   }
-  const key = await readRecoveryKey(context, request.recoveryKey)
-  return await replaySeries(await openSeries(access, key, wish.atMs), wish)
+  const secrets = await readRecoveryKeys(context, request.recoveryKey)
+  return await replaySeries(await openSeries(access, secrets, wish.atMs), wish)
 }
 
 async function describe(
