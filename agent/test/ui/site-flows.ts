@@ -31,7 +31,11 @@ export async function firstSite(t: Test, { tab, open, backends, visit }: SiteSce
   await tab.sees('3 of 3 members ready')
   await tab.picture(t, 'no-sites')
   await tab.button('New site').press('Enter')
-  t.equal(await tab.page.locator('dialog .body').getByRole('textbox').count(), 2, 'a name and a server')
+  t.equal(
+    await tab.page.locator('dialog .body').getByRole('textbox').count(),
+    2,
+    'a name and a server',
+  )
   await tab.page.keyboard.type(`${SHOP}:443`)
   await tab.field('Servers').fill(`${backends[0].address} 127.0.0.1:99999`)
   await faultAt(tab, tab.field('Name'), 'no port')

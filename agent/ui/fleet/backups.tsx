@@ -10,7 +10,7 @@ const EVERY_MS = 5_000
 
 /** @param status null: the leader, who makes the backups, does not answer */
 function conditionOf(status: BackupsStatus | null): Condition {
-  if (status === null) return { tone: 'warn', text: 'Backups: no answer from the leader' }
+  if (status === null) return { tone: 'warn', text: 'Backups: no response from the leader' }
   const { schedule, last, nowMs, problems, unshippedMs, shippedIndex } = status
   if (schedule === null)
     return {
