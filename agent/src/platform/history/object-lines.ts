@@ -6,6 +6,8 @@ import { verbOf } from './words.ts'
 const SIGNS = { added: '+', changed: '~', removed: '-' } as const
 const LINE_LENGTH_MAX = 120
 const VALUE_LENGTH_MAX = 200
+/** A file is shown by the lines of its patch. */
+const FILE_FIELDS = ['patch', 'sha256']
 
 type Fields = Readonly<Record<string, unknown>>
 
@@ -13,7 +15,7 @@ type Fields = Readonly<Record<string, unknown>>
 export function objectLines(object: ChangedObject): string[] {
   const { kind, id, before, after } = object
   const title = `${SIGNS[verbOf(object)]} ${kind} ${id}`
-  const shown = partsOf(object, name => name !== 'patch' && !LEADERS_FIELDS.includes(name))
+  const shown = partsOf(object, name => ![...FILE_FIELDS, ...LEADERS_FIELDS].includes(name))
   const parts = shown.length > 0 || !before || !after ? shown : leadersParts(object)
   const line = parts.length === 0 ? title : `${title}: ${parts.join(', ')}`
   const { patch } = after ?? before ?? {}

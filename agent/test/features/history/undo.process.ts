@@ -1,5 +1,6 @@
 /** Undo with three real gateways, through a follower and across a change of the leader. */
-import { readFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import t from 'tap'
 import { agentServer } from '../../../../scripts/lib/agent-server.ts'
 import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
@@ -7,12 +8,13 @@ import { GRACE_MS } from '../../../../scripts/lib/operations.ts'
 import { endServer } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { run, speaker } from '../../cli/harness.ts'
-import { CALM, startCluster } from '../../cluster/harness.ts'
+import { CALM, startCluster, temporaryDirectory } from '../../cluster/harness.ts'
 import { Served } from '../sites/served.ts'
 
 t.setTimeout(300_000)
 
-const cluster = await startCluster(t, { nodes: 3, compiler: 'auto' }, () => CALM)
+const SETTINGS = { ...CALM, structure: { enabled: true } }
+const cluster = await startCluster(t, { nodes: 3, compiler: 'auto' }, () => SETTINGS)
 const leader = await cluster.leader()
 const [follower, other] = cluster.others(leader) as [NodePlace, NodePlace]
 const { name: server } = await speaker(t, (_, answer) => answer(200))
@@ -46,6 +48,20 @@ t.test(
     t.strictSame(await statuses('/x'), [200, 200])
   },
 )
+
+t.test('an operator without a token sees the lines of a file, also in a preview', async t => {
+  const directory = temporaryDirectory(t)
+  mkdirSync(join(directory, 'files'))
+  for (const text of ['old', 'new']) {
+    writeFileSync(join(directory, 'files/note.txt'), `${text}\n`)
+    await does(`config-sync push ${directory}`)
+  }
+  const { number } = await newest()
+  t.match(await does(`diff ${number}`), /~ nginx-file files\/note.txt\n.*-old\s+\+new/s)
+  t.match(await does(`rollback --to ${number - 1} --preview`), /-new\s+\+old/)
+  await does(`undo ${number}`)
+  t.match(await does('kv show nginx/files/note.txt'), 'old')
+})
 
 t.test('the next leader undoes an import, and each journal has one line for it', async t => {
   const rows = Array.from({ length: 1000 }, (_, at) => `/old/${at},/new`)

@@ -15,6 +15,8 @@ import { manifestAt, NGINX_FILE } from './recording.ts'
 import { type Draft, type RevisionStore, type StoredTrial, UNSIGNED } from './store.ts'
 
 const NOT_KEPT = 'config sync no longer keeps that content'
+/** The revision would look like any push. */
+const NO_MESSAGE = 'an undo or rollback; see "raft-nginx log nginx-file"'
 
 export class FilesInHistory implements OtherKind {
   readonly kind: string = NGINX_FILE
@@ -41,7 +43,7 @@ export class FilesInHistory implements OtherKind {
     const wanted = new Map(objects.map(({ id }) => [id, contents.get(id) ?? null]))
     const edits = editsBetween(state.files, withEdits(state.files, wanted))
     if (edits.size === 0) return { operations: [], objects: [], left: [] }
-    const { author, claimed = authorText(author), message = '' } = asker.origin
+    const { author, claimed = authorText(author), message = NO_MESSAGE } = asker.origin
     const token = author.kind === 'token' ? author.name || (author.accessor ?? null) : null
     const draft: Draft = {
       ...UNSIGNED,
