@@ -7,6 +7,7 @@ import { usageError } from '../../cli/command-error.ts'
 import { type Context, parseCount, printResult } from '../../cli/context.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { meantBy } from '../../lib/nearest.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import {
   CHANGES_PATH,
   type ChangeList,
@@ -50,7 +51,7 @@ export function addHistoryCommands(program: Command): void {
   program
     .command('log')
     .description('list who has changed what, when and why, the newest change first')
-    .argument('[kind]', 'only this kind of object, such as site, redirect, token or nginx-file')
+    .argument('[kind]', 'only this kind, such as site, token or nginx-file; or the id of an object')
     .argument('[id]', 'only this object')
     .option('-n, --limit <count>', 'at most this many changes', parseCount, 20)
     .option('--since <time>', 'only changes after this time, or this change', parsePoint)
@@ -112,12 +113,15 @@ async function log(
   context: Context,
   kind: string | undefined,
   id: string | undefined,
-  { limit, since, author, all }: LogOptions,
+  options: LogOptions,
 ): Promise<void> {
   if (kind !== undefined && /^#?\d+$/.test(kind)) return diff(context, kind, {})
+  const moment = id === undefined && parsedOrNull(() => parsePoint(kind ?? ''))
+  if (moment) return log(context, undefined, undefined, { ...options, since: moment })
+  const { limit, since, author, all } = options
   const query = { kind, id, since, author }
   const isSearch = (kind ?? author) !== undefined
-  const list = await listUpTo(context, { ...query, automatic: all || isSearch }, limit)
+  const list = await search(context, { ...query, automatic: all || isSearch }, limit)
   const changes = [...list.changes]
   if (!all && !isSearch && list.automatic > 0) {
     const latest = await listUpTo(context, { ...query, automatic: true }, limit)
@@ -130,6 +134,16 @@ async function log(
   const meant = kind && changes.length === 0 && !kinds.includes(kind) ? meantBy(kind, kinds) : null
   const hasOlder = list.next !== undefined
   printResult(context, { ...list, changes }, logText(changes, { hidden, hasOlder, meant }))
+}
+
+/** A single word that is no kind of rule may be an id, as in `log shop.example`. */
+async function search(context: Context, query: Query, limit: number): Promise<ChangeList> {
+  const list = await listUpTo(context, query, limit)
+  const { kind, id, ...rest } = query
+  const mayBeId = kind && id === undefined && !context.ruleKinds.some(({ name }) => name === kind)
+  return mayBeId && list.changes.length === 0
+    ? listUpTo(context, { ...rest, id: kind }, limit)
+    : list
 }
 
 async function listUpTo({ client }: Context, query: Query, limit: number): Promise<ChangeList> {

@@ -60,6 +60,7 @@ export async function rollbackTargets(
   const folded = await fold(history, entries, {
     kind: (kind, { automatic }) => !automatic || kind === 'deny',
   })
+  if (!withBans) for (const name of await bygoneBans(history, number, folded)) folded.delete(name)
   // Where a ban is not as people have left it, a program has had the last word.
   const isTarget = (object: Folded): boolean =>
     restorer.isRule(object)
@@ -68,6 +69,19 @@ export async function rollbackTargets(
   const targets = await finishInTurns(those(folded.values(), isTarget))
   const { left, ...rest } = await finishInTurns(sorted(scene, targets))
   return { ...rest, left: [...(await programsNote(history, number, withBans)), ...left] }
+}
+
+/** The bans that a program has made after that change, and people have lifted. They were not in force then, so they do not return. */
+async function bygoneBans(
+  history: History,
+  number: number,
+  byPeople: ReadonlyMap<string, Folded>,
+): Promise<string[]> {
+  const isLifted = ({ kind, before, after }: Folded): boolean =>
+    kind === 'deny' && before !== null && after === null
+  const lifted = await finishInTurns(those(byPeople.values(), isLifted))
+  const byAll = await laterOnes(history, { number }, lifted)
+  return [...byAll].flatMap(([name, { before }]) => (before === null ? name : []))
 }
 
 /** Leaves out the rules that are as before already. */
@@ -100,7 +114,7 @@ function* those<Item>(items: Iterable<Item>, isWanted: (item: Item) => boolean):
 /** What the changes after this one have done to these objects. */
 async function laterOnes(
   history: History,
-  { number }: Change,
+  { number }: Pick<Change, 'number'>,
   objects: readonly RecordedObject[],
 ): Promise<ReadonlyMap<string, Folded>> {
   if (objects.length === 0) return new Map()

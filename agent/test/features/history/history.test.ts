@@ -1,6 +1,7 @@
 /** Log, diff, undo and rollback, by the command line against a real agent. */
 import t, { type Test } from 'tap'
 import { connect } from '../../../src/client/client.ts'
+import { joinSecrets, splitSecrets } from '../../../src/features/rules/secrets.ts'
 import type { Change } from '../../../src/platform/history/api-types.ts'
 import { run } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
@@ -44,6 +45,8 @@ t.test('a wrong import is one change, and one command undoes it', async t => {
   await does('redirect set /page/7 /other -m mine')
   t.match(await cli('undo 1'), { code: 1, stderr: /change 4 by \S+ \(mine\).*redirect \/page\/7/ })
   t.match(await does('log redirect /page/7'), /^4 .*^3 .*undo of 2.*^2 .*^1 /ms)
+  t.equal(await does('log /page/7'), await does('log redirect /page/7'), 'an id alone')
+  t.equal(await does('log yesterday'), await does('log'), 'a time')
   t.match(await cli('undo 5'), { code: 1, stderr: 'there is no change 5; the last is 4' })
 })
 
@@ -71,6 +74,22 @@ t.test('a rollback is one change, and leaves the bans of programs', async t => {
     (await changes('-n 2')).map(({ number }) => number),
     [39, 38],
   )
+  await rules.set('deny', '192.0.2.1', {})
+  await does('undo 40')
+  t.match(await does('rollback --to 39'), 'nothing is left', 'a lifted ban does not return')
+})
+
+t.test('conditions and health checks hide their secrets too', t => {
+  const match = ['header:X-Api-Key=one=', 'path:/key=a', 'query:page=2']
+  const rule = { match, cookie: 'pass=two', check: { path: '/up?t=three' } }
+  const { open, secrets } = splitSecrets('any/rule', rule)
+  t.strictSame(open, {
+    match: ['header:X-Api-Key=(hidden)', ...match.slice(1)],
+    cookie: 'pass=(hidden)',
+    check: { path: '/up?(hidden)' },
+  })
+  t.strictSame(joinSecrets(open, secrets), rule)
+  t.end()
 })
 
 t.test('secrets come back, and no reply has them', async t => {
