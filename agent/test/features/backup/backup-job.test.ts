@@ -7,7 +7,7 @@ import { createRecoveryKey } from '../../../src/features/backup/archive/archive.
 import { listFullBackups, logChain } from '../../../src/features/backup/archive/names.ts'
 import { BackupJob, type JobParts } from '../../../src/features/backup/schedule/backup-job.ts'
 import { problemsOf } from '../../../src/features/backup/schedule/problems.ts'
-import { putVerified, TASKS } from '../../../src/features/backup/schedule/tasks.ts'
+import { problemOf, putVerified, TASKS } from '../../../src/features/backup/schedule/tasks.ts'
 import { DirectoryStorage } from '../../../src/features/backup/storage/directory.ts'
 import type { LogState } from '../../../src/log/log-store.ts'
 import type { Applied } from '../../../src/machine/state-machine.ts'
@@ -169,4 +169,10 @@ t.test('a backup is overdue after one and a half intervals', async t => {
     problemsOf({ schedule, series, failures: new Map(), node: 'n', nowMs })
   t.same(at(200), [])
   t.match(at(201), [{ name: 'overdue' }])
+})
+
+t.test('a directory of another owner is told from one that the service may not write', async t => {
+  const failing = (code: string) => problemOf(Object.assign(new Error(code), { code }))
+  t.match(failing('EACCES'), /chown raft-nginx/)
+  t.match(failing('EROFS'), /ReadWritePaths/)
 })

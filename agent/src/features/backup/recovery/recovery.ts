@@ -1,5 +1,5 @@
 /**
- * `raft-nginx init --from BACKUP` and `raft-nginx backup verify BACKUP`.
+ * `raft-nginx init --from BACKUP` and `raft-nginx backups verify BACKUP`.
  *
  *     series or file ─► sources.ts ─► replay.ts ─► contents.ts    in a temporary directory; `verify` ends here
  *                                         │ one file, as of the chosen moment

@@ -185,6 +185,7 @@ async function setSchedule(
     data: key?.secret ?? '',
   })
   if (after.last !== null) return
+  context.stderr.write('waiting for the first full backup; it goes on if you interrupt this\n')
   const verified = await awaitBackup(context, ({ last }) => last !== null)
   context.stderr.write(`${storedText(verified)}\n`)
 }

@@ -151,13 +151,16 @@ async function prepare(directory: string, dataDirectory: string | null): Promise
   return dataDirectory !== null && (await stat(directory)).dev === (await stat(dataDirectory)).dev
 }
 
+const OWNER_HINT =
+  'An installed agent runs as the user raft-nginx: on each voter, run "sudo chown raft-nginx: DIRECTORY". It cannot use /home and /root'
 const SERVICE_HINT =
-  'An installed agent runs as the user raft-nginx, and can write below /var/backups/raft-nginx. For another directory, give it to that user, add "[Service]" and "ReadWritePaths=DIRECTORY" with "sudo systemctl edit raft-nginx", and restart the service'
+  'An installed agent can write only below /var/backups/raft-nginx. For another directory, on each voter create it for the user raft-nginx, add "[Service]" and "ReadWritePaths=DIRECTORY" with "sudo systemctl edit raft-nginx", and restart the service'
 
 /** For the operator. */
 export function problemOf(error: unknown): string {
-  const isForbidden = ['EROFS', 'EACCES', 'EPERM'].includes(codeOf(error) ?? '')
+  const [message, code] = [messageOf(error), codeOf(error)]
+  if (code === 'EACCES' || code === 'EPERM') return `${message}. ${OWNER_HINT}`
   // Node's recursive mkdir says ENOENT on a read-only file system.
-  const isNotCreated = Object(error).syscall === 'mkdir' && codeOf(error) === 'ENOENT'
-  return isForbidden || isNotCreated ? `${messageOf(error)}. ${SERVICE_HINT}` : messageOf(error)
+  const isReadOnly = code === 'EROFS' || (Object(error).syscall === 'mkdir' && code === 'ENOENT')
+  return isReadOnly ? `${message}. ${SERVICE_HINT}` : message
 }
