@@ -117,10 +117,9 @@ function mayAskForOperator({ reservedPrefix }: Api, method: string, target: Targ
   if (isSensitive(route, endpoint, method) || route.name === 'caller') return true
   // Differences and previews of the history depend on the rights for nginx's files.
   if (reservedPrefix !== null && route.name.startsWith('changes-')) return true
-  if (reservedPrefix === null) return false
   // Differences and previews of the history include nginx's files.
   if (route.name.startsWith('changes-')) return true
-  if (endpoint.permission !== 'keys') return false
+  if (reservedPrefix === null || endpoint.permission !== 'keys') return false
   const keys = keysOf(target)
   // Without keys in the target, the handler finds them in the body or the query.
   return keys.length === 0 || includesReserved(keys, reservedPrefix)

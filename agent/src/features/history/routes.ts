@@ -1,5 +1,6 @@
 /** `/v1/changes`: who has changed what, the differences, undo and rollback. */
 import { z } from 'zod'
+import { checkOperator } from '../../http/access.ts'
 import { header, index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { askerOf } from '../../http/origin.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
@@ -51,6 +52,9 @@ const REVERTING = {
 } as const
 const PREVIEW = {
   ...REVERTING,
+  // The leader takes a forwarded request for an operator's, and shows it nginx's files.
+  guard: (_service: unknown, request: Request) =>
+    checkOperator(request.api, request, 'the preview of an undo or rollback'),
   reply: { description: 'What would change: the first 1,000 objects.', schema: reverted },
   responses: { ...REVERTING.responses, ...BAD_QUERY },
 } as const

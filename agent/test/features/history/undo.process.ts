@@ -1,4 +1,5 @@
 /** Undo with three real gateways, through a follower and across a change of the leader. */
+import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
@@ -13,6 +14,7 @@ import { Served } from '../sites/served.ts'
 
 t.setTimeout(300_000)
 
+const NOBODY = 65_534
 const SETTINGS = { ...CALM, structure: { enabled: true } }
 const cluster = await startCluster(t, { nodes: 3, compiler: 'auto' }, () => SETTINGS)
 const leader = await cluster.leader()
@@ -59,6 +61,11 @@ t.test('an operator without a token sees the lines of a file, also in a preview'
   const { number } = await newest()
   t.match(await does(`diff ${number}`), /~ nginx-file files\/note.txt\n.*-old\s+\+new/s)
   t.match(await does(`rollback --to ${number - 1} --preview`), /-new\s+\+old/)
+  if (process.getuid?.() === 0) {
+    const url = `${agentUrl(follower)}/v1/changes/undo?change=${number}`
+    const reply = execFileSync('curl', ['-qs', url], { uid: NOBODY, encoding: 'utf8' })
+    t.match(reply, 'NOT_AN_OPERATOR', 'other users do not')
+  }
   await does(`undo ${number}`)
   t.match(await does('kv show nginx/files/note.txt'), 'old')
 })
