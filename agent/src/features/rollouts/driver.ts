@@ -6,6 +6,7 @@ import { restoredIndex } from '../../platform/restored.ts'
 import { isUnderWay, type Progress } from '../../platform/rollouts/api-types.ts'
 import type { Trial, Trials } from '../../platform/rollouts/trials.ts'
 import type { RuleBook } from '../rules/feature.ts'
+import { firstStage } from './audiences.ts'
 import type { Moves, Person } from './moves.ts'
 import type { ConditionOf, Observer, Watch } from './observer.ts'
 import { conditionOf } from './sample.ts'
@@ -104,9 +105,9 @@ export class Driver {
   async #begin(rollout: StoredRollout): Promise<boolean> {
     const { moves, observer, clock } = this.#options
     const { serving, unfit, gateways } = await observer.rank(rollout, this.#concerned(rollout))
-    const first = serving.find(node => node === (rollout.first ?? node))
-    if (first !== undefined)
-      return moves.widen(rollout, { gateways: [first], stages: stagesFor(gateways), stage: 1 })
+    const first = firstStage(serving, rollout.audiences ?? [], rollout.first)
+    const stages = stagesFor(gateways, first.length)
+    if (first.length > 0) return moves.widen(rollout, { gateways: first, stages, stage: 1 })
     if (rollout.state === 'waiting' || clock.wallMs() < rollout.startedAt + SEARCH_MS) return false
     const causes = unfit.slice(0, 3).join('; ') || 'its group is empty'
     return moves.hold(rollout, `no gateway can try it (${causes})`)

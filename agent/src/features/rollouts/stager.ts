@@ -9,6 +9,7 @@ import type { RecordReader } from '../../platform/records.ts'
 import { STAGING_HEADER, type Staging, staging } from '../../platform/rollouts/api-types.ts'
 import type { StagedWrite, Stager } from '../../platform/rules/staged.ts'
 import { type Author, BadRule, type RuleBook } from '../rules/feature.ts'
+import { audiencesOf } from './audiences.ts'
 import { type Moves, SOMEBODY } from './moves.ts'
 import { isUrgent, reachOf } from './reach.ts'
 import { addition, readDefault, readRollouts, update } from './store.ts'
@@ -31,11 +32,13 @@ export function stagerOf(options: StagerOptions): Stager<Author> {
       if (!isStaged) return null
       checkWish(options, wish, write)
       const { seconds = usual.seconds, probes = [], expect = [], first } = wish
+      const members = node.status().members.map(({ id }) => id)
+      const audiences = await finishInTurns(audiencesOf(write, members))
       const start = addition(await readRollouts(node), {
         ...(await finishInTurns(reachOf(write, book))),
         ...{ of: 'rules', startedAt: Math.round(clock.wallMs()), stages: [], gateways: [] },
         ...{ author: authorText(author.origin.author), accessor: author.accessor },
-        ...{ seconds, probes, expect, first },
+        ...{ seconds, probes, expect, first, audiences },
       })
       return { ...start, gateways: [] }
     },

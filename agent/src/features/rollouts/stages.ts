@@ -14,9 +14,10 @@ export interface Candidate {
 /** More requests in a stage add little to a verdict, and more visitors would meet a mistake. */
 const PLENTY = 1_000
 
-/** One, a tenth but at least two, all. Up to three gateways have no middle stage. */
-export function stagesFor(gateways: number): number[] {
-  return [1, ...(gateways > 3 ? [Math.max(2, Math.ceil(gateways / 10))] : []), gateways]
+/** The first, a tenth but at least two, all. Up to three gateways have no middle stage. */
+export function stagesFor(gateways: number, first: number): number[] {
+  const tenth = Math.max(2, Math.ceil(gateways / 10))
+  return [first, ...(gateways > 3 && tenth > first ? [tenth] : []), gateways]
 }
 
 /**

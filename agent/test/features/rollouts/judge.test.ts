@@ -1,11 +1,13 @@
 /** The leader's verdicts on simulated traffic. */
 import t from 'tap'
 import { Noise, type Visit } from '../../../../scripts/rollouts/noise.ts'
+import { audiencesOf, firstStage } from '../../../src/features/rollouts/audiences.ts'
 import { ALL, Comparison, type Reading } from '../../../src/features/rollouts/comparison.ts'
 import { StageWatch } from '../../../src/features/rollouts/stage-watch.ts'
 import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
 import { bucketOf } from '../../../src/features/traffic/collect/latency.ts'
 import { AT, totalOf } from '../../../src/features/traffic/sums.ts'
+import { finishInTurns } from '../../../src/os/turns.ts'
 import { type Signal, STAGE_SECONDS } from '../../../src/platform/rollouts/api-types.ts'
 import type { Condition } from '../../../src/platform/rollouts/trials.ts'
 import { sized } from '../../tier.ts'
@@ -150,12 +152,15 @@ t.test('a stage needs an unbroken period in which its gateways run the change', 
 })
 
 t.test('the stages, and their gateways', async t => {
-  t.strictSame([1, 3, 5, 95].map(stagesFor), [
-    [1, 1],
-    [1, 3],
-    [1, 2, 5],
-    [1, 10, 95],
-  ])
+  t.strictSame(
+    [1, 3, 5, 95].map(gateways => stagesFor(gateways, 1)),
+    [
+      [1, 1],
+      [1, 3],
+      [1, 2, 5],
+      [1, 10, 95],
+    ],
+  )
   const candidates = Object.entries({
     silent: 0,
     huge: 9_000,
@@ -168,4 +173,30 @@ t.test('the stages, and their gateways', async t => {
   })
   const order = ranked(candidates, { needs: [['site a']], seconds: 90 })
   t.strictSame(order, ['fit', 'huge', 'thin', 'leader', 'silent'])
+})
+
+t.test('the first stage has a gateway of each group that the change touches', async t => {
+  const stored: Record<string, object> = {
+    'gateway/eu1': { labels: { region: 'eu' } },
+    'gateway/eu2': { labels: { region: 'eu' } },
+    'gateway/us1': { labels: { region: 'us' } },
+    'group/eu': { select: { region: 'eu' } },
+    'group/us': { select: { region: 'us' } },
+    'limit/old': { group: 'eu' },
+  }
+  const first = async (changes: Record<string, object | null>, chosen?: string) => {
+    const members = ['eu1', 'other', 'eu2', 'us1']
+    const before = (name: string) => stored[name] ?? null
+    const write = { writes: new Map(Object.entries(changes)), before }
+    return firstStage(members, await finishInTurns(audiencesOf(write, members)), chosen).sort()
+  }
+  const us = { group: 'us' }
+  t.strictSame(await first({ 'limit/a': {} }), ['eu1'])
+  t.strictSame(await first({ 'limit/a': {}, 'limit/b': us }), ['us1'])
+  t.strictSame(await first({ 'limit/old': null, 'limit/b': us }), ['eu1', 'us1'])
+  t.strictSame(await first({ 'limit/old': {} }), ['other'], 'where it is new')
+  t.strictSame(await first({ 'group/us': { select: { region: 'eu' } } }), ['eu1', 'us1'])
+  t.strictSame(await first({ 'limit/a': {}, 'limit/b': us }, 'eu2'), ['eu2', 'us1'])
+  t.strictSame(await first({ 'limit/a': {} }, 'down'), [])
+  t.strictSame(stagesFor(5, 2), [2, 5])
 })
