@@ -34,7 +34,8 @@ change if visitors fare worse there than at the other gateways.
 Such a command, and "rollout status", end with the exit status
   0  the change is on all gateways
   1  it was withdrawn
-  3  it is under way, or waits for more traffic or for you
+  3  it is under way, or waits for more traffic or for you; or it was withdrawn,
+     but a gateway may still apply it
 
 Examples:
   raft-nginx apply sites.yaml --staged
@@ -81,7 +82,9 @@ async function status(context: Context, id: number | undefined, options: { wait?
   printResult(context, rollout, detailText(rollout))
   // The text has already shown the reason.
   if (isUnderWay(rollout)) throw unsettled('')
-  if (rollout.state === 'withdrawn') throw new CommandError(EXIT.failed, '', null)
+  if (rollout.state === 'completed') return
+  await requireGone(context, rollout, `rollout ${rollout.id} is withdrawn`)
+  throw new CommandError(EXIT.failed, '', null)
 }
 
 async function list(context: Context): Promise<void> {

@@ -95,6 +95,10 @@ export class Driver {
     if (rollout.index < restoredIndex(node.status()))
       return moves.withdraw(rollout, 'the cluster was restored from a backup', null)
     if (rollout.gateways.length === 0) return this.#begin(rollout)
+    // Its healthy traffic would speak for a change that it no longer applies.
+    const concerned = this.#concerned(rollout)
+    if (!rollout.gateways.some(gateway => concerned.includes(gateway)))
+      return moves.withdraw(rollout, 'its gateways have left the group or the cluster', null)
     const { kind, why } = await (await this.#watchOf(rollout, all)).step(clock.now())
     if (kind === 'withdraw') return moves.withdraw(rollout, why, null)
     if (kind === 'pass') return this.advance(rollout, why, null)

@@ -40,6 +40,15 @@ t.test('changes go out in stages', { timeout: TIMEOUT_MS }, async t => {
     t.notMatch((await scene.cli('redirect list')).stdout, 'quiet.example')
   })
 
+  await t.test('a gateway that has left the group does not speak for it', async t => {
+    await scene.cli('gateway label node1 region=eu')
+    await scene.cli('group set eu region=eu')
+    t.match(await scene.cli('redirect set quiet.example/a /b --group eu'), { code: 3 })
+    await scene.cli('gateway label node1 region=us')
+    await until('it is withdrawn', async () => (await scene.newest())?.state === 'withdrawn')
+    t.match(await scene.newest(), { reason: 'have left the group' })
+  })
+
   await t.test('a new site goes to all by its probe', async t => {
     const line = `site set new.example --no-tls --to ${scene.server} --stage-probe http://new.example/`
     t.match(await scene.cli(line), {

@@ -89,10 +89,13 @@ export async function requireGone(
     throw unsettled([text, 'These gateways may still apply it:', ...lacking].join('\n'))
 }
 
-/** Waits until these gateways run their newest rules and sites. @returns a line for each that does not */
+/**
+ * Waits until these gateways run their newest rules and sites. After a completed rollout it warns of members that do not answer.
+ * @returns a line for each awaited gateway that does not run them
+ */
 export async function awaitGateways(
-  { client }: Follower,
-  { needsReload }: Rollout,
+  { client, stderr }: Follower,
+  { needsReload, state }: Rollout,
   isAwaited: (member: MemberRules) => boolean,
 ): Promise<string[]> {
   const deadline = performance.now() + ARRIVAL_MS
@@ -102,7 +105,11 @@ export async function awaitGateways(
     index ??= fleet?.index
     const goal = { inForce: index ?? 0, reloaded: needsReload ? (index ?? 0) : 0 }
     const late = fleet?.gateways.filter(isAwaited).flatMap(member => lackOf(member, goal))
-    if (late?.length === 0 || performance.now() > deadline) return late ?? ['no agent answers']
+    if (late?.length !== 0 && performance.now() <= deadline) continue
+    const silent = state === 'completed' ? fleet?.gateways.filter(({ rules }) => !rules) : []
+    for (const { node, failure: cause } of silent ?? [])
+      stderr.write(`warning: ${node} does not get the change yet: ${cause}\n`)
+    return late ?? ['no agent answers']
   }
 }
 
