@@ -21,7 +21,7 @@ export interface WayBack {
 export interface OtherKind {
   readonly kind: string
   /**
-   * Plans to bring each object from `after` back to `before`; writes nothing. Also runs on followers, for a preview.
+   * Plans to bring each object from `after` back to `before`; writes nothing. Also runs for a preview.
    * @returns a text: why it is not possible now
    */
   planBack(objects: readonly ChangedObject[], asker: Asker): Promise<WayBack | string>
