@@ -20,8 +20,6 @@ type Cases = Readonly<Record<string, readonly [args: string, says: string | RegE
 
 const SET_UP = [
   'kv set a old',
-  'kv versions enable v/',
-  'kv set v/a 1',
   'deny add 192.0.2.1',
   'allow add 192.0.2.2',
   'redirect set /a /b',
@@ -37,6 +35,8 @@ const SET_UP = [
   'pool drain next 127.0.0.1:4',
   'rules set site a.example pool=next tls=off',
   'canary set shop --to next --percent 5',
+  'kv versions enable v/',
+  'kv set v/a 1',
   'config-sync set @/one',
   'config-sync set @/two --force',
   'tls init --dir @/tls --nodes a',
