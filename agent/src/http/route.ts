@@ -211,6 +211,15 @@ async function parseBody<Body>(
   return refuse(400, 'BAD_BODY', spec.expected ?? firstFault(parsed.error))
 }
 
+/** Parameters that the schema does not name are ignored. */
+export function parseQuery<Schema extends z.ZodObject>(
+  schema: Schema,
+  query: ReadonlyMap<string, string>,
+): z.ZodSafeParseResult<z.output<Schema>> {
+  const given = Object.keys(schema.shape).map(name => [name, query.get(name)])
+  return schema.safeParse(Object.fromEntries(given))
+}
+
 /** `files.0.name: must not be empty` */
 export function firstFault({ issues: [issue] }: z.ZodError): string {
   return `${issue?.path.join('.') || 'the body'}: ${issue?.message}`

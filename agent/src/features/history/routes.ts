@@ -4,7 +4,14 @@ import { checkOperator } from '../../http/access.ts'
 import { header, index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { askerOf } from '../../http/origin.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, firstFault, type Request, type RouteOf, route } from '../../http/route.ts'
+import {
+  FOR_ADMINS,
+  firstFault,
+  parseQuery,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../http/route.ts'
 import {
   CHANGES_PATH,
   type ChangedObject,
@@ -158,12 +165,12 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
   }),
 ]
 
-function withQuery<Query, Result>(
-  schema: z.ZodType<Query>,
-  handle: (service: Service, request: Request, asked: Query) => Promise<Result>,
+function withQuery<Schema extends z.ZodObject, Result>(
+  schema: Schema,
+  handle: (service: Service, request: Request, asked: z.output<Schema>) => Promise<Result>,
 ): (service: Service, request: Request) => Promise<Result | Refusal> {
   return async (service, request) => {
-    const parsed = schema.safeParse(Object.fromEntries(request.target.query))
+    const parsed = parseQuery(schema, request.target.query)
     if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
     return handle(service, request, parsed.data)
   }

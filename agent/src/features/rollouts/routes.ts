@@ -8,6 +8,7 @@ import {
   FOR_ADMINS,
   FOR_MONITORS,
   firstFault,
+  parseQuery,
   type Request,
   type RouteOf,
   route,
@@ -126,8 +127,7 @@ export const ROLLOUT_ROUTES: readonly RouteOf<Rollouts>[] = [
     },
     examples: [{ name: 'an unknown rollout', target: `${SAMPLE_PATH}?id=0`, status: 404 }],
     handle(rollouts: Rollouts, { target }) {
-      const given = Object.keys(sampleQuery.shape).map(name => [name, target.query.get(name)])
-      const { data, error } = sampleQuery.safeParse(Object.fromEntries(given))
+      const { data, error } = parseQuery(sampleQuery, target.query)
       if (data === undefined) return refuse(400, 'BAD_QUERY', firstFault(error))
       const spans = Array.from(
         data.spans.matchAll(/(\d+)-(\d+)/g),

@@ -5,7 +5,14 @@ import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
 import { accessorOf, checkPermission } from '../../http/permissions.ts'
 import { isRefusal, outcomeReply, type Refusal, type Reply, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, firstFault, type Request, type RouteOf, route } from '../../http/route.ts'
+import {
+  FOR_ADMINS,
+  firstFault,
+  parseQuery,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../http/route.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { STAGING_HEADER } from '../../platform/rollouts/api-types.ts'
 import {
@@ -176,8 +183,7 @@ const LIST_ROUTE: RouteOf<RuleBook> = route('GET /v1/rules', {
 
 async function getRules(book: RuleBook, request: Request): Promise<RuleList | Refusal> {
   const { api, target, caller } = request
-  const given = Object.keys(ruleQuery.shape).map(name => [name, target.query.get(name)])
-  const query = ruleQuery.safeParse(Object.fromEntries(given))
+  const query = parseQuery(ruleQuery, target.query)
   if (!query.success) return refuse(400, 'BAD_QUERY', firstFault(query.error))
   await api.node.readBarrier(LEADER_WAIT_MS)
   try {

@@ -3,7 +3,14 @@ import { z } from 'zod'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
-import { FOR_ADMINS, firstFault, type Request, type RouteOf, route } from '../../http/route.ts'
+import {
+  FOR_ADMINS,
+  firstFault,
+  parseQuery,
+  type Request,
+  type RouteOf,
+  route,
+} from '../../http/route.ts'
 import { bufferOf } from '../../os/buffers.ts'
 import {
   SITES_PATH,
@@ -176,8 +183,7 @@ function checkScope(_: Sites | null, request: Asked): Refusal | null {
 
 async function listSites(sites: Sites, request: Request): Promise<SiteList | Refusal> {
   const { api, head, target } = request
-  const given = Object.keys(listQuery.shape).map(name => [name, target.query.get(name)])
-  const parsed = listQuery.safeParse(Object.fromEntries(given))
+  const parsed = parseQuery(listQuery, target.query)
   if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
   const { search, offset, limit } = parsed.data
   await api.node.readBarrier(LEADER_WAIT_MS)
