@@ -299,6 +299,9 @@ const bound = ({ bytes: size, days }: Bounds['people']): string => `${bytes(size
 
 const CHANGES: Readonly<Record<string, string>> = {
   'changes of people': bound(BOUNDS.people),
+  'file of `--recovery-key` or `--certificates-key`': bytes(
+    constantIn('features/backup', 'KEY_FILE_BYTES_MAX'),
+  ),
   'automatic changes': bound(BOUNDS.programs),
   'replaced secrets': `${constantIn('features/rules', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(

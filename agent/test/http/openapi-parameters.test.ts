@@ -4,6 +4,7 @@ import t, { type Test } from 'tap'
 import { z } from 'zod'
 import { until } from '../../../scripts/lib/until.ts'
 import { HEADER_NAMES } from '../../src/http/head.ts'
+import { NOTE_HEADERS } from '../../src/platform/history/api-types.ts'
 import { FEATURE_LEVEL } from '../../src/raft/configuration.ts'
 import { realAgent } from './real-agent.ts'
 import { OPEN_API } from './routes.ts'
@@ -174,7 +175,9 @@ const GENERAL: ReadonlySet<string> = new Set([
 t.test('the documented headers are exactly those that the API reads', async t => {
   const told = OPERATIONS.flatMap(({ operation }) => namesIn(operation, 'header'))
   const lower = [...new Set(told.map(name => name.toLowerCase()))].sort()
-  t.strictSame(lower, HEADER_NAMES.filter(name => !GENERAL.has(name)).sort())
+  // Routes read this one from Node's request, not from the parsed head.
+  const read = [...HEADER_NAMES, NOTE_HEADERS.message.toLowerCase()]
+  t.strictSame(lower, read.filter(name => !GENERAL.has(name)).sort())
   for (const { operation } of OPERATIONS) {
     const once = namesIn(operation, 'header').includes('Idempotency-Key')
     t.equal(once, '422' in operation.responses, `${operation.operationId}: Idempotency-Key`)

@@ -1,4 +1,5 @@
 /** `/v1/versions`. Every read shows all acknowledged writes, so it needs a leader. */
+import { z } from 'zod'
 import { IDEMPOTENCY, index, inPath, query, WRITE_PROBLEMS } from '../../http/operation.ts'
 import { checkReadAny } from '../../http/permissions.ts'
 import { FOR_ADMINS, FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
@@ -44,7 +45,11 @@ const NO_PAST = {
 }
 const PAGE = [
   query('before', 'Only what was written before this log index.', index),
-  query('limit', `Default ${PAGE_VERSIONS.usual}, at most ${PAGE_VERSIONS.max}.`, index),
+  query(
+    'limit',
+    `Default ${PAGE_VERSIONS.usual}, at most ${PAGE_VERSIONS.max}.`,
+    z.int().min(1).max(PAGE_VERSIONS.max),
+  ),
 ]
 const MOMENT = 'A log index, or a time such as 2026-12-24T14:05:00Z.'
 

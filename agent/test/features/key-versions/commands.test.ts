@@ -87,9 +87,9 @@ t.test('the past of a key needs the rights of the key', async t => {
     (await app.versions.list('app/', index)).map(({ key }) => key),
     ['app/a', 'app/c'],
   )
-  await t.rejects(app.versions.log('app/secret'), { status: 403 })
-  await t.rejects(app.versions.get('app/secret', index), { status: 403 })
-  await t.rejects(app.versions.rollback('app/', index), { status: 403 })
+  await t.rejects(app.versions.log('app/secret'), { name: 'ClientError', status: 403 })
+  await t.rejects(app.versions.get('app/secret', index), { name: 'ClientError', status: 403 })
+  await t.rejects(app.versions.rollback('app/', index), { name: 'ClientError', status: 403 })
   await app.put('app/a', 'by a token')
   t.match((await app.versions.log('app/a')).versions[0], { author: { kind: 'token', name: 'app' } })
 })

@@ -103,6 +103,10 @@ export class KvModel implements Model {
       case 'expire':
         for (const expiry of command.expiries) this.#expire(expiry, index)
         return DONE
+      case 'keep-versions':
+      case 'trim-versions':
+      case 'roll-back':
+        throw new Error('versions of keys have a model of their own')
     }
   }
 

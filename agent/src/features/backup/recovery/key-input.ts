@@ -9,7 +9,7 @@ import { codeOf, decodeAsciiText } from '../../../os/files.ts'
 import { parseKeyFile, type StoreKey } from '../../../platform/key-file.ts'
 import { isRecoveryKey } from '../archive/archive.ts'
 
-const BYTES_MAX = 64 * 1024
+const KEY_FILE_BYTES_MAX = 64 * 1024
 /** A key as it is typed from paper or comes out of a mail: perhaps in groups, or over several lines. */
 const SPACED_KEY = /AGE\W*SECRET\W*KEY\W*1((?:[\s>]*[0-9A-Z]){58})/gi
 
@@ -57,8 +57,8 @@ async function readText({ stdin }: Context, file: string): Promise<string> {
     for await (const chunk of file === '-' ? stdin : createReadStream(file)) {
       chunks.push(Buffer.from(chunk))
       bytes += chunk.length
-      if (bytes > BYTES_MAX)
-        throw new Error(`a file with a key has at most ${BYTES_MAX / 1024} KiB`)
+      if (bytes > KEY_FILE_BYTES_MAX)
+        throw new Error(`a file with a key has at most ${KEY_FILE_BYTES_MAX / 1024} KiB`)
     }
   } catch (error) {
     const problem = codeOf(error) === 'ENOENT' ? 'there is no such file' : messageOf(error)
