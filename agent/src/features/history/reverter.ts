@@ -77,6 +77,9 @@ export class Reverter {
   rollBack(sender: Sender, request: RollbackRequest, isPreview: boolean): Promise<Outcome> {
     return this.#revert(sender, isPreview, 'the rollback is not possible', async scene => {
       const number = await scene.history.numberAt(request.to)
+      // What happened before is unknown, and in a young cluster a wrong day would remove everything.
+      if (number === 0 && typeof request.to !== 'number' && scene.history.head.last > 0)
+        throw new CannotRevert('the history begins after that time; --to 0 takes back all changes')
       const targets = await rollbackTargets(scene, number, request)
       const newest = await newestIn(scene.history)
       if (newest > (request.newest ?? newest))

@@ -77,6 +77,8 @@ t.test('a rollback is one change, and leaves the bans of programs', async t => {
   await rules.set('deny', '192.0.2.1', {})
   await does('undo 40')
   t.match(await does('rollback --to 39'), 'nothing is left', 'a lifted ban does not return')
+  t.match(await cli('rollback --to 1d'), { code: 1, stderr: 'the history begins after that time' })
+  t.match(await does('rollback --to 0'), '- pool shop')
 })
 
 t.test('conditions and health checks hide their secrets too', t => {

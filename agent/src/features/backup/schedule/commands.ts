@@ -35,7 +35,7 @@ the recovery key. It is shown only once, and no backup can be opened without it.
 Exit status 0 means that a full backup is in the place, and verified.
 
 Examples:
-  raft-nginx backups set /var/backups/raft-nginx/nas >> recovery.key
+  (umask 077; raft-nginx backups set /var/backups/raft-nginx/nas >> recovery.key)
   raft-nginx backups set s3://backups/edge --s3-endpoint https://s3.example.com --s3-credentials s3.env
   raft-nginx backups set --every 1h --keep 30d`
 
