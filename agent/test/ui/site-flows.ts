@@ -337,7 +337,15 @@ export async function siteTokens(t: Test, { tab, open, store }: SiteScene): Prom
   await signIn({ allow: [`site:${SHOP}`] })
   await tab.sees(/^1 site/)
   await openShop()
-  t.strictSame(await buttons(), ['Maintenance', 'Remove', 'Edit', 'Edit', 'Drain', 'Drain'])
+  t.strictSame(await buttons(), [
+    'Maintenance',
+    'As nginx text',
+    'Remove',
+    'Edit',
+    'Edit',
+    'Drain',
+    'Drain',
+  ])
   await tab.button('Sign out').click()
   await signIn({ allow: ['pool:next'] })
   await tab.sees(/^1 pool/)
