@@ -10,11 +10,10 @@ import { connect } from '../../../src/client/client.ts'
 import type { ChangeList } from '../../../src/platform/history/api-types.ts'
 import { run } from '../../cli/harness.ts'
 import { CALM, startCluster, temporaryDirectory } from '../../cluster/harness.ts'
-import { longTest } from '../../tier.ts'
 
 t.setTimeout(300_000)
 
-longTest('files, tokens, certificates, keys and members have their authors', async t => {
+t.test('files, tokens, certificates, keys and members have their authors', async t => {
   const cluster = await startCluster(t, { peers: 'tls' }, { ...CALM, structure: { enabled: true } })
   const directory = temporaryDirectory(t)
   const first = await cluster.leader()
