@@ -12,6 +12,7 @@ import Database from 'better-sqlite3'
 import t, { type Test } from 'tap'
 import { Prng } from '../../../src/lib/prng.ts'
 import { KvStateMachine } from '../../../src/machine/kv/kv-state-machine.ts'
+import type { FileSnapshotView } from '../../../src/machine/sqlite/snapshots.ts'
 import { MachineDamaged } from '../../../src/machine/state-machine.ts'
 import { sized } from '../../tier.ts'
 import { drawSeed, IDENTITY, NONE } from '../entries.ts'
@@ -165,8 +166,9 @@ async function copyOpenDatabase(directory: string, checkpoint: Checkpoint): Prom
   const validStates = new Set([digestOfAllQueries(machine, FEW_KEYS)])
   const entries = fillingEntries(FEW_KEYS, 2)
   for (let from = 0; from < entries.length; from += 100) {
-    const view = await machine.snapshot() // commits
-    if (checkpoint !== 'limited by a reader') view.release()
+    const view = (await machine.snapshot()) as FileSnapshotView // commits
+    // `release` does not wait, and a view that is still closing limits the checkpoint.
+    if (checkpoint !== 'limited by a reader') await view.close()
     await machine.apply(entries.slice(from, from + 100), NONE)
     validStates.add(digestOfAllQueries(machine, FEW_KEYS))
     if (from % 200 === 0 && checkpoint !== 'none') await machine.checkpoint()
