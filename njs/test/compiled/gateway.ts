@@ -83,7 +83,10 @@ export class Gateway {
     const [old, logged] = [this.workers(), this.errorLog().length]
     signalProcess(gatewayPid(this.node), 'SIGHUP')
     await until('nginx has new workers', () => {
-      const refusal = /.*\[emerg\].*/.exec(this.errorLog().slice(logged))
+      // The compiler's `nginx -t` may hold a new port for a moment. nginx logs that, and tries again.
+      const refusal = /.*\[emerg\](?!.*Address already in use).*/.exec(
+        this.errorLog().slice(logged),
+      )
       if (refusal !== null) throw new Error(refusal[0])
       const workers = this.workers()
       return workers.length > 0 && !workers.some(pid => old.includes(pid))
