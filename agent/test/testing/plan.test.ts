@@ -1,6 +1,7 @@
 /** Tests which stages `scripts/test` chooses. A test file that no run chooses would guard nothing. */
 
 import { spawnSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
@@ -37,6 +38,14 @@ t.test('--long runs every test file, and the default tier all that are not liste
   const parts = ['power-cuts', 'ui/page', 'acme', 'package/debian', 'simulation/seeds']
   for (const part of [...parts, 'data of 1.0.0', 'data of 1.1.0', 'on the oldest nginx'])
     t.ok(short.join().includes(part), `the default tier has ${part}`)
+})
+
+t.test('a file with nothing but long tests is not in the default tier', async t => {
+  const isEmpty = (file: string) => {
+    const source = readFileSync(join(ROOT, file), 'utf8')
+    return /^longTest\(/m.test(source) && !/\bt\.test\(/.test(source)
+  }
+  t.strictSame(FILES.filter(file => !tiers.isIn(tiers.LONG_ONLY, file)).filter(isEmpty), [])
 })
 
 t.test('--only also finds files of the long tier', async t => {
