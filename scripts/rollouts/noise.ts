@@ -22,7 +22,7 @@ const EVENTS = {
 export class Noise {
   readonly #random: Prng
   readonly #rates: readonly number[]
-  /** by event and gateway, its last second */
+  /** the second at which a disturbance ends, by its kind and gateway */
   readonly #until = new Map<string, number>()
   #second = 0
 

@@ -19,7 +19,7 @@ export interface Contents {
   readonly hasNginxKeys: boolean
   /** what no backup has */
   readonly missing: readonly string[]
-  /** what is restored, but was meant for the old hosts */
+  /** warnings about restored rules that may not fit the new hosts */
   readonly notes: readonly string[]
 }
 

@@ -33,7 +33,7 @@ export interface Replayed {
   readonly keyFiles: readonly string[]
   /** `agent.json` of the member that has made the backup; null: the backup has none */
   readonly settings: RawSettings | null
-  /** why newer full backups could not be read */
+  /** one message for each newer full backup that was skipped because it cannot be read */
   readonly damaged: readonly string[]
   /** how the result differs from what was asked for */
   readonly warnings: readonly string[]

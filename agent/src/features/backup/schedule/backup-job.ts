@@ -16,7 +16,10 @@ const LOOK_MS = 60_000
 const RETRY_MS = 2_000
 /** A full backup costs much, so the pause after a failed one doubles up to this. */
 const FULL_RETRY_MS_MAX = 300_000
-/** A restore applies the log entry by entry. A full backup is made early once the log has this size, and twice that of the last. */
+/**
+ * A long log makes a restore slow. So the next full backup is made early once the shipped log is larger than this, and twice
+ * as large as the last full backup.
+ */
 const LOG_BYTES_MAX = 256 * 2 ** 20
 const TIMEOUT_MS = { request: 20_000, listing: 120_000, full: 300_000, prune: 1_800_000 }
 /** Uploads get more time by their size, for a link of 1 Mbit/s. */

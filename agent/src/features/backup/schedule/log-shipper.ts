@@ -11,7 +11,7 @@ export const SHIP_MS = 4_000
 const FILE_BYTES = 4 * 2 ** 20
 /** The agent does nothing else while it decodes so much. */
 const READ_BYTES = 128 * 1024
-/** So many entries that change nothing get a file after all. */
+/** Entries that a restore does not need are not shipped by themselves, until this many wait. */
 const IDLE_ENTRIES_MAX = 5_000
 
 export interface ShippedLog {

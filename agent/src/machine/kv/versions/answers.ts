@@ -40,7 +40,7 @@ export interface PastKeys {
   readonly rows: readonly (Content & { readonly key: Uint8Array })[]
 }
 
-/** What a rollback does with a key. `skip`: a session has locked it, or had then. */
+/** What a rollback does with a key. `skip`: it is locked by a session, now or in the version to restore. */
 export interface RollbackStep extends Pointer {
   readonly action: Action | 'skip'
 }
