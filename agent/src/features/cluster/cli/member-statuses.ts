@@ -1,0 +1,131 @@
+import { type Client, parseBody } from '../../../cli/client.ts'
+import { fetchAnswer, parseEndpoint } from '../../../cli/endpoint.ts'
+import { localAddress, sendAsNode } from '../../../cli/local-agent.ts'
+import type { Config } from '../../../config/config.ts'
+import type { AgentResponse } from '../../../platform/agent-client.ts'
+import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
+import type { Serving } from '../../../platform/traffic/problems.ts'
+import type { RolloutProblem } from '../../rollouts/commands.ts'
+import type { SecretsProblem } from '../../rotation/commands.ts'
+import type { OwnOpenings } from '../../secure/commands.ts'
+
+export interface Member {
+  readonly id: string
+  readonly role: string
+  readonly address: string
+  readonly raftBind: string
+  readonly gateway: string | null
+}
+
+/** What `status` shows of config sync. */
+export interface ConfigSyncState {
+  readonly state: string
+  readonly index: number | null
+  readonly tried: number | null
+}
+
+/** The fields of `GET /status` that commands use. */
+export interface Status {
+  readonly me: { readonly id: string }
+  readonly leader: { readonly id: string }
+  readonly role: string
+  readonly term: number
+  readonly commitIndex: number
+  readonly appliedIndex: number
+  readonly ready: boolean
+  readonly notReady: string
+  readonly stalenessMs: number | null
+  readonly version: string
+  readonly members: readonly Member[]
+  readonly links?: readonly { peer: string; refused: boolean; lastError: string }[]
+  /** state of config sync; null or missing if it is off */
+  readonly structure?: ConfigSyncState | null
+  /** missing before version 1.2 */
+  readonly rules?: GatewayReport | null
+  /** missing before version 1.2; empty through a gateway */
+  readonly openings?: Partial<OwnOpenings> | null
+  /** missing before version 1.2 */
+  readonly secrets?: { readonly problems: readonly SecretsProblem[] } | null
+  /** missing before version 1.2 */
+  readonly rollouts?: { readonly problems: readonly RolloutProblem[] } | null
+  /** missing before version 1.2 */
+  readonly backups?: { readonly problems: readonly SecretsProblem[] } | null
+  /** missing before version 1.2 */
+  readonly serving?: Serving | null
+}
+
+/** A member and its own status. */
+export interface MemberStatus {
+  readonly id: string
+  /** null: the member does not answer */
+  readonly status: Status | null
+}
+
+/** A member that does not answer in this time is shown as silent, ms. */
+const STATUS_MS = 1500
+
+/**
+ * Asks one endpoint for the members, and then each member for its own status.
+ * @param local a node on this host. If this user can read its key, no token is needed
+ */
+export async function fetchMemberStatuses(
+  client: Client,
+  local: Config | null = null,
+): Promise<{ readonly first: Status; readonly nodes: readonly MemberStatus[] }> {
+  const request = { method: 'GET', path: '/status', repeatable: true } as const
+  const first =
+    (local && (await fetchStatusAsNode(local))) ?? parseBody<Status>(await client.expect(request))
+  const ask = async (member: Member) =>
+    (local && (await fetchStatusAsNode(local, member.raftBind))) ?? fetchStatus(client, member)
+  const nodes = await Promise.all(
+    first.members.map(async member => ({
+      id: member.id,
+      status: member.id === first.me.id ? first : await ask(member),
+    })),
+  )
+  return { first, nodes }
+}
+
+/** Asks on the agents' encrypted port. Null without a response, or if this user cannot read the node's key. */
+export async function fetchStatusAsNode(
+  local: Config,
+  raftBind = localAddress(local.transport.listen),
+): Promise<Status | null> {
+  const answer = await askStatusAsNode(local, raftBind)
+  return answer?.status === 200 ? (JSON.parse(answer.body) as Status) : null
+}
+
+/** Whether the member at this Raft port is up to date, and says that this node is no member. */
+export async function isRemovedAt(local: Config, raftBind: string): Promise<boolean> {
+  const answer = await askStatusAsNode(local, raftBind)
+  if (answer?.status !== 200) return answer?.status === 403
+  const { ready, members } = JSON.parse(answer.body) as Status
+  return ready && members.every(({ id }) => id !== local.nodeId)
+}
+
+async function askStatusAsNode(
+  local: Config,
+  raftBind: string,
+): Promise<AgentResponse | undefined> {
+  const request = { method: 'GET', path: '/status', signal: AbortSignal.timeout(STATUS_MS) }
+  return sendAsNode(local)?.({ address: raftBind, raftBind }, request, '').catch(() => undefined)
+}
+
+/** Null if the member does not answer. Its `address` is plain HTTP, so a client that uses TLS asks through its endpoint. */
+async function fetchStatus(client: Client, { id, address, role }: Member): Promise<Status | null> {
+  const { token, endpoints } = client
+  if (address === '') return null
+  const usesTls = endpoints.some(
+    ({ secure, tls }) => secure && (token !== null || tls !== undefined),
+  )
+  // A read replica must not learn the token.
+  if (usesTls || (token !== null && role === 'edge'))
+    return client.get<Status>(`/v1/cluster/status?member=${id}`).catch(() => null)
+  try {
+    const request = { method: 'GET', path: '/status' } as const
+    const answer = await fetchAnswer(parseEndpoint(address, token), request, STATUS_MS)
+    return answer.status === 200 ? parseBody<Status>(answer) : null
+  } catch {
+    return null
+  }
+}

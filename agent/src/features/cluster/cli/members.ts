@@ -1,0 +1,146 @@
+/** The commands `members` and `leader`. */
+import { countOf, did, reportChange, stateBefore } from '../../../cli/changes.ts'
+import { jsonRequest, parseBody } from '../../../cli/client.ts'
+import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
+import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import type { Answer } from '../../../cli/endpoint.ts'
+import { parseHostPort } from '../../../os/sockets.ts'
+import { NODE_ID } from '../../../raft/types.ts'
+import type { Member } from './member-statuses.ts'
+
+interface Members {
+  /** null: there is none */
+  readonly leader: string | null
+  readonly members: readonly Member[]
+}
+
+const MEMBERS = '/v1/cluster/members'
+
+function fetchMembers({ client }: Context): Promise<Members> {
+  return client.get(MEMBERS)
+}
+
+export async function list(context: Context): Promise<void> {
+  const value = await fetchMembers(context)
+  printResult(context, value, membersTable(value.members))
+}
+
+export async function show(context: Context, id: string): Promise<void> {
+  const member = (await fetchMembers(context)).members.find(each => each.id === id)
+  if (member === undefined) throw failure(`there is no member ${id}; see "raft-nginx members"`)
+  printResult(context, member, membersTable([member]))
+}
+
+export async function showLeader(context: Context): Promise<void> {
+  const { leader } = await fetchMembers(context)
+  if (leader === null) throw new CommandError(EXIT.unsettled, 'there is no leader', null)
+  printResult(context, { leader }, leader)
+}
+
+export async function add(
+  context: Context,
+  id: string,
+  addr: string,
+  { replica = false }: { readonly replica?: boolean },
+): Promise<void> {
+  if (parseHostPort(addr) === null) {
+    const problem = addr.includes(':') ? 'must be host:port' : 'the port is missing'
+    throw usageError(`${addr}: ${problem}; give the raft_bind of ${id}, such as 10.0.0.4:8186`)
+  }
+  const before = (await stateBefore(context, fetchMembers))?.members ?? []
+  const role = replica ? 'as a read replica' : 'as a member that votes once it has all data'
+  const summary = before.some(member => member.id === id)
+    ? [`unchanged: ${id} is a member already`]
+    : [`${did(context, 'add')} ${id} (${addr}) ${role}`]
+  if (context.preview) {
+    checkNewMember(before, { id, raftBind: addr }, replica)
+    return reportChange(context, { summary })
+  }
+  const request = jsonRequest('POST', MEMBERS, { id, addr, ...(replica ? { voter: false } : {}) })
+  reportMembers(context, summary, await context.client.expect({ ...request, repeatable: true }))
+}
+
+/** Refuses what the leader would refuse. */
+function checkNewMember(
+  members: readonly Member[],
+  { id, raftBind }: Pick<Member, 'id' | 'raftBind'>,
+  isReplica: boolean,
+): void {
+  if (!NODE_ID.test(id))
+    throw failure(
+      `${JSON.stringify(id)} is not a node_id: use 1 to 64 letters, digits, dots, _ and -`,
+    )
+  const other =
+    members.find(member => member.id === id) ?? members.find(member => member.raftBind === raftBind)
+  if (other === undefined) return
+  if (other.id === id && other.raftBind === raftBind && (other.role === 'edge') === isReplica)
+    return
+  throw failure(
+    `${other.id} is a member already, with the address ${other.raftBind} and the role ${other.role}; first run: raft-nginx members remove ${other.id}`,
+  )
+}
+
+export async function remove(context: Context, id: string): Promise<void> {
+  // Asked before, because a removal that is repeated after a lost response finds no member any more.
+  const { members } = await fetchMembers(context)
+  const member = members.find(each => each.id === id)
+  const voters = members.filter(each => each.role === 'voter' && each !== member).length
+  const summary = member
+    ? [`${did(context, 'remove')} ${id} (${member.raftBind}), leaving ${countOf(voters, 'voter')}`]
+    : [`unchanged: ${id} is not a known member; check the name`]
+  if (context.preview) {
+    if (voters === 0)
+      throw failure(`${id} is the only voter: without it nothing could be committed`)
+    return reportChange(context, { summary })
+  }
+  const path = `${MEMBERS}/${encodeURIComponent(id)}`
+  reportMembers(
+    context,
+    summary,
+    await context.client.expect({ method: 'DELETE', path, repeatable: true }),
+  )
+}
+
+export async function transfer(context: Context, id: string | undefined): Promise<void> {
+  const before = await stateBefore(context, fetchMembers)
+  const from = before?.leader ? ` from ${before.leader}` : ''
+  const summaryOf = (leader: string): string[] =>
+    leader === before?.leader
+      ? [`unchanged: ${leader} is the leader already`]
+      : [`${did(context, 'move')} the leadership${from} to ${leader}`]
+  if (context.preview) {
+    const voters = (before?.members ?? [])
+      .filter(({ role }) => role === 'voter')
+      .map(voter => voter.id)
+    if (id !== undefined && !voters.includes(id)) throw failure(`${id} is not a voter`)
+    if (voters.length < 2) throw failure('the cluster has no other voter')
+    return reportChange(context, {
+      summary: summaryOf(id ?? 'the voter with the most complete log'),
+    })
+  }
+  const request = jsonRequest('POST', '/v1/cluster/leader', { id })
+  // Without an id, a repeated request would move the leadership once more.
+  const answer = await context.client.expect({ ...request, repeatable: id !== undefined })
+  const { leader } = parseBody<{ leader: string }>(answer)
+  reportChange(context, {
+    summary: summaryOf(leader),
+    json: { leader },
+    data: `${leader} is the leader now`,
+  })
+}
+
+function reportMembers(context: Context, summary: readonly string[], answer: Answer): void {
+  const json = parseBody<Members>(answer)
+  reportChange(context, { summary, json, data: membersTable(json.members) })
+}
+
+function membersTable(members: readonly Member[]): string {
+  const rows = members.map(({ id, role, address, raftBind, gateway }) => [
+    id,
+    role,
+    address === '' ? '-' : address,
+    raftBind,
+    gateway ?? '-',
+  ])
+  return formatTable([['node', 'role', 'http', 'raft', 'gateway'], ...rows])
+}

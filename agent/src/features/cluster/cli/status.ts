@@ -1,0 +1,90 @@
+/** The command `status`. */
+import { Client } from '../../../cli/client.ts'
+import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import { parseEndpoint } from '../../../cli/endpoint.ts'
+import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
+import { problemsOf, problemsText } from '../../secure/commands.ts'
+import { servingProblems } from '../../traffic/commands.ts'
+import {
+  type ConfigSyncState,
+  fetchMemberStatuses,
+  type MemberStatus,
+  type Status,
+} from './member-statuses.ts'
+import { rulesText } from './rules-text.ts'
+
+export async function status(
+  context: Context,
+  { config }: { readonly config?: string },
+): Promise<void> {
+  const local = config === undefined ? context.installed : requireConfig(config)
+  const { token, timeoutMs } = context.client
+  const endpoints =
+    local === null
+      ? context.client.endpoints
+      : [parseEndpoint(localAddress(local.server.listen), token)]
+  const { first, nodes } = await fetchMemberStatuses(new Client({ endpoints, timeoutMs }), local)
+  const leader = first.leader.id === '' ? null : first.leader.id
+  const rows = nodes.map(({ id, status }) =>
+    status === null
+      ? [id, 'silent']
+      : [
+          id,
+          status.role,
+          String(status.term),
+          String(status.commitIndex),
+          String(status.appliedIndex),
+          status.stalenessMs === null ? '-' : `${status.stalenessMs} ms`,
+          status.ready ? 'yes' : `no: ${status.notReady}`,
+          status.version,
+          configSyncText(status.structure),
+        ],
+  )
+  const columns = ['node', 'role', 'term', 'commit', 'applied', 'staleness', 'ready', 'version']
+  const hasConfigSync = nodes.some(({ status }) => status?.structure)
+  const header = [...columns, hasConfigSync ? 'config-sync' : '']
+  const title = `leader: ${leader ?? 'unknown'} (according to ${first.me.id}); ${votersText(first, nodes)}`
+  const openings = problemsOf(nodes.map(({ status }) => status?.openings))
+  const secrets = problemsOf(nodes.map(({ status }) => status?.secrets))
+  const backups = problemsOf(nodes.map(({ status }) => status?.backups))
+  const rollouts = problemsOf(nodes.map(({ status }) => status?.rollouts))
+  const serving = [...servingProblems(nodes), ...rollouts, ...backups]
+  const problems = [...openings, ...secrets, ...serving]
+  const lines = [
+    title,
+    formatTable([header, ...rows]),
+    ...refusalsText(nodes, leader),
+    ...rulesText(nodes),
+    ...problemsText(openings),
+    ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
+  ]
+  printResult(context, { asked: first.me.id, leader, nodes, problems }, lines.join('\n'))
+}
+
+/** A member that refuses the leader only says that it knows none. */
+function refusalsText(nodes: readonly MemberStatus[], leader: string | null): string[] {
+  const { links = [] } = nodes.find(({ id }) => id === leader)?.status ?? {}
+  return links
+    .filter(({ refused }) => refused)
+    .map(({ peer, lastError }) =>
+      `link from ${leader} to ${peer}: ${lastError}`.replace(/\p{Cc}+/gu, ' '),
+    )
+}
+
+/** Such as `3 voters, 2 ready`. */
+function votersText({ members }: Status, nodes: readonly MemberStatus[]): string {
+  const voters = members.filter(({ role }) => role === 'voter').map(({ id }) => id)
+  const ready = nodes.filter(({ id, status }) => voters.includes(id) && status?.ready)
+  return `${voters.length} ${voters.length === 1 ? 'voter' : 'voters'}, ${ready.length} ready`
+}
+
+/**
+ * Such as `ok 340`, or `rejected 341, running 340`. The numbers are log indexes of the configuration keys; empty if
+ * config sync is off.
+ */
+export function configSyncText(status: ConfigSyncState | null | undefined): string {
+  if (status === null || status === undefined) return ''
+  const { state, index, tried } = status
+  if (index === tried) return index === null ? state : `${state} ${index}`
+  return `${state} ${tried ?? '-'}, running ${index ?? 'none'}`
+}
