@@ -34,3 +34,6 @@ export function hasTokenWithoutRole(ledger: Pick<Ledger, 'get' | 'list'>, nowMs:
     joinRecords(ledger).some(([, it]) => it.role === 'any' && !it.revoked && it.expires > nowMs)
   )
 }
+
+/** Followed by the hash of a token's id. Tokens for edges have lines of their own, because edges are no members. */
+export const EDGE_TOKEN_PREFIX = 'join/edge-token/'

@@ -102,6 +102,13 @@ export class Records<Value> {
     return row && new Stored(id, row.value, row)
   }
 
+  /** Like `get`, for a caller that cannot wait. @param machine must answer synchronously */
+  getNow(machine: RecordReader, id = ''): Stored<Value> | null {
+    const answer = machine.query({ kind: 'get', key: this.#key(id) })
+    assert('kind' in answer && answer.kind === 'get', 'the state machine answers synchronously')
+    return answer.row && new Stored(id, answer.row.value, answer.row)
+  }
+
   /** As of one log index; null for a missing record. Does not push the keys of clients out of the row cache. */
   async getMany(
     node: RecordReader,
