@@ -29,12 +29,14 @@ import {
   type RawSettings,
   sourceOf,
 } from './overrides.ts'
-import { type Settings, settings } from './settings.ts'
+import { memberNodes, type Settings, settings } from './settings.ts'
+import { type TreeConfig, treeConfig } from './tree.ts'
 
 /** One entry of `nodes`; `address` (HTTP API) and `raftBind` (other agents) are `host:port`. */
 export interface NodeConfig {
   readonly id: NodeId
   readonly address: string
+  /** Empty on an edge. */
   readonly raftBind: string
   /** Base URL of the nginx of this node; null if it has none. */
   readonly gateway: string | null
@@ -96,6 +98,7 @@ export interface Config {
   readonly peersOpen: boolean
   /** all openings, or the basic ones, are closed until the ledger says which are */
   readonly secure: boolean | 'basic'
+  readonly tree: TreeConfig
   readonly server: {
     /** `host:port` on which to serve HTTP */
     readonly listen: string
@@ -218,7 +221,11 @@ const SLOW = { heartbeatAboveMs: 100, electionTimeoutMs: 1_000 }
 
 /** Validates each setting by itself, so that no error hides another, then those that depend on each other. */
 function check(raw: RawSettings): { valid: Partial<Settings>; faults: readonly Fault[] } {
-  const shape: Readonly<Record<string, z.ZodType>> = settings.shape
+  const { nodes, tree, election_timeout_ms: electionTimeout } = raw
+  const isEdge = isObject(tree) && 'voters' in tree
+  const shape: Readonly<Record<string, z.ZodType>> = isEdge
+    ? settings.shape
+    : { ...settings.shape, nodes: memberNodes }
   const found: Record<string, unknown> = {}
   const faults = Object.keys(raw)
     .filter(key => !Object.hasOwn(shape, key))
@@ -229,7 +236,6 @@ function check(raw: RawSettings): { valid: Partial<Settings>; faults: readonly F
     else faults.push(...result.error.issues.flatMap(issue => faultsOf(issue, [key])))
   }
   const valid = found as Partial<Settings>
-  const { nodes, election_timeout_ms: electionTimeout } = raw
   if (electionTimeout === undefined && (valid.heartbeat_interval_ms ?? 0) > SLOW.heartbeatAboveMs) {
     valid.election_timeout_ms = SLOW.electionTimeoutMs
   }
@@ -245,14 +251,14 @@ function toConfig(valid: Settings, file: string): Config {
   const nodes = valid.nodes.map(node => ({
     id: asNodeId(node.id),
     address: node.address,
-    raftBind: node.raft_bind,
+    raftBind: node.raft_bind ?? '',
     gateway: node.gateway?.replace(/\/+$/, '') ?? null,
   }))
   const own = nodes.find(node => valid.node_id === undefined || node.id === valid.node_id)
   assert(own !== undefined, 'a checked configuration lists its own node')
   const raftDir = resolve(directory, valid.raft_dir)
   const pathOrNull = (path?: string) => (path === undefined ? null : resolve(directory, path))
-  const { snapshot, log, transport, server, edge, structure, limits, tracing } = valid
+  const { snapshot, log, server, edge, structure, limits, tracing } = valid
   return {
     file,
     clusterName: valid.cluster_name,
@@ -280,8 +286,7 @@ function toConfig(valid: Settings, file: string): Config {
       trailingLogs: log.trailing_logs,
       level: log.level,
     },
-    transport: { listen: transport.address ?? own.raftBind, timeoutSec: transport.timeout_sec },
-    ...credentialFiles(valid, directory),
+    ...connections(valid, { directory, raftDir, raftBind: own.raftBind }),
     peersOpen: valid.peer_insecure ?? false,
     secure: valid.secure,
     server: {
@@ -308,6 +313,20 @@ function toConfig(valid: Settings, file: string): Config {
       valueBytesMax: limits.value_bytes_max,
       bodyBytesMax: limits.body_bytes_max,
     },
+  }
+}
+
+/** How this node and other agents connect. */
+function connections(
+  valid: Settings,
+  own: Record<'directory' | 'raftDir' | 'raftBind', string>,
+): Pick<Config, 'transport' | 'peers' | 'caKey' | 'tree'> {
+  const credentials = credentialFiles(valid, own.directory)
+  const listen = valid.transport.address ?? own.raftBind
+  return {
+    transport: { listen, timeoutSec: valid.transport.timeout_sec },
+    ...credentials,
+    tree: treeConfig(valid.tree, { ...own, raftListen: listen, caKey: credentials.caKey }),
   }
 }
 

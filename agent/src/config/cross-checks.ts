@@ -20,6 +20,7 @@ export function crossFaults(settings: Partial<Settings>, rawNodes: unknown): rea
     ...limitFaults(settings),
     ...siteFaults(settings),
     ...peerFaults(settings),
+    ...edgeFaults(settings),
   ]
 }
 
@@ -85,7 +86,7 @@ function unreachableAddressFaults({ nodes = [], join }: Partial<Settings>): read
   const faults: Fault[] = []
   for (const [at, node] of nodes.entries()) {
     for (const key of ['address', 'raft_bind'] as const) {
-      const host = parseHostPort(node[key])?.host ?? ''
+      const host = parseHostPort(node[key] ?? '')?.host ?? ''
       if (!['0.0.0.0', '::'].includes(host)) continue
       const listen = key === 'address' ? 'server.address' : 'transport.address'
       const problem = `must be an address that the other nodes can connect to, is ${show(node[key])}; to listen on all interfaces set ${listen}`
@@ -147,6 +148,28 @@ function peerFaults(settings: Partial<Settings>): readonly Fault[] {
   const path = address === undefined ? ['nodes', own, 'raft_bind'] : ['transport', 'address']
   const problem = `is ${show(listened)}, which other hosts can reach, and agents do not authenticate each other: set peer_tls (certificates, made by \`raft-nginx tls init\`) or peer_secret_file (a shared secret); on a network that only agents can reach, peer_insecure: true will do`
   return [{ path, problem }]
+}
+
+/** An edge is no member, so it has none of the settings by which members find and trust each other. */
+function edgeFaults(settings: Partial<Settings>): readonly Fault[] {
+  const { tree, nodes = [] } = settings
+  if (tree?.voters === undefined) {
+    const problem = 'is false, which only an edge can be told; this node is a member'
+    return tree?.writes === false ? [{ path: ['tree', 'writes'], problem }] : []
+  }
+  const problem = 'is for members, and tree.voters makes this node an edge: remove it'
+  const faults: Fault[] = (['join', 'peer_tls', 'peer_secret_file', 'peer_insecure'] as const)
+    .filter(key => settings[key])
+    .map(key => ({ path: [key], problem }))
+  if (nodes[0]?.raft_bind !== undefined) faults.push({ path: ['nodes', 0, 'raft_bind'], problem })
+  if (nodes.length > 1) faults.push({ path: ['nodes'], problem: 'must list only this edge' })
+  if (tree.listen !== undefined && tree.address === undefined) {
+    faults.push({
+      path: ['tree', 'listen'],
+      problem: 'needs tree.address, which other edges connect to',
+    })
+  }
+  return faults
 }
 
 /** Whether only this host can connect to `host`. A host name other than localhost could resolve to anything. */

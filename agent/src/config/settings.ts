@@ -9,6 +9,7 @@ import { z } from 'zod'
 import { AGENT_SOCKET_BYTES_MAX } from '../os/sockets.ts'
 import { LABELS } from './labels.ts'
 import { tracing, traffic } from './monitoring.ts'
+import { tree } from './tree.ts'
 import {
   baseUrl,
   flag,
@@ -23,15 +24,20 @@ import {
 const node = z.strictObject({
   id: nodeName.describe('Name of the node, unique in the cluster.'),
   address: remoteAddress.describe('host:port of its HTTP API, as other hosts reach it.'),
-  raft_bind: remoteAddress.describe(
-    'host:port on which its agent accepts the other agents, as they reach it.',
-  ),
+  raft_bind: remoteAddress
+    .optional()
+    .describe(
+      'host:port on which its agent accepts the other agents, as they reach it. Only an edge has none.',
+    ),
   gateway: baseUrl
     .optional()
     .describe(
       'Base URL of its nginx, as clients reach it, such as http://gw0.example. Default: the node has no gateway.',
     ),
 })
+
+/** `nodes` as a member must give them. */
+export const memberNodes = z.array(node.extend({ raft_bind: remoteAddress })).min(1)
 
 const snapshot = z.strictObject({
   enabled: flag
@@ -275,7 +281,7 @@ export const settings = z.strictObject({
     .array(node)
     .min(1)
     .describe(
-      'The voters of a new cluster, the same list on every node. Used only to form the cluster: later changes are made with `raft-nginx add` and `remove`. With join, this node alone is enough.',
+      'The voters of a new cluster, the same list on every node. Used only to form the cluster: later changes are made with `raft-nginx add` and `remove`. With join, this node alone is enough. An edge lists only itself.',
     ),
   join: z
     .array(remoteAddress)
@@ -373,6 +379,7 @@ export const settings = z.strictObject({
     .describe(
       'Start with all openings closed; "init --secure" sets it. "basic", which a plain "init" sets, closes the worst ones. Without effect once the cluster has stored that, or "raft-nginx secure" has run.',
     ),
+  tree: tree.prefault({}).describe('Edges: gateways that follow the log and are no members.'),
   server: server.prefault({}).describe('The HTTP API of this agent.'),
   edge: edge.prefault({}).describe('Reads that nginx answers from its own memory.'),
   rules: rules.prefault({}).describe('Rules as configuration of the nginx of this node.'),
