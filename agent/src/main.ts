@@ -40,6 +40,7 @@ import { journalHooks } from './os/journal.ts'
 import { operatorsFileOf } from './os/operators-file.ts'
 import type { NodeAddresses } from './peers/transport.ts'
 import { sendToOperatorPort, startJoining } from './platform/agent-client.ts'
+import { NO_TREE } from './platform/edges/tree.ts'
 import { Ledger } from './platform/ledger.ts'
 
 /** Long enough for another member to take over, which needs a few round trips. */
@@ -152,6 +153,7 @@ function coreOf(
       notify: (to, notice) => transport.notify(to, notice),
       onNotice: listener => transport.onNotice(listener),
     },
+    tree: NO_TREE,
     quarantine: quarantine.signal,
   }
 }

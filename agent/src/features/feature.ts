@@ -15,6 +15,7 @@ import type { LogReader } from '../node/node-options.ts'
 import type { Clock } from '../os/clock.ts'
 import type { TcpTransport } from '../peers/tcp-transport.ts'
 import type { SendToAgent } from '../platform/agent-client.ts'
+import type { Tree } from '../platform/edges/tree.ts'
 import type { Ledger } from '../platform/ledger.ts'
 import type { Metrics } from '../platform/metrics.ts'
 import type { Identity } from '../raft/types.ts'
@@ -43,6 +44,8 @@ export interface Agent {
     /** Reads the files of this agent's credentials again. @throws Error if they are invalid */
     readonly reloadCredentials: () => void
   }
+  /** The edges. */
+  readonly tree: Tree
   /** Aborted when this node is quarantined, because its data differs from that of the majority. */
   readonly quarantine: AbortSignal
   /** Aborted when the agent begins to stop. Background work ends then. */

@@ -10,6 +10,7 @@ import { KvStateMachine } from '../../src/machine/kv/kv-state-machine.ts'
 import { mountFeatures, startFeatures } from '../../src/main/features.ts'
 import { RaftNode } from '../../src/node/node.ts'
 import { SystemClock } from '../../src/os/clock.ts'
+import { NO_TREE } from '../../src/platform/edges/tree.ts'
 import { Ledger } from '../../src/platform/ledger.ts'
 import { asNodeId } from '../../src/raft/types.ts'
 import { uncompacted } from '../node/uncompacted.ts'
@@ -65,6 +66,7 @@ export async function realAgent(
         changes: stateMachine.changes,
       },
       peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
+      tree: NO_TREE,
       quarantine: new AbortController().signal,
     }),
   )

@@ -1,0 +1,111 @@
+/**
+ * The tree of edges, as features see it (`Agent.tree`). No feature sends a request to each edge: it sends one question down
+ * the tree, and each tier merges the answers.
+ *
+ *     const gather = tree.topic({ name: 'load', question, own, parse, merge })          // at start, on every host
+ *     const { value, silent } = await gather({ minutes: 5 }, 2_000)                     // on a member or on an edge
+ *
+ * Feeders see questions, answers and notices, and a stolen feeder can invent them. So a question must change nothing, an answer
+ * must hold no secret, and `parse` must bound what it accepts. For anything else a voter sends a request to one edge with
+ * `peers.send({ id: NAME, address: '' }, …)`, which is encrypted from end to end.
+ */
+
+/** A kind of question. Questions and answers travel as JSON. */
+export interface Topic<Question, Answer> {
+  /** On the wire: never change it. */
+  readonly name: string
+  /** Checks a question that has arrived. @throws if it is malformed */
+  question(json: unknown): Question
+  /**
+   * The answer of this edge; members give none. If it throws or takes longer than `withinMs`, the edge counts as silent.
+   * It may use that time to wait, for example until a change is in force.
+   */
+  own(question: Question, withinMs: number): Answer | Promise<Answer>
+  /**
+   * Checks what a child has sent for the edges `names`: itself and those below it.
+   * @throws if it is malformed or too much for them; they then count as silent
+   */
+  parse(json: unknown, names: readonly string[]): Answer
+  /** Makes one answer of two or more. The result is merged again at the next tier. */
+  merge(answers: readonly Answer[], question: Question): Answer
+}
+
+export interface Gathered<Answer> {
+  /** Null if no edge has answered. */
+  readonly value: Answer | null
+  /** The edges whose answers are in `value`, in order. */
+  readonly answered: readonly string[]
+  /** The other edges of the roster, in order. */
+  readonly silent: readonly string[]
+}
+
+/**
+ * Asks all edges. Resolves when all that are connected have answered, at the latest after `timeoutMs` (at most 30 s), and never
+ * rejects. Each tier keeps a round trip and 100 ms of that time for itself, so give it 2 s or more.
+ */
+export type Gather<Question, Answer> = (
+  question: Question,
+  timeoutMs: number,
+) => Promise<Gathered<Answer>>
+
+/** Where an edge hangs in the tree. */
+export interface Place {
+  readonly parent: string
+  /** The voter at the top of its branch. */
+  readonly root: string
+  /** 1: its parent is a voter. */
+  readonly depth: number
+  /** To its parent. */
+  readonly roundTripMs: number
+}
+
+/** Messages between neighbours in the tree. They are dropped while a link is down or congested, and nobody confirms them. */
+export interface Notices {
+  /** Does nothing on a member. */
+  toParent(notice: Uint8Array): void
+  toChild(name: string, notice: Uint8Array): void
+  toChildren(notice: Uint8Array): void
+}
+
+export interface NoticeListener {
+  fromParent?(notice: Uint8Array): void
+  /** @param feeds whether the roster lets this child have children, so that it may report for more than itself */
+  fromChild?(notice: Uint8Array, child: { readonly name: string; readonly feeds: boolean }): void
+}
+
+/** Longest notice, and longest question as JSON. */
+export const NOTICE_BYTES_MAX = 256 * 1024
+/** Longest answer as JSON, of an edge that has no children. */
+export const ANSWER_BYTES_MAX = 1024 * 1024
+/** The same for a feeder. */
+export const MERGED_BYTES_MAX = 8 * ANSWER_BYTES_MAX
+
+export interface Tree {
+  /** Whether this host is an edge. Otherwise it is a member. */
+  readonly isEdge: boolean
+  /** Whether the roster has an edge. */
+  hasEdges(): boolean
+  /** Null on a member, and on an edge that is not connected. */
+  parent(): string | null
+  /** The edges that this host feeds now. */
+  children(): readonly string[]
+  /** Lets this host answer and merge questions of a topic. A feeder that lacks the topic passes answers on unmerged. */
+  topic<Question, Answer>(topic: Topic<Question, Answer>): Gather<Question, Answer>
+  /** The edges that are connected now, by name. Only feeders are asked. */
+  places(timeoutMs: number): Promise<ReadonlyMap<string, Place>>
+  /** @param channel on the wire: never change it. One listener for each */
+  notices(channel: string, listener: NoticeListener): Notices
+}
+
+export const NOTHING_GATHERED: Gathered<never> = { value: null, answered: [], silent: [] }
+
+/** The tree of a cluster that cannot have edges. */
+export const NO_TREE: Tree = {
+  isEdge: false,
+  hasEdges: () => false,
+  parent: () => null,
+  children: () => [],
+  topic: () => async () => NOTHING_GATHERED,
+  places: async () => new Map(),
+  notices: () => ({ toParent: () => {}, toChild: () => {}, toChildren: () => {} }),
+}
