@@ -1,0 +1,66 @@
+/**
+ * How commands and the page say how far a change has come in a cluster with edges. Imports nothing, so that the page can use it.
+ *
+ *     in force on 997 of 1,000
+ *       edge-17, edge-204: not connected; …
+ *       edge-9: nginx's memory is full
+ */
+
+/** Gateways that lack a change for the same reason. */
+export interface Lack {
+  readonly nodes: readonly string[]
+  /** Further ones, whose names are not known here. */
+  readonly others?: number | undefined
+  readonly why: string
+}
+
+/** The reason for an edge that is not in the tree, or does not answer in time. */
+export const EDGE_IS_OFF = 'off, or cut off from the core; catches up when it is back'
+
+const NAMES_MAX = 5
+const REASONS_MAX = 8
+
+/** Such as `1,000`. */
+export function countText(count: number): string {
+  return count.toLocaleString('en-US')
+}
+
+/** Such as `a, b, c, d, e and 995 more`. @param others how many more there are than `names` has */
+export function namesText(names: readonly string[], others = 0, max = NAMES_MAX): string {
+  const more = Math.max(0, names.length - max) + others
+  return names.slice(0, max).join(', ') + (more > 0 ? ` and ${countText(more)} more` : '')
+}
+
+export function countLacking(lacks: readonly Lack[]): number {
+  return lacks.reduce((sum, { nodes, others = 0 }) => sum + nodes.length + others, 0)
+}
+
+/** One for each reason, in the order of their first appearance. */
+export function joinLacks(lacks: readonly Lack[]): Lack[] {
+  const byReason = new Map<string, { nodes: string[]; others: number; why: string }>()
+  for (const { nodes, others = 0, why } of lacks) {
+    const same = byReason.get(why) ?? { nodes: [], others: 0, why }
+    byReason.set(why, same)
+    same.nodes.push(...nodes)
+    same.others += others
+  }
+  return [...byReason.values()]
+}
+
+/** A line for each reason, up to a limit. A reason may come from an edge, so it loses its control characters. */
+export function reasonLines(lacks: readonly Lack[]): string[] {
+  const joined = joinLacks(lacks)
+  const rest = countLacking(joined.slice(REASONS_MAX))
+  const lines = joined
+    .slice(0, REASONS_MAX)
+    .map(({ nodes, others, why }) =>
+      `${namesText(nodes, others)}: ${why}`.replace(/\p{Cc}+/gu, ' '),
+    )
+  return rest === 0 ? lines : [...lines, `and ${countText(rest)} more; see "raft-nginx status"`]
+}
+
+/** @param total the gateways that the change concerns, members and edges */
+export function inForceLines(total: number, lacks: readonly Lack[]): string[] {
+  const title = `in force on ${countText(total - countLacking(lacks))} of ${countText(total)}`
+  return [title, ...reasonLines(lacks).map(line => `  ${line}`)]
+}
