@@ -30,6 +30,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The agent {{ $labels.instance }} does not answer"
+      - alert: RaftNginxNoSpareVoter
+        expr: max by (job) (raft_nginx_spare_voters) == 0 and max by (job) (raft_nginx_voters) > 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} survives no failure: see raft-nginx status"
       - alert: RaftNginxNotReady
         expr: raft_nginx_ready == 0
         for: 1m

@@ -61,6 +61,8 @@ export interface Config {
     readonly via: readonly string[]
     readonly voter: boolean
   } | null
+  /** the node is no gateway; its sockets for nginx are null */
+  readonly withoutNginx?: true
   readonly raftDir: string
   readonly inMemory: boolean
   readonly electionTimeoutMs: number
@@ -199,7 +201,22 @@ export function loadConfig({ file, text, env, overrides }: ConfigSources): Confi
     ...fromEnvironment.unknown.map(name => `${name}: ignored, since it is not a setting`),
     ...invisibleCharacters(merged).map(fault => line(fault, sourceOf(fault.path, given, file))),
   ]
-  return { kind: 'config', config: toConfig(valid as Settings, resolve(file)), warnings }
+  const config = toConfig(valid as Settings, resolve(file))
+  return { kind: 'config', config: valid.without_nginx ? withoutNginx(config) : config, warnings }
+}
+
+/** The units of a package name the sockets for nginx on every host. */
+function withoutNginx(config: Config): Config {
+  return {
+    ...config,
+    withoutNginx: true,
+    nodes: config.nodes.map(node =>
+      node.id === config.nodeId ? { ...node, gateway: null } : node,
+    ),
+    server: { ...config.server, socket: null },
+    traffic: { directory: null },
+    edge: { ...config.edge, socket: null },
+  }
 }
 
 /** Reads the file, then does the same as `loadConfig`. */

@@ -295,6 +295,11 @@ export const settings = z.strictObject({
     .describe(
       'With join: whether this node votes. false adds a read replica, which does not slow down writes.',
     ),
+  without_nginx: flag
+    .default(false)
+    .describe(
+      'This node only votes: it is no gateway, ignores the settings for nginx, and hands the leadership to a gateway.',
+    ),
   machine: machineName
     .default('sqlite-kv')
     .describe(

@@ -16,6 +16,7 @@ import {
   type MembershipChange,
   memberOf,
 } from '../raft/configuration.ts'
+import { WITHOUT_NGINX } from '../raft/ledger.ts'
 import type { State } from '../raft/state.ts'
 import type { Identity, NodeId } from '../raft/types.ts'
 import type { MemberAddress, MemberStatus } from './node-api.ts'
@@ -241,7 +242,9 @@ export class Membership {
     }
     this.#members = configuration.members.map(
       ({ id, role, incarnation, address, raftBind, gateway }) => {
-        return { id, address, raftBind, gateway, role, identified: incarnation !== '' }
+        const member = { id, address, raftBind, gateway, role, identified: incarnation !== '' }
+        const isMarked = configuration.ledger?.get(WITHOUT_NGINX + id) === incarnation
+        return isMarked ? { ...member, withoutNginx: true } : member
       },
     )
   }

@@ -90,6 +90,8 @@ export interface MemberStatus extends MemberAddress {
   readonly role: MemberRole
   /** The cluster has recorded the identity of its data directory. A learner becomes a voter only after that. */
   readonly identified: boolean
+  /** It is no gateway, by its setting `without_nginx`. Known also while it is down. */
+  readonly withoutNginx?: true
 }
 
 /** Result of the newest comparison of this node's state hash with those of the other members. */

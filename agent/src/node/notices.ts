@@ -16,4 +16,5 @@ export const NOTICE = {
   ruleZone: 12,
   voterKeys: 13,
   logShipped: 20,
+  withoutNginx: 40,
 } as const

@@ -46,6 +46,13 @@ export class MemberFailed extends Error {
   }
 }
 
+/** The members that are gateways, or may be: all but those with the setting `without_nginx`. */
+export function gatewaysAmong<Member extends Pick<MemberStatus, 'withoutNginx'>>(
+  members: readonly Member[],
+): Member[] {
+  return members.filter(({ withoutNginx }) => !withoutNginx)
+}
+
 /** Asks all members at the same time, so a silent one delays the result by `timeoutMs` at most. */
 export function askAll<Value>(
   members: Members,

@@ -1,6 +1,7 @@
 import { Fragment, type JSX } from 'preact'
 import type { Fleet, FleetMember, MemberState } from '../../src/features/fleet/fleet-types.ts'
 import { isWorthShowing } from '../../src/platform/rules/gateway-state.ts'
+import { type Tolerance, toleranceOf } from '../../src/platform/tolerance.ts'
 import type { Tone } from '../lib/condition.ts'
 import { fleetNow } from '../lib/connection.ts'
 import {
@@ -21,7 +22,7 @@ import { type Column, columnsFor, Table } from '../parts/table.tsx'
 import { Backups } from './backups.tsx'
 import { FIGURES } from './figures.ts'
 import { Groups } from './groups.tsx'
-import { AddMember, askToRemove, askToTransfer, spareVoters } from './member-actions.tsx'
+import { AddMember, askToRemove, askToTransfer } from './member-actions.tsx'
 import { Problems } from './problems.tsx'
 import { Traffic } from './traffic.tsx'
 
@@ -64,6 +65,7 @@ function Members(): JSX.Element | null {
         {caller.mayAddMembers && <Button onClick={() => ask(<AddMember />)}>Add member</Button>}
       </Heading>
       <Problems fleet={fleet} />
+      <ToleranceNotice fleet={fleet} />
       {!fleet.members.some(({ id }) => id === fleet.node) && (
         <Notice
           tone="warn"
@@ -92,11 +94,25 @@ function Members(): JSX.Element | null {
   )
 }
 
+function toleranceNow({ leader, members }: Pick<Fleet, 'leader' | 'members'>): Tolerance {
+  const voters = members.filter(({ membership }) => membership === 'voter')
+  return toleranceOf(voters, leader !== null)
+}
+
+function ToleranceNotice({ fleet }: { readonly fleet: Fleet }): JSX.Element | null {
+  const { text, remedy } = toleranceNow(fleet)
+  if (remedy === '') return null
+  return (
+    <Notice tone="warn" title={`The cluster ${text}`}>
+      <p>{remedy.split('"').map((part, at) => (at % 2 === 1 ? <code>{part}</code> : part))}</p>
+    </Notice>
+  )
+}
+
 export function summarize({ leader, members, now }: Fleet): string {
   const ready = `${members.filter(({ status }) => status?.ready).length} of ${plural(members.length, 'member')} ready`
   if (leader === null) return `Nobody leads · ${ready}`
-  const spare = spareVoters(members)
-  const reserve = spare > 0 ? `survives the loss of ${plural(spare, 'voter')}` : 'no voter to spare'
+  const reserve = toleranceNow({ leader, members }).text
   return `${leader.id} has led since ${formatTime(leader.since)} (${formatSpan(now - leader.since)}) · ${ready} · ${reserve}`
 }
 

@@ -1,7 +1,9 @@
 /** Changes of the cluster. Each may be repeated after any response. */
+
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import type { Fleet, FleetMember } from '../../src/features/fleet/fleet-types.ts'
+import { spareOf } from '../../src/platform/tolerance.ts'
 import { send } from '../lib/api.ts'
 import { commandLine, plural } from '../lib/format.ts'
 import { ask, Confirm, type Done } from '../parts/actions.tsx'
@@ -28,9 +30,9 @@ export function askToTransfer(id: string): void {
 }
 
 /** How many more voters may fail before writes stop; negative without a majority. */
-export function spareVoters(members: readonly FleetMember[]): number {
+function spareVoters(members: readonly FleetMember[]): number {
   const voters = members.filter(({ membership }) => membership === 'voter')
-  return voters.filter(({ status }) => status !== null).length - Math.floor(voters.length / 2) - 1
+  return spareOf(voters.length, voters.filter(({ status }) => status !== null).length)
 }
 
 export function askToRemove(

@@ -6,6 +6,7 @@ import type { NodeMetrics } from '../../node/metrics.ts'
 import type { NodeStatus } from '../../node/node-api.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { Metrics } from '../../platform/metrics.ts'
+import { spareOf } from '../../platform/tolerance.ts'
 
 /** `GET /metrics` in Prometheus' text format. The default metrics of the process come last. */
 export const getMetrics: Handler = async api => {
@@ -32,6 +33,7 @@ function registerMetrics(into: Metrics, api: Api): void {
   if (status !== null) {
     const metrics = api.node.metrics()
     registerStatus(into, status)
+    registerVoters(into, status)
     registerPeers(into, status, metrics)
     registerWork(into, status, metrics)
     registerSnapshots(into, status, metrics)
@@ -78,6 +80,18 @@ function registerStatus(into: Metrics, status: NodeStatus): void {
   if (stalenessMs === null) return
   const help = 'Time since this node last heard from a leader: its data can be this old.'
   into.gauge('staleness_seconds', help, stalenessMs / 1000)
+}
+
+function registerVoters(into: Metrics, { id, members, links }: NodeStatus): void {
+  const voters = members.filter(({ role }) => role === 'voter').map(voter => voter.id)
+  if (!voters.includes(id)) return
+  const reached = links.filter(({ peer, connected }) => connected && voters.includes(peer))
+  into.gauge('voters', 'Voters of the cluster known to this voter.', voters.length)
+  into.gauge(
+    'spare_voters',
+    'How many of the voters that this voter reaches may fail before writes stop; negative without a majority.',
+    spareOf(voters.length, reached.length + 1),
+  )
 }
 
 function registerPeers(into: Metrics, { links }: NodeStatus, { peers }: NodeMetrics): void {

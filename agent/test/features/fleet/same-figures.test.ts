@@ -19,6 +19,7 @@ const PANELS: readonly { title: string; targets: { expr: string }[] }[] = JSON.p
 
 /** Alerts whose subject has a view of its own on the page. */
 const NOT_OF_FLEET: readonly string[] = [
+  'RaftNginxNoSpareVoter',
   'RaftNginxSiteCertificateExpires',
   'RaftNginxSiteCertificateFails',
 ]

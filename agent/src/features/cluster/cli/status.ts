@@ -3,6 +3,7 @@ import { Client } from '../../../cli/client.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
+import { type Tolerance, toleranceOf } from '../../../platform/tolerance.ts'
 import { problemsOf, problemsText } from '../../secure/commands.ts'
 import { servingProblems } from '../../traffic/commands.ts'
 import {
@@ -43,7 +44,8 @@ export async function status(
   const columns = ['node', 'role', 'term', 'commit', 'applied', 'staleness', 'ready', 'version']
   const hasConfigSync = nodes.some(({ status }) => status?.structure)
   const header = [...columns, hasConfigSync ? 'config-sync' : '']
-  const title = `leader: ${leader ?? 'unknown'} (according to ${first.me.id}); ${votersText(first, nodes)}`
+  const tolerance = toleranceNow(first, nodes)
+  const title = `leader: ${leader ?? 'unknown'} (according to ${first.me.id}); ${votersText(first, nodes)}; ${tolerance.text}`
   const openings = problemsOf(nodes.map(({ status }) => status?.openings))
   const secrets = problemsOf(nodes.map(({ status }) => status?.secrets))
   const backups = problemsOf(nodes.map(({ status }) => status?.backups))
@@ -53,12 +55,15 @@ export async function status(
   const lines = [
     title,
     formatTable([header, ...rows]),
+    ...(tolerance.remedy === ''
+      ? []
+      : [`warning: the cluster ${tolerance.text}`, `  ${tolerance.remedy}`]),
     ...refusalsText(nodes, leader),
     ...rulesText(nodes),
     ...problemsText(openings),
     ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
   ]
-  printResult(context, { asked: first.me.id, leader, nodes, problems }, lines.join('\n'))
+  printResult(context, { asked: first.me.id, leader, nodes, tolerance, problems }, lines.join('\n'))
 }
 
 /** A member that refuses the leader only says that it knows none. */
@@ -69,6 +74,16 @@ function refusalsText(nodes: readonly MemberStatus[], leader: string | null): st
     .map(({ peer, lastError }) =>
       `link from ${leader} to ${peer}: ${lastError}`.replace(/\p{Cc}+/gu, ' '),
     )
+}
+
+function toleranceNow({ members }: Status, nodes: readonly MemberStatus[]): Tolerance {
+  const voters = nodes.filter(({ id }) =>
+    members.some(one => one.id === id && one.role === 'voter'),
+  )
+  return toleranceOf(
+    voters,
+    nodes.some(({ status }) => status?.leader.id),
+  )
 }
 
 /** Such as `3 voters, 2 ready`. */
