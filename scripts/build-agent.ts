@@ -42,6 +42,9 @@ const { outputFiles, metafile } = await build({
     js: "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);",
   },
   plugins: [onlyUsedPartsOfZod],
+  // V8 keeps the source in memory, at two bytes a character if a comment has one that is not ASCII. Names stay, for stack traces.
+  minifyWhitespace: true,
+  lineLimit: 200,
   legalComments: 'none',
   metafile: true,
   write: false,
