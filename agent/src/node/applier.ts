@@ -12,6 +12,10 @@ import type { FaultPointHook } from './fault-points.ts'
 import type { Stopwatch } from './metrics.ts'
 
 type Apply = Extract<Effect, { kind: 'apply' }>
+type AppliedMachine = Pick<
+  StateMachine<never, unknown>,
+  'apply' | 'applied' | 'hashContent' | 'checkpoint' | 'checkpointDue'
+>
 
 /**
  * Maximum number of entries in one transaction: enough to spread its cost, few enough not to block
@@ -52,8 +56,8 @@ export interface ApplierEvents {
 
 /** Passes committed entries to the state machine: in order, one batch at a time. */
 export class Applier {
-  readonly #log: LogStore
-  readonly #machine: StateMachine<never, unknown>
+  readonly #log: Pick<LogStore, 'read'>
+  readonly #machine: AppliedMachine
   readonly #events: ApplierEvents
   readonly #stopwatch: Stopwatch
   #skipped: ReadonlySet<number> = new Set()
@@ -65,8 +69,8 @@ export class Applier {
   #configuration: Uint8Array = new Uint8Array(0)
 
   constructor(
-    log: LogStore,
-    machine: StateMachine<never, unknown>,
+    log: Pick<LogStore, 'read'>,
+    machine: AppliedMachine,
     events: ApplierEvents,
     stopwatch: Stopwatch,
   ) {

@@ -240,13 +240,7 @@ export class Membership {
     for (const listener of this.#listeners) {
       setImmediate(() => this.#listeners.has(listener) && listener())
     }
-    this.#members = configuration.members.map(
-      ({ id, role, incarnation, address, raftBind, gateway }) => {
-        const member = { id, address, raftBind, gateway, role, identified: incarnation !== '' }
-        const isMarked = configuration.ledger?.get(WITHOUT_NGINX + id) === incarnation
-        return isMarked ? { ...member, withoutNginx: true } : member
-      },
-    )
+    this.#members = memberStatuses(configuration)
   }
 
   #updateTransport(): void {
@@ -338,4 +332,12 @@ function decodeVoterKeys(notice: Uint8Array): Map<string, NodeId> {
     voters.set(reader.ascii(), id)
   }
   return voters
+}
+
+export function memberStatuses(configuration: Configuration): MemberStatus[] {
+  return configuration.members.map(({ id, role, incarnation, address, raftBind, gateway }) => {
+    const member = { id, address, raftBind, gateway, role, identified: incarnation !== '' }
+    const isMarked = configuration.ledger?.get(WITHOUT_NGINX + id) === incarnation
+    return isMarked ? { ...member, withoutNginx: true } : member
+  })
 }

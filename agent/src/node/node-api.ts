@@ -100,6 +100,24 @@ export interface CheckStatus {
   readonly verdict: Verdict['kind']
 }
 
+/** How an edge hangs in the tree. */
+export interface EdgeStatus {
+  /** Null: nobody feeds it. */
+  readonly parent: string | null
+  /** 1: its parent is a voter. 0: it has no parent. */
+  readonly depth: number
+  /** The edges that it feeds. */
+  readonly children: number
+  /** Why it does not follow the log; null: it does. It serves what it has in every case. */
+  readonly problem: {
+    readonly kind: string
+    /** For the operator. */
+    readonly message: string
+    /** Unix ms */
+    readonly since: number
+  } | null
+}
+
 /** State of a node and its view of the cluster at one moment. */
 export interface NodeStatus {
   readonly id: NodeId
@@ -137,6 +155,8 @@ export interface NodeStatus {
   readonly needsSnapshot: boolean
   /** Newest comparison with the other members; null: none since the start. */
   readonly check: CheckStatus | null
+  /** Only on an edge. It is none of the `members`, its role is `follower`, and it has no `links`. */
+  readonly edge?: EdgeStatus
   /** Connections to the other members. */
   readonly links: readonly {
     readonly peer: NodeId
