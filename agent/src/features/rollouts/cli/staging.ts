@@ -89,6 +89,8 @@ export function stagedWrites(
   const staging = stagingOf(options)
   const header = staging && { [STAGING_HEADER]: encodeURIComponent(JSON.stringify(staging)) }
   const { preview } = options
+  if (preview && staging?.staged && !output.json)
+    output.stderr.write('without --preview, the change would go out in stages\n')
   let isChecked = false
   return async (client, request, send) => {
     const follower = { ...output, client }
