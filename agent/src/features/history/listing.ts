@@ -86,7 +86,8 @@ async function matching(
   const hasKind = (name: string): boolean => name === (kind ?? name)
   if (!kindsOf(change).some(hasKind)) return null
   if (id !== undefined) {
-    const isNamed = (object: { id: string }): boolean => object.id === id
+    // Host names and addresses are stored in lower case.
+    const isNamed = (object: { id: string }): boolean => [id, id.toLowerCase()].includes(object.id)
     if (totalOf(change.counts) === change.objects.length && !change.objects.some(isNamed))
       return null
     const filter = { kind: hasKind, object: isNamed }
