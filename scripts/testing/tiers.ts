@@ -46,6 +46,7 @@ export const LONG_ONLY: readonly string[] = [
   'full-disk.process.ts',
   'guards/overwrite.test.ts',
   'history/history.test.ts',
+  'history/mixed-releases.process.ts',
   'history/other-kinds.process.ts',
   'history/undo.process.ts',
   'hop.process.ts',

@@ -1,6 +1,7 @@
 import type { Proof } from '../node/node-api.ts'
 import type { AgentResponse } from '../platform/agent-client.ts'
 import { STAGING_HEADER } from '../platform/rollouts/api-types.ts'
+import { LEDGER_LEVEL } from '../raft/ledger.ts'
 import { isTrustedReplica } from './agent-rights.ts'
 import type { Api, Exchange } from './exchange.ts'
 import { originHeaders } from './origin.ts'
@@ -25,6 +26,9 @@ const VALUE_REPLY_HEADERS = [...FORWARDED_REPLY_HEADERS, 'ETag', 'X-Raft-Index']
 
 /** What versions 1.0 and later say about a path that they do not know. */
 const NO_ROUTE = /there is no such resource|no route has this path/
+/** What version 1.1 says about a site or a group. */
+const NO_KIND = /is no kind of rule/
+const NEWER_KINDS = 'Newer kinds need version 1.2 on all members'
 /** Status and code are the leader's: by them, `config-sync push` knows that it has to write plain keys. */
 const OLDER_LEADER = refuse(
   404,
@@ -47,6 +51,14 @@ export async function leaderReply(
   if (role === 'leader' || leader === null) return null
   const reply = await forwardToLeader(api, exchange, body)
   if (reply === null) return outcomeReply({ kind: 'not-leader', leader }, node)
+  if (
+    reply.status === 400 &&
+    node.featureLevel < LEDGER_LEVEL &&
+    NO_KIND.test(String(reply.body))
+  ) {
+    const { code, detail } = JSON.parse(String(reply.body)) as Pick<Refusal, 'code' | 'detail'>
+    return refuse(400, code, `${detail}. ${NEWER_KINDS}`)
+  }
   const isUnknown = reply.status === 404 && NO_ROUTE.test(String(reply.body))
   return isUnknown ? ifLeaderIsOlder : reply
 }
