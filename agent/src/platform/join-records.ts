@@ -1,17 +1,18 @@
 /** What the ledger says about join tokens. `features/enrolment/admission.ts` writes it. Names and values are stored data. */
 import { UPGRADED_AT } from '../raft/ledger.ts'
 import type { Ledger } from './ledger.ts'
+import type { Labels } from './rules/groups.ts'
 
 /** Followed by the hash of a token's id. */
 export const JOIN_TOKEN_PREFIX = 'join/token/'
 
-/** `any`: the host chooses. */
-export const JOIN_ROLES = ['voter', 'replica', 'any'] as const
+/** `any`: the host chooses between voter and replica. A token holds the position of its role in this list. */
+export const JOIN_ROLES = ['voter', 'replica', 'any', 'edge'] as const
 export type JoinRole = (typeof JOIN_ROLES)[number]
 
 export interface JoinRecord {
   readonly role: JoinRole
-  /** null: any number */
+  /** null: any number. Edges are counted elsewhere where the state machine allows it: see `edge-admission.ts` */
   readonly usesLeft: number | null
   /** Unix ms */
   readonly expires: number
@@ -20,6 +21,8 @@ export interface JoinRecord {
   readonly madeBy: string
   /** the last hosts that joined with this token, each with the fingerprint of its key */
   readonly joined: readonly { readonly node: string; readonly key: string }[]
+  /** of the edges that join with it */
+  readonly labels?: Labels | undefined
 }
 
 /** By the hash of the token's id. Some may have expired. */
@@ -34,6 +37,3 @@ export function hasTokenWithoutRole(ledger: Pick<Ledger, 'get' | 'list'>, nowMs:
     joinRecords(ledger).some(([, it]) => it.role === 'any' && !it.revoked && it.expires > nowMs)
   )
 }
-
-/** Followed by the hash of a token's id. Tokens for edges have lines of their own, because edges are no members. */
-export const EDGE_TOKEN_PREFIX = 'join/edge-token/'

@@ -17,9 +17,10 @@ import type { ConfiguredMachine } from '../../machine/registry.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
-import { EDGE_TOKEN_PREFIX } from '../join-records.ts'
+import { joinRecords } from '../join-records.ts'
 import type { Ledger } from '../ledger.ts'
-import { cachedUntilChange, Records } from '../records.ts'
+import { cachedUntilChange, Records, type Stored } from '../records.ts'
+import { RESTORED } from '../restored.ts'
 import { type VoterFeed, voterFeedsIn } from './voter-feeds.ts'
 
 export const EDGES_MAX = 10_000
@@ -32,7 +33,7 @@ export interface Edge {
   readonly key: string
   /** `host:port`, at which other edges connect; null: it feeds nobody, and opens no port */
   readonly address: string | null
-  /** the id of its join token, as `join-token list` shows it */
+  /** the id of its join token, as `join-token list` shows it; empty if an operator has added it */
   readonly token: string
   /** Unix ms */
   readonly joinedAt: number
@@ -76,7 +77,7 @@ export class Roster {
       machine.kind === 'keys'
         ? cachedUntilChange(machine.changes, () => {
             const stored = HEAD.getNow(machine.machine)
-            return { ...(stored?.json() ?? NO_HEAD), index: stored?.index ?? 0 }
+            return { ...(this.#own(stored) ?? NO_HEAD), index: stored?.index ?? 0 }
           })
         : () => ({ ...NO_HEAD, size: ledger.list(EDGE_LINE_PREFIX).size, index: 0 })
   }
@@ -87,12 +88,13 @@ export class Roster {
 
   /** The cluster has an edge, or a join token for edges. Only then do voters open their feed port. */
   get isInUse(): boolean {
-    return this.size > 0 || this.#ledger.list(EDGE_TOKEN_PREFIX).size > 0
+    if (this.size > 0) return true
+    return joinRecords(this.#ledger).some(([, { role, revoked }]) => role === 'edge' && !revoked)
   }
 
   get(name: string): Edge | null {
     const machine = this.#machine
-    if (machine.kind === 'keys') return EDGES.getNow(machine.machine, name)?.json() ?? null
+    if (machine.kind === 'keys') return this.#own(EDGES.getNow(machine.machine, name))
     return JSON.parse(this.#ledger.get(EDGE_LINE_PREFIX + name) ?? 'null')
   }
 
@@ -108,7 +110,10 @@ export class Roster {
     const edges =
       names && this.#all
         ? this.#all.edges
-        : new Map(EDGES.allNow(machine.machine).map(stored => [stored.id, stored.json()]))
+        : new Map(
+ EDGES.allNow(machine.machine)
+.flatMap(stored => this.#own(stored) ?? [])
+.map(edge => [edge.name, edge]))
     for (const name of names ?? []) {
       const edge = this.get(name)
       if (edge === null) edges.delete(name)
@@ -183,6 +188,12 @@ export class Roster {
       value: edge && JSON.stringify(edge),
       ifValue: this.#ledger.get(EDGE_LINE_PREFIX + name),
     }))
+  }
+
+  /** A restored cluster has no edges: one that was removed after the backup would be back otherwise. */
+  #own<Value>(stored: Stored<Value> | null): Value | null {
+    const firstIndex = Number(this.#ledger.get(RESTORED) ?? 0)
+    return stored === null || stored.index < firstIndex ? null : stored.json()
   }
 }
 
