@@ -11,6 +11,7 @@ import { addClusterCommands } from '../features/cluster/commands.ts'
 import { addCompileCommand, addCompilerCommand } from '../features/compiler/commands.ts'
 import { addConfigSyncCommands } from '../features/config-sync/commands.ts'
 import { addContextCommands } from '../features/contexts/commands.ts'
+import { addEdgeCommands } from '../features/edges/commands.ts'
 import { addEnrolCommands, addTlsCommands } from '../features/enrolment/commands.ts'
 import { addExplainCommand } from '../features/explain/commands.ts'
 import { addHistoryCommands } from '../features/history/commands.ts'
@@ -61,6 +62,7 @@ export function addCommands(program: Command, services: Services): void {
   program.commandsGroup('Cluster:')
   addEnrolCommands(program)
   addClusterCommands(program)
+  addEdgeCommands(program)
   addTopCommand(program)
   addVerifyCommand(addScheduleCommands(program))
   addBackupCommands(program)

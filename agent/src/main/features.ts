@@ -14,6 +14,7 @@ import {
 } from '../features/config-sync/feature.ts'
 import { CONSUL } from '../features/consul/feature.ts'
 import { EDGE_READS } from '../features/edge-reads/feature.ts'
+import { EDGES } from '../features/edges/feature.ts'
 import { ENROLMENT, JOIN_TOKENS } from '../features/enrolment/feature.ts'
 import { EXPLAIN } from '../features/explain/feature.ts'
 import { type Agent, type Feature, mount } from '../features/feature.ts'
@@ -43,6 +44,7 @@ const FEATURES = {
   keyVersions: KEY_VERSIONS,
   consul: CONSUL,
   cluster: CLUSTER,
+  edges: EDGES,
   fleet: FLEET,
   traffic: TRAFFIC,
   backup: BACKUP,
@@ -120,9 +122,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     }),
     ...upkeep,
     consul: null,
-    cluster: await start(CLUSTER, undefined),
-    enrolment: await start(ENROLMENT, undefined),
-    joinTokens: await start(JOIN_TOKENS, rules),
+    ...(await startMembership(agent, rules)),
     tracing: await start(TRACING, undefined),
     ...{ certificates, compiler, pools },
     fleet: FLEET.start(agent, {
@@ -142,6 +142,18 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
 function starterOf(agent: Agent) {
   return async <Service, Needs>(feature: Feature<Service, Needs>, needs: Needs) =>
     (await feature.start?.(agent, needs)) ?? null
+}
+
+/** The features that say which hosts belong to the cluster. */
+async function startMembership(agent: Agent, rules: Required<Services>['rules']) {
+  const start = starterOf(agent)
+  const edges = EDGES.start(agent, rules)
+  return {
+    edges,
+    cluster: await start(CLUSTER, edges.registry.roster),
+    enrolment: await start(ENROLMENT, edges.registry),
+    joinTokens: await start(JOIN_TOKENS, { rules, edges: edges.registry }),
+  }
 }
 
 /** The features that guard the cluster's secrets and data. */

@@ -17,4 +17,5 @@ export const NOTICE = {
   voterKeys: 13,
   logShipped: 20,
   withoutNginx: 40,
+  feedKey: 21,
 } as const

@@ -47,9 +47,9 @@ function addMemberChanges(parent: Command, group?: string): void {
     .writes(add)
   command(
     'remove',
-    'remove a node from the cluster. Its agent keeps running: stop it yourself. Succeeds if it is not a member',
+    'remove a member or an edge from the cluster. Its agent keeps running: stop it yourself. Succeeds if it is neither',
   )
-    .argument('<id>', 'node_id, as in "members"')
+    .argument('<id>', 'node_id, as in "members" or "edges"')
     .examples('raft-nginx members remove node3')
     .writes(remove)
 }

@@ -16,6 +16,7 @@ import { noteMemberChange } from '../../platform/history/members.ts'
 import { isClosed } from '../../platform/openings.ts'
 import { planChange } from '../../raft/configuration.ts'
 import { asNodeId, NODE_ID, type NodeId } from '../../raft/types.ts'
+import { checkName, type Names } from './edge-names.ts'
 import { type Moment, returnEdits, selfJoinProblem } from './self-join.ts'
 
 const MEMBERS = '/v1/cluster/members'
@@ -101,8 +102,8 @@ const ADD = {
     expected:
       'the body must be {"id": "<name>", "addr": "<host:port of its Raft port>"}; add "voter": false for a node that never votes',
   },
-  handle: (_none: unknown, request: Request<NewMember>) =>
-    change(request, additionOf(request.body)),
+  handle: (edges: Names | null, request: Request<NewMember>) =>
+    checkName(edges, request.body) ?? change(request, additionOf(request.body)),
 } as const
 
 const MEMBER_CONNECTED = refuse(
@@ -112,7 +113,7 @@ const MEMBER_CONNECTED = refuse(
 )
 const NO_MEMBER = refuse(404, 'NOT_FOUND', 'the member ID in the path is not valid')
 
-export const MEMBER_ROUTES: readonly RouteOf<unknown>[] = [
+export const MEMBER_ROUTES: readonly RouteOf<Names>[] = [
   route(`GET ${MEMBERS}`, {
     ...FOR_MONITORS,
     permission: 'viewer',
@@ -155,7 +156,7 @@ export const MEMBER_ROUTES: readonly RouteOf<unknown>[] = [
       { name: 'a node', body: { id: 'node4', addr: '127.0.0.1:8586', voter: false }, status: 200 },
       { name: 'an unknown field', body: { id: 'a', addr: 'h:1', port: 1 }, status: 400 },
     ],
-    handle: (_none, request) => join(request),
+    handle: (edges, request) => checkName(edges, request.body) ?? join(request),
   }),
   // A node sends `?incarnation=` about itself after its data directory was damaged, before it joins again with an empty one.
   route(`DELETE ${MEMBERS}/{id}`, {

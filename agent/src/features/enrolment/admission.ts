@@ -13,7 +13,12 @@ import {
   revocationEdit,
   revocationsIn,
 } from '../../peers/member-keys.ts'
-import { JOIN_TOKEN_PREFIX, type JoinRecord, joinRecords } from '../../platform/join-records.ts'
+import {
+  JOIN_TOKEN_PREFIX,
+  type JoinRecord,
+  type JoinRole,
+  joinRecords,
+} from '../../platform/join-records.ts'
 import type { Ledger } from '../../platform/ledger.ts'
 import { isClosed } from '../../platform/openings.ts'
 import { type LedgerEdit, UPGRADED_AT } from '../../raft/ledger.ts'
@@ -23,6 +28,7 @@ import type { AdmissionRequest, TokenEntry, TokenFacts, TokenList } from './mess
 import { EnrolmentRefused } from './registrar.ts'
 
 export const WITHOUT_ROLE = 'join-tokens-without-role'
+const HOSTS = { voter: 'a voter', replica: 'a replica', any: 'members', edge: 'an edge' }
 const TOKENS_MAX = 256
 const JOINED_MAX = 100
 /** The clock of the voter that makes a token may be ahead of the leader's by this. */
@@ -32,10 +38,19 @@ export interface ClusterState {
   readonly members: readonly Pick<MemberStatus, 'id' | 'role' | 'raftBind' | 'identified'>[]
   readonly ledger: Pick<Ledger, 'get' | 'list'>
   readonly nowMs: number
+  /** Default: there are no edges. */
+  readonly isEdge?: (name: string) => boolean
 }
 
-export function tokenRefusal(problem: string, voter: boolean): EnrolmentRefused {
-  const command = `sudo raft-nginx join-token ${voter ? '--voter' : '--replica'}`
+/** What a host asks to become. */
+export type WantedRole = Exclude<JoinRole, 'any'>
+
+export function wantedRole({ voter }: { readonly voter: boolean }): WantedRole {
+  return voter ? 'voter' : 'replica'
+}
+
+export function tokenRefusal(problem: string, wanted: WantedRole): EnrolmentRefused {
+  const command = `sudo raft-nginx join-token --${wanted}`
   const advice = `For a new one, run on a voter: ${command}`
   return new EnrolmentRefused('BAD_JOIN_TOKEN', `the join token ${problem}. ${advice}`)
 }
@@ -48,8 +63,8 @@ export function planAdmission(
   request: AdmissionRequest,
 ): { readonly node: NodeId; readonly change: MembershipChange | null } {
   const { token, step, raftBind, voter, key } = request
-  const record = validRecord(state, request)
-  const node = chooseName(request, state.members)
+  const record = validRecord(state, token, wantedRole(request))
+  const node = chooseName(request, state.members, state.isEdge)
   // `chooseName` gives the name of a member only if that has never connected. This token may have paid for it.
   const keys = state.members.some(({ id }) => id === node) ? keysOf(state.ledger, node) : []
   const earlier = record.joined.find(each => each.node === node && keys.includes(each.key))
@@ -62,7 +77,8 @@ export function planAdmission(
     if (earlier?.key !== key) return { node, change: null }
     return { node, change: { kind: 'remove', id: node, ledger: [withUses(1, others)] } }
   }
-  if (earlier === undefined && record.usesLeft === 0) throw tokenRefusal('is used up', voter)
+  if (earlier === undefined && record.usesLeft === 0)
+    throw tokenRefusal('is used up', wantedRole(request))
   if (step === 'check') return { node, change: null }
   const use = withUses(earlier === undefined ? -1 : 0, [...others, { node, key }])
   const ledger = [use, ...onlyKeyEdits(state, node, key)]
@@ -81,20 +97,25 @@ function onlyKeyEdits({ ledger }: ClusterState, node: NodeId, key: string): Ledg
   return [...keyEdits(ledger, node, [key]), ...revoking]
 }
 
-function validRecord(state: ClusterState, { token, voter }: AdmissionRequest): JoinRecord {
+/** @throws EnrolmentRefused */
+export function validRecord(
+  state: ClusterState,
+  token: TokenFacts,
+  wanted: WantedRole,
+): JoinRecord {
   const record = recordOf(state, token.hash) ?? unlistedRecord(state, token)
-  if (record === null) throw tokenRefusal(NOT_LISTED, voter)
-  const problem = problemOf(state, record, voter)
-  if (problem !== null) throw tokenRefusal(problem, voter)
+  if (record === null) throw tokenRefusal(NOT_LISTED, wanted)
+  const problem = problemOf(state, record, wanted)
+  if (problem !== null) throw tokenRefusal(problem, wanted)
   return record
 }
 
-function problemOf(state: ClusterState, record: JoinRecord, voter: boolean): string | null {
+function problemOf(state: ClusterState, record: JoinRecord, wanted: WantedRole): string | null {
   const { role, expires } = record
   if (expires <= state.nowMs) return `expired at ${new Date(expires).toISOString()}`
   if (isRevoked(state, record)) return 'was revoked'
-  if (role === 'any' || (role === 'voter') === voter) return null
-  return `is for a ${role}, so this host cannot join as a ${voter ? 'voter' : 'replica'}`
+  if (role === wanted || (role === 'any' && wanted !== 'edge')) return null
+  return `is for ${HOSTS[role]}, so this host cannot join as ${HOSTS[wanted]}`
 }
 
 /** A token of release 1.1.0. Its proof needs the CA's key, and it is recorded when it is first used. */
@@ -120,6 +141,7 @@ function isRevoked({ members, ledger }: ClusterState, record: JoinRecord): boole
 export function chooseName(
   { names, raftBind, voter }: Pick<AdmissionRequest, 'names' | 'raftBind' | 'voter'>,
   members: ClusterState['members'],
+  isEdge: ClusterState['isEdge'] = () => false,
 ): NodeId {
   const taken = (problem: string, id: string) =>
     new EnrolmentRefused(
@@ -132,19 +154,20 @@ export function chooseName(
     if (!identified && role === (voter ? 'learner' : 'edge') && names.includes(id)) return id
     throw taken(`${raftBind} is the address of the member ${id}`, id)
   }
-  const free = names.find(name => members.every(({ id }) => id !== name))
+  const free = names.find(name => !isEdge(name) && members.every(({ id }) => id !== name))
   if (free !== undefined) return asNodeId(free)
   const [name = ''] = names
-  throw taken(`${name} is the name of a member: choose another one with --node`, name)
+  const holder = isEdge(name) ? 'an edge' : 'a member'
+  throw taken(`${name} is the name of ${holder}: choose another one with --node`, name)
 }
 
 /** Repeating an entry changes nothing: it brings back neither a use nor a revoked token. @throws EnrolmentRefused */
 export function planEntry(state: ClusterState, entry: TokenEntry, madeBy: string): LedgerEdit[] {
-  const { role, uses, expires, revoked } = entry
+  const { role, uses, expires, revoked, labels } = entry
   const known = recordOf(state, entry.hash)
   if (known !== null) return revoked ? [recordEdit(state, entry.hash, { ...known, revoked })] : []
   if (!revoked) checkNewToken(state, entry)
-  const record = { role, usesLeft: uses, expires, revoked, madeBy, joined: [] }
+  const record = { role, usesLeft: uses, expires, revoked, madeBy, joined: [], labels }
   return [recordEdit(state, entry.hash, record)]
 }
 
@@ -153,7 +176,7 @@ function checkNewToken(state: ClusterState, { role, expires }: TokenEntry): void
   if (role === 'any' && isClosed(ledger, WITHOUT_ROLE)) {
     throw new EnrolmentRefused(
       'ROLE_REQUIRED',
-      'this cluster takes no join tokens without a role: add --voter or --replica',
+      'this cluster takes no join tokens without a role: add --voter, --replica or --edge',
     )
   }
   if (expires <= nowMs || expires > nowMs + TOKEN_TTL_MS_MAX + CLOCK_AHEAD_MS) {
@@ -200,7 +223,11 @@ function recordOf({ ledger }: ClusterState, hash: string): JoinRecord | null {
   return JSON.parse(ledger.get(JOIN_TOKEN_PREFIX + hash) ?? 'null')
 }
 
-function recordEdit({ ledger }: ClusterState, hash: string, record: JoinRecord | null): LedgerEdit {
+export function recordEdit(
+  { ledger }: ClusterState,
+  hash: string,
+  record: JoinRecord | null,
+): LedgerEdit {
   const name = JOIN_TOKEN_PREFIX + hash
   return { name, value: record && JSON.stringify(record), ifValue: ledger.get(name) }
 }

@@ -3,8 +3,10 @@
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { route } from '../../http/route.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
+import type { EdgeRegistry } from '../edges/feature.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
+import { EdgeReception, edgeApplicationIn } from './edge-reception.ts'
 import { CA_KEY_PATH, ENROLMENT_PATH, pemReply, provenMessage, RENEWAL_PATH } from './messages.ts'
 import { Reception } from './reception.ts'
 import { EnrolmentRefused, Registrar } from './registrar.ts'
@@ -19,6 +21,12 @@ export { operatorCertificateOf } from './operator-certificate.ts'
 export interface Enrolment {
   readonly registrar: Registrar
   readonly reception: Reception
+  readonly edgeReception: EdgeReception
+}
+
+export interface Needs {
+  readonly rules: RuleBook | null
+  readonly edges: EdgeRegistry
 }
 
 /** How often waiting tokens are recorded, and expired ones deleted. */
@@ -44,7 +52,7 @@ const VALID = 'The proof is valid.'
 const PEM = { description: VALID, schema: pemReply.strict() }
 
 /** Issues certificates, and keeps that of this agent valid. Off without the setting `peer_tls.ca_key`. */
-export const ENROLMENT: Feature<Enrolment> = {
+export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
   routes: [
     route(`POST ${ENROLMENT_PATH}`, {
       ...PROVEN,
@@ -52,7 +60,10 @@ export const ENROLMENT: Feature<Enrolment> = {
       summary:
         'For `raft-nginx join`: add a host that has a join token, and issue its certificate.',
       reply: { description: VALID, schema: provenMessage },
-      handle: ({ reception }, { body }) => reception.enrol(body),
+      handle: ({ reception, edgeReception }, { body, incoming }) =>
+        edgeApplicationIn(body) === null
+          ? reception.enrol(body)
+          : edgeReception.enrol(body, incoming.socket.remoteAddress),
     }),
     route(`POST ${RENEWAL_PATH}`, {
       ...PROVEN,
@@ -71,7 +82,7 @@ export const ENROLMENT: Feature<Enrolment> = {
       }),
     }),
   ],
-  start(agent) {
+  start(agent, edges) {
     const { config, node, machine, identity, clock, logger: log } = agent
     const { send, reloadCredentials: reload } = agent.peers
     const { caKey, peers } = config
@@ -81,14 +92,16 @@ export const ENROLMENT: Feature<Enrolment> = {
     const registrar = new Registrar(shared)
     const files = { cert: peers.cert, caKey }
     untilStopping(agent, startUpkeep({ ...shared, identity, registrar, files, reload }))
-    const reception = new Reception({ ...shared, ledger: agent.ledger, caKey }, registrar)
+    const options = { ...shared, ledger: agent.ledger, caKey }
+    const reception = new Reception(options, registrar)
+    const edgeReception = new EdgeReception(options, registrar, edges)
     // The next turn tries again, and a host that joins is told the reason.
     const record = () => reception.recordWaiting().catch(() => {})
     untilStopping(
       agent,
       clock.every(TOKENS_MS, () => void record()),
     )
-    return { registrar, reception }
+    return { registrar, reception, edgeReception }
   },
   off: refuse(
     409,
@@ -99,10 +112,10 @@ export const ENROLMENT: Feature<Enrolment> = {
 }
 
 /** The leader's part in join tokens. On every node: the leader may be one without `peer_tls.ca_key`. */
-export const JOIN_TOKENS: Feature<TokenKeeper, RuleBook | null> = {
+export const JOIN_TOKENS: Feature<TokenKeeper, Needs> = {
   routes: TOKEN_ROUTES,
-  start(agent, rules) {
-    const keeper = new TokenKeeper({ ...agent, rules })
+  start(agent, needs) {
+    const keeper = new TokenKeeper({ ...agent, ...needs })
     untilStopping(
       agent,
       agent.ledger.onChange(() => keeper.tidy()),

@@ -84,7 +84,8 @@ export function factsOf({ id }: Id): TokenFacts {
 
 function roleOf({ id }: Id): JoinRole {
   if (isRn1({ id })) return 'any'
-  return JOIN_ROLES[id.readUInt8(EXPIRY_BYTES)] === 'voter' ? 'voter' : 'replica'
+  const role = JOIN_ROLES[id.readUInt8(EXPIRY_BYTES)]
+  return role === 'voter' || role === 'edge' ? role : 'replica'
 }
 
 /** Whether the token was made for the cluster with this CA. */

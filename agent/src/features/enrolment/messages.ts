@@ -4,6 +4,7 @@ import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
 import { LABELS } from '../../config/labels.ts'
 import { parseHostPort } from '../../os/sockets.ts'
+import { EDGES_MAX } from '../../platform/edges/roster.ts'
 import { JOIN_ROLES } from '../../platform/join-records.ts'
 import { NODE_ID } from '../../raft/types.ts'
 
@@ -14,6 +15,7 @@ export const JOIN_TOKENS_PATH = '/v1/cluster/join-tokens'
 export const ADMISSION_PATH = '/v1/cluster/admission'
 
 export const USES_MAX = 1000
+export const EDGE_USES_MAX = EDGES_MAX
 /** People know a join token by so many digits of its hash. */
 export const ID_CHARS = 12
 
@@ -61,7 +63,8 @@ export type TokenFacts = z.infer<typeof tokenFacts>
 
 /** Records a token. One that is recorded already can only be revoked. */
 export const tokenEntry = tokenFacts.extend({
-  uses: z.int().min(1).max(USES_MAX).nullable().describe('Null: any number.'),
+  uses: z.int().min(1).max(EDGE_USES_MAX).nullable().describe('Null: any number.'),
+  labels: LABELS.optional().describe('Of the edges that join with it.'),
   revoked: z.boolean(),
 })
 export type TokenEntry = z.infer<typeof tokenEntry>
@@ -73,6 +76,7 @@ export const tokenList = z.strictObject({
       revoked: z.boolean(),
       madeBy: z.string(),
       joined: z.array(z.string()),
+      labels: z.record(z.string(), z.string()).optional(),
     }),
   ),
   unlistedUntil: z.int().nullable().describe('Until then tokens of release 1.1.0 may be valid.'),

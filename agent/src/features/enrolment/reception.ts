@@ -3,6 +3,7 @@
 import { createPublicKey, type KeyObject } from 'node:crypto'
 import { messageOf } from '../../lib/error-message.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { Clock } from '../../os/clock.ts'
 import { isP256 } from '../../os/key-pairs.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import { fingerprintOf } from '../../peers/member-keys.ts'
@@ -12,7 +13,14 @@ import { wrapKeyFile } from '../../platform/key-file.ts'
 import type { Ledger } from '../../platform/ledger.ts'
 import { isClosed } from '../../platform/openings.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
-import { chooseName, NOT_LISTED, tokenRefusal, WITHOUT_ROLE } from './admission.ts'
+import {
+  chooseName,
+  NOT_LISTED,
+  tokenRefusal,
+  type WantedRole,
+  WITHOUT_ROLE,
+  wantedRole,
+} from './admission.ts'
 import { type Ca, certify, readCertificates } from './ca.ts'
 import { factsOf, isTokenProof, namesCa } from './join-token.ts'
 import {
@@ -24,6 +32,7 @@ import {
   JOIN_TOKENS_PATH,
   type ProvenMessage,
   signatureOf,
+  type TokenFacts,
   type Welcome,
 } from './messages.ts'
 import { EnrolmentRefused, noLeader, type Registrar, type RegistrarOptions } from './registrar.ts'
@@ -36,7 +45,7 @@ const FINAL = ['BAD_JOIN_TOKEN', 'BAD_CHANGE', 'ROLE_REQUIRED'] as const
 
 type Proven = Omit<Application, 'token'> & Pick<AdmissionRequest, 'token'>
 
-interface ReceptionOptions extends RegistrarOptions {
+export interface ReceptionOptions extends RegistrarOptions {
   readonly ledger: Ledger
   /** path of `peer_tls.ca_key` */
   readonly caKey: string
@@ -78,8 +87,7 @@ export class Reception {
       // Without it, the new agent fetches the key when it needs it.
       keyFile: joins ? parsedOrNull(() => wrapKeyFile(config.certificates.keyFile, pem)) : null,
     }
-    const message = JSON.stringify(answer)
-    return { message, proof: signatureOf(['welcome', request.message, message], authority.key) }
+    return signedWelcome(request, answer, authority)
   }
 
   /** Hands the leader the tokens that wait on this host. @throws EnrolmentRefused if they still wait */
@@ -87,40 +95,39 @@ export class Reception {
     const { caKey, clock, ledger, log } = this.#options
     this.#recording ??= recordWaitingTokens(caKey, clock.wallMs(), async entry => {
       if (!ledger.isAvailable) throw noLedger(this.#options.node.status())
-      await this.#askLeader('POST', JOIN_TOKENS_PATH, entry).catch((error: EnrolmentRefused) => {
-        if (error.status !== 409) throw error
-        log.warn({ token: entry.hash }, `a join token of this host is not valid: ${error.message}`)
-      })
+      await askLeader(this.#options, 'POST', JOIN_TOKENS_PATH, entry).catch(
+        (error: EnrolmentRefused) => {
+          if (error.status !== 409) throw error
+          log.warn(
+            { token: entry.hash },
+            `a join token of this host is not valid: ${error.message}`,
+          )
+        },
+      )
     }).finally(() => {
       this.#recording = null
     })
     return this.#recording
   }
 
-  #applicationIn({ message, proof }: ProvenMessage, authority: Ca): Proven {
-    const applied = parsedOrNull(() => application.parse(JSON.parse(message)))
+  #applicationIn(request: ProvenMessage, authority: Ca): Proven {
+    const applied = parsedOrNull(() => application.parse(JSON.parse(request.message)))
     if (applied === null) {
       throw new EnrolmentRefused('BAD_BODY', 'the message is not one of `raft-nginx join`')
     }
-    const id = { id: Buffer.from(applied.token, 'base64url') }
-    const refusal = (problem: string) => tokenRefusal(problem, applied.voter)
-    if (!namesCa(id, authority.certificate)) throw refusal('is for another cluster')
-    if (!isTokenProof(authority, id, message, proof)) throw refusal('is not valid')
-    const token = factsOf(id)
-    if (token.expires <= this.#options.clock.wallMs()) {
-      throw refusal(`expired at ${new Date(token.expires).toISOString()}`)
-    }
+    const { clock } = this.#options
+    const token = provenToken(request, applied.token, wantedRole(applied), { authority, clock })
     return { ...applied, token }
   }
 
   async #admit(applied: AdmissionRequest): Promise<NodeId> {
-    const { token, voter } = applied
+    const { token } = applied
     await this.recordWaiting()
     // Anybody can make up a token with a role, and its proof. Those do not get as far as the leader.
     if (token.role !== 'any' && !(await this.#isListed(token.hash))) {
-      throw tokenRefusal(NOT_LISTED, voter)
+      throw tokenRefusal(NOT_LISTED, wantedRole(applied))
     }
-    const reply = await this.#askLeader('POST', ADMISSION_PATH, applied)
+    const reply = await askLeader(this.#options, 'POST', ADMISSION_PATH, applied)
     return asNodeId(admissionReply.parse(JSON.parse(reply)).node)
   }
 
@@ -136,11 +143,12 @@ export class Reception {
     const { members } = this.#options.node.status()
     if (members.length === 1) throw noLedger({ members })
     if (token.role !== 'any' || isClosed(this.#options.ledger, WITHOUT_ROLE)) {
-      throw tokenRefusal(NOT_LISTED, voter)
+      throw tokenRefusal(NOT_LISTED, wantedRole(applied))
     }
     const id = chooseName(applied, members)
-    if (step === 'join') await this.#askLeader('POST', '/join', { id, addr: raftBind, voter })
-    if (step === 'withdraw') await this.#askLeader('DELETE', `/v1/cluster/members/${id}`)
+    if (step === 'join')
+      await askLeader(this.#options, 'POST', '/join', { id, addr: raftBind, voter })
+    if (step === 'withdraw') await askLeader(this.#options, 'DELETE', `/v1/cluster/members/${id}`)
     return id
   }
 
@@ -157,22 +165,49 @@ export class Reception {
       clock.wallMs(),
     )
   }
+}
 
-  /** The leader may be this node. Unless its refusal is final, the applicant tries again. */
-  async #askLeader(method: string, path: string, body?: object): Promise<string> {
-    const { node, send } = this.#options
-    const { leader, members } = node.status()
-    const to = members.find(({ id }) => id === leader)
-    if (to === undefined) throw noLeader()
-    const request = { method, path, signal: AbortSignal.timeout(CHANGE_MS) }
-    const answer = await send(to, request, body ? JSON.stringify(body) : '').catch(error => {
-      const problem = `the leader ${leader} does not answer: ${messageOf(error)}`
-      throw new EnrolmentRefused('CHANGE_PENDING', problem)
-    })
-    if (answer.status === 200) return answer.body
-    const code = FINAL.find(each => each === parsedOrNull(() => JSON.parse(answer.body).code))
-    throw new EnrolmentRefused(code ?? 'CHANGE_PENDING', problemDetail(answer.body))
+/** The leader may be this node. Unless its refusal is final, the applicant tries again. */
+export async function askLeader(
+  { node, send }: Pick<RegistrarOptions, 'node' | 'send'>,
+  method: string,
+  path: string,
+  body?: object,
+): Promise<string> {
+  const { leader, members } = node.status()
+  const to = members.find(({ id }) => id === leader)
+  if (to === undefined) throw noLeader()
+  const request = { method, path, signal: AbortSignal.timeout(CHANGE_MS) }
+  const answer = await send(to, request, body ? JSON.stringify(body) : '').catch(error => {
+    const problem = `the leader ${leader} does not answer: ${messageOf(error)}`
+    throw new EnrolmentRefused('CHANGE_PENDING', problem)
+  })
+  if (answer.status === 200) return answer.body
+  const code = FINAL.find(each => each === parsedOrNull(() => JSON.parse(answer.body).code))
+  throw new EnrolmentRefused(code ?? 'CHANGE_PENDING', problemDetail(answer.body))
+}
+
+/** What the id of a token says, if the request has its proof. @throws EnrolmentRefused */
+export function provenToken(
+  { message, proof }: ProvenMessage,
+  idText: string,
+  wanted: WantedRole,
+  { authority, clock }: { readonly authority: Ca; readonly clock: Clock },
+): TokenFacts {
+  const id = { id: Buffer.from(idText, 'base64url') }
+  const refusal = (problem: string) => tokenRefusal(problem, wanted)
+  if (!namesCa(id, authority.certificate)) throw refusal('is for another cluster')
+  if (!isTokenProof(authority, id, message, proof)) throw refusal('is not valid')
+  const token = factsOf(id)
+  if (token.expires <= clock.wallMs()) {
+    throw refusal(`expired at ${new Date(token.expires).toISOString()}`)
   }
+  return token
+}
+
+export function signedWelcome(request: ProvenMessage, answer: object, { key }: Ca): ProvenMessage {
+  const message = JSON.stringify(answer)
+  return { message, proof: signatureOf(['welcome', request.message, message], key) }
 }
 
 function publicKeyIn(pem: string): KeyObject {

@@ -5,9 +5,10 @@ import type { MembershipChange } from '../../node/node-api.ts'
 import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
 import { noteMemberChange } from '../../platform/history/members.ts'
 import { recordAfterwards } from '../../platform/history/record.ts'
-import { catchUp, WriteFailed } from '../../platform/records.ts'
+import { catchUp, type RecordReader, WriteFailed } from '../../platform/records.ts'
 import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
 import type { NodeId } from '../../raft/types.ts'
+import { type EdgeRegistry, EdgesRefused, type RosterDraft } from '../edges/feature.ts'
 import type { Agent } from '../feature.ts'
 import { type RuleBook, writeLabels } from '../rules/feature.ts'
 import {
@@ -17,7 +18,15 @@ import {
   planEntry,
   planTidying,
 } from './admission.ts'
-import { type AdmissionRequest, ID_CHARS, type TokenEntry, type TokenList } from './messages.ts'
+import { planEdges, usesCounted } from './edge-admission.ts'
+import type { EdgeAdmissions, Verdict } from './edge-messages.ts'
+import {
+  type AdmissionRequest,
+  ID_CHARS,
+  type TokenEntry,
+  type TokenFacts,
+  type TokenList,
+} from './messages.ts'
 import { EnrolmentRefused } from './registrar.ts'
 
 /** One change of the configuration is under way at a time; the others wait this long. */
@@ -26,7 +35,8 @@ const RETRY_MS = 20
 
 type Options = Pick<Agent, 'node' | 'ledger' | 'clock' | 'logger' | 'machine'> & {
   /** Null: the state machine stores no rules. */
-  readonly rules?: RuleBook | null
+  readonly rules: RuleBook | null
+  readonly edges: EdgeRegistry
 }
 
 /** The methods reject with `EnrolmentRefused` or `WriteFailed`. */
@@ -39,19 +49,26 @@ export class TokenKeeper {
   }
 
   async admit(request: AdmissionRequest): Promise<NodeId> {
-    const name = `${request.token.hash.slice(0, ID_CHARS)} (join token)`
-    const origin: Origin = { author: { kind: 'token', name } }
+    const origin = originOf(request.token)
     const { node } = await this.#change(state => planAdmission(state, request), origin)
     await this.#label(node, request)
     return node
+  }
+
+  admitEdges(request: EdgeAdmissions): Promise<Verdict[]> {
+    const plan = (draft: RosterDraft) => planEdges(this.#state(), draft, request)
+    return this.#options.edges.change(originOf(request.token), plan).catch(error => {
+      throw error instanceof EdgesRefused
+        ? new EnrolmentRefused('BAD_CHANGE', error.message)
+        : error
+    })
   }
 
   /** Before the host's agent starts, so that it has the rules of its groups from its first request on. */
   async #label(node: NodeId, { labels, step }: AdmissionRequest): Promise<void> {
     const { rules } = this.#options
     if (labels === undefined || step === 'withdraw') return
-    if (!rules)
-      throw new EnrolmentRefused('BAD_CHANGE', 'this cluster stores no rules: leave out --label')
+    if (!rules) throw noLabels()
     if (step === 'check') return
     const written = await writeLabels(rules, node, labels)
     if (written.kind === 'failed') throw new WriteFailed(written.outcome)
@@ -65,6 +82,7 @@ export class TokenKeeper {
   async enter(entry: TokenEntry, by: NodeId, origin: Origin): Promise<void> {
     const { node, logger: log, machine } = this.#options
     const { hash, ...rest } = entry
+    if (entry.labels && !this.#options.rules) throw noLabels()
     const { change, wasValid } = await this.#change(
       state => ({
         change: ledgerChange(planEntry(state, entry, by)),
@@ -80,7 +98,16 @@ export class TokenKeeper {
 
   async list(): Promise<TokenList> {
     await this.#catchUp()
-    return listTokens(this.#state())
+    const state = this.#state()
+    const { tokens, unlistedUntil } = listTokens(state)
+    const withEdges = tokens.map(token => {
+      if (token.role !== 'edge') return token
+      const edges = [...this.#options.edges.roster.all().values()]
+      const joined = edges.filter(edge => edge.token === token.hash.slice(0, ID_CHARS))
+      const usesLeft = (token.usesLeft ?? 0) - usesCounted(state.keys, token.hash)
+      return { ...token, usesLeft, joined: joined.map(({ name }) => name).sort() }
+    })
+    return { tokens: withEdges, unlistedUntil }
   }
 
   /** Call it regularly. */
@@ -126,9 +153,15 @@ export class TokenKeeper {
     if (!this.#options.ledger.isAvailable) throw noLedger(this.#state())
   }
 
-  #state(): ClusterState {
-    const { node, ledger, clock } = this.#options
-    return { members: node.status().members, ledger, nowMs: clock.wallMs() }
+  #state(): ClusterState & { readonly keys: RecordReader | null } {
+    const { node, ledger, clock, machine, edges } = this.#options
+    return {
+      members: node.status().members,
+      ledger,
+      nowMs: clock.wallMs(),
+      isEdge: name => edges.roster.get(name) !== null,
+      keys: machine.kind === 'keys' ? machine.machine : null,
+    }
   }
 }
 
@@ -142,9 +175,17 @@ export function noLedger({ members }: Pick<ClusterState, 'members'>): EnrolmentR
     : new EnrolmentRefused('NO_LEDGER', NO_LEDGER)
 }
 
+function noLabels(): EnrolmentRefused {
+  return new EnrolmentRefused('BAD_CHANGE', 'this cluster stores no rules: leave out --label')
+}
+
+function originOf({ hash }: TokenFacts): Origin {
+  return { author: { kind: 'token', name: `${hash.slice(0, ID_CHARS)} (join token)` } }
+}
+
 /** For the history. */
-function objectOf({ hash, role, uses, expires, revoked }: TokenEntry): ChangedObject {
-  const state = { role, uses, expires: new Date(expires).toISOString() }
+function objectOf({ hash, role, uses, expires, revoked, labels }: TokenEntry): ChangedObject {
+  const state = { role, uses, expires: new Date(expires).toISOString(), ...(labels && { labels }) }
   const [before, after] = revoked ? [state, null] : [null, state]
   return { kind: 'join-token', id: hash.slice(0, ID_CHARS), before, after }
 }

@@ -3,6 +3,7 @@ import { z } from 'zod'
 import { originOf } from '../../http/origin.ts'
 import { type Request, type RouteOf, route } from '../../http/route.ts'
 import type { NodeId } from '../../raft/types.ts'
+import { EDGE_ADMISSION_PATH, edgeAdmissions, edgeVerdicts } from './edge-messages.ts'
 import {
   ADMISSION_PATH,
   admissionReply,
@@ -88,6 +89,27 @@ export const TOKEN_ROUTES: readonly RouteOf<TokenKeeper>[] = [
     async handle(keeper, request) {
       requireVoter(request)
       return { node: await keeper.admit(request.body) }
+    },
+  }),
+  route(`POST ${EDGE_ADMISSION_PATH}`, {
+    ...FOR_VOTERS,
+    name: 'edge-admission',
+    summary:
+      "For voters, on the agents' encrypted port only: add edges, and count their token's uses.",
+    body: { schema: edgeAdmissions, large: true },
+    reply: { description: 'The name of each edge, or why it is refused.', schema: edgeVerdicts },
+    examples: [
+      {
+        ...NOT_A_VOTER,
+        body: {
+          token: { ...TOKEN, role: 'edge' },
+          applicants: [{ step: 'check', names: ['shop-17'], key: 'A'.repeat(43), address: null }],
+        },
+      },
+    ],
+    async handle(keeper, request) {
+      requireVoter(request)
+      return { verdicts: await keeper.admitEdges(request.body) }
     },
   }),
 ]

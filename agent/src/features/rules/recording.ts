@@ -15,6 +15,8 @@ import { splitName } from './validation.ts'
 export interface Recorded {
   /** for the history */
   readonly origin: Origin
+  /** What the history gets in place of the changes of rules. */
+  readonly recordedAs?: readonly RecordedObject[]
   /** An undo or rollback. It is never staged, and drops a staged change that is in its way. */
   readonly reverts?: {
     readonly marks: Pick<Change, 'undoes' | 'rollsBackTo'>
@@ -52,9 +54,10 @@ export class RuleRecorder {
   async prepare(
     node: RecordNode,
     writes: Writes,
-    { origin, reverts, isScoped }: Recorded & { readonly isScoped: boolean },
+    { origin, reverts, recordedAs, isScoped }: Recorded & { readonly isScoped: boolean },
     timeMs: number,
   ): Promise<PreparedChange | null> {
+    if (recordedAs) return prepareChange(node, { origin, objects: recordedAs, timeMs })
     const { objects, secrets, isRegistration } = await finishInTurns(this.#objectsOf(writes))
     const { marks, objects: others = [] } = reverts ?? {}
     for (const object of others) objects.push(object)

@@ -111,9 +111,10 @@ export class Roster {
       names && this.#all
         ? this.#all.edges
         : new Map(
- EDGES.allNow(machine.machine)
-.flatMap(stored => this.#own(stored) ?? [])
-.map(edge => [edge.name, edge]))
+            EDGES.allNow(machine.machine)
+              .flatMap(stored => this.#own(stored) ?? [])
+              .map(edge => [edge.name, edge]),
+          )
     for (const name of names ?? []) {
       const edge = this.get(name)
       if (edge === null) edges.delete(name)

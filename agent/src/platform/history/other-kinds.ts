@@ -61,6 +61,10 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
     changed: 'undo moves no votes. See "raft-nginx members"',
     removed: 'its host has to join again, with "raft-nginx join"',
   }),
+  edge: id => ({
+    ...forAll(`it may serve visitors. "raft-nginx remove ${id}" removes it`),
+    removed: 'its host has to join again, with "raft-nginx join"',
+  }),
   certificate: id => ({
     added: `gateways may serve it. "raft-nginx cert remove ${id}" removes it`,
     changed: 'the history has no private keys. Use "raft-nginx cert import" or "cert add"',

@@ -103,6 +103,9 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'POST rotation-revoke': 'a',
   'POST rotation-confirm': 'a',
   'GET rotation-member': 'nrwma',
+  'GET edges': 'sma',
+  'POST edges': 'a',
+  'DELETE edge': 'a',
   'GET members': 'sma',
   'POST members': 'a',
   'POST join': 'a',
@@ -147,6 +150,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'GET join-tokens': 'a',
   'POST join-tokens': 'a',
   'POST admission': 'a',
+  'POST edge-admission': 'a',
   'GET acl-switch': 'a',
   'PUT acl-switch': 'a',
   // The route itself refuses every request after the first.

@@ -6,6 +6,7 @@ import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import type { Answer } from '../../../cli/endpoint.ts'
 import { parseHostPort } from '../../../os/sockets.ts'
 import { NODE_ID } from '../../../raft/types.ts'
+import { removeEdge } from '../../edges/commands.ts'
 import type { Member } from './member-statuses.ts'
 
 interface Members {
@@ -84,6 +85,7 @@ export async function remove(context: Context, id: string): Promise<void> {
   // Asked before, because a removal that is repeated after a lost response finds no member any more.
   const { members } = await fetchMembers(context)
   const member = members.find(each => each.id === id)
+  if (member === undefined && (await removeEdge(context, id))) return
   const voters = members.filter(each => each.role === 'voter' && each !== member).length
   const summary = member
     ? [`${did(context, 'remove')} ${id} (${member.raftBind}), leaving ${countOf(voters, 'voter')}`]

@@ -1,0 +1,90 @@
+/** `raft-nginx edges`, and the part of `raft-nginx remove` that is about edges. */
+import { did, reportChange } from '../../cli/changes.ts'
+import { parseBody } from '../../cli/client.ts'
+import type { Command } from '../../cli/command.ts'
+import { CommandError } from '../../cli/command-error.ts'
+import { type Context, formatTable, printResult } from '../../cli/context.ts'
+import {
+  EDGES_PATH,
+  type EdgeList,
+  type ListedEdge,
+  type RemovedEdge,
+} from '../../platform/edges/api-types.ts'
+import { countText } from '../../platform/edges/in-force.ts'
+import { labelText } from '../../platform/rules/groups.ts'
+
+const LIST = 'list the edges with their parents and labels'
+
+export function addEdgeCommands(program: Command): void {
+  const group = program.command('edges').description(LIST).reads(list)
+  group.command('list').description(LIST).reads(list)
+  group
+    .command('remove')
+    .description(
+      'cut an edge off, also one that is off, and delete its labels. Succeeds if it is no edge',
+    )
+    .argument('<name>', 'as in "edges"')
+    .examples('raft-nginx edges remove shop-17')
+    .writes(async (context, name: string) => {
+      if (await removeEdge(context, name)) return
+      reportChange(context, { summary: [`unchanged: ${name} is not an edge; check the name`] })
+    })
+}
+
+async function list(context: Context): Promise<void> {
+  const edges = await fetchEdges(context, 'parents')
+  const rows = edges.map(({ name, parent, address, labels, joined }) => [
+    name,
+    parent ?? 'not connected',
+    address ?? '-',
+    labelText(labels) || '-',
+    `${joined.slice(0, 19)}Z`,
+  ])
+  const connected = edges.filter(({ parent }) => parent).length
+  const text = [
+    formatTable([['EDGE', 'PARENT', 'FEEDS AT', 'LABELS', 'JOINED'], ...rows]),
+    `${countText(connected)} of ${countText(edges.length)} connected`,
+  ].join('\n')
+  const none = 'no edges; "sudo raft-nginx join-token --edge" on a voter prints the line for one'
+  printResult(context, { edges }, edges.length === 0 ? none : text)
+}
+
+/** None from an agent of a release without edges. */
+async function fetchEdges({ client }: Context, query: string): Promise<readonly ListedEdge[]> {
+  try {
+    return (await client.get<EdgeList>(`${EDGES_PATH}?${query}`)).edges
+  } catch (error) {
+    if (error instanceof CommandError && error.status === 404) return []
+    throw error
+  }
+}
+
+/** @returns false if there is no such edge; nothing is printed then */
+export async function removeEdge(context: Context, name: string): Promise<boolean> {
+  const id = encodeURIComponent(name)
+  // Asked before, because a removal that is repeated after a lost response finds no edge any more.
+  const [known] = await fetchEdges(context, `name=${id}`)
+  let reply: RemovedEdge = { removed: false }
+  if (!context.preview) {
+    // Also without `known`: the agent that was asked may be behind.
+    const request = { method: 'DELETE', path: `${EDGES_PATH}/${id}`, repeatable: true } as const
+    try {
+      reply = parseBody(await context.client.expect(request))
+    } catch (error) {
+      if (known || !(error instanceof CommandError && error.status === 404)) throw error
+    }
+  }
+  if (known === undefined && !reply.removed) return false
+  const labels = labelText(known?.labels ?? {})
+  const summary = [
+    `${did(context, 'remove')} the edge ${name}${labels && ` and its labels ${labels}`}`,
+    'Its nginx goes on serving the data that it has. On that host, run: sudo raft-nginx host remove --purge',
+    ...(reply.validToken
+      ? [
+          `Its join token has not expired. If the host was stolen, run: sudo raft-nginx join-token revoke ${reply.validToken}`,
+        ]
+      : []),
+  ]
+  reportChange(context, { summary, json: { edge: name } })
+  return true
+}

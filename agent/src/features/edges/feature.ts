@@ -1,0 +1,23 @@
+/** Who is an edge. `registry.ts` has the overview; `tree/` is how edges get their data. */
+import { refuse } from '../../http/reply.ts'
+import { type Feature, untilStopping } from '../feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import { EdgesRefused } from './draft.ts'
+import { recordFeedKeys } from './feed-keys.ts'
+import { EdgeRegistry } from './registry.ts'
+import { EDGE_ROUTES, type Edges } from './routes.ts'
+
+export { EdgesRefused, type RosterDraft } from './draft.ts'
+export { EDGES_PER_ENTRY_MAX, type EdgeRegistry, NEEDS_UPGRADE } from './registry.ts'
+
+export const EDGES = {
+  routes: EDGE_ROUTES,
+  start(agent, rules): Edges {
+    const registry = new EdgeRegistry({ ...agent, rules })
+    if (!agent.tree.isEdge) untilStopping(agent, recordFeedKeys(agent, registry.roster))
+    return { registry, tree: agent.tree }
+  },
+  off: refuse(409, 'NO_EDGES', 'this agent knows no edges'),
+  replyFor: error =>
+    error instanceof EdgesRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
+} satisfies Feature<Edges, RuleBook | null>

@@ -1,0 +1,84 @@
+/**
+ * Brings the feed key and the feed address of each voter into the ledger, once the cluster has an edge or a token for edges.
+ * A voter repeats a notice to the leader until it finds its line.
+ */
+import { z } from 'zod'
+import { messageOf } from '../../lib/error-message.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { NOTICE } from '../../node/notices.ts'
+import type { Cancel } from '../../os/clock.ts'
+import { edgeKey, feedAddress } from '../../platform/edges/api-types.ts'
+import { feedKeyOf, publicKeyText } from '../../platform/edges/keys.ts'
+import type { Roster } from '../../platform/edges/roster.ts'
+import { VOTER_FEED_PREFIX, voterFeedEdit } from '../../platform/edges/voter-feeds.ts'
+import { decodeConfiguration } from '../../raft/codec.ts'
+import type { NodeId } from '../../raft/types.ts'
+import type { Agent } from '../feature.ts'
+
+const RETRY_MS = 500
+const announcement = z.object({ key: edgeKey, address: feedAddress })
+
+export function recordFeedKeys(agent: Agent, roster: Roster): Cancel {
+  const { config, node, peers, clock, logger } = agent
+  let cancelRetry: Cancel | null = null
+  let lastProblem = ''
+  const check = async (): Promise<void> => {
+    const isDone = await announce(agent, roster).catch(error => {
+      const problem = messageOf(error)
+      if (problem !== lastProblem) logger.warn({ problem }, 'this voter cannot feed edges yet')
+      lastProblem = problem
+      return false
+    })
+    if (isDone || cancelRetry !== null || agent.stopping.aborted) return
+    cancelRetry = clock.after(RETRY_MS, () => {
+      cancelRetry = null
+      void check()
+    })
+  }
+  peers.onNotice((from, notice) => {
+    if (notice[0] !== NOTICE.feedKey || node.status().role !== 'leader') return
+    const text = Buffer.from(notice.subarray(1)).toString()
+    const own = parsedOrNull(() => announcement.parse(JSON.parse(text)))
+    // The voter asks again.
+    if (own !== null) record(agent, from, own).catch(() => {})
+  })
+  const stop = config.tree.feed === null ? null : roster.onChange(() => void check())
+  void check()
+  return () => {
+    stop?.()
+    cancelRetry?.()
+  }
+}
+
+/** @returns whether nothing is left to do */
+async function announce(agent: Agent, roster: Roster): Promise<boolean> {
+  const { config, node, peers } = agent
+  const { id, leader, members } = node.status()
+  const votes = members.some(member => member.id === id && member.role === 'voter')
+  if (!votes || config.tree.feed === null || !roster.isInUse) return true
+  const own = { key: publicKeyText(await feedKeyOf(config)), address: config.tree.feed.address }
+  const recorded = roster.voters().find(({ name }) => name === id)
+  if (recorded?.key === own.key && recorded.address === own.address) return true
+  const notice = Buffer.concat([Buffer.of(NOTICE.feedKey), Buffer.from(JSON.stringify(own))])
+  if (leader === id) await record(agent, id, own)
+  else if (leader !== null) peers.notify(leader, notice)
+  return false
+}
+
+/** Also deletes the lines of former members. */
+async function record(
+  { machine, ledger }: Agent,
+  name: NodeId,
+  own: z.infer<typeof announcement>,
+): Promise<void> {
+  const { members } = decodeConfiguration(machine.machine.applied().configuration)
+  const voter = members.find(({ id, role }) => id === name && role === 'voter')
+  if (voter === undefined || voter.incarnation === '') return
+  const former = [...ledger.list(VOTER_FEED_PREFIX).keys()].filter(each =>
+    members.every(({ id }) => id !== each),
+  )
+  await ledger.change([
+    voterFeedEdit({ name, ...own }, voter.incarnation),
+    ...former.map(each => ({ name: VOTER_FEED_PREFIX + each, value: null })),
+  ])
+}

@@ -1,0 +1,140 @@
+/**
+ * The leader's writes of the roster (`platform/edges/roster.ts`).
+ *
+ *     raft-nginx join     ─► features/enrolment/edge-admission.ts ─┐
+ *     POST /v1/edges      ─► routes.ts ────────────────────────────┼─► change ─► one log entry: roster, labels, history
+ *     raft-nginx remove   ─► routes.ts ────────────────────────────┘
+ *
+ * What must never happen: an edge exists without its labels, or gets those of an earlier holder of its name; a name passes to
+ * another key without a removal.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { oneAtATime } from '../../os/one-at-a-time.ts'
+import type { KnownVoters } from '../../platform/edges/api-types.ts'
+import { EDGES_IN_LEDGER_MAX, EDGES_MAX, type Edge, Roster } from '../../platform/edges/roster.ts'
+import { hasLevelSoon } from '../../platform/feature-level.ts'
+import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
+import { LedgerRefused } from '../../platform/ledger.ts'
+import { catchUp, WriteFailed } from '../../platform/records.ts'
+import { GATEWAY_KIND, type Labels } from '../../platform/rules/groups.ts'
+import { LEDGER_LEVEL } from '../../raft/ledger.ts'
+import type { Agent } from '../feature.ts'
+import type { RuleBook } from '../rules/feature.ts'
+import { EdgesRefused, RosterDraft } from './draft.ts'
+
+/** More labels in one write would wait for an import of rules. */
+export const EDGES_PER_ENTRY_MAX = 50
+export const NEEDS_UPGRADE =
+  'edges need release 1.2.0 or later on every member, also on read replicas and on members that are off. Upgrade or remove the others first'
+
+const ATTEMPTS = 5
+/** Voters make their feed key when the cluster gets its first edge or token for edges. */
+const FEED_KEYS_MS = 3_000
+const POLL_MS = 50
+
+type Options = Pick<Agent, 'node' | 'ledger' | 'machine' | 'clock'> & {
+  /** Null: the state machine stores no rules. */
+  readonly rules: RuleBook | null
+}
+
+export class EdgeRegistry {
+  readonly roster: Roster
+  readonly #options: Options
+  readonly #inTurn = oneAtATime()
+
+  constructor(options: Options) {
+    this.#options = options
+    this.roster = new Roster(options)
+  }
+
+  labelsOf(name: string): Labels {
+    return this.#options.rules?.groups.labelsOf(name) ?? {}
+  }
+
+  /** Resolves when `labelsOf` shows what this node has applied. */
+  async readLabels(): Promise<void> {
+    await this.#options.rules?.current()
+  }
+
+  /**
+   * Makes the changes that `plan` puts into the draft, all or none. Works on the leader only.
+   * @param plan sees every acknowledged write. It is called again if another change has come first
+   * @throws EdgesRefused | WriteFailed
+   */
+  change<Result>(origin: Origin, plan: (draft: RosterDraft) => Result): Promise<Result> {
+    const { node } = this.#options
+    return this.#inTurn(async () => {
+      for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
+        await catchUp(node)
+        await this.readLabels()
+        const draft = this.draft()
+        const result = plan(draft)
+        if (draft.edges.size === 0) return result
+        if (!(await hasLevelSoon(node, LEDGER_LEVEL))) throw new EdgesRefused(NEEDS_UPGRADE)
+        if (await this.#write(draft, origin)) return result
+      }
+      throw new WriteFailed({ kind: 'overloaded' })
+    })
+  }
+
+  /** From what this node has applied. Only a draft of `change` is written. */
+  draft(): RosterDraft {
+    const { node, rules } = this.#options
+    const { members } = node.status()
+    return new RosterDraft({
+      roster: this.roster,
+      isMember: name => members.some(({ id }) => id === name),
+      edgesMax: rules === null ? EDGES_IN_LEDGER_MAX : EDGES_MAX,
+      takesLabels: rules !== null,
+    })
+  }
+
+  /** The voters that a new edge believes. Waits a moment for those that run and have not recorded their key yet. */
+  async knownVoters(): Promise<KnownVoters> {
+    const { node, clock } = this.#options
+    for (const deadline = clock.now() + FEED_KEYS_MS; ; await sleep(POLL_MS)) {
+      const feeds = this.roster.voters()
+      const { id: own, members, links } = node.status()
+      const runs = (id: string) => id === own || links.some(it => it.peer === id && it.connected)
+      const isAwaited = members.some(
+        ({ id, role }) => role === 'voter' && runs(id) && feeds.every(({ name }) => name !== id),
+      )
+      if (!isAwaited || clock.now() >= deadline)
+        return feeds.map(({ name, address, key }) => ({ id: name, address, key }))
+    }
+  }
+
+  /** @returns false if another change has come first */
+  async #write(draft: RosterDraft, origin: Origin): Promise<boolean> {
+    const { node, ledger, rules } = this.#options
+    if (rules === null) {
+      return ledger.change([...this.roster.editsFor(draft.edges), ...draft.edits]).catch(error => {
+        throw error instanceof LedgerRefused ? new EdgesRefused(error.message) : error
+      })
+    }
+    const names = [...draft.edges.keys()]
+    const changes = names.map(id => {
+      const labels = draft.labels.get(id)
+      return { kind: GATEWAY_KIND, id, rule: labels ? { labels } : null }
+    })
+    const operations = [...this.roster.operationsFor(draft.edges), ...draft.operations]
+    // As changes of rules, a rollback would take the labels from every edge that has joined since.
+    const recordedAs = names.map(name => this.#objectOf(draft, name))
+    const author = { accessor: null, origin, rights: () => null, recordedAs }
+    const written = await rules.write(changes, operations, node, author)
+    if (written.kind === 'failed') throw new WriteFailed(written.outcome)
+    if ('why' in written) throw new EdgesRefused(`the labels cannot be stored: ${written.why}`)
+    return written.kind === 'changed'
+  }
+
+  #objectOf(draft: RosterDraft, name: string): ChangedObject {
+    const stateOf = (edge: Edge | null, labels: Labels = {}) =>
+      edge && { key: edge.key, ...(edge.address && { address: edge.address }), labels }
+    return {
+      kind: 'edge',
+      id: name,
+      before: stateOf(this.roster.get(name), this.labelsOf(name)),
+      after: stateOf(draft.get(name), draft.labels.get(name)),
+    }
+  }
+}

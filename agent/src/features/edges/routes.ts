@@ -1,0 +1,132 @@
+/** `/v1/edges`: who is an edge. Hosts with a join token come in by `features/enrolment`. */
+import { z } from 'zod'
+import { inPath, query, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
+import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
+import {
+  EDGES_PATH,
+  type EdgeList,
+  edgeList,
+  knownVoters,
+  type NewEdge,
+  newEdges,
+  type RemovedEdge,
+  removedEdge,
+} from '../../platform/edges/api-types.ts'
+import type { Tree } from '../../platform/edges/tree.ts'
+import { joinRecords } from '../../platform/join-records.ts'
+import { catchUp } from '../../platform/records.ts'
+import type { RosterDraft } from './draft.ts'
+import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from './registry.ts'
+
+export interface Edges {
+  readonly registry: EdgeRegistry
+  readonly tree: Tree
+}
+
+const PLACES_MS = 2_000
+const CHANGE = {
+  ...FOR_ADMINS,
+  on: 'leader',
+  tag: 'cluster',
+  responses: {
+    ...THROUGH_GATEWAY,
+    409: { description: 'The change is not possible, or a member runs an older release.' },
+    503: { description: 'There is no leader. Repeating the request is safe.' },
+  },
+} as const
+const EXAMPLE = { name: 'shop-17', key: '11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo' }
+
+export const EDGE_ROUTES: readonly RouteOf<Edges>[] = [
+  route(`GET ${EDGES_PATH}`, {
+    ...FOR_MONITORS,
+    permission: 'viewer',
+    name: 'edges',
+    forPage: true,
+    tag: 'cluster',
+    summary: 'List the edges.',
+    parameters: [
+      query('name', 'Only the edge with this name.'),
+      query('parents', 'Also ask the tree who feeds each edge now. That may take 2 s.'),
+    ],
+    reply: { description: 'As this node knows them.', schema: edgeList },
+    responses: THROUGH_GATEWAY,
+    examples: [{ name: 'the edges', status: 200 }],
+    handle: (edges, { target }) => list(edges, target.query),
+  }),
+  route(`POST ${EDGES_PATH}`, {
+    ...CHANGE,
+    name: 'edges',
+    summary: 'Add edges by their public keys, without a join token. Repeating it changes nothing.',
+    body: { schema: newEdges, large: true },
+    reply: { description: 'They may connect.', schema: z.strictObject({ voters: knownVoters }) },
+    examples: [
+      { name: "a member's name", body: { edges: [{ ...EXAMPLE, name: 'node0' }] }, status: 409 },
+      { name: 'without a key', body: { edges: [{ name: EXAMPLE.name }] }, status: 400 },
+    ],
+    async handle({ registry }, request) {
+      await add(registry, request, request.body.edges)
+      return { voters: await registry.knownVoters() }
+    },
+  }),
+  route(`DELETE ${EDGES_PATH}/{name}`, {
+    ...CHANGE,
+    name: 'edge',
+    parameter: /^[A-Za-z0-9._-]{1,64}$/,
+    summary: 'Remove an edge and its labels. It is cut off, and goes on serving what it has.',
+    parameters: [inPath('name', 'The name of an edge.')],
+    reply: { description: 'There is no such edge now.', schema: removedEdge },
+    examples: [{ name: 'an unknown edge', target: `${EDGES_PATH}/${EXAMPLE.name}`, status: 200 }],
+    handle: ({ registry }, request) => remove(registry, request),
+  }),
+]
+
+async function list(
+  { registry, tree }: Edges,
+  asked: ReadonlyMap<string, string>,
+): Promise<EdgeList> {
+  const places = asked.has('parents') ? await tree.places(PLACES_MS) : null
+  await registry.readLabels()
+  const only = asked.get('name')
+  const { roster } = registry
+  const found = only === undefined ? [...roster.all().values()] : [roster.get(only) ?? []].flat()
+  const edges = found.map(({ name, key, address, token, joinedAt }) => ({
+    ...{ name, key, address },
+    labels: registry.labelsOf(name),
+    token: token || null,
+    joined: new Date(joinedAt).toISOString(),
+    ...(places && { parent: places.get(name)?.parent ?? null }),
+  }))
+  return { edges: edges.sort((a, b) => (a.name < b.name ? -1 : 1)) }
+}
+
+async function add(
+  registry: EdgeRegistry,
+  request: Request<unknown>,
+  edges: readonly NewEdge[],
+): Promise<void> {
+  const addTo = (draft: RosterDraft, some: readonly NewEdge[]): void => {
+    for (const { name, key, address = null, labels } of some) {
+      const known = draft.get(name)
+      if (known?.key === key && known.address === address) continue
+      draft.add({ name, key, address, token: '', joinedAt: Date.now() }, labels)
+    }
+  }
+  // They take several log entries, and one that is refused should stop all.
+  await catchUp(request.api.node)
+  addTo(registry.draft(), edges)
+  for (let at = 0; at < edges.length; at += EDGES_PER_ENTRY_MAX) {
+    const some = edges.slice(at, at + EDGES_PER_ENTRY_MAX)
+    await registry.change(originOf(request), draft => addTo(draft, some))
+  }
+}
+
+async function remove(registry: EdgeRegistry, request: Request): Promise<RemovedEdge> {
+  const name = request.target.path.slice(EDGES_PATH.length + 1)
+  const edge = await registry.change(originOf(request), draft => draft.remove(name))
+  const token = edge?.token ?? ''
+  const isValid = joinRecords(request.api.ledger).some(
+    ([hash, { revoked }]) => token !== '' && hash.startsWith(token) && !revoked,
+  )
+  return { removed: edge !== null, ...(isValid && { validToken: token }) }
+}

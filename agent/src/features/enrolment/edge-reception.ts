@@ -1,0 +1,142 @@
+/**
+ * The voter's side of `raft-nginx join` with a token for edges.
+ *
+ *     new edge                                              any voter                       the leader
+ *     check     ── public key, names; proofs ──────────►    one request for many hosts ─►   edge-admission.ts
+ *               ◄─ connects back, to see if it can feed ─
+ *               ◄─ name, voters, settings; signed by the CA
+ *     join      ── the same, with its feed address ────►                               ─►   adds it to the roster
+ *
+ * An edge gets no certificate and no secret. The CA only signs the response, so that the edge can believe the voters' keys in it.
+ */
+import { connect } from 'node:net'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { JOIN_TOKEN_PREFIX } from '../../platform/join-records.ts'
+import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from '../edges/feature.ts'
+import { NOT_LISTED, tokenRefusal } from './admission.ts'
+import { readCertificates } from './ca.ts'
+import {
+  type Admitted,
+  type Applicant,
+  EDGE_ADMISSION_PATH,
+  type EdgeApplication,
+  type EdgeWelcome,
+  edgeApplication,
+  edgeVerdicts,
+  hasEdgeSignature,
+} from './edge-messages.ts'
+import type { ProvenMessage, TokenFacts } from './messages.ts'
+import { askLeader, provenToken, type ReceptionOptions, signedWelcome } from './reception.ts'
+import { EnrolmentRefused, type Registrar } from './registrar.ts'
+import { sharedSettings } from './shared-settings.ts'
+
+/** Further hosts are told to try again. */
+const WAITING_MAX = 2_000
+const PROBE_MS = 1_500
+
+interface Waiting {
+  readonly token: TokenFacts
+  readonly applicant: Applicant
+  resolve(admitted: Admitted): void
+  reject(error: unknown): void
+}
+
+/** Null if the message is not from a new edge. */
+export function edgeApplicationIn({ message }: ProvenMessage): EdgeApplication | null {
+  return parsedOrNull(() => edgeApplication.parse(JSON.parse(message)))
+}
+
+export class EdgeReception {
+  readonly #options: ReceptionOptions
+  readonly #registrar: Registrar
+  readonly #edges: EdgeRegistry
+  #waiting: Waiting[] = []
+  #isAsking = false
+
+  constructor(options: ReceptionOptions, registrar: Registrar, edges: EdgeRegistry) {
+    this.#options = options
+    this.#registrar = registrar
+    this.#edges = edges
+  }
+
+  /** @param sender the IP address from which the request came @throws EnrolmentRefused */
+  async enrol(request: ProvenMessage, sender: string | undefined): Promise<ProvenMessage> {
+    const { config, node, ledger, clock } = this.#options
+    const authority = this.#registrar.authority()
+    const applied = edgeApplicationIn(request)
+    if (applied === null || !hasEdgeSignature(applied))
+      throw new EnrolmentRefused('BAD_BODY', 'the message is not one of `raft-nginx join`')
+    const token = provenToken(request, applied.token, 'edge', { authority, clock })
+    // Anybody can make up a token and its proof. Those do not get as far as the leader.
+    const isListed = () => ledger.get(JOIN_TOKEN_PREFIX + token.hash) !== null
+    if (!isListed()) await this.#registrar.requireCurrentMembers()
+    if (!isListed()) throw tokenRefusal(NOT_LISTED, 'edge')
+    const { step, names, key, address, probe } = applied
+    const admitted = await this.#admit(token, { step, names, key, address })
+    const voters = await this.#edges.knownVoters()
+    if (voters.length === 0) {
+      const problem = 'no voter has recorded its feed key yet; their logs say why. Try again'
+      throw new EnrolmentRefused('CHANGE_PENDING', problem)
+    }
+    const host = sender?.replace(/^::ffff:(?=\d+\.)/, '')
+    const answer: EdgeWelcome = {
+      ...admitted,
+      cluster: config.clusterName,
+      authorities: readCertificates(config).authorities.map(String),
+      settings: sharedSettings(config, node.status()),
+      voters,
+      via: config.nodeId,
+      reachedAt: host && probe && (await sendsNonce(host, probe)) ? host : null,
+    }
+    return signedWelcome(request, answer, authority)
+  }
+
+  #admit(token: TokenFacts, applicant: Applicant): Promise<Admitted> {
+    if (this.#waiting.length >= WAITING_MAX)
+      throw new EnrolmentRefused('CHANGE_PENDING', 'too many hosts are joining. Try again')
+    return new Promise((resolve, reject) => {
+      this.#waiting.push({ token, applicant, resolve, reject })
+      if (!this.#isAsking) void this.#askForAll()
+    })
+  }
+
+  /** One request at a time: each is a new connection to the leader's Raft port, which a storm of joins must not flood. */
+  async #askForAll(): Promise<void> {
+    this.#isAsking = true
+    for (let [first] = this.#waiting; first !== undefined; [first] = this.#waiting) {
+      const { token } = first
+      const same = this.#waiting.filter(each => each.token.hash === token.hash)
+      const batch = same.slice(0, EDGES_PER_ENTRY_MAX)
+      this.#waiting = this.#waiting.filter(each => !batch.includes(each))
+      await this.#ask(token, batch).catch(error => {
+        for (const each of batch) each.reject(error)
+      })
+    }
+    this.#isAsking = false
+  }
+
+  async #ask(token: TokenFacts, batch: readonly Waiting[]): Promise<void> {
+    const body = { token, applicants: batch.map(({ applicant }) => applicant) }
+    const reply = await askLeader(this.#options, 'POST', EDGE_ADMISSION_PATH, body)
+    for (const [at, verdict] of edgeVerdicts.parse(JSON.parse(reply)).verdicts.entries()) {
+      if ('code' in verdict) batch[at]?.reject(new EnrolmentRefused(verdict.code, verdict.why))
+      else batch[at]?.resolve(verdict)
+    }
+  }
+}
+
+/** Connects only to the host that has asked, and sends nothing. Behind NAT another machine may listen there, hence the nonce. */
+function sendsNonce(
+  host: string,
+  { port, nonce }: NonNullable<EdgeApplication['probe']>,
+): Promise<boolean> {
+  return new Promise(resolve => {
+    const socket = connect({ host, port, signal: AbortSignal.timeout(PROBE_MS) })
+    let received = ''
+    socket.on('data', chunk => {
+      received += chunk.toString('latin1')
+      if (received.length >= nonce.length) socket.destroy()
+    })
+    socket.on('error', () => {}).on('close', () => resolve(received === nonce))
+  })
+}
