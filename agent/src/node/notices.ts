@@ -16,6 +16,6 @@ export const NOTICE = {
   ruleZone: 12,
   voterKeys: 13,
   logShipped: 20,
-  withoutNginx: 40,
   feedKey: 21,
+  withoutNginx: 40,
 } as const

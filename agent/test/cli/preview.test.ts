@@ -138,6 +138,7 @@ const WITH_STAND_IN: Cases = {
   'rules compile': ['', 'n1: would compile and reload: index 5 → 7'],
   'members remove': ['n2', 'would remove n2 (h:4), leaving 1 voter'],
   remove: ['n2', 'would remove n2 (h:4), leaving 1 voter'],
+  'edges remove': ['e1', 'would remove the edge e1 and its labels region=eu'],
   'leader set': ['n2', 'would move the leadership from n1 to n2'],
   transfer: ['', 'would move the leadership from n1 to the voter with the most complete log'],
   'cert renew': ['shop.example', 'would order a new certificate and private key for shop.example'],
@@ -294,7 +295,7 @@ t.test('previews of changes to members and certificates only read', async t => {
   const rollouts = [
     { id: 4, state: 'running', summary: 'changed pool shop', stage: 1, stages: [1, 2, 5] },
   ]
-  const parts = { ...backups, ...rotation }
+  const parts = { ...backups, ...rotation, edges: [{ name: 'e1', labels: { region: 'eu' } }] }
   const state = { leader: 'n1', members, certificates, index: 7, gateways, rollouts, ...parts }
   const { name, seen } = await speaker(t, (_seen, answer) => answer(200, JSON.stringify(state)))
   for (const [command, [args, says]] of Object.entries(WITH_STAND_IN)) {
