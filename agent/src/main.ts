@@ -154,6 +154,7 @@ function coreOf(
       onNotice: listener => transport.onNotice(listener),
     },
     tree: NO_TREE,
+    edge: null,
     quarantine: quarantine.signal,
   }
 }

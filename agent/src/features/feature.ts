@@ -4,6 +4,7 @@
  *
  *     start ─► the HTTP server listens ─► serving ─► … ─► agent.stopping ─► the last response ─► close ─► the node stops
  */
+import type { KeyObject } from 'node:crypto'
 import type { Config } from '../config/config.ts'
 import type { Api, MountedFeature } from '../http/exchange.ts'
 import type { Refusal } from '../http/reply.ts'
@@ -46,6 +47,8 @@ export interface Agent {
   }
   /** The edges. */
   readonly tree: Tree
+  /** Null on a member. `key` is the private key whose public half the roster has. */
+  readonly edge: { readonly key: KeyObject } | null
   /** Aborted when this node is quarantined, because its data differs from that of the majority. */
   readonly quarantine: AbortSignal
   /** Aborted when the agent begins to stop. Background work ends then. */

@@ -17,6 +17,7 @@ import { checkAgent } from './agent-rights.ts'
 import { checkBodyLength, type IncomingRequest } from './body.ts'
 import { checkPlace, forConsulClient } from './consul-errors.ts'
 import { isPreflight, PREFLIGHT } from './cors.ts'
+import { admitOnEdge } from './edge-requests.ts'
 import {
   type Api,
   type Endpoint,
@@ -155,7 +156,8 @@ export function admitRequest<From extends IncomingRequest>(
   if (foreign !== null) return foreign
   const caller = callerOf(api.acl, head, target)
   const exchange = { incoming, target, endpoint, head, caller }
-  return checkRights(api, exchange) ?? checkBodyLength(head, api.limits.bodyBytesMax) ?? exchange
+  const refusal = checkRights(api, exchange) ?? checkBodyLength(head, api.limits.bodyBytesMax)
+  return refusal ?? (api.isEdge ? admitOnEdge(api, exchange) : exchange)
 }
 
 function checkRights(api: Api, exchange: Exchange): Refusal | null {

@@ -66,6 +66,10 @@ export interface Api {
   readonly acl: Tokens
   /** Whether this agent forwards the writes of its nginx to the leader. Otherwise nginx does so itself. */
   readonly forwardsWrites: boolean
+  /** See `edge-requests.ts`. */
+  readonly isEdge: boolean
+  /** On an edge with `tree.writes: false`. */
+  readonly refusesWrites: boolean
   /** Only operators may read and write keys with this prefix; null: there are no such keys. */
   readonly reservedPrefix: Uint8Array | null
   /** Called on the leader after a client's request about such keys was applied. */

@@ -36,6 +36,12 @@ const OLDER_LEADER = refuse(
   'the leader runs an older version that lacks this route; upgrade it first',
 )
 
+export const READ_ONLY = refuse(
+  403,
+  'READ_ONLY',
+  'this edge takes no writes, because its setting tree.writes is false; nothing was changed. Send the request to another gateway',
+)
+
 /**
  * The leader's reply to an operator's request. Null if this node leads, or if no leader is known: the write that follows then
  * fails with the right error.
@@ -46,6 +52,7 @@ export async function leaderReply(
   body: string,
   ifLeaderIsOlder: Refusal = OLDER_LEADER,
 ): Promise<Reply | Refusal | null> {
+  if (api.refusesWrites && exchange.incoming.method !== 'GET') return READ_ONLY
   const node = api.node.status()
   const { role, leader } = node
   if (role === 'leader' || leader === null) return null

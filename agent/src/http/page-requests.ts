@@ -64,13 +64,13 @@ export function withForwarding(exchange: Exchange<IncomingMessage>): Exchange<In
   return { ...exchange, endpoint: { ...endpoint, handler } }
 }
 
-const forwardWrite: Handler = async (api, exchange) => {
+export const forwardWrite: Handler = async (api, exchange) => {
   const value = await readBody(exchange.incoming, bodyLimits(api))
   if (isRefusal(value)) return value
   const reply = await forwardToLeader(api, exchange, value)
   return reply ?? outcomeReply({ kind: 'no-leader' }, api.node.status())
 }
 
-function isRead({ method }: IncomingMessage): boolean {
+export function isRead({ method }: { readonly method?: string | undefined }): boolean {
   return method === 'GET' || method === 'HEAD' || method === 'OPTIONS'
 }

@@ -57,6 +57,8 @@ export interface HttpOptions extends Pick<Api, 'node' | 'features' | 'acl'> {
   readonly changeFeed?: Api['changeFeed']
   /** Default false. */
   readonly forwardsWrites?: boolean
+  /** The settings of an edge. Default: this node is a member. */
+  readonly edge?: { readonly writes: boolean } | null
   /** Default null. */
   readonly reservedPrefix?: Api['reservedPrefix']
   /** Default false. */
@@ -197,6 +199,8 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     ...signals,
     acl,
     forwardsWrites: options.forwardsWrites ?? false,
+    isEdge: Boolean(options.edge),
+    refusesWrites: options.edge?.writes === false,
     reservedPrefix: options.reservedPrefix ?? null,
     onReservedWrite: new Set(),
     gatewayAccess: options.gatewayAccess ?? false,

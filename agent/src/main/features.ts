@@ -33,6 +33,7 @@ import { TOKENS } from '../features/tokens/feature.ts'
 import { TRACING } from '../features/tracing/feature.ts'
 import { TRAFFIC } from '../features/traffic/feature.ts'
 import { OWN_ROUTES } from '../http/own-routes.ts'
+import { refuse } from '../http/reply.ts'
 import type { HttpOptions } from '../http/server.ts'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
 import { parseHostPort } from '../os/sockets.ts'
@@ -68,6 +69,10 @@ const FEATURES = {
   rotation: ROTATION,
   tokens: TOKENS,
 }
+
+/** An edge does not start these. Their routes say so. */
+const FOR_MEMBERS: ReadonlySet<object> = new Set([BACKUP_SCHEDULE, ENROLMENT, JOIN_TOKENS, ROTATION])
+const ON_AN_EDGE = refuse(409, 'ON_AN_EDGE', 'this node is an edge: run the command on a voter')
 
 type Name = keyof typeof FEATURES
 type Started<Of extends Name> = Awaited<ReturnType<NonNullable<(typeof FEATURES)[Of]['start']>>>
@@ -141,7 +146,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
 
 function starterOf(agent: Agent) {
   return async <Service, Needs>(feature: Feature<Service, Needs>, needs: Needs) =>
-    (await feature.start?.(agent, needs)) ?? null
+    agent.edge && FOR_MEMBERS.has(feature) ? null : ((await feature.start?.(agent, needs)) ?? null)
 }
 
 /** The features that say which hosts belong to the cluster. */
@@ -181,10 +186,12 @@ async function startUpkeep(
 /** What the HTTP server gets of the features. */
 export function mountFeatures(
   services: Services,
+  isEdge = false,
 ): Required<Pick<HttpOptions, 'features' | 'acl' | 'tracer' | 'clientRequests'>> {
-  const features = Object.entries(FEATURES).map(([name, feature]) =>
-    mount(feature as Feature<unknown, never>, services[name as Name] ?? null),
-  )
+  const features = Object.entries(FEATURES).map(([name, feature]) => {
+    const here = isEdge && FOR_MEMBERS.has(feature) ? { ...feature, off: ON_AN_EDGE } : feature
+    return mount(here as Feature<unknown, never>, services[name as Name] ?? null)
+  })
   return {
     features: [...features, mount({ routes: OWN_ROUTES }, null)],
     acl: services.tokens,

@@ -4,6 +4,7 @@ import { z } from 'zod'
 import { type Api, type Exchange, type Handler, statusOrNull } from '../../http/exchange.ts'
 import { ALONE } from '../../http/fast/pipelining.ts'
 import { index, jsonContent, query, TEXT, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { maxStaleOf } from '../../http/read-write.ts'
 import { contentReply, healthReply, noStore, type Reply } from '../../http/reply.ts'
 import { FOR_MONITORS, type RouteOf, route } from '../../http/route.ts'
 import type { MemberStatus, NodeStatus } from '../../node/node-api.ts'
@@ -18,15 +19,21 @@ const getLivez: Handler = async (api, { target }) =>
 /**
  * `GET /readyz`: 200 if this node knows a leader, has caught up with it, and every feature is ready; else 503.
  * With `?noleader` a node without a leader is ready too. Only a leader can tell how much there is to catch up with, so that
- * check then passes as well.
+ * check then passes as well. An edge is ready as long as it has data: else the loss of the core would take all edges out of
+ * their load balancers. With `?max_stale` the data must not be older than that.
  */
 const getReadyz: Handler = async (api, { target }) => {
   const status = statusOrNull(api)
   if (status === null) return healthReply('[-]node: not started yet', false, null)
   const noleader = target.query.has('noleader')
   const trusted = status.quarantine === null
-  const serves = status.ready || (noleader && trusted && status.leader === null)
+  const maxStaleMs = maxStaleOf(target.query)
+  if (maxStaleMs !== null && typeof maxStaleMs === 'object') return maxStaleMs
+  const serves = status.edge
+    ? !status.needsSnapshot
+    : status.ready || (noleader && trusted && status.leader === null)
   const checks = api.features.flatMap(feature => feature.readiness() ?? [])
+  if (maxStaleMs !== null) checks.push(ageCheck(status, maxStaleMs))
   const failed = checks.find(check => !check.ready)
   const ready = serves && failed === undefined
   if (target.query.has('verbose')) {
@@ -38,7 +45,19 @@ const getReadyz: Handler = async (api, { target }) => {
   return healthReply(serves ? (failed?.detail ?? 'ok') : status.notReady, ready, status)
 }
 
+function ageCheck({ stalenessMs }: NodeStatus, maxStaleMs: number) {
+  const age = stalenessMs === null ? 'of unknown age' : `at most ${Math.ceil(stalenessMs)} ms old`
+  const ready = stalenessMs !== null && stalenessMs <= maxStaleMs
+  return { name: 'age', ready, detail: `the data is ${age}; max_stale allows ${maxStaleMs} ms` }
+}
+
+function edgeChecks({ ready, notReady, needsSnapshot }: NodeStatus): string {
+  const detail = needsSnapshot || ready ? notReady : `not current: ${notReady}`
+  return `[+]process\n[${needsSnapshot ? '-' : '+'}]data: ${detail || 'current'}`
+}
+
 function nodeChecks(status: NodeStatus, noleader: boolean): string {
+  if (status.edge) return edgeChecks(status)
   const known = status.leader !== null
   const leader = known
     ? '[+]leader'
@@ -65,12 +84,20 @@ const STATES = { leader: 'Leader', follower: 'Follower', candidate: 'Candidate' 
 const getStatus: Handler = async (api, exchange) => {
   const status = api.node.status()
   if (exchange.target.query.get('brief') === '1') {
+    if (api.refusesWrites) return briefWithoutLeader(status)
     const reply = json(brief(status, api.forwardsWrites), status)
     if (api.forwardsWrites) reply.headers['X-Raft-Relay'] = 'yes'
     // nginx caches this reply for up to 2 s. Without a leader it must not, or it would notice the new one late.
     return status.leader === null ? noStore(reply) : reply
   }
   return noStore(json(full(api, status, exchange), status))
+}
+
+/** Without a leader nginx sends writes to the agent on its own host, which says why it refuses them. */
+function briefWithoutLeader(status: NodeStatus): Reply {
+  const reply = json({ ...brief(status, false), leader: null }, status)
+  const { 'X-Raft-Leader': _, ...headers } = reply.headers
+  return { ...reply, headers }
 }
 
 /** `GET /raft`: `{"State":"Leader","Node":"node0"}`. */
@@ -114,12 +141,11 @@ function full(api: Api, status: NodeStatus, exchange: Exchange): object {
 
 function brief(status: NodeStatus, relay: boolean): object {
   const leader = status.members.find(member => member.id === status.leader)
+  // The clients of an edge may not reach the leader's gateway. Without its URL nginx forwards, also in write mode `redirect`.
+  const gateway = status.edge ? null : leader?.gateway
   return {
     me: { id: status.id },
-    leader:
-      leader === undefined
-        ? null
-        : { id: leader.id, http: leader.address, gateway: leader.gateway },
+    leader: leader === undefined ? null : { id: leader.id, http: leader.address, gateway },
     term: status.term,
     relay,
   }
@@ -251,15 +277,18 @@ export const STATUS_ROUTES: readonly RouteOf<unknown>[] = [
     name: 'readyz',
     permission: 'open',
     tag: 'health',
-    summary: 'Whether this node knows a leader and has caught up with it.',
+    summary: 'Whether this node knows a leader and has caught up with it; on an edge, whether it has data.',
     parameters: [
       query('verbose', 'List the checks. Has no value.'),
       query('noleader', 'Ready even without a leader. Has no value.'),
+      query('max_stale', 'Not ready if the data may be older than this duration, such as 30s.'),
     ],
-    responses: { 200: { description: 'Ready.', content: TEXT }, 503: UNREADY },
+    responses: {
+200: { description: 'Ready.', content: TEXT }, 400: { description: 'max_stale is not a duration.' }, 503: UNREADY },
     examples: [
       { name: 'ready', status: 200 },
       { name: 'with the list of checks', target: '/readyz?verbose', status: 200 },
+      { name: 'an invalid duration', target: '/readyz?max_stale=soon', status: 400 },
       { name: 'ready even without a leader', target: '/readyz?noleader', status: 200 },
     ],
     fast: ALONE,

@@ -1,6 +1,6 @@
 /** The agent's side: gives the compiler the changes, and knows from its reports what nginx runs. */
-import { randomUUID } from 'node:crypto'
-import type { NodeApi } from '../../node/node-api.ts'
+import { hash, randomUUID } from 'node:crypto'
+import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import type { PartSource } from '../../platform/generation-part.ts'
 import type { GatewayRules } from '../../platform/rules/compiled.ts'
@@ -204,11 +204,10 @@ export class CompilerService {
 
   #settings(): Pick<News, 'reload' | 'fillsMemory' | 'turn' | 'hasReport'> {
     const { rules, node, reload } = this.#options
-    const { id, members } = node.status()
     return {
       reload,
       fillsMemory: !['off', 'full'].includes(rules.inNginx().state),
-      turn: members.filter(member => member.id < id).length / Math.max(1, members.length),
+      turn: turnOf(node.status()),
       hasReport: this.#report !== null,
     }
   }
@@ -271,4 +270,10 @@ function sitesOf(report: Report | null): Pick<GatewayRules, 'reloaded' | 'sitePr
     ...(reloaded !== undefined && { reloaded }),
     ...(siteProblems.length > 0 && { siteProblems }),
   }
+}
+
+/** From 0 to 1. Edges are too many to count off, so each draws its turn from its name. */
+function turnOf({ id, members, edge }: NodeStatus): number {
+  if (edge) return hash('sha256', id, 'buffer').readUInt16BE() / 2 ** 16
+  return members.filter(member => member.id < id).length / Math.max(1, members.length)
 }

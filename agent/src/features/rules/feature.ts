@@ -100,7 +100,9 @@ function serveNginx(
   // A new node has no data. While it replays the log, it passes through states that are long over.
   let fallbackAt = node.status().appliedIndex > 0 ? clock.now() + CATCH_UP_MS : null
   const poll = async (): Promise<void> => {
-    const { ready } = node.status()
+    const { ready: isCurrent, edge, needsSnapshot } = node.status()
+    // An edge has replayed its own files before it starts, and may never hear of anything newer.
+    const ready = edge ? !needsSnapshot : isCurrent
     const isDue = ready || (fallbackAt !== null && clock.now() >= fallbackAt)
     // The rule book logs why it cannot read.
     if (isDue && (await rules.current().catch(() => null)) !== null) {

@@ -45,11 +45,11 @@ function describeCaller(acl: Acl, request: Request): CallerJson | Refusal {
   }
 }
 
-/** The leader refuses what such a member forwards without a token. */
+/** The leader refuses what such a member, or any edge, forwards without a token. */
 function isClosedReplica({ node, ledger }: Request['api'], opening: OpeningName): boolean {
-  const { id, members } = node.status()
+  const { id, members, edge } = node.status()
   const isReplica = members.some(member => member.id === id && member.role === 'edge')
-  return isReplica && isClosed(ledger, opening)
+  return edge !== undefined || (isReplica && isClosed(ledger, opening))
 }
 
 function reservedFor(acl: Acl, { api, incoming, head, target }: Request): string | null {
