@@ -1,11 +1,13 @@
 /** Manages a local cluster: see `USAGE`. */
 
 import { resolve } from 'node:path'
+import { parseLabels } from '../agent/src/config/labels.ts'
 import { clusterCommand } from './lib/advice.ts'
 import { agentPid } from './lib/agent-server.ts'
 import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
 import { placeToReset, startDemo } from './lib/demo.ts'
-import { DEFAULT_SHAPE, type NodePlace, nodeOf, type Place } from './lib/layout.ts'
+import { addEdge, removeEdge } from './lib/edges.ts'
+import { DEFAULT_SHAPE, type NodePlace, nodeOf, type Place, seenBy } from './lib/layout.ts'
 import { add, anyNodeOf, remove } from './lib/membership.ts'
 import {
   deleteCluster,
@@ -44,8 +46,10 @@ usage: cluster up [options]         start everything that does not run, and wait
        cluster start NODE           start the agent and wait until it is ready
        cluster pause | resume NODE  send SIGSTOP or SIGCONT to the agent
        cluster wipe NODE            stop the agent and delete its data
-       cluster add NODE [--edge]    add a new node and wait until it votes; a read replica never votes
-       cluster remove NODE          remove a node from the cluster and stop its processes; its data stays
+       cluster add NODE [--replica] add a new node and wait until it votes; a read replica never votes
+       cluster add-edge NODE [--label NAME=VALUE]... [--feeds] [--no-nginx]
+                                    add an edge and wait until it has the data; with --feeds it may feed others
+       cluster remove NODE          remove a node or an edge from the cluster and stop its processes; its data stays
        cluster restore FILE [options]
                                     create a new cluster from a backup; its nodes must not have data
        cluster kill-nginx | start-nginx | reload-nginx NODE
@@ -57,14 +61,24 @@ Exit status: 0 success, 1 failure, 2 bad usage.
 `
 
 /** option → the only command that has it */
-const OWN_OPTIONS = { edge: 'add', stop: 'reset', yes: 'reset' }
+const OWN_OPTIONS = {
+  edge: 'add',
+  replica: 'add',
+  label: 'add-edge',
+  feeds: 'add-edge',
+  stop: 'reset',
+  yes: 'reset',
+}
 
 type Values = ReturnType<typeof parse>['values']
 type Command = (place: Place, id: string, values: Values) => Promise<string> | string
 
-/** A command for a member of the cluster. */
+/** A command for a member or an edge of the cluster. */
 function member(act: (place: Place, node: NodePlace) => Promise<string> | string): Command {
-  return (place, id) => act(place, nodeOf(place, id))
+  return (place, id) => {
+    const node = nodeOf(place, id)
+    return act(seenBy(place, node), node)
+  }
 }
 
 const NODE_COMMANDS: Readonly<Record<string, Command>> = {
@@ -87,12 +101,18 @@ const NODE_COMMANDS: Readonly<Record<string, Command>> = {
     if (!place.nodes.some(node => node.id === id)) return done
     return `${done}. The other members refuse it until it was removed and added again:\n${steps(place, [`remove ${id}`, `add ${id}`])}`
   },
-  add: async (place, id, { edge = false }) => {
+  add: async (place, id, values) => {
+    const edge = values.replica ?? values.edge ?? false
     const next = await add(place, id, { edge })
     return `${id} has joined${edge ? ' as a read replica' : ' and votes'}\n${statusText(await viewCluster(next))}`
   },
+  'add-edge': async (place, id, { label = [], feeds = false, 'no-nginx': noNginx }) => {
+    const nginx = place.shape.nginx && !noNginx
+    const next = await addEdge(place, id, { labels: parseLabels(label), feeds, nginx })
+    return `${id} has joined as an edge\n${statusText(await viewCluster(next))}`
+  },
   remove: async (place, id) => {
-    const next = await remove(place, id)
+    const next = await (nodeOf(place, id).edge ? removeEdge : remove)(place, id)
     return `${id} was removed\n${statusText(await viewCluster(next))}`
   },
   'kill-nginx': member(async (_, node) =>
@@ -151,7 +171,11 @@ function parse() {
   const options = {
     ...SHAPE_OPTIONS,
     json: { type: 'boolean' },
+    replica: { type: 'boolean' },
+    /** the former name of --replica */
     edge: { type: 'boolean' },
+    label: { type: 'string', multiple: true },
+    feeds: { type: 'boolean' },
     stop: { type: 'boolean' },
     yes: { type: 'boolean' },
     help: { type: 'boolean', short: 'h' },

@@ -1,12 +1,29 @@
 /** Starts, configures and queries the agent of one node. */
 
-import { existsSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join } from 'node:path'
 import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/log/identity-file.ts'
 import { clusterCommand } from './advice.ts'
 import { AGENT_PROGRAM, buildOf } from './builds.ts'
 import { wantsCompiler } from './compiler-server.ts'
-import { agentSettings, agentUrl, type NodePlace, type Place } from './layout.ts'
+import {
+  agentSettings,
+  agentUrl,
+  edgeKeyFile,
+  feedAddress,
+  type NodePlace,
+  type Place,
+  ROOT,
+  votersFile,
+} from './layout.ts'
 import { hasMemory } from './matrix.ts'
 import { askAsNode, peerSettings, sharedKeyFile } from './peers.ts'
 import { probe } from './probe.ts'
@@ -26,7 +43,7 @@ export function writeAgentConfig(
   for (const socket of [node.socket, node.edgeSocket]) makeFolderOf(socket)
   const memory = place.shape.nginx && hasMemory()
   const edge = memory ? { edge: { socket: node.edgeSocket } } : {}
-  const { rules, sites } = extra as { readonly rules?: object; readonly sites?: object }
+  const { rules, sites, tree } = extra as Partial<Record<'rules' | 'sites' | 'tree', object>>
   const roots = ['/var/www', '/srv', join(dirname(node.directory), 'www')]
   const knowsSites = existsSync(join(buildOf(node), 'agent/src/features/sites'))
   const forCompiler = {
@@ -35,13 +52,28 @@ export function writeAgentConfig(
   }
   const settings = {
     ...agentSettings(place, node),
-    ...peerSettings(place, node),
+    ...(node.edge ? {} : peerSettings(place, node)),
     ...edge,
     ...(wantsCompiler(place, node) && { traffic: { directory: join(node.prefix, 'traffic') } }),
     ...extra,
+    ...(node.edge && { tree: { ...treeSettings(node), ...tree } }),
     ...(wantsCompiler(place, node) ? forCompiler : {}),
   }
   writeFileSync(node.configFile, `${JSON.stringify(settings, null, 2)}\n`)
+}
+
+function treeSettings(edge: NodePlace): object {
+  return {
+    voters: JSON.parse(readFileSync(votersFile(edge), 'utf8')),
+    key_file: edgeKeyFile(edge),
+    ...(edge.edge?.feeds && { address: feedAddress(edge) }),
+  }
+}
+
+/** Not in the file, which an older build may have to read. */
+function memberEnvironment(node: NodePlace): Record<string, string> {
+  const feed = buildOf(node) === ROOT && { RAFT_NGINX_TREE__ADDRESS: feedAddress(node) }
+  return { ...sharedKeyFile(node), ...feed }
 }
 
 function makeFolderOf(socket: string): void {
@@ -69,7 +101,7 @@ export async function startAgent(
     program: process.execPath,
     args: [...nodeArgs, main, '--config', node.configFile],
     logFile: node.agentLog,
-    env: { ...sharedKeyFile(node), ...env },
+    env: { ...(node.edge ? {} : memberEnvironment(node)), ...env },
     namespace: node.namespace,
   })
 }
@@ -100,6 +132,9 @@ export interface AgentStatus {
   readonly notReady: string
   readonly links: readonly { readonly lastError: string | null; readonly stranger: boolean }[]
   readonly members: readonly { readonly id: string; readonly role: string }[]
+  readonly stalenessMs: number | null
+  /** `parent` only on an edge */
+  readonly tree?: { readonly parent?: string | null; readonly depth?: number }
 }
 
 export async function agentStatus(node: NodePlace): Promise<AgentStatus | null> {

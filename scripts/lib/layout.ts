@@ -21,6 +21,7 @@ export interface Shape {
   readonly joined: readonly Joined[]
   /** numbers of original nodes that were removed later */
   readonly left: readonly number[]
+  readonly edges: readonly (EdgeShape & { readonly number: number })[]
   readonly basePort: number
   /** each node takes 4 ports instead of a range of 100: for benchmarks with many nodes */
   readonly packedPorts?: true
@@ -46,7 +47,13 @@ export interface Shape {
   readonly peers: 'open' | 'secret' | 'tls'
 }
 
-/** `edge` nodes never vote. */
+interface EdgeShape {
+  readonly nginx: boolean
+  /** whether it may feed other edges */
+  readonly feeds: boolean
+}
+
+/** `edge`: a read replica, which never votes. */
 export interface Joined {
   readonly number: number
   readonly edge: boolean
@@ -59,6 +66,7 @@ export const DEFAULT_SHAPE: Shape = {
   nodes: 3,
   joined: [],
   left: [],
+  edges: [],
   basePort: 8100,
   writeMode: 'proxy',
   inMemory: false,
@@ -76,6 +84,8 @@ export interface NodePlace {
   readonly id: string
   /** part of the original cluster, or added later */
   readonly entry: 'founder' | 'voter' | 'edge'
+  /** Only of an edge. Its `entry` means nothing. */
+  readonly edge?: EdgeShape
   /** IP address */
   readonly host: string
   /** network namespace of its processes; null: that of this process */
@@ -110,7 +120,9 @@ export interface NodePlace {
 export interface Place {
   readonly directory: string
   readonly shape: Shape
+  /** the members */
   readonly nodes: readonly NodePlace[]
+  readonly edges: readonly NodePlace[]
 }
 
 export function defaultDirectory(): string {
@@ -147,7 +159,35 @@ export function placeOf(directory: string, shape: Shape): Place {
   const joined = shape.joined.map(({ number, edge }) =>
     nodePlace(directory, shape, number, edge ? 'edge' : 'voter'),
   )
-  return { directory, shape, nodes: [...founders, ...joined] }
+  const edges = shape.edges.map(({ number, ...edge }) => ({
+    ...nodePlace(directory, shape, number, 'edge'),
+    edge,
+  }))
+  return { directory, shape, nodes: [...founders, ...joined], edges }
+}
+
+/** Members and edges. */
+export function hostsOf({ nodes, edges }: Place): readonly NodePlace[] {
+  return [...nodes, ...edges]
+}
+
+/** The cluster with the options that hold for this node: an edge may lack nginx, and has no relay. */
+export function seenBy(place: Place, { edge }: NodePlace): Place {
+  return edge ? { ...place, shape: { ...place.shape, nginx: edge.nginx, relay: false } } : place
+}
+
+/** `host:port` on which the node feeds edges, if it does. */
+export function feedAddress({ host, raftPort }: NodePlace): string {
+  return `${host}:${raftPort + 1}`
+}
+
+export function edgeKeyFile({ directory }: NodePlace): string {
+  return join(directory, 'edge.key')
+}
+
+/** Has the setting `tree.voters` of an edge. */
+export function votersFile({ directory }: NodePlace): string {
+  return join(directory, 'voters.json')
 }
 
 /** All nodes except read replicas. */
@@ -170,10 +210,11 @@ export function savePlace({ directory, shape }: Place): void {
 
 /** @throws Error that lists the existing nodes */
 export function nodeOf(place: Place, id: string): NodePlace {
-  const node = place.nodes.find(node => node.id === id)
+  const hosts = hostsOf(place)
+  const node = hosts.find(node => node.id === id)
   if (node === undefined) {
     throw new Error(
-      `there is no node ${id}; existing nodes: ${place.nodes.map(node => node.id).join(', ')}`,
+      `there is no node ${id}; existing nodes: ${hosts.map(node => node.id).join(', ')}`,
     )
   }
   return node
@@ -194,11 +235,13 @@ export function agentUrl({ host, httpPort }: NodePlace): string {
  * never lead, so nothing is forwarded to them.
  */
 export function memberList({ nodes, shape }: Place, node: NodePlace) {
-  const members = nodes.filter(member => member.entry !== 'edge' || member === node)
+  const members = node.edge
+    ? [node]
+    : nodes.filter(member => member.entry !== 'edge' || member === node)
   return members.map(member => ({
     id: member.id,
     address: `${member.host}:${member.httpPort}`,
-    raft_bind: `${member.host}:${member.raftPort}`,
+    ...(node.edge ? {} : { raft_bind: `${member.host}:${member.raftPort}` }),
     ...(shape.nginx ? { gateway: gatewayUrl(member) } : {}),
   }))
 }
@@ -211,7 +254,7 @@ export function agentSettings(place: Place, node: NodePlace): Record<string, unk
     cluster_name: place.shape.clusterName,
     node_id: node.id,
     nodes: memberList(place, node),
-    ...(node.entry === 'founder' ? {} : { join, voter: node.entry === 'voter' }),
+    ...(node.entry === 'founder' || node.edge ? {} : { join, voter: node.entry === 'voter' }),
     raft_dir: node.dataDirectory,
     machine: place.shape.machine,
     in_memory: place.shape.inMemory,

@@ -15,6 +15,7 @@ import {
 import { compilerServer, startCompiler } from './compiler-server.ts'
 import { gatewayPid, gatewayServer, renderGateway, startGateway } from './gateway-server.ts'
 import {
+  hostsOf,
   type NodePlace,
   nodeOf,
   nodePlace,
@@ -52,6 +53,7 @@ export async function add(place: Place, id: string, options: AddOptions = {}): P
   const { edge = false, settings = {} } = options
   const number = numberOf(id)
   const { directory, shape } = place
+  if (place.edges.some(node => node.id === id)) throw new Error(`${id} is an edge of the cluster`)
   if (place.nodes.some(node => node.id === id)) {
     const command = clusterCommand(directory, `remove ${id}`)
     throw new Error(
@@ -80,7 +82,7 @@ export async function add(place: Place, id: string, options: AddOptions = {}): P
     await Promise.all([startRelay(next, node), startCompiler(next, node)])
     await hasRole(node, edge ? 'edge' : 'voter')
   } catch (error) {
-    await end(node)
+    await endNode(node)
     await askOnceToRemove(place, node)
     throw error
   }
@@ -103,7 +105,7 @@ export async function remove(place: Place, id: string): Promise<Place> {
     joined: shape.joined.filter(each => each.number !== number),
     left: node.entry === 'founder' ? [...shape.left, number] : shape.left,
   })
-  await end(node)
+  await endNode(node)
   savePlace(next)
   await reloadOthers(next, node)
   return next
@@ -111,17 +113,17 @@ export async function remove(place: Place, id: string): Promise<Place> {
 
 /** The layout of any node of this cluster, also of a removed one. */
 export function anyNodeOf(place: Place, id: string): NodePlace {
-  const present = place.nodes.find(node => node.id === id)
+  const present = hostsOf(place).find(node => node.id === id)
   return present ?? nodePlace(place.directory, place.shape, numberOf(id))
 }
 
-function numberOf(id: string): Shape['nodes'] {
+export function numberOf(id: string): Shape['nodes'] {
   const number = Number(/^node(0|[1-9][0-9]?)$/.exec(id)?.[1] ?? Number.NaN)
   if (number <= NUMBER_MAX) return number
   throw new Error(`${id} is not a valid node name: use node0 to node${NUMBER_MAX}`)
 }
 
-async function end(node: NodePlace): Promise<void> {
+export async function endNode(node: NodePlace): Promise<void> {
   await endServer(compilerServer(node), GRACE_MS)
   // nginx stops before the agent, so that no client reaches a gateway without its agent.
   await endServer(gatewayServer(node), GRACE_MS)

@@ -16,7 +16,16 @@ import {
 } from './agent-server.ts'
 import { compilerServer, lacksCompiler, startCompiler } from './compiler-server.ts'
 import { gatewayPid, gatewayServer, renderGateway, startGateway } from './gateway-server.ts'
-import { type NodePlace, type Place, savedPlace, savePlace, shapeFile, votersOf } from './layout.ts'
+import {
+  hostsOf,
+  type NodePlace,
+  type Place,
+  savedPlace,
+  savePlace,
+  seenBy,
+  shapeFile,
+  votersOf,
+} from './layout.ts'
 import { certificateDirectory } from './peers.ts'
 import { type PortUser, portTakenBy } from './ports.ts'
 import {
@@ -59,18 +68,19 @@ export interface Up {
 export async function up(place: Place, options: UpOptions = {}): Promise<Up> {
   checkSameCluster(place)
   checkNotPaused(place)
-  const idle = place.nodes.filter(node => agentPid(node) === null)
-  const closed = place.shape.nginx ? place.nodes.filter(node => gatewayPid(node) === null) : []
+  const hosts = hostsOf(place)
+  const idle = hosts.filter(node => agentPid(node) === null)
+  const closed = hosts.filter(node => seenBy(place, node).shape.nginx && gatewayPid(node) === null)
   await checkPorts(idle, closed)
   mkdirSync(place.directory, { recursive: true })
   savePlace(place)
   const { settings = {} } = options
   const extra = (node: NodePlace) => (typeof settings === 'function' ? settings(node) : settings)
-  for (const node of idle) writeAgentConfig(place, node, extra(node))
-  await Promise.all(closed.map(node => renderGateway(place, node)))
+  for (const node of idle) writeAgentConfig(seenBy(place, node), node, extra(node))
+  await Promise.all(closed.map(node => renderGateway(seenBy(place, node), node)))
   const begun: Awaited[] = []
   const relays = place.nodes.filter(node => lacksRelay(place, node))
-  const compilers = place.nodes.filter(node => lacksCompiler(place, node))
+  const compilers = hosts.filter(node => lacksCompiler(seenBy(place, node), node))
   try {
     for (const node of idle)
       begun.push({ node, part: 'agent', started: await startAgent(node, {}, options.nodeArgs) })
@@ -80,7 +90,7 @@ export async function up(place: Place, options: UpOptions = {}): Promise<Up> {
     const serving = compilers.filter(node => !refused.some(each => each.node === node))
     await Promise.all([
       ...relays.map(node => startRelay(place, node)),
-      ...serving.map(node => startCompiler(place, node)),
+      ...serving.map(node => startCompiler(seenBy(place, node), node)),
     ])
     return { began: begun.length + relays.length + serving.length > 0, refused }
   } catch (error) {
@@ -97,7 +107,7 @@ export async function up(place: Place, options: UpOptions = {}): Promise<Up> {
  */
 export async function down(directory: string): Promise<number> {
   const place = savedPlace(directory)
-  const nodes = place?.nodes ?? []
+  const nodes = place === null ? [] : hostsOf(place)
   const compilers = await Promise.all(nodes.map(node => endServer(compilerServer(node), GRACE_MS)))
   // nginx stops before the agent, so that no client reaches a gateway without its agent.
   const gateways = await Promise.all(nodes.map(node => endServer(gatewayServer(node), GRACE_MS)))
@@ -119,7 +129,7 @@ export function deleteCluster(place: Place): void {
   const own = readdirSync(directory).filter(name => /^node[0-9]+$/.test(name))
   const shared = [certificateDirectory(place), join(directory, 'peer-secret'), shapeFile(directory)]
   // beside the sockets, which may be outside the directory
-  const hours = place.nodes.map(({ socket }) => `${socket}.hour`)
+  const hours = hostsOf(place).map(({ socket }) => `${socket}.hour`)
   for (const path of [...own.map(name => join(directory, name)), ...shared, ...hours]) {
     rmSync(path, { recursive: true, force: true })
   }

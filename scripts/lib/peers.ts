@@ -11,7 +11,10 @@ import type { Answer, Probe } from './probe.ts'
 const PROGRAM = join(ROOT, 'agent/dist/cli/raft-nginx.js')
 
 /** Directory of a cluster's certificates. */
-export function certificateDirectory({ directory, shape }: Omit<Place, 'nodes'>): string {
+export function certificateDirectory({
+  directory,
+  shape,
+}: Pick<Place, 'directory' | 'shape'>): string {
   return join(directory, `tls-${shape.clusterName}`)
 }
 

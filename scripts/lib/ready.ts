@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { agentStatus } from './agent-server.ts'
 import { gatewayErrorLog, gatewayPid } from './gateway-server.ts'
-import { agentUrl, gatewayUrl, type NodePlace, type Place, votersOf } from './layout.ts'
+import { agentUrl, gatewayUrl, hostsOf, type NodePlace, type Place, votersOf } from './layout.ts'
 import { tailOf } from './log-tail.ts'
 import { Patience, QUIET_MS } from './patience.ts'
 import { type Answer, probe } from './probe.ts'
@@ -38,7 +38,7 @@ export interface Refused {
  * @throws Error with the end of the log if a server exits, or makes no progress for 30 s
  */
 export async function awaitReady(place: Place, awaiting: Awaiting): Promise<readonly Refused[]> {
-  const all = awaiting.only === undefined ? place.nodes : [awaiting.only]
+  const all = awaiting.only === undefined ? hostsOf(place) : [awaiting.only]
   const patience = new Patience()
   for (;;) {
     const refused = await refusedOf(awaiting.only === undefined ? all : [])

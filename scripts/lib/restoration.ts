@@ -36,7 +36,7 @@ export async function restoreCluster(wanted: Place, file: string): Promise<Place
     throw new Error(`the cluster in ${directory} is running: stop it first with "${command}"`)
   }
   if (shape.inMemory) throw new Error('a backup cannot be restored to a cluster with --in-memory')
-  const alone = { ...shape, nodes: 1, joined: [], left: [], clusterName: newName() }
+  const alone = { ...shape, nodes: 1, joined: [], left: [], edges: [], clusterName: newName() }
   const ids = Array.from({ length: count }, (_, at) => `node${at}`)
   let place = placeOf(directory, alone)
   const full = placeOf(directory, { ...alone, nodes: count }).nodes.find(hasData)

@@ -2,7 +2,15 @@
 
 import { type AgentStatus, agentPid, agentStatus } from './agent-server.ts'
 import { gatewayPid } from './gateway-server.ts'
-import { agentUrl, gatewayUrl, type NodePlace, type Place, type Shape } from './layout.ts'
+import {
+  agentUrl,
+  gatewayUrl,
+  hostsOf,
+  type NodePlace,
+  type Place,
+  type Shape,
+  seenBy,
+} from './layout.ts'
 import { probe } from './probe.ts'
 import { isPaused } from './processes.ts'
 
@@ -31,8 +39,11 @@ export interface ClusterView {
   readonly nodes: readonly NodeView[]
 }
 
-export async function viewCluster({ directory, shape, nodes }: Place): Promise<ClusterView> {
-  const views = await Promise.all(nodes.map(node => viewNode(node, shape)))
+export async function viewCluster(place: Place): Promise<ClusterView> {
+  const { directory, shape } = place
+  const views = await Promise.all(
+    hostsOf(place).map(node => viewNode(node, seenBy(place, node).shape)),
+  )
   return { directory, shape, leader: leaderOf(views), nodes: views }
 }
 
@@ -59,9 +70,10 @@ function short(text: string): string {
   return text.length <= REASON_CHARACTERS ? text : `${text.slice(0, REASON_CHARACTERS)}…`
 }
 
-/** The Raft role of a voter; for other members their kind, such as edge. */
+/** The Raft role of a voter; for other members their kind; for an edge its parent. */
 function roleOf({ id, status }: NodeView): string {
   if (status === null) return '-'
+  if (status.tree?.parent !== undefined) return `edge below ${status.tree.parent ?? 'nobody'}`
   const role = status.members.find(member => member.id === id)?.role
   return role === undefined || role === 'voter' ? status.role : role
 }

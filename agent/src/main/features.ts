@@ -71,7 +71,12 @@ const FEATURES = {
 }
 
 /** An edge does not start these. Their routes say so. */
-const FOR_MEMBERS: ReadonlySet<object> = new Set([BACKUP_SCHEDULE, ENROLMENT, JOIN_TOKENS, ROTATION])
+const FOR_MEMBERS: ReadonlySet<object> = new Set([
+  BACKUP_SCHEDULE,
+  ENROLMENT,
+  JOIN_TOKENS,
+  ROTATION,
+])
 const ON_AN_EDGE = refuse(409, 'ON_AN_EDGE', 'this node is an edge: run the command on a voter')
 
 type Name = keyof typeof FEATURES

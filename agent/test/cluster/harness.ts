@@ -8,10 +8,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Test } from 'tap'
 import { agentStatus } from '../../../scripts/lib/agent-server.ts'
+import { addEdge, type EdgeOptions, removeEdge } from '../../../scripts/lib/edges.ts'
 import {
   agentUrl,
   DEFAULT_SHAPE,
   gatewayUrl,
+  hostsOf,
   type NodePlace,
   nodeOf,
   type Place,
@@ -97,9 +99,15 @@ export class TestCluster {
     return nodeOf(this.place, id)
   }
 
-  /** Removes a node like `cluster remove`. */
+  /** Adds an edge like `cluster add-edge`. It is none of `nodes`. @param id `node0` to `node9`, by which it gets its ports */
+  async addEdge(id: string, options: EdgeOptions = {}): Promise<NodePlace> {
+    this.place = await addEdge(this.place, id, options)
+    return nodeOf(this.place, id)
+  }
+
+  /** Removes a node or an edge like `cluster remove`. */
   async remove(node: NodePlace): Promise<void> {
-    this.place = await remove(this.place, node.id)
+    this.place = await (node.edge ? removeEdge : remove)(this.place, node.id)
   }
 
   /** Roles of all members according to this node. */
@@ -124,10 +132,10 @@ export class TestCluster {
     await until('writes are acknowledged', () => load.acknowledged.size >= before + by)
   }
 
-  /** Waits until every node has applied all committed entries. */
+  /** Waits until every node and every edge has applied all committed entries. */
   async settled(): Promise<void> {
     await until('all nodes have applied the same', async () => {
-      const all = await Promise.all(this.nodes.map(agentStatus))
+      const all = await Promise.all(hostsOf(this.place).map(agentStatus))
       const commit = Math.max(...all.map(status => status?.commitIndex ?? -1))
       return all.every(status => status?.ready === true && status.appliedIndex === commit)
     })
@@ -136,7 +144,7 @@ export class TestCluster {
   /** Checks that every node has all acknowledged writes and none of the rejected ones. */
   async verify(t: Test, load: Load): Promise<void> {
     await this.settled()
-    for (const node of this.nodes) {
+    for (const node of hostsOf(this.place)) {
       const lost = await this.#differing(node, load.acknowledged)
       t.strictSame(lost, [], `${node.id} has all ${load.acknowledged.size} acknowledged writes`)
       const absent = new Map([...load.refused].map(key => [key, '']))

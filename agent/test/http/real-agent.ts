@@ -67,6 +67,7 @@ export async function realAgent(
       },
       peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
       tree: NO_TREE,
+      edge: null,
       quarantine: new AbortController().signal,
     }),
   )

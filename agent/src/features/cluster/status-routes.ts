@@ -277,14 +277,18 @@ export const STATUS_ROUTES: readonly RouteOf<unknown>[] = [
     name: 'readyz',
     permission: 'open',
     tag: 'health',
-    summary: 'Whether this node knows a leader and has caught up with it; on an edge, whether it has data.',
+    summary:
+      'Whether this node knows a leader and has caught up with it; on an edge, whether it has data.',
     parameters: [
       query('verbose', 'List the checks. Has no value.'),
       query('noleader', 'Ready even without a leader. Has no value.'),
       query('max_stale', 'Not ready if the data may be older than this duration, such as 30s.'),
     ],
     responses: {
-200: { description: 'Ready.', content: TEXT }, 400: { description: 'max_stale is not a duration.' }, 503: UNREADY },
+      200: { description: 'Ready.', content: TEXT },
+      400: { description: 'max_stale is not a duration.' },
+      503: UNREADY,
+    },
     examples: [
       { name: 'ready', status: 200 },
       { name: 'with the list of checks', target: '/readyz?verbose', status: 200 },

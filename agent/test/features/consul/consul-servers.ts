@@ -72,7 +72,7 @@ export class ConsulServers {
     const config = (await json(request)) as ServerConfig
     const directory = join(this.#directory, String(this.#count++))
     const node = nodeOf(directory, config)
-    const started = up({ directory, shape: SHAPE, nodes: [node] })
+    const started = up({ directory, shape: SHAPE, nodes: [node], edges: [] })
     const forwarder = forward(node.gatewayPort, started)
     const { http = '' } = config.addresses
     forwarder.listen(
