@@ -58,6 +58,7 @@ export const LONG_ONLY: readonly string[] = [
   'rotation.process.ts',
   'sites/site-set.process.ts',
   'rules/answer.process.ts',
+  'links/links.test.ts',
   'machines.process.ts',
   'mixed-parts.process.ts',
   'mutants.process.ts',

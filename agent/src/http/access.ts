@@ -5,9 +5,10 @@
  *     the agent's own port, from an operator of this host (`host-users.ts`)         everything
  *     the agent's own port, from other users and other hosts                        changes, backups and the keys of
  *                                                                                   config sync need a token
- *     a connection of an authenticated agent of this cluster                        by its role: `agent-rights.ts`
+ *     a connection of an authenticated agent of this cluster, or of an edge         by its role: `agent-rights.ts`
  */
 import type { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
 import type { Host as Agent } from '../node/node-api.ts'
 import { type SendToAgent, sendToOperatorPort } from '../platform/agent-client.ts'
 import type { Ledger } from '../platform/ledger.ts'
@@ -20,6 +21,9 @@ import { type Refusal, refuse } from './reply.ts'
 
 /** Connections to the agents' port. The role of the other end may change while they are open. */
 const agentSockets = new WeakMap<Socket, { peer: NodeId; host: () => Agent | null }>()
+
+/** Streams from the tunnels of edges, with the name of the edge. */
+const edgeStreams = new WeakMap<Duplex, string>()
 
 /** Knows which HTTP connections belong to authenticated agents of this cluster, and sends requests to such agents. */
 export class PeerSockets {
@@ -38,6 +42,15 @@ export class PeerSockets {
   /** Records that the other end of this connection has authenticated as `peer`. */
   authenticate(socket: Socket, peer: NodeId, host: () => Agent | null = () => null): void {
     agentSockets.set(socket, { peer, host })
+  }
+
+  markAsEdge(stream: Duplex, edge: string): void {
+    edgeStreams.set(stream, edge)
+  }
+
+  /** The edge at the other end. An edge is neither a peer nor a host: `peerOf` and `hostOf` return null for it. */
+  edgeOf(socket: Socket): string | null {
+    return edgeStreams.get(socket) ?? null
   }
 
   /** The agent at the other end, if it has the rights of a voter. With a shared secret, every agent has them. */
@@ -138,7 +151,7 @@ const UNIDENTIFIED = refuse(
 
 /** Whether `checkOperator` allows the sender also when all openings are closed. */
 export function isProvenOperator(api: Host, sender: Sender): boolean {
-  if (api.peers.insecure) return true
+  if (api.peers.insecure && api.peers.edgeOf(sender.incoming.socket) === null) return true
   const author = authorOf(api, sender)
   if (author.kind !== 'user') return author.kind !== 'stranger'
   return author.user !== null && author.user !== 'untold' && api.hostUsers.isOperator(author.user)

@@ -13,7 +13,7 @@ import {
   isLocal,
   isTreatedAsOperator,
 } from './access.ts'
-import { checkAgent } from './agent-rights.ts'
+import { checkAgent, checkEdge } from './agent-rights.ts'
 import { checkBodyLength, type IncomingRequest } from './body.ts'
 import { checkPlace, forConsulClient } from './consul-errors.ts'
 import { isPreflight, PREFLIGHT } from './cors.ts'
@@ -163,7 +163,7 @@ export function admitRequest<From extends IncomingRequest>(
 function checkRights(api: Api, exchange: Exchange): Refusal | null {
   const { incoming, target, endpoint, caller } = exchange
   const host = api.peers.hostOf(incoming.socket)
-  const byRole = host && checkAgent(api, host, exchange)
+  const byRole = host ? checkAgent(api, host, exchange) : checkEdge(api, exchange)
   if (byRole !== null) return byRole === 'granted' ? null : byRole
   const isPeer = endpoint.forPeers && api.peers.peerOf(incoming.socket) !== null
   return (

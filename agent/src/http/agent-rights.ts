@@ -5,13 +5,16 @@
  *     a replica     reads, clients' writes, and what it needs for itself. All else needs a token, as from any other host
  *     a stranger    only to ask for its own membership or certificate; the handlers decide
  *
- * So a new route is closed to replicas unless it is listed here.
+ * An edge asks through a tunnel (`tree/links/`). It has the rights of the token in each request, and without one those of a
+ * client. No opening gives it more.
+ *
+ * So a new route is closed to replicas and edges unless it is listed here.
  */
 import type { Host } from '../node/node-api.ts'
 import { isClosed } from '../platform/openings.ts'
 import type { Api, Exchange } from './exchange.ts'
 import { needsNoToken } from './permissions.ts'
-import { type Refusal, refuse } from './reply.ts'
+import { isRefusal, type Refusal, refuse } from './reply.ts'
 
 /** Names of routes that the opening `replica-commands` leaves to a replica without a token. */
 const COMMANDS: ReadonlySet<string> = new Set([
@@ -39,6 +42,30 @@ const ADMINISTRATION: ReadonlySet<string> = new Set([
   'structure-rollback',
 ])
 
+/** Names of the operators' routes that an edge may read without a token, as long as tokens are off. */
+const EDGE_READS: ReadonlySet<string> = new Set([
+  'caller',
+  'member-status',
+  'members',
+  'edges',
+  'fleet',
+  'fleet-history',
+  'fleet-events',
+  'fleet-self',
+  'traffic',
+  'traffic-detail',
+  'rules',
+  'rules-gateways',
+  'rules-findings',
+  'pools',
+  'site',
+  'sites',
+  'certificates',
+  'certificates-gateway',
+  'changes',
+  'rollouts',
+])
+
 /** Whether a replica sends the request, and the opening `replica-admin` lets it act for its operators. */
 export function isTrustedReplica(api: Api, sender: Pick<Exchange, 'incoming' | 'caller'>): boolean {
   const isReplica = api.peers.hostOf(sender.incoming.socket)?.role === 'replica'
@@ -60,6 +87,25 @@ export function checkAgent(api: Api, host: Host, request: Exchange): Refusal | '
   if (isRepeated) return 'granted'
   if (ready) return refuse(403, 'NOT_A_MEMBER', host.why)
   return refuse(503, 'NOT_SERVING', `${host.why}, as far as this node knows; it is not up to date`)
+}
+
+/** @returns null: no edge has sent the request, or the usual checks decide */
+export function checkEdge(api: Api, request: Exchange): Refusal | null {
+  const { incoming, target, endpoint, caller } = request
+  const edge = api.peers.edgeOf(incoming.socket)
+  if (edge === null) return null
+  const { name, operatorsOnly } = target.route
+  const isRead = incoming.method === 'GET' || incoming.method === 'HEAD'
+  const isForAdmins = endpoint.permission === 'admin' || endpoint.permission === 'scoped'
+  if (isRead && EDGE_READS.has(name)) return null
+  if (!(operatorsOnly || isForAdmins)) return null
+  const rights = caller.rights()
+  if (isRefusal(rights)) return rights
+  // A route that needs no permission, such as the first token's, relies on its sender being an operator.
+  const isUnchecked = !isRead && endpoint.permission === 'open' && rights.role !== 'admin'
+  if (rights.accessor !== null && !isUnchecked) return null
+  const detail = `${edge} is an edge, which may not ask for this. Run the command on a voter, or give it a token in RAFT_NGINX_TOKEN`
+  return refuse(403, 'EDGE', detail)
 }
 
 function checkReplica(api: Api, host: Host, request: Exchange): Refusal | 'granted' | null {

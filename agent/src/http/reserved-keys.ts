@@ -21,7 +21,8 @@ export function checkReservedKeys(
 ): Refusal | null {
   const { reservedPrefix, gatewayAccess } = api
   if (reservedPrefix === null || !includesReserved(scopes, reservedPrefix)) return null
-  if (gatewayAccess && !isClosed(api.ledger, 'config-by-clients')) return null
+  const isOpenToClients = gatewayAccess && api.peers.edgeOf(sender.incoming.socket) === null
+  if (isOpenToClients && !isClosed(api.ledger, 'config-by-clients')) return null
   const prefix = Buffer.from(reservedPrefix).toString()
   const isDirect = !cameThroughGateway(sender.incoming)
   if ((isDirect || gatewayAccess) && hasTokenFor(api, sender, reservedPrefix)) return null

@@ -106,6 +106,8 @@ export interface HttpServer {
    * stream that ended without a response would leave the client not knowing whether its write took effect.
    */
   acceptForwarded(stream: Duplex): void
+  /** Serves a stream from a tunnel, with the rights of an edge. Without a `remoteAddress` it comes from that edge's nginx. */
+  acceptEdge(stream: Duplex, edge: string): void
   /** Accepts no more connections, lets running requests finish for `closeGraceMs`, then closes what is left. */
   close(): Promise<void>
 }
@@ -156,6 +158,11 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
     const tcp = await open(listenOptions(server.listen))
     for (const feature of api.features) feature.serving(api)
     if (server.socket !== null) await openSocket(server.socket)
+    const acceptForwarded = (stream: Duplex): void => {
+      streams.add(stream)
+      stream.once('close', () => streams.delete(stream))
+      tcp.emit('connection', stream)
+    }
     return {
       port: (tcp.address() as AddressInfo).port,
       openSocket,
@@ -167,10 +174,10 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
         api.peers.authenticate(socket, peer, host)
         tcp.emit('connection', socket)
       },
-      acceptForwarded(stream) {
-        streams.add(stream)
-        stream.once('close', () => streams.delete(stream))
-        tcp.emit('connection', stream)
+      acceptForwarded,
+      acceptEdge(stream, edge) {
+        api.peers.markAsEdge(stream, edge)
+        acceptForwarded(stream)
       },
       close,
     }

@@ -27,6 +27,8 @@ import type { TcpTransport } from '../peers/tcp-transport.ts'
 import { TlsConnector } from '../peers/tls-connector.ts'
 import { type SendToAgent, sendToPeerPort } from '../platform/agent-client.ts'
 import { asNodeId, NODE_ID, type NodeId } from '../raft/types.ts'
+import type { Links } from '../tree/links/links.ts'
+import type { DialMember } from '../tree/links/members.ts'
 import { memberFileOf } from './member-file-path.ts'
 import { errorMessage } from './process.ts'
 
@@ -111,6 +113,10 @@ export interface PeerConnections {
   onHttp(socket: Socket, peer: NodeId, protocol: PeerProtocol): void
   /** Undefined if agents have no certificates. */
   keySource(transport: Pick<TcpTransport, 'keysOf'>): KeySource | undefined
+  /** Connects to another member, for questions to its edges and tunnels. Undefined if agents do not authenticate each other. */
+  dialTree(node: StatusSource): DialMember | undefined
+  /** Accepts such connections from now on. */
+  attachTree(tree: Pick<Links, 'acceptMember'>): void
   /** Serves HTTP to other agents from now on. */
   attachHttp(http: PeerHttp): void
   /**
@@ -132,6 +138,7 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
   const tls = createTlsConnector(config, { clock, logger })
   const connector = tls ?? PLAIN_TCP
   let http: PeerHttp | null = null
+  let tree: Pick<Links, 'acceptMember'> | null = null
   const accepted = new Set<StreamMultiplexer>()
   let isFinishing = false
   const track = (multiplexer: StreamMultiplexer): void => {
@@ -156,7 +163,8 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
     },
     onHttp: (socket, peer, protocol) => {
       if (protocol === 'gateway') track(acceptStreams(socket, onStream, { connector, clock }))
-      else if (http === null) socket.destroy()
+      else if (protocol === 'tree' && tree !== null) tree.acceptMember(socket, peer)
+      else if (protocol === 'tree' || http === null) socket.destroy()
       else http.acceptPeer(socket, peer, () => connector.trust?.hostOf(socket) ?? null)
     },
     finishStreams: graceMs => {
@@ -166,26 +174,39 @@ export function createPeerConnections(config: Config, { clock, logger }: Shared)
     },
     keySource: transport =>
       tls?.credentials.kind === 'certificates' ? keySourceOf(config, tls, transport) : undefined,
+    dialTree: node =>
+      tls === null
+        ? undefined
+        : (name, onOpen) => {
+            const peer = asNodeId(name)
+            const to = raftAddressOf(config, node, peer)
+            if (to === null) throw new Error(`${name} is not a member`)
+            return connector.dial({ to, peer, protocol: 'tree' }, onOpen)
+          },
+    attachTree: links => {
+      tree = links
+    },
     attachHttp: server => {
       http = server
     },
     createStreamPool: node => {
       if (tls === null) return null
-      const addressOf = (peer: NodeId): HostPort | null => {
-        const known = [...clusterOf(node).members, ...config.nodes].find(
-          ({ id, raftBind }) => id === peer && raftBind !== '',
-        )
-        return parseHostPort(known?.raftBind ?? '')
-      }
       return new StreamPool({
         connector,
         clock,
-        addressOf,
+        addressOf: peer => raftAddressOf(config, node, peer),
         isReplaced: peer => (clusterOf(node).leader ?? peer) !== peer,
         log: (level, line) => logger[level](line),
       })
     },
   }
+}
+
+function raftAddressOf({ nodes }: Config, node: StatusSource, peer: NodeId): HostPort | null {
+  const known = [...clusterOf(node).members, ...nodes].find(
+    ({ id, raftBind }) => id === peer && raftBind !== '',
+  )
+  return parseHostPort(known?.raftBind ?? '')
 }
 
 function keySourceOf(

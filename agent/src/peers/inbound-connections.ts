@@ -179,7 +179,7 @@ export class InboundConnections {
   #onConnection({ socket, authenticatedPeer: peer, protocol }: AcceptedConnection): void {
     const isStranger = this.#context.connector.trust?.hostOf(socket)?.role === 'stranger'
     if (protocol === 'raft') this.#addUnverified(socket, peer)
-    else if (peer === null || (protocol === 'gateway' && isStranger)) socket.destroy()
+    else if (peer === null || (protocol !== 'http' && isStranger)) socket.destroy()
     else {
       if (this.#http.add(socket, peer, protocol, isStranger)) {
         this.#log.rejectedConnection(peer, 'it has too many connections: this was the oldest')

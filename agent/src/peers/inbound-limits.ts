@@ -65,11 +65,11 @@ type HttpProtocol = Exclude<PeerProtocol, 'raft'>
 
 /**
  * Connections that one node may have open at a time.
- * - `gateway`: one connection carries all streams; some more while it is replaced.
+ * - `gateway`, `tree`: one connection carries all streams; some more while it is replaced.
  * - `http`: requests between agents. An older version of raft-nginx also sends each forwarded write on a connection of its
  *   own, up to 256 at a time.
  */
-const CONNECTIONS_MAX: Readonly<Record<HttpProtocol, number>> = { gateway: 8, http: 512 }
+const CONNECTIONS_MAX: Readonly<Record<HttpProtocol, number>> = { gateway: 8, tree: 8, http: 512 }
 
 /**
  * The open connections of authenticated nodes that carry HTTP, `CONNECTIONS_MAX` for each node. The oldest is closed for a

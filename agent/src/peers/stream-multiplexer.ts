@@ -1,9 +1,9 @@
-import type { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
 import { DecodeError } from '../lib/bytes.ts'
 import type { Cancel, Clock } from '../os/clock.ts'
 import { DATA_BYTES_MAX, PeerStream, type StreamCarrier } from './stream.ts'
 
-/** Kinds of frames. On the wire: never change a number. Only `data` is followed by bytes. */
+/** Kinds of frames. On the wire: never change a number. Only `data`, `ping` and `open` are followed by bytes. */
 export const FRAME_TYPE = {
   data: 1,
   /** the sender has finished its direction of the stream */
@@ -12,17 +12,19 @@ export const FRAME_TYPE = {
   reset: 3,
   /** the receiver may send `count` more bytes on the stream */
   credit: 4,
-  /** shows that the sender is alive */
+  /** shows that the sender is alive. Its text, if it has any, is a signal */
   ping: 5,
-  /** asks the side that dialled to replace this connection by a new one */
+  /** asks the side that dialled to replace this connection by a new one; with an id, retires only that stream */
   renew: 6,
-  /** opens a stream; only the side that dialled does so, with increasing ids */
+  /** opens a stream, with increasing ids. Its text, if it has any, is the stream's label */
   open: 7,
 } as const
 
 /** A header, big-endian: type u8, count u24, id of the stream u32. */
 export const STREAM_HEADER_BYTES = 8
 const COUNT_MAX = 0xff_ff_ff
+/** Longest label or signal, in UTF-8. */
+const TEXT_BYTES_MAX = 2048
 
 /** @param count number of data bytes that follow, or bytes of credit */
 export function streamFrame(type: number, id: number, count: number): Buffer {
@@ -37,10 +39,10 @@ export interface StreamFrameHandler {
   /** Called one or more times for a `data` frame, with the bytes as they arrive. */
   onData(id: number, bytes: Buffer): void
   /** Called for every other frame. */
-  onFrame(type: number, id: number, count: number): void
+  onFrame(type: number, id: number, count: number, text: string): void
 }
 
-/** Parses the frames of a connection. Buffers no data, only the start of an incomplete header. */
+/** Parses the frames of a connection. Buffers no data, only the start of an incomplete header or text. */
 export class StreamFrameReader {
   readonly #header = Buffer.alloc(STREAM_HEADER_BYTES)
   #headerLength = 0
@@ -48,6 +50,8 @@ export class StreamFrameReader {
   #id = 0
   /** bytes of that frame that have not arrived yet */
   #missing = 0
+  /** not null: the current frame has a text in place of data */
+  #text: { readonly type: number; readonly bytes: Buffer } | null = null
 
   /** @throws DecodeError if a frame is malformed */
   read(chunk: Buffer, handler: StreamFrameHandler): void {
@@ -56,7 +60,8 @@ export class StreamFrameReader {
       if (this.#missing > 0) {
         const end = Math.min(at + this.#missing, chunk.length)
         this.#missing -= end - at
-        handler.onData(this.#id, chunk.subarray(at, end))
+        if (this.#text === null) handler.onData(this.#id, chunk.subarray(at, end))
+        else this.#onText(this.#text, chunk.subarray(at, end), handler)
         at = end
       } else {
         const copied = chunk.copy(this.#header, this.#headerLength, at)
@@ -67,6 +72,14 @@ export class StreamFrameReader {
     }
   }
 
+  #onText(text: { type: number; bytes: Buffer }, part: Buffer, handler: StreamFrameHandler): void {
+    const { type, bytes } = text
+    part.copy(bytes, bytes.length - this.#missing - part.length)
+    if (this.#missing > 0) return
+    this.#text = null
+    handler.onFrame(type, this.#id, bytes.length, bytes.toString())
+  }
+
   #onHeader(handler: StreamFrameHandler): void {
     this.#headerLength = 0
     const type = this.#header.readUInt8(0)
@@ -75,10 +88,13 @@ export class StreamFrameReader {
     if (type < FRAME_TYPE.data || type > FRAME_TYPE.open) {
       throw new DecodeError(`a stream frame of unknown type ${type}`)
     }
-    if (type !== FRAME_TYPE.data) handler.onFrame(type, id, count)
-    else if (count > DATA_BYTES_MAX) {
-      throw new DecodeError(`a stream frame of ${count} bytes; ${DATA_BYTES_MAX} are allowed`)
+    const hasText = count > 0 && (type === FRAME_TYPE.ping || type === FRAME_TYPE.open)
+    const bytesMax = hasText ? TEXT_BYTES_MAX : DATA_BYTES_MAX
+    if (type !== FRAME_TYPE.data && !hasText) handler.onFrame(type, id, count, '')
+    else if (count > bytesMax) {
+      throw new DecodeError(`a stream frame of ${count} bytes; ${bytesMax} are allowed`)
     } else {
+      this.#text = hasText ? { type, bytes: Buffer.alloc(count) } : null
       this.#id = id
       this.#missing = count
     }
@@ -102,9 +118,16 @@ const STREAM_ID_MAX = 0xff_ff_ff_ff
 export interface StreamMultiplexerOptions {
   readonly clock: Clock
   /** Called when the other end opens a stream. Null: it must not, because this end dialled. */
-  readonly onStream: ((stream: PeerStream) => void) | null
+  readonly onStream: ((stream: PeerStream, label: string) => void) | null
   /** The other end asks for a new connection in place of this one. */
   readonly onRenew?: () => void
+  /** Only if both ends open streams. The end that dialled then uses odd ids, and the other even ids. */
+  readonly side?: 'dialled' | 'accepted'
+  readonly onSignal?: (text: string) => void
+  /** Default: `STREAMS_MAX`. */
+  readonly streamsMax?: number
+  /** Seconds between pings, which any other frame replaces. Default: a ping every second, whatever else is sent. */
+  readonly quietSeconds?: number
 }
 
 /**
@@ -112,7 +135,7 @@ export interface StreamMultiplexerOptions {
  * send in one event-loop tick is written together.
  */
 export class StreamMultiplexer {
-  readonly socket: Socket
+  readonly socket: Duplex
   readonly #options: StreamMultiplexerOptions
   readonly #streams = new Map<number, PeerStream>()
   readonly #carrier: StreamCarrier
@@ -122,14 +145,19 @@ export class StreamMultiplexer {
   #unsentBytes = 0
   /** a stream waits for `onWritable` */
   #isBlocked = false
-  #lastId = 0
+  #lastId: number
+  /** of the streams that the other end has opened */
+  #lastAcceptedId = 0
+  /** ticks since a frame was sent */
+  #quietTicks = 0
   /** data has arrived since the last tick */
   #heard = true
   #silentPings = 0
 
-  constructor(socket: Socket, options: StreamMultiplexerOptions) {
+  constructor(socket: Duplex, options: StreamMultiplexerOptions) {
     this.socket = socket
     this.#options = options
+    this.#lastId = options.side === 'dialled' ? -1 : 0
     this.#carrier = {
       canSend: () => this.#canSend(),
       data: (id, bytes) => this.#send(streamFrame(FRAME_TYPE.data, id, bytes.length), bytes),
@@ -146,12 +174,23 @@ export class StreamMultiplexer {
     return this.#streams.size
   }
 
-  /** Opens a stream. Null if there are too many. */
-  open(): PeerStream | null {
-    if (this.#streams.size >= STREAMS_MAX || this.#lastId === STREAM_ID_MAX) return null
-    this.#lastId++
-    this.#send(streamFrame(FRAME_TYPE.open, this.#lastId, 0))
-    return this.#add(this.#lastId)
+  /** Opens a stream. Null if there are too many. @param label not for an agent of release 1.1.0 */
+  open(label = ''): PeerStream | null {
+    const id = this.#lastId + (this.#options.side === undefined ? 1 : 2)
+    if (this.#isFull() || id > STREAM_ID_MAX) return null
+    this.#lastId = id
+    this.#sendText(FRAME_TYPE.open, id, label)
+    return this.#add(id)
+  }
+
+  /** Sends a short text, which no stream's flow control delays. Not for an agent of release 1.1.0. */
+  signal(text: string): void {
+    this.#sendText(FRAME_TYPE.ping, 0, text)
+  }
+
+  /** Retires one stream at the other end. */
+  retireThere({ id }: PeerStream): void {
+    this.#send(streamFrame(FRAME_TYPE.renew, id, 0))
   }
 
   /** Asks the other end to replace this connection, and retires its streams at both ends. */
@@ -170,7 +209,7 @@ export class StreamMultiplexer {
     const reader = new StreamFrameReader()
     const handler: StreamFrameHandler = {
       onData: (id, bytes) => this.#onData(id, bytes),
-      onFrame: (type, id, count) => this.#onFrame(type, id, count),
+      onFrame: (type, id, count, text) => this.#onFrame(type, id, count, text),
     }
     socket.on('data', chunk => {
       this.#heard = true
@@ -194,18 +233,25 @@ export class StreamMultiplexer {
     this.#streams.get(id)?.onData(bytes)
   }
 
-  #onOpen(id: number): void {
-    const { onStream } = this.#options
-    if (onStream === null || id <= this.#lastId) return
-    this.#lastId = id
-    if (this.#streams.size >= STREAMS_MAX) this.#send(streamFrame(FRAME_TYPE.reset, id, 0))
-    else onStream(this.#add(id))
+  #isFull(): boolean {
+    return this.#streams.size >= (this.#options.streamsMax ?? STREAMS_MAX)
   }
 
-  #onFrame(type: number, id: number, count: number): void {
+  #onOpen(id: number, label: string): void {
+    const { onStream, side } = this.#options
+    const isOwn = side === (id % 2 === 1 ? 'dialled' : 'accepted')
+    if (onStream === null || isOwn || id <= this.#lastAcceptedId) return
+    this.#lastAcceptedId = id
+    if (this.#isFull()) this.#send(streamFrame(FRAME_TYPE.reset, id, 0))
+    else onStream(this.#add(id), label)
+  }
+
+  #onFrame(type: number, id: number, count: number, text: string): void {
     const stream = this.#streams.get(id)
-    if (type === FRAME_TYPE.open) this.#onOpen(id)
-    else if (type === FRAME_TYPE.renew) this.#options.onRenew?.()
+    if (type === FRAME_TYPE.open) this.#onOpen(id, text)
+    else if (text !== '') this.#options.onSignal?.(text)
+    else if (type === FRAME_TYPE.renew && id === 0) this.#options.onRenew?.()
+    else if (type === FRAME_TYPE.renew) stream?.retire()
     else if (type === FRAME_TYPE.end) stream?.onEnd()
     else if (type === FRAME_TYPE.reset) stream?.onReset()
     else if (type === FRAME_TYPE.credit) stream?.onCredit(count)
@@ -215,6 +261,11 @@ export class StreamMultiplexer {
     const stream = new PeerStream(id, this.#carrier)
     this.#streams.set(id, stream)
     return stream
+  }
+
+  #sendText(type: number, id: number, text: string): void {
+    const bytes = Buffer.from(text).subarray(0, TEXT_BYTES_MAX)
+    this.#send(streamFrame(type, id, bytes.length), bytes)
   }
 
   #send(...parts: readonly Buffer[]): void {
@@ -230,7 +281,8 @@ export class StreamMultiplexer {
   #flush(): void {
     const bytes = Buffer.concat(this.#queue)
     this.#queue = []
-    if (!this.socket.destroyed) this.socket.write(bytes, () => this.#onSent(bytes.length))
+    this.#quietTicks = 0
+    if (this.socket.writable) this.socket.write(bytes, () => this.#onSent(bytes.length))
   }
 
   #canSend(): boolean {
@@ -251,6 +303,8 @@ export class StreamMultiplexer {
     this.#silentPings = this.#heard ? 0 : this.#silentPings + 1
     this.#heard = false
     if (this.#silentPings > SILENT_PINGS_MAX) this.socket.destroy()
-    else this.#send(streamFrame(FRAME_TYPE.ping, 0, 0))
+    else if (++this.#quietTicks >= (this.#options.quietSeconds ?? 0)) {
+      this.#send(streamFrame(FRAME_TYPE.ping, 0, 0))
+    }
   }
 }

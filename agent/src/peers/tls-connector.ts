@@ -29,9 +29,10 @@ const ALPN_NAMES: Readonly<Record<PeerProtocol, string>> = {
   raft: 'raft-nginx',
   http: 'raft-nginx-http',
   gateway: 'raft-nginx-gateway',
+  tree: 'raft-nginx-tree',
 }
 /** In order of preference: the first one that both ends support is used. */
-const PROTOCOLS: readonly PeerProtocol[] = ['raft', 'gateway', 'http']
+const PROTOCOLS: readonly PeerProtocol[] = ['raft', 'gateway', 'http', 'tree']
 
 const SECRET_NOT_PROVEN = 'the other side did not prove that it knows the shared secret'
 const NO_CERTIFICATE = 'the other side sent no certificate'

@@ -6,7 +6,8 @@
  *     sendToPeerPort       over an authenticated connection to the Raft port
  */
 
-import type { Socket } from 'node:net'
+import { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
 import { z } from 'zod'
 import { messageOf } from '../lib/error-message.ts'
 import type { Logger } from '../lib/logger.ts'
@@ -84,6 +85,30 @@ export function sendToPeerPort(
     }
     const peer = to.id === undefined ? null : asNodeId(to.id)
     return exchange({ ...request, connect: onOpen => connect(host, onOpen, peer) }, body)
+  }
+}
+
+/** Sends a request on a connection that is being opened, such as a stream of a tunnel, and closes that afterwards. */
+export async function sendOnConnection(
+  opening: Promise<Duplex>,
+  request: AgentRequest,
+  body: string | Uint8Array,
+): Promise<AgentResponse> {
+  const standIn = new Socket()
+  const connect = (onOpen: (socket: Socket) => void): Socket => {
+    opening.then(
+      stream => onOpen(stream as Socket),
+      error => standIn.destroy(error),
+    )
+    return standIn
+  }
+  try {
+    return await exchange({ ...request, connect }, body)
+  } finally {
+    opening.then(
+      stream => stream.destroy(),
+      () => {},
+    )
   }
 }
 

@@ -28,6 +28,8 @@ export class MemoryTree {
         return (question, timeoutMs) => this.#gather(topic, question, timeoutMs)
       },
       places: async () => this.#places(),
+      onApplicant: () => {},
+      send: () => Promise.reject(new Error('a tree in memory has no tunnels')),
       notices: (channel, listener) => {
         host.listeners.set(channel, listener)
         const at = (other: string | null) => this.#hosts.get(other ?? '')?.listeners.get(channel)

@@ -7,8 +7,13 @@
  *
  * Feeders see questions, answers and notices, and a stolen feeder can invent them. So a question must change nothing, an answer
  * must hold no secret, and `parse` must bound what it accepts. For anything else a voter sends a request to one edge with
- * `peers.send({ id: NAME, address: '' }, …)`, which is encrypted from end to end.
+ * `askAgent(tree.send, edgeAddress(NAME), …)`, which is encrypted from end to end.
  */
+import type { TLSSocket } from 'node:tls'
+import type { SendToAgent } from '../agent-client.ts'
+
+/** In TLS's ALPN extension: a host that asks to become an edge. On the wire. */
+export const JOIN_PROTOCOL = 'raft-nginx-join'
 
 /** A kind of question. Questions and answers travel as JSON. */
 export interface Topic<Question, Answer> {
@@ -91,10 +96,22 @@ export interface Tree {
   children(): readonly string[]
   /** Lets this host answer and merge questions of a topic. A feeder that lacks the topic passes answers on unmerged. */
   topic<Question, Answer>(topic: Topic<Question, Answer>): Gather<Question, Answer>
+  /** Sends a request through a tunnel: from a voter to one edge, or from an edge to a voter. */
+  readonly send: SendToAgent
   /** The edges that are connected now, by name. Only feeders are asked. */
   places(timeoutMs: number): Promise<ReadonlyMap<string, Place>>
   /** @param channel on the wire: never change it. One listener for each */
   notices(channel: string, listener: NoticeListener): Notices
+  /**
+   * Gets each connection to a voter's feed port that speaks `JOIN_PROTOCOL`, after its TLS handshake. The other end has proven
+   * nothing, so the listener has to limit its time and its bytes.
+   */
+  onApplicant(listener: (socket: TLSSocket) => void): void
+}
+
+/** Where a voter sends a request for one edge, with `Tree.send`. */
+export function edgeAddress(name: string): { readonly id: string; readonly address: string } {
+  return { id: name, address: name }
 }
 
 export const NOTHING_GATHERED: Gathered<never> = { value: null, answered: [], silent: [] }
@@ -107,5 +124,7 @@ export const NO_TREE: Tree = {
   children: () => [],
   topic: () => async () => NOTHING_GATHERED,
   places: async () => new Map(),
+  onApplicant: () => {},
+  send: () => Promise.reject(new Error('the cluster has no edges')),
   notices: () => ({ toParent: () => {}, toChild: () => {}, toChildren: () => {} }),
 }

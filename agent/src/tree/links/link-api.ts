@@ -86,7 +86,7 @@ export interface Link {
   resume(): void
   /** For a parent: a stream of bytes to the child beside the messages, with flow control of its own. Null if closed. */
   openStream(): Duplex | null
-  /** Messages that `send` has accepted while it returned true arrive before the reason. */
+  /** Messages arrive before the reason, unless the other end is 256 KiB behind. Tunnels get a second to finish their requests. */
   close(reason: CloseReason): void
 }
 
@@ -107,8 +107,8 @@ export interface FeedLinks {
 export interface LinksOptions {
   readonly cluster: string
   readonly name: string
-  /** This host's private Ed25519 key. The certificate for TLS is made from it. */
-  readonly key: KeyObject
+  /** This host's private Ed25519 key. The certificate for TLS is made from it. A function is called when it is first needed. */
+  readonly key: KeyObject | (() => Promise<KeyObject>)
   readonly directory: Directory
   readonly clock: Clock
   readonly logger: Logger

@@ -1,0 +1,32 @@
+import type { Clock } from '../../os/clock.ts'
+
+export interface Rate {
+  readonly perSecond: number
+  readonly burst: number
+}
+
+/** A token bucket: how much of something a neighbour may still ask for. */
+export class Allowance {
+  readonly #rate: Rate
+  readonly #clock: Pick<Clock, 'now'>
+  #left: number
+  #at: number
+
+  constructor(rate: Rate, clock: Pick<Clock, 'now'>) {
+    this.#rate = rate
+    this.#clock = clock
+    this.#left = rate.burst
+    this.#at = clock.now()
+  }
+
+  /** @returns false if less than `amount` is left; nothing is taken then */
+  take(amount = 1): boolean {
+    const { perSecond, burst } = this.#rate
+    const now = this.#clock.now()
+    this.#left = Math.min(burst, this.#left + ((now - this.#at) * perSecond) / 1000)
+    this.#at = now
+    if (this.#left < amount) return false
+    this.#left -= amount
+    return true
+  }
+}
