@@ -18,4 +18,5 @@ export const NOTICE = {
   logShipped: 20,
   feedKey: 21,
   withoutNginx: 40,
+  treeCounts: 30,
 } as const

@@ -76,6 +76,8 @@ export interface Collected {
   readonly hits: readonly Count[]
   /** The costs arose within this time before the response. */
   readonly periodMs: number
+  /** Unix ms of the response. The script of 1.1.0 does not say. */
+  readonly at?: number
   readonly hasMore: boolean
   /** nginx has started with empty memory. */
   readonly isNew: boolean

@@ -9,6 +9,8 @@ type Zone = NgxSharedDict<number>
 /** Items that one call takes from a zone. It blocks its worker for a few milliseconds. */
 const BATCH_MAX = 2000
 const POLL_MS = 5
+/** A working agent collects a cost within this time. */
+const COLLECT_MS = 50
 /** Two Unix times in the zone of hits. Ids of hits do not start with `#`. */
 const COLLECTED_AT = '#collected'
 const SHARED_UNTIL = '#shared'
@@ -35,6 +37,7 @@ function collect(r: NginxHTTPRequest): void {
       costs,
       hits: drain(hits),
       periodMs: Math.max(0, now - since),
+      at: now,
       hasMore,
       isNew,
       freeBytes: (ngx.shared.raft_limits as Zone).freeSpace(),
@@ -67,12 +70,15 @@ function raise(r: NginxHTTPRequest): void {
   const buckets = ngx.shared.raft_limits as Zone
   const usage = ngx.shared.raft_limit_usage as Zone
   const now = Date.now()
+  const collectedAt = (ngx.shared.raft_hits as Zone).get(COLLECTED_AT) ?? now
+  // Costs that have waited longer may have leaked out meanwhile.
+  const leaked = Math.max(0, now - collectedAt - COLLECT_MS)
   const times = JSON.parse(r.requestText as string) as Count[]
   for (let at = 0; at < times.length; at++) {
     const time = times[at] as Count
     const key = time[0]
     // The agent does not know yet what is still to be collected.
-    const target = time[1] + (usage.get(key) ?? 0)
+    const target = time[1] + Math.max(0, (usage.get(key) ?? 0) - leaked)
     if (target <= now) continue
     // Half of the reserve is for this gateway's own visitors. One who comes here later gets the debt then.
     if (buckets.freeSpace() <= RESERVE_BYTES / 2 && !buckets.has(key)) continue

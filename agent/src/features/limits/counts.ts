@@ -12,33 +12,41 @@
  * Notices travel on the connections that carry Raft, at most once. An agent that may have missed some gets the greatest
  * debts instead. Agents of 1.0 ignore them, and count as silent. Without rules nothing runs and nothing is sent.
  *
+ * Edges take no part in this exchange. Their counts go through the tree: `tree-counts.ts` and `edge-hits.ts`.
+ *
  * What must never happen: a visitor who keeps to a limit is refused because counts arrive late or in batches.
  */
 
-import { randomBytes } from 'node:crypto'
+import { randomInt } from 'node:crypto'
 import { decodeOrNull } from '../../lib/bytes.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { Clock } from '../../os/clock.ts'
 import { CacheClient } from '../../platform/nginx-memory.ts'
 import type { Collected, CollectRequest, Count } from '../../platform/njs-types.ts'
 import type { NodeId } from '../../raft/types.ts'
+import { Budget } from './budget.ts'
 import { Crowding } from './crowding.ts'
 import { FleetBuckets } from './fleet-buckets.ts'
 import { type FindRule, HitCounts } from './hit-counts.ts'
 import { decodeReport, encodeReport, PeerReports, type Report, SILENCE_MS } from './report.ts'
+import { TreeCounts, type TreeCountsOptions } from './tree-counts.ts'
 
-export interface CountsOptions {
+export interface CountsOptions extends Pick<TreeCountsOptions, 'tree' | 'followers'> {
   /** Null: this host has no nginx with rules. The agent still adds up the hits of the others. */
-  readonly nginx: NginxCounters | null
+  readonly nginx: Counters | null
   readonly findRule: FindRule
   /** Gets the number of requests that the gateway's sites had since the last call. */
   readonly onRequests?: (requests: number) => void
   /** the other members */
   readonly peers: () => readonly NodeId[]
+  /** Whether a member may have requests to count. */
+  readonly isGateway?: (member: NodeId) => boolean
   readonly notify: (to: NodeId, notice: Uint8Array) => void
   readonly clock: Clock
   readonly logger: Logger
 }
+
+export type Counters = Pick<NginxCounters, 'collect' | 'raise' | 'close'>
 
 /** Hits are sent this often, even if there are none: that shows the others that this agent is counting. */
 const HEARTBEAT_MS = 500
@@ -51,20 +59,23 @@ const SWEEP_MS = 5_000
 /** Counts in one request to nginx, and in one heartbeat. */
 const BATCH_MAX = 2_000
 /** Costs that all agents together send. Each agent handles them all, and a flood of visitors must leave it time for Raft. */
-const FLEET_COSTS_PER_MS = 40
+const FLEET_COSTS_PER_SECOND = 40_000
 /** Debts for an agent that is back: 500 kB at most, which Raft's messages wait behind. */
 const CATCH_UP_MAX = 10_000
+/** With less free memory, nginx gets debts from the tree only for its own visitors. That keeps two thirds for them. */
+const SPARE_BYTES = 32 * 1024 * 1024
 
 export class Counts {
   readonly hits: HitCounts
   readonly buckets = new FleetBuckets()
   readonly crowding: Crowding
+  readonly edges: TreeCounts
   readonly #options: CountsOptions
   readonly #reports = new PeerReports()
   #run = 0
   #running: AbortController | null = null
   #startedAt = 0
-  #budgetUsedUntil = 0
+  readonly #budget = new Budget(HEARTBEAT_MS)
   #hasLimits = false
   #mayHaveRemovedRules = false
   #isRaising = false
@@ -76,6 +87,13 @@ export class Counts {
     this.#options = options
     this.hits = new HitCounts(options.findRule)
     this.crowding = new Crowding(options)
+    this.edges = new TreeCounts({
+      ...options,
+      own: this.buckets,
+      clocks: this.#reports,
+      run: () => (this.#running === null ? 0 : this.#run),
+      onTold: () => void this.#raise(),
+    })
   }
 
   /** The members whose requests this gateway's limits do not count at the moment. */
@@ -110,17 +128,24 @@ export class Counts {
   /** Ignores notices of other kinds. */
   onNotice(from: NodeId, notice: Uint8Array): void {
     const report = this.#running === null ? null : decodeOrNull(decodeReport, notice)
-    if (report === null) return
+    if (report === null) {
+      this.edges.neighbours.fromMember(from, notice)
+      return
+    }
     const now = this.#options.clock.now()
     const { sentAt, isBack } = this.#reports.record(from, report, now)
     if (isBack) {
       this.#send([from], 'limitDebts', this.buckets.greatestDebts(CATCH_UP_MAX, now))
       this.hits.sendAllAgain()
+      this.edges.neighbours.onMemberBack(from)
     }
     const { kind, counts, periodMs } = report
     if (kind === 'ruleHits') this.hits.setPeer(from, counts)
     else if (kind === 'limitDebts') this.buckets.raise(counts, sentAt)
-    else this.buckets.add({ costs: counts, since: sentAt - periodMs, isLocal: false }, now)
+    else {
+      this.buckets.add({ costs: counts, since: sentAt - periodMs, isLocal: false }, now)
+      this.edges.add(counts, sentAt - periodMs, from)
+    }
     void this.#raise()
   }
 
@@ -128,11 +153,13 @@ export class Counts {
     const { clock, nginx } = this.#options
     this.#running = new AbortController()
     const { signal } = this.#running
-    this.#run = randomBytes(4).readUInt32LE()
+    this.#run = randomInt(1, 2 ** 32)
     this.#startedAt = clock.now()
     const timers = [
       clock.every(HEARTBEAT_MS, () => this.#heartbeat()),
-      clock.every(SWEEP_MS, () => this.buckets.sweep(clock.now())),
+      clock.every(SWEEP_MS, () => {
+        for (const each of [this.buckets, this.edges]) each.sweep(clock.now())
+      }),
     ]
     for (const cancel of timers) signal.addEventListener('abort', cancel)
     this.#heartbeat()
@@ -140,15 +167,16 @@ export class Counts {
   }
 
   #heartbeat(): void {
-    const { clock, peers, logger } = this.#options
+    const { clock, peers, tree, logger } = this.#options
     if (this.#mayHaveRemovedRules) this.hits.forgetRemovedRules()
     this.#mayHaveRemovedRules = false
-    this.#peers = peers()
+    this.#peers = tree.isEdge ? [] : peers()
+    this.edges.tick()
     this.#endRest()
     this.#send(this.#peers, 'ruleHits', this.hits.takeUnsent(BATCH_MAX))
     const now = clock.now()
     const isDue = this.#hasLimits && now - this.#startedAt > SILENCE_MS
-    const silent = isDue ? this.#peers.filter(peer => this.#reports.isSilent(peer, now)) : []
+    const silent = isDue ? this.#findSilent(now) : []
     if (silent.join() === this.#silent.join()) return
     this.#silent = silent
     if (silent.length > 0)
@@ -159,7 +187,13 @@ export class Counts {
     else if (isDue) logger.info({}, 'rate limits count over all gateways again')
   }
 
-  async #collect(nginx: NginxCounters, signal: AbortSignal): Promise<void> {
+  #findSilent(now: number): readonly NodeId[] {
+    const { tree, peers, isGateway = () => true } = this.#options
+    if (tree.isEdge) return this.edges.neighbours.isRooted ? [] : peers()
+    return this.#peers.filter(peer => this.#reports.isSilent(peer, now) && isGateway(peer))
+  }
+
+  async #collect(nginx: Counters, signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
       const waitMs = this.#hasLimits ? HEARTBEAT_MS : 0
       const collected = await nginx.collect(waitMs, this.#silent.length === 0 ? SILENCE_MS : 0)
@@ -185,15 +219,14 @@ export class Counts {
   #take({ costs, hits, periodMs, isNew, freeBytes }: Collected): void {
     const now = this.#options.clock.now()
     this.buckets.add({ costs, since: now - periodMs, isLocal: true }, now)
-    const perMs = FLEET_COSTS_PER_MS / (this.#peers.length + 1)
-    this.#budgetUsedUntil = Math.max(this.#budgetUsedUntil, now - HEARTBEAT_MS)
-    const shared = this.buckets.fullest(costs, Math.floor((now - this.#budgetUsedUntil) * perMs))
-    this.#budgetUsedUntil += shared.length / perMs
+    this.edges.add(costs, now - periodMs, null)
+    const perSecond = FLEET_COSTS_PER_SECOND / (this.#peers.length + 1)
+    const shared = this.buckets.fullest(costs, this.#budget.take(costs.length, perSecond, now))
     if (shared.length > 0) this.#send(this.#peers, 'limitCosts', shared, periodMs)
     this.hits.addOwn(hits)
     this.crowding.note(hits, freeBytes)
     this.#options.onRequests?.(hits.find(([key]) => key === 'request ')?.[1] ?? 0)
-    if (isNew) this.buckets.markChanged()
+    if (isNew) for (const each of [this.buckets, this.edges.told]) each.markChanged()
     void this.#raise()
   }
 
@@ -203,17 +236,30 @@ export class Counts {
     if (nginx === null || this.#isRaising) return
     this.#isRaising = true
     while (this.#running !== null) {
-      const debts = this.buckets.takeChanged(BATCH_MAX, clock.now())
-      if (debts.length === 0) break
-      const isDone = await nginx.raise(debts, clock.wallMs())
-      if (!isDone) this.buckets.markChanged(debts.map(([key]) => key))
+      const now = clock.now()
+      const debts = this.buckets.takeChanged(BATCH_MAX, now)
+      const told = this.edges.told.takeChanged(BATCH_MAX, now, key => this.#wantsTold(key, now))
+      if (debts.length + told.length === 0) break
+      const isDone = await nginx.raise([...debts, ...told], clock.wallMs())
+      if (!isDone) {
+        this.buckets.markChanged(debts.map(([key]) => key))
+        this.edges.told.markChanged(told.map(([key]) => key))
+      }
       await this.#pause(isDone ? RAISE_PAUSE_MS : RETRY_MS)
     }
     this.#isRaising = false
   }
 
+  #wantsTold(key: string, now: number): boolean {
+    const hasRoom = (this.crowding.freeBytes ?? Infinity) > SPARE_BYTES
+    return (
+      Boolean(this.edges.limitOf(key)?.isHere) && (hasRoom || this.buckets.debtOf(key, now) > 0)
+    )
+  }
+
   #send(to: readonly NodeId[], kind: Report['kind'], counts: readonly Count[], periodMs = 0): void {
     const { clock, notify } = this.#options
+    if (to.length === 0) return
     const notices = encodeReport({ kind, run: this.#run, sentAt: clock.now(), periodMs, counts })
     for (const peer of to) for (const notice of notices) notify(peer, notice)
   }
@@ -243,7 +289,10 @@ export class NginxCounters {
     const response = await this.#collecting.post(body, '/counts/collect')
     if (response.kind !== 'answer' || response.status !== 200) return null
     try {
-      return JSON.parse(response.body) as Collected
+      const collected = JSON.parse(response.body) as Collected
+      // The response may have waited for a stalled agent.
+      const lateMs = Math.max(0, Date.now() - (collected.at ?? Infinity))
+      return { ...collected, periodMs: collected.periodMs + lateMs }
     } catch {
       return null
     }

@@ -2,7 +2,8 @@ import type { Metrics } from '../../platform/metrics.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { Counts, NginxCounters } from './counts.ts'
-import { LIMIT } from './limit.ts'
+import { EdgeHits } from './edge-hits.ts'
+import { bucketsOf, type KnownLimit, LIMIT, type Limit } from './limit.ts'
 
 type Counted = Pick<Counts, 'hits' | 'buckets' | 'crowding' | 'silentMembers'>
 
@@ -11,7 +12,7 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
   routes: [],
   start(agent, rules) {
     if (rules === null) return null
-    const { config, node, peers, clock, logger } = agent
+    const { config, node, peers, tree, clock, logger } = agent
     const { socket } = config.edge
     const kinds = new Map(rules.kinds.map(kind => [kind.name, kind]))
     const counts = new Counts({
@@ -22,15 +23,28 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
       },
       onRequests: requests => rules.nginx?.countRequests(requests),
       peers: () => node.status().members.flatMap(({ id }) => (id === config.nodeId ? [] : id)),
+      followers: () => {
+        const { members, leader } = node.status()
+        const voters = members.filter(({ role }) => role === 'voter').map(({ id }) => id)
+        return voters.filter(id => id !== leader && id !== config.nodeId)
+      },
+      isGateway: member => !node.status().members.find(({ id }) => id === member)?.withoutNginx,
+      tree,
       notify: (to, notice) => peers.notify(to, notice),
       clock,
       logger,
     })
     peers.onNotice((from, notice) => counts.onNotice(from, notice))
+    const edgeHits = new EdgeHits(tree, clock, () => counts.hits.own)
     rules.hitsOf = (kind, id) => counts.hits.ofFleet(kind, id)
+    rules.hitsOfEdges = () => edgeHits.all()
     rules.silentMembers = () => counts.silentMembers
     rules.crowdedLimits = () => counts.crowding.limits
-    const follow = () => {
+    let staged: unknown = null
+    const follow = (changed?: ReadonlySet<string>) => {
+      if (changed?.has(LIMIT.name) !== false || staged !== rules.staged.writes)
+        counts.edges.setLimits(knownLimits(rules))
+      staged = rules.staged.writes
       // Also without rules of its own: the others would take this member for silent.
       const hasRules =
         rules.staged.current !== null || rules.kinds.some(kind => rules.all(kind).size > 0)
@@ -41,6 +55,26 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
     return counts
   },
   metrics: addMetrics,
+}
+
+/** Of all groups, stored and staged, by the prefix of their buckets. */
+function knownLimits(rules: RuleBook): Map<string, KnownLimit> {
+  const staged = [...rules.staged.idsOf(LIMIT.name)].flatMap(id => {
+    const limit = rules.staged.writes.get(`${LIMIT.name}/${id}`)
+    return limit ? [[id, limit as Limit] as const] : []
+  })
+  const known = (limits: Iterable<readonly [string, Limit]>, isHere: boolean) =>
+    Array.from(limits, ([id, limit]): [string, KnownLimit] => {
+      const { prefix, ...rate } = bucketsOf(id, limit)
+      return [
+        prefix,
+        { ...rate, isHere, isFor: gateway => rules.groups.isIn(gateway, limit.group) },
+      ]
+    })
+  return new Map([
+    ...known([...staged, ...rules.all(LIMIT)], false),
+    ...known(rules.here.all(LIMIT), true),
+  ])
 }
 
 function addMetrics({ hits, buckets, crowding, silentMembers }: Counted, into: Metrics): void {

@@ -4,6 +4,10 @@ interface Bucket {
   emptyAt: number
   /** when it was last empty */
   filledSince: number
+  /** the earliest time of its costs */
+  usedSince: number
+  /** For how many ms it was empty between these two times. Late costs use this time up, so each ms counts once. */
+  idleMs: number
   /** Another gateway has added to it, so it may hold more than the bucket in the local nginx. */
   isShared: boolean
 }
@@ -20,7 +24,7 @@ export const PREFIX_LENGTH = 16
 /** More than the zone raft_limits holds. */
 const BUCKETS_MAX = 200_000
 /** Usage older than this was held up, by a stalled agent or network. */
-const LATE_MS = 1_000
+export const LATE_MS = 1_000
 
 /**
  * The leaky buckets (njs/src/limits/bucket.ts) as they would be if one gateway had seen the requests of all. Times are those
@@ -53,12 +57,11 @@ export class FleetBuckets {
     for (const [key, cost] of costs) {
       const bucket = this.#bucketAt(key, since)
       // Reported in time, this much would have leaked out already.
-      const leaked = Math.max(
-        0,
-        Math.min(bucket.emptyAt, now - LATE_MS) - since,
-        bucket.filledSince - since,
-      )
-      bucket.emptyAt += Math.max(0, cost - leaked)
+      const heldUp = Math.max(0, Math.min(bucket.emptyAt, now - LATE_MS) - since)
+      const left = Math.max(0, cost - heldUp)
+      const leaked = Math.max(0, Math.min(left, bucket.idleMs, bucket.filledSince - since - heldUp))
+      bucket.idleMs -= leaked
+      bucket.emptyAt += left - leaked
       bucket.isShared ||= !isLocal
       if (bucket.isShared && bucket.emptyAt > now) this.#changed.add(key)
     }
@@ -68,6 +71,11 @@ export class FleetBuckets {
   /** In ms; 0: the bucket is empty. */
   debtOf(key: string, now: number): number {
     return Math.max(0, (this.#buckets.get(key)?.emptyAt ?? now) - now)
+  }
+
+  /** Whether it has costs that are not local. */
+  isShared(key: string): boolean {
+    return this.#buckets.get(key)?.isShared ?? false
   }
 
   /** Takes over the debts that another agent knew at the time `at`, where they are greater. */
@@ -82,7 +90,10 @@ export class FleetBuckets {
   }
 
   /** Those of the costs whose buckets are the fullest of their limits. */
-  fullest(costs: readonly Count[], countMax: number): readonly Count[] {
+  fullest<Cost extends readonly [key: string, ...number[]]>(
+    costs: readonly Cost[],
+    countMax: number,
+  ): readonly Cost[] {
     if (costs.length <= countMax) return costs
     const timeOf = (key: string): number => this.#buckets.get(key)?.emptyAt ?? 0
     const isKept = fairShare(
@@ -101,13 +112,17 @@ export class FleetBuckets {
   }
 
   /** The debts that have changed since the last call. */
-  takeChanged(countMax: number, now: number): Count[] {
+  takeChanged(
+    countMax: number,
+    now: number,
+    isWanted: (key: string) => boolean = () => true,
+  ): Count[] {
     const debts: Count[] = []
     for (const key of this.#changed) {
       if (debts.length === countMax) break
       this.#changed.delete(key)
       const debt = (this.#buckets.get(key)?.emptyAt ?? now) - now
-      if (debt > 0) debts.push([key, debt])
+      if (debt > 0 && isWanted(key)) debts.push([key, debt])
     }
     return debts
   }
@@ -126,11 +141,15 @@ export class FleetBuckets {
   #bucketAt(key: string, time: number): Bucket {
     let bucket = this.#buckets.get(key)
     if (bucket === undefined) {
-      bucket = { emptyAt: time, filledSince: time, isShared: false }
+      bucket = { emptyAt: time, filledSince: time, usedSince: time, idleMs: 0, isShared: false }
       this.#buckets.set(key, bucket)
     } else if (bucket.emptyAt < time) {
+      bucket.idleMs = Math.min(LATE_MS, bucket.idleMs + time - bucket.emptyAt)
       bucket.emptyAt = time
       bucket.filledSince = time
+    } else if (time < bucket.usedSince) {
+      bucket.idleMs = Math.min(LATE_MS, bucket.idleMs + bucket.usedSince - time)
+      bucket.usedSince = time
     }
     return bucket
   }

@@ -52,7 +52,11 @@ export class HitCounts {
     this.#peers.set(peer, totals)
   }
 
-  /** The sum of all gateways. */
+  get own(): ReadonlyMap<string, number> {
+    return this.#own
+  }
+
+  /** The sum of this gateway and all members. */
   ofFleet(kind: string, id: string): number {
     const key = `${kind} ${id}`
     let sum = this.#own.get(key) ?? 0

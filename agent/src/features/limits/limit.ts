@@ -46,7 +46,7 @@ const schema = z.strictObject({
   serial: z.number().optional(),
 })
 
-type Limit = z.output<typeof schema>
+export type Limit = z.output<typeof schema>
 
 export const LIMIT: RuleKind<Limit> = {
   name: 'limit',
@@ -71,6 +71,30 @@ export const LIMIT: RuleKind<Limit> = {
   complete: (rule, { old, serial }) => ({ ...rule, serial: old?.serial ?? serial }),
   compiler: () => wholeCompiler(limits => rowsOf(compileAll(limits))),
   native: ({ rules, rows, surroundings }) => nativeLimits(compileAll(rules), rows, surroundings),
+}
+
+/** What the tree of edges needs to know of a limit. */
+export interface KnownLimit {
+  readonly costMs: number
+  /** the greatest debt with which a request passes, its own cost included */
+  readonly capacityMs: number
+  /** whether this gateway applies it */
+  readonly isHere: boolean
+  isFor(gateway: string): boolean
+}
+
+/** Each bucket of the limit has a key that begins with `prefix`. */
+export function bucketsOf(
+  id: string,
+  { rate, by, burst, serial }: Limit,
+): Pick<KnownLimit, 'costMs' | 'capacityMs'> & { readonly prefix: string } {
+  const { count, seconds } = parseRate(rate)
+  const costMs = Math.floor((seconds * 1000) / count / COST_STEP_MS) * COST_STEP_MS
+  // With so many characters before the visitor, all buckets have one size in nginx's slab allocator. Only then does the end of
+  // one always make room for another.
+  const hash = createHash('sha256').update(JSON.stringify([id, costMs, by, serial]))
+  const prefix = hash.digest('base64url').slice(0, PREFIX_LENGTH)
+  return { prefix, costMs, capacityMs: costMs * (burst + 1) }
 }
 
 /** `var:host=` would add a host, and other variables may hold what a site must not read. */
@@ -136,18 +160,14 @@ function spelled(text: string): string {
 }
 
 function compile(id: string, limit: Limit, conditions: Conditions): CompiledLimit {
-  const { rate, by, burst, serial, dryRun = false, headers = false } = limit
+  const { rate, by, dryRun = false, headers = false } = limit
   const { count, seconds } = parseRate(rate)
-  const costMs = Math.floor((seconds * 1000) / count / COST_STEP_MS) * COST_STEP_MS
-  // With so many characters before the visitor, all buckets have one size in nginx's slab allocator. Only then does the end of
-  // one always make room for another.
-  const hash = createHash('sha256').update(JSON.stringify([id, costMs, by, serial]))
-  const prefix = hash.digest('base64url').slice(0, PREFIX_LENGTH)
+  const { prefix, costMs, capacityMs } = bucketsOf(id, limit)
   const visitor = by.includes(':') ? `$${variableOf(by)}` : by
   const tests = [...conditions].map(([variable, values]): LimitCondition => [variable, ...values])
   return [
     costMs,
-    costMs * (burst + 1),
+    capacityMs,
     prefix,
     visitor,
     tests.length === 0 ? 0 : tests,

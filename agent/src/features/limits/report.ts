@@ -63,17 +63,17 @@ export function decodeReport(notice: Uint8Array): Report | null {
   return { kind, run, sentAt, periodMs, counts }
 }
 
-function readAmount(reader: ByteReader): number {
+export function readAmount(reader: ByteReader): number {
   return reader.f64() / 1000
 }
 
-function thousandths(amount: number): number {
+export function thousandths(amount: number): number {
   return Math.min(Math.floor(amount * 1000), Number.MAX_SAFE_INTEGER)
 }
 
-interface Peer {
+interface PeerClock {
   readonly run: number
-  readonly heardAt: number
+  readonly setAt: number
   /** own clock minus the peer's, by its quickest report */
   readonly offset: number
 }
@@ -91,19 +91,38 @@ const DRIFT = 0.001
 
 /** When each other agent was heard, and how old its reports are. The clocks of the hosts need not agree. */
 export class PeerReports {
-  readonly #peers = new Map<NodeId, Peer>()
+  readonly #clocks = new Map<string, PeerClock>()
+  readonly #heard = new Map<NodeId, { readonly run: number; readonly at: number }>()
 
-  record(from: NodeId, { run, sentAt }: Pick<Report, 'run' | 'sentAt'>, now: number): Arrival {
-    const known = this.#peers.get(from)
-    const isSameRun = known !== undefined && known.run === run
-    const isBack = !isSameRun || this.isSilent(from, now)
-    const expected = isSameRun ? known.offset + (now - known.heardAt) * DRIFT : Infinity
-    const offset = Math.min(expected, now - sentAt)
-    this.#peers.set(from, { run, heardAt: now, offset })
-    return { sentAt: sentAt + offset, isBack }
+  record(from: NodeId, report: Pick<Report, 'run' | 'sentAt'>, now: number): Arrival {
+    const isBack = this.#heard.get(from)?.run !== report.run || this.isSilent(from, now)
+    this.#heard.set(from, { run: report.run, at: now })
+    return { sentAt: report.sentAt + this.setClock(from, report, now), isBack }
+  }
+
+  /** @returns the own clock minus the peer's; too high by the time that its quickest notice took */
+  setClock(from: string, { run, sentAt }: Pick<Report, 'run' | 'sentAt'>, now: number): number {
+    const known = this.#clocks.get(from)
+    const offset = Math.min(known?.run === run ? offsetOf(known, now) : Infinity, now - sentAt)
+    this.#clocks.set(from, { run, setAt: now, offset })
+    return offset
+  }
+
+  /** What the peer's clock shows now at least; null if it was not heard. */
+  clockOf(peer: string, now: number): { readonly run: number; readonly at: number } | null {
+    const known = this.#clocks.get(peer)
+    return known ? { run: known.run, at: now - offsetOf(known, now) } : null
+  }
+
+  forget(peer: string): void {
+    this.#clocks.delete(peer)
   }
 
   isSilent(peer: NodeId, now: number): boolean {
-    return now - (this.#peers.get(peer)?.heardAt ?? -Infinity) > SILENCE_MS
+    return now - (this.#heard.get(peer)?.at ?? -Infinity) > SILENCE_MS
   }
+}
+
+function offsetOf({ offset, setAt }: PeerClock, now: number): number {
+  return offset + (now - setAt) * DRIFT
 }

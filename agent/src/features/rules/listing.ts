@@ -6,7 +6,7 @@ import { type ListedRule, PAGE_RULES_MAX, type RuleList } from '../../platform/r
 import type { RuleKind } from '../../platform/rules/kind.ts'
 import type { OrderedRule } from './pattern-compiler.ts'
 import type { RuleRights } from './rights.ts'
-import type { RuleBook } from './rule-book.ts'
+import type { HitsOf, RuleBook } from './rule-book.ts'
 import type { StoredRule } from './rule-set.ts'
 import { kindNamed, parseId } from './validation.ts'
 
@@ -18,6 +18,7 @@ export const ruleQuery = z.object({
   sort: z.enum(['id', 'order']).optional(),
   id: z.string().optional(),
   search: z.string().toLowerCase().optional(),
+  hits: z.enum(['all', 'members']).default('all'),
   offset: z.coerce.number().int().min(0).default(0),
   limit: z.coerce.number().int().min(0).max(PAGE_RULES_MAX).default(1000),
 })
@@ -34,6 +35,7 @@ export async function listRules(
   book: RuleBook,
   query: RuleQuery,
   reader: RuleRights | null,
+  hitsOf: HitsOf,
 ): Promise<RuleList> {
   const current = await book.current()
   const asked = query.kind ? kindNamed(book.kinds, query.kind) : null
@@ -55,7 +57,7 @@ export async function listRules(
     if (room === 0 || first >= count) continue
     const byId = found?.sort() ?? current.sortedIds(kind)
     const ids = sorted(kind, stored, byId, query)
-    rules.push(...listed(book, kind, stored, ids.slice(first, first + room)))
+    rules.push(...listed(hitsOf, kind, stored, ids.slice(first, first + room)))
   }
   const faults = [...current.faults.values()]
     .filter(fault => reader?.ownsId(fault.kind, fault.id) ?? true)
@@ -91,7 +93,7 @@ function sorted(
 }
 
 function listed(
-  book: RuleBook,
+  hitsOf: HitsOf,
   kind: RuleKind,
   stored: Stored,
   ids: readonly string[],
@@ -99,7 +101,7 @@ function listed(
   return ids.flatMap(id => {
     const { rule, index = 0 } = stored.get(id) ?? {}
     if (rule === undefined) return []
-    const [summary, hits] = [kind.summary(rule, id), book.hitsOf(kind.name, id)]
+    const [summary, hits] = [kind.summary(rule, id), hitsOf(kind.name, id)]
     return { kind: kind.name, id, rule: { ...rule }, summary, index, hits }
   })
 }

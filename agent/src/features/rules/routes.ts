@@ -32,6 +32,7 @@ import {
 } from '../../platform/rules/api-types.ts'
 import { RULES_12_LEVEL, type RuleKind } from '../../platform/rules/kind.ts'
 import { NEEDS_UPGRADE } from './change-plan.ts'
+import { hitsWithEdges } from './hits.ts'
 import { listRules, ruleQuery } from './listing.ts'
 import { Forbidden, RuleRights } from './rights.ts'
 import type { RuleBook } from './rule-book.ts'
@@ -169,6 +170,7 @@ const LIST_ROUTE: RouteOf<RuleBook> = route('GET /v1/rules', {
       'search',
       'Only rules with this text in their id, summary or reason, or that cover this address or network.',
     ),
+    query('hits', '`members`: without the hits on edges, for which the response waits up to 2 s.'),
     query('offset', 'Skip this many rules.', index),
     query('limit', 'At most this many rules: 1,000 by default, up to 10,000.', index),
   ],
@@ -189,7 +191,9 @@ async function getRules(book: RuleBook, request: Request): Promise<RuleList | Re
   try {
     const rights = authorOf(request).rights()
     const readsAll = checkPermission(caller, 'monitor', target.query) === null
-    const list = await listRules(book, query.data, readsAll ? null : rights)
+    const asksEdges = query.data.hits === 'all' && query.data.limit > 0
+    const hitsOf = asksEdges ? await hitsWithEdges(book, request) : book.hitsOf
+    const list = await listRules(book, query.data, readsAll ? null : rights, hitsOf)
     return rights === null ? list : seenWith(rights, book, list)
   } catch (error) {
     if (error instanceof Forbidden) return refuse(403, 'FORBIDDEN', error.message)

@@ -80,8 +80,13 @@ export interface LocalNginx {
   countRequests(requests: number): void
 }
 
+export type HitsOf = (kind: string, id: string) => number
+
 export class RuleBook implements RuleView {
-  hitsOf: (kind: string, id: string) => number = () => 0
+  /** On this gateway and all members. */
+  hitsOf: HitsOf = () => 0
+  /** By `KIND ID`. */
+  hitsOfEdges: () => Promise<ReadonlyMap<string, number>> = async () => new Map()
   silentMembers: () => readonly string[] = () => []
   /** The rate limits that have lately had no room for a new visitor. */
   crowdedLimits: () => readonly string[] = () => []

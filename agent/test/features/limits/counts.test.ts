@@ -12,6 +12,7 @@ import { DecodeError } from '../../../src/lib/bytes.ts'
 import { Prng } from '../../../src/lib/prng.ts'
 import { SystemClock } from '../../../src/os/clock.ts'
 import { NOTICE_BYTES_MAX } from '../../../src/peers/transport.ts'
+import { NO_TREE } from '../../../src/platform/edges/tree.ts'
 import type { Count } from '../../../src/platform/njs-types.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 
@@ -196,6 +197,8 @@ t.test('an agent that starts gets the debts of the others', async t => {
     nginx: null,
     findRule: () => ({}),
     peers: () => [PEER],
+    followers: () => [],
+    tree: NO_TREE,
     clock,
     logger: pino({ level: 'silent' }),
   }

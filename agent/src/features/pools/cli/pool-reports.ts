@@ -18,7 +18,7 @@ interface PoolReport extends PoolRules {
 }
 
 async function readPools(context: Context, id?: string): Promise<PoolReport[]> {
-  const pools = await listRules(context, { kind: 'pool', id })
+  const pools = await listRules(context, { kind: 'pool', id, hits: 'all' })
   const findings = await listRules(context, { kind: 'health', id })
   const registered = await listRegistered(context, id)
   return pools.map(({ id: name, rule, hits }) => {

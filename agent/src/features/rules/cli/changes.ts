@@ -41,7 +41,7 @@ interface Stored<Rule> {
 }
 
 export type Query = Partial<
-  Record<'kind' | 'id' | 'search' | 'offset' | 'limit', string | undefined>
+  Record<'kind' | 'id' | 'search' | 'hits' | 'offset' | 'limit', string | undefined>
 >
 
 export function rulePage({ client }: Context, query: Query): Promise<RuleList> {
@@ -51,12 +51,12 @@ export function rulePage({ client }: Context, query: Query): Promise<RuleList> {
   return client.get(`${RULES}?${given.join('&')}`)
 }
 
-/** All pages. */
+/** All pages. Unless `query.hits` says otherwise, no edge is asked, so a slow one delays no change. */
 export async function listRules(context: Context, query: Query): Promise<ListedRule[]> {
   const rules: ListedRule[] = []
   for (;;) {
     const place = { offset: String(rules.length), limit: String(PAGE_RULES_MAX) }
-    const page = await rulePage(context, { ...query, ...place })
+    const page = await rulePage(context, { hits: 'members', ...query, ...place })
     rules.push(...page.rules)
     if (page.rules.length === 0 || rules.length >= page.total) return rules
   }

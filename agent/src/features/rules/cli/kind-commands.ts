@@ -57,7 +57,7 @@ export function commonFields({ for: ms, reason, group, countOnly }: CommonOption
 }
 
 export async function printRules(context: Context, query: Query): Promise<void> {
-  const rules = await listRules(context, query)
+  const rules = await listRules(context, { ...query, hits: 'all' })
   const order = ({ rule: { order: place = 0 } }: ListedRule) => Number(place)
   rules.sort((a, b) => a.kind.localeCompare(b.kind) || order(a) - order(b))
   const rows = rules.map(({ kind, id, rule, summary, hits }) => {
@@ -86,7 +86,7 @@ async function warnOfSilentMembers(context: Context): Promise<void> {
 }
 
 export async function showRule(context: Context, kind: string, id: string): Promise<void> {
-  const [listed] = await listRules(context, { kind, id })
+  const [listed] = await listRules(context, { kind, id, hits: 'all' })
   if (listed === undefined) {
     const covers = kindNamed(context.ruleKinds, kind).covering?.(id)
     const wider = covers ? await listRules(context, { kind, search: id }) : []

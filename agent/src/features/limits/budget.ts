@@ -1,0 +1,18 @@
+/** Allows so many things a second. What was not used is saved, for a limited time. */
+export class Budget {
+  readonly #savedMsMax: number
+  #usedUntil = Number.NEGATIVE_INFINITY
+
+  constructor(savedMsMax: number) {
+    this.#savedMsMax = savedMsMax
+  }
+
+  /** @returns how many of `wanted` are allowed now */
+  take(wanted: number, perSecond: number, now: number): number {
+    this.#usedUntil = Math.max(this.#usedUntil, now - this.#savedMsMax)
+    const count = Math.min(wanted, Math.floor(((now - this.#usedUntil) * perSecond) / 1000))
+    if (count <= 0) return 0
+    this.#usedUntil += (count * 1000) / perSecond
+    return count
+  }
+}

@@ -1,0 +1,240 @@
+/** With whom a host exchanges counts for the tree of edges, and how it dates them. `tree-counts.ts` has the overview. */
+import { decodeOrNull } from '../../lib/bytes.ts'
+import type { Clock } from '../../os/clock.ts'
+import type { Notices, Tree } from '../../platform/edges/tree.ts'
+import { asNodeId, type NodeId } from '../../raft/types.ts'
+import { type Child, ChildCaps } from './child-caps.ts'
+import type { PeerReports } from './report.ts'
+import {
+  decodeTreeReport,
+  encodeCounts,
+  encodeTreeReport,
+  type TreeCount,
+  type TreeHeader,
+  type TreeReport,
+} from './tree-report.ts'
+
+export interface NeighbourOptions {
+  readonly tree: Pick<Tree, 'isEdge' | 'hasEdges' | 'parent' | 'children' | 'notices'>
+  /** the other voters that do not lead */
+  followers(): readonly NodeId[]
+  notify(to: NodeId, notice: Uint8Array): void
+  /** The clocks of the members, as their own counts show them. Parent and children are added. */
+  readonly clocks: PeerReports
+  /** 0 while nothing is counted. */
+  run(): number
+  readonly clock: Clock
+}
+
+/** Its counts are dated by this host's clock: see `TreeHeader.receiver`. */
+export interface Listener {
+  onCosts(report: TreeReport, child: Child | null): void
+  onDebts(report: TreeReport): void
+  onSums(report: TreeReport): void
+  /** What a neighbour gets that may have missed notices. */
+  catchUp(kind: 'debts' | 'sums'): readonly TreeCount[]
+}
+
+type Kind = TreeHeader['kind']
+
+/** Without costs, an edge asks its parent this often, and a member with children tells the other hubs. */
+const IDLE_MS = 5_000
+const SILENCE_MS = 12_000
+/** A parent sends its debts to the same child at most this often. */
+const GREETING_MS = 400
+const UNKNOWN_CLOCK = { run: 0, at: 0 }
+
+export class Neighbours {
+  readonly caps = new ChildCaps()
+  readonly #options: NeighbourOptions
+  readonly #listener: Listener
+  readonly #notices: Notices
+  /** The parent that has answered. */
+  #parent: (Pick<TreeHeader, 'share' | 'isRooted'> & { name: string; heardAt: number }) | null =
+    null
+  #wasRooted = false
+  #idleUntil = 0
+  /** When each member was last known to have children. */
+  readonly #feeding = new Map<NodeId, number>()
+  #hubs: NodeId[] = []
+  readonly #greetedAt = new Map<string, number>()
+
+  constructor(options: NeighbourOptions, listener: Listener) {
+    this.#options = options
+    this.#listener = listener
+    this.#notices = options.tree.notices('limits', {
+      fromParent: notice => this.#fromParent(notice),
+      fromChild: (notice, child) => this.#fromChild(notice, child),
+    })
+  }
+
+  /** Whether this host's costs reach a member. */
+  get isRooted(): boolean {
+    return !this.#options.tree.isEdge || (this.#linkedParent()?.isRooted ?? false)
+  }
+
+  get hasChildren(): boolean {
+    return this.#greetedAt.size > 0
+  }
+
+  /** Whether this host gets costs of edges. */
+  get isSumming(): boolean {
+    return this.hasChildren || this.#feeding.size > 0
+  }
+
+  /** Costs a second that the parent takes; null: there is none. */
+  get share(): number | null {
+    return this.#linkedParent()?.share ?? null
+  }
+
+  isHub(member: NodeId): boolean {
+    return this.#hubs.includes(member)
+  }
+
+  /** Call it twice a second. */
+  tick(): void {
+    const { tree, clock } = this.#options
+    const now = clock.now()
+    this.#forgetFormerChildren()
+    for (const [member, at] of this.#feeding)
+      if (now - at > SILENCE_MS) this.#feeding.delete(member)
+    if (tree.isEdge) this.#greetParent()
+    else this.#findHubs()
+    if (now < this.#idleUntil || (!tree.isEdge && !this.hasChildren)) return
+    this.#idleUntil = now + IDLE_MS
+    this.sendCosts([])
+  }
+
+  /** The member has restarted or was silent. */
+  onMemberBack(member: NodeId): void {
+    this.#hubs = this.#hubs.filter(hub => hub !== member)
+  }
+
+  fromMember(from: NodeId, notice: Uint8Array): void {
+    const report = this.#read(from, notice)
+    if (report === null || !this.#isDated(report)) return
+    if (report.kind === 'costs') {
+      this.#feeding.set(from, this.#options.clock.now())
+      this.#listener.onCosts(report, null)
+    } else if (report.kind === 'sums') this.#listener.onSums(report)
+    else this.#listener.onDebts(report)
+  }
+
+  /** To the parent, or from a member to the other hubs. */
+  sendCosts(counts: readonly TreeCount[]): void {
+    const parent = this.#linkedParent()
+    if (parent === null) this.sendToMembers(this.#hubs, 'costs', counts)
+    else this.#send([parent.name], 'costs', counts, (_, notice) => this.#notices.toParent(notice))
+  }
+
+  sendToChildren(
+    debts: readonly TreeCount[],
+    names: Iterable<string> = this.#greetedAt.keys(),
+  ): void {
+    this.#send(names, 'debts', debts, (name, notice) => this.#notices.toChild(name, notice))
+  }
+
+  sendToMembers(members: readonly NodeId[], kind: Kind, counts: readonly TreeCount[]): void {
+    this.#send(members, kind, counts, (id, notice) => this.#options.notify(asNodeId(id), notice))
+  }
+
+  #linkedParent(): (Pick<TreeHeader, 'share' | 'isRooted'> & { name: string }) | null {
+    const { tree, clock } = this.#options
+    const parent = this.#parent
+    if (parent === null) return null
+    if (parent.name === tree.parent() && clock.now() - parent.heardAt < SILENCE_MS) return parent
+    this.#options.clocks.forget(parent.name)
+    this.#parent = null
+    return null
+  }
+
+  #greetParent(): void {
+    const name = this.#options.tree.parent()
+    if (this.#linkedParent() === null && name !== null)
+      this.#send([name], 'hello', [], (_, notice) => this.#notices.toParent(notice))
+    this.#passOnRooting()
+  }
+
+  #passOnRooting(): void {
+    if (this.isRooted === this.#wasRooted) return
+    this.#wasRooted = this.isRooted
+    this.sendToChildren([])
+  }
+
+  /** Every follower is a hub, so that it has the sums when edges move to it. The leader is one only while it feeds edges. */
+  #findHubs(): void {
+    const { followers, clocks, clock } = this.#options
+    const wanted = this.isSumming ? new Set([...followers(), ...this.#feeding.keys()]) : []
+    const hubs = [...wanted].filter(member => !clocks.isSilent(member, clock.now()))
+    const added = hubs.filter(member => !this.isHub(member))
+    this.#hubs = hubs
+    if (added.length === 0) return
+    if (this.hasChildren) this.sendToMembers(added, 'costs', [])
+    this.sendToMembers(added, 'sums', this.#listener.catchUp('sums'))
+  }
+
+  #forgetFormerChildren(): void {
+    const known = this.caps.names()
+    const children = new Set(known.length > 0 ? this.#options.tree.children() : [])
+    for (const name of known.filter(each => !children.has(each))) {
+      this.caps.forget(name)
+      this.#greetedAt.delete(name)
+      this.#options.clocks.forget(name)
+    }
+  }
+
+  #fromParent(notice: Uint8Array): void {
+    const { tree, clock } = this.#options
+    const name = tree.parent()
+    const report = name === null ? null : this.#read(name, notice)
+    if (name === null || report?.kind !== 'debts' || !this.#isDated(report)) return
+    this.#linkedParent()
+    this.#parent = { name, share: report.share, isRooted: report.isRooted, heardAt: clock.now() }
+    this.#passOnRooting()
+    this.#listener.onDebts(report)
+  }
+
+  #fromChild(notice: Uint8Array, child: Child): void {
+    const now = this.#options.clock.now()
+    const report = this.caps.admitsNotice(child, now) ? this.#read(child.name, notice) : null
+    if (report === null) return
+    const greetedAt = this.#greetedAt.get(child.name)
+    const isDated = report.kind === 'costs' && this.#isDated(report)
+    if (greetedAt === undefined || (!isDated && now - greetedAt > GREETING_MS)) {
+      this.#greetedAt.set(child.name, now)
+      this.sendToChildren(this.#listener.catchUp('debts'), [child.name])
+    } else if (isDated && report.counts.length === 0) this.sendToChildren([], [child.name])
+    if (!isDated) return
+    const counts = report.counts.slice(0, this.caps.admitsCounts(child, report.counts.length, now))
+    this.#listener.onCosts({ ...report, counts }, child)
+  }
+
+  #read(from: string, notice: Uint8Array): TreeReport | null {
+    const { run, clocks, clock } = this.#options
+    const report = run() === 0 ? null : decodeOrNull(decodeTreeReport, notice)
+    if (report === null) return null
+    const now = clock.now()
+    clocks.setClock(from, report, now)
+    return { ...report, receiver: { ...report.receiver, at: Math.min(report.receiver.at, now) } }
+  }
+
+  #isDated({ receiver }: TreeReport): boolean {
+    return receiver.run === this.#options.run()
+  }
+
+  #send(
+    names: Iterable<string>,
+    kind: Kind,
+    counts: readonly TreeCount[],
+    deliver: (name: string, notice: Uint8Array) => void,
+  ): void {
+    const { run, clocks, clock } = this.#options
+    const common = { kind, run: run(), sentAt: clock.now(), isRooted: this.isRooted }
+    const bodies = encodeCounts(counts)
+    for (const name of names) {
+      const receiver = clocks.clockOf(name, common.sentAt) ?? UNKNOWN_CLOCK
+      const header = { ...common, receiver, share: this.caps.shareOf(name) }
+      for (const body of bodies) deliver(name, encodeTreeReport(header, body))
+    }
+  }
+}

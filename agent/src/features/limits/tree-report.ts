@@ -1,0 +1,99 @@
+/**
+ * Counts on their way through the tree of edges. Each notice is complete in itself:
+ *
+ *     u8 NOTICE.treeCounts | u8 kind | u32 run | f64 sentAt | u32 receiver's run | f64 at | u32 share | (key, f64 ms, f64 age)…
+ *
+ * The sender dates a notice by the receiver's clock. It knows that clock from notices that took some time to arrive, so its
+ * dates are always too early. A debt therefore never ends later than it should, however slow the link.
+ */
+
+import { ByteReader, ByteWriter, DecodeError } from '../../lib/bytes.ts'
+import { NOTICE, NOTICE_BYTES_MAX } from '../../node/notices.ts'
+import { readAmount, thousandths } from './report.ts'
+
+const KINDS = ['hello', 'costs', 'debts', 'sums'] as const
+
+export interface TreeHeader {
+  /**
+   * - `hello`: an edge asks its new parent for its clock and its debts
+   * - `costs`: upwards, and between members: by bucket, the ms that edges have charged
+   * - `debts`: downwards: by bucket, the ms until the whole burst is free again
+   * - `sums`: the same, for a member that begins to add up costs
+   */
+  readonly kind: (typeof KINDS)[number]
+  /** drawn at the sender's start */
+  readonly run: number
+  /** by the sender's monotonic clock */
+  readonly sentAt: number
+  /** `sentAt` by the clock of this run of the receiver, or earlier. Run 0: the sender does not know that clock. */
+  readonly receiver: { readonly run: number; readonly at: number }
+  /** From a parent: the costs that the child may send each second. */
+  readonly share: number
+  /** From a parent: its costs reach a member. */
+  readonly isRooted: boolean
+}
+
+/** A cost arose at most `ageMs` before the notice. */
+export type TreeCount = readonly [key: string, ms: number, ageMs: number]
+
+export interface TreeReport extends TreeHeader {
+  readonly counts: readonly TreeCount[]
+}
+
+/** A limit's prefix, and an address or a hash. */
+const KEY_BYTES_MAX = 96
+const BODY_BYTES_MAX = NOTICE_BYTES_MAX - 256
+const ROOTED = 0x80
+const UTF8 = new TextDecoder()
+
+/** At least one. The bodies are the same for all receivers. */
+export function encodeCounts(counts: readonly TreeCount[]): Uint8Array[] {
+  const bodies: Uint8Array[] = []
+  let writer = new ByteWriter()
+  for (const [key, ms, ageMs] of counts) {
+    const bytes = Buffer.from(key)
+    if (bytes.length > KEY_BYTES_MAX) continue
+    if (writer.length > BODY_BYTES_MAX) {
+      bodies.push(writer.view())
+      writer = new ByteWriter()
+    }
+    writer
+      .bytes(bytes)
+      .f64(thousandths(ms))
+      .f64(thousandths(Math.ceil(ageMs)))
+  }
+  return [...bodies, writer.view()]
+}
+
+export function encodeTreeReport(header: TreeHeader, body: Uint8Array): Uint8Array {
+  const { kind, run, sentAt, receiver, share, isRooted } = header
+  return new ByteWriter(body.length + 32)
+    .u8(NOTICE.treeCounts)
+    .u8(KINDS.indexOf(kind) | (isRooted ? ROOTED : 0))
+    .u32(run)
+    .f64(thousandths(sentAt))
+    .u32(receiver.run)
+    .f64(thousandths(Math.max(0, receiver.at)))
+    .u32(Math.floor(share))
+    .raw(body)
+    .view()
+}
+
+/** Null: a notice of another kind. @throws DecodeError */
+export function decodeTreeReport(notice: Uint8Array): TreeReport | null {
+  if (notice[0] !== NOTICE.treeCounts || notice.length > NOTICE_BYTES_MAX) return null
+  const reader = new ByteReader(notice, 1)
+  const flags = reader.u8()
+  const kind = KINDS[flags & ~ROOTED]
+  if (kind === undefined) return null
+  const [run, sentAt] = [reader.u32(), readAmount(reader)]
+  const receiver = { run: reader.u32(), at: readAmount(reader) }
+  const share = reader.u32()
+  const counts: TreeCount[] = []
+  while (reader.remaining > 0) {
+    const key = reader.bytes()
+    if (key.length > KEY_BYTES_MAX) throw new DecodeError('the key of a bucket is too long')
+    counts.push([UTF8.decode(key), readAmount(reader), readAmount(reader)])
+  }
+  return { kind, run, sentAt, receiver, share, isRooted: flags >= ROOTED, counts }
+}
