@@ -5,6 +5,7 @@ import { existsSync, readdirSync, readFileSync, realpathSync, rmSync } from 'nod
 import { dirname, isAbsolute, join, relative } from 'node:path'
 import { parseEnv } from 'node:util'
 import { type Config, loadConfig } from '../config/config.ts'
+import { isEdge } from '../config/tree.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { codeOf, decodeAsciiText, decodeText } from '../os/files.ts'
 import { folderStep, ownerStep } from './account.ts'
@@ -75,7 +76,8 @@ export function parseConfig({ places }: Host, text: string, file: string = place
 }
 
 /** The files by which the agents authenticate each other. */
-export function credentialsOf({ peers }: Config): string[] {
+export function credentialsOf({ peers, tree }: Config): string[] {
+  if (isEdge({ tree })) return [tree.keyFile]
   if (peers === null) return []
   return peers.kind === 'secret' ? [peers.file] : [peers.ca, peers.cert, peers.key]
 }

@@ -10,7 +10,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
-import type { KnownVoters } from '../../platform/edges/api-types.ts'
+import { type KnownVoters, NEEDS_UPGRADE } from '../../platform/edges/api-types.ts'
 import { EDGES_IN_LEDGER_MAX, EDGES_MAX, type Edge, Roster } from '../../platform/edges/roster.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
@@ -24,8 +24,6 @@ import { EdgesRefused, RosterDraft } from './draft.ts'
 
 /** More labels in one write would wait for an import of rules. */
 export const EDGES_PER_ENTRY_MAX = 50
-export const NEEDS_UPGRADE =
-  'edges need release 1.2.0 or later on every member, also on read replicas and on members that are off. Upgrade or remove the others first'
 
 const ATTEMPTS = 5
 /** Voters make their feed key when the cluster gets its first edge or token for edges. */

@@ -16,12 +16,14 @@ import {
 import type { Tree } from '../../platform/edges/tree.ts'
 import { joinRecords } from '../../platform/join-records.ts'
 import { catchUp } from '../../platform/records.ts'
+import type { Agent } from '../feature.ts'
 import type { RosterDraft } from './draft.ts'
 import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from './registry.ts'
 
 export interface Edges {
   readonly registry: EdgeRegistry
   readonly tree: Tree
+  readonly node: Pick<Agent['node'], 'status'>
 }
 
 const PLACES_MS = 2_000

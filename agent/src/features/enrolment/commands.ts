@@ -1,17 +1,15 @@
 import { InvalidArgumentError } from 'commander'
 import type { z } from 'zod'
 import type { Command } from '../../cli/command.ts'
-import { parseLabels } from '../../config/labels.ts'
 import { settings } from '../../config/settings.ts'
 import { withSetUpOptions } from '../../host/commands.ts'
-import { messageOf } from '../../lib/error-message.ts'
-import type { Labels } from '../../platform/rules/groups.ts'
 import { addRecoveryOptions } from '../backup/commands.ts'
 import { parseAddress } from './cli/addresses.ts'
+import { parseFeed } from './cli/edge-addresses.ts'
 import { init } from './cli/init.ts'
 import { join } from './cli/join.ts'
 import { reporting } from './cli/reporting.ts'
-import { addTokenCommands } from './cli/token-commands.ts'
+import { addTokenCommands, parseLabel } from './cli/token-commands.ts'
 
 export { addTlsCommands } from './cli/tls-commands.ts'
 export { looksLikeJoinToken } from './join-token.ts'
@@ -51,12 +49,12 @@ export function addEnrolCommands(program: Command): void {
   const joinCommand = program
     .command('join')
     .description(
-      'make this host a node of a cluster; --token is the one that "init" or "join-token" prints',
+      'make this host a voter, read replica or edge of a cluster; --token is the one that "init" or "join-token" prints',
     )
     .argument('<member>', 'HOST[:PORT] of any voter', parseAddress)
     .option(
       '--address <address>',
-      `${ADDRESS} (default: the address from which it reaches the member)`,
+      `${ADDRESS} (default: the address from which it reaches the member; on an edge, 127.0.0.1)`,
       parseAddress,
     )
     .option(
@@ -64,9 +62,15 @@ export function addEnrolCommands(program: Command): void {
       "a read replica: it receives all data and serves reads, but never votes (default with a replica's token)",
     )
     .optionAlias('--edge', '--replica')
+    .option(
+      '--feed <where>',
+      "with an edge's token: HOST[:PORT] at which it feeds other edges, or off (default: auto, at port 8187 if the voter reaches that)",
+      parseFeed,
+    )
     .writes(reporting(join))
   withNodeOptions(joinCommand).examples(
     'sudo raft-nginx join 10.0.0.1 --token rn2.AABr…',
+    'sudo raft-nginx join core.example --token rn2.AABr… --feed off',
     'sudo raft-nginx join fd00::1 --token-file token --node gw2 --preview',
   )
   addTokenCommands(program)
@@ -99,13 +103,5 @@ function parserOf(setting: z.ZodType): (text: string) => string {
     const issue = setting.safeParse(text).error?.issues.at(-1)
     if (issue === undefined) return text
     throw new InvalidArgumentError(`It ${issue.message}.`)
-  }
-}
-
-function parseLabel(text: string, earlier: Labels = {}): Labels {
-  try {
-    return parseLabels([...Object.entries(earlier).map(pair => pair.join('=')), ...text.split(',')])
-  } catch (error) {
-    throw new InvalidArgumentError(`${messageOf(error)}.`)
   }
 }

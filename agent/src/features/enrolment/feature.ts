@@ -6,6 +6,7 @@ import { decodeConfiguration } from '../../raft/codec.ts'
 import type { EdgeRegistry } from '../edges/feature.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
+import { serveApplicant } from './applicant-port.ts'
 import { EdgeReception, edgeApplicationIn } from './edge-reception.ts'
 import { CA_KEY_PATH, ENROLMENT_PATH, pemReply, provenMessage, RENEWAL_PATH } from './messages.ts'
 import { Reception } from './reception.ts'
@@ -95,6 +96,7 @@ export const ENROLMENT: Feature<Enrolment, EdgeRegistry> = {
     const options = { ...shared, ledger: agent.ledger, caKey }
     const reception = new Reception(options, registrar)
     const edgeReception = new EdgeReception(options, registrar, edges)
+    agent.tree.onApplicant(socket => void serveApplicant(socket, edgeReception, log))
     // The next turn tries again, and a host that joins is told the reason.
     const record = () => reception.recordWaiting().catch(() => {})
     untilStopping(

@@ -8,6 +8,10 @@ import { PUBLIC_KEY } from './keys.ts'
 
 export const EDGES_PATH = '/v1/edges'
 export const EDGES_PER_REQUEST_MAX = 1_000
+/** How the line `tree` of `/readyz?verbose` begins on an edge that is up to date. `join` waits for it. */
+export const FOLLOWS = 'follows the cluster'
+export const NEEDS_UPGRADE =
+  'edges need release 1.2.0 or later on every member, also on read replicas and on members that are off. Upgrade or remove the others first'
 
 export const edgeName = z.string().regex(NODE_ID, 'must be 1 to 64 letters, digits, ., _ or -')
 export const edgeKey = z

@@ -6,6 +6,7 @@ import { hostname } from 'node:os'
 import { InvalidArgumentError } from 'commander'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import { isLoopback } from '../../../config/cross-checks.ts'
+import { messageOf } from '../../../lib/error-message.ts'
 import { type HostPort, listen, parseHostPort } from '../../../os/sockets.ts'
 import { describeError } from '../../../peers/connector.ts'
 
@@ -37,11 +38,21 @@ export function raftAddress({ host, port }: HostPort): HostPort {
   return { host, port: port + 1 }
 }
 
+/** @param host empty: all addresses @throws CommandError unless an agent could listen there */
+export async function checkPortOfHost({ host, port }: HostPort, option: string): Promise<void> {
+  const server = createServer(socket => socket.destroy())
+  await listen(server, { port, ...(host && { host }) }).catch(error => {
+    const problem = `cannot listen on ${addressText({ host, port })}: ${describeError(error)}`
+    throw failure(`${problem}. Choose another one with ${option}`)
+  })
+  await once(server.close(), 'close')
+}
+
 /**
  * @returns the address with its name resolved
- * @throws CommandError unless an agent could listen on it and on the next port
+ * @throws CommandError unless an agent could listen on these ports of it
  */
-export async function checkOwnAddress(own: HostPort): Promise<HostPort> {
+export async function checkOwnAddress(own: HostPort, ports: readonly number[]): Promise<HostPort> {
   const refusal = (problem: string) => failure(`${problem}. Choose another one with --address`)
   // The agent resolves its name in the same order.
   const { address: host } = await lookup(own.host, { order: 'ipv4first' }).catch(error => {
@@ -51,13 +62,7 @@ export async function checkOwnAddress(own: HostPort): Promise<HostPort> {
   if (isLoopback(host) && !isLoopback(own.host)) {
     throw refusal(`${own.host} has the address ${host} here, which other hosts cannot reach`)
   }
-  for (const address of [own, raftAddress(own)]) {
-    const server = createServer(socket => socket.destroy())
-    await listen(server, { host, port: address.port }).catch(error => {
-      throw refusal(`cannot listen on ${addressText(address)}: ${describeError(error)}`)
-    })
-    await once(server.close(), 'close')
-  }
+  for (const port of ports) await checkPortOfHost({ host, port }, '--address')
   return { host, port: own.port }
 }
 
@@ -69,6 +74,21 @@ export function joiningAddress(given: HostPort | undefined, routed: string): Hos
   return given
 }
 
+class Unreachable extends CommandError {
+  readonly reason: string
+
+  constructor(reason: string) {
+    const advice = 'Check that the agent runs there, and that no firewall blocks this port'
+    super(EXIT.unsettled, `${reason}. ${advice}`, null)
+    this.reason = reason
+  }
+}
+
+/** The message of an error of `addressTowards`, without its advice. */
+export function reasonOf(error: unknown): string {
+  return error instanceof Unreachable ? error.reason : messageOf(error)
+}
+
 /** The address from which this host reaches another one. @throws CommandError if it does not */
 export async function addressTowards(to: HostPort): Promise<string> {
   const socket = connect({ ...to, timeout: CONNECT_MS })
@@ -77,12 +97,7 @@ export async function addressTowards(to: HostPort): Promise<string> {
     await once(socket, 'connect')
     return socket.localAddress ?? ''
   } catch (error) {
-    const advice = 'Check that the agent runs there, and that no firewall blocks this port'
-    throw new CommandError(
-      EXIT.unsettled,
-      `cannot reach ${addressText(to)}: ${describeError(error)}. ${advice}`,
-      null,
-    )
+    throw new Unreachable(`cannot reach ${addressText(to)}: ${describeError(error)}`)
   } finally {
     socket.destroy()
   }

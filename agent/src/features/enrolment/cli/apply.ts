@@ -1,9 +1,10 @@
 /** The new host's side of `Registrar.enrol`. */
 
 import { X509Certificate } from 'node:crypto'
+import type { z } from 'zod'
 import { answerError, Client, jsonRequest, parseBody } from '../../../cli/client.ts'
 import { CommandError, failure } from '../../../cli/command-error.ts'
-import { type Answer, parseEndpoint } from '../../../cli/endpoint.ts'
+import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { type JoinToken, namesCa, tokenProof } from '../join-token.ts'
 import {
@@ -52,28 +53,31 @@ export async function apply(
       `${member} takes no join tokens (HTTP ${answer.status}): ${PORT_ADVICE}, and check that the agent is up to date`,
     )
   }
-  const verified = parsedOrNull(() => verify(answer, token, message))
-  if (verified === null)
+  const reply = parsedOrNull(() => parseBody(answer))
+  return verifiedWelcome(welcome, { reply, message }, { member, token })
+}
+
+/** @param exchange the message of the application, and the JSON of the response @throws CommandError */
+export function verifiedWelcome<Found extends Pick<Welcome, 'authorities'>>(
+  schema: z.ZodType<Found>,
+  exchange: { readonly reply: unknown; readonly message: string },
+  { member, token }: Pick<Contact, 'member' | 'token'>,
+): Found {
+  const verified = parsedOrNull(() => {
+    const { message, proof } = provenMessage.parse(exchange.reply)
+    const found = schema.parse(JSON.parse(message))
+    const authority = found.authorities
+      .map(pem => new X509Certificate(pem))
+      .find(ca => namesCa(token, ca))
+    const statement = ['welcome', exchange.message, message] as const
+    return authority && isSignature(statement, authority.publicKey, proof) && { found, authority }
+  })
+  if (!verified)
     throw failure(`the response of ${member} is not from the cluster that made this token`)
-  if (verified.validFrom > new Date()) {
+  if (new Date(verified.authority.validFrom) > new Date()) {
     throw failure(
       `the clock of this host says ${new Date().toISOString()}, which is before the cluster was created: set the clock`,
     )
   }
-  return verified
-}
-
-function verify(
-  answer: Answer,
-  token: JoinToken,
-  application: string,
-): (Welcome & { readonly validFrom: Date }) | null {
-  const { message, proof } = provenMessage.parse(parseBody(answer))
-  const found = welcome.parse(JSON.parse(message))
-  const authority = found.authorities
-    .map(pem => new X509Certificate(pem))
-    .find(ca => namesCa(token, ca))
-  if (!authority || !isSignature(['welcome', application, message], authority.publicKey, proof))
-    return null
-  return { ...found, validFrom: new Date(authority.validFrom) }
+  return verified.found
 }

@@ -1,7 +1,10 @@
 import { CommandError, failure } from '../../../cli/command-error.ts'
 import type { Config } from '../../../config/config.ts'
+import { FEED_PORT, isEdge } from '../../../config/tree.ts'
 import { assert } from '../../../lib/assert.ts'
+import { NEEDS_UPGRADE } from '../../../platform/edges/api-types.ts'
 import type { JoinRole } from '../../../platform/join-records.ts'
+import { type Labels, labelText } from '../../../platform/rules/groups.ts'
 import { type Ca, readCa } from '../ca.ts'
 import { createJoinToken, factsOf, parseJoinToken } from '../join-token.ts'
 import { ID_CHARS } from '../messages.ts'
@@ -20,6 +23,8 @@ export interface Wish {
   readonly role: JoinRole
   /** null: any number */
   readonly uses: number | null
+  /** of its edges */
+  readonly labels?: Labels | undefined
   /** How long to wait for a leader. Null: without one, the token waits on this host until the cluster can record it. */
   readonly patienceMs: number | null
 }
@@ -34,12 +39,14 @@ export interface Invitation {
   readonly id: string
   readonly role: JoinRole
   readonly uses: number | null
+  readonly labels?: Labels
   /** false: the cluster has not recorded the token yet */
   readonly listed: boolean
 }
 
 /** @throws CommandError if this node does not have the CA's key */
 export function requireCa(config: Config): Ca & { readonly file: string } {
+  if (isEdge(config)) throw failure('this host is an edge: run this on a voter')
   const [authority, file] = [readCa(config), config.caKey]
   if (file === undefined) {
     throw failure(`join tokens need the setting peer_tls.ca_key in ${config.file}`)
@@ -50,12 +57,12 @@ export function requireCa(config: Config): Ca & { readonly file: string } {
 
 /** Makes a join token, and has the cluster record it. @throws CommandError */
 export async function invite(config: Config, wish: Wish): Promise<Invitation> {
-  const { ttlMs, role, uses, patienceMs } = wish
+  const { ttlMs, role, uses, labels, patienceMs } = wish
   const authority = requireCa(config)
   const token = createJoinToken(authority, new Date(Date.now() + ttlMs), role)
   const parsed = parseJoinToken(token)
   assert(parsed !== null, 'a new token is whole')
-  const entry = { ...factsOf(parsed), uses, revoked: false }
+  const entry = { ...factsOf(parsed), uses, revoked: false, labels }
   let listed = true
   try {
     await new LeaderLink(config, patienceMs ?? 0).enter(entry, wish.notes)
@@ -63,15 +70,28 @@ export async function invite(config: Config, wish: Wish): Promise<Invitation> {
     if (!(error instanceof CommandError)) throw error
     const needsRole = error.code === 'ROLE_REQUIRED' || (role === 'any' && config.secure === true)
     if (needsRole) return invite(config, { ...wish, role: 'voter', uses: 1 })
-    if (patienceMs !== null || (error.status !== null && error.code !== 'NO_LEDGER')) throw error
+    if (patienceMs !== null || (error.status !== null && error.code !== 'NO_LEDGER')) throw refusalOf(wish, error)
     addWaitingToken(authority.file, entry)
     listed = false
   }
-  const short = ownAddress(config).replace(new RegExp(`^\\[?(.*?)\\]?:${DEFAULT_PORT}$`), '$1')
+  const join = `sudo raft-nginx join ${contactOf(config, role)} --token ${token}`
+  const id = idOf(entry)
+  return { token, expires: timeText(entry.expires), join, id, role, uses, ...(labels && { labels }), listed }
+}
+
+/** An edge joins at the feed port. */
+function contactOf(config: Config, role: JoinRole): string {
+  const feed = role === 'edge' ? config.tree.feed?.address : undefined
+  const [address, usual] = feed ? [feed, FEED_PORT] : [ownAddress(config), DEFAULT_PORT]
+  const short = address.replace(new RegExp(`^\\[?(.*?)\\]?:${usual}$`), '$1')
   // Brackets are a pattern to the shell.
-  const member = short.startsWith('[') ? `'${short}'` : short
-  const join = `sudo raft-nginx join ${member} --token ${token}`
-  return { token, expires: timeText(entry.expires), join, id: idOf(entry), role, uses, listed }
+  return short.startsWith('[') ? `'${short}'` : short
+}
+
+/** The usual advice for a cluster without a ledger is a plain token, which makes no edge. */
+export function refusalOf({ role }: Wish, error: unknown): unknown {
+  const isOld = error instanceof CommandError && error.code === 'NO_LEDGER'
+  return isOld && role === 'edge' ? failure(NEEDS_UPGRADE) : error
 }
 
 export function idOf({ hash }: { readonly hash: string }): string {
@@ -83,12 +103,14 @@ export function timeText(unixMs: number): string {
 }
 
 /** Such as `2 voters`. */
-export function hostsText({ role, uses }: Pick<Wish, 'role' | 'uses'>): string {
-  return role === 'any' ? 'any number of hosts' : `${uses} ${role}${uses === 1 ? '' : 's'}`
+export function hostsText({ role, uses, labels }: Pick<Wish, 'role' | 'uses' | 'labels'>): string {
+  if (role === 'any') return 'any number of hosts'
+  return `${uses} ${role}${uses === 1 ? '' : 's'}${labels ? ` with ${labelText(labels)}` : ''}`
 }
 
 export function invitationText(invitation: Invitation): string {
   const { expires, join, id } = invitation
+  const port = invitation.role === 'edge' ? `\nEdges connect to the voters' feed port, ${FEED_PORT} by default: open it to them.` : ''
   return `Run this on each host that is to join. Keep the token secret; it expires at ${expires}.
-It admits ${hostsText(invitation)}. To withdraw it: sudo raft-nginx join-token revoke ${id}\n\n  ${join}`
+It admits ${hostsText(invitation)}. To withdraw it: sudo raft-nginx join-token revoke ${id}${port}\n\n  ${join}`
 }

@@ -1,6 +1,7 @@
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Config } from '../../../config/config.ts'
+import { isEdge } from '../../../config/tree.ts'
 import { hostOf } from '../../../host/commands.ts'
 import type { Host } from '../../../host/host.ts'
 import { FailedAfterStart } from '../../../host/set-up.ts'
@@ -20,11 +21,11 @@ import {
   raftAddress,
 } from './addresses.ts'
 import { apply, type Contact } from './apply.ts'
+import { type EdgeOptions, joinAsEdge } from './join-edge.ts'
 import {
   alreadyANode,
   checkNewHost,
   installedNode,
-  type NodeOptions,
   type NodeOutcome,
   reportNode,
   setUpAgain,
@@ -33,13 +34,26 @@ import {
   waitUntilVoter,
 } from './new-node.ts'
 
-interface JoinOptions extends NodeOptions {
+interface JoinOptions extends EdgeOptions {
   readonly replica?: boolean
+  /** the name of `--replica` in release 1.1.0 */
+  readonly edge?: boolean
 }
+
+const EDGE_MEANS_REPLICA =
+  'with this token, --edge makes a read replica, like --replica. For an edge, use a token from "join-token --edge"'
 
 /** `raft-nginx join`: makes this host a node of the cluster that `member` belongs to. */
 export async function join(context: Context, member: HostPort, given: JoinOptions): Promise<void> {
   const token = joinTokenOf(context)
+  if (factsOf(token).role === 'edge') {
+    if (given.replica && !given.edge)
+      throw usageError('this token is for edges: leave out --replica, or use one from "join-token --replica"')
+    return joinAsEdge(context, member, token, given)
+  }
+  if (given.feed !== undefined)
+    throw usageError('--feed is for edges, and this token is not from "join-token --edge"')
+  if (given.edge) context.stderr.write(`note: ${EDGE_MEANS_REPLICA}\n`)
   const options = { ...given, replica: given.replica === true || factsOf(token).role === 'replica' }
   const host = hostOf(context, options)
   const installed = installedNode(host, options)
@@ -73,6 +87,7 @@ function checkSameCluster(
   token: JoinToken,
   { replica = false }: JoinOptions,
 ): void {
+  if (isEdge(config)) throw alreadyANode(config, 'has it as an edge, and this token is for members')
   const authorities =
     config.peers?.kind === 'certificates' ? readCertificates(config).authorities : []
   if (!authorities.some(ca => namesCa(token, ca)))

@@ -9,6 +9,7 @@ import { requireConfig } from '../../../cli/local-agent.ts'
 import type { Config } from '../../../config/config.ts'
 import { isLoopback } from '../../../config/cross-checks.ts'
 import type { RawSettings } from '../../../config/overrides.ts'
+import { isEdge } from '../../../config/tree.ts'
 import type { FirstData, HostFile } from '../../../host/agent-files.ts'
 import { printOutcome, type SetUpOptions } from '../../../host/commands.ts'
 import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
@@ -77,7 +78,7 @@ export function installedNode(
 
 export function alreadyANode(config: Config, difference: string): CommandError {
   const node = `${config.nodeId} (${ownAddress(config)}) of the cluster ${config.clusterName}`
-  return failure(`this host is already the node ${node}, which ${difference}. ${START_ANEW}`)
+  return failure(`this host is already the ${isEdge(config) ? 'edge' : 'node'} ${node}, which ${difference}. ${START_ANEW}`)
 }
 
 export function ownAddress({ nodes, nodeId }: Config): string {
@@ -86,23 +87,25 @@ export function ownAddress({ nodes, nodeId }: Config): string {
 
 /**
  * Checks that this host can become a node, and changes nothing.
+ * @param ports on which the agent will listen
  * @returns the URL by which other hosts will reach its gateway, if that is known
  */
 export async function checkNewHost(
   host: Host,
   address: HostPort,
   options: NodeOptions,
+  ports: readonly number[] = [address.port, raftAddress(address).port],
 ): Promise<string | undefined> {
   const { data } = host.places
   if (existsSync(data) && readdirSync(data).some(name => name !== 'lost+found')) {
     throw failure(`${data} is not empty: it may hold an earlier node. ${START_ANEW}`)
   }
-  const own = await checkOwnAddress(address)
+  const own = await checkOwnAddress(address, ports)
   // The set-up repeats this check, and prints its warnings.
   const { listen } = await checkHost({ ...host, say: () => {} }, options, address.host)
-  if ([own, raftAddress(own)].some(each => overlaps(addressText(each), listen))) {
+  if (ports.some(port => overlaps(addressText({ ...own, port }), listen))) {
     throw failure(
-      `the agent needs the ports ${own.port} and ${raftAddress(own).port}, so nginx cannot listen on ${listen}. Change the port of --address (agent) or of --listen (nginx)`,
+      `the agent needs the port${ports.length > 1 ? 's' : ''} ${ports.join(' and ')}, so nginx cannot listen on ${listen}. Change the port of --address (agent) or of --listen (nginx)`,
     )
   }
   const bound = parseHostPort(listen)
@@ -159,7 +162,7 @@ export async function setUpAgain(
   options: NodeOptions,
 ): Promise<NodeOutcome> {
   const { clusterName: cluster, nodeId: node } = config
-  host.say(`this host is already the node ${node} of the cluster ${cluster}`)
+  host.say(`this host is already the ${isEdge(config) ? 'edge' : 'node'} ${node} of the cluster ${cluster}`)
   return { cluster, node, ...(await setUpHost(host, { settings: options, waitMs: options.wait })) }
 }
 

@@ -7,10 +7,14 @@ import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { requireConfig } from '../../../cli/local-agent.ts'
 import type { Config } from '../../../config/config.ts'
+import { parseLabels } from '../../../config/labels.ts'
 import { placesIn } from '../../../host/places.ts'
 import { parseDuration } from '../../../lib/duration.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { namesText } from '../../../platform/edges/in-force.ts'
+import { type Labels, labelText } from '../../../platform/rules/groups.ts'
 import { factsOf, namesCa, parseJoinToken, TOKEN_TTL_MS_MAX } from '../join-token.ts'
-import { type TokenFacts, type TokenList, USES_MAX } from '../messages.ts'
+import { EDGE_USES_MAX, type TokenFacts, type TokenList, USES_MAX } from '../messages.ts'
 import { recordWaitingTokens } from '../waiting-tokens.ts'
 import {
   ANY_HOSTS,
@@ -18,9 +22,11 @@ import {
   idOf,
   invitationText,
   invite,
+  refusalOf,
   requireCa,
   TOKEN_TTL_MS,
   timeText,
+  type Wish,
 } from './invitation.ts'
 import { LeaderLink } from './leader-link.ts'
 import { reporting } from './reporting.ts'
@@ -30,6 +36,8 @@ interface TokenOptions {
   readonly ttl: number
   readonly voter?: boolean
   readonly replica?: boolean
+  readonly edge?: boolean
+  readonly label?: Labels
   readonly uses?: number
 }
 
@@ -42,11 +50,13 @@ export function addTokenCommands(program: Command): void {
   const group = program
     .command('join-token')
     .description('print a "join" command with a new token; as root, on any voter')
-    .addOption(new Option('--voter', 'the token admits voters only').conflicts('replica'))
-    .option('--replica', 'the token admits read replicas only')
+    .addOption(new Option('--voter', 'the token admits voters only').conflicts(['replica', 'edge']))
+    .addOption(new Option('--replica', 'the token admits read replicas only').conflicts('edge'))
+    .option('--edge', 'the token admits edges only: gateways outside Raft, which need no open port')
+    .option('--label <name=value>', 'with --edge: a label of its edges; may be repeated', parseLabel)
     .option(
       '--uses <count>',
-      'with --voter or --replica: how many hosts it admits (default: 1)',
+      'with --voter, --replica or --edge: how many hosts it admits (default: 1)',
       parseUses,
     )
     .addOption(ttl.argParser(parseTtl).default(TOKEN_TTL_MS, '1h'))
@@ -55,9 +65,10 @@ export function addTokenCommands(program: Command): void {
     .examples(
       'sudo raft-nginx join-token --voter',
       'sudo raft-nginx join-token --replica --uses 5 --ttl 10m',
+      'sudo raft-nginx join-token --edge --label region=eu --uses 50',
     )
   const config = (): Config => {
-    const misplaced = ['voter', 'replica', 'uses', 'ttl'].find(
+    const misplaced = ['voter', 'replica', 'edge', 'label', 'uses', 'ttl'].find(
       name => group.getOptionValueSource(name) === 'cli',
     )
     if (misplaced !== undefined) throw usageError(`--${misplaced} is for making a token`)
@@ -80,19 +91,26 @@ function configOf({ config }: TokenOptions): Config {
   throw failure(`there is no ${config}: run this on a voter of the cluster`)
 }
 
+function wishOf(options: TokenOptions, patienceMs: number): Wish {
+  const { ttl: ttlMs, uses, label: labels } = options
+  const role = (['voter', 'replica', 'edge'] as const).find(each => options[each])
+  if (labels !== undefined && role !== 'edge')
+    throw usageError('--label needs --edge. Members get their labels from "join --label"')
+  if (uses !== undefined && role === undefined)
+    throw usageError('--uses needs --voter or --replica, or --edge')
+  if ((uses ?? 1) > USES_MAX && role !== 'edge')
+    throw usageError(`--uses must be a whole number from 1 to ${USES_MAX}, except with --edge`)
+  if (role === undefined) return { ttlMs, ...ANY_HOSTS, patienceMs: null }
+  return { ttlMs, role, uses: uses ?? 1, labels, patienceMs }
+}
+
 async function create(context: Context, options: TokenOptions): Promise<void> {
-  const { ttl: ttlMs, voter, replica, uses } = options
-  if (uses !== undefined && !voter && !replica)
-    throw usageError('--uses needs --voter or --replica')
-  const config = configOf(options)
   const patienceMs = context.client.timeoutMs
-  const wish =
-    voter || replica
-      ? ({ ttlMs, role: voter ? 'voter' : 'replica', uses: uses ?? 1, patienceMs } as const)
-      : { ttlMs, ...ANY_HOSTS, patienceMs: null }
+  const wish = wishOf(options, patienceMs)
+  const config = configOf(options)
   if (context.preview) {
     requireCa(config)
-    if (wish.role !== 'any') await new LeaderLink(config, patienceMs).list()
+    if (wish.role !== 'any') await new LeaderLink(config, patienceMs).list().catch(error => Promise.reject(refusalOf(wish, error)))
     const admits = wish.role === 'any' ? 'without a role' : `for ${hostsText(wish)}`
     reportChange(context, { summary: [`would create a join token ${admits}`] })
     return
@@ -109,9 +127,10 @@ async function list(context: Context, config: Config): Promise<void> {
     ...rest,
     expires: timeText(expires),
   }))
-  const rows = shown.map(({ id, role, usesLeft, revoked, expires, madeBy, joined }) => {
+  const rows = shown.map(({ id, role, usesLeft, revoked, expires, madeBy, joined, labels }) => {
     const left = revoked ? 'revoked' : String(usesLeft ?? 'any')
-    return [id, role, left, expires, madeBy || '-', joined.join(' ') || '-']
+    const kind = [role, labelText(labels ?? {})].join(' ').trim()
+    return [id, kind, left, expires, madeBy || '-', joinedText(role, joined) || '-']
   })
   const head = ['ID', 'ROLE', 'USES LEFT', 'EXPIRES', 'MADE ON', 'JOINED']
   const until = unlistedUntil === null ? null : timeText(unlistedUntil)
@@ -139,12 +158,16 @@ async function revoke(context: Context, config: Config, which: string): Promise<
     await new LeaderLink(config, context.client.timeoutMs).enter(entry, context.client.writeHeaders)
   }
   const joined = known?.joined ?? []
-  const stay = `hosts that have joined with it stay, until "members remove": ${joined.join(' ')}`
+  const stay = `hosts that have joined with it stay, until "members remove": ${joinedText(role, joined)}`
   const summary = [
     `${did(context, 'revoke')} the join token ${id}`,
     ...(joined.length > 0 ? [stay] : []),
   ]
   reportChange(context, { summary, json: { id, joined } })
+}
+
+function joinedText(role: string, joined: readonly string[]): string {
+  return role === 'edge' ? namesText(joined) : joined.join(' ')
 }
 
 /** Its errors do not repeat the text, which may be most of a secret. */
@@ -169,12 +192,20 @@ async function fetchTokens(context: Context, config: Config): Promise<TokenList>
 }
 
 function parseUses(text: string): number {
-  if (/^[1-9][0-9]*$/.test(text) && Number(text) <= USES_MAX) return Number(text)
-  throw new InvalidArgumentError(`It must be a whole number from 1 to ${USES_MAX}.`)
+  if (/^[1-9][0-9]*$/.test(text) && Number(text) <= EDGE_USES_MAX) return Number(text)
+  throw new InvalidArgumentError(`It must be a whole number from 1 to ${USES_MAX}, or to ${EDGE_USES_MAX} with --edge.`)
 }
 
 function parseTtl(text: string): number {
   const ms = parseDuration(text) ?? 0
   if (ms >= 1000 && ms <= TOKEN_TTL_MS_MAX) return ms
   throw new InvalidArgumentError('It must be a duration from 1s to 24h, such as 10m.')
+}
+
+export function parseLabel(text: string, earlier: Labels = {}): Labels {
+  try {
+    return parseLabels([...Object.entries(earlier).map(pair => pair.join('=')), ...text.split(',')])
+  } catch (error) {
+    throw new InvalidArgumentError(`${messageOf(error)}.`)
+  }
 }

@@ -1,0 +1,67 @@
+/**
+ * Applications on a voter's feed port, so that an edge needs no other port of the voters. The connection carries one line of
+ * JSON each way. TLS proves nothing here: both messages are signed, as on the HTTP port.
+ */
+import type { Socket } from 'node:net'
+import { z } from 'zod'
+import type { Logger } from '../../lib/logger.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { EdgeReception } from './edge-reception.ts'
+import { provenMessage } from './messages.ts'
+import { EnrolmentRefused } from './registrar.ts'
+
+const REQUEST_BYTES_MAX = 4 * 1024
+const REQUEST_MS = 5_000
+/** How long an applicant has to take its response. */
+const LINGER_MS = 5_000
+
+/** Like a response of `POST /v1/cluster/enrolment`. */
+export const applicantReply = z.union([
+  provenMessage,
+  z.object({ status: z.int(), code: z.string(), detail: z.string() }),
+])
+export type ApplicantReply = z.infer<typeof applicantReply>
+
+export async function serveApplicant(
+  socket: Socket,
+  reception: EdgeReception,
+  log: Logger,
+): Promise<void> {
+  try {
+    const line = await readLine(socket, REQUEST_BYTES_MAX, REQUEST_MS).catch(() => null)
+    const request = parsedOrNull(() => provenMessage.parse(JSON.parse(line ?? '')))
+    if (request === null) return void socket.destroy()
+    const reply = await reception.enrol(request, socket.remoteAddress).catch(error => {
+      if (!(error instanceof EnrolmentRefused)) throw error
+      return { status: error.status, code: error.code, detail: error.message }
+    })
+    socket.end(`${JSON.stringify(reply)}\n`)
+    setTimeout(() => socket.destroy(), LINGER_MS).unref()
+  } catch (error) {
+    log.warn({ err: error }, 'cannot answer a host that wants to join as an edge')
+    socket.destroy()
+  }
+}
+
+/** What follows the line is dropped. */
+export function readLine(socket: Socket, bytesMax: number, timeoutMs: number): Promise<string> {
+  return new Promise<string>((resolve, reject) => {
+    const chunks: Buffer[] = []
+    let bytes = 0
+    const timer = setTimeout(() => end(new Error('no response in time')), timeoutMs)
+    const end = (error: Error | null) => {
+      clearTimeout(timer)
+      socket.off('data', take)
+      if (error) reject(error)
+      else resolve(Buffer.concat(chunks).toString().split('\n', 1).join(''))
+    }
+    const take = (chunk: Buffer) => {
+      chunks.push(chunk)
+      bytes += chunk.length
+      if (bytes > bytesMax) end(new Error('the message is too long'))
+      else if (chunk.includes('\n')) end(null)
+    }
+    socket.on('data', take).on('error', end)
+    socket.on('close', () => end(new Error('the connection was closed')))
+  })
+}

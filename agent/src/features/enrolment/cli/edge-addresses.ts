@@ -1,0 +1,110 @@
+/** At which addresses a new edge reaches the voters, and at which other edges will reach it. */
+import { randomBytes } from 'node:crypto'
+import { createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { InvalidArgumentError } from 'commander'
+import { CommandError, EXIT } from '../../../cli/command-error.ts'
+import { isLoopback } from '../../../config/cross-checks.ts'
+import { FEED_PORT } from '../../../config/tree.ts'
+import { type HostPort, listen, parseHostPort } from '../../../os/sockets.ts'
+import type { EdgeApplication, EdgeWelcome } from '../edge-messages.ts'
+import { addressText, addressTowards, checkPortOfHost, parseAddress, reasonOf } from './addresses.ts'
+import { type EdgeContact, FEED_PORT_ADVICE } from './edge-contact.ts'
+
+/** A voter opens its port a moment after the first token for edges. */
+const OPENING_MS = 1_000
+
+export type FeedChoice = 'auto' | 'off' | HostPort
+
+/** As in the settings `tree`. */
+export interface FeedSettings {
+  readonly address: string
+  readonly listen?: string
+}
+
+export function parseFeed(text: string): FeedChoice {
+  if (text === 'auto' || text === 'off') return text
+  if (/^(?:on|yes|no|true|false)$/i.test(text))
+    throw new InvalidArgumentError('It must be auto, off, or an address such as 192.0.2.7:8187.')
+  const { host, port } = parseAddress(text)
+  return { host, port: parseHostPort(text) === null ? FEED_PORT : port }
+}
+
+/**
+ * Sends the step `check`, and finds out whether this host will feed.
+ * @param ownHost an address of this host that the voter may be able to reach
+ */
+export async function checkAndProbe(
+  choice: FeedChoice,
+  ownHost: string,
+  check: (probe?: EdgeApplication['probe']) => Promise<EdgeWelcome>,
+): Promise<{ readonly offer: EdgeWelcome; readonly feed: FeedSettings | null }> {
+  if (typeof choice === 'object') {
+    await checkPortOfHost({ host: '', port: choice.port }, '--feed')
+    const feed = { address: addressText(choice), listen: `:${choice.port}` }
+    return { offer: await check(), feed }
+  }
+  if (choice === 'off' || isLoopback(ownHost)) return { offer: await check(), feed: null }
+  const nonce = randomBytes(16).toString('base64url')
+  const server = createServer(socket => socket.on('error', () => {}).end(nonce, () => socket.destroy()))
+  const own = { host: ownHost, port: FEED_PORT }
+  const listens = await listen(server, own).then(
+    () => true,
+    () => false,
+  )
+  try {
+    const offer = await check(listens ? { port: FEED_PORT, nonce } : undefined)
+    if (offer.reachedAt === null) return { offer, feed: null }
+    const address = addressText({ host: offer.reachedAt, port: FEED_PORT })
+    return { offer, feed: { address, ...(offer.reachedAt !== ownHost && { listen: addressText(own) }) } }
+  } finally {
+    server.close()
+  }
+}
+
+export interface VoterAddresses {
+  /** By voter; only those that this host reaches. */
+  readonly reached: ReadonlyMap<string, string>
+  readonly notes: readonly string[]
+}
+
+/**
+ * The voter that was named may have a private address in the ledger, and a public name on the command line.
+ * @throws CommandError if this host reaches no feed port
+ */
+export async function reachVoters(
+  { voters, via }: EdgeWelcome,
+  { way }: EdgeContact,
+): Promise<VoterAddresses> {
+  const find = async ({ id, address }: (typeof voters)[number]): Promise<string> => {
+    if (id === via && way.isFeedPort) return addressText(way.to)
+    const recorded = parseHostPort(address) ?? { host: '', port: FEED_PORT }
+    const others = id === via ? [{ ...recorded, host: way.to.host }] : []
+    const reach = (to: HostPort) => addressTowards(to).then(() => addressText(to))
+    return Promise.any([recorded, ...others].map(reach)).catch(({ errors }: AggregateError) =>
+      Promise.reject(errors.at(-1)),
+    )
+  }
+  const findAll = () => Promise.allSettled(voters.map(find))
+  let found = await findAll()
+  const problemsOf = () =>
+    found.flatMap((each, at) =>
+      each.status === 'rejected' ? `${voters[at]?.id}: ${reasonOf(each.reason)}` : [],
+    )
+  if (problemsOf().some(problem => /refused/i.test(problem))) found = await sleep(OPENING_MS).then(findAll)
+  const problems = problemsOf()
+  if (problems.length === voters.length) {
+    const lines = ['this host reaches the feed port of no voter', ...problems.map(it => `  ${it}`)]
+    const message = `${lines.join('\n')}\n${FEED_PORT_ADVICE}. Nothing was changed`
+    throw new CommandError(EXIT.unsettled, message, null)
+  }
+  const reached = voters.flatMap(({ id }, at) => {
+    const each = found[at]
+    return each?.status === 'fulfilled' ? [[id, each.value] as const] : []
+  })
+  const advice = 'If that voter runs, open its port, or set its tree.address to one that edges reach'
+  return {
+    reached: new Map(reached),
+    notes: problems.map(problem => `WARNING: the voter ${problem}. ${advice}`),
+  }
+}

@@ -1,0 +1,155 @@
+/** How a new edge reaches a voter: at its feed port, or else at its HTTP port. `edge-reception.ts` is the other side. */
+import type { KeyObject } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { connect } from 'node:tls'
+import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
+import { FEED_PORT } from '../../../config/tree.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import type { HostPort } from '../../../os/sockets.ts'
+import { problemDetail, sendToOperatorPort } from '../../../platform/agent-client.ts'
+import { publicKeyText } from '../../../platform/edges/keys.ts'
+import { JOIN_PROTOCOL } from '../../../platform/edges/tree.ts'
+import { type ApplicantReply, applicantReply, readLine } from '../applicant-port.ts'
+import {
+  type EdgeApplication,
+  type EdgeWelcome,
+  edgeSignature,
+  edgeWelcome,
+} from '../edge-messages.ts'
+import { factsOf, type JoinToken, tokenProof } from '../join-token.ts'
+import { ENROLMENT_PATH, type ProvenMessage, provenMessage } from '../messages.ts'
+import { addressText, addressTowards, DEFAULT_PORT, reasonOf } from './addresses.ts'
+import { verifiedWelcome } from './apply.ts'
+import { timeText } from './invitation.ts'
+
+const RETRY_MS = 250
+/** A voter waits this long for the leader, and a moment for the other voters' keys. */
+const ATTEMPT_MS = 20_000
+const REPLY_BYTES_MAX = 256 * 1024
+
+export const FEED_PORT_ADVICE =
+  'A voter listens there while the cluster has an edge or a valid token for edges. Check that its agent runs, and open that port in its firewall'
+
+export type Wish = Omit<EdgeApplication, 'token' | 'signature' | 'key'>
+
+interface Way {
+  readonly to: HostPort
+  readonly isFeedPort: boolean
+}
+
+/** Somebody listens, but speaks another protocol. */
+class OtherProtocol extends Error {}
+
+export class EdgeContact {
+  /** The address from which this host reaches the voter. */
+  readonly ownHost: string
+  readonly #token: JoinToken
+  readonly #timeoutMs: number
+  /** The first is in use. */
+  readonly #ways: Way[]
+
+  private constructor(ways: Way[], ownHost: string, token: JoinToken, timeoutMs: number) {
+    this.#ways = ways
+    this.ownHost = ownHost
+    this.#token = token
+    this.#timeoutMs = timeoutMs
+  }
+
+  /** @param member a port other than the default may be either kind @throws CommandError if nobody listens */
+  static async open(member: HostPort, token: JoinToken, timeoutMs: number): Promise<EdgeContact> {
+    const isDefault = member.port === DEFAULT_PORT
+    const feed = { to: isDefault ? { ...member, port: FEED_PORT } : member, isFeedPort: true }
+    const http = { to: member, isFeedPort: false }
+    const by = async (ways: Way[], to: HostPort) =>
+      new EdgeContact(ways, await addressTowards(to), token, timeoutMs)
+    return by([feed, http], feed.to).catch(error => {
+      const { expires } = factsOf(token)
+      const advice =
+        expires > Date.now()
+          ? FEED_PORT_ADVICE
+          : `The join token expired at ${timeText(expires)}. For a new one, run on a voter: sudo raft-nginx join-token --edge`
+      const closed = new CommandError(EXIT.unsettled, `${reasonOf(error)}. ${advice}`, null)
+      if (!isDefault) throw closed
+      return by([http], member).catch(() => Promise.reject(closed))
+    })
+  }
+
+  get way(): Way {
+    return this.#ways[0] as Way
+  }
+
+  /** Every step can be repeated. @throws CommandError; with exit status 3 if it is unknown whether the cluster has acted */
+  async apply(wish: Wish, key: KeyObject): Promise<EdgeWelcome> {
+    const token = this.#token.id.toString('base64url')
+    const applied = { ...wish, key: publicKeyText(key) }
+    const signature = edgeSignature(token, applied, key)
+    const message = JSON.stringify({ ...applied, token, signature })
+    const reply = await this.#ask({ message, proof: tokenProof(this.#token, message) })
+    const member = addressText(this.way.to)
+    return verifiedWelcome(edgeWelcome, { reply, message }, { member, token: this.#token })
+  }
+
+  async #ask(request: ProvenMessage): Promise<ProvenMessage> {
+    const deadline = performance.now() + this.#timeoutMs
+    for (;;) {
+      const reply = await this.#try(request)
+      if ('proof' in reply) return reply
+      const { status, code } = reply
+      // The text comes from a host that has proven nothing.
+      const detail = reply.detail.replace(/\p{Cc}+/gu, ' ')
+      if (status < 500) throw new CommandError(EXIT.failed, detail, { status, code })
+      if (performance.now() >= deadline) throw new CommandError(EXIT.unsettled, detail, null)
+      // Hosts that started together do not come back together.
+      await sleep(RETRY_MS * (0.5 + Math.random()))
+    }
+  }
+
+  async #try(request: ProvenMessage): Promise<ApplicantReply> {
+    const { to, isFeedPort } = this.way
+    try {
+      return await (isFeedPort ? askFeedPort : askHttpPort)(to, JSON.stringify(request))
+    } catch (error) {
+      if (!(error instanceof OtherProtocol)) {
+        return { status: 503, code: '', detail: `${addressText(to)}: ${messageOf(error)}` }
+      }
+      if (this.#ways.length === 1) {
+        throw failure(
+          `${addressText(to)} takes no edges (${error.message}): name a voter that runs release 1.2.0 or later, as "join-token --edge" prints it`,
+        )
+      }
+      this.#ways.shift()
+      return this.#try(request)
+    }
+  }
+}
+
+async function askFeedPort(to: HostPort, request: string): Promise<ApplicantReply> {
+  const socket = connect({ ...to, ALPNProtocols: [JOIN_PROTOCOL], rejectUnauthorized: false })
+  socket.once('secureConnect', () => {
+    if (socket.alpnProtocol === JOIN_PROTOCOL) socket.write(`${request}\n`)
+    else socket.destroy(new OtherProtocol('it is no feed port'))
+  })
+  try {
+    return applicantReply.parse(JSON.parse(await readLine(socket, REPLY_BYTES_MAX, ATTEMPT_MS)))
+  } catch (error) {
+    const isTlsRefusal = /^ERR_SSL_|^EPROTO$/.test(String((error as { code?: string }).code))
+    throw isTlsRefusal ? new OtherProtocol('it is no feed port') : error
+  } finally {
+    socket.destroy()
+  }
+}
+
+/** Codes of an agent that has understood the application. */
+const UNDERSTOOD = /^(?:BAD_JOIN_TOKEN|BAD_CHANGE|NO_CA_KEY|NO_LEADER|CHANGE_PENDING)$/
+
+async function askHttpPort(to: HostPort, request: string): Promise<ApplicantReply> {
+  const head = { method: 'POST', path: ENROLMENT_PATH, signal: AbortSignal.timeout(ATTEMPT_MS) }
+  const { status, body } = await sendToOperatorPort({ address: addressText(to) }, head, request)
+  const json = parsedOrNull(() => JSON.parse(body))
+  const proven = provenMessage.safeParse(json).data
+  if (status === 200 && proven) return proven
+  const code = String(json?.code ?? '')
+  if (!UNDERSTOOD.test(code) && status !== 503) throw new OtherProtocol(`HTTP ${status}`)
+  return { status, code, detail: problemDetail(body) }
+}

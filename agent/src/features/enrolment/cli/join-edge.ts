@@ -1,0 +1,209 @@
+/** `raft-nginx join` with a token for edges. */
+import type { KeyObject } from 'node:crypto'
+import { existsSync, mkdirSync, readdirSync, rmdirSync, rmSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import type { Config } from '../../../config/config.ts'
+import { isEdge } from '../../../config/tree.ts'
+import { hostOf, printOutcome } from '../../../host/commands.ts'
+import { AUTO_RELOAD } from '../../../host/compiled-files.ts'
+import type { Host } from '../../../host/host.ts'
+import { FailedAfterStart, setUpHost } from '../../../host/set-up.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { replaceDurably } from '../../../os/files.ts'
+import { sendRequest } from '../../../os/http-request.ts'
+import { keyText } from '../../../os/key-pairs.ts'
+import type { HostPort } from '../../../os/sockets.ts'
+import { FOLLOWS } from '../../../platform/edges/api-types.ts'
+import { createTreeKey, publicKeyText, readTreeKey } from '../../../platform/edges/keys.ts'
+import { labelText } from '../../../platform/rules/groups.ts'
+import type { EdgeWelcome } from '../edge-messages.ts'
+import type { JoinToken } from '../join-token.ts'
+import { addressText, DEFAULT_PORT, defaultNames } from './addresses.ts'
+import { checkAndProbe, type FeedChoice, type FeedSettings, reachVoters } from './edge-addresses.ts'
+import { EdgeContact } from './edge-contact.ts'
+import {
+  alreadyANode,
+  checkNewHost,
+  installedNode,
+  type NodeOptions,
+  type NodeOutcome,
+  setUpAgain,
+} from './new-node.ts'
+
+export interface EdgeOptions extends NodeOptions {
+  readonly feed?: FeedChoice
+}
+
+const KEY_FILE = 'tree.key'
+/** Nobody has to reach an edge, and its address may change. */
+const OWN_ADDRESS = { host: '127.0.0.1', port: DEFAULT_PORT }
+const POLL_MS = 100
+
+export async function joinAsEdge(
+  context: Context,
+  member: HostPort,
+  token: JoinToken,
+  options: EdgeOptions,
+): Promise<void> {
+  if (options.label !== undefined) {
+    throw usageError(
+      'an edge gets the labels of its token, and cannot choose its own: leave out --label, or give it to "join-token --edge"',
+    )
+  }
+  const host = hostOf(context, options)
+  const installed = installedNode(host, options)
+  const open = () => EdgeContact.open(member, token, context.client.timeoutMs)
+  const set =
+    installed === null
+      ? await enrol(host, await open(), options)
+      : await repeat(host, installed, open, options)
+  const outcome = await waitUntilFollows(host, set, options.wait)
+  printOutcome(context, outcome)
+  if (outcome.ready !== false) return
+  const message = `the edge ${outcome.node} does not follow the cluster yet; its agent keeps trying. See: journalctl -u raft-nginx`
+  throw new CommandError(EXIT.unsettled, message, null)
+}
+
+async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Promise<NodeOutcome> {
+  const own = options.address ?? OWN_ADDRESS
+  const gateway = await checkNewHost(host, own, options, [own.port])
+  // The key is on disk before the cluster has it. So a `join` that was interrupted goes on as the same edge.
+  const keyFile = join(dirname(host.places.config), KEY_FILE)
+  const key = existsSync(keyFile) ? readTreeKey(keyFile) : createTreeKey()
+  const names = options.node === undefined ? namesOf(key) : [options.node]
+  const { offer, feed } = await checkAndProbe(
+    options.feed ?? 'auto',
+    options.address?.host ?? contact.ownHost,
+    probe => contact.apply({ step: 'check', names, address: null, probe }, key),
+  )
+  const { reached, notes } = await reachVoters(offer, contact)
+  const wish = { names, address: feed?.address ?? null }
+  const apply = (step: 'check' | 'join' | 'withdraw') => contact.apply({ ...wish, step }, key)
+  const welcome = host.dryRun ? await apply('check') : await joinWithKey(keyFile, key, apply)
+  const { cluster, node, labels } = welcome
+  const step = `join the cluster ${cluster} as the edge ${node}, with ${labelText(labels) ? `the labels ${labelText(labels)}` : 'no labels'}`
+  host.say(host.dryRun ? `would ${step}` : step)
+  const voters = welcome.voters.map(it => ({ ...it, address: reached.get(it.id) ?? it.address }))
+  const settings = {
+    cluster_name: cluster,
+    node_id: node,
+    nodes: [{ id: node, address: addressText(own), gateway }],
+    tree: { key_file: KEY_FILE, ...feed, voters },
+    ...AUTO_RELOAD,
+    ...welcome.settings,
+  }
+  const outcome = await setUpHost(host, {
+    config: `${JSON.stringify(settings, null, 2)}\n`,
+    files: [{ name: KEY_FILE, content: keyText(key) }],
+    keepsStarted: true,
+    settings: options,
+    waitMs: options.wait,
+  }).catch(async error => {
+    if (host.dryRun || error instanceof FailedAfterStart) throw error
+    await apply('withdraw').catch(() => {
+      const advice = `${node} is still listed as an edge. Run this command again, or on a voter: raft-nginx remove ${node}`
+      throw new CommandError(EXIT.unsettled, `${messageOf(error)}\n${advice}`, null)
+    })
+    forgetKey(keyFile)
+    throw error
+  })
+  const about = [...notes, ...nameNotes(names, welcome), feedNote(feed, options)]
+  return { ...outcome, cluster, node, steps: [step, ...outcome.steps], notes: [...about, ...outcome.notes] }
+}
+
+async function joinWithKey(
+  file: string,
+  key: KeyObject,
+  apply: (step: 'join') => Promise<EdgeWelcome>,
+): Promise<EdgeWelcome> {
+  const isNew = !existsSync(file)
+  mkdirSync(dirname(file), { recursive: true })
+  if (isNew) await replaceDurably(file, keyText(key))
+  return apply('join').catch(error => {
+    if (error instanceof CommandError && error.exitCode === EXIT.unsettled) {
+      const advice = 'The cluster may have added this edge. Run this command again; that costs no further use of the token'
+      throw new CommandError(EXIT.unsettled, `${error.message}\n${advice}`, null)
+    }
+    if (isNew) forgetKey(file)
+    throw error
+  })
+}
+
+function forgetKey(file: string): void {
+  rmSync(file, { force: true })
+  if (existsSync(dirname(file)) && readdirSync(dirname(file)).length === 0) rmdirSync(dirname(file))
+}
+
+/** Hosts that were made from one image have one name, and behind NAT perhaps one address. */
+function namesOf(key: KeyObject): string[] {
+  const [name] = defaultNames(OWN_ADDRESS)
+  const suffix = Buffer.from(publicKeyText(key), 'base64url').toString('hex', 0, 4)
+  return [name, `${name.slice(0, 55)}-${suffix}`]
+}
+
+function nameNotes([wanted]: readonly string[], { node }: EdgeWelcome): string[] {
+  if (node === wanted) return []
+  return [
+    `the name ${wanted} is taken, so this edge is ${node}. If it replaces that host, run on a voter: raft-nginx remove ${wanted}`,
+  ]
+}
+
+function feedNote(feed: FeedSettings | null, options: EdgeOptions): string {
+  if (feed !== null) return `other edges can be fed at ${feed.address}`
+  const why = options.feed === 'off' ? '' : ', since the voter cannot connect to it'
+  return `this edge feeds no others and opens no port for them${why}`
+}
+
+/** Goes on without a response, and with a token that is no longer valid: the agent will tell whether it follows. */
+async function repeat(
+  host: Host,
+  config: Config,
+  open: () => Promise<EdgeContact>,
+  options: EdgeOptions,
+): Promise<NodeOutcome> {
+  if (!isEdge(config)) throw alreadyANode(config, 'has it as a member, and this token is for edges')
+  const { feed = 'auto' } = options
+  const wanted = typeof feed === 'object' ? addressText(feed) : undefined
+  if (feed !== 'auto' && wanted !== config.tree.feed?.address)
+    throw failure('to change --feed, remove this edge from the cluster, purge it, and join again')
+  const key = readTreeKey(config.tree.keyFile)
+  const wish = { step: 'check' as const, names: [config.nodeId], address: null }
+  const offer = await open()
+    .then(contact => contact.apply(wish, key))
+    .catch(error => {
+      if (!(error instanceof CommandError)) throw error
+      // Another host has its name now.
+      return error.code === 'BAD_CHANGE' ? { cluster: config.clusterName, wasEdge: false } : null
+    })
+  if (offer && offer.cluster !== config.clusterName)
+    throw alreadyANode(config, 'did not make this token')
+  if (offer?.wasEdge === false) throw alreadyANode(config, 'has removed it')
+  return setUpAgain(host, config, options)
+}
+
+/** An edge that has data is ready also without a parent. */
+async function waitUntilFollows(
+  { places }: Host,
+  outcome: NodeOutcome,
+  waitMs: number,
+): Promise<NodeOutcome> {
+  if (outcome.ready === null) return outcome
+  // The set-up has waited already if the agent is not ready.
+  const deadline = performance.now() + (outcome.ready ? waitMs : 0)
+  const request = { socketPath: places.agentSocket, path: '/readyz?verbose' }
+  for (;;) {
+    const reply = await sendRequest({ ...request, timeoutMs: 2_000, bytesMax: 65_536 }).catch(
+      () => null,
+    )
+    const state = /^\[.\]tree: (.*)$/m.exec(String(reply?.body))?.[1] ?? 'it does not answer'
+    const follows = state.startsWith(FOLLOWS)
+    if (follows && reply?.status === 200)
+      return { ...outcome, ready: true, reason: null, notes: [...outcome.notes, `it ${state}`] }
+    if (performance.now() >= deadline)
+      return { ...outcome, ready: false, reason: follows ? outcome.reason : state }
+    await sleep(POLL_MS)
+  }
+}
