@@ -52,6 +52,7 @@ export const LONG_ONLY: readonly string[] = [
   'hop.process.ts',
   'join-tokens.process.ts',
   'enrolment/enrolment.process.ts',
+  'enrolment/join-edge.process.ts',
   'enrolment/roles.process.ts',
   'limits/evasion.process.ts',
   'rollouts.process.ts',

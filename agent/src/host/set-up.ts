@@ -2,6 +2,8 @@
 
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
+import type { Config } from '../config/config.ts'
+import { isEdge } from '../config/tree.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { LEFT_OUT } from '../nginx/render-main.ts'
 import { parseHostPort } from '../os/sockets.ts'
@@ -36,6 +38,7 @@ import {
   RELAY_UNIT,
   UNIT,
   UNITS,
+  type Unit,
 } from './places.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
 import {
@@ -101,10 +104,8 @@ export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
     const reason = await waitUntilReady(places.agentSocket, waitMs)
     readiness = { ready: reason === null, reason }
   })
-  const startRelay = [
-    ...relay.start,
-    ...(systemd.mayStart(RELAY_UNIT) ? [relayStep(places.agentSocket)] : []),
-  ]
+  const awaited = services.units.filter(unit => unit === RELAY_UNIT && systemd.mayStart(unit))
+  const startRelay = [...relay.start, ...awaited.map(() => relayStep(places.agentSocket))]
   const started = [...(systemd.mayStart(UNIT) ? [wait] : []), ...compiler.start, ...companion.start]
   // In this order nginx always has somebody to ask: the old agent, then the relay, then the new agent.
   const usualStart = [...startRelay, ...gateway.reload, ...agent.start]
@@ -202,7 +203,7 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     hasEdgeReads: gateway.hasEdgeReads,
     writable: files.writable,
     fingerprint: fingerprint(['agent/dist'], ['package.json']),
-    units: UNITS.filter(unit => unit !== COMPANION_UNIT || settings.structure),
+    units: unitsOf(config, settings),
     causes: [...(request.copy?.steps ?? []), ...files.contents],
   }
   const notes = [
@@ -213,6 +214,13 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     ...reloadNotes(host, config),
   ]
   return { settings, files, gateway, services, notes }
+}
+
+/** An edge has no relay: that needs a member's credentials, and a way to the other members. */
+function unitsOf(config: Config, { structure }: HostSettings): Unit[] {
+  return UNITS.filter(unit => unit !== COMPANION_UNIT || structure).filter(
+    unit => unit !== RELAY_UNIT || !isEdge(config),
+  )
 }
 
 /**

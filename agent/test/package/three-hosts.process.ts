@@ -47,17 +47,18 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
     'a refresh with a failing or disabled agent': t => tryRefresh(t, hosts[1]),
     'policy-rc.d': t => tryPolicy(t, hosts[2], basename(current), basename(newer)),
     'remove keeps the data': t => removeAndReturn(t, hosts[2], installNewer, before),
+    'a member becomes an edge': t => becomeEdge(t, hosts[0], hosts[2]),
     'purge leaves nothing': t => purge(t, hosts, before),
   }
 }
 
-/** The first command in deploy.md that begins so. */
-function fromPage(beginning: string): string {
-  const lines = readFileSync(join(ROOT, 'agent/docs/deploy.md'), 'utf8').split('\n')
+/** The first command on the page that begins so. */
+function fromPage(beginning: string, page = 'deploy.md'): string {
+  const lines = readFileSync(join(ROOT, 'agent/docs', page), 'utf8').split('\n')
   const command = lines
     .map(line => line.replace(/^\$ /, ''))
     .find(line => line.startsWith(beginning))
-  if (command === undefined) throw new Error(`deploy.md has no command "${beginning} …"`)
+  if (command === undefined) throw new Error(`${page} has no command "${beginning} …"`)
   return command
 }
 
@@ -163,6 +164,24 @@ async function removeAndReturn(
   t.equal(await readiness(host), '200', 'installing again brings the node back')
   const site = 'curl -ks --resolve blog.example:443:127.0.0.1 https://blog.example/ || true'
   await until('and its site', async () => (await host.run(site)) !== '', 60_000)
+}
+
+async function becomeEdge(t: Test, voter: SystemdHost, host: SystemdHost): Promise<void> {
+  await voter.run(`raft-nginx remove ${host.name}`)
+  await host.run('sudo raft-nginx host remove --purge; echo 10.0.0.1 core.example >>/etc/hosts')
+  const printed = await voter.run(fromPage('sudo raft-nginx join-token', 'edges.md'))
+  const [token = ''] = /--token \S+/.exec(printed) ?? []
+  const joining = fromPage('sudo raft-nginx join ', 'edges.md').replace(/--token \S+.*/, token)
+  t.match(await host.run(joining), /fed at 10\.0\.0\.3:8187.*follows the cluster/s)
+  t.match(await host.run(joining), /follows the cluster.*unchanged/s)
+  t.match(await voter.run('raft-nginx edges'), /gw3 +gw\d +10\.0\.0\.3:8187 +region=eu/)
+  t.equal(await host.run("find /etc/raft-nginx -name '*.key' -printf '%P %u %m'"), 'tree.key raft-nginx 600')
+  await host.run(`curl -fsS 127.0.0.1:8100/key -d '{"from": "the edge"}'`)
+  t.match(await voter.run('curl -s 10.0.0.1:8100/key/from?consistent'), 'the edge')
+  const site = 'curl -ks --resolve blog.example:443:127.0.0.1 https://blog.example/ || true'
+  await until('it serves the site', async () => (await host.run(site)) !== '', 60_000)
+  await voter.run(`raft-nginx remove ${host.name}`)
+  await t.rejects(host.run(joining), /has removed it/)
 }
 
 async function purge(t: Test, hosts: Three, before: string): Promise<void> {

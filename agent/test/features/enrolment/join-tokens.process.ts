@@ -227,6 +227,10 @@ t.test('plain tokens of both releases work before, during and after an upgrade',
   for (const line of ['--replica', 'list']) {
     t.match(await tokenCommand(first, line), { code: 1, stderr: /every member runs release 1.2.0/ })
   }
+  t.match(await tokenCommand(first, '--edge'), { code: 1, stderr: /edges need release 1.2.0/ })
+  const forEdges = createJoinToken(requireCa(first.config), anHour(), 'edge')
+  const atOld = await hostAt(7).setUp('join', second.address, '--token', forEdges)
+  t.match(atOld, { code: 1, stderr: /takes no edges .* release 1.2.0/ })
   const madeUp = createJoinToken(requireCa(first.config), anHour(), 'replica')
   t.match(await applyAt(first, madeUp, 7), /is not valid/)
   for (const host of [first, second]) {

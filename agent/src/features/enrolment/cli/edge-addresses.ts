@@ -8,7 +8,13 @@ import { isLoopback } from '../../../config/cross-checks.ts'
 import { FEED_PORT } from '../../../config/tree.ts'
 import { type HostPort, listen, parseHostPort } from '../../../os/sockets.ts'
 import type { EdgeApplication, EdgeWelcome } from '../edge-messages.ts'
-import { addressText, addressTowards, checkPortOfHost, parseAddress, reasonOf } from './addresses.ts'
+import {
+  addressText,
+  addressTowards,
+  checkPortOfHost,
+  parseAddress,
+  reasonOf,
+} from './addresses.ts'
 import { type EdgeContact, FEED_PORT_ADVICE } from './edge-contact.ts'
 
 /** A voter opens its port a moment after the first token for edges. */
@@ -46,7 +52,9 @@ export async function checkAndProbe(
   }
   if (choice === 'off' || isLoopback(ownHost)) return { offer: await check(), feed: null }
   const nonce = randomBytes(16).toString('base64url')
-  const server = createServer(socket => socket.on('error', () => {}).end(nonce, () => socket.destroy()))
+  const server = createServer(socket =>
+    socket.on('error', () => {}).end(nonce, () => socket.destroy()),
+  )
   const own = { host: ownHost, port: FEED_PORT }
   const listens = await listen(server, own).then(
     () => true,
@@ -56,7 +64,10 @@ export async function checkAndProbe(
     const offer = await check(listens ? { port: FEED_PORT, nonce } : undefined)
     if (offer.reachedAt === null) return { offer, feed: null }
     const address = addressText({ host: offer.reachedAt, port: FEED_PORT })
-    return { offer, feed: { address, ...(offer.reachedAt !== ownHost && { listen: addressText(own) }) } }
+    return {
+      offer,
+      feed: { address, ...(offer.reachedAt !== ownHost && { listen: addressText(own) }) },
+    }
   } finally {
     server.close()
   }
@@ -91,7 +102,8 @@ export async function reachVoters(
     found.flatMap((each, at) =>
       each.status === 'rejected' ? `${voters[at]?.id}: ${reasonOf(each.reason)}` : [],
     )
-  if (problemsOf().some(problem => /refused/i.test(problem))) found = await sleep(OPENING_MS).then(findAll)
+  if (problemsOf().some(problem => /refused/i.test(problem)))
+    found = await sleep(OPENING_MS).then(findAll)
   const problems = problemsOf()
   if (problems.length === voters.length) {
     const lines = ['this host reaches the feed port of no voter', ...problems.map(it => `  ${it}`)]
@@ -102,7 +114,8 @@ export async function reachVoters(
     const each = found[at]
     return each?.status === 'fulfilled' ? [[id, each.value] as const] : []
   })
-  const advice = 'If that voter runs, open its port, or set its tree.address to one that edges reach'
+  const advice =
+    'If that voter runs, open its port, or set its tree.address to one that edges reach'
   return {
     reached: new Map(reached),
     notes: problems.map(problem => `WARNING: the voter ${problem}. ${advice}`),

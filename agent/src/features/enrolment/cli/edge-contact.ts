@@ -1,5 +1,5 @@
 /** How a new edge reaches a voter: at its feed port, or else at its HTTP port. `edge-reception.ts` is the other side. */
-import type { KeyObject } from 'node:crypto'
+import { type KeyObject, randomInt } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
@@ -101,7 +101,7 @@ export class EdgeContact {
       if (status < 500) throw new CommandError(EXIT.failed, detail, { status, code })
       if (performance.now() >= deadline) throw new CommandError(EXIT.unsettled, detail, null)
       // Hosts that started together do not come back together.
-      await sleep(RETRY_MS * (0.5 + Math.random()))
+      await sleep(randomInt(RETRY_MS, 2 * RETRY_MS))
     }
   }
 

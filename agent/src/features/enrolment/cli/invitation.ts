@@ -70,13 +70,23 @@ export async function invite(config: Config, wish: Wish): Promise<Invitation> {
     if (!(error instanceof CommandError)) throw error
     const needsRole = error.code === 'ROLE_REQUIRED' || (role === 'any' && config.secure === true)
     if (needsRole) return invite(config, { ...wish, role: 'voter', uses: 1 })
-    if (patienceMs !== null || (error.status !== null && error.code !== 'NO_LEDGER')) throw refusalOf(wish, error)
+    if (patienceMs !== null || (error.status !== null && error.code !== 'NO_LEDGER'))
+      throw refusalOf(wish, error)
     addWaitingToken(authority.file, entry)
     listed = false
   }
   const join = `sudo raft-nginx join ${contactOf(config, role)} --token ${token}`
   const id = idOf(entry)
-  return { token, expires: timeText(entry.expires), join, id, role, uses, ...(labels && { labels }), listed }
+  return {
+    token,
+    expires: timeText(entry.expires),
+    join,
+    id,
+    role,
+    uses,
+    ...(labels && { labels }),
+    listed,
+  }
 }
 
 /** An edge joins at the feed port. */
@@ -110,7 +120,10 @@ export function hostsText({ role, uses, labels }: Pick<Wish, 'role' | 'uses' | '
 
 export function invitationText(invitation: Invitation): string {
   const { expires, join, id } = invitation
-  const port = invitation.role === 'edge' ? `\nEdges connect to the voters' feed port, ${FEED_PORT} by default: open it to them.` : ''
+  const port =
+    invitation.role === 'edge'
+      ? `\nEdges connect to the voters' feed port, ${FEED_PORT} by default: open it to them.`
+      : ''
   return `Run this on each host that is to join. Keep the token secret; it expires at ${expires}.
 It admits ${hostsText(invitation)}. To withdraw it: sudo raft-nginx join-token revoke ${id}${port}\n\n  ${join}`
 }

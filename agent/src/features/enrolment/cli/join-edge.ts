@@ -111,7 +111,13 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
     throw error
   })
   const about = [...notes, ...nameNotes(names, welcome), feedNote(feed, options)]
-  return { ...outcome, cluster, node, steps: [step, ...outcome.steps], notes: [...about, ...outcome.notes] }
+  return {
+    ...outcome,
+    cluster,
+    node,
+    steps: [step, ...outcome.steps],
+    notes: [...about, ...outcome.notes],
+  }
 }
 
 async function joinWithKey(
@@ -124,7 +130,8 @@ async function joinWithKey(
   if (isNew) await replaceDurably(file, keyText(key))
   return apply('join').catch(error => {
     if (error instanceof CommandError && error.exitCode === EXIT.unsettled) {
-      const advice = 'The cluster may have added this edge. Run this command again; that costs no further use of the token'
+      const advice =
+        'The cluster may have added this edge. Run this command again; that costs no further use of the token'
       throw new CommandError(EXIT.unsettled, `${error.message}\n${advice}`, null)
     }
     if (isNew) forgetKey(file)

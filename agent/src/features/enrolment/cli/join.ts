@@ -48,7 +48,9 @@ export async function join(context: Context, member: HostPort, given: JoinOption
   const token = joinTokenOf(context)
   if (factsOf(token).role === 'edge') {
     if (given.replica && !given.edge)
-      throw usageError('this token is for edges: leave out --replica, or use one from "join-token --replica"')
+      throw usageError(
+        'this token is for edges: leave out --replica, or use one from "join-token --replica"',
+      )
     return joinAsEdge(context, member, token, given)
   }
   if (given.feed !== undefined)

@@ -78,7 +78,9 @@ export function installedNode(
 
 export function alreadyANode(config: Config, difference: string): CommandError {
   const node = `${config.nodeId} (${ownAddress(config)}) of the cluster ${config.clusterName}`
-  return failure(`this host is already the ${isEdge(config) ? 'edge' : 'node'} ${node}, which ${difference}. ${START_ANEW}`)
+  return failure(
+    `this host is already the ${isEdge(config) ? 'edge' : 'node'} ${node}, which ${difference}. ${START_ANEW}`,
+  )
 }
 
 export function ownAddress({ nodes, nodeId }: Config): string {
@@ -162,7 +164,9 @@ export async function setUpAgain(
   options: NodeOptions,
 ): Promise<NodeOutcome> {
   const { clusterName: cluster, nodeId: node } = config
-  host.say(`this host is already the ${isEdge(config) ? 'edge' : 'node'} ${node} of the cluster ${cluster}`)
+  host.say(
+    `this host is already the ${isEdge(config) ? 'edge' : 'node'} ${node} of the cluster ${cluster}`,
+  )
   return { cluster, node, ...(await setUpHost(host, { settings: options, waitMs: options.wait })) }
 }
 

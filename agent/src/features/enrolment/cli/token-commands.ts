@@ -53,7 +53,11 @@ export function addTokenCommands(program: Command): void {
     .addOption(new Option('--voter', 'the token admits voters only').conflicts(['replica', 'edge']))
     .addOption(new Option('--replica', 'the token admits read replicas only').conflicts('edge'))
     .option('--edge', 'the token admits edges only: gateways outside Raft, which need no open port')
-    .option('--label <name=value>', 'with --edge: a label of its edges; may be repeated', parseLabel)
+    .option(
+      '--label <name=value>',
+      'with --edge: a label of its edges; may be repeated',
+      parseLabel,
+    )
     .option(
       '--uses <count>',
       'with --voter, --replica or --edge: how many hosts it admits (default: 1)',
@@ -110,7 +114,10 @@ async function create(context: Context, options: TokenOptions): Promise<void> {
   const config = configOf(options)
   if (context.preview) {
     requireCa(config)
-    if (wish.role !== 'any') await new LeaderLink(config, patienceMs).list().catch(error => Promise.reject(refusalOf(wish, error)))
+    if (wish.role !== 'any')
+      await new LeaderLink(config, patienceMs)
+        .list()
+        .catch(error => Promise.reject(refusalOf(wish, error)))
     const admits = wish.role === 'any' ? 'without a role' : `for ${hostsText(wish)}`
     reportChange(context, { summary: [`would create a join token ${admits}`] })
     return
@@ -193,7 +200,9 @@ async function fetchTokens(context: Context, config: Config): Promise<TokenList>
 
 function parseUses(text: string): number {
   if (/^[1-9][0-9]*$/.test(text) && Number(text) <= EDGE_USES_MAX) return Number(text)
-  throw new InvalidArgumentError(`It must be a whole number from 1 to ${USES_MAX}, or to ${EDGE_USES_MAX} with --edge.`)
+  throw new InvalidArgumentError(
+    `It must be a whole number from 1 to ${USES_MAX}, or to ${EDGE_USES_MAX} with --edge.`,
+  )
 }
 
 function parseTtl(text: string): number {
