@@ -82,6 +82,14 @@ const STORE: Readonly<Record<string, string>> = {
     constantIn('features/enrolment', 'TOKENS_MAX'),
   ),
   'uses of a join token': count(constantIn('features/enrolment', 'USES_MAX')),
+  '[edges](edges.md), and uses of a join token for them': count(
+    constantIn('platform/edges/roster.ts', 'EDGES_MAX'),
+  ),
+  'edges, with another state machine than keys and values': count(
+    constantIn('platform/edges/roster.ts', 'EDGES_IN_LEDGER_MAX'),
+  ),
+  'edges that one request adds': count(constantIn('platform/edges', 'EDGES_PER_REQUEST_MAX')),
+  'edges that wait to join at one voter': count(constantIn('features/enrolment', 'WAITING_MAX')),
   'lifetime of a join token': time(constantIn('features/enrolment', 'TOKEN_TTL_MS_MAX')),
   'hosts that `join-token list` names for one token': count(
     constantIn('features/enrolment', 'JOINED_MAX'),

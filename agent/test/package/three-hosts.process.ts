@@ -175,7 +175,10 @@ async function becomeEdge(t: Test, voter: SystemdHost, host: SystemdHost): Promi
   t.match(await host.run(joining), /fed at 10\.0\.0\.3:8187.*follows the cluster/s)
   t.match(await host.run(joining), /follows the cluster.*unchanged/s)
   t.match(await voter.run('raft-nginx edges'), /gw3 +gw\d +10\.0\.0\.3:8187 +region=eu/)
-  t.equal(await host.run("find /etc/raft-nginx -name '*.key' -printf '%P %u %m'"), 'tree.key raft-nginx 600')
+  t.equal(
+    await host.run("find /etc/raft-nginx -name '*.key' -printf '%P %u %m'"),
+    'tree.key raft-nginx 600',
+  )
   await host.run(`curl -fsS 127.0.0.1:8100/key -d '{"from": "the edge"}'`)
   t.match(await voter.run('curl -s 10.0.0.1:8100/key/from?consistent'), 'the edge')
   const site = 'curl -ks --resolve blog.example:443:127.0.0.1 https://blog.example/ || true'

@@ -33,7 +33,9 @@ const tokenCommand = (host: EnrolledHost, ...args: readonly string[]): Promise<R
 const make = async (...args: readonly string[]): Promise<{ token: string; id: string }> =>
   jsonOf(await tokenCommand(gw1, ...args, '--json'))
 const listed = async (id: string) =>
-  jsonOf(await tokenCommand(gw2, 'list', '--json')).tokens.find((it: { id: string }) => it.id === id)
+  jsonOf(await tokenCommand(gw2, 'list', '--json')).tokens.find(
+    (it: { id: string }) => it.id === id,
+  )
 const edges = async (host = gw1) => jsonOf(await host.ask('edges', '--json')).edges
 
 /** Voters on one host cannot all feed at the default port. */
