@@ -16,6 +16,7 @@ import type { LogReader } from '../node/node-options.ts'
 import type { Clock } from '../os/clock.ts'
 import type { TcpTransport } from '../peers/tcp-transport.ts'
 import type { SendToAgent } from '../platform/agent-client.ts'
+import type { Roster } from '../platform/edges/roster.ts'
 import type { Tree } from '../platform/edges/tree.ts'
 import type { Ledger } from '../platform/ledger.ts'
 import type { Metrics } from '../platform/metrics.ts'
@@ -35,6 +36,7 @@ export interface Agent {
   /** For changes that clients ask for: as leader it refuses them while a disk is nearly full. */
   readonly clientNode: Api['node']
   readonly ledger: Ledger
+  readonly roster: Roster
   readonly log: LogStore
   /** Delays the compaction of `log`. For one feature only. */
   readonly logReader: LogReader

@@ -1,15 +1,12 @@
 /** Builds the Raft node of this agent from its configuration. */
 
 import { randomBytes } from 'node:crypto'
-import type { Logger } from 'pino'
 import type { Config } from '../config/config.ts'
 import { joinSetting } from '../features/enrolment/feature.ts'
 import { withoutKeyQueries } from '../http/exchange.ts'
 import type { HttpOptions } from '../http/server.ts'
-import type { FaultPointHook } from '../node/fault-points.ts'
 import { RaftNode } from '../node/node.ts'
 import type { LogReader, NodeOptions } from '../node/node-options.ts'
-import type { Clock } from '../os/clock.ts'
 import { TcpTransport } from '../peers/tcp-transport.ts'
 import type { NodeAddresses } from '../peers/transport.ts'
 import { sendToOperatorPort } from '../platform/agent-client.ts'
@@ -17,19 +14,16 @@ import { createRepair } from '../repair/repair.ts'
 import { QuarantineFile } from '../repair/repair-files.ts'
 import type { PeerConnections } from './peer-connections.ts'
 import { fatalExit, version } from './process.ts'
+import type { Process } from './running-node.ts'
 import { prepareStorage, type Storage, snapshotOptions } from './storage.ts'
 
-/** What the parts of this agent share. */
-export interface AgentContext {
-  readonly clock: Clock
-  readonly logger: Logger
+/** What the parts of a member share. */
+export interface AgentContext extends Process {
   /** How other nodes reach this one. */
   readonly addresses: NodeAddresses
   /** Aborted when this node is quarantined, because its data differs from that of the majority. */
   readonly quarantine: AbortController
   readonly peers: PeerConnections
-  /** Ends the process at a fault point; only in tests. */
-  readonly reach: FaultPointHook
 }
 
 export interface AgentNode {

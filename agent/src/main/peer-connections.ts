@@ -251,10 +251,9 @@ type StatusSource = Pick<NodeApi<never, unknown>, 'status'>
  */
 export async function startForwarding(
   { server: { socket, socketMode } }: Config,
-  peers: PeerConnections,
-  node: StatusSource,
+  createPool: () => Pick<StreamPool, 'openStream' | 'close'> | null,
 ): Promise<Forwarder | null> {
-  const pool = socket === null ? null : peers.createStreamPool(node)
+  const pool = socket === null ? null : createPool()
   if (socket === null || pool === null) return null
   const forwarder = await startForwarder({
     path: forwarderSocketPath(socket),

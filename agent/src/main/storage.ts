@@ -79,7 +79,7 @@ export async function prepareStorage(config: Config): Promise<Storage> {
 }
 
 /** For snapshots, which are files even if the node keeps everything else in memory. Removed when the process exits. */
-function temporaryDirectory(): string {
+export function temporaryDirectory(): string {
   const directory = mkdtempSync(join(tmpdir(), 'raft-nginx-'))
   process.once('exit', () => rmSync(directory, { recursive: true, force: true }))
   return directory
@@ -112,17 +112,30 @@ export function withLowDiskGuard<Query, Answer>(
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
 ): NodeApi<Query, Answer> {
   if (config.inMemory) return node
+  const directories = [...new Set([config.raftDir, config.log.dir])]
+  const diskSpace = watchDiskSpace(
+    directories,
+    { clock, logger },
+    'this node refuses writes as leader',
+  )
+  const guarded = new LowDiskGuard(node, { clock, diskSpace })
+  guarded.start()
+  return guarded
+}
+
+/** Also publishes the free space as metrics. @param consequence of a nearly full disk, for the log */
+export function watchDiskSpace(
+  directories: readonly string[],
+  { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
+  consequence: string,
+): Pick<DiskSpaceMonitor, 'isLow'> {
   const diskSpace = new DiskSpaceMonitor({
-    directories: [...new Set([config.raftDir, config.log.dir])],
+    directories,
     clock,
     measure: publishingFreeSpace(),
     onChange: (isLow, reason) => {
-      if (isLow) {
-        logger.error(
-          {},
-          `the disk is nearly full, so this node refuses writes as leader: ${reason}`,
-        )
-      } else logger.info({}, `the disk has enough free space again: ${reason}`)
+      if (isLow) logger.error({}, `the disk is nearly full, so ${consequence}: ${reason}`)
+      else logger.info({}, `the disk has enough free space again: ${reason}`)
     },
   })
   new Gauge({
@@ -132,10 +145,8 @@ export function withLowDiskGuard<Query, Answer>(
       this.set(diskSpace.isLow ? 1 : 0)
     },
   })
-  const guarded = new LowDiskGuard(node, { clock, diskSpace })
   diskSpace.start()
-  guarded.start()
-  return guarded
+  return diskSpace
 }
 
 /** `freeSpace`, which also publishes the fullest of the disks that it has measured. */

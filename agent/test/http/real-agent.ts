@@ -10,6 +10,7 @@ import { KvStateMachine } from '../../src/machine/kv/kv-state-machine.ts'
 import { mountFeatures, startFeatures } from '../../src/main/features.ts'
 import { RaftNode } from '../../src/node/node.ts'
 import { SystemClock } from '../../src/os/clock.ts'
+import { Roster } from '../../src/platform/edges/roster.ts'
 import { NO_TREE } from '../../src/platform/edges/tree.ts'
 import { Ledger } from '../../src/platform/ledger.ts'
 import { asNodeId } from '../../src/raft/types.ts'
@@ -53,18 +54,15 @@ export async function realAgent(
   await node.start()
   const stopping = new AbortController()
   setMaxListeners(0, stopping.signal)
+  const ledger = new Ledger(node, listener => node.onConfiguration(listener))
+  const { changes } = stateMachine
+  const machine = { kind: 'keys', name: 'sqlite-kv', machine: stateMachine, changes } as const
   const mounted = mountFeatures(
     await startFeatures({
       ...{ config: configIn(directory), version: '1.2.3', clock, logger: silent, identity, log },
       ...{ node, clientNode: node, lastRepair: '', stopping: stopping.signal },
       logReader: { needsAfter: null },
-      ledger: new Ledger(node, listener => node.onConfiguration(listener)),
-      machine: {
-        kind: 'keys',
-        name: 'sqlite-kv',
-        machine: stateMachine,
-        changes: stateMachine.changes,
-      },
+      ...{ ledger, machine, roster: new Roster({ machine, ledger }) },
       peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
       tree: NO_TREE,
       edge: null,

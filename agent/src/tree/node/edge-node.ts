@@ -196,7 +196,7 @@ export class EdgeNode<Query, Answer> implements NodeApi<Query, Answer> {
   }
 }
 
-function isCurrent(stalenessMs: number | null): boolean {
+export function isCurrent(stalenessMs: number | null): boolean {
   return stalenessMs !== null && stalenessMs <= CURRENT_MS
 }
 

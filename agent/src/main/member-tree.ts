@@ -1,0 +1,73 @@
+/** A member's part in the tree of edges. It opens no port and runs no timer unless it votes and the cluster has edges. */
+
+import type { Config } from '../config/config.ts'
+import { messageOf } from '../lib/error-message.ts'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
+import type { Cancel } from '../os/clock.ts'
+import { feedKeyOf } from '../platform/edges/keys.ts'
+import type { Roster } from '../platform/edges/roster.ts'
+import type { Ledger } from '../platform/ledger.ts'
+import { Links } from '../tree/links/links.ts'
+import { directoryOf } from '../tree/node/directory.ts'
+import { openFeedPort } from '../tree/node/feed-port.ts'
+import type { AgentContext, AgentNode } from './agent-node.ts'
+
+export interface MemberTree {
+  readonly links: Links
+  /** Sends the edges to other voters. Resolves when their requests are answered. */
+  close(): Promise<void>
+}
+
+interface Parts {
+  readonly agent: AgentNode
+  readonly ledger: Ledger
+  readonly roster: Roster
+}
+
+export function startMemberTree(
+  config: Config,
+  { clock, logger, peers }: AgentContext,
+  { agent, roster }: Parts,
+): MemberTree {
+  const { node } = agent.http
+  const { feed: addresses } = config.tree
+  const directory = directoryOf(roster, agent.storage.configuredMachine)
+  const host = { cluster: config.clusterName, name: config.nodeId, directory, clock, logger }
+  const links = new Links({
+    ...host,
+    isEdge: false,
+    key: () => feedKeyOf(config),
+    dialMember: peers.dialTree(node),
+    readBarrier: timeoutMs => node.readBarrier(timeoutMs),
+  })
+  peers.attachTree(links)
+  let isClosed = false
+  let stopFeeding: Cancel | null = null
+  const shouldFeed = (): boolean => {
+    const { id, members } = node.status()
+    const votes = members.some(member => member.id === id && member.role === 'voter')
+    return !isClosed && votes && roster.isInUse
+  }
+  const adjust = async (): Promise<void> => {
+    // Null while a snapshot replaces the data; the roster then reports a change.
+    const key = parsedOrNull(shouldFeed) ? await feedKeyOf(config) : null
+    if (key === null || !shouldFeed()) {
+      stopFeeding?.()
+      stopFeeding = null
+    } else if (stopFeeding === null && addresses !== null) {
+      stopFeeding = openFeedPort({ links, listen: addresses.listen, clock, logger })
+    }
+  }
+  const check = () =>
+    adjust().catch(error => logger.error({}, `cannot feed edges: ${messageOf(error)}`))
+  const stopWatching = roster.onChange(() => void check())
+  void check()
+  return {
+    links,
+    async close() {
+      isClosed = true
+      stopWatching()
+      await Promise.all([links.close(), check()])
+    },
+  }
+}

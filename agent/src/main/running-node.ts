@@ -1,0 +1,31 @@
+/** What `main.ts` needs of this agent's node, be it a member (`member.ts`) or an edge (`edge.ts`). */
+
+import type { Logger } from 'pino'
+import type { Agent } from '../features/feature.ts'
+import type { HttpOptions, HttpServer } from '../http/server.ts'
+import type { Forwarder } from '../nginx/forward/forwarder.ts'
+import type { FaultPointHook } from '../node/fault-points.ts'
+import type { Clock } from '../os/clock.ts'
+
+export interface Process {
+  readonly clock: Clock
+  readonly logger: Logger
+  /** Ends the process at a fault point; only in tests. */
+  readonly reach: FaultPointHook
+}
+
+export interface RunningNode {
+  readonly core: Omit<Agent, 'config' | 'version' | 'clock' | 'logger' | 'stopping'>
+  /** What depends on the state machine. */
+  readonly http: Pick<HttpOptions, 'plugin' | 'changeFeed'>
+  /** Null if nginx sends writes to the leader itself. */
+  readonly forwarder: Forwarder | null
+  /** Called once the HTTP server listens. */
+  serve(http: HttpServer): void
+  /** The first step of stopping: a leader lets another node take over, and no new peer is accepted. */
+  leave(): Promise<void>
+  /** Lets no request wait for a leader. Resolves when other agents have closed their streams, or after `graceMs`. */
+  finish(graceMs: number): Promise<void>
+  /** The last step. */
+  stop(): Promise<void>
+}
