@@ -44,7 +44,6 @@ export const EDGE_ROUTES: readonly RouteOf<Edges>[] = [
     ...FOR_MONITORS,
     permission: 'viewer',
     name: 'edges',
-    forPage: true,
     tag: 'cluster',
     summary: 'List the edges.',
     parameters: [
