@@ -15,6 +15,7 @@ import {
 import { DEFAULTS } from '../../src/nginx/render/render.ts'
 import { SERVERS_MAX, SLOW_START_MS, TTL_MS, WEIGHT } from '../../src/platform/pools/api-types.ts'
 import { DEFAULT_LIMITS } from '../../src/raft/state.ts'
+import { EDGES } from './limits-of-edges.ts'
 import {
   bytes,
   constantIn,
@@ -82,14 +83,6 @@ const STORE: Readonly<Record<string, string>> = {
     constantIn('features/enrolment', 'TOKENS_MAX'),
   ),
   'uses of a join token': count(constantIn('features/enrolment', 'USES_MAX')),
-  '[edges](edges.md), and uses of a join token for them': count(
-    constantIn('platform/edges/roster.ts', 'EDGES_MAX'),
-  ),
-  'edges, with another state machine than keys and values': count(
-    constantIn('platform/edges/roster.ts', 'EDGES_IN_LEDGER_MAX'),
-  ),
-  'edges that one request adds': count(constantIn('platform/edges', 'EDGES_PER_REQUEST_MAX')),
-  'edges that wait to join at one voter': count(constantIn('features/enrolment', 'WAITING_MAX')),
   'lifetime of a join token': time(constantIn('features/enrolment', 'TOKEN_TTL_MS_MAX')),
   'hosts that `join-token list` names for one token': count(
     constantIn('features/enrolment', 'JOINED_MAX'),
@@ -398,6 +391,7 @@ t.test('limits.md lists the limits of the source code, each once', async t => {
     ...HISTORY,
     ...STAGES,
     ...ZONES,
+    ...EDGES,
   }
   t.strictSame(Object.fromEntries(found), expected)
   t.equal(found.length, Object.keys(expected).length)

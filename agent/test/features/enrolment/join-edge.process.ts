@@ -151,7 +151,7 @@ t.test('remove works for an edge that runs and for one that is off', async t => 
 })
 
 t.test('many hosts join at once, and get no more than the uses', async t => {
-  const uses = Number(process.env['EDGE_JOINS'] ?? 120)
+  const uses = 120
   const { token, id } = await make('--edge', '--label', 'region=us', '--uses', String(uses))
   const [{ number }] = jsonOf(await gw1.ask('log', '--json')).changes
   const results = await Promise.all(
