@@ -38,6 +38,7 @@ export class EffectRunner {
   readonly snapshots: Snapshots
   #outgoing: Message[] = []
   readonly #commitNotices: CommitNotices
+  readonly #appliedListeners = new Set<() => void>()
 
   constructor(options: NodeOptions<never, unknown>, parts: NodeParts, core: CoreHandle) {
     this.#options = options
@@ -66,6 +67,12 @@ export class EffectRunner {
   /** @param configuration membership in force before the next entry that is applied */
   start(configuration: Configuration): void {
     this.#applier.start(configuration, this.#options.skippedEntries)
+  }
+
+  /** Calls `listener` after each applied batch. @returns removes it */
+  onApplied(listener: () => void): () => void {
+    this.#appliedListeners.add(listener)
+    return () => void this.#appliedListeners.delete(listener)
   }
 
   perform(effect: Effect): void {
@@ -171,6 +178,7 @@ export class EffectRunner {
     this.#parts.requests.settleWrites(entries, results)
     this.snapshots.onApplied(commandBytes)
     this.#core.post({ kind: 'applied', position: last.position, configuration })
+    for (const listener of this.#appliedListeners) listener()
   }
 
   /** The skipped entries have no results on this node; everything else is as after an apply. */

@@ -11,6 +11,7 @@ import { FeatureLevels } from './feature-levels.ts'
 import { FlightRecorder } from './flight-recorder.ts'
 import { KeyKeeper } from './key-keeper.ts'
 import { LeadershipTransfers } from './leadership-transfer.ts'
+import { type LogTap, logTap } from './log-tap.ts'
 import { type JoinPeer, Membership, WipedNodeGuard } from './membership.ts'
 import { NodeCounters, type NodeMetrics } from './metrics.ts'
 import {
@@ -208,6 +209,16 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
 
   onConfiguration(listener: () => void): () => void {
     return this.#membership.onChange(listener)
+  }
+
+  tap(): LogTap {
+    return logTap(this.#options, {
+      state: () => this.#stateOrNull(),
+      fail: error => this.#fail(error),
+      status: () => this.status(),
+      onApplied: listener => this.#effects.onApplied(listener),
+      buildSnapshot: () => this.#effects.snapshots.build(),
+    })
   }
 
   /** Sets the members that a joining node contacts until it has been added. */

@@ -110,6 +110,11 @@ export class Snapshots {
     else this.#sender.send(to, atLeast)
   }
 
+  /** Stores a snapshot of the present state, or waits for the one that is being built. */
+  build(): Promise<unknown> {
+    return this.#builder.build()
+  }
+
   install(install: InstallEffect): void {
     this.#installer.begin(install)
   }

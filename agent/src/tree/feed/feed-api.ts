@@ -148,7 +148,9 @@ export interface EdgeFeedApi {
   stop(): Promise<void>
   /** As `NodeStatus.stalenessMs`; null until the first proof after the start. Cheap. */
   stalenessMs(): number | null
-  /** The voters that this edge believes now, at the addresses under which it reaches them. */
+  /** As its parent says; null while the parent is cut off. Cheap. */
+  leader(): string | null
+  /** The voters that this edge believes now. */
   voters(): readonly TreeHost[]
   status(): FeedStatus
 }

@@ -1,0 +1,96 @@
+import { DecodeError } from '../../lib/bytes.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import type { Clock } from '../../os/clock.ts'
+import {
+  type CloseReason,
+  type FeedLinks,
+  type Link,
+  LinkFailed,
+  type TreeHost,
+} from '../links/link-api.ts'
+import { type Down, decodeDown, encodeUp, type Place } from './messages.ts'
+
+const ANSWER_MS = 5_000
+
+export type Accepted = Extract<Down, { kind: 'accepted' }>
+
+interface Listener {
+  onMessage(message: Down, bytes: number): void
+  onClose(reason: CloseReason): void
+}
+
+/** A link to a possible parent, which has told its place. */
+export class Offer {
+  readonly host: TreeHost
+  readonly link: Link
+  readonly #clock: Clock
+  /** set by `dial` */
+  place!: Place
+  #listener: Listener | null = null
+  #closed: CloseReason | null = null
+
+  /** @throws LinkFailed */
+  static async dial(host: TreeHost, links: FeedLinks, clock: Clock): Promise<Offer> {
+    const link = await links.dial(host).catch(error => {
+      throw error instanceof LinkFailed
+        ? error
+        : new LinkFailed({ code: 'lost', message: messageOf(error) })
+    })
+    const offer = new Offer(host, link, clock)
+    const first = offer.#expect('place')
+    link.listen({
+      onMessage: bytes => {
+        const message = decodeDown(bytes)
+        if (message !== null) offer.#listener?.onMessage(message, bytes.length)
+      },
+      onClose: reason => {
+        offer.#closed = reason
+        offer.#listener?.onClose(reason)
+      },
+    })
+    offer.place = (await first).place
+    return offer
+  }
+
+  private constructor(host: TreeHost, link: Link, clock: Clock) {
+    this.host = host
+    this.link = link
+    this.#clock = clock
+  }
+
+  /** Asks to become its child. Call `listen` next. @throws LinkFailed */
+  join(index: number): Promise<Accepted> {
+    const accepted = this.#expect('accepted')
+    this.link.send(encodeUp({ kind: 'join', index, insists: this.place.stance !== 'open' }))
+    return accepted
+  }
+
+  listen(listener: Listener): void {
+    this.#listener = listener
+    const reason = this.#closed
+    if (reason !== null) queueMicrotask(() => listener.onClose(reason))
+  }
+
+  decline(): void {
+    this.link.close({ code: 'unused', message: 'the edge has chosen another parent' })
+  }
+
+  #expect<Kind extends 'place' | 'accepted'>(kind: Kind): Promise<Extract<Down, { kind: Kind }>> {
+    return new Promise((resolve, reject) => {
+      const silent = { code: 'lost', message: `no response within ${ANSWER_MS / 1000} s` }
+      const cancel = this.#clock.after(ANSWER_MS, () => this.link.close(silent))
+      this.listen({
+        onMessage: message => {
+          if (message.kind !== kind) throw new DecodeError(`${message.kind} instead of ${kind}`)
+          cancel()
+          this.#listener = null
+          resolve(message as Extract<Down, { kind: Kind }>)
+        },
+        onClose: reason => {
+          cancel()
+          reject(new LinkFailed(reason))
+        },
+      })
+    })
+  }
+}

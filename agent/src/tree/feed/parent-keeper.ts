@@ -1,0 +1,184 @@
+/** Decides when an edge looks for a parent: it has none, its data stay old, its parent leads, or there may be a better one. */
+import type { Prng } from '../../lib/prng.ts'
+import type { Cancel, Clock } from '../../os/clock.ts'
+import type { LinkFailed } from '../links/link-api.ts'
+import type { Offer } from './offer.ts'
+import type { ParentSearch } from './parent-search.ts'
+import { FRESH_MS } from './staleness.ts'
+import type { Uplink } from './uplink.ts'
+
+/** Pauses between searches: they double from `first` to `most`, and a random half is left out. */
+const PAUSES = {
+  orphan: { first: 500, most: 8_000 },
+  old: { first: 1_000, most: 30_000 },
+  /** The parent says that it is cut off. It probably finds its way back, and all its children with it. */
+  'cut-off': { first: 8_000, most: 60_000 },
+  'at-leader': { first: 1_000, most: 60_000 },
+  content: { first: 5_000, most: 30_000 },
+} as const
+type Mood = keyof typeof PAUSES
+
+/** An edge with old data waits this long for the next progress, and this long in all. Both double with each parent that fails so. */
+const PATIENCE_MS = { silent: 4_000, whole: 30_000 }
+const DOUBLINGS_MAX = 5
+/** A snapshot that arrives at least so fast does not use the patience up. */
+const SNAPSHOT_BYTES_PER_MS = 32
+/** How often an edge that is fed well measures the round trip to one more host. */
+const EXPLORE_MS = 600_000
+/** The children of a lost parent spread their first search over this time. */
+const SPREAD_MS = { least: 200, perChild: 8, most: 4_000 }
+
+export interface KeeperOptions {
+  readonly search: ParentSearch
+  readonly clock: Clock
+  readonly chance: Prng
+  uplink(): Uplink | null
+  stalenessMs(): number | null
+  /** Whether the edge itself is the reason for old data: it is stuck, or applies something. */
+  isOccupied(): boolean
+  /** @throws LinkFailed */
+  adopt(offer: Offer): Promise<void>
+  /** After a search without a result. */
+  onNotFound(): void
+}
+
+export class ParentKeeper {
+  readonly #options: KeeperOptions
+  #mood: Mood = 'orphan'
+  #moodSince = 0
+  /** in this mood */
+  #searches = 0
+  #cancelSearch: Cancel = () => {}
+  #isSearching = false
+  #isStopped = false
+  /** parents in a row that have not made the data fresh */
+  #failedParents = 0
+  #oldSince = 0
+  #exploreAt = 0
+  #adoptedAt = 0
+
+  constructor(options: KeeperOptions) {
+    this.#options = options
+  }
+
+  /** Whether the edge has a parent, and has waited too long for young data. */
+  get isOld(): boolean {
+    return this.#mood === 'old' || this.#mood === 'cut-off'
+  }
+
+  /** At the start, and when the parent is gone. @param siblings how many children it had */
+  onOrphaned(siblings: number): void {
+    const { chance, clock } = this.#options
+    const { least, perChild, most } = SPREAD_MS
+    // A parent that accepts this edge and drops it again must not make it search without a pause.
+    const isShortLived = this.#adoptedAt > 0 && clock.now() - this.#adoptedAt < PAUSES.orphan.most
+    const pauseMs = isShortLived ? PAUSES.orphan.first : 0
+    this.#enter('orphan')
+    this.#searchAfter(pauseMs + chance.between(0, Math.min(most, least + siblings * perChild)))
+  }
+
+  /** Call it every second, and when the parent's place has changed. */
+  check(): void {
+    const uplink = this.#options.uplink()
+    if (uplink === null) return
+    const mood = this.#moodWith(uplink)
+    if (mood === this.#mood) return
+    this.#enter(mood)
+    this.#searchAfter(this.#pauseMs())
+  }
+
+  stop(): void {
+    this.#isStopped = true
+    this.#cancelSearch()
+  }
+
+  #moodWith(uplink: Uplink): Mood {
+    const { stalenessMs, isOccupied, clock, search } = this.#options
+    const { place, host } = uplink
+    const now = clock.now()
+    const isFresh = (stalenessMs() ?? FRESH_MS) < FRESH_MS
+    if (isFresh) {
+      this.#oldSince = now
+      this.#failedParents = 0
+      if (now - this.#adoptedAt > PATIENCE_MS.whole) search.forgive(host)
+    }
+    if (isFresh || !this.#isOverdue(uplink, now) || (isOccupied() && !this.isOld)) {
+      return place.stance === 'leader' ? 'at-leader' : 'content'
+    }
+    return place.isFresh || place.path.length === 1 ? 'old' : 'cut-off'
+  }
+
+  #isOverdue({ progressAt, snapshotBytes }: Uplink, now: number): boolean {
+    const factor = 2 ** Math.min(DOUBLINGS_MAX, this.#failedParents)
+    const wholeMs = PATIENCE_MS.whole * factor + snapshotBytes / SNAPSHOT_BYTES_PER_MS
+    return now - progressAt > PATIENCE_MS.silent * factor || now - this.#oldSince > wholeMs
+  }
+
+  #enter(mood: Mood): void {
+    this.#mood = mood
+    this.#moodSince = this.#options.clock.now()
+    this.#searches = 0
+  }
+
+  #pauseMs(): number {
+    const { first, most } = PAUSES[this.#mood]
+    const ms = Math.min(most, first * 2 ** this.#searches)
+    return this.#options.chance.between(ms / 2, ms)
+  }
+
+  #searchAfter(ms: number): void {
+    this.#cancelSearch()
+    if (this.#isStopped || this.#isSearching) return
+    this.#cancelSearch = this.#options.clock.after(ms, async () => {
+      this.#isSearching = true
+      await this.#search()
+      this.#isSearching = false
+      this.#searchAfter(this.#pauseMs())
+    })
+  }
+
+  async #search(): Promise<void> {
+    const { search, uplink, adopt, onNotFound, clock } = this.#options
+    const [mood, before] = [this.#mood, uplink()]
+    this.#searches++
+    const offer = await this.#find(before)
+    const isHealed = this.#mood === 'content' && mood !== 'content'
+    if (offer === null) return onNotFound()
+    if (this.#isStopped || isHealed) return offer.decline()
+    try {
+      await adopt(offer)
+    } catch (error) {
+      search.refusals.set(offer.host.name, error as LinkFailed)
+      search.avoid(offer.host)
+      return onNotFound()
+    }
+    if (before !== null && (mood === 'old' || mood === 'cut-off')) {
+      search.avoid(before.host)
+      this.#failedParents++
+    }
+    this.#adoptedAt = clock.now()
+    this.#oldSince = this.#adoptedAt
+    this.#exploreAt = this.#nextExploration()
+    this.#enter('content')
+    if (uplink() === null) this.#enter('orphan')
+  }
+
+  #find(current: Uplink | null): Promise<Offer | null> {
+    const { search, clock, stalenessMs } = this.#options
+    const now = clock.now()
+    if (current === null || this.#mood !== 'content') {
+      const waitedMs = this.#mood === 'at-leader' ? 0 : now - this.#moodSince
+      return search.find({ current, waitedMs, isGentle: this.#mood === 'cut-off' })
+    }
+    // A move would interrupt the catching up.
+    if ((stalenessMs() ?? FRESH_MS) >= FRESH_MS) return Promise.resolve(null)
+    const explores = now >= this.#exploreAt
+    if (explores) this.#exploreAt = this.#nextExploration()
+    return search.improve(current, explores)
+  }
+
+  #nextExploration(): number {
+    const { clock, chance } = this.#options
+    return clock.now() + chance.between(EXPLORE_MS / 2, EXPLORE_MS)
+  }
+}
