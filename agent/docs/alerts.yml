@@ -130,6 +130,25 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A rollout of {{ $labels.job }} waits for a person: see raft-nginx rollout status"
+      - alert: RaftNginxEdgesOff
+        # The lowest count: a member that is cut off reaches fewer edges.
+        expr: min by (job) (raft_nginx_fleet_outliers{trouble="off"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} edges of {{ $labels.job }} are off or cut off: see raft-nginx status"
+      - alert: RaftNginxEdgesInTrouble
+        expr: max by (job, trouble) (raft_nginx_fleet_outliers{trouble!~"off|old-version"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} edges of {{ $labels.job }} are in trouble ({{ $labels.trouble }}): see raft-nginx status"
+      - alert: RaftNginxEdgeNotFollowing
+        expr: raft_nginx_tree_following == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The edge {{ $labels.instance }} gets no changes"
       - alert: RaftNginxSiteCertificateExpires
         # A sixth of the lifetime, 30 days at most: 15 days of 90, one day of 6.
         expr: raft_nginx_site_certificate_expiry_timestamp_seconds - time() < clamp_max(raft_nginx_site_certificate_lifetime_seconds / 6, 30 * 86400)

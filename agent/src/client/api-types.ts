@@ -425,6 +425,8 @@ type SiteChanged = {
   readonly site: SiteInfo | null
   /** Gateways that do not have the change yet. */
   readonly lacking: ReadonlyArray<SiteChangedLacking>
+  /** Missing in a cluster without edges. */
+  readonly hasEdges?: true | undefined
   /** The change is staged, and goes out with this rollout. `site` is as it will be. */
   readonly rollout?: number | undefined
 }
@@ -1079,6 +1081,9 @@ type SiteChangedLacking = {
   readonly state: 'waiting' | 'partial' | 'refused' | 'down'
   /** Cause and remedy. */
   readonly detail: string
+  readonly isEdge?: true | undefined
+  /** So many further edges are like this one, and not listed. */
+  readonly others?: number | undefined
 }
 
 type SiteStatus = {
@@ -1215,6 +1220,8 @@ type SiteInfoGateways = {
   readonly serving: number
   /** The others. */
   readonly lacking: ReadonlyArray<SiteChangedLacking>
+  /** Missing in a cluster without edges. */
+  readonly hasEdges?: true | undefined
   /** Only the gateways of this group are counted. */
   readonly group?: string | undefined
 }

@@ -3,12 +3,13 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pino } from 'pino'
-import { collectDefaultMetrics } from 'prom-client'
+import { collectDefaultMetrics, register } from 'prom-client'
 import t, { type Test } from 'tap'
 import { type Config, loadConfig } from '../../src/config/config.ts'
 import type { Scheduler } from '../../src/features/backup/schedule/scheduler.ts'
 import { ConfigSyncTracker } from '../../src/features/config-sync/status.ts'
 import type { EdgeCacheStatus } from '../../src/features/edge-reads/status.ts'
+import { registerEdges, registerOwnPlace } from '../../src/features/fleet/edge-metrics.ts'
 import { Crowding } from '../../src/features/limits/crowding.ts'
 import { FleetBuckets } from '../../src/features/limits/fleet-buckets.ts'
 import { HitCounts } from '../../src/features/limits/hit-counts.ts'
@@ -17,15 +18,18 @@ import type { Rotator } from '../../src/features/rotation/rotator.ts'
 import { createPeerConnections } from '../../src/main/peer-connections.ts'
 import { withLowDiskGuard } from '../../src/main/storage.ts'
 import type { Clock } from '../../src/os/clock.ts'
+import { Metrics } from '../../src/platform/metrics.ts'
 import { asNodeId } from '../../src/raft/types.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
 import { compilerWith, SETTLED } from '../features/compiler/reports.ts'
+import { answerAsGateway } from '../features/fleet/light-edges.ts'
 import { openingsOf } from '../features/secure/fixtures.ts'
 import { countsOf, FakeGateway } from '../features/traffic/fixtures.ts'
 import { serve } from '../http/harness.ts'
 import { parseMetrics, type Scrape } from '../http/metrics-text.ts'
 import { request } from '../http/raw-client.ts'
 import { createCa, issue } from '../peers/tls-harness.ts'
+import { MemoryTree } from '../tree/memory-tree.ts'
 
 const read = (name: string): string =>
   readFileSync(new URL(`../../docs/${name}`, import.meta.url), 'utf8')
@@ -79,10 +83,24 @@ async function scrapeAll(t: Test): Promise<Scrape> {
   })
   const shared = { clock: stoppedClock, logger: pino({ level: 'silent' }) }
   collectDefaultMetrics()
+  await registerTree()
   withLowDiskGuard(config, node, shared)
   createPeerConnections(config, shared)
   await request(tcp, 'POST /key', { body: '{"a":"b"}' })
   return parseMetrics((await request(tcp, 'GET /metrics')).body)
+}
+
+/** The metrics of a member with edges, and those of an edge. */
+async function registerTree(): Promise<void> {
+  const tree = new MemoryTree()
+  const state = () => ({ index: 1, version: '1.2.0' })
+  const roster = { size: 1, get: () => null }
+  const { view } = answerAsGateway('node0', tree.add('node0'), state, { roster })
+  tree.add('edge0', 'node0')
+  await view.fleet.get(0)
+  const into = new Metrics(register)
+  registerEdges(into, view)
+  registerOwnPlace(into, { parent: null, depth: 0, children: 0, problem: null })
 }
 
 async function configWithCertificates(directory: string): Promise<Config> {

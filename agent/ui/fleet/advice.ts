@@ -114,6 +114,25 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     remedy: 'Try the change, then run `raft-nginx rollout promote` or `raft-nginx rollout abort`.',
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxEdgesOff: {
+    title: 'Edges are off, or cut off from the core',
+    tone: 'warn',
+    remedy:
+      'An edge that runs keeps serving the rules that it has. Start it, or let it reach a voter or a feeder. If it is gone for good, run `raft-nginx remove NAME`.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxEdgesInTrouble: {
+    title: 'Edges are in trouble',
+    tone: 'warn',
+    remedy: '`raft-nginx status` names them and the cause, and `raft-nginx status NAME` shows one.',
+    manual: ['Monitoring', 'Alerts'],
+  },
+  RaftNginxEdgeNotFollowing: {
+    title: 'This edge gets no changes: …',
+    tone: 'bad',
+    remedy: 'It keeps serving what it has. `raft-nginx status` on that edge says why.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxBackups: {
     title: 'Backups are late or fail',
     tone: 'warn',

@@ -1,4 +1,5 @@
 import { Fragment, type JSX } from 'preact'
+import { useMemo } from 'preact/hooks'
 import type { Fleet, FleetMember, MemberState } from '../../src/features/fleet/fleet-types.ts'
 import { isWorthShowing } from '../../src/platform/rules/gateway-state.ts'
 import { type Tolerance, toleranceOf } from '../../src/platform/tolerance.ts'
@@ -13,13 +14,15 @@ import {
   NONE,
   plural,
 } from '../lib/format.ts'
-import { linkTo } from '../lib/location.ts'
+import { linkTo, place } from '../lib/location.ts'
 import { useRights } from '../lib/rights.ts'
 import { useStore } from '../lib/store.ts'
 import { ask } from '../parts/actions.tsx'
 import { Button, Heading, Notice, State } from '../parts/basics.tsx'
 import { type Column, columnsFor, Table } from '../parts/table.tsx'
 import { Backups } from './backups.tsx'
+import { EdgeView } from './edge-view.tsx'
+import { Edges } from './edges.tsx'
 import { FIGURES } from './figures.ts'
 import { Groups } from './groups.tsx'
 import { AddMember, askToRemove, askToTransfer } from './member-actions.tsx'
@@ -45,14 +48,23 @@ const NGINX_TONES: Readonly<Record<MemberState['nginx'], Tone>> = {
 }
 
 export function FleetView(): JSX.Element {
+  const edge = useStore(place).query.get('edge')
+  if (edge) return <EdgeView name={edge} />
   return (
     <>
       <Members />
+      <EdgesIfAny />
       <Backups />
       <Groups />
       <Traffic />
     </>
   )
+}
+
+function EdgesIfAny(): JSX.Element | null {
+  const hasEdges = useStore(fleetNow)?.edges !== undefined
+  // The same element each time, so that an event of the fleet does not render the edges again.
+  return useMemo(() => (hasEdges ? <Edges /> : null), [hasEdges])
 }
 
 function Members(): JSX.Element | null {
@@ -66,7 +78,13 @@ function Members(): JSX.Element | null {
       </Heading>
       <Problems fleet={fleet} />
       <ToleranceNotice fleet={fleet} />
-      {!fleet.members.some(({ id }) => id === fleet.node) && (
+      {fleet.isEdge && (
+        <Notice
+          tone="idle"
+          title={`The edge ${fleet.node} serves this page. It reaches voters only, and those through its parent.`}
+        />
+      )}
+      {!fleet.isEdge && !fleet.members.some(({ id }) => id === fleet.node) && (
         <Notice
           tone="warn"
           title={`${fleet.node} serves this page but is not a member, so its data may be old. Open the page of a member.`}

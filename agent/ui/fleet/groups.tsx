@@ -19,19 +19,18 @@ const OF_GATEWAYS: readonly Column<FleetMember>[] = [
 ]
 
 export function Groups(): JSX.Element | null {
-  const members = useStore(fleetNow)?.members ?? []
+  const { members = [], edges } = useStore(fleetNow) ?? {}
   const groups = useJson<RuleList>(`/v1/rules?kind=${GROUP_KIND}`, EVERY_MS).data?.rules ?? []
   if (groups.length === 0 && members.every(({ labels }) => !labels)) return null
   const ofGroups: Column<ListedRule>[] = [
     { title: 'Group', kind: 'text', cell: ({ id }) => id },
     { title: 'Selects', kind: 'text', cell: ({ rule: { select } }) => labelText(select as Labels) },
     {
-      title: 'Gateways',
+      title: edges ? 'Members' : 'Gateways',
       kind: 'text',
       cell: ({ id }) =>
-        members.flatMap(member => (member.groups?.includes(id) ? member.id : [])).join(', ') || (
-          <State tone="warn">none</State>
-        ),
+        members.flatMap(member => (member.groups?.includes(id) ? member.id : [])).join(', ') ||
+        (edges ? NONE : <State tone="warn">none</State>),
     },
   ]
   return (

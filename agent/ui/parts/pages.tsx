@@ -8,6 +8,8 @@ import { Pager, Search } from './basics.tsx'
 interface Options<Row> {
   readonly size: number
   readonly textOf: (row: Row) => string
+  /** of the search field, if the list is only a part of its view */
+  readonly label?: string
 }
 
 interface Pages<Row> {
@@ -19,7 +21,7 @@ interface Pages<Row> {
 export function usePages<Row>(
   view: string,
   all: readonly Row[],
-  { size, textOf }: Options<Row>,
+  { size, textOf, label }: Options<Row>,
 ): Pages<Row> {
   const { query } = useStore(place)
   const search = query.get('search') ?? ''
@@ -38,11 +40,13 @@ export function usePages<Row>(
     )
   const turn = (from: number) => (): void => {
     show(search, from)
-    scrollTo(0, 0)
+    if (label === undefined) scrollTo(0, 0)
   }
   return {
     shown: found.slice(offset, end),
-    search: <Search label={`Search ${view}`} value={search} onInput={typed => show(typed, 0)} />,
+    search: (
+      <Search label={label ?? `Search ${view}`} value={search} onInput={typed => show(typed, 0)} />
+    ),
     pager: (
       <Pager
         onPrevious={offset > 0 ? turn(offset - size) : null}

@@ -1,6 +1,8 @@
 /** Turns the status of a site, its certificate, gateways and pools into a `Condition`: a colour and a short text. */
+import { countText } from '../../src/platform/edges/in-force.ts'
 import type { SiteStatus } from '../../src/platform/sites/api-types.ts'
 import type { SiteCertificate } from '../../src/platform/sites/certificate.ts'
+import { gatewayCount } from '../../src/platform/sites/gateway-count.ts'
 import type { TrafficRow } from '../../src/platform/traffic/api-types.ts'
 import { type Condition, type Tone, worstOf } from '../lib/condition.ts'
 import { plural } from '../lib/format.ts'
@@ -48,9 +50,10 @@ export function certificateCondition({
   }
 }
 
-export function gatewaysCondition({ serving, lacking }: SiteStatus['gateways']): Condition {
+export function gatewaysCondition(gateways: SiteStatus['gateways']): Condition {
+  const { serving, lacking } = gateways
   const tone = serving === 0 ? 'bad' : lacking.length > 0 ? 'warn' : 'good'
-  return { tone, text: `${serving} of ${serving + lacking.length} serve it` }
+  return { tone, text: `${countText(serving)} of ${countText(gatewayCount(gateways))} serve it` }
 }
 
 /** Counts the servers of all the site's pools together. It is red if any one pool has no healthy server, however good the sum looks. */

@@ -1,6 +1,8 @@
 /** Creates and edits a site. */
+
 import type { JSX } from 'preact'
 import type { SiteChanged, SiteInfo, SitePut } from '../../src/platform/sites/api-types.ts'
+import { lackingNames } from '../../src/platform/sites/gateway-count.ts'
 import { Slip } from '../forms/faults.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
@@ -28,7 +30,7 @@ export function putSite(name: string, json: SitePut, signal?: AbortSignal): Prom
 export function outcomeOf(done: string, { lacking }: SiteChanged): string {
   const [first] = lacking
   if (first === undefined) return done
-  return `${done}, but not yet on ${lacking.map(({ node }) => node).join(', ')}: ${first.detail}`
+  return `${done}, but not yet on ${lackingNames(lacking)}: ${first.detail}`
 }
 
 export function newSite(): void {

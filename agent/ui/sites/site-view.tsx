@@ -1,6 +1,8 @@
 /** One site: its parts, its traffic, its servers and its gateways. */
+
 import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
+import { namesText } from '../../src/platform/edges/in-force.ts'
 import type { PoolList, PoolStatus } from '../../src/platform/pools/api-types.ts'
 import type { SiteInfo } from '../../src/platform/sites/api-types.ts'
 import type { TrafficDetail, TrafficRow } from '../../src/platform/traffic/api-types.ts'
@@ -223,7 +225,11 @@ function Gateways({
   }
   const total = rows.reduce((sum, { requests }) => sum + requests, 0)
   const columns: Column<string>[] = [
-    { title: 'Gateway', kind: 'text', cell: node => node },
+    {
+      title: 'Gateway',
+      kind: 'text',
+      cell: node => namesText([node], lacking.find(each => each.node === node)?.others),
+    },
     { title: 'State', kind: 'text', cell: node => <Health of={conditionOf(node)} /> },
     {
       title: 'Share',

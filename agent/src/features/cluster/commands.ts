@@ -9,7 +9,10 @@ export { configSyncText } from './cli/status.ts'
 export function addClusterCommands(program: Command): void {
   program
     .command('status')
-    .description('ask every member for its role, term, log position, readiness, rules and problems')
+    .description(
+      'ask every member for its role, term, log position, readiness, rules and problems; sum up the edges',
+    )
+    .argument('[edge]', 'show this edge, and its place in the tree')
     .option('--config <file>', 'ask the agent with this configuration (default: the installed one)')
     .reads(status)
   const LIST = 'list the members of the cluster with their roles and addresses'

@@ -4,10 +4,12 @@ import { refuse } from '../../http/reply.ts'
 import { visibleReport } from '../../http/visible-report.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import { Roster } from '../../platform/edges/roster.ts'
 import type { PartSource } from '../../platform/generation-part.ts'
 import { gatewayReport } from '../../platform/rules/gateway-report.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
+import { EdgeGateways } from './edge-gateways.ts'
 import { Gateways } from './gateways.ts'
 import { localGateway } from './local-gateway.ts'
 import { registerRules } from './metrics.ts'
@@ -16,6 +18,7 @@ import { COMPILER_ROUTES } from './routes.ts'
 import { CompilerService } from './service.ts'
 import { serveCompiler } from './socket.ts'
 
+export type { EdgeSites } from './edge-gateways.ts'
 export type { LocalGateway, MemberSites } from './gateways.ts'
 export type { Gateways }
 
@@ -30,15 +33,20 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
   routes: COMPILER_ROUTES,
   async start(agent, { rules, certificates }) {
     if (rules === null) return null
-    const { node, clock, peers } = agent
+    const { config, node, clock, peers, tree } = agent
     const local = localGateway(agent, rules, await startService(agent, rules, certificates))
+    const roster = new Roster(agent)
+    const groupsOf = (id: string) => rules.groups.groupsOf(id)
+    const edges = new EdgeGateways({ self: config.nodeId, tree, report: local.report, groupsOf })
     return {
       gateways: new Gateways({
         node,
         clock,
         local,
         send: peers.send ?? sendToOperatorPort,
-        groupsOf: id => rules.groups.groupsOf(id),
+        groupsOf,
+        edges,
+        isEdge: name => roster.get(name) !== null,
       }),
     }
   },

@@ -3,8 +3,9 @@ import { z } from 'zod'
 import type { MemberStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import {
-  askAll,
+  type Asked,
   askOne,
+  edgeNamed,
   type MemberFailed,
   type Members,
   type Survey,
@@ -23,6 +24,7 @@ import {
 } from '../../platform/rules/gateway-report.ts'
 import type { OwnServer } from '../../platform/rules/own-servers.ts'
 import { serving } from '../../platform/traffic/problems.ts'
+import type { EdgeGateways } from './edge-gateways.ts'
 
 export interface LocalGateway {
   report(): GatewayReport
@@ -41,7 +43,9 @@ export interface LocalGateway {
 export interface GatewaysOptions extends Members {
   readonly local: LocalGateway
   readonly clock: Pick<Clock, 'now'>
+  readonly edges: EdgeGateways
   groupsOf?(node: string): string[]
+  isEdge?(node: string): boolean
 }
 
 export interface Order {
@@ -67,6 +71,7 @@ const statusOfMember = z.object({ rules: gatewayReport.nullish() })
 /** `token` is a client's. Only agents that do not authenticate each other ask for it. */
 export class Gateways {
   readonly local: LocalGateway
+  readonly edges: EdgeGateways
   readonly #options: GatewaysOptions
   /** By member: whether a change reaches its nginx by a reload only. */
   readonly #known = new Map<string, { readonly needsReload: boolean; readonly at: number }>()
@@ -74,11 +79,16 @@ export class Gateways {
   constructor(options: GatewaysOptions) {
     this.#options = options
     this.local = options.local
+    this.edges = options.edges
   }
 
   async all(token: string | null): Promise<MemberRules[]> {
-    const results = await askAll(this.#options, this.#survey(token))
-    return results.map(({ member, value }) => ({ ...this.#named(member.id), ...value }))
+    const survey = this.#survey(token)
+    const results = this.#reachable().map(async member => ({
+      ...this.#named(member.id),
+      ...(await askOne(this.#options, member, survey)),
+    }))
+    return this.#gatewaysAmong(await Promise.all(results))
   }
 
   /**
@@ -86,19 +96,19 @@ export class Gateways {
    * @param ownErrors the sites that answer errors on this gateway
    */
   async promptly(token: string | null, ownErrors: readonly string[]): Promise<MemberSites[]> {
-    const { members, links } = this.#options.node.status()
+    const { links } = this.#options.node.status()
     const ofRules = this.#survey(token)
     const survey: Survey<Omit<MemberSites, 'node'>> = {
       ...ofRules,
       parse: json => ({ ...ofRules.parse(json), ...servingOfMember.parse(json).serving }),
       own: () => ({ rules: this.local.report(), failure: '', sitesWithErrors: ownErrors }),
     }
-    const results = members.map(async member => {
+    const results = this.#reachable().map(async member => {
       const isLost = links.some(({ peer, lastError }) => peer === member.id && lastError !== null)
       const question = isLost ? { ...survey, timeoutMs: LOST_MS } : survey
       return { ...this.#named(member.id), ...(await askOne(this.#options, member, question)) }
     })
-    return Promise.all(results)
+    return this.#gatewaysAmong(await Promise.all(results))
   }
 
   /**
@@ -107,11 +117,13 @@ export class Gateways {
    */
   async withoutMemory(token: string | null): Promise<MemberRules[]> {
     const { id, members, links } = this.#options.node.status()
+    const own = () => ({ ...this.#named(id), rules: this.local.report(), failure: '' })
+    if (this.#options.isEdge?.(id)) return [own()]
     for (const name of this.#known.keys()) {
       if (!members.some(member => member.id === name)) this.#known.delete(name)
     }
     const results = members.map(async member => {
-      if (member.id === id) return { ...this.#named(id), rules: this.local.report(), failure: '' }
+      if (member.id === id) return own()
       const link = links.find(({ peer }) => peer === member.id)
       const result = await this.#ifWithoutMemory(member, link?.lastError ?? null, token)
       return result === null ? [] : { ...this.#named(member.id), ...result }
@@ -119,10 +131,10 @@ export class Gateways {
     return (await Promise.all(results)).flat()
   }
 
-  /** Null if there is no such member. */
+  /** Null if there is no such member or edge. */
   async compile(node: string, order: Order): Promise<MemberRules | null> {
     const { index, timeoutMs, token, signal } = order
-    const member = this.#options.node.status().members.find(({ id }) => id === node)
+    const member = this.#find(node)
     if (member === undefined) return null
     const result = await askOne<Result>(this.#options, member, {
       method: 'POST',
@@ -140,10 +152,10 @@ export class Gateways {
     return { ...result, node }
   }
 
-  /** Null if there is no such member. */
+  /** Null if there is no such member or edge. */
   async findings(node: string, order: Order): Promise<MemberFindings | null> {
     const { index, timeoutMs, token, signal } = order
-    const member = this.#options.node.status().members.find(({ id }) => id === node)
+    const member = this.#find(node)
     if (member === undefined) return null
     const result = await askOne<Omit<MemberFindings, 'node'>>(this.#options, member, {
       path: `${FINDINGS_PATH}?index=${index}`,
@@ -157,6 +169,25 @@ export class Gateways {
       },
     })
     return { ...result, node }
+  }
+
+  /** An edge reaches no read replica. */
+  #reachable(): readonly MemberStatus[] {
+    const { id, members } = this.#options.node.status()
+    return this.#options.isEdge?.(id) ? members.filter(({ role }) => role !== 'edge') : members
+  }
+
+  /** No change waits for a member that is down, and known to have no nginx. */
+  #gatewaysAmong<Each extends MemberRules>(results: readonly Each[]): Each[] {
+    const without = this.#options.node.status().members.filter(({ withoutNginx }) => withoutNginx)
+    return results.filter(
+      ({ node, rules }) => rules !== null || !without.some(({ id }) => id === node),
+    )
+  }
+
+  #find(node: string): Asked | undefined {
+    const member = this.#options.node.status().members.find(({ id }) => id === node)
+    return member ?? (this.#options.isEdge?.(node) ? edgeNamed(node) : undefined)
   }
 
   #named(node: string): Pick<MemberRules, 'node' | 'groups'> {

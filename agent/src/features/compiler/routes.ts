@@ -12,6 +12,7 @@ import {
   COMPILE_PATH,
   fleetRules,
   GATEWAYS_PATH,
+  type MemberRules,
   memberRules,
 } from '../../platform/rules/gateway-report.ts'
 import { NODE_ID } from '../../raft/types.ts'
@@ -22,7 +23,11 @@ const LEADER_WAIT_MS = 1_000
 const WITHOUT_MEMORY = 'without-memory'
 
 const order = z.strictObject({
-  node: z.string().regex(NODE_ID).optional().describe('A member. Default: the one that responds.'),
+  node: z
+    .string()
+    .regex(NODE_ID)
+    .optional()
+    .describe('A member or an edge. Default: the one that responds.'),
   index: z
     .int()
     .min(0)
@@ -62,11 +67,13 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
         'This member, and the others whose nginx has no shared memory.',
         z.literal(WITHOUT_MEMORY),
       ),
+      query('with', 'Also ask all edges.', z.literal('edges')),
     ],
     reply: { description: 'As the members report it.', schema: fleetRules },
     responses: { 400: { description: 'The parameter is invalid.' }, ...THROUGH_GATEWAY },
     examples: [
       { name: 'all members', status: 200 },
+      { name: 'members and edges', target: `${GATEWAYS_PATH}?with=edges`, status: 200 },
       { name: 'an invalid choice', target: `${GATEWAYS_PATH}?only=x`, status: 400 },
     ],
     async handle({ gateways }, request) {
@@ -74,17 +81,27 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
       const only = target.query.get('only')
       if (only !== undefined && only !== WITHOUT_MEMORY)
         return refuse(400, 'BAD_QUERY', `only must be ${WITHOUT_MEMORY}`)
+      const more = target.query.get('with')
+      if (more !== undefined && more !== 'edges')
+        return refuse(400, 'BAD_QUERY', 'with must be edges')
       const index = await newestIndex(gateways, request)
-      const found = await (only ? gateways.withoutMemory(head.token) : gateways.all(head.token))
+      const [found, edges] = await Promise.all([
+        only ? gateways.withoutMemory(head.token) : gateways.all(head.token),
+        more ? gateways.edges.all() : [],
+      ])
       const rollout = gateways.local.rollout?.()
-      const visible = found.map(each => ({
+      const visible = <Each extends Pick<MemberRules, 'rules'>>(each: Each): Each => ({
         ...each,
         rules: each.rules && visibleReport(each.rules, request.caller),
-      }))
+      })
       return {
         node: api.node.status().id,
         index,
-        gateways: visible,
+        gateways: found.map(visible),
+        ...(gateways.edges.exist && { hasEdges: true as const }),
+        ...(edges.length > 0 && {
+          edges: edges.map(({ sitesWithErrors: _, ...each }) => visible(each)),
+        }),
         ...(rollout !== undefined && { rollout }),
       }
     },
@@ -99,7 +116,7 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
     tag: 'cluster',
     summary: "The lines of one gateway's nginx configuration by which requests get around rules.",
     parameters: [
-      query('node', 'A member. Default: the one that responds.'),
+      query('node', 'A member or an edge. Default: the one that responds.'),
       query(
         'index',
         'With the rules of this log index, or newer ones. Default: the newest.',

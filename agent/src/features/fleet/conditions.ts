@@ -20,6 +20,8 @@ export interface Facts {
   readonly check: { readonly verdict: string } | null
   readonly structure: { readonly state: string } | null
   readonly rules?: GatewayReport | null
+  /** why this edge does not follow the log */
+  readonly edgeProblem?: string | undefined
   readonly isDiskShort?: boolean
   readonly leaderChanges?: number
   readonly persistP99?: number
@@ -47,6 +49,10 @@ function detailsOfRules(rules: GatewayReport): readonly Detail[] {
     ['RaftNginxRulesNotInForce', isBehind, obstacleOf(rules) || indexes],
     ['RaftNginxRulesNotCompiled', !isBehind && hasProblem(rules), rules.problem],
   ]
+}
+
+function detailsOfEdge({ edgeProblem }: Facts): readonly Detail[] {
+  return edgeProblem ? [['RaftNginxEdgeNotFollowing', true, edgeProblem]] : []
 }
 
 function detailsOf(facts: Facts): readonly Detail[] {
@@ -86,6 +92,7 @@ function detailsOf(facts: Facts): readonly Detail[] {
       ALERT_LIMITS.configSyncStates.split('|').includes(sync),
       `the state of config sync is "${sync}"`,
     ],
+    ...detailsOfEdge(facts),
     ...(facts.rules ? detailsOfRules(facts.rules) : []),
     ...(facts.openings ?? []).map(
       ({ name, risk }): Detail => ['RaftNginxOpening', true, `${name}: ${risk}`],

@@ -1,26 +1,38 @@
 /** The whole fleet and its last hour, and the files of the web page. `fleet-view.ts` has the overview. */
 import type { Config } from '../../config/config.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import { Roster } from '../../platform/edges/roster.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
 import type { Tally } from './client-requests.ts'
+import { registerEdges, registerOwnPlace } from './edge-metrics.ts'
+import { treeStatus } from './edge-types.ts'
 import { type FleetOptions, FleetView } from './fleet-view.ts'
 import { FLEET_ROUTES } from './routes.ts'
 
 export const FLEET = {
   routes: FLEET_ROUTES,
-  start({ config, machine, node, version, peers }, parts): FleetView {
+  start(agent, parts): FleetView {
+    const { config, machine, node, version, peers } = agent
+    const tree = { self: config.nodeId, tree: agent.tree, roster: new Roster(agent) }
     const names = {
       cluster: config.clusterName,
       machine: machine.kind === 'keys' ? 'kv' : machine.name,
     }
     const send = peers.send ?? sendToOperatorPort
-    const fleet = new FleetView({ ...names, ...parts, node, version, send })
+    const fleet = new FleetView({ ...names, ...parts, node, version, send, tree })
     fleet.recorder.start({ hourFile: hourFileOf(config) })
     return fleet
   },
   close: ({ recorder }) => recorder.stop(),
-  metrics({ recorder: { requests } }, into) {
+  status: {
+    field: 'tree',
+    schema: treeStatus,
+    of: ({ edges, ownPlace }) => ({ edges: edges.total, ...ownPlace }),
+  },
+  metrics({ recorder: { requests }, edges, ownPlace }, into) {
+    if (ownPlace) registerOwnPlace(into, ownPlace)
+    else if (edges.total > 0) registerEdges(into, edges)
     registerRequests(into, 'gateway', requests.gateways.byName)
     registerRequests(into, 'host', requests.hosts.byName)
   },

@@ -29,6 +29,9 @@ export type AlertName =
   | 'RaftNginxSiteNotServed'
   | 'RaftNginxRolloutWithdrawn'
   | 'RaftNginxRolloutWaits'
+  | 'RaftNginxEdgesOff'
+  | 'RaftNginxEdgesInTrouble'
+  | 'RaftNginxEdgeNotFollowing'
 
 const part = z.object({ state: z.string(), index: z.number().nullable() }).nullable().default(null)
 
@@ -123,6 +126,8 @@ export const fleetSchema = z
       .nullable()
       .describe('Null: no member that responds knows a leader.'),
     members: z.array(member),
+    edges: z.int().optional().describe('How many there are; missing: none. See /v1/fleet/edges.'),
+    isEdge: z.literal(true).optional().describe('The agent that responds is an edge.'),
     problems: z.array(problem).describe('The alerts whose condition holds now.'),
   })
   .meta({ id: 'Fleet' })

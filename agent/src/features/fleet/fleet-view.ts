@@ -7,25 +7,33 @@
  *                                                        │ ask-member.ts
  *                     FleetView, history.ts ─► GET /v1/fleet, /history, /events      on the member that is asked
  *
- * Members are asked only while somebody looks, and all viewers share the responses. Nothing goes through the Raft log, so the view
+ * `edges-view.ts` does the same for the edges. Members are asked only while somebody looks, and all viewers share the responses. Nothing goes through the Raft log, so the view
  * works without a leader. The steps of a member that has died stay here.
  *
  * What must never happen: memory that grows with the names that clients invent, or a silent member that holds up the others.
  */
 import { messageOf } from '../../lib/error-message.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
+import type { EdgeStatus, MemberStatus } from '../../node/node-api.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'
+import { NO_TREE } from '../../platform/edges/tree.ts'
 import { joinProblems } from '../../platform/traffic/problems.ts'
 import { askMember, type MemberAnswer } from './ask-member.ts'
+import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
 import type { AlertName, Fleet, FleetHistory, FleetMember, FleetProblem } from './fleet-types.ts'
 import { historyOf, marksOf } from './history.ts'
 import { Recorder, type RecorderOptions } from './recorder.ts'
-import { HOUR_MS, ofLastHour, STEP_MS } from './report.ts'
+import { type Condition, HOUR_MS, ofLastHour, STEP_MS } from './report.ts'
 
 export interface FleetOptions extends RecorderOptions, Pick<Fleet, 'cluster' | 'machine'> {
   readonly send: SendToAgent
-  readonly groups?: { membershipOf(node: string): Pick<FleetMember, 'labels' | 'groups'> } | null
+  /** Missing: the cluster cannot have edges. */
+  readonly tree?: Pick<EdgesViewOptions, 'self' | 'tree' | 'roster'>
+  readonly groups?:
+    | (EdgesViewOptions['groups'] & {
+        membershipOf(node: string): Pick<FleetMember, 'labels' | 'groups'>
+      })
+    | null
 }
 
 type Received = MemberAnswer & { readonly offsetMs: number }
@@ -41,6 +49,8 @@ interface Known {
 
 /** A member is asked at most once in this time. */
 const REUSE_MS = 250
+/** The same for the edges. */
+const EDGES_REUSE_MS = 5_000
 /** A step is shown this long after its end, when all members have reported it. */
 const SETTLE_MS = 1_000
 /** A smaller difference between two clocks cannot be told from the time that a response takes. */
@@ -62,20 +72,36 @@ function subjectOf({ alert, detail, site, pool }: FleetProblem): string {
   return `${alert} ${site} ${pool}`
 }
 
+const WITHOUT_EDGES = { self: '', tree: NO_TREE, roster: { size: 0, get: () => null } }
+
 export class FleetView {
   readonly recorder: Recorder
+  readonly edges: EdgesView
   /** open event streams */
   viewers = 0
   readonly #options: FleetOptions
   readonly #known = new Map<string, Known>()
+  /** on an edge */
+  #ownConditions: readonly Condition[] = []
   #history: { readonly key: string; readonly json: Promise<string> } | null = null
 
   constructor(options: FleetOptions) {
     this.#options = options
     this.recorder = new Recorder(options)
+    const { node, version, groups = null, tree = WITHOUT_EDGES } = options
+    this.edges = new EdgesView({
+      ...{ ...tree, version, groups },
+      members: () => node.status().members.map(({ id }) => id),
+      own: () => this.recorder.report(Infinity),
+    })
   }
 
-  /** Asks all members. Resolves when each has answered or failed. */
+  /** Undefined on a member. */
+  get ownPlace(): EdgeStatus | undefined {
+    return this.#options.tree?.tree.isEdge ? this.#options.node.status().edge : undefined
+  }
+
+  /** Asks all members, and the edges. Resolves when each has answered or failed. */
   async refresh(token: string | null): Promise<void> {
     const now = performance.now()
     for (const [id, { askedAt }] of this.#known) if (now - askedAt > HOUR_MS) this.#known.delete(id)
@@ -95,7 +121,10 @@ export class FleetView {
       }
       return known.asking
     })
-    await Promise.all(answers)
+    const edges = this.edges.total > 0 && this.edges.fleet.get(EDGES_REUSE_MS)
+    const own = this.ownPlace && this.recorder.report(Infinity)
+    await Promise.all([...answers, edges])
+    this.#ownConditions = (await own)?.conditions ?? []
   }
 
   async #ask(member: MemberStatus, known: Known, token: string | null): Promise<void> {
@@ -123,11 +152,14 @@ export class FleetView {
     const { id, members } = node.status()
     const now = Date.now()
     const leader = this.#leader(members, now)
-    const problems = joinProblems(members.flatMap(member => this.#problemsOf(member.id))).filter(
-      (one, at, all) =>
-        one.node !== null || at === all.findIndex(other => subjectOf(other) === subjectOf(one)),
-    )
-    if (leader === null) {
+    const { total: edges } = this.edges
+    const isEdge = this.ownPlace !== undefined
+    // An edge that reaches no member cannot tell what is wrong with them.
+    const isCutOff = isEdge && members.every(member => this.#current(member.id) === null)
+    const problems = isCutOff
+      ? this.#ownConditions.map(condition => ({ ...condition, node: id as string | null }))
+      : this.#problems(isEdge ? members.filter(({ role }) => role !== 'edge') : members)
+    if (leader === null && !isCutOff) {
       const voters = members.filter(({ role }) => role === 'voter')
       const answering = voters.filter(voter => this.#current(voter.id) !== null)
       const detail = `${answering.length} of ${voters.length} voters answer`
@@ -145,8 +177,23 @@ export class FleetView {
       node: id,
       leader,
       members: members.map(member => this.#line(member, leader)),
+      ...(edges > 0 && { edges }),
+      ...(isEdge && { isEdge }),
       problems,
     }
+  }
+
+  #problems(members: readonly MemberStatus[]): FleetProblem[] {
+    const ofEdges = this.edges.problems()
+    const reported = [
+      ...members.flatMap(member => this.#problemsOf(member.id)),
+      ...ofEdges.filter(({ node }) => node !== null),
+    ]
+    const distinct = joinProblems(reported).filter(
+      (one, at, all) =>
+        one.node !== null || at === all.findIndex(other => subjectOf(other) === subjectOf(one)),
+    )
+    return [...distinct, ...ofEdges.filter(({ node }) => node === null)]
   }
 
   /** `FleetHistory`. The same string until there is a new step or mark. */

@@ -137,6 +137,7 @@ export class Recorder {
       backups: this.#options.backups?.problems() ?? [],
       secrets: this.#options.secrets?.problems() ?? [],
       rollouts: this.#options.rollouts?.problems() ?? [],
+      edgeProblem: status.edge?.problem?.message,
       isDiskShort: diskShort === 1,
       ...(expiry !== null && { certificateDays: (expiry * 1000 - now) / DAY_MS }),
     }

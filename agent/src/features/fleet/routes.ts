@@ -3,7 +3,7 @@ import type { ServerResponse } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import { z } from 'zod'
 import type { Exchange } from '../../http/exchange.ts'
-import { query } from '../../http/operation.ts'
+import { inPath, query } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import {
   contentReply,
@@ -16,6 +16,8 @@ import {
 import { FOR_MONITORS, fallback, type Request, type RouteOf, route } from '../../http/route.ts'
 import { parseWholeNumber } from '../../http/values.ts'
 import { SELF_PATH } from './ask-member.ts'
+import { edgeDetail, edgeFleet } from './edge-types.ts'
+import { EDGES_PATH } from './edge-words.ts'
 import { fleetHistory, fleetSchema } from './fleet-types.ts'
 import type { FleetView } from './fleet-view.ts'
 import { report } from './report.ts'
@@ -29,6 +31,11 @@ const PATIENCE_MS = 200
 /** A viewer that reads nothing for so long is disconnected. */
 const BLOCKED_MS_MAX = 60_000
 
+const EDGES_REUSE_MS = 1_000
+
+/** `status` on a member asks as that member. */
+const OF_EDGES = { ...FOR_MONITORS, forPeers: true, forPage: true, tag: 'health' } as const
+
 export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
   route('GET /v1/fleet', {
     ...FOR_MONITORS,
@@ -41,6 +48,29 @@ export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
     async handle(fleet, { head }) {
       await fleet.refresh(head.token)
       return fleet.fleet()
+    },
+  }),
+  route(`GET ${EDGES_PATH}`, {
+    ...OF_EDGES,
+    name: 'fleet-edges',
+    summary: 'The edges: their groups, and those with which something is wrong. Needs no leader.',
+    reply: { description: 'As the edges report it.', schema: edgeFleet },
+    examples: [{ name: 'the edges', status: 200 }],
+    handle: ({ edges }) => edges.fleet.get(EDGES_REUSE_MS),
+  }),
+  route(`GET ${EDGES_PATH}/{name}`, {
+    ...OF_EDGES,
+    name: 'fleet-edge',
+    parameter: 'id',
+    summary: 'One edge, and its place in the tree.',
+    parameters: [inPath('name', 'Of the edge.')],
+    reply: { description: 'Also if it is off.', schema: edgeDetail },
+    responses: { 404: { description: 'There is no such edge.' } },
+    examples: [{ name: 'a stranger', target: `${EDGES_PATH}/edge-9`, status: 404 }],
+    async handle({ edges }, { target }) {
+      const name = target.path.slice(EDGES_PATH.length + 1)
+      const found = await edges.detail(name)
+      return found ?? refuse(404, 'NOT_FOUND', `there is no edge ${name}; see "raft-nginx edges"`)
     },
   }),
   route('GET /v1/fleet/history', {

@@ -4,6 +4,7 @@ import { did, reportChange } from '../../cli/changes.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
+import { inForceLines } from '../../platform/edges/in-force.ts'
 import { SITES_PATH, type SiteInfo, type SiteList } from '../../platform/sites/api-types.ts'
 import { commandLine, settingLines } from '../../platform/sites/command-words.ts'
 import { awaitLacking, partLines, siteTable } from './cli/report.ts'
@@ -99,7 +100,8 @@ async function removeSite(
   ]
   if (!context.json) for (const line of changed.warnings) context.stderr.write(`warning: ${line}\n`)
   reportChange(context, { summary: lines, json: changed })
-  await awaitLacking(context, changed)
+  const { serving, hasEdges } = await awaitLacking(context, changed)
+  if (hasEdges && !context.json) context.stdout.write(`${inForceLines(serving, []).join()}\n`)
 }
 
 function stateCommands({ pools }: SiteInfo): string[] {

@@ -17,7 +17,7 @@ import type { SiteInfo, SiteStatus } from '../../platform/sites/api-types.ts'
 import type { SiteCertificates } from '../../platform/sites/certificate.ts'
 import { namesOf, pathKey, placesOf, poolsOf } from '../../platform/sites/parts.ts'
 import type { Site } from '../../platform/sites/site.ts'
-import type { Gateways, MemberSites } from '../compiler/feature.ts'
+import type { EdgeSites, Gateways, MemberSites } from '../compiler/feature.ts'
 import {
   HEALTH,
   type Prober,
@@ -36,6 +36,7 @@ import { errorProblems, type Goal, gatewaysOf, stateOf } from './status.ts'
 export interface Survey {
   readonly stored: Stored
   readonly members: readonly MemberSites[]
+  readonly edges: readonly EdgeSites[]
   /** By pool. They stand in for verdicts that the checker has not stored yet. */
   readonly probes?: ReadonlyMap<string, readonly ServerProbe[]>
 }
@@ -44,7 +45,7 @@ type Order = Parameters<Gateways['compile']>[1]
 
 interface SitesOptions {
   readonly book: RuleBook
-  readonly gateways: Pick<Gateways, 'promptly' | 'compile'>
+  readonly gateways: Pick<Gateways, 'promptly' | 'compile' | 'edges'>
   readonly certificates: SiteCertificates
   readonly prober: Prober
   readonly settings: Config['sites']
@@ -64,6 +65,7 @@ export class Sites {
 
   constructor({ book, gateways, certificates, prober, settings, ownErrors }: SitesOptions) {
     this.#ownErrors = ownErrors
+    gateways.edges.ownErrors = ownErrors
     this.prober = prober
     this.book = book
     this.#gateways = gateways
@@ -92,11 +94,12 @@ export class Sites {
 
   /** @param token a client's: see `Gateways` */
   async survey(token: string | null): Promise<Survey> {
-    const [members] = await Promise.all([
+    const [members, edges] = await Promise.all([
       this.#gateways.promptly(token, this.#ownErrors()),
+      this.#gateways.edges.all(),
       this.certificates.refresh(),
     ])
-    return { stored: await this.stored(), members }
+    return { stored: await this.stored(), members, edges }
   }
 
   /**
@@ -125,7 +128,8 @@ export class Sites {
   }
 
   statusOf(name: string, site: Site, survey: Survey): SiteStatus {
-    const { stored, members } = survey
+    const { stored, members, edges } = survey
+    const [ownMembers, ownEdges] = [membersFor(members, [site]), membersFor(edges, [site])]
     const parts = {
       pools: poolsOf(site).map(pool => ({
         name: pool,
@@ -137,13 +141,16 @@ export class Sites {
       })),
       certificate: this.certificates.stateOf(name, site),
       gateways: {
-        ...gatewaysOf(name, this.goalOf(name, stored), membersFor(members, [site])),
+        ...gatewaysOf(name, this.goalOf(name, stored), ownMembers, ownEdges),
+        ...(edges.length > 0 && { hasEdges: true as const }),
         ...(site.group && { group: site.group }),
       },
     }
     const [names, summary] = [namesOf(name, site), SITE.summary(site, name)]
-    const withErrors = members.filter(({ sitesWithErrors }) => sitesWithErrors?.includes(name))
-    const state = stateOf(site, parts, errorProblems(name, withErrors))
+    const hasErrors = ({ sitesWithErrors }: MemberSites | EdgeSites) =>
+      sitesWithErrors?.includes(name)
+    const errors = errorProblems(name, members.filter(hasErrors), edges.filter(hasErrors))
+    const state = stateOf(site, parts, errors)
     return { name, names, summary, index: indexOf(name, stored), ...state, ...parts }
   }
 

@@ -1,7 +1,9 @@
 /** How a site is doing: its servers, its certificate and its gateways in one word. Pure. */
-import type { GatewayReport, MemberRules } from '../../platform/rules/gateway-report.ts'
+import { joinLacks, type Lack, namesText } from '../../platform/edges/in-force.ts'
+import type { EdgeRules, GatewayReport, MemberRules } from '../../platform/rules/gateway-report.ts'
 import { hasInForce, RELOAD_FOLLOWS, STOPPED } from '../../platform/rules/gateway-state.ts'
 import type { LackingGateway, SiteStatus } from '../../platform/sites/api-types.ts'
+import { lackingNames } from '../../platform/sites/gateway-count.ts'
 import type { Site } from '../../platform/sites/site.ts'
 
 /** Log indexes that a gateway must have reached. */
@@ -19,6 +21,8 @@ type Finding = readonly [state: State, problem: string]
 export const OBSTACLE_MS = 2_500
 export const ON_ITS_WAY = 'the change is on its way'
 const MEMORY_FULL = "nginx's memory is full: remove rules, or render with a larger --edge-reads"
+/** A site's status names so many edges for each cause, and so many causes for each state. */
+const EDGES_LISTED = 5
 const WORST_FIRST: readonly State[] = ['down', 'degraded', 'pending']
 
 export function whyNoGateway({ group }: Parts['gateways']): string {
@@ -31,19 +35,50 @@ export function gatewaysOf(
   name: string,
   goal: Goal,
   members: readonly MemberRules[],
+  edges: readonly EdgeRules[] = [],
 ): Parts['gateways'] {
   const gateways = members.filter(({ rules }) => rules?.hasNginx !== false)
   const lacking = gateways.flatMap(member => {
     const [state, detail = ''] = lackOf(name, goal, member) ?? []
     return state === undefined ? [] : { node: member.node, state, detail }
   })
-  return { serving: gateways.length - lacking.length, lacking }
+  const judged = edges
+    .filter(({ rules }) => rules?.hasNginx !== false)
+    .map(each => ({ nodes: each.nodes, lack: lackOf(name, goal, each) }))
+  const servingEdges = judged.reduce((sum, { nodes, lack }) => sum + (lack ? 0 : nodes.length), 0)
+  const lackingEdges = [...new Set(judged.flatMap(({ lack }) => lack?.[0] ?? []))].flatMap(state =>
+    listed(
+      state,
+      judged.flatMap(({ nodes, lack }) => (lack?.[0] === state ? { nodes, why: lack[1] } : [])),
+    ),
+  )
+  return {
+    serving: gateways.length - lacking.length + servingEdges,
+    lacking: [...lacking, ...lackingEdges],
+  }
+}
+
+function listed(state: LackingGateway['state'], lacks: readonly Lack[]): LackingGateway[] {
+  // Commands wait while one is on its way, so that cause is never left out.
+  const causes = joinLacks(lacks).sort(
+    (a, b) => Number(b.why === ON_ITS_WAY) - Number(a.why === ON_ITS_WAY),
+  )
+  const rest = causes.splice(EDGES_LISTED).flatMap(({ nodes }) => nodes)
+  return [...causes, { nodes: rest, why: 'other causes; see "raft-nginx status"' }].flatMap(
+    ({ nodes, why: detail }) => {
+      const others = nodes.length - EDGES_LISTED
+      return nodes.slice(0, EDGES_LISTED).map((node, at) => ({
+        ...{ node, state, detail, isEdge: true as const },
+        ...(others > 0 && at === EDGES_LISTED - 1 && { others }),
+      }))
+    },
+  )
 }
 
 function lackOf(
   name: string,
   goal: Goal,
-  { rules, failure }: MemberRules,
+  { rules, failure }: Pick<MemberRules, 'rules' | 'failure'>,
 ): readonly [LackingGateway['state'], string] | null {
   if (rules === null) return ['down', failure]
   const { compiled, written, siteProblems = [] } = rules
@@ -66,9 +101,14 @@ function delayOf({ problem, waiting, written }: GatewayReport, index: number): s
   return problem || (isHeld && waiting) || ON_ITS_WAY
 }
 
-/** @param gateways on which the site answers errors */
-export function errorProblems(name: string, gateways: readonly MemberRules[]): string[] {
-  const nodes = gateways.map(({ node }) => node).join(', ')
+/** For the gateways on which the site answers errors. */
+export function errorProblems(
+  name: string,
+  members: readonly MemberRules[],
+  edges: readonly EdgeRules[] = [],
+): string[] {
+  const names = [...members.map(({ node }) => node), ...edges.flatMap(each => each.nodes)]
+  const nodes = namesText(names, 0, members.length + EDGES_LISTED)
   return nodes === '' ? [] : [`${nodes}: it answers errors; "raft-nginx top ${name}" shows which`]
 }
 
@@ -103,8 +143,8 @@ export function patienceFor(lacking: readonly LackingGateway[], longestMs: numbe
 /** Such as `node1, node2: the change is on its way`. */
 export function lackLines(lacking: readonly LackingGateway[]): string[] {
   return [...new Set(lacking.map(({ detail }) => detail))].map(detail => {
-    const nodes = lacking.filter(each => each.detail === detail).map(({ node }) => node)
-    return `${nodes.join(', ')}: ${detail}`
+    const nodes = lackingNames(lacking.filter(each => each.detail === detail))
+    return `${nodes}: ${detail.replace(/\p{Cc}+/gu, ' ')}`
   })
 }
 

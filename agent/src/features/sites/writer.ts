@@ -230,7 +230,7 @@ async function arrival(
   { api, head }: Asker,
   { name, spec, old, wait = true }: SiteWrite & { readonly old: Site | undefined },
   probing: Attempt['probes'],
-): Promise<Pick<SiteChanged, 'site' | 'lacking'>> {
+): Promise<Pick<SiteChanged, 'site' | 'lacking' | 'hasEdges'>> {
   const startedAt = performance.now()
   const waitedMs = (): number =>
     wait && !api.closing.aborted ? performance.now() - startedAt : Infinity
@@ -251,10 +251,11 @@ async function arrival(
       name,
       { reloaded, inForce },
       membersFor(survey.members, [old, spec]),
+      membersFor(survey.edges, [old, spec]),
     )
     const isIssuing = site?.certificate.source === 'internal' && isPending(site)
     if (waitedMs() >= (isIssuing ? WAIT_MS : patienceFor(lacking, WAIT_MS)))
-      return { site, lacking }
+      return { site, lacking, ...(survey.edges.length > 0 && { hasEdges: true }) }
     await pause(POLL_MS)
     survey = await sites.survey(token)
   }

@@ -138,3 +138,5 @@ export function servingProblems(
     return { name: alert, risk: harmless(detail), remedy: harmless(remedy), ...rest }
   })
 }
+
+export { harmless }

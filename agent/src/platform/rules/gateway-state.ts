@@ -1,5 +1,5 @@
 /** What a gateway's report means. Imports types only, so that the page can use it. */
-import type { GatewayReport } from './gateway-report.ts'
+import type { EdgeRules, FleetRules, GatewayReport } from './gateway-report.ts'
 
 /** What differs on an nginx without shared memory. */
 const WITHOUT_MEMORY =
@@ -13,6 +13,14 @@ export const NOT_RELOADED = 'nginx is not reloaded yet'
 
 export const MANUAL_RELOAD =
   'rules.reload is "manual": reload nginx, or run "raft-nginx rules compile"'
+
+/** Members and edges in one form. */
+export function allGateways({
+  gateways,
+  edges = [],
+}: Pick<FleetRules, 'gateways' | 'edges'>): EdgeRules[] {
+  return [...gateways.map(({ node, ...rest }) => ({ nodes: [node], ...rest })), ...edges]
+}
 
 /** Whether the rules of this log index, or newer ones, are in force. */
 export function hasInForce({ inForce }: Pick<GatewayReport, 'inForce'>, index: number): boolean {

@@ -32,6 +32,8 @@ const lackingGateway = z.strictObject({
       'waiting: for a reload. partial, refused: it leaves a part out, or the site. down: its agent or its nginx.',
     ),
   detail: z.string().describe('Cause and remedy.'),
+  isEdge: z.literal(true).optional(),
+  others: count.optional().describe('So many further edges are like this one, and not listed.'),
 })
 
 const siteStatus = z
@@ -49,6 +51,7 @@ const siteStatus = z
     gateways: z.strictObject({
       serving: count.describe('Gateways that serve the site as it is stored.'),
       lacking: z.array(lackingGateway).describe('The others.'),
+      hasEdges: z.literal(true).optional().describe('Missing in a cluster without edges.'),
       group: z.string().optional().describe('Only the gateways of this group are counted.'),
     }),
   })
@@ -104,6 +107,7 @@ export const siteChanged = z
     before: shownSpec.nullable().describe('Puts the site back as it was.'),
     site: siteInfo.nullable().describe('null after a removal. In a preview: as it would be.'),
     lacking: z.array(lackingGateway).describe('Gateways that do not have the change yet.'),
+    hasEdges: z.literal(true).optional().describe('Missing in a cluster without edges.'),
     rollout: count
       .optional()
       .describe('The change is staged, and goes out with this rollout. `site` is as it will be.'),

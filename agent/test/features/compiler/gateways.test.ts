@@ -1,9 +1,11 @@
 /** The word for a gateway's rules, its problems, and whom an agent asks. */
 import t, { type Test } from 'tap'
+import { EdgeGateways } from '../../../src/features/compiler/edge-gateways.ts'
 import { Gateways } from '../../../src/features/compiler/gateways.ts'
 import { STOPPED } from '../../../src/features/compiler/process/messages.ts'
 import { BEHIND_MS, type Facts, Reporter } from '../../../src/features/compiler/report.ts'
 import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
+import { NO_TREE } from '../../../src/platform/edges/tree.ts'
 import type { GatewayRules } from '../../../src/platform/rules/compiled.ts'
 import type { GatewayReport } from '../../../src/platform/rules/gateway-report.ts'
 import { serve } from '../../http/harness.ts'
@@ -81,6 +83,12 @@ function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
   const gateways = new Gateways({
     node,
     clock: { now: () => time.now },
+    edges: new EdgeGateways({
+      self: 'node0',
+      tree: NO_TREE,
+      report: () => SETTLED,
+      groupsOf: () => [],
+    }),
     local: {
       report: () => SETTLED,
       ownServers: async () => [],

@@ -84,6 +84,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'POST pools-deregister': 'sa',
   'GET metrics': 'ma',
   'GET fleet': 'ma',
+  'GET fleet-edges': 'ma',
+  'GET fleet-edge': 'ma',
   'GET fleet-history': 'ma',
   'GET fleet-events': 'ma',
   'GET fleet-self': 'ma',

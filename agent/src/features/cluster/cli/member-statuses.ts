@@ -5,6 +5,7 @@ import type { Config } from '../../../config/config.ts'
 import type { AgentResponse } from '../../../platform/agent-client.ts'
 import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
 import type { Serving } from '../../../platform/traffic/problems.ts'
+import type { TreeStatus } from '../../fleet/commands.ts'
 import type { RolloutProblem } from '../../rollouts/commands.ts'
 import type { SecretsProblem } from '../../rotation/commands.ts'
 import type { OwnOpenings } from '../../secure/commands.ts'
@@ -52,6 +53,8 @@ export interface Status {
   readonly backups?: { readonly problems: readonly SecretsProblem[] } | null
   /** missing before version 1.2 */
   readonly serving?: Serving | null
+  /** missing before version 1.2 */
+  readonly tree?: TreeStatus | null
 }
 
 /** A member and its own status. */
@@ -67,18 +70,27 @@ const STATUS_MS = 1500
 /**
  * Asks one endpoint for the members, and then each member for its own status.
  * @param local a node on this host. If this user can read its key, no token is needed
+ * @param onFirst may start other requests, while the members are asked
  */
 export async function fetchMemberStatuses(
   client: Client,
   local: Config | null = null,
+  onFirst?: (first: Status) => void,
 ): Promise<{ readonly first: Status; readonly nodes: readonly MemberStatus[] }> {
   const request = { method: 'GET', path: '/status', repeatable: true } as const
   const first =
     (local && (await fetchStatusAsNode(local))) ?? parseBody<Status>(await client.expect(request))
+  onFirst?.(first)
+  // An edge reaches only voters, and those only through the tree.
+  const isEdge = first.tree?.parent !== undefined
   const ask = async (member: Member) =>
-    (local && (await fetchStatusAsNode(local, member.raftBind))) ?? fetchStatus(client, member)
+    isEdge
+      ? fetchThroughAgent(client, member.id)
+      : ((local && (await fetchStatusAsNode(local, member.raftBind))) ??
+        fetchStatus(client, member))
+  const reachable = first.members.filter(({ role }) => !isEdge || role === 'voter')
   const nodes = await Promise.all(
-    first.members.map(async member => ({
+    reachable.map(async member => ({
       id: member.id,
       status: member.id === first.me.id ? first : await ask(member),
     })),
@@ -91,24 +103,42 @@ export async function fetchStatusAsNode(
   local: Config,
   raftBind = localAddress(local.transport.listen),
 ): Promise<Status | null> {
-  const answer = await askStatusAsNode(local, raftBind)
-  return answer?.status === 200 ? (JSON.parse(answer.body) as Status) : null
+  return parsed(await askAsNode(local, raftBind))
+}
+
+/** Likewise, for any path of the agent on this host. */
+export async function fetchAsNode<Reply>(
+  local: Config,
+  path: string,
+  timeoutMs: number,
+): Promise<Reply | null> {
+  return parsed(await askAsNode(local, localAddress(local.transport.listen), path, timeoutMs))
+}
+
+function parsed<Reply>(answer: AgentResponse | undefined): Reply | null {
+  return answer?.status === 200 ? JSON.parse(answer.body) : null
 }
 
 /** Whether the member at this Raft port is up to date, and says that this node is no member. */
 export async function isRemovedAt(local: Config, raftBind: string): Promise<boolean> {
-  const answer = await askStatusAsNode(local, raftBind)
+  const answer = await askAsNode(local, raftBind)
   if (answer?.status !== 200) return answer?.status === 403
   const { ready, members } = JSON.parse(answer.body) as Status
   return ready && members.every(({ id }) => id !== local.nodeId)
 }
 
-async function askStatusAsNode(
+async function askAsNode(
   local: Config,
   raftBind: string,
+  path = '/status',
+  timeoutMs = STATUS_MS,
 ): Promise<AgentResponse | undefined> {
-  const request = { method: 'GET', path: '/status', signal: AbortSignal.timeout(STATUS_MS) }
+  const request = { method: 'GET', path, signal: AbortSignal.timeout(timeoutMs) }
   return sendAsNode(local)?.({ address: raftBind, raftBind }, request, '').catch(() => undefined)
+}
+
+function fetchThroughAgent(client: Client, id: string): Promise<Status | null> {
+  return client.get<Status>(`/v1/cluster/status?member=${id}`).catch(() => null)
 }
 
 /** Null if the member does not answer. Its `address` is plain HTTP, so a client that uses TLS asks through its endpoint. */
@@ -119,8 +149,7 @@ async function fetchStatus(client: Client, { id, address, role }: Member): Promi
     ({ secure, tls }) => secure && (token !== null || tls !== undefined),
   )
   // A read replica must not learn the token.
-  if (usesTls || (token !== null && role === 'edge'))
-    return client.get<Status>(`/v1/cluster/status?member=${id}`).catch(() => null)
+  if (usesTls || (token !== null && role === 'edge')) return fetchThroughAgent(client, id)
   try {
     const request = { method: 'GET', path: '/status' } as const
     const answer = await fetchAnswer(parseEndpoint(address, token), request, STATUS_MS)

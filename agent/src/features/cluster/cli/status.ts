@@ -4,8 +4,10 @@ import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
 import { type Tolerance, toleranceOf } from '../../../platform/tolerance.ts'
+import { detailLines, type EdgeFleet, edgeLines } from '../../fleet/commands.ts'
 import { problemsOf, problemsText } from '../../secure/commands.ts'
 import { servingProblems } from '../../traffic/commands.ts'
+import { asMembers, fetchEdge, fetchEdges, ownEdgeLines, problemsOfEdges } from './edge-status.ts'
 import {
   type ConfigSyncState,
   fetchMemberStatuses,
@@ -16,6 +18,7 @@ import { rulesText } from './rules-text.ts'
 
 export async function status(
   context: Context,
+  edge: string | undefined,
   { config }: { readonly config?: string },
 ): Promise<void> {
   const local = config === undefined ? context.installed : requireConfig(config)
@@ -24,14 +27,35 @@ export async function status(
     local === null
       ? context.client.endpoints
       : [parseEndpoint(localAddress(local.server.listen), token)]
-  const { first, nodes } = await fetchMemberStatuses(new Client({ endpoints, timeoutMs }), local)
+  const client = new Client({ endpoints, timeoutMs })
+  if (edge !== undefined) {
+    const detail = await fetchEdge(client, local, edge)
+    return printResult(context, detail, detailLines(detail).join('\n'))
+  }
+  let edges: Promise<EdgeFleet | null> | null = null
+  const { first, nodes } = await fetchMemberStatuses(client, local, own => {
+    edges = fetchEdges(client, local, own)
+  })
+  printStatus(context, first, nodes, await edges)
+}
+
+function printStatus(
+  context: Context,
+  first: Status,
+  members: readonly MemberStatus[],
+  edges: EdgeFleet | null,
+): void {
+  const ofEdge = ownEdgeLines(first)
+  const nodes = ofEdge.length > 0 ? [...members, { id: first.me.id, status: first }] : members
+  // Its members are silent, but it cannot tell whether they are down.
+  const isCutOff = ofEdge.length > 0 && members.every(({ status }) => status === null)
   const leader = first.leader.id === '' ? null : first.leader.id
   const rows = nodes.map(({ id, status }) =>
     status === null
       ? [id, 'silent']
       : [
           id,
-          status.role,
+          status.tree?.parent === undefined ? status.role : 'edge',
           String(status.term),
           String(status.commitIndex),
           String(status.appliedIndex),
@@ -50,20 +74,26 @@ export async function status(
   const secrets = problemsOf(nodes.map(({ status }) => status?.secrets))
   const backups = problemsOf(nodes.map(({ status }) => status?.backups))
   const rollouts = problemsOf(nodes.map(({ status }) => status?.rollouts))
-  const serving = [...servingProblems(nodes), ...rollouts, ...backups]
-  const problems = [...openings, ...secrets, ...serving]
+  const serving = [...servingProblems([...nodes, ...asMembers(edges)]), ...rollouts, ...backups]
+  const problems = [...openings, ...secrets, ...serving, ...problemsOfEdges(first, edges)]
   const lines = [
-    title,
+    ...ofEdge,
+    ...(isCutOff ? [] : [title]),
     formatTable([header, ...rows]),
-    ...(tolerance.remedy === ''
+    ...(tolerance.remedy === '' || isCutOff
       ? []
       : [`warning: the cluster ${tolerance.text}`, `  ${tolerance.remedy}`]),
     ...refusalsText(nodes, leader),
     ...rulesText(nodes),
+    ...(edges ? ['', ...edgeLines(edges)] : []),
     ...problemsText(openings),
     ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
   ]
-  printResult(context, { asked: first.me.id, leader, nodes, tolerance, problems }, lines.join('\n'))
+  printResult(
+    context,
+    { asked: first.me.id, leader, nodes, tolerance, problems, ...(edges && { edges }) },
+    lines.join('\n'),
+  )
 }
 
 /** A member that refuses the leader only says that it knows none. */

@@ -12,8 +12,9 @@ import {
   GATEWAYS_PATH,
   type GatewayReport,
   type MemberRules,
+  WITH_EDGES_PATH,
 } from '../../../platform/rules/gateway-report.ts'
-import { hasCompiled, obstacleOf } from '../../../platform/rules/gateway-state.ts'
+import { allGateways, hasCompiled, obstacleOf } from '../../../platform/rules/gateway-state.ts'
 
 interface Outcome extends MemberRules {
   /** `skipped`: it is no gateway. In a preview, `compiled` is what would be tried. */
@@ -36,7 +37,7 @@ export function addCompileCommand(parent: Command): void {
     .description(
       'compile the rules now, reload one gateway after another, and wait until all run the result',
     )
-    .argument('[node...]', 'only these members')
+    .argument('[node...]', 'only these members or edges (default: all members)')
     .addOption(
       secondsOption('--wait <seconds>', 'longest wait for each gateway', COMPILE_MS_DEFAULT),
     )
@@ -51,9 +52,10 @@ async function compile(
   { wait }: Pick<Goal, 'wait'>,
 ): Promise<void> {
   if (wait > COMPILE_MS_MAX) throw usageError(`--wait is at most ${COMPILE_MS_MAX / 1000} seconds`)
-  const { index, gateways } = await readFleet(context)
+  const fleet = await readFleet(context, nodes.length > 0 ? WITH_EDGES_PATH : GATEWAYS_PATH)
+  const { index } = fleet
   const outcomes: Outcome[] = []
-  for (const member of chosen(gateways, nodes)) {
+  for (const member of chosen(fleet, nodes)) {
     const outcome = await compileOne(context, member, { index, wait })
     outcomes.push(outcome)
     if (!context.json) context.stdout.write(`${outcome.line}\n`)
@@ -63,11 +65,13 @@ async function compile(
   const results = outcomes.map(({ line: _, ...rest }) => rest)
   if (json || preview)
     printResult(context, { index, gateways: results, summary, preview }, PREVIEW_NOTICE)
+  if (fleet.hasEdges && nodes.length === 0 && !json)
+    context.stderr.write('note: edges reload by themselves; name one to make it compile now\n')
   conclude(outcomes, { preview, isChoice: nodes.length > 0 })
 }
 
-function readFleet({ client }: Context): Promise<FleetRules> {
-  return client.get<FleetRules>(GATEWAYS_PATH).catch((error: unknown) => {
+function readFleet({ client }: Context, path: string): Promise<FleetRules> {
+  return client.get<FleetRules>(path).catch((error: unknown) => {
     if (!(error instanceof CommandError && error.status === 404)) throw error
     throw failure(
       'this agent runs a version before 1.2: upgrade it, or ask another with --endpoint',
@@ -75,12 +79,13 @@ function readFleet({ client }: Context): Promise<FleetRules> {
   })
 }
 
-function chosen(all: readonly MemberRules[], nodes: readonly string[]): readonly MemberRules[] {
-  if (nodes.length === 0) return all
+function chosen(fleet: FleetRules, nodes: readonly string[]): readonly MemberRules[] {
+  if (nodes.length === 0) return fleet.gateways
   return [...new Set(nodes)].map(name => {
-    const member = all.find(({ node }) => node === name)
-    if (member === undefined) throw failure(`there is no member ${name}; see "raft-nginx members"`)
-    return member
+    const found = allGateways(fleet).find(each => each.nodes.includes(name))
+    if (found === undefined) throw failure(`there is no member ${name}; see "raft-nginx members"`)
+    const { nodes: _, ...report } = found
+    return { node: name, ...report }
   })
 }
 
@@ -105,7 +110,8 @@ async function compileOne(context: Context, before: MemberRules, goal: Goal): Pr
   const { compiled, loadedAt } = after.rules
   if (!hasCompiled(rules, goal.index) || compiled !== rules.compiled)
     return outcome(after, 'compiled', `compiled: runs index ${compiled}`)
-  return loadedAt === rules.loadedAt
+  // The reports of edges leave it out.
+  return loadedAt === (rules.loadedAt ?? loadedAt)
     ? outcome(after, 'unchanged', `unchanged: runs index ${compiled}`)
     : outcome(after, 'compiled', `reloaded: runs index ${compiled}, and the present files of nginx`)
 }

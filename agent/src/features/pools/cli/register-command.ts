@@ -15,7 +15,8 @@ import {
   TTL_MS,
   TTL_MS_DEFAULT,
 } from '../../../platform/pools/api-types.ts'
-import { awaitReloads, notInForce } from '../../rules/commands.ts'
+import type { RuleVersion } from '../../../platform/rules/groups.ts'
+import { awaitReloads, confirmEverywhere, notInForce, readRule } from '../../rules/commands.ts'
 import { REGISTERED_ADDRESS } from '../addresses.ts'
 import { parseWait } from './drain-wait.ts'
 import { Membership, type Wish } from './membership.ts'
@@ -95,8 +96,12 @@ async function registerOnce(context: Context, wish: Wish): Promise<void> {
   const json = context.preview ? {} : parseBody<Registered>(await context.client.expect(request))
   const line = `${did(context, 'register')} ${wish.address} in pool ${wish.pool} for ${wish.ttlMs / 1000} s`
   reportChange(context, { summary: [line], json })
-  const { lacking = [] } = context.preview ? {} : await awaitReloads(context)
+  if (context.preview) return
+  const { lacking, hasEdges } = await awaitReloads(context)
   if (lacking.length > 0) throw notInForce(lacking)
+  if (!hasEdges) return
+  const { rule } = await readRule<RuleVersion>(context, 'pool', wish.pool)
+  await confirmEverywhere(context, { versions: [rule] })
 }
 
 function startServer({ stdin, env }: Context, [program = '', ...args]: readonly string[]) {

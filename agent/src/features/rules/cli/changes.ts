@@ -15,7 +15,14 @@ import {
   type RuleList,
   type RulesChanged,
 } from '../../../platform/rules/api-types.ts'
-import { GROUP_KIND, isMembershipKind, type RuleVersion } from '../../../platform/rules/groups.ts'
+import {
+  GATEWAY_KIND,
+  GROUP_KIND,
+  isMembershipKind,
+  type Labels,
+  type RuleVersion,
+  selects,
+} from '../../../platform/rules/groups.ts'
 import { introduce, type RuleKind } from '../../../platform/rules/kind.ts'
 import { ChangePlan, type StoredRules } from '../change-plan.ts'
 import { confirmRegrouped, confirmReloaded } from '../check/gateways.ts'
@@ -24,8 +31,9 @@ import { RuleRights } from '../rights.ts'
 import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../room.ts'
 import { BadRule, kindNamed, parseId } from '../validation.ts'
 import { actionOf, type Planned, summaryOf, type Wording } from './change-text.ts'
+import { confirmEverywhere } from './everywhere.ts'
 import { groupWarnings, refuseWidening } from './group-guards.ts'
-import { awaitReloads, lackOf, notInForce, unknownArrival } from './in-force.ts'
+import { awaitReloads, lackOf, type Mode, notInForce, unknownArrival } from './in-force.ts'
 import { STEP_CHANGES_MAX, sendChanges } from './send.ts'
 
 const RULES = '/v1/rules'
@@ -143,10 +151,40 @@ export async function confirmChanges(
   hasWritten: boolean,
   versions: readonly RuleVersion[],
 ): Promise<void> {
-  await confirm(context, hasWritten, changes.length > STEP_CHANGES_MAX, versions)
-  await confirmReloaded(context, changes, versions)
-  if (changes.some(({ kind }) => isMembershipKind(kind)) && (await hasLimitedFiles(context)))
-    await confirmRegrouped(context, changes)
+  const mode = changes.length > STEP_CHANGES_MAX ? 'import' : hasWritten ? 'written' : undefined
+  const hasEdges = await confirm(context, hasWritten, mode, versions)
+  const regroups = async () =>
+    changes.some(({ kind }) => isMembershipKind(kind)) && hasLimitedFiles(context)
+  const checkMembers = () => confirmReloaded(context, changes, versions)
+  if (!hasEdges) {
+    await checkMembers()
+    if (await regroups()) await confirmRegrouped(context, changes)
+    return
+  }
+  const needsAll = context.ruleKinds.some(
+    ({ name, needsReload }) => needsReload && changes.some(({ kind }) => kind === name),
+  )
+  const needsReload = needsAll || (await regroups())
+  const nodes = await regroupedBy(context, changes, versions)
+  await confirmEverywhere(context, { versions, nodes, mode, needsReload, needsAll }, checkMembers)
+}
+
+/** The gateways that a change of labels and groups concerns. Undefined: it changes other rules too. */
+async function regroupedBy(
+  context: Context,
+  changes: readonly RuleChange[],
+  versions: readonly RuleVersion[],
+): Promise<ReadonlySet<string> | undefined> {
+  const rules = versions.flatMap(rule => (rule ?? []) as { labels?: Labels; select?: Labels })
+  const isOfGroups = ({ labels, select }: (typeof rules)[number]) => labels ?? select
+  if (rules.length === 0 || !rules.every(isOfGroups)) return undefined
+  const selectors = rules.flatMap(({ select }) => (select ? [select] : []))
+  const labelled = selectors.length > 0 ? await listRules(context, { kind: GATEWAY_KIND }) : []
+  const selected = labelled.filter(({ rule: { labels } }) =>
+    selectors.some(select => selects(select, labels as Labels)),
+  )
+  const named = changes.filter(({ kind }) => kind === GATEWAY_KIND)
+  return new Set([...named, ...selected].map(({ id }) => id))
 }
 
 /** Whether a rule that needs a reload, such as a site, is limited to a group. */
@@ -308,18 +346,17 @@ function storedRules(rules: readonly ListedRule[]): Pick<StoredRules, 'stored' |
   }
 }
 
-/** Fails unless the gateways run the stored rules. Warns if the agent's nginx cannot apply them. */
+/** Fails unless the gateways run the stored rules. Warns if the agent's nginx cannot apply them. @returns `Arrival.hasEdges` */
 async function confirm(
   context: Context,
   hasWritten: boolean,
-  isImport: boolean,
+  mode: Mode | undefined,
   versions: readonly RuleVersion[],
-): Promise<void> {
+): Promise<boolean> {
   const warns = hasWritten && !context.json
   // The rules are stored, so the command has succeeded whatever these requests do.
-  const mode = hasWritten ? 'written' : undefined
   const [arrival, list] = await Promise.all([
-    awaitReloads(context, isImport ? 'import' : mode, versions).catch(unknownArrival),
+    awaitReloads(context, mode, versions).catch(unknownArrival),
     warns ? rulePage(context, { limit: '0' }).catch(() => null) : null,
   ])
   const { own, lacking, warnings } = arrival
@@ -329,4 +366,5 @@ async function confirm(
     lack === '' ? warnings : [`stored, but this agent's nginx lacks rules: ${lack}`, ...warnings]
   if (!context.json) for (const line of lines) context.stderr.write(`warning: ${line}\n`)
   if (lacking.length > 0) throw notInForce(lacking)
+  return arrival.hasEdges === true
 }

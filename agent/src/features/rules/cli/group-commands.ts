@@ -1,12 +1,13 @@
 /** `raft-nginx gateway` and `raft-nginx group`: see platform/rules/groups.ts. */
 
-import { did } from '../../../cli/changes.ts'
+import { did, firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
-import { failure, usageError } from '../../../cli/command-error.ts'
+import { CommandError, failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, parseList, printResult } from '../../../cli/context.ts'
 import { parseLabels } from '../../../config/labels.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { meantBy } from '../../../lib/nearest.ts'
+import { namesText } from '../../../platform/edges/in-force.ts'
 import type { CommonFields } from '../../../platform/rules/api-types.ts'
 import {
   GATEWAY_KIND,
@@ -28,11 +29,15 @@ interface LabelOptions {
 
 interface Fleet {
   readonly members: readonly string[]
+  readonly edges: ReadonlySet<string>
   /** by node; also of nodes that are no members */
   readonly labels: ReadonlyMap<string, Labels>
   /** by group */
   readonly selectors: ReadonlyMap<string, Labels>
 }
+
+/** In one line. `--json` has all. */
+const NAMES_MAX = 20
 
 export function addGroupCommands(program: Command): void {
   const gateway = program.command('gateway').description('label gateways, and list their groups')
@@ -40,7 +45,7 @@ export function addGroupCommands(program: Command): void {
     .command('label')
     .alias('set')
     .description('add or change labels of a gateway; its other labels stay')
-    .argument('<node>', 'as in "members"')
+    .argument('<node>', 'as in "members" or "edges"')
     .argument('[label...]', 'NAME=VALUE')
     .option('--remove <names>', 'labels to take away, separated by commas', parseList)
     .option('--force', 'label a node that is no member yet')
@@ -82,30 +87,44 @@ function labelsIn(words: readonly string[]): Labels {
 }
 
 async function readFleet(context: Context): Promise<Fleet> {
-  const [{ members }, gateways, groups] = await Promise.all([
+  const [{ members }, edges, gateways, groups] = await Promise.all([
     context.client.get<{ members: { id: string }[] }>('/v1/cluster/members'),
+    readEdges(context),
     listRules(context, { kind: GATEWAY_KIND }),
     listRules(context, { kind: GROUP_KIND }),
   ])
   return {
     members: members.map(({ id }) => id),
+    edges: new Set(edges),
     labels: new Map(gateways.map(({ id, rule: { labels } }) => [id, labels as Labels])),
     selectors: new Map(groups.map(({ id, rule: { select } }) => [id, select as Labels])),
   }
+}
+
+/** An agent before version 1.2 has none, and a token with scopes may not list them. */
+async function readEdges({ client }: Context): Promise<string[]> {
+  const { edges } = await client.get<{ edges: { name: string }[] }>('/v1/edges').catch(error => {
+    if (error instanceof CommandError && [403, 404].includes(error.status ?? 0))
+      return { edges: [] }
+    throw error
+  })
+  return edges.map(({ name }) => name)
 }
 
 function groupsWith({ selectors }: Fleet, labels: Labels = {}): string[] {
   return [...selectors].flatMap(([name, select]) => (selects(select, labels) ? name : []))
 }
 
-function gatewaysWith({ members, labels }: Fleet, select: Labels | undefined): string[] {
-  return members.filter(id => select && selects(select, labels.get(id) ?? {}))
+function gatewaysWith({ members, edges, labels }: Fleet, select: Labels | undefined): string[] {
+  return [...members, ...edges].filter(id => select && selects(select, labels.get(id) ?? {}))
 }
 
 /** Such as `a, b (no longer c)`. */
 function movesText(before: readonly string[], after: readonly string[]): string {
-  const lost = before.filter(name => !after.includes(name))
-  return `${after.join(', ') || 'none'}${lost.length > 0 ? ` (no longer ${lost.join(', ')})` : ''}`
+  const kept = new Set(after)
+  const lost = before.filter(name => !kept.has(name))
+  const [now, gone] = [after, lost].map(names => namesText(names, 0, NAMES_MAX))
+  return `${now || 'none'}${gone ? ` (no longer ${gone})` : ''}`
 }
 
 async function label(
@@ -123,10 +142,11 @@ async function label(
       `--remove ${odd}: give only the name, of a label that this command does not set`,
     )
   const fleet = await readFleet(context)
-  if (!force && words.length > 0 && !fleet.members.includes(id)) {
-    const meant = meantBy(id, fleet.members)
+  const known = [...fleet.members, ...fleet.edges]
+  if (!force && words.length > 0 && !known.includes(id)) {
+    const meant = meantBy(id, known)
     throw failure(
-      `there is no member ${id}${meant ? `; did you mean ${meant}?` : '.'} Add --force if it joins later`,
+      `there is no member ${fleet.edges.size > 0 ? 'or edge ' : ''}${id}${meant ? `; did you mean ${meant}?` : '.'} Add --force if it joins later`,
     )
   }
   const wording = ({ before, after }: Planned): string => {
@@ -161,17 +181,20 @@ async function setGroup(context: Context, id: string, words: string[]): Promise<
 
 async function listGateways(context: Context): Promise<void> {
   const fleet = await readFleet(context)
-  const gateways = [...new Set([...fleet.members, ...fleet.labels.keys()])].map(node => {
-    const labels = fleet.labels.get(node) ?? {}
-    return {
-      node,
-      isMember: fleet.members.includes(node),
-      labels,
-      groups: groupsWith(fleet, labels),
-    }
-  })
-  const rows = gateways.map(({ node, isMember, labels, groups }) => [
-    isMember ? node : `${node} (no member)`,
+  const gateways = [...new Set([...fleet.members, ...fleet.edges, ...fleet.labels.keys()])].map(
+    node => {
+      const labels = fleet.labels.get(node) ?? {}
+      return {
+        node,
+        isMember: fleet.members.includes(node),
+        ...(fleet.edges.has(node) && { isEdge: true }),
+        labels,
+        groups: groupsWith(fleet, labels),
+      }
+    },
+  )
+  const rows = gateways.map(({ node, isMember, isEdge, labels, groups }) => [
+    isMember ? node : `${node} (${isEdge ? 'edge' : 'no member'})`,
     labelText(labels) || '-',
     groups.join(' ') || '-',
   ])
@@ -188,7 +211,7 @@ async function listGroups(context: Context): Promise<void> {
   const rows = groups.map(({ name, select, gateways }) => [
     name,
     labelText(select),
-    gateways.join(' ') || 'none',
+    firstLines(gateways, NAMES_MAX).join(' ') || 'none',
   ])
   const table = formatTable([['GROUP', 'LABELS', 'GATEWAYS'], ...rows])
   const none = 'no groups; create one with "raft-nginx group set NAME LABEL=VALUE"'

@@ -3,7 +3,11 @@ import { firstLines } from '../../../cli/changes.ts'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { RuleChange } from '../../../platform/rules/api-types.ts'
-import { type FleetRules, GATEWAYS_PATH } from '../../../platform/rules/gateway-report.ts'
+import {
+  type FleetRules,
+  GATEWAYS_PATH,
+  WITH_EDGES_PATH,
+} from '../../../platform/rules/gateway-report.ts'
 import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
 import type { Planned } from './change-text.ts'
 
@@ -25,7 +29,7 @@ export function refuseWidening(changes: readonly RuleChange[], planned: readonly
 
 /** About gateways that lose a rule, and about groups without a gateway. */
 export async function groupWarnings(
-  { client }: Context,
+  context: Context,
   planned: readonly Planned[],
 ): Promise<string[]> {
   const groups = new Set(planned.flatMap(({ after }) => after?.group ?? []))
@@ -35,15 +39,24 @@ export async function groupWarnings(
       ? `the ${kind} ${id} was for ${before.group ? `the group ${before.group}` : 'all gateways'}; those outside ${after.group} lose it`
       : [],
   )
-  const fleet = await client
+  const fleet = await context.client
     .with({ timeoutMs: MEMBERS_MS })
     .get<FleetRules>(GATEWAYS_PATH)
     .catch(() => null)
-  const empty = [...groups].filter(group =>
+  const withoutMember = [...groups].filter(group =>
     fleet?.gateways.every(member => !member.groups?.includes(group)),
   )
+  const empty =
+    fleet?.hasEdges && withoutMember.length > 0
+      ? await withoutEdges(context, withoutMember).catch(() => [])
+      : withoutMember
   return [
     ...firstLines(moved),
     ...empty.map(group => `no gateway is in the group ${group}; see "raft-nginx group list"`),
   ]
+}
+
+async function withoutEdges({ client }: Context, groups: readonly string[]): Promise<string[]> {
+  const { edges = [] } = await client.get<FleetRules>(WITH_EDGES_PATH)
+  return groups.filter(group => edges.every(each => !each.groups?.includes(group)))
 }

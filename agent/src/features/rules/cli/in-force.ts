@@ -19,7 +19,7 @@ import { membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
 
 const POLL_MS = 50
 /** A compiler may be restarting, and a problem may be that of an earlier attempt. */
-const PROBLEM_MS = 3_000
+export const PROBLEM_MS = 3_000
 /** A member that hangs delays each command by this time. */
 const QUICK_MS = 400
 const IMPORT_MS = 120_000
@@ -29,7 +29,7 @@ const FULL_REMEDY = 'remove rules, or render with a larger --edge-reads'
 const NO_NGINX = 'it has none, since server.socket is not set'
 const NO_SITES = 'no site includes rules.conf or pool.conf, and rules.reload is manual'
 
-type Mode = 'own' | 'import' | 'written'
+export type Mode = 'own' | 'import' | 'written'
 
 export interface Arrival {
   /** of the agent that was asked; null if it is older than version 1.2 */
@@ -38,6 +38,8 @@ export interface Arrival {
   readonly lacking: readonly string[]
   /** about other members, which do not fail the command */
   readonly warnings: readonly string[]
+  /** The cluster has edges, so nothing was waited for: `confirmEverywhere` does that. */
+  readonly hasEdges?: true
 }
 
 /**
@@ -52,9 +54,10 @@ export async function awaitReloads(
   versions: readonly RuleVersion[] = [],
 ): Promise<Arrival> {
   const startedAt = performance.now()
-  const timeoutMs = Math.max(context.client.timeoutMs, mode === 'import' ? IMPORT_MS : 0)
+  const timeoutMs = waitMsOf(context, mode)
   const first = await readGateways(context, mode, mode === 'import' ? undefined : QUICK_MS)
   if (first === null) return { own: null, lacking: [], warnings: [] }
+  if (first.hasEdges && mode !== 'own') return leftToTally(first, mode, versions)
   for (let fleet = first; ; ) {
     const waitedMs = performance.now() - startedAt
     const members = membersFor(fleet.gateways, versions).filter(
@@ -78,6 +81,20 @@ export async function awaitReloads(
     // The rules are stored, so a request that fails now must not make the command say otherwise.
     fleet = (await readGateways(context, mode).catch(() => null)) ?? fleet
   }
+}
+
+function leftToTally(
+  fleet: FleetRules,
+  mode: Mode | undefined,
+  versions: readonly RuleVersion[],
+): Arrival {
+  const own = membersFor(fleet.gateways, versions).find(({ node }) => node === fleet.node)
+  const warnings = mode === undefined ? rolloutWarnings(fleet) : []
+  return { own: own?.rules ?? null, lacking: [], warnings, hasEdges: true }
+}
+
+export function waitMsOf({ client }: Pick<Context, 'client'>, mode: Mode | undefined): number {
+  return Math.max(client.timeoutMs, mode === 'import' ? IMPORT_MS : 0)
 }
 
 /** For an agent that has stopped answering right after the write. */
@@ -114,20 +131,20 @@ async function readGateways(
 }
 
 /** With memory, `inForce` is null while nginx is not running. */
-function isLate(rules: GatewayReport, index: number, mode?: Mode): boolean {
+export function isLate(rules: GatewayReport, index: number, mode?: Mode): boolean {
   if (mode === 'written' && rules.fitted !== undefined && rules.fitted >= index) return false
   const isServing = !rules.hasMemory || rules.inForce !== null || rules.fitted !== undefined
   return rules.isExpected && isServing && !hasInForce(rules, index)
 }
 
-function isWorthWaiting(rules: GatewayReport, waitedMs: number): boolean {
+export function isWorthWaiting(rules: GatewayReport, waitedMs: number): boolean {
   if (rules.fitted !== undefined && waitedMs < PROBLEM_MS) return true
   if (rules.hasMemory) return rules.fitted === undefined
   if (rules.reload === 'manual') return false
   return waitedMs < PROBLEM_MS || (rules.problem === '' && rules.compiler === 'running')
 }
 
-function causeOf(rules: GatewayReport, waitedMs: number): string {
+export function causeOf(rules: GatewayReport, waitedMs: number): string {
   if (rules.fitted !== undefined) return `${NOT_IN_MEMORY}, which is full: ${FULL_REMEDY}`
   if (rules.hasMemory)
     return `${NOT_IN_MEMORY} after ${Math.round(waitedMs / 1000)} s; see "raft-nginx status"`

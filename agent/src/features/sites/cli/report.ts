@@ -4,8 +4,9 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { firstLines } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable } from '../../../cli/context.ts'
+import { countText, inForceLines } from '../../../platform/edges/in-force.ts'
 import { KEEPS_EARLIER } from '../../../platform/rules/compiled.ts'
-import { type FleetRules, GATEWAYS_PATH } from '../../../platform/rules/gateway-report.ts'
+import { type FleetRules, WITH_EDGES_PATH } from '../../../platform/rules/gateway-report.ts'
 import { membersFor } from '../../../platform/rules/groups.ts'
 import {
   type LackingGateway,
@@ -14,6 +15,7 @@ import {
   type SiteList,
   type SiteStatus,
 } from '../../../platform/sites/api-types.ts'
+import { gatewayCount, lackingNames, lacksOf } from '../../../platform/sites/gateway-count.ts'
 import { awaitAllServed } from '../../certificates/commands.ts'
 import {
   gatewaysOf,
@@ -54,7 +56,7 @@ export async function awaitSites(
     hasOrdered ||= sites.some(({ certificate }) =>
       ['waiting', 'ordering'].includes(certificate.state),
     )
-    if (!hasTold && late.certificate.source === 'acme' && late.gateways.lacking.length === 0) {
+    if (!hasTold && late.certificate.source === 'acme' && !late.gateways.lacking.some(holdsOrder)) {
       context.stderr.write(
         `waiting for the certificate of ${late.name}: ${late.certificate.summary}\n`,
       )
@@ -72,8 +74,20 @@ function patienceOf({ certificate, gateways: { serving, lacking } }: SiteStatus)
   // The order waits for gateways that lack the site.
   const isOrdered =
     certificate.state === 'ordering' ||
-    (certificate.state === 'waiting' && serving > 0 && lacking.length === 0)
+    (certificate.state === 'waiting' && serving > 0 && !lacking.some(holdsOrder))
   return isOrdered ? Infinity : patienceFor(lacking, GATEWAYS_MS)
+}
+
+function holdsOrder({ isEdge, state }: LackingGateway): boolean {
+  return !isEdge || state === 'waiting'
+}
+
+/** Nothing if all have the site. */
+function gatewayLines(gateways: SiteStatus['gateways']): string[] {
+  const { lacking, hasEdges } = gateways
+  return hasEdges && lacking.length > 0
+    ? inForceLines(gatewayCount(gateways), lacksOf(lacking))
+    : lackLines(lacking)
 }
 
 /** @throws CommandError unless all gateways serve these sites as they are stored, with their certificates */
@@ -82,7 +96,7 @@ export function requireInForce(sites: readonly SiteStatus[]): void {
     const { serving, lacking } = gateways
     const isReady = state === 'off' || certificate.state === 'valid' || certificate.state === 'off'
     return [
-      ...(serving + lacking.length === 0 ? [whyNoGateway(gateways)] : lackLines(lacking)),
+      ...(serving + lacking.length === 0 ? [whyNoGateway(gateways)] : gatewayLines(gateways)),
       ...(isReady ? [] : [`certificate: ${certificate.summary}`]),
     ].map(line => (sites.length > 1 ? `${name}: ${line}` : line))
   })
@@ -95,34 +109,44 @@ export function requireInForce(sites: readonly SiteStatus[]): void {
  */
 export async function awaitLacking(
   context: Context,
-  changed: Pick<SiteChanged, 'name' | 'site' | 'before' | 'lacking'>,
-): Promise<void> {
+  changed: Pick<SiteChanged, 'name' | 'site' | 'before' | 'lacking' | 'hasEdges'>,
+): Promise<SiteStatus['gateways']> {
   const startedAt = performance.now() - OBSTACLE_MS
-  let { lacking } = changed
+  const versions = [changed.before, changed.site?.spec]
+  let gateways: SiteStatus['gateways'] = { serving: 0, lacking: changed.lacking }
   let index: number | undefined
-  while (performance.now() - startedAt < patienceFor(lacking, GATEWAYS_MS)) {
+  // The response to the write does not say how many gateways have the change.
+  let lacksCount = changed.hasEdges && (changed.site === null || changed.lacking.length > 0)
+  while (lacksCount || performance.now() - startedAt < patienceFor(gateways.lacking, GATEWAYS_MS)) {
+    lacksCount = false
     await pause(POLL_MS)
-    const fleet = await context.client.get<FleetRules>(GATEWAYS_PATH).catch(() => null)
+    const fleet = await context.client.get<FleetRules>(WITH_EDGES_PATH).catch(() => null)
     if (fleet === null) continue
     index ??= fleet.index
     const goal = { reloaded: changed.site === null ? index : 0, inForce: index }
-    lacking = gatewaysOf(
-      changed.name,
-      goal,
-      membersFor(fleet.gateways, [changed.before, changed.site?.spec]),
-    ).lacking
+    const { hasEdges, edges = [] } = fleet
+    gateways = {
+      ...gatewaysOf(
+        changed.name,
+        goal,
+        membersFor(fleet.gateways, versions),
+        membersFor(edges, versions),
+      ),
+      ...(hasEdges && { hasEdges }),
+    }
   }
-  if (lacking.length > 0) throw notInForce(lackLines(lacking))
+  if (gateways.lacking.length > 0) throw notInForce(gatewayLines(gateways))
+  return gateways
 }
 
 /** For a site that was removed as a rule, so that no gateway has been asked yet. @throws CommandError */
-export function awaitRemoval(
+export async function awaitRemoval(
   context: Context,
   name: string,
   before: SiteChanged['before'],
 ): Promise<void> {
   const lacking = [{ node: 'the gateways', state: 'waiting', detail: ON_ITS_WAY }] as const
-  return awaitLacking(context, { name, site: null, before, lacking })
+  await awaitLacking(context, { name, site: null, before, lacking })
 }
 
 function notInForce(lines: readonly string[]): CommandError {
@@ -133,13 +157,14 @@ function notInForce(lines: readonly string[]): CommandError {
 /** A line for each part: servers, certificate, gateways. */
 export function partLines(site: SiteStatus, isPreview = false): string[] {
   const { pools, certificate, gateways } = site
-  const total = gateways.serving + gateways.lacking.length
   const verb = site.state === 'off' ? 'have switched it off' : 'serve it'
   const closed = site.state === 'maintenance' ? ', closed for maintenance' : ''
   const others = [...new Set(gateways.lacking.map(lackWords))].map(words => {
-    const some = gateways.lacking.filter(each => lackWords(each) === words)
-    return `; ${words} ${some.map(({ node }) => node).join(', ')}`
+    return `; ${words} ${lackingNames(gateways.lacking.filter(each => lackWords(each) === words))}`
   })
+  const share = gateways.hasEdges
+    ? `in force on ${shareText(gateways)}`
+    : `${shareText(gateways)} ${verb}`
   const rows = [
     ...pools.map(pool => [
       'servers',
@@ -147,20 +172,15 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
     ]),
     ...(pools.length === 0 ? [['servers', 'none needed']] : []),
     ['certificate', certificate.summary],
-    ...(isPreview
-      ? []
-      : [
-          [
-            'gateways',
-            `${gateways.serving} of ${total}${inGroup(gateways)} ${verb}${closed}${others.join('')}`,
-          ],
-        ]),
+    ...(isPreview ? [] : [['gateways', `${share}${closed}${others.join('')}`]]),
   ]
   return formatTable(rows).split('\n')
 }
 
-function inGroup({ group }: SiteStatus['gateways']): string {
-  return group === undefined ? '' : ` in ${group}`
+/** Such as `2 of 3 in europe`. */
+function shareText(gateways: SiteStatus['gateways']): string {
+  const { serving, group } = gateways
+  return `${countText(serving)} of ${countText(gatewayCount(gateways))}${group === undefined ? '' : ` in ${group}`}`
 }
 
 function lackWords({ state, detail }: LackingGateway): string {
@@ -204,7 +224,7 @@ export function siteTable(sites: readonly SiteStatus[]): string {
       source === 'off'
         ? '-'
         : `${source}, ${certificate.state === 'valid' ? `${daysLeft} days` : certificate.state}`,
-      `${gateways.serving} of ${gateways.serving + gateways.lacking.length}${inGroup(gateways)}`,
+      shareText(gateways),
       summary,
     ]
   })

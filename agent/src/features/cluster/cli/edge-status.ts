@@ -1,0 +1,76 @@
+/** What `status` reads and says in a cluster with edges. */
+import type { Client } from '../../../cli/client.ts'
+import type { Config } from '../../../config/config.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import type { Serving, ServingProblem } from '../../../platform/traffic/problems.ts'
+import {
+  EDGES_PATH,
+  type EdgeDetail,
+  type EdgeFleet,
+  edgeProblemsIn,
+} from '../../fleet/commands.ts'
+import { fetchAsNode, type Status } from './member-statuses.ts'
+
+/** Longer than the agent waits for the tree. */
+const EDGES_MS = 5_000
+
+/** Null in a cluster without edges. A failure leaves the rest of `status` as it is. */
+export async function fetchEdges(
+  client: Client,
+  local: Config | null,
+  { tree }: Status,
+): Promise<EdgeFleet | null> {
+  if (!tree?.edges) return null
+  return read<EdgeFleet>(client, local, EDGES_PATH).catch((error: unknown) => ({
+    ...{ total: tree.edges, failure: `they cannot be asked: ${messageOf(error)}` },
+    ...{ off: 0, troubled: 0, versions: [], groups: [], outliers: [], serving: [] },
+  }))
+}
+
+export function fetchEdge(client: Client, local: Config | null, name: string): Promise<EdgeDetail> {
+  return read(client, local, `${EDGES_PATH}/${encodeURIComponent(name)}`)
+}
+
+async function read<Reply>(client: Client, local: Config | null, path: string): Promise<Reply> {
+  const timeoutMs = Math.max(client.timeoutMs, EDGES_MS)
+  return (
+    (local && (await fetchAsNode<Reply>(local, path, EDGES_MS))) ??
+    client.with({ timeoutMs }).get<Reply>(path)
+  )
+}
+
+/** The first lines of `status` on an edge; none on a member. */
+export function ownEdgeLines({ me, tree, appliedIndex, stalenessMs }: Status): string[] {
+  if (tree?.parent === undefined) return []
+  const { parent, problem } = tree
+  const age =
+    stalenessMs === null ? 'of unknown age' : `at most ${(stalenessMs / 1000).toFixed(1)} s old`
+  const place = parent === null ? 'cut off from the core' : `fed by ${parent}`
+  const title = `${me.id} is an edge, ${place}; it serves index ${appliedIndex}, ${age}`
+  if (!problem) return [title]
+  return [title, `problem: since ${new Date(problem.since).toISOString()}: ${problem.message}`]
+}
+
+/** The problems of sites on edges, in the form in which members report theirs. */
+export function asMembers(edges: EdgeFleet | null): { id: string; status: { serving: Serving } }[] {
+  return (edges?.serving ?? []).map(({ node, ...problem }) => ({
+    id: node,
+    status: { serving: { nginx: 'unknown', problems: [problem as ServingProblem] } },
+  }))
+}
+
+/** For `problems` of `--json`. The text shows them elsewhere. */
+export function problemsOfEdges(
+  { me, tree }: Status,
+  edges: EdgeFleet | null,
+): Record<'name' | 'risk' | 'remedy', string>[] {
+  const remedy = 'See "raft-nginx status NAME" for one of them'
+  const all = (edges ? edgeProblemsIn(edges) : []).map(({ alert, detail }) => ({
+    name: alert,
+    risk: `edges ${detail}`,
+    remedy,
+  }))
+  if (!tree?.problem) return all
+  const risk = `${me.id} does not follow the log`
+  return [{ name: 'RaftNginxEdgeNotFollowing', risk, remedy: tree.problem.message }, ...all]
+}

@@ -1,0 +1,68 @@
+/** The part of `status` about edges. */
+import { firstLines } from '../../../cli/changes.ts'
+import { formatTable } from '../../../cli/context.ts'
+import { countText, namesText } from '../../../platform/edges/in-force.ts'
+import { labelText } from '../../../platform/rules/groups.ts'
+import { harmless } from '../../traffic/commands.ts'
+import type { EdgeDetail, EdgeFleet } from '../edge-types.ts'
+import { edgesSummary, TROUBLES } from '../edge-words.ts'
+
+const GROUPS_MAX = 30
+const CHILDREN_MAX = 40
+
+export function edgeLines(fleet: EdgeFleet): string[] {
+  const { groups, outliers } = fleet
+  const rows = groups
+    .toSorted((a, b) => (groups.length > GROUPS_MAX ? b.off + b.troubled - a.off - a.troubled : 0))
+    .map(({ name, members, edges, off, troubled }) => [
+      name ?? '(none)',
+      ...[members.length, edges.length, off, troubled].map(countText),
+    ])
+  const table = formatTable([['group', 'members', 'edges', 'off', 'in-trouble'], ...rows])
+  const [{ nodes: [example] = [] } = {}] = outliers
+  return [
+    harmless(edgesSummary(fleet)),
+    ...(groups.some(({ name }) => name) ? firstLines(table.split('\n'), GROUPS_MAX + 1) : []),
+    ...outliers.flatMap(({ trouble, detail, nodes }) => [
+      `${TROUBLES[trouble]}: ${namesText(nodes)}`,
+      `  ${harmless(detail)}`,
+    ]),
+    ...(example ? [`"raft-nginx status ${example}" shows one edge, and --json all names`] : []),
+  ]
+}
+
+export function detailLines(edge: EdgeDetail): string[] {
+  const { name, labels, groups, address, path, roundTripMs, children, status, findings } = edge
+  const place = `${[...path, name].join(' > ')}; ${Math.round(roundTripMs ?? 0)} ms to its parent`
+  const feeds = children.length > 0 ? namesText(children, 0, CHILDREN_MAX) : 'nobody'
+  const rows = [
+    ['edge', name],
+    ['state', findings.map(({ trouble }) => TROUBLES[trouble]).join(', ') || 'well'],
+    ['labels', labelText(labels) || '-'],
+    ['groups', groups.join(' ') || '-'],
+    ['place', path.length > 0 ? place : 'not in the tree'],
+    ['feeds', address === null ? 'nobody; it opens no port' : `${feeds}; at ${address}`],
+    ['joined', new Date(edge.joinedAt).toISOString()],
+    ...(status ? stateRows(status) : [['last seen', seenText(edge.seenAt)]]),
+  ]
+  const ofSites = edge.conditions.filter(({ site, pool }) => site ?? pool)
+  const problems = [...findings, ...ofSites].map(({ detail }) => `problem: ${harmless(detail)}`)
+  return [formatTable(rows.map(row => row.map(harmless))), ...firstLines(problems)]
+}
+
+function seenText(seenAt: number | null): string {
+  return seenAt === null ? 'not known to this agent' : new Date(seenAt).toISOString()
+}
+
+function stateRows(status: NonNullable<EdgeDetail['status']>): string[][] {
+  const { version, appliedIndex, stalenessMs, nginx, rules, structure } = status
+  const age = stalenessMs === null ? 'of unknown age' : `at most ${Math.ceil(stalenessMs)} ms old`
+  const indexes = rules && `newest ${rules.latest ?? '-'}, in force ${rules.inForce ?? '-'}`
+  return [
+    ['version', version],
+    ['data', `index ${appliedIndex}, ${age}`],
+    ['nginx', nginx],
+    ...(rules ? [['rules', `${rules.state}; ${indexes}; compiler ${rules.compiler}`]] : []),
+    ...(structure ? [['config-sync', structure.state]] : []),
+  ]
+}

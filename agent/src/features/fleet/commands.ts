@@ -1,0 +1,5 @@
+// For `status`.
+export { detailLines, edgeLines } from './cli/edges-text.ts'
+export type { EdgeDetail, EdgeFleet, TreeStatus } from './edge-types.ts'
+export { EDGES_PATH } from './edge-words.ts'
+export { edgeProblemsIn } from './outliers.ts'

@@ -1,0 +1,32 @@
+/** How `status` and the page put the edges into words. It imports no schema, which the page would have to load. */
+import { countText } from '../../platform/edges/in-force.ts'
+import type { EdgeFleet } from './edge-types.ts'
+
+export const EDGES_PATH = '/v1/fleet/edges'
+
+/** What can be wrong with an edge, the worst first. */
+export const TROUBLES = {
+  off: 'off',
+  'cannot-follow': 'cannot follow',
+  nginx: 'nginx in trouble',
+  rules: 'rules in trouble',
+  behind: 'behind',
+  host: 'host in trouble',
+  'old-version': 'old version',
+} as const
+
+export type Trouble = keyof typeof TROUBLES
+export const TROUBLE_NAMES = Object.keys(TROUBLES) as [Trouble, ...Trouble[]]
+
+/** Such as `1,000 edges: 996 well, 2 off, 2 in trouble; version 1.2.0`. */
+export function edgesSummary({ total, failure, off, troubled, versions }: EdgeFleet): string {
+  const head = `${countText(total)} ${total === 1 ? 'edge' : 'edges'}`
+  if (failure !== '') return `${head}: ${failure}`
+  const counts = Object.entries({ well: total - off - troubled, off, 'in trouble': troubled })
+    .filter(([word, edges]) => edges > 0 || word === 'well')
+    .map(([word, edges]) => `${countText(edges)} ${word}`)
+  const used = versions.map(({ version, edges }) =>
+    versions.length === 1 ? version : `${version} (${countText(edges)})`,
+  )
+  return `${head}: ${counts.join(', ')}${used.length > 0 ? `; version ${used.join(', ')}` : ''}`
+}

@@ -1,0 +1,161 @@
+/** What makes an edge an outlier, and the summary of all edges. Pure. */
+import type { Folded } from '../../platform/edges/fold.ts'
+import { countText, EDGE_IS_OFF, namesText } from '../../platform/edges/in-force.ts'
+import type { EdgeFleet, EdgeGroup, Finding } from './edge-types.ts'
+import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
+import type { AlertName, FleetProblem, MemberState } from './fleet-types.ts'
+import type { Condition } from './report.ts'
+
+/** What an edge says about itself. It has no figures, so that the answers of most edges are equal. */
+export interface EdgeState {
+  readonly version: string
+  readonly findings: readonly Finding[]
+}
+
+export interface OwnState {
+  readonly status: MemberState
+  readonly conditions: readonly Condition[]
+}
+
+export const DETAIL_CHARS_MAX = 400
+/** An idle edge's data are up to about a second old. */
+const BEHIND_MS = 10_000
+/** Further causes of one trouble, and further versions, are listed as one. */
+const KINDS_MAX = 5
+
+const TROUBLE_OF: Partial<Record<AlertName, Trouble>> = {
+  RaftNginxEdgeNotFollowing: 'cannot-follow',
+  RaftNginxQuarantined: 'cannot-follow',
+  RaftNginxNginxDown: 'nginx',
+  RaftNginxConfigSync: 'nginx',
+  RaftNginxRulesNotInForce: 'rules',
+  RaftNginxRulesNotCompiled: 'rules',
+  RaftNginxDiskNearlyFull: 'host',
+  RaftNginxSlowDisk: 'host',
+}
+
+export function edgeStateOf({ status, conditions }: OwnState): EdgeState {
+  const { version, stalenessMs, nginx } = status
+  const found = new Map<Trouble, string>()
+  for (const { alert, detail } of conditions) {
+    const trouble = TROUBLE_OF[alert]
+    if (trouble !== undefined && !found.has(trouble)) found.set(trouble, detail)
+  }
+  if (nginx === 'down' || nginx === 'stuck') {
+    // The condition names the edge, and an nginx that is down has no rules.
+    found.set('nginx', `nginx is ${nginx}`)
+    found.delete('rules')
+  }
+  if (!found.has('cannot-follow') && (stalenessMs ?? Infinity) > BEHIND_MS)
+    found.set('behind', `its data are more than ${BEHIND_MS / 1000} s old`)
+  const findings = [...found].map(([trouble, detail]) => ({
+    trouble,
+    detail: detail.slice(0, DETAIL_CHARS_MAX),
+  }))
+  return { version, findings }
+}
+
+/** @param newest the version of the agent that asks */
+export function findingsOf({ version, findings }: EdgeState, newest: string): Finding[] {
+  const isOld = version.localeCompare(newest, 'en', { numeric: true }) < 0
+  const detail = `it runs ${version}, and the core ${newest}`
+  return [...findings, ...(isOld ? [{ trouble: 'old-version' as const, detail }] : [])]
+}
+
+export interface Census {
+  readonly states: Folded<EdgeState>
+  readonly silent: readonly string[]
+  readonly members: readonly string[]
+  readonly version: string
+  groupsOf(node: string): readonly string[]
+}
+
+export function summaryOf(census: Census): Omit<EdgeFleet, 'failure' | 'serving'> {
+  const { states, silent, version } = census
+  const found = states.flatMap(({ value, names }) =>
+    findingsOf(value, version).map(finding => ({ ...finding, nodes: names })),
+  )
+  const troubled = new Set(found.flatMap(({ nodes }) => nodes))
+  const edges = [...states.flatMap(({ names }) => names), ...silent].sort()
+  const all = [{ trouble: 'off', detail: EDGE_IS_OFF, nodes: silent }, ...found]
+  const outliers = TROUBLE_NAMES.flatMap(trouble => {
+    const causes = all.filter(each => each.trouble === trouble)
+    const joined = commonest(
+      causes.map(({ detail, nodes }) => [detail, nodes]),
+      'other causes',
+    )
+    return joined.map(([detail, nodes]) => ({ trouble, detail, nodes }))
+  })
+  const versions = commonest(
+    states.map(({ value, names }) => [value.version, names]),
+    'others',
+  )
+  return {
+    total: edges.length,
+    off: silent.length,
+    troubled: troubled.size,
+    versions: versions.map(([version, { length }]) => ({ version, edges: length })),
+    groups: groupsOf(census, edges, troubled),
+    outliers,
+  }
+}
+
+/** The edges by key, the most frequent key first. Those of rare keys come last, under `rest`. */
+function commonest(
+  pairs: readonly (readonly [string, readonly string[]])[],
+  rest: string,
+): [string, string[]][] {
+  const byKey = new Map<string, string[]>()
+  for (const [key, names] of pairs) byKey.set(key, [...(byKey.get(key) ?? []), ...names])
+  const sorted = [...byKey].sort(([, a], [, b]) => b.length - a.length)
+  sorted.push([rest, sorted.splice(KINDS_MAX).flatMap(([, names]) => names)])
+  return sorted.filter(([, names]) => names.length > 0).map(([key, names]) => [key, names.sort()])
+}
+
+function groupsOf(
+  census: Census,
+  edges: readonly string[],
+  troubled: ReadonlySet<string>,
+): EdgeGroup[] {
+  const groups = new Map<string | null, Record<'members' | 'edges', string[]>>()
+  const add = (side: 'members' | 'edges', node: string): void => {
+    const own = census.groupsOf(node)
+    for (const name of own.length > 0 ? own : [null]) {
+      const group = groups.get(name) ?? { members: [], edges: [] }
+      groups.set(name, group)
+      group[side].push(node)
+    }
+  }
+  for (const node of census.members) add('members', node)
+  for (const node of edges) add('edges', node)
+  const off = new Set(census.silent)
+  return [...groups]
+    .sort(([a], [b]) => (a === null || (b !== null && a > b) ? 1 : -1))
+    .map(([name, group]) => ({
+      ...{ name, ...group },
+      off: group.edges.filter(node => off.has(node)).length,
+      troubled: group.edges.filter(node => troubled.has(node)).length,
+    }))
+}
+
+/** The edges that have this trouble. */
+export function edgesWith({ outliers }: EdgeFleet, trouble: Trouble): string[] {
+  return outliers.flatMap(each => (each.trouble === trouble ? each.nodes : []))
+}
+
+/** One for each trouble that an edge has. An old version is no problem: it is usual during an upgrade. */
+export function edgeProblemsIn(
+  fleet: EdgeFleet,
+): (Pick<FleetProblem, 'alert' | 'detail'> & Pick<Finding, 'trouble'>)[] {
+  return TROUBLE_NAMES.flatMap(trouble => {
+    const nodes = edgesWith(fleet, trouble)
+    if (nodes.length === 0 || trouble === 'old-version') return []
+    const share = `${countText(nodes.length)} of ${countText(fleet.total)}`
+    const alert = trouble === 'off' ? 'RaftNginxEdgesOff' : 'RaftNginxEdgesInTrouble'
+    return {
+      trouble,
+      alert,
+      detail: `${TROUBLES[trouble]}: ${share} (${namesText(nodes)})`,
+    } as const
+  })
+}

@@ -1,0 +1,127 @@
+/**
+ * In a cluster with edges, a command that has changed rules ends with "in force on 998 of 1,000". As with members, a gateway that
+ * does not answer is only named, and one that answers and lacks the change fails the command.
+ */
+
+import { setTimeout as pause } from 'node:timers/promises'
+import { CommandError, EXIT } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { inForceLines, type Lack } from '../../../platform/edges/in-force.ts'
+import {
+  type EdgeRules,
+  type FleetRules,
+  type GatewayReport,
+  WITH_EDGES_PATH,
+} from '../../../platform/rules/gateway-report.ts'
+import {
+  allGateways,
+  hasInForce,
+  NOT_RELOADED,
+  obstacleOf,
+  STOPPED,
+} from '../../../platform/rules/gateway-state.ts'
+import { membersFor, type RuleVersion } from '../../../platform/rules/groups.ts'
+import { causeOf, isLate, isWorthWaiting, type Mode, PROBLEM_MS, waitMsOf } from './in-force.ts'
+
+export interface Change {
+  /** of its rules, before and after: only the gateways of their groups count */
+  readonly versions: readonly RuleVersion[]
+  /** Only these gateways count. */
+  readonly nodes?: ReadonlySet<string> | undefined
+  readonly needsReload?: boolean | undefined
+  /** A gateway that does not answer fails the command too. */
+  readonly needsAll?: boolean
+  readonly mode?: Mode | undefined
+}
+
+interface Lag extends Lack {
+  /** It answers, and its nginx runs. */
+  readonly isFailure: boolean
+  readonly isWorthWaiting: boolean
+}
+
+export interface Tally {
+  readonly total: number
+  readonly lags: readonly Lag[]
+}
+
+const POLL_MS = 150
+const RELOAD_MS = 30_000
+const ONLY_STORES = 'it only stores rules, because no site there uses them'
+const LOG_IS_LATE = 'it has not received the change; see "raft-nginx status"'
+
+/**
+ * Says where the change is in force, when no gateway is about to get it.
+ * @param check a last one, before it says that all is well
+ * @throws CommandError if a gateway that answers lacks the change
+ */
+export async function confirmEverywhere(
+  context: Pick<Context, 'client' | 'json' | 'stdout'>,
+  change: Change,
+  check?: () => Promise<void>,
+): Promise<void> {
+  const tally = await awaitTally(context, change).catch(messageOf)
+  if (typeof tally === 'string') {
+    const problem = `stored, but the edges cannot be asked: ${tally}`
+    throw new CommandError(EXIT.unsettled, problem, null)
+  }
+  const lines = inForceLines(tally.total, tally.lags)
+  if (tally.lags.some(({ isFailure }) => isFailure))
+    throw new CommandError(EXIT.unsettled, `stored, but only ${lines.join('\n')}`, null)
+  await check?.()
+  if (!context.json && tally.total > 0) context.stdout.write(`${lines.join('\n')}\n`)
+}
+
+export async function awaitTally(context: Pick<Context, 'client'>, change: Change): Promise<Tally> {
+  const waitMs = Math.max(waitMsOf(context, change.mode), change.needsReload ? RELOAD_MS : 0)
+  const startedAt = performance.now()
+  const read = () => context.client.get<FleetRules>(WITH_EDGES_PATH)
+  let fleet = await read()
+  // Later writes of others do not count.
+  const { index } = fleet
+  for (;;) {
+    const waitedMs = performance.now() - startedAt
+    const tally = tallyOf({ ...fleet, index }, change, waitedMs)
+    if (waitedMs >= waitMs || !tally.lags.some(lag => lag.isWorthWaiting)) return tally
+    await pause(POLL_MS)
+    fleet = await read().catch(() => fleet)
+  }
+}
+
+/** Pure. Those that fail the command come first. */
+export function tallyOf(fleet: FleetRules, change: Change, waitedMs: number): Tally {
+  const concerned = membersFor(allGateways(fleet), change.versions)
+    .map(each => ({ ...each, nodes: each.nodes.filter(node => change.nodes?.has(node) ?? true) }))
+    .filter(({ nodes, rules }) => nodes.length > 0 && rules?.hasNginx !== false)
+  const lags = concerned.flatMap(each => {
+    const lag = lagOf(each, { ...change, index: fleet.index }, waitedMs)
+    return lag === null ? [] : { nodes: each.nodes, ...lag }
+  })
+  return {
+    total: concerned.reduce((sum, { nodes }) => sum + nodes.length, 0),
+    lags: lags.sort((a, b) => Number(b.isFailure) - Number(a.isFailure)),
+  }
+}
+
+function lagOf(
+  { rules, failure }: EdgeRules,
+  { index, mode, needsReload, needsAll = false }: Change & { readonly index: number },
+  waitedMs: number,
+): Omit<Lag, 'nodes'> | null {
+  const excused = (why: string) => ({ why, isFailure: false, isWorthWaiting: false })
+  if (rules === null) return { ...excused(failure), isFailure: needsAll }
+  if (!rules.isExpected) return excused(rules.waiting === STOPPED ? STOPPED : ONLY_STORES)
+  if (isLate(rules, index, mode)) {
+    const why = (rules.latest ?? 0) < index ? LOG_IS_LATE : causeOf(rules, waitedMs)
+    return { why, isFailure: true, isWorthWaiting: isWorthWaiting(rules, waitedMs) }
+  }
+  if (!hasInForce(rules, index) && rules.fitted === undefined) return excused(STOPPED)
+  if (!needsReload || (rules.reloaded ?? 0) >= index) return null
+  const why = obstacleOf(rules) || NOT_RELOADED
+  return { why, isFailure: true, isWorthWaiting: waitedMs < PROBLEM_MS || isCompiling(rules) }
+}
+
+function isCompiling({ compiler, problem }: GatewayReport): boolean {
+  return compiler === 'running' && problem === ''
+}
