@@ -8,6 +8,11 @@ const textOrNull = z.string().nullable()
 
 export const explainRequest = z.strictObject({
   url: z.string().min(1).max(8000).describe('Without a scheme: https.'),
+  gateway: z
+    .string()
+    .max(64)
+    .optional()
+    .describe('An edge, which a voter then asks. Default: the node that responds.'),
   from: z
     .string()
     .max(64)

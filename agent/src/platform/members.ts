@@ -34,17 +34,6 @@ export interface Survey<Value> extends Question<Value> {
   failed(failure: MemberFailed): Value
 }
 
-/** A member, or an edge. */
-export type Asked = AgentAddress & { readonly id: string }
-
-/** The role of an address that `edgeNamed` has made. The role `edge` is that of a read replica. */
-const IN_TREE = 'in-tree'
-
-/** A voter reaches an edge through the tree. The edge gets no token. */
-export function edgeNamed(id: string): Asked {
-  return { id, address: '', role: IN_TREE }
-}
-
 /** The message says why, for an operator. */
 export class MemberFailed extends Error {
   override readonly name = 'MemberFailed'
@@ -79,7 +68,7 @@ export function askAll<Value>(
 /** Like `askAll`, for one member or edge, which may be this node. */
 export async function askOne<Value>(
   { node, send }: Members,
-  member: Asked,
+  member: AgentAddress & { readonly id: string },
   survey: Survey<Value>,
 ): Promise<Value> {
   if (member.id === node.status().id) return survey.own()
@@ -93,8 +82,7 @@ export async function askAgent<Value>(
   question: Question<Value>,
 ): Promise<Value> {
   const { method = 'GET', path, token, timeoutMs } = question
-  if (to.address === '' && to.role !== IN_TREE)
-    throw new MemberFailed('it has not connected to the cluster yet')
+  if (to.address === '') throw new MemberFailed('it has not connected to the cluster yet')
   // A read replica must not learn an admin's token. A voter needs it for a replica's change, and in 1.0.0 also for a read.
   const mayKnow = send === sendToOperatorPort || to.role === 'voter'
   const headers = token && mayKnow ? { 'X-Consul-Token': token } : {}

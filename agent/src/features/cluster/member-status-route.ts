@@ -28,7 +28,7 @@ export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/stat
     409: { description: 'The member does not answer this node.' },
   },
   examples: [{ name: 'no member', target: '/v1/cluster/status?member=nobody', status: 404 }],
-  handle(_service, { api, target, caller }) {
+  handle(_service, { api, target, caller, head }) {
     const member = api.node.status().members.find(({ id }) => id === target.query.get('member'))
     if (member === undefined) return refuse(404, 'NOT_FOUND', '?member= must name a member')
     // The member tells an agent the problems of all sites.
@@ -38,7 +38,9 @@ export const MEMBER_STATUS_ROUTE: RouteOf<unknown> = route('GET /v1/cluster/stat
       const rules = hidden && gatewayReport.safeParse(status.rules).data
       return { ...status, ...hidden, ...(rules && { rules: visibleReport(rules, caller) }) }
     }
-    const question = { path: '/status', timeoutMs: STATUS_MS, parse }
+    // An edge has no rights of its own, and its tunnel is encrypted.
+    const token = api.node.status().edge ? head.token : null
+    const question = { path: '/status', timeoutMs: STATUS_MS, token, parse }
     return askAgent(api.peers.send, member, question).catch(({ message }: MemberFailed) =>
       refuse(409, 'MEMBER_SILENT', `${member.id} does not answer: ${message}`),
     )

@@ -46,6 +46,7 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
         send: peers.send ?? sendToOperatorPort,
         groupsOf,
         edges,
+        sendToEdge: tree.send,
         isEdge: name => roster.get(name) !== null,
       }),
     }

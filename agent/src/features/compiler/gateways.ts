@@ -2,14 +2,9 @@
 import { z } from 'zod'
 import type { MemberStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
-import {
-  type Asked,
-  askOne,
-  edgeNamed,
-  type MemberFailed,
-  type Members,
-  type Survey,
-} from '../../platform/members.ts'
+import type { AgentAddress, SendToAgent } from '../../platform/agent-client.ts'
+import { edgeAddress } from '../../platform/edges/tree.ts'
+import { askOne, type MemberFailed, type Members, type Survey } from '../../platform/members.ts'
 import {
   FINDINGS_PATH,
   type MemberFindings,
@@ -46,6 +41,7 @@ export interface GatewaysOptions extends Members {
   readonly edges: EdgeGateways
   groupsOf?(node: string): string[]
   isEdge?(node: string): boolean
+  readonly sendToEdge?: SendToAgent
 }
 
 export interface Order {
@@ -136,7 +132,7 @@ export class Gateways {
     const { index, timeoutMs, token, signal } = order
     const member = this.#find(node)
     if (member === undefined) return null
-    const result = await askOne<Result>(this.#options, member, {
+    const result = await askOne<Result>(member.way, member.to, {
       method: 'POST',
       path: COMPILE_PATH,
       body: { index, timeoutMs },
@@ -157,7 +153,7 @@ export class Gateways {
     const { index, timeoutMs, token, signal } = order
     const member = this.#find(node)
     if (member === undefined) return null
-    const result = await askOne<Omit<MemberFindings, 'node'>>(this.#options, member, {
+    const result = await askOne<Omit<MemberFindings, 'node'>>(member.way, member.to, {
       path: `${FINDINGS_PATH}?index=${index}`,
       token,
       timeoutMs: timeoutMs + REPORT_MS,
@@ -185,9 +181,11 @@ export class Gateways {
     )
   }
 
-  #find(node: string): Asked | undefined {
-    const member = this.#options.node.status().members.find(({ id }) => id === node)
-    return member ?? (this.#options.isEdge?.(node) ? edgeNamed(node) : undefined)
+  #find(name: string): { way: Members; to: AgentAddress & { id: string } } | undefined {
+    const { node, isEdge, sendToEdge: send } = this.#options
+    const member = node.status().members.find(({ id }) => id === name)
+    if (member !== undefined) return { way: this.#options, to: member }
+    return send && isEdge?.(name) ? { way: { node, send }, to: edgeAddress(name) } : undefined
   }
 
   #named(node: string): Pick<MemberRules, 'node' | 'groups'> {

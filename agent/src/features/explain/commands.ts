@@ -2,8 +2,10 @@ import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
 import { EXPLAIN_PATH, type ExplainStep, type Explanation } from '../../platform/explain.ts'
+import { harmless } from '../traffic/commands.ts'
 
 interface Options {
+  readonly gateway?: string
   readonly from?: string
   readonly method?: string
   readonly header?: string[]
@@ -25,6 +27,7 @@ export function addExplainCommand(program: Command): void {
     .description('say which site, rules, pool and certificate a request would meet')
     .argument('<url>', 'without a scheme: https')
     .option('--from <address>', 'the address that connects (default: one that is on no list)')
+    .option('--gateway <edge>', 'ask this edge, through a voter (default: the agent that is asked)')
     .option('--method <method>', 'such as POST (default: GET)')
     .option(
       '--header <line>',
@@ -73,5 +76,6 @@ function textOf({ method, url, from, gateway, steps, servers, outcome }: Explana
         ? `refused${status ? ` with ${status}` : ''}`
         : 'served'
   const head = `${method} ${url}${from ? ` from ${from}` : ''}, on ${gateway}`
-  return [head, ...(rows.length > 0 ? [formatTable(rows)] : []), `${verdict}: ${text}`].join('\n')
+  const table = rows.length > 0 ? [formatTable(rows.map(row => row.map(harmless)))] : []
+  return [harmless(head), ...table, harmless(`${verdict}: ${text}`)].join('\n')
 }

@@ -1,7 +1,15 @@
 /** Says what a request would meet. `explain.ts` has the overview. */
-import { refuse } from '../../http/reply.ts'
+import { type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, route } from '../../http/route.ts'
-import { EXPLAIN_PATH, explainRequest, explanation } from '../../platform/explain.ts'
+import { Roster } from '../../platform/edges/roster.ts'
+import { edgeAddress } from '../../platform/edges/tree.ts'
+import {
+  EXPLAIN_PATH,
+  type Explanation,
+  explainRequest,
+  explanation,
+} from '../../platform/explain.ts'
+import { askAgent, type MemberFailed } from '../../platform/members.ts'
 import { obstacleOf } from '../../platform/rules/gateway-state.ts'
 import type { Site } from '../../platform/sites/site.ts'
 import type { SiteFollower } from '../certificates/feature.ts'
@@ -14,6 +22,7 @@ import type { World } from './world.ts'
 
 const BARRIER_MS = 1_000
 const COMPILER_MS = 5_000
+const EDGE_MS = BARRIER_MS + COMPILER_MS + 2_000
 
 export interface Needs {
   readonly rules: RuleBook
@@ -38,7 +47,10 @@ export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | nu
           "Say what a request would meet on this node's gateway. Nothing is sent, counted or changed.",
         body: { schema: explainRequest },
         reply: { description: 'Also if the request would be refused.', schema: explanation },
-        responses: { 400: { description: 'The URL, the address or a header is malformed.' } },
+        responses: {
+          400: { description: 'The URL, the address or a header is malformed.' },
+          409: { description: 'There is no such edge, or it does not answer.' },
+        },
         examples: [
           {
             name: 'a login',
@@ -47,7 +59,9 @@ export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | nu
           },
           { name: 'no URL', body: { url: '/login' }, status: 400 },
         ],
-        async handle(service: Service, { api, body }) {
+        async handle(service: Service, { api, body: { gateway, ...body } }) {
+          if (gateway !== undefined && gateway !== service.agent.config.nodeId)
+            return askEdge(service.agent, gateway, body)
           try {
             const visit = visitOf(body)
             await api.node.readBarrier(BARRIER_MS)
@@ -66,6 +80,18 @@ export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | nu
         : null,
     off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
   }
+
+async function askEdge(agent: Agent, name: string, body: object): Promise<Explanation | Refusal> {
+  if (new Roster(agent).get(name) === null)
+    return refuse(409, 'CONFLICT', `there is no edge ${name}; to ask a member, use --endpoint`)
+  const question = { method: 'POST', path: EXPLAIN_PATH, body, parse: explanation.parse } as const
+  return askAgent(agent.tree.send, edgeAddress(name), { ...question, timeoutMs: EDGE_MS }).catch(
+    ({ status, message }: MemberFailed) =>
+      status === 400
+        ? refuse(400, 'BAD_REQUEST', message)
+        : refuse(409, 'MEMBER_SILENT', `${name} does not answer: ${message}`),
+  )
+}
 
 async function worldOf({ agent, rules, gateway, certificates, buckets }: Service): Promise<World> {
   const ownServers = await gateway.ownServers(AbortSignal.timeout(COMPILER_MS))

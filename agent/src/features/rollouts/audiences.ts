@@ -47,8 +47,9 @@ export function firstStage(
   if (first !== undefined && !serving.includes(first)) return []
   const chosen = first === undefined ? [] : [first]
   for (const audience of [...audiences.toSorted((a, b) => a.length - b.length), serving]) {
-    const best = serving.find(node => audience.includes(node))
-    if (best !== undefined && !chosen.some(node => audience.includes(node))) chosen.push(best)
+    const own = new Set(audience)
+    const best = serving.find(node => own.has(node))
+    if (best !== undefined && !chosen.some(node => own.has(node))) chosen.push(best)
   }
   return chosen
 }

@@ -1,4 +1,5 @@
 /** `raft-nginx rollout` */
+
 import { Argument } from 'commander'
 import { reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
@@ -20,6 +21,7 @@ import {
   STAGE_SECONDS,
 } from '../../platform/rollouts/api-types.ts'
 import { defaultText } from '../../platform/rollouts/words.ts'
+import { confirmEverywhere } from '../rules/commands.ts'
 import { awaitGateways, follow, readRollouts, requireGone, unsettled } from './cli/follow.ts'
 import { detailText, type Listed, stateText } from './cli/text.ts'
 
@@ -110,7 +112,9 @@ async function promote(context: Context, wanted: number | undefined, { all }: { 
     ? await awaitGateways(context, rollout, ({ rules }) => rules !== null)
     : []
   reportChange(context, { json: rollout, summary: [`rollout ${id}: ${stateText(rollout)}`] })
-  if (lacking.length > 0)
+  if (lacking === null)
+    await confirmEverywhere(context, { versions: [rollout], needsReload: rollout.needsReload })
+  else if (lacking.length > 0)
     throw unsettled(['stored, but not in force everywhere:', ...lacking].join('\n'))
 }
 

@@ -2,11 +2,13 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { NodeApi } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
+import { finishInTurns } from '../../os/turns.ts'
+import { namesText } from '../../platform/edges/in-force.ts'
 import { restoredIndex } from '../../platform/restored.ts'
 import { isUnderWay, type Progress } from '../../platform/rollouts/api-types.ts'
 import type { Trial, Trials } from '../../platform/rollouts/trials.ts'
 import type { RuleBook } from '../rules/feature.ts'
-import { firstStage } from './audiences.ts'
+import { audiencesOf, firstStage } from './audiences.ts'
 import type { Moves, Person } from './moves.ts'
 import type { ConditionOf, Observer, Watch } from './observer.ts'
 import { conditionOf } from './sample.ts'
@@ -15,11 +17,13 @@ import type { StoredRollout } from './store.ts'
 
 export interface DriverOptions {
   readonly node: Pick<NodeApi<never, unknown>, 'status'>
-  readonly book: Pick<RuleBook, 'staged' | 'groups' | 'current'>
+  readonly book: Pick<RuleBook, 'staged' | 'current'>
   readonly trials: Trials | null
   readonly moves: Moves
   readonly observer: Observer
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
+  /** The members and edges of a group; null: all. */
+  gatewaysIn(group: string | null): string[]
   /** as this member has applied them */
   read(): Promise<{ readonly all: readonly StoredRollout[]; readonly trial: Trial | null }>
 }
@@ -27,6 +31,8 @@ export interface DriverOptions {
 const STEP_MS = 1_000
 /** After so long without a gateway that could take it, a rollout says that it waits. */
 const SEARCH_MS = 10_000
+/** Edges that go silent more often than this may do so because of the change. */
+const REPLACEMENTS_MAX = 2
 
 export class Driver {
   readonly #options: DriverOptions
@@ -71,11 +77,11 @@ export class Driver {
 
   /** @returns whether something has moved */
   async #step(): Promise<boolean> {
-    const { node, book, moves, read } = this.#options
+    const { book, moves, read, gatewaysIn } = this.#options
     await book.current()
     const { all, trial } = await read()
     if (trial?.state === 'running' && !all.some(each => each.trial === trial.id))
-      return moves.adopt(trial, all, node.status().members.length)
+      return moves.adopt(trial, all, gatewaysIn(null).length)
     const steps = all.map(rollout => {
       if (isUnderWay(rollout)) return this.#stepOf(rollout, all, trial)
       this.#watches.delete(rollout.id)
@@ -99,8 +105,10 @@ export class Driver {
     const concerned = this.#concerned(rollout)
     if (!rollout.gateways.some(gateway => concerned.includes(gateway)))
       return moves.withdraw(rollout, 'its gateways have left the group or the cluster', null)
-    const { kind, why } = await (await this.#watchOf(rollout, all)).step(clock.now())
+    const watch = await this.#watchOf(rollout, all)
+    const { kind, why } = await watch.step(clock.now())
     if (kind === 'withdraw') return moves.withdraw(rollout, why, null)
+    if (watch.overdue.length > 0) return this.#replace(rollout, watch.overdue)
     if (kind === 'pass') return this.advance(rollout, why, null)
     return kind === 'hold' && rollout.state === 'running' && moves.hold(rollout, why)
   }
@@ -109,12 +117,37 @@ export class Driver {
   async #begin(rollout: StoredRollout): Promise<boolean> {
     const { moves, observer, clock } = this.#options
     const { serving, unfit, gateways } = await observer.rank(rollout, this.#concerned(rollout))
-    const first = firstStage(serving, rollout.audiences ?? [], rollout.first)
+    const first = await this.#firstStage(rollout, serving)
     const stages = stagesFor(gateways, first.length)
     if (first.length > 0) return moves.widen(rollout, { gateways: first, stages, stage: 1 })
     if (rollout.state === 'waiting' || clock.wallMs() < rollout.startedAt + SEARCH_MS) return false
     const causes = unfit.slice(0, 3).join('; ') || 'its group is empty'
     return moves.hold(rollout, `no gateway can try it (${causes})`)
+  }
+
+  async #firstStage(rollout: StoredRollout, serving: readonly string[]): Promise<string[]> {
+    const { book, gatewaysIn } = this.#options
+    if (serving.length === 0) return []
+    const audiences = await finishInTurns(audiencesOf(book.staged, gatewaysIn(null)))
+    return firstStage(serving, audiences, rollout.first)
+  }
+
+  /** Begins the stage anew, with other gateways in place of these edges. If there are none, the watch withdraws the change later. */
+  async #replace(rollout: StoredRollout, gone: readonly string[]): Promise<boolean> {
+    const { moves, observer } = this.#options
+    const { id, stage, stages, replacements = 0 } = rollout
+    if (replacements >= REPLACEMENTS_MAX) {
+      const why = `edges have gone silent ${replacements + 1} times after they got it, last ${namesText(gone)}`
+      return moves.withdraw(rollout, why, null)
+    }
+    const others = this.#concerned(rollout).filter(node => !rollout.gateways.includes(node))
+    const kept = rollout.gateways.filter(node => !gone.includes(node))
+    const fit = [...kept, ...(await observer.rank(rollout, others)).serving]
+    const gateways =
+      stage === 1 ? await this.#firstStage(rollout, fit) : fit.slice(0, stages[stage - 1])
+    if (gateways.length === 0) return false
+    this.#watches.delete(id)
+    return moves.widen(rollout, { gateways, stages, stage, replacements: replacements + 1 })
   }
 
   async #watchOf(rollout: StoredRollout, all: readonly StoredRollout[]): Promise<Watch> {
@@ -123,26 +156,26 @@ export class Driver {
     if (known?.stage === stage) return known.watch
     const trying = all.filter(isUnderWay).flatMap(({ gateways }) => gateways)
     const others = this.#concerned(rollout).filter(node => !trying.includes(node))
-    const watch = await this.#options.observer.watch(rollout, others, all, this.#judgeOf(rollout))
+    // The record has changed together with the rules of these gateways, and since then at most to say that it waits.
+    const index = Math.min(rollout.index, this.#options.book.staged.current?.index ?? Infinity)
+    const goal = { index, conditionOf: this.#judgeOf(rollout, index) }
+    const watch = await this.#options.observer.watch(rollout, others, all, goal)
     this.#watches.set(id, { stage, watch })
     return watch
   }
 
-  #judgeOf(rollout: StoredRollout): ConditionOf {
+  #judgeOf(rollout: StoredRollout, index: number): ConditionOf {
     const { trials } = this.#options
     if (rollout.of === 'files' && trials) return node => trials.conditionOf(node)
-    // The record has changed together with the rules of these gateways, and since then at most to say that it waits.
-    const index = Math.min(rollout.index, this.#options.book.staged.current?.index ?? Infinity)
     return (_, own, known) =>
       typeof own === 'string'
         ? { kind: 'loading', why: own }
         : conditionOf(own, { ...rollout, index }, known)
   }
 
-  /** The members to which the change applies. */
+  /** The members and edges to which the change applies. */
   #concerned({ of }: StoredRollout): string[] {
-    const { node, book } = this.#options
-    const group = of === 'rules' ? book.staged.current?.group : null
-    return node.status().members.flatMap(({ id }) => (book.groups.isIn(id, group) ? id : []))
+    const { book, gatewaysIn } = this.#options
+    return gatewaysIn(of === 'rules' ? (book.staged.current?.group ?? null) : null)
   }
 }

@@ -41,7 +41,7 @@ export class Moves {
 
   async widen(
     rollout: StoredRollout,
-    next: Pick<RolloutRecord, 'gateways' | 'stages' | 'stage'>,
+    next: Pick<RolloutRecord, 'gateways' | 'stages' | 'stage' | 'replacements'>,
   ): Promise<boolean> {
     const { book, logger } = this.#options
     const own = update(rollout, { ...next, state: 'running', reason: '' })

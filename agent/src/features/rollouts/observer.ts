@@ -3,15 +3,20 @@ import { messageOf } from '../../lib/error-message.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { parseHostPort } from '../../os/sockets.ts'
+import type { SendToAgent } from '../../platform/agent-client.ts'
+import { reasonLines } from '../../platform/edges/in-force.ts'
+import { edgeAddress } from '../../platform/edges/tree.ts'
 import { askOne, type Members } from '../../platform/members.ts'
 import type { Condition } from '../../platform/rollouts/trials.ts'
 import { SETTLE_SECONDS } from '../traffic/feature.ts'
+import { Attendance } from './attendance.ts'
 import { Comparison, type Reading } from './comparison.ts'
+import type { EdgeRanks } from './edge-ranks.ts'
 import { STEP_SECONDS } from './pace.ts'
-import { type ProbeTarget, probeAll } from './probes.ts'
+import { type Probed, probeAll, probedAt } from './probes.ts'
 import { isServing, SAMPLE_PATH, type Sample, type Span, sample, siteFaults } from './sample.ts'
 import { StageWatch, type Verdict } from './stage-watch.ts'
-import { ranked } from './stages.ts'
+import { type Candidate, ranked } from './stages.ts'
 import type { StoredRollout } from './store.ts'
 
 export interface ObserverOptions extends Members {
@@ -19,6 +24,11 @@ export interface ObserverOptions extends Members {
   own(rollout: StoredRollout, spans: readonly Span[], askedAt: number): Promise<Sample>
   /** for agents that do not authenticate each other */
   token(): string | null
+  readonly edges: {
+    readonly ranks: Pick<EdgeRanks, 'of'>
+    readonly send: SendToAgent
+    has(node: string): boolean
+  }
 }
 
 /** A text says why a member has given none. */
@@ -31,7 +41,16 @@ export type ConditionOf = (
   known: ReadonlySet<string>,
 ) => Condition | Promise<Condition>
 
+/** What the gateways of a stage must reach. */
+interface Goal {
+  /** log index of the staged rules */
+  readonly index: number
+  readonly conditionOf: ConditionOf
+}
+
 const ASK_MS = 2_000
+/** An edge sends the probes first. */
+const ASK_TO_PROBE_MS = 5_000
 /** Unchanged gateways with which a stage is compared. */
 const CONTROLS_MAX = 8
 /** The steps of the traffic before a change: so many are read, from so far back. */
@@ -57,21 +76,27 @@ export class Observer {
     rollout: StoredRollout,
     nodes: readonly string[],
     spans: readonly Span[],
+    withProbes = false,
   ): Promise<Samples> {
-    const { clock, own, token } = this.#options
+    const { clock, own, token, edges } = this.#options
     const now = Math.round(clock.wallMs())
     const query = `id=${rollout.id}&spans=${spans.map(span => span.join('-')).join()}&now=${now}`
     const survey = {
-      path: `${SAMPLE_PATH}?${query}`,
+      path: `${SAMPLE_PATH}?${query}${withProbes ? '&probe=1' : ''}`,
       token: token(),
-      timeoutMs: ASK_MS,
+      timeoutMs: withProbes ? ASK_TO_PROBE_MS : ASK_MS,
       parse: (json: unknown): Sample | string => sample.parse(json),
       own: () => own(rollout, spans, now),
       failed: (failure: Error) => `its agent does not answer: ${messageOf(failure)}`,
     }
-    const answers = nodes.map(async node => {
+    const askNode = async (node: string): Promise<Sample | string> => {
       const member = this.#member(node)
-      const answer = member ? await askOne(this.#options, member, survey) : 'it is no member'
+      if (member !== undefined) return askOne(this.#options, member, survey)
+      const toEdge = { ...this.#options, send: edges.send }
+      return edges.has(node) ? askOne(toEdge, edgeAddress(node), survey) : 'it is no member'
+    }
+    const answers = nodes.map(async node => {
+      const answer = await askNode(node)
       const isOther = typeof answer !== 'string' && answer.node !== node
       return [node, isOther ? `${answer.node} answers at its address` : answer] as const
     })
@@ -85,18 +110,32 @@ export class Observer {
   ): Promise<{ readonly serving: string[]; readonly unfit: string[]; readonly gateways: number }> {
     const { id: leader } = this.#options.node.status()
     const end = this.settled
-    const samples = [...(await this.ask(rollout, nodes, [[end - RECENT_SECONDS, end]]))]
-    const candidates = samples.flatMap(([node, own]) => {
-      if (typeof own === 'string' || !isServing(own)) return []
-      const isUnfit = node === leader || siteFaults(own, rollout.sites).length > 0
-      return { node, reading: own.readings[0] ?? {}, seconds: RECENT_SECONDS, isUnfit }
-    })
-    const serving = ranked(candidates, rollout)
+    const span: Span = [end - RECENT_SECONDS, end]
+    const { edges, clock } = this.#options
+    const isMember = (node: string): boolean => this.#member(node) !== undefined
+    const [ofMembers, ofEdges] = await Promise.all([
+      this.ask(rollout, nodes.filter(isMember), [span]),
+      edges.ranks.of(
+        nodes.filter(node => !isMember(node)),
+        rollout.id,
+        span,
+        Math.round(clock.wallMs()),
+      ),
+    ])
+    const samples = [...ofMembers]
+    const candidates = samples.flatMap(([node, own]) =>
+      typeof own === 'string' || !isServing(own) ? [] : candidateOf(own, rollout, node === leader),
+    )
+    const serving = ranked(candidates, rollout, ofEdges.scored)
     const unfit = samples
       .filter(([node]) => !serving.includes(node))
       .map(([node, own]) => `${node}: ${typeof own === 'string' ? own : 'no nginx applies rules'}`)
     const gateways = samples.filter(([, own]) => typeof own === 'string' || own.rules?.hasNginx)
-    return { serving, unfit, gateways: gateways.length }
+    return {
+      serving,
+      unfit: [...unfit, ...reasonLines(ofEdges.unfit)],
+      gateways: gateways.length + ofEdges.gateways,
+    }
   }
 
   /**
@@ -108,15 +147,16 @@ export class Observer {
     rollout: StoredRollout,
     others: readonly string[],
     earlier: readonly StoredRollout[],
-    conditionOf: ConditionOf,
+    goal: Goal,
   ): Promise<Watch> {
+    const attendance = new Attendance(rollout, this.#options.edges.has)
     const from = this.settled + SETTLE_SECONDS
     const controls =
       others.length > CONTROLS_MAX
         ? (await this.rank(rollout, others)).serving.slice(0, CONTROLS_MAX)
         : others
     const spans = spansBefore(rollout, earlier)
-    const before = await this.ask(rollout, [...rollout.gateways, ...controls], spans)
+    const before = await this.ask(rollout, [...attendance.watched, ...controls], spans)
     const baseline = new Map(
       Array.from(before, ([node, own]) => {
         const readings = typeof own === 'string' ? [] : own.readings
@@ -130,16 +170,28 @@ export class Observer {
     }
     const comparison = new Comparison(baseline, rollout.expect)
     const stage = new StageWatch(terms, comparison, this.#options.clock.now())
-    return new Watch(this, { rollout, controls, stage, from, conditionOf })
+    return new Watch(this, { rollout, controls, stage, from, attendance, ...goal })
   }
 
-  /** Only a voter is believed where it serves sites. Null: its address is unknown. */
-  targetOf(node: string, own: Sample | string | undefined, hasSites: boolean): ProbeTarget | null {
+  /** Only a voter is believed where it serves sites. Null: its address is unknown. Undefined: it is an edge, and silent. */
+  async probed(
+    rollout: StoredRollout,
+    node: string,
+    own: Sample | string | undefined,
+  ): Promise<Probed | null | undefined> {
     const member = this.#member(node)
-    const sites = hasSites && typeof own === 'object' ? own.sites : null
+    if (member === undefined) return this.#probedByItself(rollout, node)
+    const sites = rollout.of === 'rules' && typeof own === 'object' ? own.sites : null
     const host =
       (member?.role === 'voter' && sites?.address) || parseHostPort(member?.address ?? '')?.host
-    return host ? { node, host, ports: sites } : null
+    return host ? probedAt({ node, host, ports: sites }) : null
+  }
+
+  async #probedByItself(rollout: StoredRollout, node: string): Promise<Probed | undefined> {
+    const [own] = answered(await this.ask(rollout, [node], [], true), [node])
+    const resultOf = async (url: string) =>
+      own?.probes?.[rollout.probes.indexOf(url)] ?? 'no result'
+    return own && { node, resultOf }
   }
 
   #member(id: string): MemberStatus | undefined {
@@ -147,18 +199,20 @@ export class Observer {
   }
 }
 
-interface WatchOptions {
+interface WatchOptions extends Goal {
+  readonly attendance: Attendance
   readonly rollout: StoredRollout
   readonly controls: readonly string[]
   readonly stage: StageWatch
   /** the first second that is compared */
   readonly from: number
-  readonly conditionOf: ConditionOf
 }
 
 /** Feeds the watch over one stage. */
 export class Watch {
   readonly stage: StageWatch
+  /** After a step: the edges that must be replaced. */
+  overdue: readonly string[] = []
   readonly #observer: Observer
   readonly #options: WatchOptions
   #from: number
@@ -172,45 +226,65 @@ export class Watch {
 
   /** @param now monotonic ms */
   async step(now: number): Promise<Verdict> {
-    const { rollout, controls, conditionOf } = this.#options
-    const { gateways, sites } = rollout
+    const { rollout, controls, conditionOf, attendance, index } = this.#options
+    const { watched } = attendance
     const end = this.#observer.settled
     const from = Math.max(this.#from, end - RECENT_SECONDS)
     const spans: Span[] = from < end ? [[from, end]] : []
-    const samples = await this.#observer.ask(rollout, [...gateways, ...controls], spans)
+    const samples = await this.#observer.ask(rollout, [...watched, ...controls], spans)
+    const known = new Set(
+      answered(samples, controls).flatMap(own => siteFaults(own, rollout.sites)),
+    )
+    const found = await Promise.all(
+      watched.map(
+        async node => [node, await conditionOf(node, samples.get(node) ?? '', known)] as const,
+      ),
+    )
+    const gateways = attendance.counted(
+      found.flatMap(([node, { kind }]) => (kind === 'loading' ? node : [])),
+    )
+    const present = answered(samples, watched).filter(({ rules }) => (rules?.latest ?? 0) >= index)
+    this.overdue = attendance.overdue(
+      watched.filter(node => present.every(own => own.node !== node)),
+      now,
+    )
     const changed = readingsOf(samples, gateways)
     if (changed.size > 0) {
       const unchanged = readingsOf(samples, controls)
       this.stage.comparison.add({ seconds: end - from, changed, unchanged })
       this.#from = end
     }
-    const known = new Set(answered(samples, controls).flatMap(own => siteFaults(own, sites)))
     // Traffic is counted late, and a stage must not end before all of it is seen.
     const lagMs = changed.size > 0 || spans.length === 0 ? 1000 * SETTLE_SECONDS : 0
-    const conditions = gateways.map(async node => {
-      const found = await conditionOf(node, samples.get(node) ?? '', known)
-      const ageMs = found.kind === 'running' ? Math.max(found.ageMs, lagMs) : 0
-      return [node, { ...found, ageMs }] as const
-    })
-    const look = {
-      conditions: new Map(await Promise.all(conditions)),
-      probe: () => this.#probe(samples),
-    }
+    const conditions = found
+      .filter(([node]) => gateways.includes(node))
+      .map(([node, own]) => {
+        const ageMs = own.kind === 'running' ? Math.max(own.ageMs, lagMs) : 0
+        return [node, { ...own, ageMs }] as const
+      })
+    const look = { conditions: new Map(conditions), probe: () => this.#probe(gateways, samples) }
     return this.stage.judge(look, now)
   }
 
-  async #probe(samples: Samples): Promise<string | null> {
+  async #probe(gateways: readonly string[], samples: Samples): Promise<string | null> {
     const { rollout, controls } = this.#options
-    const { probes, gateways, expect, of } = rollout
+    const { probes, expect, of } = rollout
     if (probes.length === 0) return null
-    const targetOf = (node: string) =>
-      this.#observer.targetOf(node, samples.get(node), of === 'rules')
-    const changed = gateways.flatMap(node => targetOf(node) ?? [])
-    if (changed.length < gateways.length) return 'the address of a gateway is unknown'
+    const probed = (node: string) => this.#observer.probed(rollout, node, samples.get(node))
+    const targets = await Promise.all(gateways.map(probed))
+    if (targets.includes(null)) return 'the address of a gateway is unknown'
+    const changed = targets.flatMap(target => target ?? [])
+    if (changed.length === 0) return 'no edge of the stage has sent the probes'
     const control = answered(samples, controls).find(isServing)
     const compares = control && of === 'rules' && !expect.includes('redirects')
-    return probeAll(probes, changed, compares ? targetOf(control.node) : null)
+    return probeAll(probes, changed, (compares && (await probed(control.node))) || null)
   }
+}
+
+/** @param own with the traffic of the last `RECENT_SECONDS` */
+export function candidateOf(own: Sample, { sites }: StoredRollout, isLeader: boolean): Candidate {
+  const isUnfit = isLeader || siteFaults(own, sites).length > 0
+  return { node: own.node, reading: own.readings[0] ?? {}, seconds: RECENT_SECONDS, isUnfit }
 }
 
 function answered(samples: Samples, nodes: readonly string[]): Sample[] {

@@ -1,4 +1,4 @@
-/** The leader's own requests to the gateways of a stage. */
+/** Requests to the gateways of a stage. The leader sends them to members. An edge has no open port, so it sends them to itself. */
 import { isIP } from 'node:net'
 import { messageOf } from '../../lib/error-message.ts'
 import { openRequest, targetOf } from '../../os/http-request.ts'
@@ -12,24 +12,36 @@ export interface ProbeTarget {
   readonly ports: { readonly http: number; readonly https: number } | null
 }
 
+/** A gateway, and how it responds to the probes. */
+export interface Probed {
+  readonly node: string
+  /** Resolves to the status, or to why the request has failed. */
+  resultOf(url: string): Promise<number | string>
+}
+
+export function probedAt(target: ProbeTarget): Probed {
+  return { node: target.node, resultOf: url => statusOf(new URL(url), target).catch(messageOf) }
+}
+
 /**
  * Returns the first failure, or null.
  * @param unchanged a redirect fails where this gateway gives a page; null: redirects pass
  */
 export async function probeAll(
   urls: readonly string[],
-  changed: readonly ProbeTarget[],
-  unchanged: ProbeTarget | null,
+  changed: readonly Probed[],
+  unchanged: Probed | null,
 ): Promise<string | null> {
-  const failureOf = async (url: URL, target: ProbeTarget): Promise<string | null> => {
-    const shown = `${target.node}: ${url.origin}${url.pathname}`
-    const status = await statusOf(url, target).catch(messageOf)
+  const failureOf = async (url: string, target: Probed): Promise<string | null> => {
+    const { origin, pathname } = new URL(url)
+    const shown = `${target.node}: ${origin}${pathname}`
+    const status = await target.resultOf(url)
     if (typeof status === 'string') return `${shown}: ${status}`
     if (status >= 400) return `${shown} answers ${status}`
-    const usual = status >= 300 && unchanged ? await statusOf(url, unchanged).catch(() => 0) : 0
+    const usual = status >= 300 && unchanged ? Number(await unchanged.resultOf(url)) : 0
     return usual >= 200 && usual < 300 ? `${shown} answers ${status}, and ${usual} elsewhere` : null
   }
-  const all = urls.flatMap(url => changed.map(target => failureOf(new URL(url), target)))
+  const all = urls.flatMap(url => changed.map(target => failureOf(url, target)))
   return (await Promise.all(all)).find(failure => failure !== null) ?? null
 }
 

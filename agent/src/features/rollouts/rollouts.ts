@@ -4,7 +4,7 @@
  *     a write of rules ─► stager.ts, reach.ts ─► a staged change (features/rules) and its rollout (store.ts), in one transaction
  *     a trial push of config sync ─────────────► a rollout of one stage
  *
- *     the leader, each second:  driver.ts ─► observer.ts ─► sample.ts of some gateways; probes.ts
+ *     the leader, each second:  driver.ts ─► observer.ts ─► sample.ts of some gateways (attendance.ts); probes.ts; edge-ranks.ts
  *                                            stage-watch.ts ─► comparison.ts ─► judge.ts          pure
  *                                         ─► moves.ts: the next stage (stages.ts), all, or withdrawn
  *
@@ -13,11 +13,13 @@
  * What must never happen: a change goes on although nobody has met it; a ban waits for a rollout; a rollout and its staged change
  * disagree; a withdrawal leaves no line in the history.
  */
+import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import { onBeat } from '../../os/beat.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { startClusterJob } from '../../platform/cluster-job.ts'
+import { Roster } from '../../platform/edges/roster.ts'
 import type { Origin } from '../../platform/history/api-types.ts'
 import { authorText } from '../../platform/history/words.ts'
 import { cachedUntilChange, catchUp, type RecordFeed } from '../../platform/records.ts'
@@ -26,11 +28,14 @@ import type { Trial, Trials } from '../../platform/rollouts/trials.ts'
 import type { Agent } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { Driver } from './driver.ts'
+import { EdgeRanks, type Standing } from './edge-ranks.ts'
 import { Moves } from './moves.ts'
-import { Observer } from './observer.ts'
+import { candidateOf, Observer } from './observer.ts'
+import { probedAt } from './probes.ts'
 import { problemsOf, type RolloutProblem } from './problems.ts'
-import { type OwnGateway, ownSample, type Sample, type Span } from './sample.ts'
+import { isServing, type OwnGateway, ownSample, type Sample, type Span } from './sample.ts'
 import { stagerOf } from './stager.ts'
+import { scoreOf } from './stages.ts'
 import { readRollouts, type StoredRollout } from './store.ts'
 
 export interface RolloutsOptions extends Omit<OwnGateway, 'config'> {
@@ -58,6 +63,9 @@ export class RolloutRefusal extends Error {
 
 const REFRESH_MS = 500
 const ATTEMPTS = 3
+/** An edge waits for the record of a rollout for so long. It is too slow for a stage if its data are older than `FRESH_MS`. */
+const RECORD_MS = 1_000
+const FRESH_MS = 5_000
 
 export class Rollouts {
   readonly driver: Driver
@@ -71,7 +79,12 @@ export class Rollouts {
   readonly #read: () => Promise<{ all: readonly StoredRollout[]; trial: Trial | null }>
 
   constructor(agent: Agent, { book, trials, feed, ...own }: RolloutsOptions) {
-    const { config, node, peers, clock, logger } = agent
+    const { config, node, peers, clock, logger, tree } = agent
+    const roster = new Roster(agent)
+    const gatewaysIn = (group: string | null): string[] =>
+      [...node.status().members.map(({ id }) => id), ...roster.all().keys()].filter(name =>
+        book.groups.isIn(name, group),
+      )
     this.#agent = agent
     this.#own = { ...own, config }
     this.#read = cachedUntilChange(feed, async () => {
@@ -84,10 +97,24 @@ export class Rollouts {
       ...{ node, clock, send: peers.send ?? sendToOperatorPort },
       own: (rollout, spans, askedAt) => ownSample(this.#own, rollout, spans, askedAt),
       token: () => (peers.send === null ? this.token : null),
+      edges: {
+        ranks: new EdgeRanks(config.nodeId, tree, (...question) => this.#standing(...question)),
+        send: tree.send,
+        has: name => roster.get(name) !== null,
+      },
     })
     this.#moves = moves
-    this.driver = new Driver({ node, book, trials, moves, observer, clock, read: this.#read })
-    book.staged.stager = stagerOf({ node, book, moves, clock })
+    this.driver = new Driver({
+      node,
+      book,
+      trials,
+      moves,
+      observer,
+      clock,
+      gatewaysIn,
+      read: this.#read,
+    })
+    book.staged.stager = stagerOf({ node, book, moves, clock, gatewaysIn })
   }
 
   start(): Cancel {
@@ -114,11 +141,38 @@ export class Rollouts {
   }
 
   /** @throws RolloutRefusal, WriteFailed */
-  async sample(id: number, spans: readonly Span[], askedAt: number): Promise<Sample> {
+  async sample(
+    id: number,
+    spans: readonly Span[],
+    askedAt: number,
+    withProbes = false,
+  ): Promise<Sample> {
     const find = async () => (await this.all()).find(each => each.id === id)
     const rollout = (await find()) ?? (await catchUp(this.#agent.node).then(find))
     if (rollout === undefined) throw new RolloutRefusal('NOT_FOUND', `there is no rollout ${id}`)
-    return ownSample(this.#own, rollout, spans, askedAt)
+    const own = await ownSample(this.#own, rollout, spans, askedAt)
+    if (!withProbes || !this.#agent.tree.isEdge || !isUnderWay(rollout)) return own
+    const { node, sites } = own
+    const ports = rollout.of === 'rules' ? sites : null
+    const { resultOf } = probedAt({ node, host: sites.address ?? '127.0.0.1', ports })
+    const results = await Promise.all(rollout.probes.map(resultOf))
+    return {
+      ...own,
+      probes: results.map(each => (typeof each === 'string' ? each.slice(0, 500) : each)),
+    }
+  }
+
+  /** Unlike `sample` it asks nothing of the leader, because all edges do this at once. */
+  async #standing(id: number, span: Span, askedAt: number): Promise<Standing> {
+    const find = async () => (await this.all()).find(each => each.id === id)
+    const rollout = (await find()) ?? (await pause(RECORD_MS).then(find))
+    const { stalenessMs } = this.#agent.node.status()
+    if (rollout === undefined || (stalenessMs ?? Infinity) > FRESH_MS) return 'it is behind'
+    const own = await ownSample(this.#own, rollout, [span], askedAt)
+    if (!own.rules?.hasNginx) return null
+    if (!isServing(own)) return 'no nginx applies rules'
+    if (own.rules.state === 'behind') return 'it lacks earlier rules'
+    return scoreOf(candidateOf(own, rollout, false), rollout, true)
   }
 
   promote({ id, all, stage }: PromoteRequest, by: Operator): Promise<StoredRollout> {

@@ -60,6 +60,7 @@ const MOVE = {
 const sampleQuery = z.object({
   id: z.coerce.number(),
   now: z.coerce.number().default(0),
+  probe: z.literal('1').optional(),
   spans: z
     .string()
     .regex(/^(?:\d{1,11}-\d{1,11}(?:,|$)){0,20}$/, 'must be up to 20 times FROM-END')
@@ -118,6 +119,7 @@ export const ROLLOUT_ROUTES: readonly RouteOf<Rollouts>[] = [
       query('id', 'Of the rollout.'),
       query('spans', 'FROM-END in Unix seconds, separated by commas.'),
       query('now', 'Unix ms by the clock of the leader.'),
+      query('probe', "On an edge: send the rollout's probes to its own nginx.", z.literal('1')),
     ],
     reply: { description: 'Sums, as features/traffic/sums.ts lists them.', schema: sample },
     responses: {
@@ -133,7 +135,7 @@ export const ROLLOUT_ROUTES: readonly RouteOf<Rollouts>[] = [
         data.spans.matchAll(/(\d+)-(\d+)/g),
         ([, from, end]): Span => [Number(from), Number(end)],
       )
-      return rollouts.sample(data.id, spans, data.now)
+      return rollouts.sample(data.id, spans, data.now, data.probe !== undefined)
     },
   }),
 ]

@@ -3,7 +3,7 @@
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
 import type { Json } from '../../lib/json-type.ts'
-import type { Rollout } from '../../platform/rollouts/api-types.ts'
+import { PROBES_MAX, type Rollout } from '../../platform/rollouts/api-types.ts'
 import type { Condition } from '../../platform/rollouts/trials.ts'
 import { KEEPS_EARLIER } from '../../platform/rules/compiled.ts'
 import { type GatewayReport, gatewayReport } from '../../platform/rules/gateway-report.ts'
@@ -25,6 +25,11 @@ export const sample = z.object({
   readings: z
     .array(z.record(z.string(), z.array(z.number()).max(400)).nullable())
     .describe('For each span the sums by site and pool; null if requests may be missing.'),
+  probes: z
+    .array(z.union([z.int(), z.string().max(500)]))
+    .max(PROBES_MAX)
+    .optional()
+    .describe('From an edge, with probe=1: for each probe its status, or why it has failed.'),
 })
 
 export type Sample = Omit<Json<typeof sample>, 'readings'> & {

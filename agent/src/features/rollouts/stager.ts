@@ -1,25 +1,28 @@
 /** Decides which writes of rules go out in stages, and makes their rollouts. It runs within the write, so it asks no member. */
 import { firstFault } from '../../http/route.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import type { NodeApi } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
+import { namesText } from '../../platform/edges/in-force.ts'
 import { authorText } from '../../platform/history/words.ts'
 import type { RecordReader } from '../../platform/records.ts'
 import { STAGING_HEADER, type Staging, staging } from '../../platform/rollouts/api-types.ts'
 import type { StagedWrite, Stager } from '../../platform/rules/staged.ts'
 import { type Author, BadRule, type RuleBook } from '../rules/feature.ts'
-import { audiencesOf } from './audiences.ts'
 import { type Moves, SOMEBODY } from './moves.ts'
 import { isUrgent, reachOf } from './reach.ts'
 import { addition, readDefault, readRollouts, update } from './store.ts'
 
 export interface StagerOptions {
-  readonly node: RecordReader & Pick<NodeApi<never, unknown>, 'status'>
+  readonly node: RecordReader
   readonly book: RuleBook
   readonly moves: Moves
+  /** The members and edges of a group; null: all. */
+  gatewaysIn(group: string | null): string[]
   readonly clock: Pick<Clock, 'wallMs'>
 }
+
+const CHOICES_MAX = 20
 
 export function stagerOf(options: StagerOptions): Stager<Author> {
   const { node, book, moves, clock } = options
@@ -32,13 +35,11 @@ export function stagerOf(options: StagerOptions): Stager<Author> {
       if (!isStaged) return null
       checkWish(options, wish, write)
       const { seconds = usual.seconds, probes = [], expect = [], first } = wish
-      const members = node.status().members.map(({ id }) => id)
-      const audiences = await finishInTurns(audiencesOf(write, members))
       const start = addition(await readRollouts(node), {
         ...(await finishInTurns(reachOf(write, book))),
         ...{ of: 'rules', startedAt: Math.round(clock.wallMs()), stages: [], gateways: [] },
         ...{ author: authorText(author.origin.author), accessor: author.accessor },
-        ...{ seconds, probes, expect, first, audiences },
+        ...{ seconds, probes, expect, first, ...(write.group !== null && { group: write.group }) },
       })
       return { ...start, gateways: [] }
     },
@@ -64,13 +65,14 @@ function wishOf({ staging: text }: Author): Staging {
 
 /** @throws BadRule */
 function checkWish(
-  { node, book }: StagerOptions,
+  { gatewaysIn }: StagerOptions,
   { first, probes = [] }: Staging,
   { group, author }: StagedWrite<Author>,
 ): void {
-  const members = node.status().members.flatMap(({ id }) => (book.groups.isIn(id, group) ? id : []))
-  if (first !== undefined && !members.some(id => id === first))
-    throw new BadRule(`the change cannot begin on ${first}; choose one of ${members.join(', ')}`)
+  if (first !== undefined && !gatewaysIn(group).includes(first)) {
+    const choice = namesText(gatewaysIn(group), 0, CHOICES_MAX)
+    throw new BadRule(`the change cannot begin on ${first}; choose one of ${choice}`)
+  }
   // The leader would send that request to any service on the hosts of the gateways.
   const withPort = author.rights() && probes.find(url => new URL(url).port !== '')
   if (withPort)

@@ -8,7 +8,6 @@ import {
   STAGE_SECONDS,
   type StagingDefault,
 } from '../../platform/rollouts/api-types.ts'
-import type { Audience } from './audiences.ts'
 
 export interface RolloutRecord extends Rollout {
   /** of the token that has started it */
@@ -18,8 +17,8 @@ export interface RolloutRecord extends Rollout {
   readonly needsReload: boolean
   /** the gateway that its author has chosen */
   readonly first?: string | undefined
-  /** The first stage has a gateway of each. */
-  readonly audiences?: readonly Audience[]
+  /** How often edges of a stage have gone silent, and were replaced. */
+  readonly replacements?: number
   /** id of its trial push */
   readonly trial?: string
   /** Present until the history has its withdrawal. */
@@ -82,7 +81,7 @@ export function withdrawalsOf(all: readonly RolloutRecord[]): number {
 }
 
 export function publicRollout(stored: StoredRollout): Rollout {
-  const { accessor: _a, needs: _n, first: _f, audiences: _g, trial: _t, ...rest } = stored
+  const { accessor: _a, needs: _n, first: _f, replacements: _r, trial: _t, ...rest } = stored
   const { unlogged: _u, withdrawals: _w, index: _i, ...shown } = rest
   // A password or a query may be secret.
   const probes = shown.probes.map(text => new URL(text)).map(url => url.origin + url.pathname)

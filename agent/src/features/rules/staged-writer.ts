@@ -76,6 +76,10 @@ export class StagedWriter implements Stages {
     return this.#options.rules.staged?.writes ?? NO_WRITES
   }
 
+  /** The stored rule with this `kind/id`. */
+  readonly before = (name: string): CommonFields | null =>
+    storedRule(this.#options.rules, ...splitName(name))?.rule ?? null
+
   /** Of the staged rules of a kind, also removals. */
   idsOf(kind: string): readonly string[] {
     const { writes } = this
@@ -125,8 +129,7 @@ export class StagedWriter implements Stages {
     const { plan, counts, changes, author } = write
     const { rules } = this.#options
     if (this.stager === null || !mayBeStaged(write)) return null
-    const before = (name: string): CommonFields | null =>
-      storedRule(rules, ...splitName(name))?.rule ?? null
+    const { before } = this
     const group = groupOf(plan.writes, before)
     const start = await this.stager.begin({ writes: plan.writes, before, group, author })
     if (start === null) return null

@@ -76,6 +76,7 @@ export const rollout = z
     endedAt: count.nullable(),
     sites: names.nullable().describe('Whose traffic is compared; null: that of all.'),
     pools: names.nullable(),
+    group: z.string().optional().describe('The change is limited to this group.'),
     needsReload: z.boolean().optional().describe('A gateway runs it only after a reload.'),
     stages: z.array(count).describe('How many gateways have the change in each; the last is all.'),
     stage: count.describe('The present one, or the last that it has reached. Counts from 1.'),

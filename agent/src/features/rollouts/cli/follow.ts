@@ -3,6 +3,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
+import { reasonLines } from '../../../platform/edges/in-force.ts'
 import {
   isUnderWay,
   ROLLOUTS_PATH,
@@ -15,6 +16,7 @@ import {
   type MemberRules,
 } from '../../../platform/rules/gateway-report.ts'
 import { hasInForce, obstacleOf } from '../../../platform/rules/gateway-state.ts'
+import { awaitTally } from '../../rules/commands.ts'
 import { type Listed, stageText, stateText } from './text.ts'
 
 export type Follower = Pick<Context, 'client' | 'stderr' | 'json'>
@@ -82,35 +84,41 @@ export async function requireGone(
   text: string,
 ): Promise<void> {
   if (rollout.of === 'files') return
-  const lacking = await awaitGateways(follower, rollout, ({ node }) =>
-    rollout.gateways.includes(node),
-  )
+  const { gateways, needsReload } = rollout
+  const change = { versions: [], nodes: new Set(gateways), needsReload, needsAll: true }
+  const lacking =
+    (await awaitGateways(follower, rollout, ({ node }) => gateways.includes(node))) ??
+    reasonLines((await awaitTally(follower, change)).lags.filter(({ isFailure }) => isFailure))
   if (lacking.length > 0)
     throw unsettled([text, 'These gateways may still apply it:', ...lacking].join('\n'))
 }
 
 /**
  * Waits until these gateways run their newest rules and sites. After a completed rollout it warns of members that do not answer.
- * @returns a line for each awaited gateway that does not run them
+ * @returns a line for each awaited gateway that does not run them. Null: the cluster has edges, so the caller must wait for all
  */
 export async function awaitGateways(
   { client, stderr }: Follower,
   { needsReload, state }: Rollout,
   isAwaited: (member: MemberRules) => boolean,
-): Promise<string[]> {
+): Promise<string[] | null> {
   const deadline = performance.now() + ARRIVAL_MS
   let index: number | undefined
   for (; ; await pause(POLL_MS / 4)) {
     const fleet = await client.get<FleetRules>(GATEWAYS_PATH).catch(() => null)
+    if (fleet?.hasEdges) return null
     index ??= fleet?.index
     const goal = { inForce: index ?? 0, reloaded: needsReload ? (index ?? 0) : 0 }
     const late = fleet?.gateways.filter(isAwaited).flatMap(member => lackOf(member, goal))
     if (late?.length !== 0 && performance.now() <= deadline) continue
-    const silent = state === 'completed' ? fleet?.gateways.filter(({ rules }) => !rules) : []
-    for (const { node, failure: cause } of silent ?? [])
-      stderr.write(`warning: ${node} does not get the change yet: ${cause}\n`)
+    if (fleet && state === 'completed') warnOfSilent(stderr, fleet)
     return late ?? ['no agent answers']
   }
+}
+
+function warnOfSilent(stderr: Follower['stderr'], { gateways }: FleetRules): void {
+  for (const { node, failure: cause } of gateways.filter(({ rules }) => !rules))
+    stderr.write(`warning: ${node} does not get the change yet: ${cause}\n`)
 }
 
 function lackOf(

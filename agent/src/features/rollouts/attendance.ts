@@ -1,0 +1,48 @@
+/** Which gateways of a stage are watched, and when its edges must be replaced. Pure; times are monotonic ms. */
+import type { Rollout } from '../../platform/rollouts/api-types.ts'
+
+/** A larger stage is judged by so many of its edges, and by all its members. */
+const WATCHED_EDGES_MAX = 16
+/** An edge may be changing its parent. */
+const ABSENCE_MS = 10_000
+
+type Stage = Pick<Rollout, 'gateways' | 'stage' | 'of'> & { readonly first?: string | undefined }
+
+export class Attendance {
+  readonly watched: readonly string[]
+  readonly #isFirstStage: boolean
+  /** Without one that a person has chosen. */
+  readonly #edges: ReadonlySet<string>
+  /** in this stage, summed up: an edge that comes and goes would restart it for ever */
+  #absentMs = 0
+  #lookedAt: number | null = null
+
+  constructor({ gateways, stage, of, first }: Stage, isEdge: (node: string) => boolean) {
+    const edges = gateways.filter(isEdge).slice(0, WATCHED_EDGES_MAX)
+    this.watched = gateways.filter(node => !isEdge(node) || edges.includes(node))
+    this.#isFirstStage = stage === 1
+    this.#edges = new Set(edges.filter(node => stage > 1 || (of === 'rules' && node !== first)))
+  }
+
+  /**
+   * The gateways by which the stage is judged now. In the first stage each stands for a part of the change, so all count.
+   * @param late those that do not answer, or have not loaded the change yet
+   */
+  counted(late: readonly string[]): readonly string[] {
+    const rest = this.watched.filter(node => !this.#edges.has(node) || !late.includes(node))
+    return this.#isFirstStage || rest.length === 0 ? this.watched : rest
+  }
+
+  /**
+   * The edges that have kept the stage waiting for too long.
+   * @param absent those that do not answer, or have not received the change
+   */
+  overdue(absent: readonly string[], now: number): string[] {
+    const holding = this.counted(absent).filter(
+      node => this.#edges.has(node) && absent.includes(node),
+    )
+    if (holding.length > 0) this.#absentMs += now - (this.#lookedAt ?? now)
+    this.#lookedAt = now
+    return this.#absentMs >= ABSENCE_MS ? holding : []
+  }
+}
