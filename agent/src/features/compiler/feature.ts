@@ -4,7 +4,6 @@ import { refuse } from '../../http/reply.ts'
 import { visibleReport } from '../../http/visible-report.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
-import { Roster } from '../../platform/edges/roster.ts'
 import type { PartSource } from '../../platform/generation-part.ts'
 import { gatewayReport } from '../../platform/rules/gateway-report.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
@@ -33,9 +32,8 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
   routes: COMPILER_ROUTES,
   async start(agent, { rules, certificates }) {
     if (rules === null) return null
-    const { config, node, clock, peers, tree } = agent
+    const { config, node, clock, peers, tree, roster } = agent
     const local = localGateway(agent, rules, await startService(agent, rules, certificates))
-    const roster = new Roster(agent)
     const groupsOf = (id: string) => rules.groups.groupsOf(id)
     const edges = new EdgeGateways({ self: config.nodeId, tree, report: local.report, groupsOf })
     return {

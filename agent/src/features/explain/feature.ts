@@ -1,7 +1,6 @@
 /** Says what a request would meet. `explain.ts` has the overview. */
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, route } from '../../http/route.ts'
-import { Roster } from '../../platform/edges/roster.ts'
 import { edgeAddress } from '../../platform/edges/tree.ts'
 import {
   EXPLAIN_PATH,
@@ -82,7 +81,7 @@ export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | nu
   }
 
 async function askEdge(agent: Agent, name: string, body: object): Promise<Explanation | Refusal> {
-  if (new Roster(agent).get(name) === null)
+  if (agent.roster.get(name) === null)
     return refuse(409, 'CONFLICT', `there is no edge ${name}; to ask a member, use --endpoint`)
   const question = { method: 'POST', path: EXPLAIN_PATH, body, parse: explanation.parse } as const
   return askAgent(agent.tree.send, edgeAddress(name), { ...question, timeoutMs: EDGE_MS }).catch(

@@ -1,7 +1,6 @@
 /** The whole fleet and its last hour, and the files of the web page. `fleet-view.ts` has the overview. */
 import type { Config } from '../../config/config.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
-import { Roster } from '../../platform/edges/roster.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
 import type { Tally } from './client-requests.ts'
@@ -14,7 +13,7 @@ export const FLEET = {
   routes: FLEET_ROUTES,
   start(agent, parts): FleetView {
     const { config, machine, node, version, peers } = agent
-    const tree = { self: config.nodeId, tree: agent.tree, roster: new Roster(agent) }
+    const tree = { self: config.nodeId, tree: agent.tree, roster: agent.roster }
     const names = {
       cluster: config.clusterName,
       machine: machine.kind === 'keys' ? 'kv' : machine.name,

@@ -19,7 +19,6 @@ import { onBeat } from '../../os/beat.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { startClusterJob } from '../../platform/cluster-job.ts'
-import { Roster } from '../../platform/edges/roster.ts'
 import type { Origin } from '../../platform/history/api-types.ts'
 import { authorText } from '../../platform/history/words.ts'
 import { cachedUntilChange, catchUp, type RecordFeed } from '../../platform/records.ts'
@@ -79,8 +78,7 @@ export class Rollouts {
   readonly #read: () => Promise<{ all: readonly StoredRollout[]; trial: Trial | null }>
 
   constructor(agent: Agent, { book, trials, feed, ...own }: RolloutsOptions) {
-    const { config, node, peers, clock, logger, tree } = agent
-    const roster = new Roster(agent)
+    const { config, node, peers, clock, logger, tree, roster } = agent
     const gatewaysIn = (group: string | null): string[] =>
       [...node.status().members.map(({ id }) => id), ...roster.all().keys()].filter(name =>
         book.groups.isIn(name, group),
