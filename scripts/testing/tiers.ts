@@ -60,6 +60,7 @@ export const LONG_ONLY: readonly string[] = [
   'sites/site-set.process.ts',
   'rules/answer.process.ts',
   'links/links.test.ts',
+  'links/rights.test.ts',
   'machines.process.ts',
   'mixed-parts.process.ts',
   'mutants.process.ts',

@@ -63,6 +63,7 @@ function forwardedAuthor({ api, incoming }: Sender): Author | null {
 
 /** Agents that share a host and do not authenticate each other, as in the demo, are known by their user, who has all their data. */
 function isFromVoter({ peers, hostUsers }: Api, incoming: IncomingRequest): boolean {
+  if (peers.edgeOf(incoming.socket) !== null) return false
   if (peers.authenticates) return peers.peerOf(incoming.socket) !== null
   const isPassedOn = incoming.headers['x-raft-passed-on'] !== undefined
   const user = isPassedOn && !cameThroughGateway(incoming) ? hostUsers.of(incoming.socket) : null

@@ -61,10 +61,18 @@ async function readAll(stream: PeerStream): Promise<Buffer> {
 
 type Framed =
   | { readonly stream: number; readonly data: Uint8Array }
-  | { readonly stream: number; readonly kind: number; readonly count: number }
+  | {
+      readonly stream: number
+      readonly kind: number
+      readonly count: number
+      readonly text?: string
+    }
 
 function bytesOf(each: Framed): Buffer {
-  if (!('data' in each)) return streamFrame(each.kind, each.stream, each.count)
+  if (!('data' in each)) {
+    const header = streamFrame(each.kind, each.stream, each.count)
+    return Buffer.concat([header, Buffer.from(each.text ?? '')])
+  }
   return Buffer.concat([streamFrame(FRAME_TYPE.data, each.stream, each.data.length), each.data])
 }
 
@@ -74,7 +82,7 @@ function textsOf(frames: readonly Framed[]): readonly string[] {
   for (const each of frames) {
     const isData = 'data' in each
     const word = `${each.stream} ${isData ? 'data' : `${each.kind}:${each.count}`} `
-    const hex = isData ? Buffer.from(each.data).toString('hex') : ''
+    const hex = isData ? Buffer.from(each.data).toString('hex') : (each.text ?? '')
     const before = texts.at(-1)
     if (isData && before?.startsWith(word)) texts[texts.length - 1] = before + hex
     else texts.push(word + hex)
@@ -90,9 +98,16 @@ t.test('frames are read as they were written, from pieces of any size', async t 
     }),
     fc.record({
       stream: fc.nat(0xff_ff_ff_ff),
-      kind: fc.integer({ min: FRAME_TYPE.end, max: FRAME_TYPE.open }),
+      kind: fc.constantFrom(FRAME_TYPE.end, FRAME_TYPE.reset, FRAME_TYPE.credit, FRAME_TYPE.renew),
       count: fc.nat(0xff_ff_ff),
     }),
+    fc
+      .record({
+        stream: fc.nat(),
+        kind: fc.constantFrom(FRAME_TYPE.ping, FRAME_TYPE.open),
+        text: fc.string({ unit: 'grapheme' }),
+      })
+      .map(each => ({ ...each, count: Buffer.byteLength(each.text) })),
   )
   const law = fc.property(fc.array(frame), fc.array(fc.nat(50)), (frames, cuts) => {
     const bytes = Buffer.concat(frames.map(bytesOf))
@@ -100,7 +115,8 @@ t.test('frames are read as they were written, from pieces of any size', async t 
     const reader = new StreamFrameReader()
     const sink = {
       onData: (stream: number, data: Buffer) => read.push({ stream, data }),
-      onFrame: (kind: number, stream: number, count: number) => read.push({ kind, stream, count }),
+      onFrame: (kind: number, stream: number, count: number, text: string) =>
+        read.push({ kind, stream, count, text }),
     }
     for (let at = 0, piece = 0; at < bytes.length; piece++) {
       const size = (cuts[piece % Math.max(1, cuts.length)] ?? 7) + 1
@@ -118,6 +134,7 @@ t.test('malformed frames are refused', async t => {
     streamFrame(0, 1, 0),
     streamFrame(FRAME_TYPE.open + 1, 1, 0),
     streamFrame(FRAME_TYPE.data, 1, DATA_BYTES_MAX + 1),
+    streamFrame(FRAME_TYPE.open, 1, DATA_BYTES_MAX),
     Buffer.from('POST /key HTTP/1.1\r\n'),
   ]) {
     t.throws(() => new StreamFrameReader().read(bytes, sink), { name: 'DecodeError' })

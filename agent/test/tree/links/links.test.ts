@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import type { Duplex } from 'node:stream'
 import { connect } from 'node:tls'
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
@@ -187,9 +188,7 @@ t.test('a voter refuses the tunnel of a removed edge, also if a feeder keeps it'
 t.test('a feeder that stops lets the requests in tunnels finish', async t => {
   const hosts = new Hosts(t)
   const { feeder, a, uplinkOfA } = await hosts.tree()
-  const stream = await new Promise<Parameters<Parameters<typeof a.links.openStream>[1]>[0]>(
-    resolve => a.links.openStream('v2', resolve),
-  )
+  const stream = await new Promise<Duplex | null>(resolve => a.links.openStream('v2', resolve))
   if (stream === null) throw new Error('no stream')
   stream.write('POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n1')
   const closed = feeder.links.close()
