@@ -14,7 +14,6 @@ export interface Claim {
 }
 
 const RECHECK_MS = 100
-const LOG_EVERY_MS = 10_000
 
 export class Admissions {
   readonly #options: LinksOptions
@@ -22,7 +21,6 @@ export class Admissions {
   readonly #watched = new Map<Connection, { readonly claim: Claim; wasKnown: boolean }>()
   #stopWatching: Cancel | null = null
   #cancelRecheck: Cancel = () => {}
-  #loggedAt = Number.NEGATIVE_INFINITY
 
   constructor(options: LinksOptions) {
     this.#options = options
@@ -34,7 +32,7 @@ export class Admissions {
 
   /** The host that has this name and key, or why the connection is refused. */
   check(claim: Claim): TreeHost | CloseReason {
-    const { name: self, clock, logger } = this.#options
+    const { name: self, logger } = this.#options
     const found = parsedOrNull(() => ({ host: this.#find(claim) }))
     if (found === null) return { code: 'busy', message: `${self} cannot read the roster now` }
     if (found.host !== null) return found.host
@@ -42,10 +40,7 @@ export class Admissions {
       claim.role === 'edge'
         ? `${self} knows no edge ${claim.name} with this key: it was removed, or has joined only just now. If it was removed, join it again`
         : `${self} knows no voter ${claim.name} with this key`
-    if (clock.now() - this.#loggedAt >= LOG_EVERY_MS) {
-      this.#loggedAt = clock.now()
-      logger.warn({ host: claim.name }, `refused a connection: ${message}`)
-    }
+    logger.warn({ host: claim.name }, `refused a connection: ${message}`)
     return { code: 'unknown', message }
   }
 

@@ -1,3 +1,4 @@
+import type { Logger } from '../../lib/logger.ts'
 import type { Clock } from '../../os/clock.ts'
 
 export interface Rate {
@@ -28,5 +29,15 @@ export class Allowance {
     if (this.#left < amount) return false
     this.#left -= amount
     return true
+  }
+}
+
+/** For warnings that a neighbour can cause at will: it logs one in ten seconds, after the first few. */
+export function throttled(logger: Logger, clock: Pick<Clock, 'now'>): Logger {
+  const allowance = new Allowance({ perSecond: 0.1, burst: 5 }, clock)
+  return {
+    info: (fields, message) => logger.info(fields, message),
+    warn: (fields, message) => allowance.take() && logger.warn(fields, message),
+    error: (fields, message) => logger.error(fields, message),
   }
 }

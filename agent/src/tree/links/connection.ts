@@ -79,6 +79,8 @@ export class Connection {
   /** of the time limit for the current phase: the welcome, the last streams, or the socket's end */
   #cancelTimeout: Cancel
   #isEnding = false
+  /** The other end opens no more streams. */
+  #isClosedThere = false
 
   constructor(socket: Duplex, options: ConnectionOptions) {
     const { peer, side, clock, limits } = options
@@ -185,7 +187,13 @@ export class Connection {
       this.#cancelTimeout = this.#options.clock.after(LINGER_MS, () => this.#end())
       for (const stream of [...this.#streams]) stream.retire()
     }
-    if (URGENT.has(reason.code) || this.#streams.size === 0) this.#end()
+    if (URGENT.has(reason.code)) this.#end()
+    else this.#endIfDone()
+  }
+
+  /** A request may cross the signal, and its sender could not tell whether it was served. So the end that was told ends it. */
+  #endIfDone(): void {
+    if (this.#isClosedThere && this.#streams.size === 0) this.#end()
   }
 
   #end(): void {
@@ -205,8 +213,10 @@ export class Connection {
   }
 
   #onSignal(signal: Signal | null): void {
-    if (this.#reason !== null) return
-    if (signal?.type === 'close') this.#closed(printable(signal))
+    if (signal?.type === 'close') {
+      this.#isClosedThere = true
+      this.#closed(printable(signal))
+    } else if (this.#reason !== null) return
     else if (signal?.type === 'attach') {
       this.roundTripMs = Math.min(Math.max(numberOr0(signal.roundTripMs), 0), WELCOME_MS)
       this.listener.onAttach?.()
@@ -219,7 +229,8 @@ export class Connection {
   }
 
   #onStream(stream: PeerStream, label: string): void {
-    if (this.#reason !== null) stream.destroy()
+    const isRefused = this.#reason !== null && this.#requests === null
+    if (isRefused || this.#isEnding || this.#isClosedThere) stream.destroy()
     else if (this.#requests !== null) {
       this.#track(stream)
       if (!this.listener.onStream?.(stream, label.split(' '))) stream.destroy()
@@ -234,7 +245,7 @@ export class Connection {
     this.#streams.add(stream)
     stream.once('close', () => {
       this.#streams.delete(stream)
-      if (this.#reason !== null && this.#streams.size === 0) this.#end()
+      this.#endIfDone()
     })
   }
 

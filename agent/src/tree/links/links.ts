@@ -27,6 +27,7 @@ import { type SendToAgent, sendOnConnection } from '../../platform/agent-client.
 import type { Gather, NoticeListener, Topic, Tree } from '../../platform/edges/tree.ts'
 import { asNodeId, type LogIndex, type NodeId } from '../../raft/types.ts'
 import { Admissions } from './admissions.ts'
+import { throttled } from './allowance.ts'
 import { Connection, type ConnectionListener } from './connection.ts'
 import type { Context } from './context.ts'
 import { Handshakes } from './handshakes.ts'
@@ -74,13 +75,14 @@ export class Links implements FeedLinks {
   #http: TunnelHttp | null = null
   #isClosed = false
 
-  constructor(options: HostOptions) {
+  constructor(given: HostOptions) {
+    const options = { ...given, logger: throttled(given.logger, given.clock) }
     this.#options = options
     const context: Context = {
       ...options,
       handshakes: new Handshakes(options),
       admissions: new Admissions(options),
-      connect: (socket, given) => this.#track(new Connection(socket, { ...options, ...given })),
+      connect: (socket, own) => this.#track(new Connection(socket, { ...options, ...own })),
     }
     this.#context = context
     const neighbours = new Neighbours(context, {
@@ -243,8 +245,12 @@ export class Links implements FeedLinks {
     try {
       if (child === null) listener?.fromParent?.(notice)
       else listener?.fromChild?.(notice, { name: child.name, feeds: child.feeds })
-    } catch {
+    } catch (error) {
       // Nothing that a neighbour sends may end this process.
+      this.#options.logger.warn(
+        { err: error, channel },
+        `ignored a notice from ${child?.name ?? 'the parent'}`,
+      )
     }
   }
 

@@ -132,6 +132,7 @@ export class Neighbours {
     const isParent = (): boolean => this.#parent === connection
     connection.listener = {
       onStream: (stream, label) => {
+        if (connection.reason !== null) return false
         if (label[0] === BULK_STREAM) link.onBulk(stream)
         else return isParent() && listener.onStream(connection, 'down', stream, label)
         return true
@@ -200,6 +201,7 @@ export class Neighbours {
     let hasFeed = false
     connection.listener = {
       onStream: (stream, label) => {
+        if (connection.reason !== null) return false
         if (hasFeed || label[0] !== FEED_STREAM) {
           const isAllowed = isAttached() && tunnels.take()
           return isAllowed && this.#listener.onStream(connection, 'up', stream, label)

@@ -23,7 +23,6 @@ export const ASK_FLEET = 'fleet'
 const OWN_MARGIN_MS = 50
 /** An edge that changes its parent may get a question twice, and must be counted once. */
 const REMEMBERED_MAX = 128
-const LOG_EVERY_MS = 60_000
 
 interface Question {
   readonly id: string
@@ -52,7 +51,6 @@ export class Questions {
   /** what edges have asked of this voter, by JSON, until it is answered */
   readonly #forEdges = new Map<string, Promise<Part[]>>()
   readonly #allowance: Allowance
-  #loggedAt = Number.NEGATIVE_INFINITY
 
   constructor(context: Context, ways: Ways) {
     this.#context = context
@@ -144,7 +142,7 @@ export class Questions {
 
   /** What a reply holds; nothing if any of it is wrong. */
   #partsIn(reply: unknown, asked: Question, from: Pick<Child, 'name' | 'feeds'>): Part[] {
-    const { directory, isEdge } = this.#context
+    const { directory, isEdge, logger } = this.#context
     const topic = this.#topics.get(asked.topic)
     // The roster of an edge may lack the newest edges of another branch.
     const isKnown = (name: string): boolean =>
@@ -157,7 +155,7 @@ export class Questions {
         return { names, value: topic === undefined ? value : topic.parse(value, names) }
       })
     } catch (error) {
-      this.#warn(error, `ignored what ${from.name} has answered about ${asked.topic}`)
+      logger.warn({ err: error }, `ignored what ${from.name} has answered about ${asked.topic}`)
       return []
     }
   }
@@ -176,13 +174,6 @@ export class Questions {
     if (topic === undefined || parts.length < 2) return parts
     const values = parts.map(({ value }) => value)
     return [{ names: [...names], value: topic.merge(values, topic.question(question)) }]
-  }
-
-  #warn(error: unknown, message: string): void {
-    const { clock, logger } = this.#context
-    if (clock.now() - this.#loggedAt < LOG_EVERY_MS) return
-    this.#loggedAt = clock.now()
-    logger.warn({ err: error }, message)
   }
 }
 
