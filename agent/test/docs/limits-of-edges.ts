@@ -1,7 +1,31 @@
 /** The rows of `agent/docs/limits.md` about edges, for `limits.test.ts`. */
-import { constantIn, count } from './source-figures.ts'
+import { HANDSHAKES } from '../../src/tree/links/gate.ts'
+import {
+  type ChildLimits,
+  FEEDER,
+  LEAF,
+  QUESTIONS_FROM_EDGES,
+  TUNNEL,
+  TUNNELS_PER_HOST,
+} from '../../src/tree/links/limits.ts'
+import { OVERHEAD_BYTES } from '../../src/tree/links/requests.ts'
+import { bytes, constantIn, count } from './source-figures.ts'
+
+const ofChild = (figure: (limits: ChildLimits) => string) => [LEAF, FEEDER].map(figure).join('; ')
 
 export const EDGES = {
+  'TLS handshakes that a host begins each second': count(HANDSHAKES.perSecond),
+  'streams on the [connection of an edge](edges.md#connections)': ofChild(each =>
+    count(each.streams),
+  ),
+  'new tunnels of an edge each second': ofChild(each => count(each.tunnels.perSecond)),
+  'response of an edge to one question': ofChild(each => bytes(each.messageBytes - OVERHEAD_BYTES)),
+  'counts that an edge sends each second': ofChild(each => bytes(each.noticeBytes.perSecond)),
+  'tunnels between an edge and a voter': count(TUNNELS_PER_HOST),
+  'requests at a time in a tunnel': count(TUNNEL.streams),
+  'questions to all edges that edges ask of a voter each second': count(
+    QUESTIONS_FROM_EDGES.perSecond,
+  ),
   '[edges](edges.md), and uses of a join token for them': count(
     constantIn('platform/edges/roster.ts', 'EDGES_MAX'),
   ),

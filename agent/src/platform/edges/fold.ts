@@ -1,4 +1,4 @@
-/** A topic for questions that most edges answer alike: 1,000 equal answers arrive as one value with 1,000 names. */
+/** A topic for questions that most edges answer alike: 1,000 equal responses arrive as one value with 1,000 names. */
 import type { Topic } from './tree.ts'
 
 /** Each distinct value with the edges that have it, the most frequent first. */
@@ -25,11 +25,11 @@ export function folded<Question, Value>(
       const unused = new Set(names)
       const groups = (json as Folded<unknown>).map(group => {
         if (group.names.length === 0 || !group.names.every(name => unused.delete(name))) {
-          throw new Error('the answer names an edge twice, or one that it does not speak for')
+          throw new Error('the response names an edge twice, or one that it does not speak for')
         }
         return { value: topic.value(group.value), names: group.names }
       })
-      if (unused.size > 0) throw new Error('the answer leaves out an edge that it speaks for')
+      if (unused.size > 0) throw new Error('the response leaves out an edge that it speaks for')
       return groups
     },
     merge: mergeFolded,

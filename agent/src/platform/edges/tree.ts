@@ -1,11 +1,11 @@
 /**
  * The tree of edges, as features see it (`Agent.tree`). No feature sends a request to each edge: it sends one question down
- * the tree, and each tier merges the answers.
+ * the tree, and each tier merges the responses.
  *
  *     const gather = tree.topic({ name: 'load', question, own, parse, merge })          // at start, on every host
  *     const { value, silent } = await gather({ minutes: 5 }, 2_000)                     // on a member or on an edge
  *
- * Feeders see questions, answers and notices, and a stolen feeder can invent them. So a question must change nothing, an answer
+ * Feeders see questions, responses and notices, and a stolen feeder can invent them. So a question must change nothing, a response
  * must hold no secret, and `parse` must bound what it accepts. For anything else a voter sends a request to one edge with
  * `askAgent(tree.send, edgeAddress(NAME), …)`, which is encrypted from end to end.
  */
@@ -15,14 +15,14 @@ import type { SendToAgent } from '../agent-client.ts'
 /** In TLS's ALPN extension: a host that asks to become an edge. On the wire. */
 export const JOIN_PROTOCOL = 'raft-nginx-join'
 
-/** A kind of question. Questions and answers travel as JSON. */
+/** A kind of question. Questions and responses travel as JSON. */
 export interface Topic<Question, Answer> {
   /** On the wire: never change it. */
   readonly name: string
   /** Checks a question that has arrived. @throws if it is malformed */
   question(json: unknown): Question
   /**
-   * The answer of this edge; members give none. If it throws or takes longer than `withinMs`, the edge counts as silent.
+   * The response of this edge; members give none. If it throws or takes longer than `withinMs`, the edge counts as silent.
    * It may use that time to wait, for example until a change is in force.
    */
   own(question: Question, withinMs: number): Answer | Promise<Answer>
@@ -31,14 +31,14 @@ export interface Topic<Question, Answer> {
    * @throws if it is malformed or too much for them; they then count as silent
    */
   parse(json: unknown, names: readonly string[]): Answer
-  /** Makes one answer of two or more. The result is merged again at the next tier. */
+  /** Makes one response of two or more. The result is merged again at the next tier. */
   merge(answers: readonly Answer[], question: Question): Answer
 }
 
 export interface Gathered<Answer> {
   /** Null if no edge has answered. */
   readonly value: Answer | null
-  /** The edges whose answers are in `value`, in order. */
+  /** The edges whose responses are in `value`, in order. */
   readonly answered: readonly string[]
   /** The other edges of the roster, in order. */
   readonly silent: readonly string[]
@@ -80,7 +80,7 @@ export interface NoticeListener {
 
 /** Longest notice, and longest question as JSON. */
 export const NOTICE_BYTES_MAX = 256 * 1024
-/** Longest answer as JSON, of an edge that has no children. */
+/** Longest response as JSON, of an edge that has no children. */
 export const ANSWER_BYTES_MAX = 1024 * 1024
 /** The same for a feeder. */
 export const MERGED_BYTES_MAX = 8 * ANSWER_BYTES_MAX
@@ -94,7 +94,7 @@ export interface Tree {
   parent(): string | null
   /** The edges that this host feeds now. */
   children(): readonly string[]
-  /** Lets this host answer and merge questions of a topic. A feeder that lacks the topic passes answers on unmerged. */
+  /** Lets this host answer and merge questions of a topic. A feeder that lacks the topic passes responses on unmerged. */
   topic<Question, Answer>(topic: Topic<Question, Answer>): Gather<Question, Answer>
   /** Sends a request through a tunnel: from a voter to one edge, or from an edge to a voter. */
   readonly send: SendToAgent

@@ -259,7 +259,7 @@ export class Connection {
         onNotice: (channel, notice) => this.#reason ?? this.listener.onNotice?.(channel, notice),
         onMalformed: ({ message }) => this.close({ code: 'malformed', message }),
         onTooLong: bytes => {
-          logger.warn({ bytes, to: this.peer }, 'an answer about edges is too long to be sent')
+          logger.warn({ bytes, to: this.peer }, 'a response about edges is too long to be sent')
         },
       },
     )

@@ -3,7 +3,7 @@ import type { Cancel, Clock } from '../../os/clock.ts'
 import { Allowance } from './allowance.ts'
 
 /** A handshake takes one or two milliseconds of CPU, so Raft's timers are late by 20 ms at most. */
-const HANDSHAKES = { perSecond: 200, burst: 10 }
+export const HANDSHAKES = { perSecond: 200, burst: 10 }
 const RETRY_MS = 20
 /** The last of them begins its handshake after 5 s. */
 export const WAITING_MAX = 1_000

@@ -3,7 +3,7 @@
  *
  *     edge ══ link ══► feeder ══ link ══► voter ── Raft port ──► the other voters
  *       feed:       the messages of `tree/feed/`, and its snapshots            feed-link.ts
- *       requests:   questions down, merged answers up; notices both ways       questions.ts, shape.ts
+ *       requests:   questions down, merged responses up; notices both ways       questions.ts, shape.ts
  *       tunnels:    edge ◄────────── TLS from end to end ──────────► voter     tunnels.ts
  *                   with HTTP, forwarded writes and the read barrier inside
  *

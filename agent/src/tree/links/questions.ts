@@ -1,5 +1,5 @@
 /**
- * `gather`: a question goes down the tree, and each tier merges the answers on their way up.
+ * `gather`: a question goes down the tree, and each tier merges the responses on their way up.
  *
  *     an edge ─ tunnel ─► a member ─► each voter ─► its children ─► their children
  *              `fleet`              `branch`       `branch`        `branch`
@@ -19,7 +19,7 @@ import { REQUEST_MS_MAX, type Request, within } from './requests.ts'
 export const ASK_BRANCH = 'branch'
 export const ASK_FLEET = 'fleet'
 
-/** An edge is told this much less time than it has for its own answer. */
+/** An edge is told this much less time than it has for its own response. */
 const OWN_MARGIN_MS = 50
 /** An edge that changes its parent may get a question twice, and must be counted once. */
 const REMEMBERED_MAX = 128
@@ -30,7 +30,7 @@ interface Question {
   readonly question: unknown
 }
 
-/** The merged answer of some edges. A reply is a list of parts: one, unless the topic is unknown where it comes from. */
+/** The merged response of some edges. A reply is a list of parts: one, unless the topic is unknown where it comes from. */
 interface Part {
   readonly names: readonly string[]
   readonly value: unknown
@@ -93,7 +93,7 @@ export class Questions {
     return this.#merge(asked, parts.flat())
   }
 
-  /** For an edge. Equal questions share one answer. @returns null if edges ask too often @throws if the request is malformed */
+  /** For an edge. Equal questions share one response. @returns null if edges ask too often @throws if the request is malformed */
   answerForFleet(body: unknown, withinMs: number): Promise<Part[]> | null {
     const { topic, question } = questionIn(body)
     const key = JSON.stringify([topic, question])

@@ -15,7 +15,7 @@ import { MessageStream } from './message-stream.ts'
  */
 const TYPE = { request: 1, reply: 2, notice: 3 } as const
 const HEAD_BYTES_MAX = 256
-/** Room for those fields, and for what a question or an answer is wrapped in. */
+/** Room for those fields, and for what a question or a response is wrapped in. */
 export const OVERHEAD_BYTES = 1024
 /** Requests of the other end that are served at a time. The others get null. */
 const SERVED_MAX = 64

@@ -69,7 +69,7 @@ export class Shape {
     )
   }
 
-  /** For a member: the voters with their branches. Callers at the same time share one answer. */
+  /** For a member: the voters with their branches. Callers at the same time share one response. */
   ofFleet(withinMs: number): Promise<readonly Branch[]> {
     const request = { kind: ASK_BRANCH_SHAPE, body: null, withinMs }
     const ask = async (): Promise<Branch[]> => {
