@@ -9,6 +9,11 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} leaders: writes fail"
+      - alert: RaftNginxTakeover
+        expr: raft_nginx_takeover_problem == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "A host that a takeover removed runs with other data: see raft-nginx status on {{ $labels.instance }}"
       - alert: RaftNginxQuarantined
         expr: raft_nginx_quarantined == 1
         labels: { severity: critical }

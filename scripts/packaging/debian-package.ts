@@ -35,8 +35,8 @@ const PROGRAM = '/usr/lib/raft-nginx'
 const NODE = `${PROGRAM}/bin/node`
 const DOCS = '/usr/share/doc/raft-nginx'
 const MAINTAINER = 'The raft-nginx authors <maintainers@raft-nginx.example>'
-/** The njs module has one name at Debian and Ubuntu, another at nginx.org. */
-const DEPENDS = ['nginx (>= 1.22)', 'libnginx-mod-http-js | nginx-module-njs', 'passwd']
+/** nginx is only recommended, in debian/control: a voter may do without it. */
+const DEPENDS = ['passwd']
 /** Links in /usr/share/raft-nginx, where scripts/install puts the program: users' files name these paths. */
 const LINKS = {
   njs: 'build/njs',

@@ -77,6 +77,8 @@ export const LONG_ONLY: readonly string[] = [
   'sites/served.process.ts',
   'sqlite-versions.process.ts',
   'three-hosts.process.ts',
+  'package/two-hosts.process.ts',
+  'two-hosts/takeover.process.ts',
   'traffic/logs.process.ts',
   'package/independence.process.ts',
   'traffic/traffic.process.ts',
@@ -138,6 +140,7 @@ export const NEEDS_NETWORK: readonly string[] = [
   'three-hosts.process.ts',
   'package/independence.process.ts',
   'package/recovery.process.ts',
+  'package/two-hosts.process.ts',
 ]
 
 /** Run through tsx and not as a bundle, because they load sources whose names are only known when they run. */

@@ -26,6 +26,7 @@ import { addSecureCommands } from '../features/secure/commands.ts'
 import { addSiteCommands } from '../features/sites/commands.ts'
 import { addAclCommands } from '../features/tokens/commands.ts'
 import { addTopCommand } from '../features/traffic/commands.ts'
+import { addTakeoverCommands } from '../features/two-hosts/commands.ts'
 import { addAgentCommands, type Services } from '../host/agent-commands.ts'
 import { addHostCommands } from '../host/commands.ts'
 import { addNginxCommands } from '../host/nginx-commands.ts'
@@ -63,6 +64,7 @@ export function addCommands(program: Command, services: Services): void {
   addEnrolCommands(program)
   addClusterCommands(program)
   addEdgeCommands(program)
+  addTakeoverCommands(program)
   addTopCommand(program)
   addVerifyCommand(addScheduleCommands(program))
   addBackupCommands(program)

@@ -13,6 +13,7 @@ import type { Logger } from '../lib/logger.ts'
 import type { LogStore } from '../log/log-store.ts'
 import type { ConfiguredMachine } from '../machine/registry.ts'
 import type { LogReader } from '../node/node-options.ts'
+import type { Takeover } from '../node/takeover.ts'
 import type { Clock } from '../os/clock.ts'
 import type { TcpTransport } from '../peers/tcp-transport.ts'
 import type { SendToAgent } from '../platform/agent-client.ts'
@@ -47,6 +48,8 @@ export interface Agent {
     /** Reads the files of this agent's credentials again. @throws Error if they are invalid */
     readonly reloadCredentials: () => void
   }
+  /** Missing on an edge. */
+  readonly takeover?: Takeover
   /** The edges. */
   readonly tree: Tree
   /** Null on a member. `key` is the private key whose public half the roster has. */

@@ -86,7 +86,7 @@ export function withSetUpOptions(command: Command): Command {
   return withPlaceOptions(command)
 }
 
-function withPlaceOptions(command: Command): Command {
+export function withPlaceOptions(command: Command): Command {
   return command
     .optionAlias('--dry-run', '--preview')
     .option('--root <directory>', 'work below this directory; creates no user and starts nothing')

@@ -5,7 +5,7 @@ import { connect } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { sendRequest } from '../os/http-request.ts'
-import { relaySocketPath } from '../os/sockets.ts'
+import { type HostPort, relaySocketPath } from '../os/sockets.ts'
 import { processesOf } from './account.ts'
 import { bytesAsText, fileStep, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
@@ -107,6 +107,9 @@ export function startAdvice(input: ServiceInput, isOutdated: boolean): string {
   ].join('\n')
 }
 
+/** The path of a unix socket, or a TCP port. */
+type Listener = string | HostPort
+
 const POLL_MS = 200
 const LIMITS = { timeoutMs: 2_000, bytesMax: 64 * 1024 }
 /** However short the wait for the cluster is, a process gets this long to show that it can start. */
@@ -116,7 +119,7 @@ const START_MS = 30_000
  * @returns null once the agent is ready; otherwise why it still is not after `waitMs`
  * @throws Error with the agent's last words if it exits
  */
-export async function waitUntilReady(socket: string, waitMs: number): Promise<string | null> {
+export async function waitUntilReady(socket: Listener, waitMs: number): Promise<string | null> {
   const deadline = performance.now() + waitMs
   const checkRuns = watch(UNIT)
   await waitUntilListening(UNIT, socket)
@@ -150,7 +153,7 @@ export function tunnelsStep(agentSocket: string, waitMs: number): Step {
 }
 
 /** Gives up silently if the service is slow. @throws Error with its last words if it exits */
-async function waitUntilListening(unit: Unit, socket: string): Promise<void> {
+async function waitUntilListening(unit: Unit, socket: Listener): Promise<void> {
   const deadline = performance.now() + START_MS
   const checkRuns = watch(unit)
   while (!(await accepts(socket)) && performance.now() < deadline) {
@@ -159,17 +162,20 @@ async function waitUntilListening(unit: Unit, socket: string): Promise<void> {
   }
 }
 
-function accepts(socket: string): Promise<boolean> {
+function accepts(socket: Listener): Promise<boolean> {
   return new Promise(resolve => {
-    const probe = connect(socket, () => probe.destroy())
+    const probe = connect(typeof socket === 'string' ? { path: socket } : socket, () =>
+      probe.destroy(),
+    )
     probe.on('error', () => {}).on('close', hasFailed => resolve(!hasFailed))
   })
 }
 
-function whyNotReady(socketPath: string): Promise<string | null> {
-  return sendRequest({ socketPath, path: '/readyz', ...LIMITS }).then(
+function whyNotReady(socket: Listener): Promise<string | null> {
+  const to = typeof socket === 'string' ? { socketPath: socket } : socket
+  return sendRequest({ ...to, path: '/readyz', ...LIMITS }).then(
     ({ status, body }) => (status === 200 ? null : body.toString().trim()),
-    () => `it does not answer on ${socketPath}`,
+    () => `it does not answer on ${Object.values(to).join(':')}`,
   )
 }
 

@@ -56,6 +56,7 @@ import { withoutInclude } from './site.ts'
 import { checkStep, noneRan, type Outcome, outcomeOf, performAll, type Step } from './steps.ts'
 import { isActive } from './systemd.ts'
 import { tmpfilesText } from './units.ts'
+import { setUpWithoutNginx } from './without-nginx.ts'
 
 export const DEFAULT_WAIT_MS = 30_000
 
@@ -89,6 +90,14 @@ function failAfterStart(error: unknown): never {
  * @throws Error if a step fails or the agent exits; all changes have been undone then
  */
 export async function setUpHost(host: Host, request: SetUp): Promise<Outcome> {
+  const { config: text = readConfigText(host.places.config), waitMs = DEFAULT_WAIT_MS } = request
+  const config = parseConfig(host, text)
+  return config.withoutNginx
+    ? setUpWithoutNginx(host, config, { ...request, config: text, waitMs, failAfterStart })
+    : setUpGateway(host, request)
+}
+
+async function setUpGateway(host: Host, request: SetUp): Promise<Outcome> {
   const { places, systemd } = host
   const { settings, files, gateway, services, notes } = await prepare(host, request)
   const relay = serviceSteps(host, RELAY_UNIT, services)

@@ -36,6 +36,7 @@ export interface AgentNode {
     | 'stopAwaitingLeader'
     | 'setJoinPeers'
     | 'onConfiguration'
+    | 'takeover'
   >
   /** The same node, as features and the HTTP server use it, and what depends on its state machine. */
   readonly http: Pick<HttpOptions, 'node' | 'plugin' | 'changeFeed'>

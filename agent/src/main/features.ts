@@ -32,6 +32,7 @@ import { SITES } from '../features/sites/feature.ts'
 import { TOKENS } from '../features/tokens/feature.ts'
 import { TRACING } from '../features/tracing/feature.ts'
 import { TRAFFIC } from '../features/traffic/feature.ts'
+import { TWO_HOSTS } from '../features/two-hosts/feature.ts'
 import { OWN_ROUTES } from '../http/own-routes.ts'
 import { refuse } from '../http/reply.ts'
 import type { HttpOptions } from '../http/server.ts'
@@ -46,6 +47,7 @@ const FEATURES = {
   consul: CONSUL,
   cluster: CLUSTER,
   edges: EDGES,
+  twoHosts: TWO_HOSTS,
   fleet: FLEET,
   traffic: TRAFFIC,
   backup: BACKUP,
@@ -144,6 +146,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       openings: upkeep.secure,
       secrets: upkeep.rotation,
       backups: upkeep.backups,
+      takeover: upkeep.twoHosts?.lookout ?? null,
       rollouts,
     }),
   }
@@ -185,7 +188,7 @@ async function startUpkeep(
   const backup = await start(BACKUP, undefined)
   const obtainKey = async (id: string) => certificates?.certificates.gateway.obtainKey(id)
   const backups = await start(BACKUP_SCHEDULE, { writer: backup, obtainKey })
-  return { secure, rotation, backup, backups }
+  return { secure, rotation, backup, backups, twoHosts: await start(TWO_HOSTS, undefined) }
 }
 
 /** What the HTTP server gets of the features. */

@@ -29,6 +29,7 @@ export async function startMember(config: Config, process: Process): Promise<Run
   return {
     core: {
       ...{ identity, lastRepair, node, log, logReader, machine, ledger, roster },
+      takeover: raftNode.takeover,
       clientNode: withLowDiskGuard(config, node, process),
       peers: {
         send: peers.sendToAgent && tree.links.alsoToEdges(peers.sendToAgent),

@@ -31,6 +31,7 @@ import { replicaMessages } from './replica-messages.ts'
 import { ClientRequests } from './requests.ts'
 import { StateHashChecker } from './state-hash-checker.ts'
 import { Succession } from './succession.ts'
+import { Takeover } from './takeover.ts'
 import { isHeartbeat, isIdleMessage, Ticker } from './ticker.ts'
 
 /**
@@ -61,6 +62,7 @@ import { isHeartbeat, isIdleMessage, Ticker } from './ticker.ts'
  * A5 in agent/docs/storage-rules.md.
  */
 export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
+  readonly takeover: Takeover
   readonly #options: NodeOptions<Query, Answer>
   readonly #requests: ClientRequests
   readonly #freshness: Freshness
@@ -88,9 +90,8 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#startedAt = options.clock.now()
     this.#freshness = new Freshness(options.heartbeatIntervalMs)
     this.#membership = new Membership(options)
-    this.#wipedNodeGuard = new WipedNodeGuard(options.transport, id =>
-      this.#membership.isReplica(id),
-    )
+    const isReplica = (id: NodeId) => this.#membership.isReplica(id)
+    this.#wipedNodeGuard = new WipedNodeGuard(options.transport, isReplica)
     this.#keys = options.keys ? new KeyKeeper(options.keys) : null
     this.#transfers = new LeadershipTransfers(options, input => this.#post(input))
     this.#succession = new Succession(options.identity.nodeId)
@@ -113,6 +114,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
       post: input => this.#post(input),
       fail: error => this.#fail(error),
     }
+    this.takeover = new Takeover(options.identity.nodeId, options.log, core, this.#keys)
     this.#features = new FeatureLevels(options, core)
     this.#stateHashes = new StateHashChecker(options, core, () => this.#requests.abandon())
     const parts = {
@@ -135,6 +137,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     await this.#stateHashes.start()
     await transport.start({
       onMessages: (messages, isFromReplica) => {
+        if (this.takeover.isFenced) return
         const taken = isFromReplica ? replicaMessages(messages, raft) : messages
         for (const message of taken) this.#post({ kind: 'receive', message })
       },
@@ -275,13 +278,12 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
 
   metrics(): NodeMetrics {
     const { state, base, last } = this.#requireRaft()
-    const { log } = this.#options
     const { snapshots } = this.#effects
-    const { compactions } = snapshots
     const progress = state.role.kind === 'leader' ? [...state.role.progress] : []
     return {
       ...this.#counters.values(),
-      ...{ compactions, snapshots: snapshots.metrics(), logBytes: log.bytesAfter(base.index) },
+      ...{ compactions: snapshots.compactions, snapshots: snapshots.metrics() },
+      logBytes: this.#options.log.bytesAfter(base.index),
       queued: { ...this.#requests.queued, persists: this.#effects.queuedPersists },
       peers: progress.map(([peer, { match }]) => ({ peer, lag: last.index - match })),
     }

@@ -149,6 +149,8 @@ export type Input =
   | { readonly kind: 'quarantine' }
   /** The connection to the leader broke: an election may start without waiting for the full timeout. */
   | { readonly kind: 'forget-leader' }
+  /** Commits the log, and this encoded configuration after its last entry, without a quorum: see takeover.ts. */
+  | { readonly kind: 'take-over'; readonly after: LogPosition; readonly configuration: Uint8Array }
   /** Ends the election timeout now, unless a leader is known. */
   | { readonly kind: 'campaign' }
   /** Messages to this peer were lost, because there is no connection. */

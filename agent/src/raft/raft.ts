@@ -72,6 +72,7 @@ import {
   type RecoveredState,
   type State,
 } from './state.ts'
+import { onTakeOver } from './takeover.ts'
 import { asLogIndex, type LogIndex, type LogPosition } from './types.ts'
 
 /** Messages of a leader. If its term is over, it gets a reply and steps down. */
@@ -189,6 +190,9 @@ export class Raft {
         break
       case 'campaign':
         if (core.state.leader === null) onElectionTimeout(core)
+        break
+      case 'take-over':
+        onTakeOver(core, input)
         break
       case 'unreachable':
         onUnreachable(core, input.peer)

@@ -177,20 +177,9 @@ export class Repair {
   }
 
   async #setEverythingAside(rejoin: Rejoin): Promise<void> {
-    const { dataDir, logDir, foreignFiles } = this.#options.paths
-    const to = this.#newDirectory(dataDir, 'log-damaged')
-    const [top = ''] = relative(dataDir, logDir).split(sep)
-    const moves: SetAsidePlan['moves'] = []
-    if (logDir !== dataDir) {
-      // A log outside the data directory may be on another disk, to which files cannot be renamed.
-      const logTo = top === '..' ? this.#newDirectory(logDir, 'log-damaged') : join(to, LOG)
-      moves.push({ from: logDir, to: logTo, names: await this.#stateFilesIn(logDir) })
-    }
-    const kept = new Set([top, ...foreignFiles])
-    const names = (await this.#stateFilesIn(dataDir)).filter(name => !kept.has(name))
-    moves.push({ from: dataDir, to, names })
-    const note = { name: REJOIN_FILE, text: JSON.stringify(rejoin) }
-    await setAside(this.#disk, dataDir, { moves, note })
+    const { paths, clock } = this.#options
+    const label = { why: 'log-damaged', wallMs: clock.wallMs() }
+    const { to, names } = await setEverythingAside(paths, rejoin, label, this.#disk)
     const message = `the cluster has removed this node, which now joins again as a new member; its old files are in ${to}`
     this.#options.log.warn({ names }, message)
   }
@@ -202,13 +191,35 @@ export class Repair {
     return repairs.length >= REPAIRS_MAX
   }
 
-  async #stateFilesIn(directory: string): Promise<string[]> {
-    return (await this.#disk.list(directory)).filter(name => !STATELESS_FILES.test(name))
-  }
-
   #newDirectory(parent: string, why: string): string {
     return join(parent, DAMAGED_DIRECTORY, setAsideName(this.#options.clock.wallMs(), why))
   }
+}
+
+/** Empties the data directory of a node that is no member any more, and notes how it joins again. */
+export async function setEverythingAside(
+  { dataDir, logDir, foreignFiles }: RepairPaths,
+  rejoin: Rejoin,
+  { why, wallMs }: { readonly why: string; readonly wallMs: number },
+  disk: Disk = systemDisk,
+): Promise<{ readonly to: string; readonly names: readonly string[] }> {
+  const below = (parent: string) => join(parent, DAMAGED_DIRECTORY, setAsideName(wallMs, why))
+  const stateFilesIn = async (directory: string) =>
+    (await disk.list(directory)).filter(name => !STATELESS_FILES.test(name))
+  const to = below(dataDir)
+  const [top = ''] = relative(dataDir, logDir).split(sep)
+  const moves: SetAsidePlan['moves'] = []
+  if (logDir !== dataDir) {
+    // A log outside the data directory may be on another disk, to which files cannot be renamed.
+    const logTo = top === '..' ? below(logDir) : join(to, LOG)
+    moves.push({ from: logDir, to: logTo, names: await stateFilesIn(logDir) })
+  }
+  const kept = new Set([top, ...foreignFiles])
+  const names = (await stateFilesIn(dataDir)).filter(name => !kept.has(name))
+  moves.push({ from: dataDir, to, names })
+  const note = { name: REJOIN_FILE, text: JSON.stringify(rejoin) }
+  await setAside(disk, dataDir, { moves, note })
+  return { to, names }
 }
 
 /** Names that never belong to the state machine, although a user-written one may have any name, even `log`. */
@@ -249,18 +260,22 @@ async function storedConfiguration(stateMachine: FailedStart['stateMachine'], id
   }
 }
 
+export function repairPathsOf(config: Config): RepairPaths {
+  return {
+    dataDir: config.raftDir,
+    logDir: config.log.dir,
+    stateMachineFiles: () => dataFilePrefixIn(config.raftDir),
+    foreignFiles: foreignFileNames(config),
+  }
+}
+
 export function createRepair(
   config: Config,
   { clock, log, ask }: { readonly clock: Clock; readonly log: Logger; readonly ask: SendToAgent },
 ): Repair {
-  const { nodeId: id, nodes, raftDir: dataDir, repair: policy } = config
+  const { nodeId: id, nodes, repair: policy } = config
   return new Repair({
-    paths: {
-      dataDir,
-      logDir: config.log.dir,
-      stateMachineFiles: () => dataFilePrefixIn(dataDir),
-      foreignFiles: foreignFileNames(config),
-    },
+    paths: repairPathsOf(config),
     policy,
     known: { id, nodes, join: config.join },
     clock,

@@ -152,7 +152,7 @@ const WITH_STAND_IN: Cases = {
   'rotate cancel': ['', 'would stop the rotation'],
 }
 
-/** The tests in features/enrolment preview these, on hosts of a real cluster. */
+/** The tests in features/enrolment and features/two-hosts preview these, on hosts of a real cluster. */
 const WITH_HOSTS = [
   'init',
   'join',
@@ -160,6 +160,8 @@ const WITH_HOSTS = [
   'join-token revoke',
   'host refresh',
   'host remove',
+  'takeover',
+  'rejoin',
 ]
 
 /** features/contexts/contexts.test.ts previews these. */

@@ -58,8 +58,8 @@ t.test('the Debian package', { skip: NO_DEBIAN_TOOLS, timeout }, async t => {
 
   t.ok(statSync(file).size < 5e6, 'has a few MB')
   t.match(
-    await run('dpkg-deb', ['--field', file, 'Depends']),
-    /nginx.*libnginx-mod-http-js.*nodejs.*libc6/,
+    await run('dpkg-deb', ['--field', file, 'Depends', 'Recommends']),
+    /^Depends: passwd, nodejs.*libc6.*\nRecommends: nginx.*libnginx-mod-http-js/,
   )
   t.strictSame(
     readdirSync(root)

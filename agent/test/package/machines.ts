@@ -20,11 +20,13 @@ const timeout = 900_000
 /**
  * Starts the test's file again in namespaces of its own. There it boots gw1 to gw3 at 10.0.0.1 to 10.0.0.3, and runs the
  * steps until one fails.
+ * @param packages installed on the hosts
  */
 export async function onThreeHosts(
   t: Test,
   suites: readonly [Suite, Suite, Suite],
   stepsOf: (t: Test, hosts: Three, bootThree: BootThree) => Promise<Steps>,
+  packages: readonly string[] = [],
 ): Promise<void> {
   t.setTimeout(timeout)
   if (isInside()) {
@@ -35,7 +37,9 @@ export async function onThreeHosts(
     })
     return
   }
-  const roots = await Promise.all(suites.map(rootOf)).catch(error => skip(t, error))
+  const roots = await Promise.all(suites.map(suite => rootOf(suite, packages))).catch(error =>
+    skip(t, error),
+  )
   if (roots === undefined) return
   const again = [process.execPath, ...process.execArgv, String(process.argv[1])]
   process.exitCode = await inside('machine', [...again, ...roots])
@@ -46,14 +50,14 @@ function skip(t: Test, reason: unknown): undefined {
 }
 
 /** @returns the root file system of a host @throws Error if this machine cannot simulate it */
-async function rootOf(suite: Suite): Promise<string> {
+async function rootOf(suite: Suite, packages: readonly string[]): Promise<string> {
   const obstacle = NO_DEBIAN_TOOLS || (await whyNoMachine())
   if (obstacle !== null) throw new Error(obstacle)
-  if (isNodeSelfContained()) return makeBootableRoot([], suite)
+  if (isNodeSelfContained()) return makeBootableRoot(packages, suite)
   const isTrixies =
     process.execPath === '/usr/bin/node' && /trixie/.test(readFileSync('/etc/os-release', 'utf8'))
   // A package without Node.js runs only on Debian 13, which then stands in for other releases.
-  if (isTrixies) return makeBootableRoot(['nodejs'])
+  if (isTrixies) return makeBootableRoot(['nodejs', ...packages])
   throw new Error("this Node.js can neither be included in the package, nor is it Debian 13's")
 }
 

@@ -25,6 +25,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       'Start the missing agents. Writes work again as soon as a majority of the voters is connected: two of three, three of five. Nothing else is needed, and the order does not matter.',
     manual: ['Troubleshooting', 'No majority'],
   },
+  RaftNginxTakeover: {
+    title: 'A host that a takeover removed runs with other data',
+    tone: 'bad',
+    remedy:
+      'Let the removed host join again, by `sudo raft-nginx rejoin`. If both have taken over, first choose the data to keep.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxQuarantined: {
     title: 'In quarantine: …',
     tone: 'bad',

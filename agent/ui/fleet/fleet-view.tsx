@@ -119,7 +119,8 @@ function toleranceNow({ leader, members }: Pick<Fleet, 'leader' | 'members'>): T
 
 function ToleranceNotice({ fleet }: { readonly fleet: Fleet }): JSX.Element | null {
   const { text, remedy } = toleranceNow(fleet)
-  if (remedy === '') return null
+  if (remedy === '' || fleet.problems.some(({ alert }) => alert === 'RaftNginxTakeover'))
+    return null
   return (
     <Notice tone="warn" title={`The cluster ${text}`}>
       <p>{remedy.split('"').map((part, at) => (at % 2 === 1 ? <code>{part}</code> : part))}</p>

@@ -11,8 +11,14 @@ import { join } from './cli/join.ts'
 import { reporting } from './cli/reporting.ts'
 import { addTokenCommands, parseLabel } from './cli/token-commands.ts'
 
+export { addressText, parseAddress } from './cli/addresses.ts'
+export { apply } from './cli/apply.ts'
+export { joinTokenOf } from './cli/join.ts'
+export { reportNode, waitUntilVoter } from './cli/new-node.ts'
+export { reporting } from './cli/reporting.ts'
 export { addTlsCommands } from './cli/tls-commands.ts'
 export { looksLikeJoinToken } from './join-token.ts'
+export type { Welcome } from './messages.ts'
 
 const ADDRESS =
   'HOST[:PORT] by which the other hosts reach this one; the agent uses this port, 8185 by default, and the next'
@@ -67,6 +73,7 @@ export function addEnrolCommands(program: Command): void {
       "with an edge's token: HOST[:PORT] at which it feeds other edges, or off (default: auto, at port 8187 if the voter reaches that)",
       parseFeed,
     )
+    .option('--without-nginx', 'a voter that is no gateway, such as the third beside two gateways')
     .writes(reporting(join))
   withNodeOptions(joinCommand).examples(
     'sudo raft-nginx join 10.0.0.1 --token rn2.AABr…',

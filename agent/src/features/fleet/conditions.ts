@@ -29,6 +29,7 @@ export interface Facts {
   readonly openings?: readonly { readonly name: string; readonly risk: string }[]
   readonly rollouts?: readonly { readonly name: string; readonly risk: string }[]
   readonly backups?: readonly { readonly risk: string }[]
+  readonly takeover?: readonly { readonly risk: string; readonly remedy: string }[]
   readonly secrets?: readonly { readonly risk: string }[]
 }
 
@@ -105,6 +106,9 @@ function detailsOf(facts: Facts): readonly Detail[] {
       ],
     ),
     ...(facts.backups ?? []).map(({ risk }): Detail => ['RaftNginxBackups', true, risk]),
+    ...(facts.takeover ?? []).map(
+      ({ risk, remedy }): Detail => ['RaftNginxTakeover', true, `${risk}. ${remedy}`],
+    ),
     ...(facts.secrets ?? []).map(({ risk }): Detail => ['RaftNginxSecrets', true, risk]),
   ]
 }

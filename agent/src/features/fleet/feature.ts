@@ -48,6 +48,7 @@ export const FLEET = {
     | 'visitors'
     | 'rollouts'
     | 'backups'
+    | 'takeover'
   >
 >
 

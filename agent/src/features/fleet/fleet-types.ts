@@ -9,6 +9,7 @@ import { gatewayReport } from '../../platform/rules/gateway-report.ts'
 /** The alerts of `agent/docs/alerts.yml`. */
 export type AlertName =
   | 'RaftNginxNoLeader'
+  | 'RaftNginxTakeover'
   | 'RaftNginxQuarantined'
   | 'RaftNginxDataUndecided'
   | 'RaftNginxDiskNearlyFull'

@@ -18,6 +18,7 @@ export interface RecorderOptions {
   readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
   readonly openings?: { problems(): NonNullable<Facts['openings']> }
   readonly backups?: { problems(): NonNullable<Facts['backups']> } | null
+  readonly takeover?: { problems(): NonNullable<Facts['takeover']> } | null
   readonly secrets?: { problems(): NonNullable<Facts['secrets']> } | null
   readonly rollouts?: { problems(): NonNullable<Facts['rollouts']> } | null
   readonly visitors?: { serving(): Serving } | null
@@ -135,6 +136,7 @@ export class Recorder {
       rules: this.#options.rules?.report() ?? null,
       openings: this.#options.openings?.problems() ?? [],
       backups: this.#options.backups?.problems() ?? [],
+      takeover: this.#options.takeover?.problems() ?? [],
       secrets: this.#options.secrets?.problems() ?? [],
       rollouts: this.#options.rollouts?.problems() ?? [],
       edgeProblem: status.edge?.problem?.message,

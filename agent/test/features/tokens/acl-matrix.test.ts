@@ -115,6 +115,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'POST promotion': 'a',
   'PUT voters': 'a',
   'POST leadership': 'a',
+  'GET takeover': 'a',
+  'POST takeover': 'a',
   'PUT structure': 'rwa',
   'POST structure-push': 'wa',
   'POST structure-rollback': 'wa',
@@ -148,6 +150,7 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'POST enrolment': 'nrwma',
   'POST certificate': 'nrwma',
   'POST ca-key': 'nrwma',
+  'GET standing': 'nrwma',
   // The routes themselves refuse all but voters.
   'GET join-tokens': 'a',
   'POST join-tokens': 'a',

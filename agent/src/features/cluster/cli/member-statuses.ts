@@ -52,6 +52,8 @@ export interface Status {
   /** missing before version 1.2 */
   readonly backups?: { readonly problems: readonly SecretsProblem[] } | null
   /** missing before version 1.2 */
+  readonly takeover?: { readonly problems: readonly SecretsProblem[] } | null
+  /** missing before version 1.2 */
   readonly serving?: Serving | null
   /** missing before version 1.2 */
   readonly tree?: TreeStatus | null

@@ -74,7 +74,13 @@ function printStatus(
   const secrets = problemsOf(nodes.map(({ status }) => status?.secrets))
   const backups = problemsOf(nodes.map(({ status }) => status?.backups))
   const rollouts = problemsOf(nodes.map(({ status }) => status?.rollouts))
-  const serving = [...servingProblems([...nodes, ...asMembers(edges)]), ...rollouts, ...backups]
+  const takeover = problemsOf(nodes.map(({ status }) => status?.takeover))
+  const serving = [
+    ...takeover,
+    ...servingProblems([...nodes, ...asMembers(edges)]),
+    ...rollouts,
+    ...backups,
+  ]
   const problems = [...openings, ...secrets, ...serving, ...problemsOfEdges(first, edges)]
   const lines = [
     ...ofEdge,
@@ -106,7 +112,9 @@ function refusalsText(nodes: readonly MemberStatus[], leader: string | null): st
     )
 }
 
-function toleranceNow({ members }: Status, nodes: readonly MemberStatus[]): Tolerance {
+function toleranceNow({ members, takeover }: Status, nodes: readonly MemberStatus[]): Tolerance {
+  // Its members are those of the past, and its problem names the remedy.
+  if (takeover?.problems.some(({ name }) => name === 'superseded')) return toleranceOf([], false)
   const voters = nodes.filter(({ id }) =>
     members.some(one => one.id === id && one.role === 'voter'),
   )

@@ -5,6 +5,7 @@ import { isEdge } from '../../../config/tree.ts'
 import { hostOf } from '../../../host/commands.ts'
 import type { Host } from '../../../host/host.ts'
 import { FailedAfterStart } from '../../../host/set-up.ts'
+import { gatewayOptionIn } from '../../../host/without-nginx.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { createKeyPair, keyText } from '../../../os/key-pairs.ts'
 import { type HostPort, parseHostPort } from '../../../os/sockets.ts'
@@ -46,6 +47,7 @@ const EDGE_MEANS_REPLICA =
 /** `raft-nginx join`: makes this host a node of the cluster that `member` belongs to. */
 export async function join(context: Context, member: HostPort, given: JoinOptions): Promise<void> {
   const token = joinTokenOf(context)
+  if (given.withoutNginx) checkOnlyVotes(token, given)
   if (factsOf(token).role === 'edge') {
     if (given.replica && !given.edge)
       throw usageError(
@@ -73,7 +75,7 @@ export async function join(context: Context, member: HostPort, given: JoinOption
   reportNode(context, host, await waitForLabels(host, outcome, options))
 }
 
-function joinTokenOf({ joinToken, client }: Context): JoinToken {
+export function joinTokenOf({ joinToken, client }: Context): JoinToken {
   const token = parseJoinToken(joinToken ?? '')
   if (token !== null) return token
   const problem =
@@ -81,6 +83,14 @@ function joinTokenOf({ joinToken, client }: Context): JoinToken {
   throw usageError(
     `${problem}: copy the line that "raft-nginx init" or "raft-nginx join-token" prints`,
   )
+}
+
+function checkOnlyVotes(token: JoinToken, options: JoinOptions): void {
+  if (options.replica || ['replica', 'edge'].includes(factsOf(token).role))
+    throw usageError("--without-nginx is for a voter, and needs a voter's token")
+  const other = (['gateway', 'label'] as const).find(name => options[name] !== undefined)
+  const option = gatewayOptionIn(options) ?? (other && `--${other}`)
+  if (option) throw usageError(`${option} is for a gateway: leave it out, or --without-nginx`)
 }
 
 /** The token may have expired: it only has to name the cluster. */
@@ -101,7 +111,8 @@ function checkSameCluster(
 /** Goes on without a response: repeating the command must work while that member is down. */
 async function checkStillMember(config: Config, member: HostPort): Promise<void> {
   if (await isRemovedAt(config, addressText(raftAddress(member)))) {
-    throw alreadyANode(config, 'has removed it')
+    const again = 'To let it join again, run this command with "rejoin" in place of "join"'
+    throw alreadyANode(config, `has removed it. ${again}`)
   }
 }
 
@@ -133,6 +144,7 @@ async function enrol(
   const settings = {
     join: members.map(each => each.address),
     ...(voter ? {} : { voter }),
+    ...(options.withoutNginx && { without_nginx: true }),
     ...welcome.settings,
   }
   try {

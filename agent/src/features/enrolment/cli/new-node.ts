@@ -20,6 +20,7 @@ import type { Outcome } from '../../../host/steps.ts'
 import { keyText } from '../../../os/key-pairs.ts'
 import { type HostPort, parseHostPort } from '../../../os/sockets.ts'
 import { type Labels, labelText, selects } from '../../../platform/rules/groups.ts'
+import { toleranceOf } from '../../../platform/tolerance.ts'
 import { fetchStatusAsNode } from '../../cluster/commands.ts'
 import { addressText, checkOwnAddress, raftAddress } from './addresses.ts'
 
@@ -33,6 +34,7 @@ export interface NodeOptions extends SetUpOptions {
   readonly node?: string
   readonly gateway?: string
   readonly label?: Labels
+  readonly withoutNginx?: boolean
 }
 
 export interface NewNode {
@@ -61,7 +63,7 @@ export interface NodeOutcome extends Outcome {
 /** Null if this host is not a node yet. @throws CommandError if it is another one than the options describe */
 export function installedNode(
   { places }: Host,
-  { address, node, gateway }: NodeOptions,
+  { address, node, gateway, withoutNginx }: NodeOptions,
 ): Config | null {
   if (!existsSync(places.config)) return null
   const config = requireConfig(places.config)
@@ -70,6 +72,7 @@ export function installedNode(
       `this host is already the node ${config.nodeId}, at ${ownAddress(config)}. To move it, change its addresses in ${config.file} and run: sudo raft-nginx host refresh --listen 8100`,
     )
   if (node && node !== config.nodeId) throw alreadyANode(config, 'cannot be renamed')
+  if (withoutNginx && !config.withoutNginx) throw alreadyANode(config, 'has it as a gateway')
   if (gateway && config.nodes.every(each => each.gateway !== gateway.replace(/\/+$/, ''))) {
     throw failure(`to change "gateway", edit ${config.file} and run: sudo raft-nginx host refresh`)
   }
@@ -103,6 +106,7 @@ export async function checkNewHost(
     throw failure(`${data} is not empty: it may hold an earlier node. ${START_ANEW}`)
   }
   const own = await checkOwnAddress(address, ports)
+  if (options.withoutNginx) return undefined
   // The set-up repeats this check, and prints its warnings.
   const { listen } = await checkHost({ ...host, say: () => {} }, options, address.host)
   if (ports.some(port => overlaps(addressText({ ...own, port }), listen))) {
@@ -184,11 +188,23 @@ export async function waitUntilVoter(
   for (;;) {
     const status = await fetchStatusAsNode(config)
     const votes = status?.members.some(({ id, role }) => id === config.nodeId && role === 'voter')
-    if (votes && (config.caKey === undefined || existsSync(config.caKey))) return outcome
+    if (status && votes && (config.caKey === undefined || existsSync(config.caKey)))
+      return { ...outcome, notes: [...outcome.notes, ...pairNotes(status.members)] }
     const reason = votes ? 'it has not received the key of the CA' : 'it does not vote yet'
     if (performance.now() > deadline) return { ...outcome, ready: false, reason }
     await sleep(POLL_MS)
   }
+}
+
+/** Two voters look like a cluster that survives a failure. */
+function pairNotes(members: readonly { readonly id: string; readonly role: string }[]): string[] {
+  const voters = members.filter(({ role }) => role === 'voter')
+  if (voters.length !== 2) return []
+  const { text, remedy } = toleranceOf(
+    voters.map(({ id }) => ({ id, status: { ready: true } })),
+    true,
+  )
+  return [`WARNING: with two voters the cluster ${text}. ${remedy}`]
 }
 
 /** The first node writes its labels itself, and a repeated command changes none. So this says if they are missing. */

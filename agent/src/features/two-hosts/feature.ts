@@ -1,0 +1,137 @@
+/**
+ * For clusters with only two gateways.
+ *
+ * - A third voter needs no nginx: `without-nginx.ts`, and `host/without-nginx.ts` for its installation.
+ * - Without one, the survivor can go on alone:
+ *
+ *       raft-nginx takeover ─► survivor.ts ─► plan.ts: do the other voters answer? which members may stay?
+ *                                          ─► node/takeover.ts ─► raft/takeover.ts: one log entry removes the others,
+ *                                                                 and puts a declaration into the ledger
+ *       the other host returns ─► lookout.ts, on both ─► a problem in `status`, which names `raft-nginx rejoin`
+ *
+ * What must never happen: two clusters take writes and nobody is told, or a member applies entries of both.
+ */
+import { query } from '../../http/operation.ts'
+import { refuse } from '../../http/reply.ts'
+import { FOR_ADMINS, type RouteOf, route } from '../../http/route.ts'
+import { type Feature, untilStopping } from '../feature.ts'
+import {
+  STANDING_PATH,
+  type Standing,
+  standing,
+  TAKEOVER_PATH,
+  takeoverPlan,
+  takeoverRequest,
+  takeoverStatus,
+} from './api-types.ts'
+import { dataOf, recordsIn } from './declarations.ts'
+import { Lookout } from './lookout.ts'
+import { TakeoverRefused } from './plan.ts'
+import { standingAsker } from './standing.ts'
+import { Survivor } from './survivor.ts'
+import { GatewayMarks, HandBack } from './without-nginx.ts'
+
+export interface TwoHosts {
+  readonly survivor: Survivor
+  readonly lookout: Lookout
+  standing(): Standing
+}
+
+const TICK_MS = 1_000
+
+const TAKEOVER = {
+  ...FOR_ADMINS,
+  name: 'takeover',
+  tag: 'cluster',
+  responses: { 409: { description: 'A majority exists, or another voter answers.' } },
+} as const
+
+const ROUTES: readonly RouteOf<TwoHosts>[] = [
+  route(`GET ${TAKEOVER_PATH}`, {
+    ...TAKEOVER,
+    summary: 'What a takeover by this node would do.',
+    parameters: [query('force', 'Even though another voter has taken over. Has no value.')],
+    reply: { description: 'It is possible.', schema: takeoverPlan },
+    examples: [{ name: 'with a majority', status: 409 }],
+    handle: ({ survivor }, { target }) => survivor.preview(target.query.has('force')),
+  }),
+  route(`POST ${TAKEOVER_PATH}`, {
+    ...TAKEOVER,
+    summary: 'Make this node the only voter, after the others are lost.',
+    body: { schema: takeoverRequest },
+    reply: { description: 'This node leads.', schema: takeoverPlan },
+    responses: {
+      ...TAKEOVER.responses,
+      504: { description: 'This node does not lead yet. Repeating the request is safe.' },
+    },
+    examples: [{ name: 'with a majority', body: { node: 'node0' }, status: 409 }],
+    async handle({ survivor }, { api, body: { node, force } }) {
+      const { id } = api.node.status()
+      if (node !== id) throw new TakeoverRefused(`this node is ${id}, not ${node}`)
+      const plan = await survivor.takeOver(force)
+      return plan ?? refuse(504, 'COMMIT_UNKNOWN', `${id} does not lead yet: see raft-nginx status`)
+    },
+  }),
+  // Hosts that have removed each other have no rights left, so this route needs none. Its reply carries its own proof.
+  route(`GET ${STANDING_PATH}`, {
+    name: 'standing',
+    permission: 'open',
+    operatorsOnly: true,
+    provenByBody: true,
+    tag: 'cluster',
+    summary: 'For agents: whether this node has a leader, and which takeovers it knows.',
+    reply: { description: 'As this node knows it.', schema: standing },
+    examples: [{ name: 'no takeover', status: 200 }],
+    handle: service => service.standing(),
+  }),
+]
+
+export const TWO_HOSTS: Feature<TwoHosts> = {
+  routes: ROUTES,
+  async start(agent) {
+    const { takeover, config, node, machine, identity, ledger, clock } = agent
+    if (takeover === undefined) return null
+    const ask = standingAsker(config)
+    const lookout = new Lookout({ agent, takeover, ask })
+    await lookout.start()
+    const marks = new GatewayMarks(agent)
+    const handBack = config.withoutNginx ? new HandBack(agent) : null
+    const tick = (): void => {
+      marks.tick()
+      void lookout.tick()
+      void handBack?.tick()
+    }
+    untilStopping(agent, clock.every(TICK_MS, tick))
+    return {
+      lookout,
+      survivor: new Survivor({ agent, takeover, lookout, ask }),
+      standing() {
+        const { index, term } = machine.machine.applied()
+        return {
+          node: config.nodeId,
+          data: dataOf(identity.incarnation),
+          hasLeader: node.status().leader !== null,
+          applied: { index, term },
+          takeovers: recordsIn(ledger).map(({ declaration }) => declaration),
+        }
+      },
+    }
+  },
+  off: refuse(409, 'BAD_CHANGE', 'this node is no voter: run the command on one'),
+  replyFor: error =>
+    error instanceof TakeoverRefused ? refuse(409, 'BAD_CHANGE', error.message) : null,
+  status: {
+    field: 'takeover',
+    schema: takeoverStatus,
+    of: ({ lookout }) => ({ problems: lookout.problems() }),
+  },
+  readiness({ lookout }) {
+    const problem = lookout.supersession()
+    return problem && { name: 'takeover', ready: false, detail: problem.risk }
+  },
+  metrics({ lookout }, into) {
+    const help =
+      '1 while a host that a takeover has removed runs with its old data, be it this one.'
+    into.gauge('takeover_problem', help, Number(lookout.problems().length > 0))
+  },
+}

@@ -1,0 +1,142 @@
+/** What `rejoin` does to the files of a removed node: it gets a new key, and begins without data. */
+import { existsSync, readFileSync, statSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
+import { failure } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import type { Config } from '../../config/config.ts'
+import { actStep, type Step } from '../../host/steps.ts'
+import { assert } from '../../lib/assert.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { replaceDurably } from '../../os/files.ts'
+import { createKeyPair, keyText } from '../../os/key-pairs.ts'
+import { nextFile } from '../../peers/credentials.ts'
+import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import { unwrapKeyFile } from '../../platform/key-file.ts'
+import { askAgent } from '../../platform/members.ts'
+import type { Identity } from '../../raft/types.ts'
+import { REJOIN_FILE } from '../../repair/repair-files.ts'
+import { apply, joinTokenOf, type Welcome } from '../enrolment/commands.ts'
+import { STANDING_PATH, standing } from './api-types.ts'
+import { dataOf } from './declarations.ts'
+
+export interface Admission {
+  /** steps before the data are set aside, and after that */
+  readonly before: readonly Step[]
+  readonly after: readonly Step[]
+  readonly notes: readonly string[]
+}
+
+/** Checks that the cluster at `via` would take this node, and changes nothing. @throws CommandError */
+export function admissionOf(context: Context, config: Config, via: string): Promise<Admission> {
+  if (config.inMemory) throw failure('this node has no data on disk: restart it with "join" set')
+  return config.caKey === undefined ? byOperator(config, via) : byToken(context, config, via)
+}
+
+async function byToken(context: Context, config: Config, member: string): Promise<Admission> {
+  const contact = { member, token: joinTokenOf(context), timeoutMs: context.client.timeoutMs }
+  const { publicKey, privateKey } = createKeyPair()
+  const application = {
+    names: [config.nodeId],
+    raftBind: raftBindOf(config),
+    voter: config.join?.voter ?? true,
+    publicKey: keyText(publicKey),
+  }
+  const { cluster } = await apply(contact, { ...application, step: 'check' })
+  if (cluster !== config.clusterName) {
+    throw failure(`${member} belongs to the cluster ${cluster}, this node to ${config.clusterName}`)
+  }
+  let welcome: Welcome | null = null
+  const enrol = actStep(`join as ${config.nodeId}, with a certificate from ${member}`, async () => {
+    welcome = await apply(contact, { ...application, step: 'join' })
+  })
+  const install = actStep('replace the key and the certificates of this node', () => {
+    assert(welcome !== null, 'the node has joined')
+    const keyFile = welcome.keyFile ? unwrapKeyFile(welcome.keyFile, privateKey) : null
+    return replaceCredentials(config, welcome, { key: keyText(privateKey), keyFile })
+  })
+  return { before: [enrol], after: [install], notes: [] }
+}
+
+/** Without join tokens, only a declaration shows that the data may go. */
+async function byOperator(config: Config, via: string): Promise<Admission> {
+  const question = { path: STANDING_PATH, timeoutMs: 5_000, parse: standing.parse }
+  const found = await askAgent(sendToOperatorPort, { address: via }, question).catch(error => {
+    throw failure(`${via} does not answer as an agent: ${messageOf(error)}. Nothing was changed`)
+  })
+  const incarnation = incarnationIn(config)
+  const isRemoved =
+    incarnation === null || found.takeovers.some(({ lost }) => lost.includes(dataOf(incarnation)))
+  if (!found.hasLeader) throw failure(`${via} has no leader. Nothing was changed`)
+  if (!isRemoved) throw failure(`no takeover at ${via} has removed this node. Nothing was changed`)
+  const role = config.join?.voter === false ? ' --replica' : ''
+  const add = `raft-nginx members add ${config.nodeId} ${raftBindOf(config)}${role}`
+  return { before: [], after: [], notes: [`On ${found.node}, run: ${add}`] }
+}
+
+function raftBindOf({ nodes, nodeId }: Config): string {
+  return nodes.find(({ id }) => id === nodeId)?.raftBind ?? ''
+}
+
+function incarnationIn({ raftDir }: Config): string | null {
+  const file = join(raftDir, 'identity.json')
+  if (!existsSync(file)) return null
+  const text = readFileSync(file, 'utf8')
+  return parsedOrNull(() => (JSON.parse(text) as Identity).incarnation) ?? ''
+}
+
+/** Whether an earlier attempt has done that, and no agent has started since. */
+export function isSetAside(config: Config): boolean {
+  return incarnationIn(config) === null && existsSync(join(config.raftDir, REJOIN_FILE))
+}
+
+/** As after the loss of its log, the node then joins `via` whatever its configuration says. */
+export async function setDataAside(config: Config, via: string): Promise<void> {
+  const { setEverythingAside, repairPathsOf } = await import('../../repair/repair.ts')
+  const rejoin = {
+    via: [via],
+    voter: config.join?.voter ?? true,
+    former: incarnationIn(config) ?? '',
+    since: new Date().toISOString(),
+  }
+  await asOwnerOf(config.raftDir, () =>
+    setEverythingAside(repairPathsOf(config), rejoin, { why: 'before-rejoin', wallMs: Date.now() }),
+  )
+}
+
+async function replaceCredentials(
+  { peers, caKey, certificates }: Config,
+  { authorities, certificate }: Welcome,
+  { key, keyFile }: { readonly key: string; readonly keyFile: string | null },
+): Promise<void> {
+  assert(peers?.kind === 'certificates' && caKey !== undefined, 'the node renews its certificate')
+  // The cluster may have another CA by now. A voter fetches its key.
+  const outdated = [caKey, ...[peers.cert, peers.key, caKey].map(nextFile)]
+  const texts = new Map([
+    [peers.ca, authorities.join('')],
+    [peers.key, key],
+    [peers.cert, peers.cert === peers.key ? certificate + key : certificate],
+    ...(keyFile === null ? [] : [[certificates.keyFile, keyFile] as const]),
+  ])
+  await asOwnerOf(dirname(caKey), async () => {
+    for (const file of outdated) await rm(file, { force: true })
+    for (const [file, text] of texts) await replaceDurably(file, text)
+  })
+}
+
+/** New files then belong to the agent's user, and root follows no link that this user has made. */
+async function asOwnerOf(directory: string, work: () => Promise<unknown>): Promise<void> {
+  const { uid, gid } = statSync(directory)
+  const switches = process.geteuid?.() === 0 && uid !== 0
+  const [mask, group] = [process.umask(0o077), process.getegid?.() ?? 0]
+  try {
+    if (switches) process.setegid?.(gid)
+    if (switches) process.seteuid?.(uid)
+    await work()
+  } finally {
+    if (switches) process.seteuid?.(0)
+    if (switches) process.setegid?.(group)
+    process.umask(mask)
+  }
+}

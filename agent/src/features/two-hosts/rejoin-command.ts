@@ -1,0 +1,102 @@
+/** The command `rejoin`. After an interruption at any step, the same command completes it. */
+import { existsSync } from 'node:fs'
+import { failure } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import { localAddress, requireConfig } from '../../cli/local-agent.ts'
+import type { Config } from '../../config/config.ts'
+import { parseConfig, readConfigText } from '../../host/agent-files.ts'
+import { hostOf, printOutcome, type SetUpOptions } from '../../host/commands.ts'
+import type { Host } from '../../host/host.ts'
+import { UNIT, UNITS } from '../../host/places.ts'
+import { must } from '../../host/programs.ts'
+import { setUpHost } from '../../host/set-up.ts'
+import { actStep, checkStep, outcomeOf, performAll, type Step } from '../../host/steps.ts'
+import { isActive } from '../../host/systemd.ts'
+import type { HostPort } from '../../os/sockets.ts'
+import { fetchStatusAsNode } from '../cluster/commands.ts'
+import { addressText, reportNode, waitUntilVoter } from '../enrolment/commands.ts'
+import { admissionOf, isSetAside, setDataAside } from './new-start.ts'
+import { standingAsker } from './standing.ts'
+
+interface Options extends SetUpOptions {
+  readonly config?: string
+}
+
+export async function rejoin(context: Context, member: HostPort, options: Options): Promise<void> {
+  const host = options.config === undefined ? hostOf(context, options) : null
+  const config = host === null ? requireConfig(options.config ?? '') : installedConfig(host)
+  const via = addressText(member)
+  const { nodeId: node, clusterName: cluster } = config
+  if (await isMemberWith(config, via)) {
+    return printOutcome(context, outcomeOf([], [`${node} is a member of that cluster already`]))
+  }
+  const admission = await admissionOf(context, config, via)
+  const hasService = host?.systemd.runs === true
+  const steps = [
+    hasService
+      ? stopStep()
+      : checkStep('check that the agent is stopped', () => checkEnded(config)),
+    ...admission.before,
+    actStep(
+      `move the data of ${node} to ${config.raftDir}/damaged: what only it has stays there`,
+      () => setDataAside(config, via),
+      () => isSetAside(config),
+    ),
+    ...admission.after,
+    ...(hasService ? [restartStep()] : []),
+  ]
+  const say = (line: string) => void (context.json || context.stdout.write(`${line}\n`))
+  const done = outcomeOf(await performAll(steps, { dryRun: context.preview, say }), admission.notes)
+  if (!hasService || context.preview) {
+    const start = context.preview ? [] : ['Now start the agent, and restart its relay and compiler']
+    return printOutcome(context, { ...done, notes: [...start, ...done.notes] })
+  }
+  const started = await setUpHost(host, { waitMs: options.wait, keepsStarted: true })
+  const outcome = {
+    ...{ ...started, cluster, node, changed: true },
+    steps: [...done.steps, ...started.steps],
+    notes: [...started.notes, ...done.notes],
+  }
+  reportNode(context, host, await waitUntilVoter(host, outcome, options.wait))
+}
+
+function installedConfig(host: Host): Config {
+  if (!existsSync(host.places.config)) throw failure('this host is no node: use "raft-nginx join"')
+  return parseConfig(host, readConfigText(host.places.config))
+}
+
+async function isMemberWith(config: Config, via: string): Promise<boolean> {
+  const status = await fetchStatusAsNode(config)
+  if (status?.members.some(({ id, address }) => id === config.nodeId && address === via)) {
+    throw failure(`${via} is this node itself: name the host whose data you keep`)
+  }
+  return status?.ready === true && status.members.some(({ address }) => address === via)
+}
+
+async function checkEnded(config: Config): Promise<void> {
+  const [address = '', raftBind = ''] = [config.server.listen, config.transport.listen].map(
+    localAddress,
+  )
+  if ((await standingAsker(config)({ id: config.nodeId, address, raftBind })) !== null)
+    throw failure(`the agent runs at ${address}: stop it, and repeat this command`)
+}
+
+function stopStep(): Step {
+  return {
+    ...actStep(`systemctl stop ${UNIT}`, () => must('systemctl', ['stop', UNIT])),
+    undo: () => {
+      must('systemctl', ['start', UNIT])
+      return `systemctl start ${UNIT}`
+    },
+  }
+}
+
+/** They have read the old key, or the old data. */
+function restartStep(): Step {
+  const args = ['restart', ...UNITS.filter(unit => unit !== UNIT && isActive(unit))]
+  return actStep(
+    `systemctl ${args.join(' ')}`,
+    () => must('systemctl', args),
+    () => args.length === 1,
+  )
+}

@@ -1,0 +1,135 @@
+/** Checks and carries out a takeover on this node. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Remains, Takeover } from '../../node/takeover.ts'
+import { NO_LINES } from '../../raft/ledger.ts'
+import type { Agent } from '../feature.ts'
+import type { TakeoverPlan } from './api-types.ts'
+import { dataOf, declare, recordEdit, recordsIn } from './declarations.ts'
+import type { Lookout } from './lookout.ts'
+import { othersIn, planRemovals, type Removals, TakeoverRefused } from './plan.ts'
+import type { AskStanding } from './standing.ts'
+
+/** A leader whose follower has just died goes on for an election timeout, but confirms no read. */
+const LEADER_MS = 1_500
+const READY_MS = 8_000
+const POLL_MS = 50
+
+export interface SurvivorOptions {
+  readonly agent: Pick<Agent, 'config' | 'node' | 'ledger' | 'clock' | 'logger'>
+  readonly takeover: Takeover
+  readonly lookout: Lookout
+  readonly ask: AskStanding
+}
+
+/** All methods reject with `TakeoverRefused`. */
+export class Survivor {
+  readonly #options: SurvivorOptions
+
+  constructor(options: SurvivorOptions) {
+    this.#options = options
+  }
+
+  async preview(force: boolean): Promise<TakeoverPlan> {
+    return (await this.#plan(force)).plan
+  }
+
+  /** @returns null if the node does not lead in time; it may still do so */
+  async takeOver(force: boolean): Promise<TakeoverPlan | null> {
+    const { agent, takeover, lookout } = this.#options
+    const { plan, work } = await this.#plan(force)
+    if (work === null) return plan
+    const { remains, voters, dropped } = work
+    const removed = [...voters, ...dropped]
+    const declaration = declare(agent.config, {
+      by: plan.node,
+      at: Math.round(agent.clock.wallMs()),
+      index: remains.last.index,
+      lost: removed.map(({ incarnation }) => dataOf(incarnation)),
+    })
+    const lost = voters.map(({ id, address, raftBind, incarnation }) => {
+      return { id, address, raftBind, data: dataOf(incarnation) }
+    })
+    const lines = remains.configurations.at(-1)?.ledger ?? NO_LINES
+    await lookout.forget()
+    agent.logger.warn(plan, 'an operator lets this node take over as the only voter')
+    takeover.begin(
+      remains,
+      removed.map(({ id }) => id),
+      [recordEdit(lines, { declaration, voters: lost })],
+    )
+    for (const deadline = agent.clock.now() + READY_MS; agent.clock.now() < deadline; ) {
+      await sleep(POLL_MS)
+      if (!agent.node.status().ready) continue
+      if (recordsIn(agent.ledger).at(-1)?.declaration.index === declaration.index) return plan
+      throw new TakeoverRefused('the cluster has found a leader meanwhile; nothing was changed')
+    }
+    return null
+  }
+
+  async #plan(force: boolean): Promise<Planned> {
+    const { agent, takeover, lookout, ask } = this.#options
+    const self = agent.config.nodeId
+    if (await this.#hasTakenOver()) return { plan: this.#describe(null), work: null }
+    const remains = await takeover.remains()
+    const asked = othersIn(remains, self).map(async member => {
+      const answer = await ask(member)
+      if (answer !== null) await lookout.learn(answer)
+      return answer === null ? [] : [[member.id, answer] as const]
+    })
+    const answers = new Map((await Promise.all(asked)).flat())
+    const earlier = lookout.supersession()
+    if (earlier !== null && !force) {
+      throw new TakeoverRefused(
+        `${earlier.risk}. ${earlier.remedy}. If that cluster is lost too, add --force`,
+      )
+    }
+    const work = {
+      remains,
+      ...planRemovals({ self, remains, answers, isForced: earlier !== null }),
+    }
+    return { plan: this.#describe(work), work }
+  }
+
+  /** Refuses while there is a leader, unless that is the result of the same command. */
+  async #hasTakenOver(): Promise<boolean> {
+    const { node, ledger } = this.#options.agent
+    const { id, quarantine, needsSnapshot, members } = node.status()
+    if (quarantine !== null || needsSnapshot) {
+      throw new TakeoverRefused(
+        `${id} cannot take over: ${node.status().notReady}. Use another voter, or restore a backup`,
+      )
+    }
+    const isAlone = members.every(member => (member.role === 'voter') === (member.id === id))
+    const isRepeated = isAlone && recordsIn(ledger).at(-1)?.declaration.by === id
+    if (!isRepeated && node.status().leader === null) return false
+    const { kind } = await node.readBarrier(LEADER_MS)
+    if (kind !== 'ready') return false
+    if (isRepeated) return true
+    throw new TakeoverRefused(
+      `the cluster has a majority, and ${node.status().leader} leads it. To give up a member, run: raft-nginx members remove NAME`,
+    )
+  }
+
+  #describe(work: Planned['work']): TakeoverPlan {
+    const { agent, lookout } = this.#options
+    const { id, address, lastIndex } = agent.node.status()
+    const idsOf = (members: Removals['kept'] = []) => members.map(member => member.id)
+    return {
+      ...{ node: id, address, lastIndex },
+      takesTokens: agent.config.caKey !== undefined,
+      changed: work !== null,
+      undecided: work?.remains.undecided ?? 0,
+      isComplete: work?.isComplete ?? true,
+      supersededBy: lookout.supersededBy,
+      voters: idsOf(work?.voters),
+      dropped: idsOf(work?.dropped),
+      kept: idsOf(work?.kept),
+    }
+  }
+}
+
+interface Planned {
+  readonly plan: TakeoverPlan
+  /** null: nothing is to be done */
+  readonly work: (Removals & { readonly remains: Remains }) | null
+}

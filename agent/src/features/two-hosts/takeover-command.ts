@@ -1,0 +1,61 @@
+/** The command `takeover`. */
+import { askTerminal, type YesOption } from '../../cli/ask.ts'
+import { countOf, did, reportChange } from '../../cli/changes.ts'
+import { jsonRequest, parseBody } from '../../cli/client.ts'
+import { usageError } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import { TAKEOVER_PATH, type TakeoverPlan } from './api-types.ts'
+import { wayBack } from './words.ts'
+
+interface Options extends YesOption {
+  readonly force?: boolean
+}
+
+/** The agent waits for silent members, and then for its own election. */
+const ANSWER_MS_MIN = 20_000
+
+export async function takeover(context: Context, options: Options): Promise<void> {
+  const { force = false } = options
+  if (context.installed === null && context.client.endpoints.length > 1) {
+    throw usageError('run this on the host that is left, or name its agent alone with --endpoint')
+  }
+  const timeoutMs = Math.max(context.client.timeoutMs, ANSWER_MS_MIN)
+  const client = context.client.with({ timeoutMs, endpoints: context.client.endpoints.slice(0, 1) })
+  let plan = await client.get<TakeoverPlan>(`${TAKEOVER_PATH}${force ? '?force' : ''}`)
+  if (plan.changed && !context.preview) {
+    const preview = summaryOf({ preview: true }, plan).join('\n')
+    await askTerminal(context, `${preview}\nLet ${plan.node} take over?`, options)
+    const request = jsonRequest('POST', TAKEOVER_PATH, { node: plan.node, force })
+    const done = parseBody<TakeoverPlan>(await client.expect({ ...request, repeatable: true }))
+    // After a lost response, the repeated request finds nothing to do.
+    if (done.changed) plan = done
+  }
+  reportChange(context, { summary: summaryOf(context, plan), json: plan })
+}
+
+function summaryOf(context: Pick<Context, 'preview'>, plan: TakeoverPlan): string[] {
+  const { node, voters, dropped, kept, undecided } = plan
+  if (!plan.changed) return [`unchanged: ${node} has taken over already, and is the only voter`]
+  const [first = ''] = voters
+  const lost = voters.join(', ')
+  const others = dropped.join(', ')
+  return [
+    `${did(context, 'remove')} ${lost}, leaving ${node} as the only voter`,
+    lossOf(plan),
+    undecided > 0 &&
+      `taking effect: ${countOf(undecided, 'write')} whose outcome was unknown to the client`,
+    kept.length > 0 && `following ${node}: ${kept.join(', ')}`,
+    dropped.length > 0 &&
+      `${did(context, 'remove')} ${others} too, which may have data that ${node} lacks, and must rejoin`,
+    `Do not take over on ${lost} too. A host that is only cut off goes on serving its sites, with old rules.`,
+    `When ${first} is back, ${wayBack(first, plan)}.`,
+  ].filter(line => line !== false)
+}
+
+function lossOf({ node, voters, lastIndex, isComplete, supersededBy }: TakeoverPlan): string {
+  if (supersededBy !== null) return `LOST: all that was written since ${supersededBy} took over`
+  const lost = voters.join(', ')
+  return isComplete
+    ? `may be lost: writes that only ${lost} has. None of them was acknowledged, unless ${lost} has taken over too`
+    : `MAY BE LOST: all writes after log entry ${lastIndex}, also acknowledged ones: ${lost} could commit without ${node}`
+}

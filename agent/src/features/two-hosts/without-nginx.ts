@@ -1,0 +1,123 @@
+/** A voter without nginx tells the cluster that it is no gateway, and leads only while no gateway can. */
+import { z } from 'zod'
+import type { MemberStatus } from '../../node/node-api.ts'
+import { NOTICE } from '../../node/notices.ts'
+import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import { askAgent, gatewaysAmong } from '../../platform/members.ts'
+import { decodeConfiguration } from '../../raft/codec.ts'
+import { type LedgerEdit, WITHOUT_NGINX } from '../../raft/ledger.ts'
+import type { NodeId } from '../../raft/types.ts'
+import type { Agent } from '../feature.ts'
+
+/** Keeps the ledger's lines `WITHOUT_NGINX` equal to the settings of the members. */
+export class GatewayMarks {
+  readonly #agent: Agent
+
+  constructor(agent: Agent) {
+    this.#agent = agent
+    agent.peers.onNotice((from, notice) => {
+      if (notice[0] === NOTICE.withoutNginx) this.#mark(from, notice[1] === 1)
+    })
+  }
+
+  /** Call it regularly. */
+  tick(): void {
+    const { config, node, ledger, peers } = this.#agent
+    const { id, leader, members } = node.status()
+    const own = members.find(member => member.id === id)
+    if (own === undefined || own.withoutNginx === config.withoutNginx) return
+    if (leader === null || !ledger.isAvailable) return
+    const isWithout = config.withoutNginx === true
+    if (leader === id) this.#mark(id, isWithout)
+    else peers.notify(leader, Uint8Array.of(NOTICE.withoutNginx, Number(isWithout)))
+  }
+
+  /** Also deletes the lines of former members. After a failure the member asks again. */
+  #mark(id: NodeId, isWithout: boolean): void {
+    const { node, ledger, machine } = this.#agent
+    if (node.status().role !== 'leader') return
+    const { members } = decodeConfiguration(machine.machine.applied().configuration)
+    const incarnation = members.find(member => member.id === id)?.incarnation
+    if (!incarnation) return
+    const edits: LedgerEdit[] = [...ledger.list(WITHOUT_NGINX).keys()]
+      .filter(name => members.every(member => member.id !== name))
+      .map(name => ({ name: WITHOUT_NGINX + name, value: null }))
+    edits.push({ name: WITHOUT_NGINX + id, value: isWithout ? incarnation : null })
+    void node.changeMembership({ kind: 'ledger', ledger: edits })
+  }
+}
+
+/** The wait before a transfer. It doubles whenever the leadership comes back within `CALM_MS`. */
+const FIRST_WAIT_MS = 1_000
+const WAIT_MS_MAX = 300_000
+const CALM_MS = 120_000
+/** An agent that crashes soon after each start gets no leadership. */
+const UPTIME_MS_MIN = 5_000
+
+const gatewayStatus = z.object({
+  ready: z.boolean(),
+  uptimeMs: z.number(),
+  links: z.array(z.object({ peer: z.string(), connected: z.boolean() })),
+})
+
+/** Hands the leadership to a gateway, where clients' writes arrive and servers are checked as nginx sees them. */
+export class HandBack {
+  readonly #agent: Pick<Agent, 'node' | 'peers' | 'clock' | 'logger'>
+  #waitMs = FIRST_WAIT_MS
+  /** null: this node does not lead */
+  #dueAt: number | null = null
+  #transferredAt = Number.NEGATIVE_INFINITY
+  #transfers = 0
+
+  constructor(agent: Pick<Agent, 'node' | 'peers' | 'clock' | 'logger'>) {
+    this.#agent = agent
+  }
+
+  /** Call it regularly. Never rejects. */
+  async tick(): Promise<void> {
+    const { node, clock, logger } = this.#agent
+    if (node.status().role !== 'leader') {
+      this.#dueAt = null
+      return
+    }
+    this.#dueAt ??= clock.now() + this.#nextWait()
+    if (clock.now() < this.#dueAt) return
+    this.#dueAt = Number.POSITIVE_INFINITY
+    const fit = await this.#fitGateways()
+    // In turns: the last one may have given it back, for example because its disk is full.
+    const next = fit[this.#transfers % fit.length]
+    if (next === undefined) {
+      this.#dueAt = clock.now() + FIRST_WAIT_MS
+      return
+    }
+    logger.info({ to: next }, 'this node has no nginx, so it hands the leadership to a gateway')
+    this.#transfers++
+    await node.transferLeadership(next)
+    this.#transferredAt = clock.now()
+    this.#dueAt = null
+  }
+
+  #nextWait(): number {
+    const isCalm = this.#agent.clock.now() - this.#transferredAt > CALM_MS
+    this.#waitMs = isCalm ? FIRST_WAIT_MS : Math.min(2 * this.#waitMs, WAIT_MS_MAX)
+    return this.#waitMs
+  }
+
+  /** Those that are ready, and reach every voter that this node reaches. */
+  async #fitGateways(): Promise<NodeId[]> {
+    const { node, peers } = this.#agent
+    const { members, links } = node.status()
+    const reached = members.filter(
+      ({ id, role }) => role === 'voter' && links.some(link => link.peer === id && link.connected),
+    )
+    const question = { path: '/status', timeoutMs: 1_500, parse: gatewayStatus.parse }
+    const ifFit = async (gateway: MemberStatus): Promise<NodeId[]> => {
+      const send = peers.send ?? sendToOperatorPort
+      const status = await askAgent(send, gateway, question).catch(() => null)
+      if (!status?.ready || status.uptimeMs < UPTIME_MS_MIN) return []
+      const linked = status.links.filter(({ connected }) => connected).map(({ peer }) => peer)
+      return reached.every(({ id }) => id === gateway.id || linked.includes(id)) ? [gateway.id] : []
+    }
+    return (await Promise.all(gatewaysAmong(reached).map(ifFit))).flat()
+  }
+}

@@ -1,0 +1,40 @@
+/** What operators are told about the hosts that a takeover has left behind. */
+import type { Declaration, TakeoverProblem } from './api-types.ts'
+
+/** A voter of the cluster that goes on. */
+export interface Home {
+  readonly node: string
+  readonly address: string
+  readonly takesTokens: boolean
+}
+
+/** How `host` gets back into the cluster. */
+export function wayBack(host: string, { node, address, takesTokens }: Home): string {
+  return takesTokens
+    ? `run "sudo raft-nginx join-token --voter" on ${node}, then on ${host} "sudo raft-nginx rejoin ${address} --token TOKEN"`
+    : `run "sudo raft-nginx rejoin ${address}" on ${host}, then on ${node} "raft-nginx members add ${host} RAFT_BIND"`
+}
+
+export function superseded(self: string, { by, at }: Declaration, home: Home): TakeoverProblem {
+  return {
+    name: 'superseded',
+    risk: `${by} took over at ${new Date(at).toISOString()} and removed ${self}, which serves old data and takes no writes`,
+    remedy: `To join again, ${wayBack(self, home)}`,
+  }
+}
+
+export function returned(host: string, home: Home): TakeoverProblem {
+  return {
+    name: `returned ${host}`,
+    risk: `${host}, which a takeover removed, runs with its old data: its sites and rules get no changes`,
+    remedy: `To let it join again, ${wayBack(host, home)}`,
+  }
+}
+
+export function secondCluster(host: string, home: Home): TakeoverProblem {
+  return {
+    name: `second-cluster ${host}`,
+    risk: `TWO CLUSTERS: ${host}, which a takeover removed, takes writes of its own`,
+    remedy: `Choose the data to keep; "raft-nginx log" on each shows what has changed. To keep those of ${home.node}, ${wayBack(host, home)}. To keep those of ${host}, swap the two`,
+  }
+}
