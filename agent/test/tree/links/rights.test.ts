@@ -36,10 +36,7 @@ async function connected(t: Test) {
 
 t.test("without a token an edge has no operator's right", async t => {
   const { ask } = await connected(t)
-  const paths = OPEN_API.paths as Record<
-    string,
-    Record<string, { readonly 'x-examples': readonly { readonly target: string }[] }>
-  >
+  const { paths } = OPEN_API as { paths: Record<string, object> }
   const granted: string[] = []
   let asked = 0
   for (const [method, { 'x-examples': examples }] of Object.values(paths).flatMap(Object.entries)) {
