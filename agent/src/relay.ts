@@ -8,12 +8,14 @@ import { unwatchFile, watchFile } from 'node:fs'
 import { isDeepStrictEqual, parseArgs } from 'node:util'
 import { pino } from 'pino'
 import { type Config, readConfig } from './config/config.ts'
+import { isEdge } from './config/tree.ts'
 import { messageOf } from './lib/error-message.ts'
 import { type PreparedRelay, prepareRelay, relaySettingsOf } from './main/relay-setup.ts'
 import { createFilesPrivately } from './os/files.ts'
 import { journalHooks } from './os/journal.ts'
 
 const WATCH_MS = 1_000
+const IDLE_MS = 86_400_000
 
 createFilesPrivately()
 // Agents listen on the first address of a name, in this order.
@@ -24,7 +26,16 @@ const logger = pino({
   hooks: journalHooks(),
   base: { node: initial.nodeId, process: 'relay' },
 })
-await run().catch(fail)
+if (isEdge(initial)) standIdle()
+else await run().catch(fail)
+
+/** An edge reaches the core through its agent only. A container starts a relay all the same, and takes its end for a failure. */
+function standIdle(): void {
+  logger.info({}, 'an edge has no relay: nginx waits for the agent while that restarts')
+  setInterval(() => {}, IDLE_MS)
+  const stop = () => process.exit(0)
+  process.on('SIGHUP', () => {}).on('SIGTERM', stop).on('SIGINT', stop)
+}
 
 async function run(): Promise<void> {
   let prepared = prepareRelay(relaySettingsOf(initial), logger)

@@ -303,7 +303,7 @@ function toConfig(valid: Settings, file: string): Config {
       trailingLogs: log.trailing_logs,
       level: log.level,
     },
-    ...connections(valid, { directory, raftDir, raftBind: own.raftBind }),
+    ...connections(valid, { directory, raftBind: own.raftBind }),
     peersOpen: valid.peer_insecure ?? false,
     secure: valid.secure,
     server: {
@@ -336,14 +336,13 @@ function toConfig(valid: Settings, file: string): Config {
 /** How this node and other agents connect. */
 function connections(
   valid: Settings,
-  own: Record<'directory' | 'raftDir' | 'raftBind', string>,
+  own: Record<'directory' | 'raftBind', string>,
 ): Pick<Config, 'transport' | 'peers' | 'caKey' | 'tree'> {
-  const credentials = credentialFiles(valid, own.directory)
   const listen = valid.transport.address ?? own.raftBind
   return {
     transport: { listen, timeoutSec: valid.transport.timeout_sec },
-    ...credentials,
-    tree: treeConfig(valid.tree, { ...own, raftListen: listen, caKey: credentials.caKey }),
+    ...credentialFiles(valid, own.directory),
+    tree: treeConfig(valid.tree, { ...own, raftListen: listen }),
   }
 }
 

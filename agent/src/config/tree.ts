@@ -1,6 +1,6 @@
 /** The settings for edges: those of an edge itself, and those of a voter that feeds edges. */
 
-import { dirname, join, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { z } from 'zod'
 import { parseHostPort } from '../os/sockets.ts'
 import { asNodeId, type NodeId } from '../raft/types.ts'
@@ -29,7 +29,7 @@ export const tree = z.strictObject({
   key_file: path
     .optional()
     .describe(
-      'PEM file with the private key by which an edge proves who it is, or a voter signs what it feeds, mode 600. Default: tree.key beside peer_tls.ca_key, or else in raft_dir.',
+      'On an edge: PEM file with the private key by which it proves who it is, mode 600. Default: tree.key beside this file.',
     ),
   address: remoteAddress
     .optional()
@@ -67,7 +67,7 @@ export interface KnownVoter {
 export interface TreeConfig {
   /** Null: this node is a member. Otherwise it is an edge, which believes these voters at first. */
   readonly voters: readonly KnownVoter[] | null
-  /** PKCS #8 in PEM. A voter creates the file when it first needs it; on an edge, `join` has. */
+  /** PKCS #8 in PEM. Only an edge has this file. */
   readonly keyFile: string
   /** Where children reach this node, and where it listens, each `host:port`. Null: an edge that feeds nobody. */
   readonly feed: { readonly address: string; readonly listen: string } | null
@@ -85,18 +85,14 @@ export function isEdge(config: { readonly tree: TreeConfig }): boolean {
 interface Surroundings {
   /** of the configuration file */
   readonly directory: string
-  readonly raftDir: string
-  readonly caKey: string | undefined
   readonly raftBind: string
   readonly raftListen: string
 }
 
 export function treeConfig(given: z.infer<typeof tree>, around: Surroundings): TreeConfig {
-  const { directory, raftDir, caKey } = around
-  const writable = caKey === undefined ? raftDir : dirname(caKey)
   return {
     voters: given.voters?.map(each => ({ ...each, id: asNodeId(each.id) })) ?? null,
-    keyFile: resolve(directory, given.key_file ?? join(writable, 'tree.key')),
+    keyFile: resolve(around.directory, given.key_file ?? 'tree.key'),
     feed: feedAddresses(given, around),
     childrenMax: given.children_max,
     writes: given.writes,

@@ -54,7 +54,7 @@ t.test('the smallest configuration has every default, and absolute paths', async
       peers: null,
       tree: {
         voters: null,
-        keyFile: '/etc/raft/raft-data/tree.key',
+        keyFile: '/etc/raft/tree.key',
         feed: { address: 'localhost:8187', listen: 'localhost:8187' },
         childrenMax: 32,
         writes: true,

@@ -40,7 +40,7 @@ const getAgentSelf: Handler = async api => {
     Config: {
       Datacenter: DATACENTER,
       NodeName: id,
-      Server: true,
+      Server: node.edge === undefined,
       Version: api.version,
       SessionTTLMin: 10_000_000_000,
     },
@@ -115,7 +115,10 @@ const FAILED = 4
 
 function memberJson({ id, raftBind }: MemberStatus, node: NodeStatus, version: string): object {
   const { host, port } = splitAddress(raftBind)
-  const isAlive = id === node.id || node.links.some(link => link.peer === id && link.connected)
+  // An edge knows only whether it hears of the cluster at all.
+  const isAlive = node.edge
+    ? node.ready
+    : id === node.id || node.links.some(link => link.peer === id && link.connected)
   return {
     Name: id,
     Addr: host,
