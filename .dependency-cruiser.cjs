@@ -66,6 +66,7 @@ module.exports = {
       'os/',
     ),
     layer('repair', 'platform/', 'config/', 'node/', 'log/', 'machine/', 'raft/', 'lib/', 'os/'),
+    layer('tree', 'platform/', 'node/', 'log/', 'peers/', 'machine/', 'raft/', 'lib/', 'os/'),
     layer('nginx', 'platform/', 'node/', 'raft/types\\.ts$', 'lib/', 'os/'),
     layer('host', 'cli/', 'nginx/', 'config/', 'lib/', 'os/'),
     {

@@ -51,13 +51,8 @@ function ageCheck({ stalenessMs }: NodeStatus, maxStaleMs: number) {
   return { name: 'age', ready, detail: `the data is ${age}; max_stale allows ${maxStaleMs} ms` }
 }
 
-function edgeChecks({ ready, notReady, needsSnapshot }: NodeStatus): string {
-  const detail = needsSnapshot || ready ? notReady : `not current: ${notReady}`
-  return `[+]process\n[${needsSnapshot ? '-' : '+'}]data: ${detail || 'current'}`
-}
-
 function nodeChecks(status: NodeStatus, noleader: boolean): string {
-  if (status.edge) return edgeChecks(status)
+  if (status.edge) return `[+]process\n${status.needsSnapshot ? '[-]data: none yet' : '[+]data'}`
   const known = status.leader !== null
   const leader = known
     ? '[+]leader'
