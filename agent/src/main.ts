@@ -21,12 +21,14 @@ import { setMaxListeners } from 'node:events'
 import { setTimeout as pause } from 'node:timers/promises'
 import { pino } from 'pino'
 import type { Config } from './config/config.ts'
+import { isEdge } from './config/tree.ts'
 import { reservedPrefixOf } from './features/config-sync/feature.ts'
 import { operatorCertificateOf } from './features/enrolment/feature.ts'
 import type { Agent } from './features/feature.ts'
 import { HostUsers } from './http/host-users.ts'
 import { startHttp } from './http/server.ts'
 import { catchUp, hasRelay } from './main/catch-up.ts'
+import { startAsEdge } from './main/edge.ts'
 import { mountFeatures, startFeatures } from './main/features.ts'
 import { startMember } from './main/member.ts'
 import { configFromCommandLine, errorMessage, plannedCrash, version } from './main/process.ts'
@@ -70,7 +72,11 @@ async function runAgent(
   { logger, reach }: Pick<Process, 'logger' | 'reach'>,
 ): Promise<void> {
   const clock = new SystemClock()
-  const running = await startMember(config, { clock, logger, reach })
+  const running = await (isEdge(config) ? startAsEdge : startMember)(config, {
+    clock,
+    logger,
+    reach,
+  })
   const { core, forwarder } = running
   collectProcessMetrics()
   letSmallHeapGrow(clock)

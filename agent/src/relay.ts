@@ -34,7 +34,10 @@ function standIdle(): void {
   logger.info({}, 'an edge has no relay: nginx waits for the agent while that restarts')
   setInterval(() => {}, IDLE_MS)
   const stop = () => process.exit(0)
-  process.on('SIGHUP', () => {}).on('SIGTERM', stop).on('SIGINT', stop)
+  process
+    .on('SIGHUP', () => {})
+    .on('SIGTERM', stop)
+    .on('SIGINT', stop)
 }
 
 async function run(): Promise<void> {

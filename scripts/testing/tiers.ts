@@ -82,6 +82,7 @@ export const LONG_ONLY: readonly string[] = [
   'traffic/logs.process.ts',
   'package/independence.process.ts',
   'traffic/traffic.process.ts',
+  'tree/whole-edge.process.ts',
   'ui/changes.process.ts',
   'ui/sites.process.ts',
   'upgrade.process.ts',

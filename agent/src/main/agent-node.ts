@@ -37,6 +37,7 @@ export interface AgentNode {
     | 'setJoinPeers'
     | 'onConfiguration'
     | 'takeover'
+    | 'tap'
   >
   /** The same node, as features and the HTTP server use it, and what depends on its state machine. */
   readonly http: Pick<HttpOptions, 'node' | 'plugin' | 'changeFeed'>

@@ -1,5 +1,6 @@
 /** A member's part in the tree of edges. It opens no port and runs no timer unless it votes and the cluster has edges. */
 
+import { randomBytes } from 'node:crypto'
 import type { Config } from '../config/config.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
@@ -7,6 +8,7 @@ import type { Cancel } from '../os/clock.ts'
 import { feedKeyOf } from '../platform/edges/keys.ts'
 import type { Roster } from '../platform/edges/roster.ts'
 import type { Ledger } from '../platform/ledger.ts'
+import { VoterFeed } from '../tree/feed/voter-feed.ts'
 import { Links } from '../tree/links/links.ts'
 import { directoryOf } from '../tree/node/directory.ts'
 import { openFeedPort } from '../tree/node/feed-port.ts'
@@ -27,10 +29,10 @@ interface Parts {
 export function startMemberTree(
   config: Config,
   { clock, logger, peers }: AgentContext,
-  { agent, roster }: Parts,
+  { agent, ledger, roster }: Parts,
 ): MemberTree {
   const { node } = agent.http
-  const { feed: addresses } = config.tree
+  const { feed: addresses, childrenMax } = config.tree
   const directory = directoryOf(roster, agent.storage.configuredMachine)
   const host = { cluster: config.clusterName, name: config.nodeId, directory, clock, logger }
   const links = new Links({
@@ -55,7 +57,17 @@ export function startMemberTree(
       stopFeeding?.()
       stopFeeding = null
     } else if (stopFeeding === null && addresses !== null) {
-      stopFeeding = openFeedPort({ links, listen: addresses.listen, clock, logger })
+      const seed = randomBytes(4).readUInt32LE()
+      const feed = new VoterFeed({
+        ...{ ...host, key, ledger, links, childrenMax, seed },
+        node: agent.node.tap(),
+        edgeCount: () => roster.size,
+      })
+      const closePort = openFeedPort({ links, listen: addresses.listen, clock, logger })
+      stopFeeding = () => {
+        closePort()
+        void feed.stop()
+      }
     }
   }
   const check = () =>

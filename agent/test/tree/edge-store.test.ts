@@ -25,7 +25,11 @@ function entriesOf(bytes: Uint8Array): Entry[] {
   const [after, last] = JSON.parse(Buffer.from(bytes).toString())
   return Array.from({ length: last - after }, (_, at) => {
     const index = asLogIndex(after + at + 1)
-    const payload = encodeEnvelope({ timeMs: 1, idempotency: null, command: setText('k', `${index}`) })
+    const payload = encodeEnvelope({
+      timeMs: 1,
+      idempotency: null,
+      command: setText('k', `${index}`),
+    })
     return { kind: 'command', index, term: asTerm(1), payload }
   })
 }
@@ -137,7 +141,10 @@ t.test('a snapshot arrives across a restart, and is kept unchanged for children'
 t.test('an edge that cannot take an entry keeps its data', async t => {
   let why: string | null = null
   const failedEntry = { index: 9, problem: 'out of cheese' }
-  const { store, take } = await open(t, temporaryDirectory(t), { whyNoRoom: () => why, failedEntry })
+  const { store, take } = await open(t, temporaryDirectory(t), {
+    whyNoRoom: () => why,
+    failedEntry,
+  })
   await take(0, 2)
   why = 'the disk is nearly full'
   await t.rejects(take(2, 4), /nearly full/)

@@ -55,29 +55,39 @@ t.test('an edge is a whole gateway', async t => {
     t.strictSame([await core.read('b'), await core.read('c')], ['1', '1'])
   })
 
-  t.test('it serves sites and rules, also after a restart of the host without the core', async t => {
-    const { name: server } = await speaker(t, (_, answer) => answer(200))
-    t.equal((await cli(`site set shop.example --no-tls --to ${server}`)).code, 0)
-    t.equal((await cli('redirect add shop.example/old /new')).code, 0)
-    const statuses = async () =>
-      `${await Promise.all(['/', '/old'].map(path => served.status(`http://shop.example${path}`)))}`
-    await until('both are in force', async () => /^200,30\d$/.test(await statuses().catch(() => '')))
-    await core.write({ last: 'before the crash' })
-    await cluster.settled()
-    await kill(edge)
-    await down(cluster.place.directory)
-    await up({ ...cluster.place, nodes: [] })
-    t.match(await statuses(), /^200,30\d$/)
-    t.equal(await gateway.read('last'), 'before the crash')
-    t.equal((await gateway.get('/readyz')).status, 200)
-    t.equal((await gateway.get('/readyz?max_stale=1h')).status, 503)
-    t.match(await gateway.get('/key/last?max_stale=1h'), { status: 503, body: 'TOO_STALE' })
-    const impatient = { method: 'POST', path: '/key', body: '{"d":"1"}', headers: { Prefer: 'wait=0' } }
-    t.match(await gateway.ask(impatient), { status: 503, body: 'NO_LEADER' })
-    await up(cluster.place, { settings: { ...CALM, ...COMPACTING } })
-    await cluster.settled()
-    t.equal((await gateway.write({ d: '1' })).status, 200)
-  })
+  t.test(
+    'it serves sites and rules, also after a restart of the host without the core',
+    async t => {
+      const { name: server } = await speaker(t, (_, answer) => answer(200))
+      t.equal((await cli(`site set shop.example --no-tls --to ${server}`)).code, 0)
+      t.equal((await cli('redirect add shop.example/old /new')).code, 0)
+      const statuses = async () =>
+        `${await Promise.all(['/', '/old'].map(path => served.status(`http://shop.example${path}`)))}`
+      await until('both are in force', async () =>
+        /^200,30\d$/.test(await statuses().catch(() => '')),
+      )
+      await core.write({ last: 'before the crash' })
+      await cluster.settled()
+      await kill(edge)
+      await down(cluster.place.directory)
+      await up({ ...cluster.place, nodes: [] })
+      t.match(await statuses(), /^200,30\d$/)
+      t.equal(await gateway.read('last'), 'before the crash')
+      t.equal((await gateway.get('/readyz')).status, 200)
+      t.equal((await gateway.get('/readyz?max_stale=1h')).status, 503)
+      t.match(await gateway.get('/key/last?max_stale=1h'), { status: 503, body: 'TOO_STALE' })
+      const impatient = {
+        method: 'POST',
+        path: '/key',
+        body: '{"d":"1"}',
+        headers: { Prefer: 'wait=0' },
+      }
+      t.match(await gateway.ask(impatient), { status: 503, body: 'NO_LEADER' })
+      await up(cluster.place, { settings: { ...CALM, ...COMPACTING } })
+      await cluster.settled()
+      t.equal((await gateway.write({ d: '1' })).status, 200)
+    },
+  )
 
   t.test('a damaged disk is fetched again, and a setting refuses writes', async t => {
     await stop(edge)
