@@ -35,6 +35,11 @@ export interface KnownPool {
 export interface Catalog {
   readonly sites: ReadonlyMap<string, KnownSite>
   readonly pools: ReadonlyMap<string, KnownPool>
+  readonly groups?: {
+    readonly names: readonly string[]
+    /** those that a gateway is in */
+    of(node: string): readonly string[]
+  }
 }
 
 export const NO_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
@@ -84,11 +89,16 @@ function read(book: RuleBook, rules: Awaited<ReturnType<RuleBook['current']>>): 
     })
     for (const pool of withCanaries(own, pools)) pools.get(pool)?.sites.push(name)
   }
-  return { sites, pools }
+  const groups = { names: [...stored('group').keys()], of: (node: string) => book.groups.groupsOf(node) }
+  return { sites, pools, groups }
 }
 
 function acts(rule: CommonFields | undefined): boolean {
   return rule !== undefined && !rule.off && !rule.dryRun
+}
+
+export function groupsOf({ groups }: Catalog, node: string): readonly string[] {
+  return groups?.of(node) ?? []
 }
 
 export function withCanaries(names: readonly string[], pools: Catalog['pools']): string[] {

@@ -6,8 +6,8 @@ import type { Command } from '../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../cli/command-error.ts'
 import { type Context, parseSeconds } from '../../cli/context.ts'
 import {
-  DIMENSIONS,
-  type Dimension,
+  BREAKDOWNS,
+  type Breakdown,
   RANGES,
   type Range,
   TRAFFIC_DETAIL_PATH,
@@ -22,7 +22,7 @@ import { detailPage, overviewPage } from './cli/top-text.ts'
 import type { Subject } from './view.ts'
 
 interface TopOptions extends Omit<Subject, 'site'> {
-  readonly by?: Dimension
+  readonly by?: Breakdown
   readonly range: Range
   readonly once?: boolean
   /** ms */
@@ -41,10 +41,11 @@ export function addTopCommand(program: Command): void {
     .command('top')
     .description('show the traffic and the health of sites, pools, servers and gateways, live')
     .argument('[site]', 'show this site in detail')
-    .addOption(new Option('--by <what>', 'what gets a row (default: site)').choices(DIMENSIONS))
+    .addOption(new Option('--by <what>', 'what gets a row (default: site)').choices(BREAKDOWNS))
     .option('--pool <name>', 'show this pool in detail, beside its canary')
     .option('--server <address>', 'show this server in detail')
-    .option('--gateway <id>', 'show the requests of this member in detail')
+    .option('--gateway <id>', 'show the requests of this gateway in detail')
+    .option('--group <name>', 'show the requests of this group of gateways in detail')
     .addOption(new Option('--range <time>', 'the time until now').choices(RANGES).default('1m'))
     .option('--once', 'print once, also in a terminal')
     .option('--interval <seconds>', 'time between two updates (default: 1)', parseSeconds)
@@ -59,8 +60,8 @@ export function addTopCommand(program: Command): void {
 }
 
 async function top(context: Context, site: string | undefined, options: TopOptions): Promise<void> {
-  const { by, range, pool, server, gateway, once, interval } = options
-  const subject = { site: site?.toLowerCase(), pool, server, gateway }
+  const { by, range, pool, server, gateway, group, once, interval } = options
+  const subject = { site: site?.toLowerCase(), pool, server, gateway, group }
   const isDetail = Object.values(subject).some(name => name !== undefined)
   if (isDetail && by !== undefined)
     throw usageError(
@@ -108,7 +109,7 @@ async function fetchTraffic(
   const answer = await client
     .expect({ method: 'GET', path, repeatable: true, ...(signal && { signal }) })
     .catch((error: unknown) => {
-      const isOld = error instanceof CommandError && error.status === 404 && !subject?.gateway
+      const isOld = error instanceof CommandError && error.status === 404 && !subject?.gateway && !subject?.group
       throw isOld
         ? failure('this agent runs a release before 1.2.0, which counts no traffic')
         : error
@@ -118,7 +119,7 @@ async function fetchTraffic(
     return { json, layout: width => overviewPage(json, width) }
   }
   const json = parseBody<TrafficDetail>(answer)
-  const unknown = DIMENSIONS.find(of => subject[of] !== undefined && json[`${of}s`].length === 0)
+  const unknown = BREAKDOWNS.find(of => subject[of] !== undefined && json[`${of}s`].length === 0)
   if (unknown !== undefined && json.missing.length === 0) {
     throw failure(
       `there is no ${unknown} ${subject[unknown]}, and none had requests in the last ${range}; see "raft-nginx top --by ${unknown}"`,

@@ -34,7 +34,7 @@ export interface Needs {
 export const TRAFFIC: Feature<FleetTraffic, Needs> = {
   routes: TRAFFIC_ROUTES,
   start(agent, needs) {
-    const { config, node, peers, clock, logger } = agent
+    const { config, node, peers, tree, roster, clock, logger } = agent
     const gateway = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
     const catalog = catalogOf(needs.rules)
     const file = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
@@ -50,6 +50,8 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     return new FleetTraffic({
       ...shared,
       node,
+      tree,
+      isEdge: name => roster.get(name) !== null,
       send: peers.send ?? sendToOperatorPort,
       hasNginx: (gateway ?? config.edge.socket ?? directory) !== null,
       intake: new Intake({ ...shared, directory, logger }),

@@ -5,11 +5,12 @@
  *                                                ├► totals.ts  /metrics
  *                                                └► health/    problems in /status and /v1/fleet
  *                                     GET /v1/traffic/self     one member's part of a reply
+ *                                     edge-part.ts             the edges' part, merged on its way up the tree
  *                                     replies.ts ─► GET /v1/traffic, /v1/traffic/detail              on the member that is asked
  *
- * Members are asked only while somebody looks. Nothing goes through the Raft log, so this works without a leader.
+ * Gateways are asked only while somebody looks. Nothing goes through the Raft log, so this works without a leader.
  *
- * What must never happen: a silent member looks like one without requests; a limited token learns of somebody else's traffic;
+ * What must never happen: a silent gateway looks like one without requests; a limited token learns of somebody else's traffic;
  * memory or disk grow with what visitors send; the agent's event loop waits for the history.
  */
 import { setTimeout as pause } from 'node:timers/promises'
@@ -17,10 +18,13 @@ import { messageOf } from '../../lib/error-message.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import { askAgent, MemberFailed, type Members } from '../../platform/members.ts'
+import { namesText } from '../../platform/edges/in-force.ts'
+import { type Gather, NOTHING_GATHERED, type Tree } from '../../platform/edges/tree.ts'
+import { type EdgePart, edgePartOf, type EdgeQuestion, trafficTopic } from './edge-part.ts'
+import { askAgent, gatewaysAmong, MemberFailed, type Members } from '../../platform/members.ts'
 import type { Range } from '../../platform/traffic/api-types.ts'
 import type { ServingProblem } from '../../platform/traffic/problems.ts'
-import { type Catalog, withCanaries } from './catalog.ts'
+import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
 import type { Reading } from './history/types.ts'
@@ -33,6 +37,9 @@ import { spanWindow, windowOf } from './window.ts'
 
 export interface TrafficOptions extends Members {
   readonly clock: Pick<Clock, 'wallMs'>
+  readonly tree: Pick<Tree, 'isEdge' | 'hasEdges' | 'topic'>
+  /** whether the roster has this name */
+  isEdge(name: string): boolean
   readonly hasNginx: boolean
   readonly history: Pick<History, 'read'>
   readonly monitor: Monitor
@@ -55,6 +62,7 @@ const REUSE_MS_MAX = 4_000
 /** Different questions that are being answered, or were just now. */
 export const QUESTIONS_MAX = 64
 const PART_MS = 4_000
+const EDGES_MS = 3_000
 /** A member that gave no response the last time is waited for so long. Its question goes on, and shows when it is back. */
 const PATIENCE_MS = 300
 /** A smaller difference between two clocks cannot be told from the time that a question takes. */
@@ -67,20 +75,27 @@ export class FleetTraffic {
   readonly #options: TrafficOptions
   readonly #replies = new Map<string, Promise<string>>()
   readonly #silent = new Set<string>()
+  readonly #gather: Gather<EdgeQuestion, EdgePart | null>
 
   constructor(options: TrafficOptions) {
     this.#options = options
     this.monitor = options.monitor
     this.totals = options.totals
     this.intake = options.intake
+    this.#gather = options.tree.topic(trafficTopic(question => this.#ownEdgePart(question)))
   }
 
   async viewOf(scopes: Query['scopes']): Promise<View> {
     return new View(scopes, await this.#options.catalog())
   }
 
-  hasMember(id: string): boolean {
-    return this.#options.node.status().members.some(member => member.id === id)
+  /** Null unless the query names a gateway or a group that does not exist. */
+  async faultOf({ gateway, group }: Query): Promise<string | null> {
+    const { node, isEdge, catalog } = this.#options
+    if (group !== undefined && !(await catalog()).groups?.names.includes(group))
+      return 'group: must name a group; see "raft-nginx group list"'
+    if (gateway === undefined || node.status().members.some(({ id }) => id === gateway)) return null
+    return isEdge(gateway) ? null : 'gateway: must name a member or an edge; see "raft-nginx gateway list"'
   }
 
   /**
@@ -159,20 +174,37 @@ export class FleetTraffic {
   }
 
   async #survey(query: Query, token: string | null): Promise<Survey> {
-    const { node, clock, catalog } = this.#options
-    const now = clock.wallMs()
-    const members = node.status().members.filter(({ id }) => id === (query.gateway ?? id))
-    const answers = await Promise.all(
-      members.map(member =>
+    const { node, tree, clock } = this.#options
+    const [now, catalog] = [clock.wallMs(), await this.#options.catalog()]
+    const isAsked = (id: string): boolean => isAmong(query, id, catalog)
+    if (tree.isEdge) {
+      const parts = isAsked(node.status().id) ? [await this.ownPart(query, now)] : []
+      const silent = [{ node: 'all other gateways', reason: 'this edge does not reach a leader' }]
+      return { query, now, catalog, parts, silent, edges: null }
+    }
+    const members = gatewaysAmong(node.status().members).filter(({ id }) => isAsked(id))
+    const isOfMember = query.gateway !== undefined && !this.#options.isEdge(query.gateway)
+    const [gathered, ...answers] = await Promise.all([
+      tree.hasEdges() && !isOfMember ? this.#gather({ ...query, now }, EDGES_MS) : NOTHING_GATHERED,
+      ...members.map(member =>
         this.#partOf(member, query, { now, token }).catch((error: unknown) => ({
           node: member.id,
           reason: reasonOf(error),
         })),
       ),
-    )
+    ])
     const parts = answers.flatMap(answer => ('reason' in answer ? [] : answer))
-    const silent = answers.flatMap(answer => ('reason' in answer ? answer : []))
-    return { query, now, catalog: await catalog(), parts, silent }
+    const silent: Survey['silent'][number][] = answers.flatMap(answer => ('reason' in answer ? answer : []))
+    const off = gathered.silent.filter(isAsked)
+    if (off.length > 0) silent.push({ node: namesText(off), reason: 'off, cut off from the core, or too slow' })
+    const edges = gathered.value && { ...gathered.value, names: gathered.answered.filter(isAsked) }
+    return { query, now, catalog, parts, silent, edges }
+  }
+
+  async #ownEdgePart({ now, ...query }: EdgeQuestion): Promise<EdgePart | null> {
+    const [{ id }, catalog] = [this.#options.node.status(), await this.#options.catalog()]
+    if (!isAmong(query, id, catalog)) return null
+    return edgePartOf(await this.ownPart(query, now), groupsOf(catalog, id), query)
   }
 
   async #partOf(
@@ -203,6 +235,10 @@ export class FleetTraffic {
 
 export function isVisible(view: View, { site, pool }: ServingProblem): boolean {
   return view.lackFor({ site, pool }) === null
+}
+
+function isAmong({ gateway, group }: Query, id: string, catalog: Catalog): boolean {
+  return id === (gateway ?? id) && (group === undefined || groupsOf(catalog, id).includes(group))
 }
 
 /** In the detail of a site, a gateway is not the worse for another site. */

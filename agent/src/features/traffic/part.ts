@@ -3,6 +3,8 @@ import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import { DIMENSIONS } from '../../platform/traffic/api-types.ts'
 import { serving } from '../../platform/traffic/problems.ts'
+import type { Row } from './history/types.ts'
+import { countOf, totalOf } from './sums.ts'
 
 export const PART_PATH = '/v1/traffic/self'
 
@@ -39,3 +41,17 @@ export const part = z.object({
 })
 
 export type Part = Json<typeof part>
+
+/** Null if the gateway counts nothing: its figures are not known to be 0. */
+export function gatewayRowOf({ node, curve, uncounted, age }: Part): Row | null {
+  if (uncounted !== null && age === null) return null
+  const requests = curve.map(sums => countOf(sums, 'requests'))
+  const errors = curve.map(sums => countOf(sums, 'errors'))
+  return { of: 'gateway', name: node, server: '', sums: totalOf(curve), requests, errors }
+}
+
+/** Why requests of the gateway may be missing; null if none are. */
+export function lackOf({ uncounted, lostSeconds }: Part): string | null {
+  if (uncounted !== null) return `it counts no requests: ${uncounted}`
+  return lostSeconds > 0 ? `it may lack requests of ${lostSeconds} s` : null
+}

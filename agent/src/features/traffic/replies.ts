@@ -1,17 +1,20 @@
-/** Adds up the members' parts. Percentiles come from the sum of the buckets, never from those of the members. */
+/** Adds up the parts of the members, and that of the edges. Percentiles come from the sum of the buckets, never from those of the members. */
 import type { Work } from '../../lib/work.ts'
 import type {
+  Breakdown,
   Dimension,
   TrafficDetail,
   TrafficOverview,
   TrafficRow,
 } from '../../platform/traffic/api-types.ts'
-import type { Catalog } from './catalog.ts'
+import { namesText } from '../../platform/edges/in-force.ts'
+import { type Catalog, groupsOf } from './catalog.ts'
+import { byRequests, type GivenRow, RowSum } from './row-sum.ts'
 import type { Ranking } from './collect/tally.ts'
-import { RowHealth } from './health/row-health.ts'
+import { type Edges, RowHealth } from './health/row-health.ts'
 import { NoteSum } from './history/notes.ts'
-import { keyOf, type Row, type Selector, type Series } from './history/types.ts'
-import type { Part } from './part.ts'
+import { type Row, type Selector, type Series } from './history/types.ts'
+import { gatewayRowOf, lackOf, type Part } from './part.ts'
 import {
   type AT,
   addSums,
@@ -25,36 +28,38 @@ import {
 import { type Query, View } from './view.ts'
 import { countedSeconds, type Window, windowOf } from './window.ts'
 
-/** What the members have said to a query. */
+/** What the gateways have said to a query. */
 export interface Survey {
   readonly query: Query
   /** Unix ms */
   readonly now: number
   readonly catalog: Catalog
   readonly parts: readonly Part[]
+  /** Null if none has answered. */
+  readonly edges: Edges | null
   readonly silent: TrafficOverview['missing']
 }
 
 /** Making a row is as much `Work` as reading so many. */
 const ROW_COST = 2
 
-export function* overviewOf(survey: Survey, by: Dimension): Work<TrafficOverview> {
+export function* overviewOf(survey: Survey, by: Breakdown): Work<TrafficOverview> {
   const sum = new FleetSum(survey)
-  const found = by === 'gateway' ? sum.gateways() : yield* sum.series()
+  const summed = by === 'gateway' || by === 'group' ? sum.gateways() : yield* sum.series()
   const rows: TrafficOverview['rows'][number][] = []
-  for (const row of found) {
+  for (const row of by === 'group' ? sum.groups() : summed) {
     const curve = { requests: sum.rates(row.requests), errors: sum.rates(row.errors) }
-    rows.push({ ...sum.rowOf(row), curve })
+    rows.push({ ...(by === 'group' ? sum.groupRowOf(row) : sum.rowOf(row)), curve })
     yield ROW_COST
   }
-  return { ...sum.frame(totalOf(found.map(({ sums }) => sums))), by, rows }
+  return { ...sum.frame(totalOf(summed.map(({ sums }) => sums))), by, rows }
 }
 
 export function* detailOf(survey: Survey): Work<TrafficDetail> {
   const sum = new FleetSum(survey)
   const steps = Array.from({ length: sum.window.steps }, (): Sums => [])
   const notes = new NoteSum()
-  for (const part of survey.parts) {
+  for (const part of sum.parts) {
     for (const [at, sums] of steps.entries()) addSums(sums, part.curve[at] ?? [])
     notes.add(part.notes)
     yield steps.length / 4
@@ -87,6 +92,7 @@ export function* detailOf(survey: Survey): Work<TrafficDetail> {
     pools: rows.pool,
     servers: rows.server,
     gateways: rows.gateway,
+    groups: sum.groups().map(row => sum.groupRowOf(row)),
     canaries: canariesOf(rows.pool, survey.catalog),
     refusals: refusals.map(([rule, requests]) => ({ rule: ruleName(rule), requests })),
     paths: named(paths),
@@ -113,6 +119,8 @@ function canariesOf(pools: readonly TrafficRow[], catalog: Catalog): TrafficDeta
 
 class FleetSum {
   readonly window: Window
+  /** of each member, and of all edges */
+  readonly parts: readonly (Part | Edges)[]
   readonly #survey: Survey
   readonly #health: RowHealth
   /** in each step, and in all */
@@ -120,21 +128,24 @@ class FleetSum {
   readonly #seconds: number
 
   constructor(survey: Survey) {
-    const { query, now, catalog, parts } = survey
+    const { query, now, catalog, parts, edges } = survey
     this.#survey = survey
+    this.parts = edges === null ? parts : [...parts, edges]
     this.window = windowOf(query.range, now, query.by === undefined)
-    this.#health = new RowHealth(catalog, parts)
-    const age = Math.max(0, ...parts.map(part => part.age ?? 0))
+    this.#health = new RowHealth(catalog, parts, edges)
+    const age = Math.max(0, ...this.parts.map(part => part.age ?? 0))
     this.#counted = countedSeconds(this.window, this.window.end - age)
     this.#seconds = this.#counted.reduce((sum, seconds) => sum + seconds, 0)
   }
 
   frame(total: Sums): Omit<TrafficOverview, 'by' | 'rows'> {
-    const { query, now, parts, silent } = this.#survey
-    const lost = parts.flatMap(({ node, lostSeconds, uncounted }) => {
-      if (uncounted !== null) return { node, reason: `it counts no requests: ${uncounted}` }
-      return lostSeconds > 0 ? { node, reason: `it may lack requests of ${lostSeconds} s` } : []
+    const { query, now, parts, edges, silent } = this.#survey
+    const lost = parts.flatMap(part => {
+      const reason = lackOf(part)
+      return reason === null ? [] : { node: part.node, reason }
     })
+    for (const { nodes, others, why } of edges?.lacks ?? [])
+      lost.push({ node: namesText(nodes, others), reason: why })
     return {
       now,
       range: query.range,
@@ -149,7 +160,7 @@ class FleetSum {
     return this.#counted.map((seconds, at) => (seconds ? rateOf(counts[at] ?? 0, seconds) : null))
   }
 
-  rowOf(row: Row): TrafficRow {
+  rowOf(row: GivenRow): TrafficRow {
     const { of, name, server, sums } = row
     const figures = figuresOf(sums, this.#seconds)
     return {
@@ -159,43 +170,41 @@ class FleetSum {
     }
   }
 
+  groupRowOf({ name, sums }: GivenRow): TrafficRow {
+    return { name, ...this.#health.ofGroup(name), ...figuresOf(sums, this.#seconds) }
+  }
+
   /** The busiest first. */
   *series(): Work<Row[]> {
-    const { query, catalog, parts } = this.#survey
-    const rows = new Map<string, Row>()
-    const add = ({ of, name, server }: Series): Row => {
-      const key = keyOf({ of, name, server })
-      const row = rows.get(key) ?? { of, name, server, sums: [], requests: [], errors: [] }
-      rows.set(key, row)
-      return row
-    }
+    const { query, catalog } = this.#survey
+    const rows = new RowSum()
     for (const selector of new View(query.scopes, catalog).selectionOf(query).rows)
-      for (const series of storedSeries(selector, catalog)) add(series)
-    for (const more of parts.flatMap(part => part.rows)) {
-      const row = add(more)
-      addSums(row.sums, more.sums)
-      addSums(row.requests, more.requests)
-      addSums(row.errors, more.errors)
-      yield 0.5
+      for (const series of storedSeries(selector, catalog)) rows.include(series)
+    for (const part of this.parts) {
+      for (const more of part.rows) {
+        rows.add(more)
+        yield 0.5
+      }
     }
-    return [...rows.values()].sort(byRequests)
+    return rows.sorted()
   }
 
-  /** Without those that count nothing, whose figures are not known to be 0. */
-  gateways(): Row[] {
-    const counting = this.#survey.parts.filter(part => part.uncounted === null || part.age !== null)
-    const rows = counting.map(({ node, curve }): Row => {
-      const requests = curve.map(sums => countOf(sums, 'requests'))
-      const errors = curve.map(sums => countOf(sums, 'errors'))
-      return { of: 'gateway', name: node, server: '', sums: totalOf(curve), requests, errors }
-    })
-    return rows.sort(byRequests)
+  gateways(): GivenRow[] {
+    const { parts, edges } = this.#survey
+    const members = parts.flatMap(part => gatewayRowOf(part) ?? [])
+    return [...members, ...(edges?.gateways ?? [])].sort(byRequests)
   }
-}
 
-function byRequests(a: Row, b: Row): number {
-  const more = countOf(b.sums, 'requests') - countOf(a.sums, 'requests')
-  return more || (keyOf(a) < keyOf(b) ? -1 : 1)
+  /** Each row is that of a gateway with the group's name. */
+  groups(): Row[] {
+    const { query, catalog, parts, edges } = this.#survey
+    const names = (catalog.groups?.names ?? []).filter(name => name === (query.group ?? name))
+    const rows = new RowSum().addAll(edges?.groups ?? [])
+    for (const name of query.gateway === undefined ? names : []) rows.include({ of: 'gateway', name, server: '' })
+    for (const row of parts.flatMap(part => gatewayRowOf(part) ?? []))
+      rows.addAll(groupsOf(catalog, row.name).map(name => ({ ...row, name })))
+    return rows.sorted().filter(({ name }) => names.includes(name))
+  }
 }
 
 /** They get a row even without requests. */

@@ -1,5 +1,6 @@
 /** The routes below `/v1/traffic`. See `fleet-traffic.ts`. */
 import { z } from 'zod'
+import { forwardToLeader } from '../../http/leader-forwarding.ts'
 import { query as parameter } from '../../http/operation.ts'
 import {
   contentReply,
@@ -9,10 +10,10 @@ import {
   type Reply,
   refuse,
 } from '../../http/reply.ts'
-import { firstFault, type Request, type RouteOf, route } from '../../http/route.ts'
+import { firstFault, parseQuery, type Request, type RouteOf, route } from '../../http/route.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import {
-  DIMENSIONS,
+  BREAKDOWNS,
   RANGES,
   TRAFFIC_DETAIL_PATH,
   TRAFFIC_PATH,
@@ -27,21 +28,22 @@ const oneOf = <const Words extends readonly string[]>(words: Words) =>
   z.enum(words, `must be one of ${words.join(', ')}`)
 const name = z.string().min(1, 'must not be empty').max(300).optional()
 const range = oneOf(RANGES).default('1h')
-const overviewQuery = z.object({ range, by: oneOf(DIMENSIONS).default('site') })
-const detailQuery = z.object({ range, site: name, pool: name, server: name, gateway: name })
+const overviewQuery = z.object({ range, by: oneOf(BREAKDOWNS).default('site') })
+const detailQuery = z.object({ range, site: name, pool: name, server: name, gateway: name, group: name })
 const partQuery = detailQuery.extend({
-  by: oneOf(DIMENSIONS).optional(),
+  by: oneOf(BREAKDOWNS).optional(),
   scopes: z.string().optional(),
   now: z.coerce.number().default(0),
 })
 
 const RANGE = parameter('range', 'The time until now. Default: 1h.', z.enum(RANGES))
-const BY = parameter('by', 'What gets a row. Default: site.', z.enum(DIMENSIONS))
+const BY = parameter('by', 'What gets a row. Default: site.', z.enum(BREAKDOWNS))
 const SUBJECT = [
   parameter('site', "A site's first name, or that of a server block with traffic.conf."),
   parameter('pool', 'The name of a pool. The figures are its own, whatever `site` says.'),
   parameter('server', 'IP:PORT or unix:/PATH. The figures are those of attempts on it.'),
-  parameter('gateway', 'Only the requests of this member.'),
+  parameter('gateway', 'Only the requests of this member or edge.'),
+  parameter('group', 'Only the requests of the gateways in this group.'),
 ]
 const COMMON = { permission: 'viewer', operatorsOnly: true, tag: 'health' } as const
 const BAD_QUERY = { 400: { description: 'A parameter is not valid.' } }
@@ -52,7 +54,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     ...COMMON,
     name: 'traffic',
     forPage: true,
-    summary: 'Traffic and health of all sites, pools, servers or gateways. Needs no leader.',
+    summary: 'Traffic and health of all sites, pools, servers, gateways or groups. Needs no leader.',
     parameters: [BY, RANGE],
     reply: { description: 'Summed over the fleet.', schema: trafficOverview },
     responses: { ...BAD_QUERY, ...BUSY },
@@ -67,13 +69,13 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     ...COMMON,
     name: 'traffic-detail',
     forPage: true,
-    summary: 'The traffic of one site, pool, server or gateway, or all of it, in detail.',
+    summary: 'The traffic of one site, pool, server, gateway or group, or all of it, in detail.',
     parameters: [...SUBJECT, RANGE],
     reply: {
       description: 'Summed over the fleet. An unknown name has none.',
       schema: trafficDetail,
     },
-    responses: { ...BAD_QUERY, 404: { description: 'There is no such member.' }, ...BUSY },
+    responses: { ...BAD_QUERY, 404: { description: 'There is no such gateway or group.' }, ...BUSY },
     examples: [
       { name: 'a site', target: `${TRAFFIC_DETAIL_PATH}?site=shop.example`, status: 200 },
       { name: 'no member', target: `${TRAFFIC_DETAIL_PATH}?gateway=nobody`, status: 404 },
@@ -103,7 +105,7 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
   }),
 ]
 
-type QuerySchema<Fields> = z.ZodType<Fields> & { readonly shape: object }
+type QuerySchema<Fields> = z.ZodType<Fields> & z.ZodObject
 type Given = Omit<Query, 'scopes'> & { readonly scopes?: string | undefined }
 
 async function queryOf<Fields extends Given>(
@@ -111,8 +113,7 @@ async function queryOf<Fields extends Given>(
   { target, caller }: Request,
   schema: QuerySchema<Fields>,
 ): Promise<(Omit<Fields, 'scopes'> & Query) | Refusal> {
-  const given = Object.keys(schema.shape).map(name => [name, target.query.get(name)])
-  const parsed = schema.safeParse(Object.fromEntries(given))
+  const parsed = parseQuery(schema, target.query)
   if (!parsed.success) return refuse(400, 'BAD_QUERY', firstFault(parsed.error))
   const rights = caller.rights()
   const own = isRefusal(rights) ? [] : scopesOf(rights)
@@ -130,8 +131,12 @@ async function reply(
 ): Promise<Reply | Refusal> {
   const query = await queryOf(traffic, request, schema)
   if (isRefusal(query)) return query
-  if (query.gateway !== undefined && !traffic.hasMember(query.gateway))
-    return refuse(404, 'NOT_FOUND', 'gateway: must name a member; see "raft-nginx members"')
+  const fault = await traffic.faultOf(query)
+  if (fault !== null) return refuse(404, 'NOT_FOUND', fault)
+  // Only a member may ask all gateways. Without the core, an edge shows its own requests.
+  const isFed = Boolean(request.api.node.status().edge?.parent)
+  const fromCore = isFed ? await forwardToLeader(request.api, request, '') : null
+  if (fromCore?.status === 200) return fromCore
   const text = await traffic.reply(query, request.head.token)
   if (text !== null)
     return noStore(contentReply({ type: 'application/json', text }, request.api.node.status()))

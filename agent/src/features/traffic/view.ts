@@ -1,16 +1,16 @@
 /** What a caller may see, and which series answer its question. */
 import type { Rights } from '../../http/permissions.ts'
 import { Scopes, splitScope } from '../../platform/scopes.ts'
-import type { Dimension, Range } from '../../platform/traffic/api-types.ts'
+import type { Breakdown, Range } from '../../platform/traffic/api-types.ts'
 import { type Catalog, withCanaries } from './catalog.ts'
 import type { Selection, Selector } from './history/types.ts'
 
-export type Subject = Readonly<Partial<Record<Dimension, string | undefined>>>
+export type Subject = Readonly<Partial<Record<Breakdown, string | undefined>>>
 
 /** With `by`, an overview; else the detail of the subject. */
 export interface Query extends Subject {
   readonly range: Range
-  readonly by?: Dimension | undefined
+  readonly by?: Breakdown | undefined
   /** Of a limited token; null: the caller sees everything. */
   readonly scopes: readonly string[] | null
 }
@@ -56,7 +56,7 @@ export class View {
       server: { of: 'server', names: pools, server: query.server },
     } as const
     const curve = this.#curveOf(query, selectors)
-    if (query.by === 'gateway') return { curve, rows: [], isOverview: true, notes: null }
+    if (query.by === 'gateway' || query.by === 'group') return { curve, rows: [], isOverview: true, notes: null }
     if (query.by) return { curve: null, rows: [selectors[query.by]], isOverview: true, notes: null }
     const notes = curve.of === 'site' || curve.of === 'gateway' ? selectors.site : null
     return { curve, rows: Object.values(selectors), isOverview: false, notes }

@@ -7,10 +7,12 @@ import type { Json } from '../../lib/json-type.ts'
 
 /** `?by=site&range=1h` */
 export const TRAFFIC_PATH = '/v1/traffic'
-/** `?site=NAME&range=1h`; or `pool=`, `server=`, `gateway=`, which narrow each other. Without any: all traffic. */
+/** `?site=NAME&range=1h`; or `pool=`, `server=`, `gateway=`, `group=`, which narrow each other. Without any: all traffic. */
 export const TRAFFIC_DETAIL_PATH = '/v1/traffic/detail'
 
 export const DIMENSIONS = ['site', 'pool', 'server', 'gateway'] as const
+/** What can get a row. A group's row sums up its gateways. */
+export const BREAKDOWNS = [...DIMENSIONS, 'group'] as const
 export const RANGES = ['1m', '5m', '1h', '24h', '7d'] as const
 export const HEALTH = ['ok', 'degraded', 'failing', 'off', 'unknown'] as const
 
@@ -64,13 +66,13 @@ const frame = {
   total: figures,
   missing: z
     .array(z.object({ node: z.string(), reason: z.string() }))
-    .describe('The members of which these figures lack some or all requests.'),
+    .describe('The gateways of which these figures lack some or all requests. Edges with the same reason share an entry.'),
 }
 
 export const trafficOverview = z
   .object({
     ...frame,
-    by: z.enum(DIMENSIONS),
+    by: z.enum(BREAKDOWNS),
     rows: z
       .array(rowWithCurve)
       .describe('The busiest first; also those without requests. A curve has about 30 steps.'),
@@ -101,7 +103,8 @@ export const trafficDetail = z
     sites: z.array(row),
     pools: z.array(row),
     servers: z.array(row),
-    gateways: z.array(row),
+    gateways: z.array(row).describe('All members, and up to 50 edges: those in trouble, then the busiest.'),
+    groups: z.array(row).describe('A gateway counts in each of its groups.'),
     canaries: z
       .array(z.object({ percent: z.number().nullable(), stable: row, canary: row }))
       .describe('Each of these pools that has a canary, beside it.'),
@@ -114,6 +117,7 @@ export const trafficDetail = z
   .meta({ id: 'TrafficDetail' })
 
 export type Dimension = (typeof DIMENSIONS)[number]
+export type Breakdown = (typeof BREAKDOWNS)[number]
 export type Range = (typeof RANGES)[number]
 export type Health = (typeof HEALTH)[number]
 export type TrafficFigures = Json<typeof figures>

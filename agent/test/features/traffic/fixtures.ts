@@ -13,6 +13,7 @@ import type { NginxVerdict } from '../../../src/features/traffic/health/nginx-wa
 import { Store } from '../../../src/features/traffic/history/store.ts'
 import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
 import { Totals } from '../../../src/features/traffic/totals.ts'
+import { NO_TREE } from '../../../src/platform/edges/tree.ts'
 import type { GatewayReport } from '../../../src/platform/rules/gateway-report.ts'
 
 export const [A, B] = ['127.0.0.1:81', '127.0.0.1:82']
@@ -124,8 +125,10 @@ export class FakeGateway {
     return this.monitor.serving().problems.map(({ alert, detail }) => `${alert}: ${detail}`)
   }
 
-  service(members: Pick<TrafficOptions, 'node' | 'send'>): FleetTraffic {
+  service(members: Pick<TrafficOptions, 'node' | 'send'> & Partial<TrafficOptions>): FleetTraffic {
     return new FleetTraffic({
+      tree: NO_TREE,
+      isEdge: () => false,
       ...members,
       clock: this.#clock,
       hasNginx: true,

@@ -2,13 +2,13 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import { type Dimension, RANGES, type Range } from '../../../platform/traffic/api-types.ts'
+import { type Breakdown, RANGES, type Range } from '../../../platform/traffic/api-types.ts'
 import type { Subject } from '../view.ts'
 import { cut, harmless, type Line } from './table.ts'
 import type { Page } from './top-text.ts'
 
 export interface Choice {
-  readonly by: Dimension
+  readonly by: Breakdown
   /** null: the overview */
   readonly subject: Subject | null
   readonly range: Range
@@ -30,18 +30,19 @@ interface Terminal {
 const ENTER = '\x1b[?1049h\x1b[?25l\x1b[?7l'
 const LEAVE = '\x1b[?7h\x1b[?25h\x1b[?1049l'
 const STYLES = { head: '1', chosen: '7', bad: '31', warn: '33' } as const
-const BY_KEY: Readonly<Record<string, Dimension>> = {
+const BY_KEY: Readonly<Record<string, Breakdown>> = {
   s: 'site',
   p: 'pool',
   v: 'server',
   g: 'gateway',
+  o: 'group',
 }
 /** In lines, by what a key sends after its escape character. */
 const MOVES: Readonly<Record<string, number>> = {
   ...{ j: 1, '[B': 1, OB: 1, k: -1, '[A': -1, OA: -1 },
   ...{ ' ': 15, '[6~': 15, '[5~': -15 },
 }
-const HELP = 'q quit  s sites  p pools  v servers  g gateways  r range  ↑↓ move'
+const HELP = 'q quit  s sites  p pools  v servers  g gateways  o groups  r range'
 
 /** Without a terminal, nothing is cut. */
 export function widthOf({ stdout }: Context): number {

@@ -1,13 +1,14 @@
 /** What `top` shows. Pure. */
 import {
-  DIMENSIONS,
-  type Dimension,
+  BREAKDOWNS,
+  type Breakdown,
   type Range,
   type TrafficDetail,
   type TrafficFigures,
   type TrafficOverview,
   type TrafficRow,
 } from '../../../platform/traffic/api-types.ts'
+import { OTHER } from '../history/types.ts'
 import type { Subject } from '../view.ts'
 import {
   barsOf,
@@ -57,7 +58,7 @@ const FIGURES: readonly Column<TrafficRow>[] = [
   { title: 'out', rank: 8, cell: row => bytesText(row.bytesOut) },
 ]
 
-function columnsOf(of: Dimension): Column<TrafficRow>[] {
+function columnsOf(of: Breakdown): Column<TrafficRow>[] {
   const name: Column<TrafficRow> = { title: of, rank: 0, isText: true, cell: row => row.name }
   const pool: Column<TrafficRow> = {
     title: 'pool',
@@ -66,7 +67,7 @@ function columnsOf(of: Dimension): Column<TrafficRow>[] {
     cell: row => row.pool ?? '',
   }
   const more: Column<TrafficRow> =
-    of === 'site' || of === 'gateway'
+    of !== 'pool' && of !== 'server'
       ? { title: 'refused', rank: 7, cell: row => countText(row.refused) }
       : { title: 'no-response', rank: 7, cell: row => countText(row.failedAttempts) }
   const figures = FIGURES.filter(({ title }) => of !== 'server' || !['in', 'out'].includes(title))
@@ -90,21 +91,22 @@ export function overviewPage(overview: TrafficOverview, width: number): Page {
     { text: '' },
   ]
   if (title === undefined) return { head, body: [{ text: NONE[by] }], subjects: [] }
-  const subjects = rows.map(({ name, pool }) => ({ pool, [by]: name }))
+  const subjects = rows.map(({ name, pool }) => (by === 'gateway' && name === OTHER ? {} : { pool, [by]: name }))
   return { head: [...head, title], body: lines, subjects }
 }
 
-const NONE: Readonly<Record<Dimension, string>> = {
+const NONE: Readonly<Record<Breakdown, string>> = {
   site: 'no sites: add one with "raft-nginx site set", or include traffic.conf in a server block',
   pool: 'no pools',
   server: 'no servers',
   gateway: 'no gateway counts requests',
+  group: 'no groups: add one with "raft-nginx group set"',
 }
 
 export function detailPage(detail: TrafficDetail, subject: Subject, width: number): Page {
   const { total, curves, range } = detail
   const { statuses, bytesIn, bytesOut, p50, p95, p99 } = total
-  const named = DIMENSIONS.flatMap(of => (subject[of] === undefined ? [] : `${of} ${subject[of]}`))
+  const named = BREAKDOWNS.flatMap(of => (subject[of] === undefined ? [] : `${of} ${subject[of]}`))
   const bars = (title: string, curve: readonly (number | null)[]) =>
     `${title.padEnd(9)}${barsOf(curve, Math.min(60, width - 9))}`.trimEnd()
   const summary = [
@@ -126,6 +128,7 @@ export function detailPage(detail: TrafficDetail, subject: Subject, width: numbe
     rowLines(columnsOf('site'), subject.site === undefined ? worstFirst(detail.sites) : [], width),
     rowLines(columnsOf('pool'), pools, width),
     rowLines(columnsOf('server'), worstFirst(detail.servers), width),
+    rowLines(columnsOf('group'), worstFirst(detail.groups), width),
     rowLines(columnsOf('gateway'), worstFirst(detail.gateways), width),
     rankingLines(
       'refused by',

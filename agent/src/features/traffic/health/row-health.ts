@@ -1,8 +1,10 @@
-/** The health of each site, pool, server and gateway, from the stored rules and from what the members report. Pure. */
+/** The health of each site, pool, server, gateway and group, from the stored rules and from what the gateways report. Pure. */
 import type { Health } from '../../../platform/traffic/api-types.ts'
-import { joinProblems, type ServingProblem } from '../../../platform/traffic/problems.ts'
-import type { Catalog, KnownServer } from '../catalog.ts'
-import type { Series } from '../history/types.ts'
+import { countText, namesText } from '../../../platform/edges/in-force.ts'
+import { type EdgeProblem, edgesOf, joinProblems, reportOfEdges, type ServingProblem } from '../../../platform/traffic/problems.ts'
+import { type Catalog, groupsOf, type KnownServer } from '../catalog.ts'
+import type { EdgePart } from '../edge-part.ts'
+import { OTHER, type Series } from '../history/types.ts'
 import type { Part } from '../part.ts'
 
 export interface Verdict {
@@ -12,29 +14,40 @@ export interface Verdict {
 
 type Findings = Pick<Part, 'node' | 'nginx' | 'hasNginx' | 'problems' | 'failingServers'>
 
+/** With the names of the edges that it sums up. */
+export type Edges = EdgePart & { readonly names: readonly string[] }
+
 const OK: Verdict = { health: 'ok', cause: '' }
 const is = (health: Health, cause: string): Verdict => ({ health, cause })
 
 export class RowHealth {
   readonly #catalog: Catalog
   readonly #members: readonly Findings[]
+  readonly #edges: Edges | null
+  /** by site */
+  readonly #notServed = new Map<string | undefined, EdgeProblem>()
+  /** by group, made when first needed */
+  #gateways: Map<string, string[]> | null = null
   /** the first of each `ALERT NAME` */
   readonly #problems = new Map<string, ServingProblem>()
   /** by `POOL ADDRESS` */
   readonly #failures = new Map<string, string>()
 
-  constructor(catalog: Catalog, members: readonly Findings[]) {
+  constructor(catalog: Catalog, members: readonly Findings[], edges: Edges | null = null) {
+    this.#edges = edges
     this.#catalog = catalog
     this.#members = members
     const reported = members.flatMap(({ node, problems }) =>
       problems.map(one => ({ ...one, node })),
     )
-    for (const problem of joinProblems(reported).reverse())
+    const ofEdges = edges?.problems ?? []
+    for (const problem of ofEdges)
+      if (problem.alert === 'RaftNginxSiteNotServed') this.#notServed.set(problem.site, problem)
+    for (const problem of joinProblems([...reported, ...ofEdges.map(reportOfEdges)]).reverse())
       this.#problems.set(`${problem.alert} ${problem.site ?? problem.pool}`, problem)
-    for (const { node, failingServers } of members) {
-      for (const { pool, address, cause } of failingServers)
-        this.#failures.set(`${pool} ${address}`, `requests fail on ${node}: ${cause}`)
-    }
+    const failing = members.flatMap(({ node, failingServers }) => failingServers.map(one => ({ ...one, node })))
+    for (const { node, pool, address, cause } of [...(edges?.failingServers ?? []), ...failing])
+      this.#failures.set(`${pool} ${address}`, `requests fail on ${node}: ${cause}`)
   }
 
   /** @param hasAnswered it has given a good response within the range */
@@ -45,6 +58,33 @@ export class RowHealth {
     const found = known.find(each => (each.address ?? each.name) === server)
     const verdict = of === 'pool' ? this.#pool(name) : this.#server(name, found)
     return verdict.health === 'unknown' && hasAnswered ? OK : verdict
+  }
+
+  ofGroup(group: string): Verdict {
+    this.#gateways ??= this.#byGroup()
+    const names = this.#gateways.get(group) ?? []
+    return names.length === 0 ? is('unknown', 'none of its gateways answers') : this.#ofMany(names)
+  }
+
+  #byGroup(): Map<string, string[]> {
+    const groups = new Map<string, string[]>()
+    for (const name of [...this.#members.map(({ node }) => node), ...(this.#edges?.names ?? [])]) {
+      for (const group of groupsOf(this.#catalog, name))
+        if (!groups.get(group)?.push(name)) groups.set(group, [name])
+    }
+    return groups
+  }
+
+  #ofMany(names: readonly string[]): Verdict {
+    const among = (health: Health, edges: readonly string[] = []): string[] => {
+      const members = this.#members.filter(member => gatewayVerdict(member).health === health)
+      const all = new Set([...members.map(({ node }) => node), ...edges])
+      return names.filter(name => all.has(name))
+    }
+    const [down, degraded] = [among('failing', this.#edges?.down), among('degraded', this.#edges?.degraded)]
+    const share = (some: readonly string[]) => `${countText(some.length)} of ${countText(names.length)} gateways: ${namesText(some)}`
+    if (down.length > 0) return is(down.length === names.length ? 'failing' : 'degraded', `nginx is down on ${share(down)}`)
+    return degraded.length > 0 ? is('degraded', `a site is not served on ${share(degraded)}`) : OK
   }
 
   #server(pool: string, server: KnownServer | undefined): Verdict {
@@ -96,18 +136,31 @@ export class RowHealth {
             (one.alert === 'RaftNginxSiteNotServed' && one.site === site),
         ) ?? [],
     )
-    const [first] = lacks
-    if (first === undefined) return null
-    return is(lacks.length === gateways.length ? 'failing' : 'degraded', first.detail)
+    const [notServed, down] = [this.#notServed.get(site), this.#edges?.down.filter(isFor) ?? []]
+    const cause =
+      lacks[0]?.detail ??
+      (notServed && reportOfEdges(notServed).detail) ??
+      (down.length > 0 ? `nginx is down on ${namesText(down)}` : null)
+    if (cause === null) return null
+    const lacking = lacks.length + down.length + (notServed ? edgesOf(notServed) : 0)
+    const all = gateways.length + (this.#edges?.names.filter(isFor).length ?? 0)
+    return is(lacking >= all ? 'failing' : 'degraded', cause)
   }
 
   #gateway(id: string): Verdict {
     const member = this.#members.find(({ node }) => node === id)
-    if (!member?.hasNginx) return is('off', 'it has no nginx')
+    if (member !== undefined) return gatewayVerdict(member)
+    const { gateways = [], names = [] } = this.#edges ?? {}
+    if (id !== OTHER) return gateways.find(({ name }) => name === id)?.trouble ?? OK
+    return this.#ofMany(names.filter(name => !gateways.some(row => row.name === name)))
+  }
+}
+
+export function gatewayVerdict(member: Findings): Verdict {
+    if (!member.hasNginx) return is('off', 'it has no nginx')
     const find = (alert: string) => member.problems.find(problem => problem.alert === alert)
     const [down, lack] = [find('RaftNginxNginxDown'), find('RaftNginxSiteNotServed')]
     if (down !== undefined) return is('failing', down.detail)
     if (lack !== undefined) return is('degraded', lack.detail)
     return member.nginx === 'up' ? OK : is('unknown', 'its agent does not reach its nginx')
-  }
 }

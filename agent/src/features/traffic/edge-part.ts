@@ -1,0 +1,179 @@
+/**
+ * The traffic of many edges as one answer, which each tier of the tree merges. Its size does not depend on their number: it has
+ * sums, a row for each group, and rows for a few edges only.
+ */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+import { joinLacks } from '../../platform/edges/in-force.ts'
+import type { Topic } from '../../platform/edges/tree.ts'
+import { BREAKDOWNS, DIMENSIONS, RANGES } from '../../platform/traffic/api-types.ts'
+import { edgeProblems, edgeProblemsOf, mergeEdgeProblems } from '../../platform/traffic/problems.ts'
+import { gatewayVerdict } from './health/row-health.ts'
+import { NoteSum } from './history/notes.ts'
+import { keyOf, OTHER, type Row } from './history/types.ts'
+import { gatewayRowOf, lackOf, type Part } from './part.ts'
+import { byRequests, RowSum } from './row-sum.ts'
+import { addSums, type Sums } from './sums.ts'
+import type { Query } from './view.ts'
+
+/** Edges with a row of their own. */
+export const EDGE_ROWS_MAX = 50
+/** Sites, pools and servers, each. A detail has all three. */
+const ROWS_MAX = { overview: 1_000, detail: 500 } as const
+const GROUPS_MAX = 1_000
+const FAILING_MAX = 200
+const REASONS_MAX = 8
+const NAMES_MAX = 5
+const STEPS_MAX = 400
+
+const text = z.string().max(2_000)
+const count = z.number().min(0).max(Number.MAX_SAFE_INTEGER)
+/** An answer has up to a million numbers: too many for a schema each. */
+const counts = z.custom<number[]>(
+  value =>
+    Array.isArray(value) &&
+    value.length <= STEPS_MAX &&
+    value.every(each => Number.isFinite(each) && each >= 0 && each <= Number.MAX_SAFE_INTEGER),
+)
+const row = z.object({
+  of: z.enum(DIMENSIONS),
+  name: text,
+  server: text,
+  sums: counts,
+  requests: counts,
+  errors: counts,
+})
+const ranking = z.array(z.tuple([text, count])).max(100)
+const trouble = z.object({ health: z.enum(['failing', 'degraded', 'unknown', 'off']), cause: text })
+
+const edgePart = z.object({
+  age: count,
+  curve: z.array(counts).max(STEPS_MAX),
+  /** of sites, pools and servers */
+  rows: z.array(row).max(3 * ROWS_MAX.overview),
+  /** Those in trouble first, then the busiest; `(other)` has the rest. */
+  gateways: z.array(row.extend({ trouble: trouble.optional() })).max(EDGE_ROWS_MAX + 1),
+  groups: z.array(row).max(GROUPS_MAX + 1),
+  notes: z.object({ refusals: ranking, paths: ranking, addresses: ranking }),
+  problems: edgeProblems,
+  failingServers: z.array(z.object({ node: text, pool: text, address: text, cause: text })).max(FAILING_MAX),
+  /** The edges whose nginx is down, and those that do not serve some site. */
+  down: z.array(text),
+  degraded: z.array(text),
+  /** Why requests are missing. */
+  lacks: z.array(z.object({ nodes: z.array(text).max(NAMES_MAX), others: count, why: text })).max(REASONS_MAX),
+})
+
+export type EdgePart = Json<typeof edgePart>
+type GatewayRow = EdgePart['gateways'][number]
+
+const name = z.string().max(300).optional()
+const question = z.object({
+  range: z.enum(RANGES),
+  by: z.enum(BREAKDOWNS).optional(),
+  site: name,
+  pool: name,
+  server: name,
+  gateway: name,
+  group: name,
+  scopes: z.array(z.string()).nullable(),
+  now: z.number(),
+})
+
+export type EdgeQuestion = Query & { readonly now: number }
+
+/** @param own null: the question is not about this edge */
+export function trafficTopic(
+  own: (question: EdgeQuestion) => Promise<EdgePart | null>,
+): Topic<EdgeQuestion, EdgePart | null> {
+  return {
+    name: 'traffic',
+    question: json => question.parse(json),
+    own,
+    parse: (json, names) => (json === null ? null : parseEdgePart(json, new Set(names))),
+    merge: (answers, query) => mergeEdgeParts(answers.flatMap(answer => answer ?? []), query),
+  }
+}
+
+function parseEdgePart(json: unknown, names: ReadonlySet<string>): EdgePart {
+  const part = edgePart.parse(json)
+  const { gateways, problems, failingServers, lacks, down, degraded } = part
+  const named = [
+    ...gateways.flatMap(({ name }) => (name === OTHER ? [] : name)),
+    ...[...problems, ...lacks].flatMap(({ nodes }) => nodes),
+    ...failingServers.map(({ node }) => node),
+    ...down,
+    ...degraded,
+  ]
+  const mostEdges = Math.max(
+    down.length + degraded.length,
+    ...[...problems, ...lacks].map(({ nodes, others }) => nodes.length + others),
+  )
+  if (mostEdges > names.size || !named.every(each => names.has(each)))
+    throw new Error('the answer speaks for other edges')
+  const isOf = (rows: readonly Row[], of: Row['of']) => rows.every(each => each.of === of)
+  if (!isOf(gateways, 'gateway') || !isOf(part.groups, 'gateway') || part.rows.some(({ of }) => of === 'gateway'))
+    throw new Error('the answer has a row in the wrong list')
+  return part
+}
+
+/** @param groups those that the edge is in */
+export function edgePartOf(part: Part, groups: readonly string[], query: Query): EdgePart {
+  const { node, age, curve, rows, notes } = part
+  const own = gatewayRowOf(part)
+  const { health, cause } = gatewayVerdict(part)
+  const why = lackOf(part)
+  const single: EdgePart = {
+    ...{ age: age ?? 0, curve, rows, notes },
+    gateways: own === null ? [] : [{ ...own, ...(health !== 'ok' && { trouble: { health, cause } }) }],
+    groups: own === null ? [] : groups.map(group => ({ ...own, name: group })),
+    problems: edgeProblemsOf(node, part.problems),
+    failingServers: part.failingServers.map(server => ({ ...server, node })),
+    down: health === 'failing' ? [node] : [],
+    degraded: health === 'degraded' ? [node] : [],
+    lacks: why === null ? [] : [{ nodes: [node], others: 0, why: why.replace(/of \d+ s$/, 'of some seconds') }],
+  }
+  return mergeEdgeParts([single], query) ?? single
+}
+
+function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | null {
+  if (parts.length === 0) return null
+  const curve: Sums[] = []
+  const [rows, groups, notes] = [new RowSum(), new RowSum(), new NoteSum()]
+  for (const part of parts) {
+    for (const [at, sums] of part.curve.entries()) curve[at] = addSums(curve[at] ?? [], sums)
+    rows.addAll(part.rows)
+    groups.addAll(part.groups)
+    notes.add(part.notes)
+  }
+  const failing = parts.flatMap(part => part.failingServers)
+  return {
+    age: Math.max(...parts.map(({ age }) => age)),
+    curve,
+    rows: rows.busiest(by === undefined ? ROWS_MAX.detail : ROWS_MAX.overview),
+    gateways: notableGateways(parts.flatMap(part => part.gateways)),
+    groups: groups.busiest(GROUPS_MAX),
+    notes: notes.top(),
+    problems: mergeEdgeProblems(parts.map(part => part.problems)),
+    failingServers: [...new Map(failing.map(one => [keyOf({ of: 'server', name: one.pool, server: one.address }), one])).values()].slice(0, FAILING_MAX),
+    down: parts.flatMap(part => part.down),
+    degraded: parts.flatMap(part => part.degraded),
+    lacks: joinLacks(parts.flatMap(part => part.lacks))
+      .slice(0, REASONS_MAX)
+      .map(({ nodes, others = 0, why }) => ({
+        nodes: nodes.toSorted().slice(0, NAMES_MAX),
+        others: others + Math.max(0, nodes.length - NAMES_MAX),
+        why,
+      })),
+  }
+}
+
+function notableGateways(rows: readonly GatewayRow[]): GatewayRow[] {
+  const badness = ({ trouble }: GatewayRow): number => ['degraded', 'failing'].indexOf(trouble?.health ?? '')
+  const named = rows
+    .filter(({ name }) => name !== OTHER)
+    .sort((a, b) => badness(b) - badness(a) || byRequests(a, b))
+  const rest = [...named.slice(EDGE_ROWS_MAX), ...rows.filter(({ name }) => name === OTHER)]
+  const other = new RowSum().addAll(rest.map(each => ({ ...each, name: OTHER })))
+  return [...named.slice(0, EDGE_ROWS_MAX), ...other.sorted()]
+}
