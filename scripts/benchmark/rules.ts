@@ -29,7 +29,7 @@ usage: scripts/bench rules [options]
   --entries N           cost, changes: addresses on the list, and redirects (default 100000)
   --seconds N           cost, pools: measured time per repetition (default 0.5)
   --repetitions N       cost, pools: how many times that is measured (default 5)
-  --gateways LIST       error: sizes of the fleets (default 3,10)
+  --gateways LIST       error: sizes of the fleets without edges (default 3,10)
   --write-docs          write the tables into agent/docs/benchmarks.md; cost and pools then measure all rows
   --base-port N         first of 100 loopback ports for each gateway, and 100 more (default 21000)
 ${COMMON_HELP}

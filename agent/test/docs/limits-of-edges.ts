@@ -34,4 +34,27 @@ export const EDGES = {
   ),
   'edges that one request adds': count(constantIn('platform/edges', 'EDGES_PER_REQUEST_MAX')),
   'edges that wait to join at one voter': count(constantIn('features/enrolment', 'WAITING_MAX')),
+  'different visitors a second that one edge reports for rate limits': count(
+    constantIn('features/limits', 'EDGE_COSTS_PER_SECOND'),
+  ),
+  'the same for a feeder': count(constantIn('features/limits', 'FEEDER_COSTS_PER_SECOND')),
+  'the same for all children of one host': count(
+    constantIn('features/limits', 'TIER_COSTS_PER_SECOND'),
+  ),
+  'visitors a second who are near a limit, and of whom all edges learn': count(
+    constantIn('features/limits', 'DEBTS_PER_SECOND'),
+  ),
+  'rules of a kind whose hits on edges are listed': count(
+    constantIn('features/limits', 'RULES_PER_KIND'),
+  ),
+  'edges with a row of their own in the traffic': count(
+    constantIn('features/traffic', 'EDGE_ROWS_MAX'),
+  ),
+  "sites, pools or servers in an overview of the edges' traffic": count(
+    constantIn('features/traffic', 'OVERVIEW_ROWS_MAX'),
+  ),
+  'the same in a detail, each': count(constantIn('features/traffic', 'DETAIL_ROWS_MAX')),
+  'addresses that an edge finds for the host names of a pool': count(
+    constantIn('features/pools/sighting.ts', 'ADDRESSES_MAX'),
+  ),
 }

@@ -200,7 +200,7 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'visitors of whom an agent keeps track': count(constantIn('features/limits', 'BUCKETS_MAX')),
   'different visitors a second that all gateways share': count(
-    constantIn('features/limits', 'FLEET_COSTS_PER_MS') * 1000,
+    constantIn('features/limits', 'FLEET_COSTS_PER_SECOND'),
   ),
   'visitors whose counts a returning agent receives': count(
     constantIn('features/limits', 'CATCH_UP_MAX'),

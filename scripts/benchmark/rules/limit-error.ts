@@ -1,9 +1,13 @@
 /** How many requests more than one `limit_req` a fleet lets pass, when one visitor sends to all gateways in turn. */
 
 import { randomUUID } from 'node:crypto'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { Agent, get } from 'node:http'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { NodePlace } from '../../lib/layout.ts'
+import { SimulatedFleet, VOTERS } from '../../../agent/test/features/limits/simulated-fleet.ts'
+import { addEdge } from '../../lib/edges.ts'
+import { type NodePlace, type Place, placeOf } from '../../lib/layout.ts'
 import { pause, resume } from '../../lib/operations.ts'
 import { until } from '../../lib/until.ts'
 import { succeeds } from '../client.ts'
@@ -16,6 +20,10 @@ const BURST = 20
 const SECONDS = 5
 /** Further visitors, who send for one second each. */
 const STARTS = 3
+/** With three voters, these are the ten hosts that a demo cluster can have. */
+const EDGES = 7
+const FEEDERS = 2
+const SIMULATED_EDGES = [100, 1_000]
 const CASES = [
   { perSecond: 90, isCutOff: false },
   { perSecond: 200, isCutOff: false },
@@ -37,20 +45,66 @@ export async function measureLimitError(
   const rows = [
     ['gateways', 'sent a second', `first second, worst of ${STARTS + 1}`, `${SECONDS} seconds`],
   ]
-  const site = ({ gatewayPort }: NodePlace) =>
-    `server { listen 127.0.0.1:${gatewayPort + 1}; include snippets/raft-nginx/rules.conf; location / { return 204; } }\n`
   for (const nodes of gateways) {
     await within(session, `${nodes}`, async part => {
       rows.push(...(await measure((await startCluster(part, { nodes, relay: false, site })).nodes)))
     })
   }
-  return `Requests that passed \`--rate ${RATE}/s --burst ${BURST}\`, and how many more that is than one \`limit_req\` allows:\n\n${table(rows)}`
+  await within(session, 'edges', async part => {
+    rows.push(...(await measure(await startEdges(part), `3 and ${EDGES} edges`)))
+  })
+  return [
+    `Requests that passed \`--rate ${RATE}/s --burst ${BURST}\`, and how many more that is than one \`limit_req\` allows. Real agents and real nginx, on one host:`,
+    table(rows),
+    "The same with the agents' real code on simulated time and links: two tiers of edges, each with round trips of 100 ms. Each request goes to a random gateway.",
+    table(await simulate()),
+  ].join('\n\n')
 }
 
-async function measure(nodes: readonly NodePlace[]): Promise<string[][]> {
-  const last = nodes.at(-1)
-  if (last === undefined) return []
-  await writeRules(last, [
+function site({ gatewayPort }: NodePlace): string {
+  return `server { listen 127.0.0.1:${gatewayPort + 1}; include snippets/raft-nginx/rules.conf; location / { return 204; } }\n`
+}
+
+/** The last edge is the one to be cut off, and feeds nobody. */
+async function startEdges(session: Session): Promise<NodePlace[]> {
+  let place: Place = await startCluster(session, { nodes: 3, relay: false, site })
+  const edges = Array.from({ length: EDGES }, (_, at) => ({
+    number: 3 + at,
+    nginx: true,
+    feeds: at < FEEDERS,
+  }))
+  for (const edge of placeOf(place.directory, { ...place.shape, edges }).edges) {
+    mkdirSync(join(edge.prefix, 'sites'), { recursive: true })
+    writeFileSync(join(edge.prefix, 'sites/bench.conf'), site(edge))
+    place = await addEdge(place, edge.id, { feeds: place.edges.length < FEEDERS })
+  }
+  return [...place.nodes, ...place.edges]
+}
+
+async function simulate(): Promise<string[][]> {
+  const rows = [
+    ['edges', 'sent a second', 'first second', `${SECONDS} seconds`, `${6 * SECONDS} seconds`],
+  ]
+  for (const edges of SIMULATED_EDGES) {
+    const fleet = new SimulatedFleet({ edges, rate: `${RATE}/s`, burst: BURST })
+    await fleet.time.pass(3_000)
+    for (const { perSecond } of CASES.filter(({ isCutOff }) => !isCutOff)) {
+      const pace = { perSecond, seconds: 6 * SECONDS }
+      const sent = await fleet.visit(`${perSecond}`, [...VOTERS, ...fleet.edges], pace)
+      const parts = [1, SECONDS, pace.seconds].map(seconds => sent.slice(0, seconds * perSecond))
+      rows.push([String(edges), String(perSecond), ...parts.map(describe)])
+    }
+  }
+  return rows
+}
+
+async function measure(
+  nodes: readonly NodePlace[],
+  title = `${nodes.length}`,
+): Promise<string[][]> {
+  const [first, last] = [nodes[0], nodes.at(-1)]
+  if (first === undefined || last === undefined) return []
+  await writeRules(first, [
     { kind: 'limit', id: 'bench', rule: { rate: `${RATE}/s`, burst: BURST, by: 'query:v' } },
     { kind: 'limit', id: 'ready', rule: { rate: '1/h', match: ['path:/ready'] } },
   ])
@@ -67,7 +121,7 @@ async function measure(nodes: readonly NodePlace[]): Promise<string[][]> {
     for (let left = STARTS; left > 0; left--) starts.push(await visit(ports, perSecond, 1))
     if (isCutOff) resume(last)
     const worst = starts.reduce((a, b) => (Math.abs(errorOf(b)) > Math.abs(errorOf(a)) ? b : a))
-    const name = `${nodes.length}${isCutOff ? ', one cut off' : ''}`
+    const name = `${title}${isCutOff ? ', one cut off' : ''}`
     rows.push([name, String(perSecond), describe(worst), describe(long)])
   }
   return rows

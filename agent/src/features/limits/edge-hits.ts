@@ -6,11 +6,11 @@ import type { Count } from '../../platform/njs-types.ts'
 
 /** Of each kind, the rules with the most hits. */
 const RULES_PER_KIND = 1_000
-/** Longer ids do not count, so that an answer stays within its limit. */
+/** Longer ids do not count, so that a response stays within its limit. */
 const KEY_CHARS_MAX = 300
 const ANSWER_CHARS_MAX = 400_000
 const GATHER_MS = 2_000
-/** Listings share an answer for so long. */
+/** Listings share a result for so long. */
 const REUSE_MS = 1_000
 
 const answer = z.array(

@@ -42,7 +42,8 @@ const DEBTS_PER_SECOND = 1_000
 const TOLD_MAX = 20_000
 /** Costs that wait for the next notice, or for a parent. */
 const WAITING_MAX = 20_000
-const CATCH_UP_MAX = { debts: 1_000, sums: 10_000 } as const
+const CATCH_UP_DEBTS_MAX = 1_000
+const CATCH_UP_SUMS_MAX = 10_000
 const FEEDER_BUCKETS_MAX = 50_000
 
 export class TreeCounts {
@@ -154,7 +155,7 @@ export class TreeCounts {
     const { tree, own, clock } = this.#options
     if (this.#sums !== null) return this.#sums
     this.#sums = new FleetBuckets(tree.isEdge ? FEEDER_BUCKETS_MAX : undefined)
-    this.#sums.raise(own.greatestDebts(CATCH_UP_MAX.sums, clock.now()), clock.now())
+    this.#sums.raise(own.greatestDebts(CATCH_UP_SUMS_MAX, clock.now()), clock.now())
     return this.#sums
   }
 
@@ -232,13 +233,13 @@ export class TreeCounts {
   #greatestDebts(): TreeCount[] {
     const now = this.#options.clock.now()
     if (this.#catchUp === null || now - this.#catchUp.at > LATE_MS)
-      this.#catchUp = { at: now, debts: this.told.greatestDebts(CATCH_UP_MAX.debts, now) }
+      this.#catchUp = { at: now, debts: this.told.greatestDebts(CATCH_UP_DEBTS_MAX, now) }
     return this.#catchUp.debts.map(([key]) => [key, this.told.debtOf(key, now), 0])
   }
 
   /** Less one request, whose cost may still be on its way to the receiver from a third member. */
   #greatestSums(): TreeCount[] {
-    const debts = this.#sums?.greatestDebts(CATCH_UP_MAX.sums, this.#options.clock.now()) ?? []
+    const debts = this.#sums?.greatestDebts(CATCH_UP_SUMS_MAX, this.#options.clock.now()) ?? []
     return debts
       .map(([key, debt]): TreeCount => [key, debt - (this.limitOf(key)?.costMs ?? debt), 0])
       .filter(([, debt]) => debt > 0)

@@ -3,19 +3,23 @@
  *
  *     rules (kinds.ts) ─► servers.ts: who gets requests ─► rows.ts ─► nginx's memory, and native.ts ─► upstream blocks
  *     leader: health-checker.ts writes verdicts, addresses and slow starts; registry.ts ends lifetimes
- *     each member: open-requests.ts tells whether a drained server still has requests
+ *     each gateway: open-requests.ts tells whether a drained server still has requests
+ *     edges: edge-checkers.ts picks those that check for their group; own-checks.ts takes over without the core
  *
  * njs/src/pools/pool.ts has the way of a request.
  */
 
 import { refuse } from '../../http/reply.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import type { Tree } from '../../platform/edges/tree.ts'
 import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
+import { EdgeCheckers } from './edge-checkers.ts'
 import { startHealthChecks } from './health-checker.ts'
 import { withdrawTunnels } from './old-tunnels.ts'
 import { RequestWatch } from './open-requests.ts'
+import { OwnChecks } from './own-checks.ts'
 import { Registry } from './registry.ts'
 import { Rounds } from './rounds.ts'
 import { POOL_ROUTES } from './routes.ts'
@@ -34,6 +38,7 @@ export interface Pools {
   readonly registry: Registry
   readonly requests: RequestWatch
   readonly rounds: Rounds
+  readonly tree: Tree
 }
 
 export interface Needs {
@@ -45,7 +50,7 @@ export const POOLS: Feature<Pools, Needs> = {
   routes: [...POOL_ROUTES, ...SERVER_ROUTES],
   start(agent, { book, gateway }) {
     if (book === null || gateway === null) return null
-    const { config, node, peers, clock, logger } = agent
+    const { config, node, peers, tree, roster, clock, logger } = agent
     const fillSocket = config.edge.socket
     const registry = new Registry({ book, node, clock, logger })
     const send = peers.send ?? sendToOperatorPort
@@ -53,10 +58,12 @@ export const POOLS: Feature<Pools, Needs> = {
       book,
       node,
       send,
+      tree,
       fillSocket,
       report: () => gateway.report(),
     })
-    const rounds = new Rounds({ book, node, send })
+    const edges = tree.isEdge ? null : new EdgeCheckers({ book, roster, tree, clock, logger })
+    const rounds = new Rounds({ book, node, send, edges })
     untilStopping(
       agent,
       startHealthChecks({ book, rounds, node, clock, logger }),
@@ -64,8 +71,15 @@ export const POOLS: Feature<Pools, Needs> = {
       registry.start(),
       book.onChange(kinds => requests.note(kinds)),
     )
+    if (tree.isEdge) {
+      const stalenessMs = () => node.status().stalenessMs ?? node.status().uptimeMs
+      untilStopping(
+        agent,
+        new OwnChecks({ id: config.nodeId, book, stalenessMs, clock, logger }).start(),
+      )
+    }
     if (fillSocket !== null) void withdrawTunnels(fillSocket)
-    return { book, registry, requests, rounds }
+    return { book, registry, requests, rounds, tree }
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no pools'),
 }

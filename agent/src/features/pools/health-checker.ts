@@ -42,7 +42,7 @@ interface Watch {
   readonly versions: Versions
   readonly dueAt: number
   isBusy: boolean
-  /** No member of its group has answered. */
+  /** No gateway of its group has answered. */
   isUnchecked: boolean
 }
 

@@ -1,5 +1,7 @@
-/** Whether the requests of some servers have ended. Each member answers for its own gateway. */
+/** Whether the requests of some servers have ended. Each member and each edge answers for its own gateway. */
 import { messageOf } from '../../lib/error-message.ts'
+import { namesText } from '../../platform/edges/in-force.ts'
+import { type Gather, NOTHING_GATHERED, type Tree } from '../../platform/edges/tree.ts'
 import { askAll, type Members } from '../../platform/members.ts'
 import {
   type GatewayRequests,
@@ -13,6 +15,7 @@ import { hasInForce, obstacleOf } from '../../platform/rules/gateway-state.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { hasHostName } from './addresses.ts'
 import { connectionsOfNginx } from './connections.ts'
+import { type BusyEdges, requestsTopic, rowsOfEdges } from './edge-requests.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { lookUp } from './probe.ts'
 import { usableServers, withRegistered } from './servers.ts'
@@ -21,6 +24,7 @@ const ANSWER_MS = 5_000
 
 export interface OpenRequestsOptions extends Members {
   readonly book: RuleBook
+  readonly tree: Pick<Tree, 'isEdge' | 'hasEdges' | 'topic'>
   readonly report: () => GatewayReport
   readonly fillSocket: string | null
 }
@@ -31,9 +35,11 @@ export class RequestWatch {
   readonly #options: OpenRequestsOptions
   /** Log index of the last change of any pool's servers. A stream of bans must not keep a gateway behind it. */
   #changedAt = 0
+  readonly #gather: Gather<RequestsQuestion, BusyEdges>
 
   constructor(options: OpenRequestsOptions) {
     this.#options = options
+    this.#gather = options.tree.topic(requestsTopic(question => this.#ofEdge(question)))
   }
 
   /** Call it after each change of rules. */
@@ -43,12 +49,16 @@ export class RequestWatch {
   }
 
   async ask(question: RequestsQuestion, token: string | null): Promise<OpenRequests> {
-    const { book, node } = this.#options
+    const { book, node, tree } = this.#options
     await book.current()
     const body = { ...question, index: question.index ?? this.#changedAt }
-    const own = (): Promise<Own> =>
-      this.#own(body).catch(error => blocked(`cannot count its connections: ${messageOf(error)}`))
+    const own = (): Promise<Own> => this.#own(body)
     if (question.index !== undefined) return summed([{ node: node.status().id, ...(await own()) }])
+    if (tree.isEdge)
+      return summed([
+        { node: node.status().id, ...blocked('it does not reach the other gateways') },
+      ])
+    const gathering = tree.hasEdges() ? this.#gather(body, ANSWER_MS) : NOTHING_GATHERED
     const answers = await askAll<Own>(this.#options, {
       method: 'POST',
       path: REQUESTS_PATH,
@@ -66,10 +76,31 @@ export class RequestWatch {
     })
     const group = book.all(POOL).get(question.pool)?.group
     const concerned = answers.filter(({ member }) => book.groups.isIn(member.id, group))
-    return summed(concerned.map(({ member, value }) => ({ ...value, node: member.id })))
+    const edges = await gathering
+    const silent = edges.silent.filter(name => book.groups.isIn(name, group))
+    const gateways = [
+      ...concerned.map(({ member, value }) => ({ ...value, node: member.id })),
+      ...(edges.value === null ? [] : rowsOfEdges(edges.value)),
+    ]
+    return { ...summed(gateways), ...(silent.length > 0 && { silentEdges: namesText(silent) }) }
   }
 
-  async #own({ pool, servers, index = 0 }: RequestsQuestion): Promise<Own> {
+  async #ofEdge(question: RequestsQuestion): Promise<GatewayRequests | null> {
+    const { book, node } = this.#options
+    const { id } = node.status()
+    await book.current()
+    if (!book.groups.isIn(id, book.all(POOL).get(question.pool)?.group)) return null
+    const own = await this.#own(question)
+    return isIdle(own) ? null : { ...own, node: id }
+  }
+
+  #own(question: RequestsQuestion): Promise<Own> {
+    return this.#count(question).catch(error =>
+      blocked(`cannot count its connections: ${messageOf(error)}`),
+    )
+  }
+
+  async #count({ pool, servers, index = 0 }: RequestsQuestion): Promise<Own> {
     const { book, fillSocket } = this.#options
     const report = this.#options.report()
     if (!report.hasNginx) return blocked('')
@@ -106,7 +137,10 @@ function blocked(obstacle: string): Own {
   return { open: {}, obstacle }
 }
 
+function isIdle({ open, obstacle }: Own): boolean {
+  return !obstacle && Object.keys(open).length === 0
+}
+
 function summed(gateways: GatewayRequests[]): OpenRequests {
-  const isIdle = ({ open, obstacle }: Own): boolean => !obstacle && Object.keys(open).length === 0
   return { isDone: gateways.every(isIdle), gateways }
 }

@@ -1,13 +1,13 @@
 /** Finds out the health of one pool, round after round. */
 
-import { hasHostName, socketPathOf } from './addresses.ts'
-import { HostNames } from './host-names.ts'
-import { type ProbeResult, probe } from './probe.ts'
+import { isDeepStrictEqual } from 'node:util'
+import type { ProbeResult } from './probe.ts'
 import type { Check, Findings, Health, Pool, Verdict } from './schema.ts'
-import { resolvedServers, servingServers } from './servers.ts'
+import { servingServers } from './servers.ts'
+import { Lookout, type Sighting } from './sighting.ts'
 
 export class PoolMonitor {
-  readonly #names: HostNames
+  readonly #lookout: Lookout
   #verdicts: Health['servers']
   #started: Health['started']
   /** by address: checks in a row that have contradicted the verdict */
@@ -15,23 +15,31 @@ export class PoolMonitor {
 
   /** @param stored what the previous checker has found */
   constructor(stored: Findings | undefined) {
-    this.#names = new HostNames(stored ?? { names: {} })
+    this.#lookout = new Lookout(stored)
     this.#started = stored?.started
     this.#verdicts = stored?.servers ?? {}
   }
 
   /** Looks up all host names and checks all servers, once. Never rejects. */
   async round(pool: Pool): Promise<Findings> {
-    const named = pool.servers.map(server => server.address).filter(hasHostName)
-    const found = await this.#names.resolve(named)
-    const checked = pool.servers
-      .filter(server => server.state !== 'down' && socketPathOf(server.address) === null)
-      .flatMap(server =>
-        resolvedServers({ servers: [server] }, found).map(
-          ({ address }) => [address, server.address] as const,
-        ),
-      )
-    const servers = pool.check === undefined ? {} : await this.#check(new Map(checked), pool.check)
+    return this.judge(pool, await this.#lookout.look(pool))
+  }
+
+  /** Whether these are the findings of its last round. */
+  hasFound(findings: Findings | undefined): boolean {
+    return isDeepStrictEqual(
+      [this.#verdicts, this.#started],
+      [findings?.servers, findings?.started],
+    )
+  }
+
+  /** A round in which others have asked the servers. */
+  judge(pool: Pool, { results, ...found }: Sighting): Findings {
+    const { check } = pool
+    const verdicts = Object.entries(results).flatMap(([address, result]) =>
+      check === undefined ? [] : [[address, this.#judge(address, result, check)] as const],
+    )
+    const servers = Object.fromEntries(verdicts)
     this.#streaks = new Map([...this.#streaks].filter(([address]) => address in servers))
     this.#verdicts = servers
     this.#started = this.#startsOf(pool, { checker: '', servers, ...found })
@@ -50,15 +58,6 @@ export class PoolMonitor {
       return [[address, now - since < slowStartMs ? since : 0] as const]
     })
     return Object.fromEntries(starts)
-  }
-
-  /** @param servers by IP address, as the pool names them */
-  async #check(servers: ReadonlyMap<string, string>, check: Check): Promise<Health['servers']> {
-    const verdicts = [...servers].map(
-      async ([address, name]) =>
-        [address, this.#judge(address, await probe(address, check, name), check)] as const,
-    )
-    return Object.fromEntries(await Promise.all(verdicts))
   }
 
   /** The first check decides by itself. After that it takes `fall` failures or `rise` passes in a row. */

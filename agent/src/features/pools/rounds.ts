@@ -1,6 +1,7 @@
 /**
  * Who asks the servers of a pool. For a pool of all gateways that is this member. For a pool that is limited to a group it is a
- * member of that group, since others may not reach the servers, or know their names.
+ * member of that group, since others may not reach the servers, or know their names. If no member of the group answers,
+ * a few of its edges ask. They only say what they see: this member judges by their majority.
  */
 import { z } from 'zod'
 import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
@@ -9,6 +10,7 @@ import { askAgent, MemberFailed } from '../../platform/members.ts'
 import { asLogIndex } from '../../raft/types.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { hasHostName } from './addresses.ts'
+import type { EdgeCheckers } from './edge-checkers.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { PoolMonitor } from './pool-monitor.ts'
 import { probeServers, type ServerProbe } from './probe.ts'
@@ -22,11 +24,20 @@ import {
   type RegisteredServers,
 } from './schema.ts'
 import { withRegistered } from './servers.ts'
+import {
+  agreedResult,
+  agreedSighting,
+  Lookout,
+  probeResult,
+  type Sighting,
+  sightingSchema,
+} from './sighting.ts'
 
 export const ROUND_PATH = '/v1/pools/round'
 /** Besides the time of the check: for lookups, and for the way. */
 const SPARE_MS = 5_000
 const APPLY_MS = 1_000
+const NO_CHECKER = { passed: false, detail: 'no gateway of the group answers' }
 
 export const roundQuestion = z.strictObject({
   pool: POOL.id,
@@ -35,12 +46,15 @@ export const roundQuestion = z.strictObject({
 })
 export const roundAnswer = z.strictObject({
   findings: findingsSchema.nullable().describe('Null: this member does not have the pool.'),
+  sighting: sightingSchema.optional().describe('From an edge, in place of findings.'),
 })
 
 export interface RoundsOptions {
   readonly book: RuleBook
   readonly node: Pick<NodeApi<never, unknown>, 'status' | 'waitApplied'>
   readonly send: SendToAgent
+  /** Null on an edge. */
+  readonly edges: Pick<EdgeCheckers, 'hasEdges' | 'ask'> | null
 }
 
 export interface Round {
@@ -63,6 +77,9 @@ export class Rounds {
   readonly #options: RoundsOptions
   /** By the pool's name, for its stored and its staged version. */
   readonly #monitors = [new Map<string, PoolMonitor>(), new Map<string, PoolMonitor>()] as const
+  /** The same, for the rounds of edges: on the member that judges, and on the edge. */
+  readonly #judges = [new Map<string, PoolMonitor>(), new Map<string, PoolMonitor>()] as const
+  readonly #lookouts = [new Map<string, Lookout>(), new Map<string, Lookout>()] as const
   /** By group: the member that has answered last. */
   readonly #checkers = new Map<string, string>()
 
@@ -70,18 +87,27 @@ export class Rounds {
     this.#options = options
   }
 
-  /** Looks up and checks the servers once. Null if no member of the pool's group answers. */
-  run(name: string, pool: Pool, isStaged: boolean): Promise<Round | null> {
-    const { book, send } = this.#options
+  /** Looks up and checks the servers once. Null if no gateway of the pool's group answers. */
+  async run(name: string, pool: Pool, isStaged: boolean): Promise<Round | null> {
+    const { book, send, edges } = this.#options
     const body = { pool: name, isStaged, index: book.index }
     const timeoutMs = (pool.check?.timeoutMs ?? 0) + SPARE_MS
     const parse = (json: unknown) => roundAnswer.parse(json).findings
-    return this.#inGroup(pool.group, async (checker, member) => {
+    const question = { method: 'POST', path: ROUND_PATH, body, timeoutMs } as const
+    const round = await this.#inGroup(pool.group, async (checker, member) => {
       const findings = await (member === null
         ? this.#round(name, isStaged)
-        : askAgent(send, member, { method: 'POST', path: ROUND_PATH, body, timeoutMs, parse }))
+        : askAgent(send, member, { ...question, parse }))
       return findings && { checker, findings }
     })
+    if (round !== null || pool.group === undefined) return round
+    const sightings = await edges?.ask(pool.group, {
+      ...question,
+      parse: json => sightingSchema.parse((json as { sighting?: unknown }).sighting),
+    })
+    const findings = sightings?.length ? this.#judge(name, isStaged, sightings) : null
+    // Without their names, so that nothing is written when other edges take over.
+    return findings && { checker: `edges of ${pool.group}`, findings }
   }
 
   /** For the member that runs the checks. */
@@ -89,14 +115,20 @@ export class Rounds {
     pool,
     isStaged,
     index,
-  }: z.output<typeof roundQuestion>): Promise<Findings | null> {
-    const { book, node } = this.#options
-    if (!(await node.waitApplied(asLogIndex(index), APPLY_MS))) return null
+  }: z.output<typeof roundQuestion>): Promise<z.output<typeof roundAnswer>> {
+    const { book, node, edges } = this.#options
+    if (!(await node.waitApplied(asLogIndex(index), APPLY_MS))) return { findings: null }
     await book.current()
-    return this.#round(pool, isStaged)
+    if (edges !== null) return { findings: await this.#round(pool, isStaged) }
+    const version = this.#versionOf(pool, isStaged)
+    if (version === null) return { findings: null }
+    const lookouts = this.#lookouts[isStaged ? 1 : 0]
+    const lookout = lookouts.get(pool) ?? new Lookout(version.stored)
+    lookouts.set(pool, lookout)
+    return { findings: null, sighting: await lookout.look(version.pool) }
   }
 
-  /** As `probeServers`. If no member of the group answers, this one asks. */
+  /** As `probeServers`. If no gateway of the group answers, this member asks, unless the group has edges. */
   async probe(servers: readonly string[], check?: Check, group?: string): Promise<ServerProbe[]> {
     const question = {
       method: 'POST',
@@ -110,7 +142,18 @@ export class Rounds {
         ? probeServers(servers, check)
         : askAgent(this.#options.send, member, question),
     )
-    return found ?? probeServers(servers, check)
+    const { edges } = this.#options
+    if (found !== null || group === undefined || !edges?.hasEdges(group))
+      return found ?? probeServers(servers, check)
+    const results = z.array(probeResult).length(servers.length)
+    const answers = await edges.ask(group, {
+      ...question,
+      parse: json => results.parse(question.parse(json)),
+    })
+    return servers.map((address, at) => ({
+      address,
+      ...(agreedResult(answers.flatMap(answer => answer[at] ?? [])) ?? NO_CHECKER),
+    }))
   }
 
   /** Call it after each change of rules. A monitor goes on only from its own findings. */
@@ -118,21 +161,40 @@ export class Rounds {
     const { book, node } = this.#options
     const { id } = node.status()
     const [stored, staged] = this.#monitors
-    for (const name of stored.keys())
-      if (!book.all(POOL).has(name) || (book.all(HEALTH).get(name)?.checker ?? id) !== id)
-        stored.delete(name)
-    for (const name of staged.keys()) if (!stagedPool(book, name)) staged.delete(name)
+    keepOnly([stored], name => (book.all(HEALTH).get(name)?.checker ?? id) === id)
+    keepOnly([staged, this.#judges[1], this.#lookouts[1]], name => Boolean(stagedPool(book, name)))
+    keepOnly([stored, this.#judges[0], this.#lookouts[0]], name => book.all(POOL).has(name))
   }
 
   async #round(name: string, isStaged: boolean): Promise<Findings | null> {
+    const version = this.#versionOf(name, isStaged)
+    if (version === null) return null
+    const monitors = this.#monitors[isStaged ? 1 : 0]
+    const monitor = monitors.get(name) ?? new PoolMonitor(version.stored)
+    monitors.set(name, monitor)
+    return monitor.round(version.pool)
+  }
+
+  #judge(name: string, isStaged: boolean, sightings: readonly Sighting[]): Findings | null {
+    const version = this.#versionOf(name, isStaged)
+    if (version === null) return null
+    const { pool, stored } = version
+    const judges = this.#judges[isStaged ? 1 : 0]
+    const last = judges.get(name)
+    // Somebody else may have checked meanwhile.
+    const monitor = last?.hasFound(stored) ? last : new PoolMonitor(stored)
+    judges.set(name, monitor)
+    return monitor.judge(pool, agreedSighting(pool, sightings, stored))
+  }
+
+  /** With its registered servers and its stored findings. */
+  #versionOf(name: string, isStaged: boolean): { pool: Pool; stored: Findings | undefined } | null {
     const { book } = this.#options
     const pool = isStaged ? stagedPool(book, name) : book.all(POOL).get(name)
     if (pool === undefined) return null
     const health = book.all(HEALTH).get(name)
-    const monitors = this.#monitors[isStaged ? 1 : 0]
-    const monitor = monitors.get(name) ?? new PoolMonitor((isStaged && health?.staged) || health)
-    monitors.set(name, monitor)
-    return monitor.round(withRegistered(pool, book.all(REGISTERED).get(name)))
+    const stored = (isStaged && health?.staged) || health
+    return { pool: withRegistered(pool, book.all(REGISTERED).get(name)), stored }
   }
 
   /** Tries the members of the group until one has a result. @param ask gets null for this member */
@@ -168,4 +230,8 @@ export class Rounds {
       .filter(({ id }) => book.groups.isIn(id, group) && !lost.has(id))
       .sort((a, b) => rank(a) - rank(b))
   }
+}
+
+function keepOnly(maps: readonly Map<string, unknown>[], isKept: (pool: string) => boolean): void {
+  for (const map of maps) for (const name of map.keys()) if (!isKept(name)) map.delete(name)
 }

@@ -1,10 +1,12 @@
 /** `/v1/pools`: the routes that store nothing. server-routes.ts has the others. */
 
 import { z } from 'zod'
+import { leaderReply } from '../../http/leader-forwarding.ts'
 import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import { isRefusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
+import type { Tree } from '../../platform/edges/tree.ts'
 import {
   openRequests,
   POOLS_PATH,
@@ -29,7 +31,7 @@ const LEADER_WAIT_MS = 1_000
 const question = z.strictObject({
   servers: z.array(SERVER_ADDRESS).max(SERVERS_MAX),
   check: checkSchema.optional().describe('Without it, a server passes if it accepts a connection.'),
-  group: GROUP_NAME.optional().describe('A member of this group asks, if one answers.'),
+  group: GROUP_NAME.optional().describe('A gateway of this group asks, if one answers.'),
 })
 
 /** Tells which pools the caller may read. */
@@ -57,6 +59,7 @@ export const POOL_ROUTES: readonly RouteOf<{
   book: RuleBook
   requests: RequestWatch
   rounds: Rounds
+  tree: Pick<Tree, 'isEdge' | 'hasEdges'>
 }>[] = [
   route(`GET ${POOLS_PATH}`, {
     ...FOR_VIEWERS,
@@ -88,8 +91,11 @@ export const POOL_ROUTES: readonly RouteOf<{
     examples: [
       { name: 'a server', body: { pool: 'shop', servers: ['192.0.2.8:80'] }, status: 200 },
     ],
-    async handle({ book, requests }, request) {
+    async handle({ book, requests, tree }, request) {
       const { api, head, body } = request
+      const isForCore = tree.isEdge && body.index === undefined
+      const fromCore = isForCore ? await leaderReply(api, request, JSON.stringify(body)) : null
+      if (fromCore !== null) return fromCore
       if (body.index === undefined) await api.node.readBarrier(LEADER_WAIT_MS)
       const stored = (await book.current()).stored(POOL).get(body.pool)
       if (!readerOf(request)(body.pool, stored?.rule ?? {}))
@@ -109,9 +115,18 @@ export const POOL_ROUTES: readonly RouteOf<{
     reply: { description: 'The results, in the same order.', schema: probeAnswer },
     responses: THROUGH_GATEWAY,
     examples: [{ name: 'a closed port', body: { servers: ['127.0.0.1:1'] }, status: 200 }],
-    handle: async ({ rounds }, { body }) => ({
-      servers: await rounds.probe(body.servers, body.check, body.group),
-    }),
+    async handle({ book, rounds, tree }, request) {
+      const { servers, check, group } = request.body
+      const { id, members } = request.api.node.status()
+      // Only a voter can ask the edges of a group.
+      const canAsk =
+        book.groups.isIn(id, group) || members.some(one => one.id === id && one.role === 'voter')
+      const fromCore =
+        canAsk || !tree.hasEdges()
+          ? null
+          : await leaderReply(request.api, request, JSON.stringify(request.body))
+      return fromCore ?? { servers: await rounds.probe(servers, check, group) }
+    },
   }),
   route(`POST ${ROUND_PATH}`, {
     ...FOR_ADMINS,
@@ -119,13 +134,13 @@ export const POOL_ROUTES: readonly RouteOf<{
     needsKeys: true,
     forPeers: true,
     tag: 'cluster',
-    summary: "For the leader: one round of a pool's health checks, by a member of its group.",
+    summary: "For the leader: one round of a pool's health checks, by a gateway of its group.",
     body: { schema: roundQuestion },
     reply: { description: 'The leader stores them.', schema: roundAnswer },
     responses: THROUGH_GATEWAY,
     examples: [
       { name: 'no such pool', body: { pool: 'none', isStaged: false, index: 0 }, status: 200 },
     ],
-    handle: async ({ rounds }, { body }) => ({ findings: await rounds.answer(body) }),
+    handle: ({ rounds }, { body }) => rounds.answer(body),
   }),
 ]

@@ -114,7 +114,7 @@ export const findingsSchema = z.strictObject({
 
 export const healthSchema = z.strictObject({
   ...COMMON_FIELDS,
-  checker: LINE.describe('the member that asks the servers'),
+  checker: LINE.describe('the member that asks the servers, or "edges of GROUP"'),
   ...findingsSchema.shape,
   staged: findingsSchema.optional().describe('for the pool as the staged change has it'),
 })

@@ -30,7 +30,9 @@ export class GatewayView {
   #groups: ReadonlySet<string> = new Set()
   #mayHaveOtherGroups = false
   #staged = NO_WRITES
-  /** `kind/id` of rules that were or are staged, and wait for the next `compile` */
+  /** by `kind/id`: rules that this gateway has made for itself */
+  readonly #own = new Map<string, CommonFields>()
+  /** `kind/id` of rules that were or are staged or overruled, and wait for the next `compile` */
   readonly #due = new Set<string>()
 
   constructor(options: GatewayViewOptions) {
@@ -46,6 +48,13 @@ export class GatewayView {
     for (const [name, rule] of old) if (next.get(name) !== rule) this.#due.add(name)
     for (const [name, rule] of next) if (old.get(name) !== rule) this.#due.add(name)
     this.#staged = next
+  }
+
+  /** @param rule null: the stored one applies again */
+  overrule(name: string, rule: CommonFields | null): void {
+    if (rule === null) this.#own.delete(name)
+    else this.#own.set(name, rule)
+    this.#due.add(name)
   }
 
   /** Call it after each change of a stored rule. */
@@ -73,6 +82,8 @@ export class GatewayView {
   }
 
   #ruleOf<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string): Rule | null {
+    const own = this.#own.size > 0 ? this.#own.get(`${kind.name}/${id}`) : undefined
+    if (own !== undefined) return own as Rule
     const stored = (this.#options.stored(kind).get(id)?.rule ?? null) as Rule | null
     if (this.#staged.size === 0) return stored
     const staged = this.#staged.get(`${kind.name}/${id}`)

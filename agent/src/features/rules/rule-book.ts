@@ -90,6 +90,8 @@ export class RuleBook implements RuleView {
   silentMembers: () => readonly string[] = () => []
   /** The rate limits that have lately had no room for a new visitor. */
   crowdedLimits: () => readonly string[] = () => []
+  /** The pools with a server on which this gateway's requests fail. */
+  failingPools: () => readonly string[] = () => []
   inNginx: () => RulesInNginx = () => ({
     state: 'off',
     detail: 'the agent has no edge.socket, so changes reach nginx by a reload only',
@@ -212,6 +214,14 @@ export class RuleBook implements RuleView {
   /** The rules that this member's gateway applies: see gateway-view.ts. */
   get here(): RuleView {
     return this.#rules.here
+  }
+
+  /** This gateway alone applies `rule` in place of the stored one, until its agent stops. Null ends that. */
+  overrule<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string, rule: Rule | null): void {
+    this.#reading(async () => {
+      this.#rules.overrule(`${kind.name}/${id}`, rule)
+      await this.#read()
+    }).catch(() => {})
   }
 
   /** The stored rules of all groups. */

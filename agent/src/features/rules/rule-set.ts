@@ -74,6 +74,11 @@ export class RuleSet implements RuleView {
     this.#view.setStaged(staged && isReached ? staged.writes : null)
   }
 
+  /** It takes effect with the next `compile`. @param name `kind/id` */
+  overrule(name: string, rule: CommonFields | null): void {
+    this.#view.overrule(name, rule)
+  }
+
   /** As of the last `compile`: `deny=1f… pool=0 …` */
   get versions(): string {
     return this.kinds.map(kind => `${kind.name}=${this.rowsOf(kind).version}`).join(' ')

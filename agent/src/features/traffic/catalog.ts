@@ -45,29 +45,35 @@ export interface Catalog {
 export const NO_CATALOG: Catalog = { sites: new Map(), pools: new Map() }
 
 /** The function never rejects: while the rules cannot be read, it gives the last catalog. */
-export function catalogOf(book: RuleBook | null): () => Promise<Catalog> {
+export function catalogOf(book: RuleBook | null, isEdge = false): () => Promise<Catalog> {
   let last = { edition: '', catalog: NO_CATALOG }
   return async () => {
     const rules = await book?.current().catch(() => null)
     if (!book || !rules) return last.catalog
     const edition = `${book.index} ${book.versions}`
-    if (edition !== last.edition) last = { edition, catalog: read(book, rules) }
+    if (edition !== last.edition) last = { edition, catalog: read(book, rules, isEdge) }
     return last.catalog
   }
 }
 
-function read(book: RuleBook, rules: Awaited<ReturnType<RuleBook['current']>>): Catalog {
+function read(
+  book: RuleBook,
+  rules: Awaited<ReturnType<RuleBook['current']>>,
+  isEdge: boolean,
+): Catalog {
   const stored = (name: string): ReturnType<typeof rules.stored> => {
     const kind = book.kinds.find(each => each.name === name)
     return kind === undefined ? new Map() : rules.stored(kind)
   }
   const closed = stored('maintenance')
   const isClosed = (host: string): boolean => acts(closed.get(host)?.rule)
+  // An edge without the core may have verdicts and addresses of its own.
+  const viewOf = (pool: string) => (isEdge && book.here.all(POOL).has(pool) ? book.here : book)
   const pools = new Map<string, KnownPool & { readonly sites: string[] }>()
   for (const [name, { rule }] of rules.stored(POOL)) {
     const split = book.all(CANARY).get(name)
     const canary = split && acts(split) ? { to: split.to, percent: split.percent ?? null } : null
-    const [servers, owner] = [serversOfPool(book, name), (rule as Pool).site ?? null]
+    const [servers, owner] = [serversOfPool(viewOf(name), name), (rule as Pool).site ?? null]
     pools.set(name, { isOff: !acts(rule), servers, canary, sites: [], owner })
   }
   // A staged change may have brought this gateway a pool that is not stored yet.
@@ -89,7 +95,10 @@ function read(book: RuleBook, rules: Awaited<ReturnType<RuleBook['current']>>): 
     })
     for (const pool of withCanaries(own, pools)) pools.get(pool)?.sites.push(name)
   }
-  const groups = { names: [...stored('group').keys()], of: (node: string) => book.groups.groupsOf(node) }
+  const groups = {
+    names: [...stored('group').keys()],
+    of: (node: string) => book.groups.groupsOf(node),
+  }
   return { sites, pools, groups }
 }
 

@@ -109,7 +109,11 @@ async function fetchTraffic(
   const answer = await client
     .expect({ method: 'GET', path, repeatable: true, ...(signal && { signal }) })
     .catch((error: unknown) => {
-      const isOld = error instanceof CommandError && error.status === 404 && !subject?.gateway && !subject?.group
+      const isOld =
+        error instanceof CommandError &&
+        error.status === 404 &&
+        !subject?.gateway &&
+        !subject?.group
       throw isOld
         ? failure('this agent runs a release before 1.2.0, which counts no traffic')
         : error

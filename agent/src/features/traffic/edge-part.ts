@@ -1,5 +1,5 @@
 /**
- * The traffic of many edges as one answer, which each tier of the tree merges. Its size does not depend on their number: it has
+ * The traffic of many edges as one part, which each tier of the tree merges. Its size does not depend on their number: it has
  * sums, a row for each group, and rows for a few edges only.
  */
 import { z } from 'zod'
@@ -17,9 +17,10 @@ import { addSums, type Sums } from './sums.ts'
 import type { Query } from './view.ts'
 
 /** Edges with a row of their own. */
-export const EDGE_ROWS_MAX = 50
+const EDGE_ROWS_MAX = 50
 /** Sites, pools and servers, each. A detail has all three. */
-const ROWS_MAX = { overview: 1_000, detail: 500 } as const
+const OVERVIEW_ROWS_MAX = 1_000
+const DETAIL_ROWS_MAX = 500
 const GROUPS_MAX = 1_000
 const FAILING_MAX = 200
 const REASONS_MAX = 8
@@ -28,7 +29,7 @@ const STEPS_MAX = 400
 
 const text = z.string().max(2_000)
 const count = z.number().min(0).max(Number.MAX_SAFE_INTEGER)
-/** An answer has up to a million numbers: too many for a schema each. */
+/** A part has up to a million numbers: too many for a schema each. */
 const counts = z.custom<number[]>(
   value =>
     Array.isArray(value) &&
@@ -50,18 +51,22 @@ const edgePart = z.object({
   age: count,
   curve: z.array(counts).max(STEPS_MAX),
   /** of sites, pools and servers */
-  rows: z.array(row).max(3 * ROWS_MAX.overview),
+  rows: z.array(row).max(3 * (DETAIL_ROWS_MAX + 1)),
   /** Those in trouble first, then the busiest; `(other)` has the rest. */
   gateways: z.array(row.extend({ trouble: trouble.optional() })).max(EDGE_ROWS_MAX + 1),
   groups: z.array(row).max(GROUPS_MAX + 1),
   notes: z.object({ refusals: ranking, paths: ranking, addresses: ranking }),
   problems: edgeProblems,
-  failingServers: z.array(z.object({ node: text, pool: text, address: text, cause: text })).max(FAILING_MAX),
+  failingServers: z
+    .array(z.object({ node: text, pool: text, address: text, cause: text }))
+    .max(FAILING_MAX),
   /** The edges whose nginx is down, and those that do not serve some site. */
   down: z.array(text),
   degraded: z.array(text),
   /** Why requests are missing. */
-  lacks: z.array(z.object({ nodes: z.array(text).max(NAMES_MAX), others: count, why: text })).max(REASONS_MAX),
+  lacks: z
+    .array(z.object({ nodes: z.array(text).max(NAMES_MAX), others: count, why: text }))
+    .max(REASONS_MAX),
 })
 
 export type EdgePart = Json<typeof edgePart>
@@ -91,7 +96,11 @@ export function trafficTopic(
     question: json => question.parse(json),
     own,
     parse: (json, names) => (json === null ? null : parseEdgePart(json, new Set(names))),
-    merge: (answers, query) => mergeEdgeParts(answers.flatMap(answer => answer ?? []), query),
+    merge: (answers, query) =>
+      mergeEdgeParts(
+        answers.flatMap(answer => answer ?? []),
+        query,
+      ),
   }
 }
 
@@ -110,10 +119,14 @@ function parseEdgePart(json: unknown, names: ReadonlySet<string>): EdgePart {
     ...[...problems, ...lacks].map(({ nodes, others }) => nodes.length + others),
   )
   if (mostEdges > names.size || !named.every(each => names.has(each)))
-    throw new Error('the answer speaks for other edges')
+    throw new Error('the part speaks for other edges')
   const isOf = (rows: readonly Row[], of: Row['of']) => rows.every(each => each.of === of)
-  if (!isOf(gateways, 'gateway') || !isOf(part.groups, 'gateway') || part.rows.some(({ of }) => of === 'gateway'))
-    throw new Error('the answer has a row in the wrong list')
+  if (
+    !isOf(gateways, 'gateway') ||
+    !isOf(part.groups, 'gateway') ||
+    part.rows.some(({ of }) => of === 'gateway')
+  )
+    throw new Error('the part has a row in the wrong list')
   return part
 }
 
@@ -125,13 +138,17 @@ export function edgePartOf(part: Part, groups: readonly string[], query: Query):
   const why = lackOf(part)
   const single: EdgePart = {
     ...{ age: age ?? 0, curve, rows, notes },
-    gateways: own === null ? [] : [{ ...own, ...(health !== 'ok' && { trouble: { health, cause } }) }],
+    gateways:
+      own === null ? [] : [{ ...own, ...(health !== 'ok' && { trouble: { health, cause } }) }],
     groups: own === null ? [] : groups.map(group => ({ ...own, name: group })),
     problems: edgeProblemsOf(node, part.problems),
     failingServers: part.failingServers.map(server => ({ ...server, node })),
     down: health === 'failing' ? [node] : [],
     degraded: health === 'degraded' ? [node] : [],
-    lacks: why === null ? [] : [{ nodes: [node], others: 0, why: why.replace(/of \d+ s$/, 'of some seconds') }],
+    lacks:
+      why === null
+        ? []
+        : [{ nodes: [node], others: 0, why: why.replace(/of \d+ s$/, 'of some seconds') }],
   }
   return mergeEdgeParts([single], query) ?? single
 }
@@ -150,12 +167,16 @@ function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | n
   return {
     age: Math.max(...parts.map(({ age }) => age)),
     curve,
-    rows: rows.busiest(by === undefined ? ROWS_MAX.detail : ROWS_MAX.overview),
+    rows: rows.busiest(by === undefined ? DETAIL_ROWS_MAX : OVERVIEW_ROWS_MAX),
     gateways: notableGateways(parts.flatMap(part => part.gateways)),
     groups: groups.busiest(GROUPS_MAX),
     notes: notes.top(),
     problems: mergeEdgeProblems(parts.map(part => part.problems)),
-    failingServers: [...new Map(failing.map(one => [keyOf({ of: 'server', name: one.pool, server: one.address }), one])).values()].slice(0, FAILING_MAX),
+    failingServers: [
+      ...new Map(
+        failing.map(one => [keyOf({ of: 'server', name: one.pool, server: one.address }), one]),
+      ).values(),
+    ].slice(0, FAILING_MAX),
     down: parts.flatMap(part => part.down),
     degraded: parts.flatMap(part => part.degraded),
     lacks: joinLacks(parts.flatMap(part => part.lacks))
@@ -169,7 +190,8 @@ function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | n
 }
 
 function notableGateways(rows: readonly GatewayRow[]): GatewayRow[] {
-  const badness = ({ trouble }: GatewayRow): number => ['degraded', 'failing'].indexOf(trouble?.health ?? '')
+  const badness = ({ trouble }: GatewayRow): number =>
+    ['degraded', 'failing'].indexOf(trouble?.health ?? '')
   const named = rows
     .filter(({ name }) => name !== OTHER)
     .sort((a, b) => badness(b) - badness(a) || byRequests(a, b))

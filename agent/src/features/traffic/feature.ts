@@ -36,7 +36,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
   start(agent, needs) {
     const { config, node, peers, tree, roster, clock, logger } = agent
     const gateway = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
-    const catalog = catalogOf(needs.rules)
+    const catalog = catalogOf(needs.rules, tree.isEdge)
     const file = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
     const monitor = monitorOf(agent, needs, { gateway, catalog })
     const shared = {
@@ -46,6 +46,8 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
       catalog,
       clock,
     }
+    if (needs.rules)
+      needs.rules.failingPools = () => monitor.failingServers().map(({ pool }) => pool)
     const { directory } = config.traffic
     return new FleetTraffic({
       ...shared,
@@ -78,7 +80,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
 }
 
 function monitorOf(
-  { config, node, clock }: Agent,
+  { config, node, tree, clock }: Agent,
   needs: Needs,
   { gateway, catalog }: { readonly gateway: string | null; catalog(): Promise<Catalog> },
 ): Monitor {
@@ -91,6 +93,7 @@ function monitorOf(
   })
   return new Monitor({
     id: config.nodeId,
+    isEdge: tree.isEdge,
     clock,
     catalog,
     rules,

@@ -20,11 +20,11 @@ import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { namesText } from '../../platform/edges/in-force.ts'
 import { type Gather, NOTHING_GATHERED, type Tree } from '../../platform/edges/tree.ts'
-import { type EdgePart, edgePartOf, type EdgeQuestion, trafficTopic } from './edge-part.ts'
 import { askAgent, gatewaysAmong, MemberFailed, type Members } from '../../platform/members.ts'
 import type { Range } from '../../platform/traffic/api-types.ts'
 import type { ServingProblem } from '../../platform/traffic/problems.ts'
 import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
+import { type EdgePart, type EdgeQuestion, edgePartOf, trafficTopic } from './edge-part.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
 import type { Reading } from './history/types.ts'
@@ -95,7 +95,9 @@ export class FleetTraffic {
     if (group !== undefined && !(await catalog()).groups?.names.includes(group))
       return 'group: must name a group; see "raft-nginx group list"'
     if (gateway === undefined || node.status().members.some(({ id }) => id === gateway)) return null
-    return isEdge(gateway) ? null : 'gateway: must name a member or an edge; see "raft-nginx gateway list"'
+    return isEdge(gateway)
+      ? null
+      : 'gateway: must name a member or an edge; see "raft-nginx gateway list"'
   }
 
   /**
@@ -194,9 +196,12 @@ export class FleetTraffic {
       ),
     ])
     const parts = answers.flatMap(answer => ('reason' in answer ? [] : answer))
-    const silent: Survey['silent'][number][] = answers.flatMap(answer => ('reason' in answer ? answer : []))
+    const silent: Survey['silent'][number][] = answers.flatMap(answer =>
+      'reason' in answer ? answer : [],
+    )
     const off = gathered.silent.filter(isAsked)
-    if (off.length > 0) silent.push({ node: namesText(off), reason: 'off, cut off from the core, or too slow' })
+    if (off.length > 0)
+      silent.push({ node: namesText(off), reason: 'off, cut off from the core, or too slow' })
     const edges = gathered.value && { ...gathered.value, names: gathered.answered.filter(isAsked) }
     return { query, now, catalog, parts, silent, edges }
   }

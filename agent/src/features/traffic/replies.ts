@@ -1,5 +1,6 @@
 /** Adds up the parts of the members, and that of the edges. Percentiles come from the sum of the buckets, never from those of the members. */
 import type { Work } from '../../lib/work.ts'
+import { namesText } from '../../platform/edges/in-force.ts'
 import type {
   Breakdown,
   Dimension,
@@ -7,14 +8,13 @@ import type {
   TrafficOverview,
   TrafficRow,
 } from '../../platform/traffic/api-types.ts'
-import { namesText } from '../../platform/edges/in-force.ts'
 import { type Catalog, groupsOf } from './catalog.ts'
-import { byRequests, type GivenRow, RowSum } from './row-sum.ts'
 import type { Ranking } from './collect/tally.ts'
 import { type Edges, RowHealth } from './health/row-health.ts'
 import { NoteSum } from './history/notes.ts'
-import { type Row, type Selector, type Series } from './history/types.ts'
+import type { Row, Selector, Series } from './history/types.ts'
 import { gatewayRowOf, lackOf, type Part } from './part.ts'
+import { byRequests, type GivenRow, RowSum } from './row-sum.ts'
 import {
   type AT,
   addSums,
@@ -200,7 +200,8 @@ class FleetSum {
     const { query, catalog, parts, edges } = this.#survey
     const names = (catalog.groups?.names ?? []).filter(name => name === (query.group ?? name))
     const rows = new RowSum().addAll(edges?.groups ?? [])
-    for (const name of query.gateway === undefined ? names : []) rows.include({ of: 'gateway', name, server: '' })
+    for (const name of query.gateway === undefined ? names : [])
+      rows.include({ of: 'gateway', name, server: '' })
     for (const row of parts.flatMap(part => gatewayRowOf(part) ?? []))
       rows.addAll(groupsOf(catalog, row.name).map(name => ({ ...row, name })))
     return rows.sorted().filter(({ name }) => names.includes(name))

@@ -29,7 +29,14 @@ const oneOf = <const Words extends readonly string[]>(words: Words) =>
 const name = z.string().min(1, 'must not be empty').max(300).optional()
 const range = oneOf(RANGES).default('1h')
 const overviewQuery = z.object({ range, by: oneOf(BREAKDOWNS).default('site') })
-const detailQuery = z.object({ range, site: name, pool: name, server: name, gateway: name, group: name })
+const detailQuery = z.object({
+  range,
+  site: name,
+  pool: name,
+  server: name,
+  gateway: name,
+  group: name,
+})
 const partQuery = detailQuery.extend({
   by: oneOf(BREAKDOWNS).optional(),
   scopes: z.string().optional(),
@@ -54,7 +61,8 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
     ...COMMON,
     name: 'traffic',
     forPage: true,
-    summary: 'Traffic and health of all sites, pools, servers, gateways or groups. Needs no leader.',
+    summary:
+      'Traffic and health of all sites, pools, servers, gateways or groups. Needs no leader.',
     parameters: [BY, RANGE],
     reply: { description: 'Summed over the fleet.', schema: trafficOverview },
     responses: { ...BAD_QUERY, ...BUSY },
@@ -75,7 +83,11 @@ export const TRAFFIC_ROUTES: readonly RouteOf<FleetTraffic>[] = [
       description: 'Summed over the fleet. An unknown name has none.',
       schema: trafficDetail,
     },
-    responses: { ...BAD_QUERY, 404: { description: 'There is no such gateway or group.' }, ...BUSY },
+    responses: {
+      ...BAD_QUERY,
+      404: { description: 'There is no such gateway or group.' },
+      ...BUSY,
+    },
     examples: [
       { name: 'a site', target: `${TRAFFIC_DETAIL_PATH}?site=shop.example`, status: 200 },
       { name: 'no member', target: `${TRAFFIC_DETAIL_PATH}?gateway=nobody`, status: 404 },

@@ -56,7 +56,8 @@ export class View {
       server: { of: 'server', names: pools, server: query.server },
     } as const
     const curve = this.#curveOf(query, selectors)
-    if (query.by === 'gateway' || query.by === 'group') return { curve, rows: [], isOverview: true, notes: null }
+    if (query.by === 'gateway' || query.by === 'group')
+      return { curve, rows: [], isOverview: true, notes: null }
     if (query.by) return { curve: null, rows: [selectors[query.by]], isOverview: true, notes: null }
     const notes = curve.of === 'site' || curve.of === 'gateway' ? selectors.site : null
     return { curve, rows: Object.values(selectors), isOverview: false, notes }

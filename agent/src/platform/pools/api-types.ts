@@ -60,7 +60,7 @@ const poolStatus = z
     balance: z.string(),
     slowStartMs: z.int().nullable(),
     check: z.string().nullable().describe('The path of its health check, or tcp.'),
-    checker: z.string().nullable().describe('The member that checks.'),
+    checker: z.string().nullable().describe('The member that checks, or "edges of GROUP".'),
     canary: z.strictObject({ to: z.string(), percent: z.number(), summary: z.string() }).nullable(),
     servers: z.array(serverStatus),
   })
@@ -109,7 +109,11 @@ export const gatewayRequests = z.strictObject({
 
 export const openRequests = z.strictObject({
   isDone: z.boolean().describe('No gateway has a request at these servers, or sends them one.'),
-  gateways: z.array(gatewayRequests),
+  gateways: z.array(gatewayRequests).describe('All members, and some edges that are not done.'),
+  silentEdges: z
+    .string()
+    .optional()
+    .describe('The edges that have not answered. `isDone` does not speak for them.'),
 })
 
 export type ServerStatus = Json<typeof serverStatus>

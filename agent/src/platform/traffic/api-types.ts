@@ -66,7 +66,9 @@ const frame = {
   total: figures,
   missing: z
     .array(z.object({ node: z.string(), reason: z.string() }))
-    .describe('The gateways of which these figures lack some or all requests. Edges with the same reason share an entry.'),
+    .describe(
+      'The gateways of which these figures lack some or all requests. Edges with the same reason share an entry.',
+    ),
 }
 
 export const trafficOverview = z
@@ -103,7 +105,9 @@ export const trafficDetail = z
     sites: z.array(row),
     pools: z.array(row),
     servers: z.array(row),
-    gateways: z.array(row).describe('All members, and up to 50 edges: those in trouble, then the busiest.'),
+    gateways: z
+      .array(row)
+      .describe('All members, and up to 50 edges: those in trouble, then the busiest.'),
     groups: z.array(row).describe('A gateway counts in each of its groups.'),
     canaries: z
       .array(z.object({ percent: z.number().nullable(), stable: row, canary: row }))

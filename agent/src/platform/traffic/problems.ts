@@ -90,14 +90,12 @@ export const edgeProblems = z
 export type EdgeProblem = Json<typeof edgeProblems>[number]
 
 export function edgeProblemsOf(node: string, problems: readonly ServingProblem[]): EdgeProblem[] {
-  return problems
-    .slice(0, EDGE_PROBLEMS_MAX)
-    .map(problem => ({
-      ...problem,
-      detail: problem.detail.slice(0, 2_000),
-      nodes: [node],
-      others: 0,
-    }))
+  return problems.slice(0, EDGE_PROBLEMS_MAX).map(problem => ({
+    ...problem,
+    detail: problem.detail.slice(0, 2_000),
+    nodes: [node],
+    others: 0,
+  }))
 }
 
 /** One problem for each alert, site and pool. If there are too many, those of the most edges stay. */

@@ -19,6 +19,15 @@ const POLL_MS_MIN = 200
 const POLL_MS_MAX = 1_000
 /** Idle connections have closed by then, so what is left is worth telling. */
 const QUIET_MS = 5_000
+/** An edge that looks for a new parent has one by then. Among many edges some are always off, so nobody waits longer. */
+const SILENT_EDGES_MS = 10_000
+
+const SILENT_EDGES = 'off, or cut off from the core; an edge that is cut off still sends requests'
+
+interface Left {
+  readonly left: string[]
+  readonly silentEdges?: string | undefined
+}
 
 export interface WaitOption {
   /** ms */
@@ -81,9 +90,15 @@ export async function awaitEnd(
 ): Promise<string[]> {
   const startedAt = performance.now()
   for (let told = ''; ; ) {
-    const left = await ask().then(leftOf, unknownFor)
-    if (left.length === 0 || limit.aborted) return left
+    const { left, silentEdges } = await ask().then(leftOf, unknownFor)
     const waitedMs = performance.now() - startedAt
+    if (silentEdges !== undefined && waitedMs < SILENT_EDGES_MS && !limit.aborted)
+      left.push(`${silentEdges}: no response`)
+    if (left.length === 0 || limit.aborted) {
+      if (silentEdges !== undefined)
+        context.stderr.write(`warning: ${silentEdges}: ${SILENT_EDGES}\n`)
+      return left
+    }
     const line = `waiting for ${left.join('; ')}\n`
     // A busy server has other numbers each time.
     const places = line.replace(/\d+ connections?/g, '')
@@ -96,7 +111,7 @@ export async function awaitEnd(
   }
 }
 
-function leftOf({ gateways }: OpenRequests): string[] {
+function leftOf({ gateways, silentEdges }: OpenRequests): Left {
   const lines = gateways.flatMap(({ node, open, obstacle }) => {
     const counts = Object.entries(open).map(
       ([address, count]) => `${countOf(count, 'connection')} to ${address}`,
@@ -104,11 +119,11 @@ function leftOf({ gateways }: OpenRequests): string[] {
     const parts = [...counts, obstacle].filter(Boolean)
     return parts.length > 0 ? [`${node}: ${parts.join(', ')}`] : []
   })
-  return firstLines(lines)
+  return { left: [...firstLines(lines)], silentEdges }
 }
 
 /** An agent may be restarting. */
-function unknownFor(error: unknown): string[] {
+function unknownFor(error: unknown): Left {
   if (!(error instanceof CommandError) || error.exitCode !== EXIT.unsettled) throw error
-  return [`the gateways cannot be asked: ${error.message.split('\n')[0]}`]
+  return { left: [`the gateways cannot be asked: ${error.message.split('\n')[0]}`] }
 }

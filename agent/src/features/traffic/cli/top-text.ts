@@ -91,7 +91,9 @@ export function overviewPage(overview: TrafficOverview, width: number): Page {
     { text: '' },
   ]
   if (title === undefined) return { head, body: [{ text: NONE[by] }], subjects: [] }
-  const subjects = rows.map(({ name, pool }) => (by === 'gateway' && name === OTHER ? {} : { pool, [by]: name }))
+  const subjects = rows.map(({ name, pool }) =>
+    by === 'gateway' && name === OTHER ? {} : { pool, [by]: name },
+  )
   return { head: [...head, title], body: lines, subjects }
 }
 

@@ -2,7 +2,7 @@
 import type { Cancel, Clock } from '../../../os/clock.ts'
 import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
 import type { NginxState, Serving, ServingProblem } from '../../../platform/traffic/problems.ts'
-import { type Catalog, NO_CATALOG } from '../catalog.ts'
+import { type Catalog, type KnownServer, NO_CATALOG } from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
 import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'
 import { type Suspicion, suspicionsOf } from './problems.ts'
@@ -11,6 +11,8 @@ import { ERROR_LIMITS, SiteErrors } from './site-errors.ts'
 
 export interface MonitorOptions {
   readonly id: string
+  /** There may be a thousand, so an edge troubles a failing server less. */
+  readonly isEdge?: boolean
   readonly clock: Pick<Clock, 'now' | 'wallMs' | 'every'>
   /** whether this node has the cluster's newest rules */
   isCurrent(): boolean
@@ -28,6 +30,7 @@ export interface FailingServer {
 
 const JUDGE_MS = 1_000
 const PROBE_MS = 2_000
+const EDGE_PROBE_MS = 20_000
 /** Of one alert. One more problem stands for the rest. */
 export const LISTED_MAX = 10
 /** An election does not make the results of checks old. */
@@ -56,7 +59,7 @@ export class Monitor {
   }
 
   start(): Cancel {
-    const { clock } = this.#options
+    const { clock, isEdge } = this.#options
     const repeat = (ms: number, task: () => Promise<void>): Cancel => {
       let isRunning = false
       const run = (): void => {
@@ -72,7 +75,7 @@ export class Monitor {
     const stops = [
       repeat(JUDGE_MS, () => this.judge()),
       repeat(PROBE_MS, () => this.lookAtNginx()),
-      repeat(PROBE_MS, () => this.probeServers()),
+      repeat(isEdge ? EDGE_PROBE_MS : PROBE_MS, () => this.probeServers()),
     ]
     return () => {
       for (const stop of stops) stop()
@@ -105,7 +108,7 @@ export class Monitor {
     if (this.#options.isCurrent()) this.#currentAt = at
     this.#failures.forget(second, (pool, address) =>
       (catalog.pools.get(pool)?.servers ?? []).some(
-        server => server.address === address && server.state === 'up',
+        server => server.address === address && this.#isWatched(server),
       ),
     )
     for (const [pool, last] of this.#askedFor)
@@ -148,6 +151,11 @@ export class Monitor {
       alert === 'RaftNginxSiteErrors' && site ? site : [],
     )
     return { nginx: this.nginx, problems, ...(sitesWithErrors.length > 0 && { sitesWithErrors }) }
+  }
+
+  /** An edge leaves a server to the checks once they have taken it out. */
+  #isWatched({ state, healthy, share }: KnownServer): boolean {
+    return state === 'up' && !(this.#options.isEdge && healthy === false && share === 0)
   }
 
   #keepLasting(suspicions: readonly Suspicion[], at: number): void {

@@ -1,7 +1,14 @@
 /** The health of each site, pool, server, gateway and group, from the stored rules and from what the gateways report. Pure. */
-import type { Health } from '../../../platform/traffic/api-types.ts'
+
 import { countText, namesText } from '../../../platform/edges/in-force.ts'
-import { type EdgeProblem, edgesOf, joinProblems, reportOfEdges, type ServingProblem } from '../../../platform/traffic/problems.ts'
+import type { Health } from '../../../platform/traffic/api-types.ts'
+import {
+  type EdgeProblem,
+  edgesOf,
+  joinProblems,
+  reportOfEdges,
+  type ServingProblem,
+} from '../../../platform/traffic/problems.ts'
 import { type Catalog, groupsOf, type KnownServer } from '../catalog.ts'
 import type { EdgePart } from '../edge-part.ts'
 import { OTHER, type Series } from '../history/types.ts'
@@ -45,7 +52,9 @@ export class RowHealth {
       if (problem.alert === 'RaftNginxSiteNotServed') this.#notServed.set(problem.site, problem)
     for (const problem of joinProblems([...reported, ...ofEdges.map(reportOfEdges)]).reverse())
       this.#problems.set(`${problem.alert} ${problem.site ?? problem.pool}`, problem)
-    const failing = members.flatMap(({ node, failingServers }) => failingServers.map(one => ({ ...one, node })))
+    const failing = members.flatMap(({ node, failingServers }) =>
+      failingServers.map(one => ({ ...one, node })),
+    )
     for (const { node, pool, address, cause } of [...(edges?.failingServers ?? []), ...failing])
       this.#failures.set(`${pool} ${address}`, `requests fail on ${node}: ${cause}`)
   }
@@ -81,9 +90,17 @@ export class RowHealth {
       const all = new Set([...members.map(({ node }) => node), ...edges])
       return names.filter(name => all.has(name))
     }
-    const [down, degraded] = [among('failing', this.#edges?.down), among('degraded', this.#edges?.degraded)]
-    const share = (some: readonly string[]) => `${countText(some.length)} of ${countText(names.length)} gateways: ${namesText(some)}`
-    if (down.length > 0) return is(down.length === names.length ? 'failing' : 'degraded', `nginx is down on ${share(down)}`)
+    const [down, degraded] = [
+      among('failing', this.#edges?.down),
+      among('degraded', this.#edges?.degraded),
+    ]
+    const share = (some: readonly string[]) =>
+      `${countText(some.length)} of ${countText(names.length)} gateways: ${namesText(some)}`
+    if (down.length > 0)
+      return is(
+        down.length === names.length ? 'failing' : 'degraded',
+        `nginx is down on ${share(down)}`,
+      )
     return degraded.length > 0 ? is('degraded', `a site is not served on ${share(degraded)}`) : OK
   }
 
@@ -157,10 +174,10 @@ export class RowHealth {
 }
 
 export function gatewayVerdict(member: Findings): Verdict {
-    if (!member.hasNginx) return is('off', 'it has no nginx')
-    const find = (alert: string) => member.problems.find(problem => problem.alert === alert)
-    const [down, lack] = [find('RaftNginxNginxDown'), find('RaftNginxSiteNotServed')]
-    if (down !== undefined) return is('failing', down.detail)
-    if (lack !== undefined) return is('degraded', lack.detail)
-    return member.nginx === 'up' ? OK : is('unknown', 'its agent does not reach its nginx')
+  if (!member.hasNginx) return is('off', 'it has no nginx')
+  const find = (alert: string) => member.problems.find(problem => problem.alert === alert)
+  const [down, lack] = [find('RaftNginxNginxDown'), find('RaftNginxSiteNotServed')]
+  if (down !== undefined) return is('failing', down.detail)
+  if (lack !== undefined) return is('degraded', lack.detail)
+  return member.nginx === 'up' ? OK : is('unknown', 'its agent does not reach its nginx')
 }

@@ -1,0 +1,69 @@
+/** Which edges still have requests at some servers. The result names a few, and counts the others. */
+import { z } from 'zod'
+import { countText } from '../../platform/edges/in-force.ts'
+import type { Topic } from '../../platform/edges/tree.ts'
+import {
+  type GatewayRequests,
+  type RequestsQuestion,
+  requestsQuestion,
+} from '../../platform/pools/api-types.ts'
+import { LINE } from '../../platform/rules/kind.ts'
+import { SERVER_ADDRESS } from './addresses.ts'
+
+const NAMED_MAX = 10
+
+const busyEdges = z.object({
+  named: z
+    .array(
+      z.object({
+        node: z.string(),
+        open: z.record(SERVER_ADDRESS, z.int().min(0)),
+        obstacle: z.string().max(1_000).pipe(LINE),
+      }),
+    )
+    .max(NAMED_MAX),
+  others: z.int().min(0),
+})
+
+export interface BusyEdges {
+  readonly named: readonly GatewayRequests[]
+  readonly others: number
+}
+
+/** @param own null: this edge has no such requests, or is not concerned */
+export function requestsTopic(
+  own: (question: RequestsQuestion) => Promise<GatewayRequests | null>,
+): Topic<RequestsQuestion, BusyEdges> {
+  const question = requestsQuestion.extend({
+    servers: requestsQuestion.shape.servers.pipe(z.array(SERVER_ADDRESS)),
+  })
+  return {
+    name: 'pool-requests',
+    question: json => question.parse(json),
+    async own(asked) {
+      const found = await own(asked)
+      if (found === null) return { named: [], others: 0 }
+      const obstacle = found.obstacle.replace(/\p{C}+/gu, ' ').slice(0, 1_000)
+      return { named: [{ ...found, obstacle }], others: 0 }
+    },
+    parse(json, names) {
+      const { named, others } = busyEdges.parse(json)
+      if (named.length + others > names.length || named.some(({ node }) => !names.includes(node)))
+        throw new Error('the response speaks for other edges')
+      return { named, others }
+    },
+    merge(answers) {
+      const all = answers.flatMap(({ named }) => named).sort((a, b) => (a.node < b.node ? -1 : 1))
+      const others = answers.reduce((sum, answer) => sum + answer.others, 0)
+      return {
+        named: all.slice(0, NAMED_MAX),
+        others: others + Math.max(0, all.length - NAMED_MAX),
+      }
+    },
+  }
+}
+
+export function rowsOfEdges({ named, others }: BusyEdges): GatewayRequests[] {
+  const rest = { node: `${countText(others)} more edges`, open: {}, obstacle: 'not finished' }
+  return others === 0 ? [...named] : [...named, rest]
+}

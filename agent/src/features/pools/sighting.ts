@@ -1,0 +1,124 @@
+/** What one gateway sees of a pool's servers at one moment, and what several agree on. `pool-monitor.ts` makes verdicts of it. */
+import { z } from 'zod'
+import { parseHostPort } from '../../os/sockets.ts'
+import { LINE } from '../../platform/rules/kind.ts'
+import { hasHostName, IP_AND_PORT, serviceOf, socketPathOf } from './addresses.ts'
+import { HostNames } from './host-names.ts'
+import { type ProbeResult, probe } from './probe.ts'
+import { type Findings, findingsSchema, type Pool } from './schema.ts'
+import { resolvedServers } from './servers.ts'
+
+/** Of all names of a pool together, as an edge has found them. */
+const ADDRESSES_MAX = 1_000
+
+export const probeResult = z.object({ passed: z.boolean(), detail: LINE.max(200) })
+
+export const sightingSchema = findingsSchema
+  .pick({ names: true, services: true })
+  .extend({ results: z.record(IP_AND_PORT, probeResult) })
+  .refine(
+    ({ names }) => Object.values(names).flat().length <= ADDRESSES_MAX,
+    `must have at most ${ADDRESSES_MAX} addresses`,
+  )
+
+export type Sighting = z.infer<typeof sightingSchema>
+type Names = Pick<Findings, 'names' | 'services'>
+
+export class Lookout {
+  readonly #names: HostNames
+
+  /** @param known they stay while DNS fails */
+  constructor(known: Names | undefined) {
+    this.#names = new HostNames(known ?? { names: {} })
+  }
+
+  /** Looks up all host names and checks all servers, once. Never rejects. */
+  async look(pool: Pool): Promise<Sighting> {
+    const found = await this.#names.resolve(namesOf(pool))
+    const { check } = pool
+    if (check === undefined) return { ...found, results: {} }
+    const results = [...checkedServers(pool, found)].map(
+      async ([address, name]) => [address, await probe(address, check, name)] as const,
+    )
+    return { ...found, results: Object.fromEntries(await Promise.all(results)) }
+  }
+}
+
+/**
+ * What most of some edges have seen, so that one edge can neither take a server out nor bring one in. Whatever the pool does not
+ * ask for is left out.
+ */
+export function agreedSighting(
+  pool: Pool,
+  all: readonly Sighting[],
+  stored: Names | undefined,
+): Sighting {
+  const names: Sighting['names'] = {}
+  const services: NonNullable<Sighting['services']> = {}
+  for (const name of namesOf(pool)) {
+    const lists = all.map(({ names: own }) => (own[name] ?? []).filter(one => canBeOf(name, one)))
+    const addresses = agreedAddresses(lists, stored?.names[name] ?? [])
+    names[name] = addresses
+    if (serviceOf(name) === null) continue
+    const records = addresses.flatMap(address => {
+      const record = commonest(all.flatMap(one => one.services?.[name]?.[address] ?? []))
+      return record === undefined ? [] : [[address, record] as const]
+    })
+    services[name] = Object.fromEntries(records)
+  }
+  const found = { names, ...(Object.keys(services).length > 0 && { services }) }
+  const results = [...(pool.check ? checkedServers(pool, found).keys() : [])].flatMap(address => {
+    const result = agreedResult(all.flatMap(one => one.results[address] ?? []))
+    return result === undefined ? [] : [[address, result] as const]
+  })
+  return { ...found, results: Object.fromEntries(results) }
+}
+
+/** A server fails if it does for more than half. Undefined without results. */
+export function agreedResult<Result extends ProbeResult>(
+  results: readonly Result[],
+): Result | undefined {
+  const failed = results.filter(({ passed }) => !passed)
+  return commonest(failed.length > results.length / 2 ? failed : results.filter(one => one.passed))
+}
+
+/** Name servers may give each edge other addresses. Then one edge's list counts, and stays as long as some edge has it. */
+function agreedAddresses(
+  lists: readonly (readonly string[])[],
+  stored: readonly string[],
+): string[] {
+  const isMost = (has: (list: readonly string[]) => boolean): boolean =>
+    lists.filter(has).length > lists.length / 2
+  const agreed = [...new Set(lists.flat())].filter(address =>
+    isMost(list => list.includes(address)),
+  )
+  if (agreed.length > 0 || isMost(list => list.length === 0)) return agreed.sort()
+  const given = lists.filter(list => list.length > 0).map(list => [...new Set(list)].sort())
+  return given.find(list => list.join() === stored.join()) ?? given[0] ?? []
+}
+
+/** Only SRV records choose the port. */
+function canBeOf(name: string, address: string): boolean {
+  return serviceOf(name) !== null || parseHostPort(name)?.port === parseHostPort(address)?.port
+}
+
+function commonest<Value>(values: readonly Value[]): Value | undefined {
+  const texts = values.map(value => JSON.stringify(value))
+  return values.find((_, at) => texts.lastIndexOf(texts[at] ?? '') !== at) ?? values[0]
+}
+
+function namesOf({ servers }: Pool): string[] {
+  return servers.map(({ address }) => address).filter(hasHostName)
+}
+
+/** By IP address, as the pool names them. */
+function checkedServers({ servers }: Pool, found: Names): Map<string, string> {
+  const checked = servers
+    .filter(server => server.state !== 'down' && socketPathOf(server.address) === null)
+    .flatMap(server =>
+      resolvedServers({ servers: [server] }, found).map(
+        ({ address }) => [address, server.address] as const,
+      ),
+    )
+  return new Map(checked)
+}

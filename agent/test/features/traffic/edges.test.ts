@@ -1,0 +1,84 @@
+/** The traffic of edges, over a tree in memory. */
+import t from 'tap'
+import { trafficTopic } from '../../../src/features/traffic/edge-part.ts'
+import type { FleetTraffic } from '../../../src/features/traffic/fleet-traffic.ts'
+import type { Query } from '../../../src/features/traffic/view.ts'
+import type { NodeStatus } from '../../../src/node/node-api.ts'
+import { NO_TREE } from '../../../src/platform/edges/tree.ts'
+import { trafficDetail, trafficOverview } from '../../../src/platform/traffic/api-types.ts'
+import { MemoryTree } from '../../tree/memory-tree.ts'
+import { catalogWith, countsOf, FakeGateway } from './fixtures.ts'
+
+const EDGES = Array.from({ length: 56 }, (_, at) => `edge${at + 10}`)
+
+/** edge10 to edge19 are in the group eu. Each edge has had as many requests as its number, node0 has had 1. */
+async function fleet() {
+  const tree = new MemoryTree()
+  const groups = {
+    names: ['eu', 'empty'],
+    of: (name: string) => (/^edge1/.test(name) ? ['eu'] : []),
+  }
+  const services = new Map<string, FleetTraffic>()
+  for (const id of ['node0', ...EDGES]) {
+    const gateway = new FakeGateway(id)
+    gateway.catalog = { ...catalogWith(['shop.example', 'blog.example']), groups }
+    gateway.count(countsOf(Number(id.slice(4)) || 1))
+    if (id > 'edge57' && id !== 'node0') gateway.count(countsOf(6, 500), { site: 'blog.example' })
+    if (id === 'edge10') gateway.nginx = { state: 'down', cause: 'its master is gone' }
+    await gateway.after(4)
+    const status = () => ({ id, members: [{ id: 'node0' }] }) as unknown as NodeStatus
+    const own = tree.add(id, id === 'node0' ? null : 'node0')
+    const isEdge = (name: string) => EDGES.includes(name)
+    services.set(id, gateway.service({ node: { status }, send: NO_TREE.send, tree: own, isEdge }))
+  }
+  tree.off.add('edge11').add('edge20')
+  const ask = async (query: Partial<Query>, on = 'node0'): Promise<unknown> =>
+    JSON.parse((await services.get(on)?.reply({ range: '1m', scopes: null, ...query }, null)) ?? '')
+  return { ask, tree }
+}
+
+t.test('edges count in every figure, with a bounded number of rows', async t => {
+  const { ask, tree } = await fleet()
+  const shop = 1 + (56 * (10 + 65)) / 2 - 11 - 20
+  const sites = trafficOverview.parse(await ask({ by: 'site' }))
+  t.match(sites.rows, [
+    { name: 'shop.example', requests: shop, health: 'degraded', cause: 'nginx is down on edge10' },
+    { requests: 48, health: 'failing', cause: /on edge58 .*; also on edge59, .* and 3 more$/ },
+  ])
+  t.match(sites.missing, [{ node: 'edge11, edge20' }])
+
+  const { rows, total } = trafficOverview.parse(await ask({ by: 'gateway' }))
+  t.strictSame([rows.length, total.requests], [52, shop + 48])
+  t.has(
+    rows.find(({ name }) => name === 'edge10'),
+    { health: 'failing' },
+    'one in trouble has a row',
+  )
+  t.has(
+    rows.find(({ name }) => name === '(other)'),
+    { health: 'ok', requests: 12 + 13 + 14 + 15 },
+  )
+
+  t.match(trafficOverview.parse(await ask({ by: 'group' })).rows, [
+    { name: 'eu', requests: 145 - 11, health: 'degraded', cause: 'down on 1 of 9 gateways' },
+    { name: 'empty', requests: 0, health: 'unknown' },
+  ])
+  const group = trafficDetail.parse(await ask({ group: 'eu', range: '7d' }))
+  t.match(group, {
+    total: { requests: 134 },
+    missing: [{ node: /^edge11$/ }],
+    paths: [{ requests: 134 }],
+  })
+  t.has(await ask({ gateway: 'edge33' }), { total: { requests: 33 } })
+  t.notMatch(JSON.stringify(await ask({ scopes: ['site:shop.example'] })), 'blog')
+  t.match(await ask({}, 'edge33'), { total: { requests: 33 }, missing: [{ node: 'all other' }] })
+
+  const sound = await tree.add('node1').topic(trafficTopic(async () => null))(
+    { range: '1m', scopes: null, gateway: 'edge10', now: 0 },
+    1,
+  )
+  const { parse } = trafficTopic(async () => null)
+  t.ok(parse(sound.value, ['edge10']))
+  t.throws(() => parse(sound.value, ['edge12']), { message: /other edges/ })
+  t.throws(() => parse({ ...sound.value, curve: [[-1]] }, ['edge10']))
+})
