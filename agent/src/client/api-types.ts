@@ -10,6 +10,7 @@ export type Replies = {
   readonly 'POST /v1/pools/requests': {
     /** No gateway has a request at these servers, or sends them one. */
     readonly isDone: boolean
+    /** All members, and some edges that are not done. */
     readonly gateways: ReadonlyArray<{
       readonly node: string
       /** Connections of its nginx, by address. Idle ones close within 4 s. */
@@ -17,18 +18,23 @@ export type Replies = {
       /** Why more requests may come, or are not seen. Usually empty. */
       readonly obstacle: string
     }>
+    /** The edges that have not answered. `isDone` does not speak for them. */
+    readonly silentEdges?: string | undefined
   }
   readonly 'POST /v1/pools/round': {
     /** Null: this member does not have the pool. */
-    readonly findings: {
-      readonly servers: Readonly<Record<string, HealthRuleServers>>
+    readonly findings: PoolsRoundFindings | null
+    /** From an edge, in place of findings. */
+    readonly sighting?: {
       /** addresses of servers with a host name */
       readonly names: Readonly<Record<string, ReadonlyArray<string>>>
       /** what SRV records say of these addresses; the best priority is 0 */
-      readonly services?: Readonly<Record<string, Readonly<Record<string, HealthRuleServices>>>> | undefined
-      /** when the slow start of each server began, in Unix ms; 0: it is over */
-      readonly started?: Readonly<Record<string, number>> | undefined
-    } | null
+      readonly services?: Readonly<Record<string, Readonly<Record<string, PoolsRoundFindingsServices>>>> | undefined
+      readonly results: Readonly<Record<string, {
+        readonly passed: boolean
+        readonly detail: string
+      }>>
+    } | undefined
   }
   readonly 'POST /v1/pools/register': {
     /** false: a renewal. */
@@ -335,7 +341,7 @@ type PoolStatus = {
   readonly slowStartMs: number | null
   /** The path of its health check, or tcp. */
   readonly check: string | null
-  /** The member that checks. */
+  /** The member that checks, or "edges of GROUP". */
   readonly checker: string | null
   readonly canary: {
     readonly to: string
@@ -366,14 +372,17 @@ type PoolStatus = {
   }>
 }
 
-type HealthRuleServers = {
-  readonly healthy: boolean
-  readonly since: string
-  /** result of the check that changed the verdict */
-  readonly detail: string
+type PoolsRoundFindings = {
+  readonly servers: Readonly<Record<string, PoolsRoundFindingsServers>>
+  /** addresses of servers with a host name */
+  readonly names: Readonly<Record<string, ReadonlyArray<string>>>
+  /** what SRV records say of these addresses; the best priority is 0 */
+  readonly services?: Readonly<Record<string, Readonly<Record<string, PoolsRoundFindingsServices>>>> | undefined
+  /** when the slow start of each server began, in Unix ms; 0: it is over */
+  readonly started?: Readonly<Record<string, number>> | undefined
 }
 
-type HealthRuleServices = {
+type PoolsRoundFindingsServices = {
   readonly weight: number
   readonly priority: number
 }
@@ -644,7 +653,7 @@ type CanaryRule = {
 }
 
 /** The results of the health checks of a pool. Only the cluster writes them. */
-type HealthRule = {
+type HealthRule = PoolsRoundFindings & {
   readonly off?: boolean | undefined
   readonly dryRun?: boolean | undefined
   readonly expires?: string | undefined
@@ -653,25 +662,10 @@ type HealthRule = {
   readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
-  /** the member that asks the servers */
+  /** the member that asks the servers, or "edges of GROUP" */
   readonly checker: string
-  readonly servers: Readonly<Record<string, HealthRuleServers>>
-  /** addresses of servers with a host name */
-  readonly names: Readonly<Record<string, ReadonlyArray<string>>>
-  /** what SRV records say of these addresses; the best priority is 0 */
-  readonly services?: Readonly<Record<string, Readonly<Record<string, HealthRuleServices>>>> | undefined
-  /** when the slow start of each server began, in Unix ms; 0: it is over */
-  readonly started?: Readonly<Record<string, number>> | undefined
   /** for the pool as the staged change has it */
-  readonly staged?: {
-    readonly servers: Readonly<Record<string, HealthRuleServers>>
-    /** addresses of servers with a host name */
-    readonly names: Readonly<Record<string, ReadonlyArray<string>>>
-    /** what SRV records say of these addresses; the best priority is 0 */
-    readonly services?: Readonly<Record<string, Readonly<Record<string, HealthRuleServices>>>> | undefined
-    /** when the slow start of each server began, in Unix ms; 0: it is over */
-    readonly started?: Readonly<Record<string, number>> | undefined
-  } | undefined
+  readonly staged?: PoolsRoundFindings | undefined
 }
 
 /** The servers that have registered themselves in a pool: see /v1/pools/register. */
@@ -1049,6 +1043,13 @@ type SiteSpecInput = {
 type CertificatesIssueBinding = {
   readonly kid: string
   readonly hmacKey: string
+}
+
+type PoolsRoundFindingsServers = {
+  readonly healthy: boolean
+  readonly since: string
+  /** result of the check that changed the verdict */
+  readonly detail: string
 }
 
 type Certificate = {
