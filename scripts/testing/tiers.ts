@@ -19,6 +19,8 @@ export const LONG_ONLY: readonly string[] = [
   'client/package.process.ts',
   'apply/served.process.ts',
   'rules/groups.process.ts',
+  'fleet/edges.process.ts',
+  'ui/edges.process.ts',
   'automation.process.ts',
   'clock-jumps.process.ts',
   'mixed-roles.process.ts',

@@ -8,7 +8,7 @@ import { SiteFollower } from '../../src/features/certificates/sites/site-certifi
 import { Revisions } from '../../src/features/config-sync/revisions/revisions.ts'
 import type { ConfigSyncTracker } from '../../src/features/config-sync/status.ts'
 import type { EdgeCacheStatus } from '../../src/features/edge-reads/status.ts'
-import { FleetView } from '../../src/features/fleet/fleet-view.ts'
+import { type FleetOptions, FleetView } from '../../src/features/fleet/fleet-view.ts'
 import { Watches } from '../../src/features/keys/watches.ts'
 import { Acl, aclSource } from '../../src/features/tokens/acl.ts'
 import type { AllowedPages } from '../../src/http/foreign-pages.ts'
@@ -44,6 +44,7 @@ interface Settings {
   readonly limits?: Partial<HttpLimits>
   readonly backup?: BackupSource
   readonly edgeCache?: () => EdgeCacheStatus
+  readonly edges?: Pick<FleetOptions, 'tree' | 'groups'>
   readonly counts?: Services['limits']
   readonly compiler?: Services['compiler']
   readonly secure?: Services['secure']
@@ -87,6 +88,7 @@ export async function serve(
   const parts = { edgeCache: edgeReads ?? null, configSync: configSync ?? null }
   const fleet = new FleetView({
     ...parts,
+    ...settings.edges,
     cluster: '',
     machine: 'kv',
     node,

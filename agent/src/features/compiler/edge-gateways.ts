@@ -2,7 +2,7 @@
 import { z } from 'zod'
 import { type Folded, folded } from '../../platform/edges/fold.ts'
 import { EDGE_IS_OFF } from '../../platform/edges/in-force.ts'
-import { SharedAnswer } from '../../platform/edges/shared-answer.ts'
+import { SharedResult } from '../../platform/edges/shared-result.ts'
 import type { Gather, Tree } from '../../platform/edges/tree.ts'
 import {
   type EdgeRules,
@@ -20,7 +20,7 @@ export interface EdgeGatewaysOptions {
   groupsOf(node: string): string[]
 }
 
-/** Without the fields in which edges always differ, so that their answers fold. */
+/** Without the fields in which edges always differ, so that their responses fold. */
 const answer = z.object({
   rules: gatewayReport.omit({ loadedAt: true, labels: true, groups: true, crowdedLimits: true }),
   sitesWithErrors: z.array(z.string()),
@@ -39,7 +39,7 @@ export class EdgeGateways {
   ownErrors: () => readonly string[] = () => []
   readonly #options: EdgeGatewaysOptions
   readonly #gather: Gather<null, Folded<Answer>>
-  readonly #reports = new SharedAnswer(() => this.#ask())
+  readonly #reports = new SharedResult(() => this.#ask())
 
   constructor(options: EdgeGatewaysOptions) {
     this.#options = options

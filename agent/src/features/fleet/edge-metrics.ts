@@ -9,7 +9,7 @@ const REUSE_MS = 10_000
 /** Older counts are not shown. */
 const VALID_MS = 300_000
 
-/** A scrape does not wait for the tree. It asks, and the next one has the answer. */
+/** A scrape does not wait for the tree. It asks, and the next one has the result. */
 export function registerEdges(into: Metrics, edges: EdgesView): void {
   into.gauge('fleet_edges', 'Edges of the cluster.', edges.total)
   const { last } = edges.fleet

@@ -3,13 +3,13 @@
  *
  *     each edge: recorder.ts ─► outliers.ts ─► equal answers fold in the tree ─► EdgesView ─► /v1/fleet/edges, /v1/fleet, /metrics
  *
- * The tree is asked only while somebody looks, and all who look share the answer.
+ * The tree is asked only while somebody looks, and all who look share the result.
  */
 import { z } from 'zod'
 import { type Folded, folded } from '../../platform/edges/fold.ts'
 import { EDGE_IS_OFF } from '../../platform/edges/in-force.ts'
 import type { Roster } from '../../platform/edges/roster.ts'
-import { SharedAnswer } from '../../platform/edges/shared-answer.ts'
+import { SharedResult } from '../../platform/edges/shared-result.ts'
 import {
   type Gather,
   NOTHING_GATHERED,
@@ -75,7 +75,7 @@ const edgeState = z.object({
 const ownState = report.pick({ status: true, conditions: true }).nullable()
 
 export class EdgesView {
-  readonly fleet = new SharedAnswer(() => this.#survey())
+  readonly fleet = new SharedResult(() => this.#survey())
   readonly #options: EdgesViewOptions
   readonly #gather: Gather<null, Answer>
   readonly #gatherOne: Gather<string, Folded<OwnState | null>>
@@ -102,7 +102,7 @@ export class EdgesView {
     return this.#options.roster.size
   }
 
-  /** As of the last answer. */
+  /** As of the last result. */
   problems(): FleetProblem[] {
     if (this.total === 0) return []
     const serving = this.fleet.last?.value.serving ?? []

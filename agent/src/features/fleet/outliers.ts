@@ -6,7 +6,7 @@ import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
 import type { AlertName, FleetProblem, MemberState } from './fleet-types.ts'
 import type { Condition } from './report.ts'
 
-/** What an edge says about itself. It has no figures, so that the answers of most edges are equal. */
+/** What an edge says about itself. It has no figures, so that the responses of most edges are equal. */
 export interface EdgeState {
   readonly version: string
   readonly findings: readonly Finding[]
