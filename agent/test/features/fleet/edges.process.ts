@@ -1,4 +1,4 @@
-/** Commands that wait, `status` and stages, with two real edges of which one feeds the other. */
+/** Commands that wait, `status` and stages, with two real edges. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
