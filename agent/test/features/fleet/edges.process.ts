@@ -17,7 +17,10 @@ t.test('what operators see of edges', { timeout: TIMEOUT_MS }, async t => {
   const cluster = await startCluster(t, { nodes: 1, peers: 'tls', compiler: 'auto' }, CALM)
   const voter = await cluster.leader()
   const labels = { region: 'eu' }
-  const [one, two] = [await cluster.addEdge('node5', { labels }), await cluster.addEdge('node6', { labels })]
+  const [one, two] = [
+    await cluster.addEdge('node5', { labels }),
+    await cluster.addEdge('node6', { labels }),
+  ]
   const backend = createServer((_, response) => response.end()).listen(0, '127.0.0.1')
   await once(backend, 'listening')
   t.teardown(() => backend.close().closeAllConnections())
@@ -37,13 +40,22 @@ t.test('what operators see of edges', { timeout: TIMEOUT_MS }, async t => {
   await says('explain http://shop.example/ --gateway node6', /on node6.*served/s)
 
   const staged = '--group eu --staged --stage-time 1 --stage-probe http://shop.example/'
-  t.match(await cli(`redirect set shop.example/a /b ${staged}`), { code: 0, stderr: /on node[56].*probes have passed/s })
+  t.match(await cli(`redirect set shop.example/a /b ${staged}`), {
+    code: 0,
+    stderr: /on node[56].*probes have passed/s,
+  })
 
   await kill(two)
   await says('status', /1 well, 1 off.*^off: node6/ms)
-  t.match(await cli('deny add 192.0.2.2'), { code: 0, stdout: /in force on 2 of 3\n {2}node6: off/ })
+  t.match(await cli('deny add 192.0.2.2'), {
+    code: 0,
+    stdout: /in force on 2 of 3\n {2}node6: off/,
+  })
   t.match(await cli('gateway label node5 tier=a'), { code: 0, stdout: 'in force on 1 of 1' })
-  t.match(await cli('site remove shop.example --yes'), { code: 3, stderr: /in force on 1 of 2\n {2}node6: off/ })
+  t.match(await cli('site remove shop.example --yes'), {
+    code: 3,
+    stderr: /in force on 1 of 2\n {2}node6: off/,
+  })
 
   await kill(voter)
   await says('status', /^node5 is an edge, cut off from the core.*not known here/s, one)

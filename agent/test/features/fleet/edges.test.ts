@@ -11,59 +11,91 @@ import { gatewayCount } from '../../../src/platform/sites/gateway-count.ts'
 import { NAMES, thousandEdges } from './thousand.ts'
 
 const { off, states, member } = thousandEdges()
-const NGINX_DOWN = { status: { nginx: 'down' }, rules: { isExpected: false, waiting: STOPPED } } as const
-const problem = (alert: 'RaftNginxEdgeNotFollowing' | 'RaftNginxRulesNotCompiled', detail: string) => ({
+const NGINX_DOWN = {
+  status: { nginx: 'down' },
+  rules: { isExpected: false, waiting: STOPPED },
+} as const
+const problem = (
+  alert: 'RaftNginxEdgeNotFollowing' | 'RaftNginxRulesNotCompiled',
+  detail: string,
+) => ({
   conditions: [{ alert, since: 0, detail }],
 })
 
 off.add('e017').add('e204')
 states.set('e600', NGINX_DOWN)
 states.set('e601', { index: 6, status: { stalenessMs: 60_000 } })
-states.set('e602', { version: '1.1.9', ...problem('RaftNginxEdgeNotFollowing', 'upgrade\u001b[2J it') })
+states.set('e602', {
+  version: '1.1.9',
+  ...problem('RaftNginxEdgeNotFollowing', 'upgrade\u001b[2J it'),
+})
 for (const name of NAMES.slice(900))
   states.set(name, problem('RaftNginxRulesNotCompiled', `cannot write ${name}`))
 const edges = await member.gateways.all()
 
-t.test('a command counts the gateways that its change concerns, and names those that lack it', async t => {
-  const fleet = { node: 'node0', index: 7, gateways: [], edges }
-  const said = (change: Change) => {
-    const { total, lags } = tallyOf(fleet, change, 0)
-    return {
-      lines: inForceLines(total, lags),
-      waits: lags.some(lag => lag.isWorthWaiting),
-      fails: lags.some(lag => lag.isFailure),
+t.test(
+  'a command counts the gateways that its change concerns, and names those that lack it',
+  async t => {
+    const fleet = { node: 'node0', index: 7, gateways: [], edges }
+    const said = (change: Change) => {
+      const { total, lags } = tallyOf(fleet, change, 0)
+      return {
+        lines: inForceLines(total, lags),
+        waits: lags.some(lag => lag.isWorthWaiting),
+        fails: lags.some(lag => lag.isFailure),
+      }
     }
-  }
-  t.equal(edges.length, 5, 'equal reports are one')
-  const lines = ['in force on 498 of 500', `  e017, e204: ${EDGE_IS_OFF}`]
-  t.strictSame(said({ versions: [{ group: 'eu' }] }), { lines, waits: false, fails: false })
-  t.match(said({ versions: [{ group: 'eu' }], needsAll: true }), { waits: false, fails: true })
-  t.match(said({ versions: [{}] }), {
-    lines: ['in force on 996 of 1,000', 'e601: it has not received', `e600: ${STOPPED}`, 'e017'],
-    waits: true,
-    fails: true,
-  })
-  t.strictSame(said({ versions: [], nodes: new Set(['e001']) }).lines, ['in force on 1 of 1'])
-})
+    t.equal(edges.length, 5, 'equal reports are one')
+    const lines = ['in force on 498 of 500', `  e017, e204: ${EDGE_IS_OFF}`]
+    t.strictSame(said({ versions: [{ group: 'eu' }] }), { lines, waits: false, fails: false })
+    t.match(said({ versions: [{ group: 'eu' }], needsAll: true }), { waits: false, fails: true })
+    t.match(said({ versions: [{}] }), {
+      lines: ['in force on 996 of 1,000', 'e601: it has not received', `e600: ${STOPPED}`, 'e017'],
+      waits: true,
+      fails: true,
+    })
+    t.strictSame(said({ versions: [], nodes: new Set(['e001']) }).lines, ['in force on 1 of 1'])
+  },
+)
 
-t.test('lists stay short, however many edges lack a change and for however many reasons', async t => {
-  const lines = inForceLines(1_000, NAMES.map((name, at) => ({ nodes: [name], why: `${at % 100}` })))
-  t.match(lines, { length: 10, 1: 'e000, e100, e200, e300, e400 and 5 more: 0', 9: 'and 920 more' })
-  const gone = [{ nodes: NAMES, rules: null, failure: 'off' }]
-  const gateways = gatewaysOf('shop.example', { reloaded: 7, inForce: 7 }, [], gone)
-  t.strictSame([gateways.lacking.length, gatewayCount(gateways)], [5, 1_000])
-  t.strictSame(lackLines(gateways.lacking), ['e000, e001, e002, e003, e004 and 995 more: off'])
-  t.equal(gatewaysOf('shop.example', { reloaded: 7, inForce: 7 }, [], edges).serving, 996)
-})
+t.test(
+  'lists stay short, however many edges lack a change and for however many reasons',
+  async t => {
+    const lines = inForceLines(
+      1_000,
+      NAMES.map((name, at) => ({ nodes: [name], why: `${at % 100}` })),
+    )
+    t.match(lines, {
+      length: 10,
+      1: 'e000, e100, e200, e300, e400 and 5 more: 0',
+      9: 'and 920 more',
+    })
+    const gone = [{ nodes: NAMES, rules: null, failure: 'off' }]
+    const gateways = gatewaysOf('shop.example', { reloaded: 7, inForce: 7 }, [], gone)
+    t.strictSame([gateways.lacking.length, gatewayCount(gateways)], [5, 1_000])
+    t.strictSame(lackLines(gateways.lacking), ['e000, e001, e002, e003, e004 and 995 more: off'])
+    t.equal(gatewaysOf('shop.example', { reloaded: 7, inForce: 7 }, [], edges).serving, 996)
+  },
+)
 
 t.test('status shows groups and outliers', async t => {
   const text = edgeLines(await member.view.fleet.get(0)).join('\n')
   t.match(text, '1,000 edges: 895 well, 2 off, 103 in trouble; version 1.2.0 (997), 1.1.9 (1)')
   t.match(text, /^eu +0 +500 +2 +0\nus +0 +500 +0 +103$/m)
-  for (const line of ['off: e017, e204', 'cannot follow: e602', 'nginx in trouble: e600', 'behind: e601', 'old version: e602', 'and 90 more\n  other causes'])
+  for (const line of [
+    'off: e017, e204',
+    'cannot follow: e602',
+    'nginx in trouble: e600',
+    'behind: e601',
+    'old version: e602',
+    'and 90 more\n  other causes',
+  ])
     t.match(text, line)
   t.notMatch(text, '\u001b')
-  t.match(member.view.problems()[0], { alert: 'RaftNginxEdgesOff', detail: '2 of 1,000 (e017, e204)' })
+  t.match(member.view.problems()[0], {
+    alert: 'RaftNginxEdgesOff',
+    detail: '2 of 1,000 (e017, e204)',
+  })
 })
 
 t.test('one edge, with its place in the tree', async t => {
@@ -79,18 +111,35 @@ t.test('one edge, with its place in the tree', async t => {
 t.test('a large stage is judged by a sample, and silent edges do not hold it back', async t => {
   const isEdge = (node: string) => node.startsWith('e')
   t.strictSame([stagesFor(1_000, 1), stagesFor(10_000, 1)[1]], [[1, 100, 1_000], 100])
-  const scored = [[0, 0, 1, 0, 0], [1, 1, 1, 64, -64]].map((score, at) => ({ node: `e${at}`, score }))
+  const scored = [
+    [0, 0, 1, 0, 0],
+    [1, 1, 1, 64, -64],
+  ].map((score, at) => ({ node: `e${at}`, score }))
   const idle = { node: 'node1', reading: {}, seconds: 30, isUnfit: false }
   t.strictSame(ranked([idle], { needs: [['site a']], seconds: 90 }, scored), ['e1', 'node1', 'e0'])
 
-  const middle = new Attendance({ of: 'rules', stage: 2, gateways: [...NAMES.slice(0, 99), 'node1'] }, isEdge)
+  const middle = new Attendance(
+    { of: 'rules', stage: 2, gateways: [...NAMES.slice(0, 99), 'node1'] },
+    isEdge,
+  )
   t.strictSame(middle.watched, [...NAMES.slice(0, 16), 'node1'])
   t.strictSame(middle.counted([...NAMES, 'node1']), ['node1'], 'a member always counts')
-  t.strictSame([0, 60_000].flatMap(now => middle.overdue(['e003'], now)), [])
+  t.strictSame(
+    [0, 60_000].flatMap(now => middle.overdue(['e003'], now)),
+    [],
+  )
 
   const first = new Attendance({ of: 'rules', stage: 1, gateways: ['e001', 'e501'] }, isEdge)
-  const looks = [0, 6_000, 7_000, 12_000].map(now => first.overdue(now === 7_000 ? [] : ['e501'], now))
+  const looks = [0, 6_000, 7_000, 12_000].map(now =>
+    first.overdue(now === 7_000 ? [] : ['e501'], now),
+  )
   t.strictSame(looks, [[], [], [], ['e501']], 'its absences add up')
-  const chosen = new Attendance({ of: 'rules', stage: 1, gateways: ['e001'], first: 'e001' }, isEdge)
-  t.strictSame([0, 60_000].flatMap(now => chosen.overdue(['e001'], now)), [])
+  const chosen = new Attendance(
+    { of: 'rules', stage: 1, gateways: ['e001'], first: 'e001' },
+    isEdge,
+  )
+  t.strictSame(
+    [0, 60_000].flatMap(now => chosen.overdue(['e001'], now)),
+    [],
+  )
 })
