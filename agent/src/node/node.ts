@@ -29,6 +29,7 @@ import { Freshness, MISSING_SNAPSHOT, statusOf } from './node-status.ts'
 import { recoverNode, tickIntervalMs } from './recovery.ts'
 import { replicaMessages } from './replica-messages.ts'
 import { ClientRequests } from './requests.ts'
+import { RoleWatch } from './role-watch.ts'
 import { StateHashChecker } from './state-hash-checker.ts'
 import { Succession } from './succession.ts'
 import { Takeover } from './takeover.ts'
@@ -76,6 +77,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly #keys: KeyKeeper | null
   readonly #recorder = new FlightRecorder()
   readonly #counters = new NodeCounters()
+  readonly #roles: RoleWatch
   readonly #startedAt: number
   readonly #ticker: Ticker
   #raft: Raft | null = null
@@ -83,12 +85,12 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   #scheduled = false
   #timerDue = false
   #inputs: Input[] = []
-  #lastRole = { term: 0, role: '', leader: '' as string | null }
 
   constructor(options: NodeOptions<Query, Answer>) {
     this.#options = options
     this.#startedAt = options.clock.now()
     this.#freshness = new Freshness(options.heartbeatIntervalMs)
+    this.#roles = new RoleWatch(this.#freshness, this.#counters, options.logger)
     this.#membership = new Membership(options)
     const isReplica = (id: NodeId) => this.#membership.isReplica(id)
     this.#wipedNodeGuard = new WipedNodeGuard(options.transport, isReplica)
@@ -117,13 +119,9 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.takeover = new Takeover(options.identity.nodeId, options.log, core, this.#keys)
     this.#features = new FeatureLevels(options, core)
     this.#stateHashes = new StateHashChecker(options, core, () => this.#requests.abandon())
-    const parts = {
-      requests: this.#requests,
-      membership: this.#membership,
-      counters: this.#counters,
-      stateHashes: this.#stateHashes,
-    }
-    this.#effects = new EffectRunner(options, parts, core)
+    const parts = { requests: this.#requests, membership: this.#membership }
+    const observers = { counters: this.#counters, stateHashes: this.#stateHashes }
+    this.#effects = new EffectRunner(options, { ...parts, ...observers }, core)
   }
 
   /** Recovers log and state machine, then connects to the cluster. Rejects if the files must not be used. */
@@ -235,11 +233,8 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
    * after `timeoutMs`.
    */
   resignLeadership(timeoutMs: number): Promise<void> {
-    return this.#transfers.resign(
-      this.#stateOrNull(),
-      timeoutMs,
-      this.#stateHashes.divergentMembers,
-    )
+    const { divergentMembers } = this.#stateHashes
+    return this.#transfers.resign(this.#stateOrNull(), timeoutMs, divergentMembers)
   }
 
   /** Before a shutdown: requests are rejected from now on if nobody leads, so that they can go to another node. */
@@ -411,27 +406,17 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     if (input.kind === 'receive' && !this.#effects.snapshots.isDeliverable(input.message)) return
     this.#recorder.record(input, () => raft.image())
     for (const effect of raft.step(input)) this.#effects.perform(effect)
-    this.#observeRole()
+    this.#observeRole(raft)
     if (input.kind === 'receive' && input.message.term === raft.state.term) {
       this.#freshness.onMessage(input.message)
     }
   }
 
-  #observeRole(): void {
-    const { state, last } = this.#requireRaft()
-    const { term, leader } = state
-    const role = state.role.kind
-    const before = this.#lastRole
-    if (term !== before.term || role !== before.role || leader !== before.leader) {
-      if (leader !== before.leader || term !== before.term) {
-        this.#freshness.leaderChanged({ leads: role === 'leader', last: last.index })
-      }
-      this.#lastRole = { term, role, leader }
-      this.#counters.onRoleChange(state.role, leader)
-      this.#options.logger.info({ term, role, leader }, 'role')
-      if (leader !== null && this.#requests.retryLeaderless()) this.#schedule()
-    }
-    this.#membership.setCaughtUp(leader !== null && this.#freshness.caughtUp(state.applied))
+  #observeRole(raft: Raft): void {
+    const { leader, applied } = raft.state
+    const hasNewLeader = this.#roles.observe(raft) && leader !== null
+    if (hasNewLeader && this.#requests.retryLeaderless()) this.#schedule()
+    this.#membership.setCaughtUp(leader !== null && this.#freshness.caughtUp(applied))
   }
 
   #halt(): void {
