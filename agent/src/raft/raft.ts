@@ -72,7 +72,7 @@ import {
   type RecoveredState,
   type State,
 } from './state.ts'
-import { onTakeOver } from './takeover.ts'
+import { isTakeoverPending, onTakeOver } from './takeover.ts'
 import { asLogIndex, type LogIndex, type LogPosition } from './types.ts'
 
 /** Messages of a leader. If its term is over, it gets a reply and steps down. */
@@ -313,6 +313,7 @@ export class Raft {
     if (state.install !== null || state.needsSnapshot) return
     const upTo = asLogIndex(Math.min(state.commit, log.durable))
     if (upTo <= state.applying) return
+    if (isTakeoverPending(this.#core)) return
     const from = asLogIndex(state.applying + 1)
     const entries = log.slice(from, upTo, Number.POSITIVE_INFINITY)
     outbox.add({ kind: 'apply', from, upTo, entries })

@@ -41,3 +41,9 @@ export function onTakeOver(
   outbox.recordWrite(null, [entry])
   advanceCommit(core, index)
 }
+
+/** While the entry of a takeover is not durable, nothing is applied: a crash would make the entries before it undecided again. */
+export function isTakeoverPending({ state, log }: Core): boolean {
+  if (state.leader !== null || state.commit <= log.durable) return false
+  return state.commit === log.last.index && log.last.term % TERMS_OF_A_VOTER === 0
+}
