@@ -19,7 +19,7 @@ import { inside, isInside, whyNoMachine } from './net/inside.ts'
 
 const USAGE = `Injects faults into a real cluster while clients use it, and checks the responses and the final state.
 
-usage: npm run faults -- --minutes M [--seed S] [--nodes N] [--only KINDS] [--peers HOW] [--from WHAT] [--json]
+usage: npm run faults -- --minutes M [--seed S] [--nodes N] [--edges N] [--only KINDS] [--peers HOW] [--from WHAT] [--json]
        npm run faults -- counter --kills N [--seed S] [--nodes N] [--machine M] [--json]
        npm run faults -- power-cut --cuts N [--seed S] [--nodes N] [--machine M] [--planted] [--json]
 
@@ -27,6 +27,7 @@ usage: npm run faults -- --minutes M [--seed S] [--nodes N] [--only KINDS] [--pe
   narrow; disks that lose power, fill up, fail or are slow; clock jumps; changes of members, leader and
   certificates; upgrades; nginx killed and reloaded. Clients use registers, counters, sets, a bank, locks and
   watches through all gateways. Their history must be linearizable, and all nodes must end with the same state.
+  A read without a leader must show the log up to some index, and be no older than it says.
   As root, each node gets its own network namespace and disk. Otherwise all nodes use loopback, and the output
   lists the faults that were not possible.
 
@@ -51,6 +52,8 @@ Options:
   --cuts N       number of power cuts (default 100)
   --seed S       repeats the random choices of a run, but not the timing of its processes (default: random)
   --nodes N      number of nodes, 1 to 7 (default 3); with --minutes 3 to 7
+  --edges N      with --minutes: number of edges, which clients use and faults hit too (default 2; none with
+                 --from). Nodes and edges are 9 at most
   --machine M    state machine: counter (agent/examples/2-counter, default of "counter") or sql (a row of the
                  SQL state machine, default of "power-cut")
   --planted      break the agents on purpose: they do not wait for their disks, which the checks must detect
@@ -62,6 +65,8 @@ Exit status: 0 all checks passed; 1 a check failed, and the output names the dir
 
 const TIMES_MAX = 100_000
 const MINUTES = { min: 0.1, max: 1_440 }
+/** A local cluster has ports for ten hosts, and one is kept for a member that joins. */
+const HOSTS_MAX = 9
 const SEED_MAX = 0xffff_ffff
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
@@ -77,10 +82,10 @@ async function main(args: readonly string[]): Promise<number> {
   const [command = '', ...more] = positionals
   if (more.length > 0) throw new UsageError(`unexpected arguments: ${more.join(' ')}`)
   if (command === '' && values.minutes !== undefined) return await mixed(values, args)
-  const { minutes, only, peers, from } = values
-  if ([minutes, only, peers, from].some(value => value !== undefined) || values.keep) {
+  const { minutes, edges, only, peers, from } = values
+  if ([minutes, edges, only, peers, from].some(value => value !== undefined) || values.keep) {
     throw new UsageError(
-      `--minutes, --only, --peers, --from and --keep cannot be used with "${command}"`,
+      `--minutes, --edges, --only, --peers, --from and --keep cannot be used with "${command}"`,
     )
   }
   if (command === 'counter') return await counter(values)
@@ -105,6 +110,12 @@ async function mixed(values: Values, args: readonly string[]): Promise<number> {
   }
   const { seed } = drawn(values, 'counter')
   const nodes = whole(values.nodes, 3, { name: '--nodes', min: 3, max: 7 })
+  const edgesMax = values.from === undefined ? HOSTS_MAX - nodes : 0
+  const edges = whole(values.edges, Math.min(2, edgesMax), {
+    name: '--edges',
+    min: 0,
+    max: edgesMax,
+  })
   const only = kindsOf(values.only)
   const [peers, from] = [peersOf(values.peers, seed), buildAt(values.from)]
   if (!isInside() && (await whyNoMachine()) === null) {
@@ -112,11 +123,14 @@ async function mixed(values: Values, args: readonly string[]): Promise<number> {
   }
   const { keep, planted } = values
   const say = (line: string) => console.error(line)
-  say(`${minutes} minutes of faults on ${nodes} nodes, seed ${seed}, peers: ${peers}`)
+  say(
+    `${minutes} minutes of faults on ${nodes} nodes and ${edges} edges, seed ${seed}, peers: ${peers}`,
+  )
   const report = await runMixed({
     minutes,
     seed,
     nodes,
+    edges,
     only,
     peers,
     from,
@@ -191,6 +205,7 @@ function listOf(of: Readonly<Record<string, unknown>>): string[] {
 function parse(args: readonly string[]) {
   const options = {
     minutes: { type: 'string' },
+    edges: { type: 'string' },
     only: { type: 'string' },
     peers: { type: 'string' },
     from: { type: 'string' },

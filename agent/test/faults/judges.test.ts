@@ -2,6 +2,7 @@ import t from 'tap'
 import { conclude } from '../../../scripts/faults/mixed/caller.ts'
 import { type Acquisition, judgeLocks } from '../../../scripts/faults/mixed/locks.ts'
 import { judgeList } from '../../../scripts/faults/mixed/sets.ts'
+import { staleReadViolations } from '../../../scripts/faults/mixed/stale-reads.ts'
 import { judgeWatches, type Watcher } from '../../../scripts/faults/mixed/watches.ts'
 
 /** The checks of the fault runs must find every violation of the guarantees, and nothing else. */
@@ -96,4 +97,18 @@ t.test('all watchers receive the same changes', async t => {
   t.ok(judgeWatches([half, below], []).length > 0, 'a part of an entry')
   const acknowledged = [{ index: 4, key: 'c', value: '9' }]
   t.match(judgeWatches([whole], acknowledged), ['whole did not receive entry 4, which set c to 9'])
+})
+
+t.test('a read must show the log up to its index, and be no older than it says', async t => {
+  const acknowledged = [4, 6].map(index => ({ index, key: 'a', value: `v${index}` }))
+  const committed = [4, 6].map(index => ({ index, returned: 1_000 * index }))
+  const judge = (index: number, stalenessMs: number | null, value: string, ModifyIndex: number) => {
+    const rows = [{ Key: 'a', Value: btoa(value), ModifyIndex }]
+    const read = { node: 'edge', called: 7_000, index, stalenessMs, rows }
+    return staleReadViolations([read], { acknowledged, committed })
+  }
+  t.strictSame([judge(6, 0, 'v6', 6), judge(5, 1_000, 'v4', 4), judge(5, null, 'v4', 4)].flat(), [])
+  t.match(judge(5, 900, 'v4', 4), [/claimed an age of 900 ms/])
+  t.match(judge(6, 0, 'v4', 4), [/v6 was written at 6/], 'an entry was dropped')
+  t.match(judge(6, 0, 'v7', 6), [/v6 was written at 6/], 'an entry was altered')
 })

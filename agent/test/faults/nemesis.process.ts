@@ -1,6 +1,6 @@
 /**
  * Mixed faults for two minutes: see `npm run faults -- --help`. Each run has a new seed, which
- * also chooses three or five nodes. No other test runs at the same time.
+ * also chooses three members with two edges, or five members. No other test runs at the same time.
  *
  * Run it directly with `npx tsx agent/test/faults/nemesis.process.ts`.
  */
@@ -10,15 +10,17 @@ import { Chance } from '../simulation/chance.ts'
 import { runFaults } from './run-faults.ts'
 
 const MINUTES = 2
+const HOSTS = 5
 const { SEED = String(Date.now() % 1_000_000_000) } = process.env
 
 t.setTimeout((MINUTES + 5) * 60_000)
 
 t.test(`a cluster keeps its guarantees under mixed faults, seed ${SEED}`, async t => {
   const nodes = new Chance(Number(SEED), 'nodes').oneOf([3, 5])
+  const edges = HOSTS - nodes
   const how = ['--minutes', `${MINUTES}`, '--seed', SEED, '--nodes', `${nodes}`]
-  const { faults, resources } = await runFaults(t, how)
+  const { faults, resources } = await runFaults(t, [...how, '--edges', `${edges}`])
   t.ok(Object.keys(faults).length > 3, 'faults of several kinds')
   const agents = Object.keys(resources).filter(name => name.startsWith('agent of '))
-  t.equal(agents.length, nodes, 'the report has the memory and files of each agent')
+  t.equal(agents.length, HOSTS, 'the report has the memory and files of each agent')
 })

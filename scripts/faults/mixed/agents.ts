@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { TestCluster } from '../../../agent/test/cluster/harness.ts'
 import { agentPid, agentStatus, newestLeader, startAgent } from '../../lib/agent-server.ts'
-import type { NodePlace } from '../../lib/layout.ts'
+import { hostsOf, type NodePlace } from '../../lib/layout.ts'
 import { parseLogLine } from '../../lib/log-tail.ts'
 import { kill, stop } from '../../lib/operations.ts'
 import type { Started } from '../../lib/processes.ts'
@@ -40,6 +40,12 @@ export class Agents {
     this.#options = options
   }
 
+  /** Members and edges. */
+  get hosts(): readonly NodePlace[] {
+    return hostsOf(this.cluster.place)
+  }
+
+  /** The members that run. */
   get running(): readonly NodePlace[] {
     return this.cluster.nodes.filter(node => agentPid(node) !== null)
   }
@@ -105,7 +111,7 @@ export class Agents {
    * Starts agents that have exited by themselves. Reports a failure if they were not allowed to.
    */
   async restartExited(): Promise<void> {
-    for (const node of this.cluster.nodes) {
+    for (const node of this.hosts) {
       if (agentPid(node) !== null || this.#down.has(node.id)) continue
       await this.#judgeEnd(node)
       // It may have been stopped on purpose in the meantime.

@@ -7,6 +7,7 @@ import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Chance } from '../../../agent/test/simulation/chance.ts'
+import { agentPid } from '../../lib/agent-server.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import type { Hosts } from '../../net/hosts.ts'
 import type { Disks } from '../disks.ts'
@@ -85,18 +86,23 @@ export class FaultTargets {
     this.spare = parts.spare
   }
 
-  /** Running nodes whose processes no fault controls. */
+  /** Running members whose processes no fault controls. */
   get free(): readonly NodePlace[] {
     return this.agents.running.filter(node => !this.#isTaken(node))
+  }
+
+  /** The same with the edges. */
+  get freeHosts(): readonly NodePlace[] {
+    return this.agents.hosts.filter(node => agentPid(node) !== null && !this.#isTaken(node))
   }
 
   /**
    * Chooses a free node.
    * @param share probability of choosing the leader
    */
-  async victim(share = 0.6): Promise<NodePlace | null> {
+  async victim(share = 0.6, among: 'free' | 'freeHosts' = 'freeHosts'): Promise<NodePlace | null> {
     const leader = this.chance.happens(share) ? await this.agents.leader() : null
-    const free = this.free
+    const free = this[among]
     if (free.length === 0) return null
     const found = free.find(({ id }) => id === leader?.id)
     return found ?? this.chance.oneOf(free)

@@ -10,7 +10,7 @@ import type { Operation } from '../../../agent/test/simulation/model.ts'
 import { agentStatus } from '../../lib/agent-server.ts'
 import { gatewayErrorLog } from '../../lib/gateway-server.ts'
 import { grouped } from '../../lib/grouped.ts'
-import type { NodePlace } from '../../lib/layout.ts'
+import { hostsOf, type NodePlace } from '../../lib/layout.ts'
 import { until } from '../../lib/until.ts'
 import { type Row, textIn } from './clients.ts'
 import type { Ledger } from './record.ts'
@@ -26,7 +26,7 @@ export interface Shown {
 }
 
 /**
- * Waits until all nodes have applied the same entries, and compares their rows and state hashes.
+ * Waits until all members and edges have applied the same entries, and compares their rows and state hashes.
  * @throws Error if that takes more than a minute
  */
 export async function converge(cluster: TestCluster, ledger: Ledger): Promise<readonly Shown[]> {
@@ -35,7 +35,7 @@ export async function converge(cluster: TestCluster, ledger: Ledger): Promise<re
   await until(
     'all nodes are ready, and have applied and show the same',
     async () => {
-      const states = await Promise.all(cluster.nodes.map(node => stateOf(cluster, node)))
+      const states = await Promise.all(hostsOf(cluster.place).map(node => stateOf(cluster, node)))
       const indexes = new Set(states.map(state => state?.index))
       if (states.includes(null) || indexes.size > 1) {
         differing = `indexes ${[...indexes].join(' ')}`

@@ -21,6 +21,8 @@ export interface Acknowledged {
 export class Ledger {
   readonly operations: Operation[] = []
   readonly acknowledged: Acknowledged[] = []
+  /** each acknowledged write with a higher index than all before it, and the time of its response */
+  readonly committed: { readonly index: number; readonly returned: number }[] = []
   readonly violations: string[] = []
   violationCount = 0
   readonly counts = { operations: 0, ok: 0, unknown: 0, refused: 0 }
@@ -53,6 +55,9 @@ export class Ledger {
     const { 'x-raft-node': node } = reply.headers
     const index = indexOf(reply)
     if (reply.conclusion !== 'sure' || typeof node !== 'string' || index === null) return
+    if (writes && index > (this.committed.at(-1)?.index ?? 0)) {
+      this.committed.push({ index, returned: reply.returned })
+    }
     const shown = this.#shown.get(node) ?? new Shown()
     this.#shown.set(node, shown)
     const floor = shown.see(index, reply)

@@ -9,7 +9,14 @@ import { fileURLToPath } from 'node:url'
 import { startCluster } from '../../../agent/test/cluster/harness.ts'
 import { Chance } from '../../../agent/test/simulation/chance.ts'
 import { buildOf, useBuild } from '../../lib/builds.ts'
-import { DEFAULT_SHAPE, type NodePlace, nodePlace, ROOT, type Shape } from '../../lib/layout.ts'
+import {
+  DEFAULT_SHAPE,
+  gatewayUrl,
+  type NodePlace,
+  nodePlace,
+  ROOT,
+  type Shape,
+} from '../../lib/layout.ts'
 import { certificateDirectory } from '../../lib/peers.ts'
 import { Disks } from '../disks.ts'
 import { type RunResources, runInDirectory } from '../run-in-directory.ts'
@@ -29,6 +36,7 @@ import { Ledger } from './record.ts'
 import { Registers } from './registers.ts'
 import { type Compared, compared, grown, usages } from './resources.ts'
 import { Sets } from './sets.ts'
+import { StaleReads } from './stale-reads.ts'
 import { Watches } from './watches.ts'
 
 const NETWORK = '10.77.0'
@@ -43,6 +51,8 @@ const SETTINGS = {
   snapshot: { snapshot_interval_sec: 1, snapshot_threshold: 300, retain_snapshots: 1 },
   log: { trailing_logs: 150 },
 }
+/** A feeder keeps little of the log, so that its children need snapshots too. */
+const EDGE_SETTINGS = { ...SETTINGS, tree: { keep_mb: 1 } }
 /** Makes agents run without waiting for their disks. */
 const FORGETFUL = fileURLToPath(new URL('../forgetful.cjs', import.meta.url))
 const PLANTED = { NODE_OPTIONS: `--require=${FORGETFUL}` }
@@ -55,6 +65,8 @@ export interface MixedOptions {
   readonly minutes: number
   readonly seed: number
   readonly nodes: number
+  /** the first of them may feed the others */
+  readonly edges: number
   /** inject only these kinds of faults; null: all */
   readonly only: readonly KindName[] | null
   /** how agents authenticate each other */
@@ -86,6 +98,9 @@ export interface MixedReport {
   /** longest time without a leader while no fault was active */
   readonly calmWithoutLeaderMs: number
   readonly nodes: number
+  readonly edges: number
+  /** number of reads without a leader that edges have answered, and whose data and age were checked */
+  readonly readsOfEdges: number
   readonly peers: Shape['peers']
   /** number of nodes that still ran the other build at the end */
   readonly notUpgraded: number
@@ -119,13 +134,14 @@ export async function runMixed(options: MixedOptions): Promise<MixedReport> {
     directory,
   } = await runInDirectory(options, open, (_, run) => run.run())
   const { ledger } = run
-  const { minutes, seed, nodes, peers } = options
+  const { minutes, seed, nodes, edges, peers } = options
   return {
     ...{ seed, minutes, ...ledger.counts },
     ...run.summary(),
     violations: ledger.violationCount,
     longestWithoutWriteMs: Math.round(ledger.longestWithoutWriteMs),
     nodes,
+    edges,
     peers,
     statuses: Object.fromEntries(ledger.statuses),
     seconds,
@@ -171,15 +187,18 @@ class MixedRun {
     const targets = await this.prepare(abilities)
     const { agents } = targets
     const { cluster } = agents
-    const clients: AllClients = new AllClients({
-      ...{ seed, ledger },
-      gateways: () => cluster.gateways,
-      isOver: () => clients.isOver,
-      disksFailed: since => targets.disksFailed(since),
-    })
+    const clients: AllClients = new AllClients(
+      {
+        ...{ seed, ledger },
+        gateways: () => agents.hosts.map(gatewayUrl),
+        isOver: () => clients.isOver,
+        disksFailed: since => targets.disksFailed(since),
+      },
+      agents,
+    )
     this.#clients = clients
     lifetime.teardown(() => clients.end())
-    const before = usages(cluster.nodes)
+    const before = usages(agents.hosts)
     await clients.begin()
     const nemesis = new Nemesis({ targets, abilities: abilities.able, only, seed })
     this.#nemesis = nemesis
@@ -192,7 +211,7 @@ class MixedRun {
     const shown = await converge(cluster, ledger)
     say('converged; checking')
     clients.check(shown)
-    const { after, beyond } = await grown(cluster.nodes, before)
+    const { after, beyond } = await grown(agents.hosts, before)
     for (const text of beyond) ledger.violation(text)
     this.#resources = compared(before, after)
     await this.#checkFiles(agents)
@@ -205,6 +224,7 @@ class MixedRun {
       calmWithoutLeaderMs: Math.round(this.#nemesis?.leaderlessMs ?? 0),
       hosts: (this.#abilities?.hosts ?? null) !== null,
       events: this.#clients?.watches.events ?? 0,
+      readsOfEdges: this.#clients?.staleReads.ofEdges ?? 0,
       acquisitions: this.#clients?.locks.held ?? 0,
       databases: this.#databases,
       resources: this.#resources,
@@ -216,7 +236,7 @@ class MixedRun {
 
   /** Creates hosts, disks and agents, and waits until all agents are ready. */
   async prepare({ hosts, able }: Abilities): Promise<FaultTargets> {
-    const { nodes, seed, peers, from } = this.#options
+    const { nodes, edges, seed, peers, from } = this.#options
     const { ledger } = this
     const { directory, lifetime } = this.#runResources
     const shape: Partial<Shape> = {
@@ -225,8 +245,8 @@ class MixedRun {
       network: hosts === null ? null : NETWORK,
       peers,
     }
-    // One more, because another node may join.
-    const places = Array.from({ length: nodes + 1 }, (_, at) =>
+    // One more, because another node may join. The edges come after it.
+    const places = Array.from({ length: nodes + 1 + edges }, (_, at) =>
       nodePlace(directory, { ...DEFAULT_SHAPE, ...shape }, at),
     )
     for (const [at, { id }] of places.entries()) await hosts?.add(id, at + 1)
@@ -238,6 +258,9 @@ class MixedRun {
       ? await certificatesFor(directory, { ids: places.map(({ id }) => id), clocks })
       : null
     const cluster = await startCluster(lifetime, { ...shape, relay: true }, SETTINGS, directory)
+    for (const [at, { id }] of places.slice(nodes + 1).entries()) {
+      await cluster.addEdge(id, { feeds: at === 0, settings: EDGE_SETTINGS })
+    }
     const agents = new Agents({
       cluster,
       env: node => ({ ...clocks?.env(node), ...(this.#options.planted ? PLANTED : {}) }),
@@ -245,7 +268,7 @@ class MixedRun {
       onViolation: text => ledger.violation(text),
     })
     this.#agents = agents
-    await startAnew(agents, cluster.nodes)
+    await startAnew(agents, agents.hosts)
     const chance = new Chance(seed, 'field')
     return new FaultTargets({
       ...{ agents, ledger, chance, hosts, disks, clocks, certificates },
@@ -258,11 +281,11 @@ class MixedRun {
     })
   }
 
-  async #checkFiles({ cluster }: Agents): Promise<void> {
+  async #checkFiles({ hosts }: Agents): Promise<void> {
     const { ledger } = this
-    for (const node of cluster.nodes) await this.#agents?.stop(node)
-    this.#databases = checkDatabases(cluster.nodes, ledger)
-    checkLogs(cluster.nodes, ledger)
+    for (const node of hosts) await this.#agents?.stop(node)
+    this.#databases = checkDatabases(hosts, ledger)
+    checkLogs(hosts, ledger)
   }
 }
 
@@ -295,10 +318,11 @@ class AllClients {
   readonly #bank: Bank
   readonly locks: Locks
   readonly watches: Watches
+  readonly staleReads: StaleReads
   #running: readonly Promise<void>[] = []
   isOver = false
 
-  constructor(context: ClientContext) {
+  constructor(context: ClientContext, agents: Agents) {
     this.#context = context
     this.#registers = new Registers(context)
     this.#counters = new Counters(context)
@@ -306,12 +330,17 @@ class AllClients {
     this.#bank = new Bank(context)
     this.locks = new Locks(context)
     this.watches = new Watches(context)
+    this.staleReads = new StaleReads(
+      context,
+      () => this.#registers.keys,
+      () => agents.hosts,
+    )
   }
 
   async begin(): Promise<void> {
     await this.#bank.open()
     const all = [this.#registers, this.#counters, this.#sets, this.#bank, this.locks, this.watches]
-    this.#running = all.flatMap(each => each.start())
+    this.#running = [...all, this.staleReads].flatMap(each => each.start())
     for (const run of this.#running) {
       run.catch(error =>
         this.#context.ledger.violation(`a client failed: ${error?.stack ?? error}`),
@@ -343,6 +372,7 @@ class AllClients {
     }
     this.locks.check()
     this.watches.check()
+    this.staleReads.check()
   }
 }
 

@@ -7,7 +7,7 @@ const JUMPS_S: readonly number[] = [-24 * HOUR_S, -HOUR_S, -30, 30, HOUR_S, 24 *
 export const clockJump: StartFault = async targets => {
   const { clocks, chance } = targets
   if (clocks === null) return null
-  const node = chance.oneOf(targets.agents.cluster.nodes)
+  const node = chance.oneOf(targets.agents.hosts)
   const seconds = chance.oneOf(JUMPS_S)
   clocks.set(node, seconds)
   return {

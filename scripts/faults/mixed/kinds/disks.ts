@@ -28,7 +28,7 @@ export const powerCut: StartFault = async targets => {
   const first = await targets.victim()
   if (disks === null || first === null) return null
   const all = chance.happens(0.25)
-  const nodes = all ? targets.free : [first]
+  const nodes = all ? targets.freeHosts : [first]
   const releases = nodes.flatMap(node => [targets.take(node), agents.allowEnd(node)])
   releases.push(targets.breakDisk())
   await disks.cut(nodes.map(diskOf))

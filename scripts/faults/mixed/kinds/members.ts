@@ -20,7 +20,7 @@ const LEADER_MS = 10_000
 
 /** Removes a node, deletes its disk, and adds it as a new node. */
 export const replace: StartFault = async targets => {
-  const node = await targets.victim(0.3)
+  const node = await targets.victim(0.3, 'free')
   if (node === null) return null
   return changing(targets, `${node.id} is replaced`, [node], async () => {
     await remove(targets, node)

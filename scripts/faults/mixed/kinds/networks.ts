@@ -13,7 +13,7 @@ const MANY = 4
 
 export const partition: StartFault = async targets => {
   const { hosts, chance } = targets
-  const nodes = targets.agents.cluster.nodes
+  const nodes = targets.agents.hosts
   if (hosts === null || nodes.length < 2) return null
   const one = (await targets.agents.leader()) ?? chance.oneOf(nodes)
   const first = chance.happens(0.6) ? one : chance.oneOf(nodes)
@@ -60,7 +60,7 @@ function shape({ chance }: FaultTargets, first: NodePlace, others: readonly Node
 
 export const loss: StartFault = async targets => {
   const { hosts, chance } = targets
-  const nodes = targets.agents.cluster.nodes
+  const nodes = targets.agents.hosts
   if (hosts === null || nodes.length < 2) return null
   const node = chance.oneOf(nodes)
   const others = nodes.filter(({ id }) => id !== node.id)
@@ -98,7 +98,7 @@ export const unplug: StartFault = async targets => {
 
 /** An interface supports one limit or delay at a time. */
 function free(hosts: Hosts, { agents, chance }: FaultTargets): NodePlace | null {
-  const nodes = agents.cluster.nodes.filter(({ id }) => !hosts.isShaped(id))
+  const nodes = agents.hosts.filter(({ id }) => !hosts.isShaped(id))
   return nodes.length === 0 ? null : chance.oneOf(nodes)
 }
 

@@ -2,7 +2,7 @@
 
 import { agentPid } from '../../../lib/agent-server.ts'
 import { gatewayPid } from '../../../lib/gateway-server.ts'
-import type { NodePlace } from '../../../lib/layout.ts'
+import { type NodePlace, seenBy } from '../../../lib/layout.ts'
 import { killGateway, reloadGateway, startNginx } from '../../../lib/operations.ts'
 import { operate } from '../../../lib/operator.ts'
 import { childrenOf, signalGroup } from '../../../lib/processes.ts'
@@ -21,8 +21,11 @@ export const killAgent: StartFault = async targets => {
   return started(targets, [node], `kill -9 of ${node.id}`, [release])
 }
 
+/** All hosts, or all members, or all edges. */
 export const killAll: StartFault = async targets => {
-  const nodes = targets.free
+  const { free, freeHosts, chance } = targets
+  const edges = freeHosts.filter(({ edge }) => edge)
+  const nodes = edges.length === 0 ? free : chance.oneOf([freeHosts, free, edges])
   if (nodes.length === 0) return null
   const releases = nodes.map(node => targets.take(node))
   await Promise.all(nodes.map(node => targets.agents.kill(node)))
@@ -61,7 +64,7 @@ export const transfer: StartFault = async targets => {
 
 /** Restarts one agent after the other, as an upgrade does. Each must be ready before the next. */
 export const rollingRestart: StartFault = async targets => {
-  const nodes = targets.free
+  const nodes = targets.freeHosts
   if (nodes.length === 0) return null
   const releases = nodes.map(node => targets.take(node))
   const done = (async () => {
@@ -78,11 +81,11 @@ export const rollingRestart: StartFault = async targets => {
 }
 
 export const reloadNginx: StartFault = async targets => {
-  const nodes = targets.agents.cluster.nodes.filter(node => gatewayPid(node) !== null)
+  const nodes = targets.agents.hosts.filter(node => gatewayPid(node) !== null)
   if (nodes.length === 0) return null
   const node = targets.chance.oneOf(nodes)
   try {
-    await reloadGateway(targets.agents.cluster.place, node)
+    await reloadGateway(seenBy(targets.agents.cluster.place, node), node)
   } catch (error) {
     // The node was just removed, which stops its nginx.
     if (gatewayPid(node) === null) return null
@@ -92,7 +95,7 @@ export const reloadNginx: StartFault = async targets => {
 }
 
 export const killNginx: StartFault = async targets => {
-  const nodes = targets.free.filter(node => gatewayPid(node) !== null)
+  const nodes = targets.freeHosts.filter(node => gatewayPid(node) !== null)
   if (nodes.length === 0) return null
   const node = targets.chance.oneOf(nodes)
   const master = gatewayPid(node)
@@ -106,7 +109,7 @@ export const killNginx: StartFault = async targets => {
   return {
     what: `kill -9 of the nginx of ${node.id}`,
     heal: async () => {
-      await startNginx(targets.agents.cluster.place, node)
+      await startNginx(seenBy(targets.agents.cluster.place, node), node)
       release()
     },
   }
