@@ -37,7 +37,7 @@ t.test('a leader or a new entry since the plan stops it', async t => {
 })
 
 t.test('two voters that both take over write in different terms', async t => {
-  const cluster = new Cluster(['a', 'b'])
+  const cluster = new Cluster({ a: {}, b: {} })
   for (const name of ['a', 'b']) takeOver(cluster.node(name), name)
   t.strictSame([cluster.term('a'), cluster.term('b')], [100_000, 200_000])
 })
