@@ -1,5 +1,6 @@
 import { Fragment, type JSX } from 'preact'
 import { useMemo } from 'preact/hooks'
+import { isCutOff } from '../../src/features/fleet/edge-words.ts'
 import type { Fleet, FleetMember, MemberState } from '../../src/features/fleet/fleet-types.ts'
 import { isWorthShowing } from '../../src/platform/rules/gateway-state.ts'
 import { type Tolerance, toleranceOf } from '../../src/platform/tolerance.ts'
@@ -119,7 +120,11 @@ function toleranceNow({ leader, members }: Pick<Fleet, 'leader' | 'members'>): T
 
 function ToleranceNotice({ fleet }: { readonly fleet: Fleet }): JSX.Element | null {
   const { text, remedy } = toleranceNow(fleet)
-  if (remedy === '' || fleet.problems.some(({ alert }) => alert === 'RaftNginxTakeover'))
+  if (
+    remedy === '' ||
+    isCutOff(fleet) ||
+    fleet.problems.some(({ alert }) => alert === 'RaftNginxTakeover')
+  )
     return null
   return (
     <Notice tone="warn" title={`The cluster ${text}`}>
@@ -128,7 +133,9 @@ function ToleranceNotice({ fleet }: { readonly fleet: Fleet }): JSX.Element | nu
   )
 }
 
-export function summarize({ leader, members, now }: Fleet): string {
+export function summarize(fleet: Fleet): string {
+  const { leader, members, now } = fleet
+  if (isCutOff(fleet)) return `The edge ${fleet.node} is cut off from the core`
   const ready = `${members.filter(({ status }) => status?.ready).length} of ${plural(members.length, 'member')} ready`
   if (leader === null) return `Nobody leads · ${ready}`
   const reserve = toleranceNow({ leader, members }).text

@@ -1,5 +1,6 @@
 /** What is wrong, since when, and what to do. */
 import type { JSX } from 'preact'
+import { isCutOff } from '../../src/features/fleet/edge-words.ts'
 import type { Fleet, FleetProblem } from '../../src/features/fleet/fleet-types.ts'
 import { formatNumber, formatSpan, formatTime, plural } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
@@ -71,7 +72,11 @@ export function ProblemsLink({ fleet }: { readonly fleet: Fleet }): JSX.Element 
       href={linkTo('fleet')}
       title={findings.map(({ title }) => title).join('\n')}
     >
-      {fleet.leader === null ? 'No leader' : plural(findings.length, 'problem')}
+      {isCutOff(fleet)
+        ? 'Cut off'
+        : fleet.leader === null
+          ? 'No leader'
+          : plural(findings.length, 'problem')}
     </a>
   )
 }

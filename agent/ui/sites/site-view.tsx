@@ -86,6 +86,7 @@ export function SiteView({ name }: { readonly name: string }): JSX.Element {
         <>
           <Pools site={site} traffic={traffic} />
           <Gateways site={site} rows={traffic?.gateways ?? []} />
+          <Groups rows={traffic?.groups} />
           {traffic && <Busiest traffic={traffic} />}
         </>
       )}
@@ -199,6 +200,24 @@ function Pools({ site, traffic }: PoolsProps): JSX.Element {
         )
       })}
     </>
+  )
+}
+
+/** Nothing unless the site's requests fall into several groups. */
+function Groups({
+  rows = [],
+}: {
+  readonly rows: readonly TrafficRow[] | undefined
+}): JSX.Element | null {
+  if (rows.length < 2) return null
+  const columns: Column<TrafficRow>[] = [
+    { title: 'Group', kind: 'text', cell: ({ name }) => name },
+    ...figureColumns((row: TrafficRow) => row),
+  ]
+  return (
+    <Card title="Groups">
+      <Table columns={columns} rows={rows} keyOf={({ name }) => name} />
+    </Card>
   )
 }
 

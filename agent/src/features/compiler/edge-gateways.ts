@@ -1,7 +1,7 @@
 /** The rules on the gateways of all edges, by one question down the tree. */
 import { z } from 'zod'
 import { type Folded, folded } from '../../platform/edges/fold.ts'
-import { EDGE_IS_OFF } from '../../platform/edges/in-force.ts'
+import { CUT_OFF, EDGE_IS_OFF } from '../../platform/edges/in-force.ts'
 import { SharedResult } from '../../platform/edges/shared-result.ts'
 import type { Gather, Tree } from '../../platform/edges/tree.ts'
 import {
@@ -32,7 +32,6 @@ type Report = Omit<EdgeSites, 'nodes' | 'groups'>
 /** Only an edge that hangs takes so long. One that is not connected is not waited for. */
 const GATHER_MS = 2_000
 const REUSE_MS = 100
-const CORE_IS_AWAY = 'not known here, because this edge is cut off from the core'
 
 export class EdgeGateways {
   /** The sites that answer errors on this gateway. The feature that knows them sets this. */
@@ -76,7 +75,7 @@ export class EdgeGateways {
     return [
       ...answers.map(({ value, names }) => ({ value: { ...value, failure: '' }, names })),
       {
-        value: { rules: null, failure: isCutOff ? CORE_IS_AWAY : EDGE_IS_OFF },
+        value: { rules: null, failure: isCutOff ? CUT_OFF : EDGE_IS_OFF },
         names: silent.filter(name => name !== self),
       },
     ]

@@ -72,7 +72,7 @@ function detailsOf(facts: Facts): readonly Detail[] {
     ['RaftNginxQuarantined', quarantine !== null, quarantine ?? ''],
     ['RaftNginxDataUndecided', check?.verdict === 'undecided', 'no majority has the same data'],
     ['RaftNginxDiskNearlyFull', isDiskShort, 'its disk is nearly full'],
-    ['RaftNginxNotReady', notReady !== '' && quarantine === null, notReady],
+    ['RaftNginxNotReady', notReady !== '' && quarantine === null && !facts.edgeProblem, notReady],
     [
       'RaftNginxLeaderChanges',
       leaderChanges > ALERT_LIMITS.leaderChanges,

@@ -1,6 +1,7 @@
 /** How `status` and the page put the edges into words. It imports no schema, which the page would have to load. */
 import { countText } from '../../platform/edges/in-force.ts'
 import type { EdgeFleet } from './edge-types.ts'
+import type { Fleet } from './fleet-types.ts'
 
 export const EDGES_PATH = '/v1/fleet/edges'
 
@@ -29,4 +30,9 @@ export function edgesSummary({ total, failure, off, troubled, versions }: EdgeFl
     versions.length === 1 ? version : `${version} (${countText(edges)})`,
   )
   return `${head}: ${counts.join(', ')}${used.length > 0 ? `; version ${used.join(', ')}` : ''}`
+}
+
+/** Whether an edge responds that reaches no member. It cannot tell what is wrong with them. */
+export function isCutOff({ isEdge, members }: Pick<Fleet, 'isEdge' | 'members'>): boolean {
+  return isEdge === true && members.every(({ status }) => status === null)
 }

@@ -7,7 +7,7 @@
  */
 import { z } from 'zod'
 import { type Folded, folded } from '../../platform/edges/fold.ts'
-import { EDGE_IS_OFF } from '../../platform/edges/in-force.ts'
+import { CUT_OFF, EDGE_IS_OFF } from '../../platform/edges/in-force.ts'
 import type { Roster } from '../../platform/edges/roster.ts'
 import { SharedResult } from '../../platform/edges/shared-result.ts'
 import {
@@ -58,7 +58,7 @@ interface Answer {
 
 /** Only an edge that hangs takes so long. One that is not connected is not waited for. */
 const GATHER_MS = 2_000
-const CUT_OFF = 'their state is not known here, because this edge is cut off from the core'
+const HANGS = `it is connected, but has not responded in ${GATHER_MS / 1000} s`
 const OF_SITES: readonly string[] = [
   'RaftNginxPoolDown',
   'RaftNginxSiteErrors',
@@ -123,7 +123,8 @@ export class EdgesView {
     ])
     if (state) this.#seenAt.set(name, Date.now())
     const isCutOff = tree.isEdge && !places.has(self)
-    const off = { trouble: 'off', detail: isCutOff ? CUT_OFF : EDGE_IS_OFF } as const
+    const why = isCutOff ? CUT_OFF : places.has(name) ? HANGS : EDGE_IS_OFF
+    const off = { trouble: 'off', detail: why } as const
     return {
       ...{ name, address: edge.address, joinedAt: edge.joinedAt },
       labels: groups?.labelsOf(name) ?? {},

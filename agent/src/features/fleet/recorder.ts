@@ -139,6 +139,8 @@ export class Recorder {
       takeover: this.#options.takeover?.problems() ?? [],
       secrets: this.#options.secrets?.problems() ?? [],
       rollouts: this.#options.rollouts?.problems() ?? [],
+      // On an edge it is a getter, which the spread leaves out.
+      notReady: status.notReady,
       edgeProblem: status.edge?.problem?.message,
       isDiskShort: diskShort === 1,
       ...(expiry !== null && { certificateDays: (expiry * 1000 - now) / DAY_MS }),

@@ -1,5 +1,7 @@
 /** What `status` reads and says in a cluster with edges. */
 import type { Client } from '../../../cli/client.ts'
+import { CommandError } from '../../../cli/command-error.ts'
+import { fetchAnswer } from '../../../cli/endpoint.ts'
 import type { Config } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Serving, ServingProblem } from '../../../platform/traffic/problems.ts'
@@ -37,6 +39,17 @@ async function read<Reply>(client: Client, local: Config | null, path: string): 
     (local && (await fetchAsNode<Reply>(local, path, EDGES_MS))) ??
     client.with({ timeoutMs }).get<Reply>(path)
   )
+}
+
+/** Root on an edge has no rights of its own. If `status` is refused, this is what the edge tells everybody. */
+export async function withoutToken(client: Client, error: unknown): Promise<string> {
+  const [endpoint] = client.endpoints
+  if (!(error instanceof CommandError && error.status === 403) || endpoint === undefined) return ''
+  const request = { method: 'GET', path: '/readyz?verbose' } as const
+  const response = await fetchAnswer({ ...endpoint, token: null }, request, EDGES_MS).catch(
+    () => null,
+  )
+  return response === null ? '' : `${response.body}\n`
 }
 
 /** The first lines of `status` on an edge; none on a member. */

@@ -3,11 +3,19 @@ import { Client } from '../../../cli/client.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { parseEndpoint } from '../../../cli/endpoint.ts'
 import { localAddress, requireConfig } from '../../../cli/local-agent.ts'
+import { isEdge } from '../../../config/tree.ts'
 import { type Tolerance, toleranceOf } from '../../../platform/tolerance.ts'
 import { detailLines, type EdgeFleet, edgeLines } from '../../fleet/commands.ts'
 import { problemsOf, problemsText } from '../../secure/commands.ts'
 import { servingProblems } from '../../traffic/commands.ts'
-import { asMembers, fetchEdge, fetchEdges, ownEdgeLines, problemsOfEdges } from './edge-status.ts'
+import {
+  asMembers,
+  fetchEdge,
+  fetchEdges,
+  ownEdgeLines,
+  problemsOfEdges,
+  withoutToken,
+} from './edge-status.ts'
 import {
   type ConfigSyncState,
   fetchMemberStatuses,
@@ -35,6 +43,10 @@ export async function status(
   let edges: Promise<EdgeFleet | null> | null = null
   const { first, nodes } = await fetchMemberStatuses(client, local, own => {
     edges = fetchEdges(client, local, own)
+  }).catch(async (error: unknown) => {
+    if (local !== null && isEdge(local) && !context.json)
+      context.stdout.write(await withoutToken(client, error))
+    throw error
   })
   printStatus(context, first, nodes, await edges)
 }
