@@ -63,6 +63,7 @@ export const LONG_ONLY: readonly string[] = [
   'rules/answer.process.ts',
   'links/links.test.ts',
   'links/rights.test.ts',
+  'links/tunnels.process.ts',
   'machines.process.ts',
   'mixed-parts.process.ts',
   'mutants.process.ts',
