@@ -1072,8 +1072,25 @@ type Certificate = {
   readonly nextOrder: string | null
   /** Why the last order failed. */
   readonly error: string | null
-  /** Nodes whose nginx has this certificate. */
+  /** Members whose nginx has this certificate. */
   readonly servedBy: ReadonlyArray<string>
+  /** Missing if the cluster has no edges, or the certificate is not issued. */
+  readonly edges?: {
+    /** Number of the edges that get it. */
+    readonly of: number
+    /** Otherwise only edges with the label certificates=without-site get it. */
+    readonly hasSite: boolean
+    /** How many of them are off, or do not serve it. */
+    readonly lacking: number
+    /** Some of those are about to serve it. */
+    readonly isComing: boolean
+    /** The first reasons, each with its first edges and the number of the others. */
+    readonly lacks: ReadonlyArray<{
+      readonly nodes: ReadonlyArray<string>
+      readonly others: number
+      readonly why: string
+    }>
+  } | undefined
 }
 
 type SiteChangedLacking = {

@@ -150,16 +150,20 @@ export function wrapKeyFile(file: string, recipient: string): Envelope | null {
   const lines = readKeyFile(file).map(key => key.line())
   if (lines.length === 0) return null
   const { publicKey, privateKey } = createKeyPair()
-  const encrypted = sharedKey(privateKey, recipient).encrypt(lines.join(''))
+  const encrypted = agreedKey(privateKey, createPublicKey(recipient)).encrypt(lines.join(''))
   return { publicKey: keyText(publicKey), encrypted }
 }
 
 export function unwrapKeyFile({ publicKey, encrypted }: Envelope, recipient: KeyObject): string {
-  return sharedKey(recipient, publicKey).decrypt(encrypted)
+  return agreedKey(recipient, createPublicKey(publicKey)).decrypt(encrypted)
 }
 
-function sharedKey(privateKey: KeyObject, other: string): StoreKey {
-  const secret = diffieHellman({ privateKey, publicKey: createPublicKey(other) })
-  const bytes = hkdfSync('sha256', secret, '', 'raft-nginx key file', 32)
+/** The key that two hosts compute, each from its private key and the other's public key. */
+export function agreedKey(
+  privateKey: KeyObject,
+  publicKey: KeyObject,
+  purpose = 'raft-nginx key file',
+): StoreKey {
+  const bytes = hkdfSync('sha256', diffieHellman({ privateKey, publicKey }), '', purpose, 32)
   return new StoreKey(Buffer.from(bytes).toString('base64'))
 }

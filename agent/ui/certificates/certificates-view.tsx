@@ -1,5 +1,6 @@
 import type { JSX } from 'preact'
 import type { CertificateInfo, CertificateList } from '../../src/features/certificates/api-types.ts'
+import { servedText } from '../../src/features/certificates/served-text.ts'
 import { postJson } from '../lib/api.ts'
 import type { Tone } from '../lib/condition.ts'
 import { commandLine, formatDate, formatTime, NONE, plural } from '../lib/format.ts'
@@ -43,7 +44,7 @@ const COLUMNS: readonly Column<CertificateInfo>[] = [
       directory === null ? 'by hand' : nextOrder === null ? NONE : formatDate(nextOrder),
   },
   { title: 'Issuer', kind: 'text', cell: ({ issuer }) => issuer ?? NONE },
-  { title: 'Served by', kind: 'text', cell: ({ servedBy }) => servedBy.join(', ') || 'no gateway' },
+  { title: 'Served by', kind: 'text', cell: each => servedText(each, ', ') || 'no gateway' },
   {
     title: 'Actions',
     kind: 'actions',

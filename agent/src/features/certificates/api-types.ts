@@ -5,6 +5,20 @@ import type { Json } from '../../lib/json-type.ts'
 const texts = z.array(z.string())
 const textOrNull = z.string().nullable()
 
+const edgesServing = z
+  .strictObject({
+    of: z.int().describe('Number of the edges that get it.'),
+    hasSite: z
+      .boolean()
+      .describe('Otherwise only edges with the label certificates=without-site get it.'),
+    lacking: z.int().describe('How many of them are off, or do not serve it.'),
+    isComing: z.boolean().describe('Some of those are about to serve it.'),
+    lacks: z
+      .array(z.strictObject({ nodes: texts, others: z.int(), why: z.string() }))
+      .describe('The first reasons, each with its first edges and the number of the others.'),
+  })
+  .describe('Missing if the cluster has no edges, or the certificate is not issued.')
+
 const certificate = z
   .strictObject({
     name: z.string().describe('The first of `names`; identifies the certificate.'),
@@ -21,7 +35,8 @@ const certificate = z
     daysLeft: z.int().nullable(),
     nextOrder: textOrNull.describe('Time of the renewal, or of the next attempt after an error.'),
     error: textOrNull.describe('Why the last order failed.'),
-    servedBy: texts.describe('Nodes whose nginx has this certificate.'),
+    servedBy: texts.describe('Members whose nginx has this certificate.'),
+    edges: edgesServing.optional(),
   })
   .meta({ id: 'Certificate' })
 
@@ -89,6 +104,7 @@ export const rootInfo = z.strictObject({
   expires: z.string(),
 })
 
+export type EdgesServing = Json<typeof edgesServing>
 export type RootInfo = Json<typeof rootInfo>
 export type TrialInfo = Json<typeof trialInfo>
 export type RevokedName = Json<typeof revokedName>

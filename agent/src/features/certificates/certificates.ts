@@ -8,7 +8,7 @@
  *            (on the member that holds the lock)                          └► the companion ─► files of config sync
  *
  * A request only stores that a certificate is wanted. The holder of the lock orders what is due (`order.ts`), side by
- * side. It also revokes (`revoker.ts`), and keeps the accounts (`accounts.ts`).
+ * side. It also revokes (`revoker.ts`), and keeps the accounts (`accounts.ts`). Edges lack the key file: see `edges/sharer.ts`.
  *
  * What must never happen: a private key enters the log, a log line or a response without encryption
  * (`platform/key-file.ts`); a crash causes a second certificate; a failed renewal takes the old certificate away.
@@ -22,13 +22,15 @@ import { type JobLease, startClusterJob } from '../../platform/cluster-job.ts'
 import { askAll, type MemberFailed } from '../../platform/members.ts'
 import { followChanges } from '../../platform/records.ts'
 import type { CertificateInfo, CertificateList } from './api-types.ts'
-import { LocalGateway, type LocalOptions } from './local-gateway.ts'
+import { OpenedCertificates } from './edges/opener.ts'
+import type { EdgeReports } from './edges/reports.ts'
+import { LocalGateway, type LocalOptions, type LocalStore } from './local-gateway.ts'
 import { GATEWAY_PATH, gatewayReport, type MemberReport } from './messages.ts'
 import { type KeyTrust, NameLists } from './name-lists.ts'
 import type { Orderer } from './order-context.ts'
 import { OWN_WORK, recordingWrite } from './recording.ts'
 import { errorOf, nextOrderAt } from './schedule.ts'
-import { type Certificate, CertificateStore, type State, type Write } from './store.ts'
+import { accountOf, type Certificate, CertificateStore, type State, type Write } from './store.ts'
 import { changeTask, dueTasks, runTasks, type Task } from './tasks.ts'
 
 /** Half of the time after which nginx takes its agent for cut off: see njs/src/certificates/rows.ts. */
@@ -40,18 +42,30 @@ const DAY_MS = 86_400_000
 export class Certificates {
   readonly options: LocalOptions
   readonly store: CertificateStore
+  /** What the nginx of this host gets. */
+  readonly local: LocalStore
   readonly gateway: LocalGateway
+  edges: EdgeReports | null = null
   readonly trust: KeyTrust
   readonly #feed: ChangeFeed
   readonly #lists: NameLists
   readonly #stops: Cancel[] = []
+  /** The thumbprint from which the connected edges are known to compute responses. */
+  #accountOnEdges: string | null = null
 
   constructor(options: LocalOptions, feed: ChangeFeed, trust: KeyTrust) {
     this.trust = trust
     this.options = options
     this.#feed = feed
     this.store = new CertificateStore(options.node, feed)
-    this.gateway = new LocalGateway(options, this.store)
+    const { node, settings, edgeKey: privateKey } = options
+    this.local = privateKey
+      ? new OpenedCertificates({
+          ...{ name: node.status().id, privateKey, keyFile: settings.keyFile },
+          ...{ store: this.store, node, feed },
+        })
+      : this.store
+    this.gateway = new LocalGateway(options, this.local)
     this.#lists = new NameLists(this.store, trust)
   }
 
@@ -97,19 +111,28 @@ export class Certificates {
   async list(): Promise<CertificateList> {
     const state = await this.store.read()
     await this.#lists.refresh(state)
-    const all = state.version === 0 ? [] : await this.reports()
+    const [all, edges] = await Promise.all([
+      state.version === 0 ? [] : this.reports(),
+      this.edges?.summary(state),
+    ])
     const reports = all.filter(({ reload }) => reload !== undefined || state.certificates.size > 0)
     const revocations = [...state.revocations.values()].map(({ name, serial, state, retry }) => ({
       ...{ name, serial, state },
       error: retry?.message ?? null,
     }))
     return {
-      certificates: [...state.certificates.values()].map(each => describe(each, state, reports)),
-      gateways: reports.map(({ member, problem, reload }) => ({
-        node: member.id,
-        problem,
-        ...(reload && { reload }),
-      })),
+      certificates: [...state.certificates.values()].map(each => {
+        const serving = edges?.serving.get(each.name)
+        return { ...describe(each, state, reports), ...(serving && { edges: serving }) }
+      }),
+      gateways: [
+        ...reports.map(({ member, problem, reload }) => ({
+          node: member.id,
+          problem,
+          ...(reload && { reload }),
+        })),
+        ...(edges?.reloads ?? []),
+      ],
       lists: [...state.lists.keys()].map(key => ({
         key,
         faults: this.#lists.faultsOf(key, state),
@@ -138,6 +161,7 @@ export class Certificates {
       storeKey: () => this.gateway.storeKey(),
       publish: () => this.#publish(),
       reports: () => this.reports(),
+      edgeReports: async () => (await this.edges?.ask()) ?? [],
     }
     // In turn too, so that no tasks start while the store cannot keep up.
     const refresh = () => inTurn(() => this.#refresh())
@@ -147,7 +171,10 @@ export class Certificates {
   /** A gateway that has just been cut off needs a moment until it answers challenges by itself. */
   async #publish(): Promise<void> {
     const started = performance.now()
-    const reports = await this.reports()
+    const account = accountOf(await this.store.read())
+    const isNew = account !== this.#accountOnEdges
+    const [reports] = await Promise.all([this.reports(), isNew && this.edges?.ask()])
+    this.#accountOnEdges = account
     if (reports.every(({ hasKey }) => hasKey)) return
     await sleep(Math.max(0, started + CUT_OFF_MS - performance.now()))
   }

@@ -28,6 +28,7 @@ import { awaitReloads, checkReloaded } from './cli/reloads.ts'
 import { revoke } from './cli/revoke.ts'
 import { trial } from './cli/trial.ts'
 import { type IssueRequest, ROOT_PATH, revokeRequest } from './messages.ts'
+import { servedText } from './served-text.ts'
 import { isStaging } from './staging.ts'
 
 // For the commands of sites.
@@ -252,7 +253,8 @@ async function importFiles(
 
 async function show(context: Context, name: string): Promise<void> {
   const certificate = certificateNamed(await fetchList(context), name)
-  const rows = Object.entries(certificate).map(([field, value]) => [
+  const { edges: _, ...fields } = { ...certificate, servedBy: servedText(certificate, ' ') }
+  const rows = Object.entries(fields).map(([field, value]) => [
     field,
     [value].flat().join(' ') || '-',
   ])

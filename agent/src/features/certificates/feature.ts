@@ -2,11 +2,17 @@
 
 import type { Tokens } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
+import type { Cancel } from '../../os/clock.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import { isClosed } from '../../platform/openings.ts'
-import { type Feature, untilStopping } from '../feature.ts'
+import type { RecordFeed } from '../../platform/records.ts'
+import { asLogIndex } from '../../raft/types.ts'
+import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
 import { Certificates } from './certificates.ts'
+import { placementIn } from './edges/placement.ts'
+import { EdgeReports } from './edges/reports.ts'
+import { KeySharer } from './edges/sharer.ts'
 import { CertificateFiller } from './filler.ts'
 import { CERTIFICATE_ROUTES, type CertificateService } from './routes.ts'
 import { SiteFollower } from './sites/site-certificates.ts'
@@ -29,8 +35,9 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     const { certificates: settings, edge, structure } = config
     const filler = edge.socket === null ? null : new CertificateFiller(edge.socket, clock)
     const fill = filler?.fill.bind(filler) ?? null
+    const edgeKey = agent.edge?.key
     const certificates = new Certificates(
-      { settings, node, sendToPeer: peers.send, fill, clock, logger },
+      { settings, node, sendToPeer: peers.send, fill, edgeKey, clock, logger },
       machine.changes,
       {
         isOpen(key) {
@@ -49,6 +56,7 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     untilStopping(
       agent,
       sites.start(),
+      serveEdges(agent, certificates, rules, machine.changes),
       () => certificates.stop(),
       () => filler?.stop(),
     )
@@ -58,12 +66,32 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
   metrics: ({ certificates }, into) => addMetrics(into, certificates),
 }
 
-function addMetrics(into: Metrics, { store, gateway }: Certificates): void {
+function serveEdges(
+  { config, node, tree, roster }: Agent,
+  certificates: Certificates,
+  rules: RuleBook,
+  feed: RecordFeed,
+): Cancel {
+  const { store, gateway } = certificates
+  const placement = placementIn(rules)
+  certificates.edges = new EdgeReports({
+    ...{ self: config.nodeId, tree, store, gateway, placement },
+    waitApplied: (index, timeoutMs) => node.waitApplied(asLogIndex(index), timeoutMs),
+  })
+  if (tree.isEdge) return () => {}
+  return new KeySharer({ certificates, roster, placement, feed }).start()
+}
+
+function addMetrics(into: Metrics, { store, local, gateway, options }: Certificates): void {
+  // An edge has no fault if it lacks what it cannot open. The members tell of orders that fail.
+  const all = options.edgeKey
+    ? [...local.state.certificates.values()].filter(({ issued }) => issued !== null)
+    : [...store.state.certificates.values()]
   const served = new Set(gateway.report().served)
   const gauge = (name: string, help: string, read: (of: Certificate) => number | null): void =>
     into.gauges(
       { name: `site_certificate_${name}`, help, labels: ['name'] },
-      [...store.state.certificates.values()].flatMap(certificate => {
+      all.flatMap(certificate => {
         const value = read(certificate)
         return value === null ? [] : [[value, { name: certificate.name }] as const]
       }),

@@ -1,5 +1,5 @@
 /** Brings the certificates to the nginx of this host: into its memory, and through compiler and companion into files. */
-import { createHash } from 'node:crypto'
+import { createHash, type KeyObject } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
@@ -42,14 +42,19 @@ export interface LocalOptions {
   readonly sendToPeer: SendToAgent | null
   /** Makes nginx's zone hold these rows; null: nginx has no shared memory. @throws Error for the operator */
   readonly fill: ((rows: NginxRows, isCurrent: boolean) => Promise<void>) | null
+  /** Set on an edge: its private key. */
+  readonly edgeKey?: KeyObject | undefined
   readonly clock: Clock
   readonly logger: Logger
 }
 
+/** On an edge it has only the certificates that the edge can open. */
+export type LocalStore = Pick<CertificateStore, 'read' | 'state'>
+
 export class LocalGateway {
   readonly source: CertificateSource
   readonly #options: LocalOptions
-  readonly #store: CertificateStore
+  readonly #store: LocalStore
   #key: StoreKey | null = null
   #keyProblem: string | null = null
   #keyTried = { id: '', at: 0 }
@@ -62,7 +67,7 @@ export class LocalGateway {
   #companion = { served: [] as string[], at: Number.NEGATIVE_INFINITY }
   #running: Promise<void> | null = null
 
-  constructor(options: LocalOptions, store: CertificateStore) {
+  constructor(options: LocalOptions, store: LocalStore) {
     this.#options = options
     this.#store = store
     this.source = new CertificateSource(options.settings.keyFile)
@@ -175,9 +180,9 @@ export class LocalGateway {
   }
 
   async #update(): Promise<void> {
-    const { fill, clock } = this.#options
+    const { fill, clock, node, edgeKey } = this.#options
     // Until then, the store of a restarted or emptied node may be older than the files that nginx has.
-    this.#wasCurrent ||= this.#isCurrent()
+    this.#wasCurrent ||= edgeKey ? node.status().ready : this.#isCurrent()
     const state = await this.#store.read()
     const id = secretsOf(state)?.keyId
     if (id !== undefined) await this.#keepKey(id)
@@ -192,7 +197,7 @@ export class LocalGateway {
     }
     if (fill === null || id === undefined) return
     const isFilled = this.#filled?.rows === this.#built.rows && clock.now() < this.#confirmAt
-    if (isFilled && state.authorities.size === 0) return
+    if (isFilled && (edgeKey || state.authorities.size === 0)) return
     this.#confirmAt = clock.now() + CONFIRM_MS
     try {
       await fill(this.#built.rows, this.#isCurrent())
@@ -218,7 +223,9 @@ export class LocalGateway {
     }
   }
 
+  /** An edge never counts as current. So it computes the responses to challenges, and no order waits for it. */
   #isCurrent(): boolean {
+    if (this.#options.edgeKey) return false
     const { stalenessMs } = this.#options.node.status()
     return stalenessMs !== null && stalenessMs < CURRENT_MS
   }

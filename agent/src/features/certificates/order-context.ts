@@ -1,10 +1,13 @@
 /** What the tasks of the lock's holder and the steps of an order share. */
+
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
+import type { Folded } from '../../platform/edges/fold.ts'
 import type { AccountContext } from './accounts.ts'
 import type { Acme } from './acme.ts'
 import { AcmeProblem, retryAfterMs } from './acme-problem.ts'
+import type { EdgeReport } from './edges/reports.ts'
 import type { MemberReport } from './messages.ts'
 import type { Order, Wanted } from './store.ts'
 
@@ -78,6 +81,7 @@ export interface Orderer
   extends AccountContext,
     Pick<OrderContext, 'dnsHook' | 'lockLost' | 'logger' | 'publish'> {
   reports(): Promise<MemberReport[]>
+  edgeReports(): Promise<Folded<EdgeReport>>
 }
 
 export type PlacedOrder = OpenOrder & { readonly url: string }

@@ -4,12 +4,14 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { openAccount } from './accounts.ts'
 import { Acme } from './acme.ts'
 import { AcmeProblem } from './acme-problem.ts'
+import { isComing } from './edges/reports.ts'
 import type { Orderer } from './order-context.ts'
 import { accountAt, REASON_CODES } from './replacing.ts'
 import { nextRetry } from './schedule.ts'
 import { type CaAddress, put, type Revocation } from './store.ts'
 
 const RELOAD_MS = 30_000
+const EDGES_MS = 5_000
 const POLL_MS = 500
 
 export async function revoke(orderer: Orderer, revocation: Revocation): Promise<void> {
@@ -50,10 +52,19 @@ async function awaitReplacement(
     const behind = (await orderer.reports()).find(
       ({ served, reload }) => served.includes(fingerprint) || (reload && !served.includes(next)),
     )
-    if (behind === undefined) return
+    if (behind === undefined) return awaitEdges(orderer, name)
     if (behind.reload === 'manual' || performance.now() > end) {
       throw new Error(`${behind.member.id} still serves it: ${behind.problem ?? 'it is behind'}`)
     }
+  }
+}
+
+/** Only for a moment, and whatever they say: the key may be revoked because an edge was stolen. */
+async function awaitEdges({ edgeReports, signal }: Orderer, name: string): Promise<void> {
+  for (const end = performance.now() + EDGES_MS; performance.now() < end; ) {
+    const reports = (await edgeReports()).map(({ value }) => value)
+    if (!reports.some(each => isComing(each) && each.lacking?.includes(name))) return
+    await sleep(POLL_MS, undefined, { signal })
   }
 }
 

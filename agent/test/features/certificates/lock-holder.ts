@@ -57,6 +57,7 @@ export class LockHolder {
       storeKey: () => this.key,
       publish: () => this.store.read(),
       reports: async () => [],
+      edgeReports: async () => [],
     }
   }
 

@@ -1,10 +1,13 @@
 import { did } from '../../../cli/changes.ts'
 import type { Context } from '../../../cli/context.ts'
 import { formatTable } from '../../../cli/context.ts'
+import { namesText, reasonLines } from '../../../platform/edges/in-force.ts'
 import type { CertificateInfo, CertificateList } from '../api-types.ts'
+import { servedText } from '../served-text.ts'
 
 const HEAD = ['names', 'state', 'issuer', 'days left', 'next order', 'served by']
 const NAMES_SHOWN = 4
+const REASONS_SHOWN = 10
 
 /** A table, and below it everything that needs attention. */
 export function listText(list: CertificateList): string {
@@ -19,8 +22,18 @@ export function listText(list: CertificateList): string {
           `${name}: serial ${serial} is not revoked${state === 'waiting' ? ' yet' : ''}${error ? `: ${error}` : ''}`,
       ),
     ...gateways.flatMap(({ node, problem }) => (problem === null ? [] : `${node}: ${problem}`)),
+    ...edgeLines(certificates),
     ...lists.map(({ key, faults }) => [`following the key ${key}`, ...faults].join('\n  ')),
   ].join('\n')
+}
+
+function edgeLines(certificates: readonly CertificateInfo[]): string[] {
+  const reasons = new Set(certificates.flatMap(({ edges }) => reasonLines(edges?.lacks ?? [])))
+  const unused = certificates.flatMap(({ name, edges }) =>
+    edges?.hasSite === false && edges.of === 0 ? name : [],
+  )
+  const hint = `no edge gets ${namesText(unused)}, which no site uses. For servers of your own on an edge: raft-nginx gateway label EDGE certificates=without-site`
+  return [...[...reasons].slice(0, REASONS_SHOWN), ...(unused.length > 0 ? [hint] : [])]
 }
 
 /** Warns of what an imported certificate lacks, compared with the one that it has replaced. */
@@ -61,7 +74,7 @@ export function importText(
 }
 
 function rowOf(certificate: CertificateInfo): string[] {
-  const { names, state, issuer, daysLeft, ordering, nextOrder, servedBy } = certificate
+  const { names, state, issuer, daysLeft, ordering, nextOrder } = certificate
   const more = names.length > NAMES_SHOWN ? ` and ${names.length - NAMES_SHOWN} more` : ''
   const planned = nextOrder === null ? 'never' : `${nextOrder.slice(0, 16)}Z`
   return [
@@ -70,6 +83,6 @@ function rowOf(certificate: CertificateInfo): string[] {
     issuer ?? '-',
     String(daysLeft ?? '-'),
     ordering ? 'now' : planned,
-    servedBy.join(' ') || '-',
+    servedText(certificate, ' ') || '-',
   ]
 }

@@ -8,10 +8,13 @@ const LAGGARD_MS = 20_000
 /** What the gateways have said counts this long. */
 const FRESH_MS = 2_000
 
-type Reports = () => Promise<
+/** @param digests all that the gate looks for in the reports */
+type Reports = (
+  digests: readonly string[],
+) => Promise<
   readonly (Pick<GatewayReport, 'sites'> & { readonly member?: { readonly id: string } })[]
 >
-/** Whether a member is meant to serve the site with this id. */
+/** Whether a gateway is meant to serve the site with this id. */
 type IsFor = (node: string, site: string) => boolean
 
 export class Gate {
@@ -44,9 +47,10 @@ export class Gate {
       })
   }
 
-  /** A member that is down, or has no compiler, is not counted. */
+  /** A gateway that is down, or has no compiler, is not counted. */
   async #learn(waiting: readonly (readonly string[])[]): Promise<void> {
-    const gateways = (await this.#reports()).flatMap(({ sites, member }) =>
+    const digests = new Set(waiting.flatMap(names => [names.slice(0, 1), names].map(siteDigest)))
+    const gateways = (await this.#reports([...digests])).flatMap(({ sites, member }) =>
       sites ? { id: member?.id ?? '', sites: new Set(sites) } : [],
     )
     const now = this.#clock.now()

@@ -9,6 +9,7 @@
  * What must never happen: a site changes or removes a valid certificate that an operator has stored; a site loses a valid
  * certificate before it has the next; a CA is asked to validate a name that no gateway answers for yet.
  */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Operation } from '../../../machine/kv/transaction.ts'
 import type { Cancel } from '../../../os/clock.ts'
@@ -37,6 +38,8 @@ const CHANGES_MAX = 250
 const REFRESH_MS = 500
 /** The compiler waits this long for the cluster's CA. */
 const HOLD_MS = 1_000
+/** Between two questions to all edges. */
+const EDGES_PAUSE_MS = 1_000
 
 export interface StoredSites {
   /** Those that are switched on, also staged ones, with all that this node has applied. The same map while none has changed. */
@@ -44,7 +47,7 @@ export interface StoredSites {
   /** As of the last change that the listeners were told. */
   now(): ReadonlyMap<string, SiteTls>
   onChange(listener: () => void): Cancel
-  /** Whether a member is meant to serve a site. None is while the site's names are staged: a CA would meet gateways without them. */
+  /** Whether a gateway is meant to serve a site. None is while the site's names are staged: a CA would meet gateways without them. */
   isFor?(node: string, site: string): boolean
 }
 
@@ -60,6 +63,7 @@ export class SiteFollower implements SiteCertificates {
   #running: Promise<void> | null = null
   #isStale = false
   #changedAt = Number.NEGATIVE_INFINITY
+  #edgesAskedAt = Number.NEGATIVE_INFINITY
   #problem: string | null = null
   #notBefore = Number.NEGATIVE_INFINITY
 
@@ -68,7 +72,7 @@ export class SiteFollower implements SiteCertificates {
     this.#certificates = certificates
     this.#sites = sites
     this.#write = recordingWrite(options.node, store, OWN_WORK)
-    this.#gate = new Gate(() => certificates.reports(), options.clock, sites.isFor)
+    this.#gate = new Gate(digests => this.#gatewayReports(digests), options.clock, sites.isFor)
     this.#ca = {
       store,
       change: plan => store.change(this.#write, plan),
@@ -93,9 +97,12 @@ export class SiteFollower implements SiteCertificates {
 
   /** Whether the cluster's CA is about to issue for a site that has just changed. */
   isIssuing(): boolean {
-    if (this.#certificates.options.clock.now() > this.#changedAt + HOLD_MS) return false
-    const stock = this.#stockOf()
+    const { local, options } = this.#certificates
+    if (options.clock.now() > this.#changedAt + HOLD_MS) return false
+    const stock = this.#stockOf(local.state)
+    const edge = options.edgeKey && options.node.status().id
     return [...this.#sites.now()].some(([id, site]) => {
+      if (edge && !this.#sites.isFor?.(edge, id)) return false
       const { wanted, key } = needOf(stock, id, site)
       if (wanted?.settings.directory !== OWN_CA || key === null) return false
       return !hasAll(stock.state.certificates.get(key), wanted, stock.now)
@@ -155,6 +162,19 @@ export class SiteFollower implements SiteCertificates {
       const order = record.leftOut ? null : record.order
       return [put('certificates', record.name, { ...record, wanted, order, leftOut: null })]
     })
+  }
+
+  /** Of the members, and of the edges that are connected. */
+  async #gatewayReports(digests: readonly string[]) {
+    const { edges, options } = this.#certificates
+    if (!edges?.hasEdges) return this.#certificates.reports()
+    await sleep(Math.max(0, this.#edgesAskedAt + EDGES_PAUSE_MS - options.clock.now()))
+    this.#edgesAskedAt = options.clock.now()
+    const [members, folded] = await Promise.all([this.#certificates.reports(), edges.ask(digests)])
+    const ofEdges = folded.flatMap(({ value: { sites }, names }) =>
+      names.map(id => ({ sites, member: { id } })),
+    )
+    return [...members, ...ofEdges]
   }
 
   /** Only for a CA that the site names, so that a mistake shows at once. The default CA may be down for now. */

@@ -1,0 +1,49 @@
+/**
+ * Which edge gets the private key of which certificate. An audience is a set of edges that share keys: a group, all edges, or
+ * those that get the certificates which no site uses. No I/O.
+ */
+import { ALL_GATEWAYS, type Labels, selects } from '../../../platform/rules/groups.ts'
+import type { Site } from '../../../platform/sites/site.ts'
+import { choiceFor, chooseByHost } from '../choice.ts'
+import { namesOf } from '../sites/needs.ts'
+import { issuedIn, type State } from '../store.ts'
+
+/** No group can have this name. It is stored data. */
+export const WITHOUT_SITE = 'without site'
+const WITHOUT_SITE_LABEL: Labels = { certificates: 'without-site' }
+
+/** What the rules say about sites and groups. */
+export interface Placement {
+  /** By id. A site whose change is staged occurs twice. */
+  readonly sites: readonly (readonly [string, Pick<Site, 'aliases' | 'tls' | 'group'>])[]
+  /** the selector of each group */
+  readonly groups: ReadonlyMap<string, Labels>
+  /** by gateway */
+  readonly labels: ReadonlyMap<string, Labels>
+}
+
+export function audiencesOfEdge({ groups, labels }: Placement, edge: string): string[] {
+  const own = labels.get(edge) ?? {}
+  const all = [[ALL_GATEWAYS, {}], [WITHOUT_SITE, WITHOUT_SITE_LABEL], ...groups] as const
+  return all.flatMap(([name, select]) => (selects(select, own) ? name : []))
+}
+
+/** By the name of each issued certificate, sorted. A site uses the certificate that its visitors get. */
+export function audiencesOfCertificates(
+  { sites }: Placement,
+  state: State,
+  now: number,
+): Map<string, string[]> {
+  const issued = issuedIn(state)
+  const chosen = chooseByHost(issued, now)
+  const groups = new Map(issued.map(({ name }) => [name, new Set<string>()]))
+  for (const [id, site] of sites) {
+    for (const host of site.tls === 'off' ? [] : namesOf(id, site))
+      groups.get(choiceFor(chosen, host)?.name ?? '')?.add(site.group ?? ALL_GATEWAYS)
+  }
+  const audiencesOf = (used: ReadonlySet<string>): string[] => {
+    if (used.has(ALL_GATEWAYS)) return [ALL_GATEWAYS]
+    return used.size === 0 ? [WITHOUT_SITE] : [...used].sort()
+  }
+  return new Map([...groups].map(([name, used]) => [name, audiencesOf(used)]))
+}

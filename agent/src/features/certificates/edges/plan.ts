@@ -1,0 +1,187 @@
+/** The leader's next write of audiences, grants and copies. No I/O. `sharer.ts` has the overview. */
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import type { Operation } from '../../../machine/kv/transaction.ts'
+import { parseKeyFile, StoreKey } from '../../../platform/key-file.ts'
+import type { Issued } from '../store.ts'
+import {
+  AUDIENCES,
+  type Audience,
+  COPIES,
+  type Copy,
+  GRANTS,
+  type Grant,
+  guardOf,
+  type Shared,
+} from './records.ts'
+import { seal } from './sealing.ts'
+
+/** Records per log entry. Sealing takes the leader about 0.4 ms for each edge. */
+const BATCH = 50
+
+export interface Situation {
+  readonly shared: Shared
+  readonly storeKey: StoreKey
+  /** by name, with its public key */
+  readonly edges: ReadonlyMap<
+    string,
+    { readonly key: string; readonly audiences: readonly string[] }
+  >
+  readonly certificates: ReadonlyMap<
+    string,
+    { readonly issued: Issued; readonly audiences: readonly string[] }
+  >
+}
+
+/**
+ * One transaction; empty if all is in order. No copy is made before all grants are right. So an edge can open its copies after
+ * every transaction, and each edge that has left is noticed before a key that it knows is used again.
+ */
+export function nextWrite(situation: Situation): Operation[] {
+  const { shared } = situation
+  const renewals = afterKeyFile(situation)
+  if (renewals.length > 0) return [guardOf(shared, true), ...renewals]
+  const { marks, grants } = grantChanges(situation)
+  if (grants.length > 0) return [guardOf(shared, marks.length > 0), ...marks, ...grants]
+  const audiences = audienceChanges(situation)
+  const changes = audiences.length > 0 ? audiences : copyChanges(situation)
+  return changes.length > 0 ? [guardOf(shared, true), ...changes] : []
+}
+
+/** Whoever has an old key file may know the keys that it has encrypted. */
+function afterKeyFile(situation: Situation): Operation[] {
+  return [...situation.shared.audiences]
+    .filter(([, { keyFileId }]) => keyFileId !== situation.storeKey.id)
+    .slice(0, BATCH)
+    .map(([name]) => withNewKey(situation, name))
+}
+
+/** @returns also the marks on the audiences that these edges have left */
+function grantChanges(situation: Situation): { marks: Operation[]; grants: Operation[] } {
+  const { shared, edges } = situation
+  const changes: Operation[] = []
+  const spent = new Set<string>()
+  for (const name of new Set([...shared.grants.keys(), ...edges.keys()])) {
+    const change = grantChange(situation, name)
+    if (change === null) continue
+    for (const audience of leftBy(situation, name)) spent.add(audience)
+    if (changes.push(change) === BATCH) break
+  }
+  const marks = [...shared.audiences]
+    .filter(([name, { isSpent }]) => spent.has(name) && !isSpent)
+    .map(([name, audience]) => AUDIENCES.set(name, { ...audience, isSpent: true }))
+  return { marks, grants: changes }
+}
+
+function grantChange({ shared, edges, storeKey }: Situation, name: string): Operation | null {
+  const [old, edge] = [shared.grants.get(name), edges.get(name)]
+  const held = (edge?.audiences ?? []).toSorted().flatMap(audience => {
+    const record = shared.audiences.get(audience)
+    return record ? { audience, record } : []
+  })
+  const keyIds = held.map(({ audience, record }) => [audience, record.keyId] as const)
+  if (old && old.publicKey === edge?.key && String(old.keyIds) === String(keyIds)) return null
+  const lines = held.map(({ record }) => storeKey.decrypt(record.encryptedKey)).join('')
+  // An edge with a useless public key must not stop the others.
+  const sealed = edge && lines !== '' && parsedOrNull(() => seal(lines, edge.key))
+  if (!sealed) return old ? GRANTS.delete(name) : null
+  return GRANTS.set(name, { ...sealed, publicKey: edge.key, keyIds } satisfies Grant)
+}
+
+/** The audiences whose present key the holder of this grant knows, and to which it no longer belongs. */
+function leftBy({ shared, edges }: Situation, name: string): string[] {
+  const [grant, edge] = [shared.grants.get(name), edges.get(name)]
+  const kept = edge !== undefined && edge.key === grant?.publicKey ? edge.audiences : []
+  return (grant?.keyIds ?? []).flatMap(([audience, keyId]) =>
+    !kept.includes(audience) && shared.audiences.get(audience)?.keyId === keyId ? audience : [],
+  )
+}
+
+/** A spent key is replaced only when it would be used: a new key is a write for each of its edges. */
+function audienceChanges(situation: Situation): Operation[] {
+  const { shared, edges, certificates } = situation
+  const peopled = new Set([...edges.values()].flatMap(({ audiences }) => audiences))
+  const needed = [...certificates].flatMap(([name, { audiences }]) => {
+    const kept = keptKeys(situation, name)
+    return audiences.filter(each => peopled.has(each) && kept.every(it => it.audience !== each))
+  })
+  const renewed = [...new Set(needed)].filter(name => shared.audiences.get(name)?.isSpent ?? true)
+  const empty = [...shared.audiences.keys()].filter(name => !peopled.has(name))
+  return [
+    ...empty.slice(0, BATCH).map(name => AUDIENCES.delete(name)),
+    ...renewed.slice(0, BATCH).map(name => withNewKey(situation, name)),
+  ]
+}
+
+/** Copies keep their keys: whoever has left knows what is in them. */
+function withNewKey({ shared, storeKey }: Situation, name: string): Operation {
+  const [old, key] = [shared.audiences.get(name), new StoreKey()]
+  const inCopies = new Set(
+    [...shared.copies.values()].flatMap(it => it.keys.map(each => each.keyId)),
+  )
+  const inGrants = new Set([...shared.grants.values()].flatMap(it => it.keyIds.map(([, id]) => id)))
+  // Without the old key file the copies are made again.
+  const known = (old && parsedOrNull(() => keysOf(old, keyOf(old, storeKey)))) ?? []
+  const former = known.filter(({ id }) => inCopies.has(id))
+  const stillRead = Object.entries(old?.formerKeys ?? {}).filter(([id]) => inGrants.has(id))
+  const lines = former.map(each => each.line()).join('')
+  return AUDIENCES.set(name, {
+    keyId: key.id,
+    encryptedKey: storeKey.encrypt(key.line()),
+    keyFileId: storeKey.id,
+    isSpent: false,
+    formerIds: former.map(({ id }) => id),
+    formerKeys: { ...Object.fromEntries(stillRead), [key.id]: key.encrypt(lines) },
+  })
+}
+
+function copyChanges(situation: Situation): Operation[] {
+  const { shared, certificates } = situation
+  const changes: Operation[] = []
+  for (const name of new Set([...shared.copies.keys(), ...certificates.keys()])) {
+    const change = copyChange(situation, name)
+    if (change !== null && changes.push(change) === BATCH) break
+  }
+  return changes
+}
+
+function copyChange(situation: Situation, name: string): Operation | null {
+  const { shared, certificates, storeKey } = situation
+  const [old, certificate] = [shared.copies.get(name), certificates.get(name)]
+  if (certificate === undefined) return COPIES.delete(name)
+  const { encryptedKey, ...issued } = certificate.issued
+  const kept = keptKeys(situation, name)
+  const added = certificate.audiences.flatMap(audience => {
+    const record = shared.audiences.get(audience)
+    if (record === undefined || kept.some(each => each.audience === audience)) return []
+    // One certificate that no key of the file opens must not stop the others.
+    const text = parsedOrNull(() => storeKey.decrypt(encryptedKey))
+    if (text === null) return []
+    return { audience, keyId: record.keyId, encrypted: keyOf(record, storeKey).encrypt(text) }
+  })
+  if (added.length === 0 && kept.length === (old?.keys.length ?? 0)) return null
+  const keys = [...kept, ...added]
+  return keys.length === 0 ? COPIES.delete(name) : COPIES.set(name, { issued, keys })
+}
+
+/** Those of the stored copy that are right as they are. */
+function keptKeys({ shared, certificates }: Situation, name: string): Copy['keys'] {
+  const [copy, certificate] = [shared.copies.get(name), certificates.get(name)]
+  if (copy === undefined || certificate === undefined) return []
+  const { fingerprint, storedAt } = certificate.issued
+  if (copy.issued.fingerprint !== fingerprint || copy.issued.storedAt !== storedAt) return []
+  return copy.keys.filter(({ audience, keyId }) => {
+    const record = shared.audiences.get(audience)
+    const isKnown = record?.keyId === keyId || record?.formerIds.includes(keyId)
+    return isKnown && certificate.audiences.includes(audience)
+  })
+}
+
+function keyOf({ encryptedKey }: Audience, storeKey: StoreKey): StoreKey {
+  return new StoreKey(storeKey.decrypt(encryptedKey))
+}
+
+/** A key of an audience, and the earlier ones that it opens. */
+export function keysOf({ formerKeys }: Audience, key: StoreKey): StoreKey[] {
+  const encrypted = formerKeys[key.id]
+  return [key, ...(encrypted ? parseKeyFile(key.decrypt(encrypted), 'the keys of a group') : [])]
+}
