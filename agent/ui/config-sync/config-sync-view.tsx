@@ -8,6 +8,7 @@ import type {
   RevisionList,
   TrialPush,
 } from '../../src/features/config-sync/api-types.ts'
+import { namesText } from '../../src/platform/edges/in-force.ts'
 import { codeOf, postJson } from '../lib/api.ts'
 import { formatTime, NONE, plural } from '../lib/format.ts'
 import { linkTo, place } from '../lib/location.ts'
@@ -37,8 +38,9 @@ const GATEWAY_COLUMNS: readonly Column<GatewayState>[] = [
 ]
 
 export function ConfigSyncView(): JSX.Element {
-  const polled = useJson<FleetStatus>('/v1/structure/status')
-  const { newest = null, canary = null, gateways = [], prefix = '' } = polled.data ?? {}
+  const polled = useJson<FleetStatus>('/v1/structure/status?edges')
+  const { newest = null, canary = null, gateways = [], edges = [], prefix = '' } = polled.data ?? {}
+  const rows = [...gateways, ...edges.map(each => ({ ...each, id: namesText(each.nodes) }))]
   const rights = useRights()
   const mayWrite = rights.mayWriteAll(prefix)
   const isOff = codeOf(polled.error) === 'STRUCTURE_OFF'
@@ -60,7 +62,7 @@ export function ConfigSyncView(): JSX.Element {
       )}
       {newest && (
         <Card title="Gateways">
-          <Table columns={GATEWAY_COLUMNS} rows={gateways} keyOf={({ id }) => id} />
+          <Table columns={GATEWAY_COLUMNS} rows={rows} keyOf={({ id }) => id} />
         </Card>
       )}
       {newest && (

@@ -79,6 +79,13 @@ const gateway = z.strictObject({
   error: text.nullable(),
 })
 
+export const edgeState = gateway.omit({ id: true, revision: true }).extend({
+  tried: index.nullable().describe('Log index of the newest keys that were tried.'),
+  runsCanaries: z.boolean().describe('It can run a trial push.'),
+})
+
+const edgesState = edgeState.extend({ nodes: z.array(text), revision: gateway.shape.revision })
+
 export const fleetStatus = z
   .strictObject({
     prefix: text,
@@ -86,6 +93,10 @@ export const fleetStatus = z
     newest: revision.nullable(),
     canary: trialPush.nullable().describe('The last trial push, until another push follows.'),
     gateways: z.array(gateway),
+    edges: z
+      .array(edgesState)
+      .optional()
+      .describe('With `?edges`, if there are any. Edges that report the same are one entry.'),
   })
   .meta({ id: 'ConfigSyncFleet' })
 
@@ -116,6 +127,7 @@ export type ReplacedChange = Json<typeof replacedChange>
 export type Revision = Json<typeof revision>
 export type TrialPush = Json<typeof trialPush>
 export type GatewayState = Json<typeof gateway>
+export type EdgesState = Json<typeof edgesState>
 export type FleetStatus = Json<typeof fleetStatus>
 export type RevisionList = Json<typeof revisionList>
 export type RevisionDiff = Json<typeof revisionDiff>

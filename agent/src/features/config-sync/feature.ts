@@ -6,6 +6,7 @@ import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { OtherKind } from '../../platform/history/other-kinds.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
+import { edgeReports } from './revisions/edge-reports.ts'
 import { ConfigSyncRefusal } from './revisions/requests.ts'
 import { Revisions } from './revisions/revisions.ts'
 import { RevisionUpkeep } from './revisions/upkeep.ts'
@@ -26,15 +27,26 @@ const HIDDEN = "shown on the agent's own port only"
 /** Off without the setting `structure.enabled`. */
 export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'tokens'>> = {
   routes: CONFIG_SYNC_ROUTES,
-  start({ config, machine, clientNode: node, peers, logger: log, stopping }, { tokens }) {
+  start({ config, machine, clientNode: node, peers, tree, logger: log, stopping }, { tokens }) {
     const { enabled, prefix } = config.structure
     if (!enabled) return null
     const tracker = new ConfigSyncTracker(prefix)
     const send = peers.send ?? sendToOperatorPort
-    const revisions = new Revisions(prefix, { node, send, ownReport: () => tracker.status() })
+    const ownReport = () => tracker.status()
+    const revisions = new Revisions(prefix, {
+      ...{ node, send, ownReport },
+      edges: { send: tree.send, reports: edgeReports(tree, config.nodeId, ownReport) },
+    })
     if (machine.kind === 'keys')
       new RevisionUpkeep({ revisions, node, feed: machine.changes, log }).run(stopping)
-    return { tracker, revisions, tokens }
+    if (!tree.isEdge) return { tracker, revisions, tokens }
+    // A new edge passes through configurations that are long over.
+    let hasData = node.status().appliedIndex > 0
+    const edgeHasData = () => {
+      hasData ||= node.status().ready
+      return hasData
+    }
+    return { tracker, revisions, tokens, edgeHasData }
   },
   serving({ revisions }, api) {
     api.onReservedWrite.add((index, origin) => revisions.plainWriters.note(index, origin))

@@ -46,6 +46,8 @@ export interface ConfigSyncService {
   readonly tracker: ConfigSyncTracker
   readonly revisions: Revisions
   readonly tokens: Pick<Acl, 'tokens'>
+  /** Missing on a member. The companion of an edge gets the edge's own data, so that it needs no leader and costs it nothing. */
+  readonly edgeHasData?: () => boolean
 }
 
 /** Without a leader, reads show this node's own data after this time. */
@@ -169,6 +171,7 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     name: 'structure-status',
     forPage: true,
     summary: 'Which revision of the configuration each nginx runs.',
+    parameters: [query('edges', 'Also ask the edges. Has no value.')],
     reply: {
       description: 'The newest revision, the trial push and all members.',
       schema: fleetStatus,
@@ -177,7 +180,10 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
     guard: guardBy(checkViewer, 'names'),
     async handle({ revisions }, request) {
       await request.api.node.readBarrier(FRESH_MS)
-      const { newest, ...status } = await revisions.status(request.head.token)
+      const { newest, ...status } = await revisions.status(
+        request.head.token,
+        request.target.query.has('edges'),
+      )
       return { ...status, newest: newest && visiblePart(newest, request, revisions) }
     },
   }),
@@ -237,13 +243,13 @@ export const CONFIG_SYNC_ROUTES: readonly RouteOf<ConfigSyncService>[] = [
 
 /** For the companion: like a blocking query of the configuration keys, with the trial push of this node on top. */
 async function getRelease(
-  { revisions, tracker }: ConfigSyncService,
+  { revisions, tracker, edgeHasData }: ConfigSyncService,
   exchange: Request,
 ): Promise<Reply | Refusal> {
   const { api } = exchange
   const numbers = numbersOf(exchange, 'after', 'wait_ms')
   if (isRefusal(numbers)) return numbers
-  const behind = await awaitConsistency(api, LINEARIZABLE)
+  const behind = edgeHasData?.() ? null : await awaitConsistency(api, LINEARIZABLE)
   if (behind !== null) return behind
   tracker.noteTrialSupport()
   const [index, waitMs = 0] = numbers

@@ -80,8 +80,12 @@ export async function requireRevisions<T>(
   return answer
 }
 
-export async function fetchFleetStatus(context: Context): Promise<FleetStatus | null> {
-  const status = await askRevisions<FleetStatus>(context, 'status')
+/** @param asksEdges costs each of them a message */
+export async function fetchFleetStatus(
+  context: Context,
+  asksEdges = false,
+): Promise<FleetStatus | null> {
+  const status = await askRevisions<FleetStatus>(context, asksEdges ? 'status?edges' : 'status')
   return status?.gateways === undefined ? null : status
 }
 

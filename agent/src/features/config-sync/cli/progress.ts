@@ -3,38 +3,59 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
+import { EDGE_IS_OFF, inForceLines, namesText } from '../../../platform/edges/in-force.ts'
 import { configSyncText } from '../../cluster/commands.ts'
-import type { FleetStatus, TrialPush } from '../api-types.ts'
+import type { EdgesState, FleetStatus, TrialPush } from '../api-types.ts'
 import { printable } from '../revisions/files.ts'
 import type { MemberStatus } from './cluster.ts'
 import { fetchFleetStatus, fetchMembers, requirePrefix, requireRevisions } from './cluster.ts'
 
 const POLL_MS = 200
+const EDGE_POLL_MS = 500
+const EDGE_ROWS_MAX = 20
+const EDGE_NAMES_MAX = 5
+const WHY_NOT = {
+  rejected: 'nginx cannot run it',
+  stopped: 'nginx is stopped',
+  waiting: 'not tried yet',
+  off: EDGE_IS_OFF,
+}
 /** After one gateway has rejected a change, the others get this long for their own result. */
 const AFTER_REJECTION_MS = 3_000
 
-type Result = 'running' | 'rejected' | 'stopped' | 'waiting'
+/** `off`: an edge that does not answer. It is named, but nothing waits for it. */
+type Result = 'running' | 'rejected' | 'stopped' | 'waiting' | 'off'
+
+interface Results {
+  readonly members: readonly MemberStatus[]
+  readonly edges: readonly EdgesState[]
+}
 
 export async function status(context: Context): Promise<void> {
   // A token that may read /status may lack the right to read the revisions.
   const [nodes, history] = await Promise.all([
     fetchMembers(context),
-    fetchFleetStatus(context).catch(() => null),
+    fetchFleetStatus(context, true).catch(() => null),
   ])
-  printStatus(context, nodes, history?.canary)
+  const edges = history?.edges ?? []
+  printStatus(context, { members: nodes, edges }, { canary: history?.canary })
   requirePrefix(nodes)
   const allCurrent = nodes.every(
     ({ status }) => status !== null && (status.structure?.state ?? 'ok') === 'ok',
   )
+  const areEdgesCurrent = edges.every(({ state }) => state === 'ok' || state === 'silent')
   // The table has already shown the reason.
-  if (!allCurrent || history?.canary?.state === 'running')
+  if (!allCurrent || !areEdgesCurrent || history?.canary?.state === 'running')
     throw new CommandError(EXIT.failed, '', null)
 }
 
 function printStatus(
   context: Context,
-  members: readonly MemberStatus[],
-  canary?: TrialPush | null,
+  { members, edges }: Results,
+  {
+    canary,
+    lines = [],
+  }: { readonly canary?: TrialPush | null | undefined; readonly lines?: string[] },
 ): void {
   const nodes = members.map(({ id, status }) => ({ id, structure: status?.structure ?? null }))
   const rows = members.map(({ id, status }) => {
@@ -45,9 +66,19 @@ function printStatus(
     const message = (configSync.error ?? configSync.warning ?? '').replaceAll('\n', '; ')
     return [id, configSyncText(configSync), since, message]
   })
-  const table = formatTable([['node', 'config-sync', 'since', ''], ...rows])
-  if (canary) printResult(context, { nodes, canary }, `${table}\n${trialText(canary)}`)
-  else printResult(context, { nodes }, table)
+  const edgeRows = edges
+    .slice(0, EDGE_ROWS_MAX)
+    .map(each => [
+      namesText(each.nodes, 0, 2),
+      each.state === 'silent' ? each.state : configSyncText(each),
+      '',
+      each.error ?? '',
+    ])
+  const others = edges.slice(EDGE_ROWS_MAX).flatMap(each => each.nodes)
+  if (others.length > 0) edgeRows.push([namesText(others, 0, 2), 'see --json', '', ''])
+  const table = formatTable([['node', 'config-sync', 'since', ''], ...rows, ...edgeRows])
+  const json = { nodes, ...(edges.length > 0 && { edges }), ...(canary && { canary }) }
+  printResult(context, json, [table, ...(canary ? [trialText(canary)] : []), ...lines].join('\n'))
 }
 
 export function trialText({ node, state, author, reason, healthyForMs }: TrialPush): string {
@@ -105,17 +136,50 @@ export async function awaitResults(context: Context, wait: Wait): Promise<readon
   }
 }
 
-/** Prints what has happened where. @throws CommandError unless every nginx runs the index */
-export function reportResults(
+/** Like `awaitResults`, for the edges that answer. */
+async function awaitEdges(
+  context: Context,
+  wait: Wait,
+  untilMs: number,
+): Promise<readonly EdgesState[]> {
+  let deadline = untilMs
+  for (; ; await sleep(EDGE_POLL_MS)) {
+    const edges = (await fetchFleetStatus(context, true))?.edges ?? []
+    const [results, now] = [edges.map(each => edgeResultOf(each, wait)), performance.now()]
+    if (!results.includes('waiting') || now > deadline) return edges
+    if (results.includes('rejected')) deadline = Math.min(deadline, now + AFTER_REJECTION_MS)
+  }
+}
+
+/**
+ * Waits for the edges too, and prints what has happened where.
+ * @throws CommandError unless every nginx runs the index, except on edges that are off
+ */
+export async function reportResults(
   context: Context,
   members: readonly MemberStatus[],
-  wait: Wait,
-): void {
-  const { index, timeoutMs } = wait
-  printStatus(context, members)
-  const [rejecting, stopped, waiting] = ['rejected', 'stopped', 'waiting'].map(result =>
-    members.flatMap(member => (resultOf(member, wait) === result ? member.id : [])).join(', '),
+  wait: Wait & { readonly begunAt: number },
+): Promise<void> {
+  const { index, timeoutMs, begunAt } = wait
+  const isRejected = members.some(member => resultOf(member, wait) === 'rejected')
+  const edges = await awaitEdges(context, wait, isRejected ? 0 : begunAt + timeoutMs)
+  const all = [
+    ...members.map(member => ({ nodes: [member.id], result: resultOf(member, wait) })),
+    ...edges.map(each => ({ nodes: each.nodes, result: edgeResultOf(each, wait) })),
+  ]
+  const total = all.reduce((sum, { nodes, result }) => sum + (result ? nodes.length : 0), 0)
+  const lacks = all.flatMap(({ nodes, result }) =>
+    result === null || result === 'running' ? [] : { nodes, why: WHY_NOT[result] },
   )
+  printStatus(
+    context,
+    { members, edges },
+    { lines: edges.length > 0 ? inForceLines(total, lacks) : [] },
+  )
+  const [rejecting, stopped, waiting] = ['rejected', 'stopped', 'waiting'].map(wanted => {
+    const names = all.flatMap(({ nodes, result }) => (result === wanted ? nodes : []))
+    return namesText(names, 0, members.length + EDGE_NAMES_MAX)
+  })
   const configuration = `the configuration of index ${index}`
   if (rejecting) {
     throw failure(
@@ -135,11 +199,22 @@ function isPresent({ status }: MemberStatus): boolean {
 }
 
 /** Null if config sync is off on this member. */
-function resultOf({ id, status }: MemberStatus, { index, canary }: Wait): Result | null {
+function resultOf({ id, status }: MemberStatus, wait: Wait): Result | null {
   if (status === null) return 'waiting'
-  if (!status.structure) return null
-  const { state, tried } = status.structure
-  if ((tried ?? -1) < Math.max(index, id === canary?.node ? canary.index : 0)) return 'waiting'
+  return status.structure ? resultAt([id], status.structure, wait) : null
+}
+
+function edgeResultOf(edges: EdgesState, wait: Wait): Result {
+  return edges.state === 'silent' ? 'off' : resultAt(edges.nodes, edges, wait)
+}
+
+function resultAt(
+  nodes: readonly string[],
+  { state, tried }: Pick<EdgesState, 'state' | 'tried'>,
+  { index, canary }: Wait,
+): Result {
+  const ownIndex = canary && nodes.includes(canary.node) ? canary.index : 0
+  if ((tried ?? -1) < Math.max(index, ownIndex)) return 'waiting'
   if (state === 'rejected' || state === 'blocked') return 'rejected'
   return state === 'ok' ? 'running' : state === 'stopped' ? state : 'waiting'
 }

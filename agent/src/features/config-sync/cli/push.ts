@@ -90,7 +90,12 @@ export async function push(
     ? (await followTrial(context, result.canary)).newest
     : result.revision
   const { index } = revision ?? (await readPrefix(context.client, prefix))
-  const wait = { index, timeoutMs: options.within, needsNewReports: changes.length === 0 }
+  const wait = {
+    index,
+    timeoutMs: options.within,
+    needsNewReports: changes.length === 0,
+    begunAt: performance.now(),
+  }
   const note = (files: Base['files']) =>
     writeBase(context, directory, result.history, { index, files })
   note(knownAfter(plan))
@@ -225,7 +230,7 @@ async function awaitNameCheck(
   return awaitResults(context, { index, timeoutMs: NAME_CHECK_MS, skipsAbsent: true })
 }
 
-/** Returns the objections of the gateways to the files of this revision; null if there are none. */
+/** An edge is not asked: it is trusted too little to undo a change for all. Returns the objections of the members to the files of this revision; null if there are none. */
 async function undoIfNameIsTaken(
   context: Context,
   { number, index, author, changes }: Revision,

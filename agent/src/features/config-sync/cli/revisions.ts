@@ -105,8 +105,14 @@ export async function rollback(
   if (!options.wait) return reportChange(context, { summary: [text], json: result })
   if (!context.json) context.stderr.write(`${text}\n`)
   const { index } = revision ?? (await fetchStored(context))
-  const wait = { index, timeoutMs: options.within, needsNewReports: revision === null, canary }
-  reportResults(context, await awaitResults(context, wait), wait)
+  const wait = {
+    index,
+    timeoutMs: options.within,
+    needsNewReports: revision === null,
+    canary,
+    begunAt: performance.now(),
+  }
+  await reportResults(context, await awaitResults(context, wait), wait)
 }
 
 async function previewRollback(context: Context, wanted: number | undefined): Promise<void> {

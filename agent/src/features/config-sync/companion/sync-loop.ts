@@ -9,7 +9,7 @@ import type { ConfigKeys, ConfigSync } from './config-sync.ts'
 export interface SyncAgent {
   /**
    * Returns all configuration keys as soon as their index differs from `after`, at the latest after `waitMs`. The
-   * response includes every write that was acknowledged before the call.
+   * response includes every write that was acknowledged before the call, except on an edge.
    * @throws Error with a message for the operator
    */
   fetchKeys(after: number | null, waitMs: number): Promise<ConfigKeys>

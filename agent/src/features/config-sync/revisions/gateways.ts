@@ -1,7 +1,10 @@
-/** Asks the members which configuration their nginx runs. */
+/** Asks the gateways which configuration their nginx runs. */
 
+import { namesText } from '../../../platform/edges/in-force.ts'
+import { edgeAddress } from '../../../platform/edges/tree.ts'
 import { askAll, askOne, type Members, type Survey } from '../../../platform/members.ts'
 import type { ConfigSyncStatus } from '../status.ts'
+import { type EdgesReport, edgeStateOf } from './edge-reports.ts'
 import { ConfigSyncRefusal } from './requests.ts'
 import type { RevisionNode } from './store.ts'
 
@@ -19,6 +22,8 @@ export interface GatewayReport
 export interface GatewaysOptions extends Members {
   readonly node: RevisionNode
   readonly ownReport: () => GatewayReport
+  /** Missing: there are no edges. */
+  readonly edges?: Pick<Members, 'send'> & { reports(): Promise<EdgesReport[]> }
 }
 
 /** `secret` is a client's token. Only agents that do not authenticate each other ask for it. */
@@ -31,7 +36,19 @@ export class Gateways {
 
   async report(id: string, secret: string | null): Promise<GatewayReport> {
     const member = this.#member(id)
-    return member ? askOne(this.#options, member, this.#survey(secret)) : without('silent')
+    const survey = this.#survey(secret)
+    if (member) return askOne(this.#options, member, survey)
+    const { node, edges } = this.#options
+    if (edges === undefined) return without('silent')
+    const parse = (json: unknown): GatewayReport => {
+      const report = survey.parse(json)
+      return { ...edgeStateOf(report), toldMs: Number(report.toldMs) || 0 }
+    }
+    return askOne({ node, send: edges.send }, edgeAddress(id), { ...survey, token: null, parse })
+  }
+
+  async ofEdges(): Promise<EdgesReport[]> {
+    return (await this.#options.edges?.reports()) ?? []
   }
 
   async reports(secret: string | null): Promise<(GatewayReport & { readonly id: string })[]> {
@@ -41,17 +58,21 @@ export class Gateways {
 
   /** @throws ConfigSyncRefusal unless the wanted gateway, or any, can run a trial push */
   async chooseForTrial(wanted: string | undefined, secret: string | null): Promise<string> {
-    const all = await this.reports(secret)
-    const named = all.filter(({ id }) => wanted === undefined || id === wanted)
+    const [members, edges] = await Promise.all([this.reports(secret), this.ofEdges()])
+    // Members come first: the report of the gateway decides whether all get the push.
+    const named = [...members.map(each => ({ ...each, nodes: [each.id] })), ...edges]
+      .map(each => ({ ...each, nodes: each.nodes.filter(id => id === (wanted ?? id)) }))
+      .filter(({ nodes }) => nodes.length > 0)
     if (named.length === 0) {
-      const members = all.map(({ id }) => id).join(', ')
-      throw new ConfigSyncRefusal('CONFLICT', `${wanted} is not a member; choose one of ${members}`)
+      const choice =
+        members.map(({ id }) => id).join(', ') + (edges.length > 0 ? ', or an edge' : '')
+      throw new ConfigSyncRefusal('CONFLICT', `${wanted} is not a member; choose one of ${choice}`)
     }
-    const isUp = ({ state }: GatewayReport) => ['ok', 'pending', 'rejected'].includes(state)
-    const chosen = named.find(report => isUp(report) && report.runsCanaries)
-    if (chosen !== undefined) return chosen.id
+    const isUp = ({ state }: { state: string }) => ['ok', 'pending', 'rejected'].includes(state)
+    const [chosen] = named.find(report => isUp(report) && report.runsCanaries)?.nodes ?? []
+    if (chosen !== undefined) return chosen
     const reasons = named.map(
-      each => `${each.id}: ${isUp(each) ? 'older than version 1.1' : each.state}`,
+      each => `${namesText(each.nodes)}: ${isUp(each) ? 'older than version 1.1' : each.state}`,
     )
     throw new ConfigSyncRefusal(
       'CONFLICT',

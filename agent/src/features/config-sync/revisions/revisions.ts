@@ -7,7 +7,7 @@
  *       recording.ts   a revision is also a change in the cluster's history; way-back.ts undoes one
  *     upkeep.ts      in the background: records plain writes of keys
  *     trials.ts      lets features/rollouts watch a trial push, and promote or withdraw it
- *       gateways.ts    what the nginx of each member runs
+ *       gateways.ts    what the nginx of each member runs; edge-reports.ts: of each edge
  *
  * A trial push leaves the configuration keys alone: its edits are laid over them for one companion. So no other
  * gateway can get them early, whatever its version, and whichever process dies.
@@ -80,23 +80,35 @@ export class Revisions {
     this.gateways = new Gateways(options)
   }
 
-  async status(secret: string | null): Promise<FleetStatus> {
-    const reports = await this.gateways.reports(secret)
+  async status(secret: string | null, withEdges = false): Promise<FleetStatus> {
+    const [reports, ofEdges] = await Promise.all([
+      this.gateways.reports(secret),
+      withEdges ? this.gateways.ofEdges() : [],
+    ])
     await this.#untilRecorded()
     const [{ head }, revisions] = [await this.store.head(), await this.log()]
     const canary = head.canary && (await this.#publicTrial(head.canary))
     const trial = canary?.state === 'running' ? canary : null
-    const gateways = reports.map(({ id, state, index, error }) => {
-      const hasRevision = index !== null && (id !== trial?.node || index < trial.index)
-      const revision = hasRevision ? revisions.find(each => each.index <= index) : undefined
-      return { id, state, index, error, revision: revision?.number ?? null }
-    })
+    const revisionOf = (id: string | undefined, index: number | null): number | null => {
+      if (index === null || (trial !== null && id === trial.node && index >= trial.index))
+        return null
+      return revisions.find(each => each.index <= index)?.number ?? null
+    }
+    const gateways = reports.map(({ id, state, index, error }) => ({
+      ...{ id, state, index, error },
+      revision: revisionOf(id, index),
+    }))
+    const edges = ofEdges.map(each => ({
+      ...each,
+      revision: revisionOf(each.nodes[0], each.index),
+    }))
     return {
       prefix: this.prefix,
       history: head.history,
       newest: revisions[0] ?? null,
       canary,
       gateways,
+      ...(edges.length > 0 && { edges }),
     }
   }
 
