@@ -85,6 +85,7 @@ export const LONG_ONLY: readonly string[] = [
   'traffic/logs.process.ts',
   'package/independence.process.ts',
   'traffic/traffic.process.ts',
+  'edges/counts.process.ts',
   'tree/whole-edge.process.ts',
   'ui/changes.process.ts',
   'ui/sites.process.ts',

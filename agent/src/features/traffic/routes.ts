@@ -148,7 +148,7 @@ async function reply(
   // Only a member may ask all gateways. Without the core, an edge shows its own requests.
   const isFed = Boolean(request.api.node.status().edge?.parent)
   const fromCore = isFed ? await forwardToLeader(request.api, request, '') : null
-  if (fromCore?.status === 200) return fromCore
+  if (fromCore !== null && fromCore.status < 500) return fromCore
   const text = await traffic.reply(query, request.head.token)
   if (text !== null)
     return noStore(contentReply({ type: 'application/json', text }, request.api.node.status()))
