@@ -55,6 +55,11 @@ t.test(
       fails: true,
     })
     t.strictSame(said({ versions: [], nodes: new Set(['e001']) }).lines, ['in force on 1 of 1'])
+    const arrived = new Set<string>()
+    tallyOf(fleet, { versions: [] }, 0, arrived)
+    const silent = { ...fleet, edges: [{ nodes: NAMES, rules: null, failure: 'off' }] }
+    const [lag] = tallyOf(silent, { versions: [] }, 0, arrived).lags
+    t.equal(lag?.nodes.length, 4, 'an edge that had the change still counts when it is silent')
   },
 )
 

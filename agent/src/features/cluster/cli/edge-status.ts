@@ -44,7 +44,11 @@ async function read<Reply>(client: Client, local: Config | null, path: string): 
 /** Root on an edge has no rights of its own. If `status` is refused, this is what the edge tells everybody. */
 export async function withoutToken(client: Client, error: unknown): Promise<string> {
   const [endpoint] = client.endpoints
-  if (!(error instanceof CommandError && error.status === 403) || endpoint === undefined) return ''
+  if (
+    !(error instanceof CommandError && [401, 403].includes(error.status ?? 0)) ||
+    endpoint === undefined
+  )
+    return ''
   const request = { method: 'GET', path: '/readyz?verbose' } as const
   const response = await fetchAnswer({ ...endpoint, token: null }, request, EDGES_MS).catch(
     () => null,

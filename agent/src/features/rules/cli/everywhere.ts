@@ -47,6 +47,7 @@ export interface Tally {
 }
 
 const POLL_MS = 150
+const SLOW_MS = 1_000
 const RELOAD_MS = 30_000
 const ONLY_STORES = 'it only stores rules, because no site there uses them'
 const LOG_IS_LATE = 'it has not received the change; see "raft-nginx status"'
@@ -80,23 +81,38 @@ export async function awaitTally(context: Pick<Context, 'client'>, change: Chang
   let fleet = await read()
   // Later writes of others do not count.
   const { index } = fleet
+  const arrived = new Set<string>()
+  // Some edges have used up their time, so they may be busy and not off.
+  let deservesRetry = performance.now() - startedAt > SLOW_MS
   for (;;) {
     const waitedMs = performance.now() - startedAt
-    const tally = tallyOf({ ...fleet, index }, change, waitedMs)
-    if (waitedMs >= waitMs || !tally.lags.some(lag => lag.isWorthWaiting)) return tally
+    const tally = tallyOf({ ...fleet, index }, change, waitedMs, arrived)
+    const waits = tally.lags.some(lag => lag.isWorthWaiting || deservesRetry)
+    if (waitedMs >= waitMs || !waits) return tally
+    deservesRetry = false
     await pause(POLL_MS)
     fleet = await read().catch(() => fleet)
   }
 }
 
-/** Pure. Those that fail the command come first. */
-export function tallyOf(fleet: FleetRules, change: Change, waitedMs: number): Tally {
+/**
+ * Those that fail the command come first.
+ * @param arrived gateways that had the change at an earlier look, and may be silent now; those that have it now are added
+ */
+export function tallyOf(
+  fleet: FleetRules,
+  change: Change,
+  waitedMs: number,
+  arrived = new Set<string>(),
+): Tally {
   const concerned = membersFor(allGateways(fleet), change.versions)
     .map(each => ({ ...each, nodes: each.nodes.filter(node => change.nodes?.has(node) ?? true) }))
     .filter(({ nodes, rules }) => nodes.length > 0 && rules?.hasNginx !== false)
   const lags = concerned.flatMap(each => {
     const lag = lagOf(each, { ...change, index: fleet.index }, waitedMs)
-    return lag === null ? [] : { nodes: each.nodes, ...lag }
+    const nodes = each.nodes.filter(node => !arrived.has(node))
+    if (lag === null) for (const node of nodes) arrived.add(node)
+    return lag === null || nodes.length === 0 ? [] : { nodes, ...lag }
   })
   return {
     total: concerned.reduce((sum, { nodes }) => sum + nodes.length, 0),
