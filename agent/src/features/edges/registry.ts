@@ -11,7 +11,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { type KnownVoters, NEEDS_UPGRADE } from '../../platform/edges/api-types.ts'
-import { EDGES_IN_LEDGER_MAX, EDGES_MAX, type Edge, Roster } from '../../platform/edges/roster.ts'
+import { EDGES_IN_LEDGER_MAX, EDGES_MAX, type Edge, type Roster } from '../../platform/edges/roster.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
 import { LedgerRefused } from '../../platform/ledger.ts'
@@ -30,7 +30,7 @@ const ATTEMPTS = 5
 const FEED_KEYS_MS = 3_000
 const POLL_MS = 50
 
-type Options = Pick<Agent, 'node' | 'ledger' | 'machine' | 'clock'> & {
+type Options = Pick<Agent, 'node' | 'ledger' | 'roster' | 'clock'> & {
   /** Null: the state machine stores no rules. */
   readonly rules: RuleBook | null
 }
@@ -42,7 +42,7 @@ export class EdgeRegistry {
 
   constructor(options: Options) {
     this.#options = options
-    this.roster = new Roster(options)
+    this.roster = options.roster
   }
 
   labelsOf(name: string): Labels {

@@ -139,7 +139,7 @@ t.test('remove works for an edge that runs and for one that is off', async t => 
     const stdout = new RegExp(`removed the edge ${name} and its labels.*revoke ${shared.id}`, 's')
     t.match(await gw2.ask('remove', name, '-m', 'closed'), { code: 0, stdout })
   }
-  t.match(await gw2.ask('remove', 'e1'), { code: 0, stdout: /^unchanged/ })
+  t.match(await gw2.ask('remove', 'e1'), { code: 0, stderr: /^unchanged/ })
   t.strictSame(await edges(), [])
   t.notMatch((await gw1.ask('gateway', 'list')).stdout, /region/)
   const again = await edge.setUp('join', FEED_1, '--token', shared.token)
@@ -162,7 +162,7 @@ t.test('many hosts join at once, and get no more than the uses', async t => {
   t.equal(new Set(results.filter(name => name.startsWith('debian'))).size, uses)
   t.equal(results.filter(text => /used up/.test(text)).length, 5)
   t.match(await listed(id), { usesLeft: 0, joined: { length: uses } })
-  t.match(await gw1.ask('rollback', '--to', String(number), '--yes'), { code: 0 })
+  t.match(await gw1.ask('rollback', '--to', String(number)), { code: 0 })
   const labelled = (await edges(gw2)).filter((it: { labels: object }) => 'region' in it.labels)
   t.equal(labelled.length, uses, 'a rollback leaves the labels')
   await tokenCommand(gw2, 'revoke', shared.id)
