@@ -269,7 +269,7 @@ t.test(
       ],
     )
     const unknown = await ask('remove', 'n33')
-    t.match(unknown, { code: 0, stderr: 'unchanged: n33 is not a known member; check the name\n' })
+    t.match(unknown, { code: 0, stderr: 'unchanged: n33 is not a known member or edge; check the name\n' })
     const sent = seen.length
     t.match(await ask('add', 'n4', '127.0.0.1'), {
       code: 2,

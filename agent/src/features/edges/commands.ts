@@ -71,7 +71,9 @@ export async function removeEdge(context: Context, name: string): Promise<boolea
     try {
       reply = parseBody(await context.client.expect(request))
     } catch (error) {
-      if (known || !(error instanceof CommandError && error.status === 404)) throw error
+      // An older leader lacks the route, and a read replica may have the right to remove members only.
+      const status = error instanceof CommandError ? error.status : null
+      if (known || (status !== 403 && status !== 404)) throw error
     }
   }
   if (known === undefined && !reply.removed) return false

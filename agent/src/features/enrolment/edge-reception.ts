@@ -14,7 +14,7 @@ import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { JOIN_TOKEN_PREFIX } from '../../platform/join-records.ts'
 import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from '../edges/feature.ts'
 import { NOT_LISTED, tokenRefusal } from './admission.ts'
-import { readCertificates } from './ca.ts'
+import { type Ca, readCertificates } from './ca.ts'
 import {
   type Admitted,
   type Applicant,
@@ -33,6 +33,14 @@ import { sharedSettings } from './shared-settings.ts'
 /** Further hosts are told to try again. */
 const WAITING_MAX = 2_000
 const PROBE_MS = 1_500
+const FILES_MS = 1_000
+
+interface Files {
+  readonly authority: Ca
+  readonly common: Pick<EdgeWelcome, 'cluster' | 'authorities' | 'settings' | 'via'>
+  /** monotonic ms */
+  readonly until: number
+}
 
 interface Waiting {
   readonly token: TokenFacts
@@ -52,6 +60,7 @@ export class EdgeReception {
   readonly #edges: EdgeRegistry
   #waiting: Waiting[] = []
   #isAsking = false
+  #files: Files | null = null
 
   constructor(options: ReceptionOptions, registrar: Registrar, edges: EdgeRegistry) {
     this.#options = options
@@ -61,8 +70,8 @@ export class EdgeReception {
 
   /** @param sender the IP address from which the request came @throws EnrolmentRefused */
   async enrol(request: ProvenMessage, sender: string | undefined): Promise<ProvenMessage> {
-    const { config, node, ledger, clock } = this.#options
-    const authority = this.#registrar.authority()
+    const { ledger, clock } = this.#options
+    const { authority, common } = this.#readFiles()
     const applied = edgeApplicationIn(request)
     if (applied === null || !hasEdgeSignature(applied))
       throw new EnrolmentRefused('BAD_BODY', 'the message is not one of `raft-nginx join`')
@@ -81,14 +90,26 @@ export class EdgeReception {
     const host = sender?.replace(/^::ffff:(?=\d+\.)/, '')
     const answer: EdgeWelcome = {
       ...admitted,
-      cluster: config.clusterName,
-      authorities: readCertificates(config).authorities.map(String),
-      settings: sharedSettings(config, node.status()),
+      ...common,
       voters,
-      via: config.nodeId,
       reachedAt: host && probe && (await sendsNonce(host, probe)) ? host : null,
     }
     return signedWelcome(request, answer, authority)
+  }
+
+  /** Reading and checking the CA's files costs more than all else in a request. */
+  #readFiles(): Files {
+    const { config, node, clock } = this.#options
+    if (this.#files !== null && clock.now() < this.#files.until) return this.#files
+    const authority = this.#registrar.authority()
+    const common = {
+      cluster: config.clusterName,
+      authorities: readCertificates(config).authorities.map(String),
+      settings: sharedSettings(config, node.status()),
+      via: config.nodeId,
+    }
+    this.#files = { authority, common, until: clock.now() + FILES_MS }
+    return this.#files
   }
 
   #admit(token: TokenFacts, applicant: Applicant): Promise<Admitted> {

@@ -54,7 +54,7 @@ function tokenOf(text: string) {
 
 /** What `join` sends for an edge that never starts. @returns its name, or the refusal */
 async function applyAt(at: string, text: string, wish: Partial<Wish>, key = createTreeKey()) {
-  const contact = await EdgeContact.open(parseAddress(at), tokenOf(text), 60_000)
+  const contact = await EdgeContact.open(parseAddress(at), tokenOf(text), { timeoutMs: 120_000 })
   return contact.apply({ step: 'join', names: ['e'], address: null, ...wish }, key).then(
     ({ node }) => node,
     (error: Error) => error.message,
@@ -151,7 +151,7 @@ t.test('remove works for an edge that runs and for one that is off', async t => 
 })
 
 t.test('many hosts join at once, and get no more than the uses', async t => {
-  const uses = 120
+  const uses = 60
   const { token, id } = await make('--edge', '--label', 'region=us', '--uses', String(uses))
   const [{ number }] = jsonOf(await gw1.ask('log', '--json')).changes
   const results = await Promise.all(

@@ -89,7 +89,7 @@ export async function remove(context: Context, id: string): Promise<void> {
   const voters = members.filter(each => each.role === 'voter' && each !== member).length
   const summary = member
     ? [`${did(context, 'remove')} ${id} (${member.raftBind}), leaving ${countOf(voters, 'voter')}`]
-    : [`unchanged: ${id} is not a known member; check the name`]
+    : [`unchanged: ${id} is not a known member or edge; check the name`]
   if (context.preview) {
     if (voters === 0)
       throw failure(`${id} is the only voter: without it nothing could be committed`)

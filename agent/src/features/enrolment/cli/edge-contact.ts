@@ -33,6 +33,13 @@ export const FEED_PORT_ADVICE =
 
 export type Wish = Omit<EdgeApplication, 'token' | 'signature' | 'key'>
 
+/** How long a request is repeated. */
+interface Patience {
+  readonly timeoutMs: number
+  /** if the voter is only slow, as when a thousand hosts join at once */
+  readonly busyMs?: number
+}
+
 interface Way {
   readonly to: HostPort
   readonly isFeedPort: boolean
@@ -45,24 +52,24 @@ export class EdgeContact {
   /** The address from which this host reaches the voter. */
   readonly ownHost: string
   readonly #token: JoinToken
-  readonly #timeoutMs: number
+  readonly #patience: Patience
   /** The first is in use. */
   readonly #ways: Way[]
 
-  private constructor(ways: Way[], ownHost: string, token: JoinToken, timeoutMs: number) {
+  private constructor(ways: Way[], ownHost: string, token: JoinToken, patience: Patience) {
     this.#ways = ways
     this.ownHost = ownHost
     this.#token = token
-    this.#timeoutMs = timeoutMs
+    this.#patience = patience
   }
 
   /** @param member a port other than the default may be either kind @throws CommandError if nobody listens */
-  static async open(member: HostPort, token: JoinToken, timeoutMs: number): Promise<EdgeContact> {
+  static async open(member: HostPort, token: JoinToken, patience: Patience): Promise<EdgeContact> {
     const isDefault = member.port === DEFAULT_PORT
     const feed = { to: isDefault ? { ...member, port: FEED_PORT } : member, isFeedPort: true }
     const http = { to: member, isFeedPort: false }
     const by = async (ways: Way[], to: HostPort) =>
-      new EdgeContact(ways, await addressTowards(to), token, timeoutMs)
+      new EdgeContact(ways, await addressTowards(to), token, patience)
     return by([feed, http], feed.to).catch(error => {
       const { expires } = factsOf(token)
       const advice =
@@ -91,7 +98,8 @@ export class EdgeContact {
   }
 
   async #ask(request: ProvenMessage): Promise<ProvenMessage> {
-    const deadline = performance.now() + this.#timeoutMs
+    const { timeoutMs, busyMs = 0 } = this.#patience
+    const start = performance.now()
     for (;;) {
       const reply = await this.#try(request)
       if ('proof' in reply) return reply
@@ -99,7 +107,8 @@ export class EdgeContact {
       // The text comes from a host that has proven nothing.
       const detail = reply.detail.replace(/\p{Cc}+/gu, ' ')
       if (status < 500) throw new CommandError(EXIT.failed, detail, { status, code })
-      if (performance.now() >= deadline) throw new CommandError(EXIT.unsettled, detail, null)
+      const patienceMs = code === 'NO_LEADER' ? timeoutMs : Math.max(timeoutMs, busyMs)
+      if (performance.now() - start >= patienceMs) throw new CommandError(EXIT.unsettled, detail, null)
       // Hosts that started together do not come back together.
       await sleep(randomInt(RETRY_MS, 2 * RETRY_MS))
     }

@@ -55,10 +55,11 @@ export async function joinAsEdge(
   }
   const host = hostOf(context, options)
   const installed = installedNode(host, options)
-  const open = () => EdgeContact.open(member, token, context.client.timeoutMs)
+  const { timeoutMs } = context.client
+  const open = (busyMs = 0) => EdgeContact.open(member, token, { timeoutMs, busyMs })
   const set =
     installed === null
-      ? await enrol(host, await open(), options)
+      ? await enrol(host, await open(options.wait), options)
       : await repeat(host, installed, open, options)
   const outcome = await waitUntilFollows(host, set, options.wait)
   printOutcome(context, outcome)
@@ -86,6 +87,7 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
   const { cluster, node, labels } = welcome
   const step = `join the cluster ${cluster} as the edge ${node}, with ${labelText(labels) ? `the labels ${labelText(labels)}` : 'no labels'}`
   host.say(host.dryRun ? `would ${step}` : step)
+  if (!host.dryRun) host.say(`write ${keyFile}`)
   const voters = welcome.voters.map(it => ({ ...it, address: reached.get(it.id) ?? it.address }))
   const settings = {
     cluster_name: cluster,
@@ -97,7 +99,7 @@ async function enrol(host: Host, contact: EdgeContact, options: EdgeOptions): Pr
   }
   const outcome = await setUpHost(host, {
     config: `${JSON.stringify(settings, null, 2)}\n`,
-    files: [{ name: KEY_FILE, content: keyText(key) }],
+    files: host.dryRun ? [{ name: KEY_FILE, content: keyText(key) }] : [],
     keepsStarted: true,
     settings: options,
     waitMs: options.wait,
