@@ -26,6 +26,7 @@ import { timeText } from './invitation.ts'
 const RETRY_MS = 250
 /** A voter waits this long for the leader, and a moment for the other voters' keys. */
 const ATTEMPT_MS = 20_000
+const NO_FEED_PORT = 'it is not the feed port of a voter'
 const REPLY_BYTES_MAX = 256 * 1024
 
 export const FEED_PORT_ADVICE =
@@ -70,7 +71,7 @@ export class EdgeContact {
     const http = { to: member, isFeedPort: false }
     const by = async (ways: Way[], to: HostPort) =>
       new EdgeContact(ways, await addressTowards(to), token, patience)
-    return by([feed, http], feed.to).catch(error => {
+    return by(isDefault ? [feed] : [feed, http], feed.to).catch(error => {
       const { expires } = factsOf(token)
       const advice =
         expires > Date.now()
@@ -137,13 +138,13 @@ async function askFeedPort(to: HostPort, request: string): Promise<ApplicantRepl
   const socket = connect({ ...to, ALPNProtocols: [JOIN_PROTOCOL], rejectUnauthorized: false })
   socket.once('secureConnect', () => {
     if (socket.alpnProtocol === JOIN_PROTOCOL) socket.write(`${request}\n`)
-    else socket.destroy(new OtherProtocol('it is no feed port'))
+    else socket.destroy(new OtherProtocol(NO_FEED_PORT))
   })
   try {
     return applicantReply.parse(JSON.parse(await readLine(socket, REPLY_BYTES_MAX, ATTEMPT_MS)))
   } catch (error) {
     const isTlsRefusal = /^ERR_SSL_|^EPROTO$/.test(String((error as { code?: string }).code))
-    throw isTlsRefusal ? new OtherProtocol('it is no feed port') : error
+    throw isTlsRefusal ? new OtherProtocol(NO_FEED_PORT) : error
   } finally {
     socket.destroy()
   }
