@@ -1,4 +1,5 @@
 /** The rows of `agent/docs/limits.md` about edges, for `limits.test.ts`. */
+import { DEPTH_MAX, HANDOVERS_MAX } from '../../src/tree/feed/messages.ts'
 import { HANDSHAKES } from '../../src/tree/links/gate.ts'
 import {
   type ChildLimits,
@@ -15,6 +16,8 @@ const ofChild = (figure: (limits: ChildLimits) => string) => [LEAF, FEEDER].map(
 
 export const EDGES = {
   'TLS handshakes that a host begins each second': count(HANDSHAKES.perSecond),
+  'tiers of edges below a voter': count(DEPTH_MAX),
+  'voters that may join while an edge is off': count(HANDOVERS_MAX),
   'streams on the [connection of an edge](edges.md#connections)': ofChild(each =>
     count(each.streams),
   ),

@@ -1,9 +1,9 @@
 import { messageOf } from '../../lib/error-message.ts'
+import { BLOCK_BYTES } from '../../log/snapshot-file.ts'
 import type { SnapshotHeader } from '../../raft/types.ts'
 import { READS_MAX } from './child-feed.ts'
 import type { SignedSnapshot, SnapshotShelf } from './feed-api.ts'
 import { Rejected, Stuck } from './intake.ts'
-import { blockEnd } from './memory-shelves.ts'
 import type { Up } from './messages.ts'
 
 /** Fetches one snapshot from the parent. It goes on where an earlier download of the same file has ended. */
@@ -54,6 +54,11 @@ export class Download {
     if (await stored(this.#shelf.finish())) return header
     throw new Rejected('a snapshot with another SHA-256 than the voter has signed')
   }
+}
+
+/** Where the chunk of a snapshot ends that begins at `offset`. */
+export function blockEnd(offset: number, fileBytes: number): number {
+  return Math.min(fileBytes, (Math.floor(offset / BLOCK_BYTES) + 1) * BLOCK_BYTES)
 }
 
 function stored<Result>(write: Promise<Result>): Promise<Result> {

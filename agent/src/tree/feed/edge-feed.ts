@@ -87,7 +87,7 @@ export class EdgeFeed implements EdgeFeedApi {
       facts: () => this.#intake.facts,
       onRoom: () => this.#reportRoom(),
     })
-    const appliedIndex = () => sink.applied().index
+    const appliedIndex = () => this.#feeder.head
     const voters = () => this.#voterAddresses()
     this.#search = new ParentSearch({ ...options, voters, appliedIndex, chance })
     this.#keeper = new ParentKeeper({
@@ -97,6 +97,7 @@ export class EdgeFeed implements EdgeFeedApi {
       isOccupied: () => this.#isHandling || this.#setbacks.isWaiting,
       adopt: offer => this.#adopt(offer),
       onNotFound: () => this.#onChange(),
+      onError: error => options.logger.warn({ err: error }, 'the search for a parent has failed'),
     })
     options.links.onChild(link => this.#feeder.onLink(link))
   }
@@ -106,7 +107,7 @@ export class EdgeFeed implements EdgeFeedApi {
     this.#intake.refresh()
     this.#feeder.skipTo(sink.applied().index)
     this.#cancelTicks = clock.every(TICK_MS, () => this.#tick())
-    this.#keeper.onOrphaned(0)
+    this.#keeper.start()
     this.#problem = this.#problemNow()
   }
 
@@ -183,17 +184,17 @@ export class EdgeFeed implements EdgeFeedApi {
    */
   async #adopt(offer: Offer): Promise<void> {
     const { links, logger } = this.#options
-    const accepted = await offer.join(this.#feeder.head)
+    const handovers = await offer.join(this.#feeder.head)
     if (this.#cancelTicks === null) {
       offer.decline()
       throw new LinkFailed({ code: 'stopping', message: 'the edge stops' })
     }
-    const { path } = accepted.place
+    const { path } = offer.place
     if (path.length > this.#path.length) {
       this.#feeder.shed({ code: 'moved', message: 'it has moved down the tree' })
     }
     const former = this.#uplink
-    const uplink = new Uplink(offer, accepted, this.#uplinkOptions())
+    const uplink = new Uplink(offer, handovers, this.#uplinkOptions())
     links.useAsParent(offer.link)
     former?.close({ code: 'moved', message: 'the edge has found another parent' })
     this.#uplink = uplink
@@ -277,11 +278,10 @@ export class EdgeFeed implements EdgeFeedApi {
     this.#isRemoved = reason.code === 'removed'
     this.#search.refusals.clear()
     this.#search.refusals.set(parent, reason)
-    this.#search.avoid(uplink.host)
     if (rejected !== null) this.#counts.rejected++
     if (rejected instanceof NotBelieved) this.#setbacks.onNotBelieved()
     this.#options.logger.warn({ parent, code: reason.code }, `lost the parent: ${reason.message}`)
-    this.#keeper.onOrphaned(uplink.place.children)
+    this.#keeper.onParentGone(uplink, rejected !== null || reason.code === 'malformed')
     this.#onChange()
   }
 

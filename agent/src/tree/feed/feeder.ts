@@ -7,7 +7,7 @@ import type { CloseReason, Link, TreeHost } from '../links/link-api.ts'
 import { type Archive, ChildFeed, type Stream } from './child-feed.ts'
 import type { CoreFacts } from './core-facts.ts'
 import type { FeedDirectory, SignedBatch } from './feed-api.ts'
-import { MemoryBatches } from './memory-shelves.ts'
+import { MemoryBatches } from './memory-batches.ts'
 import { decodeUp, HANDOVERS_MAX, OTHERS_MAX, type Place, type Up } from './messages.ts'
 import { sharedLabels, shuffled } from './parent-ranking.ts'
 import type { Asker, Probes } from './probes.ts'
@@ -169,7 +169,7 @@ export class Feeder {
     for (const child of this.#linked) {
       if (now < (child.deadline ?? Number.POSITIVE_INFINITY)) child.feed.tick()
       else if (!this.#kindOf(child).has(child)) this.#close(child, NOT_JOINED)
-      else this.#close(child, { code: 'leader', message: 'it leads, and a follower can feed' })
+      else this.#close(child, LEADS)
     }
   }
 
@@ -219,8 +219,9 @@ export class Feeder {
       return
     }
     const place = this.#placeFor(child, own)
-    if (place.stance !== 'open' && !insists) {
-      this.#close(child, { code: place.stance, message: 'it takes no further child' })
+    // A full parent refuses nobody: the edge has looked elsewhere, or will when it hears that the parent has filled up.
+    if (own.defers && !insists) {
+      this.#close(child, LEADS)
       return
     }
     onJoin?.()
@@ -301,6 +302,7 @@ export class Feeder {
   }
 }
 
+const LEADS: CloseReason = { code: 'leader', message: 'it leads, and a follower can feed' }
 const NOT_JOINED: CloseReason = { code: 'unused', message: 'the edge did not join in time' }
 
 /** A child is told of a change in these. */

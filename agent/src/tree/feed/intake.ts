@@ -106,7 +106,7 @@ export class Intake {
     return this.#change(this.#options.sink.install(header), what)
   }
 
-  /** @param askedAt when this edge made the nonce of the answer @throws Rejected | Stuck | DecodeError */
+  /** @param askedAt when this edge made the nonce of `answer` @throws Rejected | Stuck | DecodeError */
   takeClock(answer: ClockAnswer, askedAt: number, handovers: readonly SignedHandover[]): void {
     const envelope = envelopeOf('clock', answer.signed)
     // An edge that is behind may not know the voter yet.

@@ -26,7 +26,7 @@ export const HANDOVERS_MAX = 16
 export const NONCE_BYTES = 16
 
 /**
- * - `full`: it has as many children as it wants, but takes one that insists
+ * - `full`: it has as many children as it wants, but takes one that finds no other parent
  * - `leader`: it leads, and a follower can feed
  */
 const STANCES = ['open', 'full', 'leader'] as const
@@ -45,7 +45,7 @@ export interface Place {
   readonly others: readonly TreeHost[]
 }
 
-/** A voter's answer to a nonce. See probes.ts. */
+/** A voter's response to a nonce. See probes.ts. */
 export interface ClockAnswer {
   readonly nonce: Uint8Array
   readonly lists: readonly Uint8Array[]
@@ -61,7 +61,7 @@ export type Down =
   | ({ readonly kind: 'clock' } & ClockAnswer)
 
 export type Up =
-  /** `index`: what it has applied */
+  /** `index`: what it has applied. `insists`: it knows that this is the leader. */
   | { readonly kind: 'join'; readonly insists: boolean; readonly index: number }
   /** The batches after `index`; a snapshot at `index` or later; its chunk at the offset `index`. */
   | { readonly kind: 'from' | 'want-snapshot' | 'read'; readonly index: number }

@@ -12,8 +12,6 @@ import { type Down, decodeDown, encodeUp, type Place } from './messages.ts'
 
 const ANSWER_MS = 5_000
 
-export type Accepted = Extract<Down, { kind: 'accepted' }>
-
 interface Listener {
   onMessage(message: Down, bytes: number): void
   onClose(reason: CloseReason): void
@@ -24,7 +22,7 @@ export class Offer {
   readonly host: TreeHost
   readonly link: Link
   readonly #clock: Clock
-  /** set by `dial` */
+  /** The last that the parent has told before `listen`. */
   place!: Place
   #listener: Listener | null = null
   #closed: CloseReason | null = null
@@ -41,14 +39,16 @@ export class Offer {
     link.listen({
       onMessage: bytes => {
         const message = decodeDown(bytes)
-        if (message !== null) offer.#listener?.onMessage(message, bytes.length)
+        if (message === null) return
+        if (offer.#listener !== null) offer.#listener.onMessage(message, bytes.length)
+        else if (message.kind === 'place') offer.place = message.place
       },
       onClose: reason => {
         offer.#closed = reason
         offer.#listener?.onClose(reason)
       },
     })
-    offer.place = (await first).place
+    await first
     return offer
   }
 
@@ -58,10 +58,14 @@ export class Offer {
     this.#clock = clock
   }
 
-  /** Asks to become its child. Call `listen` next. @throws LinkFailed */
-  join(index: number): Promise<Accepted> {
+  get isClosed(): boolean {
+    return this.#closed !== null
+  }
+
+  /** Asks to become its child. Call `listen` next. @returns its handovers @throws LinkFailed */
+  join(index: number): Promise<readonly Uint8Array[]> {
     const accepted = this.#expect('accepted')
-    this.link.send(encodeUp({ kind: 'join', index, insists: this.place.stance !== 'open' }))
+    this.link.send(encodeUp({ kind: 'join', index, insists: this.place.stance === 'leader' }))
     return accepted
   }
 
@@ -75,7 +79,7 @@ export class Offer {
     this.link.close({ code: 'unused', message: 'the edge has chosen another parent' })
   }
 
-  #expect<Kind extends 'place' | 'accepted'>(kind: Kind): Promise<Extract<Down, { kind: Kind }>> {
+  #expect(kind: 'place' | 'accepted'): Promise<readonly Uint8Array[]> {
     return new Promise((resolve, reject) => {
       const silent = { code: 'lost', message: `no response within ${ANSWER_MS / 1000} s` }
       const cancel = this.#clock.after(ANSWER_MS, () => this.link.close(silent))
@@ -84,7 +88,8 @@ export class Offer {
           if (message.kind !== kind) throw new DecodeError(`${message.kind} instead of ${kind}`)
           cancel()
           this.#listener = null
-          resolve(message as Extract<Down, { kind: Kind }>)
+          this.place = message.place
+          resolve(message.kind === 'accepted' ? message.handovers : [])
         },
         onClose: reason => {
           cancel()

@@ -25,6 +25,7 @@ const DOUBLINGS_MAX = 5
 const SNAPSHOT_BYTES_PER_MS = 32
 /** How often an edge that is fed well measures the round trip to one more host. */
 const EXPLORE_MS = 600_000
+const SHORT_LIVED_MS = 5_000
 /** The children of a lost parent spread their first search over this time. */
 const SPREAD_MS = { least: 200, perChild: 8, most: 4_000 }
 
@@ -40,12 +41,12 @@ export interface KeeperOptions {
   adopt(offer: Offer): Promise<void>
   /** After a search without a result. */
   onNotFound(): void
+  onError(error: unknown): void
 }
 
 export class ParentKeeper {
   readonly #options: KeeperOptions
   #mood: Mood = 'orphan'
-  #moodSince = 0
   /** in this mood */
   #searches = 0
   #cancelSearch: Cancel = () => {}
@@ -53,6 +54,8 @@ export class ParentKeeper {
   #isStopped = false
   /** parents in a row that have not made the data fresh */
   #failedParents = 0
+  /** parents in a row that were gone again at once */
+  #shortLived = 0
   #oldSince = 0
   #exploreAt = 0
   #adoptedAt = 0
@@ -66,15 +69,23 @@ export class ParentKeeper {
     return this.#mood === 'old' || this.#mood === 'cut-off'
   }
 
-  /** At the start, and when the parent is gone. @param siblings how many children it had */
-  onOrphaned(siblings: number): void {
-    const { chance, clock } = this.#options
+  start(): void {
+    this.#searchAfter(this.#options.chance.between(0, SPREAD_MS.least))
+  }
+
+  /** @param hasLied it has sent what no honest parent sends */
+  onParentGone({ host, place }: Uplink, hasLied: boolean): void {
+    const { chance, clock, search } = this.#options
     const { least, perChild, most } = SPREAD_MS
-    // A parent that accepts this edge and drops it again must not make it search without a pause.
-    const isShortLived = this.#adoptedAt > 0 && clock.now() - this.#adoptedAt < PAUSES.orphan.most
-    const pauseMs = isShortLived ? PAUSES.orphan.first : 0
+    // A parent that accepts this edge and drops it again must not keep it busy.
+    const isShortLived = clock.now() - this.#adoptedAt < SHORT_LIVED_MS
+    if (hasLied || isShortLived || !this.#isFresh) search.suspect(host)
+    else search.avoid(host)
     this.#enter('orphan')
-    this.#searchAfter(pauseMs + chance.between(0, Math.min(most, least + siblings * perChild)))
+    this.#shortLived = isShortLived ? this.#shortLived + 1 : 0
+    this.#searches = this.#shortLived
+    const spreadMs = chance.between(0, Math.min(most, least + place.children * perChild))
+    this.#searchAfter(spreadMs + (isShortLived ? this.#pauseMs() : 0))
   }
 
   /** Call it every second, and when the parent's place has changed. */
@@ -92,11 +103,15 @@ export class ParentKeeper {
     this.#cancelSearch()
   }
 
+  get #isFresh(): boolean {
+    return (this.#options.stalenessMs() ?? FRESH_MS) < FRESH_MS
+  }
+
   #moodWith(uplink: Uplink): Mood {
-    const { stalenessMs, isOccupied, clock, search } = this.#options
+    const { isOccupied, clock, search } = this.#options
     const { place, host } = uplink
     const now = clock.now()
-    const isFresh = (stalenessMs() ?? FRESH_MS) < FRESH_MS
+    const isFresh = this.#isFresh
     if (isFresh) {
       this.#oldSince = now
       this.#failedParents = 0
@@ -116,7 +131,6 @@ export class ParentKeeper {
 
   #enter(mood: Mood): void {
     this.#mood = mood
-    this.#moodSince = this.#options.clock.now()
     this.#searches = 0
   }
 
@@ -129,12 +143,15 @@ export class ParentKeeper {
   #searchAfter(ms: number): void {
     this.#cancelSearch()
     if (this.#isStopped || this.#isSearching) return
-    this.#cancelSearch = this.#options.clock.after(ms, async () => {
-      this.#isSearching = true
-      await this.#search()
-      this.#isSearching = false
-      this.#searchAfter(this.#pauseMs())
-    })
+    this.#cancelSearch = this.#options.clock.after(ms, () => void this.#searchAndPause())
+  }
+
+  async #searchAndPause(): Promise<void> {
+    this.#isSearching = true
+    // The state cannot be read while a snapshot replaces it.
+    await this.#search().catch(error => this.#options.onError(error))
+    this.#isSearching = false
+    this.#searchAfter(this.#pauseMs())
   }
 
   async #search(): Promise<void> {
@@ -149,29 +166,27 @@ export class ParentKeeper {
       await adopt(offer)
     } catch (error) {
       search.refusals.set(offer.host.name, error as LinkFailed)
-      search.avoid(offer.host)
+      search.suspect(offer.host)
       return onNotFound()
     }
     if (before !== null && (mood === 'old' || mood === 'cut-off')) {
-      search.avoid(before.host)
+      search.suspect(before.host)
       this.#failedParents++
     }
     this.#adoptedAt = clock.now()
     this.#oldSince = this.#adoptedAt
     this.#exploreAt = this.#nextExploration()
-    this.#enter('content')
-    if (uplink() === null) this.#enter('orphan')
+    if (uplink() !== null) this.#enter('content')
   }
 
   #find(current: Uplink | null): Promise<Offer | null> {
-    const { search, clock, stalenessMs } = this.#options
+    const { search, clock } = this.#options
     const now = clock.now()
     if (current === null || this.#mood !== 'content') {
-      const waitedMs = this.#mood === 'at-leader' ? 0 : now - this.#moodSince
-      return search.find({ current, waitedMs, isGentle: this.#mood === 'cut-off' })
+      return search.find({ current, isGentle: this.#mood === 'cut-off' })
     }
     // A move would interrupt the catching up.
-    if ((stalenessMs() ?? FRESH_MS) >= FRESH_MS) return Promise.resolve(null)
+    if (!this.#isFresh) return Promise.resolve(null)
     const explores = now >= this.#exploreAt
     if (explores) this.#exploreAt = this.#nextExploration()
     return search.improve(current, explores)

@@ -5,9 +5,10 @@
  * 2. the voters
  * 3. the hosts that those have named, twice
  *
- * Otherwise the edge insists at a full parent. So it is fed also if no edge can feed, and after all feeders have died.
+ * Otherwise the edge joins a full parent. So it is fed also if no edge can feed, and after all feeders have died.
  */
 import type { Prng } from '../../lib/prng.ts'
+import type { Labels } from '../../platform/rules/groups.ts'
 import type { CloseReason, LinkFailed, TreeHost } from '../links/link-api.ts'
 import type { EdgeFeedOptions } from './feed-api.ts'
 import type { Place } from './messages.ts'
@@ -18,7 +19,7 @@ const WAVE_HOSTS = 3
 /** A wave waits this long for its first good offer, and then this long for better ones. */
 const WAVE_MS = { first: 2_000, others: 150 }
 /** An edge insists at the leader only after it has reached no follower for so long. */
-const LAST_RESORT_MS = 15_000
+const LAST_RESORT_MS = 10_000
 /** A host that has failed comes last for so long, and each further time for twice as long. */
 const AVOID_MS = { first: 30_000, most: 1_800_000 }
 const UNMEASURED_MS = 20
@@ -33,8 +34,6 @@ export interface Current {
 
 export interface Need {
   readonly current: Current | null
-  /** How long the edge has needed another parent. */
-  readonly waitedMs: number
   /** Probably no host has younger data: ask few. */
   readonly isGentle: boolean
 }
@@ -43,13 +42,15 @@ interface Note {
   roundTripMs?: number
   failures: number
   avoidUntil: number
+  /** It has failed as a parent, so its offers count for little until `avoidUntil`. */
+  isSuspect?: boolean
 }
 
 /** One search. */
 interface Round {
   readonly asked: Set<string>
   readonly offers: Offer[]
-  /** A host will have room or an answer soon. */
+  /** A host will have time for this edge soon. */
   isBusy: boolean
   isOver: boolean
 }
@@ -65,8 +66,12 @@ export interface SearchOptions
 export class ParentSearch {
   readonly #options: SearchOptions
   readonly #notes = new Map<string, Note>()
+  /** read once in a search */
+  readonly #labels = new Map<string, Labels>()
   /** As the last host has said. */
   #leader = ''
+  /** Since when each search has found the leader, and no other fresh host. */
+  #onlyLeaderSince: number | null = null
   /** Why hosts were not taken in the last search, by name. */
   readonly refusals = new Map<string, CloseReason>()
 
@@ -84,35 +89,45 @@ export class ParentSearch {
     this.refusals.clear()
     for (const hosts of waves) {
       await this.#wave(round, hosts(), width)
-      if (round.offers.some(isWelcoming)) break
+      if (round.offers.some(offer => this.#isWelcoming(offer))) break
     }
-    const fresh = round.offers.filter(({ place }) => place.isFresh && place.stance !== 'leader')
-    const usable = fresh.length > 0 ? fresh : this.#lastResorts(round, need)
-    return this.#end(round, usable)
+    const fresh = round.offers.filter(offer => this.#isFresh(offer))
+    const followers = fresh.filter(({ place }) => place.stance !== 'leader')
+    const isOnlyLeader = followers.length === 0 && fresh.length > 0 && !round.isBusy
+    const now = this.#options.clock.now()
+    this.#onlyLeaderSince = isOnlyLeader ? (this.#onlyLeaderSince ?? now) : null
+    if (followers.length > 0) return this.#end(round, followers)
+    if (this.#onlyLeaderSince === null) return this.#end(round, this.#lastResorts(round, need))
+    return this.#end(round, now - this.#onlyLeaderSince >= LAST_RESORT_MS ? fresh : [])
   }
 
   /**
-   * For an edge that is fed: dials one host that promises to be better, if there is any.
+   * For an edge that is fed: dials the hosts that promise to be better, if there are any.
    * @param explores whether a host with an unknown round trip may be better
    */
   async improve(current: Current, explores: boolean): Promise<Offer | null> {
     const { clock, voters } = this.#options
+    const round = this.#begin(current)
     const now = this.#prospect(current)
     const limit = this.#cost({ ...now, children: 0 }) - marginOf(now)
     const unmeasuredMs = explores ? 0 : current.roundTripMs
     // If one voter is full, so are the others.
     const full = now.stance === 'full' && now.depth === 1 ? voters() : []
-    const round = this.#begin(current)
-    const promising = this.#ranked(this.#known(), unmeasuredMs).filter(
+    // Most edges have no feeder to hope for, and need not read the roster.
+    const labels = Object.keys(this.#labelsOf(this.#options.name)).length
+    const ideal = { depth: 2, sharedLabels: labels, roundTripMs: unmeasuredMs }
+    const isHopeful = this.#cost({ ...ideal, stance: 'open', children: 0 }) < limit
+    const promising = this.#ranked(isHopeful ? this.#known() : voters(), unmeasuredMs).filter(
       host =>
         !full.some(({ name }) => name === host.name) &&
         host.name !== this.#leader &&
         this.#noteOf(host).avoidUntil <= clock.now() &&
         this.#estimate(host, unmeasuredMs) < limit,
     )
-    await this.#wave(round, promising, 1)
+    await this.#wave(round, promising, explores ? 1 : WAVE_HOSTS)
     const better = round.offers.filter(
-      offer => isWelcoming(offer) && this.#cost({ ...this.#offered(offer), children: 0 }) < limit,
+      offer =>
+        this.#isWelcoming(offer) && this.#cost({ ...this.#offered(offer), children: 0 }) < limit,
     )
     for (const offer of round.offers) if (!better.includes(offer)) this.avoid(offer.host)
     return this.#end(round, better)
@@ -124,9 +139,15 @@ export class ParentSearch {
     note.avoidUntil = this.#options.clock.now() + ms
   }
 
+  /** It has failed as a parent. */
+  suspect(host: TreeHost): void {
+    this.avoid(host)
+    this.#keptNote(host).isSuspect = true
+  }
+
   /** The host has fed this edge well. */
   forgive(host: TreeHost): void {
-    Object.assign(this.#keptNote(host), { failures: 0, avoidUntil: 0 })
+    Object.assign(this.#keptNote(host), { failures: 0, avoidUntil: 0, isSuspect: false })
   }
 
   #begin(current: Current | null): Round {
@@ -136,19 +157,18 @@ export class ParentSearch {
     return { asked, offers: [], isBusy: false, isOver: false }
   }
 
-  #end(round: Round, usable: readonly Offer[]): Offer | null {
+  #end(round: Round, found: readonly Offer[]): Offer | null {
+    const usable = found.filter(({ isClosed }) => !isClosed)
     const costs = usable.map(offer => this.#cost(this.#offered(offer)))
     const best = usable[costs.indexOf(Math.min(...costs))] ?? null
     round.isOver = true
+    this.#labels.clear()
     for (const offer of round.offers) if (offer !== best) offer.decline()
     return best
   }
 
-  /** The leader; else a host that is cut off itself, but has more of the log, or links this edge to its neighbours. */
-  #lastResorts({ offers, isBusy }: Round, { current, waitedMs }: Need): Offer[] {
-    const isDue = waitedMs >= LAST_RESORT_MS && !isBusy
-    const leaders = offers.filter(({ place }) => place.stance === 'leader' && place.isFresh)
-    if (leaders.length > 0) return isDue ? leaders : []
+  /** Hosts that are suspect or cut off themselves, but have more of the log, or link this edge to its neighbours. */
+  #lastResorts({ offers }: Round, { current }: Need): Offer[] {
     const applied = this.#options.appliedIndex()
     const isLeaf = this.#options.childrenMax === 0
     return offers.filter(({ place: { index, path, stance } }) => {
@@ -160,15 +180,20 @@ export class ParentSearch {
   /** Dials the first hosts that were not asked yet. Offers that come too late still count for the round. */
   #wave(round: Round, ranked: readonly TreeHost[], width: number): Promise<void> {
     const { clock } = this.#options
-    const hosts = ranked
-      .filter(host => !round.asked.has(host.name) && !round.asked.has(idOf(host)))
-      .slice(0, width)
+    const hosts: TreeHost[] = []
+    for (const host of ranked) {
+      const isAsked = round.asked.has(host.name) || round.asked.has(idOf(host))
+      // One address of a host at a time: a second link would replace the first.
+      const isTwin = hosts.some(({ name }) => name === host.name)
+      if (hosts.length < width && !isAsked && !isTwin) hosts.push(host)
+    }
     if (hosts.length === 0) return Promise.resolve()
     return new Promise(resolve => {
       let left = hosts.length
       const cancels = [clock.after(WAVE_MS.first, resolve)]
       const onAnswer = () => {
-        if (round.offers.some(isWelcoming)) cancels.push(clock.after(WAVE_MS.others, resolve))
+        if (round.offers.some(offer => this.#isWelcoming(offer)))
+          cancels.push(clock.after(WAVE_MS.others, resolve))
         if (--left > 0) return
         for (const cancel of cancels) cancel()
         resolve()
@@ -188,13 +213,22 @@ export class ParentSearch {
       round.asked.add(host.name)
       if (round.isOver || place.path.includes(name)) return offer.decline()
       round.offers.push(offer)
-      if (!isWelcoming(offer)) this.refusals.set(host.name, whyNot(place))
+      if (!this.#isWelcoming(offer)) this.refusals.set(host.name, whyNot(place))
     } catch (error) {
       const { code, message } = error as LinkFailed
       this.refusals.set(host.name, { code, message })
       if (code === 'busy') round.isBusy = true
       else this.avoid(host)
     }
+  }
+
+  #isFresh({ host, place }: Offer): boolean {
+    const { isSuspect, avoidUntil } = this.#noteOf(host)
+    return place.isFresh && !(isSuspect && avoidUntil > this.#options.clock.now())
+  }
+
+  #isWelcoming(offer: Offer): boolean {
+    return offer.place.stance === 'open' && this.#isFresh(offer)
   }
 
   #known(): TreeHost[] {
@@ -250,8 +284,14 @@ export class ParentSearch {
   }
 
   #shared(host: TreeHost): number {
-    const { directory, name } = this.#options
-    return sharedLabels(directory.labels(name), directory.labels(host.name))
+    const own = this.#labelsOf(this.#options.name)
+    return Object.keys(own).length === 0 ? 0 : sharedLabels(own, this.#labelsOf(host.name))
+  }
+
+  #labelsOf(name: string): Labels {
+    const labels = this.#labels.get(name) ?? this.#options.directory.labels(name)
+    this.#labels.set(name, labels)
+    return labels
   }
 
   #noteOf(host: TreeHost): Note {
@@ -268,13 +308,10 @@ export class ParentSearch {
   }
 }
 
-function isWelcoming({ place }: Offer): boolean {
-  return place.isFresh && place.stance === 'open'
-}
-
 function whyNot({ isFresh, stance }: Place): CloseReason {
   if (!isFresh) return { code: 'old', message: 'its own data are old' }
-  return { code: stance, message: stance === 'full' ? 'it is full' : 'it leads' }
+  const messages = { open: 'it has failed before', full: 'it is full', leader: 'it leads' }
+  return { code: stance, message: messages[stance] }
 }
 
 /** A voter may have two addresses. */

@@ -10,7 +10,7 @@ import { type ClockAnswer, DEPTH_MAX, NONCE_BYTES } from './messages.ts'
 const SPACING_MS = 50
 /** Of one asker in one list. A feeder sends one in `SPACING_MS`, but they may arrive together. */
 const NONCES_MAX = 4
-/** Lists that wait for their answer. An edge whose list is forgotten asks again. */
+/** Lists that wait for the signed clock. An edge whose list is forgotten asks again. */
 const UNANSWERED_MAX = 64
 
 export type Asker = (answer: ClockAnswer) => void
@@ -63,7 +63,7 @@ export class Probes {
   }
 }
 
-/** Whether `signedNonce` can only have been computed after the nonce of the answer was known. */
+/** Whether `signedNonce` can only have been computed after the nonce of `answer` was known. */
 export function leadsTo({ nonce, lists }: ClockAnswer, signedNonce: Uint8Array): boolean {
   let reached = nonce
   for (const list of lists) {

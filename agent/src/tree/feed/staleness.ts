@@ -5,7 +5,7 @@
  * its own time T, and the voter signs it with its time V (probes.ts). The voter's clock showed V at T or later. So a batch that
  * was current at V + d was current at T + d or later, less an allowance for clocks that run at different speeds.
  *
- * A feeder can delay batches and answers. Both make the edge count its data as older, never as younger.
+ * A feeder can delay batches and responses. Both make the edge count its data as older, never as younger.
  */
 import type { VoterTime } from './batch.ts'
 
@@ -14,7 +14,7 @@ export const FRESH_MS = 3_000
 /** By how much two monotonic clocks may differ in speed. NTP changes the speed of each by at most half of this. */
 const DRIFT = 0.001
 const RENEW_MS = 60_000
-/** If the answer was slow or the data seem old: a new answer may show that they are younger. */
+/** If the response was slow or the data seem old: a new one may show that they are younger. */
 const RENEW_EARLY_MS = 5_000
 const SLOW_ANSWER_MS = 1_000
 const RETRY_MS = 1_000

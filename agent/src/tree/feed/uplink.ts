@@ -9,12 +9,14 @@ import type { FeedSink, SignedBatch } from './feed-api.ts'
 import { decodeHandovers, type SignedHandover } from './handovers.ts'
 import { type Intake, Rejected, Stuck } from './intake.ts'
 import { type ClockAnswer, type Down, encodeUp, type Place, type Up } from './messages.ts'
-import type { Accepted, Offer } from './offer.ts'
+import type { Offer } from './offer.ts'
 
 /** With more waiting, the link is not read, and the parent stops sending. */
 const QUEUE_BYTES_MAX = 256 * 1024
 /** Messages handled in a row before requests get their turn. */
 const TURN_MESSAGES = 16
+/** An edge leaves a parent that asks it to take a second snapshot within this time. */
+const GAP_PAUSE_MS = 60_000
 
 export interface UplinkOptions {
   readonly intake: Intake
@@ -46,15 +48,16 @@ export class Uplink {
   #download: Download | null = null
   /** What the edge asks for: batches, a snapshot at this index or later, or nothing. */
   #wants: 'batches' | number | null = null
+  #installedAt = Number.NEGATIVE_INFINITY
   #queuedBytes = 0
   #handled = 0
   #isPaused = false
   #isClosed = false
 
-  constructor(offer: Offer, accepted: Accepted, options: UplinkOptions) {
+  constructor(offer: Offer, handovers: readonly Uint8Array[], options: UplinkOptions) {
     this.host = offer.host
-    this.place = accepted.place
-    this.handovers = decodeHandovers(accepted.handovers)
+    this.place = offer.place
+    this.handovers = decodeHandovers(handovers)
     this.progressAt = options.clock.now()
     this.#offer = offer
     this.#options = options
@@ -127,11 +130,19 @@ export class Uplink {
   }
 
   async #handle(message: Down): Promise<void> {
-    const { sink, onClock } = this.#options
-    if (message.kind === 'clock') onClock(message)
+    if (message.kind === 'clock') this.#options.onClock(message)
     else if (message.kind === 'batch') await this.#onBatch(message.bytes)
     else if (message.kind !== 'gap') await this.#onDownload(message)
-    else if (this.#wants === 'batches') this.#askForSnapshot(sink.applied().index + 1)
+    else if (this.#wants === 'batches') this.#onGap()
+  }
+
+  #onGap(): void {
+    const { sink, clock } = this.#options
+    // This parent keeps too little of the log, or would keep the edge busy with snapshots.
+    if (clock.now() - this.#installedAt < GAP_PAUSE_MS) {
+      throw new Rejected('a snapshot, but not the entries that follow it')
+    }
+    this.#askForSnapshot(sink.applied().index + 1)
   }
 
   async #onBatch(bytes: Uint8Array): Promise<void> {
@@ -168,6 +179,7 @@ export class Uplink {
     if (header.position.index < wanted) return this.#askForSnapshot(wanted)
     await intake.install(header)
     this.progressAt = clock.now()
+    this.#installedAt = this.progressAt
     this.#askForBatches()
     onSnapshot(true)
   }

@@ -157,19 +157,20 @@ export class VoterFeed {
 
   #emitAt(at: number): void {
     if (this.#isStopped || (this.#next !== null && this.#next.at <= at)) return
-    const { clock, logger } = this.#options
+    const { clock } = this.#options
     this.#next?.cancel()
-    const cancel = clock.after(Math.max(0, at - clock.now()), async () => {
-      this.#next = null
-      this.#isEmitting = true
-      await this.#emit().catch(error =>
-        logger.warn({ err: error }, 'cannot read the log for edges'),
-      )
-      this.#isEmitting = false
-      if (this.#feeder.size > 0) this.#emitAt(clock.now() + HEARTBEAT_MS)
-      if ((this.#options.node.applied()?.index ?? 0) > this.#feeder.head) this.#onApplied()
-    })
+    const cancel = clock.after(Math.max(0, at - clock.now()), () => void this.#emitAndPlan())
     this.#next = { at, cancel }
+  }
+
+  async #emitAndPlan(): Promise<void> {
+    const { node, clock, logger } = this.#options
+    this.#next = null
+    this.#isEmitting = true
+    await this.#emit().catch(error => logger.warn({ err: error }, 'cannot read the log for edges'))
+    this.#isEmitting = false
+    if (this.#feeder.size > 0) this.#emitAt(clock.now() + HEARTBEAT_MS)
+    if ((node.applied()?.index ?? 0) > this.#feeder.head) this.#onApplied()
   }
 
   /** Publishes what was applied since the last call, or else a heartbeat. */
