@@ -25,7 +25,7 @@ export async function startAsEdge(config: Config, running: Process): Promise<Run
   const key = readTreeKey(config.tree.keyFile)
   const files = inMemory ? null : await openEdgeFiles(raftDir, publicKeyText(key), logger)
   const upkeep = () => void keepUp().catch(error => logger.warn({}, errorMessage(error)))
-  const options = { ...optionsOf(config, running, key, files), onData: upkeep }
+  const options = { ...(await optionsOf(config, running, key, files)), onData: upkeep }
   const { edge, node, machine, http } = await startRepairing(config, options)
   const { store, links, ledger, roster } = edge
   let saved = files?.dataAt ?? 0
@@ -88,16 +88,17 @@ async function startRepairing(config: Config, options: EdgeOptions) {
   }
 }
 
-function optionsOf(
+async function optionsOf(
   config: Config,
   running: Process,
   key: KeyObject,
   files: EdgeFiles | null,
-): EdgeOptions {
+): Promise<EdgeOptions> {
   const { inMemory, raftDir, leaderWaitMs, skippedEntries, tree } = config
   const keep = { bytes: tree.keepBytes, ms: tree.keepMs }
   const exit = fatalExit(config, { logger: running.logger, version })
   const disk = inMemory ? null : watchDiskSpace([raftDir], running, 'this edge takes no entries')
+  await disk?.check()
   // In memory it is new for each process, so that nginx's copy of the keys is not continued.
   const incarnation = inMemory ? randomBytes(16).toString('hex') : publicKeyText(key)
   return {

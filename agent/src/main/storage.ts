@@ -128,7 +128,7 @@ export function watchDiskSpace(
   directories: readonly string[],
   { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
   consequence: string,
-): Pick<DiskSpaceMonitor, 'isLow'> {
+): Pick<DiskSpaceMonitor, 'isLow' | 'check'> {
   const diskSpace = new DiskSpaceMonitor({
     directories,
     clock,

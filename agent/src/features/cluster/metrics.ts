@@ -54,7 +54,11 @@ function registerStatus(into: Metrics, status: NodeStatus): void {
   )
   into.gauge('term', 'Current Raft term.', status.term)
   into.gauge('leader_known', '1 while this node knows a leader.', status.leader === null ? 0 : 1)
-  into.gauge('ready', '1 while /readyz answers 200.', status.ready ? 1 : 0)
+  into.gauge(
+    'ready',
+    '1 while /readyz answers 200; on an edge, while its data are current.',
+    status.ready ? 1 : 0,
+  )
   into.gauge(
     'quarantined',
     '1 while this node serves no reads, because its data differs from that of the majority.',

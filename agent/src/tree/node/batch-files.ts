@@ -15,7 +15,7 @@ import { crc32c } from '../../lib/crc32c.ts'
 import type { Clock } from '../../os/clock.ts'
 import { syncFile } from '../../os/files.ts'
 import type { SignedBatch } from '../feed/feed-api.ts'
-import { type BatchStore, batchesAfter, type Retention } from './batch-store.ts'
+import type { BatchStore, Retention } from './batch-store.ts'
 
 /** Small enough to be read as a whole, so that no index of the records is needed. */
 const FILE_BYTES = 1024 * 1024
@@ -86,7 +86,7 @@ export class BatchFiles implements BatchStore {
     return found
   }
 
-  /** Like `read`, from any file and without deleting anything: the end of the last file is no damage. */
+  /** Unlike `read` it deletes nothing: the last file may end anywhere. */
   async *replay(after: number): AsyncGenerator<SignedBatch> {
     let reached = after
     const first = this.#files.findLastIndex(file => file.after <= after)
@@ -147,6 +147,23 @@ export class BatchFiles implements BatchStore {
   #pathOf({ after }: BatchFile): string {
     return join(this.#directory, `${String(after).padStart(16, '0')}.batches`)
   }
+}
+
+/** As `BatchShelf.read`. @param batches in order, each continuing the one before */
+function batchesAfter(
+  batches: readonly SignedBatch[],
+  after: number,
+  bytesMax: number,
+): SignedBatch[] {
+  const found: SignedBatch[] = []
+  let bytes = 0
+  for (let at = batches.findLastIndex(({ last }) => last <= after) + 1; at < batches.length; at++) {
+    const batch = batches[at] as SignedBatch
+    bytes += batch.bytes.length
+    if (found.length === 0 ? batch.after > after : bytes > bytesMax) break
+    found.push(batch)
+  }
+  return found
 }
 
 function encodeRecord({ after, last, bytes }: SignedBatch): Uint8Array {

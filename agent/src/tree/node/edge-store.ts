@@ -80,6 +80,7 @@ export class EdgeStore implements FeedSink {
   #awaited: { last: number; resolve(): void; reject(error: unknown): void } | null = null
   #upkeep: Promise<void> | null = null
   #bytesSinceUpkeep = 0
+  #isOpen = false
 
   constructor(options: EdgeStoreOptions) {
     const { directory, inMemory, keep, machine, clock } = options
@@ -102,23 +103,33 @@ export class EdgeStore implements FeedSink {
     await this.#restoreOwnSnapshot()
     this.#adoptState()
     const { index: stored } = this.position
-    for await (const { bytes } of this.batches.replay(stored)) {
+    // On a full disk the state machine could not store them, and would end the process at each start.
+    const hasRoom = machine.storage === 'memory' || !this.#options.whyNoRoom?.()
+    for await (const { bytes } of hasRoom ? this.batches.replay(stored) : []) {
       await this.#run(entriesOf(bytes).filter(({ index }) => index > this.position.index))
     }
     this.batches.endAt(this.position.index)
+    this.#isOpen = true
     logger.info({ applied: this.position, replayed: this.position.index - stored }, 'recovered')
   }
 
   /** Call it when the feed has stopped. */
   async close(): Promise<void> {
+    this.#isOpen = false
     await this.#applier?.drained()
     await this.#upkeep
     this.batches.close()
     await this.#options.machine.close()
   }
 
+  /** A state machine that has failed in the background, as in a late COMMIT, refuses every call. */
   applied(): Applied {
-    return this.#options.machine.applied()
+    try {
+      return this.#options.machine.applied()
+    } catch (error) {
+      if (this.#isOpen && !this.isInstalling) this.#options.onFatal(error)
+      throw error
+    }
   }
 
   /** A power loss cannot take the entries up to this one. */
@@ -202,7 +213,7 @@ export class EdgeStore implements FeedSink {
   async #makeDurableAndTrim(): Promise<void> {
     const { machine, keep, inMemory, whyNoRoom } = this.#options
     const isShort = Boolean(whyNoRoom?.())
-    if (!inMemory && this.durableIndex < this.position.index) {
+    if (!inMemory && !isShort && this.durableIndex < this.position.index) {
       if (this.#ownSnapshots === null) await machine.checkpoint()
       else await this.#buildOwnSnapshot(this.#ownSnapshots)
     }
@@ -315,6 +326,6 @@ export class EdgeStore implements FeedSink {
 
   /** Some errors roll back more than the failed batch. The state machine then refuses every call. */
   #endIfUnreadable(error: unknown): void {
-    if (parsedOrNull(() => this.applied()) === null) this.#options.onFatal(error)
+    if (parsedOrNull(() => this.#options.machine.applied()) === null) this.#options.onFatal(error)
   }
 }
