@@ -2,9 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Config } from '../config/config.ts'
-import { messageOf } from '../lib/error-message.ts'
-import { parsedOrNull } from '../lib/parsed-or-null.ts'
-import type { Cancel } from '../os/clock.ts'
+import type { Cancel, Clock } from '../os/clock.ts'
 import { feedKeyOf } from '../platform/edges/keys.ts'
 import type { Roster } from '../platform/edges/roster.ts'
 import type { Ledger } from '../platform/ledger.ts'
@@ -13,6 +11,8 @@ import { Links } from '../tree/links/links.ts'
 import { directoryOf } from '../tree/node/directory.ts'
 import { openFeedPort } from '../tree/node/feed-port.ts'
 import type { AgentContext, AgentNode } from './agent-node.ts'
+
+const RETRY_MS = 1_000
 
 export interface MemberTree {
   readonly links: Links
@@ -51,8 +51,7 @@ export function startMemberTree(
     return !isClosed && votes && roster.isInUse
   }
   const adjust = async (): Promise<void> => {
-    // Null while a snapshot replaces the data; the roster then reports a change.
-    const key = parsedOrNull(shouldFeed) ? await feedKeyOf(config) : null
+    const key = shouldFeed() ? await feedKeyOf(config) : null
     if (key === null || !shouldFeed()) {
       stopFeeding?.()
       stopFeeding = null
@@ -70,8 +69,8 @@ export function startMemberTree(
       }
     }
   }
-  const check = () =>
-    adjust().catch(error => logger.error({}, `cannot feed edges: ${messageOf(error)}`))
+  // It fails while a snapshot replaces the data, or if the key cannot be read. `features/edges/feed-keys.ts` logs why.
+  const check = repeatedUntilDone(adjust, clock)
   const stopWatching = roster.onChange(() => void check())
   void check()
   return {
@@ -82,4 +81,15 @@ export function startMemberTree(
       await Promise.all([links.close(), check()])
     },
   }
+}
+
+/** The returned function never rejects. */
+function repeatedUntilDone(task: () => Promise<void>, clock: Clock): () => Promise<void> {
+  let cancelRetry: Cancel = () => {}
+  const run = (): Promise<void> =>
+    task().catch(() => {
+      cancelRetry()
+      cancelRetry = clock.after(RETRY_MS, () => void run())
+    })
+  return run
 }
