@@ -8,7 +8,7 @@ import { joinLacks } from '../../platform/edges/in-force.ts'
 import type { Topic } from '../../platform/edges/tree.ts'
 import { BREAKDOWNS, DIMENSIONS, RANGES } from '../../platform/traffic/api-types.ts'
 import { edgeProblems, edgeProblemsOf, mergeEdgeProblems } from '../../platform/traffic/problems.ts'
-import { gatewayVerdict } from './health/row-health.ts'
+import { gatewayVerdict } from './health/gateway-health.ts'
 import { NoteSum } from './history/notes.ts'
 import { keyOf, OTHER, type Row } from './history/types.ts'
 import { gatewayRowOf, lackOf, type Part } from './part.ts'
@@ -26,8 +26,9 @@ const FAILING_MAX = 200
 const REASONS_MAX = 8
 const NAMES_MAX = 5
 const STEPS_MAX = 400
+const TEXT_MAX = 2_000
 
-const text = z.string().max(2_000)
+const text = z.string().max(TEXT_MAX)
 const count = z.number().min(0).max(Number.MAX_SAFE_INTEGER)
 /** A part has up to a million numbers: too many for a schema each. */
 const counts = z.custom<number[]>(
@@ -135,20 +136,27 @@ export function edgePartOf(part: Part, groups: readonly string[], query: Query):
   const { node, age, curve, rows, notes } = part
   const own = gatewayRowOf(part)
   const { health, cause } = gatewayVerdict(part)
+  // Without the number, edges that lack some seconds have the same reason.
   const why = lackOf(part)
+    ?.replace(/of \d+ s$/, 'of some seconds')
+    .slice(0, TEXT_MAX)
   const single: EdgePart = {
-    ...{ age: age ?? 0, curve, rows, notes },
+    ...{ age: Math.max(0, age ?? 0), curve, rows, notes },
     gateways:
-      own === null ? [] : [{ ...own, ...(health !== 'ok' && { trouble: { health, cause } }) }],
+      own === null
+        ? []
+        : [
+            {
+              ...own,
+              ...(health !== 'ok' && { trouble: { health, cause: cause.slice(0, TEXT_MAX) } }),
+            },
+          ],
     groups: own === null ? [] : groups.map(group => ({ ...own, name: group })),
     problems: edgeProblemsOf(node, part.problems),
     failingServers: part.failingServers.map(server => ({ ...server, node })),
     down: health === 'failing' ? [node] : [],
     degraded: health === 'degraded' ? [node] : [],
-    lacks:
-      why === null
-        ? []
-        : [{ nodes: [node], others: 0, why: why.replace(/of \d+ s$/, 'of some seconds') }],
+    lacks: why === undefined ? [] : [{ nodes: [node], others: 0, why }],
   }
   return mergeEdgeParts([single], query) ?? single
 }

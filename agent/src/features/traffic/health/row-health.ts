@@ -12,20 +12,10 @@ import {
 import { type Catalog, groupsOf, type KnownServer } from '../catalog.ts'
 import type { EdgePart } from '../edge-part.ts'
 import { OTHER, type Series } from '../history/types.ts'
-import type { Part } from '../part.ts'
-
-export interface Verdict {
-  readonly health: Health
-  readonly cause: string
-}
-
-type Findings = Pick<Part, 'node' | 'nginx' | 'hasNginx' | 'problems' | 'failingServers'>
+import { type Findings, gatewayVerdict, is, OK, type Verdict } from './gateway-health.ts'
 
 /** With the names of the edges that it sums up. */
 export type Edges = EdgePart & { readonly names: readonly string[] }
-
-const OK: Verdict = { health: 'ok', cause: '' }
-const is = (health: Health, cause: string): Verdict => ({ health, cause })
 
 export class RowHealth {
   readonly #catalog: Catalog
@@ -171,13 +161,4 @@ export class RowHealth {
     if (id !== OTHER) return gateways.find(({ name }) => name === id)?.trouble ?? OK
     return this.#ofMany(names.filter(name => !gateways.some(row => row.name === name)))
   }
-}
-
-export function gatewayVerdict(member: Findings): Verdict {
-  if (!member.hasNginx) return is('off', 'it has no nginx')
-  const find = (alert: string) => member.problems.find(problem => problem.alert === alert)
-  const [down, lack] = [find('RaftNginxNginxDown'), find('RaftNginxSiteNotServed')]
-  if (down !== undefined) return is('failing', down.detail)
-  if (lack !== undefined) return is('degraded', lack.detail)
-  return member.nginx === 'up' ? OK : is('unknown', 'its agent does not reach its nginx')
 }
