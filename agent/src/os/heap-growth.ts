@@ -1,9 +1,4 @@
-/**
- * Makes full garbage collections rare while the heap is small.
- *
- * V8 starts one when the heap has grown by a factor of 1.1 to 4. It counts buffers as growth, but ignores them when it
- * chooses the factor. With a heap of 20 MiB and values of 1 KiB, it would pause an agent about once a second.
- */
+/** How V8 trades memory for speed in an agent. */
 
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import type { Clock } from './clock.ts'
@@ -16,7 +11,19 @@ const V8_DEFAULT = 0
 const SMALL_HEAP_BYTES = 96 * 1024 * 1024
 const INTERVAL_MS = 1_000
 
-/** Runs until the process ends. */
+/** For an edge, which runs on many small hosts and leaves the reads of sites to nginx. */
+export function keepHeapSmall(): void {
+  setFlagsFromString('--optimize-for-size')
+  // The young generation would grow to 32 MiB.
+  setFlagsFromString('--semi-space-growth-factor=1')
+}
+
+/**
+ * Makes full garbage collections rare while the heap is small. Runs until the process ends.
+ *
+ * V8 starts one when the heap has grown by a factor of 1.1 to 4. It counts buffers as growth, but ignores them when it
+ * chooses the factor. With a heap of 20 MiB and values of 1 KiB, it would pause an agent about once a second.
+ */
 export function letSmallHeapGrow(clock: Pick<Clock, 'every'>): void {
   let percent = V8_DEFAULT
   clock.every(INTERVAL_MS, () => {

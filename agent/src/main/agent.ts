@@ -1,0 +1,101 @@
+/** Starts and stops the parts of an agent, in the order that `main.ts` describes. */
+
+import { setMaxListeners } from 'node:events'
+import { setTimeout as pause } from 'node:timers/promises'
+import type { Config } from '../config/config.ts'
+import { isEdge } from '../config/tree.ts'
+import { reservedPrefixOf } from '../features/config-sync/feature.ts'
+import { operatorCertificateOf } from '../features/enrolment/feature.ts'
+import type { Agent } from '../features/feature.ts'
+import { HostUsers } from '../http/host-users.ts'
+import { startHttp } from '../http/server.ts'
+import { operatorsFileOf } from '../os/operators-file.ts'
+import { catchUp, hasRelay } from './catch-up.ts'
+import { startAsEdge } from './edge.ts'
+import { mountFeatures, startFeatures } from './features.ts'
+import { startMember } from './member.ts'
+import { version } from './process.ts'
+import { collectProcessMetrics } from './process-metrics.ts'
+import type { Process } from './running-node.ts'
+
+/** Requests that are unanswered this long after the signal are given up. */
+const FINISH_TIMEOUT_MS = 1_400
+
+/** The process exits after this time even if stopping hangs. */
+const STOP_TIMEOUT_MS = 1_800
+
+export async function runAgent(config: Config, { clock, logger, reach }: Process): Promise<void> {
+  const running = await (isEdge(config) ? startAsEdge : startMember)(config, {
+    clock,
+    logger,
+    reach,
+  })
+  const { core, forwarder } = running
+  collectProcessMetrics()
+  const stopping = new AbortController()
+  setMaxListeners(0, stopping.signal)
+  const agent: Agent = { ...core, config, version, clock, logger, stopping: stopping.signal }
+  const mounted = mountFeatures(await startFeatures(agent), core.edge !== null)
+  const lateSocket = (await hasRelay(config)) ? config.server.socket : null
+  const http = await startHttp({
+    ...running.http,
+    ...mounted,
+    node: core.clientNode,
+    edge: core.edge && config.tree,
+    startsSecure: config.secure,
+    reservedPrefix: reservedPrefixOf(config),
+    gatewayAccess: config.structure.gatewayAccess,
+    hostUsers: new HostUsers(operatorsFileOf(config.file)),
+    forwardsWrites: forwarder !== null,
+    server: lateSocket === null ? config.server : { ...config.server, socket: null },
+    limits: config.limits,
+    version,
+    log: logger,
+    sendToAgent: core.peers.send,
+    operatorCertificate: operatorCertificateOf(config),
+    peerInsecure: config.peersOpen,
+    allowedPages: config.allowedPages,
+  })
+  running.serve(http)
+  logServing(agent)
+  stopOnSignal({ clock, logger }, async () => {
+    stopping.abort()
+    const deadline = pause(FINISH_TIMEOUT_MS)
+    await running.leave()
+    const finished = [forwarder?.close(), http.close(), running.finish(FINISH_TIMEOUT_MS)]
+    await Promise.race([Promise.all(finished), deadline])
+    await Promise.race([Promise.all(mounted.features.map(feature => feature.close())), deadline])
+    await running.stop()
+  })
+  if (lateSocket === null) return
+  await catchUp(() => core.node.status())
+  await http.openSocket(lateSocket)
+}
+
+function logServing({ config: { server, transport, peers }, machine, edge, logger }: Agent): void {
+  const connections = edge
+    ? { as: 'edge' }
+    : { raft: transport.listen, peers: peers?.kind ?? 'unproven' }
+  logger.info({ version, machine: machine.name, ...server, ...connections }, 'serving')
+}
+
+function stopOnSignal(
+  { clock, logger }: Pick<Process, 'clock' | 'logger'>,
+  stop: () => Promise<void>,
+): void {
+  let isStopping = false
+  const onSignal = async (signal: string): Promise<void> => {
+    if (isStopping) return
+    isStopping = true
+    logger.info({ signal }, 'stopping')
+    clock.after(STOP_TIMEOUT_MS, () => {
+      logger.warn('stopping took too long and was cut short; no acknowledged write is lost')
+      process.exit(1)
+    })
+    await stop()
+    logger.info('stopped')
+    process.exit(0)
+  }
+  process.on('SIGTERM', signal => void onSignal(signal))
+  process.on('SIGINT', signal => void onSignal(signal))
+}
