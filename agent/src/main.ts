@@ -22,7 +22,7 @@ import { isEdge } from './config/tree.ts'
 import { configFromCommandLine, errorMessage, plannedCrash } from './main/process.ts'
 import { SystemClock } from './os/clock.ts'
 import { createFilesPrivately } from './os/files.ts'
-import { keepHeapSmall, letSmallHeapGrow } from './os/heap-growth.ts'
+import { letSmallHeapGrow, saveMemory } from './os/heap-growth.ts'
 import { journalHooks } from './os/journal.ts'
 
 await main()
@@ -40,7 +40,7 @@ async function main(): Promise<void> {
   })
   const clock = new SystemClock()
   // Before most of the program is loaded, which makes the heap grow.
-  if (isEdge(config)) keepHeapSmall()
+  if (isEdge(config)) saveMemory()
   else letSmallHeapGrow(clock)
   try {
     const { runAgent } = await import('./main/agent.ts')

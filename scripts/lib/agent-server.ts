@@ -70,6 +70,9 @@ function treeSettings(edge: NodePlace): object {
   }
 }
 
+/** As the unit of an installed edge has it. */
+const EDGE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1' }
+
 /** Not in the file, which an older build may have to read. */
 function memberEnvironment(node: NodePlace): Record<string, string> {
   const feed = buildOf(node) === ROOT && { RAFT_NGINX_TREE__ADDRESS: feedAddress(node) }
@@ -101,7 +104,7 @@ export async function startAgent(
     program: process.execPath,
     args: [...nodeArgs, main, '--config', node.configFile],
     logFile: node.agentLog,
-    env: { ...(node.edge ? {} : memberEnvironment(node)), ...env },
+    env: { ...(node.edge ? EDGE_ENVIRONMENT : memberEnvironment(node)), ...env },
     namespace: node.namespace,
   })
 }

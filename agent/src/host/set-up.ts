@@ -210,6 +210,7 @@ async function prepare(host: Host, request: SetUp): Promise<Plan> {
     nginx,
     group,
     hasEdgeReads: gateway.hasEdgeReads,
+    isEdge: isEdge(config),
     writable: files.writable,
     fingerprint: fingerprint(['agent/dist'], ['package.json']),
     units: unitsOf(config, settings),

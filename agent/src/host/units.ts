@@ -35,6 +35,7 @@ export interface HostUnitInput extends UnitInput {
   readonly group: string
   /** whether nginx answers reads from its memory; otherwise the agent would look for its socket in vain */
   readonly hasEdgeReads: boolean
+  readonly isEdge?: boolean
   /** directories that the agent writes to, besides those for data and sockets */
   readonly writable: readonly string[]
   /** changes with the program's code */
@@ -143,7 +144,7 @@ function hostPart(unit: Unit, input: HostUnitInput): string {
   if (writable !== '') lines.push('[Unit]', `RequiresMountsFor=${writable}`)
   if (!runsAsRoot(unit)) lines.push('[Service]', `Group=${input.group}`)
   if (writable !== '') lines.push(`ReadWritePaths=${writable}`)
-  lines.push(...edgeEnvironment(unit, input).map(setting => `Environment=${quoted(setting)}`))
+  lines.push(...hostEnvironment(unit, input).map(setting => `Environment=${quoted(setting)}`))
   return `${lines.join('\n')}\n`
 }
 
@@ -176,8 +177,13 @@ function environmentOf(unit: Unit, places: Places): string[] {
   return Object.entries({ NODE_ENV: 'production', ...variables }).map(pair => pair.join('='))
 }
 
-function edgeEnvironment(unit: Unit, { places, hasEdgeReads }: HostUnitInput): string[] {
-  return unit === UNIT && hasEdgeReads ? [`RAFT_NGINX_EDGE__SOCKET=${places.edgeSocket}`] : []
+function hostEnvironment(unit: Unit, { places, hasEdgeReads, isEdge }: HostUnitInput): string[] {
+  if (unit !== UNIT) return []
+  return [
+    ...(hasEdgeReads ? [`RAFT_NGINX_EDGE__SOCKET=${places.edgeSocket}`] : []),
+    // glibc would keep the freed memory of each thread apart: 4 MB.
+    ...(isEdge ? ['MALLOC_ARENA_MAX=1'] : []),
+  ]
 }
 
 const PLAIN_WORD = /^[\w./@+,=:-]+$/
@@ -189,7 +195,7 @@ function quoted(word: string): string {
 
 /** The command of a unit, for a root shell on a host without systemd. */
 export function commandByHand(unit: Unit, input: HostUnitInput): string {
-  const environment = [...environmentOf(unit, input.places), ...edgeEnvironment(unit, input)]
+  const environment = [...environmentOf(unit, input.places), ...hostEnvironment(unit, input)]
   const asRoot = unit === COMPILER_UNIT ? ['env', ...environment] : []
   const asUser = ['runuser', '-u', USER, '-g', input.group, '--', 'env', ...environment]
   return [...(runsAsRoot(unit) ? asRoot : asUser), ...commandOf(unit, input)]

@@ -1,4 +1,4 @@
-/** How V8 trades memory for speed in an agent. */
+/** How an agent trades memory for speed. */
 
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import type { Clock } from './clock.ts'
@@ -11,8 +11,16 @@ const V8_DEFAULT = 0
 const SMALL_HEAP_BYTES = 96 * 1024 * 1024
 const INTERVAL_MS = 1_000
 
-/** For an edge, which runs on many small hosts and leaves the reads of sites to nginx. */
-export function keepHeapSmall(): void {
+let isSaving = false
+
+/** Work that would have a lasting thread, of some 7 MB, is then done in the main one. A slow disk holds the agent up for that time. */
+export function isSavingMemory(): boolean {
+  return isSaving
+}
+
+/** For an edge: it runs on many small hosts, nginx serves its sites, and no election depends on its timing. */
+export function saveMemory(): void {
+  isSaving = true
   setFlagsFromString('--optimize-for-size')
   // The young generation would grow to 32 MiB.
   setFlagsFromString('--semi-space-growth-factor=1')

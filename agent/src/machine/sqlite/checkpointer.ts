@@ -1,12 +1,14 @@
 import { once } from 'node:events'
 import type { Worker } from 'node:worker_threads'
+import { isSavingMemory } from '../../os/heap-growth.ts'
 import { startWorkerThread } from '../../os/worker-files.ts'
-import type {
-  CheckpointAnswer,
-  CheckpointRequest,
-  CheckpointResult,
-  CheckpointWorkerData,
-} from './checkpoint-worker.ts'
+import {
+  type CheckpointAnswer,
+  type CheckpointOptions,
+  type CheckpointRequest,
+  type CheckpointResult,
+  CheckpointSteps,
+} from './checkpoint-steps.ts'
 import { isDiskFull } from './error-codes.ts'
 
 const WORKER = 'machine/sqlite/checkpoint-worker'
@@ -15,8 +17,8 @@ const BUSY_MS = 200
 const WAL_KEPT_BYTES = 128 * 1024 * 1024
 
 /**
- * Runs the checkpoints of one database in a worker thread, which the first request starts. One call
- * at a time.
+ * Runs the checkpoints of one database in a worker thread, which the first request starts; see
+ * `isSavingMemory` for the exception. One call at a time.
  *
  * After any error except a full disk, every further call fails with that error: pages may be clean
  * in the page cache but missing on disk, and a second fsync would report success (rule C6 of
@@ -24,7 +26,7 @@ const WAL_KEPT_BYTES = 128 * 1024 * 1024
  */
 export class Checkpointer {
   readonly #file: string
-  #worker: Worker | null = null
+  #runner: Worker | CheckpointSteps | null = null
   /** the error after which the file cannot be trusted */
   #failure: Error | null = null
 
@@ -53,24 +55,29 @@ export class Checkpointer {
 
   /** If no other connection is open, this makes SQLite's own last checkpoint run, in the thread. */
   async close(): Promise<void> {
-    const worker = this.#worker
-    if (worker === null) return
+    const runner = this.#runner
+    if (runner === null) return
     try {
       if (this.#failure === null) await this.#send('close')
     } finally {
-      this.#worker = null
-      await worker.terminate()
+      this.#runner = null
+      if (!(runner instanceof CheckpointSteps)) await runner.terminate()
     }
   }
 
   async #send(request: CheckpointRequest): Promise<CheckpointResult> {
     if (this.#failure !== null) throw this.#failure
-    this.#worker ??= startWorkerThread<CheckpointWorkerData>(WORKER, {
+    const options: CheckpointOptions = {
       file: this.#file,
       busyMs: BUSY_MS,
       walKeptBytes: WAL_KEPT_BYTES,
-    })
-    const answer = await exchange(this.#worker, request)
+    }
+    this.#runner ??= isSavingMemory()
+      ? new CheckpointSteps(options)
+      : startWorkerThread(WORKER, options)
+    const runner = this.#runner
+    const answer =
+      runner instanceof CheckpointSteps ? runner.answerTo(request) : await exchange(runner, request)
     if (answer.kind === 'done') return answer
     const isFull = isDiskFull(answer)
     const problem = isFull ? 'the disk is full' : answer.message

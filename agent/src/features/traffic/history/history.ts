@@ -2,9 +2,10 @@
 import { existsSync } from 'node:fs'
 import type { Worker } from 'node:worker_threads'
 import type { Logger } from '../../../lib/logger.ts'
+import { isSavingMemory } from '../../../os/heap-growth.ts'
 import { startWorkerThread } from '../../../os/worker-files.ts'
 import type { Call, Message, Method } from './history-worker.ts'
-import type { Keeper } from './keeper.ts'
+import { Keeper } from './keeper.ts'
 import { type Additions, NOTHING, type Question, type Reading } from './types.ts'
 
 /** Further readings are refused, so that they cannot keep the counts waiting. */
@@ -21,6 +22,7 @@ interface Waiter {
 export class History {
   readonly #file: string | null
   readonly #logger: Logger
+  #keeper: Keeper | null = null
   #isUsed: boolean
   #isClosed = false
   #worker: Worker | null = null
@@ -56,7 +58,7 @@ export class History {
   }
 
   async close(): Promise<void> {
-    const closed = this.#worker && this.#call('close', undefined)
+    const closed = (this.#worker ?? this.#keeper) && this.#call('close', undefined)
     this.#isClosed = true
     await closed?.catch(() => {})
   }
@@ -74,6 +76,11 @@ export class History {
   ): Promise<ReturnType<Keeper[Name]>> {
     return new Promise((resolve, reject) => {
       if (this.#isClosed) throw new Error('its agent is stopping')
+      if (isSavingMemory()) {
+        this.#keeper ??= new Keeper(this.#file, warning => this.warn(warning))
+        resolve(this.#keeper[method](argument as never) as ReturnType<Keeper[Name]>)
+        return
+      }
       this.#worker ??= this.#start()
       this.#worker.postMessage([method, argument] satisfies Call)
       this.#waiters.push({ resolve, reject })
