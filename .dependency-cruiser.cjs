@@ -22,6 +22,8 @@ const ports = [
 /** Commands, queries and their results; never what carries them out. */
 const kvInterface = 'machine/kv/(?:command|transaction|query|row|change|change-feed)\\.ts$'
 
+const belowPlatform = ['node/', kvInterface, 'raft/(?:types|ledger)\\.ts$', 'lib/', 'os/']
+
 module.exports = {
   forbidden: [
     { name: 'no cycle', severity: 'error', from: {}, to: { circular: true } },
@@ -53,7 +55,12 @@ module.exports = {
       'lib/',
       'os/',
     ),
-    layer('platform', 'node/', kvInterface, 'raft/(?:types|ledger)\\.ts$', 'lib/', 'os/'),
+    {
+      ...layer('platform', ...belowPlatform),
+      from: { path: '^agent/src/platform/', pathNot: '^agent/src/platform/edges/' },
+    },
+    // An edge reads from the configuration in the log whom it believes.
+    layer('platform/edges', 'platform/', 'raft/(?:configuration|codec)\\.ts$', ...belowPlatform),
     layer(
       'http',
       'platform/',

@@ -1,15 +1,18 @@
 /** `/v1/edges`: who is an edge. Hosts with a join token come in by `features/enrolment`. */
 import { z } from 'zod'
+import { LABELS } from '../../config/labels.ts'
 import { inPath, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
 import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
 import {
   EDGES_PATH,
+  EDGES_PER_REQUEST_MAX,
   type EdgeList,
+  edgeKey,
   edgeList,
+  edgeName,
+  feedAddress,
   knownVoters,
-  type NewEdge,
-  newEdges,
   type RemovedEdge,
   removedEdge,
 } from '../../platform/edges/api-types.ts'
@@ -25,6 +28,21 @@ export interface Edges {
   readonly tree: Tree
   readonly node: Pick<Agent['node'], 'status'>
 }
+
+const newEdges = z.strictObject({
+  edges: z
+    .array(
+      z.strictObject({
+        name: edgeName,
+        key: edgeKey,
+        address: feedAddress.nullish().describe('Its `tree.address`, if it feeds other edges.'),
+        labels: LABELS.optional(),
+      }),
+    )
+    .min(1)
+    .max(EDGES_PER_REQUEST_MAX),
+})
+type NewEdge = z.output<typeof newEdges>['edges'][number]
 
 const PLACES_MS = 2_000
 const CHANGE = {

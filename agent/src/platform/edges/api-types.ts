@@ -1,6 +1,5 @@
 /** The JSON of `/v1/edges`, for the agent and the command line. */
 import { z } from 'zod'
-import { LABELS } from '../../config/labels.ts'
 import type { Json } from '../../lib/json-type.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import { NODE_ID } from '../../raft/types.ts'
@@ -45,21 +44,6 @@ export type ListedEdge = Json<typeof listedEdge>
 
 export const edgeList = z.strictObject({ edges: z.array(listedEdge).describe('By name.') })
 export type EdgeList = Json<typeof edgeList>
-
-export const newEdges = z.strictObject({
-  edges: z
-    .array(
-      z.strictObject({
-        name: edgeName,
-        key: edgeKey,
-        address: feedAddress.nullish().describe('Its `tree.address`, if it feeds other edges.'),
-        labels: LABELS.optional(),
-      }),
-    )
-    .min(1)
-    .max(EDGES_PER_REQUEST_MAX),
-})
-export type NewEdge = z.output<typeof newEdges>['edges'][number]
 
 export const knownVoters = z
   .array(z.strictObject({ id: z.string(), address: z.string(), key: z.string() }))

@@ -13,13 +13,18 @@
  */
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
-import type { ConfiguredMachine } from '../../machine/registry.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import { joinRecords } from '../join-records.ts'
 import type { Ledger } from '../ledger.ts'
-import { cachedUntilChange, Records, type Stored } from '../records.ts'
+import {
+  cachedUntilChange,
+  type RecordFeed,
+  type RecordReader,
+  Records,
+  type Stored,
+} from '../records.ts'
 import { RESTORED } from '../restored.ts'
 import { type VoterFeed, voterFeedsIn } from './voter-feeds.ts'
 
@@ -58,14 +63,25 @@ const NO_HEAD: Head = { version: 0, size: 0, recent: [] }
 const RECENT_MIN = 32
 const RETRY_MS = 100
 
+interface Applying {
+  applied(): { readonly configuration: Uint8Array }
+}
+
 export interface RosterOptions {
-  readonly machine: ConfiguredMachine
+  /** as in `Agent` */
+  readonly machine:
+    | {
+        readonly kind: 'keys'
+        readonly machine: Applying & RecordReader
+        readonly changes: RecordFeed
+      }
+    | { readonly kind: 'plug-in'; readonly machine: Applying }
   readonly ledger: Pick<Ledger, 'get' | 'list' | 'onChange'>
 }
 
 /** Shows what this node has applied. It keeps no edge in memory until `all` is called. */
 export class Roster {
-  readonly #machine: ConfiguredMachine
+  readonly #machine: RosterOptions['machine']
   readonly #ledger: RosterOptions['ledger']
   readonly #head: () => Head & { readonly index: number }
   #all: { readonly edges: Map<string, Edge>; readonly version: number } | null = null

@@ -5,7 +5,6 @@ import { RosterDraft } from '../../../src/features/edges/draft.ts'
 import { planEdges } from '../../../src/features/enrolment/edge-admission.ts'
 import type { Applicant } from '../../../src/features/enrolment/edge-messages.ts'
 import { assert } from '../../../src/lib/assert.ts'
-import type { ConfiguredMachine } from '../../../src/machine/registry.ts'
 import { Roster } from '../../../src/platform/edges/roster.ts'
 import { voterFeedEdit, voterFeedsIn } from '../../../src/platform/edges/voter-feeds.ts'
 import { JOIN_TOKEN_PREFIX } from '../../../src/platform/join-records.ts'
@@ -30,10 +29,10 @@ class Cluster {
   })
   readonly #keys: SimulatedNode['machine'] | null
 
-  constructor(kind: ConfiguredMachine['kind'], usesLeft: number) {
+  constructor(kind: 'keys' | 'plug-in', usesLeft: number) {
     const { machine } = this.node
     this.#keys = kind === 'keys' ? machine : null
-    const configured = { kind, machine, changes: machine.changes } as unknown as ConfiguredMachine
+    const configured = { kind, machine, changes: machine.changes }
     this.roster = new Roster({ machine: configured, ledger: this.#ledger })
     const record = { ...TOKEN, usesLeft, revoked: false, madeBy: GW1.id, joined: [] }
     this.edit([{ name: JOIN_TOKEN_PREFIX + TOKEN.hash, value: JSON.stringify(record) }])

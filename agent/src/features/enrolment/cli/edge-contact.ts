@@ -109,7 +109,8 @@ export class EdgeContact {
       const detail = reply.detail.replace(/\p{Cc}+/gu, ' ')
       if (status < 500) throw new CommandError(EXIT.failed, detail, { status, code })
       const patienceMs = code === 'NO_LEADER' ? timeoutMs : Math.max(timeoutMs, busyMs)
-      if (performance.now() - start >= patienceMs) throw new CommandError(EXIT.unsettled, detail, null)
+      if (performance.now() - start >= patienceMs)
+        throw new CommandError(EXIT.unsettled, detail, null)
       // Hosts that started together do not come back together.
       await sleep(randomInt(RETRY_MS, 2 * RETRY_MS))
     }
