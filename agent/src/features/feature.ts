@@ -74,7 +74,7 @@ export interface Feature<Service, Needs = void> {
   readonly close?: (service: Service) => Promise<void>
   /** Its field in `/status`, which is null while it is off. */
   readonly status?: Omit<NonNullable<MountedFeature['status']>, 'of'> & {
-    readonly of: (service: Service, request: Pick<Request, 'incoming' | 'caller'>) => object
+    readonly of: (service: Service, request: Pick<Request, 'incoming' | 'caller'>) => object | null
   }
   /** Its line in `/readyz?verbose`. */
   readonly readiness?: (service: Service) => ReturnType<MountedFeature['readiness']>

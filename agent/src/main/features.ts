@@ -139,7 +139,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     ...{ certificates, compiler, pools },
     fleet: FLEET.start(agent, {
       edgeCache: edgeReads,
-      configSync: configSync?.tracker ?? null,
+      configSync: configSync?.withoutNginx ? null : (configSync?.tracker ?? null),
       rules: gateway,
       groups: rules?.groups ?? null,
       visitors: traffic?.monitor ?? null,

@@ -53,15 +53,17 @@ export function gatewaysAmong<Member extends Pick<MemberStatus, 'withoutNginx'>>
   return members.filter(({ withoutNginx }) => !withoutNginx)
 }
 
-/** Asks all members at the same time, so a silent one delays the result by `timeoutMs` at most. */
+/**
+ * Asks all members at the same time, so a silent one delays the result by `timeoutMs` at most.
+ * @param among chooses the members. Default: the gateways
+ */
 export function askAll<Value>(
   members: Members,
   survey: Survey<Value>,
+  among: (all: readonly MemberStatus[]) => readonly MemberStatus[] = gatewaysAmong,
 ): Promise<{ readonly member: MemberStatus; readonly value: Value }[]> {
   return Promise.all(
-    members.node
-      .status()
-      .members.map(async member => ({ member, value: await askOne(members, member, survey) })),
+    among(members.node.status().members).map(async member => ({ member, value: await askOne(members, member, survey) })),
   )
 }
 

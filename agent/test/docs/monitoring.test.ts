@@ -17,6 +17,7 @@ import type { Rollouts } from '../../src/features/rollouts/rollouts.ts'
 import type { Rotator } from '../../src/features/rotation/rotator.ts'
 import { createPeerConnections } from '../../src/main/peer-connections.ts'
 import { withLowDiskGuard } from '../../src/main/storage.ts'
+import type { TwoHosts } from '../../src/features/two-hosts/feature.ts'
 import type { Clock } from '../../src/os/clock.ts'
 import { Metrics } from '../../src/platform/metrics.ts'
 import { asNodeId } from '../../src/raft/types.ts'
@@ -76,6 +77,7 @@ async function scrapeAll(t: Test): Promise<Scrape> {
     backups: { status: () => backups, job: {} } as unknown as Scheduler,
     rotation: { problems: () => [] } as unknown as Rotator,
     rollouts: { known: [], problems: () => [], start: () => () => {} } as unknown as Rollouts,
+    twoHosts: { lookout: { problems: () => [] } } as unknown as TwoHosts,
     counts,
     compiler: compilerWith(SETTLED),
     configSync,

@@ -50,6 +50,7 @@ interface Settings {
   readonly secure?: Services['secure']
   readonly rollouts?: Services['rollouts']
   readonly rotation?: Services['rotation']
+  readonly twoHosts?: Services['twoHosts']
   readonly backups?: Services['backups']
   readonly traffic?: { service(members: Members): NonNullable<Services['traffic']> }
   readonly forwardsWrites?: boolean
@@ -105,7 +106,7 @@ export async function serve(
     limits: settings.counts ?? null,
     compiler,
     ...(settings.secure && { secure: settings.secure }),
-    ...{ rotation, rollouts, backups },
+    ...{ rotation, rollouts, backups, twoHosts: settings.twoHosts ?? null },
     ...(settings.traffic && { traffic: settings.traffic.service({ node, send }) }),
     certificates: {
       certificates,

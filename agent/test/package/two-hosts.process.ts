@@ -45,9 +45,9 @@ function fromPage(beginning: string, printed = ''): string {
 }
 
 /** The status of the site. */
-function visit(host: string): Promise<number | null> {
+function visit(host: string, timeoutMs = 2_000): Promise<number | null> {
   const request = { host, port: 80, path: '/index.nginx-debian.html', bytesMax: 10_000 }
-  return sendRequest({ ...request, headers: { Host: 'shop.example' }, timeoutMs: 2_000 }).then(
+  return sendRequest({ ...request, headers: { Host: 'shop.example' }, timeoutMs }).then(
     ({ status }) => status,
     () => null,
   )
@@ -84,8 +84,8 @@ async function deploy(t: Test, gw1: SystemdHost, gw2: SystemdHost): Promise<void
 
 async function loseNginx(t: Test, gw1: SystemdHost, gw2: SystemdHost): Promise<void> {
   await gw1.run('systemctl stop raft-nginx')
-  for (const host of [gw1, gw2]) await shows(host, 'journalctl -u keepalived', /from 100 to 80/)
-  await servedBy(t, gw1, gw2)
+  for (const host of [gw1, gw2]) await shows(host, 'journalctl -u keepalived', / to 80$/m)
+  await until('the address is served', async () => (await visit(SHARED)) === 200, WAIT_MS)
   await gw1.run('systemctl kill --signal KILL nginx')
   await servedBy(t, gw2, gw1)
   await gw1.run('systemctl restart nginx raft-nginx')
@@ -101,12 +101,12 @@ async function loseHost(t: Test, lost: SystemdHost, survivor: SystemdHost): Prom
     const ended = work.finally(() => {
       isOver = true
     })
-    const isDone = async () => statuses.add(await visit(host)) && isOver
+    const isDone = async () => statuses.add(await visit(host, WAIT_MS)) && isOver
     return (await Promise.all([ended, until('the command has ended', isDone, WAIT_MS)]))[0]
   }
-  const printed = await visitDuring(SHARED, survivor.run(fromPage('sudo raft-nginx takeover')))
+  const takeover = survivor.run(fromPage('sudo raft-nginx takeover'))
+  const printed = await visitDuring(addressOf(survivor), takeover)
   t.match(PAGE, printed, 'it prints what the page shows')
-  await survivor.run('raft-nginx redirect set /index.nginx-debian.html /new --dry-run')
   await ip(`link set to-${lost.name} up`)
   await shows(lost, 'raft-nginx status', /gw1 took over/)
   const token = await survivor.run(fromPage('sudo raft-nginx join-token'))

@@ -36,7 +36,7 @@ export function Groups(): JSX.Element | null {
   return (
     <div class="pair">
       <Card title="Labels">
-        <Table columns={OF_GATEWAYS} rows={members} keyOf={({ id }) => id} />
+        <Table columns={OF_GATEWAYS} rows={members.filter(({ withoutNginx }) => !withoutNginx)} keyOf={({ id }) => id} />
       </Card>
       <Card title="Groups">
         {groups.length > 0 ? (

@@ -47,7 +47,7 @@ function notesIn(rules: GatewayReport | null): JSX.Element[] | string {
 
 /** Nothing in a cluster without rules. */
 export function Gateways(): JSX.Element | null {
-  const members = useStore(fleetNow)?.members ?? []
+  const members = useStore(fleetNow)?.members.filter(({ withoutNginx }) => !withoutNginx) ?? []
   if (!members.some(({ status }) => isWorthShowing(status?.rules))) return null
   return (
     <Card title="Gateways">

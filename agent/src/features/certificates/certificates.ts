@@ -91,8 +91,8 @@ export class Certificates {
     return [...this.store.state.lists.keys()].some(key => this.trust.isOpen(key))
   }
 
-  /** Asks all members what their nginx has, once it has the latest change. */
-  async reports(): Promise<MemberReport[]> {
+  /** Asks the gateways what their nginx has, once it has the latest change. @param among other members to ask */
+  async reports(among?: Parameters<typeof askAll>[2]): Promise<MemberReport[]> {
     const { node, sendToPeer } = this.options
     const { version } = await this.store.read()
     const reports = await askAll(
@@ -104,6 +104,7 @@ export class Certificates {
         own: () => this.gateway.reportAt(version),
         failed: failure => ({ hasKey: false, served: [], problem: problemOf(failure) }),
       },
+      among,
     )
     return reports.map(({ member, value }) => ({ ...value, member }))
   }

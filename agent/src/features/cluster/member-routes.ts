@@ -46,6 +46,7 @@ const memberList = z
             .describe(
               'Whether the cluster has recorded its data directory. No learner votes before.',
             ),
+          withoutNginx: z.literal(true).optional().describe('It only votes, and is no gateway.'),
         })
         .meta({ id: 'Member' }),
     ),
@@ -372,8 +373,8 @@ function listOf({ leader, members }: NodeStatus): MemberList {
 
 /** A member as the JSON of several routes shows it. */
 export function memberJson(member: MemberStatus): MemberList['members'][number] {
-  const { id, role, address, raftBind, gateway, identified } = member
-  return { id, role, address, raftBind, gateway, identified }
+  const { id, role, address, raftBind, gateway, identified, withoutNginx } = member
+  return { id, role, address, raftBind, gateway, identified, ...(withoutNginx && { withoutNginx }) }
 }
 
 function isReachableAddress(text: string): boolean {

@@ -84,7 +84,7 @@ export class Gateways {
       ...this.#named(member.id),
       ...(await askOne(this.#options, member, survey)),
     }))
-    return this.#gatewaysAmong(await Promise.all(results))
+    return Promise.all(results)
   }
 
   /**
@@ -104,7 +104,7 @@ export class Gateways {
       const question = isLost ? { ...survey, timeoutMs: LOST_MS } : survey
       return { ...this.#named(member.id), ...(await askOne(this.#options, member, question)) }
     })
-    return this.#gatewaysAmong(await Promise.all(results))
+    return Promise.all(results)
   }
 
   /**
@@ -118,7 +118,7 @@ export class Gateways {
     for (const name of this.#known.keys()) {
       if (!members.some(member => member.id === name)) this.#known.delete(name)
     }
-    const results = members.map(async member => {
+    const results = this.#reachable().map(async member => {
       if (member.id === id) return own()
       const link = links.find(({ peer }) => peer === member.id)
       const result = await this.#ifWithoutMemory(member, link?.lastError ?? null, token)
@@ -167,18 +167,11 @@ export class Gateways {
     return { ...result, node }
   }
 
-  /** An edge reaches no read replica. */
+  /** This node, and the members that are gateways. An edge reaches no read replica. */
   #reachable(): readonly MemberStatus[] {
     const { id, members } = this.#options.node.status()
-    return this.#options.isEdge?.(id) ? members.filter(({ role }) => role !== 'edge') : members
-  }
-
-  /** No change waits for a member that is down, and known to have no nginx. */
-  #gatewaysAmong<Each extends MemberRules>(results: readonly Each[]): Each[] {
-    const without = this.#options.node.status().members.filter(({ withoutNginx }) => withoutNginx)
-    return results.filter(
-      ({ node, rules }) => rules !== null || !without.some(({ id }) => id === node),
-    )
+    const asked = members.filter(member => member.id === id || !member.withoutNginx)
+    return this.#options.isEdge?.(id) ? asked.filter(({ role }) => role !== 'edge') : asked
   }
 
   #find(name: string): { way: Members; to: AgentAddress & { id: string } } | undefined {

@@ -26,6 +26,7 @@ export function localGateway(
       }
       const report = {
         ...reporter.report(facts, clock.now()),
+        ...(config.withoutNginx && { withoutNginx: config.withoutNginx }),
         ...rules.groups.membershipOf(config.nodeId),
       }
       return memory.fitted === undefined ? report : { ...report, fitted: memory.fitted }

@@ -39,7 +39,7 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
     })
     if (machine.kind === 'keys')
       new RevisionUpkeep({ revisions, node, feed: machine.changes, log }).run(stopping)
-    if (!tree.isEdge) return { tracker, revisions, tokens }
+    if (!tree.isEdge) return { tracker, revisions, tokens, withoutNginx: config.withoutNginx }
     // A new edge passes through configurations that are long over.
     let hasData = node.status().appliedIndex > 0
     const edgeHasData = () => {
@@ -63,7 +63,8 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
   status: {
     field: 'structure',
     schema: configSyncStatus,
-    of({ tracker }, { incoming }) {
+    of({ tracker, withoutNginx }, { incoming }) {
+      if (withoutNginx) return null
       const status = tracker.status()
       if (!cameThroughGateway(incoming)) return status
       // nginx's messages quote its configuration.
@@ -71,7 +72,9 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
       return { ...status, error: hide(status.error), warning: hide(status.warning) }
     },
   },
-  metrics: ({ tracker }, into) => registerConfigSync(into, tracker.status()),
+  metrics({ tracker, withoutNginx }, into) {
+ if (!withoutNginx) registerConfigSync(into, tracker.status())
+},
 }
 
 /** For undo, rollback and diff of the cluster's history. */

@@ -43,6 +43,8 @@ import type { Revisions } from './revisions/revisions.ts'
 import { type ConfigSyncTracker, configSyncReport } from './status.ts'
 
 export interface ConfigSyncService {
+  /** This node keeps the revisions while it leads, but has no state of its own. */
+  readonly withoutNginx?: true | undefined
   readonly tracker: ConfigSyncTracker
   readonly revisions: Revisions
   readonly tokens: Pick<Acl, 'tokens'>

@@ -99,6 +99,7 @@ const member = z.object({
     .string()
     .nullable()
     .describe('The URL of its nginx; null if its configuration names none.'),
+  withoutNginx: z.literal(true).optional().describe('It only votes, and is no gateway.'),
   lag: z
     .number()
     .nullable()

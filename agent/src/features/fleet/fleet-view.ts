@@ -240,7 +240,7 @@ export class FleetView {
     return { id, term, since: election?.at ?? now }
   }
 
-  #line({ id, role, address, gateway }: MemberStatus, leader: Fleet['leader']): FleetMember {
+  #line({ id, role, address, gateway, withoutNginx }: MemberStatus, leader: Fleet['leader']): FleetMember {
     const own = this.#current(id)
     const lags = leader === null ? [] : (this.#current(leader.id)?.lags ?? [])
     const link = this.#options.node.status().links.find(({ peer }) => peer === id)
@@ -249,6 +249,7 @@ export class FleetView {
       membership: role,
       address,
       gateway,
+      ...(withoutNginx && { withoutNginx }),
       ...this.#options.groups?.membershipOf(id),
       lag: id === leader?.id ? 0 : (lags.find(({ peer }) => peer === id)?.lag ?? null),
       linkError: link === undefined || link.connected ? null : (link.lastError ?? 'not connected'),

@@ -13,6 +13,7 @@
  * What must never happen: a change goes on although nobody has met it; a ban waits for a rollout; a rollout and its staged change
  * disagree; a withdrawal leaves no line in the history.
  */
+import { gatewaysAmong } from '../../platform/members.ts'
 import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import { onBeat } from '../../os/beat.ts'
@@ -80,7 +81,7 @@ export class Rollouts {
   constructor(agent: Agent, { book, trials, feed, ...own }: RolloutsOptions) {
     const { config, node, peers, clock, logger, tree, roster } = agent
     const gatewaysIn = (group: string | null): string[] =>
-      [...node.status().members.map(({ id }) => id), ...roster.all().keys()].filter(name =>
+      [...gatewaysAmong(node.status().members).map(({ id }) => id), ...roster.all().keys()].filter(name =>
         book.groups.isIn(name, group),
       )
     this.#agent = agent

@@ -25,6 +25,7 @@ export const gatewayReport = z
     labels: z.record(z.string(), z.string()).optional().describe('Missing if it has none.'),
     groups: z.array(z.string()).optional().describe('Those that it is in; missing without labels.'),
     hasNginx: z.boolean().describe('false: its configuration names no nginx.'),
+    withoutNginx: z.literal(true).optional().describe('It only votes, and is no gateway.'),
     isExpected: z
       .boolean()
       .describe(

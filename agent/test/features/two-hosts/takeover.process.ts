@@ -127,6 +127,7 @@ t.test('a voter without nginx hands the leadership back, and is no gateway', asy
   await done(gw1.ask('leader', 'set', 'small'))
   await shows(gw1, 'leader show', /^gw/)
   t.match(small.log, 'hands the leadership to a gateway')
+  t.match(await small.ask('deny', 'add', '192.0.2.1'), { code: 0, stderr: /^$/ })
   await small.stop()
   const { gateways } = (await (await fetch(`http://${gw1.address}/v1/rules/gateways`)).json()) as {
     gateways: { node: string }[]

@@ -16,6 +16,7 @@ export interface Member {
   readonly address: string
   readonly raftBind: string
   readonly gateway: string | null
+  readonly withoutNginx?: true
 }
 
 /** What `status` shows of config sync. */
@@ -77,7 +78,7 @@ const STATUS_MS = 1500
 export async function fetchMemberStatuses(
   client: Client,
   local: Config | null = null,
-  onFirst?: (first: Status) => void,
+  { onFirst, onlyGateways }: { onFirst?: (first: Status) => void; onlyGateways?: boolean } = {},
 ): Promise<{ readonly first: Status; readonly nodes: readonly MemberStatus[] }> {
   const request = { method: 'GET', path: '/status', repeatable: true } as const
   const first =
@@ -90,7 +91,7 @@ export async function fetchMemberStatuses(
       ? fetchThroughAgent(client, member.id)
       : ((local && (await fetchStatusAsNode(local, member.raftBind))) ??
         fetchStatus(client, member))
-  const reachable = first.members.filter(({ role }) => !isEdge || role === 'voter')
+  const reachable = first.members.filter(({ role, withoutNginx }) => (!isEdge || role === 'voter') && !(onlyGateways && withoutNginx))
   const nodes = await Promise.all(
     reachable.map(async member => ({
       id: member.id,

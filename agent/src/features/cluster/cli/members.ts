@@ -81,9 +81,12 @@ function checkNewMember(
   )
 }
 
+const NEEDS_MAJORITY =
+  'a removal needs a majority. If that is lost for good, see: sudo raft-nginx takeover --preview'
+
 export async function remove(context: Context, id: string): Promise<void> {
   // Asked before, because a removal that is repeated after a lost response finds no member any more.
-  const { members } = await fetchMembers(context)
+  const { leader, members } = await fetchMembers(context)
   const member = members.find(each => each.id === id)
   if (member === undefined && (await removeEdge(context, id))) return
   const voters = members.filter(each => each.role === 'voter' && each !== member).length
@@ -95,6 +98,7 @@ export async function remove(context: Context, id: string): Promise<void> {
       throw failure(`${id} is the only voter: without it nothing could be committed`)
     return reportChange(context, { summary })
   }
+  if (leader === null && member?.role === 'voter' && !context.json) context.stderr.write(`note: ${NEEDS_MAJORITY}\n`)
   const path = `${MEMBERS}/${encodeURIComponent(id)}`
   reportMembers(
     context,
@@ -137,12 +141,12 @@ function reportMembers(context: Context, summary: readonly string[], answer: Ans
 }
 
 function membersTable(members: readonly Member[]): string {
-  const rows = members.map(({ id, role, address, raftBind, gateway }) => [
+  const rows = members.map(({ id, role, address, raftBind, gateway, withoutNginx }) => [
     id,
     role,
     address === '' ? '-' : address,
     raftBind,
-    gateway ?? '-',
+    gateway ?? (withoutNginx ? 'none' : '-'),
   ])
   return formatTable([['node', 'role', 'http', 'raft', 'gateway'], ...rows])
 }

@@ -31,7 +31,8 @@ export async function fetchMembers({
   client,
   installed,
 }: Context): Promise<readonly MemberStatus[]> {
-  return (await fetchMemberStatuses(client, installed)).nodes as readonly MemberStatus[]
+  const { nodes } = await fetchMemberStatuses(client, installed, { onlyGateways: true })
+  return nodes as readonly MemberStatus[]
 }
 
 /** The prefix of the configuration keys. @throws CommandError if config sync is off everywhere */

@@ -360,7 +360,7 @@ async function confirm(
     warns ? rulePage(context, { limit: '0' }).catch(() => null) : null,
   ])
   const { own, lacking, warnings } = arrival
-  const isElsewhere = own === null && versions.some(rule => rule?.group)
+  const isElsewhere = own === null ? versions.some(rule => rule?.group) : own.withoutNginx
   const lack = list === null || lacking.length > 0 || isElsewhere ? '' : lackOf(own, list.nginx)
   const lines =
     lack === '' ? warnings : [`stored, but this agent's nginx lacks rules: ${lack}`, ...warnings]

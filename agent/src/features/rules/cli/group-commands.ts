@@ -88,13 +88,13 @@ function labelsIn(words: readonly string[]): Labels {
 
 async function readFleet(context: Context): Promise<Fleet> {
   const [{ members }, edges, gateways, groups] = await Promise.all([
-    context.client.get<{ members: { id: string }[] }>('/v1/cluster/members'),
+    context.client.get<{ members: { id: string; withoutNginx?: true }[] }>('/v1/cluster/members'),
     readEdges(context),
     listRules(context, { kind: GATEWAY_KIND }),
     listRules(context, { kind: GROUP_KIND }),
   ])
   return {
-    members: members.map(({ id }) => id),
+    members: members.flatMap(({ id, withoutNginx }) => (withoutNginx ? [] : id)),
     edges: new Set(edges),
     labels: new Map(gateways.map(({ id, rule: { labels } }) => [id, labels as Labels])),
     selectors: new Map(groups.map(({ id, rule: { select } }) => [id, select as Labels])),

@@ -174,6 +174,7 @@ function warningOf({ node, rules, failure }: MemberRules): string[] {
 export function lackOf(own: GatewayReport | null, memory: RuleList['nginx']): string {
   if (own === null || own.hasMemory) return memory.detail
   if (own.isExpected) return own.state === 'behind' ? obstacleOf(own) : ''
+  if (own.withoutNginx) return 'this node only votes; run the command on a gateway'
   if (!own.hasNginx) return NO_NGINX
   const hasNoSites = own.compiler === 'running' && ['stored', 'none'].includes(own.state)
   return hasNoSites && own.reload === 'manual' ? NO_SITES : obstacleOf(own)
