@@ -63,7 +63,10 @@ export function askAll<Value>(
   among: (all: readonly MemberStatus[]) => readonly MemberStatus[] = gatewaysAmong,
 ): Promise<{ readonly member: MemberStatus; readonly value: Value }[]> {
   return Promise.all(
-    among(members.node.status().members).map(async member => ({ member, value: await askOne(members, member, survey) })),
+    among(members.node.status().members).map(async member => ({
+      member,
+      value: await askOne(members, member, survey),
+    })),
   )
 }
 

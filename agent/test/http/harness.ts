@@ -71,7 +71,7 @@ export async function serve(
   const { fast = true, limits = {}, wallMs = () => 0 } = settings
   const { backup, edgeCache, forwardsWrites = false, configSync, reservedPrefix } = settings
   const { allowedPages, sendToAgent = null, rotation = null, compiler = null } = settings
-  const { rollouts = null, backups = null } = settings
+  const { rollouts = null, backups = null, twoHosts = null } = settings
   const directory = mkdtempSync(join(tmpdir(), 'raft-http-'))
   const socket = join(directory, 'agent.sock')
   const node = new SimulatedNode()
@@ -106,7 +106,7 @@ export async function serve(
     limits: settings.counts ?? null,
     compiler,
     ...(settings.secure && { secure: settings.secure }),
-    ...{ rotation, rollouts, backups, twoHosts: settings.twoHosts ?? null },
+    ...{ rotation, rollouts, backups, twoHosts },
     ...(settings.traffic && { traffic: settings.traffic.service({ node, send }) }),
     certificates: {
       certificates,

@@ -36,7 +36,11 @@ export function Groups(): JSX.Element | null {
   return (
     <div class="pair">
       <Card title="Labels">
-        <Table columns={OF_GATEWAYS} rows={members.filter(({ withoutNginx }) => !withoutNginx)} keyOf={({ id }) => id} />
+        <Table
+          columns={OF_GATEWAYS}
+          rows={members.filter(({ withoutNginx }) => !withoutNginx)}
+          keyOf={({ id }) => id}
+        />
       </Card>
       <Card title="Groups">
         {groups.length > 0 ? (

@@ -73,8 +73,8 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
     },
   },
   metrics({ tracker, withoutNginx }, into) {
- if (!withoutNginx) registerConfigSync(into, tracker.status())
-},
+    if (!withoutNginx) registerConfigSync(into, tracker.status())
+  },
 }
 
 /** For undo, rollback and diff of the cluster's history. */

@@ -240,7 +240,10 @@ export class FleetView {
     return { id, term, since: election?.at ?? now }
   }
 
-  #line({ id, role, address, gateway, withoutNginx }: MemberStatus, leader: Fleet['leader']): FleetMember {
+  #line(
+    { id, role, address, gateway, withoutNginx }: MemberStatus,
+    leader: Fleet['leader'],
+  ): FleetMember {
     const own = this.#current(id)
     const lags = leader === null ? [] : (this.#current(leader.id)?.lags ?? [])
     const link = this.#options.node.status().links.find(({ peer }) => peer === id)

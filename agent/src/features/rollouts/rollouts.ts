@@ -13,7 +13,7 @@
  * What must never happen: a change goes on although nobody has met it; a ban waits for a rollout; a rollout and its staged change
  * disagree; a withdrawal leaves no line in the history.
  */
-import { gatewaysAmong } from '../../platform/members.ts'
+
 import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import { onBeat } from '../../os/beat.ts'
@@ -22,6 +22,7 @@ import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { startClusterJob } from '../../platform/cluster-job.ts'
 import type { Origin } from '../../platform/history/api-types.ts'
 import { authorText } from '../../platform/history/words.ts'
+import { gatewaysAmong } from '../../platform/members.ts'
 import { cachedUntilChange, catchUp, type RecordFeed } from '../../platform/records.ts'
 import { isUnderWay, type PromoteRequest } from '../../platform/rollouts/api-types.ts'
 import type { Trial, Trials } from '../../platform/rollouts/trials.ts'
@@ -81,8 +82,8 @@ export class Rollouts {
   constructor(agent: Agent, { book, trials, feed, ...own }: RolloutsOptions) {
     const { config, node, peers, clock, logger, tree, roster } = agent
     const gatewaysIn = (group: string | null): string[] =>
-      [...gatewaysAmong(node.status().members).map(({ id }) => id), ...roster.all().keys()].filter(name =>
-        book.groups.isIn(name, group),
+      [...gatewaysAmong(node.status().members).map(({ id }) => id), ...roster.all().keys()].filter(
+        name => book.groups.isIn(name, group),
       )
     this.#agent = agent
     this.#own = { ...own, config }

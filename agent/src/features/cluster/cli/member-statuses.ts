@@ -91,7 +91,9 @@ export async function fetchMemberStatuses(
       ? fetchThroughAgent(client, member.id)
       : ((local && (await fetchStatusAsNode(local, member.raftBind))) ??
         fetchStatus(client, member))
-  const reachable = first.members.filter(({ role, withoutNginx }) => (!isEdge || role === 'voter') && !(onlyGateways && withoutNginx))
+  const reachable = first.members.filter(
+    ({ role, withoutNginx }) => (!isEdge || role === 'voter') && !(onlyGateways && withoutNginx),
+  )
   const nodes = await Promise.all(
     reachable.map(async member => ({
       id: member.id,

@@ -98,7 +98,8 @@ export async function remove(context: Context, id: string): Promise<void> {
       throw failure(`${id} is the only voter: without it nothing could be committed`)
     return reportChange(context, { summary })
   }
-  if (leader === null && member?.role === 'voter' && !context.json) context.stderr.write(`note: ${NEEDS_MAJORITY}\n`)
+  if (leader === null && member?.role === 'voter' && !context.json)
+    context.stderr.write(`note: ${NEEDS_MAJORITY}\n`)
   const path = `${MEMBERS}/${encodeURIComponent(id)}`
   reportMembers(
     context,

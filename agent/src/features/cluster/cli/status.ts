@@ -41,9 +41,11 @@ export async function status(
     return printResult(context, detail, detailLines(detail).join('\n'))
   }
   let edges: Promise<EdgeFleet | null> | null = null
-  const { first, nodes } = await fetchMemberStatuses(client, local, { onFirst(own) {
-    edges = fetchEdges(client, local, own)
-  }}).catch(async (error: unknown) => {
+  const { first, nodes } = await fetchMemberStatuses(client, local, {
+    onFirst(own) {
+      edges = fetchEdges(client, local, own)
+    },
+  }).catch(async (error: unknown) => {
     if (local !== null && isEdge(local) && !context.json)
       context.stdout.write(await withoutToken(client, error))
     throw error
@@ -102,7 +104,9 @@ function printStatus(
       ? []
       : [`warning: the cluster ${tolerance.text}`, `  ${tolerance.remedy}`]),
     ...refusalsText(nodes, leader),
-    ...rulesText(nodes.filter(({ id }) => !first.members.some(one => one.id === id && one.withoutNginx))),
+    ...rulesText(
+      nodes.filter(({ id }) => !first.members.some(one => one.id === id && one.withoutNginx)),
+    ),
     ...(edges ? ['', ...edgeLines(edges)] : []),
     ...problemsText(openings),
     ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
