@@ -1,6 +1,6 @@
 /** Where an edge keeps the batches that it has applied: in `batch-files.ts`, or in memory. */
 import type { BatchShelf, SignedBatch } from '../feed/feed-api.ts'
-import { MemoryBatches } from '../feed/memory-shelves.ts'
+import { MemoryBatches } from '../feed/memory-batches.ts'
 
 export interface Retention {
   /** The state machine would have the entries up to this one after a power loss. Later ones are always kept. */
