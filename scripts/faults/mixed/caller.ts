@@ -74,9 +74,14 @@ export async function call(base: string, request: Request): Promise<Reply> {
     }
     const { status, body, headers, sent } = once
     // A node that redirects has not executed the request.
-    const conclusion = status === 307 ? 'refused' : conclude(status, sent)
+    const conclusion = status === 307 || isInvalidSession(once) ? 'refused' : conclude(status, sent)
     return { status, body, headers, conclusion, called, returned: performance.now(), url: base }
   }
+}
+
+/** Consul's response to a lock for a session that has ended. */
+export function isInvalidSession({ status, body }: Pick<Reply, 'status' | 'body'>): boolean {
+  return status === 500 && body.startsWith('invalid session')
 }
 
 /** Without such a header Consul's routes do not tell "did not happen" from "unknown". */

@@ -3,7 +3,7 @@
  * lock.
  */
 
-import { indexOf, type Reply } from './caller.ts'
+import { indexOf, isInvalidSession, type Reply } from './caller.ts'
 import { Client, type ClientContext } from './clients.ts'
 
 const LOCKS: readonly string[] = ['lock/a', 'lock/b']
@@ -123,7 +123,7 @@ export class Locks {
       const reply = await client.write({ method: 'PUT', path, body: session })
       if (reply.conclusion === 'unknown') return null
       // The session has expired, because this client does not renew it.
-      if (reply.status === 400) {
+      if (reply.status === 400 || isInvalidSession(reply)) {
         this.#notTooSoon(session, lock, reply.returned - begun)
         return null
       }
