@@ -189,9 +189,13 @@ export function noStore<R extends Reply>(reply: R): R {
   return reply
 }
 
+const CUT_OFF =
+  'this edge is not connected to the cluster; nothing was changed. Try again, or use another gateway'
+
 /** @param node null if its status cannot be read, as before it has started */
 export function problemReply(problem: Problem, node: NodeStatus | null): TextReply {
-  const { status, code, detail, errors, retryable } = problem
+  const { status, code, errors, retryable } = problem
+  const detail = code === 'NO_LEADER' && node?.edge?.parent === null ? CUT_OFF : problem.detail
   const leader = node?.members.find(member => member.id === node.leader)
   const body = {
     type: 'about:blank',
