@@ -7,10 +7,13 @@ export const HANDSHAKES = { perSecond: 200, burst: 10 }
 const RETRY_MS = 20
 /** The last of them begins its handshake after 5 s. */
 export const WAITING_MAX = 1_000
+/** A host that is short of CPU must not spend it on connections whose other end is about to give up. */
+const WAIT_MS_MAX = 5_000
 
 interface Waiting {
   readonly socket: Duplex
   readonly start: () => void
+  readonly since: number
 }
 
 /**
@@ -34,7 +37,7 @@ export class Gate {
   enter(source: string, socket: Duplex, start: () => void): void {
     const queue = this.#queues.get(source) ?? []
     this.#queues.set(source, queue)
-    queue.push({ socket, start })
+    queue.push({ socket, start, since: this.#clock.now() })
     if (++this.#waiting > WAITING_MAX) this.#dropOne()
     if (this.#cancelRetry === null) this.#admit()
   }
@@ -51,11 +54,13 @@ export class Gate {
     this.#cancelRetry = null
     // A source that is set again is visited again, after the others.
     for (const [source, queue] of this.#queues) {
-      if (!queue[0]?.socket.destroyed && !this.#allowance.take()) {
+      const [next] = queue
+      if (next !== undefined && this.#clock.now() - next.since > WAIT_MS_MAX) next.socket.destroy()
+      if (!next?.socket.destroyed && !this.#allowance.take()) {
         this.#cancelRetry = this.#clock.after(RETRY_MS, () => this.#admit())
         return
       }
-      const next = queue.shift()
+      queue.shift()
       this.#waiting--
       this.#queues.delete(source)
       if (queue.length > 0) this.#queues.set(source, queue)

@@ -24,3 +24,16 @@ t.test('handshakes begin at a fixed rate, and a flood delays only its source', a
   gate.close()
   t.same([flood.at(500)?.destroyed, edge.destroyed, clock.pending], [true, false, 0])
 })
+
+t.test('a connection that has waited too long gets no handshake', async t => {
+  let stalledMs = 0
+  const clock = new ManualClock()
+  const now = clock.now.bind(clock)
+  const gate = new Gate(Object.assign(clock, { now: () => now() + stalledMs }))
+  let started = 0
+  const sockets = Array.from({ length: 30 }, () => new PassThrough())
+  for (const socket of sockets) gate.enter('a', socket, () => started++)
+  stalledMs = 6_000
+  clock.advance(20)
+  t.same([started, sockets.filter(({ destroyed }) => destroyed).length], [10, 20])
+})
