@@ -99,8 +99,8 @@ t.test('a node that is reserved while the leader is looked up is not chosen', as
     },
     nodes,
   ).targets
-  t.equal(await asked.victim(1), null)
-  t.equal(await targets.victim(0), null)
+  t.equal(await asked.victim(1, 'free'), null)
+  t.equal(await targets.victim(0, 'free'), null)
   release()
   t.equal(await targets.victim(0), node)
 })
