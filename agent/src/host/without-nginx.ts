@@ -6,18 +6,17 @@ import { localAddress } from '../cli/local-agent.ts'
 import type { Config } from '../config/config.ts'
 import { parseHostPort } from '../os/sockets.ts'
 import { userStep } from './account.ts'
-import { agentFileSteps, configNotes } from './agent-files.ts'
+import { agentFileSteps, configNotes, type HostFile } from './agent-files.ts'
 import { fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { workerGroup } from './nginx.ts'
 import { firstOperatorSteps } from './operators.ts'
 import { CONF, UNIT, USER } from './places.ts'
-import { checkProgram, fingerprint, runningProgram } from './program.ts'
+import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
 import { run } from './programs.ts'
 import { serviceSteps, startAdvice, waitUntilReady, writtenFiles } from './services.ts'
-import type { SetUp } from './set-up.ts'
 import { type GivenSettings, mergeSettings, settingsStep } from './settings.ts'
-import { checkStep, noneRan, type Outcome, outcomeOf, performAll } from './steps.ts'
+import { checkStep, noneRan, type Outcome, outcomeOf, performAll, type Step } from './steps.ts'
 import { tmpfilesText } from './units.ts'
 
 const GATEWAY_OPTIONS = [
@@ -36,8 +35,13 @@ export function gatewayOptionIn(given: GivenSettings): string | null {
   return name ? `--${name.replace(/[A-Z]/, letter => `-${letter.toLowerCase()}`)}` : null
 }
 
-interface Request extends SetUp {
+/** See `SetUp` in set-up.ts. */
+interface Request {
   readonly config: string
+  readonly files?: readonly HostFile[]
+  readonly settings?: GivenSettings
+  readonly copy?: { readonly program: Program; readonly steps: readonly Step[] }
+  readonly keepsStarted?: boolean
   readonly waitMs: number
   /** handles an error after the start of the agent, for `keepsStarted` */
   readonly failAfterStart: (error: unknown) => never
@@ -103,8 +107,8 @@ function prepare(host: Host, config: Config, request: Request) {
   if (host.root === '') checkProgram(program)
   // With the group that nginx would have, the host can become a gateway later.
   const group = run('getent', ['group', workerGroup(host)]).ok ? workerGroup(host) : USER
-  const { config: text, files: given = [], data } = request
-  const files = agentFileSteps(host, { config, text, files: given, group, data })
+  const { config: text, files: given = [] } = request
+  const files = agentFileSteps(host, { config, text, files: given, group })
   const services = {
     ...{ places, program, nginx, group },
     hasEdgeReads: false,

@@ -91,7 +91,7 @@ export class Lookout {
     this.#askAt = agent.clock.now() + ASK_MS
   }
 
-  /** Fences this node if the answer proves that a takeover has removed it. Never rejects. */
+  /** Fences this node if the response proves that a takeover has removed it. Never rejects. */
   async learn(answer: Answer): Promise<void> {
     const found = answer.standing?.takeovers.find(each => this.#supersedes(each, answer))
     if (found === undefined || this.#declaration !== null) return
