@@ -102,7 +102,7 @@ t.test('a node that is reserved while the leader is looked up is not chosen', as
   t.equal(await asked.victim(1, 'free'), null)
   t.equal(await targets.victim(0, 'free'), null)
   release()
-  t.equal(await targets.victim(0), node)
+  t.equal(await targets.victim(0, 'free'), node)
 })
 
 /** Nodes whose agent answers with this status. */
