@@ -51,6 +51,8 @@ t.test('what operators see of edges', { timeout: TIMEOUT_MS }, async t => {
     code: 0,
     stdout: /in force on 2 of 3\n {2}node6: off/,
   })
+  const [change] = /^\d+/m.exec((await cli('log')).stdout) ?? []
+  t.match(await cli(`undo ${change}`), { code: 0, stdout: 'in force on 2 of 3' })
   t.match(await cli('gateway label node5 tier=a'), { code: 0, stdout: 'in force on 1 of 1' })
   t.match(await cli('site remove shop.example --yes'), {
     code: 3,
