@@ -1,6 +1,5 @@
 /** How `status` and the page put the edges into words. It imports no schema, which the page would have to load. */
 import { countText } from '../../platform/edges/in-force.ts'
-import type { EdgeFleet } from './edge-types.ts'
 import type { Fleet } from './fleet-types.ts'
 
 export const EDGES_PATH = '/v1/fleet/edges'
@@ -19,8 +18,13 @@ export const TROUBLES = {
 export type Trouble = keyof typeof TROUBLES
 export const TROUBLE_NAMES = Object.keys(TROUBLES) as [Trouble, ...Trouble[]]
 
+interface Counts extends Readonly<Record<'total' | 'off' | 'troubled', number>> {
+  readonly failure: string
+  readonly versions: readonly { readonly version: string; readonly edges: number }[]
+}
+
 /** Such as `1,000 edges: 996 well, 2 off, 2 in trouble; version 1.2.0`. */
-export function edgesSummary({ total, failure, off, troubled, versions }: EdgeFleet): string {
+export function edgesSummary({ total, failure, off, troubled, versions }: Counts): string {
   const head = `${countText(total)} ${total === 1 ? 'edge' : 'edges'}`
   if (failure !== '') return `${head}: ${failure}`
   const counts = Object.entries({ well: total - off - troubled, off, 'in trouble': troubled })
