@@ -47,6 +47,7 @@ export const LONG_ONLY: readonly string[] = [
   'far-behind.test.ts',
   'full-disk.process.ts',
   'guards/overwrite.test.ts',
+  'healing.process.ts',
   'history/history.test.ts',
   'history/mixed-releases.process.ts',
   'history/other-kinds.process.ts',

@@ -50,6 +50,7 @@ export class ParentKeeper {
   /** in this mood */
   #searches = 0
   #cancelSearch: Cancel = () => {}
+  #searchAt = 0
   #isSearching = false
   #isStopped = false
   /** parents in a row that have not made the data fresh */
@@ -95,7 +96,8 @@ export class ParentKeeper {
     const mood = this.#moodWith(uplink)
     if (mood === this.#mood) return
     this.#enter(mood)
-    this.#searchAfter(this.#pauseMs())
+    // Never later than planned: a parent could put the search off for ever by changing what it says.
+    this.#searchAfter(Math.min(this.#pauseMs(), this.#searchAt - this.#options.clock.now()))
   }
 
   stop(): void {
@@ -143,7 +145,9 @@ export class ParentKeeper {
   #searchAfter(ms: number): void {
     this.#cancelSearch()
     if (this.#isStopped || this.#isSearching) return
-    this.#cancelSearch = this.#options.clock.after(ms, () => void this.#searchAndPause())
+    const { clock } = this.#options
+    this.#searchAt = clock.now() + ms
+    this.#cancelSearch = clock.after(Math.max(0, ms), () => void this.#searchAndPause())
   }
 
   async #searchAndPause(): Promise<void> {

@@ -20,8 +20,8 @@ const WAVE_HOSTS = 3
 const WAVE_MS = { first: 2_000, others: 150 }
 /** An edge insists at the leader only after it has reached no follower for so long. */
 const LAST_RESORT_MS = 10_000
-/** A host that has failed comes last for so long, and each further time for twice as long. */
-const AVOID_MS = { first: 30_000, most: 1_800_000 }
+/** A penalty lasts so long, and each further time twice as long. */
+const PENALTY_MS = { first: 30_000, most: 600_000 }
 const UNMEASURED_MS = 20
 const NOTES_MAX = 512
 
@@ -40,11 +40,19 @@ export interface Need {
 
 interface Note {
   roundTripMs?: number
-  failures: number
-  avoidUntil: number
-  /** It has failed as a parent, so its offers count for little until `avoidUntil`. */
-  isSuspect?: boolean
+  /** It is dialled last. */
+  avoided: Penalty
+  /** It has failed as a parent, so its offers count for little. */
+  suspect: Penalty
 }
+
+interface Penalty {
+  readonly times: number
+  readonly until: number
+}
+
+const NO_PENALTY: Penalty = { times: 0, until: 0 }
+const NO_PENALTIES = { avoided: NO_PENALTY, suspect: NO_PENALTY }
 
 /** One search. */
 interface Round {
@@ -121,7 +129,7 @@ export class ParentSearch {
       host =>
         !full.some(({ name }) => name === host.name) &&
         host.name !== this.#leader &&
-        this.#noteOf(host).avoidUntil <= clock.now() &&
+        this.#noteOf(host).avoided.until <= clock.now() &&
         this.#estimate(host, unmeasuredMs) < limit,
     )
     await this.#wave(round, promising, explores ? 1 : WAVE_HOSTS)
@@ -135,19 +143,24 @@ export class ParentSearch {
 
   avoid(host: TreeHost): void {
     const note = this.#keptNote(host)
-    const ms = Math.min(AVOID_MS.most, AVOID_MS.first * 2 ** note.failures++)
-    note.avoidUntil = this.#options.clock.now() + ms
+    note.avoided = this.#raised(note.avoided)
   }
 
   /** It has failed as a parent. */
   suspect(host: TreeHost): void {
     this.avoid(host)
-    this.#keptNote(host).isSuspect = true
+    const note = this.#keptNote(host)
+    note.suspect = this.#raised(note.suspect)
   }
 
   /** The host has fed this edge well. */
   forgive(host: TreeHost): void {
-    Object.assign(this.#keptNote(host), { failures: 0, avoidUntil: 0, isSuspect: false })
+    Object.assign(this.#keptNote(host), NO_PENALTIES)
+  }
+
+  #raised({ times }: Penalty): Penalty {
+    const ms = Math.min(PENALTY_MS.most, PENALTY_MS.first * 2 ** times)
+    return { times: times + 1, until: this.#options.clock.now() + ms }
   }
 
   #begin(current: Current | null): Round {
@@ -223,8 +236,7 @@ export class ParentSearch {
   }
 
   #isFresh({ host, place }: Offer): boolean {
-    const { isSuspect, avoidUntil } = this.#noteOf(host)
-    return place.isFresh && !(isSuspect && avoidUntil > this.#options.clock.now())
+    return place.isFresh && this.#noteOf(host).suspect.until <= this.#options.clock.now()
   }
 
   #isWelcoming(offer: Offer): boolean {
@@ -253,8 +265,8 @@ export class ParentSearch {
   #ranked(hosts: readonly TreeHost[], unmeasuredMs = UNMEASURED_MS): TreeHost[] {
     const now = this.#options.clock.now()
     const rank = (host: TreeHost) => {
-      const { avoidUntil } = this.#noteOf(host)
-      const avoided = avoidUntil > now ? avoidUntil : Number(host.name === this.#leader)
+      const { until } = this.#noteOf(host).avoided
+      const avoided = until > now ? until : Number(host.name === this.#leader)
       return { host, avoided, cost: this.#estimate(host, unmeasuredMs) }
     }
     return shuffled(hosts, this.#options.chance)
@@ -295,7 +307,7 @@ export class ParentSearch {
   }
 
   #noteOf(host: TreeHost): Note {
-    return this.#notes.get(idOf(host)) ?? { failures: 0, avoidUntil: 0 }
+    return this.#notes.get(idOf(host)) ?? { ...NO_PENALTIES }
   }
 
   #keptNote(host: TreeHost): Note {

@@ -37,7 +37,7 @@ export interface VoterFeedOptions {
   readonly key: KeyObject
   /** `RaftNode.tap()` */
   readonly node: LogTap
-  readonly ledger: Pick<Ledger, 'change'>
+  readonly ledger: Pick<Ledger, 'change' | 'onChange'>
   readonly directory: Pick<FeedDirectory, 'edge' | 'labels'>
   edgeCount(): number
   readonly links: Pick<FeedLinks, 'onChild'>
@@ -91,6 +91,7 @@ export class VoterFeed {
     options.links.onChild(link => this.#feeder.onLink(link))
     this.#cancels = [
       node.onApplied(() => this.#onApplied()),
+      options.ledger.onChange(() => clock.immediate(() => this.#handOver())),
       clock.every(TICK_MS, () => {
         this.#feeder.tick()
         this.#handOver()
@@ -230,7 +231,7 @@ export class VoterFeed {
 
   #handOver(): void {
     const { node, ledger, logger } = this.#options
-    if (this.#isHandingOver || node.status().role !== 'leader') return
+    if (this.#isStopped || this.#isHandingOver || node.status().role !== 'leader') return
     const applied = this.#state()
     if (typeof applied === 'string') return
     const { handovers, voters } = this.#facts

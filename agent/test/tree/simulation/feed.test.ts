@@ -120,6 +120,7 @@ longTest('a voter that was removed is not believed', async t => {
   core.setVoters(core.voters.slice(0, 2))
   await world.run(3_000)
   await world.settle(10_000)
+  await world.run(90_000, () => parentsOf(leaves).join() === feeder.host.name)
   world.makeLiar(feeder, forgesAs(stolen))
   await world.run(5_000)
   for (const { feed } of leaves)

@@ -50,6 +50,20 @@ export const LIES = {
   'signs other entries': forgesAs({ key: createTreeKey(), host: null }),
   drops: ({ chance }) => replacing('batch', batch => (chance.happens(0.3) ? [] : [batch])),
   withholds: () => replacing('batch', () => []),
+  'withholds, and wavers whether it is cut off': ({ time }) => {
+    let isWavering = false
+    const withhold = replacing('batch', () => [])
+    return (bytes, send) => {
+      withhold(bytes, send)
+      if (isWavering || decodeDown(bytes)?.kind !== 'batch') return
+      isWavering = true
+      const place = { stance: 'open', index: 0, children: 0, leader: '' } as const
+      for (let turn = 0; turn < 100; turn++) {
+        const told = { ...place, path: ['?', '?'], others: [], isFresh: turn % 2 === 0 }
+        time.after(turn * 300, () => send(encodeDown({ kind: 'place', place: told })))
+      }
+    }
+  },
   'repeats the first batch': () => {
     let first: Down | undefined
     return replacing('batch', batch => {

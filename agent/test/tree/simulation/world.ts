@@ -116,6 +116,7 @@ export class World {
       directory: this.#directory(() => voter.applied),
       edgeCount: () => this.edges.length,
       ledger: {
+        onChange: () => () => {},
         change: async edits => {
           if (core.canCommit) core.changeLedger(edits)
           return true
