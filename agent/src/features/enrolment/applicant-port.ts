@@ -11,7 +11,7 @@ import { provenMessage } from './messages.ts'
 import { EnrolmentRefused } from './registrar.ts'
 
 const REQUEST_BYTES_MAX = 4 * 1024
-const REQUEST_MS = 5_000
+const REQUEST_MS = 10_000
 /** How long an applicant has to take its response. */
 const LINGER_MS = 5_000
 
