@@ -14,6 +14,7 @@ export const LONG_ONLY: readonly string[] = [
   'certificates/files.process.ts',
   'certificates/mixed-releases.process.ts',
   'certificates/of-sites.process.ts',
+  'certificates/on-edges.process.ts',
   'client-routes.process.ts',
   'client/client.process.ts',
   'client/package.process.ts',
