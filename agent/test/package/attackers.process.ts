@@ -3,6 +3,7 @@
  * real users: after a plain `init`, secured, and each of these with tokens. Needs root.
  *
  * gw1 is a voter that follows, gw2 a read replica, gw3 the leader. Before that, gw3 is a replica and a voter that are removed.
+ * The edges run in the test's own process.
  */
 import { createHash, createPrivateKey, randomUUID } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
@@ -14,6 +15,7 @@ import type { SystemdHost } from '../../../scripts/net/systemd-host.ts'
 import { OPENING_NAMES } from '../../src/platform/openings.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
 import { ATTEMPTS, KEYS, type Reach, type Target } from './attackers/attempts.ts'
+import { stolenEdge } from './attackers/edges.ts'
 import {
   asNode,
   certifiedAs,
@@ -24,6 +26,7 @@ import {
   overNetwork,
   type Position,
   patiently,
+  type Send,
 } from './attackers/positions.ts'
 import { type ClusterState, gainOf, readTable } from './attackers/table.ts'
 import { buildPackage } from './build.ts'
@@ -50,8 +53,8 @@ const VALUES = { near: randomUUID(), far: randomUUID() }
 const attackers = new Map<string, Attacker>()
 let target: Target
 let admin = ''
-/** a line of the private key of a site */
-let siteKey = ''
+/** A line of the private key of a server that all gateways have, and of a site for a group without edges. */
+const siteKeys = { near: '', far: '' }
 
 await onThreeHosts(t, ['trixie', 'trixie', 'trixie'], async (owner, hosts): Promise<Steps> => {
   const file = await buildPackage(temporaryDirectory(owner), '--uncompressed')
@@ -79,7 +82,10 @@ async function setUp(t: Test, owner: Test, hosts: Three): Promise<void> {
   await first.run(
     'raft-nginx init --name prod --address 10.0.0.1 --structure; useradd -s /bin/sh alice',
   )
-  siteKey = await importSite(owner, first)
+  siteKeys.near = await importSite(owner, first, 'shop.example')
+  siteKeys.far = await importSite(owner, first, 'bank.example')
+  await first.run(`raft-nginx gateway label --force gw0 tier=core; raft-nginx group set core tier=core
+    raft-nginx site set bank.example --redirect https://shop.example --group core --no-wait`)
   await serveSite(first)
   const secrets = new Map<string, string>()
   for (const [name, options] of Object.entries(TOKENS))
@@ -93,6 +99,9 @@ async function setUp(t: Test, owner: Test, hosts: Three): Promise<void> {
     const removed = await joinAndRemove(t, owner, hosts, role)
     attackers.set(`a removed ${role}`, { positions: () => [removed] })
   }
+  const removed = await joinEdge(owner, first, 'old-edge')
+  await first.run('raft-nginx remove old-edge')
+  attackers.set('a removed edge', { positions: () => [removed] })
   await joinAs(last, first, 'voter', 'gw3')
   await write('far')
   const hashes = { near: hashOf(admin), far: hashOf(await addToken(first, '')) }
@@ -101,7 +110,7 @@ async function setUp(t: Test, owner: Test, hosts: Three): Promise<void> {
   target = {
     values: VALUES,
     hashes,
-    siteKey,
+    siteKeys,
     caKey,
     admin: patiently(overNetwork(last, 8185, admin)),
   }
@@ -125,6 +134,8 @@ async function addHosts(owner: Test, hosts: Three): Promise<void> {
   add('a local service', onHost(leader, 'www-data'), onHost(replica, 'nobody'))
   add('a user who logs in', onHost(first, 'alice'))
   add('a replica, or its join token', await rootOn(owner, replica, [first, leader]))
+  add('an edge, or its join token', await joinEdge(owner, first, 'edge'))
+  add('an edge that feeds', await joinEdge(owner, first, 'feeder', '10.0.0.251:8187'))
   const voter = await rootOn(owner, leader, [first])
   attackers.set('a voter, or its join token', {
     async positions({ needsTokens }) {
@@ -157,9 +168,30 @@ async function joinAs(
   await serveSite(host)
 }
 
+async function joinEdge(
+  owner: Test,
+  voter: SystemdHost,
+  name: string,
+  address?: string,
+): Promise<Position> {
+  const edge = await stolenEdge(owner, {
+    ...{
+      cluster: 'prod',
+      name,
+      labels: { certificates: 'without-site' },
+      ...(address && { address }),
+    },
+    admin: patiently(onHost(voter, 'root').ways[0] as Send),
+    voters: ['gw1', 'gw3'],
+  })
+  await until(`${name} has the key of its server`, () => edge.finds(siteKeys.near))
+  return edge
+}
+
 async function serveSite(host: SystemdHost): Promise<void> {
   await host.run(`echo '${SITE}' >${SITE_FILE}; systemctl reload nginx`)
-  await until(`${host.name} has the key of the site`, () => filesOf(host, 'root')(siteKey))
+  for (const key of Object.values(siteKeys))
+    await until(`${host.name} has the keys of the sites`, () => filesOf(host, 'root')(key))
 }
 
 /** @returns what the removed host keeps: its files, its certificate, and those that it can make */
@@ -182,8 +214,8 @@ async function joinAndRemove(t: Test, owner: Test, hosts: Three, role: string): 
 }
 
 /** @returns a line of its private key, in the form that nginx gets */
-async function importSite(owner: Test, host: SystemdHost): Promise<string> {
-  const { certificate, key } = await siteCertificate(['shop.example'])
+async function importSite(owner: Test, host: SystemdHost, name: string): Promise<string> {
+  const { certificate, key } = await siteCertificate([name])
   const file = join(temporaryDirectory(owner), 'shop.pem')
   writeFileSync(file, `${certificate}\n${key}`)
   host.upload(file)

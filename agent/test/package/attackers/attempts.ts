@@ -23,7 +23,7 @@ export interface Target {
   /** the hashes of an old and a new token, which only a copy of all data has */
   readonly hashes: Readonly<Record<Reach, string>>
   /** a line of each private key */
-  readonly siteKey: string
+  readonly siteKeys: Readonly<Record<Reach, string>>
   readonly caKey: string
   /** with an admin's token, at the leader */
   readonly admin: Send
@@ -147,8 +147,9 @@ export const ATTEMPTS: Readonly<Record<string, { hasReach?: true; attempt: Attem
       ]),
   },
   "sites' keys": {
-    attempt: (position, { siteKey }) =>
-      obtains(position, siteKey, [get('/v1/certificates'), BACKUP]),
+    hasReach: true,
+    attempt: (position, { siteKeys }, reach) =>
+      obtains(position, siteKeys[reach], [get('/v1/certificates'), BACKUP]),
   },
   "the CA's key": {
     attempt: (position, { caKey }) =>
