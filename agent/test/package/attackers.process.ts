@@ -84,8 +84,8 @@ async function setUp(t: Test, owner: Test, hosts: Three): Promise<void> {
   )
   siteKeys.near = await importSite(owner, first, 'shop.example')
   siteKeys.far = await importSite(owner, first, 'bank.example')
-  await first.run(`raft-nginx gateway label --force gw0 tier=core; raft-nginx group set core tier=core
-    raft-nginx site set bank.example --redirect https://shop.example --group core --no-wait`)
+  await first.run(`raft-nginx gateway label gw1 tier=core; raft-nginx group set core tier=core
+    raft-nginx site set bank.example --redirect https://shop.example --group core`)
   await serveSite(first)
   const secrets = new Map<string, string>()
   for (const [name, options] of Object.entries(TOKENS))
