@@ -81,6 +81,7 @@ export async function removeEdge(context: Context, name: string): Promise<boolea
   const summary = [
     `${did(context, 'remove')} the edge ${name}${labels && ` and its labels ${labels}`}`,
     'Its nginx goes on serving the data that it has. On that host, run: sudo raft-nginx host remove --purge',
+    'It may still have the private keys of its sites. To replace them, run: sudo raft-nginx rotate sites --revoke',
     ...(reply.validToken
       ? [
           `Its join token has not expired. If the host was stolen, run: sudo raft-nginx join-token revoke ${reply.validToken}`,

@@ -214,6 +214,11 @@ export class Roster {
   }
 }
 
+/** For the report of a restore, which ends them. */
+export function edgesInBackup(machine: RecordReader): Promise<string[]> {
+  return EDGES.ids(machine)
+}
+
 /** Null if the head does not reach back that far. */
 function changedSince(known: number, { version, recent }: Head): string[] | null {
   const behind = version - known

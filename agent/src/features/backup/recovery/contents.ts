@@ -1,6 +1,7 @@
 /** What a backup contains, and what that depends on besides the backup. */
 import { existsSync } from 'node:fs'
 import { countOf, firstLines } from '../../../cli/changes.ts'
+import { edgesInBackup } from '../../../platform/edges/roster.ts'
 import { query, type RecordReader } from '../../../platform/records.ts'
 import { GATEWAY_KIND, type Labels, labelText } from '../../../platform/rules/groups.ts'
 import type { Site } from '../../../platform/sites/site.ts'
@@ -54,6 +55,10 @@ export async function contentsOf(machine: RecordReader): Promise<Contents> {
       ...listLine('the DNS hook and its credentials, for the renewal of', certificates.byDns),
     ],
     notes: [
+      ...listLine(
+        'these edges do not follow the restored cluster. On each, run "host remove --purge" and "join" with a new token',
+        await edgesInBackup(machine),
+      ),
       ...listLine(
         'a node serves the sites of a group only with --label, or with the name of an old one',
         gateways.map(([node, { labels }]) => `${node} (${labelText(labels)})`),

@@ -82,8 +82,13 @@ export class EdgeReports {
   /** Null: the cluster has no edges, or has never had a certificate. */
   async summary(state: State): Promise<EdgesSummary | null> {
     if (!this.hasEdges || state.version === 0) return null
-    const { value, silent } = await this.#gather({ index: state.version, sites: [] }, GATHER_MS)
-    return summaryOf(state, await this.#options.placement(), value ?? [], silent)
+    const { self, placement } = this.#options
+    const asked = { index: state.version, sites: [] }
+    const { value, silent } = await this.#gather(asked, GATHER_MS)
+    // An edge that is cut off still knows what it serves itself.
+    const own = silent.includes(self) ? [{ value: await this.#own(asked, 0), names: [self] }] : []
+    const others = silent.filter(name => name !== self)
+    return summaryOf(state, await placement(), [...(value ?? []), ...own], others)
   }
 
   async #own({ index, sites }: Question, withinMs: number): Promise<EdgeReport> {
