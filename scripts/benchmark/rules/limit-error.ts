@@ -36,7 +36,8 @@ interface Sent {
   readonly hasPassed: boolean
 }
 
-const agent = new Agent({ keepAlive: true })
+/** A stalled nginx would otherwise get more connections than it takes. */
+const agent = new Agent({ keepAlive: true, maxSockets: 64 })
 
 export async function measureLimitError(
   session: Session,
