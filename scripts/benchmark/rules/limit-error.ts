@@ -152,13 +152,17 @@ async function visit(
   return Promise.all(answers)
 }
 
-function passes(port: number, path: string): Promise<boolean> {
+function passes(port: number, path: string, attemptsLeft = 2): Promise<boolean> {
   return new Promise((resolve, reject) => {
     get({ host: '127.0.0.1', port, path, agent }, answer => {
       const { statusCode } = answer.resume()
       if (statusCode === 204 || statusCode === 429) resolve(statusCode === 204)
       else reject(new Error(`port ${port} answers ${statusCode}`))
-    }).on('error', reject)
+    }).on('error', error => {
+      // A reload closes the connections whose request nginx has not read yet.
+      if (attemptsLeft > 0) resolve(passes(port, path, attemptsLeft - 1))
+      else reject(error)
+    })
   })
 }
 
