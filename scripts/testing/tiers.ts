@@ -84,6 +84,7 @@ export const LONG_ONLY: readonly string[] = [
   'three-hosts.process.ts',
   'package/two-hosts.process.ts',
   'two-hosts/takeover.process.ts',
+  'two-hosts/with-edge.process.ts',
   'traffic/logs.process.ts',
   'package/independence.process.ts',
   'traffic/traffic.process.ts',

@@ -9,7 +9,8 @@ import type { Lookout } from './lookout.ts'
 import { othersIn, planRemovals, type Removals, TakeoverRefused } from './plan.ts'
 import type { AskStanding } from './standing.ts'
 
-/** A leader whose follower has just died goes on for an election timeout, but confirms no read. */
+/** A leader that has just lost its majority confirms no read, but is known for up to this many election timeouts. */
+const LEADER_TIMEOUTS = 4
 const LEADER_MS = 1_500
 const READY_MS = 8_000
 const POLL_MS = 50
@@ -92,7 +93,7 @@ export class Survivor {
 
   /** Refuses while there is a leader, unless that is the result of the same command. */
   async #hasTakenOver(): Promise<boolean> {
-    const { node, ledger } = this.#options.agent
+    const { config, node, ledger, clock } = this.#options.agent
     const { id, quarantine, needsSnapshot, members } = node.status()
     if (quarantine !== null || needsSnapshot) {
       throw new TakeoverRefused(
@@ -102,8 +103,12 @@ export class Survivor {
     const isAlone = members.every(member => (member.role === 'voter') === (member.id === id))
     const isRepeated = isAlone && recordsIn(ledger).at(-1)?.declaration.by === id
     if (!isRepeated && node.status().leader === null) return false
-    const { kind } = await node.readBarrier(LEADER_MS)
-    if (kind !== 'ready') return false
+    const deadline = clock.now() + LEADER_TIMEOUTS * config.electionTimeoutMs
+    while ((await node.readBarrier(LEADER_MS)).kind !== 'ready') {
+      if (node.status().leader === null) return false
+      if (clock.now() > deadline) break
+      await sleep(POLL_MS)
+    }
     if (isRepeated) return true
     throw new TakeoverRefused(
       `the cluster has a majority, and ${node.status().leader} leads it. To give up a member, run: raft-nginx members remove NAME`,
