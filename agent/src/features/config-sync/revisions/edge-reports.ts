@@ -3,8 +3,7 @@ import { z } from 'zod'
 import { folded } from '../../../platform/edges/fold.ts'
 import type { Tree } from '../../../platform/edges/tree.ts'
 import { type EdgesState, edgeState } from '../api-types.ts'
-import { CONFIG_SYNC_STATES } from '../status.ts'
-import type { GatewayReport } from './gateways.ts'
+import { CONFIG_SYNC_STATES, type ConfigSyncStatus } from '../status.ts'
 
 const GATHER_MS = 2_000
 const ERROR_CHARS_MAX = 400
@@ -13,7 +12,7 @@ export type EdgesReport = Omit<EdgesState, 'revision'>
 
 /** Checks what an edge says, and shortens it: 1,000 edges may each have another error. */
 export function edgeStateOf(json: unknown): z.infer<typeof edgeState> {
-  const { state, index, tried, error, runsCanaries = false } = json as GatewayReport
+  const { state, index, tried, error, runsCanaries = false } = json as ConfigSyncStatus
   const short = error?.replace(/\p{Cc}+/gu, '; ').slice(0, ERROR_CHARS_MAX) ?? null
   const report = { state: z.enum(CONFIG_SYNC_STATES).parse(state), index, tried, runsCanaries }
   return edgeState.parse({ ...report, error: short })
@@ -23,7 +22,7 @@ export function edgeStateOf(json: unknown): z.infer<typeof edgeState> {
 export function edgeReports(
   tree: Tree,
   self: string,
-  own: () => GatewayReport,
+  own: () => ConfigSyncStatus,
 ): () => Promise<EdgesReport[]> {
   const gather = tree.topic(
     folded(self, {
