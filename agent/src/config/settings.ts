@@ -26,9 +26,7 @@ const node = z.strictObject({
   address: remoteAddress.describe('host:port of its HTTP API, as other hosts reach it.'),
   raft_bind: remoteAddress
     .optional()
-    .describe(
-      'host:port on which its agent accepts the other agents, as they reach it. Only an edge has none.',
-    ),
+    .describe('host:port on which it accepts other agents, as they reach it. An edge has none.'),
   gateway: baseUrl
     .optional()
     .describe(
