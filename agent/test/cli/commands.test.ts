@@ -241,6 +241,7 @@ t.test(
       { id: 'n2', role: 'learner', address: '', raftBind: 'h:4', gateway: null },
     ]
     const { name, seen } = await speaker(t, ({ line }, answer) => {
+      if (line.includes('/v1/edges')) return answer(404, '{}')
       answer(200, JSON.stringify(line.endsWith('leader') ? { leader: 'n2' } : { members }))
     })
     const ask = (...args: string[]) => run(['-e', name, ...args])
@@ -269,7 +270,10 @@ t.test(
       ],
     )
     const unknown = await ask('remove', 'n33')
-    t.match(unknown, { code: 0, stderr: 'unchanged: n33 is not a known member or edge; check the name\n' })
+    t.match(unknown, {
+      code: 0,
+      stderr: 'unchanged: n33 is not a known member or edge; check the name\n',
+    })
     const sent = seen.length
     t.match(await ask('add', 'n4', '127.0.0.1'), {
       code: 2,

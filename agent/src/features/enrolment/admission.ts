@@ -176,7 +176,7 @@ function checkNewToken(state: ClusterState, { role, expires }: TokenEntry): void
   if (role === 'any' && isClosed(ledger, WITHOUT_ROLE)) {
     throw new EnrolmentRefused(
       'ROLE_REQUIRED',
-      'this cluster takes no join tokens without a role: add --voter, --replica or --edge',
+      'this cluster takes no join tokens without a role: add --voter or --replica, or --edge',
     )
   }
   if (expires <= nowMs || expires > nowMs + TOKEN_TTL_MS_MAX + CLOCK_AHEAD_MS) {
