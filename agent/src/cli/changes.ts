@@ -66,7 +66,7 @@ export function differences(
     .map(name => `${name} ${before[name] ?? 'none'} → ${after[name] ?? 'none'}`)
 }
 
-interface Report {
+export interface Report {
   /** one line for each change */
   readonly summary: readonly string[]
   /** for `--json`, which adds `summary` and `preview` */

@@ -138,7 +138,8 @@ export function outcomeReply(outcome: WriteOutcome, node: NodeStatus): TextReply
     return emptyReply(node, outcome.kind === 'applied' ? outcome.position.index : node.appliedIndex)
   }
   const leader = outcome.kind === 'not-leader' ? (outcome.leader ?? node.leader) : node.leader
-  return problemReply(problem, { ...node, leader })
+  // An edge's status has getters, which a copy lacks.
+  return problemReply(problem, leader === node.leader ? node : { ...node, leader })
 }
 
 /**
@@ -191,11 +192,19 @@ export function noStore<R extends Reply>(reply: R): R {
 
 const CUT_OFF =
   'this edge is not connected to the cluster; nothing was changed. Try again, or use another gateway'
+/** An edge cannot tell whether the cluster has a leader: its parent may be the one that is cut off. */
+const NO_CONTACT =
+  'this edge has no contact with a leader; nothing was changed. Try again, or run "raft-nginx status" on it'
+
+function noLeaderDetail(problem: Problem, edge: NodeStatus['edge']): string {
+  if (!edge) return problem.detail
+  return edge.parent === null ? CUT_OFF : NO_CONTACT
+}
 
 /** @param node null if its status cannot be read, as before it has started */
 export function problemReply(problem: Problem, node: NodeStatus | null): TextReply {
   const { status, code, errors, retryable } = problem
-  const detail = code === 'NO_LEADER' && node?.edge?.parent === null ? CUT_OFF : problem.detail
+  const detail = code === 'NO_LEADER' ? noLeaderDetail(problem, node?.edge) : problem.detail
   const leader = node?.members.find(member => member.id === node.leader)
   const body = {
     type: 'about:blank',

@@ -82,7 +82,7 @@ t.test('an edge is a whole gateway', async t => {
         body: '{"d":"1"}',
         headers: { Prefer: 'wait=0' },
       }
-      t.match(await gateway.ask(impatient), { status: 503, body: 'NO_LEADER' })
+      t.match(await gateway.ask(impatient), { status: 503, body: /NO_LEADER.*this edge/ })
       await up(cluster.place, { settings: { ...CALM, ...COMPACTING } })
       await cluster.settled()
       t.equal((await gateway.write({ d: '1' })).status, 200)

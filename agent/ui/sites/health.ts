@@ -2,7 +2,7 @@
 import { countText } from '../../src/platform/edges/in-force.ts'
 import type { SiteStatus } from '../../src/platform/sites/api-types.ts'
 import type { SiteCertificate } from '../../src/platform/sites/certificate.ts'
-import { gatewayCount } from '../../src/platform/sites/gateway-count.ts'
+import { faultyOf, gatewayCount } from '../../src/platform/sites/gateway-count.ts'
 import type { TrafficRow } from '../../src/platform/traffic/api-types.ts'
 import { type Condition, type Tone, worstOf } from '../lib/condition.ts'
 import { plural } from '../lib/format.ts'
@@ -51,8 +51,8 @@ export function certificateCondition({
 }
 
 export function gatewaysCondition(gateways: SiteStatus['gateways']): Condition {
-  const { serving, lacking } = gateways
-  const tone = serving === 0 ? 'bad' : lacking.length > 0 ? 'warn' : 'good'
+  const { serving } = gateways
+  const tone = serving === 0 ? 'bad' : faultyOf(gateways).length > 0 ? 'warn' : 'good'
   return { tone, text: `${countText(serving)} of ${countText(gatewayCount(gateways))} serve it` }
 }
 

@@ -5,7 +5,7 @@ import type { SiteStatus } from '../../platform/sites/api-types.ts'
 import { poolsOf } from '../../platform/sites/parts.ts'
 import { probe } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
-import { confirmChanges } from '../rules/commands.ts'
+import { confirmChanges, reportAndConfirm } from '../rules/commands.ts'
 import {
   awaitRemoval,
   awaitSites,
@@ -78,9 +78,15 @@ export async function report(
     warnings,
     sites,
   }
-  reportChange(context, { summary, json })
-  if (context.preview) return
-  requireInForce(sites)
+  if (context.preview) return reportChange(context, { summary, json })
+  await reportAndConfirm(context, { summary, json }, async counting => {
+    requireInForce(sites)
+    await confirmRest(counting, outcome)
+  })
+}
+
+/** Removed sites, and all that is no site. */
+async function confirmRest(context: Context, { plan, difference }: Outcome): Promise<void> {
   // One reload takes all removed sites away.
   const removed = difference.filter(({ kind, action }) => kind === 'site' && action === 'remove')
   const byGroup = new Map(removed.map(({ id }) => [plan.before('site').get(id)?.rule.group, id]))

@@ -20,7 +20,7 @@ import {
 } from '../../platform/history/api-types.ts'
 import { totalOf } from '../../platform/history/words.ts'
 import { MOMENT_EXAMPLES, parseMoment } from '../../platform/moment.ts'
-import { confirmChanges } from '../rules/commands.ts'
+import { confirmChanges, reportAndConfirm } from '../rules/commands.ts'
 import type { Point } from './reader.ts'
 import { differenceText, logText, pointText, revertedLines } from './text.ts'
 
@@ -213,9 +213,11 @@ async function revert(context: Context, { path, body, what, involved }: Reversal
   const result: Reverted = context.preview
     ? await client.get(pathWith(path, body))
     : parseBody(await client.expect({ ...jsonRequest('POST', path, body), repeatable: true }))
-  reportChange(context, { summary: revertedLines(context, result, what), json: result })
-  if (context.preview) return
+  const report = { summary: revertedLines(context, result, what), json: result }
+  if (context.preview) return reportChange(context, report)
   const written = result.objects.map(({ kind, id, after }) => ({ kind, id, rule: after }))
   const versions = result.objects.flatMap(({ before, after }) => [before, after])
-  await confirmChanges(context, written, result.total > 0, versions)
+  await reportAndConfirm(context, report, counting =>
+    confirmChanges(counting, written, result.total > 0, versions),
+  )
 }

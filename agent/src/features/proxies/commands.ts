@@ -56,7 +56,10 @@ export function addProxyCommands(program: Command): void {
     .option('--reason <text>', 'a note for operators')
     .option(...GROUP_OPTION)
   withListOptions(set)
-    .addHelpText('after', '\nThe exit status is 3 unless the setting is in force on every gateway.')
+    .addHelpText(
+      'after',
+      '\nThe exit status is 3 unless the setting is in force on every gateway, except for edges that are off.',
+    )
     .examples(
       'raft-nginx proxy set 10.0.0.0/24',
       'raft-nginx proxy set 10.0.0.5 10.0.0.6 --proxy-protocol',

@@ -43,7 +43,7 @@ export {
   setRules,
   updateRules,
 } from './cli/changes.ts'
-export { awaitTally, confirmEverywhere } from './cli/everywhere.ts'
+export { awaitTally, confirmEverywhere, reportAndConfirm } from './cli/everywhere.ts'
 // For the compiler.
 export { awaitReloads, notInForce } from './cli/in-force.ts'
 export { readInput } from './cli/input.ts'

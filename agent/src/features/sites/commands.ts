@@ -7,6 +7,7 @@ import { type Context, printResult } from '../../cli/context.ts'
 import { inForceLines } from '../../platform/edges/in-force.ts'
 import { SITES_PATH, type SiteInfo, type SiteList } from '../../platform/sites/api-types.ts'
 import { commandLine, settingLines } from '../../platform/sites/command-words.ts'
+import { gatewayCount, lacksOf } from '../../platform/sites/gateway-count.ts'
 import { awaitLacking, partLines, siteTable } from './cli/report.ts'
 import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'
@@ -100,8 +101,9 @@ async function removeSite(
   ]
   if (!context.json) for (const line of changed.warnings) context.stderr.write(`warning: ${line}\n`)
   reportChange(context, { summary: lines, json: changed })
-  const { serving, hasEdges } = await awaitLacking(context, changed)
-  if (hasEdges && !context.json) context.stdout.write(`${inForceLines(serving, []).join()}\n`)
+  const gateways = await awaitLacking(context, changed)
+  const count = inForceLines(gatewayCount(gateways), lacksOf(gateways.lacking))
+  if (gateways.hasEdges && !context.json) context.stdout.write(`${count.join('\n')}\n`)
 }
 
 function stateCommands({ pools }: SiteInfo): string[] {

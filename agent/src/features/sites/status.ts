@@ -3,7 +3,7 @@ import { joinLacks, type Lack, namesText } from '../../platform/edges/in-force.t
 import type { EdgeRules, GatewayReport, MemberRules } from '../../platform/rules/gateway-report.ts'
 import { hasInForce, RELOAD_FOLLOWS, STOPPED } from '../../platform/rules/gateway-state.ts'
 import type { LackingGateway, SiteStatus } from '../../platform/sites/api-types.ts'
-import { lackingNames } from '../../platform/sites/gateway-count.ts'
+import { faultyOf, lackingNames } from '../../platform/sites/gateway-count.ts'
 import type { Site } from '../../platform/sites/site.ts'
 
 /** Log indexes that a gateway must have reached. */
@@ -126,7 +126,7 @@ export function stateOf(
     ...errors.map((problem): Finding => ['degraded', problem]),
   ]
   const worst = WORST_FIRST.find(state => findings.some(([own]) => own === state))
-  const isClosed = site.maintenance?.on && parts.gateways.lacking.length === 0
+  const isClosed = site.maintenance?.on && faultyOf(parts.gateways).length === 0
   return {
     state: isClosed ? 'maintenance' : (worst ?? 'live'),
     problems: findings.map(([, problem]) => problem),
@@ -149,7 +149,8 @@ export function lackLines(lacking: readonly LackingGateway[]): string[] {
 }
 
 function ofGateways(gateways: Parts['gateways']): Finding[] {
-  const { serving, lacking } = gateways
+  const { serving } = gateways
+  const lacking = faultyOf(gateways)
   if (serving + lacking.length === 0) return [['down', whyNoGateway(gateways)]]
   const isNowhere =
     serving === 0 && lacking.every(({ state }) => state === 'refused' || state === 'down')

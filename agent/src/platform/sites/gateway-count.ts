@@ -1,9 +1,19 @@
 /** How many gateways a site has. Its status lists only the first of the edges that lack it. For commands and the page. */
-import { countLacking, type Lack, namesText } from '../edges/in-force.ts'
+import { countLacking, EDGE_IS_OFF, type Lack, namesText } from '../edges/in-force.ts'
 import type { LackingGateway, SiteStatus } from './api-types.ts'
 
 export function gatewayCount({ serving, lacking }: SiteStatus['gateways']): number {
   return serving + countLacking(lacksOf(lacking))
+}
+
+export function isOffEdge({ isEdge, state, detail }: LackingGateway): boolean {
+  return isEdge === true && state === 'down' && detail === EDGE_IS_OFF
+}
+
+/** Those that count against a site. In a large fleet some edge is always off, so such edges count only if no gateway serves it. */
+export function faultyOf({ serving, lacking }: SiteStatus['gateways']): readonly LackingGateway[] {
+  const others = lacking.filter(each => !isOffEdge(each))
+  return serving === 0 && others.length === 0 ? lacking : others
 }
 
 export function lacksOf(lacking: readonly LackingGateway[]): Lack[] {

@@ -54,9 +54,16 @@ t.test('what operators see of edges', { timeout: TIMEOUT_MS }, async t => {
   const [change] = /^\d+/m.exec((await cli('log')).stdout) ?? []
   t.match(await cli(`undo ${change}`), { code: 0, stdout: 'in force on 2 of 3' })
   t.match(await cli('gateway label node5 tier=a'), { code: 0, stdout: 'in force on 1 of 1' })
+  const labelled = await cli('gateway label node6 tier=b --json')
+  t.equal(labelled.code, 3, 'in force nowhere')
+  t.match(JSON.parse(labelled.stdout).inForce, { count: 0, of: 1, lacking: [{ nodes: ['node6'] }] })
+  t.match(await cli(`site set shop.example www.shop.example`), {
+    code: 0,
+    stdout: 'in force on 1 of 2 in eu; off: node6',
+  })
   t.match(await cli('site remove shop.example --yes'), {
-    code: 3,
-    stderr: /in force on 1 of 2\n {2}node6: off/,
+    code: 0,
+    stdout: /in force on 1 of 2\n {2}node6: off/,
   })
 
   await kill(voter)

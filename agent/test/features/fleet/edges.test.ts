@@ -3,11 +3,14 @@ import t from 'tap'
 import { detailLines, edgeLines } from '../../../src/features/fleet/cli/edges-text.ts'
 import { Attendance } from '../../../src/features/rollouts/attendance.ts'
 import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
-import { type Change, tallyOf } from '../../../src/features/rules/cli/everywhere.ts'
-import { gatewaysOf, lackLines } from '../../../src/features/sites/status.ts'
+import { type Change, hasFailed, tallyOf } from '../../../src/features/rules/cli/everywhere.ts'
+import { requireInForce } from '../../../src/features/sites/cli/report.ts'
+import { gatewaysOf, lackLines, stateOf } from '../../../src/features/sites/status.ts'
 import { EDGE_IS_OFF, inForceLines } from '../../../src/platform/edges/in-force.ts'
 import { STOPPED } from '../../../src/platform/rules/gateway-state.ts'
+import type { SiteStatus } from '../../../src/platform/sites/api-types.ts'
 import { gatewayCount } from '../../../src/platform/sites/gateway-count.ts'
+import type { Site } from '../../../src/platform/sites/site.ts'
 import { NAMES, thousandEdges } from './thousand.ts'
 
 const { off, states, member } = thousandEdges()
@@ -42,13 +45,18 @@ t.test(
       return {
         lines: inForceLines(total, lags),
         waits: lags.some(lag => lag.isWorthWaiting),
-        fails: lags.some(lag => lag.isFailure),
+        fails: hasFailed({ total, lags }),
       }
     }
     t.equal(edges.length, 5, 'equal reports are one')
     const lines = ['in force on 498 of 500', `  e017, e204: ${EDGE_IS_OFF}`]
     t.strictSame(said({ versions: [{ group: 'eu' }] }), { lines, waits: false, fails: false })
-    t.match(said({ versions: [{ group: 'eu' }], needsAll: true }), { waits: false, fails: true })
+    t.match(said({ versions: [{ group: 'eu' }], needs: 'all' }), { waits: false, fails: true })
+    t.match(said({ versions: [{ group: 'eu' }], needs: 'members' }), { fails: false })
+    t.match(said({ versions: [], nodes: new Set(['e017', 'e204']) }), {
+      lines: ['in force on 0 of 2'],
+      fails: true,
+    })
     t.match(said({ versions: [{}] }), {
       lines: ['in force on 996 of 1,000', 'e601: it has not received', `e600: ${STOPPED}`, 'e017'],
       waits: true,
@@ -82,6 +90,29 @@ t.test(
     t.equal(gatewaysOf('shop.example', { reloaded: 7, inForce: 7 }, [], edges).serving, 996)
   },
 )
+
+t.test('edges that are off count against a site only if no gateway serves it', async t => {
+  const siteOn = (...names: string[]) => {
+    const own = edges.map(each => ({
+      ...each,
+      nodes: each.nodes.filter(node => names.includes(node)),
+    }))
+    const gateways = {
+      ...gatewaysOf('a.example', { reloaded: 7, inForce: 7 }, [], own),
+      hasEdges: true,
+    }
+    const parts = { pools: [], certificate: { state: 'off' }, gateways } as unknown as SiteStatus
+    return { ...parts, ...stateOf({} as Site, parts) }
+  }
+  const sites = [siteOn('e001', 'e017'), siteOn('e017'), siteOn('e001', 'e017', 'e600')]
+  t.strictSame(
+    sites.map(({ state }) => state),
+    ['live', 'down', 'degraded'],
+  )
+  t.doesNotThrow(() => requireInForce(sites.slice(0, 1)))
+  t.throws(() => requireInForce(sites.slice(1, 2)), /in force on 0 of 1/)
+  t.throws(() => requireInForce(sites.slice(2)), /in force on 1 of 3/)
+})
 
 t.test('status shows groups and outliers', async t => {
   const text = edgeLines(await member.view.fleet.get(0)).join('\n')

@@ -3,7 +3,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
-import { EDGE_IS_OFF, inForceLines, namesText } from '../../../platform/edges/in-force.ts'
+import {
+  countLacking,
+  EDGE_IS_OFF,
+  inForceLines,
+  namesText,
+} from '../../../platform/edges/in-force.ts'
 import { configSyncText } from '../../cluster/commands.ts'
 import type { EdgesState, FleetStatus, TrialPush } from '../api-types.ts'
 import { printable } from '../revisions/files.ts'
@@ -192,6 +197,12 @@ export async function reportResults(
     const message = `not all nodes run ${configuration} after ${timeoutMs / 1000} s: ${waiting}`
     throw new CommandError(EXIT.unsettled, message, null)
   }
+  if (total > 0 && countLacking(lacks) === total)
+    throw new CommandError(
+      EXIT.unsettled,
+      `no nginx runs ${configuration}: all edges are off`,
+      null,
+    )
 }
 
 function isPresent({ status }: MemberStatus): boolean {

@@ -16,7 +16,13 @@ import {
   TTL_MS_DEFAULT,
 } from '../../../platform/pools/api-types.ts'
 import type { RuleVersion } from '../../../platform/rules/groups.ts'
-import { awaitReloads, confirmEverywhere, notInForce, readRule } from '../../rules/commands.ts'
+import {
+  awaitReloads,
+  confirmEverywhere,
+  notInForce,
+  readRule,
+  reportAndConfirm,
+} from '../../rules/commands.ts'
 import { REGISTERED_ADDRESS } from '../addresses.ts'
 import { parseWait } from './drain-wait.ts'
 import { Membership, type Wish } from './membership.ts'
@@ -95,12 +101,16 @@ async function registerOnce(context: Context, wish: Wish): Promise<void> {
   const request = { ...jsonRequest('POST', REGISTER_PATH, wish), repeatable: true }
   const json = context.preview ? {} : parseBody<Registered>(await context.client.expect(request))
   const line = `${did(context, 'register')} ${wish.address} in pool ${wish.pool} for ${wish.ttlMs / 1000} s`
-  reportChange(context, { summary: [line], json })
-  if (context.preview) return
+  const report = { summary: [line], json }
+  if (context.preview) return reportChange(context, report)
+  await reportAndConfirm(context, report, counting => confirmPool(counting, wish.pool))
+}
+
+async function confirmPool(context: Context, pool: string): Promise<void> {
   const { lacking, hasEdges } = await awaitReloads(context)
   if (lacking.length > 0) throw notInForce(lacking)
   if (!hasEdges) return
-  const { rule } = await readRule<RuleVersion>(context, 'pool', wish.pool)
+  const { rule } = await readRule<RuleVersion>(context, 'pool', pool)
   await confirmEverywhere(context, { versions: [rule] })
 }
 

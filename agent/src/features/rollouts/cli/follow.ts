@@ -85,7 +85,7 @@ export async function requireGone(
 ): Promise<void> {
   if (rollout.of === 'files') return
   const { gateways, needsReload } = rollout
-  const change = { versions: [], nodes: new Set(gateways), needsReload, needsAll: true }
+  const change = { versions: [], nodes: new Set(gateways), needsReload, needs: 'all' as const }
   const lacking =
     (await awaitGateways(follower, rollout, ({ node }) => gateways.includes(node))) ??
     reasonLines((await awaitTally(follower, change)).lags.filter(({ isFailure }) => isFailure))

@@ -2,7 +2,6 @@
 
 import { randomInt } from 'node:crypto'
 import { setTimeout as pause } from 'node:timers/promises'
-import { reportChange } from '../../../cli/changes.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
@@ -31,7 +30,7 @@ import { RuleRights } from '../rights.ts'
 import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../room.ts'
 import { BadRule, kindNamed, parseId } from '../validation.ts'
 import { actionOf, type Planned, summaryOf, type Wording } from './change-text.ts'
-import { confirmEverywhere } from './everywhere.ts'
+import { type Counting, confirmEverywhere, reportAndConfirm } from './everywhere.ts'
 import { groupWarnings, refuseWidening } from './group-guards.ts'
 import { awaitReloads, lackOf, type Mode, notInForce, unknownArrival } from './in-force.ts'
 import { STEP_CHANGES_MAX, sendChanges } from './send.ts'
@@ -130,23 +129,21 @@ export async function changeRules(
     return { kind, id, action: actionOf(change), ...(context.preview && { before, after }) }
   })
   const summary = summaryOf(context, { planned, counts, notes, wording })
-  reportChange(context, { summary, json: { ...counts, changes: listed } })
-  if (!context.json)
-    for (const line of await groupWarnings(context, planned))
-      context.stderr.write(`warning: ${line}\n`)
-  // Also if nothing has changed: this may be the repetition of a command that ended unsettled.
-  if (context.preview) return
-  await confirmChanges(
-    context,
-    changes,
-    counts.written > 0,
-    planned.flatMap(({ before, after }) => [before, after]),
-  )
+  const report = { summary, json: { ...counts, changes: listed } }
+  await reportAndConfirm(context, report, async counting => {
+    if (!context.json)
+      for (const line of await groupWarnings(context, planned))
+        context.stderr.write(`warning: ${line}\n`)
+    // Also if nothing has changed: this may be the repetition of a command that ended unsettled.
+    if (context.preview) return
+    const versions = planned.flatMap(({ before, after }) => [before, after])
+    await confirmChanges(counting, changes, counts.written > 0, versions)
+  })
 }
 
 /** Waits until the gateways run the changes, and fails if they do not. @param versions of their rules, before and after */
 export async function confirmChanges(
-  context: Context,
+  context: Counting,
   changes: readonly RuleChange[],
   hasWritten: boolean,
   versions: readonly RuleVersion[],
@@ -161,12 +158,13 @@ export async function confirmChanges(
     if (await regroups()) await confirmRegrouped(context, changes)
     return
   }
-  const needsAll = context.ruleKinds.some(
+  const changesFiles = context.ruleKinds.some(
     ({ name, needsReload }) => needsReload && changes.some(({ kind }) => kind === name),
   )
-  const needsReload = needsAll || (await regroups())
+  const needsReload = changesFiles || (await regroups())
   const nodes = await regroupedBy(context, changes, versions)
-  await confirmEverywhere(context, { versions, nodes, mode, needsReload, needsAll }, checkMembers)
+  const needs = changesFiles ? 'members' : undefined
+  await confirmEverywhere(context, { versions, nodes, mode, needsReload, needs }, checkMembers)
 }
 
 /** The gateways that a change of labels and groups concerns. Undefined: it changes other rules too. */

@@ -1,13 +1,20 @@
 /**
  * In a cluster with edges, a command that has changed rules ends with "in force on 998 of 1,000". As with members, a gateway that
- * does not answer is only named, and one that answers and lacks the change fails the command.
+ * does not answer is only named, and one that answers and lacks the change fails the command. So does a change that is in force nowhere.
  */
 
 import { setTimeout as pause } from 'node:timers/promises'
+import { type Report, reportChange } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import { inForceLines, type Lack } from '../../../platform/edges/in-force.ts'
+import {
+  countLacking,
+  EDGE_IS_OFF,
+  inForceLines,
+  joinLacks,
+  type Lack,
+} from '../../../platform/edges/in-force.ts'
 import {
   type EdgeRules,
   type FleetRules,
@@ -30,8 +37,8 @@ export interface Change {
   /** Only these gateways count. */
   readonly nodes?: ReadonlySet<string> | undefined
   readonly needsReload?: boolean | undefined
-  /** A gateway that does not answer fails the command too. */
-  readonly needsAll?: boolean
+  /** Who fails the command by not answering. */
+  readonly needs?: 'members' | 'all' | undefined
   readonly mode?: Mode | undefined
 }
 
@@ -46,19 +53,51 @@ export interface Tally {
   readonly lags: readonly Lag[]
 }
 
+/** The field `inForce` of `--json`. */
+interface Count {
+  readonly count: number
+  readonly of: number
+  readonly lacking: readonly Pick<Lack, 'nodes' | 'why'>[]
+}
+
+export interface Counting extends Context {
+  readonly onCount?: (count: Count) => void
+}
+
 const POLL_MS = 150
 const SLOW_MS = 1_000
 const RELOAD_MS = 30_000
 const ONLY_STORES = 'it only stores rules, because no site there uses them'
 const LOG_IS_LATE = 'it has not received the change; see "raft-nginx status"'
 
+/** Reports a change, and then confirms it. `--json` prints one object, so that waits for the count, also if the command fails. */
+export async function reportAndConfirm(
+  context: Context,
+  report: Report,
+  confirm: (context: Counting) => Promise<void>,
+): Promise<void> {
+  if (!context.json) {
+    reportChange(context, report)
+    return confirm(context)
+  }
+  let { json } = report
+  const onCount = (inForce: Count): void => {
+    json = { ...json, inForce }
+  }
+  try {
+    await confirm({ ...context, onCount })
+  } finally {
+    reportChange(context, { ...report, ...(json && { json }) })
+  }
+}
+
 /**
  * Says where the change is in force, when no gateway is about to get it.
  * @param check a last one, before it says that all is well
- * @throws CommandError if a gateway that answers lacks the change
+ * @throws CommandError if a gateway that answers lacks the change, or none has it
  */
 export async function confirmEverywhere(
-  context: Pick<Context, 'client' | 'json' | 'stdout'>,
+  context: Pick<Counting, 'client' | 'json' | 'stdout' | 'onCount'>,
   change: Change,
   check?: () => Promise<void>,
 ): Promise<void> {
@@ -67,11 +106,21 @@ export async function confirmEverywhere(
     const problem = `stored, but the edges cannot be asked: ${tally}`
     throw new CommandError(EXIT.unsettled, problem, null)
   }
-  const lines = inForceLines(tally.total, tally.lags)
-  if (tally.lags.some(({ isFailure }) => isFailure))
+  const { total, lags } = tally
+  const lines = inForceLines(total, lags)
+  const lacking = joinLacks(lags).map(({ nodes, why }) => ({ nodes, why }))
+  context.onCount?.({ count: total - countLacking(lags), of: total, lacking })
+  if (hasFailed(tally))
     throw new CommandError(EXIT.unsettled, `stored, but only ${lines.join('\n')}`, null)
   await check?.()
-  if (!context.json && tally.total > 0) context.stdout.write(`${lines.join('\n')}\n`)
+  if (!context.json && total > 0) context.stdout.write(`${lines.join('\n')}\n`)
+}
+
+export function hasFailed({ total, lags }: Tally): boolean {
+  // A gateway that only stores rules has done all that it can.
+  const isNowhere =
+    total > 0 && countLacking(lags.filter(({ why }) => why !== ONLY_STORES)) === total
+  return isNowhere || lags.some(({ isFailure }) => isFailure)
 }
 
 export async function awaitTally(context: Pick<Context, 'client'>, change: Change): Promise<Tally> {
@@ -122,11 +171,11 @@ export function tallyOf(
 
 function lagOf(
   { rules, failure }: EdgeRules,
-  { index, mode, needsReload, needsAll = false }: Change & { readonly index: number },
+  { index, mode, needsReload, needs }: Change & { readonly index: number },
   waitedMs: number,
 ): Omit<Lag, 'nodes'> | null {
   const excused = (why: string) => ({ why, isFailure: false, isWorthWaiting: false })
-  if (rules === null) return { ...excused(failure), isFailure: needsAll }
+  if (rules === null) return { ...excused(failure), isFailure: isNeeded(needs, failure) }
   if (!rules.isExpected) return excused(rules.waiting === STOPPED ? STOPPED : ONLY_STORES)
   if (isLate(rules, index, mode)) {
     const why = (rules.latest ?? 0) < index ? LOG_IS_LATE : causeOf(rules, waitedMs)
@@ -136,6 +185,11 @@ function lagOf(
   if (!needsReload || (rules.reloaded ?? 0) >= index) return null
   const why = obstacleOf(rules) || NOT_RELOADED
   return { why, isFailure: true, isWorthWaiting: waitedMs < PROBLEM_MS || isCompiling(rules) }
+}
+
+/** @param failure why a gateway does not answer */
+function isNeeded(needs: Change['needs'], failure: string): boolean {
+  return needs === 'all' || (needs === 'members' && failure !== EDGE_IS_OFF)
 }
 
 function isCompiling({ compiler, problem }: GatewayReport): boolean {

@@ -15,7 +15,13 @@ import {
   type SiteList,
   type SiteStatus,
 } from '../../../platform/sites/api-types.ts'
-import { gatewayCount, lackingNames, lacksOf } from '../../../platform/sites/gateway-count.ts'
+import {
+  faultyOf,
+  gatewayCount,
+  isOffEdge,
+  lackingNames,
+  lacksOf,
+} from '../../../platform/sites/gateway-count.ts'
 import { awaitAllServed } from '../../certificates/commands.ts'
 import {
   gatewaysOf,
@@ -82,12 +88,11 @@ function holdsOrder({ isEdge, state }: LackingGateway): boolean {
   return !isEdge || state === 'waiting'
 }
 
-/** Nothing if all have the site. */
+/** Nothing if all have the site, except for edges that are off. */
 function gatewayLines(gateways: SiteStatus['gateways']): string[] {
   const { lacking, hasEdges } = gateways
-  return hasEdges && lacking.length > 0
-    ? inForceLines(gatewayCount(gateways), lacksOf(lacking))
-    : lackLines(lacking)
+  if (faultyOf(gateways).length === 0) return []
+  return hasEdges ? inForceLines(gatewayCount(gateways), lacksOf(lacking)) : lackLines(lacking)
 }
 
 /** @throws CommandError unless all gateways serve these sites as they are stored, with their certificates */
@@ -135,7 +140,8 @@ export async function awaitLacking(
       ...(hasEdges && { hasEdges }),
     }
   }
-  if (gateways.lacking.length > 0) throw notInForce(gatewayLines(gateways))
+  const lines = gatewayLines(gateways)
+  if (lines.length > 0) throw notInForce(lines)
   return gateways
 }
 
@@ -183,7 +189,9 @@ function shareText(gateways: SiteStatus['gateways']): string {
   return `${countText(serving)} of ${countText(gatewayCount(gateways))}${group === undefined ? '' : ` in ${group}`}`
 }
 
-function lackWords({ state, detail }: LackingGateway): string {
+function lackWords(gateway: LackingGateway): string {
+  const { state, detail } = gateway
+  if (isOffEdge(gateway)) return 'off:'
   if (state !== 'partial') return 'not'
   return detail.includes(KEEPS_EARLIER) ? 'the earlier version:' : 'only in part:'
 }
