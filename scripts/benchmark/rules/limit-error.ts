@@ -154,13 +154,14 @@ async function visit(
 
 function passes(port: number, path: string, attemptsLeft = 2): Promise<boolean> {
   return new Promise((resolve, reject) => {
-    get({ host: '127.0.0.1', port, path, agent }, answer => {
+    const request = get({ host: '127.0.0.1', port, path, agent }, answer => {
       const { statusCode } = answer.resume()
       if (statusCode === 204 || statusCode === 429) resolve(statusCode === 204)
       else reject(new Error(`port ${port} answers ${statusCode}`))
     }).on('error', error => {
       // A reload closes the connections whose request nginx has not read yet.
-      if (attemptsLeft > 0) resolve(passes(port, path, attemptsLeft - 1))
+      const left = attemptsLeft - Number(!request.reusedSocket)
+      if (left >= 0) resolve(passes(port, path, left))
       else reject(error)
     })
   })
