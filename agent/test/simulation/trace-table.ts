@@ -67,6 +67,8 @@ function inputText(input: Input): string {
       return `snapshot ${input.position.index} installed`
     case 'forget-leader':
       return 'connection to the leader lost'
+    case 'take-over':
+      return 'take over'
     case 'campaign':
       return 'its turn to campaign'
     case 'unreachable':
