@@ -2,6 +2,7 @@
 import { countOf, did, firstLines, LINES_MAX, reportChange } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'
 import type { SiteStatus } from '../../platform/sites/api-types.ts'
+import { areAllOff, lackingNames } from '../../platform/sites/gateway-count.ts'
 import { poolsOf } from '../../platform/sites/parts.ts'
 import { probe } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
@@ -58,7 +59,8 @@ export async function report(
       ? [`and ${shown.length - LINES_MAX} more; see "raft-nginx site list"`]
       : []),
   ]
-  const warnings = shown.flatMap(deadPoolWarnings)
+  const excused = excusedSites(sites, changed)
+  const warnings = [...shown.flatMap(deadPoolWarnings), ...excused.map(offWarning)]
   const owns = context.preview ? 'would own' : 'now owns'
   const remarks = [
     ...firstLines(warnings).map(line => `warning: ${line}`),
@@ -80,9 +82,22 @@ export async function report(
   }
   if (context.preview) return reportChange(context, { summary, json })
   await reportAndConfirm(context, { summary, json }, async counting => {
-    requireInForce(sites)
+    requireInForce(sites.filter(site => !excused.includes(site)))
     await confirmRest(counting, outcome)
   })
+}
+
+/** Unchanged sites whose edges are all off. A file may have a site for each edge, and some edge is always off. */
+export function excusedSites(
+  sites: readonly SiteStatus[],
+  changed: ReadonlySet<string>,
+): SiteStatus[] {
+  const off = sites.filter(({ name, gateways }) => !changed.has(name) && areAllOff(gateways))
+  return off.length === sites.length ? [] : off
+}
+
+function offWarning({ name, gateways }: SiteStatus): string {
+  return `all edges of the site ${name} are off: ${lackingNames(gateways.lacking)}`
 }
 
 /** Removed sites, and all that is no site. */

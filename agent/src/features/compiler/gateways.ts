@@ -35,6 +35,9 @@ export interface LocalGateway {
   ownServers(signal: AbortSignal): Promise<readonly OwnServer[] | string>
 }
 
+/** An edge cannot tell a member that is down from a broken way to it. */
+const NOT_REACHED = 'not known here, because this edge does not reach it'
+
 export interface GatewaysOptions extends Members {
   readonly local: LocalGateway
   readonly clock: Pick<Clock, 'now'>
@@ -232,7 +235,10 @@ export class Gateways {
         return rules ? { rules, failure: '' } : TOO_OLD
       },
       own: () => ({ rules: this.local.report(), failure: '' }),
-      failed,
+      failed: error =>
+        error.status === null && this.#options.node.status().edge
+          ? { rules: null, failure: NOT_REACHED }
+          : failed(error),
     }
   }
 }

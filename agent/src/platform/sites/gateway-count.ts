@@ -10,10 +10,13 @@ export function isOffEdge({ isEdge, state, detail }: LackingGateway): boolean {
   return isEdge === true && state === 'down' && detail === EDGE_IS_OFF
 }
 
+export function areAllOff({ serving, lacking }: SiteStatus['gateways']): boolean {
+  return serving === 0 && lacking.length > 0 && lacking.every(isOffEdge)
+}
+
 /** Those that count against a site. In a large fleet some edge is always off, so such edges count only if no gateway serves it. */
-export function faultyOf({ serving, lacking }: SiteStatus['gateways']): readonly LackingGateway[] {
-  const others = lacking.filter(each => !isOffEdge(each))
-  return serving === 0 && others.length === 0 ? lacking : others
+export function faultyOf(gateways: SiteStatus['gateways']): readonly LackingGateway[] {
+  return areAllOff(gateways) ? gateways.lacking : gateways.lacking.filter(each => !isOffEdge(each))
 }
 
 export function lacksOf(lacking: readonly LackingGateway[]): Lack[] {

@@ -1,5 +1,6 @@
 /** What operators see of 1,000 edges. */
 import t from 'tap'
+import { excusedSites } from '../../../src/features/apply/report.ts'
 import { detailLines, edgeLines } from '../../../src/features/fleet/cli/edges-text.ts'
 import { Attendance } from '../../../src/features/rollouts/attendance.ts'
 import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
@@ -102,13 +103,16 @@ t.test('edges that are off count against a site only if no gateway serves it', a
       hasEdges: true,
     }
     const parts = { pools: [], certificate: { state: 'off' }, gateways } as unknown as SiteStatus
-    return { ...parts, ...stateOf({} as Site, parts) }
+    return { ...parts, name: names.join(), ...stateOf({} as Site, parts) }
   }
   const sites = [siteOn('e001', 'e017'), siteOn('e017'), siteOn('e001', 'e017', 'e600')]
   t.strictSame(
     sites.map(({ state }) => state),
     ['live', 'down', 'degraded'],
   )
+  t.strictSame(excusedSites(sites, new Set()), [sites[1]], 'apply has not changed it')
+  t.strictSame(excusedSites(sites, new Set(['e017'])), [])
+  t.strictSame(excusedSites(sites.slice(1, 2), new Set()), [], 'the file is in force nowhere')
   t.doesNotThrow(() => requireInForce(sites.slice(0, 1)))
   t.throws(() => requireInForce(sites.slice(1, 2)), /in force on 0 of 1/)
   t.throws(() => requireInForce(sites.slice(2)), /in force on 1 of 3/)
