@@ -15,9 +15,10 @@ export const declaration = z.object({
   by: name.describe('The voter that took over.'),
   at: z.int().min(0).max(8e15).describe('Unix time in ms.'),
   index: index.describe('Its last log entry before that.'),
+  term: index.describe('The term of that entry.'),
   lost: z.array(z.string()).describe('`data` of the members that it removed.'),
   key: z.string().describe('Its public key at that time, as PEM; empty without certificates.'),
-  proof: z.string().describe('Its signature of the first four fields.'),
+  proof: z.string().describe('Its signature of the first five fields.'),
 })
 export type Declaration = Json<typeof declaration>
 

@@ -12,7 +12,7 @@ import { readCredentials } from '../../peers/credentials.ts'
 import { fingerprintOf, type Lines } from '../../peers/member-keys.ts'
 import type { Member } from '../../raft/configuration.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
-import { type Declaration, TAKEOVERS_MAX } from './api-types.ts'
+import { type Declaration, type Standing, TAKEOVERS_MAX } from './api-types.ts'
 
 const LINE = 'takeover'
 
@@ -41,6 +41,11 @@ export function recordEdit(lines: Lines, record: TakeoverRecord): LedgerEdit {
   return { name: LINE, value: JSON.stringify([...recordsIn(lines), record].slice(-TAKEOVERS_MAX)) }
 }
 
+/** Whether a host has applied entries that the author of the declaration lacked. They were committed, so maybe acknowledged. */
+export function isAheadOf({ index, term }: Declaration, applied: Standing['applied']): boolean {
+  return applied.index > index || applied.term > term
+}
+
 export function declare({ peers, clusterName, nodeId }: Config, facts: Facts): Declaration {
   const own = peers && readCredentials(peers, { clusterId: clusterName, nodeId })
   if (own?.kind !== 'certificates') return { ...facts, key: '', proof: '' }
@@ -59,8 +64,8 @@ export function isSignedBy(declaration: Declaration, keys: readonly string[]): b
   return isValid === true
 }
 
-function signedPart({ by, at, index, lost }: Facts): Buffer {
-  return Buffer.from(JSON.stringify(['takeover', by, at, index, lost]))
+function signedPart({ by, at, index, term, lost }: Facts): Buffer {
+  return Buffer.from(JSON.stringify(['takeover', by, at, index, term, lost]))
 }
 
 /** A CA of the operator's own may have certified an Ed25519 key, which has its digest built in. */

@@ -18,7 +18,7 @@ import { keysOf } from '../../peers/member-keys.ts'
 import { readJsonFile, removeIfPresent } from '../../repair/repair-files.ts'
 import type { Agent } from '../feature.ts'
 import { type Declaration, declaration, type TakeoverProblem } from './api-types.ts'
-import { dataOf, isSignedBy, type LostVoter, recordsIn } from './declarations.ts'
+import { dataOf, isAheadOf, isSignedBy, type LostVoter, recordsIn } from './declarations.ts'
 import type { Answer, AskStanding } from './standing.ts'
 import { returned, secondCluster, superseded } from './words.ts'
 
@@ -27,9 +27,17 @@ const SUPERSEDED_FILE = 'superseded.json'
 const ASK_MS = 3_000
 
 export interface LookoutOptions {
-  readonly agent: Pick<Agent, 'config' | 'identity' | 'node' | 'ledger' | 'clock' | 'logger'>
+  readonly agent: Pick<
+    Agent,
+    'config' | 'identity' | 'node' | 'machine' | 'ledger' | 'clock' | 'logger'
+  >
   readonly takeover: Pick<Takeover, 'isFenced'>
   readonly ask: AskStanding
+}
+
+/** With the takeover that removed it. */
+interface RemovedVoter extends LostVoter {
+  readonly declaration: Declaration
 }
 
 export class Lookout {
@@ -63,11 +71,12 @@ export class Lookout {
 
   supersession(): TakeoverProblem | null {
     if (this.#declaration === null) return null
-    const { config, node } = this.#options.agent
+    const { config, node, machine } = this.#options.agent
     const { by } = this.#declaration
     const address = node.status().members.find(({ id }) => id === by)?.address ?? by
     const home = { node: by, address, takesTokens: config.caKey !== undefined }
-    return superseded(config.nodeId, this.#declaration, home)
+    const isAhead = isAheadOf(this.#declaration, machine.machine.applied())
+    return superseded(config.nodeId, this.#declaration, home, isAhead)
   }
 
   /** Call it regularly. Never rejects. */
@@ -140,9 +149,11 @@ export class Lookout {
     })
   }
 
-  #lostVoters(): LostVoter[] {
+  #lostVoters(): RemovedVoter[] {
     const { node, ledger } = this.#options.agent
-    const lost = recordsIn(ledger).flatMap(({ voters }) => voters)
+    const lost = recordsIn(ledger).flatMap(({ voters, declaration }) =>
+      voters.map(voter => ({ ...voter, declaration })),
+    )
     if (lost.length === 0) return lost
     const { id: self, members } = node.status()
     if (!members.some(({ id, role }) => id === self && role === 'voter')) return []
@@ -150,13 +161,16 @@ export class Lookout {
     return lost.filter(voter => settled.every(({ raftBind }) => raftBind !== voter.raftBind))
   }
 
-  async #findingAbout(voter: LostVoter): Promise<TakeoverProblem[]> {
+  async #findingAbout(voter: RemovedVoter): Promise<TakeoverProblem[]> {
     const { agent, ask } = this.#options
     const answer = await ask(voter)
     // An agent of release 1.1.0 cannot say which data it has.
     if (answer === null || (answer.standing?.data ?? voter.data) !== voter.data) return []
     const { id, address } = agent.node.status()
     const home = { node: id, address, takesTokens: agent.config.caKey !== undefined }
-    return [(answer.standing?.hasLeader ? secondCluster : returned)(voter.id, home)]
+    const { standing } = answer
+    if (standing?.hasLeader) return [secondCluster(voter.id, home)]
+    const isAhead = standing !== null && isAheadOf(voter.declaration, standing.applied)
+    return [returned(voter.id, home, isAhead)]
   }
 }

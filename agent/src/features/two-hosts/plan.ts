@@ -57,14 +57,19 @@ export function planRemovals({ self, remains, answers, isForced }: Situation): R
       `${led.id} follows a leader, so a majority exists and ${self} is only cut off from it. Check the network`,
     )
   }
-  const isComplete = !isForced && configurations.every(each => isInEveryQuorum(each, self))
-  // A member that has applied an entry which this log lacks would mix two histories.
-  const mayStay = ({ id, role }: Member): boolean => {
+  const isAhead = ({ id }: Member): boolean => {
     const applied = answers.get(id)?.standing?.applied
-    if (applied === undefined)
-      return isComplete && role === 'edge' && newest.featureLevel >= LEDGER_LEVEL
-    return remains.includes({ index: asLogIndex(applied.index), term: asTerm(applied.term) })
+    if (applied === undefined) return false
+    return !remains.includes({ index: asLogIndex(applied.index), term: asTerm(applied.term) })
   }
+  // One of two voters can lack entries too: if its disk was set back to an earlier copy.
+  const isComplete =
+    !isForced && !others.some(isAhead) && configurations.every(each => isInEveryQuorum(each, self))
+  // A member that has applied an entry which this log lacks would mix two histories.
+  const mayStay = (member: Member): boolean =>
+    answers.get(member.id)?.standing
+      ? !isAhead(member)
+      : isComplete && member.role === 'edge' && newest.featureLevel >= LEDGER_LEVEL
   const rest = others.filter(member => !voters.includes(member))
   return {
     isComplete,

@@ -45,6 +45,7 @@ export class Survivor {
       by: plan.node,
       at: Math.round(agent.clock.wallMs()),
       index: remains.last.index,
+      term: remains.last.term,
       lost: removed.map(({ incarnation }) => dataOf(incarnation)),
     })
     const lost = voters.map(({ id, address, raftBind, incarnation }) => {

@@ -48,6 +48,8 @@ function summaryOf(context: Pick<Context, 'preview'>, plan: TakeoverPlan): strin
     dropped.length > 0 &&
       `${did(context, 'remove')} ${others} too, which may have data that ${node} lacks, and must rejoin`,
     `Do not take over on ${lost} too. A host that is only cut off goes on serving its sites, with old rules.`,
+    voters.length > 1 &&
+      `If ${lost} are only cut off, they may still take writes, as a second cluster, until they reach ${node}.`,
     `When ${first} is back, ${wayBack(first, plan)}.`,
   ].filter(line => line !== false)
 }
@@ -57,5 +59,5 @@ function lossOf({ node, voters, lastIndex, isComplete, supersededBy }: TakeoverP
   const lost = voters.join(', ')
   return isComplete
     ? `may be lost: writes that only ${lost} has. None of them was acknowledged, unless ${lost} has taken over too`
-    : `MAY BE LOST: all writes after log entry ${lastIndex}, also acknowledged ones: ${lost} could commit without ${node}`
+    : `MAY BE LOST: writes that only ${lost} got, also acknowledged ones. The last log entry of ${node} is ${lastIndex}`
 }

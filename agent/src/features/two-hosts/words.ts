@@ -15,20 +15,36 @@ export function wayBack(host: string, { node, address, takesTokens }: Home): str
     : `run "sudo raft-nginx rejoin ${address}" on ${host}, then on ${node} "raft-nginx members add ${host} RAFT_BIND"`
 }
 
-export function superseded(self: string, { by, at }: Declaration, home: Home): TakeoverProblem {
+/** For a removed host that has committed entries which the cluster lacks. */
+function withLoss(problem: TakeoverProblem, host: string, { node }: Home): TakeoverProblem {
   return {
+    name: problem.name,
+    risk: `${problem.risk}. ACKNOWLEDGED WRITES MAY BE LOST: ${host} has committed log entries that ${node} lacks`,
+    remedy: `First compare "raft-nginx log" and your keys on both, and repeat on ${node} what it lacks. ${problem.remedy}`,
+  }
+}
+
+export function superseded(
+  self: string,
+  { by, at }: Declaration,
+  home: Home,
+  isAhead: boolean,
+): TakeoverProblem {
+  const problem = {
     name: 'superseded',
     risk: `${by} took over at ${new Date(at).toISOString()} and removed ${self}, which serves old data and takes no writes`,
     remedy: `To join again, ${wayBack(self, home)}`,
   }
+  return isAhead ? withLoss(problem, self, home) : problem
 }
 
-export function returned(host: string, home: Home): TakeoverProblem {
-  return {
+export function returned(host: string, home: Home, isAhead: boolean): TakeoverProblem {
+  const problem = {
     name: `returned ${host}`,
     risk: `${host}, which a takeover removed, runs with its old data: its sites and rules get no changes`,
     remedy: `To let it join again, ${wayBack(host, home)}`,
   }
+  return isAhead ? withLoss(problem, host, home) : problem
 }
 
 export function secondCluster(host: string, home: Home): TakeoverProblem {

@@ -2,7 +2,7 @@
 import { createPublicKey, sign } from 'node:crypto'
 import t from 'tap'
 import type { Declaration, Standing } from '../../../src/features/two-hosts/api-types.ts'
-import { dataOf } from '../../../src/features/two-hosts/declarations.ts'
+import { dataOf, isAheadOf } from '../../../src/features/two-hosts/declarations.ts'
 import { Lookout, type LookoutOptions } from '../../../src/features/two-hosts/lookout.ts'
 import { planRemovals } from '../../../src/features/two-hosts/plan.ts'
 import { HandBack } from '../../../src/features/two-hosts/without-nginx.ts'
@@ -65,6 +65,7 @@ t.test('a member stays only if it cannot have applied what the survivor lacks', 
   t.strictSame(plan([two, three], {}), [false], 'the third voter may be in force elsewhere')
   t.strictSame(plan([three], { r: { applied: { index: 10, term: 1 } } }), [false, 'r'])
   t.strictSame(plan([three], { r: { applied: { index: 11, term: 1 } } }), [false])
+  t.strictSame(plan([two], { r: { applied: { index: 11, term: 1 } } }), [false], 'a disk set back')
   t.throws(() => plan([two], { b: {} }), /the voter b answers/)
   t.throws(() => plan([three], { r: { hasLeader: true } }), /a majority exists/)
   t.throws(() => plan([two, configurationOf({ b: 'voter' })], {}), /a is no voter/)
@@ -74,13 +75,14 @@ t.test('only a declaration of its own voter about its own data fences a node', a
   const [own, other] = [createKeyPair().privateKey, createKeyPair().privateKey]
   const line = JSON.stringify({ keys: [fingerprintOf(createPublicKey(own))], former: [] })
   const isFencedBy = async (by: string, incarnation: string, key = own) => {
-    const facts = { by, at: 1, index: 2, lost: [dataOf(incarnation)] }
+    const facts = { by, at: 1, index: 2, term: 1, lost: [dataOf(incarnation)] }
     const signed = Buffer.from(JSON.stringify(['takeover', ...Object.values(facts)]))
     const proof = sign('sha256', signed, key).toString('base64url')
     const claim: Declaration = { ...facts, key: keyText(createPublicKey(key)), proof }
     const agent = {
       ...{ config: { inMemory: true }, identity: { incarnation: 'a' }, logger },
       node: { status: () => configurationOf({ a: 'voter', b: 'voter', r: 'edge' }) },
+      machine: { machine: { applied: () => ZERO_POSITION } },
       ledger: { get: (name: string) => (name.startsWith('member/') ? line : null) },
     } as unknown as LookoutOptions['agent']
     const takeover = { isFenced: false }
@@ -93,6 +95,13 @@ t.test('only a declaration of its own voter about its own data fences a node', a
   t.notOk(await isFencedBy('b', 'earlier'), 'about the data before a rejoin')
   t.notOk(await isFencedBy('r', 'a'), 'of a read replica')
   t.notOk(await isFencedBy('gone', 'a'), 'of a removed voter')
+})
+
+t.test('a removed host is ahead by a later entry, or by one of a later term', async t => {
+  const claim = { index: 10, term: 2 } as Declaration
+  t.notOk(isAheadOf(claim, { index: 10, term: 2 }))
+  t.ok(isAheadOf(claim, { index: 11, term: 2 }))
+  t.ok(isAheadOf(claim, { index: 9, term: 3 }), 'in place of entries that were never committed')
 })
 
 t.test('a leadership that keeps coming back is handed over ever more rarely', async t => {

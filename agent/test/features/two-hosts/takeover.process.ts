@@ -81,6 +81,7 @@ t.test('the other host learns of it, also after the CA was replaced', async t =>
   gw2.start()
   await shows(gw2, 'status', /gw1 took over at .* and removed gw2.*raft-nginx rejoin/s)
   await shows(gw1, 'status', /gw2, which a takeover removed, runs with its old data/)
+  t.notMatch((await gw1.ask('status')).stdout, 'MAY BE LOST')
   t.equal((await fetch(`http://${gw2.address}/readyz?noleader`)).status, 503)
   t.match(await gw2.ask('takeover', '--force'), { code: 1, stderr: /the voter gw1 answers/ })
 })
@@ -138,13 +139,25 @@ t.test('a voter without nginx hands the leadership back, and is no gateway', asy
   )
 })
 
-t.test('removed voters that are a majority take no writes', async t => {
-  await gw2.stop()
-  t.match(await takeOver(gw1), /removed gw2, small.*MAY BE LOST/s)
-  gw2.start()
-  small.start()
-  await shows(gw2, 'status', /leader: unknown.*gw1 took over/s)
-  await small.until('it is fenced', () => small.log.includes('gw1 took over'))
-  const write = await fetch(`http://${gw2.address}/v1/kv/a`, { method: 'PUT', body: 'late' })
-  t.notOk(write.ok)
-})
+t.test(
+  'removed voters that are a majority take no writes, and their last ones are missed',
+  async t => {
+    small.start()
+    await small.settled()
+    await Promise.all([gw1.stop(), far.stop()])
+    await gw2.until(
+      'it takes a write',
+      async () => (await gw2.ask('kv', 'set', 'b', '1')).code === 0,
+    )
+    await Promise.all([gw2.stop(), small.stop()])
+    gw1.start()
+    t.match(await takeOver(gw1), /removed gw2, small.*MAY BE LOST/s)
+    gw2.start()
+    small.start()
+    await shows(gw2, 'status', /leader: unknown.*gw1 took over/s)
+    for (const host of [gw1, gw2]) await shows(host, 'status', /MAY BE LOST: gw2 has committed/)
+    await small.until('it is fenced', () => small.log.includes('gw1 took over'))
+    const write = await fetch(`http://${gw2.address}/v1/kv/a`, { method: 'PUT', body: 'late' })
+    t.notOk(write.ok)
+  },
+)
