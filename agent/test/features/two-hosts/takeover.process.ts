@@ -100,7 +100,7 @@ t.test('it remembers that; if both take over, both report two clusters', async t
   gw1.start()
   far.start()
   await shows(gw1, 'status', /TWO CLUSTERS: gw2/)
-  await shows(gw2, 'status', /TWO CLUSTERS: gw1/)
+  await shows(gw2, 'status', /TWO CLUSTERS: gw1.*warning: /s)
   await far.settled()
   t.match(await done(far.ask('kv', 'show', 'a')), 'of-gw1')
 })

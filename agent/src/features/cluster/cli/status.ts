@@ -89,17 +89,20 @@ function printStatus(
   const backups = problemsOf(nodes.map(({ status }) => status?.backups))
   const rollouts = problemsOf(nodes.map(({ status }) => status?.rollouts))
   const takeover = problemsOf(nodes.map(({ status }) => status?.takeover))
-  const serving = [
+  const serving = [...servingProblems([...nodes, ...asMembers(edges)]), ...rollouts, ...backups]
+  const problems = [
     ...takeover,
-    ...servingProblems([...nodes, ...asMembers(edges)]),
-    ...rollouts,
-    ...backups,
+    ...openings,
+    ...secrets,
+    ...serving,
+    ...problemsOfEdges(first, edges),
   ]
-  const problems = [...openings, ...secrets, ...serving, ...problemsOfEdges(first, edges)]
   const lines = [
     ...ofEdge,
     ...(isCutOff ? [] : [title]),
     formatTable([header, ...rows]),
+    // First: nothing else matters as much as a second cluster.
+    ...takeover.flatMap(problemLines),
     ...(tolerance.remedy === '' || isCutOff
       ? []
       : [`warning: the cluster ${tolerance.text}`, `  ${tolerance.remedy}`]),
@@ -109,13 +112,17 @@ function printStatus(
     ),
     ...(edges ? ['', ...edgeLines(edges)] : []),
     ...problemsText(openings),
-    ...[...secrets, ...serving].flatMap(({ risk, remedy }) => [`problem: ${risk}`, `  ${remedy}`]),
+    ...[...secrets, ...serving].flatMap(problemLines),
   ]
   printResult(
     context,
     { asked: first.me.id, leader, nodes, tolerance, problems, ...(edges && { edges }) },
     lines.join('\n'),
   )
+}
+
+function problemLines({ risk, remedy }: Record<'risk' | 'remedy', string>): string[] {
+  return [`problem: ${risk}`, `  ${remedy}`]
 }
 
 /** A member that refuses the leader only says that it knows none. */
