@@ -53,7 +53,9 @@ export async function startAsEdge(config: Config, running: Process): Promise<Run
     },
     http,
     forwarder: await startForwarding(config, () => ({
-      openStream: (to, onStream) => links.openStream(to, onStream),
+      // After a restart nginx may still remember the leader. If it gets no stream, it asks again, and this agent refuses the write.
+      openStream: (to, onStream) =>
+        config.tree.writes ? links.openStream(to, onStream) : onStream(null),
       close() {},
     })),
     serve: server => links.attachHttp(server),
