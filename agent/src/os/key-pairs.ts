@@ -1,15 +1,37 @@
-/** The key pairs that this program makes itself: ECDSA on the curve P-256. */
-import { generateKeyPairSync, type KeyObject } from 'node:crypto'
+/**
+ * The key pairs that this program makes itself: ECDSA on the curve P-256, and Ed25519 and X25519 for edges.
+ *
+ * Each is made as text and read again. A `KeyObject` straight from `generateKeyPairSync` shares a lock with the job that made it.
+ * If the garbage collector frees that job while the key is exported as JWK, Node 20 hangs for ever.
+ */
+import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject } from 'node:crypto'
+
+const AS_TEXT = {
+  publicKeyEncoding: { type: 'spki', format: 'pem' },
+  privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
+} as const
 
 export function isP256({ asymmetricKeyDetails }: KeyObject): boolean {
   return asymmetricKeyDetails?.namedCurve === 'prime256v1'
 }
 
 export function createKeyPair(): { readonly publicKey: KeyObject; readonly privateKey: KeyObject } {
-  return generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  const pair = generateKeyPairSync('ec', { namedCurve: 'P-256', ...AS_TEXT })
+  const privateKey = createPrivateKey(pair.privateKey)
+  return { publicKey: createPublicKey(privateKey), privateKey }
+}
+
+/** @returns the private key */
+export function createEd25519Key(): KeyObject {
+  return createPrivateKey(generateKeyPairSync('ed25519', AS_TEXT).privateKey)
 }
 
 /** PEM */
 export function keyText(key: KeyObject): string {
   return key.export({ type: key.type === 'public' ? 'spki' : 'pkcs8', format: 'pem' }).toString()
+}
+
+/** @returns the private key */
+export function createX25519Key(): KeyObject {
+  return createPrivateKey(generateKeyPairSync('x25519', AS_TEXT).privateKey)
 }

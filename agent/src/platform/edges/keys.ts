@@ -2,18 +2,18 @@
  * The keys by which the hosts of the tree know each other: an Ed25519 key for each edge, and a feed key for each voter. The
  * log has the public keys (`roster.ts`), so no CA vouches for them and they do not expire.
  */
-import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject } from 'node:crypto'
+import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { decodeAsciiText, readPrivately, replaceDurably } from '../../os/files.ts'
-import { keyText } from '../../os/key-pairs.ts'
+import { createEd25519Key, keyText } from '../../os/key-pairs.ts'
 
 /** A public key as the log has it: its 32 bytes in base64url. */
 export const PUBLIC_KEY = /^[\w-]{43}$/
 const FEED_KEY_FILE = 'feed.key'
 
 export function createTreeKey(): KeyObject {
-  return generateKeyPairSync('ed25519').privateKey
+  return createEd25519Key()
 }
 
 /** @param key private or public @returns see `PUBLIC_KEY`; empty unless it is an Ed25519 key */

@@ -2,13 +2,8 @@
  * Encrypts a text for one edge, of which the log has only the Ed25519 key. That key is also an X25519 key (RFC 7748, 4.1), as
  * age uses the keys of SSH. The rest is the envelope of the key file: ECDH with a new key, HKDF, AES-GCM.
  */
-import {
-  createPrivateKey,
-  createPublicKey,
-  generateKeyPairSync,
-  hash,
-  type KeyObject,
-} from 'node:crypto'
+import { createPrivateKey, createPublicKey, hash, type KeyObject } from 'node:crypto'
+import { createX25519Key } from '../../../os/key-pairs.ts'
 import { agreedKey } from '../../../platform/key-file.ts'
 
 const PRIME = 2n ** 255n - 19n
@@ -24,9 +19,9 @@ export interface Sealed {
 
 /** @param edgeKey as the roster has it @throws Error if nobody can have its private key */
 export function seal(text: string, edgeKey: string): Sealed {
-  const { publicKey, privateKey } = generateKeyPairSync('x25519')
+  const privateKey = createX25519Key()
   const encrypted = agreedKey(privateKey, exchangeKey(montgomeryOf(edgeKey)), PURPOSE).encrypt(text)
-  return { sender: publicKey.export({ format: 'jwk' }).x ?? '', encrypted }
+  return { sender: privateKey.export({ format: 'jwk' }).x ?? '', encrypted }
 }
 
 /** @param edgeKey private @throws Error if it was sealed for another edge */
