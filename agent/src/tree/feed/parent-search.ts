@@ -58,6 +58,8 @@ const NO_PENALTIES = { avoided: NO_PENALTY, suspect: NO_PENALTY }
 interface Round {
   readonly asked: Set<string>
   readonly offers: Offer[]
+  /** under way */
+  readonly dials: Set<Promise<void>>
   /** A host will have time for this edge soon. */
   isBusy: boolean
   isOver: boolean
@@ -80,6 +82,8 @@ export class ParentSearch {
   #leader = ''
   /** Since when each search has found the leader, and no other fresh host. */
   #onlyLeaderSince: number | null = null
+  /** The last search has found no fresh host. */
+  #hasFailed = false
   /** Why hosts were not taken in the last search, by name. */
   readonly refusals = new Map<string, CloseReason>()
 
@@ -90,16 +94,20 @@ export class ParentSearch {
   /** For an edge that has no parent, or one that does not feed it. */
   async find(need: Need): Promise<Offer | null> {
     const round = this.#begin(need.current)
-    const width = need.isGentle ? 1 : WAVE_HOSTS
+    // Many edges may be new or turned away at the same time, and each handshake costs a host some milliseconds.
+    const isOneOfMany = this.#options.appliedIndex() === 0 || this.#hasFailed
+    const width = need.isGentle || isOneOfMany ? 1 : WAVE_HOSTS
     const named = () => this.#named(round)
     const voters = () => this.#ranked(this.#options.voters())
     const waves = [() => this.#ranked(this.#known()), voters, named, named]
     this.refusals.clear()
     for (const hosts of waves) {
       await this.#wave(round, hosts(), width)
+      if (hosts !== waves[0]) await this.#firstOffer(round)
       if (round.offers.some(offer => this.#isWelcoming(offer))) break
     }
     const fresh = round.offers.filter(offer => this.#isFresh(offer))
+    this.#hasFailed = fresh.length === 0
     const followers = fresh.filter(({ place }) => place.stance !== 'leader')
     const isOnlyLeader = followers.length === 0 && fresh.length > 0 && !round.isBusy
     const now = this.#options.clock.now()
@@ -167,7 +175,7 @@ export class ParentSearch {
     // A second link to the parent would replace the first.
     const asked = new Set([this.#options.name, current?.host.name ?? ''])
     this.#leader = current?.place.leader || this.#leader
-    return { asked, offers: [], isBusy: false, isOver: false }
+    return { asked, offers: [], dials: new Set(), isBusy: false, isOver: false }
   }
 
   #end(round: Round, found: readonly Offer[]): Offer | null {
@@ -211,8 +219,23 @@ export class ParentSearch {
         for (const cancel of cancels) cancel()
         resolve()
       }
-      for (const host of hosts) void this.#dial(round, host).then(onAnswer)
+      for (const host of hosts) {
+        const dial: Promise<void> = this.#dial(round, host).then(() => {
+          round.dials.delete(dial)
+          onAnswer()
+        })
+        round.dials.add(dial)
+      }
     })
+  }
+
+  /**
+   * Waits for slow hosts while no other has responded. When all edges connect at once, every host is slow: an edge that gave up
+   * would throw the handshake away that it has queued for, and queue again.
+   */
+  async #firstOffer({ offers, dials }: Round): Promise<void> {
+    const isFollower = ({ place }: Offer): boolean => place.stance !== 'leader'
+    while (dials.size > 0 && !offers.some(isFollower)) await Promise.race(dials)
   }
 
   async #dial(round: Round, host: TreeHost): Promise<void> {
