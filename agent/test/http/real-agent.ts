@@ -62,6 +62,7 @@ export async function realAgent(
       ...{ config: configIn(directory), version: '1.2.3', clock, logger: silent, identity, log },
       ...{ node, clientNode: node, lastRepair: '', stopping: stopping.signal },
       logReader: { needsAfter: null },
+      takeover: node.takeover,
       ...{ ledger, machine, roster: new Roster({ machine, ledger }) },
       peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
       tree: NO_TREE,
