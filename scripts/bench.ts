@@ -23,6 +23,7 @@ interface Benchmark {
 const BENCHMARKS = {
   compare: () => import('./benchmark/compare.ts'),
   edge: () => import('./benchmark/edge.ts'),
+  edges: () => import('./benchmark/edges.ts'),
   handshakes: () => import('./benchmark/handshakes.ts'),
   limits: () => import('./benchmark/limits.ts'),
   overload: () => import('./benchmark/overload.ts'),

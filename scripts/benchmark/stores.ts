@@ -51,7 +51,7 @@ const listed = <Name extends string>(
 export const USAGE = `Compares raft-nginx with etcd on this host. Only compare figures of the same run: the host's speed varies between runs.
 
 usage: scripts/bench [options]
-       scripts/bench edge|handshakes|limits|snapshots|overload|rolling|rules|sites|steady|scale [options]   other benchmarks, each with its own --help
+       scripts/bench edge|edges|handshakes|limits|snapshots|overload|rolling|rules|sites|steady|scale [options]   other benchmarks, each with its own --help
        scripts/bench compare BASE HEAD [options]                compare two commits or checkouts of this repository
 
   --headline            measure only 64 clients of nginx, beside nginx before etcd, and failover; 5 repetitions, about 4 minutes

@@ -1,0 +1,210 @@
+/** Measures a tree of edges: see `USAGE`, and edges/fleet.ts. */
+
+import { agentPid } from '../lib/agent-server.ts'
+import { UsageError } from '../lib/command-line.ts'
+import { timeOf } from './client.ts'
+import {
+  cutOffCore,
+  killFeeders,
+  letFeedersLie,
+  type Outcome,
+  restartAll,
+  visit,
+} from './edges/faults.ts'
+import { command, Fleet, HOSTS_MAX } from './edges/fleet.ts'
+import { type Cost, measureSpread, type Spread } from './edges/spread.ts'
+import { figure, lineBreaks, table, thousands, writeFigures } from './figures.ts'
+import { describeSetup, memoryOf, setupText } from './host.ts'
+import {
+  COMMON_HELP,
+  commonOptions,
+  FLAG,
+  listOf,
+  option,
+  readOptions,
+  type Values,
+  whole,
+} from './options.ts'
+import { inSession, requireNginx, type Session } from './session.ts'
+
+export const USAGE = `Grows a fleet of edges, and measures what they cost the core and how soon they have a write. Then kills the feeders,
+cuts the core off, restarts all edges, and lets feeders lie. Takes about 20 minutes and 6 GB of memory.
+The exit status is 1 if a figure is not as it must be.
+
+usage: scripts/bench edges [options]
+
+  --sizes LIST          numbers of edges, rising (default 10,100,1000)
+  --hosts N             how many of them are whole hosts with nginx (default 10); the others have their state in memory
+  --sites N             sites of the cluster (default 100)
+  --round-trip-ms N     of every link (default 100)
+  --seconds N           time of writing 10 keys a second; 350 a second take a quarter of it (default 40)
+  --outage-seconds N    time without the core (default 600)
+  --no-faults           only measure writes and memory
+  --write-docs          write the tables into agent/docs/benchmarks.md
+  --base-port N         first of 2,800 loopback ports (default 24000)
+${COMMON_HELP}
+`
+
+const OPTIONS = {
+  ...commonOptions(24_000),
+  sizes: option(listOf(whole(1, 1_000)), [10, 100, 1_000]),
+  hosts: option(whole(1, HOSTS_MAX), 10),
+  sites: option(whole(1, 500), 100),
+  roundTripMs: option(whole(0, 1_000), 100),
+  seconds: option(whole(1, 3_600), 40),
+  outageSeconds: option(whole(1, 86_400), 600),
+  noFaults: FLAG,
+  writeDocs: FLAG,
+}
+type Options = Values<typeof OPTIONS>
+
+const MUST = { leaderRatio: 1.05, p99Ms: 1_000, memoryMb: 100 }
+
+interface Sized {
+  readonly size: number
+  readonly tiers: number
+  readonly slow: Spread
+  readonly fast: Spread
+  /** resident, of the largest agent of a whole host */
+  readonly memoryMb: number
+  readonly statusMs: number
+  /** until it is in force on all */
+  readonly banMs: number
+}
+
+interface Part {
+  readonly text: string
+  readonly holds: boolean
+}
+
+export function main(args: readonly string[]): Promise<number> {
+  const options = readOptions(OPTIONS, args)
+  if (options.sizes.some((size, at) => size < (options.sizes[at - 1] ?? options.hosts)))
+    throw new UsageError('--sizes must rise, and begin with --hosts or more')
+  return inSession(options, measure)
+}
+
+async function measure(session: Session, options: Options): Promise<number> {
+  const setup = setupText(describeSetup(session, requireNginx({ withMemory: true })))
+  const fleet = await Fleet.start(session, options)
+  const columns: Sized[] = []
+  for (const size of options.sizes) {
+    await fleet.growTo(size)
+    columns.push(await measureSize(fleet, options))
+    console.error(`measured ${thousands(size)} edges`)
+  }
+  const parts = [sizesPart(columns)]
+  console.log(`${parts[0]?.text}\n`)
+  if (!options.noFaults) parts.push(await measureFaults(fleet, options))
+  const { hosts, sites, roundTripMs } = options
+  const method = lineBreaks(
+    `${setup}\n${hosts} of the edges are whole hosts; ${sites} sites; round trips of ${roundTripMs} ms`,
+  )
+  console.log([...parts.slice(1).map(({ text }) => text), method].join('\n\n'))
+  if (options.writeDocs)
+    writeFigures('scripts/bench edges', [...parts.map(({ text }) => text), method].join('\n\n'))
+  return parts.every(({ holds }) => holds) ? 0 : 1
+}
+
+async function measureSize(fleet: Fleet, { seconds }: Options): Promise<Sized> {
+  const endVisits = visit(fleet)
+  // The tree settles, and both leaders get to run optimised code.
+  await measureSpread(fleet, 10, seconds / 4).finally(endVisits)
+  const slow = await measureSpread(fleet, 10, seconds)
+  const residentMib = fleet.place.edges.map(host => memoryOf(agentPid(host) ?? 0).rss)
+  const tiers = Math.max(...(await fleet.states()).map(({ depth }) => depth))
+  const fast = await measureSpread(fleet, 350, seconds / 4)
+  await fleet.current()
+  const [voter = null] = fleet.place.nodes
+  const timed = (line: string) => timeOf(async () => voter && command(voter, line.split(' ')))
+  return {
+    statusMs: await timed('status'),
+    banMs: await timed(`deny add 2001:db8::${fleet.size}`),
+    size: fleet.size,
+    tiers,
+    slow,
+    fast,
+    memoryMb: (Math.max(...residentMib) * 2 ** 20) / 1e6,
+  }
+}
+
+function verdict(holds: boolean): string {
+  return holds ? 'holds' : '**missed**'
+}
+
+function sizesPart(columns: readonly Sized[]): Part {
+  const ratio = (own: Cost, twin: Cost, of: keyof Cost): number => own[of] / twin[of]
+  const leader =
+    (of: keyof Cost) =>
+    ({ slow }: Sized) =>
+      ratio(slow.leader, slow.twinLeader, of)
+  const follower =
+    (of: keyof Cost) =>
+    ({ slow }: Sized) =>
+      ratio(slow.follower, slow.twinFollower, of)
+  const twoDigits = (value: number): string => value.toFixed(2)
+  type Row = [
+    label: string,
+    of: (sized: Sized) => number,
+    text: (value: number) => string,
+    most?: number,
+  ]
+  const rows: Row[] = [
+    ['tiers of edges', ({ tiers }) => tiers, String],
+    ['10 writes/s: on all edges, p50, ms', ({ slow }) => slow.p50Ms, thousands],
+    ['p99, ms', ({ slow }) => slow.p99Ms, thousands, MUST.p99Ms],
+    ["the leader's bytes, against no edges", leader('bytes'), twoDigits, MUST.leaderRatio],
+    ["the leader's CPU time", leader('cpuMs'), twoDigits, MUST.leaderRatio],
+    ["a follower's bytes", follower('bytes'), twoDigits],
+    ["a follower's CPU time", follower('cpuMs'), twoDigits],
+    ["CPU of a whole host's agent, ms/s", ({ slow }) => slow.hostCpuMs, figure],
+    ['CPU of a light edge, ms/s', ({ slow }) => slow.lightCpuMs, figure],
+    ["memory of a whole host's agent, MB", ({ memoryMb }) => memoryMb, thousands, MUST.memoryMb],
+    ['`raft-nginx status`, ms', ({ statusMs }) => statusMs, thousands],
+    ['`raft-nginx deny add`, ms', ({ banMs }) => banMs, thousands],
+    ['350 writes/s: on all edges, p50, ms', ({ fast }) => fast.p50Ms, thousands],
+    ['p99, ms', ({ fast }) => fast.p99Ms, thousands],
+    [
+      "the leader's bytes, against no edges",
+      ({ fast }) => ratio(fast.leader, fast.twinLeader, 'bytes'),
+      twoDigits,
+    ],
+    [
+      "the leader's CPU time",
+      ({ fast }) => ratio(fast.leader, fast.twinLeader, 'cpuMs'),
+      twoDigits,
+    ],
+    ['CPU of a light edge, ms/s', ({ fast }) => fast.lightCpuMs, figure],
+  ]
+  const holds = ([, of, , most]: Row): boolean =>
+    most === undefined || columns.slice(-1).every(largest => of(largest) <= most)
+  const lines = rows.map(row => {
+    const [label, of, text, most] = row
+    const cells = columns.map(of).map(value => (Number.isNaN(value) ? '' : text(value)))
+    return [label, ...cells, ...(most ? [`≤ ${text(most)}`, verdict(holds(row))] : ['', ''])]
+  })
+  const head = ['edges', ...columns.map(({ size }) => thousands(size)), 'must', '']
+  return { text: table([head, ...lines]), holds: rows.every(holds) }
+}
+
+async function measureFaults(fleet: Fleet, { outageSeconds }: Options): Promise<Part> {
+  const lied = await letFeedersLie(fleet)
+  const faults: [string, () => Promise<Outcome>][] = [
+    ['all feeders are killed', () => killFeeders(fleet)],
+    [`the core is cut off for ${outageSeconds} s`, () => cutOffCore(fleet, outageSeconds)],
+    ['all edges come back at once', () => restartAll(fleet)],
+  ]
+  const head = ['visits', 'failed', 'log entries', 'elections', 'all follow after, s', '']
+  const rows = [[`with ${thousands(fleet.size)} edges`, ...head]]
+  let holds = lied.wrong === 0
+  for (const [label, run] of faults) {
+    console.error(label)
+    const { requests, failed, entries, elections, healedMs } = await run()
+    const isHarmless = failed === 0 && entries === 0 && elections === 0
+    holds &&= isHarmless
+    const counts = [requests, failed, entries, elections].map(thousands)
+    rows.push([label, ...counts, figure(healedMs / 1000), verdict(isHarmless)])
+  }
+  const lies = `Feeders that alter, drop and replay entries lost their ${lied.children} children within ${figure(lied.movedMs / 1000)} s. Afterwards ${lied.wrong} edges had another state hash than the leader: ${verdict(lied.wrong === 0)}.`
+  return { text: `${table(rows)}\n\n${lies}`, holds }
+}

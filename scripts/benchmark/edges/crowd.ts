@@ -1,0 +1,108 @@
+/** A process with many light edges: the agent's own links, feed, applier and state machine in memory, without HTTP and features. */
+
+import { createPrivateKey, randomInt } from 'node:crypto'
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { createStateMachine } from '../../../agent/src/machine/registry.ts'
+import { SystemClock } from '../../../agent/src/os/clock.ts'
+import { VERSION } from '../../../agent/src/os/package-files.ts'
+import { asNodeId } from '../../../agent/src/raft/types.ts'
+import type { TreeHost } from '../../../agent/src/tree/links/link-api.ts'
+import { type Edge, startEdge } from '../../../agent/src/tree/node/edge.ts'
+import { answerAsGateway } from '../../../agent/test/features/fleet/light-edges.ts'
+import { type Lie, lieOf, makeLiar } from './liars.ts'
+import { hostTime, offer } from './remote.ts'
+
+export interface LightEdge {
+  readonly name: string
+  /** private, PEM */
+  readonly key: string
+  /** null: it feeds nobody */
+  readonly port: number | null
+}
+
+interface Arrival {
+  readonly edges: readonly LightEdge[]
+  readonly cluster: string
+  readonly voters: readonly TreeHost[]
+  readonly directory: string
+}
+
+export interface EdgeState {
+  readonly name: string
+  readonly index: number
+  readonly hash: string
+  readonly stalenessMs: number | null
+  readonly parent: string | null
+  readonly depth: number
+  readonly problem?: string | undefined
+}
+
+/** The defaults of the settings `tree.*`. */
+const FEEDING = { childrenMax: 32, keep: { bytes: 256 * 2 ** 20, ms: 7 * 86_400_000 } }
+const SILENT = { debug() {}, info() {}, warn() {}, error() {} }
+
+const clock = new SystemClock()
+const running = new Map<string, Edge<never, unknown>>()
+/** By log index: how many edges have applied it, and when the last one did. */
+const applied = new Map<number, { edges: number; at: number }>()
+
+async function start({ name, key, port }: LightEdge, arrival: Arrival): Promise<void> {
+  const machine = await createStateMachine('sqlite-kv', { directory: null })
+  if (machine.kind !== 'keys') throw new Error('the default state machine has no keys')
+  const directory = join(arrival.directory, name)
+  mkdirSync(directory, { recursive: true })
+  const edge = await startEdge(machine, {
+    identity: { clusterId: arrival.cluster, nodeId: asNodeId(name), incarnation: name },
+    key: createPrivateKey(key),
+    firstVoters: arrival.voters,
+    feeds: port === null ? null : { ...FEEDING, listen: `127.0.0.2:${port}` },
+    ...{ directory, inMemory: true, clock, logger: SILENT, seed: randomInt(2 ** 31) },
+    onFatal: error => {
+      console.error(name, error)
+      process.exit(1)
+    },
+  })
+  running.set(name, edge)
+  // It has no nginx, and reports what it has applied as in force.
+  answerAsGateway(name, edge.links.tree, () => ({
+    index: edge.store.position.index,
+    version: VERSION,
+  }))
+  if (port !== null) makeLiar(name, edge.links)
+  let last = 0
+  edge.store.onApplied(() => {
+    const { index } = edge.store.position
+    const at = hostTime()
+    for (; last < index; last++)
+      applied.set(last + 1, { edges: (applied.get(last + 1)?.edges ?? 0) + 1, at })
+  })
+}
+
+const functions = {
+  async start(arrival: Arrival): Promise<void> {
+    await Promise.all(arrival.edges.map(edge => start(edge, arrival)))
+  },
+  /** For each index the `hostTime` at which the last edge has applied it; null while one has not. */
+  times(indexes: readonly number[]): (number | null)[] {
+    return indexes.map(index => {
+      const found = applied.get(index)
+      return found?.edges === running.size ? found.at : null
+    })
+  },
+  states(): EdgeState[] {
+    return [...running].map(([name, { node, feed }]) => {
+      const { chain, stalenessMs } = node.status()
+      const { parent, depth, problem } = feed.status()
+      return { name, ...chain, stalenessMs, parent, depth, problem: problem?.message }
+    })
+  },
+  lie(lies: Readonly<Record<string, Lie>>): void {
+    lieOf.clear()
+    for (const [name, lie] of Object.entries(lies)) lieOf.set(name, lie)
+  },
+}
+
+export type Crowd = typeof functions
+
+offer(functions)
