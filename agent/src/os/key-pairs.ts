@@ -4,19 +4,27 @@
  * Each is made as text and read again. A `KeyObject` straight from `generateKeyPairSync` shares a lock with the job that made it.
  * If the garbage collector frees that job while the key is exported as JWK, Node 20 hangs for ever.
  */
-import { createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject } from 'node:crypto'
+import {
+  createPrivateKey,
+  createPublicKey,
+  type ECKeyPairOptions,
+  type ED25519KeyPairOptions,
+  generateKeyPairSync,
+  type KeyObject,
+} from 'node:crypto'
 
-const AS_TEXT = {
+const AS_TEXT: ED25519KeyPairOptions<'pem', 'pem'> = {
   publicKeyEncoding: { type: 'spki', format: 'pem' },
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
-} as const
+}
 
 export function isP256({ asymmetricKeyDetails }: KeyObject): boolean {
   return asymmetricKeyDetails?.namedCurve === 'prime256v1'
 }
 
 export function createKeyPair(): { readonly publicKey: KeyObject; readonly privateKey: KeyObject } {
-  const pair = generateKeyPairSync('ec', { namedCurve: 'P-256', ...AS_TEXT })
+  const options: ECKeyPairOptions<'pem', 'pem'> = { namedCurve: 'P-256', ...AS_TEXT }
+  const pair = generateKeyPairSync('ec', options)
   const privateKey = createPrivateKey(pair.privateKey)
   return { publicKey: createPublicKey(privateKey), privateKey }
 }
