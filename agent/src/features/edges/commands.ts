@@ -59,23 +59,31 @@ async function fetchEdges({ client }: Context, query: string): Promise<readonly 
   }
 }
 
+async function requestRemoval(
+  context: Context,
+  id: string,
+  isKnown: boolean,
+): Promise<RemovedEdge> {
+  const request = { method: 'DELETE', path: `${EDGES_PATH}/${id}`, repeatable: true } as const
+  try {
+    return parseBody(await context.client.expect(request))
+  } catch (error) {
+    // An older leader lacks the route, and a read replica may have the right to remove members only.
+    const status = error instanceof CommandError ? error.status : null
+    if (isKnown || (status !== 403 && status !== 404)) throw error
+    return { removed: false }
+  }
+}
+
 /** @returns false if there is no such edge; nothing is printed then */
 export async function removeEdge(context: Context, name: string): Promise<boolean> {
   const id = encodeURIComponent(name)
   // Asked before, because a removal that is repeated after a lost response finds no edge any more.
   const [known] = await fetchEdges(context, `name=${id}`)
-  let reply: RemovedEdge = { removed: false }
-  if (!context.preview) {
-    // Also without `known`: the agent that was asked may be behind.
-    const request = { method: 'DELETE', path: `${EDGES_PATH}/${id}`, repeatable: true } as const
-    try {
-      reply = parseBody(await context.client.expect(request))
-    } catch (error) {
-      // An older leader lacks the route, and a read replica may have the right to remove members only.
-      const status = error instanceof CommandError ? error.status : null
-      if (known || (status !== 403 && status !== 404)) throw error
-    }
-  }
+  // Also without `known`: the agent that was asked may be behind.
+  const reply: RemovedEdge = context.preview
+    ? { removed: false }
+    : await requestRemoval(context, id, known !== undefined)
   if (known === undefined && !reply.removed) return false
   const labels = labelText(known?.labels ?? {})
   const summary = [

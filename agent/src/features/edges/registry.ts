@@ -11,7 +11,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { type KnownVoters, NEEDS_UPGRADE } from '../../platform/edges/api-types.ts'
-import { EDGES_IN_LEDGER_MAX, EDGES_MAX, type Edge, type Roster } from '../../platform/edges/roster.ts'
+import {
+  EDGES_IN_LEDGER_MAX,
+  EDGES_MAX,
+  type Edge,
+  type Roster,
+} from '../../platform/edges/roster.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
 import { LedgerRefused } from '../../platform/ledger.ts'
