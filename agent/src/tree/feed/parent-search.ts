@@ -1,5 +1,5 @@
 /**
- * Finds a parent. A search dials a few hosts at a time, and ends with the first wave in which one is fresh and has room:
+ * Finds a parent. A search dials one or a few hosts at a time, and ends with the first wave in which one is fresh and has room:
  *
  * 1. the hosts that promise most (parent-ranking.ts)
  * 2. the voters
@@ -34,8 +34,6 @@ export interface Current {
 
 export interface Need {
   readonly current: Current | null
-  /** Probably no host has younger data: ask few. */
-  readonly isGentle: boolean
 }
 
 interface Note {
@@ -94,18 +92,7 @@ export class ParentSearch {
   /** For an edge that has no parent, or one that does not feed it. */
   async find(need: Need): Promise<Offer | null> {
     const round = this.#begin(need.current)
-    // Many edges may be new or turned away at the same time, and each handshake costs a host some milliseconds.
-    const isOneOfMany = this.#options.appliedIndex() === 0 || this.#hasFailed
-    const width = need.isGentle || isOneOfMany ? 1 : WAVE_HOSTS
-    const named = () => this.#named(round)
-    const voters = () => this.#ranked(this.#options.voters())
-    const waves = [() => this.#ranked(this.#known()), voters, named, named]
-    this.refusals.clear()
-    for (const hosts of waves) {
-      await this.#wave(round, hosts(), width)
-      if (hosts !== waves[0]) await this.#firstOffer(round)
-      if (round.offers.some(offer => this.#isWelcoming(offer))) break
-    }
+    await this.#dialInWaves(round, need)
     const fresh = round.offers.filter(offer => this.#isFresh(offer))
     this.#hasFailed = fresh.length === 0
     const followers = fresh.filter(({ place }) => place.stance !== 'leader')
@@ -164,6 +151,23 @@ export class ParentSearch {
   /** The host has fed this edge well. */
   forgive(host: TreeHost): void {
     Object.assign(this.#keptNote(host), NO_PENALTIES)
+  }
+
+  async #dialInWaves(round: Round, need: Need): Promise<void> {
+    // Many edges may be new or turned away at the same time, and each handshake costs a host some milliseconds.
+    const isOneOfMany = this.#options.appliedIndex() === 0 || this.#hasFailed
+    const width = need.current !== null || isOneOfMany ? 1 : WAVE_HOSTS
+    const named = () => this.#named(round)
+    const voters = () => this.#ranked(this.#options.voters())
+    const waves = [() => this.#ranked(this.#known()), voters, named, named]
+    this.refusals.clear()
+    for (const hosts of waves) {
+      await this.#wave(round, hosts(), width)
+      if (hosts !== waves[0]) await this.#firstOffer(round)
+      if (round.offers.some(offer => this.#isWelcoming(offer))) break
+      // If a voter's data are old too, the fault is not the parent's, and all edges are searching.
+      if (need.current !== null && hosts === voters && isTroubleAtTop(round)) break
+    }
   }
 
   #raised({ times }: Penalty): Penalty {
@@ -341,6 +345,10 @@ export class ParentSearch {
     if (this.#notes.size > NOTES_MAX) this.#notes.delete(oldest)
     return note
   }
+}
+
+function isTroubleAtTop({ offers }: Round): boolean {
+  return offers.length > 0 && offers.every(({ place }) => !place.isFresh)
 }
 
 function whyNot({ isFresh, stance }: Place): CloseReason {

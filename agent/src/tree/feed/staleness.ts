@@ -35,6 +35,8 @@ export class Staleness {
   #claim: SignedTime | null = null
   #provenAt: number | null = null
   #askedAt = Number.NEGATIVE_INFINITY
+  /** when the last nonce that has come back was made */
+  #answeredAt = Number.NEGATIVE_INFINITY
 
   /** Null before the first proof. */
   ms(now: number): number | null {
@@ -49,7 +51,15 @@ export class Staleness {
 
   /** @param time what the voter has signed together with a nonce that this edge made at `askedAt` */
   onClock(time: SignedTime, askedAt: number, now: number): void {
-    this.#tie = { ...time, askedAt, wasSlow: now - askedAt > SLOW_ANSWER_MS }
+    const [old, tie] = [this.#tie, { ...time, askedAt, wasSlow: now - askedAt > SLOW_ANSWER_MS }]
+    // Under load responses are slow. Their loose tie would make the data seem old, and the search for a parent adds to the load.
+    const isOldBetter =
+      tie.wasSlow &&
+      old?.voter === tie.voter &&
+      old.run === tie.run &&
+      timeOf(old, tie.ms) > askedAt
+    if (!isOldBetter || timeOf(old, tie.ms) > now) this.#tie = tie
+    this.#answeredAt = askedAt
     this.#prove(now)
   }
 
@@ -60,7 +70,7 @@ export class Staleness {
   /** Whether the edge should send a nonce up. */
   isProbeDue(now: number): boolean {
     const tie = this.#matchingTie()
-    if (tie === null || tie.askedAt < this.#askedAt) return now - this.#askedAt >= RETRY_MS
+    if (tie === null || this.#answeredAt < this.#askedAt) return now - this.#askedAt >= RETRY_MS
     const isDoubtful = tie.wasSlow || (this.ms(now) ?? FRESH_MS) >= FRESH_MS / 2
     return now - this.#askedAt >= (isDoubtful ? RENEW_EARLY_MS : RENEW_MS)
   }
@@ -68,8 +78,7 @@ export class Staleness {
   #prove(now: number): void {
     const tie = this.#matchingTie()
     if (tie === null || this.#claim === null) return
-    const elapsed = this.#claim.ms - tie.ms
-    const at = tie.askedAt + elapsed - Math.abs(elapsed) * DRIFT
+    const at = timeOf(tie, this.#claim.ms)
     // A time in the future: this host was suspended, and its clock stood still.
     if (at > now) this.#tie = null
     else this.#provenAt = Math.max(at, this.#provenAt ?? at)
@@ -79,4 +88,10 @@ export class Staleness {
     const [tie, claim] = [this.#tie, this.#claim]
     return tie?.voter === claim?.voter && tie?.run === claim?.run ? tie : null
   }
+}
+
+/** The earliest time of this edge at which the voter's clock can have shown `ms`. */
+function timeOf(tie: Tie, ms: number): number {
+  const elapsed = ms - tie.ms
+  return tie.askedAt + elapsed - Math.abs(elapsed) * DRIFT
 }
