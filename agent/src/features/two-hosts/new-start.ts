@@ -63,7 +63,7 @@ async function byToken(context: Context, config: Config, member: string): Promis
 async function byOperator(config: Config, via: string): Promise<Admission> {
   const question = { path: STANDING_PATH, timeoutMs: 5_000, parse: standing.parse }
   const found = await askAgent(sendToOperatorPort, { address: via }, question).catch(error => {
-    throw failure(`${via} does not answer as an agent: ${messageOf(error)}. Nothing was changed`)
+    throw failure(`${via} does not answer as an agent, so nothing was changed: ${messageOf(error)}`)
   })
   const incarnation = incarnationIn(config)
   const isRemoved =
