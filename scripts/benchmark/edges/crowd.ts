@@ -3,6 +3,7 @@
 import { createPrivateKey, randomInt } from 'node:crypto'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as pause } from 'node:timers/promises'
 import { createStateMachine } from '../../../agent/src/machine/registry.ts'
 import { SystemClock } from '../../../agent/src/os/clock.ts'
 import { VERSION } from '../../../agent/src/os/package-files.ts'
@@ -40,6 +41,8 @@ export interface EdgeState {
 
 /** The defaults of the settings `tree.*`. */
 const FEEDING = { childrenMax: 32, keep: { bytes: 256 * 2 ** 20, ms: 7 * 86_400_000 } }
+/** About the CPU time that an edge needs to connect and catch up. */
+const START_GAP_MS = 100
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} }
 
 const clock = new SystemClock()
@@ -81,7 +84,10 @@ async function start({ name, key, port }: LightEdge, arrival: Arrival): Promise<
 
 const functions = {
   async start(arrival: Arrival): Promise<void> {
-    await Promise.all(arrival.edges.map(edge => start(edge, arrival)))
+    for (const edge of arrival.edges) {
+      await start(edge, arrival)
+      await pause(START_GAP_MS)
+    }
   },
   /** For each index the `hostTime` at which the last edge has applied it; null while one has not. */
   times(indexes: readonly number[]): (number | null)[] {

@@ -1,7 +1,7 @@
 /**
  * The fleet of `scripts/bench edges`, and a twin of its core that has no edges.
  *
- *     three voters ◄── wire ── light feeders, one process ◄── wire ── light edges, two processes; whole hosts with nginx
+ *     three voters ◄── wire ── light feeders, one process ◄── wire ── light edges, 100 to a process; whole hosts with nginx
  */
 
 import { execFile } from 'node:child_process'
@@ -34,6 +34,8 @@ const ORIGIN_PORT = 2_700
 const FEEDER_PORT = 2_701
 /** One of so many light edges can feed. */
 const FEEDER_SHARE = 32
+/** So many start at a time, in a process of their own: each applies the whole log, and would hold running edges up. */
+const GROUP_EDGES = 100
 const CURRENT_MS = 2_500
 const PATIENCE_MS = 300_000
 
@@ -69,7 +71,7 @@ export class Fleet {
   readonly options: FleetOptions
   readonly wire = new Remote<Wire>(new URL('./wire.ts', import.meta.url))
   readonly feeders = new Group()
-  readonly #groups = [this.feeders, new Group(), new Group()] as const
+  readonly #groups = [this.feeders]
   readonly #session: Session
   #voters: readonly TreeHost[] = []
   #starts = 0
@@ -121,21 +123,30 @@ export class Fleet {
 
   /** Adds light edges, and waits until all edges follow. */
   async growTo(size: number): Promise<void> {
-    const added = this.#groups.map((): LightEdge[] => [])
+    const added: LightEdge[] = []
     const entries: object[] = []
     for (let at = this.lightEdges; at < size - this.place.edges.length; at++) {
       const [name, key] = [`edge${at}`, createTreeKey()]
       const feeds = at % FEEDER_SHARE === 0
       const port = feeds ? this.#session.basePort + FEEDER_PORT + at / FEEDER_SHARE : null
-      added[feeds ? 0 : 1 + (at % 2)]?.push({ name, key: keyText(key), port })
+      added.push({ name, key: keyText(key), port })
       entries.push({ name, key: publicKeyText(key), ...(port && { address: `127.0.0.1:${port}` }) })
     }
     if (entries.length > 0) await this.#enrol(entries)
-    const ports = added.flat().flatMap(({ port }) => port ?? [])
-    await this.wire.call('open', { ...this.options, ports })
-    for (const [at, group] of this.#groups.entries()) {
-      group.edges.push(...(added[at] ?? []))
-      await this.run(group, added[at])
+    await this.wire.call('open', {
+      ...this.options,
+      ports: added.flatMap(({ port }) => port ?? []),
+    })
+    const feeders = added.filter(({ port }) => port !== null)
+    this.feeders.edges.push(...feeders)
+    await this.run(this.feeders, feeders)
+    await this.current()
+    const others = added.filter(({ port }) => port === null)
+    while (others.length > 0) {
+      const group = new Group()
+      group.edges.push(...others.splice(0, GROUP_EDGES))
+      this.#groups.push(group)
+      await this.run(group)
       await this.current()
     }
   }
