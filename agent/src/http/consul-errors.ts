@@ -1,5 +1,5 @@
 import { type Head, isOtherPlace } from './head.ts'
-import { OUTCOME_PROBLEMS, type Refusal, type Reply, refuse } from './reply.ts'
+import { NO_LEADER_DETAILS, OUTCOME_PROBLEMS, type Refusal, type Reply, refuse } from './reply.ts'
 
 /** The part of a request target that decides whether it is Consul's. */
 export interface ConsulTarget {
@@ -64,7 +64,7 @@ export function valueTooLarge(bytesMax: number): Refusal {
 
 /** What Consul's servers say; some clients look for these words. */
 const LINES: ReadonlyMap<unknown, string> = new Map([
-  [OUTCOME_PROBLEMS['no-leader'].detail, 'No cluster leader'],
+  ...NO_LEADER_DETAILS.map(detail => [detail, 'No cluster leader'] as const),
   [OUTCOME_PROBLEMS.unknown.detail, 'leadership lost while committing log'],
 ])
 

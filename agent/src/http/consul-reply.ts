@@ -23,7 +23,14 @@ import type { ResultRow } from '../machine/kv/transaction.ts'
 import type { NodeStatus, WriteOutcome } from '../node/node-api.ts'
 import { bufferOf } from '../os/buffers.ts'
 import { finishInTurns } from '../os/turns.ts'
-import { outcomeProblem, type Problem, type Reply, raftHeaders } from './reply.ts'
+import {
+  NO_LEADER_DETAILS,
+  noLeaderDetail,
+  outcomeProblem,
+  type Problem,
+  type Reply,
+  raftHeaders,
+} from './reply.ts'
 
 /** The agent already serves as many watches and blocking queries as `watchersMax` allows. */
 export const TOO_MANY_WAITING = {
@@ -101,9 +108,10 @@ export function jsonReply(node: NodeStatus, { status = 200, text, raftIndex }: J
 
 /** An error as one line of text. @param node null while the node has no status, as before it has started */
 export function textReply(
-  { status, detail }: Pick<Problem, 'status' | 'detail'>,
+  { status, detail: given }: Pick<Problem, 'status' | 'detail'>,
   node: NodeStatus | null,
 ): Reply {
+  const detail = NO_LEADER_DETAILS.includes(given) ? noLeaderDetail(given, node?.edge) : given
   const headers = node === null ? { 'X-Raft-Served-By': 'agent' } : raftHeaders(node)
   headers['Content-Type'] = 'text/plain; charset=utf-8'
   headers['Content-Length'] = String(Buffer.byteLength(detail))
@@ -117,7 +125,8 @@ export function failedWriteReply(outcome: WriteOutcome, node: NodeStatus): Reply
   const problem = outcomeProblem(outcome)
   assert(problem !== null, 'only a write that was not applied has a problem to report')
   const leader = outcome.kind === 'not-leader' ? (outcome.leader ?? node.leader) : node.leader
-  return textReply(problem, { ...node, leader })
+  // An edge's status has getters, which a copy lacks.
+  return textReply(problem, leader === node.leader ? node : { ...node, leader })
 }
 
 interface ReadIndexes {

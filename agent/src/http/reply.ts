@@ -196,15 +196,19 @@ const CUT_OFF =
 const NO_CONTACT =
   'this edge has no contact with a leader; nothing was changed. Try again, or run "raft-nginx status" on it'
 
-function noLeaderDetail(problem: Problem, edge: NodeStatus['edge']): string {
-  if (!edge) return problem.detail
+/** The ways in which members and edges say that they know no leader. */
+export const NO_LEADER_DETAILS = [OUTCOME_PROBLEMS['no-leader'].detail, CUT_OFF, NO_CONTACT]
+
+/** @param detail what a member says */
+export function noLeaderDetail(detail: string, edge: NodeStatus['edge']): string {
+  if (!edge) return detail
   return edge.parent === null ? CUT_OFF : NO_CONTACT
 }
 
 /** @param node null if its status cannot be read, as before it has started */
 export function problemReply(problem: Problem, node: NodeStatus | null): TextReply {
   const { status, code, errors, retryable } = problem
-  const detail = code === 'NO_LEADER' ? noLeaderDetail(problem, node?.edge) : problem.detail
+  const detail = code === 'NO_LEADER' ? noLeaderDetail(problem.detail, node?.edge) : problem.detail
   const leader = node?.members.find(member => member.id === node.leader)
   const body = {
     type: 'about:blank',

@@ -83,6 +83,14 @@ t.test('an edge is a whole gateway', async t => {
         headers: { Prefer: 'wait=0' },
       }
       t.match(await gateway.ask(impatient), { status: 503, body: /NO_LEADER.*this edge/ })
+      const ofConsul = (headers = {}) =>
+        gateway.ask({
+          method: 'PUT',
+          path: '/v1/kv/d',
+          headers: { ...impatient.headers, ...headers },
+        })
+      t.match(await ofConsul({ 'Idempotency-Key': 'one' }), { status: 503, body: /^this edge/ })
+      t.match(await ofConsul(), { status: 500, body: /^No cluster leader$/ })
       await up(cluster.place, { settings: { ...CALM, ...COMPACTING } })
       await cluster.settled()
       t.equal((await gateway.write({ d: '1' })).status, 200)
