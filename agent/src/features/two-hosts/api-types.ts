@@ -40,7 +40,11 @@ export const takeoverPlan = z.strictObject({
   node: z.string(),
   address: z.string().describe('Its HTTP port, by which other hosts join.'),
   takesTokens: z.boolean().describe('Whether hosts join with a join token.'),
-  changed: z.boolean().describe('false: this node has taken over before, and is the only voter.'),
+  changed: z
+    .boolean()
+    .describe(
+      'false: this node has taken over before, and is the only voter. The rest describes that takeover.',
+    ),
   lastIndex: index,
   undecided: index.describe('Writes without a known outcome that take effect now.'),
   isComplete: z.boolean().describe('Whether this node has every acknowledged write.'),

@@ -12,7 +12,7 @@ import { readCredentials } from '../../peers/credentials.ts'
 import { fingerprintOf, type Lines } from '../../peers/member-keys.ts'
 import type { Member } from '../../raft/configuration.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
-import { type Declaration, type Standing, TAKEOVERS_MAX } from './api-types.ts'
+import { type Declaration, type Standing, TAKEOVERS_MAX, type TakeoverPlan } from './api-types.ts'
 
 const LINE = 'takeover'
 
@@ -23,6 +23,8 @@ export interface LostVoter extends Pick<Member, 'id' | 'address' | 'raftBind'> {
 export interface TakeoverRecord {
   readonly declaration: Declaration
   readonly voters: readonly LostVoter[]
+  /** What the command has said about it. An interrupted one may not have been read, so the next says it again. */
+  readonly outcome?: Pick<TakeoverPlan, 'isComplete' | 'supersededBy' | 'dropped'>
 }
 
 type Facts = Omit<Declaration, 'key' | 'proof'>

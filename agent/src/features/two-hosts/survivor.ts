@@ -1,5 +1,6 @@
 /** Checks and carries out a takeover on this node. */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { assert } from '../../lib/assert.ts'
 import type { Remains, Takeover } from '../../node/takeover.ts'
 import { NO_LINES } from '../../raft/ledger.ts'
 import type { Agent } from '../feature.ts'
@@ -52,12 +53,14 @@ export class Survivor {
       return { id, address, raftBind, data: dataOf(incarnation) }
     })
     const lines = remains.configurations.at(-1)?.ledger ?? NO_LINES
+    const { isComplete, supersededBy } = plan
+    const outcome = { isComplete, supersededBy, dropped: plan.dropped }
     await lookout.forget()
     agent.logger.warn(plan, 'an operator lets this node take over as the only voter')
     takeover.begin(
       remains,
       removed.map(({ id }) => id),
-      [recordEdit(lines, { declaration, voters: lost })],
+      [recordEdit(lines, { declaration, voters: lost, outcome })],
     )
     for (const deadline = agent.clock.now() + READY_MS; agent.clock.now() < deadline; ) {
       await sleep(POLL_MS)
@@ -71,7 +74,7 @@ export class Survivor {
   async #plan(force: boolean): Promise<Planned> {
     const { agent, takeover, lookout, ask } = this.#options
     const self = agent.config.nodeId
-    if (await this.#hasTakenOver()) return { plan: this.#describe(null), work: null }
+    if (await this.#hasTakenOver()) return { plan: this.#describeLast(), work: null }
     const remains = await takeover.remains()
     const asked = othersIn(remains, self).map(async member => {
       const answer = await ask(member)
@@ -114,6 +117,13 @@ export class Survivor {
     throw new TakeoverRefused(
       `the cluster has a majority, and ${node.status().leader} leads it. To give up a member, run: raft-nginx members remove NAME`,
     )
+  }
+
+  #describeLast(): TakeoverPlan {
+    const last = recordsIn(this.#options.agent.ledger).at(-1)
+    assert(last !== undefined, 'a takeover is recorded with its own entry')
+    const voters = last.voters.map(({ id }) => id)
+    return { ...this.#describe(null), ...last.outcome, voters, lastIndex: last.declaration.index }
   }
 
   #describe(work: Planned['work']): TakeoverPlan {

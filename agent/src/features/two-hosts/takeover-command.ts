@@ -35,18 +35,20 @@ export async function takeover(context: Context, options: Options): Promise<void
 
 function summaryOf(context: Pick<Context, 'preview'>, plan: TakeoverPlan): string[] {
   const { node, voters, dropped, kept, undecided } = plan
-  if (!plan.changed) return [`unchanged: ${node} has taken over already, and is the only voter`]
   const [first = ''] = voters
   const lost = voters.join(', ')
   const others = dropped.join(', ')
+  const removed = plan.changed ? did(context, 'remove') : 'removed'
   return [
-    `${did(context, 'remove')} ${lost}, leaving ${node} as the only voter`,
+    plan.changed
+      ? `${removed} ${lost}, leaving ${node} as the only voter`
+      : `unchanged: ${node} has taken over already, and is the only voter. That removed ${lost}`,
     lossOf(plan),
     undecided > 0 &&
       `taking effect: ${countOf(undecided, 'write')} whose outcome was unknown to the client`,
     kept.length > 0 && `following ${node}: ${kept.join(', ')}`,
     dropped.length > 0 &&
-      `${did(context, 'remove')} ${others} too, which may have data that ${node} lacks, and must rejoin`,
+      `${removed} ${others} too, which may have data that ${node} lacks, and must rejoin`,
     `Do not take over on ${lost} too. A host that is only cut off goes on serving its sites, with old rules.`,
     voters.length > 1 &&
       `If ${lost} are only cut off, they may still take writes, as a second cluster, until they reach ${node}.`,

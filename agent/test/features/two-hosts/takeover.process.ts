@@ -71,7 +71,8 @@ t.test('the survivor takes over, and its replica follows', async t => {
   t.match(await takeOver(gw1, '--preview'), /would remove gw2.*None of them was acknowledged/s)
   t.notOk(await gw1.isReady(), 'a preview changes nothing')
   t.match(await takeOver(gw1), /removed gw2.*following gw1: far.*raft-nginx rejoin/s)
-  t.match(await done(gw1.ask('takeover')), 'unchanged')
+  const again = /^unchanged.*removed gw2.*None of them was acknowledged.*raft-nginx rejoin/s
+  t.match(await done(gw1.ask('takeover')), again, 'the first may have been interrupted')
   await done(gw1.ask('kv', 'set', 'a', 'of-gw1'))
   await shows(far, 'kv show a', /of-gw1/)
 })
