@@ -56,6 +56,8 @@ export class EdgeFeed implements EdgeFeedApi {
   /** From the voter to the parent. It stays while the edge has no parent. */
   #path: readonly string[] = [UNKNOWN_VOTER]
   #problem: FeedProblem | null = null
+  /** By host, the last one since the edge has lost its parent. */
+  readonly #loggedRefusals = new Map<string, string>()
   #cancelTicks: Cancel | null = null
   #isHandling = false
   #isRemoved = false
@@ -304,13 +306,27 @@ export class EdgeFeed implements EdgeFeedApi {
     if (this.#cancelTicks === null) return
     const [before, problem] = [this.#problem, this.#problemNow()]
     this.#problem = problem
-    if (problem !== null && problem.message !== before?.message) {
+    if (problem?.kind !== 'no-parent') this.#loggedRefusals.clear()
+    if (problem !== null && this.#isNews(problem, before)) {
       const level = this.#setbacks.stuck === null ? 'warn' : 'error'
       logger[level]({ problem: problem.kind }, `this edge does not follow: ${problem.message}`)
     }
     this.#feeder.announce()
     this.#reportRoom()
     onStatus?.()
+  }
+
+  /** Each search asks other hosts, so the message of an edge without a parent changes every few seconds, for weeks. */
+  #isNews(problem: FeedProblem, before: FeedProblem | null): boolean {
+    if (problem.kind !== 'no-parent') return problem.message !== before?.message
+    const news = this.#refusals().filter(([name, why]) => this.#loggedRefusals.get(name) !== why)
+    for (const [name, why] of news) this.#loggedRefusals.set(name, why)
+    return before?.kind !== problem.kind || news.length > 0
+  }
+
+  #refusals(): (readonly [name: string, why: string])[] {
+    const refusals = [...this.#search.refusals].sort(([a], [b]) => (a < b ? -1 : 1))
+    return refusals.slice(0, 6).map(([name, { message }]) => [name, message])
   }
 
   #problemNow(): FeedProblem | null {
@@ -327,8 +343,7 @@ export class EdgeFeed implements EdgeFeedApi {
 
   #parentProblem(): Omit<FeedProblem, 'since'> | null {
     if (this.#uplink === null) {
-      const refusals = [...this.#search.refusals].sort(([a], [b]) => (a < b ? -1 : 1))
-      const reasons = refusals.slice(0, 6).map(([name, { message }]) => `${name}: ${message}`)
+      const reasons = this.#refusals().map(([name, why]) => `${name}: ${why}`)
       const why = reasons.length > 0 ? ` (${reasons.join('; ')})` : ' yet'
       return { kind: 'no-parent', message: `it has no parent${why}` }
     }

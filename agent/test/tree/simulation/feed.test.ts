@@ -49,6 +49,17 @@ t.test('an edge that cannot read a new feature level stays connected, and says s
   }
 })
 
+t.test('an edge without the core logs why once for each host, not for each search', async t => {
+  const world = new World(1)
+  world.addEdges(1)
+  await world.settle(3_000)
+  world.warnings = []
+  for (const voter of world.core.voters) world.killVoter(voter)
+  await world.run(300_000)
+  t.match(world.warnings.at(-1), /it has no parent \(voter/)
+  t.ok(world.warnings.length <= 5, world.warnings.join('\n'))
+})
+
 longTest('an edge gets past an entry that fails, and replaces a wrong state', async t => {
   const { world, leaves } = await smallTree()
   const [failing, wrong] = leaves

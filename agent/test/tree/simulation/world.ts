@@ -31,6 +31,8 @@ export class World {
   readonly childrenMax: number
   /** If set, gets for each write and each edge the time from the commit to the edge's state. */
   delays: number[] | null = null
+  /** If set, gets what the edges warn of. */
+  warnings: string[] | null = null
   readonly #voterPorts = new Map<Voter, Port>()
   readonly #byName = new Map<string, Edge>()
   readonly #voterFeeds = new Map<Voter, VoterFeed>()
@@ -157,8 +159,9 @@ export class World {
     const { host, firstVoters, spec } = edge
     const clock = this.#newClock()
     const port = this.network.open(host, clock)
+    const logger = { ...SILENT, warn: (_: object, line: string) => void this.warnings?.push(line) }
     const options = {
-      ...{ cluster: CLUSTER, name: host.name, firstVoters, clock, logger: SILENT, links: port },
+      ...{ cluster: CLUSTER, name: host.name, firstVoters, clock, logger, links: port },
       ...{ childrenMax: spec.feeds ? this.childrenMax : 0, sink: edge, seed: this.#seed() },
       directory: this.#directory(() => edge.index),
       onStatus: () => this.#check(() => this.#assertAsYoungAsClaimed(edge)),
