@@ -10,7 +10,7 @@ import {
   type ListedEdge,
   type RemovedEdge,
 } from '../../platform/edges/api-types.ts'
-import { countText } from '../../platform/edges/in-force.ts'
+import { CUT_OFF, countText } from '../../platform/edges/in-force.ts'
 import { labelText } from '../../platform/rules/groups.ts'
 
 const LIST = 'list the edges with their parents and labels'
@@ -35,7 +35,7 @@ async function list(context: Context): Promise<void> {
   const edges = await fetchEdges(context, 'parents')
   const rows = edges.map(({ name, parent, address, labels, joined }) => [
     name,
-    parent ?? 'not connected',
+    parent === null ? 'not connected' : (parent ?? '?'),
     address ?? '-',
     labelText(labels) || '-',
     `${joined.slice(0, 19)}Z`,
@@ -43,7 +43,9 @@ async function list(context: Context): Promise<void> {
   const connected = edges.filter(({ parent }) => parent).length
   const text = [
     formatTable([['EDGE', 'PARENT', 'FEEDS AT', 'LABELS', 'JOINED'], ...rows]),
-    `${countText(connected)} of ${countText(edges.length)} connected`,
+    edges.some(({ parent }) => parent === undefined)
+      ? `who is connected is ${CUT_OFF}`
+      : `${countText(connected)} of ${countText(edges.length)} connected`,
   ].join('\n')
   const none = 'no edges; "sudo raft-nginx join-token --edge" on a voter prints the line for one'
   printResult(context, { edges }, edges.length === 0 ? none : text)

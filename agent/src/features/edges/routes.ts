@@ -101,10 +101,12 @@ export const EDGE_ROUTES: readonly RouteOf<Edges>[] = [
 ]
 
 async function list(
-  { registry, tree }: Edges,
+  { registry, tree, node }: Edges,
   asked: ReadonlyMap<string, string>,
 ): Promise<EdgeList> {
-  const places = asked.has('parents') ? await tree.places(PLACES_MS) : null
+  const seen = asked.has('parents') ? await tree.places(PLACES_MS) : null
+  const isCutOff = tree.isEdge && !seen?.has(node.status().id)
+  const places = isCutOff ? null : seen
   await registry.readLabels()
   const only = asked.get('name')
   const { roster } = registry

@@ -37,7 +37,9 @@ const listedEdge = z
       .string()
       .nullable()
       .optional()
-      .describe('Only with `?parents`: who feeds it now; null: it is not connected.'),
+      .describe(
+        'Only with `?parents`: who feeds it now; null: it is not connected. An edge that is cut off leaves it out.',
+      ),
   })
   .meta({ id: 'Edge' })
 export type ListedEdge = Json<typeof listedEdge>

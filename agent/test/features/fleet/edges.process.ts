@@ -68,6 +68,7 @@ t.test('what operators see of edges', { timeout: TIMEOUT_MS }, async t => {
 
   await kill(voter)
   await says('status', /^node5 is an edge, cut off from the core.*not known here/s, one)
+  await says('edges', /node6 +\?.*not known here/s, one)
   await start(seenBy(cluster.place, two), two)
   await says('status', /^node6 is an edge, cut off/, two)
 })

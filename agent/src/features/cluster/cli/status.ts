@@ -53,6 +53,12 @@ export async function status(
   printStatus(context, first, nodes, await edges)
 }
 
+/** The problem of an edge names several hosts, and has a line of its own above the table. */
+function readyText({ ready, notReady, tree }: Status): string {
+  if (ready) return 'yes'
+  return notReady === tree?.problem?.message ? 'no' : `no: ${notReady}`
+}
+
 function printStatus(
   context: Context,
   first: Status,
@@ -74,7 +80,7 @@ function printStatus(
           String(status.commitIndex),
           String(status.appliedIndex),
           status.stalenessMs === null ? '-' : `${status.stalenessMs} ms`,
-          status.ready ? 'yes' : `no: ${status.notReady}`,
+          readyText(status),
           status.version,
           configSyncText(status.structure),
         ],
