@@ -120,9 +120,9 @@ export class Command extends Commander {
   }
 
   /** Adds an option that is another name for the flag `--long-name`. */
-  optionAlias(flag: string, longName: string): this {
+  optionAlias(flag: string, longName: string, description = `same as ${longName}`): this {
     const meant = this.createOption(longName).attributeName()
-    return this.addOption(this.createOption(flag, `same as ${longName}`).implies({ [meant]: true }))
+    return this.addOption(this.createOption(flag, description).implies({ [meant]: true }))
   }
 
   suggests(words: readonly string[]): this {

@@ -22,6 +22,8 @@ export type { Welcome } from './messages.ts'
 
 const ADDRESS =
   'HOST[:PORT] by which the other hosts reach this one; the agent uses this port, 8185 by default, and the next'
+const EDGE =
+  'not needed for an edge, which a token from "join-token --edge" makes; with another token, same as --replica'
 
 export function addEnrolCommands(program: Command): void {
   const initCommand = program
@@ -67,7 +69,7 @@ export function addEnrolCommands(program: Command): void {
       '--replica',
       "a read replica: it receives all data and serves reads, but never votes (default with a replica's token)",
     )
-    .optionAlias('--edge', '--replica')
+    .optionAlias('--edge', '--replica', EDGE)
     .option(
       '--feed <where>',
       "with an edge's token: HOST[:PORT] at which it feeds other edges, or off (default: auto, at port 8187 if the voter reaches that)",
