@@ -91,7 +91,7 @@ async function measure(session: Session, options: Options): Promise<number> {
   for (const size of options.sizes) {
     await fleet.growTo(size)
     columns.push(await measureSize(fleet, options))
-    console.error(`measured ${thousands(size)} edges`)
+    if (columns.length < options.sizes.length) console.error(`${sizesPart(columns).text}\n`)
   }
   const parts = [sizesPart(columns)]
   console.log(`${parts[0]?.text}\n`)

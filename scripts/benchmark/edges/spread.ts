@@ -19,7 +19,8 @@ const KEYS = 1_000
 /** A write that some edge lacks this long after the last one counts as never applied. */
 const LATE_MS = 60_000
 
-const agent = new Agent({ keepAlive: true })
+/** It ends idle connections before a leader does: a write on one that is just ending would fail. */
+const agent = new Agent({ keepAlive: true, timeout: 2_000 })
 
 /** Per second. */
 export interface Cost {

@@ -112,6 +112,4 @@ export interface LinksOptions {
   readonly directory: Directory
   readonly clock: Clock
   readonly logger: Logger
-  /** For benchmarks and tests: stands between each link that this host dials and its TLS socket, to add delay. */
-  readonly wrap?: (socket: Duplex) => Duplex
 }

@@ -98,10 +98,9 @@ export class Neighbours {
 
   /** @throws LinkFailed */
   async dial(parent: TreeHost): Promise<Link> {
-    const { handshakes, admissions, clock, wrap } = this.#context
+    const { handshakes, admissions, clock } = this.#context
     const { name, key } = parent
-    const secured = await handshakes.dialHost(parent)
-    const socket = wrap?.(secured) ?? secured
+    const socket = await handshakes.dialHost(parent)
     const connection = this.#context.connect(socket, {
       peer: name,
       side: 'dialled',

@@ -12,7 +12,7 @@ import { Ledger } from '../../platform/ledger.ts'
 import type { Identity, NodeId } from '../../raft/types.ts'
 import { entriesOf } from '../feed/batch.ts'
 import { EdgeFeed } from '../feed/edge-feed.ts'
-import type { LinksOptions, TreeHost } from '../links/link-api.ts'
+import type { TreeHost } from '../links/link-api.ts'
 import { Links } from '../links/links.ts'
 import { directoryOf } from './directory.ts'
 import { EdgeNode, isCurrent, type Upstream } from './edge-node.ts'
@@ -28,7 +28,7 @@ type OfStore =
   | 'whyNoRoom'
   | 'reach'
 
-export interface EdgeOptions extends Pick<EdgeStoreOptions, OfStore>, Pick<LinksOptions, 'wrap'> {
+export interface EdgeOptions extends Pick<EdgeStoreOptions, OfStore> {
   readonly identity: Identity
   /** Its private key. */
   readonly key: KeyObject
