@@ -8,6 +8,7 @@ import { createStateMachine } from '../../../agent/src/machine/registry.ts'
 import { SystemClock } from '../../../agent/src/os/clock.ts'
 import { VERSION } from '../../../agent/src/os/package-files.ts'
 import { asNodeId } from '../../../agent/src/raft/types.ts'
+import { type IsSignedBy, signatureCheck } from '../../../agent/src/tree/feed/signatures.ts'
 import type { TreeHost } from '../../../agent/src/tree/links/link-api.ts'
 import { type Edge, startEdge } from '../../../agent/src/tree/node/edge.ts'
 import { answerAsGateway } from '../../../agent/test/features/fleet/light-edges.ts'
@@ -43,6 +44,7 @@ export interface EdgeState {
 const FEEDING = { childrenMax: 32, keep: { bytes: 256 * 2 ** 20, ms: 7 * 86_400_000 } }
 /** About the CPU time that an edge needs to connect and catch up. */
 const START_GAP_MS = 100
+const VERIFIED_MAX = 10_000
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} }
 
 const clock = new SystemClock()
@@ -50,7 +52,26 @@ const running = new Map<string, Edge<never, unknown>>()
 /** By log index: how many edges have applied it, and when the last one did. */
 const applied = new Map<number, { edges: number; at: number }>()
 
-async function start({ name, key, port }: LightEdge, arrival: Arrival): Promise<void> {
+/** Verifies the same bytes once for all edges of this process. Real edges do it at the same time, each with its own CPU. */
+function sharedCheck(cluster: string): IsSignedBy {
+  const check = signatureCheck(cluster)
+  const verified = new Map<string, Buffer>()
+  return (bytes, key) => {
+    const view = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+    const id = key + view.toString('latin1', Math.max(0, view.length - 16))
+    if (verified.get(id)?.equals(view)) return true
+    if (!check(bytes, key)) return false
+    if (verified.size >= VERIFIED_MAX) verified.clear()
+    verified.set(id, Buffer.from(view))
+    return true
+  }
+}
+
+async function start(
+  { name, key, port }: LightEdge,
+  arrival: Arrival,
+  isSignedBy: IsSignedBy,
+): Promise<void> {
   const machine = await createStateMachine('sqlite-kv', { directory: null })
   if (machine.kind !== 'keys') throw new Error('the default state machine has no keys')
   const directory = join(arrival.directory, name)
@@ -59,6 +80,7 @@ async function start({ name, key, port }: LightEdge, arrival: Arrival): Promise<
     identity: { clusterId: arrival.cluster, nodeId: asNodeId(name), incarnation: name },
     key: createPrivateKey(key),
     firstVoters: arrival.voters,
+    isSignedBy,
     feeds: port === null ? null : { ...FEEDING, listen: `127.0.0.2:${port}` },
     ...{ directory, inMemory: true, clock, logger: SILENT, seed: randomInt(2 ** 31) },
     onFatal: error => {
@@ -84,8 +106,9 @@ async function start({ name, key, port }: LightEdge, arrival: Arrival): Promise<
 
 const functions = {
   async start(arrival: Arrival): Promise<void> {
+    const isSignedBy = sharedCheck(arrival.cluster)
     for (const edge of arrival.edges) {
-      await start(edge, arrival)
+      await start(edge, arrival, isSignedBy)
       await pause(START_GAP_MS)
     }
   },

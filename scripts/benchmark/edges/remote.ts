@@ -30,7 +30,8 @@ export class Remote<Offered extends Functions> {
   readonly #ended = new AbortController()
 
   constructor(module: URL) {
-    this.#child = fork(fileURLToPath(module))
+    // Linux shares the CPU among sessions, and each agent has its own.
+    this.#child = fork(fileURLToPath(module), { detached: true })
     this.#child.once('exit', () => this.#ended.abort(new Error(`${module} has ended`)))
   }
 

@@ -64,7 +64,7 @@ export class EdgeFeed implements EdgeFeedApi {
   /** what the parent was last told */
   #hasRoom = false
 
-  /** @param isSignedBy only a simulation gives another */
+  /** @param isSignedBy only a simulation or a benchmark gives another */
   constructor(options: EdgeFeedOptions, isSignedBy: IsSignedBy = signatureCheck(options.cluster)) {
     const { clock, sink, childrenMax, directory } = options
     const chance = new Prng(options.seed)

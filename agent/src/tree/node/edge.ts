@@ -12,6 +12,7 @@ import { Ledger } from '../../platform/ledger.ts'
 import type { Identity, NodeId } from '../../raft/types.ts'
 import { entriesOf } from '../feed/batch.ts'
 import { EdgeFeed } from '../feed/edge-feed.ts'
+import type { IsSignedBy } from '../feed/signatures.ts'
 import type { TreeHost } from '../links/link-api.ts'
 import { Links } from '../links/links.ts'
 import { directoryOf } from './directory.ts'
@@ -52,6 +53,8 @@ export interface EdgeOptions extends Pick<EdgeStoreOptions, OfStore> {
   readonly lastVoters?: readonly TreeHost[]
   /** Called when it has data, unless it starts with them. */
   readonly onData?: () => void
+  /** For many edges in one process, which need not each verify the same bytes. */
+  readonly isSignedBy?: IsSignedBy
 }
 
 export interface Edge<Query, Answer> {
@@ -94,13 +97,16 @@ export async function startEdge<Query, Answer>(
   const roster = new Roster({ machine: configured, ledger })
   const directory = directoryOf(roster, configured, () => feed.voters())
   const links: Links = new Links({ ...options, cluster, name, directory, isEdge: true })
-  const feed: EdgeFeed = new EdgeFeed({
-    ...{ ...options, cluster, name, directory, links },
-    sink: store,
-    firstVoters: votersAtStart(store, options),
-    childrenMax: feeds?.childrenMax ?? 0,
-    onStatus: hasData,
-  })
+  const feed: EdgeFeed = new EdgeFeed(
+    {
+      ...{ ...options, cluster, name, directory, links },
+      sink: store,
+      firstVoters: votersAtStart(store, options),
+      childrenMax: feeds?.childrenMax ?? 0,
+      onStatus: hasData,
+    },
+    options.isSignedBy,
+  )
   const closePort = feeds && openFeedPort({ links, listen: feeds.listen, clock, logger })
   feed.start()
   const stop = async (): Promise<void> => {
