@@ -28,16 +28,17 @@ import {
 import { inSession, requireNginx, type Session } from './session.ts'
 
 export const USAGE = `Grows a fleet of edges, and measures what they cost the core and how soon they have a write. Then kills the feeders,
-cuts the core off, restarts all edges, and lets feeders lie. Takes about 20 minutes and 6 GB of memory.
-The exit status is 1 if a figure is not as it must be.
+cuts the core off, restarts all edges, and lets feeders lie. Takes about 25 minutes and 6 GB of memory.
+The exit status is 1 if a figure is not as it must be, although the host had CPU time to spare.
 
 usage: scripts/bench edges [options]
 
-  --sizes LIST          numbers of edges, rising (default 10,100,1000)
+  --sizes LIST          numbers of edges, rising (default 10,100,500,1000)
   --hosts N             how many of them are whole hosts with nginx (default 10); the others have their state in memory
   --sites N             sites of the cluster (default 100)
   --round-trip-ms N     of every link (default 100)
-  --seconds N           time of writing 10 keys a second; 350 a second take a quarter of it (default 40)
+  --seconds N           time of writing 10 keys a second; 350 a second take a sixth of it (default 60)
+  --fast-up-to N        the most edges that get 350 writes a second (default 100)
   --outage-seconds N    time without the core (default 600)
   --no-faults           only measure writes and memory
   --write-docs          write the tables into agent/docs/benchmarks.md
@@ -47,11 +48,12 @@ ${COMMON_HELP}
 
 const OPTIONS = {
   ...commonOptions(24_000),
-  sizes: option(listOf(whole(1, 1_000)), [10, 100, 1_000]),
+  sizes: option(listOf(whole(1, 1_000)), [10, 100, 500, 1_000]),
   hosts: option(whole(1, HOSTS_MAX), 10),
   sites: option(whole(1, 500), 100),
   roundTripMs: option(whole(0, 1_000), 100),
-  seconds: option(whole(1, 3_600), 40),
+  seconds: option(whole(1, 3_600), 60),
+  fastUpTo: option(whole(0, 1_000), 100),
   outageSeconds: option(whole(1, 86_400), 600),
   noFaults: FLAG,
   writeDocs: FLAG,
@@ -59,12 +61,14 @@ const OPTIONS = {
 type Options = Values<typeof OPTIONS>
 
 const MUST = { leaderRatio: 1.05, p99Ms: 1_000, memoryMb: 100 }
+/** With busier cores, a delay is that of this host. */
+const BUSY_SHARE_MAX = 0.9
 
 interface Sized {
   readonly size: number
   readonly tiers: number
   readonly slow: Spread
-  readonly fast: Spread
+  readonly fast: Spread | null
   /** resident, of the largest agent of a whole host */
   readonly memoryMb: number
   readonly statusMs: number
@@ -106,14 +110,16 @@ async function measure(session: Session, options: Options): Promise<number> {
   return parts.every(({ holds }) => holds) ? 0 : 1
 }
 
-async function measureSize(fleet: Fleet, { seconds }: Options): Promise<Sized> {
+async function measureSize(fleet: Fleet, { seconds, fastUpTo }: Options): Promise<Sized> {
   const endVisits = visit(fleet)
   // The tree settles, and both leaders get to run optimised code.
-  await measureSpread(fleet, 10, seconds / 4).finally(endVisits)
-  const slow = await measureSpread(fleet, 10, seconds)
+  const load = { rate: 10, seconds, withTwin: true }
+  await measureSpread(fleet, { ...load, seconds: seconds / 6 }).finally(endVisits)
+  const slow = await measureSpread(fleet, load)
   const residentMib = fleet.place.edges.map(host => memoryOf(agentPid(host) ?? 0).rss)
   const tiers = Math.max(...(await fleet.states()).map(({ depth }) => depth))
-  const fast = await measureSpread(fleet, 350, seconds / 4)
+  const fastLoad = { rate: 350, seconds: seconds / 6, withTwin: false }
+  const fast = fleet.size <= fastUpTo ? await measureSpread(fleet, fastLoad) : null
   await fleet.current()
   const [voter = null] = fleet.place.nodes
   const timed = (line: string) => timeOf(async () => voter && command(voter, line.split(' ')))
@@ -149,10 +155,12 @@ function sizesPart(columns: readonly Sized[]): Part {
     text: (value: number) => string,
     most?: number,
   ]
+  const delay: Row = ['p99, ms', ({ slow }) => slow.p99Ms, thousands, MUST.p99Ms]
   const rows: Row[] = [
     ['tiers of edges', ({ tiers }) => tiers, String],
-    ['10 writes/s: on all edges, p50, ms', ({ slow }) => slow.p50Ms, thousands],
-    ['p99, ms', ({ slow }) => slow.p99Ms, thousands, MUST.p99Ms],
+    ['10 writes/s: the cores are busy, %', ({ slow }) => slow.busyShare * 100, thousands],
+    ['on all edges, p50, ms', ({ slow }) => slow.p50Ms, thousands],
+    delay,
     ["the leader's bytes, against no edges", leader('bytes'), twoDigits, MUST.leaderRatio],
     ["the leader's CPU time", leader('cpuMs'), twoDigits, MUST.leaderRatio],
     ["a follower's bytes", follower('bytes'), twoDigits],
@@ -162,26 +170,30 @@ function sizesPart(columns: readonly Sized[]): Part {
     ["memory of a whole host's agent, MB", ({ memoryMb }) => memoryMb, thousands, MUST.memoryMb],
     ['`raft-nginx status`, ms', ({ statusMs }) => statusMs, thousands],
     ['`raft-nginx deny add`, ms', ({ banMs }) => banMs, thousands],
-    ['350 writes/s: on all edges, p50, ms', ({ fast }) => fast.p50Ms, thousands],
-    ['p99, ms', ({ fast }) => fast.p99Ms, thousands],
     [
-      "the leader's bytes, against no edges",
-      ({ fast }) => ratio(fast.leader, fast.twinLeader, 'bytes'),
-      twoDigits,
+      '350 writes/s: the cores are busy, %',
+      ({ fast }) => (fast?.busyShare ?? Number.NaN) * 100,
+      thousands,
     ],
-    [
-      "the leader's CPU time",
-      ({ fast }) => ratio(fast.leader, fast.twinLeader, 'cpuMs'),
-      twoDigits,
-    ],
-    ['CPU of a light edge, ms/s', ({ fast }) => fast.lightCpuMs, figure],
+    ['on all edges, p50, ms', ({ fast }) => fast?.p50Ms ?? Number.NaN, thousands],
+    ['p99, ms', ({ fast }) => fast?.p99Ms ?? Number.NaN, thousands],
+    ['CPU of a light edge, ms/s', ({ fast }) => fast?.lightCpuMs ?? Number.NaN, figure],
   ]
-  const holds = ([, of, , most]: Row): boolean =>
-    most === undefined || columns.slice(-1).every(largest => of(largest) <= most)
+  const meets = ([, of, , most = Number.POSITIVE_INFINITY]: Row, sized: Sized): boolean =>
+    !(of(sized) > most)
+  const isCarried = (sized: Sized): boolean =>
+    sized.slow.busyShare <= BUSY_SHARE_MAX || meets(delay, sized)
+  const judged = (row: Row): Sized | undefined =>
+    row === delay ? columns.findLast(isCarried) : columns.at(-1)
+  const holds = (row: Row): boolean => {
+    const sized = judged(row)
+    return sized !== undefined && meets(row, sized)
+  }
   const lines = rows.map(row => {
     const [label, of, text, most] = row
     const cells = columns.map(of).map(value => (Number.isNaN(value) ? '' : text(value)))
-    return [label, ...cells, ...(most ? [`≤ ${text(most)}`, verdict(holds(row))] : ['', ''])]
+    const result = `${verdict(holds(row))} with ${thousands((judged(row) ?? columns[0])?.size ?? 0)}`
+    return [label, ...cells, ...(most ? [`≤ ${text(most)}`, result] : ['', ''])]
   })
   const head = ['edges', ...columns.map(({ size }) => thousands(size)), 'must', '']
   return { text: table([head, ...lines]), holds: rows.every(holds) }

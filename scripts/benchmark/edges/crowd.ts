@@ -1,7 +1,7 @@
 /** A process with many light edges: the agent's own links, feed, applier and state machine in memory, without HTTP and features. */
 
 import { createPrivateKey, randomInt } from 'node:crypto'
-import { mkdirSync } from 'node:fs'
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { createStateMachine } from '../../../agent/src/machine/registry.ts'
@@ -45,6 +45,7 @@ const FEEDING = { childrenMax: 32, keep: { bytes: 256 * 2 ** 20, ms: 7 * 86_400_
 /** About the CPU time that an edge needs to connect and catch up. */
 const START_GAP_MS = 100
 const VERIFIED_MAX = 10_000
+const SESSION_NICE = '/proc/self/autogroup'
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} }
 
 const clock = new SystemClock()
@@ -104,8 +105,14 @@ async function start(
   })
 }
 
+/** Voters and feeders have no CPU of their own here. A hundred edges that wait for them must not take their time. */
+function yieldCpu(): void {
+  if (existsSync(SESSION_NICE)) writeFileSync(SESSION_NICE, '5')
+}
+
 const functions = {
   async start(arrival: Arrival): Promise<void> {
+    if (arrival.edges.every(({ port }) => port === null)) yieldCpu()
     const isSignedBy = sharedCheck(arrival.cluster)
     for (const edge of arrival.edges) {
       await start(edge, arrival, isSignedBy)

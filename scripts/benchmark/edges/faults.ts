@@ -119,7 +119,7 @@ export async function letFeedersLie(fleet: Fleet): Promise<Lied> {
     .sort((one, other) => childrenOf(other) - childrenOf(one))
     .slice(0, LIES.length)
   let isWriting = true
-  const writing = writeAtRate([await leaderOf(fleet.place)], 10, () => isWriting)
+  const writing = writeAtRate([await leaderOf(fleet.place)], 1, () => isWriting)
   await pause(1000)
   const lies = Object.fromEntries(liars.map((name, at) => [name, LIES[at] ?? 'drops'] as const))
   await fleet.feeders.process?.call('lie', lies)

@@ -30,8 +30,9 @@ export class Remote<Offered extends Functions> {
   readonly #ended = new AbortController()
 
   constructor(module: URL) {
+    const execArgv = [...process.execArgv, '--min-semi-space-size=16']
     // Linux shares the CPU among sessions, and each agent has its own.
-    this.#child = fork(fileURLToPath(module), { detached: true })
+    this.#child = fork(fileURLToPath(module), { detached: true, execArgv })
     this.#child.once('exit', () => this.#ended.abort(new Error(`${module} has ended`)))
   }
 

@@ -9,7 +9,7 @@ import { agentPid } from '../../lib/agent-server.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import { poll } from '../../lib/until.ts'
 import { quantile } from '../figures.ts'
-import { ownUs } from '../host.ts'
+import { othersShare, ownUs, readCpu } from '../host.ts'
 import { type Fleet, leaderOf } from './fleet.ts'
 import { MARK } from './liars.ts'
 import { hostTime } from './remote.ts'
@@ -20,7 +20,7 @@ const KEYS = 1_000
 const LATE_MS = 60_000
 
 /** It ends idle connections before a leader does: a write on one that is just ending would fail. */
-const agent = new Agent({ keepAlive: true, timeout: 2_000 })
+const agent = new Agent({ keepAlive: true, timeout: 70_000 })
 
 /** Per second. */
 export interface Cost {
@@ -32,6 +32,8 @@ export interface Cost {
 export interface Spread {
   readonly p50Ms: number
   readonly p99Ms: number
+  /** of all cores of this host, 0 to 1 */
+  readonly busyShare: number
   readonly leader: Cost
   readonly twinLeader: Cost
   /** the average of the two */
@@ -132,7 +134,15 @@ function pidsOf(nodes: readonly NodePlace[]): number[] {
   return nodes.flatMap(node => agentPid(node) ?? [])
 }
 
-export async function measureSpread(fleet: Fleet, rate: number, seconds: number): Promise<Spread> {
+export interface Load {
+  readonly rate: number
+  readonly seconds: number
+  /** false: the twin gets no writes, and leaves its CPU time to the edges */
+  readonly withTwin: boolean
+}
+
+export async function measureSpread(fleet: Fleet, load: Load): Promise<Spread> {
+  const { rate, seconds, withTwin } = load
   const { place, twin, crowds } = fleet
   const [leader, twinLeader] = [await leaderOf(place), await leaderOf(twin)]
   const ended = new AbortController()
@@ -143,7 +153,10 @@ export async function measureSpread(fleet: Fleet, rate: number, seconds: number)
       ...pidsOf([...place.nodes, ...place.edges, ...twin.nodes]),
       ...crowdPids,
     ])
-    const writes = await writeAtRate([leader, twinLeader], rate, second => second < seconds)
+    const cpu = readCpu([])
+    const leaders = withTwin ? [leader, twinLeader] : [leader]
+    const writes = await writeAtRate(leaders, rate, second => second < seconds)
+    const busyShare = othersShare(cpu, readCpu([]), 0)
     const timesOf = async (some: readonly Write[]): Promise<number[]> => {
       const indexes = some.map(({ index }) => index)
       const light = await Promise.all(crowds.map(crowd => crowd.call('times', indexes)))
@@ -158,6 +171,7 @@ export async function measureSpread(fleet: Fleet, rate: number, seconds: number)
     return {
       p50Ms: quantile(delays, 0.5),
       p99Ms: quantile(delays, 0.99),
+      busyShare,
       leader: costOf(pidsOf([leader])),
       twinLeader: costOf(pidsOf([twinLeader])),
       follower: costOf(pidsOf(place.nodes.filter(({ id }) => id !== leader.id))),

@@ -73,6 +73,8 @@ export class SqliteStore<Query, Answer> {
   readonly #walSyncer: WalSyncer | null
   /** what queries see */
   #applied: Progress
+  /** An edge asks for the state hash several times with each batch. */
+  #hashed: { readonly of: Progress; readonly hash: Uint8Array } | null = null
   /** what the row of `_raft` holds; changes only after a COMMIT */
   #committed: Progress
   #failure: { readonly cause: unknown } | null = null
@@ -123,7 +125,9 @@ export class SqliteStore<Query, Answer> {
 
   applied(): Applied {
     const { position, configuration } = this.#applied
-    return { ...position, configuration, chainHash: this.#stateHash.hash() }
+    if (this.#hashed?.of !== this.#applied)
+      this.#hashed = { of: this.#applied, hash: this.#stateHash.hash() }
+    return { ...position, configuration, chainHash: this.#hashed.hash }
   }
 
   /** Whether the open transaction has reached its limits. */
