@@ -33,7 +33,7 @@ The exit status is 1 if a figure is not as it must be, although the host had CPU
 
 usage: scripts/bench edges [options]
 
-  --sizes LIST          numbers of edges, rising (default 10,100,500,1000)
+  --sizes LIST          numbers of edges, rising (default 10,100,300,1000)
   --hosts N             how many of them are whole hosts with nginx (default 10); the others have their state in memory
   --sites N             sites of the cluster (default 100)
   --round-trip-ms N     of every link (default 100)
@@ -48,7 +48,7 @@ ${COMMON_HELP}
 
 const OPTIONS = {
   ...commonOptions(24_000),
-  sizes: option(listOf(whole(1, 1_000)), [10, 100, 500, 1_000]),
+  sizes: option(listOf(whole(1, 1_000)), [10, 100, 300, 1_000]),
   hosts: option(whole(1, HOSTS_MAX), 10),
   sites: option(whole(1, 500), 100),
   roundTripMs: option(whole(0, 1_000), 100),

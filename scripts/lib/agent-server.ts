@@ -71,7 +71,7 @@ function treeSettings(edge: NodePlace): object {
 }
 
 /** As the unit of an installed edge has it. */
-const EDGE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1' }
+const EDGE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1', MALLOC_MMAP_THRESHOLD_: '131072' }
 
 /** Not in the file, which an older build may have to read. */
 function memberEnvironment(node: NodePlace): Record<string, string> {

@@ -181,8 +181,8 @@ function hostEnvironment(unit: Unit, { places, hasEdgeReads, isEdge }: HostUnitI
   if (unit !== UNIT) return []
   return [
     ...(hasEdgeReads ? [`RAFT_NGINX_EDGE__SOCKET=${places.edgeSocket}`] : []),
-    // glibc would keep the freed memory of each thread apart: 4 MB.
-    ...(isEdge ? ['MALLOC_ARENA_MAX=1'] : []),
+    // glibc would keep the freed memory of each thread apart, and large blocks once one was freed.
+    ...(isEdge ? ['MALLOC_ARENA_MAX=1', 'MALLOC_MMAP_THRESHOLD_=131072'] : []),
   ]
 }
 

@@ -24,6 +24,7 @@ export function saveMemory(): void {
   setFlagsFromString('--optimize-for-size')
   // The young generation would grow to 32 MiB.
   setFlagsFromString('--semi-space-growth-factor=1')
+  setFlagsFromString('--heap-growing-percent=8')
   // Each saves about 2 MiB: of half-empty pages, and of the optimising compiler's work.
   setFlagsFromString('--compact-on-every-full-gc')
   setFlagsFromString('--no-turbo-inlining')

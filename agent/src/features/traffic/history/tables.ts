@@ -1,5 +1,6 @@
 /** The SQL of the history. A tier is named by the seconds of its steps. */
 import Database from 'better-sqlite3'
+import { isSavingMemory } from '../../../os/heap-growth.ts'
 import { DIMENSIONS, type Dimension } from '../../../platform/traffic/api-types.ts'
 import { addPacked, pack } from '../sums.ts'
 import { NoteSum, type Notes } from './notes.ts'
@@ -37,7 +38,7 @@ export class Tables {
     this.#db = db
     try {
       db.exec(`PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
-        PRAGMA journal_size_limit = 8000000; PRAGMA cache_size = -8000; PRAGMA temp_store = MEMORY;
+        PRAGMA journal_size_limit = 8000000; PRAGMA cache_size = ${isSavingMemory() ? -500 : -8000}; PRAGMA temp_store = MEMORY;
         PRAGMA max_page_count = ${Math.ceil(bytesMax / PAGE_BYTES)}; ${SCHEMA}`)
     } catch (error) {
       db.close()
