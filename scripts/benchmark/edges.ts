@@ -20,6 +20,7 @@ import {
   commonOptions,
   FLAG,
   listOf,
+  oneOf,
   option,
   readOptions,
   type Values,
@@ -40,11 +41,14 @@ usage: scripts/bench edges [options]
   --seconds N           time of writing 10 keys a second; 350 a second take a sixth of it (default 60)
   --fast-up-to N        the most edges that get 350 writes a second (default 100)
   --outage-seconds N    time without the core (default 600)
-  --no-faults           only measure writes and memory
+  --only LIST           writes (with memory), faults (with the last size) (default: both)
   --write-docs          write the tables into agent/docs/benchmarks.md
   --base-port N         first of 2,800 loopback ports (default 24000)
 ${COMMON_HELP}
 `
+
+const PART_NAMES = ['writes', 'faults'] as const
+const PARTS = { writes: measureSizes, faults: measureFaults }
 
 const OPTIONS = {
   ...commonOptions(24_000),
@@ -55,7 +59,7 @@ const OPTIONS = {
   seconds: option(whole(1, 3_600), 60),
   fastUpTo: option(whole(0, 1_000), 100),
   outageSeconds: option(whole(1, 86_400), 600),
-  noFaults: FLAG,
+  only: option(listOf(oneOf(PART_NAMES)), PART_NAMES),
   writeDocs: FLAG,
 }
 type Options = Values<typeof OPTIONS>
@@ -91,26 +95,33 @@ export function main(args: readonly string[]): Promise<number> {
 async function measure(session: Session, options: Options): Promise<number> {
   const setup = setupText(describeSetup(session, requireNginx({ withMemory: true })))
   const fleet = await Fleet.start(session, options)
+  const { hosts, sites, roundTripMs, only } = options
+  const method = lineBreaks(
+    `${setup}\n${hosts} of the edges are whole hosts; ${sites} sites; round trips of ${roundTripMs} ms`,
+  )
+  let holdAll = true
+  for (const name of PART_NAMES.filter(each => only.includes(each))) {
+    const { text, holds } = await PARTS[name](fleet, options)
+    console.log(`${text}\n`)
+    if (options.writeDocs)
+      writeFigures(`scripts/bench edges --only ${name}`, `${text}\n\n${method}`)
+    holdAll &&= holds
+  }
+  console.log(method)
+  return holdAll ? 0 : 1
+}
+
+async function measureSizes(fleet: Fleet, options: Options): Promise<Part> {
   const columns: Sized[] = []
   for (const size of options.sizes) {
     await fleet.growTo(size)
     columns.push(await measureSize(fleet, options))
     if (columns.length < options.sizes.length) console.error(`${sizesPart(columns).text}\n`)
   }
-  const parts = [sizesPart(columns)]
-  console.log(`${parts[0]?.text}\n`)
-  if (!options.noFaults) parts.push(await measureFaults(fleet, options))
-  const { hosts, sites, roundTripMs } = options
-  const method = lineBreaks(
-    `${setup}\n${hosts} of the edges are whole hosts; ${sites} sites; round trips of ${roundTripMs} ms`,
-  )
-  console.log([...parts.slice(1).map(({ text }) => text), method].join('\n\n'))
-  if (options.writeDocs)
-    writeFigures('scripts/bench edges', [...parts.map(({ text }) => text), method].join('\n\n'))
-  return parts.every(({ holds }) => holds) ? 0 : 1
+  return sizesPart(columns)
 }
 
-async function measureSize(fleet: Fleet, { seconds, fastUpTo }: Options): Promise<Sized> {
+async function measureSize(fleet: Fleet, { seconds, fastUpTo, sizes }: Options): Promise<Sized> {
   const endVisits = visit(fleet)
   // The tree settles, and both leaders get to run optimised code.
   const load = { rate: 10, seconds, withTwin: true }
@@ -125,7 +136,8 @@ async function measureSize(fleet: Fleet, { seconds, fastUpTo }: Options): Promis
   const timed = (line: string) => timeOf(async () => voter && command(voter, line.split(' ')))
   return {
     statusMs: await timed('status'),
-    banMs: await timed(`deny add 2001:db8::${fleet.size}`),
+    // Only once: a minute later every nginx is reloaded for it, all on these cores.
+    banMs: fleet.size === sizes.at(-1) ? await timed('deny add 2001:db8::1') : Number.NaN,
     size: fleet.size,
     tiers,
     slow,
@@ -199,7 +211,8 @@ function sizesPart(columns: readonly Sized[]): Part {
   return { text: table([head, ...lines]), holds: rows.every(holds) }
 }
 
-async function measureFaults(fleet: Fleet, { outageSeconds }: Options): Promise<Part> {
+async function measureFaults(fleet: Fleet, { outageSeconds, sizes }: Options): Promise<Part> {
+  await fleet.growTo(Math.max(...sizes))
   const lied = await letFeedersLie(fleet)
   const faults: [string, () => Promise<Outcome>][] = [
     ['all feeders are killed', () => killFeeders(fleet)],

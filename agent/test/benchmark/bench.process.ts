@@ -145,6 +145,24 @@ t.test('sites measures its rows, checks their rules, and leaves nothing behind',
   t.same([readdirSync(data), serversIn(data)], [[], []])
 })
 
+t.test('a small tree of edges is measured, and survives the faults', async t => {
+  const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
+  t.teardown(() => rmSync(data, { recursive: true, force: true }))
+  const size = '--sizes 4 --hosts 1 --sites 2 --seconds 2 --fast-up-to 0 --outage-seconds 1'
+  const { stdout, stderr } = await bench([
+    'edges',
+    ...size.split(' '),
+    '--data',
+    data,
+    '--base-port',
+    '27100',
+  ])
+  t.match(stdout, /\| the leader's bytes, against no edges +\| +\d\.\d\d \|/, stderr)
+  t.match(stdout, /\| all edges come back at once +\| +\d+ \| +0 \|/)
+  t.match(stdout, /Afterwards 0 edges had another state hash/)
+  t.same([readdirSync(data), serversIn(data)], [[], []])
+})
+
 t.test('Ctrl-C stops all processes of a benchmark', async t => {
   const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))

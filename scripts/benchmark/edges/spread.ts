@@ -90,6 +90,7 @@ async function watch({ gatewayPort: port }: NodePlace, signal: AbortSignal) {
   const times = new Map<number, number>()
   createInterface(response)
     .on('error', () => {})
+    .on('close', () => signal.aborted || console.error(`the watch at port ${port} has ended early`))
     .on('line', line => {
       const index = line.startsWith('id: ') && Number.parseInt(line.slice(4), 10)
       if (index && !times.has(index)) times.set(index, hostTime())
