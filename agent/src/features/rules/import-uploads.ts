@@ -1,4 +1,5 @@
 /** The leader collects the requests of an import in its memory. Until the last one has come, nothing is stored. */
+import { thousands } from '../../lib/thousands.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
 import {
   IMPORT_CHANGES_MAX,
@@ -77,7 +78,7 @@ export class ImportUploads {
     upload.changes.push(...changes)
     upload.bytes += JSON.stringify(changes).length
     if (upload.changes.length > IMPORT_CHANGES_MAX || upload.bytes > BYTES_MAX) {
-      const limit = `${IMPORT_CHANGES_MAX.toLocaleString('en-US')} changes and ${BYTES_MAX / 2 ** 20} MiB`
+      const limit = `${thousands(IMPORT_CHANGES_MAX)} changes and ${BYTES_MAX / 2 ** 20} MiB`
       return { kind: 'no-room', why: `an import has at most ${limit}; nothing was changed` }
     }
     const bytes = [...this.#uploads.values()].reduce((sum, each) => sum + each.bytes, 0)

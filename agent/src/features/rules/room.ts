@@ -1,4 +1,5 @@
 /** Whether a change fits into the memory of the smallest gateway. The leader asks before it stores anything. */
+import { thousands } from '../../lib/thousands.ts'
 import type { Work } from '../../lib/work.ts'
 import type { CommonFields, RuleRoom } from '../../platform/rules/api-types.ts'
 import type { RowChanges, RuleKind, RuleView } from '../../platform/rules/kind.ts'
@@ -64,7 +65,7 @@ export function* checkRoom(before: Before, writes: Writes, room: RuleRoom): Work
     return checkShare(room, used + lasting, SHARES.urgent, 'the rules')
   }
   if (rules > 0 && room.rules + rules > RULES_MAX) {
-    const [count, max] = [room.rules + rules, RULES_MAX].map(n => n.toLocaleString('en-US'))
+    const [count, max] = [room.rules + rules, RULES_MAX].map(thousands)
     throw new NoRoom(`there would be ${count} rules, and the limit is ${max}; nothing was changed`)
   }
   if (lasting > 0) checkShare(room, used + lasting, SHARES[isBulk ? 'bulk' : 'other'], 'the rules')

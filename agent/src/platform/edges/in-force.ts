@@ -1,10 +1,11 @@
 /**
- * How commands and the page say how far a change has come in a cluster with edges. Imports nothing, so that the page can use it.
+ * How commands and the page say how far a change has come in a cluster with edges. Imports nothing of Node, so that the page can use it.
  *
  *     in force on 997 of 1,000
  *       edge-17, edge-204: not connected; …
  *       edge-9: nginx's memory is full
  */
+import { thousands } from '../../lib/thousands.ts'
 
 /** Gateways that lack a change for the same reason. */
 export interface Lack {
@@ -23,15 +24,12 @@ export const CUT_OFF = 'not known here, because this edge is cut off from the co
 const NAMES_MAX = 5
 const REASONS_MAX = 8
 
-/** Such as `1,000`. */
-export function countText(count: number): string {
-  return count.toLocaleString('en-US')
-}
+export { thousands as countText }
 
 /** Such as `a, b, c, d, e and 995 more`. @param others how many more there are than `names` has */
 export function namesText(names: readonly string[], others = 0, max = NAMES_MAX): string {
   const more = Math.max(0, names.length - max) + others
-  return names.slice(0, max).join(', ') + (more > 0 ? ` and ${countText(more)} more` : '')
+  return names.slice(0, max).join(', ') + (more > 0 ? ` and ${thousands(more)} more` : '')
 }
 
 export function countLacking(lacks: readonly Lack[]): number {
@@ -59,11 +57,11 @@ export function reasonLines(lacks: readonly Lack[]): string[] {
     .map(({ nodes, others, why }) =>
       `${namesText(nodes, others)}: ${why}`.replace(/\p{Cc}+/gu, ' '),
     )
-  return rest === 0 ? lines : [...lines, `and ${countText(rest)} more; see "raft-nginx status"`]
+  return rest === 0 ? lines : [...lines, `and ${thousands(rest)} more; see "raft-nginx status"`]
 }
 
 /** @param total the gateways that the change concerns, members and edges */
 export function inForceLines(total: number, lacks: readonly Lack[]): string[] {
-  const title = `in force on ${countText(total - countLacking(lacks))} of ${countText(total)}`
+  const title = `in force on ${thousands(total - countLacking(lacks))} of ${thousands(total)}`
   return [title, ...reasonLines(lacks).map(line => `  ${line}`)]
 }

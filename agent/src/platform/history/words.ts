@@ -1,4 +1,5 @@
 /** How the journal, the command line and the page put changes into words. */
+import { thousands } from '../../lib/thousands.ts'
 import type { Author, Change, ChangedObject, KindCounts } from './api-types.ts'
 
 const VERBS = ['added', 'changed', 'removed'] as const
@@ -51,7 +52,7 @@ export function outlineOf(
 export function countsText(counts: KindCounts): string {
   const ofKind = (each: KindCounts[number]): string =>
     VERBS.filter(verb => each[verb] > 0)
-      .map(verb => `${each[verb].toLocaleString('en-US')} ${verb}`)
+      .map(verb => `${thousands(each[verb])} ${verb}`)
       .join(', ')
   return counts.map(each => `${each.kind}: ${ofKind(each)}`).join('; ')
 }

@@ -4,9 +4,8 @@ import type { Connection } from './connection.ts'
 import type { CloseReason, Link, LinkHandler } from './link-api.ts'
 import { MessageStream } from './message-stream.ts'
 
-/** Labels of streams. On the wire. */
+/** The label of its stream. On the wire. */
 export const FEED_STREAM = 'feed'
-export const BULK_STREAM = 'bulk'
 
 /** The part of a connection between child and parent that belongs to `tree/feed/`. */
 export class FeedLink implements Link {
@@ -16,9 +15,6 @@ export class FeedLink implements Link {
   #handler: LinkHandler | null = null
   /** what had arrived when the other end closed, if nobody listened yet */
   #unread: Buffer | null = null
-  /** streams that the parent has opened before anybody listened */
-  readonly #early: Duplex[] = []
-  readonly #bulk = new Set<Duplex>()
   #isClosedHere = false
 
   constructor(
@@ -37,7 +33,7 @@ export class FeedLink implements Link {
       // With a listener, `read` delivers the bytes too.
       const rest: Buffer | null = this.#isClosedHere ? null : stream.pause().read()
       if (this.#handler === null) this.#unread = rest
-      for (const each of [stream, ...this.#bulk]) each.destroy()
+      stream.destroy()
     })
   }
 
@@ -59,7 +55,6 @@ export class FeedLink implements Link {
       },
       this.#unread,
     )
-    for (const stream of this.#early.splice(0)) this.#handOver(stream, handler)
     this.connection.onClose(reason => this.#clock.immediate(() => handler.onClose(reason)))
   }
 
@@ -75,31 +70,8 @@ export class FeedLink implements Link {
     this.#messages.stream.resume()
   }
 
-  openStream(): Duplex | null {
-    const stream = this.connection.open(BULK_STREAM)
-    if (stream !== null) this.#track(stream)
-    return stream
-  }
-
-  /** The parent has opened a stream. */
-  onBulk(stream: Duplex): void {
-    this.#track(stream)
-    if (this.#handler === null) this.#early.push(stream)
-    else this.#handOver(stream, this.#handler)
-  }
-
   close(reason: CloseReason): void {
     this.#isClosedHere = true
     this.connection.close(reason)
-  }
-
-  #track(stream: Duplex): void {
-    this.#bulk.add(stream)
-    stream.once('close', () => this.#bulk.delete(stream))
-  }
-
-  #handOver(stream: Duplex, handler: LinkHandler): void {
-    if (handler.onStream === undefined) stream.destroy()
-    else handler.onStream(stream)
   }
 }

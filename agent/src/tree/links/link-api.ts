@@ -1,6 +1,5 @@
 /** What `tree/feed/` and `tree/node/` see of the connections of the tree. `links.ts` has the overview. */
 import type { KeyObject } from 'node:crypto'
-import type { Duplex } from 'node:stream'
 import type { Logger } from '../../lib/logger.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
 
@@ -62,8 +61,6 @@ export interface LinkHandler {
   onMessage(message: Uint8Array): void
   /** `send` has returned false, and now there is room again. */
   onDrain?(): void
-  /** The parent has called `openStream`. Without this method the stream is closed. */
-  onStream?(stream: Duplex): void
   /** Called once, whichever end has closed; never from within `close` or `send`. */
   onClose(reason: CloseReason): void
 }
@@ -84,8 +81,6 @@ export interface Link {
   /** Stops reading messages, so that `send` at the other end soon returns false. Those already read are still delivered. */
   pause(): void
   resume(): void
-  /** For a parent: a stream of bytes to the child beside the messages, with flow control of its own. Null if closed. */
-  openStream(): Duplex | null
   /** Messages arrive before the reason, unless the other end is 256 KiB behind. Tunnels get a second to finish their requests. */
   close(reason: CloseReason): void
 }

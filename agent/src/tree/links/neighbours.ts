@@ -6,7 +6,7 @@ import type { PeerStream } from '../../peers/stream.ts'
 import { Allowance } from './allowance.ts'
 import type { Connection } from './connection.ts'
 import type { Context } from './context.ts'
-import { BULK_STREAM, FEED_STREAM, FeedLink } from './feed-link.ts'
+import { FEED_STREAM, FeedLink } from './feed-link.ts'
 import { WAITING_MAX } from './gate.ts'
 import type { Secured } from './handshakes.ts'
 import { FEEDER, LEAF, LINKS_PER_EDGE, NOTICE_COST_MIN, PARENT } from './limits.ts'
@@ -109,7 +109,7 @@ export class Neighbours {
     const stream = connection.open(FEED_STREAM)
     const link =
       stream && new FeedLink(connection, stream, { clock, bytesMax: MESSAGE_DOWN_BYTES_MAX })
-    if (link !== null) this.#listenToParent(link)
+    if (link !== null) this.#listenToParent(connection)
     admissions.watch(connection, { role: 'parent', name, key })
     await connection.welcomed()
     if (link === null) throw new Error('a new connection has no room for a stream')
@@ -125,16 +125,13 @@ export class Neighbours {
     this.#listener.onNewParent()
   }
 
-  #listenToParent(link: FeedLink): void {
-    const { connection } = link
+  #listenToParent(connection: Connection): void {
     const listener = this.#listener
     const isParent = (): boolean => this.#parent === connection
     connection.listener = {
       onStream: (stream, label) => {
         if (connection.reason !== null) return false
-        if (label[0] === BULK_STREAM) link.onBulk(stream)
-        else return isParent() && listener.onStream(connection, 'down', stream, label)
-        return true
+        return isParent() && listener.onStream(connection, 'down', stream, label)
       },
       onRequest: request => (isParent() ? listener.onRequestFromParent(request, connection) : null),
       onNotice: (channel, notice) => isParent() && listener.onNotice(channel, notice, null),

@@ -13,7 +13,6 @@ import { type HostOptions, Links } from '../../../src/tree/links/links.ts'
 export interface End {
   readonly link: Link
   readonly messages: Uint8Array[]
-  readonly streams: Duplex[]
   drains: number
   reason: CloseReason | null
 }
@@ -27,10 +26,9 @@ export interface Host extends TreeHost {
 }
 
 export function endOf(link: Link): End {
-  const end: End = { link, messages: [], streams: [], drains: 0, reason: null }
+  const end: End = { link, messages: [], drains: 0, reason: null }
   link.listen({
     onMessage: message => end.messages.push(message),
-    onStream: stream => end.streams.push(stream),
     onDrain: () => end.drains++,
     onClose: reason => {
       end.reason = reason

@@ -17,7 +17,7 @@ function colours(host: Host, own: () => string | Promise<string>) {
   return host.links.tree.topic(folded(host.name, topic))
 }
 
-t.test('a link carries messages, a stream and the reason for its end', async t => {
+t.test('a link carries messages, and the reason for its end', async t => {
   const hosts = new Hosts(t)
   const [voter, edge] = [await hosts.add('voter', 'v1'), await hosts.add('leaf', 'a')]
   const up = await hang(edge, voter)
@@ -25,9 +25,7 @@ t.test('a link carries messages, a stream and the reason for its end', async t =
   up.link.send(Buffer.from('hello'))
   up.link.pause()
   t.notOk(down.link.send(Buffer.alloc(1024 * 1024, 1)), 'a long message fills the buffer')
-  down.link.openStream()?.end('snapshot')
-  await until('the stream arrives while the messages wait', () => up.streams.length === 1)
-  t.equal(String(await up.streams[0]?.toArray()), 'snapshot')
+  await until('the other direction goes on', () => down.messages.length === 1)
   t.same([up.messages.length, down.drains], [0, 0])
   up.link.resume()
   await until('the message arrives', () => up.messages.length === 1 && down.drains === 1)

@@ -99,10 +99,6 @@ export class End implements Link {
     this.port.clock.immediate(() => this.#read())
   }
 
-  openStream(): null {
-    return null
-  }
-
   close(reason: CloseReason): void {
     if (!this.isOpen) return
     this.#end(reason)

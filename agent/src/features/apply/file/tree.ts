@@ -2,7 +2,9 @@
  * YAML or JSON as a tree with line numbers, its anchors and merge keys resolved. Every value is still text: `typed.ts` reads it as
  * its field demands, so `no`, `1.10` and `007` never become something else.
  */
+
 import type * as Yaml from 'yaml'
+import { thousands } from '../../../lib/thousands.ts'
 import { type Mistake, quoted } from './mistakes.ts'
 
 type Library = Pick<typeof Yaml, 'isNode' | 'isAlias' | 'isSeq' | 'isMap'>
@@ -64,7 +66,7 @@ export async function readTrees(text: string, mistakes: Mistake[]): Promise<Tree
   const builder = new TreeBuilder(yaml, lineAt, mistakes)
   const trees = documents.map(({ contents }) => builder.build(contents, 1, 0))
   if (sizeOf(trees) <= VALUES_MAX) return trees
-  const limit = VALUES_MAX.toLocaleString('en-US')
+  const limit = thousands(VALUES_MAX)
   mistakes.push({ line: 1, text: `with its anchors, the file has more than ${limit} values` })
   return []
 }

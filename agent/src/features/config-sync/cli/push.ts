@@ -230,7 +230,10 @@ async function awaitNameCheck(
   return awaitResults(context, { index, timeoutMs: NAME_CHECK_MS, skipsAbsent: true })
 }
 
-/** An edge is not asked: it is trusted too little to undo a change for all. Returns the objections of the members to the files of this revision; null if there are none. */
+/**
+ * Returns the objections of the members to the files of this revision; null if there are none. An edge is not asked: it is
+ * trusted too little to undo a change for all.
+ */
 async function undoIfNameIsTaken(
   context: Context,
   { number, index, author, changes }: Revision,
