@@ -1,6 +1,5 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Socket } from 'node:net'
-import { getRequestListener } from '@hono/node-server'
 import { type Received, receiveRequest, runHandler } from './admission.ts'
 import type { Connections } from './connections.ts'
 import { corsHeaders } from './cors.ts'
@@ -12,8 +11,8 @@ import {
   type StreamHandler,
 } from './exchange.ts'
 import { CLIENT_LEFT } from './http-metrics.ts'
-import { createPluginHandler } from './plugin-routes.ts'
-import { isRefusal, type Reply, toResponse } from './reply.ts'
+import { createPluginHandler, missingReply } from './plugin-routes.ts'
+import { isRefusal, type Reply } from './reply.ts'
 
 export interface ListenerOptions {
   readonly api: Api
@@ -26,8 +25,7 @@ export type Listener = (incoming: IncomingMessage, outgoing: ServerResponse) => 
 
 /** Answers the requests that Node's HTTP server reads: all that the fast path does not serve. */
 export function createListener({ api, connections, closing }: ListenerOptions): Listener {
-  const writeResponse = createResponseWriter(api)
-  const servePlugin = createPluginHandler(api)
+  const servePlugin = api.plugin && pluginServer(api)
 
   const send = (incoming: IncomingMessage, outgoing: ServerResponse, reply: Reply): void => {
     const { Connection: connection } = reply.headers
@@ -65,12 +63,13 @@ export function createListener({ api, connections, closing }: ListenerOptions): 
       send(incoming, outgoing, await runHandler(api, handler, exchange))
       return
     }
+    if (handler !== null || servePlugin === null) {
+      const reply = handler ? await runHandler(api, handler, exchange) : missingReply(api, exchange)
+      send(incoming, outgoing, inLowerCase(reply))
+      return
+    }
     if (closing()) outgoing.shouldKeepAlive = false
-    const respond =
-      handler === null
-        ? () => servePlugin(exchange)
-        : () => runHandler(api, handler, exchange).then(toResponse)
-    await writeResponse(exchange, outgoing, respond)
+    await servePlugin(exchange, outgoing)
     connections.responseEnded(incoming, outgoing)
   }
 
@@ -151,35 +150,19 @@ async function streamResult(
   }
 }
 
-type ResponseWriter = (
-  exchange: Exchange<IncomingMessage>,
-  outgoing: ServerResponse,
-  respond: () => Promise<Response>,
-) => Promise<void>
+/** Loads the fetch API, which adds megabytes to a process. Only plugins need it. */
+function pluginServer(
+  api: Api,
+): (exchange: Exchange<IncomingMessage>, outgoing: ServerResponse) => Promise<void> {
+  const respond = createPluginHandler(api)
+  const writer = import('./fetch-responses.ts').then(each => each.createResponseWriter(api))
+  return async (exchange, outgoing) => (await writer)(exchange, outgoing, () => respond(exchange))
+}
 
-/** Writes responses of the fetch API, which the routes of plugins return; operators' routes use it too. */
-function createResponseWriter(api: Api): ResponseWriter {
-  const pending = new WeakMap<object, () => Promise<Response>>()
-  const listener = getRequestListener(
-    async (_request, { incoming }) => {
-      const respond = pending.get(incoming)
-      if (respond === undefined) throw new Error('no response is pending for this request')
-      const response = await respond()
-      return incoming.method === 'HEAD' ? new Response(null, response) : response
-    },
-    {
-      overrideGlobalObjects: false,
-      autoCleanupIncoming: false,
-      errorHandler: error => toResponse(failureReply(api, error)),
-    },
-  )
-  return async ({ incoming, target }, outgoing, respond) => {
-    pending.set(incoming, respond)
-    // `getRequestListener` builds a URL from these two, and would fail for an unusual Host header. Nothing else reads them.
-    incoming.headers.host = 'agent'
-    incoming.url = target.path
-    await listener(incoming, outgoing)
-  }
+/** The names of headers in lower case, as the operators' routes have always sent them. */
+function inLowerCase(reply: Reply): Reply {
+  const pairs = Object.entries(reply.headers).map(([name, value]) => [name.toLowerCase(), value])
+  return { ...reply, headers: Object.fromEntries(pairs) }
 }
 
 /**

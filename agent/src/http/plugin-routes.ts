@@ -11,6 +11,7 @@ import {
   OUTCOME_PROBLEMS,
   outcomeReply,
   problemReply,
+  type Reply,
   raftHeaders,
   refuse,
   type TextReply,
@@ -37,13 +38,13 @@ export function createPluginHandler(
 ): (exchange: Exchange<IncomingMessage>) => Promise<Response> {
   const { plugin } = api
   if (plugin === null || plugin.routes === null) {
-    return exchange => Promise.resolve(missing(api, exchange))
+    return exchange => Promise.resolve(toResponse(missingReply(api, exchange)))
   }
   const exchanges: PluginExchanges = new WeakMap()
   const app = plugin.routes(hostOf(api, exchanges))
   const prefix = `/fsm/${plugin.name}/`
   return async exchange => {
-    if (!exchange.target.path.startsWith(prefix)) return missing(api, exchange)
+    if (!exchange.target.path.startsWith(prefix)) return toResponse(missingReply(api, exchange))
     try {
       const handle = () => serve({ api, app, exchanges, prefix }, exchange)
       return await (api.tracer?.serve(exchange.incoming, prefix, handle) ?? handle())
@@ -162,11 +163,11 @@ function unserved(reply: TextReply): Unserved {
   return new Unserved({ status: reply.status, code, detail }, () => toResponse(reply))
 }
 
-function missing(api: Api, { incoming }: Exchange<IncomingMessage>): Response {
+export function missingReply(api: Api, { incoming }: Exchange<IncomingMessage>): Reply {
   const { plugin } = api
   const detail =
     plugin === null
       ? 'this cluster stores keys; /fsm/ is only for state machines of your own'
       : `this cluster runs the state machine ${plugin.name}, ${plugin.routes === null ? 'which has no HTTP routes' : `whose routes are under /fsm/${plugin.name}/`}`
-  return toResponse(refuseRequest(api, incoming, refuse(404, 'NOT_FOUND', detail)))
+  return refuseRequest(api, incoming, refuse(404, 'NOT_FOUND', detail))
 }
