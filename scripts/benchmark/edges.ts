@@ -29,7 +29,7 @@ import {
 import { inSession, requireNginx, type Session } from './session.ts'
 
 export const USAGE = `Grows a fleet of edges, and measures what they cost the core and how soon they have a write. Then kills the feeders,
-cuts the core off, restarts all edges, and lets feeders lie. Takes about 25 minutes and 6 GB of memory.
+cuts the core off, restarts all edges, and lets feeders lie. Takes about 30 minutes and 6 GB of memory.
 The exit status is 1 if a figure is not as it must be, although the host had CPU time to spare.
 
 usage: scripts/bench edges [options]
@@ -41,7 +41,8 @@ usage: scripts/bench edges [options]
   --seconds N           time of writing 10 keys a second; 350 a second take a sixth of it (default 60)
   --fast-up-to N        the most edges that get 350 writes a second (default 100)
   --outage-seconds N    time without the core (default 600)
-  --only LIST           writes (with memory), faults (with the last size) (default: both)
+  --only LIST           writes, faults (default: both, each with a fleet of its own)
+  --faults-with N       number of edges for the faults (default 300)
   --write-docs          write the tables into agent/docs/benchmarks.md
   --base-port N         first of 2,800 loopback ports (default 24000)
 ${COMMON_HELP}
@@ -58,6 +59,7 @@ const OPTIONS = {
   roundTripMs: option(whole(0, 1_000), 100),
   seconds: option(whole(1, 3_600), 60),
   fastUpTo: option(whole(0, 1_000), 100),
+  faultsWith: option(whole(2, 1_000), 300),
   outageSeconds: option(whole(1, 86_400), 600),
   only: option(listOf(oneOf(PART_NAMES)), PART_NAMES),
   writeDocs: FLAG,
@@ -85,30 +87,34 @@ interface Part {
   readonly holds: boolean
 }
 
-export function main(args: readonly string[]): Promise<number> {
+export async function main(args: readonly string[]): Promise<number> {
   const options = readOptions(OPTIONS, args)
   if (options.sizes.some((size, at) => size < (options.sizes[at - 1] ?? options.hosts)))
     throw new UsageError('--sizes must rise, and begin with --hosts or more')
-  return inSession(options, measure)
+  if (options.faultsWith <= options.hosts)
+    throw new UsageError('--faults-with must be more than --hosts')
+  let status = 0
+  for (const name of options.only)
+    status = Math.max(status, await inSession(options, session => measure(session, name, options)))
+  return status
 }
 
-async function measure(session: Session, options: Options): Promise<number> {
+async function measure(
+  session: Session,
+  name: keyof typeof PARTS,
+  options: Options,
+): Promise<number> {
   const setup = setupText(describeSetup(session, requireNginx({ withMemory: true })))
   const fleet = await Fleet.start(session, options)
-  const { hosts, sites, roundTripMs, only } = options
+  const { hosts, sites, roundTripMs } = options
   const method = lineBreaks(
     `${setup}\n${hosts} of the edges are whole hosts; ${sites} sites; round trips of ${roundTripMs} ms`,
   )
-  let holdAll = true
-  for (const name of PART_NAMES.filter(each => only.includes(each))) {
-    const { text, holds } = await PARTS[name](fleet, options)
-    console.log(`${text}\n`)
-    if (options.writeDocs)
-      writeFigures(`scripts/bench edges --only ${name}`, `${text}\n\n${method}`)
-    holdAll &&= holds
-  }
-  console.log(method)
-  return holdAll ? 0 : 1
+  const { text, holds } = await PARTS[name](fleet, options)
+  const figures = `${text}\n\n${method}`
+  console.log(`${figures}\n`)
+  if (options.writeDocs) writeFigures(`scripts/bench edges --only ${name}`, figures)
+  return holds ? 0 : 1
 }
 
 async function measureSizes(fleet: Fleet, options: Options): Promise<Part> {
@@ -211,8 +217,8 @@ function sizesPart(columns: readonly Sized[]): Part {
   return { text: table([head, ...lines]), holds: rows.every(holds) }
 }
 
-async function measureFaults(fleet: Fleet, { outageSeconds, sizes }: Options): Promise<Part> {
-  await fleet.growTo(Math.max(...sizes))
+async function measureFaults(fleet: Fleet, { outageSeconds, faultsWith }: Options): Promise<Part> {
+  await fleet.growTo(faultsWith)
   const lied = await letFeedersLie(fleet)
   const faults: [string, () => Promise<Outcome>][] = [
     ['all feeders are killed', () => killFeeders(fleet)],

@@ -148,7 +148,7 @@ t.test('sites measures its rows, checks their rules, and leaves nothing behind',
 t.test('a small tree of edges is measured, and survives the faults', async t => {
   const data = mkdtempSync(join(tmpdir(), 'raft-nginx-bench-'))
   t.teardown(() => rmSync(data, { recursive: true, force: true }))
-  const size = '--sizes 4 --hosts 1 --sites 2 --seconds 2 --fast-up-to 0 --outage-seconds 1'
+  const size = '--sizes 4 --faults-with 4 --hosts 1 --sites 2 --seconds 2 --outage-seconds 1'
   const { stdout, stderr } = await bench([
     'edges',
     ...size.split(' '),
