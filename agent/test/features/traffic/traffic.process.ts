@@ -1,6 +1,6 @@
 /** Traffic and problems, with real nginx, compilers and backends, and with TLS between the members. */
 import { once } from 'node:events'
-import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -181,8 +181,10 @@ t.test('a site on three gateways', { timeout: TIMEOUT_MS }, async t => {
     mkdirSync(join(second.prefix, 'sites'), { recursive: true })
     writeFileSync(join(second.prefix, 'sites/own.conf'), server)
     await reloadGateway(place, second)
-    await until('nginx has the server', () => existsSync(socketPath))
-    await sendRequest({ socketPath, path: '/', timeoutMs: 20_000, bytesMax: 1e5 })
+    // The file exists before nginx listens, and also while the compiler runs `nginx -t`.
+    await until('nginx has the server', () =>
+      sendRequest({ socketPath, path: '/', timeoutMs: 20_000, bytesMax: 1e5 }).catch(() => null),
+    )
     t.has(await counted(1, 'site=own.example'), { total: { requests: 1 } })
   })
 
