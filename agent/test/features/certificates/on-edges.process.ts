@@ -65,7 +65,10 @@ t.test('an edge that was off during a rotation and a change of its labels catche
   t.match(renewed, /1 of 2 edges\nnode2: off/)
   t.equal(await serialAt(eu, 'all.internal'), (await listed(nodes, 'all.internal'))?.serial)
   t.not(await serialAt(eu, 'eu.internal'), before)
-  await succeed(nodes, 'gateway', 'label', 'node2', 'region=eu')
+  t.match(await cli(nodes, 'gateway', 'label', 'node2', 'region=eu'), {
+    code: 3,
+    stderr: 'stored, but only in force on 0 of 1',
+  })
   await succeed(nodes, 'gateway', 'label', 'node1', 'region=us')
   await restart(us)
   for (const name of ['all.internal', 'eu.internal']) await untilServed(us, name)
