@@ -197,8 +197,8 @@ function sizesPart(columns: readonly Sized[]): Part {
     ['p99, ms', ({ fast }) => fast?.p99Ms ?? Number.NaN, thousands],
     ['CPU of a light edge, ms/s', ({ fast }) => fast?.lightCpuMs ?? Number.NaN, figure],
   ]
-  const meets = ([, of, , most = Number.POSITIVE_INFINITY]: Row, sized: Sized): boolean =>
-    !(of(sized) > most)
+  const meets = ([, of, , most]: Row, sized: Sized): boolean =>
+    most === undefined || of(sized) <= most
   const isCarried = (sized: Sized): boolean =>
     sized.slow.busyShare <= BUSY_SHARE_MAX || meets(delay, sized)
   const judged = (row: Row): Sized | undefined =>

@@ -11,6 +11,7 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { UNFINISHED_RESTORE, unexpectedFiles } from '../../agent/src/log/identity-file.ts'
+import { EDGE_ENVIRONMENT } from '../../agent/src/os/heap-growth.ts'
 import { clusterCommand } from './advice.ts'
 import { AGENT_PROGRAM, buildOf } from './builds.ts'
 import { wantsCompiler } from './compiler-server.ts'
@@ -69,9 +70,6 @@ function treeSettings(edge: NodePlace): object {
     ...(edge.edge?.feeds && { address: feedAddress(edge) }),
   }
 }
-
-/** As the unit of an installed edge has it. */
-const EDGE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1', MALLOC_MMAP_THRESHOLD_: '131072' }
 
 /** Not in the file, which an older build may have to read. */
 function memberEnvironment(node: NodePlace): Record<string, string> {

@@ -6,6 +6,7 @@
 import { dirname, join } from 'node:path'
 import { http2FileIn, LACKS_HTTP2_COMMAND } from '../nginx/http2-file.ts'
 import { TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
+import { EDGE_ENVIRONMENT } from '../os/heap-growth.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
@@ -181,8 +182,7 @@ function hostEnvironment(unit: Unit, { places, hasEdgeReads, isEdge }: HostUnitI
   if (unit !== UNIT) return []
   return [
     ...(hasEdgeReads ? [`RAFT_NGINX_EDGE__SOCKET=${places.edgeSocket}`] : []),
-    // glibc would keep the freed memory of each thread apart, and large blocks once one was freed.
-    ...(isEdge ? ['MALLOC_ARENA_MAX=1', 'MALLOC_MMAP_THRESHOLD_=131072'] : []),
+    ...(isEdge ? Object.entries(EDGE_ENVIRONMENT).map(pair => pair.join('=')) : []),
   ]
 }
 

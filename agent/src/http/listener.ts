@@ -59,15 +59,12 @@ export function createListener({ api, connections, closing }: ListenerOptions): 
     const { handler } = endpoint
     if (endpoint.stream !== null) return stream(exchange, outgoing, endpoint.stream)
     limitSendTime(outgoing, api.limits.sendStallMs)
-    if (handler !== null && endpoint.fast !== null) {
-      send(incoming, outgoing, await runHandler(api, handler, exchange))
-      return
+    if (handler !== null) {
+      const reply = await runHandler(api, handler, exchange)
+      return send(incoming, outgoing, endpoint.fast === null ? inLowerCase(reply) : reply)
     }
-    if (handler !== null || servePlugin === null) {
-      const reply = handler ? await runHandler(api, handler, exchange) : missingReply(api, exchange)
-      send(incoming, outgoing, inLowerCase(reply))
-      return
-    }
+    if (servePlugin === null)
+      return send(incoming, outgoing, inLowerCase(missingReply(api, exchange)))
     if (closing()) outgoing.shouldKeepAlive = false
     await servePlugin(exchange, outgoing)
     connections.responseEnded(incoming, outgoing)

@@ -11,6 +11,9 @@ const V8_DEFAULT = 0
 const SMALL_HEAP_BYTES = 96 * 1024 * 1024
 const INTERVAL_MS = 1_000
 
+/** Environment of an edge's agent. Without it, glibc keeps freed memory: in one arena for each thread, and in large blocks. */
+export const EDGE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1', MALLOC_MMAP_THRESHOLD_: '131072' }
+
 let isSaving = false
 
 /** Work that would have a lasting thread, of some 7 MB, is then done in the main one. A slow disk holds the agent up for that time. */

@@ -1,5 +1,5 @@
 /** Turns the status of a site, its certificate, gateways and pools into a `Condition`: a colour and a short text. */
-import { countText } from '../../src/platform/edges/in-force.ts'
+import { thousands } from '../../src/lib/thousands.ts'
 import type { SiteStatus } from '../../src/platform/sites/api-types.ts'
 import type { SiteCertificate } from '../../src/platform/sites/certificate.ts'
 import { faultyOf, gatewayCount } from '../../src/platform/sites/gateway-count.ts'
@@ -53,7 +53,7 @@ export function certificateCondition({
 export function gatewaysCondition(gateways: SiteStatus['gateways']): Condition {
   const { serving } = gateways
   const tone = serving === 0 ? 'bad' : faultyOf(gateways).length > 0 ? 'warn' : 'good'
-  return { tone, text: `${countText(serving)} of ${countText(gatewayCount(gateways))} serve it` }
+  return { tone, text: `${thousands(serving)} of ${thousands(gatewayCount(gateways))} serve it` }
 }
 
 /** Counts the servers of all the site's pools together. It is red if any one pool has no healthy server, however good the sum looks. */

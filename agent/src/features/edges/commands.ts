@@ -4,13 +4,14 @@ import { parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
+import { thousands } from '../../lib/thousands.ts'
 import {
   EDGES_PATH,
   type EdgeList,
   type ListedEdge,
   type RemovedEdge,
 } from '../../platform/edges/api-types.ts'
-import { CUT_OFF, countText } from '../../platform/edges/in-force.ts'
+import { CUT_OFF } from '../../platform/edges/in-force.ts'
 import { labelText } from '../../platform/rules/groups.ts'
 
 const LIST = 'list the edges with their parents and labels'
@@ -45,7 +46,7 @@ async function list(context: Context): Promise<void> {
     formatTable([['EDGE', 'PARENT', 'FEEDS AT', 'LABELS', 'JOINED'], ...rows]),
     edges.some(({ parent }) => parent === undefined)
       ? `who is connected is ${CUT_OFF}`
-      : `${countText(connected)} of ${countText(edges.length)} connected`,
+      : `${thousands(connected)} of ${thousands(edges.length)} connected`,
   ].join('\n')
   const none = 'no edges; "sudo raft-nginx join-token --edge" on a voter prints the line for one'
   printResult(context, { edges }, edges.length === 0 ? none : text)

@@ -1,5 +1,5 @@
 /** How `status` and the page put the edges into words. It imports no schema, which the page would have to load. */
-import { countText } from '../../platform/edges/in-force.ts'
+import { thousands } from '../../lib/thousands.ts'
 import type { Fleet } from './fleet-types.ts'
 
 export const EDGES_PATH = '/v1/fleet/edges'
@@ -25,13 +25,13 @@ interface Counts extends Readonly<Record<'total' | 'off' | 'troubled', number>> 
 
 /** Such as `1,000 edges: 996 well, 2 off, 2 in trouble; version 1.2.0`. */
 export function edgesSummary({ total, failure, off, troubled, versions }: Counts): string {
-  const head = `${countText(total)} ${total === 1 ? 'edge' : 'edges'}`
+  const head = `${thousands(total)} ${total === 1 ? 'edge' : 'edges'}`
   if (failure !== '') return `${head}: ${failure}`
   const counts = Object.entries({ well: total - off - troubled, off, 'in trouble': troubled })
     .filter(([word, edges]) => edges > 0 || word === 'well')
-    .map(([word, edges]) => `${countText(edges)} ${word}`)
+    .map(([word, edges]) => `${thousands(edges)} ${word}`)
   const used = versions.map(({ version, edges }) =>
-    versions.length === 1 ? version : `${version} (${countText(edges)})`,
+    versions.length === 1 ? version : `${version} (${thousands(edges)})`,
   )
   return `${head}: ${counts.join(', ')}${used.length > 0 ? `; version ${used.join(', ')}` : ''}`
 }

@@ -1,6 +1,8 @@
 /** What makes an edge an outlier, and the summary of all edges. Pure. */
+
+import { thousands } from '../../lib/thousands.ts'
 import type { Folded } from '../../platform/edges/fold.ts'
-import { countText, EDGE_IS_OFF, namesText } from '../../platform/edges/in-force.ts'
+import { EDGE_IS_OFF, namesText } from '../../platform/edges/in-force.ts'
 import type { EdgeFleet, EdgeGroup, Finding } from './edge-types.ts'
 import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
 import type { AlertName, FleetProblem, MemberState } from './fleet-types.ts'
@@ -150,7 +152,7 @@ export function edgeProblemsIn(
   return TROUBLE_NAMES.flatMap(trouble => {
     const nodes = edgesWith(fleet, trouble)
     if (nodes.length === 0 || trouble === 'old-version') return []
-    const share = `${countText(nodes.length)} of ${countText(fleet.total)}`
+    const share = `${thousands(nodes.length)} of ${thousands(fleet.total)}`
     const alert = trouble === 'off' ? 'RaftNginxEdgesOff' : 'RaftNginxEdgesInTrouble'
     return {
       trouble,

@@ -1,6 +1,6 @@
 /** Which edges still have requests at some servers. The result names a few, and counts the others. */
 import { z } from 'zod'
-import { countText } from '../../platform/edges/in-force.ts'
+import { thousands } from '../../lib/thousands.ts'
 import type { Topic } from '../../platform/edges/tree.ts'
 import {
   type GatewayRequests,
@@ -64,6 +64,6 @@ export function requestsTopic(
 }
 
 export function rowsOfEdges({ named, others }: BusyEdges): GatewayRequests[] {
-  const rest = { node: `${countText(others)} more edges`, open: {}, obstacle: 'not finished' }
+  const rest = { node: `${thousands(others)} more edges`, open: {}, obstacle: 'not finished' }
   return others === 0 ? [...named] : [...named, rest]
 }

@@ -24,8 +24,6 @@ export const CUT_OFF = 'not known here, because this edge is cut off from the co
 const NAMES_MAX = 5
 const REASONS_MAX = 8
 
-export { thousands as countText }
-
 /** Such as `a, b, c, d, e and 995 more`. @param others how many more there are than `names` has */
 export function namesText(names: readonly string[], others = 0, max = NAMES_MAX): string {
   const more = Math.max(0, names.length - max) + others

@@ -187,7 +187,7 @@ export class ParentKeeper {
     const { search, clock } = this.#options
     const now = clock.now()
     if (current === null || this.#mood !== 'content') {
-      return search.find({ current })
+      return search.find(current)
     }
     // A move would interrupt the catching up.
     if (!this.#isFresh) return Promise.resolve(null)

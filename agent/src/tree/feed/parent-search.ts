@@ -32,10 +32,6 @@ export interface Current {
   readonly roundTripMs: number
 }
 
-export interface Need {
-  readonly current: Current | null
-}
-
 interface Note {
   roundTripMs?: number
   /** It is dialled last. */
@@ -90,9 +86,9 @@ export class ParentSearch {
   }
 
   /** For an edge that has no parent, or one that does not feed it. */
-  async find(need: Need): Promise<Offer | null> {
-    const round = this.#begin(need.current)
-    await this.#dialInWaves(round, need)
+  async find(current: Current | null): Promise<Offer | null> {
+    const round = this.#begin(current)
+    await this.#dialInWaves(round, current)
     const fresh = round.offers.filter(offer => this.#isFresh(offer))
     this.#hasFailed = fresh.length === 0
     const followers = fresh.filter(({ place }) => place.stance !== 'leader')
@@ -100,7 +96,7 @@ export class ParentSearch {
     const now = this.#options.clock.now()
     this.#onlyLeaderSince = isOnlyLeader ? (this.#onlyLeaderSince ?? now) : null
     if (followers.length > 0) return this.#end(round, followers)
-    if (this.#onlyLeaderSince === null) return this.#end(round, this.#lastResorts(round, need))
+    if (this.#onlyLeaderSince === null) return this.#end(round, this.#lastResorts(round, current))
     return this.#end(round, now - this.#onlyLeaderSince >= LAST_RESORT_MS ? fresh : [])
   }
 
@@ -153,10 +149,10 @@ export class ParentSearch {
     Object.assign(this.#keptNote(host), NO_PENALTIES)
   }
 
-  async #dialInWaves(round: Round, need: Need): Promise<void> {
+  async #dialInWaves(round: Round, current: Current | null): Promise<void> {
     // Many edges may be new or turned away at the same time, and each handshake costs a host some milliseconds.
     const isOneOfMany = this.#options.appliedIndex() === 0 || this.#hasFailed
-    const width = need.current !== null || isOneOfMany ? 1 : WAVE_HOSTS
+    const width = current !== null || isOneOfMany ? 1 : WAVE_HOSTS
     const named = () => this.#named(round)
     const voters = () => this.#ranked(this.#options.voters())
     const waves = [() => this.#ranked(this.#known()), voters, named, named]
@@ -166,7 +162,7 @@ export class ParentSearch {
       if (hosts !== waves[0]) await this.#firstOffer(round)
       if (round.offers.some(offer => this.#isWelcoming(offer))) break
       // If a voter's data are old too, the fault is not the parent's, and all edges are searching.
-      if (need.current !== null && hosts === voters && isTroubleAtTop(round)) break
+      if (current !== null && hosts === voters && isTroubleAtTop(round)) break
     }
   }
 
@@ -193,7 +189,7 @@ export class ParentSearch {
   }
 
   /** Hosts that are suspect or cut off themselves, but have more of the log, or link this edge to its neighbours. */
-  #lastResorts({ offers }: Round, { current }: Need): Offer[] {
+  #lastResorts({ offers }: Round, current: Current | null): Offer[] {
     const applied = this.#options.appliedIndex()
     const isLeaf = this.#options.childrenMax === 0
     return offers.filter(({ place: { index, path, stance } }) => {

@@ -1,7 +1,8 @@
 /** The part of `status` about edges. */
 import { firstLines } from '../../../cli/changes.ts'
 import { formatTable } from '../../../cli/context.ts'
-import { countText, namesText } from '../../../platform/edges/in-force.ts'
+import { thousands } from '../../../lib/thousands.ts'
+import { namesText } from '../../../platform/edges/in-force.ts'
 import { labelText } from '../../../platform/rules/groups.ts'
 import { harmless } from '../../traffic/commands.ts'
 import type { EdgeDetail, EdgeFleet } from '../edge-types.ts'
@@ -16,7 +17,7 @@ export function edgeLines(fleet: EdgeFleet): string[] {
     .toSorted((a, b) => (groups.length > GROUPS_MAX ? b.off + b.troubled - a.off - a.troubled : 0))
     .map(({ name, members, edges, off, troubled }) => [
       name ?? '(none)',
-      ...[members.length, edges.length, off, troubled].map(countText),
+      ...[members.length, edges.length, off, troubled].map(thousands),
     ])
   const table = formatTable([['group', 'members', 'edges', 'off', 'in-trouble'], ...rows])
   const [{ nodes: [example] = [] } = {}] = outliers

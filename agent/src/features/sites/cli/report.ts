@@ -4,7 +4,8 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { firstLines } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable } from '../../../cli/context.ts'
-import { countText, inForceLines } from '../../../platform/edges/in-force.ts'
+import { thousands } from '../../../lib/thousands.ts'
+import { inForceLines } from '../../../platform/edges/in-force.ts'
 import { KEEPS_EARLIER } from '../../../platform/rules/compiled.ts'
 import { type FleetRules, WITH_EDGES_PATH } from '../../../platform/rules/gateway-report.ts'
 import { membersFor } from '../../../platform/rules/groups.ts'
@@ -186,7 +187,7 @@ export function partLines(site: SiteStatus, isPreview = false): string[] {
 /** Such as `2 of 3 in europe`. */
 function shareText(gateways: SiteStatus['gateways']): string {
   const { serving, group } = gateways
-  return `${countText(serving)} of ${countText(gatewayCount(gateways))}${group === undefined ? '' : ` in ${group}`}`
+  return `${thousands(serving)} of ${thousands(gatewayCount(gateways))}${group === undefined ? '' : ` in ${group}`}`
 }
 
 function lackWords(gateway: LackingGateway): string {

@@ -1,6 +1,7 @@
 /** The health of each site, pool, server, gateway and group, from the stored rules and from what the gateways report. Pure. */
 
-import { countText, namesText } from '../../../platform/edges/in-force.ts'
+import { thousands } from '../../../lib/thousands.ts'
+import { namesText } from '../../../platform/edges/in-force.ts'
 import type { Health } from '../../../platform/traffic/api-types.ts'
 import {
   type EdgeProblem,
@@ -85,7 +86,7 @@ export class RowHealth {
       among('degraded', this.#edges?.degraded),
     ]
     const share = (some: readonly string[]) =>
-      `${countText(some.length)} of ${countText(names.length)} gateways: ${namesText(some)}`
+      `${thousands(some.length)} of ${thousands(names.length)} gateways: ${namesText(some)}`
     if (down.length > 0)
       return is(
         down.length === names.length ? 'failing' : 'degraded',
