@@ -67,7 +67,7 @@ const OPTIONS = {
 type Options = Values<typeof OPTIONS>
 
 const MUST = { leaderRatio: 1.05, p99Ms: 1_000, memoryMb: 100 }
-/** With busier cores, a delay is that of this host. */
+/** If the cores are busier than this, a missed p99 is blamed on this host and not on the tree. */
 const BUSY_SHARE_MAX = 0.9
 
 interface Sized {
@@ -142,7 +142,7 @@ async function measureSize(fleet: Fleet, { seconds, fastUpTo, sizes }: Options):
   const timed = (line: string) => timeOf(async () => voter && command(voter, line.split(' ')))
   return {
     statusMs: await timed('status'),
-    // Only once: a minute later every nginx is reloaded for it, all on these cores.
+    // Only at the last size: about a minute after a ban every nginx reloads, which would disturb the next measurement.
     banMs: fleet.size === sizes.at(-1) ? await timed('deny add 2001:db8::1') : Number.NaN,
     size: fleet.size,
     tiers,

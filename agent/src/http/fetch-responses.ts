@@ -1,4 +1,4 @@
-/** Writes responses of the fetch API, which the routes of plugins return. */
+/** A plugin's route returns a `Response` of the fetch API. This file writes it to Node's HTTP server. */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { getRequestListener } from '@hono/node-server'
 import { type Api, type Exchange, failureReply } from './exchange.ts'

@@ -28,7 +28,7 @@ export function saveMemory(): void {
   // The young generation would grow to 32 MiB.
   setFlagsFromString('--semi-space-growth-factor=1')
   setFlagsFromString('--heap-growing-percent=8')
-  // Each saves about 2 MiB: of half-empty pages, and of the optimising compiler's work.
+  // Each flag saves about 2 MiB: the first frees half-empty heap pages, the second makes the optimising compiler use less.
   setFlagsFromString('--compact-on-every-full-gc')
   setFlagsFromString('--no-turbo-inlining')
 }

@@ -42,7 +42,7 @@ export interface EdgeState {
 
 /** The defaults of the settings `tree.*`. */
 const FEEDING = { childrenMax: 32, keep: { bytes: 256 * 2 ** 20, ms: 7 * 86_400_000 } }
-/** About the CPU time that an edge needs to connect and catch up. */
+/** Pause between the starts of two edges: about the CPU time that one needs to connect and catch up. */
 const START_GAP_MS = 100
 const VERIFIED_MAX = 10_000
 const SESSION_NICE = '/proc/self/autogroup'
@@ -105,7 +105,7 @@ async function start(
   })
 }
 
-/** Voters and feeders have no CPU of their own here. A hundred edges that wait for them must not take their time. */
+/** Lowers this process's priority. Its edges share the cores with the voters and feeders that they wait for. */
 function yieldCpu(): void {
   if (existsSync(SESSION_NICE)) writeFileSync(SESSION_NICE, '5')
 }

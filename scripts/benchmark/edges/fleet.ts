@@ -34,7 +34,7 @@ const ORIGIN_PORT = 2_700
 const FEEDER_PORT = 2_701
 /** One of so many light edges can feed. */
 const FEEDER_SHARE = 32
-/** So many start at a time, in a process of their own: each applies the whole log, and would hold running edges up. */
+/** Edges in one process. New edges get a new process, because their catching up would delay edges that already run. */
 const GROUP_EDGES = 100
 const CURRENT_MS = 2_500
 const PATIENCE_MS = 300_000

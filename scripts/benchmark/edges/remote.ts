@@ -31,7 +31,7 @@ export class Remote<Offered extends Functions> {
 
   constructor(module: URL) {
     const execArgv = [...process.execArgv, '--min-semi-space-size=16']
-    // Linux shares the CPU among sessions, and each agent has its own.
+    // Linux divides CPU time among sessions (autogroups). `detached` gives this process its own, as each agent has.
     this.#child = fork(fileURLToPath(module), { detached: true, execArgv })
     this.#child.once('exit', () => this.#ended.abort(new Error(`${module} has ended`)))
   }

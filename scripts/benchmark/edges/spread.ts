@@ -19,7 +19,7 @@ const KEYS = 1_000
 /** A write that some edge lacks this long after the last one counts as never applied. */
 const LATE_MS = 60_000
 
-/** It ends idle connections before a leader does: a write on one that is just ending would fail. */
+/** The timeout is below the agent's keepalive timeout of 75 s. A write on a connection that the agent is closing would fail. */
 const agent = new Agent({ keepAlive: true, timeout: 70_000 })
 
 /** Per second. */

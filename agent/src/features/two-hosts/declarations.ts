@@ -23,7 +23,7 @@ export interface LostVoter extends Pick<Member, 'id' | 'address' | 'raftBind'> {
 export interface TakeoverRecord {
   readonly declaration: Declaration
   readonly voters: readonly LostVoter[]
-  /** What the command has said about it. An interrupted one may not have been read, so the next says it again. */
+  /** What `takeover` printed. A repeated command prints it again, because the first may have been interrupted. */
   readonly outcome?: Pick<TakeoverPlan, 'isComplete' | 'supersededBy' | 'dropped'>
 }
 

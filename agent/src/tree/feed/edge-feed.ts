@@ -56,7 +56,7 @@ export class EdgeFeed implements EdgeFeedApi {
   /** From the voter to the parent. It stays while the edge has no parent. */
   #path: readonly string[] = [UNKNOWN_VOTER]
   #problem: FeedProblem | null = null
-  /** By host, the last one since the edge has lost its parent. */
+  /** For each host, the last logged reason why it did not become the parent. Cleared when the edge has a parent again. */
   readonly #loggedRefusals = new Map<string, string>()
   #cancelTicks: Cancel | null = null
   #isHandling = false
@@ -64,7 +64,7 @@ export class EdgeFeed implements EdgeFeedApi {
   /** what the parent was last told */
   #hasRoom = false
 
-  /** @param isSignedBy only a simulation or a benchmark gives another */
+  /** @param isSignedBy verifies signatures; only the simulator and the benchmark replace the default */
   constructor(options: EdgeFeedOptions, isSignedBy: IsSignedBy = signatureCheck(options.cluster)) {
     const { clock, sink, childrenMax, directory } = options
     const chance = new Prng(options.seed)
@@ -316,7 +316,7 @@ export class EdgeFeed implements EdgeFeedApi {
     onStatus?.()
   }
 
-  /** Each search asks other hosts, so the message of an edge without a parent changes every few seconds, for weeks. */
+  /** Whether to log the problem. Without a parent its message changes at every search, so only a new reason of a host counts. */
   #isNews(problem: FeedProblem, before: FeedProblem | null): boolean {
     if (problem.kind !== 'no-parent') return problem.message !== before?.message
     const news = this.#refusals().filter(([name, why]) => this.#loggedRefusals.get(name) !== why)

@@ -35,7 +35,7 @@ export class Staleness {
   #claim: SignedTime | null = null
   #provenAt: number | null = null
   #askedAt = Number.NEGATIVE_INFINITY
-  /** when the last nonce that has come back was made */
+  /** when this edge sent the last nonce that a voter has answered */
   #answeredAt = Number.NEGATIVE_INFINITY
 
   /** Null before the first proof. */
@@ -52,7 +52,7 @@ export class Staleness {
   /** @param time what the voter has signed together with a nonce that this edge made at `askedAt` */
   onClock(time: SignedTime, askedAt: number, now: number): void {
     const [old, tie] = [this.#tie, { ...time, askedAt, wasSlow: now - askedAt > SLOW_ANSWER_MS }]
-    // Under load responses are slow. Their loose tie would make the data seem old, and the search for a parent adds to the load.
+    // A slow response gives a poor clock offset. The data would seem old, and the search for a new parent would add load.
     const isOldBetter =
       tie.wasSlow &&
       old?.voter === tie.voter &&

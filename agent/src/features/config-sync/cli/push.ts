@@ -231,8 +231,8 @@ async function awaitNameCheck(
 }
 
 /**
- * Returns the objections of the members to the files of this revision; null if there are none. An edge is not asked: it is
- * trusted too little to undo a change for all.
+ * Returns the members' errors about the files of this revision; null if there are none. Edges are not asked: a stolen edge
+ * could otherwise undo a push for all gateways.
  */
 async function undoIfNameIsTaken(
   context: Context,
