@@ -2,10 +2,12 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { COMPILE_PATH } from '../../agent/src/platform/rules/gateway-report.ts'
 import { buildOf } from './builds.ts'
 import { DEFAULT_SHAPE, type NodePlace, type Place } from './layout.ts'
 import { tailOf } from './log-tail.ts'
 import { nginxProgram } from './matrix.ts'
+import { operate } from './operator.ts'
 import { runningPid, type Server, type Started, startServer } from './processes.ts'
 import { poll } from './until.ts'
 
@@ -50,6 +52,12 @@ export async function startCompiler(place: Place, node: NodePlace): Promise<void
   await poll(() => hasCompiled() || started.ended(), START_MS)
   if (!hasCompiled())
     throw new Error(`the compiler of ${node.id} writes no files\n${tailOf(compilerLog(node))}`)
+}
+
+/** Has nginx load the newest generation now. Otherwise the compiler reloads it within the next seconds. */
+export async function loadCompiled(node: NodePlace): Promise<void> {
+  const body = JSON.stringify({ timeoutMs: START_MS })
+  await operate(node, COMPILE_PATH, { method: 'POST', body, timeoutMs: 2 * START_MS })
 }
 
 /** Starts the process without waiting for anything. */

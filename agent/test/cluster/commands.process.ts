@@ -10,6 +10,7 @@ import {
   existsSync,
   mkdirSync,
   readdirSync,
+  readFileSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
@@ -55,6 +56,10 @@ longTest(
     const begun = cluster('up', ...on, '--base-port', String(basePort))
     t.equal(begun.code, 0, begun.stderr)
     t.match(begun.stdout, /^ready/)
+    for (const id of ['node0', 'node1', 'node2']) {
+      const log = readFileSync(join(data, id, 'compiler.log'), 'utf8')
+      t.match(log, 'reloaded nginx', `the first reload of ${id} is over`)
+    }
     const again = cluster('up', ...on)
     t.equal(again.code, 0)
     t.match(again.stdout, /is running already/)
