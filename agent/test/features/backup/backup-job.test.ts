@@ -153,6 +153,17 @@ t.test('retention keeps what a restore within its time needs, and the files of o
   t.same(readdirSync(join(path, 'old-0000000b/full')), [foreign])
 })
 
+t.test('retention removes an abandoned upload, but not one that may still run', async t => {
+  const { pass, path } = cluster(t)
+  const folder = join(path, SERIES, 'full')
+  const draftOf = (year: number) => `${year}-01-01T000000.000Z-9.tar.gz.age.0a0b0c0d.part`
+  mkdirSync(folder, { recursive: true })
+  for (const year of [1969, 2999]) writeFileSync(join(folder, draftOf(year)), '')
+  await pass(0)
+  const drafts = readdirSync(folder).filter(name => name.endsWith('.part'))
+  t.same(drafts, [draftOf(2999)])
+})
+
 t.test('a file that reads back differently is removed', async t => {
   const path = t.testdir()
   const storage = new DirectoryStorage(path)

@@ -59,9 +59,11 @@ export const TASKS = {
     const oldest = backups.at(firstYoung < 0 ? -1 : Math.max(0, firstYoung - 1))
     if (oldest === undefined) return
     const paths = backups.slice(0, backups.indexOf(oldest)).map(({ path }) => path)
+    const newest = backups.at(-1)?.path ?? ''
     for await (const { name } of storage.list(`${series}full/`)) {
-      // A leader has died during an upload.
-      if (name.endsWith('.part')) paths.push(`${series}full/${name}`)
+      const path = `${series}full/${name}`
+      // A leader has died during that upload. One that began after the newest backup may still run.
+      if (name.endsWith('.part') && path < newest) paths.push(path)
     }
     for await (const { name } of storage.list(`${series}log/`)) {
       const last = Number(/^(\d{16})-from-/.exec(name)?.[1])
