@@ -116,8 +116,6 @@ function mayAskForOperator({ reservedPrefix }: Api, method: string, target: Targ
   const endpoint = endpointOf(route, method)
   if (endpoint === null) return false
   if (isSensitive(route, endpoint, method) || route.name === 'caller') return true
-  // Differences and previews of the history depend on the rights for nginx's files.
-  if (reservedPrefix !== null && route.name.startsWith('changes-')) return true
   // Differences and previews of the history include nginx's files.
   if (route.name.startsWith('changes-')) return true
   if (reservedPrefix === null || endpoint.permission !== 'keys') return false
