@@ -70,6 +70,9 @@ const MUST = { leaderRatio: 1.05, p99Ms: 1_000, memoryMb: 100 }
 /** If the cores are busier than this, a missed p99 is blamed on this host and not on the tree. */
 const BUSY_SHARE_MAX = 0.9
 
+/** Fleet and twin each write two entries every 15 s, at different moments: one renews a job's lock, one compares the data. */
+const PHASE_ENTRIES = 2
+
 interface Sized {
   readonly size: number
   readonly tiers: number
@@ -225,13 +228,20 @@ async function measureFaults(fleet: Fleet, { outageSeconds, faultsWith }: Option
     [`the core is cut off for ${outageSeconds} s`, () => cutOffCore(fleet, outageSeconds)],
     ['all edges come back at once', () => restartAll(fleet)],
   ]
-  const head = ['visits', 'failed', 'log entries', 'elections', 'all follow after, s', '']
+  const head = [
+    'visits',
+    'failed',
+    'log entries more than the twin',
+    'elections',
+    'all follow after, s',
+    '',
+  ]
   const rows = [[`with ${thousands(fleet.size)} edges`, ...head]]
   let holds = lied.wrong === 0
   for (const [label, run] of faults) {
     console.error(label)
     const { requests, failed, entries, elections, healedMs } = await run()
-    const isHarmless = failed === 0 && entries === 0 && elections === 0
+    const isHarmless = failed === 0 && Math.abs(entries) <= PHASE_ENTRIES && elections === 0
     holds &&= isHarmless
     const counts = [requests, failed, entries, elections].map(thousands)
     rows.push([label, ...counts, figure(healedMs / 1000), verdict(isHarmless)])

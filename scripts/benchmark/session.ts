@@ -19,6 +19,8 @@ import { childrenOf, runningPid } from '../lib/processes.ts'
 import { LoadProcess } from './load/job.ts'
 import type { commonOptions, Values } from './options.ts'
 
+const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP']
+
 export interface Session {
   /** a real path */
   readonly directory: string
@@ -49,9 +51,8 @@ export async function inSession<Options extends Values<ReturnType<typeof commonO
     if (!keep) rmSync(directory, { recursive: true, force: true, maxRetries: 5 })
     process.exit(130)
   }
-  for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) {
-    process.on(signal, () => (handlers.pop() ?? endAtOnce)())
-  }
+  const onSignal = () => (handlers.pop() ?? endAtOnce)()
+  for (const signal of SIGNALS) process.on(signal, onSignal)
   const load = new LoadProcess()
   const peers = openPeers ? 'open' : 'tls'
   try {
@@ -59,6 +60,7 @@ export async function inSession<Options extends Values<ReturnType<typeof commonO
     return (await within(outer, '.', async session => await measure(session, options))) ?? 0
   } finally {
     load.stop()
+    for (const signal of SIGNALS) process.off(signal, onSignal)
     if (keep) console.error(`the data and logs are in ${directory}`)
   }
 }
@@ -83,9 +85,11 @@ export async function within<Result>(
 /** The descendants of this process, and those of the nginx daemons that have a pid file below the directory. */
 function killAll(directory: string): void {
   const family = (pid: number): number[] => [pid, ...childrenOf(pid).flatMap(family)]
-  const daemons = readdirSync(directory, { recursive: true, encoding: 'utf8' })
-    .filter(name => /nginx\.pid(\.oldbin)?$/.test(name))
-    .flatMap(name => runningPid({ pidFile: join(directory, name), mark: `${directory}/` }) ?? [])
+  // With file types, no link is followed: an agent renames those of its signs all the time.
+  const daemons = readdirSync(directory, { recursive: true, withFileTypes: true })
+    .filter(({ name }) => /nginx\.pid(\.oldbin)?$/.test(name))
+    .map(({ parentPath, name }) => join(parentPath, name))
+    .flatMap(pidFile => runningPid({ pidFile, mark: `${directory}/` }) ?? [])
   for (const pid of [...childrenOf(process.pid), ...daemons].flatMap(family)) {
     try {
       process.kill(pid, 'SIGKILL')

@@ -6,6 +6,7 @@ import { seenBy } from '../../lib/layout.ts'
 import { kill, start } from '../../lib/operations.ts'
 import { until } from '../../lib/until.ts'
 import { jsonAt, succeeds } from '../client.ts'
+import type { EdgeState } from './crowd.ts'
 import { type Fleet, type HostStatus, leaderOf, siteName } from './fleet.ts'
 import { LIES } from './liars.ts'
 import { hostTime } from './remote.ts'
@@ -124,11 +125,17 @@ export async function letFeedersLie(fleet: Fleet): Promise<Lied> {
   const lies = Object.fromEntries(liars.map((name, at) => [name, LIES[at] ?? 'drops'] as const))
   await fleet.feeders.process?.call('lie', lies)
   const began = hostTime()
-  await fleet
-    .untilEach('have an honest parent', ({ parent }) => parent !== null && !liars.includes(parent))
-    .finally(() => {
-      isWriting = false
-    })
+  // Each edge finds a liar out by itself, so at most times some other edge is trying one.
+  const staying = new Set(
+    states.filter(({ parent }) => liars.includes(parent ?? '')).map(({ name }) => name),
+  )
+  const hasLeft = ({ name, parent }: Pick<EdgeState, 'name' | 'parent'>): boolean => {
+    if (parent !== null && !liars.includes(parent)) staying.delete(name)
+    return !staying.has(name)
+  }
+  await fleet.untilEach('have an honest parent', hasLeft).finally(() => {
+    isWriting = false
+  })
   const movedMs = hostTime() - began
   await writing
   await fleet.feeders.process?.call('lie', {})
