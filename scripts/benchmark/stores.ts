@@ -54,19 +54,19 @@ usage: scripts/bench [options]
        scripts/bench edge|edges|handshakes|limits|snapshots|overload|rolling|rules|sites|steady|scale [options]   other benchmarks, each with its own --help
        scripts/bench compare BASE HEAD [options]                compare two commits or checkouts of this repository
 
-  --headline            measure only 64 clients of nginx, beside nginx before etcd, and failover; 5 repetitions, about 4 minutes
+  --headline            measure the table of the manual: a million stored keys, 10 s for each load of writes; about 15 minutes
   --quick               measure only writes, reads and failover against etcd, in less than 5 minutes
   --nginx               measure only what clients of nginx see, beside nginx before etcd; 5 repetitions, about 8 minutes
   --wrk                 send HTTP loads with wrk (apt install wrk); its latencies include opening the connections
   --json                print the results as one JSON object on the last line
   --output FILE         also write every single measurement to FILE as JSON
-  --write-docs          write the figures for 64 clients and the chart into agent/docs/benchmarks.md
+  --write-docs          write the table of --headline and the chart into agent/docs/benchmarks.md
   --targets LIST        targets to measure, separated by commas: see below
                         (default: all; the output names those that are not available, and why)
   --loads LIST          loads to measure, "" for none: see below (default: all)
   --scenarios LIST      scenarios to measure, "" for none: see below (default: all)
   --concurrency LIST    requests in flight (default 1,16,64,256)
-  --seconds N           measured time per load, target and concurrency (default 2, with --quick 1.25);
+  --seconds N           measured time per load, target and concurrency (default 2, --quick 1.25, --headline 10);
                         a warm-up of a quarter of it comes first
   --repetitions N       how often each combination is measured; the order rotates (default 3)
   --failovers N         how often the leader is killed (default 10, with --quick 5)
@@ -77,8 +77,9 @@ usage: scripts/bench [options]
   --nodes N             voters of raft-nginx and etcd (default 3)
   --learners N          additional read replicas of raft-nginx (default 0)
   --value-bytes N       size of the values (default 100)
-  --keys N              number of different keys (default 10000)
-  --etcd PROGRAM        etcd to use (default: 3.5 unpacked from Debian's packages, else the installed one)
+  --keys N              number of different keys that a load uses (default 10000)
+  --stored N            write this many keys first; those of a load lie evenly among them (default 0, --headline 1000000)
+  --etcd PROGRAM        etcd to use (default: the latest release, built with Go; without Go, Debian's)
   --agent DIR           use the agents of another built checkout
   --compare DIR         add another built checkout as target "compared", and beside "gateway" as "compared-gateway"
   --control             with --compare: add that checkout once more, as "control" and "control-gateway", to show the error
@@ -114,11 +115,19 @@ const OPTIONS = {
   learners: option(whole(0, 30), 0),
   valueBytes: option(whole(1, 500_000), 100),
   keys: option(whole(1, 1_000_000), 10_000),
+  stored: optional(whole(0, 9_000_000)),
   etcd: optional(String),
   agent: optional(path => resolve(path)),
   compare: optional(path => resolve(path)),
   control: FLAG,
   nodeArgs: option((text): readonly string[] => text.split(' ').filter(Boolean), []),
+}
+
+const USUAL = { stored: 0, seconds: 2, repetitions: 3, failovers: 10 }
+const USUAL_OF = {
+  headline: { stored: 1_000_000, seconds: 10 },
+  nginx: { repetitions: 5 },
+  quick: { seconds: 1.25, failovers: 5 },
 }
 
 export type Options = Readonly<ReturnType<typeof parseOptions>>
@@ -131,14 +140,16 @@ export function parseOptions(args: readonly string[]) {
   const selection = (['headline', 'nginx', 'quick'] as const).find(name => given[name]) ?? null
   const scenarios: readonly ScenarioName[] =
     selection === null ? SCENARIO_NAMES : ['disk', 'failover']
+  const usual = { ...USUAL, ...(selection && USUAL_OF[selection]) }
   return {
     ...given,
     selection,
     targets: targetsOf(given, selection),
     scenarios: given.scenarios ?? scenarios,
-    seconds: given.seconds ?? (given.quick ? 1.25 : 2),
-    repetitions: given.repetitions ?? (given.nginx || given.headline ? 5 : 3),
-    failovers: given.failovers ?? (given.quick ? 5 : 10),
+    stored: given.stored ?? usual.stored,
+    seconds: given.seconds ?? usual.seconds,
+    repetitions: given.repetitions ?? usual.repetitions,
+    failovers: given.failovers ?? usual.failovers,
     keep: given.keep || given.nodeArgs.length > 0,
   }
 }

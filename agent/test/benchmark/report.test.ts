@@ -53,7 +53,7 @@ t.test('the chart shows writes at every concurrency, and reads at the usual one'
   )
 })
 
-t.test('the headline table pairs targets with as many connections', async t => {
+t.test('the headline table pairs targets that are reached in the same way', async t => {
   const measured = (target: Measurement['target'], rate: number): Measurement => ({
     ...({ load: 'writes', concurrency: 64, target, repetition: 0 } as const),
     result: {
@@ -62,7 +62,7 @@ t.test('the headline table pairs targets with as many connections', async t => {
     },
   })
   const failover = { scenario: 'failover', unit: 'ms', repetition: 0 } as const
-  const measurements = [measured('agent', 3_000), measured('etcd-conns', 2_000)]
+  const measurements = [measured('gateway', 3_000), measured('nginx-etcd', 2_000)]
   const samples = [
     { ...failover, target: 'raft-nginx', value: 200 },
     { ...failover, target: 'etcd', value: 1_000 },
@@ -71,11 +71,11 @@ t.test('the headline table pairs targets with as many connections', async t => {
     text.split('\n').map(line => line.split('|').map(cell => cell.trim()))
   const [, , ...rows] = cells(headlineText({ measurements, samples }))
   t.same(rows, [
-    ['', 'writes/s', '3,000', '2,000', '1.50', ''],
-    ['', 'p99 of writes, ms', '3.0', '2.0', '1.50', ''],
-    ['', 'failover after `kill -9` of the leader, ms', '200', '1,000', '0.20', ''],
+    ['', 'writes/s, 100 bytes', '3,000', '2,000', '1.50', '≥ 2.5', '**missed**', ''],
+    ['', 'their p99 at the leader, ms', '3.0', '2.0', '1.50', '', '', ''],
+    ['', 'failover after `kill -9` of the leader, ms', '200', '1,000', '0.20', '', '', ''],
   ])
-  const shared = [measured('agent-pipelined', 3_000), measured('etcd-conns', 2_000)]
+  const shared = [measured('gateway', 3_000), measured('etcd-conns', 2_000)]
   t.equal(headlineText({ measurements: shared, samples: [] }), '')
 })
 

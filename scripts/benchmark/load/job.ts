@@ -45,6 +45,8 @@ export interface Job {
   readonly pipelined?: boolean
   /** number of different keys */
   readonly keys: number
+  /** uses every so many of the stored keys; default 1 */
+  readonly keyStep?: number
   readonly valueBytes: number
   /** consistency of reads; default `local` */
   readonly freshness?: Freshness

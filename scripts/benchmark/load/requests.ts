@@ -44,7 +44,7 @@ export function keyAt(at: number): string {
 }
 
 function buildRequest(job: Job, at: number): Prepared {
-  const key = keyAt(at)
+  const key = keyAt(at * (job.keyStep ?? 1))
   const writes = job.load === 'writes' || (job.load === 'mixed' && at % MIXED_WRITE_EVERY === 0)
   const method = writes ? PUT : RANGE
   const bytes = writes

@@ -49,7 +49,8 @@ export class Tally {
    */
   constructor(keys: number, operationsMax: number) {
     this.#keys = keys
-    this.#stride = keys % STRIDE === 0 ? 1 : STRIDE
+    // Stores are filled in order, which takes a fraction of the time.
+    this.#stride = keys % STRIDE === 0 || operationsMax === keys ? 1 : STRIDE
     this.#left = operationsMax
   }
 

@@ -12,7 +12,7 @@ import { loopback } from '../load/job.ts'
 import { KNOWN } from '../load/requests.ts'
 import type { Session } from '../session.ts'
 import { type Cluster, type Member, memberOf, WRITTEN } from './cluster.ts'
-import { UNPACKED, unpackDebian } from './packages.ts'
+import { buildGo, UNPACKED, unpackDebian } from './packages.ts'
 
 /** A member's port for the other members, counted from that for clients. */
 const PEER_PORT = 10
@@ -20,13 +20,14 @@ const PEER_PORT = 10
 type Found = { readonly program: string; readonly version: string } | { readonly missing: string }
 
 /**
- * Finds etcd 3.5 of Debian's development release, else the installed etcd, else that of Debian 12. Installs nothing.
+ * Builds the latest etcd if Go is installed. Otherwise finds that of Debian's development release, else the installed one, else that of Debian 12. Installs nothing.
  * @param given program to use instead
  */
 export function findEtcd(given: string | null): Found {
   if (given !== null) return checked(given)
   const reasons: string[] = []
   for (const find of [
+    built,
     () => unpacked('etcd-newest', 'sid'),
     () => checked('etcd'),
     () => unpacked('etcd-stable', 'bookworm'),
@@ -42,6 +43,12 @@ function checked(program: string): Found {
   const { status, error, stdout, stderr } = spawnSync(program, ['--version'], { encoding: 'utf8' })
   if (status === 0) return { program, version: /[\d.]+/.exec(stdout)?.[0] ?? 'unknown' }
   return { missing: `${program}: ${error ? 'not installed' : stderr.trim().split('\n')[0]}` }
+}
+
+function built(): Found {
+  const program = join(UNPACKED, 'etcd-source/etcd')
+  const failure = existsSync(program) ? null : buildGo('go.etcd.io/etcd/server/v3', program)
+  return failure === null ? checked(program) : { missing: `etcd from its source: ${failure}` }
 }
 
 function unpacked(folder: string, suite: string): Found {
@@ -60,7 +67,7 @@ export interface EtcdOptions {
   readonly nodes: number
 }
 
-/** Starts etcd with default settings, but with TLS between its members if the session has it. */
+/** Starts etcd with default settings, but with more room, and with TLS between its members if the session has it. */
 export async function startEtcd(session: Session, options: EtcdOptions): Promise<Cluster> {
   const members = Array.from({ length: options.nodes }, (_, at) => etcdMember(session, options, at))
   for (const member of members) await member.startAgain()
@@ -101,6 +108,8 @@ function etcdMember(
     'initial-cluster': Array.from({ length: nodes }, (_, n) => `etcd${n}=${peerUrl(n)}`).join(','),
     'initial-cluster-token': 'raft-nginx-bench',
     'peer-auto-tls': isTls,
+    // etcd keeps every version, and large values would fill the default of 2 GiB.
+    'quota-backend-bytes': 8 * 2 ** 30,
     logger: 'zap',
     'log-level': 'error',
   }

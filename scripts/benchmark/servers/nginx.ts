@@ -56,12 +56,13 @@ export async function startAnswering(
 export async function startStaticFiles(
   session: Session,
   port: number,
-  { keys, valueBytes }: { readonly keys: number; readonly valueBytes: number },
+  { keys, stored, valueBytes }: Readonly<Record<'keys' | 'stored' | 'valueBytes', number>>,
 ): Promise<Aimer> {
   const root = join(session.directory, 'files')
   mkdirSync(join(root, 'key'), { recursive: true })
+  const step = Math.max(1, Math.floor(stored / keys))
   for (let at = 0; at < keys; at++)
-    writeFileSync(join(root, 'key', keyAt(at)), valueFor(at, valueBytes))
+    writeFileSync(join(root, 'key', keyAt(at * step)), valueFor(at, valueBytes))
   return aimerOf(port, [await startNginx(session, port, `root ${root};`)])
 }
 

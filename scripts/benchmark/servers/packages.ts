@@ -38,6 +38,21 @@ export function unpackConda(name: string, root: string): string | null {
   return failureOf('micromamba', ['create', '-y', '-q', '-p', root, '-c', 'conda-forge', name])
 }
 
+/** In a module of its own, because `go install` refuses modules with `replace` lines. */
+const BUILD = `set -e
+staged=$(mktemp -d)
+trap 'rm -rf "$staged"' EXIT
+cd "$staged"
+go mod init peer
+go get "$1@latest"
+go build -o "$2" "$1"
+`
+
+/** Builds the latest release of a Go program. @returns why that failed, or null */
+export function buildGo(module: string, program: string): string | null {
+  return failureOf('sh', ['-c', BUILD, 'sh', module, program])
+}
+
 function failureOf(program: string, args: readonly string[]): string | null {
   const { status, error, stderr } = spawnSync(program, args, { encoding: 'utf8' })
   if (error) return `${program} is not installed`

@@ -2,33 +2,50 @@
 
 import { figure, table } from '../figures.ts'
 import type { Target } from '../servers/cluster.ts'
-import type { LoadName } from './plan.ts'
-import { comparedAs, USUAL_CONCURRENCY } from './plan.ts'
+import { comparedAs, type LoadName, USUAL_CONCURRENCY } from './plan.ts'
 import { ratiosOf } from './ratios.ts'
 import type { Run } from './summary.ts'
 import { OURS, pointName, summarize, summarizeScenarios } from './summary.ts'
 
-/** Our target, the one of etcd that clients reach in the same way, and what the pair adds to a row's text and ratio. */
-const WAYS = [
-  { ours: 'gateway', theirs: 'nginx-etcd', text: ' through nginx', path: '-nginx' },
-  {
-    ours: 'gateway-follower',
-    theirs: 'nginx-etcd',
-    text: " through a follower's nginx",
-    path: '-nginx-follower',
-  },
-  { ours: 'edge', theirs: 'nginx-etcd', text: '', path: '' },
-  { ours: 'agent', theirs: 'etcd-conns', text: '', path: '' },
-  { ours: 'agent-pipelined', theirs: 'etcd', text: ', shared connections', path: '' },
-] as const
+interface Row {
+  readonly text: string
+  readonly load: LoadName
+  /** default: the leader's gateway, against nginx before etcd */
+  readonly ours?: keyof typeof PATHS
+  readonly theirs?: Target
+  readonly concurrency?: number
+  /** default: the rate */
+  readonly latency?: 'p50' | 'p99'
+  /** the ratio that is required: at least this for a rate, at most for a latency */
+  readonly must?: number
+}
 
-const FIGURES = [
-  { load: 'writes', text: (way: string) => `writes/s${way}`, suffix: '' },
-  { load: 'writes', text: (way: string) => `p99 of writes${way}, ms`, suffix: '-p99' },
-  { load: 'linearizable-reads', text: (way: string) => `linearizable reads/s${way}`, suffix: '' },
-  { load: 'local-reads', text: (way: string) => `local reads/s${way}`, suffix: '' },
-  { load: 'edge-reads', text: () => 'edge reads/s', suffix: '' },
-] as const
+/** What a target adds to the name of a ratio. */
+const PATHS = { gateway: '-nginx', 'gateway-follower': '-nginx-follower', edge: '' } as const
+
+const ROWS: readonly Row[] = [
+  { text: 'writes/s, 100 bytes', load: 'writes', must: 2.5 },
+  { text: "the same at a follower's gateway", load: 'writes', ours: 'gateway-follower', must: 2.5 },
+  { text: 'their p99 at the leader, ms', load: 'writes', latency: 'p99' },
+  { text: 'writes/s to 250,000 keys', load: 'writes-spread' },
+  { text: 'writes/s, 1 KiB', load: 'writes-1k', must: 2 },
+  { text: 'their p99, ms', load: 'writes-1k', latency: 'p99', must: 0.8 },
+  { text: 'writes/s, 64 KiB, 200 keys', load: 'writes-64k', must: 1.3 },
+  {
+    text: "one client's write, p50, ms",
+    load: 'writes',
+    concurrency: 1,
+    latency: 'p50',
+    must: 0.7,
+  },
+  { text: 'linearizable reads/s', load: 'linearizable-reads', must: 3.5 },
+  { text: 'local reads/s', load: 'local-reads', must: 4 },
+  { text: 'edge reads/s, against local reads', load: 'edge-reads', ours: 'edge' },
+  {
+    text: 'writes/s of 256 clients, against gRPC without nginx',
+    ...{ load: 'writes', theirs: 'etcd', concurrency: 256, must: 1 },
+  },
+]
 
 const SCENARIO_ROWS = [
   { text: 'failover after `kill -9` of the leader, ms', scenario: 'failover' },
@@ -44,27 +61,35 @@ export function headlineText({
   const ratios = ratiosOf(measurements, samples)
   const summaries = summarize(measurements)
   const scenarios = summarizeScenarios(samples)
-  const loadRows = FIGURES.flatMap(({ load, text, suffix }) =>
-    WAYS.map(({ ours, theirs, path, text: way }) => {
-      const figureOf = (target: Target, load: LoadName) => {
-        const name = pointName({ load, target, concurrency: USUAL_CONCURRENCY })
-        return summaries.find(one => pointName(one) === name)?.[suffix ? 'p99Ms' : 'perSecond']
-      }
-      const ratio = ratios[`${load}${path}${suffix}/c${USUAL_CONCURRENCY}/${theirs}`]
-      return [text(way), figureOf(ours, load), figureOf(theirs, comparedAs(load)), ratio] as const
-    }),
-  )
+  const loadRows = ROWS.map(row => {
+    const { load, ours = 'gateway', theirs = 'nginx-etcd', latency } = row
+    const { concurrency = USUAL_CONCURRENCY } = row
+    const figureOf = (target: Target, load: LoadName) => {
+      const name = pointName({ load, target, concurrency })
+      return summaries.find(one => pointName(one) === name)?.[
+        latency ? (`${latency}Ms` as const) : 'perSecond'
+      ]
+    }
+    const name = `${load}${PATHS[ours]}${latency ? `-${latency}` : ''}/c${concurrency}/${theirs}`
+    return cellsOf(row, [figureOf(ours, load), figureOf(theirs, comparedAs(load)), ratios[name]])
+  })
   const scenarioRows = SCENARIO_ROWS.map(({ text, scenario }) => {
     const figureOf = (target: string) =>
       scenarios.find(one => one.scenario === scenario && one.target === target)?.median
-    return [text, figureOf(OURS), figureOf('etcd'), ratios[`${scenario}/etcd`]] as const
+    return cellsOf({ text }, [figureOf(OURS), figureOf('etcd'), ratios[`${scenario}/etcd`]])
   })
-  const rows = [...loadRows, ...scenarioRows].flatMap(([text, ours, theirs, ratio]) =>
-    ours === undefined || theirs === undefined || ratio === undefined
-      ? []
-      : [[text, figure(ours), figure(theirs), ratio.toFixed(2)]],
-  )
-  return rows.length === 0
-    ? ''
-    : table([[`${USUAL_CONCURRENCY} clients`, 'raft-nginx', 'etcd', 'ratio'], ...rows])
+  const rows = [...loadRows, ...scenarioRows].filter(cells => cells !== null)
+  const head = [`${USUAL_CONCURRENCY} clients of nginx`, 'raft-nginx', 'etcd', 'ratio', 'must', '']
+  return rows.length === 0 ? '' : table([head, ...rows])
+}
+
+function cellsOf(
+  { text, latency, must }: Pick<Row, 'text' | 'latency' | 'must'>,
+  [ours, theirs, ratio]: readonly (number | undefined)[],
+): string[] | null {
+  if (ours === undefined || theirs === undefined || ratio === undefined) return null
+  const cells = [text, figure(ours), figure(theirs), ratio.toFixed(2)]
+  if (must === undefined) return [...cells, '', '']
+  const holds = latency ? ratio <= must : ratio >= must
+  return [...cells, `${latency ? '≤' : '≥'} ${must}`, holds ? 'holds' : '**missed**']
 }

@@ -20,6 +20,7 @@ export const LOAD_NAMES = [
   'local-reads',
   'edge-reads',
   'mixed',
+  'writes-spread',
   'writes-1k',
   'writes-64k',
 ] as const
@@ -43,6 +44,10 @@ export const LOAD_SPECS: Readonly<Record<LoadName, LoadSpec>> = {
     ...write,
     valueBytes: null,
     text: 'one key per request, durable on a majority before the response',
+  },
+  'writes-spread': {
+    ...{ ...write, valueBytes: null, keys: 250_000 },
+    text: 'writes to 250,000 of the keys of --stored, so that few repeat a key',
   },
   'writes-1k': { ...write, valueBytes: 1_024, text: 'writes with values of 1 KiB' },
   'writes-64k': { ...write, valueBytes: 65_536, keys: 200, text: 'writes with values of 64 KiB' },
@@ -106,14 +111,15 @@ const BOTH = ['gateway', 'nginx-etcd'] as const
 
 /** What `--headline` measures. */
 const HEADLINE: Selection = [
-  {
-    load: 'writes',
-    concurrency: [64],
-    targets: [...BOTH, 'gateway-follower', 'agent', 'etcd-conns'],
-  },
+  { load: 'writes', concurrency: [64], targets: [...BOTH, 'gateway-follower'] },
+  { load: 'writes', concurrency: [1], targets: BOTH },
+  { load: 'writes', concurrency: [256], targets: ['gateway', 'etcd'] },
+  { load: 'writes-spread', concurrency: [64], targets: BOTH },
   { load: 'linearizable-reads', concurrency: [64], targets: BOTH },
   { load: 'local-reads', concurrency: [64], targets: BOTH },
   { load: 'edge-reads', concurrency: [64], targets: ['edge'] },
+  { load: 'writes-1k', concurrency: [64], targets: BOTH },
+  { load: 'writes-64k', concurrency: [64], targets: BOTH },
 ]
 
 export const SELECTIONS = { quick: QUICK, nginx: THROUGH_NGINX, headline: HEADLINE }
@@ -132,6 +138,7 @@ export function groupsOf(options: Options, targets: readonly Target[]): Group[] 
     })) ?? options.loads.map(load => ({ load, concurrency: options.concurrency, targets }))
   const groups = new Map<string, Point[]>()
   for (const { load, concurrency, targets } of wanted) {
+    if (load === 'writes-spread' && options.stored < (LOAD_SPECS[load].keys ?? 0)) continue
     for (const each of concurrency) {
       const points = targets
         .filter(target => serves(target, load))

@@ -1,6 +1,7 @@
 /** Runs the measurements of the plan, and prepares the data that they need. */
 
 import { spawnSync } from 'node:child_process'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Extent, JobResult } from '../load/job.ts'
 import { runWrk } from '../load/wrk.ts'
 import { TARGET_SPECS, type Target } from '../servers/cluster.ts'
@@ -20,6 +21,13 @@ import { progressText } from './tables.ts'
 
 const PREPARE_MS = 1_000
 const WARM_UP_SHARE = 0.25
+const FILLING_CLIENTS = 256
+/** Loads that leave the stores little to commit need no more time. */
+const SHORT_SECONDS = 3
+/** Both stores commit after a load has ended. That must not happen in the time of the next one. */
+const SETTLE_MS = 1_500
+
+const FILLED_BY: readonly Target[] = ['agent-pipelined', 'compared', 'control', 'etcd']
 
 export interface Bench {
   readonly session: Session
@@ -32,11 +40,21 @@ export async function measureLoads(bench: Bench): Promise<Measurement[]> {
   const all = groupsOf(bench.options, bench.servers.targets)
   const sizeOf = ([first]: Group): number => (first && LOAD_SPECS[first.load].valueBytes) ?? 0
   const measurements: Measurement[] = []
+  await fillStores(bench)
   for (const size of [...new Set(all.map(sizeOf))].sort((a, b) => a - b)) {
     const groups = all.filter(group => sizeOf(group) === size)
     measurements.push(...(await measureGroups(bench, groups)))
   }
   return measurements
+}
+
+async function fillStores(bench: Bench): Promise<void> {
+  const { stored } = bench.options
+  const filling = { ...bench, options: { ...bench.options, keys: stored, wrk: false } }
+  for (const target of stored === 0 ? [] : FILLED_BY) {
+    if (bench.servers.aimers.has(TARGET_SPECS[target].peer))
+      await writeEachKey(filling, target, FILLING_CLIENTS)
+  }
 }
 
 async function measureGroups(bench: Bench, groups: readonly Group[]): Promise<Measurement[]> {
@@ -49,14 +67,20 @@ async function measureGroups(bench: Bench, groups: readonly Group[]): Promise<Me
       const measurement = { ...point, repetition, result }
       measurements.push(measurement)
       console.log(progressText(measurement))
+      if (options.stored > 0 && isHeavy(point)) await sleep(SETTLE_MS)
     }
   }
   return measurements
 }
 
+function isHeavy({ load, concurrency }: Point): boolean {
+  return LOAD_SPECS[load].load !== 'reads' && concurrency > 1
+}
+
 /** Measures for `--seconds`, after a warm-up. */
-function timed({ seconds }: Options): Extent {
-  const measureMs = seconds * 1000
+function timed({ seconds, selection }: Options, point: Point): Extent {
+  const isShort = selection === 'headline' && !isHeavy(point)
+  const measureMs = (isShort ? Math.min(seconds, SHORT_SECONDS) : seconds) * 1000
   return { kind: 'timed', warmUpMs: measureMs * WARM_UP_SHARE, measureMs }
 }
 
@@ -94,7 +118,7 @@ export async function writeEachKey(
 export async function measurePoint(
   { session, servers, options }: Bench,
   point: Point,
-  extent: Extent = timed(options),
+  extent: Extent = timed(options, point),
 ): Promise<JobResult> {
   const aim = await servers.aimers.get(TARGET_SPECS[point.target].peer)?.aimAt(point.target)
   if (aim === undefined) throw new RangeError(`the servers of target ${point.target} do not run`)
@@ -113,12 +137,13 @@ export async function measurePoint(
   return (options.wrk ? runWrk(job) : null) ?? session.load.run(job)
 }
 
-function jobOf({ keys, valueBytes, rate }: Options, name: LoadName) {
+function jobOf({ keys, stored, valueBytes, rate }: Options, name: LoadName) {
   const spec = LOAD_SPECS[name]
   return {
     load: spec.load,
     freshness: spec.freshness,
     keys: spec.keys ?? keys,
+    keyStep: Math.max(1, Math.floor(stored / (spec.keys ?? keys))),
     valueBytes: spec.valueBytes ?? valueBytes,
     ...(rate === null ? {} : { ratePerSecond: rate }),
   }

@@ -17,10 +17,11 @@ const GOALS_HEAD = ['ratio', 'goal', 'measured', 'with own connections', "nginx'
 
 /** Host, versions, options and command line of a run. */
 export function headText(run: Omit<Run, 'measurements' | 'samples' | 'failed'>): string {
-  const { nodes, repetitions, seconds, keys, valueBytes } = run.options
+  const { nodes, repetitions, seconds, keys, stored, valueBytes } = run.options
+  const among = stored === 0 ? '' : ` among ${stored}`
   return [
     setupText(run),
-    `${nodes} nodes; ${repetitions} repetitions of ${seconds} s, ${keys} keys, values of ${valueBytes} bytes`,
+    `${nodes} nodes; ${repetitions} repetitions of ${seconds} s, ${keys} keys${among}, values of ${valueBytes} bytes`,
     `\`${run.command}\``,
   ].join('\n')
 }
