@@ -10,7 +10,7 @@
  * batch by batch and answers the client with the result.
  *
  * The state may reach the disk later than the response reaches the client. The shipped SQLite state
- * machine commits up to two seconds after `apply`. Nothing is lost by that: a committed entry is in
+ * machine commits some seconds after `apply`. Nothing is lost by that: a committed entry is in
  * the Raft log of a majority, the applied position is stored in the same transaction as the data,
  * and the log keeps every entry above `durablePosition`. After a crash the node reads the stored
  * position and applies the entries after it again.
@@ -166,10 +166,11 @@ export interface StateMachine<Query, Answer> {
   readonly storage: 'durable' | 'memory'
   /**
    * Opens or creates the files. Must be called first.
+   * @param onLateDamage if given, large files may be verified after this call; it gets the error
    * @returns the applied position; index 0 if new
    * @throws MachineDamaged | Error if the files belong to another identity
    */
-  open(identity: Identity): Awaitable<Applied>
+  open(identity: Identity, onLateDamage?: (error: unknown) => void): Awaitable<Applied>
   /**
    * Applies a batch in log order and resolves when `query` sees it. Files must hold a whole number
    * of batches and the position of the last entry, written in ONE transaction. A crash may take

@@ -191,11 +191,11 @@ export async function recoverStorage(
  * where they are.
  */
 async function openMachine(
-  { identity, log, machine, neverMetPeers }: NodeOptions<never, unknown>,
+  { identity, log, machine, neverMetPeers, onFatal }: NodeOptions<never, unknown>,
   stored: SnapshotHeader | null,
 ): Promise<Applied> {
   try {
-    return await machine.open(identity)
+    return await machine.open(identity, neverMetPeers ? undefined : error => onFatal(error, null))
   } catch (cause) {
     const error = toMachineDamaged(cause)
     if (!(neverMetPeers && error instanceof MachineDamaged)) throw error

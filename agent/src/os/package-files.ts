@@ -14,6 +14,7 @@ export const ENTRY_POINTS = [
   'features/traffic/history/history-worker',
   'gateway/render-main',
   'machine/author',
+  'machine/kv/commit-worker',
   'machine/sql/query-child',
   'machine/sqlite/checkpoint-worker',
   'machine/sqlite/snapshot-worker',

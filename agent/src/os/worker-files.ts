@@ -1,15 +1,20 @@
 import { createRequire } from 'node:module'
-import { Worker } from 'node:worker_threads'
+import { type MessagePort, Worker } from 'node:worker_threads'
 import { type EntryPoint, entryFile, RUNS_FROM_SOURCE } from './package-files.ts'
 
 /** Code of worker files that were bundled from their sources, by path. */
 const bundles = new Map<string, string>()
 
-export function startWorkerThread<Data>(entry: EntryPoint, workerData: Data): Worker {
+/** @param transferList the ports in `workerData` */
+export function startWorkerThread<Data>(
+  entry: EntryPoint,
+  workerData: Data,
+  transferList: MessagePort[] = [],
+): Worker {
   const file = entryFile(entry)
   const code = bundleSource(file)
   // Without the options of this process: a loader for tests would only slow the thread down.
-  const options = { execArgv: [], workerData }
+  const options = { execArgv: [], workerData, transferList }
   return code === null ? new Worker(file, options) : new Worker(code, { ...options, eval: true })
 }
 

@@ -52,6 +52,7 @@ export class ChangeFeed {
   #reservedKeysVersion = 0
   #logTimeMs = 0
   #publishedBytes = 0
+  #deletions = 0
   /** index of the first entry that was added but not published yet; 0 if there is none */
   #firstUnpublished = 0
 
@@ -87,6 +88,11 @@ export class ChangeFeed {
     return this.#publishedBytes
   }
 
+  /** Number of keys that were deleted since the start. A restore counts as one. */
+  get deletions(): number {
+    return this.#deletions
+  }
+
   /** Size of the kept changes as they are encoded. */
   get encodedBytes(): number {
     return this.#segments.reduce((sum, { length }) => sum + length, 0)
@@ -104,6 +110,7 @@ export class ChangeFeed {
   reset(appliedIndex: number, recent: RecentChanges = { since: appliedIndex, entries: [] }): void {
     const before = this.#appliedIndex
     this.#reservedKeysVersion += 1
+    this.#deletions += 1
     this.#segments = []
     this.#keptBytes = 0
     for (const entry of recent.entries) this.#append(entry)
@@ -119,6 +126,7 @@ export class ChangeFeed {
   add(entry: EntryChanges): void {
     this.#append(entry)
     this.#listeners.markEntry(entry)
+    for (const { value } of entry.changes) if (value === null) this.#deletions += 1
   }
 
   /**

@@ -21,10 +21,13 @@ interface ChangesRow {
   readonly body: Uint8Array
 }
 
-interface Statements {
-  readonly all: Statement<[], ChangesRow>
-  readonly put: Statement<[number, Uint8Array]>
-  readonly deleteUpTo: Statement<[number]>
+/** What one COMMIT changes in the table. */
+export interface ChangesToSave {
+  /** The rows in the table do not belong to this state. */
+  readonly startsAnew: boolean
+  readonly rows: readonly ChangesRow[]
+  /** rows up to this index are deleted; null: none */
+  readonly dropUpTo: number | null
 }
 
 /**
@@ -35,8 +38,7 @@ interface Statements {
 export class ChangeTable {
   readonly #db: Database
   readonly #feed: ChangeFeed
-  /** null: the database comes from an earlier version; the next COMMIT creates the table */
-  #statements: Statements | null = null
+  readonly #write: ReturnType<typeof changesWriter>
   /** changes up to this index are saved */
   #savedIndex = 0
   /** `publishedBytes` of the feed at the last save */
@@ -51,14 +53,13 @@ export class ChangeTable {
   constructor(db: Database, feed: ChangeFeed) {
     this.#db = db
     this.#feed = feed
+    this.#write = changesWriter(db)
   }
 
   /**
    * Fills the feed from the table if it belongs to the state at index `applied`. Does not write.
    */
   load(applied: number): void {
-    const table = this.#db.prepare('SELECT 1 FROM sqlite_schema WHERE name = ?')
-    this.#statements = table.get('kv_changes') === undefined ? null : prepare(this.#db)
     this.#stale = !this.#fillFeed(applied)
     if (this.#stale) this.#feed.reset(applied)
     this.#savedIndex = applied
@@ -74,29 +75,26 @@ export class ChangeTable {
 
   /** Saves the changes up to `index`. Must be called directly before each COMMIT. */
   save(index: number): void {
-    const { put, deleteUpTo } = this.#prepareToWrite()
+    Array.from(this.#write(this.take(index)))
+  }
+
+  /** Like `save`, for a caller that writes them itself, by `changesWriter`. */
+  take(index: number): ChangesToSave {
     const { publishedBytes } = this.#feed
+    const rows: ChangesRow[] = []
     if (publishedBytes !== this.#savedBytes) {
       const { since, pieces } = this.#feed.encodeNewest(this.#savedIndex, SAVED_BYTES_MAX)
-      for (const { upto, body } of pieces) put.run(upto, body)
+      rows.push(...pieces)
       if (since > this.#savedIndex) this.#unsavedUpTo = since
     }
     const since = Math.max(this.#feed.since, this.#unsavedUpTo)
-    if (since > this.#since) deleteUpTo.run(since)
+    rows.push({ upto: RANGE_ROW, body: new ByteWriter(16).f64(since).f64(index).view() })
+    const taken = { startsAnew: this.#stale, rows, dropUpTo: since > this.#since ? since : null }
+    this.#stale = false
     this.#since = since
     this.#savedIndex = index
     this.#savedBytes = publishedBytes
-    put.run(RANGE_ROW, new ByteWriter(16).f64(since).f64(index).view())
-  }
-
-  #prepareToWrite(): Statements {
-    if (this.#statements === null) {
-      this.#db.exec(CHANGES_TABLE)
-      this.#statements = prepare(this.#db)
-    }
-    if (this.#stale) this.#statements.deleteUpTo.run(Number.MAX_SAFE_INTEGER)
-    this.#stale = false
-    return this.#statements
+    return taken
   }
 
   /** False if the table is of no use. The feed may then hold a part of it, of which no listener was told. */
@@ -116,7 +114,8 @@ export class ChangeTable {
    * wrote to the database after the table was saved.
    */
   #read(applied: number): RecentChanges | null {
-    const [range, ...rows] = this.#statements?.all.all() ?? []
+    const all = 'SELECT upto, body FROM kv_changes ORDER BY upto'
+    const [range, ...rows] = hasTable(this.#db) ? this.#db.prepare<[], ChangesRow>(all).all() : []
     if (range?.upto !== RANGE_ROW) return applied === 0 ? { since: 0, entries: [] } : null
     const reader = new ByteReader(range.body)
     const [since, savedIndex] = [reader.f64(), reader.f64()]
@@ -125,11 +124,26 @@ export class ChangeTable {
   }
 }
 
-function prepare(db: Database): Statements {
-  return {
-    all: db.prepare('SELECT upto, body FROM kv_changes ORDER BY upto'),
-    put: db.prepare('INSERT OR REPLACE INTO kv_changes VALUES(?, ?)'),
-    deleteUpTo: db.prepare(`DELETE FROM kv_changes WHERE upto <= ? AND upto <> ${RANGE_ROW}`),
+function hasTable(db: Database): boolean {
+  return db.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'kv_changes'").get() !== undefined
+}
+
+/** Writes into the open transaction, and yields the size of each row. Creates the table if an earlier version made the database. */
+export function changesWriter(db: Database): (changes: ChangesToSave) => Iterable<number> {
+  let statements: { put: Statement<[number, Uint8Array]>; drop: Statement<[number]> } | undefined
+  return function* ({ startsAnew, rows, dropUpTo }) {
+    if (statements === undefined && !hasTable(db)) db.exec(CHANGES_TABLE)
+    statements ??= {
+      put: db.prepare('INSERT OR REPLACE INTO kv_changes VALUES(?, ?)'),
+      drop: db.prepare(`DELETE FROM kv_changes WHERE upto <= ? AND upto <> ${RANGE_ROW}`),
+    }
+    // First, so that the new rows take the pages of the old ones.
+    if (startsAnew) statements.drop.run(Number.MAX_SAFE_INTEGER)
+    else if (dropUpTo !== null) statements.drop.run(dropUpTo)
+    for (const { upto, body } of rows) {
+      if (upto === RANGE_ROW || upto > (dropUpTo ?? 0)) statements.put.run(upto, body)
+      yield body.length
+    }
   }
 }
 

@@ -10,7 +10,7 @@
  *                           │ flush                         └──▶ ChangeFeed
  *                           ▼
  *                         table kv
- *                           │ COMMIT at most 2 s later, with change feed and applied position
+ *                           │ COMMIT seconds later, with change feed and applied position
  *                           ▼
  *                         SQLite's WAL
  *
@@ -18,9 +18,10 @@
  * write-buffer.ts, otherwise executor.ts, transaction-runner.ts, kv-table.ts and lock-sessions.ts;
  * then change-feed.ts, which notifies watchers through listeners.ts; at COMMIT change-table.ts. A
  * read passes write-buffer.ts, row-cache.ts and kv-table.ts. Keys with versions never take the fast
- * path: see versions/writer.ts.
+ * path: see versions/writer.ts. If a transaction has nothing but fast-path sets and renewals, commit-worker.ts
+ * writes it in another thread.
  *
- * A write that the client has a response for may be in memory only, for up to two seconds. It is not
+ * A write that the client has a response for may be in memory only, for seconds. It is not
  * lost if the process is killed: a majority has it in the Raft log, and the node applies all
  * entries after the stored position again.
  *
@@ -34,23 +35,42 @@
 import { decodeOrNull } from '../../lib/bytes.ts'
 import { runWork } from '../../lib/work.ts'
 import type { LogPosition } from '../../raft/types.ts'
+import type { BufferedRows } from '../sqlite/buffered-rows.ts'
 import type { ReplaceStep } from '../sqlite/database.ts'
-import type { Connection, Engine, EntryContext, UncommittedChanges } from '../sqlite/engine.ts'
+import type {
+  Connection,
+  Deferral,
+  Engine,
+  EntryContext,
+  UncommittedChanges,
+} from '../sqlite/engine.ts'
 import { SqliteStateMachine } from '../sqlite/sqlite-state-machine.ts'
 import type { Result } from '../state-machine.ts'
 import { ChangeRecorder } from './change.ts'
 import { ChangeFeed } from './change-feed.ts'
 import { ChangeTable } from './change-table.ts'
-import { decodeWithAuthor, fastSetKeyLength, type KvCommand, keyOffset } from './command.ts'
+import {
+  decodeWithAuthor,
+  fastSetKeyLength,
+  isRenewal,
+  type KvCommand,
+  keyOffset,
+} from './command.ts'
+import type { DeferredChanges } from './commit-worker.ts'
 import { answerInSteps, answerQuery, Executor, isLongQuery, type LongQuery } from './executor.ts'
+import { flushBeforeCommand, prefixesReadBy } from './flush-before.ts'
+import type { Renewal } from './lock-sessions.ts'
 import type { AnswerTo, KvAnswer, KvQuery } from './query.ts'
 import { CHANGES_TABLE, forbidNondeterministicFunctions, KV_SCHEMA } from './schema.ts'
 import type { Provenance } from './versions/codec.ts'
 import { TRIMMED_ROWS_MAX } from './versions/writer.ts'
-import { flushBeforeCommand, flushBeforeQuery, type WriteBuffer } from './write-buffer.ts'
+import type { WriteBuffer } from './write-buffer.ts'
 
 const DONE: Result = { kind: 'done', value: null }
 const UNDECODABLE: Result = { kind: 'rejected', code: 'UNDECODABLE' }
+
+/** Limit for the changes of a deferred transaction: a buffered row keeps its segment of the change feed in memory. */
+const DEFERRED_CHANGES_BYTES_MAX = 64 * 1024 * 1024
 
 const CAUSES: Partial<Record<KvCommand['kind'], Provenance['cause']>> = {
   expire: 'expiry',
@@ -79,6 +99,7 @@ export class KvStateMachine extends SqliteStateMachine<KvQuery, KvAnswer> {
         schemaOwner: 'program',
         checksummedTable: 'kv',
         applicationId: 0x524e6b76, // "RNkv"
+        commitWorker: 'machine/kv/commit-worker',
         open: connection => new KvEngine(connection, changes),
         answerInSteps: (db, query, applied) =>
           answerInSteps(new Executor(db, new ChangeRecorder()), applied, query as LongQuery),
@@ -100,8 +121,9 @@ export class KvStateMachine extends SqliteStateMachine<KvQuery, KvAnswer> {
 }
 
 /** Executes commands and queries, and publishes the changes. */
-class KvEngine implements Engine<KvQuery, KvAnswer> {
+class KvEngine implements Engine<KvQuery, KvAnswer>, Deferral<KvQuery> {
   readonly buffersWrites = true
+  readonly deferral: Deferral<KvQuery> = this
   readonly #changeFeed: ChangeFeed
   readonly #changeTable: ChangeTable
   readonly #recorder = new ChangeRecorder()
@@ -112,6 +134,7 @@ class KvEngine implements Engine<KvQuery, KvAnswer> {
   #changedRows = 0
   /** `flushedRows` of the write buffer at the last COMMIT */
   #flushedBefore = 0
+  #handedOverRenewals: readonly Renewal[] = []
 
   constructor({ db, writeOrFail }: Connection, changeFeed: ChangeFeed) {
     forbidNondeterministicFunctions(db)
@@ -127,11 +150,13 @@ class KvEngine implements Engine<KvQuery, KvAnswer> {
     this.#changeTable.load(index)
   }
 
-  execute(command: Uint8Array, context: EntryContext): Result {
+  execute(command: Uint8Array, context: EntryContext, isDeferred: boolean): Result {
     const { index } = context
     const keyLength = fastSetKeyLength(command)
-    if (keyLength !== -1 && !this.#isVersioned(command, keyLength))
+    if (keyLength !== -1 && !this.#isVersioned(command, keyLength)) {
+      if (!isDeferred) this.#writeBuffer.enforceLimits()
       return this.#fastSet(command, keyLength, index)
+    }
     const authored = decodeOrNull(decodeWithAuthor, command)
     if (authored === null) return UNDECODABLE
     const { command: decoded, author } = authored
@@ -168,36 +193,64 @@ class KvEngine implements Engine<KvQuery, KvAnswer> {
     return this.#changeFeed.encodedBytes
   }
 
+  readBuffered(): BufferedRows {
+    return this.#writeBuffer.read()
+  }
+
   flush(rows: number): void {
     this.#writeBuffer.flush(rows)
   }
 
   onRollback(): void {
-    this.#executor.table.discardUncommitted()
+    const { table, sessions } = this.#executor
+    table.discardUncommitted()
+    sessions.forgetRenewals(sessions.renewals)
   }
 
   beforeCommit({ index }: LogPosition): void {
+    const { sessions } = this.#executor
+    sessions.writeRenewals(sessions.renewals)
+    sessions.forgetRenewals(sessions.renewals)
     this.#changeTable.save(index)
     this.#changedRows = 0
     this.#flushedBefore = this.#writeBuffer.flushedRows
   }
 
+  buffers(command: Uint8Array): boolean {
+    const keyLength = fastSetKeyLength(command)
+    return keyLength === -1 ? isRenewal(command) : !this.#isVersioned(command, keyLength)
+  }
+
+  needsFlush(query: KvQuery): boolean {
+    return prefixesReadBy(query).some(prefix => this.#writeBuffer.hasPrefix(prefix))
+  }
+
+  get isFull(): boolean {
+    return this.#writeBuffer.isFull || this.#changeTable.unsavedBytes >= DEFERRED_CHANGES_BYTES_MAX
+  }
+
+  handOver({ index }: LogPosition): { changes: DeferredChanges; moved: ArrayBuffer[] } {
+    const rows = this.#writeBuffer.handOver()
+    const { renewals } = this.#executor.sessions
+    this.#handedOverRenewals = renewals
+    this.#changedRows = 0
+    const changes = { rows, renewals, changes: this.#changeTable.take(index) }
+    return { changes, moved: [rows.commands, rows.numbers] }
+  }
+
+  onCommitted(): void {
+    this.#writeBuffer.onCommitted()
+    this.#executor.sessions.forgetRenewals(this.#handedOverRenewals)
+  }
+
   query(query: KvQuery, applied: LogPosition): KvAnswer {
-    if (query.kind !== 'get' && this.#writeBuffer.unflushedRows > 0) {
-      this.#writeOrFail(() => flushBeforeQuery(query, this.#writeBuffer))
-    }
+    this.#flushBefore(query, Number.POSITIVE_INFINITY)
     return answerQuery(this.#executor, applied, query)
   }
 
   queryShort(query: KvQuery, applied: LogPosition, rowsMax: number): KvAnswer | null {
     if (!isLongQuery(query)) return this.query(query, applied)
-    if (this.#writeBuffer.unflushedRows > 0) {
-      let isFlushed = false
-      this.#writeOrFail(() => {
-        isFlushed = flushBeforeQuery(query, this.#writeBuffer, rowsMax)
-      })
-      if (!isFlushed) return null
-    }
+    if (!this.#flushBefore(query, rowsMax)) return null
     const step = runWork(answerInSteps(this.#executor, applied, query), rowsMax)
     return step.done === true ? step.value : null
   }
@@ -205,6 +258,16 @@ class KvEngine implements Engine<KvQuery, KvAnswer> {
   async closeReaders(): Promise<void> {}
 
   close(): void {}
+
+  /** @returns false if a prefix of the query has more than `rowsMax` buffered rows; the rest is not flushed */
+  #flushBefore(query: KvQuery, rowsMax: number): boolean {
+    let isFlushed = true
+    if (!this.needsFlush(query)) return isFlushed
+    this.#writeOrFail(() => {
+      isFlushed = prefixesReadBy(query).every(one => this.#writeBuffer.flushPrefix(one, rowsMax))
+    })
+    return isFlushed
+  }
 
   #isVersioned(fastSet: Uint8Array, keyLength: number): boolean {
     const prefixes = this.#changeFeed.versionedPrefixes
@@ -214,7 +277,6 @@ class KvEngine implements Engine<KvQuery, KvAnswer> {
 
   /** Executes a fast-path set without SQL, unless the key is new in the buffer. */
   #fastSet(command: Uint8Array, keyLength: number, index: number): Result {
-    this.#writeBuffer.enforceLimits()
     const key = Buffer.from(command.buffer, command.byteOffset + keyOffset(0), keyLength)
     const keyText = key.toString('latin1')
     const row = this.#writeBuffer.rowOf(keyText, key, index)

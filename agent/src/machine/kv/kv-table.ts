@@ -87,8 +87,7 @@ export class KvTable {
   }
 
   get(key: Uint8Array): StoredRow | null {
-    const buffered =
-      this.writeBuffer.unflushedRows === 0 ? null : this.writeBuffer.find(key, latin1(key))
+    const buffered = this.writeBuffer.isEmpty ? null : this.writeBuffer.find(key, latin1(key))
     return buffered ?? this.#read(key)
   }
 

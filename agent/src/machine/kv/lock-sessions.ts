@@ -1,11 +1,17 @@
 import type { Database, Statement } from 'better-sqlite3'
+import { latin1 } from '../../os/buffers.ts'
 import type { Lifetime, NewSession, Session } from './command.ts'
 
 const COLUMNS = `id, name, node, behavior, ttl_ms AS ttlMs, lock_delay_ms AS lockDelayMs,
   create_index AS createIndex, renew_index AS renewIndex`
 
+/** Id of a session, and the index of the entry that has renewed it. */
+export type Renewal = readonly [string, number]
+
 /** The tables of sessions and lock delays, and a query for everything that expires. */
 export class LockSessions {
+  /** They wait here for the next COMMIT, as the rows of the write buffer do: every cluster with a job renews all the time. */
+  readonly #renewals = new Map<string, number>()
   readonly #select: Statement<[string], Session>
   readonly #selectAll: Statement<[], Session>
   readonly #insert: Statement<[string, string, string, string, number, number, number, number]>
@@ -38,11 +44,12 @@ export class LockSessions {
   }
 
   get(id: string): Session | null {
-    return this.#select.get(id) ?? null
+    const stored = this.#select.get(id)
+    return stored === undefined ? null : this.#renewed(stored)
   }
 
   all(): Session[] {
-    return this.#selectAll.all()
+    return this.#selectAll.all().map(stored => this.#renewed(stored))
   }
 
   /** Index of the last entry that created or ended a session. */
@@ -60,10 +67,26 @@ export class LockSessions {
   }
 
   renew(id: string, index: number): void {
-    this.#renew.run(index, id)
+    this.#renewals.set(id, index)
+  }
+
+  /** Those that the table lacks. */
+  get renewals(): Renewal[] {
+    return [...this.#renewals]
+  }
+
+  writeRenewals(renewals: readonly Renewal[]): void {
+    for (const [id, index] of renewals) this.#renew.run(index, id)
+  }
+
+  /** They are in the table, or were rolled back. */
+  forgetRenewals(renewals: readonly Renewal[]): void {
+    for (const [id, index] of renewals)
+      if (this.#renewals.get(id) === index) this.#renewals.delete(id)
   }
 
   delete(id: string, index: number): void {
+    this.#renewals.delete(id)
     this.#delete.run(id)
     this.#setLastChange.run(index)
   }
@@ -84,6 +107,13 @@ export class LockSessions {
 
   /** Sessions, keys and lock delays that expire. */
   lifetimes(): Lifetime[] {
-    return this.#lifetimes.all()
+    return this.#lifetimes.all().map(stored => {
+      const index = stored.kind === 'session' ? this.#renewals.get(latin1(stored.id)) : undefined
+      return index === undefined ? stored : { ...stored, index }
+    })
+  }
+
+  #renewed(stored: Session): Session {
+    return { ...stored, renewIndex: this.#renewals.get(stored.id) ?? stored.renewIndex }
   }
 }

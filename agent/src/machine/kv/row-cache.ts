@@ -13,7 +13,7 @@ const OVERHEAD_BYTES = 700
 /**
  * Rows of the table `kv` that were read recently. A hit saves a SQL statement, which takes and
  * releases SQLite's file locks while no transaction is open. Every change of a row in the table
- * must call `forget`.
+ * must call `forget` or `refresh`.
  *
  * When the young generation is full, it becomes the old one, and the old one is dropped. Rows that
  * are read again move to the young generation. This comes close to LRU without its list.
@@ -43,6 +43,18 @@ export class RowCache {
     }
     this.#young.set(keyText, row)
     this.#youngBytes += keyText.length + length + OVERHEAD_BYTES
+  }
+
+  /** Replaces a row that is cached: a key that is both read and written then stays a hit. */
+  refresh(keyText: string, read: (key: Uint8Array) => StoredRow): void {
+    const generation = this.#young.has(keyText) ? this.#young : this.#old
+    const cached = generation.get(keyText)
+    if (cached === undefined) return
+    const row = read(cached.key)
+    this.forget(keyText)
+    // A longer value would have to be counted.
+    if (row.value.length > cached.value.length) return
+    generation.set(keyText, { ...row, value: Buffer.copyBytesFrom(row.value) })
   }
 
   forget(keyText: string): void {

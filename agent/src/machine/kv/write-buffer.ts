@@ -10,21 +10,22 @@
  * Rows are flushed
  * - before each COMMIT, all of them: the applied position is stored with it, and claims that they
  *   are in the table;
- * - before a command or query that uses the table, those that it concerns: `flushBeforeCommand`,
- *   `flushBeforeQuery`;
+ * - before a command or query that uses the table, those that it concerns: flush-before.ts;
  * - beyond the limits of keys and bytes: `enforceLimits`;
  * - in small portions when a COMMIT is near, so that it does not block the event loop for long.
+ *
+ * Or all of them are handed over to the commit thread. Reads find them here until it has committed.
  */
 
 import type { Database, Statement } from 'better-sqlite3'
-import { assert, unreachable } from '../../lib/assert.ts'
+import { assert } from '../../lib/assert.ts'
 import { latin1 } from '../../os/buffers.ts'
+import type { BufferedRows } from '../sqlite/buffered-rows.ts'
 import type { ChangeSegment } from './change-segment.ts'
-import { type Expiry, type KvCommand, keyOffset, valueOffset } from './command.ts'
-import type { KvQuery } from './query.ts'
-import { checksumOf, type KeptFields, type KvRow, type StoredRow } from './row.ts'
+import { keyOffset, valueOffset } from './command.ts'
+import { type PackedRows, pack } from './packed-rows.ts'
+import { checksumOf, isReservedKey, type KeptFields, type KvRow, type StoredRow } from './row.ts'
 import type { RowCache } from './row-cache.ts'
-import type { Operation } from './transaction.ts'
 
 /** Fields that the command `set` writes besides key and value. */
 interface FastSetRow extends Pick<KvRow, 'createIndex' | 'modifyIndex'> {
@@ -59,6 +60,11 @@ export class FastSetStatements {
     this.#upsert.run(key, value, createIndex, modifyIndex, checksumOf(key, value))
   }
 
+  /** Another connection has changed the key. */
+  onChanged(keyText: string, read: (key: Uint8Array) => StoredRow): void {
+    this.#cache.refresh(keyText, read)
+  }
+
   /** Returns undefined if the key does not exist. */
   keptFields(key: Uint8Array): KeptFields | undefined {
     return this.#selectKeptFields.get(key)
@@ -72,6 +78,10 @@ const YOUNG_KEYS_MAX = 4 * GENERATION_KEYS
 /** Beyond this size of the unflushed commands the oldest are flushed. */
 const UNFLUSHED_BYTES_MAX = 16 * 1024 * 1024
 
+/** Limits for what is handed over at once. With one more batch the young generation stays below its own. */
+const DEFERRED_ROWS_MAX = 40_000
+const DEFERRED_BYTES_MAX = 24 * 1024 * 1024
+
 /** A key that was set recently, whether it is flushed or not. */
 export interface BufferedRow extends KeptFields {
   /** the key as text, one character per byte */
@@ -82,6 +92,8 @@ export interface BufferedRow extends KeptFields {
   commandBuffer: Buffer | null
   commandOffset: number
   commandLength: number
+  /** The commit thread is writing that command. */
+  isHandedOver: boolean
 }
 
 /**
@@ -102,6 +114,7 @@ export class WriteBuffer {
   #unflushedRows = 0
   #unflushedBytes = 0
   #flushedRows = 0
+  #handedOver: BufferedRow[] = []
 
   constructor(table: FastSetStatements) {
     this.#table = table
@@ -110,6 +123,15 @@ export class WriteBuffer {
   /** Number of keys whose last value is not in the table yet. */
   get unflushedRows(): number {
     return this.#unflushedRows
+  }
+
+  /** Whether the table has the last value of every key. */
+  get isEmpty(): boolean {
+    return this.#unflushedRows === 0 && this.#handedOver.length === 0
+  }
+
+  get isFull(): boolean {
+    return this.#unflushedRows >= DEFERRED_ROWS_MAX || this.#unflushedBytes >= DEFERRED_BYTES_MAX
   }
 
   /** Number of rows flushed since the process started. */
@@ -137,7 +159,8 @@ export class WriteBuffer {
     { buffer, length }: ChangeSegment,
     commandLength: number,
   ): void {
-    if (row.commandBuffer === null) {
+    if (row.commandBuffer === null || row.isHandedOver) {
+      row.isHandedOver = false
       this.#queue.push(row)
       this.#unflushedRows += 1
     } else this.#unflushedBytes -= row.commandLength
@@ -159,13 +182,9 @@ export class WriteBuffer {
    * @param keyText the key as text
    */
   find(key: Uint8Array, keyText: string): StoredRow | null {
-    if (this.#unflushedRows === 0) return null
+    if (this.isEmpty) return null
     const row = this.#get(keyText)
-    if (row === undefined || row.commandBuffer === null) return null
-    const { createIndex, modifyIndex, lockIndex, session } = row
-    const value = bufferedValue(row, row.commandBuffer)
-    const reset = { ttlMs: 0, contentType: '', flags: 0n }
-    return { key, value, createIndex, modifyIndex, lockIndex, session, ...reset }
+    return row === undefined || row.commandBuffer === null ? null : storedRow(key, row)
   }
 
   /**
@@ -174,12 +193,56 @@ export class WriteBuffer {
    */
   flush(rows: number = Number.POSITIVE_INFINITY): void {
     for (let count = 0; count < rows && this.#unflushedRows > 0; count++) this.#flushNext()
-    if (this.#unflushedRows > 0) return
-    this.#queue = []
-    this.#queueStart = 0
-    if (this.#young.size < GENERATION_KEYS) return
-    this.#old = this.#young
-    this.#young = new Map()
+    if (this.#unflushedRows === 0) this.#startOver()
+  }
+
+  /** Gives all unflushed rows to the commit thread. Nothing may be flushed before `onCommitted`. */
+  handOver(): PackedRows {
+    const rows: BufferedRow[] = []
+    for (const row of this.#queue) {
+      if (row.commandBuffer === null || row.isHandedOver) continue
+      row.isHandedOver = true
+      rows.push(row)
+    }
+    assert(rows.length === this.#unflushedRows, 'every unflushed row is in the queue')
+    this.#handedOver = rows
+    this.#unflushedRows = 0
+    this.#unflushedBytes = 0
+    this.#startOver()
+    return pack(rows)
+  }
+
+  onCommitted(): void {
+    for (const row of this.#handedOver) {
+      this.#table.onChanged(row.keyText, key => storedRow(key, row))
+      if (row.isHandedOver) row.commandBuffer = null
+      row.isHandedOver = false
+    }
+    this.#handedOver = []
+  }
+
+  /** The rows that the table lacks, until the next change of the buffer. */
+  read(): BufferedRows {
+    const rows = [...new Set([...this.#queue, ...this.#handedOver])]
+    return {
+      keys: rows.filter(row => row.commandBuffer !== null).map(row => row.keyText),
+      cellsOf: keyText => {
+        const row = this.find(Buffer.from(keyText, 'latin1'), keyText)
+        assert(row !== null, 'the buffer has not changed')
+        const { key, value, createIndex, modifyIndex, lockIndex, session } = row
+        const numbers = [createIndex, modifyIndex, checksumOf(key, value)].map(BigInt)
+        return [key, value, ...numbers, '0', BigInt(lockIndex), session, 0n, '']
+      },
+    }
+  }
+
+  /** Whether the table lacks the last value of a key with this prefix. */
+  hasPrefix(prefix: Uint8Array): boolean {
+    if (this.isEmpty || isReservedKey(prefix)) return false
+    const prefixText = latin1(prefix)
+    const matches = ({ commandBuffer, keyText }: BufferedRow) =>
+      commandBuffer !== null && keyText.startsWith(prefixText)
+    return this.#queue.some(matches) || this.#handedOver.some(matches)
   }
 
   flushKey(key: Uint8Array): void {
@@ -191,7 +254,9 @@ export class WriteBuffer {
   /** @returns false if more than `rowsMax` rows have the prefix; the rest is not flushed */
   flushPrefix(prefix: Uint8Array, rowsMax: number = Number.POSITIVE_INFINITY): boolean {
     const prefixText = latin1(prefix)
-    return this.#flushWhere(({ keyText }) => keyText.startsWith(prefixText), rowsMax)
+    const isComplete = this.#flushWhere(({ keyText }) => keyText.startsWith(prefixText), rowsMax)
+    if (this.#unflushedRows === 0) this.#startOver()
+    return isComplete
   }
 
   /** Flushes the keys that are locked by one of these sessions. */
@@ -222,6 +287,16 @@ export class WriteBuffer {
     this.#queueStart = 0
     this.#unflushedRows = 0
     this.#unflushedBytes = 0
+    this.#handedOver = []
+  }
+
+  /** No row is unflushed. Those that are handed over are in the young generation, so none is dropped. */
+  #startOver(): void {
+    this.#queue = []
+    this.#queueStart = 0
+    if (this.#young.size < GENERATION_KEYS) return
+    this.#old = this.#young
+    this.#young = new Map()
   }
 
   #get(keyText: string): BufferedRow | undefined {
@@ -252,6 +327,7 @@ export class WriteBuffer {
 
   #flushRow(row: BufferedRow): void {
     if (row.commandBuffer === null) return
+    assert(this.#handedOver.length === 0, 'one connection writes at a time')
     const at = keyOffset(row.commandOffset)
     const key = row.commandBuffer.subarray(at, at + row.keyLength)
     this.#table.put(key, bufferedValue(row, row.commandBuffer), row)
@@ -272,8 +348,26 @@ export class WriteBuffer {
       commandBuffer: null,
       commandOffset: 0,
       commandLength: 0,
+      isHandedOver: false,
       keyLength: key.length,
     }
+  }
+}
+
+function storedRow(key: Uint8Array, row: BufferedRow): StoredRow {
+  const { createIndex, modifyIndex, lockIndex, session, commandBuffer } = row
+  assert(commandBuffer !== null, 'the row has its command')
+  const value = bufferedValue(row, commandBuffer)
+  return {
+    key,
+    value,
+    createIndex,
+    modifyIndex,
+    lockIndex,
+    session,
+    ttlMs: 0,
+    contentType: '',
+    flags: 0n,
   }
 }
 
@@ -283,92 +377,4 @@ function bufferedValue(
 ): Buffer {
   const offset = valueOffset(commandOffset, keyLength)
   return commandBuffer.subarray(offset, commandOffset + commandLength)
-}
-
-/**
- * Flushes the rows that a command uses or changes. Must be called before the command runs: a
- * transaction that fails is rolled back to its savepoint, and rows flushed after the savepoint
- * would be lost.
- */
-export function flushBeforeCommand(command: KvCommand, buffer: WriteBuffer): void {
-  switch (command.kind) {
-    case 'set':
-      for (const { key } of command.pairs) buffer.flushKey(key)
-      break
-    case 'delete':
-      buffer.flushKey(command.key)
-      break
-    case 'transaction':
-      for (const one of command.operations) {
-        if (hasPrefix(one)) buffer.flushPrefix(one.key)
-        else buffer.flushKey(one.key)
-      }
-      break
-    case 'create-session':
-    case 'renew-session':
-    case 'trim-versions':
-    case 'roll-back':
-      break
-    case 'keep-versions':
-      // From then on these keys bypass the buffer.
-      buffer.flushPrefix(command.prefix)
-      break
-    case 'destroy-session':
-      buffer.flushHeldBy(new Set([command.id]))
-      break
-    case 'expire':
-      flushExpiring(command.expiries, buffer)
-      break
-    default:
-      unreachable(command)
-  }
-}
-
-/** Hundreds of sessions can expire at once, so the buffer is searched once for all of them. */
-function flushExpiring(expiries: readonly Expiry[], buffer: WriteBuffer): void {
-  const sessions = new Set<string>()
-  for (const { kind, id } of expiries) {
-    if (kind === 'key') buffer.flushKey(id)
-    else if (kind === 'session') sessions.add(latin1(id))
-  }
-  if (sessions.size > 0) buffer.flushHeldBy(sessions)
-}
-
-/**
- * Flushes the rows that a query reads from the table. Queries of single keys find them in the
- * buffer.
- * @param rowsMax for each prefix in the query
- * @returns false if a prefix has more rows, which are not flushed
- */
-export function flushBeforeQuery(
-  query: KvQuery,
-  buffer: WriteBuffer,
-  rowsMax: number = Number.POSITIVE_INFINITY,
-): boolean {
-  switch (query.kind) {
-    case 'get':
-    case 'sessions':
-    case 'versioned-prefixes':
-    case 'versions':
-    case 'key-changes':
-    case 'past':
-    case 'rollback-plan':
-      return true
-    case 'rows':
-      return query.scope.kind === 'key' || buffer.flushPrefix(query.scope.bytes, rowsMax)
-    case 'keys':
-      return buffer.flushPrefix(query.prefix, rowsMax)
-    case 'transaction':
-      return query.operations.every(one => !hasPrefix(one) || buffer.flushPrefix(one.key, rowsMax))
-    case 'lifetimes':
-    case 'page':
-      buffer.flush()
-      return true
-    default:
-      return unreachable(query)
-  }
-}
-
-function hasPrefix({ verb }: Operation): boolean {
-  return verb === 'delete-tree' || verb === 'get-tree'
 }

@@ -2,6 +2,7 @@
 
 import { closeSync, fdatasyncSync, openSync } from 'node:fs'
 import Database from 'better-sqlite3'
+import { codeOf } from '../../os/files.ts'
 
 export interface CheckpointOptions {
   readonly file: string
@@ -85,11 +86,7 @@ export class CheckpointSteps {
       const result = this.#checkpoint('RESTART')
       // The first commit after a restart writes a new WAL header and fsyncs it. So this connection commits
       // first, and the writer need not wait. It changes `user_version`, which nothing reads.
-      if (result.complete) {
-        const { db } = this.#opened()
-        const count = Number(db.pragma('user_version', { simple: true }))
-        db.pragma(`user_version = ${(count + 1) % 0x7fffffff}`)
-      }
+      if (result.complete) this.#commitFirst()
       return result
     },
     close: () => {
@@ -103,6 +100,17 @@ export class CheckpointSteps {
   #opened(): Connections {
     this.#connections ??= open(this.#options)
     return this.#connections
+  }
+
+  #commitFirst(): void {
+    const { db } = this.#opened()
+    try {
+      const count = Number(db.pragma('user_version', { simple: true }))
+      db.pragma(`user_version = ${(count + 1) % 0x7fffffff}`)
+    } catch (error) {
+      // A query has begun to flush rows, so the writer commits first.
+      if (!codeOf(error)?.startsWith('SQLITE_BUSY')) throw error
+    }
   }
 
   #unpin(): void {

@@ -11,7 +11,7 @@ const PAGES_MAX = 2_048
 const WAL_BYTES_MAX = 64 * 1024 * 1024
 
 /**
- * Decides when to commit. Long transactions write fewer pages, because a page that changes many
+ * Decides when to commit on the event loop. Long transactions write fewer pages, because a page that changes many
  * times is written once. In a large database changes rarely share a page, so there the number of
  * rows is limited too.
  */

@@ -1,7 +1,17 @@
 import { createHash } from 'node:crypto'
 import type { Database } from 'better-sqlite3'
 import { Prng } from '../../lib/prng.ts'
+import {
+  type BufferedRows,
+  type Cell,
+  type Key,
+  merged,
+  NO_BUFFERED_ROWS,
+  outermost,
+  textOf,
+} from './buffered-rows.ts'
 import { quoteName, rowidName } from './database.ts'
+import type { EngineDefinition } from './engine.ts'
 
 /** Limits for the rows that one hash covers: reading them blocks the event loop for some milliseconds. */
 const ROWS_MAX = 1_000
@@ -11,10 +21,6 @@ const VALUE_MAX = 64 * 1024
 /** Halvings of the range in which a row is chosen. */
 const STEPS_MAX = 32
 
-/** The id of a row, or the key of one in a table without ids. */
-type Key = bigint | Uint8Array
-type Cell = Key | number | string | null
-
 interface Column {
   readonly name: string
   readonly type: string
@@ -22,11 +28,32 @@ interface Column {
   readonly pk: number
 }
 
+/** The tables whose rows are the same on all replicas. */
+export function comparedTables(
+  db: Database,
+  { schemaOwner, checksummedTable }: EngineDefinition<never, unknown>,
+): string[] {
+  if (schemaOwner === 'program') return checksummedTable === null ? [] : [checksummedTable]
+  return db
+    .prepare<[], string>(
+      `SELECT name FROM sqlite_schema
+       WHERE type = 'table' AND name NOT GLOB '_raft*' AND name NOT GLOB '_sessions*' ORDER BY name`,
+    )
+    .pluck()
+    .all()
+}
+
 /**
  * Returns a hash over the rows behind a random place in a random table. The same seed selects the same
  * rows in databases with the same content, however their pages are filled.
+ * @param buffered for the only table
  */
-export function hashRows(db: Database, tables: readonly string[], seed: number): Uint8Array {
+export function hashRows(
+  db: Database,
+  tables: readonly string[],
+  seed: number,
+  buffered: BufferedRows = NO_BUFFERED_ROWS,
+): Uint8Array {
   const random = new Prng(seed)
   const hash = createHash('sha256').update(JSON.stringify(tables))
   const table = tables[random.between(0, tables.length)]
@@ -36,19 +63,24 @@ export function hashRows(db: Database, tables: readonly string[], seed: number):
     .all(table)
   hash.update(JSON.stringify(columns.map(({ name }) => name)))
   let bytes = 0
-  for (const row of rowsFrom(db, quoteName(table), columns, random)) {
+  let rows = 0
+  for (const row of rowsFrom({ db, table: quoteName(table), random, buffered }, columns)) {
     bytes += addRow(hash, row)
-    if (bytes >= BYTES_MAX) break
+    if (bytes >= BYTES_MAX || ++rows === ROWS_MAX) break
   }
   return hash.digest()
 }
 
-function rowsFrom(
-  db: Database,
-  table: string,
-  columns: readonly Column[],
-  random: Prng,
-): Iterable<Cell[]> {
+interface Sampling {
+  readonly db: Database
+  /** quoted */
+  readonly table: string
+  readonly random: Prng
+  readonly buffered: BufferedRows
+}
+
+function rowsFrom(sampling: Sampling, columns: readonly Column[]): Iterable<Cell[]> {
+  const { db, table, buffered } = sampling
   const cells = columns.map(({ name }) => {
     const column = quoteName(name)
     return `iif(typeof(${column}) IN ('text', 'blob'), substr(${column}, 1, ${VALUE_MAX}), ${column}), length(${column})`
@@ -69,13 +101,26 @@ function rowsFrom(
       .safeIntegers()
       .iterate()
   }
-  const from = randomKey(db, table, key, random)
+  const from = randomKey(sampling, key)
   if (from === null) return []
-  return db
-    .prepare<[Key], Cell[]>(`${select} WHERE ${key} >= ? ORDER BY ${key} LIMIT ${ROWS_MAX}`)
-    .raw()
-    .safeIntegers()
-    .iterate(from)
+  const range = `WHERE ${key} >= ? ORDER BY ${key}`
+  const stored = db.prepare<[Key], Cell[]>(`${select} ${range} LIMIT ${ROWS_MAX}`)
+  stored.raw().safeIntegers()
+  if (buffered.keys.length === 0) return stored.iterate(from)
+  const last = db
+    .prepare<[Key], Key>(`SELECT ${key} FROM main.${table} ${range} LIMIT 1 OFFSET ${ROWS_MAX}`)
+    .pluck()
+    .get(from)
+  const [low, high] = [textOf(from), last && textOf(last)]
+  const keys = buffered.keys.filter(each => each >= low && (!high || each < high)).sort()
+  return merged(stored.iterate(from), keys, each => buffered.cellsOf(each).flatMap(asSelected))
+}
+
+/** What the SELECT of `rowsFrom` makes of a cell. No buffered text is long, or has other characters than ASCII. */
+function asSelected(cell: Key | string): Cell[] {
+  if (!(cell instanceof Uint8Array)) return [cell, BigInt(String(cell).length)]
+  // SQLite's `substr` of an empty BLOB is NULL.
+  return [cell.length === 0 ? null : cell.subarray(0, VALUE_MAX), BigInt(cell.length)]
 }
 
 /** Null: the table has no ids, or columns have all their names. */
@@ -95,7 +140,7 @@ function idOf(db: Database, table: string, columns: readonly Column[]): string |
  * Chooses a key by halving the range of keys again and again. Each half has the same chance, so that
  * rows are found in small groups of keys too. Null: the table is empty.
  */
-function randomKey(db: Database, table: string, key: string, random: Prng): Key | null {
+function randomKey({ db, table, random, buffered }: Sampling, key: string): Key | null {
   const select = (rest: string) =>
     db
       .prepare<Key[], Key>(`SELECT ${key} FROM main.${table} ${rest} LIMIT 1`)
@@ -103,13 +148,16 @@ function randomKey(db: Database, table: string, key: string, random: Prng): Key 
       .safeIntegers()
   const after = select(`WHERE ${key} >= ? ORDER BY ${key}`)
   const before = select(`WHERE ${key} < ? ORDER BY ${key} DESC`)
-  let low = select(`ORDER BY ${key}`).get()
-  let high = select(`ORDER BY ${key} DESC`).get()
+  let others = buffered.keys
+  let low = outermost('lowest', select(`ORDER BY ${key}`).get(), others)
+  let high = outermost('highest', select(`ORDER BY ${key} DESC`).get(), others)
   if (low === undefined || high === undefined) return null
   for (let step = 0; step < STEPS_MAX && !isSame(low, high); step++) {
     const middle = between(low, high, random)
-    if (random.next() % 2 === 0) low = after.get(middle) ?? high
-    else high = before.get(middle) ?? low
+    const [isUpper, text] = [random.next() % 2 === 0, textOf(middle)]
+    others = others.filter(each => each >= text === isUpper)
+    if (isUpper) low = outermost('lowest', after.get(middle), others) ?? high
+    else high = outermost('highest', before.get(middle), others) ?? low
   }
   return low
 }

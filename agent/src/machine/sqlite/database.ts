@@ -82,15 +82,20 @@ function configure(db: Database.Database, isOnDisk: boolean): void {
       `SQLite cannot use its WAL in this directory (journal_mode stays ${String(mode)}): use a local disk`,
     )
   }
+  configureWriter(db, CACHE_KIB)
+}
+
+/** For every connection that writes the tables. */
+export function configureWriter(db: Database.Database, cacheKib: number): void {
   // Commits need no fsync: the Raft log replays what a power loss takes. But never OFF: an
   // interrupted checkpoint could then damage the file.
   db.pragma('synchronous = NORMAL')
   db.pragma('wal_autocheckpoint = 0')
-  db.pragma(`cache_size = ${-CACHE_KIB}`)
+  db.pragma(`cache_size = ${-cacheKib}`)
   // A sector that the disk cannot read would otherwise end the process by SIGBUS, without an error.
   db.pragma('mmap_size = 0')
   db.pragma('temp_store = MEMORY')
-  // There is no other writer. If there were one, waiting for it would block the event loop.
+  // Our writers take turns. Waiting for another program would block the event loop.
   db.pragma('busy_timeout = 0')
 }
 

@@ -1,18 +1,20 @@
 import type { Database } from 'better-sqlite3'
 import type { Work } from '../../lib/work.ts'
+import type { EntryPoint } from '../../os/package-files.ts'
 import type { LogPosition } from '../../raft/types.ts'
 import type { Result } from '../state-machine.ts'
+import type { BufferedRows } from './buffered-rows.ts'
 
 /** What the SQLite state machine gives to its engine. */
 export interface Connection {
-  /** The only connection that writes. */
+  /** The only connection of this thread that writes. */
   readonly db: Database
   /** Path of the database; null if it is in memory. */
   readonly file: string | null
   /** Commits everything applied so far, so that other connections can read it. */
   readonly commit: () => void
   /**
-   * Runs writes that the engine makes outside `execute` and `flush`.
+   * Runs writes that the engine makes outside `execute` and `flush`. It blocks while another thread commits.
    * @throws the error of `write`. The open transaction is then rolled back and the state machine
    *   fails for good.
    */
@@ -35,6 +37,23 @@ export interface EntryContext {
   readonly timeMs: number
 }
 
+/** Lets a transaction whose changes are all in the engine's memory be written by another thread. */
+export interface Deferral<Query> {
+  /** Whether `execute` can keep all changes of this command in memory. */
+  buffers(command: Uint8Array): boolean
+  /** Whether the query needs rows in the tables that are still in memory. */
+  needsFlush(query: Query): boolean
+  /** The changes in memory have reached their limit. */
+  readonly isFull: boolean
+  /**
+   * Takes the place of `flush` and `beforeCommit`. Queries and further commands see the changes as before.
+   * @returns them for `EngineDefinition.commitWorker`, and those of their buffers that nothing else refers to
+   */
+  handOver(applied: LogPosition): { readonly changes: unknown; readonly moved: ArrayBuffer[] }
+  /** The changes that were handed over are in the tables. */
+  onCommitted(): void
+}
+
 /**
  * Executes commands and queries on the tables of one kind of state machine. SqliteStateMachine does
  * the rest in the same transactions: applied position, state hash, idempotency keys, commits,
@@ -48,12 +67,14 @@ export interface Engine<Query, Answer> {
    * the last COMMIT, not only to the start of the batch, and the state machine fails for good.
    */
   readonly buffersWrites: boolean
+  readonly deferral?: Deferral<Query>
   /**
    * Executes one command. The result must depend on the data and the arguments only, and a rejected
    * command must not change anything.
+   * @param isDeferred no transaction is open for writing, so the changes must stay in memory
    * @throws on errors of this node, such as a full disk: the batch is rolled back
    */
-  execute(command: Uint8Array, context: EntryContext): Result
+  execute(command: Uint8Array, context: EntryContext, isDeferred: boolean): Result
   /** Called after each batch. @param timeMs the log's time */
   onApplied(applied: LogPosition, timeMs: number): void
   /** Rows that are applied but still in memory. */
@@ -61,6 +82,8 @@ export interface Engine<Query, Answer> {
   readonly uncommitted: UncommittedChanges
   /** Estimated size of the data in the database that is not in rows. */
   readonly nonRowBytes: number
+  /** Those rows, if there can be any. They belong to `checksummedTable`. */
+  readBuffered?(): BufferedRows
   /** Writes at most `rows` buffered rows into their tables. */
   flush(rows: number): void
   /** Called when everything since the last COMMIT was rolled back. */
@@ -103,6 +126,8 @@ export interface EngineDefinition<Query, Answer> {
   readonly checksummedTable: string | null
   /** `PRAGMA application_id`: tells the files of this state machine from others. */
   readonly applicationId: number
+  /** For an engine with a `Deferral`: the module that calls `serveCommits`. */
+  readonly commitWorker?: EntryPoint
   open(connection: Connection): Engine<Query, Answer>
   /**
    * Answers a query for which `queryShort` returned null.

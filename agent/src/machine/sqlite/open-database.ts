@@ -16,6 +16,9 @@ import type { EngineDefinition } from './engine.ts'
 import { requireUndamaged } from './snapshots.ts'
 import { SqliteStore } from './store.ts'
 
+/** Verifying a file of this size takes about a quarter of a second. */
+const EARLY_BYTES_MAX = 256 * 1024 * 1024
+
 interface Parts<Query, Answer> {
   readonly store: SqliteStore<Query, Answer>
   readonly lock: FileLock | null
@@ -47,16 +50,18 @@ export class OpenDatabase<Query, Answer> {
   static async inFile<Query, Answer>(
     file: string,
     definition: EngineDefinition<Query, Answer>,
-    identity: Identity,
+    { identity, mayVerifyLate }: { readonly identity: Identity; readonly mayVerifyLate: boolean },
     start: (open: OpenDatabase<Query, Answer>) => Applied,
   ): Promise<Applied> {
     const lock = lockExclusively(file)
+    let verifier: PageVerifier | null = null
     try {
-      const verifier =
-        (await PageVerifier.open(file)) ?? (await prepareFile(file, definition, identity))
+      verifier = await PageVerifier.open(file, mayVerifyLate ? EARLY_BYTES_MAX : undefined)
+      verifier ??= await prepareFile(file, definition, identity)
       const store = openStore({ file }, definition, identity)
       return start(new OpenDatabase(file, definition, identity, { store, lock, verifier }))
     } catch (error) {
+      await verifier?.late?.close()
       lock.release()
       throw error
     }
@@ -92,6 +97,8 @@ export class OpenDatabase<Query, Answer> {
   replace(snapshot: string, trailer: ChecksumTrailer, onStep: (step: ReplaceStep) => void): void {
     const file = this.#file
     this.store.close()
+    // That descriptor is one of the old file.
+    void this.verifier?.late?.close()
     let location: DatabaseLocation
     if (file === null) {
       location = { file: null, image: withoutTrailer(readFileSync(snapshot)) }
@@ -106,6 +113,7 @@ export class OpenDatabase<Query, Answer> {
 
   /** Does not commit. */
   async close(): Promise<void> {
+    await this.store.committing
     await this.store.walSynced()
     // There is nothing to protect if somebody has removed the data directory.
     if (this.#file !== null && existsSync(this.#file)) await this.verifier?.record()
@@ -114,6 +122,7 @@ export class OpenDatabase<Query, Answer> {
     // happen in the thread; and the lock must outlive both connections.
     this.store.close()
     await this.checkpointer?.close()
+    await this.verifier?.late?.close()
     if (this.#file !== null) unlinkWal(this.#file)
     this.#lock?.release()
   }

@@ -1,4 +1,3 @@
-import { setImmediate } from 'node:timers/promises'
 import { type Identity, type LogPosition, ZERO_POSITION } from '../../raft/types.ts'
 import {
   type Applied,
@@ -9,10 +8,12 @@ import {
   type Result,
   type SnapshotView,
   type StateMachine,
+  toMachineDamaged,
 } from '../state-machine.ts'
 import type { Checkpointer } from './checkpointer.ts'
 import { verifyTrailer } from './checksums/checksum-trailer.ts'
 import type { PageVerifier } from './checksums/page-verifier.ts'
+import { Committer, settled } from './committer.ts'
 import type { ReplaceStep } from './database.ts'
 import type { EngineDefinition } from './engine.ts'
 import { LongReads } from './long-reads.ts'
@@ -27,17 +28,8 @@ import {
 } from './snapshots.ts'
 import type { SqliteStore } from './store.ts'
 
-/** A transaction is committed after this time, ms, or earlier if `CommitPolicy` says so. */
-const COMMIT_MS = 2_000
-/**
- * When a COMMIT is due, each applied entry also flushes this many buffered rows, so that few are
- * left soon.
- */
-const FLUSHED_ROWS_PER_ENTRY = 8
 /** A query with more rows is answered in many event-loop ticks. */
 const ROWS_AT_ONCE = 1024
-/** Without new entries, this many rows are flushed in each event-loop tick. */
-const FLUSHED_ROWS_PER_TICK = 256
 /** Number of copy passes that a checkpoint runs concurrently with writes, before the last pass, which blocks them. */
 const COPY_PASSES_MAX = 3
 
@@ -46,8 +38,8 @@ const COPY_PASSES_MAX = 3
  * `Engine` (KvEngine, SqlEngine); position, transactions, checkpoints, checksums and snapshots are
  * the same for all.
  *
- *     apply ──> store.ts ──> engine            on the event loop, one connection writes
- *                  │ COMMIT
+ *     apply ──> store.ts ──> engine            on the event loop
+ *                  │ COMMIT                    committer.ts; a large one in commit-thread.ts
  *                  v
  *              <file>-wal ───> <file>          checkpointer.ts, in checkpoint-worker.ts
  *                  │             │
@@ -59,10 +51,10 @@ const COPY_PASSES_MAX = 3
  * How a write gets to disk:
  * 1. The node calls `apply` with committed entries. They run in the open transaction. Queries see
  *    them at once, and clients get their responses.
- * 2. COMMIT follows up to 2 seconds later, without waiting for an fsync (wal-syncer.ts).
+ * 2. COMMIT follows up to 2 seconds later, or 10 under load, without waiting for an fsync (wal-syncer.ts).
  * 3. A checkpoint copies the WAL into the database and fsyncs it. `durablePosition` rises.
  *
- * So an acknowledged write may exist only in the memory of this process for 2 seconds. A crash does
+ * So an acknowledged write may exist only in the memory of this process for seconds. A crash does
  * not lose it: a majority has the entry in its Raft log on disk. The database is then at the
  * position of its last COMMIT, and the node applies the log from there. The node keeps the log from
  * `durablePosition` on (rule E5 of agent/docs/storage-rules.md).
@@ -78,15 +70,10 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
   readonly #definition: EngineDefinition<Query, Answer>
   readonly #onRestore: (step: ReplaceStep) => void
   #open: OpenDatabase<Query, Answer> | null = null
-  /**
-   * Set while nothing may be written, by a checkpoint or a restore. `apply` waits for it, queries
-   * do not.
-   */
-  #writeBlock: Promise<void> | null = null
+  readonly #committer = new Committer(() => this.#opened().store)
+  /** Set during a restore. `apply` waits for it, queries do not. */
+  #restoring: Promise<void> | null = null
   #checkpoint: Promise<LogPosition> | null = null
-  #commitTimer: NodeJS.Timeout | null = null
-  /** number of callers that wait in `#flushForCommit` */
-  #flushing = 0
   /**
    * Error of a restore or a checkpoint after which this object cannot be used. See also
    * `SqliteStore.failure`.
@@ -110,37 +97,34 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     this.#definition = definition
     this.#onRestore = onRestore
     this.storage = file === null ? 'memory' : 'durable'
-    const commit = async () => {
-      await this.#flushForCommit()
-      this.#opened().store.commit()
-    }
+    const commit = () => this.#committer.commit()
     this.#longReads = new LongReads({ file, definition, commit })
   }
 
   /** @throws Error also if another process has the file open */
-  open(identity: Identity): Applied | Promise<Applied> {
+  open(identity: Identity, onLateDamage?: (error: unknown) => void): Applied | Promise<Applied> {
     if (this.#open !== null) throw new Error('the state machine is already open')
     const start = (open: OpenDatabase<Query, Answer>): Applied => {
       this.#open = open
+      open.verifier?.late?.done.catch((error: unknown) => {
+        this.#failure ??= toMachineDamaged(error)
+        onLateDamage?.(this.#failure)
+      })
       return this.#start(open.store)
     }
     if (this.#file === null) return start(OpenDatabase.inMemory(this.#definition, identity))
-    return OpenDatabase.inFile(this.#file, this.#definition, identity, start)
+    const mayVerifyLate = onLateDamage !== undefined
+    return OpenDatabase.inFile(this.#file, this.#definition, { identity, mayVerifyLate }, start)
   }
 
   async apply(
     entries: readonly CommittedEntry[],
     configuration: Uint8Array,
   ): Promise<readonly (Result | null)[]> {
-    while (this.#writeBlock !== null) await this.#writeBlock
-    const { store } = this.#opened()
-    const results = store.apply(entries, configuration)
-    const { commitDue } = store
-    if (!commitDue) this.#commitLater()
-    if (commitDue || this.#flushing > 0) {
-      const fewRowsLeft = store.flushSome(FLUSHED_ROWS_PER_ENTRY * entries.length)
-      if (commitDue && fewRowsLeft) this.#commitNow(store)
-    }
+    const obstacle = () => this.#restoring ?? this.#committer.obstacleTo(entries)
+    for (let waited = obstacle(); waited !== null; waited = obstacle()) await waited
+    const results = this.#opened().store.apply(entries, configuration)
+    this.#committer.onApplied(entries.length)
     return results
   }
 
@@ -151,7 +135,11 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
   /** See `StateMachine.queryInTurns`. A database in memory is small, and is read at once. */
   queryInTurns(query: Query): Answer | Promise<Awaited<Answer>> {
     if (this.#file === null) return this.query(query)
-    const answer = this.#opened().store.queryShort(query, ROWS_AT_ONCE)
+    const { store } = this.#opened()
+    const { otherWriter } = this.#committer
+    if (otherWriter !== null && store.needsFlush(query))
+      return otherWriter.then(() => this.queryInTurns(query)) as Promise<Awaited<Answer>>
+    const answer = store.queryShort(query, ROWS_AT_ONCE)
     return answer ?? this.#longReads.query(query)
   }
 
@@ -160,8 +148,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
   }
 
   async hashContent(seed: number): Promise<Uint8Array> {
-    await this.#flushForCommit()
-    while (this.#writeBlock !== null) await this.#writeBlock
+    while (this.#restoring !== null) await this.#restoring
     return this.#opened().store.hashContent(seed)
   }
 
@@ -176,7 +163,7 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
 
   /**
    * Moves the WAL into the database and lets it start over. Most of that happens while entries are
-   * applied. Only the last, short part blocks `apply`: under constant load the WAL would never be
+   * applied. Only the last, short part blocks batches that write: under constant load the WAL would never be
    * moved completely. A call during a checkpoint joins it.
    * @throws on a disk error. After any but a full disk the file cannot be trusted
    */
@@ -193,11 +180,15 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
    * thread and connection.
    */
   async snapshot(): Promise<SnapshotView> {
-    await this.#flushForCommit()
-    while (this.#writeBlock !== null) await this.#writeBlock
-    const { store } = this.#opened()
-    store.commit()
-    if (this.#file === null) return memorySnapshot(store.applied(), store.serialize())
+    // Until then a page in the WAL may come from a damaged one.
+    await this.#opened().verifier?.late?.done
+    await this.#committer.commit()
+    await this.#untilNobodyWrites()
+    if (this.#file === null) {
+      const { store } = this.#opened()
+      store.commit()
+      return memorySnapshot(store.applied(), store.serialize())
+    }
     const view = await openSnapshotView(this.#file, {
       verify: copy => this.#opened().verifier?.verifyCopy(copy) ?? Promise.resolve(),
       onClose: closed => void this.#views.delete(closed),
@@ -221,16 +212,16 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
    *   after an error
    */
   async restore(file: string): Promise<Applied> {
-    while (this.#writeBlock !== null) await this.#writeBlock
-    const open = this.#opened()
-    const restored = this.#replace(open, file).finally(() => {
-      this.#writeBlock = null
+    while (this.#restoring !== null) await this.#restoring
+    const restored = this.#replace(this.#opened(), file).finally(() => {
+      this.#restoring = null
     })
-    this.#writeBlock = settled(restored)
+    this.#restoring = settled(restored)
     return restored
   }
 
   async close(): Promise<void> {
+    this.#open?.verifier?.late?.stop()
     await this.#closeViews()
     // Its error is reported to the caller of `checkpoint`.
     if (this.#checkpoint !== null) await settled(this.#checkpoint)
@@ -238,7 +229,8 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     if (open === null) return
     this.#open = null
     this.#durable = ZERO_POSITION
-    if (this.#commitTimer !== null) clearTimeout(this.#commitTimer)
+    this.#committer.stopTimer()
+    await open.store.committing
     if (this.#failure === null && open.store.failure === null) open.store.commit()
     await this.#longReads.abort()
     await open.close()
@@ -248,36 +240,26 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     const { store, checkpointer, verifier } = this.#opened()
     const isDone = store.position === this.#durable
     if (checkpointer === null || verifier === null || isDone) return this.#durable
-    // Each pass leaves only what was written meanwhile.
+    // Each pass leaves only what was written meanwhile. Deferred batches wait for the next checkpoint.
     for (let pass = 0; pass < COPY_PASSES_MAX; pass++) {
-      await this.#flushForCommit()
-      store.commit()
-      const { position } = store
+      if (pass === 0 || store.isWriting) await this.#committer.commit()
+      await store.committing
+      const position = store.committedPosition
       // SQLite copies no page that changed after the oldest read began.
       await this.#longReads.exclude(() => checkpointer.pin())
       await verifier.record()
       await store.walSynced()
       await checkpointer.copyToDatabase()
       if (this.#views.size > 0) return this.#durable
-      if (store.position === position) break
+      const isQuiet = !store.isWriting && store.committing === null
+      if (isQuiet && store.committedPosition === position) break
     }
-    return this.#longReads.exclude(() => this.#finishCheckpoint(store, checkpointer, verifier))
-  }
-
-  async #finishCheckpoint(
-    store: SqliteStore<Query, Answer>,
-    checkpointer: Checkpointer,
-    verifier: PageVerifier,
-  ): Promise<LogPosition> {
-    await this.#flushForCommit()
-    store.commit()
-    const restarted = this.#restartWal(checkpointer, verifier).finally(() => {
-      this.#writeBlock = null
-    })
-    this.#writeBlock = settled(restarted)
-    const { position } = store // does not change while writes are blocked
-    if (await restarted) this.#durable = position
-    return this.#durable
+    const finish = async (): Promise<LogPosition> => {
+      const isComplete = await store.whileLocked(() => this.#restartWal(checkpointer, verifier))
+      if (isComplete) this.#durable = store.committedPosition
+      return this.#durable
+    }
+    return this.#longReads.exclude(() => this.#committer.block(finish))
   }
 
   async #restartWal(checkpointer: Checkpointer, verifier: PageVerifier): Promise<boolean> {
@@ -317,45 +299,23 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
         )
       if (this.#checkpoint !== null) await settled(this.#checkpoint)
       await this.#closeViews()
-      return await this.#longReads.exclude(async () => {
+      await this.#committer.commit()
+      const replace = async (): Promise<Applied> => {
         await open.prepareReplacement()
         // Synchronous from here on: each query sees either the old state or the new one.
         open.replace(file, trailer, this.#onRestore)
         return this.#start(open.store)
-      })
+      }
+      return await this.#longReads.exclude(replace)
     } catch (error) {
       this.#failure = error
       throw error
     }
   }
 
-  #commitLater(): void {
-    this.#commitTimer ??= setTimeout(() => {
-      this.#commitTimer = null
-      // The store remembers an error, and the next call throws it.
-      void settled(this.#flushForCommit().then(() => this.#open?.store.commit()))
-    }, COMMIT_MS).unref()
-  }
-
-  #commitNow(store: SqliteStore<Query, Answer>): void {
-    store.commit()
-    if (this.#commitTimer !== null) clearTimeout(this.#commitTimer)
-    this.#commitTimer = null
-  }
-
-  /**
-   * Flushes buffered rows in many event-loop ticks, so that the next COMMIT is short. `apply` helps
-   * meanwhile.
-   */
-  async #flushForCommit(): Promise<void> {
-    this.#flushing += 1
-    try {
-      while (this.#open !== null && !this.#opened().store.flushSome(FLUSHED_ROWS_PER_TICK)) {
-        await setImmediate()
-      }
-    } finally {
-      this.#flushing -= 1
-    }
+  async #untilNobodyWrites(): Promise<void> {
+    const writer = () => this.#restoring ?? this.#committer.otherWriter
+    for (let waited = writer(); waited !== null; waited = writer()) await waited
   }
 
   #opened(): OpenDatabase<Query, Answer> {
@@ -365,9 +325,4 @@ export class SqliteStateMachine<Query, Answer> implements StateMachine<Query, An
     if (failure !== null) throw failure.cause
     return this.#open
   }
-}
-
-/** Resolves when `promise` is settled, also after an error. */
-async function settled(promise: Promise<unknown>): Promise<void> {
-  await Promise.allSettled([promise])
 }

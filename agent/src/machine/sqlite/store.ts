@@ -1,41 +1,35 @@
-import type { Database, Statement, Transaction } from 'better-sqlite3'
+import type { Database, Statement } from 'better-sqlite3'
 import { assert } from '../../lib/assert.ts'
-import { asLogIndex, asTerm, type LogPosition } from '../../raft/types.ts'
+import { isSavingMemory } from '../../os/heap-growth.ts'
+import type { LogPosition } from '../../raft/types.ts'
 import { StateHash, type StateHashMark } from '../state-hash.ts'
-import {
-  type Applied,
-  type CommittedEntry,
-  countApplied,
-  noteFailedEntry,
-  type Result,
-} from '../state-machine.ts'
+import { type Applied, type CommittedEntry, countApplied, type Result } from '../state-machine.ts'
+import { BatchRunner } from './batch-runner.ts'
 import { CommitPolicy } from './commit-policy.ts'
-import { hashRows } from './content-hash.ts'
+import { CommitThread } from './commit-thread.ts'
+import { comparedTables, hashRows } from './content-hash.ts'
 import type { Engine, EngineDefinition } from './engine.ts'
-import { IdempotencyStore } from './idempotency-store.ts'
+import { type ProgressRow, ProgressTable } from './progress-table.ts'
 import { schemaQuery } from './schema.ts'
 import { WalSyncer } from './wal-syncer.ts'
 
-/** COMMIT may have to flush this many buffered rows. */
+/** A COMMIT on the event loop may have to flush this many buffered rows. */
 const ROWS_LEFT_FOR_COMMIT = 256
+/** Or write this much. More is worth another thread. */
+const BYTES_LEFT_FOR_COMMIT = 1024 * 1024
+/** Limit for the entries of a deferred transaction. After a crash they are applied again from the log. */
+const DEFERRED_ENTRIES_MAX = 200_000
+/**
+ * Nothing is deferred for this long after a command or query that needed the tables. The next one would have to wait for
+ * the commit thread, or leave a large buffer to a COMMIT on the event loop.
+ */
+const MIXED_MS = 10_000
+/** How long a query that cannot wait otherwise blocks for a checkpoint. */
+const LOCK_WAIT_MS = 60_000
 
-const DONE: Result = { kind: 'done', value: null }
-
-/** The applied position and what belongs to it. Committed with the data, in the table `_raft`. */
-interface Progress {
+interface Progress extends Pick<ProgressRow, 'configuration' | 'nowMs' | 'idempotencyKeys'> {
   readonly position: LogPosition
-  readonly configuration: Uint8Array
   readonly stateHash: StateHashMark
-  /** the log's time, Unix ms; never falls */
-  readonly nowMs: number
-  /** number of idempotency keys that are stored */
-  readonly idempotencyKeys: number
-}
-
-interface ProgressRow extends Pick<Progress, 'configuration' | 'nowMs' | 'idempotencyKeys'> {
-  readonly index: number
-  readonly term: number
-  readonly chain: Uint8Array
 }
 
 interface CheckpointRow {
@@ -44,33 +38,32 @@ interface CheckpointRow {
   readonly checkpointed: number
 }
 
-type BatchResult = Pick<Progress, 'nowMs' | 'idempotencyKeys'> & {
-  readonly results: (Result | null)[]
-}
-type RunBatch = (entries: readonly CommittedEntry[], skipped: number) => BatchResult
-
 /**
  * Everything that runs on the writer's connection. All of it is synchronous.
  *
  * Many batches share one transaction. Queries run on the same connection, so they see a batch
- * before COMMIT.
+ * before COMMIT. As long as the engine keeps all their changes in memory, the transaction is
+ * *deferred*: SQLite knows nothing of it, and the commit thread can write it.
  */
 export class SqliteStore<Query, Answer> {
   readonly #db: Database
   readonly #definition: EngineDefinition<Query, Answer>
   readonly #engine: Engine<Query, Answer>
-  readonly #selectProgress: Statement<[], ProgressRow>
-  readonly #updateProgress: Statement<[number, number, Uint8Array, Uint8Array, number, number]>
-  readonly #idempotency: IdempotencyStore
+  readonly #progressTable: ProgressTable
+  readonly #runner: BatchRunner
   readonly #begin: Statement<[]>
   readonly #commit: Statement<[]>
   readonly #rollback: Statement<[]>
-  /** Runs one batch in a savepoint of the open transaction. */
-  readonly #runInSavepoint: Transaction<RunBatch>
   readonly #stateHash: StateHash
   readonly #policy: CommitPolicy
   /** null for a database in memory */
   readonly #walSyncer: WalSyncer | null
+  /** null: every COMMIT runs in this thread */
+  readonly #thread: CommitThread | null
+  /** what the commit thread is writing */
+  #handedOver: Progress | null = null
+  /** see `MIXED_MS`; monotonic ms */
+  #mixedUntil = 0
   /** what queries see */
   #applied: Progress
   /** An edge asks for the state hash several times with each batch. */
@@ -87,30 +80,24 @@ export class SqliteStore<Query, Answer> {
       db,
       file,
       commit: () => this.commit(),
-      writeOrFail: write => this.#runOrFail(write),
+      writeOrFail: write => {
+        this.#mixedUntil = performance.now() + MIXED_MS
+        this.#write(write)
+      },
     })
-    this.#selectProgress = db.prepare(
-      `SELECT applied_index AS "index", applied_term AS term, configuration, chain,
-         time_ms AS nowMs, sessions AS idempotencyKeys FROM _raft`,
-    )
-    this.#updateProgress = db.prepare(
-      `UPDATE _raft SET applied_index = ?, applied_term = ?, configuration = ?, chain = ?,
-         time_ms = ?, sessions = ?`,
-    )
-    this.#idempotency = new IdempotencyStore(db)
+    this.#progressTable = new ProgressTable(db)
     this.#begin = db.prepare('BEGIN IMMEDIATE')
     this.#commit = db.prepare('COMMIT')
     this.#rollback = db.prepare('ROLLBACK')
-    this.#runInSavepoint = db.transaction<RunBatch>((entries, skipped) =>
-      this.#runBatch(entries, skipped),
-    )
     this.#policy = new CommitPolicy(db)
     this.#walSyncer = file === null ? null : new WalSyncer(file)
-    const stored = this.#selectProgress.get()
-    assert(stored !== undefined, 'table _raft has one row')
-    const { index, term, configuration, chain, nowMs, idempotencyKeys } = stored
-    const position = { index: asLogIndex(index), term: asTerm(term) }
+    const { commitWorker } = definition
+    const hasThread = file !== null && commitWorker !== undefined && !isSavingMemory()
+    this.#thread = hasThread ? new CommitThread(commitWorker, file) : null
+    const { index, term, configuration, chain, nowMs, idempotencyKeys } = this.#progressTable.read()
+    const position = { index, term }
     this.#stateHash = new StateHash(chain)
+    this.#runner = new BatchRunner(db, this.#engine, this.#stateHash)
     const stateHash = this.#stateHash.mark()
     this.#applied = { position, configuration, stateHash, nowMs, idempotencyKeys }
     this.#committed = this.#applied
@@ -130,10 +117,39 @@ export class SqliteStore<Query, Answer> {
     return { ...position, configuration, chainHash: this.#hashed.hash }
   }
 
-  /** Whether the open transaction has reached its limits. */
+  get committedPosition(): LogPosition {
+    return this.#committed.position
+  }
+
+  /** Whether this connection has a transaction open for writing. */
+  get isWriting(): boolean {
+    return this.#db.inTransaction
+  }
+
+  /** Whether all changes since the last COMMIT are in memory, so that the commit thread can take them. */
+  get isDeferred(): boolean {
+    return this.#thread !== null && !this.isWriting
+  }
+
+  /** Resolves when the commit thread is done; null if it is. */
+  get committing(): Promise<void> | null {
+    return this.#thread?.running ?? null
+  }
+
+  get hasFewBufferedRows(): boolean {
+    return this.#engine.bufferedRows <= ROWS_LEFT_FOR_COMMIT
+  }
+
+  get isWorthHandingOver(): boolean {
+    if (!this.isDeferred) return false
+    return !this.hasFewBufferedRows || this.#engine.uncommitted.bytes > BYTES_LEFT_FOR_COMMIT
+  }
+
+  /** Whether the transaction has reached its limits. */
   get commitDue(): boolean {
-    const entries = this.#applied.position.index - this.#committed.position.index
-    return this.#policy.isDue(entries, this.#engine.uncommitted)
+    const entries = this.position.index - (this.#handedOver ?? this.#committed).position.index
+    if (!this.isDeferred) return this.#policy.isDue(entries, this.#engine.uncommitted)
+    return entries >= DEFERRED_ENTRIES_MAX || this.#engine.deferral?.isFull === true
   }
 
   get walIsLong(): boolean {
@@ -153,16 +169,31 @@ export class SqliteStore<Query, Answer> {
     return this.#failure ?? this.#walSyncer?.failure ?? null
   }
 
+  /** Whether `apply` would leave the tables alone. */
+  defers(entries: readonly CommittedEntry[]): boolean {
+    return this.#mayDefer() && this.#buffers(entries)
+  }
+
+  /** See `Deferral.needsFlush`. */
+  needsFlush(query: Query): boolean {
+    return this.#engine.deferral?.needsFlush(query) ?? false
+  }
+
   /** See `StateMachine.apply`. An error rolls back the whole batch. */
   apply(entries: readonly CommittedEntry[], configuration: Uint8Array): (Result | null)[] {
     const skipped = countApplied(this.position, entries)
     const last = entries.at(-1)
     if (last === undefined || skipped === entries.length) return entries.map(() => null)
-    this.#beginTransaction()
+    const isBuffered = this.#buffers(entries)
+    if (!isBuffered) this.#mixedUntil = performance.now() + MIXED_MS
+    const isDeferred = isBuffered && this.#mayDefer()
+    if (!isDeferred) this.#beginTransaction()
+    else if (this.#applied === this.#committed) this.#progressTable.requireAt(this.position)
     try {
+      const run = () => this.#runner.run({ entries, skipped, before: this.#applied, isDeferred })
       const { results, nowMs, idempotencyKeys } = this.#engine.buffersWrites
-        ? this.#runOrFail(() => this.#runBatch(entries, skipped))
-        : this.#runInSavepoint(entries, skipped)
+        ? this.#runOrFail(run)
+        : run()
       const stateHash = this.#stateHash.mark()
       const { position } = last
       this.#applied = { position, configuration, stateHash, nowMs, idempotencyKeys }
@@ -181,34 +212,44 @@ export class SqliteStore<Query, Answer> {
    * @returns whether few enough are left to commit
    */
   flushSome(rows: number): boolean {
-    if (this.#engine.bufferedRows > ROWS_LEFT_FOR_COMMIT) {
-      this.#runOrFail(() => this.#engine.flush(rows))
-    }
-    return this.#engine.bufferedRows <= ROWS_LEFT_FOR_COMMIT
+    if (!this.hasFewBufferedRows) this.#write(() => this.#engine.flush(rows))
+    return this.hasFewBufferedRows
   }
 
   /** Commits everything applied so far together with its position. */
   commit(): void {
-    if (!this.#db.inTransaction) return
-    this.#runOrFail(() => {
-      const { position, configuration, nowMs, idempotencyKeys } = this.#applied
-      const { index, term } = position
+    this.#finishHandedOver()
+    if (!this.isWriting && this.#applied === this.#committed) return
+    this.#write(() => {
       this.#engine.flush(Number.POSITIVE_INFINITY)
-      this.#engine.beforeCommit(position)
-      const { changes } = this.#updateProgress.run(
-        index,
-        term,
-        configuration,
-        this.#stateHash.bytes(),
-        nowMs,
-        idempotencyKeys,
-      )
-      assert(changes === 1, 'table _raft has one row')
+      this.#engine.beforeCommit(this.position)
+      this.#progressTable.write(this.#progressRow())
       this.#commit.run()
-      this.#committed = this.#applied
-      this.#policy.onCommit(this.#engine.nonRowBytes)
+      this.#onCommitted(this.#applied)
     })
-    this.#walSyncer?.onCommit(this.#policy.walBytes)
+  }
+
+  /** Like `commit`, in the commit thread. See `committing`, and `failure` after that. */
+  handOver(): void {
+    const [thread, deferral, applied] = [this.#thread, this.#engine.deferral, this.#applied]
+    const isFree = thread?.running === null && !this.isWriting
+    assert(isFree && deferral !== undefined, 'only a deferred transaction is handed over')
+    this.#runOrFail(() => {
+      const { changes, moved } = deferral.handOver(applied.position)
+      const request = { after: this.committedPosition, progress: this.#progressRow(), changes }
+      this.#handedOver = applied
+      thread.commit(request, moved, error => this.#onThreadDone(applied, error))
+    })
+  }
+
+  /** While another connection of ours holds the lock for writing, a query that has to flush waits for it. */
+  async whileLocked<Result>(act: () => Promise<Result>): Promise<Result> {
+    this.#db.pragma(`busy_timeout = ${LOCK_WAIT_MS}`)
+    try {
+      return await act()
+    } finally {
+      this.#db.pragma('busy_timeout = 0')
+    }
   }
 
   /** See `WalSyncer.settled`. */
@@ -226,21 +267,10 @@ export class SqliteStore<Query, Answer> {
     return row.busy === 0 && row.log === row.checkpointed
   }
 
-  /** See `StateMachine.hashContent`. Flushes first, because buffered rows are not in the tables. */
+  /** See `StateMachine.hashContent`. */
   hashContent(seed: number): Uint8Array {
-    this.#runOrFail(() => this.#engine.flush(Number.POSITIVE_INFINITY))
-    const { schemaOwner, checksummedTable } = this.#definition
-    if (schemaOwner === 'program') {
-      return hashRows(this.#db, checksummedTable === null ? [] : [checksummedTable], seed)
-    }
-    const tables = this.#db
-      .prepare<[], string>(
-        `SELECT name FROM sqlite_schema
-         WHERE type = 'table' AND name NOT GLOB '_raft*' AND name NOT GLOB '_sessions*' ORDER BY name`,
-      )
-      .pluck()
-      .all()
-    return hashRows(this.#db, tables, seed)
+    const tables = comparedTables(this.#db, this.#definition)
+    return hashRows(this.#db, tables, seed, this.#engine.readBuffered?.())
   }
 
   /**
@@ -268,9 +298,10 @@ export class SqliteStore<Query, Answer> {
     return engine.queryShort(query, this.position, rowsMax)
   }
 
-  /** See `Engine.closeReaders`. */
-  closeReaders(): Promise<void> {
-    return this.#engine.closeReaders()
+  /** See `Engine.closeReaders`. Also ends the commit thread. */
+  async closeReaders(): Promise<void> {
+    await this.#thread?.close()
+    await this.#engine.closeReaders()
   }
 
   close(): void {
@@ -302,45 +333,58 @@ export class SqliteStore<Query, Answer> {
     this.#stateHash.rollBackTo(progress.stateHash)
   }
 
+  #write(act: () => void): void {
+    this.#runOrFail(() => {
+      this.#beginTransaction()
+      act()
+    })
+  }
+
   #beginTransaction(): void {
-    if (this.#db.inTransaction) return
+    if (this.isWriting) return
+    this.#finishHandedOver()
     this.#begin.run()
-    const stored = this.#selectProgress.get()
-    const { index, term } = this.#committed.position
-    const isOurs = stored?.index === index && stored.term === term
-    assert(isOurs, 'the stored position is the one that this process committed')
+    this.#progressTable.requireAt(this.committedPosition)
   }
 
-  #runBatch(entries: readonly CommittedEntry[], skipped: number): BatchResult {
-    const results = new Array<Result | null>(skipped).fill(null)
-    let { nowMs, idempotencyKeys } = this.#applied
-    let at = skipped
+  #finishHandedOver(): void {
+    if (this.#handedOver === null) return
+    this.#thread?.finish()
+    if (this.#failure !== null) throw this.#failure.cause
+  }
+
+  #onThreadDone(handedOver: Progress, error: Error | null): void {
+    this.#handedOver = null
     try {
-      for (; at < entries.length; at++) {
-        const entry = entries[at] as CommittedEntry
-        // The leaders' clocks may differ, but the log's time never falls.
-        nowMs = Math.max(nowMs, entry.timeMs)
-        let result: Result
-        if (entry.idempotency === null) result = this.#execute(entry, nowMs)
-        else {
-          const execute = () => this.#execute(entry, nowMs)
-          const stored = { nowMs, count: idempotencyKeys }
-          const once = this.#idempotency.runOnce(entry.idempotency, stored, execute)
-          result = once.result
-          idempotencyKeys = once.count
-        }
-        results.push(result)
-        this.#stateHash.add(entry, result)
-      }
-    } catch (error) {
-      noteFailedEntry(error, entries[at]?.position.index)
-      throw error
+      if (error !== null) throw error
+      this.#engine.deferral?.onCommitted()
+      this.#onCommitted(handedOver)
+    } catch (cause) {
+      this.#failure ??= { cause }
     }
-    return { results, nowMs, idempotencyKeys }
   }
 
-  #execute({ command, position }: CommittedEntry, timeMs: number): Result {
-    if (command === null) return DONE
-    return this.#engine.execute(command, { index: position.index, timeMs })
+  #onCommitted(progress: Progress): void {
+    this.#committed = progress
+    this.#policy.onCommit(this.#engine.nonRowBytes)
+    this.#walSyncer?.onCommit(this.#policy.walBytes)
+  }
+
+  #progressRow(): ProgressRow {
+    const { position, configuration, nowMs, idempotencyKeys } = this.#applied
+    const { index, term } = position
+    return { index, term, configuration, chain: this.#stateHash.bytes(), nowMs, idempotencyKeys }
+  }
+
+  #buffers(entries: readonly CommittedEntry[]): boolean {
+    const { deferral } = this.#engine
+    if (deferral === undefined) return false
+    return entries.every(
+      ({ command, idempotency }) => idempotency === null && (!command || deferral.buffers(command)),
+    )
+  }
+
+  #mayDefer(): boolean {
+    return this.isDeferred && performance.now() >= this.#mixedUntil
   }
 }

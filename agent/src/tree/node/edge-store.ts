@@ -278,7 +278,7 @@ export class EdgeStore implements FeedSink {
         apply: (entries, configuration) => machine.apply(entries, configuration),
         applied: () => machine.applied(),
         checkpoint: () => machine.checkpoint(),
-        checkpointDue: () => machine.checkpointDue?.() ?? false,
+        ...(machine.checkpointDue && { checkpointDue: () => machine.checkpointDue?.() ?? false }),
       },
       {
         onApplied: ({ entries, configurations }) =>

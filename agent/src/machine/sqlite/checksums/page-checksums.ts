@@ -1,4 +1,4 @@
-import { open } from 'node:fs/promises'
+import { type FileHandle, open } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
 import { readFully } from '../../../os/files.ts'
 
@@ -57,22 +57,39 @@ export function pageChecksums(bytes: Uint8Array, pageBytes: number): PageChecksu
 export async function pageChecksumsOfFile(file: string, pageBytes: number): Promise<PageChecksums> {
   const handle = await open(file, 'r')
   try {
-    const { size } = await handle.stat()
-    const checksums = new Uint32Array(Math.floor(size / pageBytes) + 1)
-    const chunk = Buffer.allocUnsafe(Math.ceil(CHUNK_BYTES / pageBytes) * pageBytes)
-    for (let firstPage = 1; firstPage < checksums.length; ) {
-      const at = (firstPage - 1) * pageBytes
-      const wanted = Math.min(chunk.length, (checksums.length - firstPage) * pageBytes)
-      const into = chunk.subarray(0, wanted)
-      const bytesRead = await readFully(handle, file, { into, position: at })
-      if (bytesRead < wanted) throw new Error(`${file} was truncated while it was read`)
-      addChecksums(checksums, chunk.subarray(0, bytesRead), { pageBytes, firstPage })
-      firstPage += bytesRead / pageBytes
-    }
-    return checksums
+    return await readPageChecksums(handle, file, { pageBytes })
   } finally {
     await handle.close()
   }
+}
+
+interface Reading {
+  readonly pageBytes: number
+  /** No more than these are read. */
+  readonly pages?: number
+  /** Ends the reading; the other pages get 0. */
+  readonly signal?: AbortSignal
+}
+
+/** Like `pageChecksumsOfFile`, for a file that is open. */
+export async function readPageChecksums(
+  handle: FileHandle,
+  file: string,
+  { pageBytes, pages = Number.POSITIVE_INFINITY, signal }: Reading,
+): Promise<PageChecksums> {
+  const { size } = await handle.stat()
+  const checksums = new Uint32Array(Math.min(pages, Math.floor(size / pageBytes)) + 1)
+  const chunk = Buffer.allocUnsafe(Math.ceil(CHUNK_BYTES / pageBytes) * pageBytes)
+  for (let firstPage = 1; firstPage < checksums.length && signal?.aborted !== true; ) {
+    const at = (firstPage - 1) * pageBytes
+    const wanted = Math.min(chunk.length, (checksums.length - firstPage) * pageBytes)
+    const into = chunk.subarray(0, wanted)
+    const bytesRead = await readFully(handle, file, { into, position: at })
+    if (bytesRead < wanted) throw new Error(`${file} was truncated while it was read`)
+    addChecksums(checksums, chunk.subarray(0, bytesRead), { pageBytes, firstPage })
+    firstPage += bytesRead / pageBytes
+  }
+  return checksums
 }
 
 /** The checksums of a database that has grown or shrunk to `pages` pages. New pages have 0. */

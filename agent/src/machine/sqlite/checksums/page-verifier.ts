@@ -11,6 +11,12 @@ import {
   encodeRecord,
 } from './checksum-codec.ts'
 import { type ChecksumTrailer, removeTrailer, verifyTrailer } from './checksum-trailer.ts'
+import {
+  damagedPage,
+  type ExpectedPages,
+  firstDifference,
+  LateVerification,
+} from './late-verification.ts'
 import { restoreMergedWal } from './merged-wal.ts'
 import { isUnused, type PageChecksums, pageChecksumsOfFile, resized } from './page-checksums.ts'
 import { WalReader, type WalState, walOf } from './wal-reader.ts'
@@ -56,6 +62,39 @@ function stateAfter({ checksums, records }: ChecksumFile, count: number): Possib
   return { checksums: resized(result, pages), pages, records: count }
 }
 
+function recordedPagesOf({ records }: ChecksumFile, wal: WalState): number[] {
+  return records
+    .filter(record => record.wal === wal.id)
+    .flatMap(({ changed }) => [...changed.keys()])
+}
+
+interface Search {
+  readonly expected: (state: PossibleState) => ExpectedPages
+  /** Null: the whole file is compared now. Otherwise see `LateVerification.start`. */
+  readonly recorded: readonly number[] | null
+}
+
+/** @throws MachineDamaged if the file is in none of the states */
+async function findState(
+  file: string,
+  states: Iterable<PossibleState>,
+  { expected, recorded }: Search,
+): Promise<{ readonly state: PossibleState; readonly late: LateVerification | null }> {
+  let found: PageChecksums | null = null
+  let page = 0
+  for (const state of states) {
+    const pages = expected(state)
+    const late =
+      recorded && found === null ? await LateVerification.start(file, pages, recorded) : null
+    if (late !== null) return { state, late }
+    found ??= await pageChecksumsOfFile(file, pages.pageBytes)
+    const differing = firstDifference(found, pages)
+    if (differing === 0) return { state, late: null }
+    page ||= differing
+  }
+  throw damagedPage(file, page)
+}
+
 /** The checksum file is rewritten when its appended records exceed its first part by this. */
 const APPENDED_BYTES_MAX = 256 * 1024
 
@@ -70,7 +109,7 @@ const APPENDED_BYTES_MAX = 256 * 1024
  *     <file>-wal ── record ──> <file>.sums        1. appended and fsynced
  *         └──────── checkpoint ──> <file>         2. only then pages are copied
  *
- * `open` compares the whole file before SQLite opens it. A page may differ if the WAL has a newer
+ * `open` compares the whole file before SQLite opens it, or starts to if it is large. A page may differ if the WAL has a newer
  * version of it. `verifyCopy` compares each snapshot before it is sent to other nodes.
  *
  * What must never happen: one bad page spreads. Without the checksums, a flipped bit on the
@@ -78,6 +117,8 @@ const APPENDED_BYTES_MAX = 256 * 1024
  * and node3, which is right, would be in the minority.
  */
 export class PageVerifier {
+  /** Null if the file was verified before it was opened. */
+  late: LateVerification | null = null
   readonly #file: string
   readonly #pageBytes: number
   readonly #walReader: WalReader
@@ -105,12 +146,17 @@ export class PageVerifier {
 
   /**
    * Verifies a closed database.
+   * @param earlyBytesMax a larger one is verified while it is in use: see `late`
    * @returns null if there are no checksums: the database is new or of an early version, or the
    *   file was deleted
    * @throws MachineDamaged
    */
-  static async open(file: string): Promise<PageVerifier | null> {
-    if ((await sizeIfExists(file)) === 0) {
+  static async open(
+    file: string,
+    earlyBytesMax: number = Number.POSITIVE_INFINITY,
+  ): Promise<PageVerifier | null> {
+    const bytesOfFile = await sizeIfExists(file)
+    if (bytesOfFile === 0) {
       fs.rmSync(checksumPath(file), { force: true })
       return null
     }
@@ -126,23 +172,23 @@ export class PageVerifier {
     const inWal = new Map<number, number>()
     const wal = await walReader.readNew((page, checksum) => inWal.set(page, checksum))
     await walReader.cutUnreadable()
-    const found = await pageChecksumsOfFile(file, pageBytes)
-    let damagedPage = 0
-    for (const { checksums, pages, records } of possibleStates(stored, wal)) {
-      const databasePages = wal.frames > 0 ? wal.pages : pages
-      damagedPage = firstDifference(databasePages, { found, expected: checksums, inWal, pageBytes })
-      if (damagedPage > 0) continue
-      const verifier = new PageVerifier(file, { pageBytes, checksums }, walReader)
-      verifier.#newPages = inWal
-      verifier.#isTorn = stored.isTorn || records < stored.records.length
-      verifier.#appendedBytes = bytes.length - checksums.length * 4
-      await verifier.record()
-      return verifier
-    }
-    throw new MachineDamaged(
-      file,
-      `page ${damagedPage} differs from its checksum: the disk has changed it, or another program has, such as sqlite3`,
-    )
+    const { state, late } = await findState(file, possibleStates(stored, wal), {
+      expected: ({ checksums, pages }) => ({
+        ...{ pageBytes, checksums, inWal: new Set(inWal.keys()) },
+        pages: wal.frames > 0 ? wal.pages : pages,
+      }),
+      recorded: bytesOfFile > earlyBytesMax ? recordedPagesOf(stored, wal) : null,
+    })
+    const verifier = new PageVerifier(file, { pageBytes, checksums: state.checksums }, walReader)
+    verifier.late = late
+    verifier.#newPages = inWal
+    verifier.#isTorn = stored.isTorn || state.records < stored.records.length
+    verifier.#appendedBytes = bytes.length - state.checksums.length * 4
+    await verifier.record().catch(async (error: unknown) => {
+      await late?.close()
+      throw error
+    })
+    return verifier
   }
 
   /** Starts with the present content of a closed database that has no WAL. */
@@ -176,6 +222,7 @@ export class PageVerifier {
     if (wal.id !== before.id) this.#finishWal()
     const hasNewFrames = wal.frames > this.#recorded.frames
     if (!hasNewFrames && !this.#isTorn) return
+    await this.late?.beforeReplacing(this.#newPages)
     for (const [page, checksum] of this.#newPages) this.#recordedPages.set(page, checksum)
     if (this.#isTorn || this.#appendedBytes > APPENDED_BYTES_MAX + this.#base.length * 4) {
       await this.#rewriteFile(wal)
@@ -268,24 +315,4 @@ function recordOf(
 ): ChecksumRecord {
   if (id === null) throw new Error('a checksum record needs a WAL, and there is none')
   return { wal: id, frames, pages, changed }
-}
-
-interface Comparison {
-  readonly found: PageChecksums
-  readonly expected: PageChecksums
-  readonly inWal: ReadonlyMap<number, number>
-  readonly pageBytes: number
-}
-
-/**
- * Number of the first page that has unexpected content and is not replaced by the WAL; 0 if there
- * is none.
- */
-function firstDifference(pages: number, { found, expected, inWal, pageBytes }: Comparison): number {
-  for (let page = 1; page <= pages; page++) {
-    const isKnown = page < expected.length && page < found.length
-    if (isKnown && found[page] === expected[page]) continue
-    if (!inWal.has(page) && !isUnused(page, pageBytes)) return page
-  }
-  return 0
 }
