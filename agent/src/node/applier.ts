@@ -23,7 +23,7 @@ type AppliedMachine = Pick<
  */
 const BATCH_ENTRIES_MAX = 1024
 const READ_BYTES_MAX = 1024 * 1024
-/** Applied command bytes after which the state machine runs a checkpoint. */
+/** Applied command bytes after which a state machine runs a checkpoint, if it does not know when one is due. */
 const CHECKPOINT_BYTES = 16 * 1024 * 1024
 
 /** A batch that the state machine has applied. */
@@ -52,6 +52,8 @@ export interface ApplierEvents {
   /** The state machine failed, or it contradicts the log. The node must stop. */
   onError(error: unknown): void
   readonly reach: FaultPointHook
+  /** Resolves when the log has stored that the queued entries are committed. Membership changes wait for it. */
+  readonly commitStored?: () => Promise<void>
 }
 
 /** Passes committed entries to the state machine: in order, one batch at a time. */
@@ -164,6 +166,7 @@ export class Applier {
 
   async #applyBatch(taken: readonly Entry[]): Promise<void> {
     const changes = taken.filter(entry => entry.kind === 'configuration')
+    if (changes.length > 0) await this.#events.commitStored?.()
     this.#configuration = changes.at(-1)?.payload ?? this.#configuration
     const isSkipped = taken.map(({ kind, index }) => kind === 'command' && this.#skipped.has(index))
     const entries = taken.map((entry, at) =>
@@ -205,8 +208,7 @@ export class Applier {
   #checkpointWhenDue(bytes: number): void {
     this.#sinceCheckpoint += bytes
     if (this.#checkpoint !== null) return
-    const due = this.#sinceCheckpoint >= CHECKPOINT_BYTES || this.#machine.checkpointDue?.()
-    if (due !== true) return
+    if (!(this.#machine.checkpointDue?.() ?? this.#sinceCheckpoint >= CHECKPOINT_BYTES)) return
     this.#sinceCheckpoint = 0
     this.#events.reach('checkpoint:before')
     this.#checkpoint = this.#machine.checkpoint().then(

@@ -51,6 +51,7 @@ export class EffectRunner {
       onError: core.fail,
       onDurable: (persists: readonly Persist[]) => this.#onDurable(persists),
       onApplied: (batch: AppliedBatch) => this.#onApplied(batch),
+      commitStored: () => this.#logWriter.written(),
       reach,
     }
     this.snapshots = new Snapshots(options, core, install => this.#onInstalled(install))

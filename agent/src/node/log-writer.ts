@@ -25,6 +25,8 @@ export class LogWriter {
   /** commit index in the last write */
   #committed = asLogIndex(0)
   #writing: Promise<void> | null = null
+  /** called when the queued writes are done */
+  #waiting: (() => void)[] = []
 
   constructor(log: LogStore, events: WriterEvents, stopwatch: Stopwatch) {
     this.#log = log
@@ -54,12 +56,20 @@ export class LogWriter {
       // A failed write is final (rule C6): `#writing` stays set, and nothing more is acknowledged.
       error => this.#events.onError(error),
     )
+    for (const resolve of this.#waiting.splice(0)) void this.#writing.then(resolve)
+  }
+
+  /** Resolves when all that is submitted now is written, or when the node has stopped. */
+  async written(): Promise<void> {
+    if (this.#queue.length === 0) await this.#writing
+    else await new Promise<void>(resolve => this.#waiting.push(resolve))
   }
 
   /** Waits for the running write. Queued writes are dropped. */
   async drained(): Promise<void> {
     this.#queue = []
     await this.#writing
+    for (const resolve of this.#waiting.splice(0)) resolve()
   }
 
   async #write(persists: readonly Persist[], applied: LogIndex): Promise<void> {

@@ -1,13 +1,11 @@
 import { ByteReader, ByteWriter, decodeOrNull } from '../lib/bytes.ts'
 import type { Cancel } from '../os/clock.ts'
-import { keysOf } from '../peers/member-keys.ts'
-import {
-  type KnownPeer,
-  NOTICE_BYTES_MAX,
-  type NodeAddresses,
-  type Membership as PeerList,
-  type Transport,
-  type TransportMember,
+import type {
+  KnownPeer,
+  NodeAddresses,
+  Membership as PeerList,
+  Transport,
+  TransportMember,
 } from '../peers/transport.ts'
 import {
   type Configuration,
@@ -21,6 +19,7 @@ import type { State } from '../raft/state.ts'
 import type { Identity, NodeId } from '../raft/types.ts'
 import type { MemberAddress, MemberStatus } from './node-api.ts'
 import { NOTICE } from './notices.ts'
+import { decodeLeader, decodeVoterKeys, encodeLeader, encodeVoterKeys } from './vouching.ts'
 
 /**
  * Keeps a node quiet whose disk was replaced: its data directory is empty, but its peers know its
@@ -83,7 +82,8 @@ export type JoinPeer = Pick<TransportMember, 'id' | 'raftBind' | 'role'>
  * (`shareAddresses`). An address never decides who takes part: that does the incarnation.
  *
  * A node that was down may know neither the leader nor its key. So voters tell their peers the keys
- * of all present voters (`#vouch`), and such a node believes the voters that it knows.
+ * of all present voters and the leader's incarnation (`#vouch`), and such a node believes the voters
+ * that it knows.
  */
 export class Membership {
   readonly #options: MembershipOptions
@@ -95,6 +95,7 @@ export class Membership {
   #removed = new Set<NodeId>()
   readonly #listeners = new Set<() => void>()
   #isCaughtUp = false
+  #leader: NodeId | null = null
   #isReporting = false
   #sharedAt = Number.NEGATIVE_INFINITY
   /** another member has reached this node at the address in its configuration file */
@@ -144,10 +145,13 @@ export class Membership {
   }
 
   /** @param isCaughtUp this node has applied everything that the leader had committed */
-  setCaughtUp(isCaughtUp: boolean): void {
-    if (isCaughtUp === this.#isCaughtUp) return
-    this.#isCaughtUp = isCaughtUp
-    this.#updateTransport()
+  setLeader(leader: NodeId | null, isCaughtUp: boolean): void {
+    const isOther = leader !== this.#leader
+    this.#leader = leader
+    if (isCaughtUp !== this.#isCaughtUp) {
+      this.#isCaughtUp = isCaughtUp
+      this.#updateTransport()
+    } else if (isOther) this.#vouch(this.#told.members)
   }
 
   /** The node contacts these peers until it is a member itself. */
@@ -196,15 +200,19 @@ export class Membership {
 
   /** For notices of voters: a read replica could name itself as one, or lead connections through its host. */
   onNotice(from: NodeId, notice: Uint8Array): void {
-    if (notice[0] === NOTICE.voterKeys) this.#onVoterKeys(from, notice)
-    else this.#onAddress(notice)
+    if (notice[0] === NOTICE.voterKeys) {
+      const vouched = decodeOrNull(decodeVoterKeys, notice)
+      this.#onVouched(from, vouched && { vouched })
+    } else if (notice[0] === NOTICE.leaderIncarnation) {
+      const vouchedLeader = decodeOrNull(decodeLeader, notice)
+      this.#onVouched(from, vouchedLeader && { vouchedLeader })
+    } else this.#onAddress(notice)
   }
 
-  #onVoterKeys(from: NodeId, notice: Uint8Array): void {
-    const vouched = decodeOrNull(decodeVoterKeys, notice)
+  #onVouched(from: NodeId, news: Pick<PeerList, 'vouched' | 'vouchedLeader'> | null): void {
     const isKnown = this.#told.members.some(({ id, role }) => id === from && role !== 'edge')
-    if (vouched === null || !isKnown) return
-    this.#told = { ...this.#told, vouched }
+    if (news === null || !isKnown) return
+    this.#told = { ...this.#told, ...news }
     if (this.#told.mayBeStale) this.#options.transport.setMembership(this.#told)
   }
 
@@ -249,8 +257,11 @@ export class Membership {
     // A node that is not a member yet must not reject others because of a membership without itself.
     const mayBeStale = !this.#isCaughtUp || !this.#isMember()
     const ledger = this.#isMember() ? this.#configuration.ledger : undefined
-    const { vouched } = this.#told
-    const kept = mayBeStale && vouched !== undefined && { vouched }
+    const { vouched, vouchedLeader } = this.#told
+    const kept = mayBeStale && {
+      ...(vouched && { vouched }),
+      ...(vouchedLeader && { vouchedLeader }),
+    }
     this.#told = { members, mayBeStale, removed: this.#removed, ...(ledger && { ledger }), ...kept }
     transport.setMembership(this.#told)
     if (mayBeStale) return
@@ -265,8 +276,14 @@ export class Membership {
   #vouch(peers: readonly { readonly id: NodeId }[]): void {
     const { identity, transport } = this.#options
     if (this.#told.mayBeStale || this.isReplica(identity.nodeId)) return
-    const notice = encodeVoterKeys(this.#configuration)
-    if (notice !== null) for (const { id } of peers) transport.notify(id, notice)
+    const [leader, configuration] = [this.#leader, this.#configuration]
+    const isFollower = leader !== null && leader !== identity.nodeId
+    const notices = [
+      encodeVoterKeys(configuration),
+      isFollower && encodeLeader(configuration, leader),
+    ]
+    for (const notice of notices)
+      if (notice) for (const { id } of peers) transport.notify(id, notice)
   }
 
   /** The peers to connect to. */
@@ -308,30 +325,6 @@ function decodeAddress(notice: Uint8Array): { id: string; raftBind: string } | n
   const [id, raftBind] = [reader.ascii(), reader.ascii()]
   reader.end()
   return { id, raftBind }
-}
-
-/** Null if no key is recorded. Voters that do not fit into a notice are left out. */
-function encodeVoterKeys({ members, ledger }: Configuration): Uint8Array | null {
-  if (ledger === undefined) return null
-  const writer = new ByteWriter().u8(NOTICE.voterKeys)
-  for (const { id } of members.filter(({ role }) => role !== 'edge')) {
-    for (const key of keysOf(ledger, id)) {
-      if (writer.length + id.length + key.length + 2 <= NOTICE_BYTES_MAX)
-        writer.ascii(id).ascii(key)
-    }
-  }
-  return writer.length > 1 ? writer.view() : null
-}
-
-/** @throws DecodeError */
-function decodeVoterKeys(notice: Uint8Array): Map<string, NodeId> {
-  const reader = new ByteReader(notice.subarray(1))
-  const voters = new Map<string, NodeId>()
-  while (reader.remaining > 0) {
-    const id = reader.ascii() as NodeId
-    voters.set(reader.ascii(), id)
-  }
-  return voters
 }
 
 export function memberStatuses(configuration: Configuration): MemberStatus[] {

@@ -5,6 +5,7 @@ import { LEDGER_CONFLICT } from '../raft/ledger.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { State } from '../raft/state.ts'
 import type { LogIndex, NodeId } from '../raft/types.ts'
+import { Batching, uncommittedIn } from './batching.ts'
 import { EffectRunner } from './effects.ts'
 import { encodeEnvelope } from './envelope.ts'
 import { FeatureLevels } from './feature-levels.ts'
@@ -66,6 +67,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly takeover: Takeover
   readonly #options: NodeOptions<Query, Answer>
   readonly #requests: ClientRequests
+  readonly #batching: Batching
   readonly #freshness: Freshness
   readonly #effects: EffectRunner
   readonly #membership: Membership
@@ -90,6 +92,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#options = options
     this.#startedAt = options.clock.now()
     this.#freshness = new Freshness(options.heartbeatIntervalMs)
+    this.#batching = new Batching(options.clock, () => this.#schedule())
     this.#roles = new RoleWatch(this.#freshness, this.#counters, options.logger)
     this.#membership = new Membership(options)
     const isReplica = (id: NodeId) => this.#membership.isReplica(id)
@@ -336,7 +339,8 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     // A resting node proves its freshness when a heartbeat wakes it anyway.
     const beats = state.role.kind === 'leader' ? isTick : inputs.some(isHeartbeat)
     if (beats && this.#ticker.isResting) this.#proveIfDue(true)
-    for (const input of this.#requests.collect()) this.#step(input)
+    const holds = (writes: number) => this.#batching.holds(writes, uncommittedIn(state))
+    for (const input of this.#requests.collect(holds)) this.#step(input)
     if (isTick) this.#onTimer(isSilenced)
     this.#requests.settleReads(state.applied)
     if (isTick && this.#ticker.isResting) this.#effects.dropRepeatedHeartbeats()
@@ -416,7 +420,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     const { leader, applied } = raft.state
     const hasNewLeader = this.#roles.observe(raft) && leader !== null
     if (hasNewLeader && this.#requests.retryLeaderless()) this.#schedule()
-    this.#membership.setCaughtUp(leader !== null && this.#freshness.caughtUp(applied))
+    this.#membership.setLeader(leader, leader !== null && this.#freshness.caughtUp(applied))
   }
 
   #halt(): void {

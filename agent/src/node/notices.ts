@@ -15,6 +15,7 @@ export const NOTICE = {
   ruleHits: 8,
   ruleZone: 12,
   voterKeys: 13,
+  leaderIncarnation: 14,
   logShipped: 20,
   feedKey: 21,
   withoutNginx: 40,

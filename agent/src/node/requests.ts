@@ -133,14 +133,16 @@ export class ClientRequests {
     return new Promise(resolve => this.#waiters.add({ index, deadline, resolve }))
   }
 
-  /** Returns everything that has arrived since the last tick, as inputs for the Raft core. */
-  collect(): Input[] {
+  /**
+   * Returns everything that has arrived since the last tick, as inputs for the Raft core.
+   * @param holds whether so many writes wait for a later tick
+   */
+  collect(holds: (writes: number) => boolean = () => false): Input[] {
     const inputs: Input[] = this.#changes
     this.#changes = []
-    if (this.#proposals.length > 0) inputs.push({ kind: 'propose', proposals: this.#proposals })
+    this.#offered = holds(this.#proposals.length) ? [] : this.#proposals.splice(0)
+    if (this.#offered.length > 0) inputs.push({ kind: 'propose', proposals: this.#offered })
     if (this.#reads.length > 0) inputs.push({ kind: 'read', ids: this.#reads })
-    this.#offered = this.#proposals
-    this.#proposals = []
     this.#reads = []
     return inputs
   }

@@ -2,7 +2,7 @@ import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { readIfExists, replaceDurably } from '../os/files.ts'
 import type { NodeId } from '../raft/types.ts'
-import type { Membership, TransportMember } from './transport.ts'
+import type { Membership, TransportMember, VouchedLeader } from './transport.ts'
 
 /**
  * Remembers the incarnation of each peer: trust on first use. A peer that comes back with another incarnation has lost its
@@ -172,6 +172,7 @@ export class Admission {
   readonly #identities: PeerIdentities
   #members: ReadonlyMap<NodeId, TransportMember> = new Map()
   #mayBeStale = false
+  #vouchedLeader: VouchedLeader | undefined
   /** Raft address at which each name was last identified, also after its removal */
   readonly #lastAddresses = new Map<NodeId, string>()
 
@@ -187,12 +188,13 @@ export class Admission {
 
   /** @param onError called if removed members could not be forgotten on disk; the next change tries again */
   setMembership(
-    { members, mayBeStale, removed }: Membership,
+    { members, mayBeStale, removed, vouchedLeader }: Membership,
     onError: (error: unknown) => void,
   ): void {
     const peers = members.filter(member => member.id !== this.#self)
     this.#members = new Map(peers.map(member => [member.id, member]))
     this.#mayBeStale = mayBeStale
+    this.#vouchedLeader = mayBeStale ? vouchedLeader : undefined
     for (const { id, incarnation, raftBind } of peers) {
       if (incarnation !== '') this.#lastAddresses.set(id, raftBind)
     }
@@ -229,6 +231,8 @@ export class Admission {
     const member = this.#members.get(id)
     // A provisional member: nothing is recorded about it.
     if (member === undefined) return null
+    if (this.#vouchedLeader?.id === id && this.#vouchedLeader.incarnation === incarnation)
+      return null
     if (member.incarnation === '') return this.#identities.verify(id, incarnation)
     if (member.incarnation !== incarnation) {
       return this.#identities.mismatchReason(id, incarnation)

@@ -50,7 +50,11 @@ export interface Membership {
   readonly ledger?: LedgerLines | undefined
   /** The present voters by their keys, as a known voter has named them. They count while the list may be stale. */
   readonly vouched?: ReadonlyMap<string, NodeId>
+  /** Likewise the leader, which may have been removed and added again with another incarnation. */
+  readonly vouchedLeader?: VouchedLeader
 }
+
+export type VouchedLeader = Pick<TransportMember, 'id' | 'incarnation'>
 
 /** Longest piece of a snapshot, bytes. A heartbeat waits behind one piece at most. */
 export const CHUNK_BYTES_MAX = 256 * 1024

@@ -37,6 +37,7 @@ export class Outbox {
   #afterEntries: { message: Message; index: LogIndex }[] = []
   #appended: Entry[] = []
   #truncateFrom: LogIndex | null = null
+  #storesCommit = false
   /** term and vote of the last `persist` issued */
   #issued: Vote
   /** term and vote of the last `persist` completed */
@@ -91,6 +92,14 @@ export class Outbox {
     this.#appended.push(...entries)
   }
 
+  /**
+   * Makes the step's `persist` write the commit index, which otherwise waits for the next entries. A node that forgot
+   * that a member's removal is committed would count that member after a restart, until a leader tells it (A5).
+   */
+  storeCommit(): void {
+    this.#storesCommit = true
+  }
+
   /** A `persist` has completed: its term and vote are durable. */
   persisted(vote: Vote): void {
     this.#durable = vote
@@ -106,8 +115,9 @@ export class Outbox {
   }
 
   #persist(hardState: HardState, log: RaftLog): Persist | null {
-    const sync =
-      !same(this.#issued, hardState) || this.#appended.length > 0 || this.#truncateFrom !== null
+    const changesLog = this.#appended.length > 0 || this.#truncateFrom !== null
+    const sync = changesLog || this.#storesCommit || !same(this.#issued, hardState)
+    this.#storesCommit = false
     const whenDurable = this.#hold(same(this.#durable, hardState), log)
     if (!sync && whenDurable.length === 0) return null
     const persist: Persist = {

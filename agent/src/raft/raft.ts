@@ -128,6 +128,7 @@ export class Raft {
   /** Handles one input. The effects have to be started in the order given. */
   step(input: Input): Effect[] {
     const core = this.#core
+    const committed = core.state.commit
     this.#dispatch(input)
     stepDownIfQuarantined(core)
     leaveJoint(core)
@@ -137,6 +138,8 @@ export class Raft {
     const { state, log, outbox } = core
     assert(state.commit <= log.last.index, 'the commit index never passes the end of the log')
     assert(state.applied <= state.applying, 'only entries given to the state machine are applied')
+    if (log.mayHaveConfiguration(asLogIndex(Math.max(committed, log.base.index)), state.commit))
+      outbox.storeCommit()
     return outbox.drain({ term: state.term, vote: state.vote, commit: state.commit }, log)
   }
 

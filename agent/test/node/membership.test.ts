@@ -70,15 +70,32 @@ t.test('the transport gets a membership change only when this node has caught up
     true,
     'the status shows it at once',
   )
-  membership.setCaughtUp(true)
-  membership.setCaughtUp(true)
+  membership.setLeader(asNodeId('b'), true)
+  membership.setLeader(asNodeId('b'), true)
   t.equal(updates.length, 2)
   t.strictSame(last(), { ids: 'abc', open: false, left: 'c' }, 'c is a member again, as a new node')
   membership.onApplied([configuration({ a: 'a-1', b: 'b-1' })])
   t.strictSame(last(), { ids: 'ab', open: false, left: 'c' })
-  membership.setCaughtUp(false)
+  membership.setLeader(null, false)
   t.strictSame(last(), { ids: 'ab', open: true, left: '' }, 'another node may lead by now')
 })
+
+t.test(
+  'a node that lags believes a voter that it knows about the incarnation of the leader',
+  async t => {
+    const voter = started(configuration({ a: 'a-1', b: 'b-1', c: 'c-2' }))
+    voter.membership.setLeader(asNodeId('c'), true)
+    const lagging = started(configuration({ a: 'a-1', b: 'b-1', c: 'c-1' }))
+    const hear = (from: string) => {
+      for (const { notice } of voter.notices) lagging.membership.onNotice(asNodeId(from), notice)
+      return lagging.updates.at(-1)?.vouchedLeader
+    }
+    t.equal(hear('x'), undefined, 'not a stranger')
+    t.same(hear('b'), { id: 'c', incarnation: 'c-2' })
+    lagging.membership.setLeader(asNodeId('c'), true)
+    t.equal(lagging.updates.at(-1)?.vouchedLeader, undefined, 'until it has caught up')
+  },
+)
 
 t.test('a membership without this node locks out no one', async t => {
   const { membership, last } = started(EMPTY_CONFIGURATION, { joins: true })
@@ -95,12 +112,12 @@ t.test('a membership without this node locks out no one', async t => {
     { a: '', b: 'b-1' },
   ]) {
     membership.onApplied([configuration(former)])
-    membership.setCaughtUp(true)
+    membership.setLeader(asNodeId('b'), true)
     t.match(last(), { ids: 'b', open: true }, JSON.stringify(former))
-    membership.setCaughtUp(false)
+    membership.setLeader(null, false)
   }
   membership.onApplied([configuration({ a: 'a-1', b: 'b-1' })])
-  membership.setCaughtUp(true)
+  membership.setLeader(asNodeId('b'), true)
   t.match(last(), { ids: 'ab', open: false })
 })
 
@@ -181,12 +198,12 @@ t.test('a leader learns from the others where a member is that it cannot find it
 t.test('what a removed member reported does not count for a new one with its name', async t => {
   const { membership } = started(configuration({ a: 'a-1', b: 'b-1', c: 'c-1' }))
   const asked: MembershipChange[] = []
-  membership.setCaughtUp(true)
+  membership.setLeader(asNodeId('b'), true)
   membership.onApplied([configuration({ a: 'a-1', b: 'b-1' })])
-  membership.setCaughtUp(false)
+  membership.setLeader(null, false)
   // The leader is down. Until the next one is known, the removed c may connect.
   membership.onPeerConnected({ ...address('c'), incarnation: 'c-1' })
-  membership.setCaughtUp(true)
+  membership.setLeader(asNodeId('b'), true)
   membership.onApplied([configuration({ a: 'a-1', b: 'b-1', c: '' })])
   membership.reportIdentities(async change => asked.push(change))
   t.strictSame(asked, [])

@@ -154,14 +154,22 @@ t.test(
   },
 )
 
+t.test('A5 the commit index is written at once if it may cover a change of membership', async t => {
+  const a = follower({ log: [1, 1], term: 1, vote: 'b' })
+  t.strictSame(a.receive(heartbeat({ from: 'b', term: 1, commit: 2 })), [
+    'apply 1..2: from disk',
+    'a→b heartbeat-reply t1',
+    'write t1 vote b commit 2 last 2@1',
+  ])
+})
+
 t.test(
   'A5 a write of entries includes the commit index, which is not written by itself',
   async t => {
-    const a = follower({ log: [1, 1], term: 1, vote: 'b' })
-    t.strictSame(a.receive(heartbeat({ from: 'b', term: 1, commit: 2 })), [
-      'apply 1..2: from disk',
-      'a→b heartbeat-reply t1',
-    ])
+    const a = follower({ log: [], term: 1, vote: 'b' })
+    a.receive(appendEntries({ from: 'b', term: 1, prev: [0, 0], entries: [1, 1] }))
+    a.fsync()
+    t.notMatch(a.receive(heartbeat({ from: 'b', term: 1, commit: 2 })).join(), 'write')
     t.strictSame(a.receive(appendEntries({ from: 'b', term: 1, prev: [2, 1], entries: [1] })), [
       'write t1 vote b commit 2 add 3@1 last 3@1',
       '  then a→b match t1 3',

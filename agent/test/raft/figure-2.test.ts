@@ -103,7 +103,7 @@ t.test(
     const a = follower({ log: [1, 1, 1], term: 2, vote: 'b' })
     t.strictSame(
       a.receive(appendEntries({ from: 'b', term: 2, prev: [1, 1], entries: [1], commit: 3 })),
-      ['apply 1..2: from disk', 'a→b match t2 2'],
+      ['apply 1..2: from disk', 'a→b match t2 2', 'write t2 vote b commit 2 last 3@1'],
       'the third entry may conflict with the leader',
     )
     t.equal(a.raft.state.commit, 2)

@@ -220,12 +220,10 @@ t.test(
     const newCommit = (commit: number) =>
       appendEntries({ from: 'b', term: 2, prev: [3, 1], commit })
     const a = follower({ log: [1, 1, 1], term: 2, vote: 'b' })
-    t.strictSame(
-      a.receive(newCommit(1)).at(-1),
-      acceptance[0],
-      'the new leader has no acknowledgement yet',
-    )
-    t.strictSame(a.receive(newCommit(2)), ['apply 2..2: from disk'], 'now it has one')
+    const sentAfter = (commit: number) =>
+      a.receive(newCommit(commit)).filter(line => line.includes('→'))
+    t.strictSame(sentAfter(1), acceptance, 'the new leader has no acknowledgement yet')
+    t.strictSame(sentAfter(2), [], 'now it has one')
     t.strictSame(
       a.receive(newCommit(2)),
       acceptance,
@@ -236,11 +234,7 @@ t.test(
       '  then a→b match t2 4',
     ])
     t.strictSame(a.fsync(), ['a→b match t2 4'])
-    t.strictSame(
-      a.receive(newCommit(3)).at(-1),
-      acceptance[0],
-      'not the last acknowledged position',
-    )
+    t.strictSame(sentAfter(3), acceptance, 'not the last acknowledged position')
   },
 )
 

@@ -25,6 +25,7 @@ t.test('a snapshot whose last entry is in the log only raises the commit index',
   t.strictSame(a.receive(snapshot('b', 2, covering(1, 1, 1))), [
     'apply 2..3: from disk',
     'a→b match t2 3',
+    'write t2 vote null commit 3 last 4@1',
   ])
   t.match(a.raft.state, { install: null, commit: 3 })
   t.equal(a.log(), '1@1 2@1 3@1 4@1')

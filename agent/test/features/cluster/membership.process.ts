@@ -8,7 +8,7 @@ import { agentStatus, startAgent } from '../../../../scripts/lib/agent-server.ts
 import { gatewayUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
 import { kill, start, up, wipe } from '../../../../scripts/lib/operations.ts'
 import { until } from '../../../../scripts/lib/until.ts'
-import { startCluster, type TestCluster } from '../../cluster/harness.ts'
+import { CALM, startCluster, type TestCluster } from '../../cluster/harness.ts'
 import { type Load, statusesText } from '../../cluster/load.ts'
 import { longTest } from '../../tier.ts'
 
@@ -91,6 +91,44 @@ longTest(
     await verified(t, cluster, load)
   },
 )
+
+longTest('a node that was down follows a leader that was removed and added meanwhile', async t => {
+  for (const peers of ['open', 'tls'] as const) {
+    const cluster = await startCluster(t, { nodes: 4, nginx: false, peers }, CALM)
+    const [lagging, replaced] = cluster.others(await cluster.leader()) as [NodePlace, NodePlace]
+    await cluster.settled()
+    await kill(lagging)
+    await cluster.remove(replaced)
+    await wipe(replaced)
+    const again = await cluster.add(replaced.id)
+    const body = JSON.stringify({ id: again.id })
+    const term = await until('it leads', async () => {
+      await cluster.agent(again).ask({ method: 'POST', path: '/v1/cluster/leader', body })
+      const status = await agentStatus(again)
+      return status?.leader.id === again.id && status.term
+    })
+    t.equal((await cluster.agent(again).write({ a: 'new' })).status, 200)
+    await startAgent(lagging)
+    await until('it catches up', async () => (await cluster.agent(lagging).read('a')) === 'new')
+    t.match(await agentStatus(lagging), { term, leader: { id: again.id } }, `${peers}: no election`)
+  }
+})
+
+longTest('a removal that was answered is known after a kill of all voters', async t => {
+  const cluster = await startCluster(t, { nodes: 2, nginx: false }, { check_interval_sec: 0 })
+  const leader = await cluster.leader()
+  const other = first(cluster.others(leader))
+  await cluster.settled()
+  const removal = { method: 'DELETE', path: `/v1/cluster/members/${other.id}` }
+  t.equal((await cluster.agent(leader).ask(removal)).status, 200)
+  await Promise.all([kill(leader), wipe(other)])
+  await startAgent(leader)
+  await until(
+    'it leads alone',
+    async () => (await cluster.agent(leader).write({ a: '1' })).status === 200,
+  )
+  t.strictSame(await cluster.roles(leader), roles(leader.id))
+})
 
 longTest('two wiped nodes of three do not create a new cluster', async t => {
   const cluster = await startCluster(t)

@@ -1,0 +1,22 @@
+import t from 'tap'
+import { Batching } from '../../src/node/batching.ts'
+
+t.test('writes wait only while a batch is under way, and not for long', async t => {
+  const timers = new Set<() => void>()
+  let ticks = 0
+  const after = (_: number, callback: () => void) => {
+    timers.add(callback)
+    return () => void timers.delete(callback)
+  }
+  const batching = new Batching({ after }, () => ticks++)
+  t.notOk(batching.holds(1, 3), 'not beside a few entries')
+  t.notOk(batching.holds(128, 50), 'not a full batch')
+  t.ok(batching.holds(1, 4))
+  t.notOk(batching.holds(9, 0), 'until the commit')
+  t.equal(timers.size, 0)
+  t.ok(batching.holds(1, 4) && batching.holds(2, 4))
+  for (const fire of [...timers]) fire()
+  t.equal(ticks, 1)
+  t.notOk(batching.holds(2, 4), 'or until their time is over')
+  t.ok(batching.holds(1, 6), 'the next ones wait again')
+})
