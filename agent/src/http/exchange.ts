@@ -9,6 +9,7 @@ import type { z } from 'zod'
 import type { Logger } from '../lib/logger.ts'
 import type { ChangeFeed } from '../machine/kv/change-feed.ts'
 import type { KvAnswer, KvQuery } from '../machine/kv/query.ts'
+import type { KeyedRow } from '../machine/kv/row.ts'
 import type { PlugInAnswer, Routes } from '../machine/plugin/api.ts'
 import { type NodeApi, type NodeStatus, NotServing, type WriteOutcome } from '../node/node-api.ts'
 import type { Origin } from '../platform/history/api-types.ts'
@@ -74,6 +75,8 @@ export interface Api {
   readonly reservedPrefix: Uint8Array | null
   /** Called on the leader after a client's request about such keys was applied. */
   readonly onReservedWrite: Set<(index: number, origin: Origin) => void>
+  /** Called with each row that a gateway has asked for although its client accepts an older value. */
+  readonly onStaleRead: Set<(row: Pick<KeyedRow, 'key' | 'value'>) => void>
   /** Setting `structure.gateway_access`: clients of gateways may use those keys too. */
   readonly gatewayAccess: boolean
   readonly peers: PeerSockets

@@ -3,9 +3,11 @@ import { createHash } from 'node:crypto'
 import { assert } from '../lib/assert.ts'
 import { parseDuration } from '../lib/duration.ts'
 import type { AnswerTo, KvQuery } from '../machine/kv/query.ts'
+import type { KvRow } from '../machine/kv/row.ts'
 import type { Idempotency } from '../machine/state-machine.ts'
 import type { NodeStatus, Patience, WriteOutcome } from '../node/node-api.ts'
 import { asLogIndex } from '../raft/types.ts'
+import { cameThroughGateway } from './access.ts'
 import type { Api, Exchange } from './exchange.ts'
 import { accessorOf } from './permissions.ts'
 import {
@@ -117,6 +119,14 @@ export async function readStateMachine<Query extends KvQuery>(
   const answer = await api.node.query(query)
   assert(answer.kind === query.kind, 'the response to a query has the kind of the query')
   return answer as AnswerTo<Query>
+}
+
+/** To be called with the row of a single key that a client has read. */
+export function noteRead(api: Api, { target, incoming }: Exchange, row: KvRow | null): void {
+  const { query, key } = target
+  if (row === null || !(query.has('stale') || query.has('max_stale'))) return
+  if (cameThroughGateway(incoming))
+    for (const listener of api.onStaleRead) listener({ key, value: row.value })
 }
 
 /**

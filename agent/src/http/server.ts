@@ -210,6 +210,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
     refusesWrites: options.edge?.writes === false,
     reservedPrefix: options.reservedPrefix ?? null,
     onReservedWrite: new Set(),
+    onStaleRead: new Set(),
     gatewayAccess: options.gatewayAccess ?? false,
     hostUsers: options.hostUsers ?? new HostUsers(null),
     peers: new PeerSockets(sendToAgent, peerInsecure),

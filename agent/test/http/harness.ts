@@ -85,7 +85,13 @@ export async function serve(
   )
   const send = sendToAgent ?? sendToOperatorPort
   const idle = async (): Promise<void> => {}
-  const edgeReads = edgeCache && { status: edgeCache, start: idle, stop: idle, stopAndClear: idle }
+  const edgeReads = edgeCache && {
+    status: edgeCache,
+    start: idle,
+    stop: idle,
+    stopAndClear: idle,
+    onStaleRead: idle,
+  }
   const parts = { edgeCache: edgeReads ?? null, configSync: configSync ?? null }
   const fleet = new FleetView({
     ...parts,

@@ -6,6 +6,7 @@ import {
   type Dict,
   decodeWatermark,
   encodeWatermark,
+  PARTIAL_FORMAT,
   ROW_PREFIX,
   WATERMARK_KEY,
   type Watermark,
@@ -44,7 +45,7 @@ export type BatchResult =
   | { readonly status: 409; readonly watermark: Watermark | null }
   /** writing took too long: the agent may already have sent the batch to another worker */
   | { readonly status: 503; readonly error: string }
-  /** the zone is full; nothing is served from it until the next full copy */
+  /** the zone is full; nothing is served from it until the next copy, full or partial */
   | ({ readonly status: 507; readonly error: string } & Space)
 
 /** Size of the zone, and how much of it is in unused memory pages, in bytes. */
@@ -63,7 +64,8 @@ const WRITE_MS_MAX = 500
 export function applyBatch(dict: Dict, batch: Batch, now: () => number): BatchResult {
   const stored = dict.get(WATERMARK_KEY)
   const mark = decodeWatermark(stored)
-  if (batch.format !== CACHE_FORMAT || !continuesFrom(mark, batch)) {
+  const isKnown = batch.format === CACHE_FORMAT || batch.format === PARTIAL_FORMAT
+  if (!isKnown || !continuesFrom(mark, batch)) {
     return { status: 409, watermark: mark }
   }
   try {
@@ -83,6 +85,7 @@ export function applyBatch(dict: Dict, batch: Batch, now: () => number): BatchRe
 function continuesFrom(mark: Watermark | null, batch: Batch): boolean {
   if (batch.kind === 'reset') return true
   if (mark === null || mark.epoch !== batch.epoch || mark.index !== batch.from) return false
+  if (mark.format !== batch.format) return false
   if (batch.kind === 'delta') return mark.whole && batch.to >= mark.next
   if (mark.whole || mark.copy !== batch.copy) return false
   // the next part, or the last one repeated
@@ -132,7 +135,7 @@ function encode(
   at: { readonly index: number; readonly next: number; readonly knownAt: number },
 ): string {
   const mark: Watermark = {
-    format: CACHE_FORMAT,
+    format: batch.format,
     epoch: batch.epoch,
     node: batch.node,
     only: batch.only,

@@ -23,6 +23,7 @@ import {
   INDEX_END,
   KNOWN_AT,
   KNOWN_END,
+  PARTLY_READY,
   READY,
   ROW_PREFIX,
   UNRESTRICTED,
@@ -31,7 +32,7 @@ import {
 } from './shared-dict.ts'
 
 /**
- * Answers the read of an existing text value, if all keys are cached and public and no write is pending. Must give the
+ * Answers the read of an existing text value, if no prefix is left out, all keys are public and no write is pending. Must give the
  * same response as `anyRead`.
  * @returns false, without having set a header, for every other read
  */
@@ -46,7 +47,8 @@ function answerUsualRead(r: NginxHTTPRequest): boolean {
   const mark = store.get(WATERMARK_KEY)
   const row = store.get(ROW_PREFIX + key)
   if (!mark || !row || store.get(WATERMARK_KEY) !== mark) return false
-  if (mark.slice(0, 2) !== READY || row.slice(0, 1) !== 'u') return false
+  const state = mark.slice(0, 2)
+  if ((state !== READY && state !== PARTLY_READY) || row.slice(0, 1) !== 'u') return false
   const nodeEnd = mark.indexOf(UNRESTRICTED, WORDS_AT)
   const ageMs = Date.now() - +mark.slice(KNOWN_AT, KNOWN_END)
   if (nodeEnd < 0 || !(ageMs >= 0 && ageMs <= +(variables.raft_max_stale as string))) return false

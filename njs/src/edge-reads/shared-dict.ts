@@ -31,6 +31,11 @@ export interface Dict {
 
 /** Version of the rows, the watermark and the agent's batches. Data of another version is ignored. */
 export const CACHE_FORMAT = 4
+/**
+ * The same for a copy that has only some of the keys, because not all fit. A missing row says nothing then. It is a
+ * format of its own, so that scripts of 1.1.0 ignore such a copy.
+ */
+export const PARTIAL_FORMAT = 5
 export const WATERMARK_KEY = '\0wm'
 export const ROW_PREFIX = 'k'
 
@@ -76,11 +81,11 @@ export interface CachedRead {
 }
 
 /** First word of the watermark: ready to read, a batch is being written, or a full copy is being received. */
-type State = `${typeof CACHE_FORMAT}${'R' | 'C' | 'F'}`
+type State = `${typeof CACHE_FORMAT | typeof PARTIAL_FORMAT}${'R' | 'C' | 'F'}`
 // Literals, because the njs engine would compute them for every request.
 export const READY: State = '4R'
 const CHANGING: State = '4C'
-const COPYING: State = '4F'
+export const PARTLY_READY: State = '5R'
 /** End of the first line if all keys are cached, and readable without a token. */
 export const UNRESTRICTED = '  *\n'
 const DIGITS = '000000000000000'
@@ -92,7 +97,7 @@ export const KNOWN_END = 34
 export const WORDS_AT = 35
 
 export function encodeWatermark(mark: Watermark): string {
-  const state = !mark.whole ? COPYING : mark.index === mark.next ? READY : CHANGING
+  const state = mark.format + (!mark.whole ? 'F' : mark.index === mark.next ? 'R' : 'C')
   const rest = { epoch: mark.epoch, next: mark.next, copy: mark.copy, part: mark.part }
   const numbers = `${digits(mark.index)} ${digits(mark.knownAt)}`
   const words = `${mark.node} ${mark.only.join(',')} ${encodePublic(mark.open)}`
@@ -106,13 +111,12 @@ function digits(number: number): string {
 
 /** Returns null if there is no watermark, or one of another format. */
 export function decodeWatermark(text: string | undefined): Watermark | null {
-  if (text === undefined) return null
-  const whole = hasAllRows(text)
-  if (!whole && stateOf(text) !== COPYING) return null
+  if (text === undefined || !/^[45][RCF]/.test(text)) return null
+  const whole = hasIndex(text)
   const rest = JSON.parse(text.slice(text.indexOf('\n'))) as Watermark
   const words = wordsOf(text)
   return {
-    format: CACHE_FORMAT,
+    format: +text.charAt(0),
     epoch: rest.epoch,
     node: words[0],
     only: splitList(words[1]),
@@ -131,6 +135,11 @@ export function hasAllRows(text: string | undefined): text is string {
   if (text === undefined) return false
   const state = stateOf(text)
   return state === READY || state === CHANGING
+}
+
+/** Like `hasAllRows`, but also true for a partial copy. */
+export function hasIndex(text: string | undefined): text is string {
+  return text !== undefined && /^[45][RC]/.test(text)
 }
 
 function stateOf(text: string): string {
@@ -193,7 +202,8 @@ function checkFreshness(
   row: string | undefined,
   need: Freshness,
 ): CachedRead | null {
-  if (stateOf(mark) !== READY) return null
+  const state = stateOf(mark)
+  if (state !== READY && (state !== PARTLY_READY || row === undefined)) return null
   const index = watermarkIndex(mark)
   const ageMs = need.now() - watermarkKnownAt(mark)
   // A negative age means that the clock was set back, so the real age is unknown.

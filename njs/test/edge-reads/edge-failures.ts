@@ -299,7 +299,7 @@ function sizes(t: Test): void {
     t.equal((await cluster.read('control')).body.length, 100_000 * 6 + 14)
   })
 
-  t.test('a full cache serves nothing until the data fits again', async t => {
+  t.test('a full cache serves only keys that were read, until the data fits again', async t => {
     const cluster = await startMockEdgeCluster(t, '--edge-reads', '1m')
     cluster.localAgent.behaviour = answerAsAgent
     fill(cluster, 20)
@@ -309,6 +309,18 @@ function sizes(t: Test): void {
     cluster.store.write(...large.map(key => [key, 'x'.repeat(200_000)] as const))
     await until('the cache is reported as full', () => cluster.filler().status().state === 'full')
     t.equal(servedBy(await cluster.read('key1')), 'agent')
+    const row = await cluster.store.row(Buffer.from('key1'))
+    const serves = async (value: string) => {
+      const answer = await cluster.read('key1')
+      return servedBy(answer) === 'nginx' && answer.body.includes(value)
+    }
+    await until('nginx has the key', () => {
+      if (row !== null) cluster.filler().onStaleRead(row)
+      return serves('value 1')
+    })
+    cluster.store.write(['key1', 'changed'])
+    await until('and its change', () => serves('changed'))
+    for (const key of ['key2', 'nothing']) t.equal(servedBy(await cluster.read(key)), 'agent', key)
     cluster.store.write(...large.map(key => [key, null] as const))
     await until('the data fits again', () => cluster.filler().status().state === 'following')
     await cluster.untilCached()

@@ -15,6 +15,7 @@ import {
   decodeWatermark,
   encodeWatermark,
   hasAllRows,
+  PARTIAL_FORMAT,
   readCached,
   textValue,
   WATERMARK_KEY,
@@ -91,7 +92,7 @@ t.test('a read is answered only if the watermark is fresh enough', async t => {
   const mark = decodeWatermark(stored)
   if (mark === null) throw new Error('the watermark must be readable')
   for (const other of [
-    `${CACHE_FORMAT + 1}${stored.slice(1)}`,
+    `${PARTIAL_FORMAT + 1}${stored.slice(1)}`,
     JSON.stringify({ ...mark, format: 2 }),
   ]) {
     dict.set(WATERMARK_KEY, other)

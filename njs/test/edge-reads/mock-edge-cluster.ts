@@ -27,6 +27,7 @@ export class TestStore implements CacheSource {
   ageMs: number | null = 0
   /** changes that are still available */
   changes: EntryChange[] = []
+  #deletions = 0
   #last = 0
   #since = 0
   #listeners = new Set<() => void>()
@@ -64,6 +65,15 @@ export class TestStore implements CacheSource {
     })
   }
 
+  async row(key: Uint8Array): Promise<KeyedRow | null> {
+    const row = this.rows.get(Buffer.from(key).toString('latin1'))
+    return row === undefined ? null : { key, ...row }
+  }
+
+  deletions(): number {
+    return this.#deletions
+  }
+
   isTrusted(): boolean {
     return true
   }
@@ -79,7 +89,7 @@ export class TestStore implements CacheSource {
       const key = bytes(given)
       const name = Buffer.from(key).toString('latin1')
       const row = text === null ? null : this.#row(name, bytes(text))
-      if (row === null) this.rows.delete(name)
+      if (row === null) this.#deletions += Number(this.rows.delete(name))
       else this.rows.set(name, row)
       return { key, value: row?.value ?? null, row }
     })

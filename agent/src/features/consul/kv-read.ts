@@ -11,7 +11,7 @@ import {
 import type { Api, Exchange, Handler } from '../../http/exchange.ts'
 import { checkRead, checkReadAny, readableKeyFilter } from '../../http/permissions.ts'
 import { conditionalStatus } from '../../http/preconditions.ts'
-import { consistencyProblem, readStateMachine } from '../../http/read-write.ts'
+import { consistencyProblem, noteRead, readStateMachine } from '../../http/read-write.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { AnswerTo, KvQuery } from '../../machine/kv/query.ts'
 import { ANSWER_ROWS_BYTES_MAX, KEY_LIST_BYTES_MAX, type KeyedRow } from '../../machine/kv/row.ts'
@@ -65,6 +65,11 @@ async function readVisible(
   query: ReadQuery,
 ): Promise<AnswerTo<ReadQuery>> {
   const readable = readableKeyFilter(exchange)
+  if (query.kind === 'rows' && query.scope.kind === 'key') {
+    const answer = await readStateMachine(api, query)
+    noteRead(api, exchange, answer.rows?.[0] ?? null)
+    return readable?.(query.scope.bytes) === false ? { ...answer, rows: [] } : answer
+  }
   if (readable === null) return readStateMachine(api, query)
   if (query.kind === 'keys') {
     if (query.page !== undefined) return readFilteredPage(api, exchange, query, query.page)

@@ -9,6 +9,8 @@ import type { CacheSource, EntryChange } from './source.ts'
  * Version of the batches, and of rows and watermark in nginx's memory. Must equal the one in njs/src/edge-reads/shared-dict.ts.
  */
 export const CACHE_FORMAT = 4
+/** The same for a copy of only some keys: see read-keys.ts. */
+export const PARTIAL_FORMAT = 5
 
 /** The same in all batches of one filler. */
 export interface BatchHeader {
@@ -24,7 +26,7 @@ export interface BatchHeader {
 
 /** `reset`, `fill`… and `last` are one full copy. `delta` holds newer changes; without `ops` it is a heartbeat. */
 export interface Batch extends BatchHeader {
-  readonly format: typeof CACHE_FORMAT
+  readonly format: typeof CACHE_FORMAT | typeof PARTIAL_FORMAT
   readonly kind: 'reset' | 'fill' | 'last' | 'delta'
   /** id of the full copy to which the batch belongs, so that late batches of an earlier copy are recognised */
   readonly copy: string
@@ -90,7 +92,7 @@ export function buildDelta(
   return { to: last, parts: splitUpdates([...ops.values()]) }
 }
 
-function isCachedKey(encodedKey: string, only: readonly string[]): boolean {
+export function isCachedKey(encodedKey: string, only: readonly string[]): boolean {
   return only.length === 0 || only.some(prefix => encodedKey.startsWith(prefix))
 }
 

@@ -35,7 +35,10 @@ import { EDGE_CACHE_STATES, type EdgeCacheStatus, edgeCacheStatus } from './stat
 const NGINX_STUCK =
   'nginx is stuck: stop its master with SIGTERM and its workers with SIGKILL, then start nginx again'
 
-export type EdgeReads = Pick<CacheFiller, 'status' | 'start' | 'stop' | 'stopAndClear'>
+export type EdgeReads = Pick<
+  CacheFiller,
+  'status' | 'start' | 'stop' | 'stopAndClear' | 'onStaleRead'
+>
 
 export interface Needs {
   readonly tokens: NodeParts['acl']
@@ -66,7 +69,8 @@ export const EDGE_READS: Feature<EdgeReads, Needs> = {
     quarantine.addEventListener('abort', () => void filler.stopAndClear())
     return filler
   },
-  serving(filler, { node }) {
+  serving(filler, { node, onStaleRead }) {
+    onStaleRead.add(row => filler.onStaleRead(row))
     // A node that was quarantined before a restart still is.
     if (node.status().quarantine === null) filler.start()
     else void filler.stopAndClear()

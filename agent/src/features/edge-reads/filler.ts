@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
+import type { KeyedRow } from '../../machine/kv/row.ts'
 import type { Clock } from '../../os/clock.ts'
 import type { CacheResponse } from '../../platform/nginx-memory.ts'
 import {
@@ -9,54 +10,15 @@ import {
   buildDelta,
   CACHE_FORMAT,
   fullCopy,
+  isCachedKey,
+  PARTIAL_FORMAT,
   parseWatermark,
 } from './batch.ts'
-import { NOTHING_PUBLIC } from './rows.ts'
-import type { CacheSource } from './source.ts'
+import { Overflow, type Room } from './overflow.ts'
+import { encodeKey, NOTHING_PUBLIC } from './rows.ts'
+import type { CacheSource, EntryChange } from './source.ts'
 import type { EdgeCacheState, EdgeCacheStatus } from './status.ts'
-
-/** Lets a loop sleep until its time is over or `wake` is called. */
-class WakeableTimer {
-  readonly #clock: Clock
-  #isWoken = false
-  #end: (() => void) | null = null
-
-  constructor(clock: Clock) {
-    this.#clock = clock
-  }
-
-  /** Ends the current pause after its minimum. If there is none, this applies to the next pause. */
-  wake(): void {
-    this.#isWoken = true
-    this.#end?.()
-  }
-
-  /** Waits for `minMs`, and then until `wake` is called or `maxMs` are over. An idle filler has no timer of its own. */
-  async pause({ minMs, maxMs }: Pause): Promise<void> {
-    const clock = this.#clock
-    const earliest = clock.now() + minMs
-    if (!this.#isWoken && maxMs > minMs) {
-      await new Promise<void>(resolve => {
-        const cancel =
-          maxMs === HEARTBEAT_MS ? clock.every(maxMs, resolve) : clock.after(maxMs, resolve)
-        this.#end = () => {
-          cancel()
-          resolve()
-        }
-      })
-      this.#end?.()
-      this.#end = null
-    }
-    const leftMs = Math.ceil(earliest - clock.now())
-    if (leftMs > 0) await new Promise<void>(resolve => clock.after(leftMs, resolve))
-    this.#isWoken = false
-  }
-}
-
-interface Pause {
-  readonly minMs: number
-  readonly maxMs: number
-}
+import { type Pause, WakeableTimer } from './wakeable-timer.ts'
 
 export interface FillerOptions {
   readonly header: BatchHeader
@@ -65,7 +27,7 @@ export interface FillerOptions {
   readonly post: (body: string) => Promise<CacheResponse>
   readonly clock: Clock
   readonly logger: Logger
-  /** Time until the next full copy after one that did not fit into nginx's memory, ms; default 30,000. */
+  /** Least time until the next full copy after one that did not fit into nginx's memory, ms; default 30,000. */
   readonly fullRetryMs?: number
 }
 
@@ -78,7 +40,6 @@ const BUSY_GAP_MS = 25
 /** The store counts as busy once this many log entries in a row have come at more than this rate. */
 const BUSY_ENTRIES_MIN = 16
 const BUSY_ENTRIES_PER_MS = 0.4
-const FULL_RETRY_MS = 30_000
 /** nginx counts as stuck after this number of batches in a row without a response. */
 const MISSED_MAX = 3
 /** Logs a warning if a smaller share of nginx's memory is free. */
@@ -99,6 +60,8 @@ type Copy =
  *   unknown  -- heartbeat accepted, or 409 with a usable watermark --> valid   -- batch accepted --> valid
  *   unknown  -- 409 without one --------------------------------------> unusable -- full copy sent --> valid
  *   valid    -- no response --> unknown
+ *
+ * If the keys do not fit, the same holds for a copy of those that are read: see overflow.ts.
  */
 export class CacheFiller {
   readonly #options: FillerOptions
@@ -108,6 +71,8 @@ export class CacheFiller {
   #knownAt = 0
   /** version of the access rules that nginx has; null: it has none, and shows nothing */
   #accessVersion: number | null = null
+  /** null: all keys are sent */
+  #overflow: Overflow | null = null
   #state: EdgeCacheState = 'starting'
   #counts = { batches: 0, copies: 0, free: 0, capacity: 0, missed: 0 }
   /** A failed batch is retried at once, but only the first time: reset when a batch is accepted. */
@@ -124,7 +89,8 @@ export class CacheFiller {
   }
 
   start(): void {
-    const stopListening = this.#options.source.onApplied(() => this.#timer.wake())
+    const onApplied = () => this.#overflow?.keys.isEmpty === true || this.#timer.wake()
+    const stopListening = this.#options.source.onApplied(onApplied)
     this.#running = this.#run().finally(stopListening)
   }
 
@@ -141,6 +107,7 @@ export class CacheFiller {
    */
   async stopAndClear(): Promise<void> {
     await this.stop()
+    this.#overflow = null
     const last = this.#options.source.lastApplied()
     const isCleared = await this.#send({ kind: 'reset', copy: randomUUID(), from: last, to: last })
     if (!isCleared) {
@@ -151,8 +118,15 @@ export class CacheFiller {
     }
   }
 
+  /** nginx has passed a read to the agent that it could have answered with this row. */
+  onStaleRead(row: Pick<KeyedRow, 'key' | 'value'>): void {
+    if (this.#overflow === null || !isCachedKey(encodeKey(row.key), this.#options.header.only))
+      return
+    if (this.#overflow.keys.want(row)) this.#timer.wake()
+  }
+
   status(): EdgeCacheStatus {
-    const index = this.#copy.kind === 'valid' ? this.#copy.index : null
+    const index = this.#copy.kind === 'valid' && this.#overflow === null ? this.#copy.index : null
     const { only } = this.#options.header
     return { state: this.#state, index, only, ...this.#counts }
   }
@@ -178,12 +152,17 @@ export class CacheFiller {
       await this.#withhold()
       return { minMs: HEARTBEAT_MS, maxMs: HEARTBEAT_MS }
     }
+    const room = this.#room()
+    if (this.#overflow?.mayFit(room)) {
+      this.#overflow = null
+      this.#copy = { kind: 'unusable' }
+    } else if (this.#overflow?.isOutdated(room.now)) this.#copy = { kind: 'unusable' }
     switch (this.#copy.kind) {
       case 'unknown':
         await this.#probe()
         break
       case 'unusable':
-        await this.#sendFullCopy()
+        await (this.#overflow ? this.#sendEmptyCopy(this.#overflow) : this.#sendFullCopy())
         break
       default:
         await this.#sendDelta(this.#copy)
@@ -193,17 +172,13 @@ export class CacheFiller {
 
   #pauseAfterStep(): Pause {
     switch (this.#state) {
-      case 'full': {
-        const { fullRetryMs = FULL_RETRY_MS } = this.#options
-        return { minMs: fullRetryMs, maxMs: fullRetryMs }
-      }
       case 'unreachable':
       case 'stuck':
         return this.#pauseAfterFailure()
       default: {
         const copy = this.#copy
         const isBehind = copy.kind === 'valid' && copy.index < this.#options.source.lastApplied()
-        const isIdle = copy.kind === 'valid' && !isBehind
+        const isIdle = this.#overflow?.keys.isEmpty || (copy.kind === 'valid' && !isBehind)
         return { minMs: this.#gapMs, maxMs: isIdle ? HEARTBEAT_MS : 2 * GAP_MS }
       }
     }
@@ -222,6 +197,7 @@ export class CacheFiller {
   /** The node does not serve reads, so its nginx must not serve them from the copy either. */
   async #withhold(): Promise<void> {
     if (this.#state === 'withheld') return
+    this.#overflow = null
     const last = this.#options.source.lastApplied()
     const isCleared = await this.#send({ kind: 'reset', from: last, to: last })
     this.#copy = { kind: 'unusable' }
@@ -237,15 +213,19 @@ export class CacheFiller {
 
   async #sendDelta({ index, next }: Extract<Copy, { kind: 'valid' }>): Promise<void> {
     const { source, header } = this.#options
-    const last = source.lastApplied()
     // The agent was restarted and has not applied the log up to nginx's state yet.
-    if (last < next) return
-    const entries = source.changesAfter(index)
+    if (source.lastApplied() < next) return
+    const admitted = (await this.#overflow?.keys.admit(source)) ?? []
+    const last = source.lastApplied()
+    const entries = this.#changesAfter(index)
     if (entries === null) {
       this.#copy = { kind: 'unusable' }
       return
     }
-    const { to, parts } = buildDelta(entries, header.only, { last, atLeast: next })
+    // The admitted rows are newer than `index`, so the batch must reach `last`.
+    const all = admitted.length === 0 ? entries : [{ index, changes: admitted }, ...entries]
+    const atLeast = admitted.length === 0 ? next : last + 1
+    const { to, parts } = buildDelta(all, header.only, { last, atLeast })
     const isFast = to - index > BUSY_ENTRIES_PER_MS * this.#gapMs
     this.#busyEntries = isFast ? this.#busyEntries + to - index : 0
     this.#gapMs = to === last && this.#busyEntries >= BUSY_ENTRIES_MIN ? BUSY_GAP_MS : GAP_MS
@@ -261,6 +241,26 @@ export class CacheFiller {
       if (!(await this.#send({ kind: 'delta', from: index, to, knownAt, open, ops, more }))) return
     }
     this.#accessVersion = isAccessValid ? access.version : null
+  }
+
+  #changesAfter(index: number): readonly EntryChange[] | null {
+    const keys = this.#overflow?.keys
+    if (keys?.isEmpty) return []
+    const entries = this.#options.source.changesAfter(index)
+    return entries && (keys?.filter(entries) ?? entries)
+  }
+
+  #room(): Room {
+    const { clock, source } = this.#options
+    return { now: clock.now(), deletions: source.deletions(), capacity: this.#counts.capacity }
+  }
+
+  async #sendEmptyCopy(overflow: Overflow): Promise<void> {
+    const { clock, source } = this.#options
+    overflow.renew(clock.now())
+    const common = { copy: overflow.epoch, from: source.lastApplied(), to: source.lastApplied() }
+    if (await this.#send({ kind: 'reset', ...common }))
+      await this.#send({ kind: 'last', ...common, part: 1 })
   }
 
   async #sendFullCopy(): Promise<void> {
@@ -280,7 +280,7 @@ export class CacheFiller {
   /** Returns whether nginx has accepted the batch. */
   async #send(given: Partial<Batch> & Pick<Batch, 'kind' | 'from' | 'to'>): Promise<boolean> {
     const defaults = { copy: '', part: 0, more: false, knownAt: 0, open: NOTHING_PUBLIC, ops: [] }
-    const batch: Batch = { format: CACHE_FORMAT, ...this.#options.header, ...defaults, ...given }
+    const batch: Batch = { ...this.#header(), ...defaults, ...given }
     const response = await this.#options.post(JSON.stringify(batch))
     if (response.kind !== 'answer') {
       this.#onNoAnswer(response)
@@ -288,6 +288,12 @@ export class CacheFiller {
     }
     this.#counts.missed = 0
     return this.#onAnswer(batch, response)
+  }
+
+  #header(): BatchHeader & Pick<Batch, 'format'> {
+    const { header } = this.#options
+    if (this.#overflow === null) return { ...header, format: CACHE_FORMAT }
+    return { ...header, format: PARTIAL_FORMAT, epoch: this.#overflow.epoch }
   }
 
   #onNoAnswer(response: Exclude<CacheResponse, { kind: 'answer' }>): void {
@@ -312,6 +318,12 @@ export class CacheFiller {
       if (this.#copy.kind === 'valid') this.#hasRetriedAtOnce = false
     } else if (status === 507) {
       this.#copy = { kind: 'unusable' }
+      this.#counts.capacity = (JSON.parse(body) as { capacity?: number }).capacity ?? 0
+      this.#overflow ??= new Overflow(
+        this.#room(),
+        batch.kind !== 'delta',
+        this.#options.fullRetryMs,
+      )
       this.#setState('full', body)
     } else {
       this.#copy = { kind: 'unknown' }
@@ -323,14 +335,14 @@ export class CacheFiller {
   #onAccepted({ kind, from, to, more }: Batch, body: string): void {
     this.#counts.batches += 1
     this.#checkMemory(JSON.parse(body) as { free: number; capacity: number })
-    if (kind === 'reset') {
+    if (kind === 'reset' && this.#overflow === null) {
       this.#counts.copies += 1
       this.#setState('copying', '')
     }
     if (kind !== 'delta' && kind !== 'last') return
     this.#copy = { kind: 'valid', index: more ? from : to, next: to }
     this.#hasRetriedAtOnce = false
-    this.#setState('following', '')
+    this.#setState(this.#overflow === null ? 'following' : 'full', '')
   }
 
   #checkMemory({ free, capacity }: { readonly free: number; readonly capacity: number }): void {
@@ -349,8 +361,8 @@ export class CacheFiller {
   /** Decides from the watermark in a 409 answer whether nginx's copy can be continued. */
   #copyFrom(body: string): Copy {
     const mark = parseWatermark(body)
-    const { header, source } = this.#options
-    if (mark?.epoch !== header.epoch || !mark.whole || mark.index < source.feedStart()) {
+    const { source } = this.#options
+    if (mark?.epoch !== this.#header().epoch || !mark.whole || mark.index < source.feedStart()) {
       return { kind: 'unusable' }
     }
     return { kind: 'valid', index: mark.index, next: mark.next }

@@ -36,6 +36,10 @@ export interface CacheSource {
   onApplied(callback: () => void): () => void
   /** The next rows in byte order of their keys, in their current state. Empty: there are no more. */
   rowsAfter(after: Uint8Array | null): Promise<readonly KeyedRow[]>
+  /** The current row of a key; null if there is none. */
+  row(key: Uint8Array): Promise<KeyedRow | null>
+  /** Number of keys that were deleted since the start. */
+  deletions(): number
   /** Upper bound for the age of `lastApplied()`, ms. Null: unknown. */
   stalenessMs(): number | null
   /** False while this node is quarantined or needs a snapshot: its data must not be shown. `rowsAfter` rejects then. */
@@ -62,6 +66,11 @@ export function sourceOf({ feed, acl, node }: NodeParts): CacheSource {
       const answer = await node.query({ kind: 'page', after, bytesMax: PAGE_BYTES })
       return answer.kind === 'page' ? answer.rows : []
     },
+    row: async key => {
+      const answer = await node.query({ kind: 'get', key })
+      return answer.kind === 'get' && answer.row !== null ? { ...answer.row, key } : null
+    },
+    deletions: () => feed.deletions,
     stalenessMs: () => node.status().stalenessMs,
     isTrusted: () => {
       const { quarantine, needsSnapshot } = node.status()
@@ -81,6 +90,7 @@ export function withoutPrefix(source: CacheSource, prefix: Uint8Array | null): C
       source
         .changesAfter(after)
         ?.map(({ index, changes }) => ({ index, changes: changes.filter(isVisible) })) ?? null,
+    row: async key => (isVisible({ key }) ? source.row(key) : null),
     rowsAfter: async after => {
       // An empty page means the end, so skip pages on which every key is hidden.
       for (let from = after; ; ) {

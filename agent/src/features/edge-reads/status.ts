@@ -5,7 +5,7 @@ import type { Json } from '../../lib/json-type.ts'
  * - `starting`: nothing is known yet
  * - `copying`: all keys are being sent
  * - `following`: the copy is complete, and every change is sent to it
- * - `full`: the keys do not fit into the shared memory
+ * - `full`: the keys do not fit into the shared memory, which holds only those that are read
  * - `unreachable`: nginx is not running, or accepts no batches
  * - `stuck`: nginx is running but does not answer
  * - `withheld`: the copy was emptied, because this node is quarantined or waits for a snapshot

@@ -19,7 +19,7 @@ import {
   WRITE_PROBLEMS,
 } from '../../http/operation.ts'
 import { checkRead, checkWrite } from '../../http/permissions.ts'
-import { awaitConsistency, maxStaleOf, readStateMachine } from '../../http/read-write.ts'
+import { awaitConsistency, maxStaleOf, noteRead, readStateMachine } from '../../http/read-write.ts'
 import { contentReply, isRefusal, noStore, outcomeReply, type Reply } from '../../http/reply.ts'
 import { checkReservedKeys } from '../../http/reserved-keys.ts'
 import { FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
@@ -81,6 +81,7 @@ const getKey: Handler = async (api, exchange) => {
     if (refused !== null) return refused
   }
   const answer = await readStateMachine(api, { kind: 'get', key: target.key })
+  noteRead(api, exchange, answer.row)
   const reply = valueReply(target, answer, api.node.status())
   return consistent ? noStore(reply) : reply
 }
@@ -155,6 +156,7 @@ export const KEY_ROUTES: readonly RouteOf<unknown>[] = [
     parameters: [
       KEY,
       query('consistent', 'A linearizable read, on any node. Has no value.'),
+      query('stale', 'A gateway may answer from its own memory. Has no value.'),
       MAX_STALE,
       MIN_INDEX,
     ],

@@ -48,6 +48,8 @@ function setUp(): Setup {
     onApplied: moved => feed.onBatch(moved),
     rowsAfter: async () => [],
     stalenessMs: () => 0,
+    row: async () => null,
+    deletions: () => 0,
     isTrusted: () => true,
   }
   const logger = { info() {}, warn() {}, error() {} }

@@ -6,7 +6,7 @@ import { type Dict, readCached, textValue } from '../../../../njs/src/edge-reads
 import { MapDict } from '../../../../njs/test/map-dict.ts'
 import { buildDelta } from '../../../src/features/edge-reads/batch.ts'
 import { CacheFiller } from '../../../src/features/edge-reads/filler.ts'
-import type { PublicPrefixes, RowUpdate } from '../../../src/features/edge-reads/rows.ts'
+import type { RowUpdate } from '../../../src/features/edge-reads/rows.ts'
 import {
   type CacheSource,
   type EntryChange,
@@ -15,71 +15,11 @@ import {
 } from '../../../src/features/edge-reads/source.ts'
 import { NO_ACL } from '../../../src/features/tokens/acl.ts'
 import { ChangeFeed } from '../../../src/machine/kv/change-feed.ts'
-import type { KeyedRow, KvRow } from '../../../src/machine/kv/row.ts'
 import { NotServing } from '../../../src/node/node-api.ts'
 import { type CacheResponse, splitUpdates } from '../../../src/platform/nginx-memory.ts'
+import { openAt, rowWith, Store } from './remembering-store.ts'
 
 const KEYS = ['a', 'b', 'c', 'd', 'e', 'f', 'g']
-
-function rowWith(text: string): KvRow {
-  const indexes = { createIndex: 1, modifyIndex: 1, lockIndex: 0 }
-  return { ...indexes, value: Buffer.from(text), flags: 0n, session: '', contentType: '' }
-}
-
-/** The access rules as of a log entry. Every second entry changes them. */
-function openAt(index: number): PublicPrefixes {
-  const version = index >> 1
-  return version % 3 === 0 ? null : [['a', version % 3 === 1]]
-}
-
-/** A store that remembers its state after every log entry. */
-class Store implements CacheSource {
-  readonly states: ReadonlyMap<string, string>[] = [new Map()]
-  kept: EntryChange[] = []
-  #since = 0
-  feedStart = () => this.#since
-  lastApplied = () => this.states.length - 1
-  stalenessMs = () => 0
-  trusted = true
-  isTrusted = () => this.trusted
-  publicAccess = () => ({ version: this.lastApplied() >> 1, open: openAt(this.lastApplied()) })
-  onApplied = () => () => {}
-
-  changesAfter(after: number): readonly EntryChange[] | null {
-    return after < this.#since ? null : this.kept.filter(entry => entry.index > after)
-  }
-
-  /** Returns one key per page, so that a full copy takes many batches and everything can happen in between. */
-  async rowsAfter(after: Uint8Array | null): Promise<readonly KeyedRow[]> {
-    const past = after === null ? '' : Buffer.from(after).toString()
-    const next = [...this.#now()].sort().find(([key]) => key > past)
-    return next === undefined ? [] : [{ key: Buffer.from(next[0]), ...rowWith(next[1]) }]
-  }
-
-  write(keys: readonly string[], deletes: boolean): void {
-    const state = new Map(this.#now())
-    const index = this.states.length
-    for (const key of keys) {
-      if (deletes) state.delete(key)
-      else state.set(key, `${key}${index}`)
-    }
-    this.states.push(state)
-    const changes = keys.map(key => {
-      const row = deletes ? null : rowWith(`${key}${index}`)
-      return { key: Buffer.from(key), value: row?.value ?? null, row }
-    })
-    if (changes.length > 0) this.kept.push({ index, changes })
-  }
-
-  forget(): void {
-    this.kept = []
-    this.#since = this.lastApplied()
-  }
-
-  #now(): ReadonlyMap<string, string> {
-    return this.states.at(-1) ?? new Map()
-  }
-}
 
 /** What happens to one batch. */
 type Fault =
@@ -118,8 +58,15 @@ function receive(dict: Dict, body: string): CacheResponse {
 const nginxWith = (dict: Dict) => async (body: string) => receive(dict, body)
 
 /** Applies one fault to each batch. Afterwards the cache must become equal to the store. */
-async function run(faults: readonly Fault[], writes: readonly (readonly string[])[]) {
+async function run(
+  faults: readonly Fault[],
+  writes: readonly (readonly string[])[],
+  fits: boolean,
+) {
   const dict = new MapDict()
+  dict.before = key => {
+    if (!fits && key === 'kg') throw new RangeError('full')
+  }
   const store = new Store()
   const left = [...faults]
   const more = [...writes]
@@ -131,6 +78,8 @@ async function run(faults: readonly Fault[], writes: readonly (readonly string[]
     const fault = left.shift() ?? 'none'
     if (fault === 'old batches repeated') for (const old of late) take(old)
     late.push(body)
+    // Clients read all keys but the one that does not fit.
+    filler.onStaleRead({ key: Buffer.from(KEYS[late.length % 6] ?? ''), ...rowWith('') })
     const answer = withFault(fault, body)
     checkReaders(dict, store)
     return answer
@@ -173,21 +122,18 @@ async function run(faults: readonly Fault[], writes: readonly (readonly string[]
     },
     logger: { info() {}, warn() {}, error() {} },
   })
+  const latest = () =>
+    readCached(dict, 'a', { maxAgeMs: 1e15, minIndex: store.lastApplied(), now: Date.now })
+  store.write(['g'], false)
   filler.start()
-  for (let turns = 0; turns < 10_000; turns++) {
-    await new Promise(setImmediate)
-    const done = left.length === 0 && more.length === 0
-    if (done && filler.status().index === store.lastApplied()) break
-  }
+  while (left.length > 0 || more.length > 0) await new Promise(setImmediate)
+  store.write(['a', 'g'], false)
+  for (let turns = 0; turns < 10_000 && latest() === null; turns++) await new Promise(setImmediate)
   await filler.stop()
-  equal(filler.status().index, store.lastApplied(), 'in the end the cache is up to date')
+  notEqual(latest(), null, 'in the end the cache is up to date, and serves reads')
+  equal(filler.status().index, fits ? store.lastApplied() : null)
+  equal(filler.status().state, fits ? 'following' : 'full')
   checkReaders(dict, store)
-  const found = readCached(dict, 'a', {
-    maxAgeMs: 1e15,
-    minIndex: store.lastApplied(),
-    now: Date.now,
-  })
-  notEqual(found, null, 'and serves reads')
   await filler.stopAndClear()
   for (const key of KEYS) {
     const need = { maxAgeMs: 1e15, minIndex: 0, now: Date.now }
@@ -215,8 +161,8 @@ t.test(
     const write = fc.uniqueArray(fc.constantFrom(...KEYS), { maxLength: 4 })
     const faults = fc.array(fault, { maxLength: 80, size: 'max' })
     const writes = fc.array(write, { maxLength: 80, size: 'max' })
-    await fc.assert(fc.asyncProperty(faults, writes, run), { numRuns: 150 })
-    t.pass('in 150 runs')
+    await fc.assert(fc.asyncProperty(faults, writes, fc.boolean(), run), { numRuns: 300 })
+    t.pass('in 300 runs, with all keys and with those that are read')
   },
 )
 

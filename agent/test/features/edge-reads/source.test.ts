@@ -19,6 +19,8 @@ function sourceOf(keys: readonly string[]): CacheSource {
       return keys.slice(from, from + 2).map(row)
     },
     stalenessMs: () => 0,
+    row: async () => null,
+    deletions: () => 0,
     isTrusted: () => true,
     publicAccess: () => ({ version: 0, open: null }),
   }

@@ -6,7 +6,7 @@ import { highestPending, pendingZone, storeZone } from '../pending.ts'
 import {
   type CachedRead,
   canonicalKey,
-  hasAllRows,
+  hasIndex,
   readCached,
   textValue,
   WATERMARK_KEY,
@@ -109,7 +109,7 @@ function setHeaders(out: NginxHeadersOut, found: CachedRead): void {
  */
 function cachedIndex(): number {
   const mark = storeZone().get(WATERMARK_KEY)
-  return hasAllRows(mark) ? watermarkIndex(mark) : 0
+  return hasIndex(mark) ? watermarkIndex(mark) : 0
 }
 
 function isPlainRead(method: string, headers: NginxHeadersIn): boolean {

@@ -1,0 +1,27 @@
+import t from 'tap'
+import { Overflow } from '../../../src/features/edge-reads/overflow.ts'
+import { ReadKeys } from '../../../src/features/edge-reads/read-keys.ts'
+
+const THEN = { now: 0, deletions: 5, capacity: 100 }
+
+t.test('all keys are tried again only if they may fit now', async t => {
+  const overflow = new Overflow(THEN, true)
+  t.notOk(overflow.mayFit({ ...THEN, now: 3_599_000 }))
+  t.ok(overflow.mayFit({ ...THEN, now: 3_600_000 }), 'after an hour')
+  t.ok(overflow.mayFit({ ...THEN, capacity: 200 }), 'at once in a larger memory')
+  t.notOk(overflow.mayFit({ ...THEN, now: 29_000, deletions: 6 }))
+  t.ok(overflow.mayFit({ ...THEN, now: 30_000, deletions: 6 }), 'after a deletion')
+  t.ok(new Overflow(THEN, false).mayFit({ ...THEN, now: 30_000 }), 'in a memory that was in use')
+})
+
+t.test('a value that grows large leaves the copy', async t => {
+  const keys = new ReadKeys()
+  const [key, large] = [Buffer.from('a'), Buffer.alloc(16 * 1024 + 1)]
+  t.notOk(keys.want({ key, value: large }))
+  t.ok(keys.want({ key, value: Buffer.from('1') }))
+  await keys.admit({ row: async () => null })
+  const changes = [key, Buffer.from('b')].map(key => ({ key, value: large, row: null }))
+  t.same(keys.filter([{ index: 7, changes }]), [
+    { index: 7, changes: [{ key, value: null, row: null }] },
+  ])
+})
