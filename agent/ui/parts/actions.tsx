@@ -160,7 +160,9 @@ export function Confirm({
 export function Overlays(): JSX.Element {
   const done = useStore(lastDone)
   useEffect(() => {
-    const timer = setTimeout(() => done?.undo ?? lastDone.set(null), MESSAGE_MS)
+    // Effects are cleaned up a frame late, so a newer message may be shown by then.
+    const expire = () => lastDone.value === done && !done?.undo && lastDone.set(null)
+    const timer = setTimeout(expire, MESSAGE_MS)
     return () => clearTimeout(timer)
   }, [done])
   return (
