@@ -2,10 +2,10 @@
  * Handlers for writes that nginx's configuration cannot route by itself.
  *
  *   PUT /v1/kv/a
- *     @raft_write asks the agent on this host who leads; the response is cached for 1 s
- *       leader has an upstream, body length is known -> @raft_forward, without njs
- *       otherwise -> write() -> @raft_forward, or 307 to the leader's gateway
- *       the agent is down -> write() asks the relay instead -> @raft_forward
+ *     @raft_write looks at the signs of the agent on this host
+ *       they show the way, body length is known -> @raft_forward, without njs
+ *       otherwise -> write() asks the agent who leads -> @raft_forward, or 307 to the leader's gateway
+ *       the agent is down or silent -> write() asks the relay instead -> @raft_forward
  *     @raft_forward sends the write to the leader
  *       421, not the leader any more -> relearn(): asks again, forwards once more, three times at most
  *       no response -> lost(): forwards once more if no byte was sent or the write has an Idempotency-Key, else 504
@@ -206,9 +206,15 @@ function countReroute(r: NginxHTTPRequest): boolean {
   return reroutesOf(r) <= REROUTES_MAX
 }
 
+/** If the forwarder has chosen the leader, only a 421 names it. */
+function failedLeader(r: NginxHTTPRequest): string {
+  const leader = r.variables.raft_leader
+  return (leader === '*' ? r.variables.upstream_http_x_raft_node : leader) || ''
+}
+
 /** @param detail why the write fails if it has been routed too often */
 async function routeAgain(r: NginxHTTPRequest, detail: string): Promise<void> {
-  if (countReroute(r)) await route(r, FRESH_STATUS, 'proxy', r.variables.raft_leader || '')
+  if (countReroute(r)) await route(r, FRESH_STATUS, 'proxy', failedLeader(r))
   else giveUp(r, 'NO_LEADER', detail)
 }
 

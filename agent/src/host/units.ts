@@ -125,7 +125,13 @@ ReadWritePaths=${quoted(run)}`
 
 function agentLines({ traffic, backups }: Places): string {
   const writable = [traffic, backups].map(path => `ReadWritePaths=${quoted(`-${path}`)}\n`)
-  return `${writable.join('')}StateDirectory=raft-nginx\nStateDirectoryMode=0700\n`
+  return `${writable.join('')}StateDirectory=raft-nginx
+StateDirectoryMode=0700
+# Restarts an agent that hangs. SIGABRT would leave a core dump with its keys.
+WatchdogSec=30
+WatchdogSignal=SIGKILL
+NotifyAccess=all
+`
 }
 
 /** No private view of the file system: "nginx -t" must see what nginx sees. */

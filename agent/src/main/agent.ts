@@ -9,6 +9,7 @@ import { operatorCertificateOf } from '../features/enrolment/feature.ts'
 import type { Agent } from '../features/feature.ts'
 import { HostUsers } from '../http/host-users.ts'
 import { startHttp } from '../http/server.ts'
+import { type Leadership, Signs } from '../nginx/signs.ts'
 import { operatorsFileOf } from '../os/operators-file.ts'
 import { catchUp, hasRelay } from './catch-up.ts'
 import { startAsEdge } from './edge.ts'
@@ -56,10 +57,13 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     peerInsecure: config.peersOpen,
     allowedPages: config.allowedPages,
   })
+  const showSigns = () => signsOf(agent, forwarder !== null)
+  let signs = lateSocket === null ? showSigns() : null
   running.serve(http)
   logServing(agent)
   stopOnSignal({ clock, logger }, async () => {
     stopping.abort()
+    signs?.remove()
     const deadline = pause(FINISH_TIMEOUT_MS)
     await running.leave()
     const finished = [forwarder?.close(), http.close(), running.finish(FINISH_TIMEOUT_MS)]
@@ -70,6 +74,17 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   if (lateSocket === null) return
   await catchUp(() => core.node.status())
   await http.openSocket(lateSocket)
+  if (!stopping.signal.aborted) signs = showSigns()
+}
+
+function signsOf({ config, node, edge, clock, logger }: Agent, forwards: boolean): Signs | null {
+  const { socket } = config.server
+  const refusesWrites = edge !== null && !config.tree.writes
+  const leadership = (): Leadership => {
+    const { id, leader } = node.status()
+    return { id, leader: refusesWrites ? null : leader, forwards }
+  }
+  return socket === null ? null : new Signs({ socket, leadership, clock, logger })
 }
 
 function logServing({ config: { server, transport, peers }, machine, edge, logger }: Agent): void {

@@ -52,7 +52,7 @@ export async function startAsEdge(config: Config, running: Process): Promise<Run
       quarantine: new AbortController().signal,
     },
     http,
-    forwarder: await startForwarding(config, () => ({
+    forwarder: await startForwarding(config, edge.node, () => ({
       // After a restart nginx may still remember the leader. If it gets no stream, it asks again, and this agent refuses the write.
       openStream: (to, onStream) =>
         config.tree.writes ? links.openStream(to, onStream) : onStream(null),

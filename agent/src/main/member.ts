@@ -42,7 +42,7 @@ export async function startMember(config: Config, process: Process): Promise<Run
       quarantine: quarantine.signal,
     },
     http,
-    forwarder: await startForwarding(config, () => peers.createStreamPool(node)),
+    forwarder: await startForwarding(config, node, () => peers.createStreamPool(node)),
     serve(server) {
       peers.attachHttp(server)
       tree.links.attachHttp(server)

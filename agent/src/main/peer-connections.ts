@@ -251,6 +251,7 @@ type StatusSource = Pick<NodeApi<never, unknown>, 'status'>
  */
 export async function startForwarding(
   { server: { socket, socketMode } }: Config,
+  node: Pick<NodeApi<never, unknown>, 'status'>,
   createPool: () => Pick<StreamPool, 'openStream' | 'close'> | null,
 ): Promise<Forwarder | null> {
   const pool = socket === null ? null : createPool()
@@ -258,6 +259,10 @@ export async function startForwarding(
   const forwarder = await startForwarder({
     path: forwarderSocketPath(socket),
     mode: socketMode,
+    leader: () => {
+      const { id, leader } = node.status()
+      return leader === id ? null : leader
+    },
     openStream: (to, onStream) => {
       if (NODE_ID.test(to)) pool.openStream(asNodeId(to), onStream)
       else onStream(null)

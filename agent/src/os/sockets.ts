@@ -40,6 +40,11 @@ export function relaySocketPath(socket: string): string {
   return `${socket}.away`
 }
 
+/** The directory in which the agent shows nginx that it is well, and where writes go. */
+export function signsPath(socket: string): string {
+  return `${socket}.signs`
+}
+
 /**
  * `server.listen` as a promise, which rejects if the address cannot be used.
  * @param mode of a unix socket. It is set in the same turn, because nginx is refused until then.

@@ -24,6 +24,7 @@ import { dataFilePrefixIn } from '../machine/registry.ts'
 import { isDamageError } from '../machine/sqlite/error-codes.ts'
 import { MachineDamaged, type StateMachine } from '../machine/state-machine.ts'
 import type { Clock } from '../os/clock.ts'
+import { signsPath } from '../os/sockets.ts'
 import { leaveCluster, type SendToAgent, sendToOperatorPort } from '../platform/agent-client.ts'
 import { decodeConfiguration } from '../raft/codec.ts'
 import { EMPTY_CONFIGURATION } from '../raft/configuration.ts'
@@ -297,7 +298,8 @@ export function foreignFileNames({
   caKey = file,
 }: Config): readonly string[] {
   const credentials = peers === null ? [] : Object.values(peers)
-  const paths = [file, caKey, server.socket, edge.socket, ...credentials].filter(
+  const signs = server.socket && signsPath(server.socket)
+  const paths = [file, caKey, server.socket, signs, edge.socket, ...credentials].filter(
     path => path !== null,
   )
   return paths.filter(path => dirname(path) === raftDir).map(path => basename(path))

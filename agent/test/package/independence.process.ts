@@ -54,6 +54,7 @@ await onThreeHosts(t, ['trixie', 'bookworm', 'trixie'], async (t, hosts): Promis
   const [upgraded, ...fresh] = hosts
   const onEach = fresh.flatMap((host): [string, Steps[string]][] => [
     [`${host.name}: our processes fail`, t => withoutProcesses(t, host)],
+    [`${host.name}: an agent that hangs`, t => withHangingAgent(t, host)],
     [`${host.name}: a full disk`, t => withFullDisk(t, host)],
     [`${host.name}: a package upgrade`, t => upgrade(t, host, next)],
     [`${host.name}: a reboot`, t => reboot(t, host)],
@@ -134,6 +135,25 @@ async function withoutProcesses(t: Test, host: SystemdHost): Promise<void> {
     await host.run(end)
     await recover(host)
   }
+}
+
+async function withHangingAgent(t: Test, host: SystemdHost): Promise<void> {
+  const show = async (name: string) =>
+    (await host.run(`systemctl show --value -p ${name} raft-nginx`)).trim()
+  const [pid, fedAt] = [await show('MainPID'), await show('WatchdogTimestampMonotonic')]
+  await until(
+    'the agent tells the watchdog',
+    async () => (await show('WatchdogTimestampMonotonic')) !== fedAt,
+    30_000,
+  )
+  await host.run(`kill -STOP ${pid}`)
+  await until(
+    'systemd restarts it',
+    async () => ![pid, '0'].includes(await show('MainPID')),
+    60_000,
+  )
+  t.match(await host.run('journalctl -u raft-nginx'), 'Watchdog timeout')
+  await recover(host)
 }
 
 async function withFullDisk(t: Test, host: SystemdHost): Promise<void> {

@@ -27,6 +27,7 @@ import {
   MISDIRECTED,
   waitUntilEmpty,
 } from '../../os/sockets.ts'
+import { NODE_ID } from '../../raft/types.ts'
 import { parseRequestHead, RequestFraming, type RequestHead } from './request-framing.ts'
 
 /**
@@ -41,10 +42,14 @@ export type OpenStream = (nodeId: string, onOpen: (stream: AgentStream | null) =
  */
 export type AgentStream = Duplex & { readonly isRetired?: boolean }
 
+/** In `X-Raft-To`, if nginx has only seen the sign `forwards`. */
+const ANY_LEADER = '*'
+
 /** One of nginx's connections. Requests follow each other; nginx does not pipeline them. */
 class ForwardedConnection {
   readonly #nginx: Socket
   readonly #openStream: OpenStream
+  readonly #leader: ForwarderOptions['leader']
   /** the stream of the latest request; kept for the next one if that goes to the same node */
   #stream: AgentStream | null = null
   #streamNode = ''
@@ -56,7 +61,8 @@ class ForwardedConnection {
   #isRejected = false
   #closesWhenAnswered = false
 
-  constructor(nginx: Socket, openStream: OpenStream, burst: AcceptBurst) {
+  constructor(nginx: Socket, { openStream, leader }: ForwarderOptions, burst: AcceptBurst) {
+    this.#leader = leader
     this.#nginx = nginx
     this.#openStream = openStream
     nginx.on('data', (chunk: Buffer) => {
@@ -117,9 +123,11 @@ class ForwardedConnection {
       return
     }
     this.#framing = new RequestFraming(head.totalBytes)
+    const target = head.targetNode === ANY_LEADER ? (this.#leader?.() ?? null) : head.targetNode
     if (!this.#framing.addRequestBytes(this.#buffered.length)) this.destroy()
-    else if (this.#streamNode === head.targetNode && isUsable(this.#stream)) this.#sendBuffered()
-    else this.#openStreamTo(head.targetNode)
+    else if (target === null) this.#reject()
+    else if (this.#streamNode === target && isUsable(this.#stream)) this.#sendBuffered()
+    else this.#openStreamTo(target)
   }
 
   #openStreamTo(nodeId: string): void {
@@ -130,7 +138,7 @@ class ForwardedConnection {
     this.#openStream(nodeId, stream => {
       this.#isOpeningStream = false
       if (this.#nginx.destroyed) stream?.destroy()
-      else if (stream === null) this.#reject()
+      else if (stream === null) this.#reject(nodeId)
       else {
         this.#useStream(stream)
         this.#nginx.resume()
@@ -207,10 +215,12 @@ class ForwardedConnection {
   /**
    * Discards the rest of the request: closing the socket with unread data would reset it, and nginx would lose the
    * response.
+   * @param unreachable nginx waits for another leader than this one
    */
-  #reject(): void {
+  #reject(unreachable = ''): void {
     this.#isRejected = true
-    this.#nginx.end(MISDIRECTED)
+    const named = NODE_ID.test(unreachable) ? `\r\nX-Raft-Node: ${unreachable}` : ''
+    this.#nginx.end(MISDIRECTED.replace('\r\n', `${named}\r\n`))
     this.#nginx.resume()
   }
 }
@@ -228,6 +238,8 @@ export interface ForwarderOptions {
   /** permissions of the socket */
   readonly mode: number
   readonly openStream: OpenStream
+  /** The other node that leads, if there is one. */
+  readonly leader?: () => string | null
 }
 
 export interface Forwarder {
@@ -242,13 +254,13 @@ const CLOSE_GRACE_MS = 1_200
 
 /** @throws Error if the path is too long for a unix socket, or another process listens on it */
 export async function startForwarder(options: ForwarderOptions): Promise<Forwarder> {
-  const { path, mode, openStream } = options
+  const { path, mode } = options
   const open = new Set<ForwardedConnection>()
   let isClosing = false
   const burst = new AcceptBurst()
   const server = createServer(nginx => {
     burst.onAccepted()
-    const connection = new ForwardedConnection(nginx, openStream, burst)
+    const connection = new ForwardedConnection(nginx, options, burst)
     open.add(connection)
     nginx.on('close', () => open.delete(connection))
     if (isClosing) connection.closeWhenAnswered()

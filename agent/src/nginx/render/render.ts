@@ -14,7 +14,7 @@
 
 import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
-import { forwarderSocketPath, relaySocketPath } from '../../os/sockets.ts'
+import { forwarderSocketPath, relaySocketPath, signsPath } from '../../os/sockets.ts'
 import {
   type GatewayMember,
   parseAddress,
@@ -58,6 +58,9 @@ const BODY_FILTERS_OFF = new Map([
   ['sub', 'sub_filter_types application/x-none;'],
   ['addition', 'addition_types application/x-none;'],
 ])
+
+/** nginx tests the sign of each of them in turn. The script finds other leaders. */
+const SIGNED_PEERS_MAX = 16
 
 /** Templates that need shared dictionaries. */
 const EDGE_ONLY = /(?:^|\/)(?:edge-|rules-agent)[^/]*$/
@@ -107,7 +110,8 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['relay', relaySocketPath(options.socket)],
     ['keepalive', String(options.keepalive)],
     ['upstreams', [...peers].map(([id, server]) => upstream(id, server, options)).join('\n')],
-    ['leaders', [...localRules(input.self), ...[...peers.keys()].map(peerRule)].join('\n    ')],
+    ['signs', signsPath(options.socket)],
+    ['leaders', [...peers.keys()].slice(0, SIGNED_PEERS_MAX).map(signRule).join('\n    ')],
     [
       'members',
       input.members
@@ -154,17 +158,9 @@ function upstreamsOf(input: RenderInput): ReadonlyMap<string, string> {
   return upstreams
 }
 
-/**
- * Lines of the map from "X-Raft-Relay X-Raft-Leader" to an upstream. They are regular expressions, because nginx's map
- * ignores case in plain strings and gives words such as `default` a meaning.
- *
- * If the agent forwards writes (`yes`), it finds every leader, also members that joined after this rendering.
- */
-function localRules(self: string): readonly string[] {
-  return [
-    `"~^(?:yes)? ${escapeDots(self)}$" raft_local;`,
-    '"~^yes [A-Za-z0-9._-]+$" raft_forwarder;',
-  ]
+/** For an agent that does not forward writes: a line that sends them to this member while it leads. */
+function signRule(id: string): string {
+  return `if (-f $raft_ways/to.${id}) { set $raft_upstream raft_to_${id}; set $raft_leader "${id}"; return 416; }`
 }
 
 /** For the span `gateway`: see `features/tracing/tracer.ts`. */
@@ -172,18 +168,10 @@ function tracingHeader(self: string): string {
   return `proxy_set_header X-Raft-Trace "${self} $msec $request_time";`
 }
 
-function peerRule(id: string): string {
-  return `"~^ ${escapeDots(id)}$" raft_to_${id};`
-}
-
 /** An origin has no other characters with a meaning in patterns than these. */
 function pageRule(origin: string): string {
   const pattern = origin === '*' ? '.' : `^${origin.replace(/[.+[\]]/g, '\\$&')}$`
   return `"~*${pattern}" $http_origin;`
-}
-
-function escapeDots(id: string): string {
-  return id.replaceAll('.', '\\.')
 }
 
 /** The njs script compares this with the leader's address in the agent's response. */

@@ -76,7 +76,7 @@ t.test('other members with an IP address get an upstream with keepalive', async 
   t.match(text({ addresses }, '{{upstreams}}'), 'server 10.0.0.9:8385')
 })
 
-t.test('node ids are matched exactly, also those that are keywords of nginx’s map', async t => {
+t.test('the sign of each other member leads to its upstream', async t => {
   const members = [
     { id: asNodeId('node0'), address: '127.0.0.1:8185' },
     { id: asNodeId('default'), address: '127.0.0.1:8385' },
@@ -84,12 +84,16 @@ t.test('node ids are matched exactly, also those that are keywords of nginx’s 
   ]
   const rendering = render(input({}, members, '{{leaders}}'))
   if (rendering.kind === 'rejected') throw new Error(rendering.faults.join())
-  t.strictSame(rendering.files.get('x.conf')?.split(/\n */), [
-    '"~^(?:yes)? node0$" raft_local;',
-    '"~^yes [A-Za-z0-9._-]+$" raft_forwarder;',
-    '"~^ default$" raft_to_default;',
-    '"~^ a\\.b$" raft_to_a.b;',
-  ])
+  const signs = [
+    ...(rendering.files.get('x.conf') ?? '').matchAll(/\/to\.(\S+)\).* (raft_to_\S+);/g),
+  ]
+  t.strictSame(
+    signs.map(([, id, upstream]) => [id, upstream]),
+    [
+      ['default', 'raft_to_default'],
+      ['a.b', 'raft_to_a.b'],
+    ],
+  )
 })
 
 t.test('host names need a resolver and are cached for 5 s', async t => {
