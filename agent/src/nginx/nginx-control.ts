@@ -18,7 +18,14 @@ import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type FileLock, lockFile } from '../os/file-lock.ts'
 import { runNginx } from './nginx-binary.ts'
-import { commandLineOf, lingeringGenerations, openFilesOf, workersOf } from './nginx-processes.ts'
+import {
+  childrenOf,
+  commandLineOf,
+  isBusy,
+  lingeringGenerations,
+  openFilesOf,
+  workersOf,
+} from './nginx-processes.ts'
 
 export interface NginxPaths {
   readonly binary: string
@@ -92,10 +99,20 @@ export class NginxControl {
   async reload(): Promise<ReloadResult> {
     const master = this.masterPid()
     if (master === null) return { kind: 'stopped' }
-    const before = new Set(workersOf(master).map(({ pid }) => pid))
+    const deadline = performance.now() + this.#reloadMs
+    // A reload that is under way may have read older files, and its workers would pass for those of this one.
+    while (isBusy(master) && performance.now() < deadline) await sleep(POLL_MS)
+    return this.masterPid() === master
+      ? this.#signalAndWatch(master, deadline)
+      : { kind: 'stopped' }
+  }
+
+  async #signalAndWatch(master: number, until: number): Promise<ReloadResult> {
+    let deadline = until
+    // A worker that has just started still has the master's title.
+    const before = new Set(childrenOf(master))
     const logs = openLogsOf(master)
     process.kill(master, 'SIGHUP')
-    let deadline = performance.now() + this.#reloadMs
     let error: string | null = null
     let hasNewWorkers = false
     while (performance.now() < deadline) {

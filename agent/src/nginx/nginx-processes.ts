@@ -17,15 +17,16 @@ const TICK_MS = 10
 const SAME_START_MS = 400
 
 export function workersOf(master: number): Worker[] {
-  return childrenOf(master)
-    .split(' ')
-    .filter(Boolean)
-    .flatMap(text => {
-      const pid = Number(text)
-      const commandLine = commandLineOf(pid)
-      if (!commandLine.includes('nginx: worker process')) return []
-      return [{ pid, isDraining: commandLine.includes('shutting down') }]
-    })
+  return childrenOf(master).flatMap(pid => {
+    const commandLine = commandLineOf(pid)
+    if (!commandLine.includes('nginx: worker process')) return []
+    return [{ pid, isDraining: commandLine.includes('shutting down') }]
+  })
+}
+
+/** The master blocks SIGHUP, the lowest bit of the mask, except while it waits for a signal. */
+export function isBusy(master: number): boolean {
+  return /^SigBlk:\s*[0-9a-f]*[13579bdf]$/m.test(readOrEmpty(`/proc/${master}/status`))
 }
 
 /** How many generations of old workers still have clients. */
@@ -38,9 +39,8 @@ export function lingeringGenerations(workers: readonly Worker[]): number {
   return starts.filter(isFirst).length
 }
 
-/** Process ids, each followed by a space. */
-function childrenOf(pid: number): string {
-  return readOrEmpty(`/proc/${pid}/task/${pid}/children`)
+export function childrenOf(pid: number): number[] {
+  return readOrEmpty(`/proc/${pid}/task/${pid}/children`).split(' ').filter(Boolean).map(Number)
 }
 
 export function commandLineOf(pid: number): string {

@@ -1,13 +1,17 @@
 /** Runs nginx in a temporary directory, where it listens on a unix socket. */
 
-import { mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, readFileSync, realpathSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { writeFile } from 'node:fs/promises'
 import { request } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t, { type Test } from 'tap'
 import { childrenOf, commandLine, launch, type Started } from '../../../scripts/lib/processes.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { NginxControl } from '../../src/nginx/nginx-control.ts'
+import { openFilesOf } from '../../src/nginx/nginx-processes.ts'
 import { signalProcess } from '../cluster/harness.ts'
 import { NGINX } from '../nginx-program.ts'
 
@@ -53,7 +57,8 @@ http {
   ${more}
 }
 `.replace('unix:nginx.sock', `unix:${join(this.#directory, 'nginx.sock')}`)
-    writeFileSync(join(this.#directory, 'nginx.conf'), text)
+    writeFileSync(join(this.#directory, 'new.conf'), text)
+    renameSync(join(this.#directory, 'new.conf'), join(this.#directory, 'nginx.conf'))
   }
 
   async starts(): Promise<void> {
@@ -115,6 +120,28 @@ t.test('a killed and a suspended worker do not make a successful reload look ref
   const reload = nginx.control.reload()
   signalProcess(dies, 'SIGKILL')
   t.strictSame(await reload, { kind: 'reloaded' })
+})
+
+t.test('the workers of a reload that was under way do not count as reloaded', async t => {
+  const nginx = new Nginx(t, 1)
+  await nginx.starts()
+  // The master waits at each of these pipes until it is opened for writing.
+  const directory = t.testdir()
+  const [first, second] = [join(directory, 'first'), join(directory, 'second')]
+  execFileSync('mkfifo', [first, second])
+  const master = nginx.control.masterPid() ?? 0
+  nginx.configure(1, 'outdated', `include ${first};`)
+  nginx.control.signalReload()
+  await until('it reads the outdated file', () =>
+    [...openFilesOf(master).values()].some(path => path.endsWith('/nginx.conf')),
+  )
+  nginx.configure(1, 'two', `include ${second};`)
+  const afterReload = nginx.control.reload().then(async ({ kind }) => [kind, await nginx.answer()])
+  await writeFile(first, '')
+  await until('the first reload is over', async () => (await nginx.answer()) === 'outdated')
+  await Promise.race([afterReload, sleep(400)])
+  await writeFile(second, '')
+  t.strictSame(await afterReload, ['reloaded', 'two'])
 })
 
 t.test('two processes of ours never reload at the same time', async t => {
