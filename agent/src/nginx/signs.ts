@@ -29,10 +29,10 @@ import { signsPath } from '../os/sockets.ts'
 /** `$raft_slot` in nginx's configuration has the same length. */
 const SLOT_MS = 500
 const SLOTS_AHEAD = 3
-/** A busy worker reads the clock late. */
+/** Past links are kept, because a busy nginx worker's cached time lags behind. */
 const SLOTS_BEHIND = 2
 const RETRY_MS = 10_000
-/** nginx has no use for this sign, which stands in for one of the others. */
+/** The file's name while no leader is known. nginx does not test for it. */
 const UNKNOWN = 'unknown'
 
 export interface Leadership {
@@ -77,7 +77,7 @@ export class Signs {
 
   #delete(): void {
     try {
-      // First, or nginx would take the agent for silent.
+      // Delete `on` before the links: nginx treats `on` without a current link as a hanging agent.
       rmSync(join(this.#directory, 'now/on'), { force: true })
       rmSync(this.#directory, { recursive: true, force: true })
     } catch {

@@ -125,7 +125,7 @@ export async function letFeedersLie(fleet: Fleet): Promise<Lied> {
   const lies = Object.fromEntries(liars.map((name, at) => [name, LIES[at] ?? 'drops'] as const))
   await fleet.feeders.process?.call('lie', lies)
   const began = hostTime()
-  // Each edge finds a liar out by itself, so at most times some other edge is trying one.
+  // Each edge detects a lying feeder on its own, so usually some other edge is still connected to one.
   const staying = new Set(
     states.filter(({ parent }) => liars.includes(parent ?? '')).map(({ name }) => name),
   )

@@ -1,4 +1,4 @@
-/** If the keys do not fit into nginx's memory, it gets those that its clients read, and from then on their changes. */
+/** Tracks the keys that clients have read. If not all keys fit into nginx's memory, only these and their changes are sent. */
 
 import type { KeyedRow } from '../../machine/kv/row.ts'
 import { latin1 } from '../../os/buffers.ts'

@@ -10,7 +10,7 @@
  * Rows are flushed
  * - before each COMMIT, all of them: the applied position is stored with it, and claims that they
  *   are in the table;
- * - before a command or query that uses the table, those that it concerns: flush-before.ts;
+ * - before a command or query, the rows that it reads or changes: flush-before.ts;
  * - beyond the limits of keys and bytes: `enforceLimits`;
  * - in small portions when a COMMIT is near, so that it does not block the event loop for long.
  *

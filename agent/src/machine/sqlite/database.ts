@@ -95,7 +95,7 @@ export function configureWriter(db: Database.Database, cacheKib: number): void {
   // A sector that the disk cannot read would otherwise end the process by SIGBUS, without an error.
   db.pragma('mmap_size = 0')
   db.pragma('temp_store = MEMORY')
-  // Our writers take turns. Waiting for another program would block the event loop.
+  // Only one of the agent's connections writes at a time. Waiting for another program's lock would block the event loop.
   db.pragma('busy_timeout = 0')
 }
 

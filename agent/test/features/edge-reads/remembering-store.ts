@@ -37,7 +37,7 @@ export class Store implements CacheSource {
     return after < this.#since ? null : this.kept.filter(entry => entry.index > after)
   }
 
-  /** Returns one key per page, so that a full copy takes many batches and everything can happen in between. */
+  /** Returns one key per page, so that a full copy takes many batches and a test can write or fail between them. */
   async rowsAfter(after: Uint8Array | null): Promise<readonly KeyedRow[]> {
     const past = after === null ? '' : Buffer.from(after).toString()
     const next = [...this.#now()].sort().find(([key]) => key > past)
