@@ -69,7 +69,7 @@ async function measure(session: Session, keys: number, value: string, note: Note
   await member.end('SIGTERM')
   const bytes = bytesBelow(directory)
   note('on disk, MB', bytes / 1e6)
-  note('start, s', (await timeOf(() => member.startAgain().then(() => untilReady(member)))) / 1000)
+  note('start without peers, s', await secondsToStart(member))
   const reads = await eachTimed(READS, at => send(port, { path: `/key/${anyKey(at)}` }))
   note('read of a random key, p50, µs', median(reads) * 1000)
   note('read of a random key, p99, µs', quantile(reads, 0.99) * 1000)
@@ -93,6 +93,13 @@ async function measure(session: Session, keys: number, value: string, note: Note
   await besideWrites('new member', () => cluster.addLearner().then(untilReady))
   const memory = cluster.members().map(({ pid }) => memoryOf(pid).pss)
   note('memory after that, larger of both members, MiB', Math.max(...memory))
+  const joined = cluster.members().at(-1) as Member
+  await joined.end('SIGTERM')
+  note('start of a member with peers, s', await secondsToStart(joined))
+}
+
+async function secondsToStart(member: Member): Promise<number> {
+  return (await timeOf(() => member.startAgain().then(() => untilReady(member)))) / 1000
 }
 
 /** @throws Error unless the disk has room for a tenth more than this */
