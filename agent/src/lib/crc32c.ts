@@ -1,7 +1,11 @@
+import { folded } from './crc32c-folding.ts'
+
 /** Bytes that one step of the fast loop takes. */
 const STEP_BYTES = 16
 /** For shorter input, creating a `DataView` costs more than it saves. */
 const LONG_BYTES = 64
+/** Shorter input gains little from being folded first. */
+const FOLDED_BYTES_MIN = 8 * 1024
 
 /** For slicing-by-16: `TABLE[0x100 * k + b]` is the checksum of byte `b` followed by `k` zero bytes. */
 const TABLE = makeTable()
@@ -37,9 +41,15 @@ function ofWord(table: Int32Array, word: number, zeros: number): number {
  * @param end last byte, exclusive
  */
 export function crc32c(bytes: Uint8Array, start = 0, end = bytes.length): number {
+  const isLong = end - start >= FOLDED_BYTES_MIN && end <= bytes.length
+  const rest = isLong ? folded(bytes.subarray(start, end)) : null
+  return rest === null ? byTable(-1, bytes, start, end) : byTable(0, rest, 0, rest.length)
+}
+
+function byTable(initial: number, bytes: Uint8Array, start: number, end: number): number {
   const table = TABLE
   // Signed 32-bit arithmetic: V8 would allocate a heap number per step for unsigned values.
-  let crc = -1
+  let crc = initial
   let at = start
   if (end - start >= LONG_BYTES && end <= bytes.length) {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)

@@ -62,7 +62,9 @@ export class SegmentTail {
     const at = this.#end
     const end = at + frame.length
     let bytes = frame
-    if (end > this.#size) {
+    // Zeros behind a large frame would save little, and adding them copies the frame.
+    if (frame.length >= GROWTH_BYTES) this.#size = Math.max(this.#size, end)
+    else if (end > this.#size) {
       this.#size = Math.ceil(end / GROWTH_BYTES) * GROWTH_BYTES
       bytes = new Uint8Array(this.#size - at)
       bytes.set(frame)
