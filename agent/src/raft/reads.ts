@@ -19,9 +19,12 @@
  */
 import { isQuorum } from './configuration.ts'
 import type { HeartbeatReply, ReadIndexReply, ReadIndexRequest } from './messages.ts'
-import { broadcastHeartbeat } from './replication.ts'
+import { broadcastHeartbeat, sendHeartbeat } from './replication.ts'
 import type { Core, PendingRead, ReadRound } from './state.ts'
-import type { LogIndex, RequestId } from './types.ts'
+import type { LogIndex, NodeId, RequestId } from './types.ts'
+
+/** A round with so many reads shows that the leader is busy. */
+const BUSY_READS = 2
 
 /** Reads of this node's clients. */
 export function onRead(core: Core, ids: readonly RequestId[]): void {
@@ -82,6 +85,7 @@ export function confirmRound(core: Core, { from, roundId }: HeartbeatReply): voi
 export function completeRoundIfConfirmed(core: Core): void {
   const { round } = core.state.reads
   if (round === null || round.index === null || !isConfirmed(core, round)) return
+  core.state.reads.fastest = [...round.confirmed]
   finishRound(core, round, round.index)
 }
 
@@ -119,7 +123,24 @@ function beginRound(core: Core): void {
   const round = openRound(core, state.commit)
   round.confirmed.add(options.id)
   if (isConfirmed(core, round)) finishRound(core, round, state.commit)
-  else broadcastHeartbeat(core)
+  else if (!askFastest(core, round)) broadcastHeartbeat(core)
+}
+
+/**
+ * Under a load of reads, a round asks only the quorum that has confirmed the round before. If one of these peers fails, the next
+ * regular heartbeat completes the round. Shortly before that is due, a round asks all peers, and so finds the fastest anew.
+ * @returns false if all peers have to be asked
+ */
+function askFastest(core: Core, round: ReadRound): boolean {
+  const { options, state } = core
+  if (state.role.kind !== 'leader' || round.reads.length < BUSY_READS) return false
+  if (state.heartbeatElapsed >= options.heartbeatTicks - 1) return false
+  const { progress } = state.role
+  const isAsked = (id: NodeId) =>
+    state.reads.fastest.includes(id) && progress.get(id)?.reachable === true
+  if (!isQuorum(state.configuration, id => id === options.id || isAsked(id))) return false
+  for (const [id, peer] of progress) if (isAsked(id)) sendHeartbeat(core, id, peer)
+  return true
 }
 
 function askLeader(core: Core): void {
@@ -185,6 +206,7 @@ function restartReads({ state, outbox }: Core): void {
   const { reads } = state
   const ids = ownIds([...(reads.round?.reads ?? []), ...reads.waiting])
   reads.round = null
+  reads.fastest = []
   reads.term = state.term
   reads.leader = state.leader
   reads.waiting = state.leader === null ? [] : ids.map(id => ({ kind: 'own', id }))

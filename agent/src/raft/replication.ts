@@ -152,21 +152,26 @@ function areContiguous(entries: readonly Entry[]): boolean {
 }
 
 /** Tells all peers that this leader is alive (§5.2), and how far each of them may commit. */
-export function broadcastHeartbeat({ options, state, outbox }: Core): void {
+export function broadcastHeartbeat(core: Core): void {
+  const { state } = core
   if (state.role.kind !== 'leader') return
   state.heartbeatElapsed = 0
   for (const [to, peer] of state.role.progress) {
     if (peer.snapshotGrace > 0) peer.snapshotGrace--
-    const commit = asLogIndex(Math.min(peer.match, state.commit))
-    outbox.sendNow({
-      kind: 'heartbeat',
-      from: options.id,
-      to,
-      term: state.term,
-      commit,
-      roundId: state.reads.round?.id ?? 0,
-    })
+    sendHeartbeat(core, to, peer)
   }
+}
+
+export function sendHeartbeat({ options, state, outbox }: Core, to: NodeId, peer: Progress): void {
+  const commit = asLogIndex(Math.min(peer.match, state.commit))
+  outbox.sendNow({
+    kind: 'heartbeat',
+    from: options.id,
+    to,
+    term: state.term,
+    commit,
+    roundId: state.reads.round?.id ?? 0,
+  })
 }
 
 /** Raises the commit index; a lower value changes nothing. */

@@ -114,6 +114,8 @@ export interface Reads {
   round: ReadRound | null
   /** reads that arrived since the round began */
   waiting: PendingRead[]
+  /** the voters that have confirmed the leader's last round */
+  fastest: readonly NodeId[]
   /** the term and the leader that the round depends on */
   term: Term
   leader: NodeId | null
@@ -209,6 +211,7 @@ export function createCore(options: RaftOptions, recovered: RecoveredState): Cor
       lastRoundId: prng.next() * ROUND_IDS_PER_START,
       round: null,
       waiting: [],
+      fastest: [],
       term: hardState.term,
       leader: null,
     },

@@ -1,4 +1,5 @@
 import t from 'tap'
+import type { NodeId } from '../../src/raft/types.ts'
 import { Cluster, equalNodes } from './cluster.ts'
 import { ELECTION_TICKS, follower, HEARTBEAT_TICKS, leader, type Member } from './harness.ts'
 import {
@@ -82,10 +83,9 @@ t.test('thesis §6.4 one round serves all waiting reads', async t => {
   t.strictSame(a.receive(heartbeatReply('b', 2, first)), [
     'read at 2: 1',
     'a→b heartbeat t2 commit 2 round 2',
-    'a→c heartbeat t2 commit 2 round 2',
   ])
   t.strictSame(a.receive(heartbeatReply('c', 2, first)), [], 'a late reply to the previous round')
-  t.strictSame(a.receive(heartbeatReply('c', 2, a.roundId)), ['read at 2: 2 3 4'])
+  t.strictSame(a.receive(heartbeatReply('b', 2, a.roundId)), ['read at 2: 2 3 4'])
 })
 
 t.test('thesis §6.4 a heartbeat sent before the read does not confirm it', async t => {
@@ -291,4 +291,18 @@ t.test('etcd#9566 a read lost in an election does not block later reads', async 
   cluster.settle()
   const { round, waiting } = cluster.node('c').raft.state.reads
   t.strictSame({ round, waiting }, { round: null, waiting: [] })
+})
+
+t.test('a busy leader asks only the quorum of its last round', async t => {
+  const a = settledLeader()
+  a.read(1, 2)
+  a.receive(heartbeatReply('c', 2, a.roundId))
+  t.strictSame(a.read(3, 4), ['a→c heartbeat t2 commit 2 round 2'])
+  const later = Array.from({ length: HEARTBEAT_TICKS }, () => a.step({ kind: 'tick' })).flat()
+  t.ok(later.includes('a→b heartbeat t2 commit 2 round 2'), 'c is silent: the heartbeat asks b')
+  t.match(a.receive(heartbeatReply('b', 2, a.roundId)), [/^read at 2: 3/])
+  t.strictSame(a.read(5, 6), ['a→b heartbeat t2 commit 2 round 3'])
+  a.receive(heartbeatReply('b', 2, a.roundId))
+  a.step({ kind: 'unreachable', peer: 'b' as NodeId })
+  t.equal(a.read(7, 8).length, 2, 'all, if a peer of that quorum is unreachable')
 })

@@ -15,7 +15,7 @@ export const READ_MUTANTS: readonly Mutant[] = [
     id: 'M13',
     change: 'a leader answers reads without a confirmation by a majority',
     file: 'src/raft/reads.ts',
-    find: 'if (isConfirmed(core, round)) finishRound(core, round, state.commit)\n  else broadcastHeartbeat(core)',
+    find: 'if (isConfirmed(core, round)) finishRound(core, round, state.commit)\n  else if (!askFastest(core, round)) broadcastHeartbeat(core)',
     replace: 'finishRound(core, round, state.commit)',
     scenario: null,
     seeds: 500,
