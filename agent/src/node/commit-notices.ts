@@ -3,7 +3,7 @@ import type { Message } from '../raft/messages.ts'
 import type { NodeId } from '../raft/types.ts'
 
 /** How long a notice waits for the next entries, ms. */
-const WAIT_MS = 1
+const WAIT_MS = 3
 /** Notices wait once so many in a row were followed by entries within `WAIT_MS`. */
 const STREAK_MIN = 16
 
@@ -33,7 +33,7 @@ export class CommitNotices {
     this.#addedAt = this.#clock.now()
     if (this.#waiting.push(notice) > 1) return
     if (this.#streak < STREAK_MIN) this.#clock.immediate(this.#flush)
-    // Timers count whole milliseconds, so one of 1 ms may fire at once.
+    // Timers count whole milliseconds, so they may fire up to 1 ms early.
     else this.#cancelWait = this.#clock.after(WAIT_MS + 1, this.#flush)
   }
 

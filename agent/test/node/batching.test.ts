@@ -10,7 +10,6 @@ t.test('writes wait only while a batch is under way, and not for long', async t 
   }
   const batching = new Batching({ after }, () => ticks++)
   t.notOk(batching.holds(1, 3), 'not beside a few entries')
-  t.notOk(batching.holds(128, 50), 'not a full batch')
   t.ok(batching.holds(1, 4))
   t.notOk(batching.holds(9, 0), 'until the commit')
   t.equal(timers.size, 0)
@@ -19,4 +18,21 @@ t.test('writes wait only while a batch is under way, and not for long', async t 
   t.equal(ticks, 1)
   t.notOk(batching.holds(2, 4), 'or until their time is over')
   t.ok(batching.holds(1, 6), 'the next ones wait again')
+  t.notOk(batching.holds(128, 50), 'not a full batch')
+})
+
+t.test('a batch waits for most of the recent writers, and once if they have left', async t => {
+  let fire = () => {}
+  const after = (_: number, callback: () => void) => {
+    fire = callback
+    return () => {}
+  }
+  const batching = new Batching({ after }, () => {})
+  t.notOk(batching.holds(50, 0))
+  t.ok(batching.holds(29, 0))
+  t.notOk(batching.holds(30, 0))
+  t.ok(batching.holds(1, 0))
+  fire()
+  t.notOk(batching.holds(1, 0))
+  t.notOk(batching.holds(1, 0), 'a single client does not wait again')
 })

@@ -30,7 +30,7 @@ t.test('followers hear of single writes at once', async t => {
 t.test('in a series of writes only the last notice is sent', async t => {
   const { clock, sent, write } = await afterWrites(100, 0.2)
   t.equal(sent.splice(0).length, 32, 'until the series was recognised')
-  clock.advance(2)
+  clock.advance(4)
   t.strictSame(sent.splice(0), ['a', 'b'])
   await write()
   t.strictSame(sent, ['a', 'b'], 'the pause has ended the series')
@@ -41,6 +41,6 @@ t.test('only entries to the same follower replace a notice', async t => {
   sent.length = 0
   notices.onMessage(append('a', [{}]))
   notices.onMessage({ kind: 'heartbeat', to: 'b' } as Message)
-  clock.advance(2)
+  clock.advance(4)
   t.strictSame(sent, ['b'])
 })
