@@ -209,8 +209,9 @@ class KvEngine implements Engine<KvQuery, KvAnswer>, Deferral<KvQuery> {
 
   beforeCommit({ index }: LogPosition): void {
     const { sessions } = this.#executor
-    sessions.writeRenewals(sessions.renewals)
-    sessions.forgetRenewals(sessions.renewals)
+    const { renewals } = sessions
+    sessions.writeRenewals(renewals)
+    sessions.forgetRenewals(renewals)
     this.#changeTable.save(index)
     this.#changedRows = 0
     this.#flushedBefore = this.#writeBuffer.flushedRows

@@ -5,7 +5,7 @@ import type { SqliteStore } from './store.ts'
 /** A transaction is committed after this time, ms, or earlier if it has reached its limits. */
 const COMMIT_MS = 2_000
 /** A deferred transaction may last this long while entries keep coming: more of its rows then share a page. */
-const BUSY_COMMIT_MS = 10_000
+const BUSY_COMMIT_MS = 30_000
 const CHECK_MS = 500
 const BUSY_ENTRIES_PER_CHECK = 100
 /** When a COMMIT is due, each applied entry also flushes this many buffered rows, so that few are left soon. */

@@ -51,7 +51,7 @@ const COPY_PASSES_MAX = 3
  * How a write gets to disk:
  * 1. The node calls `apply` with committed entries. They run in the open transaction. Queries see
  *    them at once, and clients get their responses.
- * 2. COMMIT follows up to 2 seconds later, or 10 under load, without waiting for an fsync (wal-syncer.ts).
+ * 2. COMMIT follows up to 2 seconds later, or 30 under load, without waiting for an fsync (wal-syncer.ts).
  * 3. A checkpoint copies the WAL into the database and fsyncs it. `durablePosition` rises.
  *
  * So an acknowledged write may exist only in the memory of this process for seconds. A crash does
