@@ -1,11 +1,12 @@
 /** Full load for a long time: throughput, pauses, memory, and elections that no fault explains. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { besideClients, jsonAt } from './client.ts'
+import { besideClients, fill, jsonAt } from './client.ts'
 import { figure, median, rounded, table, thousands } from './figures.ts'
 import { describeSetup, memoryOf, setupText, totalPssOf } from './host.ts'
 import type { JobResult } from './load/job.ts'
 import { rateOf, serverCpuOf } from './load/job.ts'
+import { keyAt, valueFor } from './load/requests.ts'
 import {
   COMMON_HELP,
   commonOptions,
@@ -32,6 +33,7 @@ usage: scripts/bench steady [options]
   --concurrency N       requests in flight (default 64)
   --value-bytes N       size of the values (default 100)
   --keys N              number of different keys (default 10000)
+  --stored N            write this many keys first; those of the load lie evenly among them (default 0)
   --base-port N         first of 200 loopback ports (default 19700)
 ${COMMON_HELP}
 `
@@ -44,6 +46,7 @@ const OPTIONS = {
   concurrency: option(whole(), 64),
   valueBytes: option(whole(), 100),
   keys: option(whole(), 10_000),
+  stored: option(whole(0, 9_000_000), 0),
 }
 
 /** Length of one measurement, ms. Each is reported when it ends. */
@@ -73,13 +76,14 @@ export function main(args: readonly string[]): Promise<number> {
   const stop = new AbortController()
   return inSession(
     readOptions(OPTIONS, args),
-    async (session, { minutes, nginx, json, concurrency, valueBytes, keys }) => {
+    async (session, { minutes, nginx, json, concurrency, valueBytes, keys, stored }) => {
       const options = {
         target: nginx ? 'gateway-follower' : 'agent',
         minutes,
         concurrency,
         valueBytes,
         keys,
+        stored,
       } as const
       const setup = describeSetup(session, nginx ? requireNginx() : null)
       console.log(json ? JSON.stringify({ ...setup, options }) : setupText(setup))
@@ -96,15 +100,20 @@ export function main(args: readonly string[]): Promise<number> {
   )
 }
 
-type Size = Pick<Values<typeof OPTIONS>, 'minutes' | 'concurrency' | 'valueBytes' | 'keys'>
+type Size = Pick<
+  Values<typeof OPTIONS>,
+  'minutes' | 'concurrency' | 'valueBytes' | 'keys' | 'stored'
+>
 
 /** @param stop when aborted, the current measurement is the last one */
 async function measure(
   session: Session,
-  { target, minutes, ...size }: Size & { readonly target: Target },
+  { target, minutes, stored, ...size }: Size & { readonly target: Target },
   stop: AbortSignal,
 ) {
   const cluster = await AgentCluster.start(session, { nginx: isThroughNginx(target) })
+  await fill((await cluster.leader()).port, stored, keyAt, valueFor(0, size.valueBytes))
+  const keyStep = Math.max(1, Math.floor(stored / size.keys))
   const agents = cluster.members().map(({ pid }) => pid)
   const memory = () => agents.map(pid => rounded(memoryOf(pid).pss, 0))
   const before = memory()
@@ -115,7 +124,7 @@ async function measure(
     while (!stop.aborted && performance.now() - beganMs < minutes * 60_000) {
       const aim = await cluster.aimAt(target)
       const extent = { kind: 'timed', warmUpMs: 0, measureMs: SLICE_MS } as const
-      const result = await session.load.run({ ...aim, ...size, load: 'writes', extent })
+      const result = await session.load.run({ ...aim, ...size, keyStep, load: 'writes', extent })
       const nginxMiB = totalPssOf(aim.serverPids.filter(pid => !agents.includes(pid)))
       slices.push({ ...result, agentsMiB: memory(), nginxMiB })
       const rate = `${rateOf(result).toFixed(0)}/s, p99 ${result.p99Ms.toFixed(0)} ms`

@@ -54,7 +54,7 @@ usage: scripts/bench [options]
        scripts/bench edge|edges|handshakes|limits|snapshots|overload|rolling|rules|sites|steady|scale [options]   other benchmarks, each with its own --help
        scripts/bench compare BASE HEAD [options]                compare two commits or checkouts of this repository
 
-  --headline            measure the table of the manual: a million stored keys, 10 s for each load of writes; about 15 minutes
+  --headline            measure the table of the manual: a million stored keys, 10 or 35 s for each load of writes; about 25 minutes
   --quick               measure only writes, reads and failover against etcd, in less than 5 minutes
   --nginx               measure only what clients of nginx see, beside nginx before etcd; 5 repetitions, about 8 minutes
   --wrk                 send HTTP loads with wrk (apt install wrk); its latencies include opening the connections

@@ -116,7 +116,7 @@ const HEADLINE: Selection = [
   { load: 'writes', concurrency: [256], targets: ['gateway', 'etcd'] },
   { load: 'writes-spread', concurrency: [64], targets: BOTH },
   { load: 'linearizable-reads', concurrency: [64], targets: BOTH },
-  { load: 'local-reads', concurrency: [64], targets: BOTH },
+  { load: 'local-reads', concurrency: [64], targets: BEHIND_NGINX },
   { load: 'edge-reads', concurrency: [64], targets: ['edge'] },
   { load: 'writes-1k', concurrency: [64], targets: BOTH },
   { load: 'writes-64k', concurrency: [64], targets: BOTH },

@@ -2,6 +2,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { processesUs, readCpu } from '../host.ts'
 import type { Extent, JobResult } from '../load/job.ts'
 import { runWrk } from '../load/wrk.ts'
 import { TARGET_SPECS, type Target } from '../servers/cluster.ts'
@@ -24,8 +25,14 @@ const WARM_UP_SHARE = 0.25
 const FILLING_CLIENTS = 256
 /** Loads that leave the stores little to commit need no more time. */
 const SHORT_SECONDS = 3
-/** Both stores commit after a load has ended. That must not happen in the time of the next one. */
-const SETTLE_MS = 1_500
+/** The headline's usual writes last so many times as long: then they include a COMMIT of SQLite, which may wait for 30 s. */
+const LONG_FACTOR = 3.5
+/** V8 compiles code that runs once for each batch only after some thousand batches. */
+const HEADLINE_PREPARE_MS = 5_000
+const SETTLE_MS = 1_200
+const SETTLE_ROUNDS_MAX = 30
+/** Share of a core below which the servers of a store count as idle. */
+const IDLE_SHARE = 0.3
 
 const FILLED_BY: readonly Target[] = ['agent-pipelined', 'compared', 'control', 'etcd']
 
@@ -67,20 +74,37 @@ async function measureGroups(bench: Bench, groups: readonly Group[]): Promise<Me
       const measurement = { ...point, repetition, result }
       measurements.push(measurement)
       console.log(progressText(measurement))
-      if (options.stored > 0 && isHeavy(point)) await sleep(SETTLE_MS)
+      if (options.stored > 0 && isHeavy(point)) await settle(bench, point.target)
     }
   }
   return measurements
+}
+
+/** Both stores commit after a load has ended. That must not happen in the time of the next one. */
+async function settle({ servers }: Bench, target: Target): Promise<void> {
+  const aim = await servers.aimers.get(TARGET_SPECS[target].peer)?.aimAt(target)
+  const pids = aim?.serverPids ?? []
+  await sleep(SETTLE_MS)
+  for (let round = 0; round < SETTLE_ROUNDS_MAX; round++) {
+    const before = readCpu(pids)
+    await sleep(SETTLE_MS)
+    if (processesUs(before, readCpu(pids)) < IDLE_SHARE * SETTLE_MS * 1000) return
+  }
 }
 
 function isHeavy({ load, concurrency }: Point): boolean {
   return LOAD_SPECS[load].load !== 'reads' && concurrency > 1
 }
 
+function headlineSeconds(seconds: number, point: Point): number {
+  if (!isHeavy(point)) return Math.min(seconds, SHORT_SECONDS)
+  const isUsual = point.load === 'writes' && point.concurrency === USUAL_CONCURRENCY
+  return isUsual ? seconds * LONG_FACTOR : seconds
+}
+
 /** Measures for `--seconds`, after a warm-up. */
 function timed({ seconds, selection }: Options, point: Point): Extent {
-  const isShort = selection === 'headline' && !isHeavy(point)
-  const measureMs = (isShort ? Math.min(seconds, SHORT_SECONDS) : seconds) * 1000
+  const measureMs = (selection === 'headline' ? headlineSeconds(seconds, point) : seconds) * 1000
   return { kind: 'timed', warmUpMs: measureMs * WARM_UP_SHARE, measureMs }
 }
 
@@ -92,8 +116,9 @@ async function prepare(bench: Bench, target: Target, groups: readonly Group[]): 
   if (loads.size === 0) return
   const concurrency = USUAL_CONCURRENCY
   if (target !== 'nginx-file') await writeEachKey(bench, target, concurrency)
+  const measureMs = bench.options.selection === 'headline' ? HEADLINE_PREPARE_MS : PREPARE_MS
   for (const load of loads) {
-    const extent = { kind: 'timed', warmUpMs: 0, measureMs: PREPARE_MS } as const
+    const extent = { kind: 'timed', warmUpMs: 0, measureMs } as const
     await measurePoint(bench, { load, concurrency, target }, extent)
   }
 }
