@@ -36,6 +36,7 @@ const { outputFiles, metafile } = await build({
   external: [...DRIVERS],
   // acme-client uses our version, in place of an older copy of its own.
   alias: { '@peculiar/x509': '@peculiar/x509' },
+  inject: ['scripts/packaging/node-globals.ts'],
   preserveSymlinks: true,
   // Libraries written in CommonJS load Node's own modules with `require`.
   banner: {
