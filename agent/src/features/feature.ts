@@ -16,6 +16,7 @@ import type { LogReader } from '../node/node-options.ts'
 import type { Takeover } from '../node/takeover.ts'
 import type { Clock } from '../os/clock.ts'
 import type { TcpTransport } from '../peers/tcp-transport.ts'
+import type { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
 import type { SendToAgent } from '../platform/agent-client.ts'
 import type { Roster } from '../platform/edges/roster.ts'
 import type { Tree } from '../platform/edges/tree.ts'
@@ -48,6 +49,8 @@ export interface Agent {
     /** Reads the files of this agent's credentials again. @throws Error if they are invalid */
     readonly reloadCredentials: () => void
   }
+  /** Null without a socket for nginx. */
+  readonly acknowledged: AcknowledgedWrites | null
   /** Missing on an edge. */
   readonly takeover?: Takeover
   /** The edges. */

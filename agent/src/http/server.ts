@@ -31,7 +31,9 @@ import type { Duplex } from 'node:stream'
 import type { Logger } from '../lib/logger.ts'
 import { ChangeFeed } from '../machine/kv/change-feed.ts'
 import type { Host } from '../node/node-api.ts'
+import { useDirectIo } from '../os/direct-io.ts'
 import { clearSocketPath, listen, parseHostPort } from '../os/sockets.ts'
+import type { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
 import type { SendToAgent } from '../platform/agent-client.ts'
 import { Ledger } from '../platform/ledger.ts'
 import type { NodeId } from '../raft/types.ts'
@@ -57,6 +59,8 @@ export interface HttpOptions extends Pick<Api, 'node' | 'features' | 'acl'> {
   readonly changeFeed?: Api['changeFeed']
   /** Default false. */
   readonly forwardsWrites?: boolean
+  /** For the writes that come through `server.socket`. Default null. */
+  readonly acknowledged?: AcknowledgedWrites | null
   /** The settings of an edge. Default: this node is a member. */
   readonly edge?: { readonly writes: boolean } | null
   /** Default null. */
@@ -117,7 +121,7 @@ export interface HttpServer {
  * @throws if it cannot listen on one of them; the other one is then closed again
  */
 export async function startHttp(options: HttpOptions): Promise<HttpServer> {
-  const { server, fast = true, operatorCertificate = null } = options
+  const { server, fast = true, operatorCertificate = null, acknowledged = null } = options
   const [closes, closed] = [new AbortController(), new AbortController()]
   setMaxListeners(0, closes.signal, closed.signal)
   const api = apiOf(options, { closing: closes.signal, closed: closed.signal })
@@ -134,6 +138,7 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
     await shutDown({ listeners, connections, streams, limits, endBlockingQueries })
   }
   const open = async (where: ListenOptions, mode?: number): Promise<Server> => {
+    const isForNginx = where.path !== undefined
     const server = createNodeServer(api, listener)
     answerMalformedRequests(server, api, connections)
     const fastPath = fast
@@ -142,9 +147,11 @@ export async function startHttp(options: HttpOptions): Promise<HttpServer> {
           connections,
           closing,
           acceptTls,
+          acknowledged: isForNginx ? acknowledged : null,
           checkEveryMs: checkEveryMs(limits),
         })
       : null
+    if (isForNginx && fast) server.prependListener('connection', useDirectIo)
     await listen(server, where, mode)
     listeners.push({ server, fastPath })
     return server

@@ -11,6 +11,8 @@ import { HostUsers } from '../http/host-users.ts'
 import { startHttp } from '../http/server.ts'
 import { type Leadership, Signs } from '../nginx/signs.ts'
 import { operatorsFileOf } from '../os/operators-file.ts'
+import { notedFilePath } from '../os/sockets.ts'
+import { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
 import { catchUp, hasRelay } from './catch-up.ts'
 import { startAsEdge } from './edge.ts'
 import { mountFeatures, startFeatures } from './features.ts'
@@ -35,7 +37,17 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   collectProcessMetrics()
   const stopping = new AbortController()
   setMaxListeners(0, stopping.signal)
-  const agent: Agent = { ...core, config, version, clock, logger, stopping: stopping.signal }
+  const acknowledged = acknowledgedWritesOf(config, core)
+  forwarder?.noteWritesIn(acknowledged)
+  const agent: Agent = {
+    ...core,
+    acknowledged,
+    config,
+    version,
+    clock,
+    logger,
+    stopping: stopping.signal,
+  }
   const mounted = mountFeatures(await startFeatures(agent), core.edge !== null)
   const lateSocket = (await hasRelay(config)) ? config.server.socket : null
   const http = await startHttp({
@@ -47,6 +59,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     reservedPrefix: reservedPrefixOf(config),
     gatewayAccess: config.structure.gatewayAccess,
     hostUsers: new HostUsers(operatorsFileOf(config.file)),
+    acknowledged,
     forwardsWrites: forwarder !== null,
     server: lateSocket === null ? config.server : { ...config.server, socket: null },
     limits: config.limits,
@@ -75,6 +88,14 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   await catchUp(() => core.node.status())
   await http.openSocket(lateSocket)
   if (!stopping.signal.aborted) signs = showSigns()
+}
+
+function acknowledgedWritesOf(
+  { server }: Config,
+  { node }: Pick<Agent, 'node'>,
+): AcknowledgedWrites | null {
+  if (server.socket === null) return null
+  return new AcknowledgedWrites(notedFilePath(server.socket), () => node.status().appliedIndex)
 }
 
 function signsOf({ config, node, edge, clock, logger }: Agent, forwards: boolean): Signs | null {

@@ -269,6 +269,7 @@ export async function startForwarding(
     },
   })
   return {
+    ...forwarder,
     async close() {
       await forwarder.close()
       pool.close()

@@ -15,7 +15,10 @@ export interface Process {
 }
 
 export interface RunningNode {
-  readonly core: Omit<Agent, 'config' | 'version' | 'clock' | 'logger' | 'stopping'>
+  readonly core: Omit<
+    Agent,
+    'config' | 'version' | 'clock' | 'logger' | 'stopping' | 'acknowledged'
+  >
   /** What depends on the state machine. */
   readonly http: Pick<HttpOptions, 'plugin' | 'changeFeed'>
   /** Null if nginx sends writes to the leader itself. */

@@ -15,6 +15,8 @@ export class AcceptBurst {
   /** consecutive turns with a new connection, up to the last one */
   #turns = 0
   #hasAccepted = false
+  #hasRequest = false
+  #isScheduled = false
   #held: (() => void)[] = []
   #heldMs = 0
   #countedAt = 0
@@ -30,27 +32,43 @@ export class AcceptBurst {
   }
 
   onAccepted(): void {
-    if (this.#turns === 0 && !this.#hasAccepted) setImmediate(this.#onTurnEnd)
+    this.#schedule()
     this.#hasAccepted = true
   }
 
-  /** Postpones work, in the order of the calls. Only while a burst is under way. */
+  /** Whether a request is the first of this turn, outside a burst. On an idle server it then need not wait for others. */
+  takeFirstPlace(): boolean {
+    const isFirst = !this.#hasRequest && !this.isUnderWay
+    this.#hasRequest = true
+    this.#schedule()
+    return isFirst
+  }
+
+  /** Postpones work to the end of this turn, or of the burst that is under way. It runs in the order of the calls. */
   hold(work: () => void): void {
     if (this.#held.length === 0) {
       this.#heldMs = 0
       this.#countedAt = this.#now()
     }
     this.#held.push(work)
+    this.#schedule()
+  }
+
+  #schedule(): void {
+    if (!this.#isScheduled) setImmediate(this.#onTurnEnd)
+    this.#isScheduled = true
   }
 
   readonly #onTurnEnd = (): void => {
+    this.#isScheduled = false
+    this.#hasRequest = false
     this.#turns = this.#hasAccepted ? this.#turns + 1 : 0
     this.#hasAccepted = false
-    if (this.#turns > 0) setImmediate(this.#onTurnEnd)
+    if (this.#turns > 0) this.#schedule()
     const now = this.#now()
     this.#heldMs += Math.min(now - this.#countedAt, TURN_MS_MAX)
     this.#countedAt = now
-    if (this.#turns > 0 && this.#heldMs < HOLD_MS_MAX) return
+    if (this.isUnderWay && this.#heldMs < HOLD_MS_MAX) return
     const held = this.#held
     this.#held = []
     for (const work of held) work()

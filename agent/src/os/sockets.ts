@@ -40,6 +40,11 @@ export function relaySocketPath(socket: string): string {
   return `${socket}.away`
 }
 
+/** The file in which the agent notes the log index of acknowledged writes for nginx. */
+export function notedFilePath(socket: string): string {
+  return `${socket}.noted`
+}
+
 /** The directory in which the agent shows nginx that it is well, and where writes go. */
 export function signsPath(socket: string): string {
   return `${socket}.signs`

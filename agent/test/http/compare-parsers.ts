@@ -160,7 +160,8 @@ async function quiet(socket: Socket, where: NetConnectOpts): Promise<void> {
     const waits =
       other === undefined ||
       other.bytesRead !== socket.bytesWritten ||
-      other.bytesWritten !== socket.bytesRead
+      // What `writeAtOnce` sends is not counted, and arrives at once.
+      other.bytesWritten > socket.bytesRead
     ticks = waits || socket.bytesRead !== before ? 0 : ticks + 1
     before = socket.bytesRead
     await tick()

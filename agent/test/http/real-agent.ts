@@ -65,6 +65,7 @@ export async function realAgent(
       takeover: node.takeover,
       ...{ ledger, machine, roster: new Roster({ machine, ledger }) },
       peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
+      acknowledged: null,
       tree: NO_TREE,
       edge: null,
       quarantine: new AbortController().signal,

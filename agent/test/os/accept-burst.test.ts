@@ -54,3 +54,15 @@ t.test('a long turn of earlier requests does not end the wait', async t => {
   await acceptIn(burst, 50)
   t.equal(isDone, false)
 })
+
+t.test('without a burst, work waits for the end of the turn', async t => {
+  const burst = new AcceptBurst()
+  const done: number[] = []
+  burst.onAccepted()
+  t.strictSame([burst.takeFirstPlace(), burst.takeFirstPlace()], [true, false])
+  for (const work of [1, 2]) burst.hold(() => done.push(work))
+  t.strictSame(done, [])
+  await nextTurn()
+  t.strictSame(done, [1, 2])
+  t.ok(burst.takeFirstPlace())
+})

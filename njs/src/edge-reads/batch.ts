@@ -35,6 +35,8 @@ export interface Batch {
   /** only for `delta`: further changes of the same entries follow in the next batch */
   readonly more: boolean
   readonly knownAt: number
+  /** see noted-file.ts; agents of 1.1.0 leave it out */
+  readonly noted?: boolean
   /** `[encoded key]` deletes a row, `[encoded key, row]` stores one */
   readonly ops: readonly (readonly string[])[]
 }

@@ -1,6 +1,7 @@
 /** Receives the agent's batches and applies them to nginx's memory. */
 
 import { applyBatch, type Batch } from './batch.ts'
+import { startReadingFile, stopReadingFile } from './noted-file.ts'
 import { clearPending, pendingZone, recordWrite, storeZone } from './pending.ts'
 
 /** `POST /apply` from the agent on this host, on a unix socket that only the agent can reach. */
@@ -12,11 +13,16 @@ function apply(r: NginxHTTPRequest): void {
     r.return(400, '{"error":"the body is not a JSON batch"}\n')
     return
   }
+  const noted = batch.noted === true && startReadingFile(r)
   const result = applyBatch(storeZone(), batch, () => Date.now())
+  if (result.status === 200 && !batch.noted) stopReadingFile(r)
   if (result.status === 200 && (batch.kind === 'delta' || batch.kind === 'last')) {
     clearPending(pendingZone(), result.index)
   }
-  r.return(result.status, `${JSON.stringify(result)}\n`)
+  r.return(
+    result.status,
+    `${JSON.stringify(noted ? Object.assign({ noted: noted }, result) : result)}\n`,
+  )
 }
 
 // `wrote` is used by configurations that were rendered before edge-wrote.js existed.

@@ -19,6 +19,8 @@ export interface PendingWrites {
 }
 
 const COUNT_MAX = 1000
+/** This item is no index. It says that further indexes are in the agent's file: see noted-file.ts. */
+export const FILE_MARK = '0'
 
 /** The zone with the cached rows and their watermark, as named in edge-http.conf. */
 export function storeZone(): Dict {
@@ -43,7 +45,8 @@ export function addPending(pending: PendingWrites, index: number): void {
   const keys = pending.keys(COUNT_MAX)
   for (let at = 0; at < keys.length; at++) if (+(keys[at] as string) >= index) return
   pending.add(String(index), 1)
-  for (let at = 0; at < keys.length; at++) pending.delete(keys[at] as string)
+  for (let at = 0; at < keys.length; at++)
+    if (keys[at] !== FILE_MARK) pending.delete(keys[at] as string)
 }
 
 /** Removes what the cache now includes. */
@@ -51,11 +54,11 @@ export function clearPending(pending: PendingWrites, cachedIndex: number): void 
   const keys = pending.keys(COUNT_MAX)
   for (let at = 0; at < keys.length; at++) {
     const key = keys[at] as string
-    if (Number(key) <= cachedIndex) pending.delete(key)
+    if (key !== FILE_MARK && Number(key) <= cachedIndex) pending.delete(key)
   }
 }
 
-/** Header filter of every forwarded write: records its log index before the client receives the response. */
+/** Records the log index of a forwarded write before the client receives the response. */
 export function recordWrite(r: NginxHTTPRequest): void {
   const status = r.status
   const index = +(r.headersOut['X-Raft-Index'] as string)

@@ -41,6 +41,8 @@ export interface Batch extends BatchHeader {
   readonly open: PublicPrefixes
   /** Unix ms: at this time nothing after `to` was committed; 0: unknown */
   readonly knownAt: number
+  /** see platform/acknowledged-writes.ts */
+  readonly noted?: boolean
   readonly ops: readonly RowUpdate[]
 }
 

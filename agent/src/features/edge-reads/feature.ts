@@ -26,7 +26,7 @@ import { CacheClient } from '../../platform/nginx-memory.ts'
 import type { Identity } from '../../raft/types.ts'
 import type { Feature } from '../feature.ts'
 import { CACHE_FORMAT } from './batch.ts'
-import { CacheFiller } from './filler.ts'
+import { CacheFiller, type FillerOptions } from './filler.ts'
 import { encodeKey } from './rows.ts'
 import { type NodeParts, sourceOf, withoutPrefix } from './source.ts'
 import { EDGE_CACHE_STATES, type EdgeCacheStatus, edgeCacheStatus } from './status.ts'
@@ -107,7 +107,7 @@ function registerEdgeCache(into: Metrics, cache: EdgeCacheStatus): void {
   into.counter('edge_copies_total', 'Full copies that were started.', cache.copies)
 }
 
-export interface EdgeCacheSettings extends NodeParts {
+export interface EdgeCacheSettings extends NodeParts, Pick<FillerOptions, 'acknowledged'> {
   /** unix socket on which nginx receives batches */
   readonly socket: string
   /** only keys with one of these prefixes are cached; empty: all keys */
@@ -142,6 +142,7 @@ export function createCacheFiller(settings: EdgeCacheSettings): CacheFiller {
       only,
     },
     source: withoutPrefix(sourceOf(parts), excludedPrefix),
+    acknowledged: settings.acknowledged,
     post: body => client.post(body),
     clock,
     logger,

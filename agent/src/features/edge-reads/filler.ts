@@ -3,6 +3,7 @@ import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { KeyedRow } from '../../machine/kv/row.ts'
 import type { Clock } from '../../os/clock.ts'
+import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import type { CacheResponse } from '../../platform/nginx-memory.ts'
 import {
   type Batch,
@@ -25,6 +26,7 @@ export interface FillerOptions {
   readonly source: CacheSource
   /** Sends a batch. Must have a timeout, longer than an nginx worker needs to write a batch. */
   readonly post: (body: string) => Promise<CacheResponse>
+  readonly acknowledged?: AcknowledgedWrites | null | undefined
   readonly clock: Clock
   readonly logger: Logger
   /** Least time until the next full copy after one that did not fit into nginx's memory, ms; default 30,000. */
@@ -245,6 +247,7 @@ export class CacheFiller {
 
   #changesAfter(index: number): readonly EntryChange[] | null {
     const keys = this.#overflow?.keys
+    keys?.onConfirmed(index)
     if (keys?.isEmpty) return []
     const entries = this.#options.source.changesAfter(index)
     return entries && (keys?.filter(entries) ?? entries)
@@ -280,8 +283,12 @@ export class CacheFiller {
   /** Returns whether nginx has accepted the batch. */
   async #send(given: Partial<Batch> & Pick<Batch, 'kind' | 'from' | 'to'>): Promise<boolean> {
     const defaults = { copy: '', part: 0, more: false, knownAt: 0, open: NOTHING_PUBLIC, ops: [] }
-    const batch: Batch = { ...this.#header(), ...defaults, ...given }
-    const response = await this.#options.post(JSON.stringify(batch))
+    const { acknowledged, clock, post } = this.#options
+    const noted = acknowledged?.needsFile(clock.now()) ?? false
+    const batch: Batch = { ...this.#header(), ...defaults, ...given, noted }
+    const response = await post(JSON.stringify(batch))
+    const isAccepted = response.kind === 'answer' && response.status === 200
+    acknowledged?.onResponse(noted, isAccepted ? JSON.parse(response.body) : null)
     if (response.kind !== 'answer') {
       this.#onNoAnswer(response)
       return false

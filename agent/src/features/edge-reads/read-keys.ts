@@ -9,10 +9,17 @@ const KEYS_MAX = 50_000
 const VALUE_BYTES_MAX = 16 * 1024
 /** Keys that one batch adds. */
 const WANTED_MAX = 1_000
+/**
+ * A key leaves the copy after so many changes, and comes back with its next read. nginx does not report the reads that it answers,
+ * so a key that was read once would otherwise have all its changes sent for ever.
+ */
+const CHANGES_MAX = 3
 
 export class ReadKeys {
-  /** Keys whose rows nginx may have. None is taken out, as a batch that deletes its row may fail. */
-  readonly #held = new Set<string>()
+  /** Keys whose rows nginx may have, with the number of changes that were sent. */
+  readonly #held = new Map<string, number>()
+  /** Held keys with the log index at which their row is deleted. They stay until nginx has confirmed it, as a batch may fail. */
+  readonly #leaving = new Map<string, number>()
   #wanted = new Map<string, Uint8Array>()
 
   get isEmpty(): boolean {
@@ -36,9 +43,21 @@ export class ReadKeys {
   async admit(source: Pick<CacheSource, 'row'>): Promise<KeyChange[]> {
     const wanted = this.#wanted
     this.#wanted = new Map()
-    for (const name of wanted.keys()) this.#held.add(name)
+    for (const name of wanted.keys()) {
+      this.#held.set(name, 0)
+      this.#leaving.delete(name)
+    }
     const rows = await Promise.all([...wanted.values()].map(key => source.row(key)))
     return rows.flatMap(row => (row === null ? [] : withoutLarge({ ...row, row })))
+  }
+
+  /** nginx's copy is the state after this log entry. */
+  onConfirmed(index: number): void {
+    for (const [name, deletedAt] of this.#leaving) {
+      if (deletedAt > index) continue
+      this.#leaving.delete(name)
+      this.#held.delete(name)
+    }
   }
 
   /** The changes of the keys that nginx may have. */
@@ -46,13 +65,29 @@ export class ReadKeys {
     const kept: EntryChange[] = []
     for (const { index, changes } of entries) {
       const held = changes.filter(({ key }) => this.#held.has(latin1(key)))
-      if (held.length > 0) kept.push({ index, changes: held.map(withoutLarge) })
+      if (held.length > 0) kept.push({ index, changes: held.map(one => this.#count(one, index)) })
     }
     return kept
+  }
+
+  /** @returns the change, or the deletion of the row if the key has changed too often */
+  #count(change: KeyChange, index: number): KeyChange {
+    const name = latin1(change.key)
+    const sent = this.#held.get(name) ?? 0
+    if (sent < CHANGES_MAX) {
+      this.#held.set(name, sent + 1)
+      return withoutLarge(change)
+    }
+    if (!this.#leaving.has(name)) this.#leaving.set(name, index)
+    return deletionOf(change)
   }
 }
 
 function withoutLarge(change: KeyChange): KeyChange {
   const isLarge = (change.value?.length ?? 0) > VALUE_BYTES_MAX
-  return isLarge ? { key: change.key, value: null, row: null } : change
+  return isLarge ? deletionOf(change) : change
+}
+
+function deletionOf({ key }: KeyChange): KeyChange {
+  return { key, value: null, row: null }
 }

@@ -1,5 +1,6 @@
 import { Socket } from 'node:net'
 import type { AcceptBurst } from '../../os/accept-burst.ts'
+import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import { cameThroughGateway } from '../access.ts'
 import type { Api } from '../exchange.ts'
 import { CLIENT_LEFT } from '../http-metrics.ts'
@@ -28,6 +29,8 @@ export interface FastPathContext {
   readonly writer: ResponseWriter
   readonly pipelined: PipelinedCount
   readonly burst: AcceptBurst
+  /** null: the connections do not come from the nginx on this host */
+  readonly acknowledged: AcknowledgedWrites | null
   /** Whether the server is closing, so that responses must end their connections. */
   closing(): boolean
   /**
@@ -61,7 +64,7 @@ export class FastConnection {
   #flushScheduled = false
   /** `#advance` will run in the next event-loop tick. */
   #advanceScheduled = false
-  /** `#advance` will run after a burst of new connections. */
+  /** `#advance` will run when all sockets of this event-loop tick are read, or after a burst of new connections. */
   #isHeld = false
   #idleSince = this.openedAt
   #hasAnswered = false
@@ -142,8 +145,9 @@ export class FastConnection {
     if (!fits) this.handOver()
     // No limit for unread bytes applies during the wait.
     else if (this.#isHeld) this.socket.pause()
-    else if (!this.#context.burst.isUnderWay) this.#advance()
+    else if (this.#awaitsBody || this.#context.burst.takeFirstPlace()) this.#advance()
     else {
+      // Requests run much faster one after the other than between system calls, which displace their code from the CPU's caches.
       this.#isHeld = true
       this.#context.burst.hold(this.#onReleased)
     }
@@ -254,6 +258,7 @@ export class FastConnection {
 
   #onReply(request: FastRequest, reply: Reply): void {
     if (this.#isGone) return
+    if (request.pipelining === 'write') this.#context.acknowledged?.mark(reply)
     this.#queue.setReply(request, reply)
     this.#advanceSoon()
     if (this.#flushScheduled) return
@@ -335,7 +340,7 @@ export class FastConnection {
   /** The client sends no more. Like Node's HTTP server, this closes the connection even if responses are missing. */
   readonly #onEnd = (): void => {
     if (this.#isHeld) {
-      // Its request gets the same chance of a response as outside a burst.
+      // Its request gets the same chance of a response as one that has started.
       this.#onReleased()
       setImmediate(() => (this.#isGone ? this.socket.end() : this.#onEnd()))
       return

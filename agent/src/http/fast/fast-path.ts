@@ -70,7 +70,7 @@ class FirstRequestTimeouts {
   }
 }
 
-export interface FastPathOptions {
+export interface FastPathOptions extends Pick<FastPathContext, 'acknowledged'> {
   readonly api: Api
   readonly connections: Connections
   /** Whether the server is closing, so that responses must end their connections. */
@@ -101,6 +101,7 @@ export function startFastPath(server: Server, options: FastPathOptions): FastPat
     api,
     writer: new ResponseWriter(limits.keepAliveMs),
     pipelined: { count: 0 },
+    acknowledged: options.acknowledged,
     burst: new AcceptBurst(),
     closing,
     handOver(connection, bytes, ended) {

@@ -1,5 +1,6 @@
 import { STATUS_CODES } from 'node:http'
 import type { Socket } from 'node:net'
+import { writeAtOnce } from '../../os/direct-io.ts'
 import type { Reply } from '../reply.ts'
 
 /** Characters that no header value may have, as in Node. A stored Content-Type with a line break could forge a response. */
@@ -11,6 +12,9 @@ const STATUS_LINES: ReadonlyMap<number, string> = new Map(
     `HTTP/1.1 ${code} ${title}\r\n`,
   ]),
 )
+
+/** `then` is the cheapest way to call a function after the caller has returned. */
+const RESOLVED = Promise.resolve()
 
 /** A reply to write. */
 export interface QueuedReply {
@@ -115,7 +119,9 @@ function writeParts(
   const last = parts.at(-1)
   if (last === undefined) return
   if (parts.length === 1) {
-    socket.write(last, 'latin1', done)
+    const written = writeAtOnce(socket, last)
+    if (written === last.length) void RESOLVED.then(done)
+    else socket.write(last.slice(written), 'latin1', done)
     return
   }
   socket.cork()

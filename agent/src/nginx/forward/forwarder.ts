@@ -19,6 +19,7 @@
 import { createServer, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { AcceptBurst } from '../../os/accept-burst.ts'
+import { useDirectIo, writeAtOnce } from '../../os/direct-io.ts'
 import {
   clearSocketPath,
   closeListener,
@@ -27,7 +28,9 @@ import {
   MISDIRECTED,
   waitUntilEmpty,
 } from '../../os/sockets.ts'
+import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import { NODE_ID } from '../../raft/types.ts'
+import { indexOfResponse, withNotedHeader } from './noted-response.ts'
 import { parseRequestHead, RequestFraming, type RequestHead } from './request-framing.ts'
 
 /**
@@ -44,6 +47,13 @@ export type AgentStream = Duplex & { readonly isRetired?: boolean }
 
 /** In `X-Raft-To`, if nginx has only seen the sign `forwards`. */
 const ANY_LEADER = '*'
+const NOTHING = Buffer.alloc(0)
+
+/** What all connections share. */
+interface Shared {
+  readonly burst: AcceptBurst
+  acknowledged: AcknowledgedWrites | null
+}
 
 /** One of nginx's connections. Requests follow each other; nginx does not pipeline them. */
 class ForwardedConnection {
@@ -56,12 +66,17 @@ class ForwardedConnection {
   /** null: no request is in progress */
   #framing: RequestFraming | null = null
   /** received bytes of a request whose head is incomplete or whose stream is not open yet */
-  #buffered: Buffer = Buffer.alloc(0)
+  #buffered: Buffer = NOTHING
+  readonly #shared: Shared
+  /** the start of a response, until the others of this tick have announced their indexes too */
+  #withheld: { readonly chunk: Buffer; readonly index: number } | null = null
   #isOpeningStream = false
   #isRejected = false
   #closesWhenAnswered = false
 
-  constructor(nginx: Socket, { openStream, leader }: ForwarderOptions, burst: AcceptBurst) {
+  constructor(nginx: Socket, { openStream, leader }: ForwarderOptions, shared: Shared) {
+    const { burst } = shared
+    this.#shared = shared
     this.#leader = leader
     this.#nginx = nginx
     this.#openStream = openStream
@@ -161,7 +176,7 @@ class ForwardedConnection {
 
   #sendBuffered(): void {
     const buffered = this.#buffered
-    this.#buffered = Buffer.alloc(0)
+    this.#buffered = NOTHING
     this.#send(buffered)
   }
 
@@ -170,6 +185,25 @@ class ForwardedConnection {
   }
 
   #onResponseData(chunk: Buffer): void {
+    this.#sendWithheld()
+    const { acknowledged } = this.#shared
+    const index = this.#framing?.hasResponseBegun === false ? indexOfResponse(chunk) : 0
+    if (acknowledged === null || index === 0) this.#respond(chunk)
+    else {
+      acknowledged.expect(index)
+      this.#withheld = { chunk, index }
+      process.nextTick(this.#sendWithheld)
+    }
+  }
+
+  readonly #sendWithheld = (): void => {
+    if (this.#withheld === null) return
+    const { chunk, index } = this.#withheld
+    this.#withheld = null
+    this.#respond(this.#shared.acknowledged?.note(index) ? withNotedHeader(chunk) : chunk)
+  }
+
+  #respond(chunk: Buffer): void {
     const framing = this.#framing
     // Without a request, nginx would take these bytes for the response to the next one.
     if (framing === null) {
@@ -177,7 +211,8 @@ class ForwardedConnection {
       return
     }
     framing.addResponseBytes(chunk)
-    if (!this.#nginx.write(chunk)) this.#stream?.pause()
+    const written = writeAtOnce(this.#nginx, chunk)
+    if (written < chunk.length && !this.#nginx.write(chunk.subarray(written))) this.#stream?.pause()
     if (!framing.isComplete) return
     this.#endRequest()
     this.#closeIfRequested()
@@ -197,6 +232,7 @@ class ForwardedConnection {
 
   /** Closing nginx's connection also marks the end of a response without Content-Length. */
   #onStreamEnd(stream: AgentStream): void {
+    this.#sendWithheld()
     if (this.#stream !== stream) return
     this.#closeStream()
     if (this.#framing !== null) this.#nginx.destroySoon()
@@ -243,6 +279,7 @@ export interface ForwarderOptions {
 }
 
 export interface Forwarder {
+  noteWritesIn(acknowledged: AcknowledgedWrites | null): void
   /** Rejects new requests, waits up to 1.2 s for responses in progress, then closes all connections. */
   close(): Promise<void>
 }
@@ -257,10 +294,11 @@ export async function startForwarder(options: ForwarderOptions): Promise<Forward
   const { path, mode } = options
   const open = new Set<ForwardedConnection>()
   let isClosing = false
-  const burst = new AcceptBurst()
+  const shared: Shared = { burst: new AcceptBurst(), acknowledged: null }
   const server = createServer(nginx => {
-    burst.onAccepted()
-    const connection = new ForwardedConnection(nginx, options, burst)
+    shared.burst.onAccepted()
+    useDirectIo(nginx)
+    const connection = new ForwardedConnection(nginx, options, shared)
     open.add(connection)
     nginx.on('close', () => open.delete(connection))
     if (isClosing) connection.closeWhenAnswered()
@@ -269,6 +307,9 @@ export async function startForwarder(options: ForwarderOptions): Promise<Forward
   await clearSocketPath(path)
   await listen(server, { path }, mode)
   return {
+    noteWritesIn(acknowledged) {
+      shared.acknowledged = acknowledged
+    },
     async close() {
       isClosing = true
       for (const connection of open) connection.closeWhenAnswered()

@@ -8,7 +8,8 @@
 /** Longer heads are refused. nginx never forwards one of this size. */
 export const HEAD_BYTES_MAX = 64 * 1024
 
-const HEAD_END = '\r\n\r\n'
+const NOTHING = Buffer.alloc(0)
+const HEAD_END = Buffer.from('\r\n\r\n')
 const TARGET_NODE = /\r\nX-Raft-To: ([^\r\n]{1,64})\r\n/
 /**
  * Tells the leader that nginx has forwarded this request. Older agents would otherwise treat it as one from an agent.
@@ -55,7 +56,7 @@ export function parseRequestHead(received: Buffer): RequestHead | null {
 export class RequestFraming {
   #requestBytesLeft: number
   /** the response's head as far as it has been received; null: it is complete */
-  #responseHead: Buffer | null = Buffer.alloc(0)
+  #responseHead: Buffer | null = NOTHING
   /** Infinity: the response has no Content-Length, so its end cannot be seen here */
   #responseBytesLeft = Number.POSITIVE_INFINITY
 
@@ -93,6 +94,10 @@ export class RequestFraming {
     const length = WITHOUT_BODY.test(head) ? '0' : CONTENT_LENGTH.exec(head)?.[1]
     if (length === undefined) return
     this.#responseBytesLeft = Number(length) - (received.length - end - HEAD_END.length)
+  }
+
+  get hasResponseBegun(): boolean {
+    return this.#responseHead !== NOTHING
   }
 
   /** Request and response are complete: the next bytes belong to another request. */

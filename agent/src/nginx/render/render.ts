@@ -14,7 +14,7 @@
 
 import { isIPv6 } from 'node:net'
 import { dirname, join } from 'node:path'
-import { forwarderSocketPath, relaySocketPath, signsPath } from '../../os/sockets.ts'
+import { forwarderSocketPath, notedFilePath, relaySocketPath, signsPath } from '../../os/sockets.ts'
 import {
   type GatewayMember,
   parseAddress,
@@ -110,6 +110,7 @@ function valuesOf(input: RenderInput): ReadonlyMap<string, string> {
     ['relay', relaySocketPath(options.socket)],
     ['keepalive', String(options.keepalive)],
     ['upstreams', [...peers].map(([id, server]) => upstream(id, server, options)).join('\n')],
+    ['noted_file', notedFilePath(options.socket)],
     ['signs', signsPath(options.socket)],
     ['leaders', [...peers.keys()].slice(0, SIGNED_PEERS_MAX).map(signRule).join('\n    ')],
     [
@@ -226,6 +227,7 @@ function edgeValues(edge: RenderOptions['edge']): [string, string][] {
     ['edge_http', include('http')],
     ['edge_read', include('read')],
     ['edge_read_kv', include('read-kv')],
+    ['edge_wrote', include('wrote')],
     ['edge_server', include('server')],
     ['rules_size', `${2 * Number.parseInt(edge?.size ?? '0', 10)}m`],
     ['edge_size', edge?.size ?? ''],
@@ -246,7 +248,6 @@ function importsOf({ engine, bundle, edge, ownScripts }: RenderOptions): [string
   const single = (name: string, file: string) => (isShared ? '' : jsImport(engine, name, file))
   const beside = (file: string) => join(dirname(edge?.bundle ?? bundle), file)
   const named = (part: string, name: string) => (isShared ? `raft_store.${part}` : name)
-  const wrote = `${single('raft_wrote', beside(WROTE_BUNDLE))} js_header_filter ${named('wrote', 'raft_wrote')}.wrote;`
   return [
     ['js_server', isShared ? jsImport(engine, 'raft_store', beside('store.js')) : ''],
     ['js', single('raft', bundle)],
@@ -254,7 +255,8 @@ function importsOf({ engine, bundle, edge, ownScripts }: RenderOptions): [string
     ['js_edge', edge === null ? '' : single('raft_edge', edge.bundle)],
     ['edge', named('edge', 'raft_edge')],
     ['js_fill', jsImport(engine, 'raft_fill', beside(FILL_BUNDLE))],
-    ['edge_wrote', edge === null ? '' : wrote],
+    ['js_wrote', single('raft_wrote', beside(WROTE_BUNDLE))],
+    ['wrote', named('wrote', 'raft_wrote')],
   ]
 }
 

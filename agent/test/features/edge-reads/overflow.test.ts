@@ -25,3 +25,22 @@ t.test('a value that grows large leaves the copy', async t => {
     { index: 7, changes: [{ key, value: null, row: null }] },
   ])
 })
+
+t.test('a key that keeps changing leaves the copy, once nginx has deleted its row', async t => {
+  const keys = new ReadKeys()
+  const change = { key: Buffer.from('a'), value: Buffer.from('1'), row: null }
+  const sent = (...indexes: number[]) =>
+    keys
+      .filter(indexes.map(index => ({ index, changes: [change] })))
+      .map(({ changes }) => (changes[0]?.value ? 'set' : 'delete'))
+  const read = () => keys.want(change) && keys.admit({ row: async () => null })
+  await read()
+  t.same(sent(1, 2, 3, 4), ['set', 'set', 'set', 'delete'])
+  keys.onConfirmed(3)
+  t.same(sent(4, 5), ['delete', 'delete'], 'again after a batch that failed')
+  await read()
+  keys.onConfirmed(5)
+  t.same(sent(6, 7, 8, 9), ['set', 'set', 'set', 'delete'], 'a read brings it back')
+  keys.onConfirmed(9)
+  t.same([sent(10), keys.isEmpty], [[], true])
+})

@@ -2,6 +2,7 @@
 
 import { mayAnswer, sendsToken } from '../acl.ts'
 import { metadataOf, rawValue, rowJson, setKvHeaders, setRawHeaders } from '../consul-row.ts'
+import { notedIndex } from '../noted-file.ts'
 import { highestPending, pendingZone, storeZone } from '../pending.ts'
 import {
   type CachedRead,
@@ -63,7 +64,7 @@ function serve(r: NginxHTTPRequest, route: Route): void {
   const headers = r.headersIn
   const header = headers['X-Raft-Min-Index']
   const requested = header !== undefined && INDEX.test(header) ? Number(header) : 0
-  const written = highestPending(pendingZone())
+  const written = Math.max(notedIndex(r), highestPending(pendingZone()))
   if ((header !== undefined && requested === 0) || !isPlainRead(r.method, headers)) {
     // nginx would drop an empty header, and the agent could not refuse it.
     askAgent(r, header === '' ? '""' : header)

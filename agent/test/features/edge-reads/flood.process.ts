@@ -1,0 +1,54 @@
+/** Edge reads show a gateway's own writes also while its agent notes them in place of nginx's script. */
+
+import { existsSync, readFileSync } from 'node:fs'
+import t from 'tap'
+import { until } from '../../../../scripts/lib/until.ts'
+import { notedFilePath } from '../../../src/os/sockets.ts'
+import type { Client } from '../../cluster/client.ts'
+import { CALM, startCluster } from '../../cluster/harness.ts'
+import { withoutMemory } from '../../nginx-program.ts'
+
+function notedIn(file: string): number {
+  try {
+    return Number.parseInt(readFileSync(file, 'utf8'), 10)
+  } catch {
+    return 0
+  }
+}
+
+/** Writes until 20 writes that the file covers were read back. @returns what was wrong */
+async function flood(gateway: Client, file: string): Promise<string[]> {
+  const wrong: string[] = []
+  const deadline = Date.now() + 90_000
+  let checked = 0
+  const write = async (writer: number, turn: number) => {
+    const pair = { [`k${writer}`]: `${turn}` }
+    const { status, headers } = await gateway.write(pair)
+    if ('x-raft-noted' in headers || 'expires' in headers) wrong.push(JSON.stringify(headers))
+    if (writer >= 4 || status !== 200) return
+    if (notedIn(file) >= Number(headers['x-raft-index'])) checked++
+    const { body } = await gateway.get(`/key/k${writer}?stale`)
+    if (body !== JSON.stringify(pair)) wrong.push(`${body} after ${turn}`)
+  }
+  const writers = Array.from({ length: 64 }, async (_, writer) => {
+    for (let turn = 0; checked < 20 && Date.now() < deadline; turn++) await write(writer, turn)
+  })
+  await Promise.all(writers)
+  return checked < 20 ? [...wrong, 'the agent has noted too few writes'] : wrong
+}
+
+t.setTimeout(300_000)
+
+t.test('own writes in a flood', { skip: withoutMemory(), timeout: 300_000 }, async t => {
+  const cluster = await startCluster(t, { peers: 'tls' }, CALM)
+  const leader = await cluster.leader()
+  for (const node of [leader, ...cluster.others(leader).slice(1)]) {
+    const [gateway, file] = [cluster.gateway(node), notedFilePath(node.socket)]
+    t.strictSame(await flood(gateway, file), [], node === leader ? 'leader' : 'follower')
+    await until('the file is deleted', () => !existsSync(file))
+    await until('nginx answers again', async () => {
+      const { headers } = await gateway.get('/key/k0?stale')
+      return headers['x-raft-served-by'] === 'nginx'
+    })
+  }
+})
