@@ -5,11 +5,10 @@
 
 import { recordWrite } from './pending.ts'
 
-/** The value of `expires` in edge-wrote.conf. */
-function note(r: NginxHTTPRequest): string {
+/** The value of `expires` in edge-wrote.conf. Configurations of 1.1.0 call it as a header filter. */
+function wrote(r: NginxHTTPRequest): string {
   recordWrite(r)
   return 'off'
 }
 
-// `wrote` is the header filter of configurations that 1.1.0 has rendered.
-export default { note, wrote: recordWrite }
+export default { wrote }

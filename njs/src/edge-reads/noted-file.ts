@@ -23,7 +23,9 @@ function readIndex(r: NginxHTTPRequest): number | null {
       if (Number(copies[0]) === Number(copies[1])) return Number(copies[0])
     }
     return null
-  } catch {
+  } catch (error) {
+    // These may hit one worker only, while another one tells the agent that it reads the file. So the request has to fail.
+    if (/^E(?:MFILE|NFILE|NOMEM|IO)$/.test((error as { code: string }).code)) throw error
     return null
   }
 }
