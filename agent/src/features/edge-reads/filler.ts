@@ -247,7 +247,7 @@ export class CacheFiller {
 
   #changesAfter(index: number): readonly EntryChange[] | null {
     const keys = this.#overflow?.keys
-    keys?.onConfirmed(index)
+    if (keys?.onConfirmed(index) === false) return null
     if (keys?.isEmpty) return []
     const entries = this.#options.source.changesAfter(index)
     return entries && (keys?.filter(entries) ?? entries)

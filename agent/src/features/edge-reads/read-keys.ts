@@ -20,6 +20,10 @@ export class ReadKeys {
   readonly #held = new Map<string, number>()
   /** Held keys with the log index at which their row is deleted. They stay until nginx has confirmed it, as a batch may fail. */
   readonly #leaving = new Map<string, number>()
+  /** Entries up to here were filtered before. A batch with them may arrive late, so they never make a key leave now. */
+  #filteredUpTo = 0
+  /** A copy before this index may have rows of keys that are no longer held. */
+  #forgottenAt = 0
   #wanted = new Map<string, Uint8Array>()
 
   get isEmpty(): boolean {
@@ -51,13 +55,16 @@ export class ReadKeys {
     return rows.flatMap(row => (row === null ? [] : withoutLarge({ ...row, row })))
   }
 
-  /** nginx's copy is the state after this log entry. */
-  onConfirmed(index: number): void {
+  /** nginx's copy is the state after this log entry. @returns false if late batches have set it back too far to be continued */
+  onConfirmed(index: number): boolean {
+    if (index < this.#forgottenAt) return false
     for (const [name, deletedAt] of this.#leaving) {
       if (deletedAt > index) continue
       this.#leaving.delete(name)
       this.#held.delete(name)
+      this.#forgottenAt = index
     }
+    return true
   }
 
   /** The changes of the keys that nginx may have. */
@@ -67,18 +74,21 @@ export class ReadKeys {
       const held = changes.filter(({ key }) => this.#held.has(latin1(key)))
       if (held.length > 0) kept.push({ index, changes: held.map(one => this.#count(one, index)) })
     }
+    this.#filteredUpTo = Math.max(this.#filteredUpTo, entries.at(-1)?.index ?? 0)
     return kept
   }
 
   /** @returns the change, or the deletion of the row if the key has changed too often */
   #count(change: KeyChange, index: number): KeyChange {
     const name = latin1(change.key)
+    if (this.#leaving.has(name)) return deletionOf(change)
+    if (index <= this.#filteredUpTo) return withoutLarge(change)
     const sent = this.#held.get(name) ?? 0
     if (sent < CHANGES_MAX) {
       this.#held.set(name, sent + 1)
       return withoutLarge(change)
     }
-    if (!this.#leaving.has(name)) this.#leaving.set(name, index)
+    this.#leaving.set(name, index)
     return deletionOf(change)
   }
 }

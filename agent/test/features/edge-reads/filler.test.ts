@@ -1,4 +1,4 @@
-import { equal, notEqual, ok } from 'node:assert/strict'
+import { equal, ifError, notEqual, ok } from 'node:assert/strict'
 import fc from 'fast-check'
 import t from 'tap'
 import { applyBatch } from '../../../../njs/src/edge-reads/batch.ts'
@@ -71,6 +71,7 @@ async function run(
   const left = [...faults]
   const more = [...writes]
   const take = (body: string): CacheResponse => receive(dict, body)
+  const wrongReads: unknown[] = []
   const late: string[] = []
   const post = async (body: string): Promise<CacheResponse> => {
     const next = more.shift()
@@ -81,7 +82,12 @@ async function run(
     // Clients read all keys but the one that does not fit.
     filler.onStaleRead({ key: Buffer.from(KEYS[late.length % 6] ?? ''), ...rowWith('') })
     const answer = withFault(fault, body)
-    checkReaders(dict, store)
+    try {
+      checkReaders(dict, store)
+    } catch (error) {
+      // The filler would take it for a failed batch, and go on.
+      wrongReads.push(error)
+    }
     return answer
   }
   const withFault = (fault: Fault, body: string): CacheResponse => {
@@ -130,6 +136,7 @@ async function run(
   store.write(['a', 'g'], false)
   for (let turns = 0; turns < 10_000 && latest() === null; turns++) await new Promise(setImmediate)
   await filler.stop()
+  ifError(wrongReads[0])
   notEqual(latest(), null, 'in the end the cache is up to date, and serves reads')
   equal(filler.status().index, fits ? store.lastApplied() : null)
   equal(filler.status().state, fits ? 'following' : 'full')
