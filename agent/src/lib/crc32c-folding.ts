@@ -16,7 +16,7 @@ const WINDOW_BYTES = 24 * 1024
 
 interface Routine {
   readonly memory: Uint8Array
-  /** Folds the blocks before `end`, at least one, into those after them. */
+  /** XORs each block before the offset `end` into five later blocks. `end` must be above 0. */
   readonly fold: (end: number) => void
 }
 
@@ -32,14 +32,14 @@ let routine: Routine | null | undefined
 
 /**
  * @param bytes at least 4
- * @returns bytes whose CRC with the initial value 0 is that of `bytes` with the usual one; valid until the next call.
+ * @returns the shortened input, valid until the next call. Its CRC must be computed from the initial value 0.
  *   Null if this process cannot run the routine
  */
 export function folded(bytes: Uint8Array): Uint8Array | null {
   if (routine === undefined) routine = load()
   if (routine === null) return null
   const { memory, fold } = routine
-  // The usual initial value inverts the first four bytes.
+  // CRC-32C starts from 0xffffffff, which equals starting from 0 with the first four bytes inverted.
   let length = 0
   for (; length < 4; length++) memory[length] = ~(bytes[length] as number)
   for (let at = length; at < bytes.length; at += WINDOW_BYTES) {

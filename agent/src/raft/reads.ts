@@ -23,7 +23,7 @@ import { broadcastHeartbeat, sendHeartbeat } from './replication.ts'
 import type { Core, PendingRead, ReadRound } from './state.ts'
 import type { LogIndex, NodeId, RequestId } from './types.ts'
 
-/** A round with so many reads shows that the leader is busy. */
+/** The leader counts as busy if a round has at least this many reads. */
 const BUSY_READS = 2
 
 /** Reads of this node's clients. */
@@ -128,7 +128,7 @@ function beginRound(core: Core): void {
 
 /**
  * Under a load of reads, a round asks only the quorum that has confirmed the round before. If one of these peers fails, the next
- * regular heartbeat completes the round. Shortly before that is due, a round asks all peers, and so finds the fastest anew.
+ * regular heartbeat completes the round. One tick before each regular heartbeat, a round asks all peers to find the fastest again.
  * @returns false if all peers have to be asked
  */
 function askFastest(core: Core, round: ReadRound): boolean {

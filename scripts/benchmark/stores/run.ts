@@ -25,9 +25,9 @@ const WARM_UP_SHARE = 0.25
 const FILLING_CLIENTS = 256
 /** Loads that leave the stores little to commit need no more time. */
 const SHORT_SECONDS = 3
-/** The headline's usual writes last so many times as long: then they include a COMMIT of SQLite, which may wait for 30 s. */
+/** Multiplies `--seconds` for the headline's small writes of 64 clients, so that they include a COMMIT of SQLite, which may wait for 30 s. */
 const LONG_FACTOR = 3.5
-/** V8 compiles code that runs once for each batch only after some thousand batches. */
+/** Warm-up of the headline. V8 needs thousands of batches before it optimises the code that handles a batch. */
 const HEADLINE_PREPARE_MS = 5_000
 const SETTLE_MS = 1_200
 const SETTLE_ROUNDS_MAX = 30
