@@ -25,7 +25,10 @@ import { longTest } from '../tier.ts'
 import { Client } from './client.ts'
 import { freeBasePort, temporaryDirectory } from './harness.ts'
 
-t.setTimeout(600_000)
+t.setTimeout(900_000)
+
+/** `scripts/run` starts 14 servers while other tests use the cores. It gives up by itself if one makes no progress. */
+const RUN_MS = 240_000
 
 interface Ran {
   readonly code: number | null
@@ -168,10 +171,12 @@ t.test('run stays in the foreground until Ctrl-C and keeps the data for the next
       ['--data', data, '--base-port', String(basePort)],
       { detached: true },
     )
+    t.teardown(() => child.kill())
     const output = await outputOf(child)
     await until(
       'the cluster is ready',
       () => output().includes('raft-nginx is ready') || ended(child),
+      RUN_MS,
     )
     t.match(output(), `curl localhost:${basePort}/key/user1`)
     for (const offset of [80, 180, 280]) {
@@ -221,8 +226,9 @@ longTest(
       stderr: /with --machine sql: start over with "scripts\/cluster reset --data /,
     })
     const child = spawn(join(ROOT, 'scripts/run'), on)
+    t.teardown(() => child.kill())
     const output = await outputOf(child)
-    await until('it is ready', () => output().includes('Press Ctrl-C') || ended(child))
+    await until('it is ready', () => output().includes('Press Ctrl-C') || ended(child), RUN_MS)
     t.match(output(), /run: scripts\/cluster reset --data/)
     t.match(cluster('reset', ...on, '--yes'), { code: 0 }, 'it stops a running cluster')
     child.kill('SIGINT')
