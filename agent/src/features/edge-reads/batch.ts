@@ -1,6 +1,7 @@
 /** Builds the batches that fill nginx's copy of the store: deltas and full copies. njs/src/edge-reads/batch.ts applies them. */
 
 import type { KeyedRow } from '../../machine/kv/row.ts'
+import { percentDecode } from '../../os/buffers.ts'
 import { BATCH_BYTES_MAX, BATCH_ROWS_MAX, splitUpdates } from '../../platform/nginx-memory.ts'
 import { encodeKey, type PublicPrefixes, type RowUpdate, rowUpdate } from './rows.ts'
 import type { CacheSource, EntryChange } from './source.ts'
@@ -111,7 +112,7 @@ export function parseWatermark(body: string): Watermark | null {
 type Part = Pick<Batch, 'kind' | 'from' | 'to'> & Partial<Batch>
 
 /**
- * Yields the batches of a full copy, page by page in key order. Keys may change meanwhile: their changes are sent
+ * Yields the batches of a full copy, page by page. Keys may change meanwhile: their changes are sent
  * between the pages, so that after the last batch nginx has the state after exactly one log entry. Ends without a
  * `last` batch if changes are no longer available: then a new copy is needed.
  * @param id identifies this copy
@@ -128,15 +129,11 @@ export async function* fullCopy(
   const fill = (ops: readonly RowUpdate[]): Part => ({ kind: 'fill', ...common, part: ++part, ops })
   yield { kind: 'reset', ...common, part }
   let done = start
-  let after: Uint8Array | null = null
-  let hasAllPages = false
+  const pages = pagesOf(source, only)
   for (;;) {
-    if (!hasAllPages) {
-      const rows: readonly KeyedRow[] = await source.rowsAfter(after)
-      for (const ops of nonEmpty(splitUpdates(updatesOf(rows, only)))) yield fill(ops)
-      after = rows.at(-1)?.key ?? null
-      hasAllPages = after === null
-    }
+    const { done: hasAllPages, value: rows = [] } = await pages.next()
+    const updates = rows.map(row => rowUpdate(encodeKey(row.key), row.value, row))
+    for (const ops of nonEmpty(splitUpdates(updates))) yield fill(ops)
     const last = source.lastApplied()
     const entries = source.changesAfter(done)
     if (entries === null) return
@@ -152,10 +149,23 @@ export async function* fullCopy(
   }
 }
 
-function updatesOf(rows: readonly KeyedRow[], only: readonly string[]): RowUpdate[] {
-  const encoded = rows.map(row => ({ encodedKey: encodeKey(row.key), row }))
-  const cached = encoded.filter(({ encodedKey }) => isCachedKey(encodedKey, only))
-  return cached.map(({ encodedKey, row }) => rowUpdate(encodedKey, row.value, row))
+/** The cached rows. Of the others at most one page is read for each prefix: they may be millions, and the agent would answer nobody. */
+async function* pagesOf(
+  source: CacheSource,
+  only: readonly string[],
+): AsyncGenerator<readonly KeyedRow[], undefined> {
+  for (const prefix of only.length === 0 ? [''] : only) {
+    let after: Uint8Array | null = prefix === '' ? null : percentDecode(prefix)
+    const first = after && (await source.row(after))
+    if (first) yield [first]
+    do {
+      const rows: readonly KeyedRow[] = await source.rowsAfter(after)
+      const cached =
+        prefix === '' ? rows : rows.filter(({ key }) => encodeKey(key).startsWith(prefix))
+      yield cached
+      after = cached.length === rows.length ? (rows.at(-1)?.key ?? null) : null
+    } while (after !== null)
+  }
 }
 
 function nonEmpty(parts: readonly (readonly RowUpdate[])[]): (readonly RowUpdate[])[] {
