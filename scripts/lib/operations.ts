@@ -129,8 +129,8 @@ export function deleteCluster(place: Place): void {
   const own = readdirSync(directory).filter(name => /^node[0-9]+$/.test(name))
   const shared = [certificateDirectory(place), join(directory, 'peer-secret'), shapeFile(directory)]
   // beside the sockets, which may be outside the directory
-  const hours = hostsOf(place).map(({ socket }) => `${socket}.hour`)
-  for (const path of [...own.map(name => join(directory, name)), ...shared, ...hours]) {
+  const notes = hostsOf(place).flatMap(({ socket }) => [`${socket}.hour`, `${socket}.noted`])
+  for (const path of [...own.map(name => join(directory, name)), ...shared, ...notes]) {
     rmSync(path, { recursive: true, force: true })
   }
 }

@@ -92,10 +92,15 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
 
 function acknowledgedWritesOf(
   { server }: Config,
-  { node }: Pick<Agent, 'node'>,
+  { node, identity, lastRepair }: Pick<Agent, 'node' | 'identity' | 'lastRepair'>,
 ): AcknowledgedWrites | null {
   if (server.socket === null) return null
-  return new AcknowledgedWrites(notedFilePath(server.socket), () => node.status().appliedIndex)
+  const history = `${identity.clusterId} ${identity.incarnation} ${lastRepair}`
+  return new AcknowledgedWrites(
+    notedFilePath(server.socket),
+    history,
+    () => node.status().appliedIndex,
+  )
 }
 
 function signsOf({ config, node, edge, clock, logger }: Agent, forwards: boolean): Signs | null {

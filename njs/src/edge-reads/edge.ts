@@ -23,6 +23,7 @@ import {
   INDEX_END,
   KNOWN_AT,
   KNOWN_END,
+  NOTICE_MS,
   PARTLY_READY,
   READY,
   ROW_PREFIX,
@@ -32,8 +33,8 @@ import {
 } from './shared-dict.ts'
 
 /**
- * Answers the read of an existing text value, if no prefix is left out, all keys are public and no write is pending. Must give the
- * same response as `anyRead`.
+ * Answers the read of an existing text value, if the copy is fresh, no prefix is left out, all keys are public and no write is
+ * pending. Must give the same response as `anyRead`.
  * @returns false, without having set a header, for every other read
  */
 function answerUsualRead(r: NginxHTTPRequest): boolean {
@@ -51,7 +52,8 @@ function answerUsualRead(r: NginxHTTPRequest): boolean {
   if ((state !== READY && state !== PARTLY_READY) || row.slice(0, 1) !== 'u') return false
   const nodeEnd = mark.indexOf(UNRESTRICTED, WORDS_AT)
   const ageMs = Date.now() - +mark.slice(KNOWN_AT, KNOWN_END)
-  if (nodeEnd < 0 || !(ageMs >= 0 && ageMs <= +(variables.raft_max_stale as string))) return false
+  if (nodeEnd < 0 || ageMs >= NOTICE_MS) return false
+  if (!(ageMs >= 0 && ageMs <= +(variables.raft_max_stale as string))) return false
   const out = r.headersOut
   out['Content-Type'] = 'application/json'
   out['X-Raft-Index'] = `${+mark.slice(INDEX_AT, INDEX_END)}`

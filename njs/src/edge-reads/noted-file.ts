@@ -4,7 +4,7 @@
  */
 
 import { addPending, FILE_MARK, pendingZone, storeZone } from './pending.ts'
-import { WATERMARK_KEY } from './shared-dict.ts'
+import { NOTICE_MS, WATERMARK_KEY, watermarkKnownAt } from './shared-dict.ts'
 
 /** Imported by the build. */
 declare const njsFs: { readFileSync(path: string, encoding: 'utf8'): string }
@@ -32,8 +32,10 @@ function readIndex(r: NginxHTTPRequest): number | null {
 
 /** The greatest index that the agent has noted; 0 if there is none. Call it before `highestPending`, which takes it over. */
 export function notedIndex(r: NginxHTTPRequest): number {
-  // After a restart of nginx the mark is lost, which the agent learns only with its next batch.
-  const isUsed = storeZone().get(WATERMARK_KEY) === undefined || marks().has(FILE_MARK)
+  const watermark = storeZone().get(WATERMARK_KEY)
+  // An nginx that was restarted, or that gets no batches, has no mark.
+  const isInformed = watermark !== undefined && Date.now() - watermarkKnownAt(watermark) < NOTICE_MS
+  const isUsed = !isInformed || marks().has(FILE_MARK)
   return (isUsed && readIndex(r)) || 0
 }
 
@@ -44,7 +46,7 @@ export function startReadingFile(r: NginxHTTPRequest): boolean {
   return true
 }
 
-/** An agent that was restarted does not know what the file has, so its index stays pending. */
+/** An agent of 1.1.0 does not know what the file has, so its index stays pending. */
 export function stopReadingFile(r: NginxHTTPRequest): void {
   if (!marks().has(FILE_MARK)) return
   const index = readIndex(r)

@@ -38,6 +38,8 @@ export const CACHE_FORMAT = 4
 export const PARTIAL_FORMAT = 5
 export const WATERMARK_KEY = '\0wm'
 export const ROW_PREFIX = 'k'
+/** With so old a copy, this nginx may have missed that the agent notes writes: see noted-file.ts. */
+export const NOTICE_MS = 2000
 
 export interface Watermark {
   readonly format: number

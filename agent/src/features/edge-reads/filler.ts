@@ -284,11 +284,10 @@ export class CacheFiller {
   async #send(given: Partial<Batch> & Pick<Batch, 'kind' | 'from' | 'to'>): Promise<boolean> {
     const defaults = { copy: '', part: 0, more: false, knownAt: 0, open: NOTHING_PUBLIC, ops: [] }
     const { acknowledged, clock, post } = this.#options
-    const noted = acknowledged?.needsFile(clock.now()) ?? false
+    const noted = acknowledged?.needsFile(clock.now(), given.from) ?? false
     const batch: Batch = { ...this.#header(), ...defaults, ...given, noted }
     const response = await post(JSON.stringify(batch))
-    const isAccepted = response.kind === 'answer' && response.status === 200
-    acknowledged?.onResponse(noted, isAccepted ? JSON.parse(response.body) : null)
+    if (response.kind !== 'answer' || response.status !== 200) acknowledged?.onResponse(false)
     if (response.kind !== 'answer') {
       this.#onNoAnswer(response)
       return false
@@ -341,7 +340,9 @@ export class CacheFiller {
 
   #onAccepted({ kind, from, to, more }: Batch, body: string): void {
     this.#counts.batches += 1
-    this.#checkMemory(JSON.parse(body) as { free: number; capacity: number })
+    const result = JSON.parse(body) as { free: number; capacity: number; noted?: boolean }
+    this.#options.acknowledged?.onResponse(result.noted === true)
+    this.#checkMemory(result)
     if (kind === 'reset' && this.#overflow === null) {
       this.#counts.copies += 1
       this.#setState('copying', '')

@@ -1,9 +1,11 @@
 /** Edge reads show a gateway's own writes also while its agent notes them in place of nginx's script. */
 
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 import t from 'tap'
+import { kill, start } from '../../../../scripts/lib/operations.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { notedFilePath } from '../../../src/os/sockets.ts'
+import { NOTICE_MS } from '../../../src/platform/acknowledged-writes.ts'
 import type { Client } from '../../cluster/client.ts'
 import { CALM, startCluster } from '../../cluster/harness.ts'
 import { withoutMemory } from '../../nginx-program.ts'
@@ -45,10 +47,34 @@ t.test('own writes in a flood', { skip: withoutMemory(), timeout: 300_000 }, asy
   for (const node of [leader, ...cluster.others(leader).slice(1)]) {
     const [gateway, file] = [cluster.gateway(node), notedFilePath(node.socket)]
     t.strictSame(await flood(gateway, file), [], node === leader ? 'leader' : 'follower')
-    await until('the file is deleted', () => !existsSync(file))
     await until('nginx answers again', async () => {
       const { headers } = await gateway.get('/key/k0?stale')
       return headers['x-raft-served-by'] === 'nginx'
     })
+    if (node === leader) continue
+    const noted = notedIn(file)
+    await kill(node)
+    await start(cluster.place, node)
+    t.equal(notedIn(file), noted, 'the next agent keeps the index')
   }
+})
+
+t.test('an nginx that gets no batches reads the file', { skip: withoutMemory() }, async t => {
+  const cluster = await startCluster(t, { nodes: 1 }, CALM)
+  const node = await cluster.leader()
+  const gateway = cluster.gateway(node)
+  const read = () => gateway.get('/key/k?max_stale=999s')
+  await gateway.write({ k: 'old' })
+  await until('nginx answers', async () => (await read()).headers['x-raft-served-by'] === 'nginx')
+  await kill(node)
+  renameSync(node.edgeSocket, `${node.edgeSocket}.away`)
+  await start(cluster.place, node)
+  const index = (await cluster.agent(node).write({ k: 'new' })).headers['x-raft-index']
+  await until('the copy is old, and the agent answers nginx', async () => {
+    const ageMs = Number((await read()).headers['x-raft-staleness-ms'])
+    return ageMs > NOTICE_MS && (await gateway.get('/key/k')).status === 200
+  })
+  t.equal((await read()).body, '{"k":"old"}')
+  writeFileSync(notedFilePath(node.socket), `${index} ${index} history\n`)
+  t.equal((await read()).body, '{"k":"new"}')
 })
