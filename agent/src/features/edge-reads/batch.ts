@@ -154,18 +154,22 @@ async function* pagesOf(
   source: CacheSource,
   only: readonly string[],
 ): AsyncGenerator<readonly KeyedRow[], undefined> {
-  for (const prefix of only.length === 0 ? [''] : only) {
-    let after: Uint8Array | null = prefix === '' ? null : percentDecode(prefix)
-    const first = after && (await source.row(after))
-    if (first) yield [first]
-    do {
-      const rows: readonly KeyedRow[] = await source.rowsAfter(after)
-      const cached =
-        prefix === '' ? rows : rows.filter(({ key }) => encodeKey(key).startsWith(prefix))
-      yield cached
-      after = cached.length === rows.length ? (rows.at(-1)?.key ?? null) : null
-    } while (after !== null)
-  }
+  for (const prefix of only.length === 0 ? [''] : only) yield* pagesBelow(source, prefix)
+}
+
+async function* pagesBelow(
+  source: CacheSource,
+  prefix: string,
+): AsyncGenerator<readonly KeyedRow[]> {
+  let after: Uint8Array | null = prefix === '' ? null : percentDecode(prefix)
+  const first = after && (await source.row(after))
+  if (first) yield [first]
+  do {
+    const rows: readonly KeyedRow[] = await source.rowsAfter(after)
+    const cached = rows.filter(({ key }) => prefix === '' || encodeKey(key).startsWith(prefix))
+    yield cached
+    after = cached.length === rows.length ? (rows.at(-1)?.key ?? null) : null
+  } while (after !== null)
 }
 
 function nonEmpty(parts: readonly (readonly RowUpdate[])[]): (readonly RowUpdate[])[] {
