@@ -29,9 +29,11 @@ export function runWrk(job: Job): JobResult | null {
     const requests = new Requests(job)
     const all = Array.from({ length: job.keys }, (_, at) => [requests.at(at).bytes, NUL])
     writeFileSync(file, Buffer.concat(all.flat()))
-    const size = ['-t1', `-c${concurrency}`, `-d${Math.ceil(extent.measureMs / 1000)}`]
     const url = `http://${endpoint.host}:${endpoint.port}`
-    return measure([...size, '--timeout=30', '-s', SCRIPT, url, '--', file], job.serverPids)
+    const args = ['-t1', `-c${concurrency}`, '--timeout=30', '-s', SCRIPT, url, '--', file]
+    const run = (ms: number) => measure([`-d${Math.ceil(ms / 1000)}`, ...args], job.serverPids)
+    if (extent.warmUpMs > 0) run(extent.warmUpMs)
+    return run(extent.measureMs)
   } finally {
     rmSync(folder, { recursive: true })
   }

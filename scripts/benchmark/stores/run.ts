@@ -24,7 +24,7 @@ const PREPARE_MS = 1_000
 const WARM_UP_SHARE = 0.25
 const FILLING_CLIENTS = 256
 /** Loads that leave the stores little to commit need no more time. */
-const SHORT_SECONDS = 3
+const SHORT_SECONDS = 5
 /** Multiplies `--seconds` for the headline's small writes of 64 clients, so that they include a COMMIT of SQLite, which may wait for 30 s. */
 const LONG_FACTOR = 3.5
 /** Warm-up of the headline. V8 needs thousands of batches before it optimises the code that handles a batch. */
@@ -104,8 +104,11 @@ function headlineSeconds(seconds: number, point: Point): number {
 
 /** Measures for `--seconds`, after a warm-up. */
 function timed({ seconds, selection }: Options, point: Point): Extent {
-  const measureMs = (selection === 'headline' ? headlineSeconds(seconds, point) : seconds) * 1000
-  return { kind: 'timed', warmUpMs: measureMs * WARM_UP_SHARE, measureMs }
+  if (selection !== 'headline')
+    return { kind: 'timed', warmUpMs: seconds * 1000 * WARM_UP_SHARE, measureMs: seconds * 1000 }
+  const measureMs = headlineSeconds(seconds, point) * 1000
+  // Heavy writes before the measurement would be committed during it.
+  return { kind: 'timed', warmUpMs: isHeavy(point) ? 0 : measureMs, measureMs }
 }
 
 /**
