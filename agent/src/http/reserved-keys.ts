@@ -71,5 +71,6 @@ export function includesReserved(scopes: readonly KeyScope[], reserved: Uint8Arr
 
 function startsWith(bytes: Uint8Array, prefix: Uint8Array): boolean {
   if (bytes.length < prefix.length) return false
-  return Buffer.compare(bytes.subarray(0, prefix.length), prefix) === 0
+  for (let at = 0; at < prefix.length; at++) if (bytes[at] !== prefix[at]) return false
+  return true
 }

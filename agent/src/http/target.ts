@@ -17,6 +17,7 @@ const PATH = /^[A-Za-z0-9._~!$&'()*+,;=:@/%-]*$/
 const QUERY = /^[!"$-~]*$/
 const ABSOLUTE = /^https?:\/\/(?:[A-Za-z0-9._~-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?(?=[/?]|$)/i
 const NO_QUERY: ReadonlyMap<string, string> = new Map()
+const CONSISTENT: ReadonlyMap<string, string> = new Map([['consistent', '']])
 const NO_KEY = new Uint8Array(0)
 
 /** In the order of the header `Allow`. */
@@ -200,6 +201,7 @@ function checkPath(path: string): Refusal | null {
 
 /** Null if the query is malformed. */
 function parseQuery(text: string): ReadonlyMap<string, string> | null {
+  if (text === 'consistent') return CONSISTENT
   if (!QUERY.test(text)) return null
   const query = new Map<string, string>()
   for (const part of text.split('&')) {

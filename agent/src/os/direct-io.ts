@@ -42,7 +42,10 @@ export function useDirectIo(socket: Socket): boolean {
 function onRead(this: Socket, length: number): boolean {
   const chunk = Buffer.allocUnsafe(length)
   received.copy(chunk, 0, 0, length)
-  return this.push(chunk)
+  if (!this.readableFlowing || this.readableLength > 0) return this.push(chunk)
+  // `push` would do the same, and schedule a further read of a socket that is reading.
+  this.emit('data', chunk)
+  return true
 }
 
 /**

@@ -1,6 +1,7 @@
 import { assert } from '../lib/assert.ts'
 import { DecodeError } from '../lib/bytes.ts'
 import type { Cancel } from '../os/clock.ts'
+import { inMicrotask } from '../os/microtask.ts'
 import { parseHostPort } from '../os/sockets.ts'
 import type { Message } from '../raft/messages.ts'
 import type { NodeId } from '../raft/types.ts'
@@ -178,7 +179,7 @@ export class OutboundLink {
 
   /** Messages of one event-loop tick are written together, or dropped and reported. */
   send(message: Message): void {
-    if (this.#queue.push(message) === 1) queueMicrotask(() => this.#flush())
+    if (this.#queue.push(message) === 1) inMicrotask(() => this.#flush())
   }
 
   /** See `Transport.sendChunk`. */

@@ -19,14 +19,14 @@ import {
   WRITE_PROBLEMS,
 } from '../../http/operation.ts'
 import { checkRead, checkWrite } from '../../http/permissions.ts'
-import { awaitConsistency, maxStaleOf, noteRead, readStateMachine } from '../../http/read-write.ts'
+import { awaitConsistency, maxStaleOf, noteRead } from '../../http/read-write.ts'
 import { contentReply, isRefusal, noStore, outcomeReply, type Reply } from '../../http/reply.ts'
 import { checkReservedKeys } from '../../http/reserved-keys.ts'
 import { FOR_KEYS, type RouteOf, route } from '../../http/route.ts'
+import { assert } from '../../lib/assert.ts'
 import type { KvCommand } from '../../machine/kv/command.ts'
-import type { AnswerTo, KeyScope } from '../../machine/kv/query.ts'
-import type { NodeStatus } from '../../node/node-api.ts'
-import { bufferOf } from '../../os/buffers.ts'
+import type { KeyScope } from '../../machine/kv/query.ts'
+import { pairText } from './pair-text.ts'
 import { pairsBody, parsePairs } from './pairs.ts'
 
 /** `POST /key {"k":"v",…}` sets all pairs in one log entry, so all of them or none. */
@@ -80,9 +80,15 @@ const getKey: Handler = async (api, exchange) => {
     const refused = problem ?? checkRead(exchange, target.key)
     if (refused !== null) return refused
   }
-  const answer = await readStateMachine(api, { kind: 'get', key: target.key })
+  const answer = await api.node.query({ kind: 'get', key: target.key })
+  assert(answer.kind === 'get', 'the response to a query has the kind of the query')
   noteRead(api, exchange, answer.row)
-  const reply = valueReply(target, answer, api.node.status())
+  const text = pairText(target.key, answer.row)
+  const reply = contentReply(
+    { type: 'application/json', text },
+    api.node.status(),
+    answer.applied.index,
+  )
   return consistent ? noStore(reply) : reply
 }
 
@@ -90,20 +96,6 @@ function write(api: Api, exchange: Exchange, command: KvCommand): Promise<Reply>
   return proposeKeyWrite(api, exchange, command).then(outcome =>
     outcomeReply(outcome, api.node.status()),
   )
-}
-
-/** `{"<key>":"<value>"}`. Bytes that are not valid UTF-8 are shown as U+FFFD; below `/v1/kv/` they can be read exactly. */
-function valueReply(
-  target: Exchange['target'],
-  answer: AnswerTo<{ kind: 'get'; key: Uint8Array }>,
-  node: NodeStatus,
-): Reply {
-  const key = JSON.stringify(bufferOf(target.key).toString('utf8'))
-  const value =
-    answer.row === null ? '""' : JSON.stringify(bufferOf(answer.row.value).toString('utf8'))
-  // Built as text: in an object literal, the key `__proto__` would set the prototype.
-  const text = `{${key}:${value}}`
-  return contentReply({ type: 'application/json', text }, node, answer.applied.index)
 }
 
 const KEY = inPath('key', 'The key, percent-encoded; a slash is written %2F.')

@@ -9,6 +9,7 @@ import {
   type FastRequest,
   isRefusedByHead,
   mayWaitForBody,
+  NO_BODY,
   type ParsedRequest,
   parseFastRequest,
   replyTo,
@@ -226,7 +227,8 @@ export class FastConnection {
     if (this.#awaitsBody) api.bodyBudget.release(this)
     this.#awaitsBody = false
     const received = this.#unread.take(bytes + contentLength)
-    const started = startFastRequest(api, this.socket, next, received.subarray(bytes))
+    const body = contentLength === 0 ? NO_BODY : received.subarray(bytes)
+    const started = startFastRequest(api, this.socket, next, body)
     api.tracer?.readHead(started.request, received.subarray(0, bytes))
     this.#start(started)
     return true

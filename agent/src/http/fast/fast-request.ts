@@ -129,7 +129,7 @@ export function mayWaitForBody({ strictHead, parsed }: ParsedRequest): boolean {
   return endpointOf(target.route, strictHead.method)?.fast?.mayWaitForBody(head, target) === true
 }
 
-const NO_BODY = Buffer.alloc(0)
+export const NO_BODY: Buffer = Buffer.alloc(0)
 
 /** Whether the request is refused whatever its body is. */
 export function isRefusedByHead(

@@ -1,6 +1,7 @@
 import { STATUS_CODES } from 'node:http'
 import type { Socket } from 'node:net'
 import { writeAtOnce } from '../../os/direct-io.ts'
+import { inMicrotask } from '../../os/microtask.ts'
 import type { Reply } from '../reply.ts'
 
 /** Characters that no header value may have, as in Node. A stored Content-Type with a line break could forge a response. */
@@ -12,9 +13,6 @@ const STATUS_LINES: ReadonlyMap<number, string> = new Map(
     `HTTP/1.1 ${code} ${title}\r\n`,
   ]),
 )
-
-/** `then` is the cheapest way to call a function after the caller has returned. */
-const RESOLVED = Promise.resolve()
 
 /** A reply to write. */
 export interface QueuedReply {
@@ -34,8 +32,11 @@ export interface WriteOptions {
 /** Writes responses exactly like Node's HTTP server: the same headers in the same order. */
 export class ResponseWriter {
   readonly #keepAlive: string
-  /** The latest line of each header, since most values repeat from response to response. There are few names, all ours. */
-  readonly #lines = new Map<string, { readonly value: string; readonly line: string }>()
+  /** The header lines of the latest response, since most repeat in the next one. */
+  readonly #lines: { readonly name: string; readonly value: string; readonly text: string }[] = []
+  /** So many of them as one text; -1: a line has changed. */
+  #joinedCount = -1
+  #joined = ''
   #second = 0
   /** the last header lines with the date of `#second`: for connections that stay open, and for those that close */
   #endKeepAlive = ''
@@ -78,23 +79,31 @@ export class ResponseWriter {
 
   /** Null: a header value is invalid. */
   #head({ status, headers }: Reply, closes: boolean): string | null {
-    let text = STATUS_LINES.get(status) ?? `HTTP/1.1 ${status} unknown\r\n`
+    const lines = this.#lines
+    let count = 0
     for (const name in headers) {
-      const line = this.#line(name, headers[name] as string)
-      if (line === null) return null
-      text += line
+      const value = headers[name] as string
+      let line = lines[count]
+      if (line === undefined || line.name !== name || line.value !== value) {
+        if (INVALID.test(value)) return null
+        line = { name, value, text: `${name}: ${value}\r\n` }
+        lines[count] = line
+        this.#joinedCount = -1
+      }
+      count++
     }
-    return text + this.#end(closes)
-  }
-
-  /** Null: the value is invalid. */
-  #line(name: string, value: string): string | null {
-    const latest = this.#lines.get(name)
-    if (latest !== undefined && latest.value === value) return latest.line
-    if (INVALID.test(value)) return null
-    const line = `${name}: ${value}\r\n`
-    this.#lines.set(name, { value, line })
-    return line
+    if (count !== this.#joinedCount) {
+      this.#joined = lines
+        .slice(0, count)
+        .map(({ text }) => text)
+        .join('')
+      this.#joinedCount = count
+    }
+    return (
+      (STATUS_LINES.get(status) ?? `HTTP/1.1 ${status} unknown\r\n`) +
+      this.#joined +
+      this.#end(closes)
+    )
   }
 
   /** The last headers and the empty line. */
@@ -120,7 +129,7 @@ function writeParts(
   if (last === undefined) return
   if (parts.length === 1) {
     const written = writeAtOnce(socket, last)
-    if (written === last.length) void RESOLVED.then(done)
+    if (written === last.length) inMicrotask(done)
     else socket.write(last.slice(written), 'latin1', done)
     return
   }

@@ -165,22 +165,54 @@ export class StrictHead {
   /** bits of the headers that must not be repeated */
   #seen = 0
 
+  /** The latest complete head with its header lines. Most requests of a gateway repeat them. */
+  static #latest = new StrictHead()
+  static readonly #lines = new Uint8Array(HEAD_BYTES_MAX)
+  static #linesLength = 0
+
   /** Reads the head that starts at `from`. */
   read(bytes: Buffer, from = 0): HeadResult {
     const end = Math.min(bytes.length, from + HEAD_BYTES_MAX)
-    let at = this.#readRequestLine(bytes, from, end)
+    const linesAt = this.#readRequestLine(bytes, from, end)
+    const repeatedEnd = linesAt < 0 ? linesAt : this.#skipRepeatedLines(bytes, linesAt, end)
+    let at = repeatedEnd
     while (at >= 0 && at < end && bytes[at] !== CR) at = this.#readHeader(bytes, at, end)
     if (at === UNSUPPORTED) return 'unsupported'
     if (at === INCOMPLETE || at + 1 >= end)
       return end < from + HEAD_BYTES_MAX ? 'incomplete' : 'unsupported'
     if (bytes[at + 1] !== LF) return 'unsupported'
     this.bytes = at + 2 - from
+    if (at > repeatedEnd) this.#remember(bytes.subarray(linesAt, at + 2))
     const isFromBrowser =
       (this.#seen & PAGE_SEEN) !== 0 || (this.#seen & BROWSER_SEEN) === BROWSER_SEEN
     if (isFromBrowser) this.browserHost = this.host
     const hasBody = this.method === 'POST' || this.method === 'PUT'
     const isValid = (this.#seen & HOST_SEEN) !== 0 && ((this.#seen & LENGTH_SEEN) !== 0) === hasBody
     return isValid ? 'complete' : 'unsupported'
+  }
+
+  #remember(lines: Buffer): void {
+    // Tokens stay out: the time of a comparison would tell another client how much of one it has guessed.
+    if (this.apiHeaders !== null) return
+    StrictHead.#latest = this
+    StrictHead.#lines.set(lines)
+    StrictHead.#linesLength = lines.length
+  }
+
+  /** Returns the offset of the empty line if all headers are those of `#latest`, else `from`. */
+  #skipRepeatedLines(bytes: Buffer, from: number, end: number): number {
+    const lines = StrictHead.#lines
+    const length = StrictHead.#linesLength
+    if (length === 0 || from + length > end) return from
+    for (let at = 0; at < length; at++) if (bytes[from + at] !== lines[at]) return from
+    const latest = StrictHead.#latest
+    this.contentLength = latest.contentLength
+    this.contentType = latest.contentType
+    this.hasHop = latest.hasHop
+    this.gateway = latest.gateway
+    this.host = latest.host
+    this.#seen = latest.#seen
+    return from + length - 2
   }
 
   /** Returns the offset of the first header, or `UNSUPPORTED` or `INCOMPLETE`. */
