@@ -5,7 +5,7 @@ import { LEDGER_CONFLICT } from '../raft/ledger.ts'
 import type { Raft } from '../raft/raft.ts'
 import type { State } from '../raft/state.ts'
 import type { LogIndex, NodeId } from '../raft/types.ts'
-import { Batching, uncommittedIn } from './batching.ts'
+import { type Batches, batchesOf, uncommittedIn } from './batching.ts'
 import { EffectRunner } from './effects.ts'
 import { encodeEnvelope } from './envelope.ts'
 import { FeatureLevels } from './feature-levels.ts'
@@ -67,7 +67,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly takeover: Takeover
   readonly #options: NodeOptions<Query, Answer>
   readonly #requests: ClientRequests
-  readonly #batching: Batching
+  readonly #batches: Batches
   readonly #freshness: Freshness
   readonly #effects: EffectRunner
   readonly #membership: Membership
@@ -92,7 +92,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     this.#options = options
     this.#startedAt = options.clock.now()
     this.#freshness = new Freshness(options.heartbeatIntervalMs)
-    this.#batching = new Batching(options.clock, () => this.#schedule())
+    this.#batches = batchesOf(options.clock, () => this.#schedule())
     this.#roles = new RoleWatch(this.#freshness, this.#counters, options.logger)
     this.#membership = new Membership(options)
     const isReplica = (id: NodeId) => this.#membership.isReplica(id)
@@ -187,7 +187,8 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     if (this.#stateOrNull()?.needsSnapshot === true) throw new NotServing(MISSING_SNAPSHOT)
     try {
       const { machine } = this.#options
-      return await (machine.queryInTurns?.(query) ?? machine.query(query))
+      const answer = machine.queryInTurns?.(query) ?? machine.query(query)
+      return answer instanceof Promise ? await answer : answer
     } catch (error) {
       this.#fail(error)
       throw error
@@ -339,8 +340,7 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     // A resting node proves its freshness when a heartbeat wakes it anyway.
     const beats = state.role.kind === 'leader' ? isTick : inputs.some(isHeartbeat)
     if (beats && this.#ticker.isResting) this.#proveIfDue(true)
-    const holds = (writes: number) => this.#batching.holds(writes, uncommittedIn(state))
-    for (const input of this.#requests.collect(holds)) this.#step(input)
+    for (const each of this.#requests.collect(this.#batches, uncommittedIn(state))) this.#step(each)
     if (isTick) this.#onTimer(isSilenced)
     this.#requests.settleReads(state.applied)
     if (isTick && this.#ticker.isResting) this.#effects.dropRepeatedHeartbeats()

@@ -3,6 +3,7 @@ import type { CommittedEntry, Result } from '../machine/state-machine.ts'
 import type { MembershipChange } from '../raft/configuration.ts'
 import type { Effect, Input, Proposal, RejectReason } from '../raft/inputs-and-effects.ts'
 import { asLogIndex, type LogIndex, type NodeId, type RequestId } from '../raft/types.ts'
+import type { Batches } from './batching.ts'
 import type { NodeMetrics } from './metrics.ts'
 import type { ChangeOutcome, Patience, ReadOutcome, WriteOutcome } from './node-api.ts'
 import { IndexWaiters, PendingReads, PendingWrites, type Settle } from './pending-requests.ts'
@@ -133,15 +134,16 @@ export class ClientRequests {
     return new Promise(resolve => this.#waiters.add({ index, deadline, resolve }))
   }
 
-  /**
-   * Returns everything that has arrived since the last tick, as inputs for the Raft core.
-   * @param holds whether so many writes wait for a later tick
-   */
-  collect(holds: (writes: number) => boolean = () => false): Input[] {
+  /** Returns what has arrived and need not wait for a larger batch, as inputs for the Raft core. */
+  collect(batches?: Batches, uncommitted = 0): Input[] {
     const inputs: Input[] = this.#changes
     this.#changes = []
-    this.#offered = holds(this.#proposals.length) ? [] : this.#proposals.splice(0)
+    this.#offered = batches?.writes.holds(this.#proposals.length, uncommitted)
+      ? []
+      : this.#proposals.splice(0)
     if (this.#offered.length > 0) inputs.push({ kind: 'propose', proposals: this.#offered })
+    if (batches?.reads.holds(this.#reads.length, this.#pendingReads.size - this.#reads.length))
+      return inputs
     if (this.#reads.length > 0) inputs.push({ kind: 'read', ids: this.#reads })
     this.#reads = []
     return inputs

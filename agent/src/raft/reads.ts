@@ -216,5 +216,5 @@ function restartReads({ state, outbox }: Core): void {
 }
 
 function ownIds(reads: readonly PendingRead[]): RequestId[] {
-  return reads.flatMap(read => (read.kind === 'own' ? [read.id] : []))
+  return reads.filter(read => read.kind === 'own').map(({ id }) => id)
 }

@@ -36,3 +36,10 @@ t.test('a batch waits for most of the recent writers, and once if they have left
   t.notOk(batching.holds(1, 0))
   t.notOk(batching.holds(1, 0), 'a single client does not wait again')
 })
+
+t.test('reads wait only in a crowd', async t => {
+  const batching = new Batching({ after: () => () => {} }, () => {}, 'reads')
+  t.notOk(batching.holds(1, 14))
+  t.ok(batching.holds(13, 27))
+  t.notOk(batching.holds(15, 25))
+})
