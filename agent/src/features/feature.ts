@@ -49,7 +49,7 @@ export interface Agent {
     /** Reads the files of this agent's credentials again. @throws Error if they are invalid */
     readonly reloadCredentials: () => void
   }
-  /** Null without a socket for nginx. */
+  /** Null without edge reads, or without a socket for nginx. */
   readonly acknowledged: AcknowledgedWrites | null
   /** Missing on an edge. */
   readonly takeover?: Takeover

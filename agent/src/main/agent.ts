@@ -1,6 +1,7 @@
 /** Starts and stops the parts of an agent, in the order that `main.ts` describes. */
 
 import { setMaxListeners } from 'node:events'
+import { rm } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Config } from '../config/config.ts'
 import { isEdge } from '../config/tree.ts'
@@ -91,16 +92,15 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
 }
 
 function acknowledgedWritesOf(
-  { server }: Config,
-  { node, identity, lastRepair }: Pick<Agent, 'node' | 'identity' | 'lastRepair'>,
+  { server, edge }: Config,
+  { node }: Pick<Agent, 'node'>,
 ): AcknowledgedWrites | null {
   if (server.socket === null) return null
-  const history = `${identity.clusterId} ${identity.incarnation} ${lastRepair}`
-  return new AcknowledgedWrites(
-    notedFilePath(server.socket),
-    history,
-    () => node.status().appliedIndex,
-  )
+  const file = notedFilePath(server.socket)
+  if (edge.socket !== null) return new AcknowledgedWrites(file, node)
+  // Without edge reads nobody would correct its index.
+  rm(file, () => {})
+  return null
 }
 
 function signsOf({ config, node, edge, clock, logger }: Agent, forwards: boolean): Signs | null {

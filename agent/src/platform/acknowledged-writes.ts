@@ -11,7 +11,8 @@
  * left out. njs/src/edge-reads/noted-file.ts is nginx's side.
  */
 
-import { constants, fchmodSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs'
+import { closeSync, constants, fchmodSync, openSync, readFileSync, writeSync } from 'node:fs'
+import type { NodeStatus, ReadOutcome } from '../node/node-api.ts'
 
 export const NOTED_HEADER = 'X-Raft-Noted'
 /** The same as in njs/src/edge-reads/shared-dict.ts. */
@@ -20,11 +21,17 @@ export const NOTICE_MS = 2_000
 const WINDOW_MS = 500
 /** So many writes in a window are a flood. Edge reads then mostly wait for a write anyway, so the file costs them little. */
 const FLOOD_WRITES = 100
+const BARRIER_MS = 5_000
+const DIGITS = 15
+
+interface Node {
+  status(): Pick<NodeStatus, 'appliedIndex'>
+  readBarrier(timeoutMs: number): Promise<ReadOutcome>
+}
 
 export class AcknowledgedWrites {
   readonly #file: string
-  readonly #history: string
-  readonly #applied: () => number
+  readonly #node: Node
   #descriptor: number | null = null
   #isConfirmed = false
   #isFlood = false
@@ -36,16 +43,13 @@ export class AcknowledgedWrites {
   /** the highest index that was announced, and the one that the file has */
   #expected = 0
   #noted: number
+  /** the highest index of a response since `#dropLostIndex` has asked the leader; null: it does not wait */
+  #sinceAsked: number | null = null
 
-  /**
-   * @param history changes when indexes no longer mean the same entries
-   * @param applied index of the last entry that this node has applied
-   */
-  constructor(file: string, history: string, applied: () => number) {
+  constructor(file: string, node: Node) {
     this.#file = file
-    this.#history = encodeURIComponent(history)
-    this.#applied = applied
-    this.#noted = this.#inherit()
+    this.#node = node
+    this.#noted = indexIn(file)
   }
 
   /** Announces a response that follows in this tick, so that one write to the file serves them all. */
@@ -57,7 +61,9 @@ export class AcknowledgedWrites {
   note(index: number): boolean {
     this.#writes++
     if (!this.#isConfirmed || !this.#isFlood || !this.#isNoticeOver) return false
-    return index <= this.#noted || this.#write(Math.max(index, this.#expected, this.#applied()))
+    if (this.#sinceAsked !== null) this.#sinceAsked = Math.max(this.#sinceAsked, index)
+    if (index <= this.#noted) return true
+    return this.#write(Math.max(index, this.#expected, this.#node.status().appliedIndex))
   }
 
   /** Calls `note` for a response of this agent, and adds the header. */
@@ -77,6 +83,7 @@ export class AcknowledgedWrites {
       this.#isFlood = this.#writes >= (FLOOD_WRITES * elapsedMs) / WINDOW_MS && this.#open()
       this.#windowStart = now
       this.#writes = 0
+      void this.#dropLostIndex()
     }
     const isNeeded = this.#isFlood || from < this.#noted
     this.#neededSince = isNeeded ? (this.#neededSince ?? now) : null
@@ -89,22 +96,26 @@ export class AcknowledgedWrites {
     this.#isConfirmed = readsFile
   }
 
-  /** The index that an earlier agent has left. One of another history might never be reached, so its file is deleted. */
-  #inherit(): number {
-    try {
-      const [, index, history] = /^(\d+) \1 (\S*)\n$/.exec(readFileSync(this.#file, 'utf8')) ?? []
-      if (history === this.#history) return Number(index)
-      rmSync(this.#file)
-    } catch {
-      // There was no flood yet.
-    }
-    return 0
+  /** After a takeover or a restore the log may end before the noted index. Edge reads would wait for it in vain. */
+  async #dropLostIndex(): Promise<void> {
+    if (this.#sinceAsked !== null || this.#noted <= this.#node.status().appliedIndex) return
+    this.#sinceAsked = 0
+    const outcome = await this.#node.readBarrier(BARRIER_MS)
+    const highest =
+      outcome.kind === 'ready' ? Math.max(outcome.index, this.#sinceAsked) : this.#noted
+    this.#sinceAsked = null
+    if (highest >= this.#noted) return
+    this.#expected = 0
+    if (this.#open()) this.#write(highest)
   }
 
+  /** Anew each time, since somebody may have deleted the file. */
   #open(): boolean {
     const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants
     try {
-      this.#descriptor ??= openSync(this.#file, O_WRONLY | O_CREAT | O_NOFOLLOW)
+      const former = this.#descriptor
+      this.#descriptor = openSync(this.#file, O_WRONLY | O_CREAT | O_NOFOLLOW)
+      if (former !== null) closeSync(former)
       // nginx's workers are another user.
       fchmodSync(this.#descriptor, 0o644)
       return this.#write(this.#noted)
@@ -116,7 +127,8 @@ export class AcknowledgedWrites {
   /** The index stands twice, so that nginx recognises a read that overlaps this write. */
   #write(index: number): boolean {
     if (this.#descriptor === null) return false
-    const text = `${index} ${index} ${this.#history}\n`
+    const digits = String(index).padStart(DIGITS, '0')
+    const text = `${digits} ${digits}\n`
     try {
       if (writeSync(this.#descriptor, text, 0) < text.length) return false
     } catch {
@@ -124,5 +136,14 @@ export class AcknowledgedWrites {
     }
     this.#noted = index
     return true
+  }
+}
+
+/** What an earlier agent has left; 0 if nothing. */
+function indexIn(file: string): number {
+  try {
+    return Number.parseInt(readFileSync(file, 'utf8'), 10) || 0
+  } catch {
+    return 0
   }
 }

@@ -20,6 +20,7 @@ function readIndex(r: NginxHTTPRequest): number | null {
   try {
     for (let reads = 0; reads < READS_MAX; reads++) {
       const copies = njsFs.readFileSync(r.variables.rn_noted as string, 'utf8').split(' ')
+      if (copies.length < 2) return null
       if (Number(copies[0]) === Number(copies[1])) return Number(copies[0])
     }
     return null

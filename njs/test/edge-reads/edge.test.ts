@@ -3,6 +3,7 @@ import fc from 'fast-check'
 import t from 'tap'
 import { CACHE_FORMAT, type Batch as Sent } from '../../../agent/src/features/edge-reads/batch.ts'
 import { encodeKey, encodeRow } from '../../../agent/src/features/edge-reads/rows.ts'
+import { NOTICE_MS as AGENT_NOTICE_MS } from '../../../agent/src/platform/acknowledged-writes.ts'
 import { applyBatch, type Batch } from '../../src/edge-reads/batch.ts'
 import {
   addPending,
@@ -15,6 +16,7 @@ import {
   decodeWatermark,
   encodeWatermark,
   hasAllRows,
+  NOTICE_MS,
   PARTIAL_FORMAT,
   readCached,
   textValue,
@@ -57,6 +59,10 @@ function written(byte: number, escaped: boolean): string {
   const hex = byte.toString(16).padStart(2, '0')
   return `%${escaped ? hex.toUpperCase() : hex}`
 }
+
+t.test('the agent notes no write before an nginx without batches looks at its file', async t => {
+  t.ok(AGENT_NOTICE_MS >= NOTICE_MS)
+})
 
 t.test('a text value is read back unchanged', async t => {
   fc.assert(

@@ -75,6 +75,6 @@ t.test('an nginx that gets no batches reads the file', { skip: withoutMemory() }
     return ageMs > NOTICE_MS && (await gateway.get('/key/k')).status === 200
   })
   t.equal((await read()).body, '{"k":"old"}')
-  writeFileSync(notedFilePath(node.socket), `${index} ${index} history\n`)
+  writeFileSync(notedFilePath(node.socket), `${index} ${index}\n`)
   t.equal((await read()).body, '{"k":"new"}')
 })
