@@ -1,6 +1,6 @@
 /** Builds the batches that fill nginx's copy of the store: deltas and full copies. njs/src/edge-reads/batch.ts applies them. */
 
-import type { KeyedRow } from '../../machine/kv/row.ts'
+import { isReservedKey, type KeyedRow } from '../../machine/kv/row.ts'
 import { percentDecode } from '../../os/buffers.ts'
 import { BATCH_BYTES_MAX, BATCH_ROWS_MAX, splitUpdates } from '../../platform/nginx-memory.ts'
 import { encodeKey, type PublicPrefixes, type RowUpdate, rowUpdate } from './rows.ts'
@@ -162,6 +162,7 @@ async function* pagesBelow(
   prefix: string,
 ): AsyncGenerator<readonly KeyedRow[]> {
   let after: Uint8Array | null = prefix === '' ? null : percentDecode(prefix)
+  if (after !== null && isReservedKey(after)) return
   const first = after && (await source.row(after))
   if (first) yield [first]
   do {

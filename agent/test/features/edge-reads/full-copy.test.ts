@@ -5,10 +5,10 @@ import { Store } from './remembering-store.ts'
 t.test('a copy of some prefixes does not read the other keys', async t => {
   const store = new Store()
   const others = ['a', 'n', 'z'].flatMap(start => [...Array(100).keys()].map(at => start + at))
-  store.write([...others, 'm', 'm/', 'm/1', 'm/2', 'm0', 'x1'], false)
+  store.write([...others, 'm', 'm/', 'm/1', 'm/2', 'm0', 'x1', '\0token'], false)
   const pages = t.capture(store, 'rowsAfter', store.rowsAfter)
   const keys: string[] = []
-  for await (const { ops = [] } of fullCopy(store, ['x', 'm%2F', 'q'], {
+  for await (const { ops = [] } of fullCopy(store, ['x', 'm%2F', 'q', '%00'], {
     id: 'c',
     knownAt: () => 0,
   }))
