@@ -192,8 +192,6 @@ export class StrictHead {
   }
 
   #remember(lines: Buffer): void {
-    // Tokens stay out: the time of a comparison would tell another client how much of one it has guessed.
-    if (this.apiHeaders !== null) return
     StrictHead.#latest = this
     StrictHead.#lines.set(lines)
     StrictHead.#linesLength = lines.length
@@ -204,13 +202,18 @@ export class StrictHead {
     const lines = StrictHead.#lines
     const length = StrictHead.#linesLength
     if (length === 0 || from + length > end) return from
-    for (let at = 0; at < length; at++) if (bytes[from + at] !== lines[at]) return from
+    // Without an early end, whose time would tell a client how much of another one's cookie it has guessed.
+    let differs = 0
+    for (let at = 0; at < length; at++)
+      differs |= (bytes[from + at] as number) ^ (lines[at] as number)
+    if (differs !== 0) return from
     const latest = StrictHead.#latest
     this.contentLength = latest.contentLength
     this.contentType = latest.contentType
     this.hasHop = latest.hasHop
     this.gateway = latest.gateway
     this.host = latest.host
+    this.apiHeaders = latest.apiHeaders
     this.#seen = latest.#seen
     return from + length - 2
   }
