@@ -19,8 +19,10 @@ const MISS_LENGTH_MAX = 128
 /** A path segment `.` or `..`: the agent refuses such keys. */
 const DOT_SEGMENT = /(?:^|%2F)\.\.?(?:$|%2F)/
 const INDEX = /^[0-9]{1,15}$/
-/** Headers with which the agent may answer a read of Consul's API with an error or 304. */
-const NEEDS_AGENT = ['If-None-Match', 'X-Consul-Namespace', 'X-Consul-Partition']
+/** Headers with which the agent may answer a read of Consul's API with an error. */
+const NEEDS_AGENT = ['X-Consul-Namespace', 'X-Consul-Partition']
+/** nginx would judge these itself, and replace the script's response by a 304 or its own page for 412. */
+const CONDITIONS = ['If-Match', 'If-None-Match', 'If-Unmodified-Since']
 
 /** Sets the headers and returns the body. Returns null, without setting headers, if the agent has to answer. */
 type Answer = (r: NginxHTTPRequest, encodedKey: string, found: CachedRead) => string | Buffer | null
@@ -117,6 +119,7 @@ function isPlainRead(method: string, headers: NginxHeadersIn): boolean {
   if (method !== 'GET' && method !== 'HEAD') return false
   // The agent knows which pages of other origins may see the response.
   if (headers.Origin !== undefined) return false
+  if (CONDITIONS.some(name => headers[name] !== undefined)) return false
   // The agent decides what to do with a read that has a body.
   const length = headers['Content-Length']
   return (length === undefined || length === '0') && headers['Transfer-Encoding'] === undefined
