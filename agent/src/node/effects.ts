@@ -1,7 +1,6 @@
 import { unreachable } from '../lib/assert.ts'
 import type { Histogram } from '../lib/histogram.ts'
 import { LogCompacted } from '../log/log-store.ts'
-import { inMicrotask } from '../os/microtask.ts'
 import { decodeConfiguration } from '../raft/codec.ts'
 import type { Configuration } from '../raft/configuration.ts'
 import type { Effect, Persist } from '../raft/inputs-and-effects.ts'
@@ -128,7 +127,7 @@ export class EffectRunner {
     }
     this.#logWriter.writeQueued(this.#core.state().applied)
     // Applying may block this thread, so messages and the write to the log are started first.
-    if (this.#applier.hasQueued) inMicrotask(() => this.#applier.applyQueued())
+    if (this.#applier.hasQueued) queueMicrotask(() => this.#applier.applyQueued())
   }
 
   /** A resting leader makes a heartbeat and begins a read round at the same moment. The later message does for both. */
