@@ -42,17 +42,24 @@ export interface Bench {
   readonly servers: Servers
 }
 
-/** Finishes one size of values before the next: larger values replace those that reads expect, and enlarge the table. */
+/**
+ * Finishes one size of values before the next: larger values replace those that reads expect, and enlarge the table. Reads come
+ * before all: a checkpoint may follow a load of writes minutes later, and would take most of a short measurement.
+ */
 export async function measureLoads(bench: Bench): Promise<Measurement[]> {
   const all = groupsOf(bench.options, bench.servers.targets)
-  const sizeOf = ([first]: Group): number => (first && LOAD_SPECS[first.load].valueBytes) ?? 0
   const measurements: Measurement[] = []
   await fillStores(bench)
-  for (const size of [...new Set(all.map(sizeOf))].sort((a, b) => a - b)) {
-    const groups = all.filter(group => sizeOf(group) === size)
+  for (const phase of [...new Set(all.map(phaseOf))].sort((a, b) => a - b)) {
+    const groups = all.filter(group => phaseOf(group) === phase)
     measurements.push(...(await measureGroups(bench, groups)))
   }
   return measurements
+}
+
+function phaseOf([first]: Group): number {
+  const spec = first && LOAD_SPECS[first.load]
+  return spec?.load === 'reads' ? -1 : (spec?.valueBytes ?? 0)
 }
 
 async function fillStores(bench: Bench): Promise<void> {
