@@ -10,7 +10,7 @@ const CONDITIONS = [
   ['If-Modified-Since', 'Thu, 01 Jan 2026 00:00:00 GMT'],
 ] as const
 
-t.test('conditional edge reads get the answer of the agent', { skip: withoutMemory() }, async t => {
+t.test('conditional edge reads are left to the agent', { skip: withoutMemory() }, async t => {
   const cluster = await startCluster(t, { nodes: 1 })
   const node = await cluster.leader()
   const [gateway, agent] = [cluster.gateway(node), cluster.agent(node)]
