@@ -26,4 +26,6 @@ t.test('conditional edge reads are left to the agent', { skip: withoutMemory() }
       t.hasStrict(await gateway.ask(request), { status, body }, `${path} ${name}`)
     }
   }
+  const cached = await gateway.ask({ path: '/key/k?stale', headers: { 'If-None-Match': '"1"' } })
+  t.equal(cached.headers['x-raft-served-by'], 'nginx', 'unless the condition cannot fail')
 })

@@ -19,10 +19,8 @@ const MISS_LENGTH_MAX = 128
 /** A path segment `.` or `..`: the agent refuses such keys. */
 const DOT_SEGMENT = /(?:^|%2F)\.\.?(?:$|%2F)/
 const INDEX = /^[0-9]{1,15}$/
-/** Headers with which the agent may answer a read of Consul's API with an error. */
-const NEEDS_AGENT = ['X-Consul-Namespace', 'X-Consul-Partition']
-/** nginx would judge these itself, and replace the script's response by a 304 or its own page for 412. */
-const CONDITIONS = ['If-Match', 'If-None-Match', 'If-Unmodified-Since']
+/** Headers with which the agent may answer a read of Consul's API with an error or 304. */
+const NEEDS_AGENT = ['If-None-Match', 'X-Consul-Namespace', 'X-Consul-Partition']
 
 /** Sets the headers and returns the body. Returns null, without setting headers, if the agent has to answer. */
 type Answer = (r: NginxHTTPRequest, encodedKey: string, found: CachedRead) => string | Buffer | null
@@ -80,7 +78,8 @@ function serve(r: NginxHTTPRequest, route: Route): void {
   const isAllowed =
     found !== null &&
     (found.open === null || mayAnswer(found.open, encodedKey, sendsToken(headers)))
-  const isUsable = isAllowed && (found.index >= written || isLastResort(r, route))
+  const isUsable =
+    isAllowed && !mayFailCondition(headers) && (found.index >= written || isLastResort(r, route))
   const body = isUsable ? route.answer(r, encodedKey, found) : null
   if (body === null) askAgent(r, String(Math.max(requested, written, cachedIndex())))
   else r.return(200, body)
@@ -115,11 +114,17 @@ function cachedIndex(): number {
   return hasIndex(mark) ? watermarkIndex(mark) : 0
 }
 
+/** nginx evaluates these headers itself, and would replace the script's response by a 304 or its own page for 412. */
+function mayFailCondition(headers: NginxHeadersIn): boolean {
+  const match = headers['If-Match']
+  if (match !== undefined && match !== '*') return true
+  return headers['If-None-Match'] === '*' || headers['If-Unmodified-Since'] !== undefined
+}
+
 function isPlainRead(method: string, headers: NginxHeadersIn): boolean {
   if (method !== 'GET' && method !== 'HEAD') return false
   // The agent knows which pages of other origins may see the response.
   if (headers.Origin !== undefined) return false
-  if (CONDITIONS.some(name => headers[name] !== undefined)) return false
   // The agent decides what to do with a read that has a body.
   const length = headers['Content-Length']
   return (length === undefined || length === '0') && headers['Transfer-Encoding'] === undefined
