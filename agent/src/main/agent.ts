@@ -98,7 +98,7 @@ function acknowledgedWritesOf(
   if (server.socket === null) return null
   const file = notedFilePath(server.socket)
   if (edge.socket !== null) return new AcknowledgedWrites(file, node)
-  // Without edge reads nobody would correct its index.
+  // Without edge reads the index in the file would never be updated.
   rm(file, () => {})
   return null
 }

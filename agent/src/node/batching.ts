@@ -4,7 +4,7 @@ import type { State } from '../raft/state.ts'
 type BatchKind = 'writes' | 'reads'
 export type Batches = Readonly<Record<BatchKind, Batching>>
 
-/** With so many requests on their way to a majority, the next ones wait. The Raft core does that itself for reads. */
+/** New writes wait while this many are uncommitted. Reads need no limit: the Raft core runs one read round at a time. */
 const BUSY = { writes: 4, reads: Number.POSITIVE_INFINITY }
 /** A batch of this size shares its costs well enough. */
 const FULL_REQUESTS = 128
@@ -37,7 +37,7 @@ export class Batching {
   /** null: no request waits */
   #cancelTimer: Cancel | null = null
   #isDue = false
-  /** the most requests that were under way at once recently */
+  /** recent peak of concurrent requests */
   #peak = 0
 
   /** @param onDue must lead to another call of `holds` */

@@ -3,9 +3,9 @@
  * notes its log index. In a flood of writes the agent notes the index instead, once for a batch, in a file:
  *
  * 1. Its batches for nginx's copy have `noted`. nginx confirms that its edge reads look at the file from now on.
- * 2. It waits for `NOTICE_MS`. An nginx that gets no batches, as in a binary upgrade, then has so old a copy that it looks too.
+ * 2. It waits for `NOTICE_MS`. An nginx that gets no batches, as in a binary upgrade, reads the file once its copy is that old.
  * 3. The agent writes the index to the file before each response, and adds `X-Raft-Noted`. nginx then skips the script.
- * 4. When the flood is over and the copy has reached that index, batches lose `noted`. The file stays, also for the next agent.
+ * 4. When the flood is over and the copy has reached that index, batches no longer set `noted`. The file outlives the agent.
  *
  * What must never happen: a response has the header, and a later edge read misses its index. So whatever fails, the header is
  * left out. njs/src/edge-reads/noted-file.ts is nginx's side.
@@ -43,7 +43,7 @@ export class AcknowledgedWrites {
   /** the highest index that was announced, and the one that the file has */
   #expected = 0
   #noted: number
-  /** the highest index of a response since `#dropLostIndex` has asked the leader; null: it does not wait */
+  /** the highest index noted during the read barrier of `#dropLostIndex`; null: no barrier is pending */
   #sinceAsked: number | null = null
 
   constructor(file: string, node: Node) {
@@ -109,7 +109,7 @@ export class AcknowledgedWrites {
     if (this.#open()) this.#write(highest)
   }
 
-  /** Anew each time, since somebody may have deleted the file. */
+  /** Reopens the file, which may have been deleted. */
   #open(): boolean {
     const { O_WRONLY, O_CREAT, O_NOFOLLOW } = constants
     try {

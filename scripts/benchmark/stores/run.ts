@@ -43,8 +43,8 @@ export interface Bench {
 }
 
 /**
- * Finishes one size of values before the next: larger values replace those that reads expect, and enlarge the table. Reads come
- * before all: a checkpoint may follow a load of writes minutes later, and would take most of a short measurement.
+ * Measures reads first, because a checkpoint may follow writes minutes later and distort a short measurement. Writes follow by
+ * increasing value size, because large values enlarge the table.
  */
 export async function measureLoads(bench: Bench): Promise<Measurement[]> {
   const all = groupsOf(bench.options, bench.servers.targets)

@@ -149,7 +149,7 @@ export async function* fullCopy(
   }
 }
 
-/** The cached rows. Of the others at most one page is read for each prefix: they may be millions, and the agent would answer nobody. */
+/** Yields the rows below the cached prefixes. Scanning all keys would block the event loop of a large store. */
 async function* pagesOf(
   source: CacheSource,
   only: readonly string[],

@@ -80,6 +80,7 @@ const getKey: Handler = async (api, exchange) => {
     const refused = problem ?? checkRead(exchange, target.key)
     if (refused !== null) return refused
   }
+  // `readStateMachine` would add a promise to each read.
   const answer = await api.node.query({ kind: 'get', key: target.key })
   assert(answer.kind === 'get', 'the response to a query has the kind of the query')
   noteRead(api, exchange, answer.row)

@@ -202,7 +202,7 @@ export class StrictHead {
     const lines = StrictHead.#lines
     const length = StrictHead.#linesLength
     if (length === 0 || from + length > end) return from
-    // Without an early end, whose time would tell a client how much of another one's cookie it has guessed.
+    // Compares in constant time: the stored lines may contain another client's token or cookie.
     let differs = 0
     for (let at = 0; at < length; at++)
       differs |= (bytes[from + at] as number) ^ (lines[at] as number)
