@@ -245,6 +245,15 @@ function ownWrites(t: Test): void {
       String(written),
       'the agent is told to wait for the write',
     )
+    for (const header of [
+      'Origin: https://admin.example',
+      'If-Match: "1"',
+      'X-Raft-Min-Index: 0',
+    ]) {
+      t.equal(servedBy(await cluster.read('a', 'stale', header)), 'agent')
+      const wanted = { headers: { 'x-raft-min-index': String(written) } }
+      t.hasStrict(cluster.localAgent.requests.at(-1), wanted, `also with ${header}`)
+    }
     const further = await cluster.read('a', 'stale', `X-Raft-Min-Index: ${written + 5}`)
     t.equal(servedBy(further), 'agent')
     t.equal(cluster.localAgent.requests.at(-1)?.headers['x-raft-min-index'], String(written + 5))

@@ -65,7 +65,7 @@ function serve(r: NginxHTTPRequest, route: Route): void {
   const header = headers['X-Raft-Min-Index']
   const requested = header !== undefined && INDEX.test(header) ? Number(header) : 0
   const written = Math.max(notedIndex(r), highestPending(pendingZone()))
-  if ((header !== undefined && requested === 0) || !isPlainRead(r.method, headers)) {
+  if (header !== undefined && !INDEX.test(header)) {
     // nginx would drop an empty header, and the agent could not refuse it.
     askAgent(r, header === '' ? '""' : header)
     return
@@ -78,8 +78,7 @@ function serve(r: NginxHTTPRequest, route: Route): void {
   const isAllowed =
     found !== null &&
     (found.open === null || mayAnswer(found.open, encodedKey, sendsToken(headers)))
-  const isUsable =
-    isAllowed && !mayFailCondition(headers) && (found.index >= written || isLastResort(r, route))
+  const isUsable = isAllowed && isPlainRead(r) && (found.index >= written || isLastResort(r, route))
   const body = isUsable ? route.answer(r, encodedKey, found) : null
   if (body === null) askAgent(r, String(Math.max(requested, written, cachedIndex())))
   else r.return(200, body)
@@ -121,8 +120,9 @@ function mayFailCondition(headers: NginxHeadersIn): boolean {
   return headers['If-None-Match'] === '*' || headers['If-Unmodified-Since'] !== undefined
 }
 
-function isPlainRead(method: string, headers: NginxHeadersIn): boolean {
-  if (method !== 'GET' && method !== 'HEAD') return false
+function isPlainRead(r: NginxHTTPRequest): boolean {
+  const headers = r.headersIn
+  if ((r.method !== 'GET' && r.method !== 'HEAD') || mayFailCondition(headers)) return false
   // The agent knows which pages of other origins may see the response.
   if (headers.Origin !== undefined) return false
   // The agent decides what to do with a read that has a body.
@@ -179,8 +179,8 @@ function canBeKey(encodedKey: string): boolean {
   return encodedKey.length <= MISS_LENGTH_MAX && !DOT_SEGMENT.test(encodedKey)
 }
 
-/** @param minIndex the agent waits until it has applied this log index; undefined: any state will do */
-function askAgent(r: NginxHTTPRequest, minIndex: string | undefined): void {
-  r.variables.raft_min_index = minIndex === undefined || minIndex === '0' ? '' : minIndex
+/** @param minIndex the agent waits until it has applied this log index; 0: any state will do */
+function askAgent(r: NginxHTTPRequest, minIndex: string): void {
+  r.variables.raft_min_index = minIndex === '0' ? '' : minIndex
   r.internalRedirect('@raft_read')
 }
