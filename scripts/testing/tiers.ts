@@ -43,6 +43,7 @@ export const LONG_ONLY: readonly string[] = [
   'divergence.process.ts',
   'dns-hook.process.ts',
   'edge-consistency.process.ts',
+  'edge-reads/lost-writes.process.ts',
   'examples.process.ts',
   'explain.process.ts',
   'far-behind.test.ts',

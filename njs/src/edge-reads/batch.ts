@@ -37,6 +37,9 @@ export interface Batch {
   readonly knownAt: number
   /** see noted-file.ts; agents of 1.1.0 leave it out */
   readonly noted?: boolean
+  /** log indexes: see `reviewPending` in pending.ts */
+  readonly doubted?: number
+  readonly settled?: number
   /** `[encoded key]` deletes a row, `[encoded key, row]` stores one */
   readonly ops: readonly (readonly string[])[]
 }

@@ -2,7 +2,14 @@
 
 import { applyBatch, type Batch } from './batch.ts'
 import { startReadingFile, stopReadingFile } from './noted-file.ts'
-import { clearPending, pendingZone, recordWrite, storeZone } from './pending.ts'
+import {
+  clearPending,
+  highestPending,
+  pendingZone,
+  recordWrite,
+  reviewPending,
+  storeZone,
+} from './pending.ts'
 
 /** `POST /apply` from the agent on this host, on a unix socket that only the agent can reach. */
 function apply(r: NginxHTTPRequest): void {
@@ -17,12 +24,11 @@ function apply(r: NginxHTTPRequest): void {
   const result = applyBatch(storeZone(), batch, () => Date.now())
   if (result.status === 200 && !batch.noted) stopReadingFile(r)
   if (result.status === 200 && (batch.kind === 'delta' || batch.kind === 'last')) {
+    reviewPending(pendingZone(), batch)
     clearPending(pendingZone(), result.index)
   }
-  r.return(
-    result.status,
-    `${JSON.stringify(noted ? Object.assign({ noted: noted }, result) : result)}\n`,
-  )
+  const writes = { noted: noted, pending: highestPending(pendingZone()) }
+  r.return(result.status, `${JSON.stringify(Object.assign(writes, result))}\n`)
 }
 
 // `wrote` is used by configurations that were rendered before edge-wrote.js existed.

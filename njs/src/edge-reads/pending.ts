@@ -6,9 +6,11 @@
  * that index go to the agent.
  *
  * There is one dict item for each index, named after it. Workers only add and delete whole items, so no update is lost.
- * Few exist at any time, because a greater index replaces the smaller ones.
+ * Few exist at any time, because a greater index replaces the smaller ones. An index that may be lost is set aside
+ * under its negative, where it neither replaces others nor is replaced.
  */
 
+import type { Batch } from './batch.ts'
 import { type Dict, WATERMARK_KEY } from './shared-dict.ts'
 
 /** The part of nginx's shared dict (`type=number`) that is used. */
@@ -36,7 +38,7 @@ export function pendingZone(): PendingWrites {
 export function highestPending(pending: PendingWrites): number {
   const keys = pending.keys(COUNT_MAX)
   let most = 0
-  for (let at = 0; at < keys.length; at++) most = Math.max(most, Number(keys[at]))
+  for (let at = 0; at < keys.length; at++) most = Math.max(most, Math.abs(Number(keys[at])))
   return most
 }
 
@@ -46,7 +48,7 @@ export function addPending(pending: PendingWrites, index: number): void {
   for (let at = 0; at < keys.length; at++) if (+(keys[at] as string) >= index) return
   pending.add(String(index), 1)
   for (let at = 0; at < keys.length; at++)
-    if (keys[at] !== FILE_MARK) pending.delete(keys[at] as string)
+    if (+(keys[at] as string) > 0) pending.delete(keys[at] as string)
 }
 
 /** Removes what the cache now includes. */
@@ -54,8 +56,19 @@ export function clearPending(pending: PendingWrites, cachedIndex: number): void 
   const keys = pending.keys(COUNT_MAX)
   for (let at = 0; at < keys.length; at++) {
     const key = keys[at] as string
-    if (key !== FILE_MARK && Number(key) <= cachedIndex) pending.delete(key)
+    if (key !== FILE_MARK && Math.abs(Number(key)) <= cachedIndex) pending.delete(key)
   }
+}
+
+/** Removes an index that a takeover has lost, in the steps of agent/src/features/edge-reads/lost-writes.ts. */
+export function reviewPending(
+  pending: PendingWrites,
+  batch: Pick<Batch, 'doubted' | 'settled'>,
+): void {
+  if (batch.settled) pending.delete(`-${batch.settled}`)
+  if (!batch.doubted) return
+  pending.add(`-${batch.doubted}`, 1)
+  pending.delete(String(batch.doubted))
 }
 
 /** Records the log index of a forwarded write before the client receives the response. */

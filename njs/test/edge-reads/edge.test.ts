@@ -10,6 +10,7 @@ import {
   clearPending,
   highestPending,
   type PendingWrites,
+  reviewPending,
 } from '../../src/edge-reads/pending.ts'
 import {
   canonicalKey,
@@ -211,16 +212,33 @@ t.test('a full zone serves nothing', async t => {
   t.equal(readCached(dict, 'a', anyAge), null)
 })
 
+function emptyPending(): PendingWrites {
+  const items = new Map<string, number>()
+  return {
+    add: (key, value) => !items.has(key) && items.set(key, value) !== undefined,
+    delete: key => items.delete(key),
+    keys: () => [...items.keys()],
+  }
+}
+
+t.test('a write stays pending when an index that was set aside before it is settled', async t => {
+  for (const later of [12, 90, 95]) {
+    const pending = emptyPending()
+    addPending(pending, 90)
+    reviewPending(pending, { doubted: 90 })
+    addPending(pending, later)
+    clearPending(pending, 11)
+    t.equal(highestPending(pending), Math.max(90, later))
+    reviewPending(pending, { settled: 90 })
+    t.equal(highestPending(pending), later)
+  }
+})
+
 t.test('the greatest pending write is never lost, in any order of calls', async t => {
   const steps = fc.array(fc.record({ clear: fc.boolean(), index: fc.integer({ min: 1, max: 50 }) }))
   fc.assert(
     fc.property(steps, steps => {
-      const items = new Map<string, number>()
-      const pending: PendingWrites = {
-        add: (key, value) => !items.has(key) && items.set(key, value) !== undefined,
-        delete: key => items.delete(key),
-        keys: () => [...items.keys()],
-      }
+      const pending = emptyPending()
       let noted: number[] = []
       for (const { clear, index } of steps) {
         if (clear) {
@@ -231,7 +249,7 @@ t.test('the greatest pending write is never lost, in any order of calls', async 
           noted.push(index)
         }
         equal(highestPending(pending), Math.max(0, ...noted))
-        ok(items.size <= 1)
+        ok(pending.keys().length <= 1)
       }
     }),
     { numRuns: 50 },

@@ -44,7 +44,19 @@ export interface Batch extends BatchHeader {
   readonly knownAt: number
   /** see platform/acknowledged-writes.ts */
   readonly noted?: boolean
+  /** log indexes: see lost-writes.ts */
+  readonly doubted?: number
+  readonly settled?: number
   readonly ops: readonly RowUpdate[]
+}
+
+/** nginx's response to a batch that it has applied. Scripts of 1.1.0 send only the sizes, in bytes. */
+export interface Accepted {
+  readonly free: number
+  readonly capacity: number
+  readonly noted?: boolean
+  /** the greatest log index that edge reads wait for; 0: none */
+  readonly pending?: number
 }
 
 /** What nginx says about its copy. */

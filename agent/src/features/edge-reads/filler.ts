@@ -6,6 +6,7 @@ import type { Clock } from '../../os/clock.ts'
 import type { AcknowledgedWrites } from '../../platform/acknowledged-writes.ts'
 import type { CacheResponse } from '../../platform/nginx-memory.ts'
 import {
+  type Accepted,
   type Batch,
   type BatchHeader,
   buildDelta,
@@ -15,6 +16,7 @@ import {
   PARTIAL_FORMAT,
   parseWatermark,
 } from './batch.ts'
+import type { LostWrites } from './lost-writes.ts'
 import { Overflow, type Room } from './overflow.ts'
 import { encodeKey, NOTHING_PUBLIC } from './rows.ts'
 import type { CacheSource, EntryChange } from './source.ts'
@@ -27,6 +29,7 @@ export interface FillerOptions {
   /** Sends a batch. Must have a timeout, longer than an nginx worker needs to write a batch. */
   readonly post: (body: string) => Promise<CacheResponse>
   readonly acknowledged?: AcknowledgedWrites | null | undefined
+  readonly lostWrites?: LostWrites
   readonly clock: Clock
   readonly logger: Logger
   /** Least time until the next full copy after one that did not fit into nginx's memory, ms; default 30,000. */
@@ -283,9 +286,10 @@ export class CacheFiller {
   /** Returns whether nginx has accepted the batch. */
   async #send(given: Partial<Batch> & Pick<Batch, 'kind' | 'from' | 'to'>): Promise<boolean> {
     const defaults = { copy: '', part: 0, more: false, knownAt: 0, open: NOTHING_PUBLIC, ops: [] }
-    const { acknowledged, clock, post } = this.#options
+    const { acknowledged, clock, lostWrites, post } = this.#options
     const noted = acknowledged?.needsFile(clock.now(), given.from) ?? false
-    const batch: Batch = { ...this.#header(), ...defaults, ...given, noted }
+    const review = lostWrites?.fieldsFor(given)
+    const batch: Batch = { ...this.#header(), ...defaults, ...given, ...review, noted }
     const response = await post(JSON.stringify(batch))
     if (response.kind !== 'answer' || response.status !== 200) acknowledged?.onResponse(false)
     if (response.kind !== 'answer') {
@@ -338,9 +342,11 @@ export class CacheFiller {
     return false
   }
 
-  #onAccepted({ kind, from, to, more }: Batch, body: string): void {
+  #onAccepted(batch: Batch, body: string): void {
+    const { kind, from, to, more } = batch
     this.#counts.batches += 1
-    const result = JSON.parse(body) as { free: number; capacity: number; noted?: boolean }
+    const result = JSON.parse(body) as Accepted
+    this.#options.lostWrites?.onAccepted(batch, result.pending ?? 0)
     this.#options.acknowledged?.onResponse(result.noted === true)
     this.#checkMemory(result)
     if (kind === 'reset' && this.#overflow === null) {

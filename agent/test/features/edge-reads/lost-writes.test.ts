@@ -1,0 +1,36 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import t from 'tap'
+import { LostWrites } from '../../../src/features/edge-reads/lost-writes.ts'
+import type { ReadOutcome } from '../../../src/node/node-api.ts'
+import { asLogIndex } from '../../../src/raft/types.ts'
+
+function setUp() {
+  const barriers: ((outcome: ReadOutcome) => void)[] = []
+  const lost = new LostWrites({ readBarrier: () => new Promise(end => barriers.push(end)) })
+  /** Sends five batches, and returns what was added to them. */
+  const send = (from: number, pending: () => number = () => 90) =>
+    [1, 2, 3, 4, 5].flatMap(() => {
+      const fields = lost.fieldsFor({ kind: 'delta', from })
+      lost.onAccepted(fields, pending())
+      return Object.entries(fields).flat()
+    })
+  const endBarrier = (outcome: ReadOutcome) => nextTurn(barriers.shift()?.(outcome))
+  return { send, endBarrier }
+}
+
+t.test('an index is settled only when the copy has what the leader has', async t => {
+  const { send, endBarrier } = setUp()
+  t.strictSame(send(10), ['doubted', 90])
+  t.strictSame(send(10), [])
+  await endBarrier({ kind: 'no-leader' })
+  t.strictSame(send(10), ['doubted', 90])
+  await endBarrier({ kind: 'ready', index: asLogIndex(12) })
+  t.strictSame(send(11), [])
+  t.strictSame(send(12), ['settled', 90])
+})
+
+t.test('neither an idle nor a busy gateway is doubted', async t => {
+  const { send } = setUp()
+  let index = 11
+  t.strictSame([...send(10, () => 0), ...send(10, () => index++)], [])
+})
