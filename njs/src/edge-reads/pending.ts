@@ -7,7 +7,7 @@
  *
  * There is one dict item for each index, named after it. Workers only add and delete whole items, so no update is lost.
  * Few exist at any time, because a greater index replaces the smaller ones. An index that may be lost is set aside
- * under its negative, where it neither replaces others nor is replaced.
+ * under its negative, where only a greater one that is set aside replaces it.
  */
 
 import type { Batch } from './batch.ts'
@@ -68,7 +68,12 @@ export function reviewPending(
   if (batch.settled) pending.delete(`-${batch.settled}`)
   if (!batch.doubted) return
   pending.add(`-${batch.doubted}`, 1)
-  pending.delete(String(batch.doubted))
+  const keys = pending.keys(COUNT_MAX)
+  for (let at = 0; at < keys.length; at++) {
+    const index = Number(keys[at])
+    if (index === batch.doubted || (index < 0 && -index < batch.doubted))
+      pending.delete(String(index))
+  }
 }
 
 /** Records the log index of a forwarded write before the client receives the response. */

@@ -224,6 +224,7 @@ function emptyPending(): PendingWrites {
 t.test('a write stays pending when an index that was set aside before it is settled', async t => {
   for (const later of [12, 90, 95]) {
     const pending = emptyPending()
+    reviewPending(pending, { doubted: 80 })
     addPending(pending, 90)
     reviewPending(pending, { doubted: 90 })
     addPending(pending, later)

@@ -27,7 +27,7 @@ import type { Identity } from '../../raft/types.ts'
 import type { Feature } from '../feature.ts'
 import { CACHE_FORMAT } from './batch.ts'
 import { CacheFiller, type FillerOptions } from './filler.ts'
-import { type BarrierSource, LostWrites } from './lost-writes.ts'
+import { type LocalNode, LostWrites } from './lost-writes.ts'
 import { encodeKey } from './rows.ts'
 import { type NodeParts, sourceOf, withoutPrefix } from './source.ts'
 import { EDGE_CACHE_STATES, type EdgeCacheStatus, edgeCacheStatus } from './status.ts'
@@ -109,7 +109,7 @@ function registerEdgeCache(into: Metrics, cache: EdgeCacheStatus): void {
 }
 
 export interface EdgeCacheSettings extends NodeParts, Pick<FillerOptions, 'acknowledged'> {
-  readonly node: NodeParts['node'] & BarrierSource
+  readonly node: NodeParts['node'] & LocalNode
   /** unix socket on which nginx receives batches */
   readonly socket: string
   /** only keys with one of these prefixes are cached; empty: all keys */
@@ -145,7 +145,7 @@ export function createCacheFiller(settings: EdgeCacheSettings): CacheFiller {
     },
     source: withoutPrefix(sourceOf(parts), excludedPrefix),
     acknowledged: settings.acknowledged,
-    lostWrites: new LostWrites(parts.node),
+    lostWrites: new LostWrites(parts.node, clock),
     post: body => client.post(body),
     clock,
     logger,

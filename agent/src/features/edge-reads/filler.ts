@@ -379,6 +379,7 @@ export class CacheFiller {
     if (mark?.epoch !== this.#header().epoch || !mark.whole || mark.index < source.feedStart()) {
       return { kind: 'unusable' }
     }
+    if (this.#options.lostWrites?.isBeyondLog(mark.next)) return { kind: 'unusable' }
     return { kind: 'valid', index: mark.index, next: mark.next }
   }
 

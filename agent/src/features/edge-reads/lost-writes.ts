@@ -9,34 +9,47 @@
  * These steps are also safe if the write was only late. njs/src/edge-reads/pending.ts is nginx's side.
  */
 
-import type { ReadOutcome } from '../../node/node-api.ts'
+import type { NodeStatus, ReadOutcome } from '../../node/node-api.ts'
+import type { Clock } from '../../os/clock.ts'
 import type { Batch } from './batch.ts'
 
-/** About a second of heartbeats. */
-const REPORTS_MIN = 4
+const DOUBT_MS = 1_000
 const BARRIER_MS = 5_000
 
 type Fields = Pick<Batch, 'doubted' | 'settled'>
 
-export interface BarrierSource {
+export interface LocalNode {
+  status(): Pick<NodeStatus, 'lastIndex' | 'edge'>
   readBarrier(timeoutMs: number): Promise<ReadOutcome>
 }
 
 export class LostWrites {
-  readonly #node: BarrierSource
-  /** the index that nginx has reported last, and how often in a row */
+  readonly #node: LocalNode
+  readonly #clock: Pick<Clock, 'now'>
+  /** the index that nginx has reported last, and since when, monotonic ms */
   #pending = 0
-  #reports = 0
+  #since = 0
   /** the index that the copy must reach; Infinity: the barrier is under way; null: nothing is set aside */
   #barrier: number | null = null
 
-  constructor(node: BarrierSource) {
+  constructor(node: LocalNode, clock: Pick<Clock, 'now'>) {
     this.#node = node
+    this.#clock = clock
+  }
+
+  /**
+   * Whether nginx's copy up to `index` may itself hold lost writes. A member applies only what is durable in its log, so a
+   * copy can be beyond the log only if the disk was set back. An edge has no log.
+   */
+  isBeyondLog(index: number): boolean {
+    const { lastIndex, edge } = this.#node.status()
+    return edge === undefined && index > lastIndex
   }
 
   /** What to add to the next batch. */
   fieldsFor({ kind, from }: Pick<Batch, 'kind' | 'from'>): Fields {
-    if (kind !== 'delta' || this.#pending === 0 || this.#reports < REPORTS_MIN) return {}
+    if (kind !== 'delta' || this.#pending === 0 || this.#clock.now() - this.#since < DOUBT_MS)
+      return {}
     if (this.#barrier === null) return { doubted: this.#pending }
     return from >= this.#barrier ? { settled: this.#pending } : {}
   }
@@ -45,8 +58,8 @@ export class LostWrites {
   onAccepted({ doubted, settled }: Fields, pending: number): void {
     if (doubted !== undefined) void this.#awaitBarrier()
     else if (settled !== undefined) this.#startOver()
-    else if (this.#barrier === null) {
-      this.#reports = pending === this.#pending ? this.#reports + 1 : 1
+    else if (this.#barrier === null && pending !== this.#pending) {
+      this.#since = this.#clock.now()
       this.#pending = pending
     }
   }
@@ -60,6 +73,6 @@ export class LostWrites {
 
   #startOver(): void {
     this.#barrier = null
-    this.#reports = 0
+    this.#pending = 0
   }
 }

@@ -1,3 +1,4 @@
+import { cpSync, renameSync, rmSync } from 'node:fs'
 import t from 'tap'
 import { kill, start, stop } from '../../../../scripts/lib/operations.ts'
 import { until } from '../../../../scripts/lib/until.ts'
@@ -28,4 +29,29 @@ t.test('edge reads work after a takeover that loses writes', { skip: withoutMemo
   t.equal((await read()).body, '{"k":"kept"}')
   await gateway.write({ k: 'new' })
   t.equal((await read()).body, '{"k":"new"}')
+})
+
+t.test('the copy is replaced after a disk was set back', { skip: withoutMemory() }, async t => {
+  const cluster = await startCluster(t, { nodes: 1 })
+  const node = await cluster.leader()
+  const gateway = cluster.gateway(node)
+  const fromNginx = async (value: string) => {
+    const { body, headers } = await gateway.get('/key/k?stale')
+    return headers['x-raft-served-by'] === 'nginx' && body === `{"k":"${value}"}`
+  }
+  const earlier = `${node.dataDirectory}.earlier`
+  await gateway.write({ k: 'kept' })
+  await stop(node)
+  cpSync(node.dataDirectory, earlier, { recursive: true })
+  await start(cluster.place, node)
+  for (let count = 1; count <= 50; count++) await gateway.write({ k: `lost ${count}` })
+  await until('nginx has the last write', () => fromNginx('lost 50'))
+
+  await stop(node)
+  rmSync(node.dataDirectory, { recursive: true })
+  renameSync(earlier, node.dataDirectory)
+  await start(cluster.place, node)
+  await until('nginx has the earlier value', () => fromNginx('kept'))
+  await gateway.write({ k: 'new' })
+  t.equal((await gateway.get('/key/k?stale')).body, '{"k":"new"}')
 })
