@@ -86,7 +86,7 @@ export async function largeHistory(t: Test, scene: SiteScene): Promise<void> {
   await tab.sees('added redirect /one/60')
   await tab.button('Previous').first().press('Enter')
   await entries(tab).getByText('the wrong file').click()
-  await tab.button('Next').last().press('Enter')
+  await tab.page.locator('.detail .pager', { hasText: 'of 3,000' }).getByText('Next').press('Enter')
   await tab.sees('101–200 of 3,000')
   await tab.picture(t, 'change-large')
   await tab.button('Undo this change').press('Enter')
