@@ -6,8 +6,8 @@
  * that index go to the agent.
  *
  * There is one dict item for each index, named after it. Workers only add and delete whole items, so no update is lost.
- * Few exist at any time, because a greater index replaces the smaller ones. An index that may be lost is set aside
- * under its negative, where only a greater one that is set aside replaces it.
+ * Few exist at any time, because a greater index replaces the smaller ones. An index that may be lost (`doubted`) is stored
+ * with a minus sign, so that `addPending` ignores it.
  */
 
 import type { Batch } from './batch.ts'

@@ -2,9 +2,9 @@
  * A takeover can lose a write that this nginx has acknowledged. Its edge reads would then wait for a log index that the
  * cluster does not have. So if nginx keeps reporting the same pending index:
  *
- * 1. A batch names it as `doubted`. nginx sets it aside: reads still wait for it, but it no longer stands for later writes.
+ * 1. The agent sends it in the field `doubted`. Reads still wait for it, but nginx records smaller indexes again.
  * 2. A read barrier returns an index that includes all earlier writes that have survived.
- * 3. Once the copy has reached that index, a batch names the pending one as `settled`, and nginx deletes it.
+ * 3. Once the copy has reached the barrier's index, the agent sends the doubted index in `settled`, and nginx deletes it.
  *
  * These steps are also safe if the write was only late. njs/src/edge-reads/pending.ts is nginx's side.
  */
@@ -29,7 +29,7 @@ export class LostWrites {
   /** the index that nginx has reported last, and since when, monotonic ms */
   #pending = 0
   #since = 0
-  /** the index that the copy must reach; Infinity: the barrier is under way; null: nothing is set aside */
+  /** the index that the copy must reach; Infinity: the barrier is under way; null: no index is doubted */
   #barrier: number | null = null
 
   constructor(node: LocalNode, clock: Pick<Clock, 'now'>) {
@@ -39,14 +39,14 @@ export class LostWrites {
 
   /**
    * Whether nginx's copy up to `index` may itself hold lost writes. A member applies only what is durable in its log, so a
-   * copy can be beyond the log only if the disk was set back. An edge has no log.
+   * copy can be beyond the log only if the data directory was restored. An edge has no log.
    */
   isBeyondLog(index: number): boolean {
     const { lastIndex, edge } = this.#node.status()
     return edge === undefined && index > lastIndex
   }
 
-  /** What to add to the next batch. */
+  /** The field `doubted` or `settled` for the next batch, if one is due. */
   fieldsFor({ kind, from }: Pick<Batch, 'kind' | 'from'>): Fields {
     if (kind !== 'delta' || this.#pending === 0 || this.#clock.now() - this.#since < DOUBT_MS)
       return {}

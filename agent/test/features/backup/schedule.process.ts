@@ -126,7 +126,7 @@ t.test('backups to S3', { skip }, async t => {
       urls: cluster.nodes.map(agentUrl),
     })
     await cluster.grows(load, 50)
-    // A changed schedule lists the storage before it ships again. An outage before that is reported as `full`.
+    // A new schedule restarts the backup job. Until it has listed the bucket, an outage is the problem `full`, not `log`.
     const { commitIndex } = JSON.parse((await cluster.agent(leader).get('/status')).body)
     const ships = async () => ((await statusAt(leader)).shippedIndex ?? 0) >= commitIndex
     await until('the leader ships its log', ships, 60_000)
