@@ -57,6 +57,7 @@ usage: cluster up [options]         start everything that does not run, and wait
 options:
 ${SHAPE_HELP}
 
+A command gives up on a node after 30 s without progress, plus 30 s for every 200 MB of data.
 Exit status: 0 success, 1 failure, 2 bad usage.
 `
 

@@ -27,7 +27,7 @@ import {
 import { tailOf } from './log-tail.ts'
 import { checkPorts, GRACE_MS, reloadGateway } from './operations.ts'
 import { operate } from './operator.ts'
-import { Patience, QUIET_MS } from './patience.ts'
+import { Patience } from './patience.ts'
 import { endServer } from './processes.ts'
 import { type Awaited, awaitReady } from './ready.ts'
 import { relayServer, startRelay } from './relay-server.ts'
@@ -80,7 +80,7 @@ export async function add(place: Place, id: string, options: AddOptions = {}): P
     }
     await awaitReady(next, { begun, only: node, signal: null })
     await Promise.all([startRelay(next, node), startCompiler(next, node)])
-    await hasRole(node, edge ? 'edge' : 'voter')
+    await hasRole(next, node, edge ? 'edge' : 'voter')
   } catch (error) {
     await endNode(node)
     await askOnceToRemove(place, node)
@@ -131,16 +131,15 @@ export async function endNode(node: NodePlace): Promise<void> {
   await endServer(agentServer(node), GRACE_MS)
 }
 
-async function hasRole(node: NodePlace, wanted: string): Promise<void> {
-  const patience = new Patience()
+async function hasRole(place: Place, node: NodePlace, wanted: string): Promise<void> {
+  const patience = new Patience(place.nodes)
   for (;;) {
     const status = await agentStatus(node)
     const role = status?.members.find(member => member.id === node.id)?.role
     if (role === wanted) return
     const what = `${node.id} to become ${wanted}: it is ${role ?? 'not a member'}`
     if (!(await patience.lasts(node, what))) {
-      const problem = `gave up after ${QUIET_MS / 1000} s without progress, waiting for ${what}`
-      throw new Error(`${problem}\n${tailOf(node.agentLog)}`)
+      throw new Error(`${patience.problem(what)}\n${tailOf(node.agentLog)}`)
     }
     await sleep(POLL_MS)
   }

@@ -5,15 +5,17 @@ import { join } from 'node:path'
 import { agentStatus } from './agent-server.ts'
 import type { NodePlace } from './layout.ts'
 
-/** Longest time without progress. */
-export const QUIET_MS = 30_000
+/** Longest time without progress, and the amount of data for which it is granted once more. */
+const QUIET_MS = 30_000
+const QUIET_BYTES = 200_000_000
 const TELL_MS = 5_000
 const LOOK_MS = 1_000
 const MB = 1_000_000
 
 /**
  * A node that joins first fetches all data, which can take minutes. So the time limit begins again
- * whenever the node has more data on disk, or has applied more log entries.
+ * whenever the node has more data on disk, or has applied more log entries. Neither happens while
+ * a snapshot is built or verified, so the limit also grows with the cluster's data.
  */
 export class Patience {
   readonly #quietMs: number
@@ -24,10 +26,16 @@ export class Patience {
   #lookedAt = performance.now()
   #toldAt = performance.now()
 
-  /** Tests choose shorter times. */
-  constructor({ quietMs = QUIET_MS, lookMs = LOOK_MS } = {}) {
-    this.#quietMs = quietMs
+  /** @param members all members of the cluster. Tests choose shorter times. */
+  constructor(members: readonly NodePlace[], { quietMs = QUIET_MS, lookMs = LOOK_MS } = {}) {
+    const largest = Math.max(0, ...members.map(member => bytesIn(member.dataDirectory)))
+    this.#quietMs = quietMs * (1 + Math.floor(largest / QUIET_BYTES))
     this.#lookMs = lookMs
+  }
+
+  /** The error message for when `lasts` has returned false. */
+  problem(what: string): string {
+    return `gave up after ${this.#quietMs / 1000} s without progress, waiting for ${what}`
   }
 
   /**

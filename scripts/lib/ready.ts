@@ -5,7 +5,7 @@ import { agentStatus } from './agent-server.ts'
 import { gatewayErrorLog, gatewayPid } from './gateway-server.ts'
 import { agentUrl, gatewayUrl, hostsOf, type NodePlace, type Place, votersOf } from './layout.ts'
 import { tailOf } from './log-tail.ts'
-import { Patience, QUIET_MS } from './patience.ts'
+import { Patience } from './patience.ts'
 import { type Answer, probe } from './probe.ts'
 import type { Started } from './processes.ts'
 
@@ -35,11 +35,11 @@ export interface Refused {
 
 /**
  * @returns the refused nodes, if the others are a majority and ready
- * @throws Error with the end of the log if a server exits, or makes no progress for 30 s
+ * @throws Error with the end of the log if a server exits, or makes no progress (see `Patience`)
  */
 export async function awaitReady(place: Place, awaiting: Awaiting): Promise<readonly Refused[]> {
   const all = awaiting.only === undefined ? hostsOf(place) : [awaiting.only]
-  const patience = new Patience()
+  const patience = new Patience(place.nodes)
   for (;;) {
     const refused = await refusedOf(awaiting.only === undefined ? all : [])
     const spared = refused.length * 2 < votersOf(place).length ? refused : []
@@ -55,8 +55,7 @@ export async function awaitReady(place: Place, awaiting: Awaiting): Promise<read
     const { node, part, reason } = waiting
     const what = `the ${part} of ${node.id}: ${reason}`
     if (!(await patience.lasts(part === 'agent' ? node : null, what))) {
-      const problem = `gave up after ${QUIET_MS / 1000} s without progress, waiting for ${what}`
-      throw new Error(`${problem}\n${logsOf(node, part)}`)
+      throw new Error(`${patience.problem(what)}\n${logsOf(node, part)}`)
     }
     await sleep(POLL_MS)
   }
