@@ -5,8 +5,9 @@ import { join } from 'node:path'
 import { agentStatus } from './agent-server.ts'
 import type { NodePlace } from './layout.ts'
 
-/** Longest time without progress, and the amount of data for which it is granted once more. */
+/** Time limit without progress, for a cluster with little data. */
 const QUIET_MS = 30_000
+/** The limit grows by `QUIET_MS` for every `QUIET_BYTES` in the largest data directory. */
 const QUIET_BYTES = 200_000_000
 const TELL_MS = 5_000
 const LOOK_MS = 1_000
@@ -26,7 +27,7 @@ export class Patience {
   #lookedAt = performance.now()
   #toldAt = performance.now()
 
-  /** @param members all members of the cluster. Tests choose shorter times. */
+  /** @param members the nodes whose data directories determine the time limit */
   constructor(members: readonly NodePlace[], { quietMs = QUIET_MS, lookMs = LOOK_MS } = {}) {
     const largest = Math.max(0, ...members.map(member => bytesIn(member.dataDirectory)))
     this.#quietMs = quietMs * (1 + Math.floor(largest / QUIET_BYTES))
