@@ -43,7 +43,7 @@ usage: scripts/bench edges [options]
   --outage-seconds N    time without the core (default 600)
   --only LIST           writes, faults (default: both, each with a fleet of its own)
   --faults-with N       number of edges for the faults (default 300)
-  --write-docs          write the tables into agent/docs/benchmarks.md
+  --write-docs          write the tables into scripts/benchmark/reports.md
   --base-port N         first of 2,800 loopback ports (default 24000)
 ${COMMON_HELP}
 `

@@ -4,7 +4,10 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '../lib/layout.ts'
 
-const PAGE = join(ROOT, 'agent/docs/benchmarks.md')
+/** Every report in full, for contributors. */
+export const REPORTS_PAGE = join(ROOT, 'scripts/benchmark/reports.md')
+/** Has an excerpt of some reports. */
+export const MANUAL_PAGE = join(ROOT, 'agent/docs/benchmarks.md')
 const END = '<!-- end of figures -->'
 
 /** NaN if a value is NaN or there are no values. */
@@ -93,9 +96,31 @@ export function lineBreaks(text: string): string {
   return text.replaceAll('\n', '  \n')
 }
 
-/** Replaces the figures of this command in benchmarks.md. */
-export function writeFigures(command: string, figures: string): void {
-  writeFileSync(PAGE, withFigures(PAGE, readFileSync(PAGE, 'utf8'), figures, command))
+/** Replaces the report of this command, and its excerpt if the manual has one. */
+export function writeFigures(command: string, report: string): void {
+  const reports = readFileSync(REPORTS_PAGE, 'utf8')
+  writeFileSync(REPORTS_PAGE, withFigures(REPORTS_PAGE, reports, report, command))
+  const manual = readFileSync(MANUAL_PAGE, 'utf8')
+  if (!manual.includes(markerOf(command))) return
+  writeFileSync(MANUAL_PAGE, withFigures(MANUAL_PAGE, manual, excerptOf(report), command))
+}
+
+/** A report's first table and its last paragraph, the set-up. The columns "must", its verdict and "control" are left out. */
+export function excerptOf(report: string): string {
+  const paragraphs = report.trim().split('\n\n')
+  const [head = [], , ...rows] = (paragraphs[0] ?? '').split('\n').map(cellsOf)
+  const isShown = (_: string, column: number): boolean =>
+    !['must', '', 'control'].includes(head[column] ?? '')
+  return `${table([head, ...rows].map(cells => cells.filter(isShown)))}\n\n${paragraphs.at(-1)}`
+}
+
+function cellsOf(line: string): string[] {
+  const cells = line.split('|').slice(1, -1)
+  return cells.map(cell => cell.trim())
+}
+
+function markerOf(command: string): string {
+  return `<!-- figures: ${command} --write-docs -->`
 }
 
 /** Replaces the text between the command's markers. @throws Error if the page has none */
@@ -105,7 +130,7 @@ export function withFigures(
   figures: string,
   command = 'scripts/bench',
 ): string {
-  const marker = `<!-- figures: ${command} --write-docs -->`
+  const marker = markerOf(command)
   const begin = page.indexOf(marker)
   const end = page.indexOf(END, begin)
   if (begin < 0 || end < begin) throw new Error(`${name} has no lines ${marker} and ${END}`)

@@ -45,7 +45,7 @@ usage: scripts/bench rolling [options]
   --keys N              size of the large database whose start is timed (default 1000000)
   --no-etcd             measure only raft-nginx
   --etcd PROGRAM        default: etcd 3.5 from Debian, unpacked below /var/tmp
-  --write-docs          write the tables into agent/docs/benchmarks.md
+  --write-docs          write the tables into scripts/benchmark/reports.md
   --base-port N         first of 300 loopback ports (default 19700)
 ${COMMON_HELP}
 `

@@ -67,7 +67,7 @@ usage: scripts/bench sites [options]
   --entries N           denied networks, and redirects (default 10000)
   --no-rivals           leave out HAProxy, Caddy and Traefik
   --install             only fetch these three, from Debian and with micromamba from conda-forge, to /var/tmp
-  --write-docs          write the tables into agent/docs/benchmarks.md; not for a part of a table
+  --write-docs          write the tables into scripts/benchmark/reports.md; not for a part of a table
   --base-port N         first of 400 loopback ports (default 22000)
 ${COMMON_HELP}
 `
@@ -155,7 +155,7 @@ export async function showRows(session: Session, options: Partial<Options>): Pro
   if (reports.some(report => report.hasFailed)) throw new Error('not all rows were measured')
 }
 
-/** The command whose figures benchmarks.md has, or null. */
+/** The command whose figures reports.md has, or null. */
 function markerOf(only: readonly Name[]): string | null {
   if (only === USUAL) return 'scripts/bench sites'
   return ['flat', 'soak'].includes(only.join()) ? `scripts/bench sites --only ${only[0]}` : null

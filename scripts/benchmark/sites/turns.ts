@@ -1,7 +1,7 @@
 /**
  * Compares the CPU time of two servers on a host whose speed changes from second to second. The result is the product of two
  * ratios, and each of them is taken within the same seconds: that of the two servers' workers, which take short turns on
- * one core; and that of all processes of the measured server to its workers, under full load. benchmarks.md gives the reasons.
+ * one core; and that of all processes of the measured server to its workers, under full load. ../reports.md gives the reasons.
  */
 
 import { spawnSync } from 'node:child_process'
