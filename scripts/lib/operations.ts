@@ -45,8 +45,7 @@ export const GRACE_MS = 4_000
 
 /** The same settings for all nodes, or a function of the node. */
 export type Settings =
-  | Readonly<Record<string, unknown>>
-  | ((node: NodePlace) => Readonly<Record<string, unknown>>)
+  Readonly<Record<string, unknown>> | ((node: NodePlace) => Readonly<Record<string, unknown>>)
 
 export interface UpOptions {
   /** settings of the agents that are added or override the defaults */

@@ -30,14 +30,7 @@ import { isRefusal, type Refusal, refuse } from './reply.ts'
  * - `admin`: a token with the role admin
  */
 export type Permission =
-  | 'open'
-  | 'token'
-  | 'brief'
-  | 'keys'
-  | 'monitor'
-  | 'viewer'
-  | 'scoped'
-  | 'admin'
+  'open' | 'token' | 'brief' | 'keys' | 'monitor' | 'viewer' | 'scoped' | 'admin'
 
 /** What a caller may do at this moment. */
 export interface Rights {

@@ -35,8 +35,7 @@ export type WriteOutcome =
  * repeated.
  */
 export type ReadOutcome =
-  | { readonly kind: 'ready'; readonly index: LogIndex }
-  | { readonly kind: 'no-leader' }
+  { readonly kind: 'ready'; readonly index: LogIndex } | { readonly kind: 'no-leader' }
 
 /**
  * Outcome of a membership change. `applied`: in force on a majority and on this node. An added node

@@ -95,13 +95,7 @@ export type Target = (typeof TARGETS)[number]
 
 /** The group of servers that a target belongs to. */
 export type Peer =
-  | 'ours'
-  | 'compared'
-  | 'control'
-  | 'etcd'
-  | 'nginx-etcd'
-  | 'nginx-answer'
-  | 'nginx-file'
+  'ours' | 'compared' | 'control' | 'etcd' | 'nginx-etcd' | 'nginx-answer' | 'nginx-file'
 
 interface TargetSpec {
   readonly peer: Peer

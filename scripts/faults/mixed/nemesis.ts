@@ -33,14 +33,7 @@ interface Kind {
 
 /** Requirements of faults that a host or a run may not fulfil. */
 export type Ability =
-  | 'hosts'
-  | 'shaping'
-  | 'delay'
-  | 'disks'
-  | 'tracing'
-  | 'clocks'
-  | 'certificates'
-  | 'builds'
+  'hosts' | 'shaping' | 'delay' | 'disks' | 'tracing' | 'clocks' | 'certificates' | 'builds'
 
 export const KINDS = {
   'kill -9': { weight: 20, start: killAgent, needs: [] },

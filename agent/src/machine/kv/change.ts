@@ -27,8 +27,7 @@ export interface EntryChanges {
 
 /** What a watcher waits for. `sessions`: a session is created or ended. */
 export type WatchTarget =
-  | { readonly kind: 'key' | 'prefix'; readonly bytes: Uint8Array }
-  | { readonly kind: 'sessions' }
+  { readonly kind: 'key' | 'prefix'; readonly bytes: Uint8Array } | { readonly kind: 'sessions' }
 
 /**
  * Collects the changes of one entry while it is executed. Changes of reserved keys are not

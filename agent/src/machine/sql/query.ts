@@ -7,8 +7,7 @@ export interface QueryRequest {
 }
 
 export type QueryResponse =
-  | { readonly kind: 'rows'; readonly columns: string[]; readonly rows: unknown[][] }
-  | QueryRefusal
+  { readonly kind: 'rows'; readonly columns: string[]; readonly rows: unknown[][] } | QueryRefusal
 
 export interface QueryRefusal {
   readonly kind: 'refused'

@@ -21,8 +21,7 @@ const CACHE_KIB = 64 * 1024
 
 /** A file that the caller has locked, or memory, optionally with the content of a database file. */
 export type DatabaseLocation =
-  | { readonly file: string }
-  | { readonly file: null; readonly image?: Buffer }
+  { readonly file: string } | { readonly file: null; readonly image?: Buffer }
 
 type OwnDefinition = Pick<EngineDefinition<never, unknown>, 'tables' | 'applicationId'>
 

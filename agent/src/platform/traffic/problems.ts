@@ -6,10 +6,7 @@ import { namesText } from '../edges/in-force.ts'
 export const NGINX_STATES = ['up', 'down', 'stuck', 'unknown'] as const
 
 export type ServingAlert =
-  | 'RaftNginxNginxDown'
-  | 'RaftNginxPoolDown'
-  | 'RaftNginxSiteErrors'
-  | 'RaftNginxSiteNotServed'
+  'RaftNginxNginxDown' | 'RaftNginxPoolDown' | 'RaftNginxSiteErrors' | 'RaftNginxSiteNotServed'
 
 const servingProblem = z.object({
   /** Any name is accepted: a newer member may know more alerts. */

@@ -21,13 +21,7 @@ import { EdgeStore, type EdgeStoreOptions } from './edge-store.ts'
 import { openFeedPort } from './feed-port.ts'
 
 type OfStore =
-  | 'directory'
-  | 'inMemory'
-  | 'onFatal'
-  | 'skippedEntries'
-  | 'failedEntry'
-  | 'whyNoRoom'
-  | 'reach'
+  'directory' | 'inMemory' | 'onFatal' | 'skippedEntries' | 'failedEntry' | 'whyNoRoom' | 'reach'
 
 export interface EdgeOptions extends Pick<EdgeStoreOptions, OfStore> {
   readonly identity: Identity

@@ -60,8 +60,7 @@ class LevelModel implements Model {
 }
 
 type Queryable =
-  | Pick<LevelStateMachine, 'query'>
-  | Parameters<Subject<Uint8Array, PlugInAnswer>['dump']>[0]
+  Pick<LevelStateMachine, 'query'> | Parameters<Subject<Uint8Array, PlugInAnswer>['dump']>[0]
 
 async function dump(machine: Queryable): Promise<unknown> {
   const rows: unknown[] = []

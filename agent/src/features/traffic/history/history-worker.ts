@@ -7,9 +7,7 @@ export type Method = 'position' | 'add' | 'commit' | 'read' | 'close'
 export type Call = readonly [method: Method, argument: unknown]
 /** Each call gets a result or an error, in their order. */
 export type Message =
-  | { readonly result: unknown }
-  | { readonly error: string }
-  | { readonly warning: string }
+  { readonly result: unknown } | { readonly error: string } | { readonly warning: string }
 
 const send = (message: Message): void => parentPort?.postMessage(message)
 const keeper = new Keeper(workerData as string | null, warning => send({ warning }))
