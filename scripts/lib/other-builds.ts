@@ -1,55 +1,66 @@
 /** Other builds that a node can run (see builds.ts), for tests of upgrades. */
 
-import { execFileSync, spawnSync } from 'node:child_process'
-import { cpSync, existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
-import { join } from 'node:path'
-import { messageOf } from '../../agent/src/lib/error-message.ts'
+import { spawnSync } from 'node:child_process'
+import { cpSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { ROOT } from './layout.ts'
 import { ROOTS } from './matrix.ts'
 
-/** The commit of each release. */
-export const RELEASES = { '1.0.0': '8fa3816', '1.1.0': 'bfadb2e' } as const
+/**
+ * The commit of each release. Each is built with the packages of this checkout, so a library that only a release
+ * imports stays in `devDependencies`.
+ */
+export const RELEASES = { '1.0.0': '8fa3816', '1.1.0': 'bfadb2e', '1.2.0': 'fdeac375' } as const
 
 /** The first release. */
 export const RELEASED: string = RELEASES['1.0.0']
 
 /** Below this checkout, so that Node finds its packages, and ignored by all tools. */
 const BUILDS = join(ROOT, 'build')
-const ARCHIVE_BYTES_MAX = 2 ** 28
+const BUILD_MS_MAX = 10 * 60_000
+
+/** Runs under a lock. The directory gets its name when the build is complete. 1.0.0 has no bundle: `tsc` compiles it. */
+const BUILD = `set -e
+root=$1 commit=$2
+[ ! -e "$root" ] || exit 0
+rm -rf "$root.unfinished"
+mkdir "$root.unfinished"
+git archive "$commit" | tar -x -C "$root.unfinished"
+cd "$root.unfinished"
+ln -s ../../../node_modules node_modules
+if [ -e scripts/build-agent.ts ]; then
+  npm run --silent bundle
+else
+  node_modules/.bin/tsc -b --noCheck agent >&2
+  node --import tsx scripts/build-njs.ts
+fi
+mv "$root.unfinished" "$root"
+`
 
 /**
- * Builds a commit of this repository with the packages of this checkout, unless that was done before:
- * about 20 s.
+ * Builds a commit of this repository without checking its types, unless that was done before. If another process is
+ * building the same commit, waits for its result.
  * @returns the root of the build
  * @throws Error if the commit is not in this repository, or cannot be built
  */
 export function buildOfCommit(name: string): string {
-  const commit = git(['rev-parse', '--verify', '--quiet', `${name}^{commit}`])
-    .toString()
-    .trim()
+  const commit = resolveCommit(name)
   const root = join(BUILDS, 'commits', commit)
   if (existsSync(root)) return root
-  mkdirSync(join(BUILDS, 'commits'), { recursive: true })
-  const unfinished = mkdtempSync(`${root}-`)
-  try {
-    execFileSync('tar', ['-x', '-C', unfinished], { input: git(['archive', commit]) })
-    execFileSync('npm', ['run', 'build'], { cwd: unfinished, encoding: 'utf8', stdio: 'pipe' })
-    renameSync(unfinished, root)
-  } catch (error) {
-    // Another process may have built the same commit meanwhile.
-    if (!existsSync(root)) throw new Error(`cannot build ${name}: ${messageOf(error)}`)
-  } finally {
-    rmSync(unfinished, { recursive: true, force: true })
+  mkdirSync(dirname(root), { recursive: true })
+  const command = [`${root}.lock`, 'sh', '-c', BUILD, 'sh', root, commit]
+  const made = spawnSync('flock', command, { cwd: ROOT, encoding: 'utf8', timeout: BUILD_MS_MAX })
+  if (made.status !== 0) {
+    throw new Error(`cannot build ${name}: ${made.error?.message ?? made.stderr.trim()}`)
   }
   return root
 }
 
-function git(args: readonly string[]): Buffer {
-  try {
-    return execFileSync('git', args, { cwd: ROOT, stdio: 'pipe', maxBuffer: ARCHIVE_BYTES_MAX })
-  } catch {
-    throw new Error(`git ${args.join(' ')} fails in ${ROOT}: the commit must be in this repository`)
-  }
+function resolveCommit(name: string): string {
+  const args = ['rev-parse', '--verify', '--quiet', `${name}^{commit}`]
+  const { status, stdout } = spawnSync('git', args, { cwd: ROOT, encoding: 'utf8' })
+  if (status !== 0) throw new Error(`${name} is not a commit of the repository in ${ROOT}`)
+  return stdout.trim()
 }
 
 /** A release of the database driver with SQLite 3.51.3, the oldest that agents accept. */
