@@ -139,7 +139,7 @@ function mainErrorLog(file: string, binary: string): string {
   return given ?? built ?? 'logs/error.log'
 }
 
-function readTemplates(): Map<string, string> {
+export function readTemplates(): Map<string, string> {
   const folder = path.join(PACKAGE_ROOT, 'nginx')
   const snippets = 'snippets/raft-nginx'
   const names = [MAIN_FILE, 'conf.d/0-raft-nginx.conf', 'conf.d/raft-nginx.conf']

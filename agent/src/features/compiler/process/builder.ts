@@ -270,7 +270,10 @@ function variablesLine(survey: Survey | null, sitesText: string): string {
 }
 
 /** Sites change nothing else for the operator's servers. A generation's description has the operator's surroundings alone. */
-function withSites(surroundings: Surroundings, sites: SitesPart | undefined): Surroundings {
+export function withSites(
+  surroundings: Surroundings,
+  sites?: Pick<SitesPart, 'poolUses'>,
+): Surroundings {
   const poolUses = [...(surroundings.poolUses ?? []), ...(sites?.poolUses ?? [])]
   const isPlain = poolUses.every(({ tls, isGrpc }) => tls === '' && !isGrpc)
   return isPlain ? surroundings : { ...surroundings, poolUses }

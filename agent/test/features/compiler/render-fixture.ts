@@ -1,0 +1,144 @@
+/** Runs the compiler's rendering steps for one fixture, without nginx and without looking at this host. */
+import { parse } from 'yaml'
+import { z } from 'zod'
+import { withSites } from '../../../src/features/compiler/process/builder.ts'
+import { RuleFiles, surroundingsOf } from '../../../src/features/rules/commands.ts'
+import { parseSpec } from '../../../src/features/sites/changes.ts'
+import {
+  type HostFacts,
+  Neighbours,
+  planSite,
+  renderSites,
+  type SitesInput,
+} from '../../../src/features/sites/commands.ts'
+import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { readTemplates } from '../../../src/nginx/render/gather.ts'
+import { DEFAULTS, render } from '../../../src/nginx/render/render.ts'
+import { readRuleSteps } from '../../../src/nginx/render/rule-steps.ts'
+import { repeatedLogs } from '../../../src/platform/rules/access-logs.ts'
+import { Sites } from '../../../src/platform/rules/sites.ts'
+import type { Site } from '../../../src/platform/sites/site.ts'
+import { withSiteLines } from '../../../src/platform/sites/site-lines.ts'
+import { asNodeId } from '../../../src/raft/types.ts'
+
+const fields = z.record(z.string(), z.unknown())
+const fixtureSchema = z.strictObject({
+  sites: fields.default({}).describe('By name, as in a file for `apply`.'),
+  rules: z.record(z.string(), fields).default({}).describe('Other stored rules, by `kind/id`.'),
+  nginx: z.string().default('').describe("The operator's lines in `http {}`."),
+  sharedMemory: z.boolean().default(true),
+  settings: fields.default({}).describe('Overrides SETTINGS.'),
+  host: fields.default({}).describe('Overrides HOST.'),
+})
+
+type Fixture = z.output<typeof fixtureSchema>
+
+const AGENT_SOCKET = '/run/raft/agent.sock'
+const PATHS = {
+  files: '/var/lib/raft-nginx/files',
+  cache: '/var/lib/raft-nginx/cache',
+  http2: '/var/lib/raft-nginx/http2.conf',
+}
+const SETTINGS: SitesInput['settings'] = {
+  http: 80,
+  https: 443,
+  address: null,
+  roots: ['/var/www'],
+  cacheMb: 1_000,
+}
+const HOST: HostFacts = {
+  listeners: [],
+  hasIpv6: true,
+  http2: 'server',
+  hasTraffic: true,
+  roots: '/etc/ssl/certs/ca-certificates.crt',
+  resolvers: ['10.0.0.53'],
+  addresses: {},
+  directories: {},
+}
+const SHARED_MEMORY = {
+  size: '64m',
+  socket: '/run/raft/fill/fill.sock',
+  bundle: '/opt/raft/edge.js',
+  staleMaxMs: 1_000,
+}
+/** Their values are digests of all rules. */
+const VERSION_LINES = /^(js_var \$raft_(?:compiled|built|marker)) ".+";$/gm
+
+const WITHOUT_RULES = generate(fixtureSchema.parse({}))
+
+/** The generated files as one text. Files that are the same without any rule are shown only by a fixture without rules. */
+export function renderFixture(yaml: string): string {
+  const fixture = fixtureSchema.parse(parse(yaml) ?? {})
+  const hasRules = Object.keys({ ...fixture.sites, ...fixture.rules }).length > 0
+  return [...generate(fixture)]
+    .filter(([name, text]) => text !== '' && !(hasRules && WITHOUT_RULES.get(name) === text))
+    .map(([name, text]) => `### ${name}\n${text.trimEnd()}\n`)
+    .join('\n')
+}
+
+function generate(fixture: Fixture): Map<string, string> {
+  const dump = dumpOf(fixture)
+  const rules = storedRules(fixture)
+  const sites = renderSites({
+    sites: rules.all<Site>('site'),
+    refused: new Map(),
+    settings: { ...SETTINGS, ...fixture.settings },
+    neighbours: new Neighbours(dump),
+    host: { ...HOST, ...fixture.host },
+    paths: PATHS,
+  })
+  const surroundings = withSites(surroundingsOf(dump), sites)
+  const { files, siteLines } = rules.render({ index: 1, agentSocket: AGENT_SOCKET, surroundings })
+  const logs = repeatedLogs(new Sites(dump), () => null)
+  const problems = sites.problems.map(
+    ({ sites, isServed, problem }) =>
+      `# ${sites.join(' ')} (${isServed ? 'served' : 'left out'}): ${problem}`,
+  )
+  return new Map([
+    ['problems', problems.join('\n')],
+    ['sites.conf', withSiteLines(sites.text, siteLines)],
+    ...[...sites.files].map(([name, text]) => [`${PATHS.files}/${name}`, text] as const),
+    ...[...files].map(([name, text]) => [name, text.replace(VERSION_LINES, '$1 "…";')] as const),
+    ...logs.files,
+  ])
+}
+
+/** @throws Error if a site or a rule is invalid */
+function storedRules(fixture: Fixture): RuleFiles {
+  const rules = new RuleFiles(RULE_KINDS)
+  for (const [name, spec] of Object.entries(fixture.sites)) {
+    const { changes } = planSite(name, parseSpec(spec), () => new Map())
+    for (const { kind, id, rule } of changes) rules.put(`${kind}/${id}`, rule)
+  }
+  for (const [name, rule] of Object.entries(fixture.rules)) rules.put(name, rule)
+  if (rules.faults.length > 0) throw new Error(`invalid rules: ${JSON.stringify(rules.faults)}`)
+  return rules
+}
+
+/** What `nginx -T` prints for our own main file and snippets, with the operator's lines in an included file. */
+function dumpOf({ nginx, sharedMemory }: Fixture): string {
+  const rendering = render({
+    templates: readTemplates(),
+    ruleSteps: readRuleSteps(),
+    self: 'node0',
+    members: [{ id: asNodeId('node0'), address: '127.0.0.1:8185' }],
+    options: {
+      ...DEFAULTS,
+      listen: '8100',
+      socket: AGENT_SOCKET,
+      prefix: '/etc/nginx',
+      sites: '/etc/nginx/sites',
+      cache: '/var/cache/nginx/raft',
+      bundle: '/opt/raft/gateway.js',
+      jsModule: null,
+      user: null,
+      errorLog: '/var/log/nginx/error.log',
+      edge: sharedMemory ? SHARED_MEMORY : null,
+    },
+  })
+  if (rendering.kind === 'rejected') throw new Error(rendering.faults.join('\n'))
+  return [...rendering.files, ['sites/operator.conf', nginx]]
+    .map(([name, text]) => `# configuration file /etc/nginx/${name}:\n${text}\n`)
+    .join('')
+}
