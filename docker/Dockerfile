@@ -24,7 +24,7 @@ FROM $BASE
 # path.
 RUN apt-get update \
  && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
-      libnginx-mod-http-js nginx nodejs \
+      ca-certificates libnginx-mod-http-js nginx nodejs \
  && apt-get clean \
  && rm -rf /var/lib/apt/lists/* /var/log/apt /var/log/*.log \
  && ln -sf /dev/null /var/log/nginx/error.log \

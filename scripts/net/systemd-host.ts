@@ -43,9 +43,11 @@ export async function makeBootableRoot(
   suite: 'bookworm' | 'trixie' = 'trixie',
 ): Promise<string> {
   nginxOf('trixie')
-  const root = join(ROOTS, [`${suite}-bootable`, ...packages].join('+'))
+  // Our package depends on ca-certificates, and the hosts cannot reach a mirror.
+  const added = ['ca-certificates', ...packages]
+  const root = join(ROOTS, [`${suite}-bootable`, ...added].join('+'))
   const source = [join(ROOTS, 'trixie'), root, suite, debianMirror() ?? '']
-  const args = [...source, 'systemd', 'dbus', 'sudo', 'curl', ...packages]
+  const args = [...source, 'systemd', 'dbus', 'sudo', 'curl', ...added]
   await run('flock', [`${root}.lock`, 'sh', '-c', INSTALL, 'sh', ...args])
   return root
 }

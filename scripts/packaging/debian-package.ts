@@ -35,8 +35,11 @@ const PROGRAM = '/usr/lib/raft-nginx'
 const NODE = `${PROGRAM}/bin/node`
 const DOCS = '/usr/share/doc/raft-nginx'
 const MAINTAINER = 'The raft-nginx authors <maintainers@raft-nginx.example>'
-/** nginx is only recommended, in debian/control: a voter may do without it. */
-const DEPENDS = ['passwd']
+/**
+ * nginx and the agent verify backends, ACME and S3 against the roots in ca-certificates. nginx is only recommended, in
+ * debian/control: a voter may do without it.
+ */
+export const DEPENDS = ['ca-certificates', 'passwd']
 /** Links in /usr/share/raft-nginx, where scripts/install puts the program: users' files name these paths. */
 const LINKS = {
   njs: 'build/njs',

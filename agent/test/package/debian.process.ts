@@ -59,7 +59,7 @@ t.test('the Debian package', { skip: NO_DEBIAN_TOOLS, timeout }, async t => {
   t.ok(statSync(file).size < 5e6, 'has a few MB')
   t.match(
     await run('dpkg-deb', ['--field', file, 'Depends', 'Recommends']),
-    /^Depends: passwd, nodejs.*libc6.*\nRecommends: nginx.*libnginx-mod-http-js/,
+    /^Depends: ca-certificates, passwd, nodejs.*libc6.*\nRecommends: nginx.*libnginx-mod-http-js/,
   )
   t.strictSame(
     readdirSync(root)
