@@ -12,6 +12,7 @@ import { messageOf } from '../lib/error-message.ts'
 import { decodeAsciiText } from '../os/files.ts'
 import { VOTER_URI } from '../os/operator-name.ts'
 import type { HostPort } from '../os/sockets.ts'
+import { trustedRoots } from '../os/trusted-roots.ts'
 import { usageError } from './command-error.ts'
 
 export interface TlsSettings {
@@ -75,7 +76,7 @@ export function connectVerified(
     ...(isIP(host) === 0 && { servername: host }),
     // `voterProblem` replaces OpenSSL's check. For a context, NODE_TLS_REJECT_UNAUTHORIZED=0 does not turn that off.
     ...((isPinned || context !== null) && { rejectUnauthorized: !isPinned }),
-    ...(isPinned && { minVersion: 'TLSv1.3' }),
+    ...(isPinned ? { minVersion: 'TLSv1.3' } : { secureContext: trustedRoots() }),
   })
   const giveUp = (): void => void socket.destroy(new Error('no connection in time'))
   const timer = connectMs === null ? undefined : setTimeout(giveUp, connectMs)

@@ -12,6 +12,7 @@ import { finished } from 'node:stream'
 import { urlToHttpOptions } from 'node:url'
 import { messageOf } from '../lib/error-message.ts'
 import { codeOf } from './files.ts'
+import { trustedRoots } from './trusted-roots.ts'
 
 type Passed = 'host' | 'port' | 'socketPath' | 'method' | 'path' | 'auth' | 'servername'
 
@@ -136,8 +137,10 @@ function createRequest(options: HttpRequest): { outgoing: ClientRequest; destroy
     connection = socket?.once('error', error => created(error, socket)) ?? null
     return undefined
   }
+  const verifiesServer = tls && !connect && options.rejectUnauthorized !== false
   const outgoing = (tls ? requestOverTls : request)({
     ...(connect ? { createConnection } : { agent: false }),
+    ...(verifiesServer && { secureContext: trustedRoots() }),
     ...passed,
     headers: {
       ...headers,

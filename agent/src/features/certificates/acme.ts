@@ -14,6 +14,7 @@ import HttpClient, { type Response } from 'acme-client/src/http.js'
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
 import { codeOf } from '../../os/files.ts'
+import { trustedRoots } from '../../os/trusted-roots.ts'
 import { AcmeProblem, nullIfFinal } from './acme-problem.ts'
 import type { CaAddress } from './store.ts'
 
@@ -66,7 +67,8 @@ export class Acme extends HttpClient {
     super(directory, key)
     this.authority = authority
     this.#signal = signal
-    this.#agent = new Agent({ keepAlive: true, timeout: 4_000, ...(ca !== null && { ca }) })
+    const trust = ca === null ? { secureContext: trustedRoots() } : { ca }
+    this.#agent = new Agent({ keepAlive: true, timeout: 4_000, ...trust })
   }
 
   /** A request without a signature. @throws AcmeProblem */

@@ -6,10 +6,10 @@ import { connect, createSecureContext, type SecureContext } from 'node:tls'
 import { messageOf } from '../../lib/error-message.ts'
 import { codeOf } from '../../os/files.ts'
 import { parseHostPort } from '../../os/sockets.ts'
+import { ROOT_FILES } from '../../os/trusted-roots.ts'
 import { isWildcard } from '../../platform/host-names.ts'
 import { placesOf, type SpecPlace } from '../../platform/sites/parts.ts'
 import type { SitePlan } from './changes.ts'
-import { ROOT_FILES } from './compiled/host-facts.ts'
 import { PROBE_MS_MAX, upOf } from './guard.ts'
 
 const ASKED_MAX = 3

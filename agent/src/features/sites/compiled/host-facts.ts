@@ -7,6 +7,7 @@ import type { Config } from '../../../config/config.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import type { Http2Way } from '../../../nginx/http2-file.ts'
 import { socketsOf } from '../../../nginx/nginx-processes.ts'
+import { ROOT_FILES } from '../../../os/trusted-roots.ts'
 import type { Site } from '../../../platform/sites/site.ts'
 import { addressOf } from './neighbours.ts'
 import type { Listener } from './sockets.ts'
@@ -26,12 +27,6 @@ export interface HostFacts {
   readonly directories: Readonly<Record<string, 'outside' | 'missing'>>
 }
 
-export const ROOT_FILES = [
-  '/etc/ssl/certs/ca-certificates.crt',
-  '/etc/pki/tls/certs/ca-bundle.crt',
-  '/etc/ssl/ca-bundle.pem',
-  '/etc/ssl/cert.pem',
-] as const
 const LISTEN_STATE = '0A'
 const CHUNK_BYTES = 16_384
 

@@ -1,0 +1,42 @@
+/**
+ * The CAs that are trusted for servers outside the cluster. Node.js from nodejs.org knows only the roots that were built
+ * into it, so by itself it would refuse a private CA that nginx and curl accept on the same host.
+ */
+import { existsSync, readFileSync, statSync } from 'node:fs'
+import { createSecureContext, type SecureContext } from 'node:tls'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
+
+/** Where distributions keep the system's root certificates. The first file that exists counts. */
+export const ROOT_FILES = [
+  '/etc/ssl/certs/ca-certificates.crt',
+  '/etc/pki/tls/certs/ca-bundle.crt',
+  '/etc/ssl/ca-bundle.pem',
+  '/etc/ssl/cert.pem',
+] as const
+
+let cached: { readonly version: string; readonly context: SecureContext } | null = null
+
+/**
+ * For the option `secureContext` of a TLS client: the roots of Node.js, of the system, and of `NODE_EXTRA_CA_CERTS`.
+ * Parsing them takes some 50 ms, so the files are read again only after a change.
+ */
+export function trustedRoots(candidates: readonly string[] = ROOT_FILES): SecureContext {
+  // Node.js 20 drops the extra roots from a context to which others are added.
+  const { NODE_EXTRA_CA_CERTS: extra } = process.env
+  const files = [candidates.find(existsSync), extra].filter(file => file !== undefined)
+  const version = JSON.stringify(files.map(versionOf))
+  if (cached?.version === version) return cached.context
+  const context = createSecureContext()
+  for (const file of new Set(files)) {
+    const pem = parsedOrNull(() => readFileSync(file))
+    // The option `ca` would replace the default roots. This is the method behind that option, and it keeps them.
+    if (pem !== null) context.context.addCACert(pem)
+  }
+  cached = { version, context }
+  return context
+}
+
+function versionOf(file: string): string {
+  const found = parsedOrNull(() => statSync(file))
+  return `${file} ${found?.ino} ${found?.size} ${found?.ctimeMs}`
+}
