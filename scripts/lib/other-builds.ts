@@ -31,7 +31,7 @@ ln -s ../../../node_modules node_modules
 if [ -e scripts/build-agent.ts ]; then
   npm run --silent bundle
 else
-  node_modules/.bin/tsc -b --noCheck agent >&2
+  node node_modules/typescript/bin/tsc -b --noCheck agent >&2
   node --import tsx scripts/build-njs.ts
 fi
 mv "$root.unfinished" "$root"
