@@ -2,8 +2,9 @@
  * Runs the tests: see `USAGE`.
  *
  * A run consists of stages: test files, `npm run check`, and the programs that open released data. In scripts/testing,
- * plan.ts chooses and orders them by the lists of tiers.ts, bundles.ts compiles the test files, schedule.ts starts
- * stages side by side, stage.ts runs one and ends what it leaves behind, and report.ts counts.
+ * plan.ts chooses and orders them by the lists of tiers.ts, groups.ts joins the unit tests of a folder, bundles.ts
+ * compiles the test files, schedule.ts starts stages side by side, stage.ts runs one and ends what it leaves behind, and
+ * report.ts counts.
  */
 
 import { mkdirSync, mkdtempSync, realpathSync, rmSync } from 'node:fs'
@@ -13,10 +14,21 @@ import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
 import { ROOT } from './lib/layout.ts'
 import { useNewestNginx } from './lib/matrix.ts'
 import { Bundles, sourceArguments } from './testing/bundles.ts'
-import { isShort, planOf, recordSeconds, type Stage, secondsOf } from './testing/plan.ts'
+import { inGroups } from './testing/groups.ts'
+import {
+  filesLeftOut,
+  isShort,
+  planOf,
+  recordSeconds,
+  type Stage,
+  secondsOf,
+  type Wishes,
+} from './testing/plan.ts'
 import { Report } from './testing/report.ts'
 import { runJobs } from './testing/schedule.ts'
+import { declaredTests } from './testing/selection.ts'
 import { canIsolate, runStage, Sandboxes } from './testing/stage.ts'
+import { readTap } from './testing/tap-reader.ts'
 import { FROM_SOURCE, isIn } from './testing/tiers.ts'
 
 const USAGE = `Runs the tests: types, style and import rules; unit tests; and tests with real processes.
@@ -32,11 +44,12 @@ Without arguments it runs the default tier: at most 15 minutes on two cores.
   --only PATTERN   run only stages and test files whose name contains PATTERN, such as check, raft/ or nemesis
   --matrix         run only the gateway's tests, with the nginx of Debian 12, 13 and sid. These are unpacked to
                    /var/tmp, 250 MB each, which needs root and debootstrap
-  --list           print the stages in their order, and run nothing
+  --list           print the test files and the other stages, and run nothing
   --record         store how long each stage took, which decides the order of later runs
 
 Each assertion counts as one test, the stage "check" as one, and a test file that crashes as one failure. The last
 line is "N passed, N failed", followed by ", N skipped" if tests were skipped. Each skip is named above that line.
+The default tier also says how many tests it left to --long.
 
 Exit status: 0 no test failed, 1 a test failed or none ran, 2 bad usage.
 `
@@ -61,7 +74,11 @@ process.exitCode = await runProgram('test', main)
 async function main(): Promise<number> {
   const flag = { type: 'boolean', default: false } as const
   const options = {
-    ...{ changed: flag, long: flag, matrix: flag, list: flag, record: flag },
+    changed: flag,
+    long: flag,
+    matrix: flag,
+    list: flag,
+    record: flag,
     only: { type: 'string' },
     help: { ...flag, short: 'h' },
   } as const
@@ -86,20 +103,27 @@ async function main(): Promise<number> {
   const whyOlder = useNewestNginx()
   if (whyOlder !== null)
     console.log(`using the installed nginx, without shared memory: ${whyOlder}`)
-  Object.assign(process.env, { TEST_SHORT: isShort(wishes) ? '1' : '' })
+  announceTier(wishes)
   const { TEST_SETUP_SECONDS = '0' } = process.env
   const secondsMax = values.changed ? CHANGED_SECONDS_MAX - Number(TEST_SETUP_SECONDS) : Infinity
   const { report, seconds } = await runAll(stages, secondsMax * 1000)
+  for (const file of filesLeftOut(wishes)) report.leaveOut(declaredTests(file))
   if (values.record) recordSeconds(seconds)
   console.log(report.summary(performance.now() / 1000))
   return report.isGreen ? 0 : 1
+}
+
+/** Tells the tests whether to run at their full size. Tests that were asked for by name keep the caller's TEST_SHORT. */
+function announceTier(wishes: Wishes): void {
+  if (wishes.long) Object.assign(process.env, { TEST_SHORT: '' })
+  if (isShort(wishes)) Object.assign(process.env, { TEST_SHORT: '1' })
 }
 
 function listLine({ name, skip }: Stage): string {
   return skip === null ? name : `${name} (skipped: ${skip})`
 }
 
-async function runAll(stages: readonly Stage[], deadline: number): Promise<Run> {
+async function runAll(planned: readonly Stage[], deadline: number): Promise<Run> {
   mkdirSync(join(ROOT, 'build'), { recursive: true })
   const directory = mkdtempSync(join(realpathSync(tmpdir()), 'raft-nginx-test-'))
   const compiled = mkdtempSync(join(ROOT, 'build/tests-'))
@@ -116,7 +140,10 @@ async function runAll(stages: readonly Stage[], deadline: number): Promise<Run> 
     })
   }
   try {
-    const bundles = await bundlesOf(stages, compiled)
+    // With a deadline, each file is started or skipped by itself.
+    const grouped = deadline === Infinity ? inGroups(planned) : planned
+    const bundles = await bundlesOf(grouped, compiled)
+    const stages = bundles === null ? planned : grouped
     const run: Run = { report: new Report(), sandboxes, bundles, deadline, seconds: new Map() }
     const isolates = canIsolate()
     const jobs = stages.map(stage => ({ ...stage, isolated: isolates && !stage.needsNetwork }))
@@ -130,9 +157,8 @@ async function runAll(stages: readonly Stage[], deadline: number): Promise<Run> 
 /** Null if a file cannot be compiled. Run from the sources, the tests that import it fail and the others pass. */
 async function bundlesOf(stages: readonly Stage[], folder: string): Promise<Bundles | null> {
   const bundles = new Bundles(folder)
-  const files = new Set(stages.flatMap(({ run }) => (typeof run === 'string' ? run : [])))
   try {
-    await bundles.build([...files])
+    await bundles.build(stages.filter(isBundled))
     return bundles
   } catch (error) {
     console.log(`the tests run from their sources, which is slower: ${error}`)
@@ -140,28 +166,36 @@ async function bundlesOf(stages: readonly Stage[], folder: string): Promise<Bund
   }
 }
 
+function isBundled({ files: [file] }: Stage): boolean {
+  return file !== undefined && !isIn(FROM_SOURCE, file)
+}
+
+function commandOf(stage: Stage, bundles: Bundles | null): readonly string[] {
+  const [file] = stage.files
+  if (file === undefined) return stage.command
+  return [process.execPath, ...(bundles?.argumentsOf(stage) ?? sourceArguments(file))]
+}
+
 async function runOne(
   stage: Stage & { readonly isolated: boolean },
   lane: number,
   { report, sandboxes, bundles, deadline, seconds }: Run,
 ): Promise<void> {
-  const { name, run } = stage
+  const { name, files } = stage
   const leftMs = deadline - performance.now()
-  // The check is much quicker than recorded when tsc has seen most files before.
+  // The check is much quicker than recorded when the declarations are up to date.
   const fits = leftMs > (name === 'check' ? 0 : secondsOf(stage) * 1000)
   const skip = stage.skip ?? (fits ? null : NO_TIME)
   if (skip !== null) return report.skip(name, skip)
-  const isFile = typeof run === 'string'
-  const bundled = isFile && !isIn(FROM_SOURCE, run) ? bundles : null
-  const [program = '', ...args] = isFile
-    ? [process.execPath, ...(bundled?.argumentsOf(run) ?? sourceArguments(run))]
-    : run
+  const bundled = isBundled(stage) ? bundles : null
+  const [program = '', ...args] = commandOf(stage, bundled)
   const timeoutMs = Math.min(stage.timeoutMs, leftMs)
   const end = await runStage({ ...stage, program, args, timeoutMs }, sandboxes.next(lane))
   const isCutOff = end.isLate && timeoutMs < stage.timeoutMs
   // A failure that was seen before the time ran out still counts.
   if (isCutOff && !/^ *not ok /m.test(end.stdout)) return report.skip(name, NO_TIME)
-  seconds.set(name, end.seconds)
+  if (files.length <= 1) seconds.set(name, end.seconds)
+  else for (const file of readTap(end.stdout).tests) seconds.set(file.name, (file.ms ?? 0) / 1000)
   const text = report.add(name, stage.output, end)
-  console.log(isFile && bundled !== null ? await bundled.withSourcePlaces(run, text) : text)
+  console.log((await bundled?.withSourcePlaces(stage, text)) ?? text)
 }

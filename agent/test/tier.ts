@@ -1,6 +1,7 @@
 /** What `scripts/test` tells a test about its run. A file that is started by itself runs all its tests at full size. */
 
-import t, { type Test } from 'tap'
+import t, { type Test, type TestOpts } from 'tap'
+import { LEFT_TO_LONG } from '../../scripts/testing/tiers.ts'
 
 const { TEST_SHORT, TEST_OLDEST } = process.env
 
@@ -15,7 +16,12 @@ export function sized<T>(short: T, full: T): T {
   return IS_SHORT_RUN ? short : full
 }
 
-/** A top-level test that the default tier leaves to `--long`. */
-export function longTest(name: string, test: (t: Test) => Promise<void>): void {
-  if (!IS_SHORT_RUN) t.test(name, test)
+/** A top-level test that the default tier leaves to `--long`, and counts in its summary. */
+export function longTest(
+  name: string,
+  test: (t: Test) => Promise<void>,
+  options: TestOpts = {},
+): void {
+  if (IS_SHORT_RUN) t.comment(LEFT_TO_LONG)
+  else t.test(name, options, test)
 }

@@ -1,5 +1,5 @@
 /**
- * Compiles each test file with its imports to one file. Loading hundreds of modules through tsx takes one to two seconds
+ * Compiles the test files of each stage with their imports to one file. Loading hundreds of modules through tsx takes one to two seconds
  * of CPU time, which is more than most test files need for their tests. A bundle starts in a fifth of that.
  *
  * A test cannot tell the difference: `import.meta` and `process.argv` name the sources, and `process.execArgv` has tsx.
@@ -15,10 +15,15 @@ import { ROOT } from '../lib/layout.ts'
 /** For each source file, the source files that it imports. Paths are relative to the checkout. */
 export type ImportGraph = ReadonlyMap<string, readonly string[]>
 
+/** The test files that run in one process. */
+interface Stage {
+  readonly files: readonly string[]
+}
+
 const LOADER = join(ROOT, 'node_modules/tsx/dist/loader.mjs')
 /** Libraries of very many modules. Each is bundled once, for all tests. */
-const LIBRARIES = ['tap', 'zod']
-/** Starts a bundle. A file's time limit is at least TAP_TIMEOUT, because other stages share the cores. */
+const LIBRARIES = { tap: './scripts/testing/current-test.ts', zod: 'zod' }
+/** Starts a bundle. */
 const START = `import { pathToFileURL } from 'node:url'
 const loader = ${JSON.stringify(LOADER)}
 const [, bundle] = process.argv.splice(1, 2)
@@ -27,9 +32,6 @@ globalThis.importAtRunTime = async url => {
   if (url.endsWith('.ts')) await import(loader)
   return import(url)
 }
-const { t } = await import('./tap.mjs')
-const setTimeout = t.setTimeout.bind(t)
-t.setTimeout = ms => setTimeout(ms > 0 ? Math.max(ms, 1000 * process.env.TAP_TIMEOUT) : ms)
 await import(pathToFileURL(bundle))
 `
 
@@ -57,31 +59,32 @@ export class Bundles {
   }
 
   /** @throws Error if a file cannot be compiled */
-  async build(files: readonly string[]): Promise<void> {
+  async build(stages: readonly Stage[]): Promise<void> {
     writeFileSync(join(this.#folder, 'start.mjs'), START)
     const require = "process.getBuiltinModule('node:module').createRequire(import.meta.url)"
     const libraries = build({
       ...COMMON,
-      entryPoints: LIBRARIES.map(name => ({ in: name, out: name })),
+      entryPoints: LIBRARIES,
       outdir: this.#folder,
       keepNames: true,
       banner: { js: `const require = ${require};` },
       plugins: [asInPlace(/\.js$/, 'js')],
     })
-    await Promise.all([libraries, build(this.#options(files))])
+    for (const stage of stages.filter(isGroup)) this.#writeEntry(stage)
+    await Promise.all([libraries, build(this.#options(stages))])
   }
 
-  /** Arguments of `node` that run the bundle of a test file. */
-  argumentsOf(file: string): string[] {
-    return [join(this.#folder, 'start.mjs'), this.#bundleOf(file), join(ROOT, file)]
+  /** Arguments of `node` that run the bundle of a stage. */
+  argumentsOf(stage: Stage): string[] {
+    return [join(this.#folder, 'start.mjs'), this.#bundleOf(stage), this.#entryOf(stage)]
   }
 
-  /** Replaces the places in a file's bundle, which `text` names, by those in the sources. */
-  async withSourcePlaces(file: string, text: string): Promise<string> {
-    const bundle = this.#bundleOf(file)
+  /** Replaces the places in a stage's bundle, which `text` names, by those in the sources. */
+  async withSourcePlaces(stage: Stage, text: string): Promise<string> {
+    const bundle = this.#bundleOf(stage)
     const place = new RegExp(`[^\\s(]*${relative(ROOT, bundle)}:(\\d+):(\\d+)`, 'g')
     if (text.match(place) === null) return text
-    const options = { ...this.#options([file]), write: false, sourcemap: 'external' } as const
+    const options = { ...this.#options([stage]), write: false, sourcemap: 'external' } as const
     const { outputFiles = [] } = await build(options).catch(() => ({ outputFiles: [] }))
     const payload = outputFiles.find(({ path }) => path.endsWith('.map'))?.text
     if (payload === undefined) return text
@@ -94,28 +97,51 @@ export class Bundles {
     })
   }
 
-  #bundleOf(file: string): string {
-    return join(this.#folder, file.replace(/\.ts$/, '.mjs'))
+  #writeEntry(group: Stage): void {
+    const lines = group.files.map(
+      file => `${JSON.stringify(file)}: () => import(${JSON.stringify(join(ROOT, file))}),`,
+    )
+    const text = `import { runFiles } from 'tap'\nawait runFiles({\n${lines.join('\n')}\n})\n`
+    writeFileSync(this.#entryOf(group), text)
   }
 
-  #options(files: readonly string[]): BuildOptions {
+  #entryOf(stage: Stage): string {
+    const [file = ''] = stage.files
+    return isGroup(stage) ? join(this.#folder, `${nameOf(stage)}.js`) : join(ROOT, file)
+  }
+
+  #bundleOf(stage: Stage): string {
+    return join(this.#folder, `${nameOf(stage)}.mjs`)
+  }
+
+  #options(stages: readonly Stage[]): BuildOptions {
+    const names = new RegExp(`^(${Object.keys(LIBRARIES).join('|')})$`)
     const libraries: Plugin = {
       name: 'bundled libraries',
       setup: bundler =>
-        bundler.onResolve({ filter: new RegExp(`^(${LIBRARIES.join('|')})$`) }, ({ path }) => ({
+        bundler.onResolve({ filter: names }, ({ path }) => ({
           path: join(this.#folder, `${path}.mjs`),
           external: true,
         })),
     }
     return {
       ...COMMON,
-      entryPoints: [...files],
-      outbase: ROOT,
+      entryPoints: Object.fromEntries(stages.map(stage => [nameOf(stage), this.#entryOf(stage)])),
       outdir: this.#folder,
       packages: 'external',
       plugins: [libraries, asInPlace(/\.ts$/, 'ts')],
     }
   }
+}
+
+function isGroup({ files }: Stage): boolean {
+  return files.length > 1
+}
+
+/** The name of a stage's bundle. The runs of a file with different nginx programs have the same bundle. */
+function nameOf(stage: Stage): string {
+  const [file = ''] = stage.files
+  return (isGroup(stage) ? dirname(file) : file).replace(/\W/g, '-')
 }
 
 /** Modules keep their own `import.meta`, and can import TypeScript whose name is only known when they run. */

@@ -30,8 +30,10 @@ export interface Wishes {
 
 export interface Stage {
   readonly name: string
-  /** a test file, or a program with its arguments */
-  readonly run: string | readonly string[]
+  /** the test files that it runs, in one process */
+  readonly files: readonly string[]
+  /** a program with its arguments, if it has no test files */
+  readonly command: readonly string[]
   readonly output: Output
   readonly timeoutMs: number
   /** added to the environment of the tests */
@@ -49,6 +51,16 @@ const MINUTE_MS = 60_000
 const SECONDS_FILE = join(import.meta.dirname, 'seconds.json')
 const RECORDED = JSON.parse(readFileSync(SECONDS_FILE, 'utf8')) as Readonly<Record<string, number>>
 const QUICK_SECONDS_MAX = 5
+
+type Limits = Pick<Stage, 'timeoutMs' | 'env'>
+
+const UNIT_LIMITS = limitsOf(10)
+export const PROCESS_LIMITS: Limits = limitsOf(20)
+
+/** tap's limit is a minute shorter than the stage's, so that tap can name the test that hangs. */
+function limitsOf(minutes: number): Limits {
+  return { timeoutMs: minutes * MINUTE_MS, env: { TAP_TIMEOUT: `${(minutes - 1) * 60}` } }
+}
 
 /** Whether the long tier is left out. Tests that were asked for by name run completely. */
 export function isShort({ long, changed, matrix, only, parts }: Wishes): boolean {
@@ -79,10 +91,20 @@ export async function planOf(wishes: Wishes): Promise<Stage[]> {
         ...files.map(fileStage),
         ...stagesOn('the oldest nginx', oldestNginx, files.filter(isForOldest)),
       ]
-  return stages.sort((a, b) => rankOf(a) - rankOf(b))
+  return inOrder(stages)
+}
+
+/** The test files that a run leaves to `--long`. */
+export function filesLeftOut(wishes: Wishes): string[] {
+  const isDefaultTier = isShort(wishes) && !wishes.changed
+  return isDefaultTier ? testFiles().filter(file => isIn(LONG_ONLY, file)) : []
 }
 
 /** The check, then the quick stages. The slow ones start with the slowest, so that none is left to run alone. */
+export function inOrder(stages: readonly Stage[]): Stage[] {
+  return [...stages].sort((a, b) => rankOf(a) - rankOf(b))
+}
+
 function rankOf(stage: Stage): number {
   if (stage.name === 'check') return 0
   return secondsOf(stage) <= QUICK_SECONDS_MAX ? 1 : 1 + 1 / secondsOf(stage)
@@ -106,7 +128,8 @@ async function changePlan({ long, only }: Wishes): Promise<Stage[]> {
 }
 
 /** What the stage has taken on two cores, or a guess. */
-export function secondsOf({ name, output }: Stage): number {
+export function secondsOf({ name, output, files }: Stage): number {
+  if (files.length > 1) return files.reduce((sum, file) => sum + (RECORDED[file] ?? 1), 0)
   return RECORDED[name] ?? (output === 'brief' ? 1 : 30)
 }
 
@@ -124,14 +147,12 @@ export function recordSeconds(measured: ReadonlyMap<string, number>): void {
 }
 
 function fileStage(file: string): Stage {
-  const timeoutMs = (isProcessTest(file) ? 20 : 10) * MINUTE_MS
   return {
+    ...(isProcessTest(file) ? PROCESS_LIMITS : UNIT_LIMITS),
     name: file,
-    run: file,
+    files: [file],
+    command: [],
     output: isProcessTest(file) ? 'tap' : 'brief',
-    timeoutMs,
-    // Earlier than the stage's own limit, so that tap can name the test that hangs.
-    env: { TAP_TIMEOUT: `${(timeoutMs - MINUTE_MS) / 1000}` },
     isCalm: isIn(CALM, file),
     needsNetwork: isIn(NEEDS_NETWORK, file),
     // Two runs of a file would share the folders of `t.testdir`.
@@ -171,6 +192,7 @@ function stagesOn(
 }
 
 const PROGRAM = {
+  files: [],
   output: 'whole',
   timeoutMs: 20 * MINUTE_MS,
   env: {},
@@ -180,7 +202,7 @@ const PROGRAM = {
 } as const
 
 function checkStage(): Stage {
-  return { ...PROGRAM, name: 'check', run: ['npm', 'run', '--silent', 'check'], lock: 'check' }
+  return { ...PROGRAM, name: 'check', command: ['npm', 'run', '--silent', 'check'], lock: 'check' }
 }
 
 /** This version reads back what each released version has stored. */
@@ -188,7 +210,7 @@ function releasedStages(isComplete: boolean): Stage[] {
   return RELEASED_DATA.map(({ version, program, archives }) => ({
     ...PROGRAM,
     name: `released data of ${version}`,
-    run: [join(ROOT, program), ROOT, ...(isComplete ? [] : archives)],
+    command: [join(ROOT, program), ROOT, ...(isComplete ? [] : archives)],
     lock: 'ports 21100 to 21386',
     skip: existsSync(join(ROOT, program)) ? null : `${program} is missing`,
   }))

@@ -15,6 +15,8 @@ export class Report {
   #passed = 0
   #stages = 0
   #cpuSeconds = 0
+  #filesLeftOut = 0
+  #testsLeftOut = 0
   readonly #failures: string[] = []
   readonly #skips: string[] = []
 
@@ -24,6 +26,12 @@ export class Report {
 
   skip(name: string, reason: string): void {
     this.#skips.push(oneLine(`${name}: ${reason}`, 2 * NAME_CHARACTERS_MAX))
+  }
+
+  /** Counts a test file that only `--long` runs. */
+  leaveOut(tests: number): void {
+    this.#filesLeftOut++
+    this.#testsLeftOut += tests
   }
 
   /** Counts a stage that has ended. @returns the text to print, in one piece so that parallel stages do not mix */
@@ -42,7 +50,9 @@ export class Report {
 
   /** Its last line is what CI reads. */
   summary(seconds: number): string {
-    const [failed, skipped] = [this.#failures.length, this.#skips.length]
+    const failed = this.#failures.length
+    const skipped = this.#skips.length
+    const leftOut = `${this.#testsLeftOut} tests left to --long, including ${this.#filesLeftOut} whole files`
     const list = (title: string, items: readonly string[]) =>
       items.length === 0 ? [] : ['', `${title}:`, ...items.map(item => `  ${item}`)]
     return [
@@ -50,6 +60,7 @@ export class Report {
       ...list('failed', this.#failures),
       '',
       `${this.#stages} stages in ${seconds.toFixed(0)} s, CPU ${this.#cpuSeconds.toFixed(0)} s`,
+      ...(this.#testsLeftOut === 0 ? [] : [leftOut]),
       ...(this.#passed + failed === 0 ? ['no test ran'] : []),
       `${this.#passed} passed, ${failed} failed${skipped === 0 ? '' : `, ${skipped} skipped`}`,
     ].join('\n')
@@ -65,7 +76,8 @@ export class Report {
   }
 
   #addTap(name: string, { problem, stdout, stderr }: StageEnd): string[] {
-    const { passed, failures, skips, tests, comments } = readTap(stdout)
+    const { passed, leftToLong, failures, skips, tests, comments } = readTap(stdout)
+    this.#testsLeftOut += leftToLong
     this.#passed += passed
     this.#failures.push(...failures.map(failure => `${name}: ${nameOf(failure)}`))
     for (const skip of skips) this.skip(`${name}: ${nameOf(skip)}`, skip.text)

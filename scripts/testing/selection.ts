@@ -21,6 +21,12 @@ export function testFiles(): string[] {
   })
 }
 
+/** The number of tests that a file declares. A test in a loop counts once, and a file has at least one. */
+export function declaredTests(file: string): number {
+  const source = readFileSync(join(ROOT, file), 'utf8')
+  return source.match(/\b(?:t\.test|longTest)\(/g)?.length ?? 1
+}
+
 /** The feature or part to which a file belongs: the name of its first folder, the same in sources and tests. */
 function partOf(file: string): string | null {
   return /^(?:agent|njs)\/(?:src|test|ui)\/(?:features\/)?([^/]+)\//.exec(file)?.[1] ?? null

@@ -5,7 +5,8 @@
 
 import { spawn, spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, symlinkSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -47,6 +48,9 @@ export interface Sandbox {
   readonly lane: number
 }
 
+/** The folder in a temporary directory where tsx keeps compiled sources. All stages share this host's. */
+const TSX_CACHE = `tsx-${process.geteuid?.()}`
+
 export class Sandboxes {
   readonly #directory: string
   readonly #given: Sandbox[] = []
@@ -54,12 +58,14 @@ export class Sandboxes {
   /** @param directory temporary directory of all stages; the caller deletes it */
   constructor(directory: string) {
     this.#directory = directory
+    mkdirSync(join(tmpdir(), TSX_CACHE), { recursive: true })
   }
 
   next(lane: number): Sandbox {
     // Short, because a socket path may have 107 bytes.
     const directory = join(this.#directory, `${this.#given.length}`)
     mkdirSync(directory)
+    symlinkSync(join(tmpdir(), TSX_CACHE), join(directory, TSX_CACHE))
     const sandbox = { directory, marker: `TEST_STAGE_OF_RAFT_NGINX=${randomUUID()}`, lane }
     this.#given.push(sandbox)
     return sandbox
@@ -94,8 +100,13 @@ export async function runStage(command: StageCommand, sandbox: Sandbox): Promise
     // Its own process group, so that Ctrl-C reaches only this program, which then kills the group.
     detached: true,
     env: {
-      ...{ ...process.env, ...command.env },
-      ...{ TMPDIR: sandbox.directory, TEST_LANE: `${sandbox.lane}`, [name]: value },
+      ...process.env,
+      // With this variable, each Node process parses all root certificates at its start: 0.15 s of CPU time.
+      ...(command.isolated && { NODE_EXTRA_CA_CERTS: undefined }),
+      ...command.env,
+      TMPDIR: sandbox.directory,
+      TEST_LANE: `${sandbox.lane}`,
+      [name]: value,
     },
   })
   let isLate = false

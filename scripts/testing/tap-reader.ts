@@ -1,6 +1,7 @@
 /** Counts the assertions in the output of a test file, and collects its failures and skips. */
 
 import { Parser, type Result } from 'tap-parser'
+import { LEFT_TO_LONG } from './tiers.ts'
 
 export interface TapNote {
   /** names of the enclosing tests and of this one, outermost first */
@@ -21,6 +22,8 @@ export interface TapTest {
 
 export interface TapReport {
   passed: number
+  /** number of tests that only `--long` runs */
+  leftToLong: number
   readonly failures: TapNote[]
   /** SKIP and TODO: neither passed nor failed */
   readonly skips: TapNote[]
@@ -36,7 +39,14 @@ const TAP_OWN_COMMENT = /^# (?:Subtest\b|time=|\{|[Ff]ailed |No coverage|skip:|t
  * timeout, a wrong plan, a crash) counts as one failure.
  */
 export function readTap(output: string): TapReport {
-  const report: TapReport = { passed: 0, failures: [], skips: [], tests: [], comments: [] }
+  const report: TapReport = {
+    passed: 0,
+    leftToLong: 0,
+    failures: [],
+    skips: [],
+    tests: [],
+    comments: [],
+  }
   const parser = new Parser()
   follow(parser, [], report)
   parser.on('bailout', reason => report.failures.push({ path: [`Bail out! ${reason}`], text: '' }))
@@ -57,7 +67,9 @@ function follow(parser: Parser, path: readonly string[], report: TapReport): voi
   let before = counts()
   parser.on('child', child => follow(child, [...path, child.name], report))
   parser.on('comment', comment => {
-    if (path.length <= 1 && !TAP_OWN_COMMENT.test(comment)) report.comments.push(comment.trim())
+    if (comment.trim() === `# ${LEFT_TO_LONG}`) report.leftToLong++
+    else if (path.length <= 1 && !TAP_OWN_COMMENT.test(comment))
+      report.comments.push(comment.trim())
   })
   parser.on('assert', ({ name, ok, skip, todo, diag, time }: Result) => {
     const below = counts()

@@ -13,16 +13,10 @@ export const LONG_ONLY: readonly string[] = [
   'certificates/authorities.process.ts',
   'certificates/files.process.ts',
   'certificates/mixed-releases.process.ts',
-  'certificates/of-sites.process.ts',
   'certificates/on-edges.process.ts',
   'client-routes.process.ts',
-  'client/client.process.ts',
   'client/package.process.ts',
-  'apply/served.process.ts',
-  'rules/groups.process.ts',
-  'fleet/edges.process.ts',
   'ui/edges.process.ts',
-  'automation.process.ts',
   'clock-jumps.process.ts',
   'mixed-roles.process.ts',
   'command-line.process.ts',
@@ -31,13 +25,10 @@ export const LONG_ONLY: readonly string[] = [
   'compiled-pools.process.ts',
   'pools/like-upstream.process.ts',
   'pools/applications.process.ts',
-  'config-sync.process.ts',
   'conformance.test.ts',
-  'consul-answers.process.ts',
   'consul-client.process.ts',
   'consul-go-client.process.ts',
   'consul-programs.process.ts',
-  'contexts/laptop.process.ts',
   'counter-faults.process.ts',
   'disks.process.ts',
   'divergence.process.ts',
@@ -45,7 +36,6 @@ export const LONG_ONLY: readonly string[] = [
   'edge-consistency.process.ts',
   'edge-reads/lost-writes.process.ts',
   'examples.process.ts',
-  'explain.process.ts',
   'far-behind.test.ts',
   'full-disk.process.ts',
   'guards/overwrite.test.ts',
@@ -53,15 +43,10 @@ export const LONG_ONLY: readonly string[] = [
   'history/history.test.ts',
   'history/mixed-releases.process.ts',
   'history/other-kinds.process.ts',
-  'history/undo.process.ts',
   'hop.process.ts',
   'join-tokens.process.ts',
-  'enrolment/enrolment.process.ts',
-  'enrolment/join-edge.process.ts',
   'enrolment/roles.process.ts',
   'limits/evasion.process.ts',
-  'rollouts.process.ts',
-  'rotation.process.ts',
   'sites/site-set.process.ts',
   'rules/answer.process.ts',
   'links/links.test.ts',
@@ -74,23 +59,15 @@ export const LONG_ONLY: readonly string[] = [
   'new-kind.process.ts',
   'node/snapshots.test.ts',
   'npm.process.ts',
-  'proxies.process.ts',
   'reads-and-restarts.process.ts',
   'package/recovery.process.ts',
   'repair/repair.process.ts',
   'rolling-restart.process.ts',
-  'secure.process.ts',
-  'sites/served.process.ts',
   'sqlite-versions.process.ts',
   'three-hosts.process.ts',
   'package/two-hosts.process.ts',
-  'two-hosts/takeover.process.ts',
   'two-hosts/with-edge.process.ts',
-  'traffic/logs.process.ts',
   'package/independence.process.ts',
-  'traffic/traffic.process.ts',
-  'edges/counts.process.ts',
-  'tree/whole-edge.process.ts',
   'ui/changes.process.ts',
   'ui/sites.process.ts',
   'upgrade.process.ts',
@@ -152,6 +129,14 @@ export const NEEDS_NETWORK: readonly string[] = [
   'package/two-hosts.process.ts',
 ]
 
+/** Unit tests that do not share a process with the others of their folder: they change or measure the whole process. */
+export const OWN_PROCESS: readonly string[] = [
+  'faults/leaks.test.ts',
+  'history/moment.test.ts',
+  'peers/tcp-transport.test.ts',
+  'tree/saving-memory.test.ts',
+]
+
 /** Run through tsx and not as a bundle, because they load sources whose names are only known when they run. */
 export const FROM_SOURCE: readonly string[] = ['conformance.test.ts', 'interface.process.ts']
 
@@ -160,6 +145,9 @@ export const RELEASED_DATA = [
   { version: '1.0.0', program: '../shared/released/open.sh', archives: ['kv-killed'] },
   { version: '1.1.0', program: '../shared/released/1.1.0/open.sh', archives: ['kv-killed'] },
 ] as const
+
+/** The TAP comment that stands for a test which only `--long` runs. */
+export const LEFT_TO_LONG = 'left to --long'
 
 export function isIn(list: readonly string[], file: string): boolean {
   return list.some(end => file.endsWith(`/${end}`))

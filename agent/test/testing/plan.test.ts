@@ -1,11 +1,12 @@
 /** Tests which stages `scripts/test` chooses. A test file that no run chooses would guard nothing. */
 
 import { spawnSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
-import { planOf, type Wishes } from '../../../scripts/testing/plan.ts'
+import { inGroups } from '../../../scripts/testing/groups.ts'
+import { filesLeftOut, planOf, type Wishes } from '../../../scripts/testing/plan.ts'
 import { testFiles, testsOfChange, testsOfPart } from '../../../scripts/testing/selection.ts'
 import * as tiers from '../../../scripts/testing/tiers.ts'
 
@@ -17,7 +18,7 @@ async function namesOf(wishes: Partial<Wishes>): Promise<string[]> {
 }
 
 t.test('each entry of a list in tiers.ts fits exactly one test file', async t => {
-  const { isIn, RELEASED_DATA, ...lists } = tiers
+  const { isIn, LEFT_TO_LONG, RELEASED_DATA, ...lists } = tiers
   for (const [name, list] of Object.entries(lists)) {
     const unfit = list.filter(entry => FILES.filter(file => isIn([entry], file)).length !== 1)
     t.strictSame(unfit, [], name)
@@ -38,6 +39,51 @@ t.test('--long runs every test file, and the default tier all that are not liste
   const parts = ['power-cuts', 'ui/page', 'acme', 'package/debian', 'simulation/seeds']
   for (const part of [...parts, 'data of 1.0.0', 'data of 1.1.0', 'on the oldest nginx'])
     t.ok(short.join().includes(part), `the default tier has ${part}`)
+})
+
+/** Features whose main process tests are not in a folder of their name. */
+const TESTED_IN: Readonly<Record<string, string>> = { keys: 'cluster' }
+
+t.test('each feature has a process test in the default tier', async t => {
+  const short = await namesOf({})
+  const entries = readdirSync(join(ROOT, 'agent/src/features'), { withFileTypes: true })
+  const features = entries.filter(entry => entry.isDirectory()).map(entry => entry.name)
+  const hasTest = (feature: string) =>
+    short.some(
+      name => name.endsWith('.process.ts') && name.includes(`/${TESTED_IN[feature] ?? feature}/`),
+    )
+  t.ok(features.includes('sites'))
+  t.strictSame(
+    features.filter(feature => !hasTest(feature)),
+    [],
+  )
+})
+
+t.test('the files that a run leaves to --long are exactly those that it does not run', async t => {
+  const short = await namesOf({})
+  t.strictSame(
+    filesLeftOut(DEFAULT),
+    FILES.filter(file => !short.includes(file)),
+  )
+  t.strictSame(filesLeftOut({ ...DEFAULT, long: true }), [])
+})
+
+t.test('the unit tests of a folder share a stage, and no file is lost', async t => {
+  const planned = await planOf(DEFAULT)
+  const grouped = inGroups(planned)
+  const filesOf = (stages: typeof planned) => stages.flatMap(stage => stage.files).sort()
+  t.strictSame(filesOf(grouped), filesOf(planned))
+  t.equal(grouped[0]?.name, 'check')
+  const raft = grouped.find(stage => stage.name === 'agent/test/raft/*.test.ts')
+  t.strictSame(
+    raft?.files,
+    FILES.filter(file => file.startsWith('agent/test/raft/')),
+  )
+  const shared = filesOf(grouped.filter(stage => stage.files.length > 1))
+  t.strictSame(
+    shared.filter(file => !file.endsWith('.test.ts') || tiers.isIn(tiers.OWN_PROCESS, file)),
+    [],
+  )
 })
 
 t.test('a file with nothing but long tests is not in the default tier', async t => {

@@ -1,10 +1,14 @@
 /** Tests how `scripts/test` runs stages and reports them. */
 
+import { join, relative } from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
+import { ROOT } from '../../../scripts/lib/layout.ts'
+import { Bundles } from '../../../scripts/testing/bundles.ts'
 import { Report } from '../../../scripts/testing/report.ts'
 import { type Job, runJobs } from '../../../scripts/testing/schedule.ts'
 import { runStage, Sandboxes, type StageEnd } from '../../../scripts/testing/stage.ts'
+import { readTap } from '../../../scripts/testing/tap-reader.ts'
 
 function shell(t: Test, script: string, timeoutMs = 60_000): Promise<StageEnd> {
   const sandbox = new Sandboxes(t.testdir()).next(0)
@@ -20,6 +24,43 @@ t.test('the last line counts skips, and each is named above it with its reason',
   const end = /b\.test\.ts: two: no disk\n {2}c: no folder\n.*\n1 passed, 0 failed, 2 skipped$/s
   t.match(report.summary(1), end)
   t.equal(report.isGreen, true)
+})
+
+t.test('the summary counts the tests that were left to --long', async t => {
+  const report = new Report()
+  const output = 'echo "ok 1 - one"; echo "# left to --long"; echo "# left to --long"; echo 1..1'
+  report.add('a.process.ts', 'tap', await shell(t, output))
+  report.leaveOut(5)
+  t.match(
+    report.summary(1),
+    /\n7 tests left to --long, including 1 whole files\n1 passed, 0 failed$/,
+  )
+})
+
+t.test('in a shared process, each file has its own result, and an empty one fails', async t => {
+  const directory = t.testdir({
+    'a.test.ts': "import t from 'tap'\nt.test('one', async t => t.equal(1, 1))",
+    'b.test.ts': "throw new Error('cannot load')",
+    'c.test.ts': "import 'tap'",
+    'd.test.ts': "import t from 'tap'\nt.test('two', async t => t.equal(1, 2))\nt.pass('three')",
+    bundles: {},
+  })
+  const files = ['a', 'b', 'c', 'd'].map(name => relative(ROOT, join(directory, `${name}.test.ts`)))
+  const bundles = new Bundles(join(directory, 'bundles'))
+  await bundles.build([{ files }])
+  const command = {
+    program: process.execPath,
+    args: bundles.argumentsOf({ files }),
+    timeoutMs: 120_000,
+    isolated: false,
+  }
+  const { stdout } = await runStage(command, new Sandboxes(directory).next(0))
+  const failures = readTap(stdout).failures.map(({ path }) => path.join(' > ').replace(/^.*\//, ''))
+  t.strictSame(failures, [
+    'b.test.ts > cannot load',
+    'c.test.ts: no test ran',
+    'd.test.ts > two > should be equal',
+  ])
 })
 
 t.test('a crash, a file without tests and a file that hangs each count as a failure', async t => {

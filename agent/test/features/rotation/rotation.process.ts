@@ -1,4 +1,5 @@
 /** `rotate` on real gateways with relays, compilers, a companion and pebble. The tests are the life of one cluster, in order. */
+
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import { cpSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -32,6 +33,7 @@ import {
 } from '../../cluster/harness.ts'
 import { statusesText } from '../../cluster/load.ts'
 import { withoutMemory } from '../../nginx-program.ts'
+import { longTest } from '../../tier.ts'
 import { HAS_PEBBLE, type Pebble, startPebble } from '../certificates/pebble.ts'
 import { cli, listed, succeed, tlsPort, visit, writeSite } from '../certificates/sites.ts'
 import { startCompanion } from '../config-sync/companion-process.ts'
@@ -87,8 +89,9 @@ if (!skip) {
 const must = (...args: string[]) => succeed(members, ...args)
 const rotate = (...args: string[]) => cli(members, 'rotate', ...args)
 const count = (path: string) => pebble.accepted.filter(each => each.path.startsWith(path)).length
-const test = (name: string, body: (t: Test) => Promise<void>) =>
-  t.test(name, { skip, timeout: 600_000 }, body)
+const OPTIONS = { skip, timeout: 600_000 }
+const test = (name: string, body: (t: Test) => Promise<void>) => t.test(name, OPTIONS, body)
+const long = (name: string, body: (t: Test) => Promise<void>) => longTest(name, body, OPTIONS)
 
 async function status(node: NodePlace): Promise<RotationStatus | null> {
   const answer = await fetch(agentUrl(node) + ROTATION_PATH).catch(() => null)
@@ -263,7 +266,7 @@ test('the relay of a gateway has the new certificate too', async t => {
   await start(cluster.place, follower)
 })
 
-test('the leader is killed in each step', async t => {
+long('the leader is killed in each step', async t => {
   const [before, ca] = [await storedKeys(), textOf(first, 'ca.pem')]
   cpSync(fileOf(first, 'certificates.key'), join(folder, 'second.key'))
   const stopVisitors = visitors(t, 400)
@@ -298,7 +301,7 @@ test('the leader is killed in each step', async t => {
   t.ok(count('/revoke-cert') >= 2)
 })
 
-test('after the last certificate is removed, the next one gets other keys', async t => {
+long('after the last certificate is removed, the next one gets other keys', async t => {
   await must('secure', 'close', 'followed-keys')
   const [before, keyFile] = [await storedKeys(), textOf(first, 'certificates.key')]
   const { since } = (await status(first)) ?? {}
@@ -315,14 +318,14 @@ test('after the last certificate is removed, the next one gets other keys', asyn
   t.not(after.thumbprint, before.thumbprint)
 })
 
-test('admin tokens are left to the operator', async t => {
+long('admin tokens are left to the operator', async t => {
   await must('cert', 'remove', 'shop.test')
   await must('acl', 'add', '--name', 'ops', '--role', 'admin')
   t.match((await rotate('--preview', '--restart')).stdout, 'would leave admin token "ops"')
   t.notMatch((await rotate('--preview', '--restart', '--confirm', 'tokens')).stdout, 'would leave')
 })
 
-t.test('the CA of hosts that have joined, with another state machine', async t => {
+longTest('the CA of hosts that have joined, with another state machine', async t => {
   const shape = { ...DEFAULT_SHAPE, nodes: 3 }
   const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
   const hostAt = (at: number) => new EnrolledHost(t, `127.0.0.1:${nodes[at]?.httpPort}`)
