@@ -6,7 +6,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { UsageError } from '../lib/command-line.ts'
 import { ROOT } from '../lib/layout.ts'
-import { main as measureStores, parseOptions } from './stores.ts'
+import { parseOptions } from './stores/options.ts'
+import { main as measureStores } from './stores.ts'
 
 export const USAGE = `Compares two commits or built checkouts of this repository in one run. Each ratio is HEAD divided by BASE.
 Beside it stands that of a second cluster of BASE, which shows the error of the run.

@@ -1,37 +1,19 @@
 /** Compares raft-nginx with etcd: loads on targets (stores/plan.ts), then scenarios (stores/scenarios.ts). */
 
 import { writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
-import { UsageError } from '../lib/command-line.ts'
+import { join } from 'node:path'
 import { ROOT } from '../lib/layout.ts'
 import { lineBreaks, writeFigures } from './figures.ts'
-import { hasWrk } from './load/wrk.ts'
-import {
-  COMMON_HELP,
-  commonOptions,
-  FLAG,
-  listOf,
-  oneOf,
-  option,
-  optional,
-  positive,
-  readOptions,
-  type Values,
-  whole,
-} from './options.ts'
-import { TARGET_SPECS, TARGETS, type Target } from './servers/cluster.ts'
+import { COMMON_HELP } from './options.ts'
+import { TARGET_SPECS, TARGETS } from './servers/cluster.ts'
 import { inSession, type Session, within } from './session.ts'
 import { chartOf } from './stores/chart.ts'
 import { headlineText } from './stores/headline.ts'
-import { LOAD_NAMES, LOAD_SPECS, SELECTIONS } from './stores/plan.ts'
+import { LOAD_NAMES, LOAD_SPECS } from './stores/loads.ts'
+import { type Options, parseOptions, SCENARIO_NAMES } from './stores/options.ts'
 import { reportOf } from './stores/ratios.ts'
 import { measureLoads } from './stores/run.ts'
-import {
-  measureScenarios,
-  SCENARIO_NAMES,
-  SCENARIOS,
-  type ScenarioName,
-} from './stores/scenarios.ts'
+import { measureScenarios, SCENARIOS } from './stores/scenarios.ts'
 import { startServers } from './stores/servers.ts'
 import { type Run, summarize, summarizeScenarios } from './stores/summary.ts'
 import {
@@ -96,80 +78,6 @@ ${listed(LOAD_NAMES, LOAD_SPECS)}
 Scenarios:
 ${listed(SCENARIO_NAMES, SCENARIOS)}
 `
-
-const OPTIONS = {
-  ...commonOptions(19_000),
-  ...{ headline: FLAG, quick: FLAG, nginx: FLAG, wrk: FLAG, json: FLAG, writeDocs: FLAG },
-  output: optional(String),
-  targets: optional(listOf(oneOf(TARGETS))),
-  loads: option(listOf(oneOf(LOAD_NAMES), { mayBeEmpty: true }), LOAD_NAMES),
-  scenarios: optional(listOf(oneOf(SCENARIO_NAMES), { mayBeEmpty: true })),
-  concurrency: option(listOf(whole(1, 4096)), [1, 16, 64, 256]),
-  seconds: optional(positive),
-  repetitions: optional(whole(1, 1000)),
-  failovers: optional(whole(1, 1000)),
-  million: option(whole(1, 10_000_000), 1_000_000),
-  idle: option(positive, 60),
-  rate: optional(positive),
-  nodes: option(whole(1, 9), 3),
-  learners: option(whole(0, 30), 0),
-  valueBytes: option(whole(1, 500_000), 100),
-  keys: option(whole(1, 1_000_000), 10_000),
-  stored: optional(whole(0, 9_000_000)),
-  etcd: optional(String),
-  agent: optional(path => resolve(path)),
-  compare: optional(path => resolve(path)),
-  control: FLAG,
-  nodeArgs: option((text): readonly string[] => text.split(' ').filter(Boolean), []),
-}
-
-const USUAL = { stored: 0, seconds: 2, repetitions: 3, failovers: 10 }
-const USUAL_OF = {
-  headline: { stored: 1_000_000, seconds: 10 },
-  nginx: { repetitions: 5 },
-  quick: { seconds: 1.25, failovers: 5 },
-}
-
-export type Options = Readonly<ReturnType<typeof parseOptions>>
-
-/** @throws UsageError */
-export function parseOptions(args: readonly string[]) {
-  const given = readOptions(OPTIONS, args)
-  if (given.control && given.compare === null) throw new UsageError('--control needs --compare')
-  if (given.wrk && !hasWrk()) throw new UsageError('--wrk: wrk is not installed')
-  const selection = (['headline', 'nginx', 'quick'] as const).find(name => given[name]) ?? null
-  const scenarios: readonly ScenarioName[] =
-    selection === null ? SCENARIO_NAMES : ['disk', 'failover']
-  const usual = { ...USUAL, ...(selection && USUAL_OF[selection]) }
-  return {
-    ...given,
-    selection,
-    targets: targetsOf(given, selection),
-    scenarios: given.scenarios ?? scenarios,
-    stored: given.stored ?? usual.stored,
-    seconds: given.seconds ?? usual.seconds,
-    repetitions: given.repetitions ?? usual.repetitions,
-    failovers: given.failovers ?? usual.failovers,
-    keep: given.keep || given.nodeArgs.length > 0,
-  }
-}
-
-function targetsOf(
-  given: Values<typeof OPTIONS>,
-  selection: keyof typeof SELECTIONS | null,
-): readonly Target[] {
-  const usual =
-    selection === null
-      ? TARGETS.filter(target => !/^(?:compared|control)/.test(target))
-      : SELECTIONS[selection].flatMap(({ targets }) => targets)
-  const targets = new Set<Target>(given.targets ?? usual)
-  if (given.compare === null) return [...targets]
-  for (const peer of given.control ? (['compared', 'control'] as const) : (['compared'] as const)) {
-    targets.add(peer)
-    if (targets.has('gateway')) targets.add(`${peer}-gateway`)
-  }
-  return [...targets]
-}
 
 export function main(args: readonly string[]): Promise<number> {
   return inSession(parseOptions(args), async (session, options) => {

@@ -1,7 +1,7 @@
 import t from 'tap'
+import { type Options, parseOptions } from '../../../scripts/benchmark/stores/options.ts'
 import { groupsOf, pointsOf } from '../../../scripts/benchmark/stores/plan.ts'
 import { pointName } from '../../../scripts/benchmark/stores/summary.ts'
-import { type Options, parseOptions } from '../../../scripts/benchmark/stores.ts'
 import { UsageError } from '../../../scripts/lib/command-line.ts'
 
 const optionsOf = (...args: readonly string[]): Options => parseOptions(args)

@@ -1,7 +1,7 @@
 import t from 'tap'
 import { median, quantile } from '../../../scripts/benchmark/figures.ts'
 import type { Target } from '../../../scripts/benchmark/servers/cluster.ts'
-import type { LoadName } from '../../../scripts/benchmark/stores/plan.ts'
+import type { LoadName } from '../../../scripts/benchmark/stores/loads.ts'
 import { goalsOf, ratiosOf } from '../../../scripts/benchmark/stores/ratios.ts'
 import {
   type Measurement,

@@ -1,7 +1,7 @@
 import { childrenOf, endServer, killServer, runningPid, type Server } from '../../lib/processes.ts'
 import type { Call } from '../client.ts'
 import type { Dialect, Endpoint } from '../load/job.ts'
-import type { LoadName } from '../stores/plan.ts'
+import type { LoadName } from '../stores/loads.ts'
 
 /** The address of a target at this moment, and the server processes whose CPU time counts. */
 export interface Aim {

@@ -3,7 +3,7 @@
 import { grouped } from '../../lib/grouped.ts'
 import type { Target } from '../servers/cluster.ts'
 import { shownName } from '../servers/cluster.ts'
-import { comparedAs, USUAL_CONCURRENCY } from './plan.ts'
+import { comparedAs, USUAL_CONCURRENCY } from './loads.ts'
 import type { Summary } from './summary.ts'
 
 const WIDTH = 760

@@ -1,7 +1,8 @@
 import { median } from '../figures.ts'
 import { appendTimesMs } from '../host.ts'
-import { LOAD_SPECS } from './plan.ts'
-import type { Point, Sample } from './summary.ts'
+import { LOAD_SPECS } from './loads.ts'
+import type { Point } from './plan.ts'
+import type { Sample } from './summary.ts'
 
 const APPEND_SIZES = [
   { name: '4k', bytes: 4 * 1024 },

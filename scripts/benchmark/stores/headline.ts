@@ -2,7 +2,7 @@
 
 import { figure, table } from '../figures.ts'
 import type { Target } from '../servers/cluster.ts'
-import { comparedAs, type LoadName, USUAL_CONCURRENCY } from './plan.ts'
+import { comparedAs, type LoadName, USUAL_CONCURRENCY } from './loads.ts'
 import { ratiosOf } from './ratios.ts'
 import type { Run } from './summary.ts'
 import { OURS, pointName, summarize, summarizeScenarios } from './summary.ts'

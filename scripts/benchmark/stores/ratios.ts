@@ -5,12 +5,12 @@ import type { Setup } from '../host.ts'
 import { rateOf, serverCpuOf } from '../load/job.ts'
 import type { Target } from '../servers/cluster.ts'
 import { shownName } from '../servers/cluster.ts'
-import { comparedAs } from './plan.ts'
+import { comparedAs } from './loads.ts'
+import type { Point } from './plan.ts'
 import type { Run } from './summary.ts'
 import {
   type Measurement,
   OURS,
-  type Point,
   type Sample,
   type ScenarioSummary,
   type Skipped,

@@ -7,17 +7,12 @@ import type { Extent, JobResult } from '../load/job.ts'
 import { runWrk } from '../load/wrk.ts'
 import { TARGET_SPECS, type Target } from '../servers/cluster.ts'
 import type { Session } from '../session.ts'
-import type { Options } from '../stores.ts'
-import {
-  type Group,
-  groupsOf,
-  LOAD_SPECS,
-  type LoadName,
-  pointsOf,
-  USUAL_CONCURRENCY,
-} from './plan.ts'
+import { LOAD_SPECS, type LoadName, USUAL_CONCURRENCY } from './loads.ts'
+import type { Options } from './options.ts'
+import type { Point } from './plan.ts'
+import { type Group, groupsOf, pointsOf } from './plan.ts'
 import type { Servers } from './servers.ts'
-import type { Measurement, Point } from './summary.ts'
+import type { Measurement } from './summary.ts'
 import { progressText } from './tables.ts'
 
 const PREPARE_MS = 1_000

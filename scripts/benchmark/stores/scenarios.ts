@@ -8,9 +8,9 @@ import { memoryOf } from '../host.ts'
 import { rateOf, serverCpuOf } from '../load/job.ts'
 import type { Cluster, Target } from '../servers/cluster.ts'
 import { within } from '../session.ts'
-import type { Options } from '../stores.ts'
 import { measureDisk } from './disk.ts'
-import { USUAL_CONCURRENCY } from './plan.ts'
+import { USUAL_CONCURRENCY } from './loads.ts'
+import { type Options, SCENARIO_NAMES, type ScenarioName } from './options.ts'
 import { measureFailover, measureRestart, measureRolling } from './restarts.ts'
 import { type Bench, measureLoads, measurePoint, writeEachKey } from './run.ts'
 import { startServers } from './servers.ts'
@@ -103,18 +103,7 @@ export const SCENARIOS = {
     shape: { nodes: 3, learners: 0, targets: ['agent', 'etcd'] },
     measure: million,
   },
-} satisfies Record<string, Scenario>
-
-export type ScenarioName =
-  | 'disk'
-  | 'failover'
-  | 'rolling-restart'
-  | 'half-load'
-  | 'watchers'
-  | 'five-nodes'
-  | 'learners'
-  | 'million'
-export const SCENARIO_NAMES = Object.keys(SCENARIOS) as ScenarioName[]
+} satisfies Record<ScenarioName, Scenario>
 
 /**
  * Runs the requested scenarios that have a shape, or those that have none. One that fails does not stop the others.

@@ -15,7 +15,7 @@ import {
 import { findEtcd, startEtcd } from '../servers/etcd.ts'
 import { startAnswering, startBeforeEtcd, startStaticFiles } from '../servers/nginx.ts'
 import { findNginx, type Session } from '../session.ts'
-import type { Options } from '../stores.ts'
+import type { Options } from './options.ts'
 import { OURS, type Skipped } from './summary.ts'
 
 /** First port of each group of servers, counted from `--base-port`. */

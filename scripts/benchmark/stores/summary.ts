@@ -5,16 +5,10 @@ import { median, range } from '../figures.ts'
 import type { Setup } from '../host.ts'
 import type { JobResult } from '../load/job.ts'
 import { rateOf, serverCpuOf } from '../load/job.ts'
-import { TARGETS, type Target } from '../servers/cluster.ts'
-import type { Options } from '../stores.ts'
-import { LOAD_NAMES, type LoadName } from './plan.ts'
-
-/** One combination that is measured. */
-export interface Point {
-  readonly load: LoadName
-  readonly concurrency: number
-  readonly target: Target
-}
+import { TARGETS } from '../servers/cluster.ts'
+import { LOAD_NAMES } from './loads.ts'
+import type { Options } from './options.ts'
+import type { Point } from './plan.ts'
 
 export interface Measurement extends Point {
   readonly repetition: number
