@@ -2,7 +2,7 @@
  * Who has changed what, and the way back.
  *
  *     a feature's write ─► platform/history/record.ts, in the write's own transaction ─► platform/history/storage.ts
- *     log, diff         ─► routes.ts ─► listing.ts ─► reader.ts, fold.ts; sight.ts says what the caller may see
+ *     log, diff         ─► routes.ts ─► listing.ts ─► reader.ts, fold.ts; subject.ts says what is asked for, sight.ts what the caller may see
  *     undo, rollback    ─► routes.ts ─► reverter.ts ─► targets.ts ─► rules/restoring.ts ─► a write of rules, itself recorded
  *
  * What must never happen: a change without its record, or a record without its change; a secret in a record or a reply; an undo

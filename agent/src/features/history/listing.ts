@@ -2,15 +2,18 @@
 import { z } from 'zod'
 import type { Change, ChangeList, Difference } from '../../platform/history/api-types.ts'
 import { type Entry, LANES } from '../../platform/history/storage.ts'
-import { authorText, outlineOf, totalOf } from '../../platform/history/words.ts'
+import { authorText, outlineOf, summaryBySite, totalOf } from '../../platform/history/words.ts'
 import { fold, isChanged, pageOf } from './fold.ts'
 import { type History, isAfter, NotInHistory } from './reader.ts'
 import type { Sight } from './sight.ts'
+import { Subject } from './subject.ts'
 
 const CHANGES_MAX = 1_000
 const OBJECTS_MAX = 10_000
 /** A request looks at so many changes. The caller goes on with `next`. */
 const SEARCHED_MAX = 5_000
+/** A list reads the objects of a change up to this size, to name the sites that own its pools. */
+const SUMMARIZED_MAX = 200
 
 export const whole = z
   .string()
@@ -83,18 +86,28 @@ async function matching(
   const { change } = entry
   const authors = [authorText(change.author), change.author.accessor, change.claimed]
   if (author !== undefined && !authors.some(text => text?.includes(author))) return null
-  const hasKind = (name: string): boolean => name === (kind ?? name)
-  if (!kindsOf(change).some(hasKind)) return null
-  if (id !== undefined) {
-    // Host names and addresses are stored in lower case.
-    const isNamed = (object: { id: string }): boolean => [id, id.toLowerCase()].includes(object.id)
-    if (totalOf(change.counts) === change.objects.length && !change.objects.some(isNamed))
-      return null
-    const filter = { kind: hasKind, object: isNamed }
-    if (![...(await fold(history, [entry], filter)).values()].some(sight.sees)) return null
-  }
-  const seen = await visible(history, entry, sight)
-  return seen && kindsOf(seen).some(hasKind) ? seen : null
+  if (!(await concerns(history, entry, new Subject(kind, id), sight))) return null
+  return visible(history, entry, sight)
+}
+
+/** Whether the change has an object that matches the search and that the caller may see. */
+async function concerns(
+  history: History,
+  entry: Entry,
+  subject: Subject,
+  sight: Sight,
+): Promise<boolean> {
+  const { change } = entry
+  const isWhollyIncluded = (kind: string): boolean =>
+    subject.includesAllOf(kind) && sight.ofKind(kind) === 'all'
+  if (kindsOf(change).some(isWhollyIncluded)) return true
+  const namesAll = totalOf(change.counts) === change.objects.length
+  if (namesAll && !change.objects.some(object => subject.mayInclude(object))) return false
+  const found = await fold(history, [entry], {
+    kind: kind => subject.mayIncludeKind(kind) && sight.ofKind(kind) !== 'none',
+    object: object => subject.includes(object) && sight.sees(object),
+  })
+  return found.size > 0
 }
 
 /** Only the withdrawal of a rollout has no objects. */
@@ -105,9 +118,16 @@ function kindsOf({ counts }: Change): string[] {
 /** The change, as if it had only the objects that the caller may see. Null if there is none. */
 async function visible(history: History, entry: Entry, sight: Sight): Promise<Change | null> {
   const { change } = entry
-  if (kindsOf(change).every(kind => sight.ofKind(kind) === 'all')) return change
+  const kinds = kindsOf(change)
+  const seesAll = kinds.every(kind => sight.ofKind(kind) === 'all')
+  const mayNameSites = kinds.includes('pool') && totalOf(change.counts) <= SUMMARIZED_MAX
+  if (seesAll && !mayNameSites) return change
   const objects = [...(await fold(history, [entry], filterOf(sight))).values()]
-  return objects.length === 0 ? null : { ...change, ...outlineOf(objects) }
+  if (objects.length === 0) return null
+  const outline = outlineOf(objects)
+  // A feature may have given the change a summary of its own.
+  if (seesAll && change.summary !== outline.summary) return change
+  return { ...change, ...outline, summary: summaryBySite(objects) ?? outline.summary }
 }
 
 function filterOf(sight: Sight) {

@@ -3,6 +3,7 @@ import type { Work } from '../../lib/work.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import type { Change, RollbackRequest } from '../../platform/history/api-types.ts'
 import { whyLeft } from '../../platform/history/other-kinds.ts'
+import { SITE_PART_KINDS, siteOf } from '../../platform/history/site-parts.ts'
 import { type Entry, LANES, type RecordedObject } from '../../platform/history/storage.ts'
 import { authorText } from '../../platform/history/words.ts'
 import type { RuleRestorer } from '../rules/feature.ts'
@@ -47,7 +48,35 @@ export async function undoTargets(
     ...open.filter(each => isChanged({ ...each, before: stateOf(each) })),
   ]
   if (conflicts.length > 0) throw new CannotRevert(conflictText(change, conflicts, later))
-  return { rules, others: open, left }
+  const kept = await laterChangesOfSites(scene.history, change, objects, rules)
+  return { rules, others: open, left: [...left, ...kept] }
+}
+
+/**
+ * Names the later changes that an undo leaves in other parts of the sites that it restores. The result is a combination
+ * of site and pools that may never have run.
+ * @param objects all of the change
+ * @param restored those that the undo writes
+ */
+async function laterChangesOfSites(
+  history: History,
+  { number }: Change,
+  objects: readonly RecordedObject[],
+  restored: readonly RecordedObject[],
+): Promise<string[]> {
+  const sites = new Set(restored.flatMap(object => siteOf(object) ?? []))
+  if (sites.size === 0) return []
+  const own = new Set(objects.map(nameOf))
+  const later = await fold(history, history.after(['people'], number), {
+    kind: kind => SITE_PART_KINDS.includes(kind),
+    object: object => sites.has(siteOf(object) ?? '') && !own.has(nameOf(object)),
+  })
+  const notes = [...later.values()].filter(isChanged).map(object => {
+    const { by } = object
+    const reason = by.message === undefined ? '' : ` (${by.message})`
+    return `the later change ${by.number}${reason} of site ${siteOf(object)} stays; "raft-nginx undo ${by.number}" takes it back`
+  })
+  return [...new Set(notes)]
 }
 
 export async function rollbackTargets(

@@ -1,6 +1,7 @@
 /** One changed object in words, for the command line and the page. */
 import { LEADERS_FIELDS } from '../rules/leaders-fields.ts'
 import type { ChangedObject } from './api-types.ts'
+import { siteOf } from './site-parts.ts'
 import { verbOf } from './words.ts'
 
 const SIGNS = { added: '+', changed: '~', removed: '-' } as const
@@ -14,7 +15,8 @@ type Fields = Readonly<Record<string, unknown>>
 /** Such as `~ limit api: rate 10/s → 1/s`. Further lines are indented: many fields, or the patch of a file. */
 export function objectLines(object: ChangedObject): string[] {
   const { kind, id, before, after } = object
-  const title = `${SIGNS[verbOf(object)]} ${kind} ${id}`
+  const owner = kind === 'pool' ? siteOf(object) : null
+  const title = `${SIGNS[verbOf(object)]} ${kind} ${id}${owner === null ? '' : ` of site ${owner}`}`
   const shown = partsOf(object, name => ![...FILE_FIELDS, ...LEADERS_FIELDS].includes(name))
   const parts = shown.length > 0 || !before || !after ? shown : leadersParts(object)
   const line = parts.length === 0 ? title : `${title}: ${parts.join(', ')}`

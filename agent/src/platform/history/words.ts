@@ -1,6 +1,7 @@
 /** How the journal, the command line and the page put changes into words. */
 import { thousands } from '../../lib/thousands.ts'
 import type { Author, Change, ChangedObject, KindCounts } from './api-types.ts'
+import { siteOf } from './site-parts.ts'
 
 const VERBS = ['added', 'changed', 'removed'] as const
 /** More objects are counted, not named. */
@@ -43,9 +44,32 @@ export function outlineOf(
   const objects = all
     .slice(0, LISTED_MAX)
     .map(object => ({ kind: object.kind, id: object.id, verb: verbOf(object) }))
-  const named = objects.map(({ verb, kind, id }) => `${verb} ${kind} ${id}`).join(', ')
-  const isShort = all.length <= NAMED_MAX && named.length <= SUMMARY_LENGTH_MAX
-  return { summary: isShort ? named : countsText(counts), counts, objects }
+  const named = joinedIfShort(objects.map(({ verb, kind, id }) => `${verb} ${kind} ${id}`))
+  return { summary: named ?? countsText(counts), counts, objects }
+}
+
+/**
+ * A summary in which a site stands for its own pools, such as `changed site shop.example (pool shop.example_api)`.
+ * Null if it would be too long.
+ */
+export function summaryBySite(all: readonly ChangedObject[]): string | null {
+  const sites = new Set(all.filter(({ kind }) => kind === 'site').map(({ id }) => id))
+  const phrases = all.flatMap(object => {
+    const name = `${object.kind} ${object.id}`
+    const owner = object.kind === 'pool' ? siteOf(object) : null
+    if (owner === null) return `${verbOf(object)} ${name}`
+    if (sites.has(owner)) return []
+    // A pool can outlive its site.
+    const verb = verbOf(object)
+    return verb === 'changed' ? `changed site ${owner} (${name})` : `${verb} ${name}`
+  })
+  return joinedIfShort(phrases)
+}
+
+function joinedIfShort(phrases: readonly string[]): string | null {
+  if (phrases.length > NAMED_MAX) return null
+  const text = phrases.join(', ')
+  return text.length <= SUMMARY_LENGTH_MAX ? text : null
 }
 
 /** Such as `redirect: 2 added, 195 removed; site: 1 changed`. */

@@ -129,6 +129,58 @@ t.test('servers that register are no changes, but draining one is', async t => {
   t.equal((await changes()).length, 3)
 })
 
+t.test('the log of a site has the changes of its own pools', async t => {
+  const { base, does, changes, rules, stored } = await commandLine(t)
+  const numbers = async (search: string): Promise<number[]> =>
+    (await changes(search)).map(({ number }) => number)
+  const { sites } = connect(base)
+  const unchecked = (address: string) => ({ to: [address], check: false as const })
+  const shop = (main: string, api: string) =>
+    sites.set('shop.example', {
+      ...unchecked(main),
+      tls: 'off',
+      paths: [{ path: '/api', ...unchecked(api) }],
+    })
+  await shop('192.0.2.1:80', '192.0.2.2:80')
+  await sites.set('*.shop.example', { tls: 'off', ...unchecked('192.0.2.3:80') })
+  await shop('192.0.2.4:80', '192.0.2.2:80')
+  const before = await stored()
+  await shop('192.0.2.4:80', '192.0.2.5:80')
+  await sites.set('*.shop.example', { tls: 'off', ...unchecked('192.0.2.6:80') })
+  await rules.set('pool', 'shop.example_other', { servers: [{ address: '192.0.2.7:80' }] })
+
+  t.strictSame(
+    (await changes('site shop.example')).map(({ number, summary }) => `${number} ${summary}`),
+    [
+      '4 changed site shop.example (pool shop.example_api)',
+      '3 changed site shop.example (pool shop.example)',
+      '1 added site shop.example',
+    ],
+  )
+  t.strictSame(await numbers('SHOP.example'), [4, 3, 1], 'a name alone')
+  t.strictSame(await numbers('site *.shop.example'), [5, 2])
+  t.strictSame(await numbers('site'), [5, 4, 3, 2, 1])
+  t.strictSame(await numbers('pool shop.example'), [3, 1])
+  t.strictSame(await numbers('site shop.example_api'), [], 'a pool is no site')
+  t.match(await does('diff 4'), /^change 4: changed site shop.example /)
+  t.match(await does('diff 4'), '~ pool shop.example_api of site shop.example: server')
+  t.match(await does('undo 3 --preview'), 'the later change 4 of site shop.example stays')
+
+  const { secret } = JSON.parse(await does('acl add --json --allow site:shop.example'))
+  t.strictSame(await numbers(`site --token ${secret}`), [4, 3, 1], "the site's token")
+  t.notMatch(await does(`undo 4 --token ${secret}`), 'stays')
+  const ofShop = ({ id }: { id: string }): boolean => /^shop\.example(_api)?$/.test(id)
+  const serversOf = (all: typeof before) =>
+    all.filter(ofShop).map(({ rule }) => ('servers' in rule ? rule.servers : null))
+  t.strictSame(serversOf(await stored()), serversOf(before))
+  t.notMatch(await does('undo 3 --preview'), 'stays', 'change 4 is undone')
+
+  await does('canary set shop.example --to shop.example_other --percent 5')
+  t.strictSame(await numbers('site shop.example'), [9, 8, 4, 3, 1])
+  await sites.remove('*.shop.example')
+  t.strictSame(await numbers('site *.shop.example'), [10, 5, 2], 'also of a removed site')
+})
+
 t.test('a token with scopes sees and undoes only what is its own', async t => {
   const { cli, does, last, rules } = await commandLine(t)
   const tokenOf = async (flags: string): Promise<string> =>

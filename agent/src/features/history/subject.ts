@@ -1,0 +1,66 @@
+/** Which recorded objects a search by kind and id asks for. A search for a site includes the site's own pools. */
+import type { ChangedObject } from '../../platform/history/api-types.ts'
+import { SITE_PART_KINDS, siteOf } from '../../platform/history/site-parts.ts'
+import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
+
+type Named = Pick<ChangedObject, 'kind' | 'id'>
+
+/** Their ids begin with the name of their pool, and their records do not name a site. */
+const POOL_PART_KINDS: readonly string[] = ['canary', 'registered']
+
+export class Subject {
+  readonly #kind: string | undefined
+  /** The id as typed and in lower case, in which host names and addresses are stored. Null: any id. */
+  readonly #ids: readonly string[] | null
+  readonly #includesSites: boolean
+
+  constructor(kind: string | undefined, id: string | undefined) {
+    this.#kind = kind
+    this.#ids = id === undefined ? null : [id, id.toLowerCase()]
+    this.#includesSites = kind === undefined || kind === 'site'
+  }
+
+  /** Whether every object of this kind matches. */
+  includesAllOf(kind: string): boolean {
+    return this.#ids === null && this.#isKind(kind)
+  }
+
+  /** Whether some object of this kind may match. */
+  mayIncludeKind(kind: string): boolean {
+    if (this.#isKind(kind)) return true
+    return this.#includesSites && (SITE_PART_KINDS.includes(kind) || POOL_PART_KINDS.includes(kind))
+  }
+
+  /** Judges by the name alone, which saves reading a change's objects. */
+  mayInclude(object: Named): boolean {
+    if (this.#isNamed(object)) return true
+    if (!this.#includesSites) return false
+    return (object.kind === 'pool' && this.#ids === null) || this.#isNamedAfterSite(object)
+  }
+
+  includes(object: ChangedObject): boolean {
+    if (this.#isNamed(object)) return true
+    if (!this.#includesSites) return false
+    if (POOL_PART_KINDS.includes(object.kind)) return this.#isNamedAfterSite(object)
+    const site = siteOf(object)
+    return site !== null && this.#isId(site)
+  }
+
+  #isKind(kind: string): boolean {
+    return this.#kind === undefined || this.#kind === kind
+  }
+
+  #isId(id: string): boolean {
+    return this.#ids === null || this.#ids.includes(id)
+  }
+
+  #isNamed({ kind, id }: Named): boolean {
+    return this.#isKind(kind) && this.#isId(id)
+  }
+
+  #isNamedAfterSite({ kind, id }: Named): boolean {
+    if (kind !== 'pool' && !POOL_PART_KINDS.includes(kind)) return false
+    const [pool = id] = id.split(' ')
+    return (this.#ids ?? []).some(site => isPoolNameOf(site, pool))
+  }
+}
