@@ -41,7 +41,7 @@ t.test('if a follower refuses a write, it is sent to the leader', async t => {
   const got = await run(['-e', follower.name, '--json', 'kv', 'put', 'a', 'b'])
   const said = { index: 9, summary: ['set key "a": 1 byte'], preview: false }
   t.strictSame(got, { code: 0, stdout: `${JSON.stringify(said)}\n`, stderr: '' })
-  t.match(leader.seen, [{ line: 'PUT /v1/kv/a', body: 'b' }])
+  t.hasStrict(leader.seen, [{ line: 'PUT /v1/kv/a', body: 'b' }])
   const key = leader.seen[0]?.headers['idempotency-key']
   t.ok(
     key && key === follower.seen[0]?.headers['idempotency-key'],

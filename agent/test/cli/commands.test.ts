@@ -294,7 +294,7 @@ t.test('config check lists every error; config schema describes every setting', 
   t.match(valid.stdout, `${file} is valid: node a, one of 1`)
   const env = { RAFT_NGINX_ENDPOINT: 'h:1', RAFT_NGINX_CLUSTER_NAME: 'other' }
   const shown = await run(['--json', 'config', 'check', file], { env })
-  t.match(JSON.parse(shown.stdout), { clusterName: 'other', nodeId: 'a' })
+  t.hasStrict(JSON.parse(shown.stdout), { clusterName: 'other', nodeId: 'a' })
   writeFileSync(file, JSON.stringify({ nodes: [], nodez: 1, election_timeout_ms: 'x' }))
   const faulty = await run(['config', 'check', file])
   t.equal(faulty.code, 1)

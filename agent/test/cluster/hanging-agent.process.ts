@@ -52,7 +52,7 @@ t.test('the limits of writes answer as problems', async t => {
     const answers = await Promise.all(Array.from({ length: 20 }, () => gateway.write({ a: '1' })))
     return answers.find(({ status }) => status !== 200 && status !== 0)
   })
-  t.match(refused, { status: 503, headers: { 'retry-after': '1' }, body: /"OVERLOADED"/ })
+  t.match(refused, { status: 503, headers: { 'retry-after': /^1$/ }, body: /"OVERLOADED"/ })
 })
 
 t.test('requests avoid an agent that hangs, and return to it', async t => {

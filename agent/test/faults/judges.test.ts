@@ -90,7 +90,7 @@ t.test('all watchers receive the same changes', async t => {
     'written before the watch started',
   )
   const deaf = watcher('deaf', [1, 6], { 2: 'set a 1', 5: 'delete a' })
-  t.match(judgeWatches([whole, deaf], []), ['entry 3: whole received', 'entry 3'].slice(0, 1))
+  t.match(judgeWatches([whole, deaf], []), ['entry 3: whole received'])
   const wrong = watcher('wrong', [1, 6], { 3: 'set s/x 3' }, 's/')
   t.ok(judgeWatches([whole, wrong], []).length > 0, 'another value')
   const half = watcher('half', [1, 6], { ...all, 3: 'set b 2' })

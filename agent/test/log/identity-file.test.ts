@@ -27,7 +27,7 @@ t.test('after a power loss at any step of its creation a directory can be used',
       const disk = new SimulatedDisk()
       disk.plan = ({ number }) =>
         number === at ? { code: 'CRASH', keep: offset => offset < 20 } : null
-      await t.rejects(create(disk, 'lost'))
+      await t.rejects(create(disk, 'lost'), /CRASH/)
       const next = disk.restarted(cause)
       const { incarnation } = await create(next, 'new')
       t.equal((await create(next.restarted('power lost'), 'other')).incarnation, incarnation)
@@ -53,7 +53,7 @@ t.test('a new volume with lost+found is accepted', async t => {
   const disk = new SimulatedDisk()
   await disk.makeDirectory('/data')
   await disk.makeDirectory('/data/lost+found')
-  t.match(await loadOrCreateIdentity('/data', NAME, () => 'x', { disk }), { incarnation: 'x' })
+  t.hasStrict(await loadOrCreateIdentity('/data', NAME, () => 'x', { disk }), { incarnation: 'x' })
 })
 
 t.test('the configuration file may be in the directory', async t => {
@@ -62,7 +62,7 @@ t.test('the configuration file may be in the directory', async t => {
   disk.replace('/data/config.json', new Uint8Array(1))
   const allowedNames = ['config.json']
   const load = () => loadOrCreateIdentity('/data', NAME, () => 'x', { disk, allowedNames })
-  t.match(await load(), { incarnation: 'x' })
+  t.hasStrict(await load(), { incarnation: 'x' })
   disk.replace('/data/log', new Uint8Array(1))
   disk.lose('/data/identity.json')
   await t.rejects(load(), { message: /identity.json is missing, but log is there/ })

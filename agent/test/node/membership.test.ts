@@ -113,7 +113,7 @@ t.test('a membership without this node locks out no one', async t => {
   ]) {
     membership.onApplied([configuration(former)])
     membership.setLeader(asNodeId('b'), true)
-    t.match(last(), { ids: 'b', open: true }, JSON.stringify(former))
+    t.hasStrict(last(), { ids: 'b', open: true }, JSON.stringify(former))
     membership.setLeader(null, false)
   }
   membership.onApplied([configuration({ a: 'a-1', b: 'b-1' })])
@@ -139,7 +139,7 @@ t.test(
       membership.reportIdentities(change)
       return asked.at(-1)
     }
-    t.match(
+    t.hasStrict(
       await next(),
       { kind: 'identify', id: 'a', incarnation: 'a-1', address: 'a:1' },
       'itself',
@@ -151,9 +151,9 @@ t.test(
     t.equal(asked.length, 1, 'no other peer has connected')
     membership.onPeerConnected({ ...address('b'), incarnation: 'b-1' })
     membership.onPeerConnected({ ...address('c'), incarnation: 'c-1', gateway: 'http://c' })
-    t.match(await next(), { id: 'b', incarnation: 'b-1' })
+    t.hasStrict(await next(), { id: 'b', incarnation: 'b-1' })
     membership.onApplied([configuration({ a: 'a-1', b: 'b-1', c: 'c-1' })])
-    t.match(await next(), { id: 'c', gateway: 'http://c' }, 'a changed address')
+    t.hasStrict(await next(), { id: 'c', gateway: 'http://c' }, 'a changed address')
     membership.onApplied([
       configuration({ a: 'a-1', b: 'b-1' }),
       configuration({ a: 'a-1', b: 'b-1', c: '' }),
@@ -192,7 +192,7 @@ t.test('a leader learns from the others where a member is that it cannot find it
   }
   t.strictSame(leader.found, { c: 'c-new:2' })
   report()
-  t.match(asked, [{ kind: 'identify', id: 'a', incarnation: 'a-1', raftBind: 'a-new:2' }])
+  t.hasStrict(asked, [{ kind: 'identify', id: 'a', incarnation: 'a-1', raftBind: 'a-new:2' }])
 })
 
 t.test('what a removed member reported does not count for a new one with its name', async t => {
@@ -209,7 +209,7 @@ t.test('what a removed member reported does not count for a new one with its nam
   t.strictSame(asked, [])
   membership.onPeerConnected({ ...address('c'), incarnation: 'c-2' })
   membership.reportIdentities(async change => asked.push(change))
-  t.match(asked, [{ kind: 'identify', id: 'c', incarnation: 'c-2' }])
+  t.hasStrict(asked, [{ kind: 'identify', id: 'c', incarnation: 'c-2' }])
 })
 
 t.test('a node with a replaced disk stays silent until it is added again', async t => {

@@ -9,7 +9,7 @@ t.test('A1 no RequestVote is sent before term and vote are durable', async t => 
   cluster.startCampaign('a')
   cluster.deliver(/./)
   cluster.deliver(/./)
-  t.match(cluster.node('a').raft.state, { term: 2, vote: 'a' })
+  t.hasStrict(cluster.node('a').raft.state, { term: 2, vote: 'a' })
   // With a vote request sent by now, a could win term 2 before its disk knows of that term.
   cluster.settle()
   t.equal(cluster.leader, null)

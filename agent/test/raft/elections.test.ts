@@ -276,6 +276,6 @@ t.test(
 t.test('a candidate follows the leader whose heartbeat it receives', async t => {
   const a = candidate({ term: 1 })
   a.receive(heartbeat({ from: 'b', term: 2 }))
-  t.match(a.raft.state, { role: { kind: 'follower' }, leader: 'b', vote: 'a' })
+  t.hasStrict(a.raft.state, { role: { kind: 'follower' }, leader: 'b', vote: 'a' })
   t.throws(() => a.receive(appendEntries({ from: 'c', term: 2 })), /at most one leader/)
 })

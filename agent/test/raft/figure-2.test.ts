@@ -35,7 +35,13 @@ t.test('Figure 2, persistent state: term, vote and entries survive a crash', asy
   a.receive(appendEntries({ from: 'b', term: 2, entries: [2, 2] }))
   a.fsync()
   a.restart()
-  t.match(a.raft.state, { term: 2, vote: 'b', commit: 0, applied: 0, role: { kind: 'follower' } })
+  t.hasStrict(a.raft.state, {
+    term: 2,
+    vote: 'b',
+    commit: 0,
+    applied: 0,
+    role: { kind: 'follower' },
+  })
   t.strictSame(a.raft.last, { index: 2, term: 2 })
   t.strictSame(a.receive(voteRequest({ from: 'c', term: 2, last: [9, 2] })), ['a→c vote t2 no'])
 })
@@ -183,7 +189,7 @@ t.test('Figure 2, candidates: term + 1, own vote, fresh timer, RequestVote to al
     '  then a→b vote? t2 last 1@1',
     '  then a→c vote? t2 last 1@1',
   ])
-  t.match(a.raft.state, { term: 2, vote: 'a', electionElapsed: 0, leader: null })
+  t.hasStrict(a.raft.state, { term: 2, vote: 'a', electionElapsed: 0, leader: null })
 })
 
 t.test('Figure 2, candidates: votes of a majority make a leader', async t => {
@@ -204,7 +210,7 @@ t.test(
       'write t2 vote a commit 0 add 1@2 last 1@2',
       '  then a→b match t2 1',
     ])
-    t.match(a.raft.state, { term: 2, vote: 'a', leader: 'b', role: { kind: 'follower' } })
+    t.hasStrict(a.raft.state, { term: 2, vote: 'a', leader: 'b', role: { kind: 'follower' } })
   },
 )
 

@@ -9,8 +9,8 @@ t.test('Figure 3, Election Safety: two candidates cannot both win a term', async
   cluster.startCampaign('b')
   cluster.deliver(/pre-vote\?/)
   cluster.deliver(/pre-vote t/)
-  t.match(cluster.node('a').raft.state, { term: 1, vote: 'a' })
-  t.match(cluster.node('b').raft.state, { term: 1, vote: 'b' })
+  t.hasStrict(cluster.node('a').raft.state, { term: 1, vote: 'a' })
+  t.hasStrict(cluster.node('b').raft.state, { term: 1, vote: 'b' })
   cluster.settle()
   const leaders = [...cluster.nodes.values()].filter(
     ({ raft }) => raft.state.role.kind === 'leader',

@@ -131,7 +131,7 @@ t.test('B16 after the connection to the leader broke, a follower grants pre-vote
   t.equal(a.raft.state.leader, 'b', 'the leader was alive')
   const b = leader()
   b.step({ kind: 'forget-leader' })
-  t.match(b.raft.state, { leader: 'a', role: { kind: 'leader' } })
+  t.hasStrict(b.raft.state, { leader: 'a', role: { kind: 'leader' } })
 })
 
 t.test(

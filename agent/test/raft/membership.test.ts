@@ -308,7 +308,8 @@ t.test('B10 an edge receives the log and never counts towards a majority', async
 
 t.test('the number of waiting reads is limited, including those of a learner', async t => {
   const a = settledLeader({ readsMax: 3 })
-  t.ok(a.read(1, 2).every(line => line.includes('heartbeat')))
+  const sent = a.read(1, 2)
+  t.ok(sent.length > 0 && sent.every(line => line.includes('heartbeat')))
   t.strictSame(a.read(3, 4, 5), ['reject overloaded: 4 5'])
   a.receive(readIndexRequest({ from: 'd', term: 2, roundId: 9 }))
   t.strictSame(a.read(6), ['reject overloaded: 6'])

@@ -82,7 +82,7 @@ t.test('quarantine: a leader transfers its leadership to the most complete peer'
   t.strictSame(quarantine(a), ['a→b timeout-now t2'])
   t.strictSame(a.propose('x'), ['reject no-leader: 0'])
   a.receive(voteRequest({ from: 'b', term: 3, last: [2, 2], transfer: true }))
-  t.match(a.raft.state, { role: { kind: 'follower' }, term: 3, vote: 'b' })
+  t.hasStrict(a.raft.state, { role: { kind: 'follower' }, term: 3, vote: 'b' })
 })
 
 t.test('quarantine: a leader steps down if its successor does not take over within E', async t => {
@@ -112,14 +112,14 @@ t.test('quarantine: a transfer that is under way continues', async t => {
   const a = settledLeader()
   a.transfer('c')
   t.strictSame(quarantine(a), [])
-  t.match(a.raft.state.role, { transfer: { to: 'c' } })
+  t.hasStrict(a.raft.state.role, { transfer: { to: 'c' } })
 })
 
 t.test('quarantine: a leader steps down if its successor is removed', async t => {
   const a = settledLeader(['a', 'b', 'c', 'd'])
   a.change(remove('b'))
   quarantine(a)
-  t.match(a.raft.state.role, { transfer: { to: 'b' } })
+  t.hasStrict(a.raft.state.role, { transfer: { to: 'b' } })
   a.fsync()
   for (const peer of 'cd') a.receive(appendReply(peer, 2, 3))
   t.equal(a.raft.state.applied, 3)

@@ -325,7 +325,7 @@ t.test('A9 applied entries are cached up to a limit', async t => {
   t.equal(a.raft.state.applied, 6)
   a.step({ kind: 'unreachable', peer: asNodeId('b') })
   t.strictSame(toB(a.receive(heartbeatReply('b', 2))), [])
-  t.match(a.loads, [{ to: 'b', from: 2, upTo: 6 }])
+  t.hasStrict(a.loads, [{ to: 'b', from: 2, upTo: 6 }])
   t.strictSame(a.load(), ['a→b append t2 after 1@2: 2@2=v 3@2=w 4@2=x 5@2=y 6@2=z commit 6'])
 })
 

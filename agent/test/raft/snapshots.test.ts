@@ -171,7 +171,7 @@ t.test('during an install a node votes but does not campaign', async t => {
   ])
   a.fsync()
   a.install()
-  t.match(a.raft.state, { term: 4, vote: 'c', commit: 3 })
+  t.hasStrict(a.raft.state, { term: 4, vote: 'c', commit: 3 })
   t.match(a.tickUntilCampaign(), [/^a→b pre-vote\? t5 last 3@3/])
 })
 

@@ -169,7 +169,7 @@ t.test('hashicorp/raft#487 an append of the old leader does not end the campaign
   a.fsync()
   const late = appendEntries({ from: 'b', term: 1, prev: [1, 1], entries: [1], commit: 1 })
   t.strictSame(a.receive(late), ['a→b heartbeat-reply t2'])
-  t.match(a.raft.state, { term: 2, vote: 'a', role: { kind: 'candidate', preVote: false } })
+  t.hasStrict(a.raft.state, { term: 2, vote: 'a', role: { kind: 'candidate', preVote: false } })
 
   const cluster = new Cluster(equalNodes(3))
   cluster.elect('a')

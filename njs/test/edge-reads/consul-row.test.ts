@@ -47,7 +47,7 @@ t.test('a row without complete metadata is left to the agent', async t => {
   }
   t.equal(metadataOf(encodeRow(plain.value, null)), null)
   t.equal(metadataOf(encodeRow(plain.value, { ...plain, contentType: 'text/\u00e9' })), null)
-  t.match(metadataOf(encodeRow(plain.value, plain)), { createIndex: '1', modifyIndex: '2' })
+  t.hasStrict(metadataOf(encodeRow(plain.value, plain)), { createIndex: '1', modifyIndex: '2' })
 })
 
 t.test('the leader counts as unknown if the data is 2 s old or older', async t => {

@@ -113,7 +113,7 @@ function headers(t: Test): void {
       t.equal((await send(cluster.port, bytes.join('\r\n'))).status, 200)
       const [arrival] = (method === 'GET' ? cluster.localAgent : cluster.agent1).requests
       const got = arrival?.headers ?? {}
-      t.match(got, { 'x-raft-hop': '1', host: 'front:81' })
+      t.match(got, { 'x-raft-hop': /^1$/, host: 'front:81' })
       for (const name of [
         'x-forwarded-for',
         'x-forwarded-proto',

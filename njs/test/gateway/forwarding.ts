@@ -35,7 +35,7 @@ export function forwarding(t: Test): void {
       ['relay', 'node1'],
     ])
     for (const { headers, body } of cluster.localAgent.requests) {
-      t.match(headers, { 'x-raft-hop': '1', 'content-length': `${BODY.length}` })
+      t.match(headers, { 'x-raft-hop': /^1$/, 'content-length': `${BODY.length}` })
       t.equal(body.toString(), BODY)
     }
     t.equal(cluster.requestCount(), 2)

@@ -47,7 +47,8 @@ export function repeats(t: Test): void {
     await startRelayOf(t, cluster)
     await cluster.localAgent.stop()
     await checkWrites(t, cluster)
-    t.ok(cluster.agent1.requests.every(({ headers }) => headers['x-raft-hop'] === '1'))
+    const hops = cluster.agent1.requests.map(({ headers }) => headers['x-raft-hop'])
+    t.strictSame([...new Set(hops)], ['1'])
   })
 
   t.test('the relay finds a leader that it does not know, and leaves one that hangs', async t => {

@@ -17,7 +17,7 @@ export async function refusingServer(t: Test, fleet: PoolFleet): Promise<void> {
     const post = (path: string, body: string) =>
       fetch(`http://127.0.0.1:${fleet.ports[at]}${path}`, { method: 'POST', body })
     for (const path of ['/a%2Fb//%C3%A4%3F?q=%20&r', '/%FF', '/files/x', '/guarded']) {
-      t.match(await visit(at, path), { status: 200, body: 'a' })
+      t.match(await visit(at, path), { status: 200, body: /^a$/ })
       t.equal(a.seen.at(-1), `GET other.example ${path}`)
     }
     await visit(at, '/api/api/x?y', { host: 'api.example' })

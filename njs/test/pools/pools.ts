@@ -111,7 +111,7 @@ export async function canaries(t: Test, fleet: PoolFleet): Promise<void> {
   const visitors = [0, 499, 500, 4999, 5000].map(number => `x=1; raft_canary_shop=${number}`)
   await run(`pool set next ${b.address}`)
   await run('canary set shop --to next --percent 100 --sticky --dry-run')
-  t.match(await visit(0), { body: 'a', headers: { 'set-cookie': { length: 1 } } }, 'a dry run')
+  t.match(await visit(0), { body: /^a$/, headers: { 'set-cookie': { length: 1 } } }, 'a dry run')
   await until(
     'the dry run has counted its hit',
     async () =>
@@ -142,11 +142,11 @@ export async function canaries(t: Test, fleet: PoolFleet): Promise<void> {
   t.equal(await sides(0, 'Cookie', ['Beta=7', 'alpha=7']), 'ba')
   t.match(await fleet.cli('pool', 'remove', 'next'), { stderr: /canary remove shop/ })
   await run(`pool set next 127.0.0.1:${await freePort()} --force`)
-  t.match(await visit(0, { 'X-Canary': 'yes' }), { body: 'a', headers: { 'x-pool': 'shop' } })
+  t.match(await visit(0, { 'X-Canary': 'yes' }), { body: /^a$/, headers: { 'x-pool': 'shop' } })
   await run(`pool set next ${b.address}`)
   await run('canary end shop')
   t.equal(await sides(0, 'x-canary', ['yes']), 'a')
   await run('canary set shop --to next --percent 0.07')
   await run('canary end shop --promote')
-  t.match(await visit(1), { body: 'b', headers: { 'x-pool': 'shop' } })
+  t.match(await visit(1), { body: /^b$/, headers: { 'x-pool': 'shop' } })
 }

@@ -77,7 +77,7 @@ t.test('a backup contains everything applied, and its headers describe it correc
   const digest = createHash('sha256').update(body)
   const hex = digest.copy().digest('hex')
   t.equal(answer.statusCode, 200)
-  t.match(answer.headers, {
+  t.hasStrict(answer.headers, {
     'content-type': 'application/vnd.sqlite3',
     'content-length': String(body.length),
     'content-disposition': 'attachment; filename="edge-3.sqlite"',

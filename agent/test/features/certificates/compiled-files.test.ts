@@ -114,7 +114,7 @@ t.test('a gateway serves what all its ways in use have', async t => {
   t.strictSame(ways({}, ['c']), { served: ['c'], problem: null })
   t.match(ways({ displaced: ['c'] }, ['c']), { served: { length: 0 }, reload: 'due' })
   t.match(ways({ displaced: ['c'], isFresh: false }, ['c']).problem, 'older certificate as a file')
-  t.match(ways({ reload: 'manual' }, null), { served: ['a', 'b'], reload: 'manual' })
+  t.hasStrict(ways({ reload: 'manual' }, null), { served: ['a', 'b'], reload: 'manual' })
   t.strictSame(ways({}, null, ['b', 'c']).served, ['b'])
   t.strictSame(ways({ isUsed: false }, null, ['c']), { served: ['c'], problem: null })
 })

@@ -140,7 +140,11 @@ t.test("internal names get the cluster's CA, which clients accept across its cha
 
   const moved = { 'wiki.internal': ACME }
   await leader.follow(moved)
-  t.match(leader.stateOf('wiki.internal', ACME), { state: 'ordering', uncovered: [], daysLeft: 89 })
+  t.match(leader.stateOf('wiki.internal', ACME), {
+    state: 'ordering',
+    uncovered: { length: 0 },
+    daysLeft: 89,
+  })
   await leader.follow({ 'docs.internal': { ...ACME, aliases: ['wiki.internal'] } })
   t.ok(leader.get('wiki.internal')?.issued, 'it stays while a site has no other')
   await leader.follow({})

@@ -19,7 +19,11 @@ t.test('POST /join adds a learner and returns the members', async t => {
     t.equal(answer.status, 200)
     t.match(json(answer), {
       leader: 'node0',
-      members: [{ id: 'node0', raftBind: '127.0.0.1:8186', role: 'voter' }, {}, {}],
+      members: [
+        { id: 'node0', raftBind: '127.0.0.1:8186', role: 'voter' },
+        { id: 'node1' },
+        { id: 'node2' },
+      ],
     })
   }
   node.outcome = { kind: 'unchanged' }
@@ -190,7 +194,7 @@ t.test('a follower forwards to the leader, once', async t => {
   const answer = await join(follower.tcp, node3)
   t.equal(answer.status, 200)
   t.equal(answer.headers.get('x-raft-leader'), 'node1')
-  t.match(json(answer), { members: [{ id: 'node0' }, {}, {}] })
+  t.match(json(answer), { members: [{ id: 'node0' }, { id: 'node1' }, { id: 'node2' }] })
   leader.node.outcome = { kind: 'change-pending' }
   const pending = await request(follower.tcp, 'DELETE /v1/cluster/members/node2')
   t.equal(pending.status, 503)

@@ -16,8 +16,8 @@ t.test('GET /status has the fields of hraftd, and more', async t => {
     leader: { id: 'node2', address: '127.0.0.1:8385' },
     followers: [{ id: 'node0' }, { id: 'node1' }],
     voters: ['node0', 'node1', 'node2'],
-    learners: [],
-    edges: [],
+    learners: { length: 0 },
+    edges: { length: 0 },
     members: [
       {
         id: 'node0',
@@ -26,12 +26,12 @@ t.test('GET /status has the fields of hraftd, and more', async t => {
         raftBind: '127.0.0.1:8186',
         gateway: 'http://127.0.0.1:8100',
       },
-      {},
-      {},
+      { id: 'node1' },
+      { id: 'node2' },
     ],
     ...{ role: 'follower', term: 3, commitIndex: 0, appliedIndex: 0, lastIndex: 0, ready: true },
     ...{ version: '1.2.3', uptimeMs: 7, links: [{ peer: 'node1' }] },
-    chain: { index: 0, hash: '00' },
+    chain: { index: 0, hash: /^00$/ },
     firstIndex: 1,
     snapshots: { stored: 5, sending: null, installing: false },
   })

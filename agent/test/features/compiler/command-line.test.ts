@@ -55,7 +55,10 @@ t.test('rules compile names each member, and goes on after a failure', async t =
   t.equal(json.code, 0)
   t.match(JSON.parse(json.stdout), {
     index: 7,
-    gateways: [{ node: 'n4', result: 'unchanged' }, {}],
+    gateways: [
+      { node: 'n4', result: 'unchanged' },
+      { node: 'n0', result: 'unchanged' },
+    ],
   })
   t.match(await cli('rules compile n3'), { code: 3 })
   t.match(await cli('rules compile n9'), { code: 1, stderr: 'there is no member n9' })

@@ -69,7 +69,7 @@ t.test('the npm client: transactions are atomic', async t => {
       { KV: { Verb: 'get', Key: 'a' } },
     ]),
   )
-  t.match(done, { Results: [{ KV: { Key: 'a' } }, { KV: { Key: 'b' } }, { KV: { Value } }] })
+  t.match(done, { Results: [{ KV: { Key: /^a$/ } }, { KV: { Key: /^b$/ } }, { KV: { Value } }] })
   const refused = clientOf(first).transaction.create(
     steps([
       { KV: { Verb: 'set', Key: 'c', Value } },
@@ -215,7 +215,7 @@ t.test('redirect mode: writes of Consul’s API are redirected to the leader’s
   t.equal(status, 307)
   t.equal(headers.location, `${gatewayUrl(leader)}/v1/kv/a%2Fb?cas=0`)
   t.equal((await cluster.gateway(leader).ask(put)).body, 'true')
-  t.match(await clientOf(follower).kv.get('a/b'), { Value: 'v' })
+  t.match(await clientOf(follower).kv.get('a/b'), { Value: /^v$/ })
   // This client does not follow redirects. agent/docs/configuration.md mentions it where it
   // describes the write modes.
   const told = await clientOf(follower)

@@ -123,7 +123,7 @@ resource "terraform_data" "large" {
   const keys: string[] = JSON.parse((await cluster.gateway(one).get('/v1/kv/tofu/?keys')).body)
   t.ok(keys.length > 2, `it was split: ${keys.join(' ')}`)
   await tofu(one, 'destroy', '-auto-approve')
-  t.match(JSON.parse(await tofu(two, 'state', 'pull')), { resources: [] })
+  t.strictSame(JSON.parse(await tofu(two, 'state', 'pull')).resources, [])
 })
 
 t.test('Patroni: there is never a second primary', { skip }, async t => {

@@ -112,7 +112,7 @@ for (const { way, ...how } of WAYS) {
       const proposals = node.proposals
       const read = await txn(tcp, [{ KV: { Verb: 'get-tree', Key: '' } }])
       t.equal(node.proposals, proposals, 'a transaction that only reads needs no log entry')
-      t.match(JSON.parse(read.body), { Results: [{ KV: { Key: 'a', Value: base64('a') } }] })
+      t.hasStrict(JSON.parse(read.body), { Results: [{ KV: { Key: 'a', Value: base64('a') } }] })
       t.equal(read.headers.get('x-consul-knownleader'), 'true')
     },
   )
@@ -366,10 +366,18 @@ t.test('/v1/status and /v1/agent/self describe the cluster and this node', async
   t.match(await json('agent/self'), { Config: { NodeName: 'node0' }, Member: { Name: 'node0' } })
   const Address = '127.0.0.1:8186'
   t.match(await json('operator/raft/configuration'), {
-    Servers: [{ Address, Voter: true }, {}, {}],
+    Servers: [{ Address, Voter: true }, { Node: 'node1' }, { Node: 'node2' }],
   })
-  t.match(await json('agent/members'), [{ Name: 'node0', Addr: '127.0.0.1', Port: 8186 }, {}, {}])
-  t.match(await json('catalog/nodes'), [{ Node: 'node0', Address: '127.0.0.1' }, {}, {}])
+  t.match(await json('agent/members'), [
+    { Name: 'node0', Addr: '127.0.0.1', Port: 8186 },
+    { Name: 'node1' },
+    { Name: 'node2' },
+  ])
+  t.match(await json('catalog/nodes'), [
+    { Node: 'node0', Address: '127.0.0.1' },
+    { Node: 'node1' },
+    { Node: 'node2' },
+  ])
   t.strictSame(await json('catalog/datacenters'), ['dc1'])
   const services = await request(tcp, 'GET /v1/catalog/services')
   const index = services.headers.get('x-consul-index')

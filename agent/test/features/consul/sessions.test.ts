@@ -116,8 +116,11 @@ t.test('transactions can lock, check and unlock keys', async t => {
   t.match(await txn({ Verb: 'check-session', Session: other }), [409, { Errors: [{ OpIndex: 0 }] }])
   t.match(await txn({ Verb: 'lock', Session: other }), [409, { Errors: [{ OpIndex: 0 }] }])
   t.match(await txn({ Verb: 'lock', Session: 'none' }), [409, { Errors: [{ What: /session/ }] }])
-  t.match(await txn({ Verb: 'unlock', Session: other }), [409, {}])
-  t.match(await txn({ Verb: 'unlock', Session }), [200, {}])
+  t.match(await txn({ Verb: 'unlock', Session: other }), [409, { Errors: [{ OpIndex: 0 }] }])
+  t.match(await txn({ Verb: 'unlock', Session }), [
+    200,
+    { Results: [{ KV: { Key: /^l$/, Session: undefined } }] },
+  ])
 })
 
 t.test('malformed sessions are refused; valid variants of the fields are accepted', async t => {

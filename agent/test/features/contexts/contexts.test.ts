@@ -182,7 +182,7 @@ t.test('flags and variables come before the current context', async t => {
   t.match(await reached('--context c'), /there are: a, b\n$/)
 
   t.match(await cli('members add x h:1'), { code: 0, stderr: /^context: a\n/ })
-  t.match(JSON.parse((await cli('members add x h:1 --json')).stdout), { context: 'a' })
+  t.hasStrict(JSON.parse((await cli('members add x h:1 --json')).stdout), { context: 'a' })
   for (const line of [
     'init --name a --address 127.0.0.1',
     'join 127.0.0.1',

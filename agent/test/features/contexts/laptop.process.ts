@@ -232,5 +232,5 @@ t.test('"ui" serves the page to its user alone, and survives the loss of an endp
   await tab?.sees('No response from n1')
   t.strictSame(tab?.faults ?? [], [])
   await ui.end('SIGINT')
-  t.match(ui.ended(), '0', 'it ends although a stream is open')
+  t.equal(ui.ended(), 'exit code 0', 'it ends although a stream is open')
 })

@@ -267,7 +267,7 @@ t.test('the status shows the free memory of nginx, and a warning is logged below
     while (pauses.length < before + 4) await new Promise(setImmediate)
   }
   await turn()
-  t.match(filler.status(), { state: 'following', free: 50, capacity: 100, only: ['a'] })
+  t.hasStrict(filler.status(), { state: 'following', free: 50, capacity: 100, only: ['a'] })
   t.strictSame(warnings, [])
   free = 19
   await turn()

@@ -66,11 +66,15 @@ const many = (count: number, prefix: string) =>
 for (const kind of ['keys', 'plug-in'] as const) {
   t.test(`${kind}: a use is counted once, and comes back only with its own edge`, async t => {
     const cluster = new Cluster(kind, 2)
-    t.match(await cluster.admit({ key: 'x', step: 'check' }, { key: 'a' }), ['x', 'a'])
-    t.match(await cluster.admit({ key: 'a' }, { key: 'b' }, { key: 'c' }), ['a', 'b', /used up/])
+    t.strictSame(await cluster.admit({ key: 'x', step: 'check' }, { key: 'a' }), ['x', 'a'])
+    t.match(await cluster.admit({ key: 'a' }, { key: 'b' }, { key: 'c' }), [
+      /^a$/,
+      /^b$/,
+      /used up/,
+    ])
     await cluster.admit({ key: 'c', names: ['a'], step: 'withdraw' })
-    t.match(await cluster.admit({ key: 'c' }, { key: 'b' }), [/used up/, 'b'])
-    t.match(await cluster.admit({ key: 'a', step: 'withdraw' }, { key: 'c' }), ['a', 'c'])
+    t.match(await cluster.admit({ key: 'c' }, { key: 'b' }), [/used up/, /^b$/])
+    t.strictSame(await cluster.admit({ key: 'a', step: 'withdraw' }, { key: 'c' }), ['a', 'c'])
     t.strictSame([cluster.roster.size, [...cluster.roster.all().keys()]], [2, ['b', 'c']])
   })
 
@@ -81,7 +85,7 @@ for (const kind of ['keys', 'plug-in'] as const) {
     t.match(await cluster.admit({ key: '3', names }), [/gw1 is the name of a member/])
     const feeder = { names: ['f', 'f-2'], address: 'f:1' }
     const rebuilt = await cluster.admit({ key: '4', ...feeder }, { key: '5', ...feeder })
-    t.match(rebuilt, ['f', /first run on a voter: raft-nginx remove f$/])
+    t.match(rebuilt, [/^f$/, /first run on a voter: raft-nginx remove f$/])
     t.match((await cluster.admit(...many(98, 'n'))).slice(-2), ['n96', /has 100 edges/])
   })
 }

@@ -185,7 +185,7 @@ t.test('a removed voter stays out, whatever its ca.key signs', async t => {
     const as = { ...gw3.config, nodeId: node, peers }
     for (const to of [gw1, gw2]) {
       t.equal(await request(as, to, 'GET /status'), '403 NOT_A_MEMBER', node)
-      t.match(await request(as, to, 'POST /join', { id: 'gw3', addr: '127.0.0.1:1' }), '403')
+      t.match(await request(as, to, 'POST /join', { id: 'gw3', addr: '127.0.0.1:1' }), /^403\b/)
     }
   }
 })

@@ -76,7 +76,11 @@ t.test('SRV records give port, weight and priority', async t => {
     '10.0.0.3:82': { weight: 1, priority: 10 },
   })
   t.strictSame(await resolve([0, 0, 0, '.']), {}, 'no such service')
-  await t.rejects(resolve([1, 1, 80, 'h1.test'], [1, 1, 80, 'eai_again.test']), 'keeps the old')
+  await t.rejects(
+    resolve([1, 1, 80, 'h1.test'], [1, 1, 80, 'eai_again.test']),
+    { code: 'EAI_AGAIN' },
+    'keeps the old',
+  )
   const servers = [{ address: '10.0.0.9:80', backup: true }, { address: 'srv:shop.test' }]
   const pool = poolSchema.parse({ servers, check: { path: '/' } })
   const groups = (...failing: string[]): string[] => {

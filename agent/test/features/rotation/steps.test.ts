@@ -69,7 +69,7 @@ t.test('a request goes on with a rotation only if that covers it', async t => {
 t.test('a member that is removed meanwhile may know the new secrets', async t => {
   t.equal(withMembers(at('ca-trust'), now('second')), null)
   t.match(withMembers(at('key-switch'), now('second', ['a'])), { id: 'second', step: 'ca-keys' })
-  t.match(withMembers(at('issue'), now('second', ['a', 'c'])), { id: 'first', removed: ['b'] })
+  t.hasStrict(withMembers(at('issue'), now('second', ['a', 'c'])), { id: 'first', removed: ['b'] })
   t.match(withMembers(at('key-share'), now('second', ['a', 'b', 'c'])), { id: 'first' })
 })
 

@@ -190,7 +190,7 @@ t.test('the smallest zone of the members counts', async t => {
   await a.ask()
   t.strictSame(a.smallest(), { gateway: 'b', capacity: 8 * MIB, free: MIB }, 'after a lost notice')
   b.setOwn({ capacity: 512 * MIB, free: MIB })
-  t.match(a.smallest(), { gateway: 'a' })
+  t.hasStrict(a.smallest(), { gateway: 'a' })
 })
 
 t.test('a ban waits for one batch of health verdicts at most', async t => {

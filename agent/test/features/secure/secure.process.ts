@@ -81,7 +81,10 @@ t.test('what is opened again is a problem everywhere, and stays open over a rest
   t.strictSame(await closedOn(first), OPENING_NAMES)
   t.match(await second.ask('secure', 'open', 'door'), { code: 1, stderr: OPENING })
   t.match(await second.ask('secure', OPENING), { code: 2 }, 'a name needs a verb')
-  t.match(await json(second, 'secure', 'open', OPENING), { changed: [OPENING], silent: [] })
+  t.match(await json(second, 'secure', 'open', OPENING), {
+    changed: [OPENING],
+    silent: { length: 0 },
+  })
   await third.stop()
   await start(third)
   const status = await third.ask('status')

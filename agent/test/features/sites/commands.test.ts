@@ -316,7 +316,7 @@ t.test('limits and maintenance come and go with their site, and are not stored',
   const derived = () =>
     ['limit', 'maintenance'].map(kind => rules.activeRule(`${kind}/site:a.example`))
   put(site)
-  t.match(derived(), [{ rate: '100/s', burst: 99 }, { except: [] }])
+  t.match(derived(), [{ rate: '100/s', burst: 99 }, { except: { length: 0 } }])
   t.strictSame([...rules.names()], ['site/a.example'])
   put({ ...site, off: true })
   t.strictSame(derived(), [null, null])

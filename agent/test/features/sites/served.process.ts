@@ -158,7 +158,7 @@ t.test('HTTP/2, gRPC, and TLS to the servers', async t => {
   const call = session.request({ ...head, 'content-type': 'application/grpc', te: 'trailers' })
   call.write('ping')
   t.equal(`${await once(call, 'data')}`, 'ping', 'while the call is open')
-  t.match(await once(call.end(), 'trailers'), [{ 'grpc-status': '0' }])
+  t.match(await once(call.end(), 'trailers'), [{ 'grpc-status': /^0$/ }])
   t.equal((await gateway.seen('https://shop.example/tls')).name, 'app.internal')
   t.equal(await gateway.status('https://shop.example/wrong'), 502)
   t.equal(await gateway.status('https://shop.example/unknown'), 502)
@@ -244,7 +244,7 @@ t.test('the cache', async t => {
   t.equal(await countAt('/page', { Cookie: 'a=1' }), first)
   const stream = { method: 'POST', body: 'ask', headers: { Accept: 'text/event-stream' } }
   t.match(await gateway.seen('http://cached.example/', stream), {
-    headers: { 'content-length': '3' },
+    headers: { 'content-length': /^3$/ },
   })
   t.not(await countAt('/page', { Authorization: 'x' }), first)
   t.not(await countAt('/mine', { Cookie: 'a=1' }), await countAt('/mine'), 'may be personal')

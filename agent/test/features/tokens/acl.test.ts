@@ -188,7 +188,7 @@ t.test(
 t.test(
   'a session can only be listed, renewed and destroyed by the token that created it',
   async t => {
-    const { app, reader, admin, as, tcp, withoutToken } = await serveWithTokens(t)
+    const { app, reader, admin, as, withoutToken } = await serveWithTokens(t)
     t.equal((await reader('PUT /v1/session/create', '{}')).status, 403)
     t.equal((await withoutToken('PUT /v1/session/create', '{}')).status, 403)
     const { ID } = JSON.parse((await app('PUT /v1/session/create', '{}')).body) as { ID: string }
@@ -205,7 +205,6 @@ t.test(
     t.equal((await app(`PUT /v1/kv/app/lock?acquire=${ID}`, 'x')).body, 'true')
     t.equal((await other(`PUT /v1/kv/app/lock?release=${ID}`, 'x')).status, 403)
     t.equal((await app(`PUT /v1/session/destroy/${ID}`)).status, 200)
-    t.ok(tcp)
   },
 )
 

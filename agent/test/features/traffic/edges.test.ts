@@ -80,5 +80,5 @@ t.test('edges count in every figure, with a bounded number of rows', async t => 
   const { parse } = trafficTopic(async () => null)
   t.ok(parse(sound.value, ['edge10']))
   t.throws(() => parse(sound.value, ['edge12']), { message: /other edges/ })
-  t.throws(() => parse({ ...sound.value, curve: [[-1]] }, ['edge10']))
+  t.throws(() => parse({ ...sound.value, curve: [[-1]] }, ['edge10']), { message: /curve/ })
 })

@@ -131,7 +131,10 @@ t.test('in memory, where queries cannot be aborted, they have the same limit', a
   const answer = await client.query('SELECT count(*) FROM large x, large y, large z')
   t.match(answer, { error: { code: 'TOO_COSTLY' } })
   t.strictSame(await client.rows('SELECT count(*) FROM large'), [[LARGE]])
-  t.match(await client.query('EXPLAIN QUERY PLAN SELECT * FROM large x, large y'), { rows: [] })
+  t.match(await client.rows('EXPLAIN QUERY PLAN SELECT * FROM large x, large y'), [
+    /SCAN x/,
+    /SCAN y/,
+  ])
 })
 
 t.test('the cost of a statement includes its views', async t => {
@@ -167,9 +170,13 @@ t.test('views and common table expressions that expand too much are refused', as
   const noted = 'CREATE TRIGGER noted AFTER UPDATE ON one BEGIN SELECT q FROM v40; END'
   t.equal(await client.run(noted), 'TOO_COSTLY')
   for (let at = 1; at <= 40; at++) {
-    t.match(await client.run(`DROP VIEW v${at}`), [{}], 'such views can be dropped')
+    t.match(
+      await client.run(`DROP VIEW v${at}`),
+      [{ changes: Number }],
+      'such views can be dropped',
+    )
   }
-  t.match(await client.run('ALTER TABLE one ADD COLUMN m'), [{}])
+  t.match(await client.run('ALTER TABLE one ADD COLUMN m'), [{ changes: Number }])
   const parts = Array.from(
     { length: 40 },
     (_, at) => `, c${at + 1} AS (SELECT a.q FROM c${at} a, c${at} b)`,

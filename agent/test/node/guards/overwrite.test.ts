@@ -194,6 +194,10 @@ t.test(
       t.match(end, { ...expected[guard], ...stays }, guard)
     }
     const end = await meet([], t.testdir(), 'install-child.ts')
-    t.match(end, { stopped: null, terms: [], value: 'new' }, 'without any the data are overwritten')
+    t.match(
+      end,
+      { stopped: null, terms: { length: 0 }, value: 'new' },
+      'without any the data are overwritten',
+    )
   },
 )
