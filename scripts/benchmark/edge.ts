@@ -73,7 +73,12 @@ async function measure(session: Session, options: Values<typeof OPTIONS>): Promi
   await untilFromMemory(node)
   const results = await inRounds(KINDS, repetitions, ({ name, query, port }) =>
     session.load.runWithoutErrors(name, {
-      ...{ load: 'reads', dialect: 'raft-nginx', keys, valueBytes, concurrency, query },
+      load: 'reads',
+      dialect: 'raft-nginx',
+      keys,
+      valueBytes,
+      concurrency,
+      query,
       endpoint: loopback(node.gatewayPort + port),
       extent: { kind: 'timed', warmUpMs: seconds * 250, measureMs: seconds * 1000 },
       serverPids: [agentServer(node), gatewayServer(node)].flatMap(familyOf),

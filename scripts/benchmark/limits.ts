@@ -40,7 +40,9 @@ interface Case {
 /** Keys such as `small/000017/x`, each in a folder of its own. */
 const keysBelow = (prefix: string) => (at: number) => `${prefix}/${String(at).padStart(6, '0')}/x`
 const transaction = (status: number, ...operations: readonly object[]): Call => ({
-  ...{ method: 'PUT', path: '/v1/txn', status },
+  method: 'PUT',
+  path: '/v1/txn',
+  status,
   body: JSON.stringify(operations.map(KV => ({ KV }))),
 })
 const TREE = { Verb: 'get-tree', Key: 'small/' }

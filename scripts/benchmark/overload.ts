@@ -198,7 +198,8 @@ function summary(samples: readonly Sample[], seconds: number) {
     return rounded(quantile(latencies, 0.99), 1)
   }
   const goodput = Math.round((byStatus[200] ?? 0) / seconds)
-  const [p99Ms, sentP99Ms] = [p99(200, 'ms'), p99(200, 'sentMs')]
+  const p99Ms = p99(200, 'ms')
+  const sentP99Ms = p99(200, 'sentMs')
   return { goodput, byStatus, p99Ms, sentP99Ms, refusedP99Ms: p99(503, 'ms') }
 }
 

@@ -141,14 +141,20 @@ async function run(
   const fleet = new Fleet({ cluster, disks, env, onViolation: text => tally.violation(text) })
   const prng = new Prng(options.seed)
   const crashes = new CrashRounds({
-    ...{ fleet, subject, tally, prng },
+    fleet,
+    subject,
+    tally,
+    prng,
     settings: SETTINGS,
     weights: weightsOf(options),
     planted: options.planted,
   })
   onBegun({ count: null, fleet, crashes })
   const clients = new Clients({
-    ...{ subject, tally, seed: options.seed, disksFail: power },
+    subject,
+    tally,
+    seed: options.seed,
+    disksFail: power,
     gateways: () => cluster.gateways,
   })
   lifetime.teardown(() => clients.abandon())

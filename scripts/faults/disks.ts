@@ -107,7 +107,8 @@ export async function whyNoPowerCuts(): Promise<string | null> {
   let disks: Disks | null = null
   try {
     disks = await Disks.make([directory])
-    const [kept, lost] = [join(directory, 'kept'), join(directory, 'lost')]
+    const kept = join(directory, 'kept')
+    const lost = join(directory, 'lost')
     append(kept, 'synced', true)
     append(kept, ', lost', false)
     append(lost, 'lost', false)

@@ -71,7 +71,8 @@ export class EventStream {
   async *#read(endpoint: string): AsyncGenerator<SseEvent, Error> {
     const { signal, silenceMs = SILENCE_MS, timeoutMs = Number.POSITIVE_INFINITY } = this.#options
     const limit = new Deadline(signal).set(Math.min(silenceMs, 2 * this.#sender.options.attemptMs))
-    const [parser, decoder] = [new SseParser(), new TextDecoder()]
+    const parser = new SseParser()
+    const decoder = new TextDecoder()
     let wasServed = false
     try {
       for await (const chunk of await this.#open(endpoint, limit.signal)) {

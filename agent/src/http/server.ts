@@ -122,7 +122,8 @@ export interface HttpServer {
  */
 export async function startHttp(options: HttpOptions): Promise<HttpServer> {
   const { server, fast = true, operatorCertificate = null, acknowledged = null } = options
-  const [closes, closed] = [new AbortController(), new AbortController()]
+  const closes = new AbortController()
+  const closed = new AbortController()
   setMaxListeners(0, closes.signal, closed.signal)
   const api = apiOf(options, { closing: closes.signal, closed: closed.signal })
   const { limits } = api

@@ -74,7 +74,9 @@ const SECTION = { type: 1, func: 3, memory: 5, export: 7, code: 10 }
 const EXPORT = { func: 0, memory: 2 }
 
 function foldBody(): number[] {
-  const [end, at, block] = [0, 1, 2]
+  const end = 0
+  const at = 1
+  const block = 2
   const blocksAhead = (count: number) => [Math.log2(BLOCK_BYTES), ...leb128(count * BLOCK_BYTES)]
   return [
     ...vector([1, TYPE.i32], [1, TYPE.v128]),

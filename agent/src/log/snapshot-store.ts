@@ -341,7 +341,8 @@ export class SnapshotStore {
 }
 
 function newestFirst(a: SnapshotRecord, b: SnapshotRecord): number {
-  const [one, other] = [a.header, b.header]
+  const one = a.header
+  const other = b.header
   return (
     other.position.index - one.position.index ||
     other.position.term - one.position.term ||

@@ -59,7 +59,8 @@ export class StateHash {
 
   add({ position, command }: CommittedEntry, result: Result): void {
     const value = result.kind === 'rejected' ? Buffer.from(result.code) : result.value
-    const [commandBytes, valueBytes] = [command?.length ?? 0, value?.length ?? 0]
+    const commandBytes = command?.length ?? 0
+    const valueBytes = value?.length ?? 0
     const end = this.#length + FRAME_BYTES + commandBytes + valueBytes
     if (end > this.#block.length) this.#moveTo(Buffer.allocUnsafe(end))
     const block = this.#block

@@ -267,7 +267,9 @@ export function decodeNotice(notice: Uint8Array): StateHashNotice | null {
 }
 
 function decodeReport(reader: ByteReader): StateHashReport {
-  const [index, term, stateHash] = [reader.f64(), reader.f64(), reader.bytes().slice()]
+  const index = reader.f64()
+  const term = reader.f64()
+  const stateHash = reader.bytes().slice()
   try {
     return { index: asLogIndex(index), term: asTerm(term), stateHash }
   } catch (cause) {

@@ -114,7 +114,8 @@ export class KeyKeeper {
 
   /** `Trust` has accepted every key that is in use. After a renewal, one of two connections still has the old key. */
   #newKey({ ledger: lines = NO_LINES }: Configuration, id: NodeId): LedgerEdit[] {
-    const [inUse, recorded] = [this.#source.inUse(id), keysOf(lines, id)]
+    const inUse = this.#source.inUse(id)
+    const recorded = keysOf(lines, id)
     if (recorded.length > 0 && isCaBeingReplaced(lines)) return []
     const known = everyKeyOf(lines, id)
     const isOutdated = inUse.every(key => !recorded.includes(key))

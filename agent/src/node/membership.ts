@@ -276,7 +276,8 @@ export class Membership {
   #vouch(peers: readonly { readonly id: NodeId }[]): void {
     const { identity, transport } = this.#options
     if (this.#told.mayBeStale || this.isReplica(identity.nodeId)) return
-    const [leader, configuration] = [this.#leader, this.#configuration]
+    const leader = this.#leader
+    const configuration = this.#configuration
     const isFollower = leader !== null && leader !== identity.nodeId
     const notices = [
       encodeVoterKeys(configuration),
@@ -322,7 +323,8 @@ function encodeAddress({ id, raftBind }: KnownPeer): Uint8Array {
 function decodeAddress(notice: Uint8Array): { id: string; raftBind: string } | null {
   const reader = new ByteReader(notice)
   if (reader.u8() !== NOTICE.address) return null
-  const [id, raftBind] = [reader.ascii(), reader.ascii()]
+  const id = reader.ascii()
+  const raftBind = reader.ascii()
   reader.end()
   return { id, raftBind }
 }

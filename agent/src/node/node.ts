@@ -281,7 +281,8 @@ export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
     const progress = state.role.kind === 'leader' ? [...state.role.progress] : []
     return {
       ...this.#counters.values(),
-      ...{ compactions: snapshots.compactions, snapshots: snapshots.metrics() },
+      compactions: snapshots.compactions,
+      snapshots: snapshots.metrics(),
       logBytes: this.#options.log.bytesAfter(base.index),
       queued: { ...this.#requests.queued, persists: this.#effects.queuedPersists },
       peers: progress.map(([peer, { match }]) => ({ peer, lag: last.index - match })),

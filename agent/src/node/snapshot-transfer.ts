@@ -43,7 +43,8 @@ const SETBACKS_MAX = 8
 /** Smallest chunk for slow connections. Heartbeats wait behind a chunk. */
 const SIZE_MIN = 64 * 1024
 /** A chunk that takes longer than `SLOW_MS` halves the chunk size, one below `FAST_MS` doubles it. */
-const [SLOW_MS, FAST_MS] = [250, 50]
+const SLOW_MS = 250
+const FAST_MS = 50
 
 const NOTHING = new Uint8Array(0)
 

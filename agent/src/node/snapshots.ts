@@ -55,25 +55,30 @@ export class Snapshots {
     const self = options.identity.nodeId
     this.#sender = new SnapshotSender({
       ...common,
-      ...{ self, builder: this.#builder, transport, state, post },
+      self,
+      builder: this.#builder,
+      transport,
+      state,
+      post,
     })
     this.#receiver = new SnapshotReceiver({ ...common, state })
     this.#compactor = new Compactor({
-      ...{
-        log,
-        machine,
-        store,
-        builder: this.#builder,
-        transport,
-        settings: snapshots,
-        logger,
-        reach,
-        core,
-      },
+      log,
+      machine,
+      store,
+      builder: this.#builder,
+      transport,
+      settings: snapshots,
+      logger,
+      reach,
+      core,
       lowestSentSnapshot: () => this.#sender.neededAfter(),
     })
     this.#installer = new SnapshotInstaller({
-      ...{ log, machine, store, reach },
+      log,
+      machine,
+      store,
+      reach,
       file: header => this.#receiver.receivedFile(header),
       idle: () => this.#compactor.drained(),
       onInstalled: async install => {

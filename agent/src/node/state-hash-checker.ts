@@ -118,7 +118,8 @@ export class StateHashChecker {
   /** Call it regularly. */
   tick(): void {
     if (this.#verdict === 'open') this.#compare()
-    const [intervalMs, now] = [this.#options.checkIntervalMs ?? INTERVAL_MS, this.#now()]
+    const intervalMs = this.#options.checkIntervalMs ?? INTERVAL_MS
+    const now = this.#now()
     const { role, applied, configuration } = this.#core.state()
     if (role.kind !== 'leader' || intervalMs === 0) return
     if (now - this.#proposedAt < intervalMs || configuration.members.length < 2) return

@@ -7,8 +7,13 @@ import { Requests } from '../../../scripts/benchmark/load/requests.ts'
 import { Tally } from '../../../scripts/benchmark/load/tally.ts'
 
 const JOB: Job = {
-  ...{ load: 'reads', dialect: 'raft-nginx', concurrency: 4, keys: 7, valueBytes: 1 },
-  ...{ endpoint: { kind: 'tcp', host: '', port: 0 }, serverPids: [] },
+  load: 'reads',
+  dialect: 'raft-nginx',
+  concurrency: 4,
+  keys: 7,
+  valueBytes: 1,
+  endpoint: { kind: 'tcp', host: '', port: 0 },
+  serverPids: [],
   extent: { kind: 'timed', warmUpMs: 0, measureMs: 0 },
 }
 

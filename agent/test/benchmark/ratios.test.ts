@@ -20,9 +20,17 @@ interface Figures {
 function measured(load: LoadName, target: Target, figures: Figures): Measurement {
   const { rate, p99Ms = 1, cpuUs = 10, repetition = 0 } = figures
   const result = {
-    ...{ operations: rate * 2, seconds: 2, errors: 0, firstError: null },
-    ...{ p50Ms: p99Ms / 2, p99Ms, maxMs: p99Ms, gapMs: p99Ms, othersShare: 0 },
-    ...{ serverCpuUs: cpuUs * rate * 2, clientCpuUs: rate * 2 },
+    operations: rate * 2,
+    seconds: 2,
+    errors: 0,
+    firstError: null,
+    p50Ms: p99Ms / 2,
+    p99Ms,
+    maxMs: p99Ms,
+    gapMs: p99Ms,
+    othersShare: 0,
+    serverCpuUs: cpuUs * rate * 2,
+    clientCpuUs: rate * 2,
   }
   return { load, concurrency: 64, target, repetition, result }
 }

@@ -6,9 +6,17 @@ import type { Measurement, Summary } from '../../../scripts/benchmark/stores/sum
 import { othersText, scenariosText, tablesText } from '../../../scripts/benchmark/stores/tables.ts'
 
 const AGENT: Summary = {
-  ...{ load: 'writes', concurrency: 64, target: 'agent', perSecond: 12_345 },
-  ...{ perSecondRange: [10_000, 15_000], p50Ms: 1, p99Ms: 2.5, serverCpuUs: 40, clientCpuUs: 9 },
-  ...{ errors: 0, firstError: null },
+  load: 'writes',
+  concurrency: 64,
+  target: 'agent',
+  perSecond: 12_345,
+  perSecondRange: [10_000, 15_000],
+  p50Ms: 1,
+  p99Ms: 2.5,
+  serverCpuUs: 40,
+  clientCpuUs: 9,
+  errors: 0,
+  firstError: null,
 }
 const ETCD: Summary = { ...AGENT, target: 'etcd', perSecond: 5_000 }
 
@@ -55,10 +63,22 @@ t.test('the chart shows writes at every concurrency, and reads at the usual one'
 
 t.test('the headline table pairs targets that are reached in the same way', async t => {
   const measured = (target: Measurement['target'], rate: number): Measurement => ({
-    ...({ load: 'writes', concurrency: 64, target, repetition: 0 } as const),
+    load: 'writes' as const,
+    concurrency: 64 as const,
+    target,
+    repetition: 0 as const,
     result: {
-      ...{ operations: rate, seconds: 1, errors: 0, firstError: null, p50Ms: 1, maxMs: 9 },
-      ...{ p99Ms: rate / 1000, gapMs: 1, serverCpuUs: 1, clientCpuUs: 1, othersShare: 0 },
+      operations: rate,
+      seconds: 1,
+      errors: 0,
+      firstError: null,
+      p50Ms: 1,
+      maxMs: 9,
+      p99Ms: rate / 1000,
+      gapMs: 1,
+      serverCpuUs: 1,
+      clientCpuUs: 1,
+      othersShare: 0,
     },
   })
   const failover = { scenario: 'failover', unit: 'ms', repetition: 0 } as const
@@ -81,10 +101,22 @@ t.test('the headline table pairs targets that are reached in the same way', asyn
 
 t.test('the report warns if other processes used much CPU', async t => {
   const measured = (othersShare: number) => ({
-    ...({ load: 'writes', concurrency: 64, target: 'agent', repetition: 0 } as const),
+    load: 'writes' as const,
+    concurrency: 64 as const,
+    target: 'agent' as const,
+    repetition: 0 as const,
     result: {
-      ...{ operations: 1, errors: 0, firstError: null, seconds: 1, p50Ms: 1, p99Ms: 1, maxMs: 1 },
-      ...{ gapMs: 1, serverCpuUs: 1, clientCpuUs: 1, othersShare },
+      operations: 1,
+      errors: 0,
+      firstError: null,
+      seconds: 1,
+      p50Ms: 1,
+      p99Ms: 1,
+      maxMs: 1,
+      gapMs: 1,
+      serverCpuUs: 1,
+      clientCpuUs: 1,
+      othersShare,
     },
   })
   t.match(othersText([measured(0.3)]), /median 30 % .*figures are not reliable/)

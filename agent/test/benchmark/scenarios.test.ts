@@ -33,7 +33,9 @@ async function stub(t: Test): Promise<Cluster & { readonly ends: string[] }> {
   const [first] = members
   if (first === undefined) throw new RangeError('the cluster has no members')
   return {
-    ...{ ends, members: () => members, leader: async () => first },
+    ends,
+    members: () => members,
+    leader: async () => first,
     aimAt: () => Promise.reject(new Error('not used in this test')),
     ready: async () => undefined,
   }
@@ -50,7 +52,10 @@ async function memberOf(t: Test, at: number, ends: string[]): Promise<Member> {
   const { port } = server.address() as AddressInfo
   const ask = (): Call => ({ path: '/' })
   return {
-    ...{ pid: process.pid, port, write: ask, read: ask },
+    pid: process.pid,
+    port,
+    write: ask,
+    read: ask,
     end: async signal => {
       ends.push(`${at} ${signal}`)
       runs = false

@@ -49,7 +49,8 @@ t.test('the example with a state machine', async t => {
 })
 
 async function checkValues(t: Test, store: Client): Promise<void> {
-  const [key, flags] = ['odd//ä ?#%2F+&"Flags":12345678901234567', 2n ** 64n - 1n]
+  const key = 'odd//ä ?#%2F+&"Flags":12345678901234567'
+  const flags = 2n ** 64n - 1n
   const bytes = Uint8Array.from({ length: 300_000 }, (_, at) => at)
   const { index } = await store.put(key, bytes, { flags })
   const entry = await store.get(key)
@@ -99,7 +100,8 @@ async function checkKills(t: Test, cluster: TestCluster): Promise<void> {
     ...clients.slice(2, 4).map((client, at) => load.useLock(client, `holder${at}`)),
   ]
   const progress = (): Promise<void> => {
-    const [writes, locks] = [load.acknowledged.length + 30, load.guarded.length + 2]
+    const writes = load.acknowledged.length + 30
+    const locks = load.guarded.length + 2
     return until(
       'the clients go on',
       () => load.acknowledged.length >= writes && load.guarded.length >= locks,

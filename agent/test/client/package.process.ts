@@ -20,7 +20,8 @@ void cluster.certificates.issue({ names: 'a.example' })
 `
 
 t.test("the manual's examples compile and run with nothing else installed", async t => {
-  const [out, project] = [temporaryDirectory(t), temporaryDirectory(t)]
+  const out = temporaryDirectory(t)
+  const project = temporaryDirectory(t)
   const run = (program: string, ...args: string[]) =>
     promisify(execFile)(program, args, { cwd: project })
   const { base } = await realAgent(t)

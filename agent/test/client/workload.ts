@@ -20,7 +20,8 @@ export class Workload {
   async useRegisters(store: Client, name: string): Promise<void> {
     for (let round = 0; this.isRunning; round++) {
       const key = `r/${round % 2}`
-      const [first, second] = [`${name}-${round}a`, `${name}-${round}b`]
+      const first = `${name}-${round}a`
+      const second = `${name}-${round}b`
       const put = await this.#record(
         { kind: 'put', pairs: [[key, first]] },
         () => store.put(key, first),

@@ -70,11 +70,14 @@ async function startListener(t: Test, node: NodePlace): Promise<void> {
 
 t.test('a node that is about to be added reads its certificates again too', async t => {
   const place = placeOf(t.testdir(), { ...DEFAULT_SHAPE, nodes: 1 })
-  const [member, guest] = [anyNodeOf(place, 'node0'), anyNodeOf(place, 'node1')]
+  const member = anyNodeOf(place, 'node0')
+  const guest = anyNodeOf(place, 'node1')
   for (const node of [member, guest]) await startListener(t, node)
   const certificates = { rotate: async (reread: () => Promise<void>) => reread() }
   const targets = {
-    ...{ certificates, rotating: false, spare: 1 },
+    certificates,
+    rotating: false,
+    spare: 1,
     agents: { cluster: { place, nodes: place.nodes } },
   }
   const fault = await rotate(targets as unknown as FaultTargets)

@@ -11,7 +11,8 @@ t.test('an agent may exit shortly after a disk fault, but only because of its di
   let now = 0
   const permits = new ExitPermits(() => now)
   t.notOk(permits.isPermitted('node0', DISK[0] ?? ''), 'no fault was active')
-  const [one, other] = [permits.allow('node0'), permits.allow('node0')]
+  const one = permits.allow('node0')
+  const other = permits.allow('node0')
   one()
   now = 60_000
   t.ok(permits.isPermitted('node0', 'whatever'), 'another fault is active')

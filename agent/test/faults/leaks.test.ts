@@ -35,7 +35,8 @@ t.test('the final usage of a server is compared with that at the start', async t
 })
 
 t.test('the memory of a process is read from the kernel', async t => {
-  const [counted, own] = [residentBytes(process.pid), process.memoryUsage.rss()]
+  const counted = residentBytes(process.pid)
+  const own = process.memoryUsage.rss()
   t.ok(Math.abs(counted - own) < own / 2, `${counted}, ${own}`)
   t.equal(residentBytes(2 ** 30), 0, 'no such process')
 })

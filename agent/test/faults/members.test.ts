@@ -50,13 +50,15 @@ function targetsWith(
   const cluster = { nodes, ...agents.cluster }
   const parts = {
     agents: { running: nodes, leave: () => {}, restartExited: async () => {}, ...agents, cluster },
-    ...{ ledger: null, chance: new Chance(1, 'field'), hosts: null, disks: null, clocks: null },
-    ...{
-      certificates: null,
-      settings: {},
-      spare: 2,
-      logEvent: (what: string) => void told.push(what),
-    },
+    ledger: null,
+    chance: new Chance(1, 'field'),
+    hosts: null,
+    disks: null,
+    clocks: null,
+    certificates: null,
+    settings: {},
+    spare: 2,
+    logEvent: (what: string) => void told.push(what),
   }
   return { targets: new FaultTargets(parts as unknown as FaultTargets), told }
 }
@@ -71,7 +73,8 @@ t.test(
     const removed: string[] = []
     const remove = async ({ id }: NodePlace) => void removed.push(id)
     const { targets } = targetsWith({ cluster: { remove } }, nodes)
-    const [heal, another] = [targets.take(guest), targets.take(guest)]
+    const heal = targets.take(guest)
+    const another = targets.take(guest)
     const left = leave(targets, guest)
     await turn()
     heal()

@@ -85,7 +85,8 @@ export class ParserComparison {
     // The servers may notice a closed connection at different times.
     const deadline = performance.now() + COUNTS_MS
     for (;;) {
-      const [fast, slow] = [await countsOf(this.#fast), await countsOf(this.#slow)]
+      const fast = await countsOf(this.#fast)
+      const slow = await countsOf(this.#slow)
       if (fast === slow) return
       if (performance.now() > deadline) throw new Error(`counted: ${fast}\nNode: ${slow}`)
       await new Promise(resolve => setTimeout(resolve, COUNTS_MS / 100))

@@ -72,15 +72,18 @@ t.test('the reply to HEAD is kept without its body', t => {
     Buffer.alloc(0),
   )
   const served: FastRequest = {
-    ...{ request, route: 'key', startedAt: 0, pipelining: 'read', bytes: 40, code: 0 },
-    ...{
-      exchange: refuse(400, 'X', ''),
-      isHead: true,
-      cors: null,
-      entrance: { host: 'a', gateway: '', hasHop: false },
-      reply: null,
-      isDeferred: false,
-    },
+    request,
+    route: 'key',
+    startedAt: 0,
+    pipelining: 'read',
+    bytes: 40,
+    code: 0,
+    exchange: refuse(400, 'X', ''),
+    isHead: true,
+    cors: null,
+    entrance: { host: 'a', gateway: '', hasHop: false },
+    reply: null,
+    isDeferred: false,
   }
   line.add(served)
   line.setReply(served, { status: 200, headers: { 'Content-Length': '3' }, body: 'abc' })

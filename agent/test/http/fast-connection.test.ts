@@ -95,7 +95,8 @@ t.test('a client that disconnects before its response is counted once, as 499', 
 
 t.test('an idle connection is closed, an active one is not', async t => {
   const { tcp } = await serve(t, { limits: { keepAliveMs: 300, headTimeoutMs: 100 } })
-  const [idle, busy] = [connect(tcp), connect(tcp)]
+  const idle = connect(tcp)
+  const busy = connect(tcp)
   await answered(idle, GET)
   const ended = once(idle.resume(), 'close')
   let over = false

@@ -151,7 +151,8 @@ const SENT = fc
   .map(requests =>
     requests.flatMap(({ request, cut, wait }): Sent => {
       const next = wait ? 'wait' : 'at-once'
-      const [first, second] = [request.subarray(0, cut), request.subarray(cut)]
+      const first = request.subarray(0, cut)
+      const second = request.subarray(cut)
       return [
         // Whether a partial request is handed over must not depend on when the rest arrives.
         { bytes: first, next: second.length > 0 ? 'wait' : next },

@@ -145,7 +145,8 @@ t.test('only operators end a session that would delete configuration', async t =
     await ask(0, `PUT /v1/kv/${key}?acquire=${ID}`, '#')
     return `PUT /v1/session/destroy/${ID}`
   }
-  const [reserved, other] = [await lock('nginx/a'), await lock('b')]
+  const reserved = await lock('nginx/a')
+  const other = await lock('b')
   t.equal((await ask(SERVICE.uid, reserved)).status, 403)
   t.equal((await request(unix, reserved)).status, 403)
   t.equal((await request(unix, other)).status, 200)

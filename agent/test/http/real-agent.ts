@@ -32,7 +32,8 @@ export async function realAgent(
   const stateMachine = new KvStateMachine({ file })
   const directory = mkdtempSync(join(tmpdir(), 'raft-agent-'))
   const identity = { clusterId: 'test', nodeId: id, incarnation: 'first' }
-  const [log, clock] = [new MemoryLogStore(), new SystemClock()]
+  const log = new MemoryLogStore()
+  const clock = new SystemClock()
   const node = new RaftNode({
     identity,
     addresses,
@@ -59,11 +60,21 @@ export async function realAgent(
   const machine = { kind: 'keys', name: 'sqlite-kv', machine: stateMachine, changes } as const
   const mounted = mountFeatures(
     await startFeatures({
-      ...{ config: configIn(directory), version: '1.2.3', clock, logger: silent, identity, log },
-      ...{ node, clientNode: node, lastRepair: '', stopping: stopping.signal },
+      config: configIn(directory),
+      version: '1.2.3',
+      clock,
+      logger: silent,
+      identity,
+      log,
+      node,
+      clientNode: node,
+      lastRepair: '',
+      stopping: stopping.signal,
       logReader: { needsAfter: null },
       takeover: node.takeover,
-      ...{ ledger, machine, roster: new Roster({ machine, ledger }) },
+      ledger,
+      machine,
+      roster: new Roster({ machine, ledger }),
       peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
       acknowledged: null,
       tree: NO_TREE,

@@ -111,7 +111,8 @@ t.test('a feature that is off says so', async t => {
 })
 
 t.test('a follower forwards the request to the leader', async t => {
-  const [atLeader, atFollower]: [string[], string[]] = [[], []]
+  const atLeader: string[] = []
+  const atFollower: string[] = []
   const { ask } = await followerOf(t, await agent(t, atLeader), atFollower)
   t.strictSame(await ask(GREET, '{"name":"Ann"}'), { status: 200, json: { count: 1 } })
   t.strictSame([atLeader, atFollower], [['Ann'], []])

@@ -88,7 +88,8 @@ for (const { way, ...how } of WAYS) {
       '/no',
       '/key/.',
     ]) {
-      const [whole, head] = [await get(tcp, target), await request(tcp, `HEAD ${target}`)]
+      const whole = await get(tcp, target)
+      const head = await request(tcp, `HEAD ${target}`)
       t.equal(head.body, '', target)
       t.equal(head.status, whole.status, target)
       t.equal(head.headers.get('content-length'), whole.headers.get('content-length'), target)

@@ -178,7 +178,9 @@ t.test(
   async t => {
     const { node, http, tcp, unix, socket } = await serve(t, { limits: { closeGraceMs: 400 } })
     const open = gate({ node })
-    const [idle, silent, running] = [connect(tcp), connect(unix), connect(tcp)]
+    const idle = connect(tcp)
+    const silent = connect(unix)
+    const running = connect(tcp)
     await Promise.all([answered(idle, GET), once(silent, 'connect')])
     const reply = answered(running, POST)
     await new Promise<void>(resolve =>

@@ -41,7 +41,8 @@ for (const { way, fast } of WAYS) {
 
   t.test(`${way}: an idle stream stays open until its host closes it`, async t => {
     const { http } = await serve(t, { fast, limits })
-    const [requests, responses] = [new PassThrough(), new PassThrough()]
+    const requests = new PassThrough()
+    const responses = new PassThrough()
     const stream = Duplex.from({ readable: requests, writable: responses })
     http.acceptForwarded(Object.assign(stream, { destroySoon: () => stream.end() }))
     requests.write(POST)

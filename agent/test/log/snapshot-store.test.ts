@@ -59,7 +59,8 @@ t.test(
     const { store } = storeOn(disk)
     await store.open(null)
     const first = await store.build(sourceOf(disk, 1))
-    const [release, releaseToo] = [store.pin(first.header.id), store.pin(first.header.id)]
+    const release = store.pin(first.header.id)
+    const releaseToo = store.pin(first.header.id)
     for (const index of [2, 3, 4]) await store.build(sourceOf(disk, index))
     t.equal(names(disk).length, 6)
     equal(t, await readAll(store, first), contentOf(1))

@@ -27,7 +27,8 @@ export function appliedPositionContract<Query, Answer>(
     'the cluster membership is stored with the position, and a batch of old entries does not change it',
     async t => {
       const { machine, directory } = await started(t)
-      const [first, second] = [Uint8Array.of(1), Uint8Array.of(2, 0)]
+      const first = Uint8Array.of(1)
+      const second = Uint8Array.of(2, 0)
       await machine.apply([entry(1, 1, visibleCommand)], first)
       await machine.apply([entry(2, 1, null)], second)
       await machine.apply([entry(1, 1, visibleCommand), entry(2, 1, null)], first)
@@ -56,7 +57,8 @@ export function appliedPositionContract<Query, Answer>(
     const part = fc.tuple(fc.option(subject.commands), fc.nat(3))
     const property = fc.asyncProperty(fc.array(part, { maxLength: 150 }), async parts => {
       const entries = parts.map(([command], at) => entry(at + 1, 1, command))
-      const [whole, cut] = [await made(), await made()]
+      const whole = await made()
+      const cut = await made()
       await whole.apply(entries, NONE)
       let from = 0
       for (const [at, [, border]] of parts.entries()) {

@@ -34,11 +34,9 @@ t.test(
   'replicas with the same keys have the same hashes, and one other value changes some',
   async t => {
     const entries = fillingEntries(2_500, drawSeed(t))
-    const [one, other, wrong] = [
-      new KvStateMachine({ file: null }),
-      new KvStateMachine({ file: `${t.testdir()}/kv.sqlite` }),
-      new KvStateMachine({ file: null }),
-    ]
+    const one = new KvStateMachine({ file: null })
+    const other = new KvStateMachine({ file: `${t.testdir()}/kv.sqlite` })
+    const wrong = new KvStateMachine({ file: null })
     await fill(one, entries, 100)
     await fill(other, entries, 7)
     await fill(wrong, entries.toSpliced(-40, 1, entry(entries.length - 39, 1, null)), 100)

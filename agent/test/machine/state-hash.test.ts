@@ -48,7 +48,8 @@ const additions = fc.array(fc.tuple(command, result), { maxLength: 80 })
 
 t.test('a state hash made of stored bytes continues like the original', async t => {
   const property = fc.property(additions, fc.nat(80), (all, at) => {
-    const [whole, first] = [new StateHash(), new StateHash()]
+    const whole = new StateHash()
+    const first = new StateHash()
     const add = (stateHash: StateHash, from: number, to: number) => {
       for (let i = from; i < Math.min(to, all.length); i++) {
         const [command, result] = all[i] as (typeof all)[number]
@@ -66,7 +67,8 @@ t.test('a state hash made of stored bytes continues like the original', async t 
 
 t.test('rollBackTo removes everything that was added after the mark', async t => {
   const property = fc.property(additions, additions, additions, (before, undone, after) => {
-    const [plain, marked] = [new StateHash(), new StateHash()]
+    const plain = new StateHash()
+    const marked = new StateHash()
     let index = 0
     const add = (stateHash: StateHash, all: typeof before) => {
       for (const [command, result] of all) stateHash.add(entry(++index, 1, command), result)

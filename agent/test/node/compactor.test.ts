@@ -298,7 +298,11 @@ t.test('the target is never above the durable entries, and always moves forward'
   const entryBytes = fc.constantFrom(0, 100, 100_000, 1_000_000)
   const property = fc.property(
     fc.record({
-      ...{ base: index, durable: index, match: index, sending: index, entryBytes },
+      base: index,
+      durable: index,
+      match: index,
+      sending: index,
+      entryBytes,
       isLive: fc.boolean(),
     }),
     fc.record({ trailing: fc.nat(50), followerBytesMax: fc.nat(2000), threshold: fc.nat(20) }),

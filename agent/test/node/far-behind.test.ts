@@ -69,7 +69,10 @@ class Trio {
       machine: new KvStateMachine({ file: join(directory, 'kv.sqlite') }),
       snapshots: {
         store: new SnapshotStore({ directory: join(directory, 'snapshots'), retain: 1 }),
-        ...{ enabled: true, intervalMs: 50, threshold: 20, trailing: 10 },
+        enabled: true,
+        intervalMs: 50,
+        threshold: 20,
+        trailing: 10,
       },
       transport: new TcpTransport({
         identity,

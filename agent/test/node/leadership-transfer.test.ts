@@ -5,7 +5,9 @@ import type { Input } from '../../src/raft/inputs-and-effects.ts'
 import { asNodeId } from '../../src/raft/types.ts'
 import { leader } from '../raft/harness.ts'
 
-const [a, b, c] = [asNodeId('a'), asNodeId('b'), asNodeId('c')]
+const a = asNodeId('a')
+const b = asNodeId('b')
+const c = asNodeId('c')
 
 t.test('a stopping leader does not choose a quarantined successor', async t => {
   const { raft } = leader()

@@ -29,7 +29,8 @@ export class ListMachine implements StateMachine<null, readonly string[]> {
   }
 
   applied(): Applied {
-    const [configuration, chainHash] = [this.#configuration, this.#chain.hash()]
+    const configuration = this.#configuration
+    const chainHash = this.#chain.hash()
     return { ...this.#position, configuration, chainHash }
   }
 

@@ -6,7 +6,8 @@ import { MEMBERS, SimulatedNode } from '../http/simulated-node.ts'
 import { ManualClock } from './manual-clock.ts'
 
 const MB = 1024 * 1024
-const [LOG, DATA] = ['/log', '/data']
+const LOG = '/log'
+const DATA = '/data'
 
 /** A monitor for two directories with the free space of `free`; `reports` has all calls of `onChange`. */
 function monitorOf(free: Map<string, number>, whole: number) {
@@ -114,7 +115,9 @@ class LeadingNode extends SimulatedNode {
 }
 
 function guardedLeader() {
-  const [node, clock, diskSpace] = [new LeadingNode(), new ManualClock(), { isLow: false }]
+  const node = new LeadingNode()
+  const clock = new ManualClock()
+  const diskSpace = { isLow: false }
   return { node, clock, diskSpace, guard: new LowDiskGuard(node, { clock, diskSpace }) }
 }
 

@@ -195,7 +195,8 @@ t.test('resigning the leadership loses no write and costs no election timeout', 
 })
 
 t.test('a leader that resigns asks again after a transfer has failed', async t => {
-  const [self, other] = [asNodeId('n1'), asNodeId('n2')]
+  const self = asNodeId('n1')
+  const other = asNodeId('n2')
   const members = [self, other].map(id => ({ id, role: 'voter' }))
   const leading = { role: { kind: 'leader' }, configuration: { members, outgoing: [] } }
   const options = { identity: { nodeId: self }, clock: { now: () => 0 }, electionTimeoutMs: 100 }

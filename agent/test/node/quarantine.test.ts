@@ -237,7 +237,8 @@ t.test('a snapshot contains the state hash: a node that continues from it agrees
     timeMs: 0,
     idempotency: null,
   })
-  const [from, to] = [new ListMachine(), new ListMachine()]
+  const from = new ListMachine()
+  const to = new ListMachine()
   for (const machine of [from, to]) machine.open(identity)
   from.apply([1, 2, 3].map(entry), new Uint8Array(0))
   const file = join(directory, 'snapshot')

@@ -9,7 +9,8 @@ import { ResponseParser } from '../../src/os/response-parser.ts'
 import { SocketClient } from '../../src/os/socket-client.ts'
 
 function parse(response: string, step: number) {
-  const [parser, bytes] = [new ResponseParser(10), Buffer.from(response)]
+  const parser = new ResponseParser(10)
+  const bytes = Buffer.from(response)
   for (let at = 0; at < bytes.length; at += step) {
     const found = parser.add(bytes.subarray(at, at + step))
     if (found !== null) return found

@@ -22,8 +22,10 @@ t.test('the memory transport keeps the contract of all transports', async t => {
 
 t.test('a blocked link drops messages in its direction only, until it is unblocked', async t => {
   const network = new MemoryNetwork()
-  const [a, b] = [new Recorder(), new Recorder()]
-  const [left, right] = [transportOf(network, node0), transportOf(network, node1)]
+  const a = new Recorder()
+  const b = new Recorder()
+  const left = transportOf(network, node0)
+  const right = transportOf(network, node1)
   await left.start(a)
   await right.start(b)
   network.block(node0, node1)

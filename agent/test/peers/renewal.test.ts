@@ -17,12 +17,14 @@ import { certificates, connectorOf, createCa, issue, rawTls } from './tls-harnes
 
 type Certificates = Extract<Credentials, { kind: 'certificates' }>
 
-const [old, next] = [await createCa(), await createCa()]
+const old = await createCa()
+const next = await createCa()
 const own = new Map<NodeId, { readonly old: Credentials; readonly next: Credentials }>()
 /** Credentials after step 2 of a CA rotation: certificates of the new CA, and both CAs are trusted. */
 const between = new Map<NodeId, Credentials>()
 for (const id of [node0, node1]) {
-  const [before, after] = [await issue(old, id), await issue(next, id)]
+  const before = await issue(old, id)
+  const after = await issue(next, id)
   own.set(id, { old: certificates(before, old, next), next: certificates(after, next) })
   between.set(id, certificates(after, old, next))
 }
@@ -53,7 +55,8 @@ async function connectedPair(t: Test, handshakeMs = 5_000) {
     const connector = connectorOf(id, pairOf(id).old)
     return { ...(await started(t, id, ports, { connector, limits })), connector, id }
   }
-  const [a, b] = [await node(node0), await node(node1)]
+  const a = await node(node0)
+  const b = await node(node1)
   await until('connected', () => a.connected(node1) && b.connected(node0))
   for (const { connector, id } of [a, b]) connector.replaceCredentials(pick(between, id))
   return { a, b, port: ports.get(node1) ?? 0 }
@@ -205,7 +208,8 @@ t.test(
 
 /** Plain TCP whose connections lose their trust when `distrust` is called. */
 function revocableConnector() {
-  let [trusted, aged] = [true, false]
+  let trusted = true
+  let aged = false
   const changes = new Set<() => void>()
   const connector: Connector = {
     ...PLAIN_TCP,
@@ -381,7 +385,8 @@ for (const [limit, keyLimits] of Object.entries({
     const ports = await freePorts()
     const start = (id: NodeId) =>
       started(t, id, ports, { connector: connectorOf(id, pairOf(id).old, { keyLimits }) })
-    const [a, b] = [await start(node0), await start(node1)]
+    const a = await start(node0)
+    const b = await start(node1)
     await until('connected', () => a.connected(node1) && b.connected(node0))
     const sent: ReturnType<typeof append>[] = []
     const before = a.recorder.connected.length

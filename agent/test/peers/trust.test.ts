@@ -20,7 +20,11 @@ import { LEDGER_LEVEL, NO_LINES } from '../../src/raft/ledger.ts'
 import type { Message } from '../../src/raft/messages.ts'
 import { asLogIndex, asNodeId, asTerm, ZERO_POSITION } from '../../src/raft/types.ts'
 
-const [a, b, c, r, x] = [asNodeId('a'), asNodeId('b'), asNodeId('c'), asNodeId('r'), asNodeId('x')]
+const a = asNodeId('a')
+const b = asNodeId('b')
+const c = asNodeId('c')
+const r = asNodeId('r')
+const x = asNodeId('x')
 
 /** The voters a, b and c, and the replica r. The key of a is `key-a`. */
 class Leader {
@@ -67,7 +71,8 @@ class Leader {
 
   /** What a node with this configuration thinks of a certificate. */
   judge(proof: Proof, view: Partial<Membership> = {}, dialled: string | null = null) {
-    const [trust, socket] = [new Trust(), new Socket()]
+    const trust = new Trust()
+    const socket = new Socket()
     const { members } = this.configuration
     trust.setMembership({ members, ledger: this.lines, mayBeStale: false, ...view })
     trust.record(socket, proof)
@@ -229,7 +234,8 @@ t.test('who may add itself', async t => {
 })
 
 t.test('Raft gets only the replies of a replica, in the present term', async t => {
-  const [term, last] = [asTerm(5), asLogIndex(9)]
+  const term = asTerm(5)
+  const last = asLogIndex(9)
   const head = { from: r, to: a, term }
   const reply = { ...head, kind: 'append-entries-reply', match: last } as const
   const allowed: Message[] = [reply, { ...head, kind: 'read-index', roundId: 1 }]

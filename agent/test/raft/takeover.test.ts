@@ -29,7 +29,8 @@ t.test('a crash leaves all of a takeover, or nothing', async t => {
 })
 
 t.test('a leader or a new entry since the plan stops it', async t => {
-  const [led, longer] = [survivor(), survivor()]
+  const led = survivor()
+  const longer = survivor()
   led.receive(heartbeat({ from: 'b', term: 1, commit: 1 }))
   takeOver(led, 'a')
   takeOver(longer, 'a', longer.raft.base)

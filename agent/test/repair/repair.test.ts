@@ -117,7 +117,8 @@ t.test('a damaged state machine is set aside; log, vote and identity stay in pla
 t.test('a quarantined state machine is set aside with its snapshots and its record', async t => {
   const disk = await stoppedNode()
   const mark = new QuarantineFile(DATA, disk)
-  const [own, majority] = ['ab'.repeat(32), 'cd'.repeat(32)]
+  const own = 'ab'.repeat(32)
+  const majority = 'cd'.repeat(32)
   const written = { index: asLogIndex(9), own, majority, since: '2026-01-01T00:00:00.000Z' }
   t.equal(await mark.read(), null)
   await mark.write(written)
@@ -335,7 +336,8 @@ t.test(
 )
 
 t.test('leaveCluster asks one agent after the other until a leader has agreed', async t => {
-  const [behind, leader] = [await serve(t), await serve(t)]
+  const behind = await serve(t)
+  const leader = await serve(t)
   for (const { node } of [behind, leader]) node.connected = false
   behind.node.leader = null
   leader.node.outcome = { kind: 'change-pending' }

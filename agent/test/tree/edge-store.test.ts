@@ -40,8 +40,15 @@ const ends = (batches: readonly SignedBatch[]) => batches.map(({ last }) => last
 async function open(t: Test, directory: string, options: Partial<EdgeStoreOptions> = {}) {
   const machine = new KvStateMachine({ file: null })
   const store = new EdgeStore({
-    ...{ machine, directory, entriesOf, identity: IDENTITY, inMemory: false, keep: null },
-    ...{ clock: new ManualClock(), logger: silent, onFatal: error => t.error(error) },
+    machine,
+    directory,
+    entriesOf,
+    identity: IDENTITY,
+    inMemory: false,
+    keep: null,
+    clock: new ManualClock(),
+    logger: silent,
+    onFatal: error => t.error(error),
     ...options,
   })
   await store.open()
@@ -106,7 +113,8 @@ t.test('a start applies what is whole, wherever the file was cut or changed', as
 t.test('a snapshot arrives across a restart, and is kept unchanged for children', async t => {
   const voter = await open(t, temporaryDirectory(t))
   await voter.take(0, 20)
-  const [view, file] = [await voter.machine.snapshot(), join(temporaryDirectory(t), 'snapshot')]
+  const view = await voter.machine.snapshot()
+  const file = join(temporaryDirectory(t), 'snapshot')
   await view.writeTo(file)
   view.release()
   const content = fs.readFileSync(file)

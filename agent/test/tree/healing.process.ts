@@ -39,7 +39,8 @@ t.test('an edge finds a parent whatever has changed', async t => {
   const leader = await arrives('without-the-feeder')
   t.equal(await parentOf(leaf), leader.id)
   await until('the state hashes are equal', async () => {
-    const [own, wanted] = [await agentStatus(leaf), await agentStatus(leader)]
+    const own = await agentStatus(leaf)
+    const wanted = await agentStatus(leader)
     return own?.chain.hash === wanted?.chain.hash
   })
 })

@@ -34,8 +34,14 @@ t.test('the WAL starts over at each upkeep, without a thread', async t => {
   const directory = temporaryDirectory(t)
   const file = join(directory, 'kv.db')
   const store = new EdgeStore({
-    ...{ machine: new KvStateMachine({ file }), directory, identity: IDENTITY, inMemory: false },
-    ...{ keep: null, entriesOf: () => [], clock: new ManualClock(), logger },
+    machine: new KvStateMachine({ file }),
+    directory,
+    identity: IDENTITY,
+    inMemory: false,
+    keep: null,
+    entriesOf: () => [],
+    clock: new ManualClock(),
+    logger,
     onFatal: error => t.error(error),
   })
   await store.open()

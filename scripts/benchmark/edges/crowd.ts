@@ -83,7 +83,11 @@ async function start(
     firstVoters: arrival.voters,
     isSignedBy,
     feeds: port === null ? null : { ...FEEDING, listen: `127.0.0.2:${port}` },
-    ...{ directory, inMemory: true, clock, logger: SILENT, seed: randomInt(2 ** 31) },
+    directory,
+    inMemory: true,
+    clock,
+    logger: SILENT,
+    seed: randomInt(2 ** 31),
     onFatal: error => {
       console.error(name, error)
       process.exit(1)

@@ -142,7 +142,8 @@ export async function letFeedersLie(fleet: Fleet): Promise<Lied> {
   const { wrong } = await until(
     'all edges are at the index of the leader',
     async () => {
-      const [{ chain }, now] = [await statusOf(fleet.place), await fleet.states()]
+      const { chain } = await statusOf(fleet.place)
+      const now = await fleet.states()
       const wrong = now.filter(({ hash }) => hash !== chain.hash).length
       return now.every(({ index }) => index === chain.index) && { wrong }
     },

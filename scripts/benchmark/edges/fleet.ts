@@ -126,7 +126,8 @@ export class Fleet {
     const added: LightEdge[] = []
     const entries: object[] = []
     for (let at = this.lightEdges; at < size - this.place.edges.length; at++) {
-      const [name, key] = [`edge${at}`, createTreeKey()]
+      const name = `edge${at}`
+      const key = createTreeKey()
       const feeds = at % FEEDER_SHARE === 0
       const port = feeds ? this.#session.basePort + FEEDER_PORT + at / FEEDER_SHARE : null
       added.push({ name, key: keyText(key), port })

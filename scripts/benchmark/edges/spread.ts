@@ -122,7 +122,8 @@ function meter(pids: readonly number[]): () => (some: readonly number[]) => Cost
     const after = read()
     return some => {
       const parts = ((after.at - before.at) / 1000) * some.length
-      let [us, bytes] = [0, 0]
+      let us = 0
+      let bytes = 0
       for (const pid of some) us += (after.us.get(pid) ?? 0) - (before.us.get(pid) ?? 0)
       for (const [key, count] of after.bytes)
         if (some.includes(Number.parseInt(key, 10))) bytes += count - (before.bytes.get(key) ?? 0)
@@ -145,7 +146,8 @@ export interface Load {
 export async function measureSpread(fleet: Fleet, load: Load): Promise<Spread> {
   const { rate, seconds, withTwin } = load
   const { place, twin, crowds } = fleet
-  const [leader, twinLeader] = [await leaderOf(place), await leaderOf(twin)]
+  const leader = await leaderOf(place)
+  const twinLeader = await leaderOf(twin)
   const ended = new AbortController()
   try {
     const watches = await Promise.all(place.edges.map(host => watch(host, ended.signal)))

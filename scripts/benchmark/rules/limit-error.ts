@@ -103,7 +103,8 @@ async function measure(
   nodes: readonly NodePlace[],
   title = `${nodes.length}`,
 ): Promise<string[][]> {
-  const [first, last] = [nodes[0], nodes.at(-1)]
+  const first = nodes[0]
+  const last = nodes.at(-1)
   if (first === undefined || last === undefined) return []
   await writeRules(first, [
     { kind: 'limit', id: 'bench', rule: { rate: `${RATE}/s`, burst: BURST, by: 'query:v' } },

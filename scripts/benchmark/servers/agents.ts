@@ -131,8 +131,12 @@ async function startRedirecting(session: Session, place: Place, own: NodePlace):
   const prefix = `${own.prefix}-redirect`
   const node: NodePlace = {
     ...own,
-    ...{ prefix, nginxPidFile: `${prefix}.pid`, nginxLog: `${prefix}.log`, writeMode: 'redirect' },
-    ...{ gatewayPort: own.gatewayPort + REDIRECT_PORT, edgeSocket: `${own.edgeSocket}2` },
+    prefix,
+    nginxPidFile: `${prefix}.pid`,
+    nginxLog: `${prefix}.log`,
+    writeMode: 'redirect',
+    gatewayPort: own.gatewayPort + REDIRECT_PORT,
+    edgeSocket: `${own.edgeSocket}2`,
   }
   await renderGateway(place, node)
   session.teardown(() => endServer(gatewayServer(node), GRACE_MS))

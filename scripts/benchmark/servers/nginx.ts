@@ -87,7 +87,8 @@ export async function startNginx(
   http = '',
 ): Promise<Server> {
   const prefix = join(session.directory, `nginx-${port}`)
-  const [config, logFile] = [join(prefix, 'nginx.conf'), join(prefix, 'nginx.log')]
+  const config = join(prefix, 'nginx.conf')
+  const logFile = join(prefix, 'nginx.log')
   const kinds = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
   // Workers of a master that root started would otherwise run as nobody and could not read the files.
   const text = `${process.getuid?.() === 0 ? 'user root;' : ''}

@@ -119,7 +119,8 @@ export function ask(
   }
   return new Promise((resolve, reject) => {
     get({ ...target, agent: false, signal: AbortSignal.timeout(30_000) }, response => {
-      const [status, { location }] = [response.statusCode ?? 0, response.headers]
+      const status = response.statusCode ?? 0
+      const { location } = response.headers
       text(response).then(body => resolve({ status, location, body }), reject)
     }).on('error', reject)
   })

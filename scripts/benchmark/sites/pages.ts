@@ -130,7 +130,8 @@ async function checkCounted({ node, nodes }: Fleet, ahead: number): Promise<void
 export async function measureBans(stage: Stage, fleet: Fleet): Promise<Row> {
   const { node } = fleet
   await compileSite(stage, fleet, [limitOnAll(AMPLE_RATE)])
-  const [banned, workers] = [[] as string[], new Set(workersOf(node))]
+  const banned = [] as string[]
+  const workers = new Set(workersOf(node))
   let isDone = false
   const ban = async (): Promise<void> => {
     while (!isDone) {

@@ -116,7 +116,8 @@ export async function startRivals(
       console.error(`${name} is left out: "scripts/bench sites --install" fetches it`)
       continue
     }
-    const [folder, port] = [join(session.directory, name), session.basePort + PORTS.rival + 3 * at]
+    const folder = join(session.directory, name)
+    const port = session.basePort + PORTS.rival + 3 * at
     const ports = { pool: port, rules: port + 1, limit: port + 2 }
     mkdirSync(folder)
     const logFile = join(folder, 'log')

@@ -46,7 +46,8 @@ export async function startStage(
   { seconds, entries }: Pick<Stage, 'seconds' | 'entries'>,
 ): Promise<Stage> {
   const { certificate, ca, key } = await siteCertificate([HOST])
-  const [pem, pemFile] = [certificate + ca + key, join(session.directory, 'site.pem')]
+  const pem = certificate + ca + key
+  const pemFile = join(session.directory, 'site.pem')
   writeFileSync(pemFile, pem)
   const origin = await startOrigin(session)
   const site = { servers: origin.servers, entries, pemFile }

@@ -83,7 +83,8 @@ export async function compare(turns: Turns): Promise<Comparison> {
 async function idleShareOf(side: Side): Promise<number> {
   // The last connections of the load are still being closed.
   await sleep(IDLE_MS / 4)
-  const [usedUs, beganMs] = [workersMeter(side), performance.now()]
+  const usedUs = workersMeter(side)
+  const beganMs = performance.now()
   await sleep(IDLE_MS)
   return shareSince(beganMs, usedUs())
 }
@@ -98,9 +99,11 @@ async function inTurns({
   origin,
   seconds,
 }: Turns): Promise<Pick<Comparison, 'plainUs' | 'workersUs' | 'units' | 'busy'>> {
-  const [one, other] = [measured.visitor(), plain.visitor()]
+  const one = measured.visitor()
+  const other = plain.visitor()
   const alternate = async (duration: number): Promise<readonly [number, number]> => {
-    let [ofOne, ofOther] = [0, 0]
+    let ofOne = 0
+    let ofOther = 0
     await repeat(duration, async () => {
       ofOne += await one.step()
       ofOther += await other.step()
@@ -111,10 +114,12 @@ async function inTurns({
   schedule(servers, 'in turn')
   try {
     const [warm] = await alternate(WARM_UP_SECONDS[measured.helpers ? 'gateway' : 'other'])
-    const [ofMeasured, ofPlain] = [workersMeter(measured), workersMeter(plain)]
+    const ofMeasured = workersMeter(measured)
+    const ofPlain = workersMeter(plain)
     const beganMs = performance.now()
     const [units, plainUnits] = await alternate(seconds)
-    const [usedUs, plainUs] = [ofMeasured(), ofPlain() / plainUnits]
+    const usedUs = ofMeasured()
+    const plainUs = ofPlain() / plainUnits
     const busy = shareSince(beganMs, usedUs)
     return { workersUs: usedUs / units, plainUs, busy, units: warm + units }
   } finally {

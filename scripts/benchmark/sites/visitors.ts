@@ -73,7 +73,9 @@ function pageConnection(
   const request = Buffer.from(`GET ${path} HTTP/1.1\r\n${lines.join('')}\r\n`)
   const needle = expected === undefined ? '\r\n' : `: ${expected}\r\n`
   let socket: Socket | null = null
-  let [isWaiting, isReused, text] = [false, false, '']
+  let isWaiting = false
+  let isReused = false
+  let text = ''
   const callback = (bytes: number): boolean => {
     text += BUFFER.toString('latin1', 0, bytes)
     const bodyAt = text.indexOf('\r\n\r\n') + 4
@@ -81,7 +83,9 @@ function pageConnection(
     const isRight = text.startsWith('HTTP/1.1 200') && text.includes(needle)
     if (isRight && text.length < bodyAt + PAGE.length) return true
     const fault = isRight && text.length === bodyAt + PAGE.length ? null : text.slice(0, bodyAt)
-    ;[isWaiting, isReused, text] = [false, true, '']
+    isWaiting = false
+    isReused = true
+    text = ''
     onEnd(fault && `expected the page${expected ? ` with ${expected}` : ''}, but got\n${fault}`)
     return true
   }
@@ -111,7 +115,8 @@ function pageConnection(
 /** Reads one download after the other, and pauses between its steps. */
 export function downloadVisitor(port: number): Visitor {
   let socket: Socket | null = null
-  let [left, read] = [0, 0]
+  let left = 0
+  let read = 0
   let end = (_: Error | null): void => undefined
   const callback = (bytes: number): boolean => {
     if (left === 0) {

@@ -18,7 +18,10 @@ const EACH_MS = 500
 export function measureDisk(directory: string, repetition: number): Sample[] {
   return APPEND_SIZES.map(({ name, bytes }) => ({
     scenario: `disk-append-${name}`,
-    ...{ target: 'disk', repetition, unit: '/s', value: appendsPerSecond(directory, bytes) },
+    target: 'disk',
+    repetition,
+    unit: '/s',
+    value: appendsPerSecond(directory, bytes),
   }))
 }
 

@@ -43,7 +43,10 @@ const ROWS: readonly Row[] = [
   { text: 'edge reads/s, against local reads', load: 'edge-reads', ours: 'edge' },
   {
     text: 'writes/s of 256 clients, against gRPC without nginx',
-    ...{ load: 'writes', theirs: 'etcd', concurrency: 256, must: 1 },
+    load: 'writes',
+    theirs: 'etcd',
+    concurrency: 256,
+    must: 1,
   },
 ]
 

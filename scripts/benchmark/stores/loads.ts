@@ -42,7 +42,9 @@ export const LOAD_SPECS: Readonly<Record<LoadName, LoadSpec>> = {
     text: 'one key per request, durable on a majority before the response',
   },
   'writes-spread': {
-    ...{ ...write, valueBytes: null, keys: 250_000 },
+    ...write,
+    valueBytes: null,
+    keys: 250_000,
     text: 'writes to 250,000 of the keys of --stored, so that few repeat a key',
   },
   'writes-1k': { ...write, valueBytes: 1_024, text: 'writes with values of 1 KiB' },
@@ -59,7 +61,10 @@ export const LOAD_SPECS: Readonly<Record<LoadName, LoadSpec>> = {
   },
   'edge-reads': { ...read, freshness: 'edge', text: "reads answered from nginx's memory" },
   mixed: {
-    ...{ load: 'mixed', freshness: 'linearizable', valueBytes: null, keys: null },
+    load: 'mixed',
+    freshness: 'linearizable',
+    valueBytes: null,
+    keys: null,
     text: 'nine linearizable reads for each write',
   },
 }

@@ -34,7 +34,12 @@ export type ScenarioName = (typeof SCENARIO_NAMES)[number]
 
 const OPTIONS = {
   ...commonOptions(19_000),
-  ...{ headline: FLAG, quick: FLAG, nginx: FLAG, wrk: FLAG, json: FLAG, writeDocs: FLAG },
+  headline: FLAG,
+  quick: FLAG,
+  nginx: FLAG,
+  wrk: FLAG,
+  json: FLAG,
+  writeDocs: FLAG,
   output: optional(String),
   targets: optional(listOf(oneOf(TARGETS))),
   loads: option(listOf(oneOf(LOAD_NAMES), { mayBeEmpty: true }), LOAD_NAMES),

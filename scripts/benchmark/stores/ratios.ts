@@ -157,7 +157,8 @@ export function goalsOf(ratios: Readonly<Record<string, number>>): GoalResult[] 
 }
 
 function limitOf(name: string, ratios: Readonly<Record<string, number>>): number | null {
-  const [ours, toLimit] = [ratios[name], ratios[name.replace(/[^/]+$/, 'nginx-answer')]]
+  const ours = ratios[name]
+  const toLimit = ratios[name.replace(/[^/]+$/, 'nginx-answer')]
   const isProxied = /^[^/]*-nginx/.test(name)
   return isProxied && ours !== undefined && toLimit ? rounded(ours / toLimit, 3) : null
 }

@@ -15,11 +15,13 @@ const QUICK: Selection = [
   { load: 'writes', concurrency: [1, 16, 64, 256], targets: ['agent-pipelined', 'etcd'] },
   { load: 'writes', concurrency: [64, 256], targets: ['agent', 'gateway', 'etcd-conns'] },
   {
-    ...{ load: 'linearizable-reads', concurrency: [64] },
+    load: 'linearizable-reads',
+    concurrency: [64],
     targets: ['agent-pipelined', 'agent', 'etcd', 'etcd-conns'],
   },
   {
-    ...{ load: 'local-reads', concurrency: [64] },
+    load: 'local-reads',
+    concurrency: [64],
     targets: ['gateway', 'etcd', 'etcd-conns', 'nginx-file'],
   },
   { load: 'edge-reads', concurrency: [64], targets: ['edge-pipelined', 'edge'] },

@@ -45,7 +45,8 @@ export class Certificates {
    */
   async rotate(reread: () => Promise<void>): Promise<void> {
     this.#count += 1
-    const [old, next] = [this.#current, `${this.#options.place}.${this.#count}`]
+    const old = this.#current
+    const next = `${this.#options.place}.${this.#count}`
     await this.#issue(next)
     // For a transition period, agents trust both CAs.
     const both = `${next}.both`

@@ -49,7 +49,9 @@ export class Counters {
     const cells = [{ value: expected, index: row ? index : null }]
     const { called, returned } = seen
     ledger.operations.push({
-      ...{ action: { kind: 'get', keys: [key] }, called, returned },
+      action: { kind: 'get', keys: [key] },
+      called,
+      returned,
       answer: { kind: 'seen', cells },
     })
     const begun = performance.now()

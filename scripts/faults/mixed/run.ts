@@ -136,7 +136,9 @@ export async function runMixed(options: MixedOptions): Promise<MixedReport> {
   const { ledger } = run
   const { minutes, seed, nodes, edges, peers } = options
   return {
-    ...{ seed, minutes, ...ledger.counts },
+    seed,
+    minutes,
+    ...ledger.counts,
     ...run.summary(),
     violations: ledger.violationCount,
     longestWithoutWriteMs: Math.round(ledger.longestWithoutWriteMs),
@@ -189,7 +191,8 @@ class MixedRun {
     const { cluster } = agents
     const clients: AllClients = new AllClients(
       {
-        ...{ seed, ledger },
+        seed,
+        ledger,
         gateways: () => agents.hosts.map(gatewayUrl),
         isOver: () => clients.isOver,
         disksFailed: since => targets.disksFailed(since),
@@ -271,7 +274,13 @@ class MixedRun {
     await startAnew(agents, agents.hosts)
     const chance = new Chance(seed, 'field')
     return new FaultTargets({
-      ...{ agents, ledger, chance, hosts, disks, clocks, certificates },
+      agents,
+      ledger,
+      chance,
+      hosts,
+      disks,
+      clocks,
+      certificates,
       settings: SETTINGS,
       logEvent: what => {
         ledger.line({ nemesis: what })

@@ -222,7 +222,8 @@ export class ChangePlan implements RuleView {
     const whole = kind.complete?.(rule, { id, old, serial: this.serial++, stored }) ?? rule
     if (!this.isRestoring) return whole
     const { site, httpOnly } = rule as RuleFields
-    return { ...whole, ...{ site, httpOnly } }
+    const recorded = { site, httpOnly }
+    return { ...whole, ...recorded }
   }
 }
 

@@ -142,7 +142,8 @@ function readChange(reader: ByteReader, modifyIndex: number): Change {
   if (kind !== CHANGE_KIND.simple && kind !== CHANGE_KIND.full) {
     throw new DecodeError(`unknown kind of change ${kind} in the change feed`)
   }
-  const [value, createIndex] = [reader.bytes(), reader.f64()]
+  const value = reader.bytes()
+  const createIndex = reader.f64()
   // No spreading: it is ten times slower, and a start decodes the whole feed.
   if (kind === CHANGE_KIND.simple) {
     const row = {
@@ -157,7 +158,9 @@ function readChange(reader: ByteReader, modifyIndex: number): Change {
     return { key, value, flags: 0n, row }
   }
   const lockIndex = reader.f64()
-  const [flags, session, contentType] = [readFlags(reader), readText(reader), readText(reader)]
+  const flags = readFlags(reader)
+  const session = readText(reader)
+  const contentType = readText(reader)
   return {
     key,
     value,

@@ -118,7 +118,8 @@ export class ChangeTable {
     const [range, ...rows] = hasTable(this.#db) ? this.#db.prepare<[], ChangesRow>(all).all() : []
     if (range?.upto !== RANGE_ROW) return applied === 0 ? { since: 0, entries: [] } : null
     const reader = new ByteReader(range.body)
-    const [since, savedIndex] = [reader.f64(), reader.f64()]
+    const since = reader.f64()
+    const savedIndex = reader.f64()
     if (savedIndex !== applied || since > savedIndex) return null
     return { since, entries: entriesOf(rows, since, applied) }
   }

@@ -356,8 +356,10 @@ export function decodeFastSet(command: Uint8Array): KvPair | null {
 }
 
 function u32(bytes: Uint8Array, at: number): number {
-  const [a, b] = [bytes[at] as number, bytes[at + 1] as number]
-  const [c, d] = [bytes[at + 2] as number, bytes[at + 3] as number]
+  const a = bytes[at] as number
+  const b = bytes[at + 1] as number
+  const c = bytes[at + 2] as number
+  const d = bytes[at + 3] as number
   return (a | (b << 8) | (c << 16) | (d << 24)) >>> 0
 }
 

@@ -87,7 +87,8 @@ export function encodeQuery(query: LevelQuery): Uint8Array {
 export function decodeQuery(bytes: Uint8Array): LevelQuery {
   const reader = new ByteReader(bytes)
   if (reader.u8() === GET) return { kind: 'get', key: reader.bytes() }
-  const [prefix, after] = [reader.bytes(), reader.bytes()]
+  const prefix = reader.bytes()
+  const after = reader.bytes()
   return { kind: 'list', prefix, after, limit: Math.min(reader.u32(), LIST_MAX) }
 }
 
@@ -102,7 +103,8 @@ export function encodeRow(row: LevelRow | null): Uint8Array {
 export function decodeRow(bytes: Uint8Array): LevelRow | null {
   if (bytes.length === 0) return null
   const reader = new ByteReader(bytes)
-  const [createIndex, modifyIndex] = [reader.f64(), reader.f64()]
+  const createIndex = reader.f64()
+  const modifyIndex = reader.f64()
   return { createIndex, modifyIndex, value: reader.raw(reader.remaining) }
 }
 
@@ -120,7 +122,8 @@ export function decodeKeys(bytes: Uint8Array): ListedKey[] {
   const keys: ListedKey[] = []
   while (reader.remaining > 0) {
     const key = reader.bytes()
-    const [createIndex, modifyIndex] = [reader.f64(), reader.f64()]
+    const createIndex = reader.f64()
+    const modifyIndex = reader.f64()
     keys.push({ key, createIndex, modifyIndex, valueBytes: reader.u32() })
   }
   return keys

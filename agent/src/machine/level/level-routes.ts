@@ -27,7 +27,8 @@ export function levelRoutes(host: MachineHost): WebApp {
           detail: `limit must be an integer from 1 to ${LIST_MAX}`,
         })
       }
-      const [prefix, last] = [queryBytes(c, 'prefix'), queryBytes(c, 'after')]
+      const prefix = queryBytes(c, 'prefix')
+      const last = queryBytes(c, 'after')
       const after = last.length === 0 ? AFTER_TOMBSTONES : last
       const query = encodeQuery({ kind: 'list', prefix, after, limit })
       const keys = decodeKeys(await host.query(c.req.raw, query))

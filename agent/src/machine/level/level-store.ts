@@ -114,7 +114,8 @@ export class LevelStore {
     { prefix, after, limit }: { prefix: Uint8Array; after: Uint8Array; limit: number },
     snapshot: LevelSnapshot,
   ): Promise<ListedKey[]> {
-    const [first, previous] = [rowKey(prefix), rowKey(after)]
+    const first = rowKey(prefix)
+    const previous = rowKey(after)
     const range = Buffer.compare(previous, first) >= 0 ? { gt: previous } : { gte: first }
     const keys: ListedKey[] = []
     const iterator = this.#db.iterator({ ...range, lt: Buffer.of(ROW + 1), limit, snapshot })

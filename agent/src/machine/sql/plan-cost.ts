@@ -115,7 +115,8 @@ export class PlanCost {
 
   /** Siblings in the plan are nested loops, except those that run once. */
   #nestedRows(children: Children, parent: number): number {
-    let [nested, once] = [1, 0]
+    let nested = 1
+    let once = 0
     for (const row of children.get(parent) ?? []) {
       const rows = this.#rowsOf(children, row)
       if (this.#runsOnce(row)) once += rows

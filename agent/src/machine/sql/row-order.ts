@@ -144,7 +144,8 @@ function endsSources(token: Token): boolean {
 
 function sourceAt(sql: string, tokens: Tokens, at: number): Source {
   const place = isSign(tokens[at + 1], '.') ? at + 2 : at
-  const [table, next] = [tokens[place], tokens[place + 1]]
+  const table = tokens[place]
+  const next = tokens[place + 1]
   if (table?.kind !== 'word') return { kind: 'subquery' }
   if (isSign(next, '(')) return { kind: 'function' }
   const isAlias = next?.kind === 'word' && (next.quoted || !NO_ALIAS.has(next.word))

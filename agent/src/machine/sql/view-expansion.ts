@@ -136,7 +136,8 @@ class Expansion {
   *#namesIn(text: Tokens, except: ReadonlySet<number>): Iterable<string> {
     for (const [at, token] of text.entries()) {
       if (except.has(at) || token.kind !== 'word' || !this.#definitions.has(token.word)) continue
-      const [schema, before] = [text[at - 2], text[at - 1]]
+      const schema = text[at - 2]
+      const before = text[at - 1]
       const isAlias = isWord(before, 'as')
       const isColumn = isSign(before, '.') && !isWord(schema, 'main')
       if (!isAlias && !isColumn) yield token.word

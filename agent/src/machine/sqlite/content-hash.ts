@@ -111,7 +111,8 @@ function rowsFrom(sampling: Sampling, columns: readonly Column[]): Iterable<Cell
     .prepare<[Key], Key>(`SELECT ${key} FROM main.${table} ${range} LIMIT 1 OFFSET ${ROWS_MAX}`)
     .pluck()
     .get(from)
-  const [low, high] = [textOf(from), last && textOf(last)]
+  const low = textOf(from)
+  const high = last && textOf(last)
   const keys = buffered.keys.filter(each => each >= low && (!high || each < high)).sort()
   return merged(stored.iterate(from), keys, each => buffered.cellsOf(each).flatMap(asSelected))
 }
@@ -154,7 +155,8 @@ function randomKey({ db, table, random, buffered }: Sampling, key: string): Key 
   if (low === undefined || high === undefined) return null
   for (let step = 0; step < STEPS_MAX && !isSame(low, high); step++) {
     const middle = between(low, high, random)
-    const [isUpper, text] = [random.next() % 2 === 0, textOf(middle)]
+    const isUpper = random.next() % 2 === 0
+    const text = textOf(middle)
     others = others.filter(each => each >= text === isUpper)
     if (isUpper) low = outermost('lowest', after.get(middle), others) ?? high
     else high = outermost('highest', before.get(middle), others) ?? low
@@ -169,7 +171,8 @@ function isSame(a: Key, b: Key): boolean {
 /** A random key above `low` and not above `high`, which is larger. */
 function between(low: Key, high: Key, random: Prng): Key {
   if (typeof low === 'bigint' || typeof high === 'bigint') {
-    const [from, to] = [BigInt(low as bigint), BigInt(high as bigint)]
+    const from = BigInt(low as bigint)
+    const to = BigInt(high as bigint)
     return from + 1n + (((to - from - 1n) * BigInt(random.next())) >> 32n)
   }
   let common = 0

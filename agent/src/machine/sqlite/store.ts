@@ -231,7 +231,9 @@ export class SqliteStore<Query, Answer> {
 
   /** Like `commit`, in the commit thread. See `committing`, and `failure` after that. */
   handOver(): void {
-    const [thread, deferral, applied] = [this.#thread, this.#engine.deferral, this.#applied]
+    const thread = this.#thread
+    const deferral = this.#engine.deferral
+    const applied = this.#applied
     const isFree = thread?.running === null && !this.isWriting
     assert(isFree && deferral !== undefined, 'only a deferred transaction is handed over')
     this.#runOrFail(() => {

@@ -47,7 +47,9 @@ export function signBatch(signer: Signer, head: BatchHead, entries: readonly Ent
 
 export function readBatchHead({ body }: Envelope): BatchHead {
   const position = () => ({ index: asLogIndex(body.f64()), term: asTerm(body.f64()) })
-  const [after, last, stateHash] = [position(), position(), body.bytes()]
+  const after = position()
+  const last = position()
+  const stateHash = body.bytes()
   return { after, last, stateHash, currentAt: body.u8() === 1 ? readTime(body) : null }
 }
 

@@ -181,7 +181,8 @@ export class ChildFeed {
   }
 
   async #sendChunk(): Promise<number> {
-    const [snapshot, offset] = [this.#snapshot, this.#offsets.shift()]
+    const snapshot = this.#snapshot
+    const offset = this.#offsets.shift()
     if (snapshot === null || offset === undefined) return 0
     const bytes = await snapshot.read(offset)
     if (snapshot !== this.#snapshot) return 0

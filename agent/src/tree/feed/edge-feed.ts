@@ -73,7 +73,12 @@ export class EdgeFeed implements EdgeFeedApi {
     this.#setbacks = new Setbacks(clock)
     this.#probes = new Probes(clock, nonce => this.#uplink?.send({ kind: 'probe', nonce }))
     this.#feeder = new Feeder({
-      ...{ childrenMax, directory, clock, chance, recentBytes: RECENT_BYTES, probes: this.#probes },
+      childrenMax,
+      directory,
+      clock,
+      chance,
+      recentBytes: RECENT_BYTES,
+      probes: this.#probes,
       archive: {
         oldest: () => sink.batches.oldest() ?? this.#feeder.head,
         read: after => sink.batches.read(after, READ_BYTES),
@@ -93,7 +98,9 @@ export class EdgeFeed implements EdgeFeedApi {
     const voters = () => this.#voterAddresses()
     this.#search = new ParentSearch({ ...options, voters, appliedIndex, chance })
     this.#keeper = new ParentKeeper({
-      ...{ clock, chance, search: this.#search },
+      clock,
+      chance,
+      search: this.#search,
       uplink: () => this.#uplink,
       stalenessMs: () => this.stalenessMs(),
       isOccupied: () => this.#isHandling || this.#setbacks.isWaiting,
@@ -218,7 +225,9 @@ export class EdgeFeed implements EdgeFeedApi {
   #uplinkOptions(): UplinkOptions {
     const { sink, clock, onStatus } = this.#options
     return {
-      ...{ sink, clock, intake: this.#intake },
+      sink,
+      clock,
+      intake: this.#intake,
       inOrder: task =>
         this.#inOrder(async () => {
           this.#isHandling = true
@@ -304,7 +313,8 @@ export class EdgeFeed implements EdgeFeedApi {
   #onChange(): void {
     const { logger, onStatus } = this.#options
     if (this.#cancelTicks === null) return
-    const [before, problem] = [this.#problem, this.#problemNow()]
+    const before = this.#problem
+    const problem = this.#problemNow()
     this.#problem = problem
     if (problem?.kind !== 'no-parent') this.#loggedRefusals.clear()
     if (problem !== null && this.#isNews(problem, before)) {

@@ -258,7 +258,8 @@ export class Feeder {
   #pump(children: Iterable<Child>): void {
     for (const child of children) this.#due.add(child)
     if (this.#isPumpQueued) return
-    let [bytes, served] = [0, 0]
+    let bytes = 0
+    let served = 0
     for (const child of this.#due) {
       bytes += child.feed.pump(TURN_BYTES - bytes)
       this.#due.delete(child)

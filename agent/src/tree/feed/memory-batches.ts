@@ -32,7 +32,8 @@ export class MemoryBatches implements BatchShelf {
 
   /** The batch with the entry `after + 1`. */
   find(after: number): SignedBatch | null {
-    let [low, high] = [0, this.#batches.length]
+    let low = 0
+    let high = this.#batches.length
     while (low < high) {
       const middle = (low + high) >>> 1
       if ((this.#batches[middle]?.last ?? 0) > after) high = middle

@@ -116,7 +116,8 @@ export function decodeDown(bytes: Uint8Array): Down | null {
     case DOWN.chunk:
       return { kind: 'chunk', bytes: reader.bytes() }
     case DOWN.clock: {
-      const [nonce, signed] = [reader.raw(NONCE_BYTES), reader.bytes()]
+      const nonce = reader.raw(NONCE_BYTES)
+      const signed = reader.bytes()
       return { kind: 'clock', nonce, signed, lists: readList(reader, 2 * DEPTH_MAX, bytesOf) }
     }
     default:

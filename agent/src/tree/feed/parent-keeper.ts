@@ -160,7 +160,8 @@ export class ParentKeeper {
 
   async #search(): Promise<void> {
     const { search, uplink, adopt, onNotFound, clock } = this.#options
-    const [mood, before] = [this.#mood, uplink()]
+    const mood = this.#mood
+    const before = uplink()
     this.#searches++
     const offer = await this.#find(before)
     const isHealed = this.#mood === 'content' && mood !== 'content'

@@ -51,7 +51,8 @@ export class Staleness {
 
   /** @param time what the voter has signed together with a nonce that this edge made at `askedAt` */
   onClock(time: SignedTime, askedAt: number, now: number): void {
-    const [old, tie] = [this.#tie, { ...time, askedAt, wasSlow: now - askedAt > SLOW_ANSWER_MS }]
+    const old = this.#tie
+    const tie = { ...time, askedAt, wasSlow: now - askedAt > SLOW_ANSWER_MS }
     // A slow response gives a poor clock offset. The data would seem old, and the search for a new parent would add load.
     const isOldBetter =
       tie.wasSlow &&
@@ -85,7 +86,8 @@ export class Staleness {
   }
 
   #matchingTie(): Tie | null {
-    const [tie, claim] = [this.#tie, this.#claim]
+    const tie = this.#tie
+    const claim = this.#claim
     return tie?.voter === claim?.voter && tie?.run === claim?.run ? tie : null
   }
 }

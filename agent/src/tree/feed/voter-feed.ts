@@ -74,7 +74,11 @@ export class VoterFeed {
       this.#probes.onAnswer({ nonce, lists: [], signed: signClock(this.#signer, { nonce, time }) })
     })
     this.#feeder = new Feeder({
-      ...{ childrenMax, directory, clock, recentBytes: RECENT_BYTES, probes: this.#probes },
+      childrenMax,
+      directory,
+      clock,
+      recentBytes: RECENT_BYTES,
+      probes: this.#probes,
       chance: new Prng(options.seed),
       archive: {
         oldest: () => node.compacted(),

@@ -87,7 +87,10 @@ export class Connection {
     this.peer = peer
     this.#options = options
     this.#multiplexer = new StreamMultiplexer(socket, {
-      ...{ clock, side, streamsMax: limits.streams + 1, quietSeconds: QUIET_SECONDS },
+      clock,
+      side,
+      streamsMax: limits.streams + 1,
+      quietSeconds: QUIET_SECONDS,
       onStream: (stream, label) => this.#onStream(stream, label),
       onSignal: text => this.#onSignal(parsedOrNull(() => JSON.parse(text))),
     })

@@ -117,7 +117,9 @@ export class Requests {
       if (reader.remaining > NOTICE_BYTES_MAX + OVERHEAD_BYTES) {
         throw new DecodeError(`a request of ${reader.remaining} bytes`)
       }
-      const [id, ms, kind] = [reader.u32(), reader.u32(), reader.ascii()]
+      const id = reader.u32()
+      const ms = reader.u32()
+      const kind = reader.ascii()
       if (this.#served >= SERVED_MAX) this.#reply(id, null)
       else this.#serve(id, { kind, body: jsonIn(reader), withinMs: Math.min(ms, REQUEST_MS_MAX) })
     }

@@ -42,7 +42,8 @@ export class Shape {
     for (const [name, [found]] of await this.#search(withinMs)) {
       if (found === undefined) continue
       const { path, roundTripMs } = found
-      const [root = '', parent = ''] = [path[0], path.at(-2)]
+      const root = path[0] ?? ''
+      const parent = path.at(-2) ?? ''
       places.set(name, { parent, root, depth: path.length - 1, roundTripMs })
     }
     return places

@@ -178,7 +178,8 @@ function decodeRecords(content: Uint8Array): SignedBatch[] {
   const batches: SignedBatch[] = []
   for (let at = 0; at + HEAD_BYTES <= content.length; ) {
     const reader = new ByteReader(content, at)
-    const [checksum, length] = [reader.u32(), reader.u32()]
+    const checksum = reader.u32()
+    const length = reader.u32()
     const end = at + HEAD_BYTES + length
     if (end > content.length || checksum !== crc32c(content, at + CHECKSUM_BYTES, end)) break
     batches.push({ after: reader.f64(), last: reader.f64(), bytes: reader.raw(length) })

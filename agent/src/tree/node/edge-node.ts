@@ -164,8 +164,13 @@ export class EdgeNode<Query, Answer> implements NodeApi<Query, Answer> {
     const { bytesReceived } = snapshots
     const unused = { built: 0, sent: 0, failed: 0, bytesSent: 0 }
     return {
-      ...{ persistSeconds: new Histogram(), applySeconds, campaigns: 0, leaderChanges: 0 },
-      ...{ logBytes: batches.bytes, compactions: 0, peers: [] },
+      persistSeconds: new Histogram(),
+      applySeconds,
+      campaigns: 0,
+      leaderChanges: 0,
+      logBytes: batches.bytes,
+      compactions: 0,
+      peers: [],
       snapshots: { ...unused, received: installs, bytesReceived, installs },
       queued: { proposals: 0, uncommitted: 0, reads: 0, indexes: this.#waiters.size, persists: 0 },
     }

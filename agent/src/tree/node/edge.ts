@@ -93,7 +93,11 @@ export async function startEdge<Query, Answer>(
   const links: Links = new Links({ ...options, cluster, name, directory, isEdge: true })
   const feed: EdgeFeed = new EdgeFeed(
     {
-      ...{ ...options, cluster, name, directory, links },
+      ...options,
+      cluster,
+      name,
+      directory,
+      links,
       sink: store,
       firstVoters: votersAtStart(store, options),
       childrenMax: feeds?.childrenMax ?? 0,

@@ -56,7 +56,8 @@ export class ReceivedSnapshots implements SnapshotShelf {
   }
 
   async finish(): Promise<boolean> {
-    const [part, snapshot] = [this.#partPath(), this.#receiving]
+    const part = this.#partPath()
+    const snapshot = this.#receiving
     this.#receiving = null
     const { checksums, sha256 } = await checksumFile(systemDisk, part)
     if (snapshot === null || sha256 !== snapshot.header.sha256) {
@@ -91,7 +92,8 @@ export class ReceivedSnapshots implements SnapshotShelf {
 
   /** Gives `use` a file with the snapshot that `finish` has accepted. It may change or move that file. */
   async withFile(use: (file: string) => Promise<void>): Promise<void> {
-    const [whole, copy] = [join(this.#directory, WHOLE), join(this.#directory, COPY)]
+    const whole = join(this.#directory, WHOLE)
+    const copy = join(this.#directory, COPY)
     try {
       if (this.#isForChildren) await copyFile(whole, copy)
       else {

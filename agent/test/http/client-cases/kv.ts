@@ -5,7 +5,8 @@ export const KV_CASES: readonly ClientCase[] = [
   {
     name: '/key: keys are written, read and deleted',
     run: async api => {
-      const [a, b] = [`${api.prefix}a`, `${api.prefix}b/c`]
+      const a = `${api.prefix}a`
+      const b = `${api.prefix}b/c`
       const body = JSON.stringify({ [a]: '1', [b]: '€' })
       const written = await api.ask('POST /key', { body })
       deepEqual([written.status, written.body], [200, ''])
@@ -27,7 +28,8 @@ export const KV_CASES: readonly ClientCase[] = [
   {
     name: 'every response has the X-Raft headers',
     run: async api => {
-      const [key, kv] = [`/key/${encodeURIComponent(api.prefix)}a`, `/v1/kv/${api.prefix}a`]
+      const key = `/key/${encodeURIComponent(api.prefix)}a`
+      const kv = `/v1/kv/${api.prefix}a`
       const lines = [`PUT ${kv}`, `GET ${kv}`, `GET ${key}`, `DELETE ${key}`, `GET ${kv}`]
       for (const line of [...lines, 'GET /v1/status/peers', 'GET /livez']) {
         const { headers } = await api.ask(line)
@@ -149,7 +151,9 @@ export const KV_CASES: readonly ClientCase[] = [
       const caller = new Caller(api)
       const Key = (name: string): string => `${api.prefix}${name}`
       const set = (name: string, more: object = {}): object => ({
-        ...{ Verb: 'set', Key: Key(name), Value: base64(name) },
+        Verb: 'set',
+        Key: Key(name),
+        Value: base64(name),
         ...more,
       })
       const good = await caller.txn(

@@ -127,7 +127,9 @@ export const OTHER_CASES: readonly ClientCase[] = [
         await caller.put('elsewhere', 'v')
         await caller.put('w/1', 'one')
         const set = (name: string): object => ({
-          ...{ Verb: 'set', Key: `${api.prefix}${name}`, Value: base64('two') },
+          Verb: 'set',
+          Key: `${api.prefix}${name}`,
+          Value: base64('two'),
         })
         await caller.txn(set('w/2'), set('w/3'), set('other'))
         follower.leave()

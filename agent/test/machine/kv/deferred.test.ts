@@ -42,7 +42,8 @@ async function twins(t: Test, seed: number) {
   const prng = new Prng(seed)
   const directory = mkdtempSync(join(t.testdirName, 'twins-'))
   const file = join(directory, 'kv.db')
-  const [machine, plain] = [await opened(file), await opened(null)]
+  const machine = await opened(file)
+  const plain = await opened(null)
   const log: CommittedEntry[] = []
   const name = () => `k${prng.between(0, 3_000)}`
   const apply = async (commands: readonly Uint8Array[]) => {
@@ -72,7 +73,8 @@ t.test(
     let turns = 0
     for (let round = 0; round < sized(4, 20); round++) {
       await sets(2_000)
-      const [index, checkpoint] = [log.length, machine.checkpoint()]
+      const index = log.length
+      const checkpoint = machine.checkpoint()
       let isDone = false
       void checkpoint.then(() => {
         isDone = true

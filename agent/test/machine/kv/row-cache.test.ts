@@ -52,7 +52,8 @@ for (const [name, command, value] of CHANGES) {
 }
 
 function row(bytes: number): StoredRow {
-  const [key, value] = [text('k'), new Uint8Array(bytes)]
+  const key = text('k')
+  const value = new Uint8Array(bytes)
   const indexes = { createIndex: 1, modifyIndex: 1, lockIndex: 0 }
   return { key, value, ...indexes, flags: 0n, session: '', contentType: '', ttlMs: 0 }
 }

@@ -212,7 +212,8 @@ t.test('flushing in portions loses nothing, for readers and in the file', async 
   let index = 0
   for (let round = 0; round < 200; round++) {
     const batch = Array.from({ length: prng.between(1, 120) }, () => {
-      const [name, value] = [`k${prng.between(0, 2_000)}`, `${prng.between(0, 1e6)}`]
+      const name = `k${prng.between(0, 2_000)}`
+      const value = `${prng.between(0, 1e6)}`
       expected.set(name, value)
       return entry(++index, 1, setText(name, value))
     })
@@ -259,7 +260,8 @@ function commandsOf(prng: Prng, index: number, count: number): Uint8Array[] {
 t.test('killed while it flushes for a COMMIT, it continues from the stored position', async t => {
   const prng = new Prng(drawSeed(t))
   const root = t.testdir()
-  const [machine, unbuffered] = [await opened(join(root, 'kv.db')), await opened(null)]
+  const machine = await opened(join(root, 'kv.db'))
+  const unbuffered = await opened(null)
   const log: CommittedEntry[] = []
   const rowsOf = (one: KvStateMachine) =>
     one

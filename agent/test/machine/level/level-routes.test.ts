@@ -49,7 +49,9 @@ t.test('keys are bytes: none is taken for another one', async t => {
       ({ key, keyBase64 }) => (keyBase64 === undefined ? key : Buffer.from(keyBase64, 'base64')),
     )
   }
-  const [fe, ff, both] = [Buffer.of(0xfe), Buffer.of(0xff), Buffer.of(0xff, 0xfe)]
+  const fe = Buffer.of(0xfe)
+  const ff = Buffer.of(0xff)
+  const both = Buffer.of(0xff, 0xfe)
   const texts = ['%FF', '%ff', '+', '100%', 'é', '\ufffd']
   t.strictSame(await list(''), [...texts, fe, ff, both])
   t.strictSame(await list('prefix=%ff'), [ff, both])

@@ -194,7 +194,8 @@ t.test('a RETURNING with too many rows is rejected and changes nothing', async t
 })
 
 t.test('now is the time of the log entry, and random values are equal on every node', async t => {
-  const [one, other] = [await SqlClient.open(t), await SqlClient.open(t, 'file')]
+  const one = await SqlClient.open(t)
+  const other = await SqlClient.open(t, 'file')
   const ROWS = 'SELECT * FROM t ORDER BY id'
   for (const client of [one, other]) {
     await client.run(
@@ -249,7 +250,8 @@ t.test(
 )
 
 t.test('times in a DEFAULT and random values in a trigger are equal on every node', async t => {
-  const [one, other] = [await SqlClient.open(t), await SqlClient.open(t)]
+  const one = await SqlClient.open(t)
+  const other = await SqlClient.open(t)
   for (const client of [one, other]) {
     await client.run('CREATE TABLE t(id INTEGER PRIMARY KEY, a INTEGER DEFAULT (unixepoch()))')
     await client.run('CREATE TABLE u(id INTEGER PRIMARY KEY, a)')

@@ -59,7 +59,10 @@ function nodeOn(network: MemoryNetwork, fatal: unknown[]) {
     machine: openMachine(),
     snapshots: {
       store: new SnapshotStore({ directory: join(directory, 'snapshots'), retain: 1 }),
-      ...{ enabled: false, intervalMs: 1_000, threshold: 1, trailing: 0 },
+      enabled: false,
+      intervalMs: 1_000,
+      threshold: 1,
+      trailing: 0,
     },
     transport: network.transport({ ...contactOf('a'), incarnation: 'a-1' }),
     clock: new SystemClock(),

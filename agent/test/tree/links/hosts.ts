@@ -65,8 +65,12 @@ export class Hosts {
     const log: string[] = []
     const note = (_: object, line: string) => void log.push(line)
     const links = new Links({
-      ...{ cluster: 'test', name, key: privateKey, isEdge: kind !== 'voter' },
-      ...{ directory: this.directory, clock: new SystemClock() },
+      cluster: 'test',
+      name,
+      key: privateKey,
+      isEdge: kind !== 'voter',
+      directory: this.directory,
+      clock: new SystemClock(),
       logger: { info: note, warn: note, error: note },
       ...options,
     })
@@ -92,8 +96,10 @@ export class Hosts {
     const v1 = await this.add('voter', 'v1', options)
     const v2 = await this.add('voter', 'v2')
     const feeder = await this.add('feeder', 'feeder')
-    const [a, b] = [await this.add('leaf', 'a'), await this.add('leaf', 'b')]
-    const [near, far] = [await this.add('leaf', 'near'), await this.add('leaf', 'far')]
+    const a = await this.add('leaf', 'a')
+    const b = await this.add('leaf', 'b')
+    const near = await this.add('leaf', 'near')
+    const far = await this.add('leaf', 'far')
     await Promise.all([hang(feeder, v1), hang(near, v1), hang(far, v2), hang(b, feeder)])
     return { v1, v2, feeder, a, b, near, far, uplinkOfA: await hang(a, feeder) }
   }

@@ -19,7 +19,8 @@ function colours(host: Host, own: () => string | Promise<string>) {
 
 t.test('a link carries messages, and the reason for its end', async t => {
   const hosts = new Hosts(t)
-  const [voter, edge] = [await hosts.add('voter', 'v1'), await hosts.add('leaf', 'a')]
+  const voter = await hosts.add('voter', 'v1')
+  const edge = await hosts.add('leaf', 'a')
   const up = await hang(edge, voter)
   const down = voter.children.get('a') as End
   up.link.send(Buffer.from('hello'))
@@ -48,7 +49,8 @@ t.test('a link carries messages, and the reason for its end', async t => {
 
 t.test('only the keys of the directory count', async t => {
   const hosts = new Hosts(t)
-  const [voter, edge] = [await hosts.add('voter', 'v1'), await hosts.add('leaf', 'a')]
+  const voter = await hosts.add('voter', 'v1')
+  const edge = await hosts.add('leaf', 'a')
   for (const name of ['a', 'v1', 'nobody']) {
     const stranger = await hosts.add('stranger', name)
     await t.rejects(stranger.links.dial(voter), { code: 'unknown' }, `a stranger as ${name}`)
@@ -90,7 +92,8 @@ t.test('tunnels, questions and notices in a tree of two tiers', async t => {
 
   await t.test('questions', async t => {
     let colourOfB = 'blue'
-    const [fromVoter, fromEdge] = [colours(v2, () => 'none'), colours(a, () => 'red')]
+    const fromVoter = colours(v2, () => 'none')
+    const fromEdge = colours(a, () => 'red')
     colours(b, () => colourOfB)
     colours(far, () => 'red')
     colours(near, () => Promise.reject(new Error('broken')))

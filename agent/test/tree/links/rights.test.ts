@@ -12,7 +12,8 @@ import { Hosts, hang } from './hosts.ts'
 async function connected(t: Test) {
   const member = await serve(t, { reservedPrefix: Buffer.from('nginx/'), gatewayAccess: true })
   const hosts = new Hosts(t)
-  const [voter, edge] = [await hosts.add('voter', 'v1'), await hosts.add('leaf', 'shop')]
+  const voter = await hosts.add('voter', 'v1')
+  const edge = await hosts.add('leaf', 'shop')
   voter.links.attachHttp(member.http)
   await hang(edge, voter)
   /** @returns the status, and the code of an error */

@@ -21,7 +21,8 @@ async function measureWrites(world: World, perSecond: number, ms: number) {
 
 async function measureEvent(world: World, event: string, happen: () => void) {
   const { network, core } = world
-  const [handshakes, last] = [network.handshakes, core.log.last]
+  const handshakes = network.handshakes
+  const last = core.log.last
   happen()
   await world.run(NOTICE_MS)
   const freshMs = NOTICE_MS + (await world.settle(60_000))

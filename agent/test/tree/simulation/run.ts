@@ -10,7 +10,8 @@ import { measureFleet } from './fleet.ts'
 const print = (line: string) => process.stdout.write(`${line}\n`)
 
 async function runSeeds(first: number, seeds: number, edges: number | undefined): Promise<void> {
-  let [failures, longestMs] = [0, 0]
+  let failures = 0
+  let longestMs = 0
   for (let seed = first; seed < first + seeds; seed++) {
     try {
       longestMs = Math.max(longestMs, await simulate(seed, edges))

@@ -58,7 +58,8 @@ export class World {
 
   /** Runs until all running edges are fresh, and have what is committed now. @returns how long that took */
   async settle(limitMs: number): Promise<number> {
-    const [began, last] = [this.time.now, this.core.log.last]
+    const began = this.time.now
+    const last = this.core.log.last
     const late = () =>
       this.running().filter(
         ({ index, feed }) => index < last || (feed.stalenessMs() ?? FRESH_MS) >= FRESH_MS,
@@ -113,8 +114,15 @@ export class World {
     voter.clock = clock
     voter.provenAt = null
     const feed = new VoterFeed({
-      ...{ cluster: CLUSTER, name: voter.host.name, key: voter.key, clock, links, logger: SILENT },
-      ...{ node: core.tap(voter, clock), childrenMax: this.childrenMax, seed: this.#seed() },
+      cluster: CLUSTER,
+      name: voter.host.name,
+      key: voter.key,
+      clock,
+      links,
+      logger: SILENT,
+      node: core.tap(voter, clock),
+      childrenMax: this.childrenMax,
+      seed: this.#seed(),
       directory: this.#directory(() => voter.applied),
       edgeCount: () => this.edges.length,
       ledger: {
@@ -161,8 +169,15 @@ export class World {
     const port = this.network.open(host, clock)
     const logger = { ...SILENT, warn: (_: object, line: string) => void this.warnings?.push(line) }
     const options = {
-      ...{ cluster: CLUSTER, name: host.name, firstVoters, clock, logger, links: port },
-      ...{ childrenMax: spec.feeds ? this.childrenMax : 0, sink: edge, seed: this.#seed() },
+      cluster: CLUSTER,
+      name: host.name,
+      firstVoters,
+      clock,
+      logger,
+      links: port,
+      childrenMax: spec.feeds ? this.childrenMax : 0,
+      sink: edge,
+      seed: this.#seed(),
       directory: this.#directory(() => edge.index),
       onStatus: () => this.#check(() => this.#assertAsYoungAsClaimed(edge)),
     }

@@ -102,7 +102,8 @@ async function talk({ run, node }: Scene, lengthMs: number): Promise<void> {
       .on('timeout', () => reject(new Error('no response')))
       .on('error', reject)
   })
-  const [beganMs, echoes] = [run.ms, socket[Symbol.asyncIterator]()]
+  const beganMs = run.ms
+  const echoes = socket[Symbol.asyncIterator]()
   socket
     .on('error', () => undefined)
     .setTimeout(SILENCE_MS, () => socket.destroy(new Error('silent')))

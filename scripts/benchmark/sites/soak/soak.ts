@@ -63,7 +63,8 @@ export async function soak(
 
 async function watch(run: Run, node: NodePlace): Promise<Watched> {
   const known = new Set(workersOf(node))
-  const [reloadsMs, memoryMiB] = [[] as number[], new Map<string, number[]>()]
+  const reloadsMs = [] as number[]
+  const memoryMiB = new Map<string, number[]>()
   const running = Object.entries(helpersOf(node)).filter(
     ([, server]) => runningPid(server) !== null,
   )

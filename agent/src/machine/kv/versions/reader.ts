@@ -216,7 +216,8 @@ export class VersionReader {
 
   /** A binary search: the log's time never falls. */
   #lastChangeUpTo({ prefix, sinceIndex }: PrefixState, timeMs: number, applied: number): number {
-    let [low, high] = [sinceIndex, applied]
+    let low = sinceIndex
+    let high = applied
     while (low < high) {
       const middle = low + Math.ceil((high - low) / 2)
       const row = this.logRowFrom(prefix, middle)

@@ -174,7 +174,9 @@ export class PageVerifier {
     await walReader.cutUnreadable()
     const { state, late } = await findState(file, possibleStates(stored, wal), {
       expected: ({ checksums, pages }) => ({
-        ...{ pageBytes, checksums, inWal: new Set(inWal.keys()) },
+        pageBytes,
+        checksums,
+        inWal: new Set(inWal.keys()),
         pages: wal.frames > 0 ? wal.pages : pages,
       }),
       recorded: bytesOfFile > earlyBytesMax ? recordedPagesOf(stored, wal) : null,

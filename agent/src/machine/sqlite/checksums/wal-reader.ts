@@ -186,7 +186,8 @@ class Chunks {
 
   next(): Buffer {
     const now = performance.now()
-    const [waitedMs, workedMs] = [this.#filledAt - this.#askedAt, now - this.#filledAt]
+    const waitedMs = this.#filledAt - this.#askedAt
+    const workedMs = now - this.#filledAt
     if (waitedMs > 4 * workedMs) this.#bytes = Math.min(this.#bytes * 2, CHUNK_BYTES_MAX)
     else if (waitedMs < 2 * workedMs) this.#bytes = Math.max(this.#bytes / 2, CHUNK_BYTES_MIN)
     this.#askedAt = now
@@ -244,7 +245,8 @@ function checksum(bytes: Uint8Array, little: boolean, [from0, from1]: Checksum):
   const words = new Int32Array(bytes.buffer, bytes.byteOffset, bytes.byteLength / 4)
   // The byte order differs only if the file comes from a host of another architecture.
   const read = little === HOST_IS_LITTLE ? words : words.map(swapBytes)
-  let [sum0, sum1] = [from0 | 0, from1 | 0]
+  let sum0 = from0 | 0
+  let sum1 = from1 | 0
   let at = 0
   // Unrolled four times: measured, this is five times as fast.
   for (const end = read.length - 7; at < end; at += 8) {
