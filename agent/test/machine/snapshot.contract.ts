@@ -22,6 +22,9 @@ const CLUSTER_START = {
   configuration: Uint8Array.of(3, 1),
 }
 
+/** To SQLite an empty file is a valid database without tables. */
+const DAMAGE = / is damaged: |its tables are not those of this program/
+
 /** Snapshots, and backups of other clusters. */
 export function snapshotContract<Query, Answer>(t: Test, subject: Subject<Query, Answer>): void {
   const { visibleCommand } = subject
@@ -143,9 +146,9 @@ export function snapshotContract<Query, Answer>(t: Test, subject: Subject<Query,
     ]
     for (const [what, content] of damaged) {
       writeFileSync(join(place, 'damaged'), content)
-      await t.rejects(async () => to.inspect(join(place, 'damaged')), Error, what)
+      await t.rejects(async () => to.inspect(join(place, 'damaged')), DAMAGE, what)
     }
-    await t.rejects(async () => to.inspect(join(place, 'nowhere')), Error, 'no such file')
+    await t.rejects(async () => to.inspect(join(place, 'nowhere')), /nowhere/, 'no such file')
     const foreign = await opened(join(place, 'foreign'), { ...OTHER, clusterId: 'cluster-2' })
     await t.rejects(async () => foreign.inspect(file), /belongs to clusterId/)
     t.strictSame(await subject.dump(to), state, 'the live state is unchanged')
@@ -215,7 +218,7 @@ export function snapshotContract<Query, Answer>(t: Test, subject: Subject<Query,
     for (const cut of [0, 300, bytes.length >> 1, bytes.length - 600]) {
       writeFileSync(join(place, 'damaged'), bytes.subarray(0, cut))
       const damaged = async () => adopt.call(restored, join(place, 'damaged'), () => CLUSTER_START)
-      await t.rejects(damaged, Error, `${cut} bytes of it`)
+      await t.rejects(damaged, DAMAGE, `${cut} bytes of it`)
     }
     t.match(
       await restored.apply([entry(1, 1, visibleCommand)], NONE),
