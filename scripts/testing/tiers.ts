@@ -144,6 +144,7 @@ export const FROM_SOURCE: readonly string[] = ['conformance.test.ts', 'interface
 export const RELEASED_DATA = [
   { version: '1.0.0', program: '../shared/released/open.sh', archives: ['kv-killed'] },
   { version: '1.1.0', program: '../shared/released/1.1.0/open.sh', archives: ['kv-killed'] },
+  { version: '1.2.0', program: '../shared/released/1.2.0/open.sh', archives: ['kv-killed'] },
 ] as const
 
 /** The TAP comment that stands for a test which only `--long` runs. */
