@@ -88,6 +88,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.name }} is open in {{ $labels.job }}: see raft-nginx secure list"
+      - alert: RaftNginxCallerRefused
+        expr: raft_nginx_refused_local_users > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refused a local user who is not an operator: see raft-nginx status"
       - alert: RaftNginxSecrets
         expr: max by (job, name) (raft_nginx_secrets_problem) == 1
         for: 15m

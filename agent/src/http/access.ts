@@ -9,6 +9,7 @@
  */
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
+import { shellWord } from '../lib/shell-word.ts'
 import type { Host as Agent } from '../node/node-api.ts'
 import { type SendToAgent, sendToOperatorPort } from '../platform/agent-client.ts'
 import type { Ledger } from '../platform/ledger.ts'
@@ -139,7 +140,7 @@ export function checkOperator(
   const detail =
     user === 'untold'
       ? `${what} needs a token: without /proc/net/tcp the agent cannot tell the users of this host apart`
-      : `${what} needs a token or an operator, and the user ${user.name} is none on this host. Use sudo, or run: sudo raft-nginx operators add ${user.name}`
+      : `${what} needs a token or an operator, and the user ${user.name} is none on this host. Use sudo, or run: sudo raft-nginx operators add ${shellWord(user.name)}`
   return refuse(403, 'NOT_AN_OPERATOR', detail)
 }
 

@@ -33,6 +33,7 @@ import {
   noStore,
   notServingProblem,
   problemReply,
+  quote,
   type Refusal,
   type Reply,
   refusalReply,
@@ -270,6 +271,9 @@ export function refuseRequest(api: Api, incoming: IncomingRequest, refusal: Refu
   const node = statusOrNull(api)
   // The target may be malformed, so that no route was found.
   const path = (incoming.url ?? '').split('?', 1)[0] ?? ''
+  const user = refusal.code === 'NOT_AN_OPERATOR' ? api.hostUsers.of(incoming.socket) : null
+  if (user !== null && user !== 'untold')
+    api.hostUsers.refused.add(user, quote(`${incoming.method} ${path}`))
   if (!CONSUL_PATHS.test(path)) return refusalReply(refusal, node, closes)
   const own = consulRefusal(refusal, path, api.limits.valueBytesMax)
   return withRefusalHeaders(textReply(own, node), own, closes)

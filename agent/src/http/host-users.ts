@@ -4,6 +4,7 @@ import { parsedOrNull } from '../lib/parsed-or-null.ts'
 import { namesIn, readOperatorsText } from '../os/operators-file.ts'
 import { TcpOwners } from '../os/tcp-owner.ts'
 import { findUser, type User } from '../os/users.ts'
+import { RefusedUsers } from './refused-users.ts'
 
 /** `untold`: this system does not say who owns a connection. */
 export type HostUser = User | 'untold'
@@ -12,6 +13,7 @@ export type HostUser = User | 'untold'
 const REMEMBERED_MS = 5_000
 
 export class HostUsers {
+  readonly refused = new RefusedUsers()
   readonly #file: string | null
   readonly #owners: Pick<TcpOwners, 'ofOtherEnd'>
   readonly #find: typeof findUser

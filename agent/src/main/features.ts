@@ -23,6 +23,7 @@ import { HISTORY } from '../features/history/feature.ts'
 import { KEY_VERSIONS } from '../features/key-versions/feature.ts'
 import { KEYS } from '../features/keys/feature.ts'
 import { LIMITS } from '../features/limits/feature.ts'
+import { OPERATORS } from '../features/operators/feature.ts'
 import { POOLS } from '../features/pools/feature.ts'
 import { ROLLOUTS } from '../features/rollouts/feature.ts'
 import { ROTATION } from '../features/rotation/feature.ts'
@@ -68,6 +69,7 @@ const FEATURES = {
   history: HISTORY,
   rollouts: ROLLOUTS,
   secure: SECURE,
+  operators: OPERATORS,
   rotation: ROTATION,
   tokens: TOKENS,
 }
@@ -144,6 +146,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
       groups: rules?.groups ?? null,
       visitors: traffic?.monitor ?? null,
       openings: upkeep.secure,
+      operators: upkeep.operators,
       secrets: upkeep.rotation,
       backups: upkeep.backups,
       takeover: upkeep.twoHosts?.lookout ?? null,
@@ -175,8 +178,10 @@ async function startUpkeep(
   { tokens, certificates }: Pick<Required<Services>, 'tokens' | 'certificates'>,
 ) {
   const start = starterOf(agent)
+  const hasTokens = (): boolean => parsedOrNull(() => tokens.enabled) ?? true
+  const operators = OPERATORS.start(agent, hasTokens)
   const secure = SECURE.start(agent, () => ({
-    hasTokens: parsedOrNull(() => tokens.enabled) ?? true,
+    hasTokens: hasTokens(),
     hasReplicas: agent.node.status().members.some(({ role }) => role === 'edge'),
     isReachable: !isLoopback(parseHostPort(agent.config.server.listen)?.host ?? ''),
     followsOpenKey: parsedOrNull(() => certificates?.certificates.followsOpenKey()) ?? false,
@@ -188,7 +193,14 @@ async function startUpkeep(
   const backup = await start(BACKUP, undefined)
   const obtainKey = async (id: string) => certificates?.certificates.gateway.obtainKey(id)
   const backups = await start(BACKUP_SCHEDULE, { writer: backup, obtainKey })
-  return { secure, rotation, backup, backups, twoHosts: await start(TWO_HOSTS, undefined) }
+  return {
+    secure,
+    operators,
+    rotation,
+    backup,
+    backups,
+    twoHosts: await start(TWO_HOSTS, undefined),
+  }
 }
 
 /** What the HTTP server gets of the features. */

@@ -13,6 +13,7 @@ import { registerEdges, registerOwnPlace } from '../../src/features/fleet/edge-m
 import { Crowding } from '../../src/features/limits/crowding.ts'
 import { FleetBuckets } from '../../src/features/limits/fleet-buckets.ts'
 import { HitCounts } from '../../src/features/limits/hit-counts.ts'
+import { RefusedCallers } from '../../src/features/operators/refused-callers.ts'
 import type { Rollouts } from '../../src/features/rollouts/rollouts.ts'
 import type { Rotator } from '../../src/features/rotation/rotator.ts'
 import type { TwoHosts } from '../../src/features/two-hosts/feature.ts'
@@ -74,6 +75,13 @@ async function scrapeAll(t: Test): Promise<Scrape> {
   const { tcp, node } = await serve(t, {
     traffic,
     secure: openingsOf(config),
+    reports: {
+      operators: new RefusedCallers({
+        config,
+        ledger: { get: () => null },
+        requiresTokens: () => false,
+      }),
+    },
     backups: { status: () => backups, job: {} } as unknown as Scheduler,
     rotation: { problems: () => [] } as unknown as Rotator,
     rollouts: { known: [], problems: () => [], start: () => () => {} } as unknown as Rollouts,

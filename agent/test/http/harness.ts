@@ -58,6 +58,8 @@ interface Settings {
   readonly reservedPrefix?: Uint8Array
   readonly gatewayAccess?: boolean
   readonly hostUsers?: HostUsers
+  /** services that the fleet's view reads too */
+  readonly reports?: Pick<Services, 'operators'>
   readonly allowedPages?: AllowedPages
   /** Unix ms */
   readonly wallMs?: () => number
@@ -96,6 +98,7 @@ export async function serve(
   const fleet = new FleetView({
     ...parts,
     ...settings.edges,
+    ...settings.reports,
     cluster: '',
     machine: 'kv',
     node,
@@ -112,6 +115,7 @@ export async function serve(
     limits: settings.counts ?? null,
     compiler,
     ...(settings.secure && { secure: settings.secure }),
+    ...settings.reports,
     ...{ rotation, rollouts, backups, twoHosts },
     ...(settings.traffic && { traffic: settings.traffic.service({ node, send }) }),
     certificates: {

@@ -108,6 +108,13 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
       'Run `sudo raft-nginx secure` on a voter, once every member runs release 1.2.0. With `--preview` it says what stops working. A node with `peer_insecure` needs `peer_tls` instead.',
     manual: ['Monitoring', 'Alerts'],
   },
+  RaftNginxCallerRefused: {
+    title: 'A local user was refused on …',
+    tone: 'warn',
+    remedy:
+      'Find out what runs as the user that `raft-nginx status` names. If it is a job of yours, run the `operators add` command that is shown there. Never make a web application an operator.',
+    manual: ['Monitoring', 'Alerts'],
+  },
   RaftNginxRolloutWithdrawn: {
     title: 'A change was withdrawn',
     tone: 'warn',

@@ -1,10 +1,12 @@
 /** `context invite`. What it prints is no secret, but the operator must get it from a member: it is the root of all trust. */
+
 import { existsSync } from 'node:fs'
 import { failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
 import { LOCAL } from '../../cli/context-file.ts'
 import { certificateProblem, requireConfig } from '../../cli/local-agent.ts'
 import { parseClusterCa } from '../../cli/tls.ts'
+import { shellWord } from '../../lib/shell-word.ts'
 import { fetchStatusAsNode } from '../cluster/commands.ts'
 
 export async function printInvitation(
@@ -29,19 +31,14 @@ export async function printInvitation(
   const clusterCa = parseClusterCa(config.peers.ca, 'peer_tls.ca').join()
   const plain = config.clusterName.replace(/[^\w.-]/g, '-').replace(/^[_.-]+/, '')
   const name = plain === '' || plain === LOCAL ? 'cluster' : plain.slice(0, 64)
-  const command = `raft-nginx context add ${name} --endpoint ${quoted(endpoints)} --cluster-ca ${clusterCa}`
+  const command = `raft-nginx context add ${name} --endpoint ${shellWord(endpoints)} --cluster-ca ${clusterCa}`
   const text = `Run this on your laptop. It asks for a token; "sudo raft-nginx acl add --role admin" makes one.
 
   ${command}
 
 A pipeline needs these variables, and RAFT_NGINX_TOKEN:
 
-  RAFT_NGINX_ENDPOINT=${quoted(endpoints)}
+  RAFT_NGINX_ENDPOINT=${shellWord(endpoints)}
   RAFT_NGINX_CLUSTER_CA=${clusterCa}`
   printResult(context, { endpoints: endpoints.split(','), clusterCa, command }, text)
-}
-
-/** The members choose their addresses, and the operator pastes them into a shell. */
-function quoted(text: string): string {
-  return /^[\w.:,/-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`
 }

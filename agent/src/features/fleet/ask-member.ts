@@ -4,7 +4,7 @@ import type { SendToAgent } from '../../platform/agent-client.ts'
 import { askAgent, type MemberFailed } from '../../platform/members.ts'
 import { conditionsOf } from './conditions.ts'
 import { sharedState } from './fleet-types.ts'
-import { type Report, report } from './report.ts'
+import { parseSentReport, type Report } from './report.ts'
 
 export const SELF_PATH = '/v1/fleet/self'
 const REPORT_MS = 2_000
@@ -38,7 +38,7 @@ export async function askMember(
     askAgent(send, member, { path, token, timeoutMs: REPORT_MS, parse })
   const after = before?.steps.at(-1)?.at ?? 0
   const found = await ask(`${SELF_PATH}?after=${after}`, json => ({
-    ...report.parse(json),
+    ...parseSentReport(json),
     isOld: false,
   }))
     .catch((failure: MemberFailed) => {

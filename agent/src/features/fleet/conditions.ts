@@ -27,6 +27,7 @@ export interface Facts {
   readonly persistP99?: number
   readonly certificateDays?: number
   readonly openings?: readonly { readonly name: string; readonly risk: string }[]
+  readonly refusedCallers?: readonly { readonly risk: string; readonly remedy: string }[]
   readonly rollouts?: readonly { readonly name: string; readonly risk: string }[]
   readonly backups?: readonly { readonly risk: string }[]
   readonly takeover?: readonly { readonly risk: string; readonly remedy: string }[]
@@ -97,6 +98,9 @@ function detailsOf(facts: Facts): readonly Detail[] {
     ...(facts.rules ? detailsOfRules(facts.rules) : []),
     ...(facts.openings ?? []).map(
       ({ name, risk }): Detail => ['RaftNginxOpening', true, `${name}: ${risk}`],
+    ),
+    ...(facts.refusedCallers ?? []).map(
+      ({ risk, remedy }): Detail => ['RaftNginxCallerRefused', true, `${risk}. ${remedy}`],
     ),
     ...(facts.rollouts ?? []).map(
       ({ name, risk }): Detail => [

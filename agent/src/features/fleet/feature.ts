@@ -44,6 +44,7 @@ export const FLEET = {
     | 'rules'
     | 'groups'
     | 'openings'
+    | 'operators'
     | 'secrets'
     | 'visitors'
     | 'rollouts'

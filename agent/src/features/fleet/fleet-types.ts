@@ -22,6 +22,7 @@ export type AlertName =
   | 'RaftNginxRulesNotInForce'
   | 'RaftNginxRulesNotCompiled'
   | 'RaftNginxOpening'
+  | 'RaftNginxCallerRefused'
   | 'RaftNginxSecrets'
   | 'RaftNginxBackups'
   | 'RaftNginxNginxDown'

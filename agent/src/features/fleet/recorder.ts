@@ -17,6 +17,7 @@ export interface RecorderOptions {
   readonly configSync: PartOfAgent | null
   readonly rules?: { report(): NonNullable<MemberState['rules']> } | null
   readonly openings?: { problems(): NonNullable<Facts['openings']> }
+  readonly operators?: { problems(): NonNullable<Facts['refusedCallers']> }
   readonly backups?: { problems(): NonNullable<Facts['backups']> } | null
   readonly takeover?: { problems(): NonNullable<Facts['takeover']> } | null
   readonly secrets?: { problems(): NonNullable<Facts['secrets']> } | null
@@ -135,6 +136,7 @@ export class Recorder {
       structure: this.#options.configSync?.status() ?? null,
       rules: this.#options.rules?.report() ?? null,
       openings: this.#options.openings?.problems() ?? [],
+      refusedCallers: this.#options.operators?.problems() ?? [],
       backups: this.#options.backups?.problems() ?? [],
       takeover: this.#options.takeover?.problems() ?? [],
       secrets: this.#options.secrets?.problems() ?? [],

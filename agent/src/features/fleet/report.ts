@@ -1,6 +1,6 @@
 /** What a member tells the others about itself: `GET /v1/fleet/self`. Times are Unix ms by its own clock. */
 import { z } from 'zod'
-import { condition, mark, memberState } from './fleet-types.ts'
+import { type AlertName, condition, mark, memberState } from './fleet-types.ts'
 
 export const STEP_MS = 10_000
 export const HOUR_MS = 3_600_000
@@ -35,11 +35,61 @@ export const report = recording.extend({
   lags: z.array(z.object({ peer: z.string(), lag: z.number() })),
 })
 
+/** The report between agents. The page of 1.2.0 fails on an alert that it does not know, and its agent ignores this field. */
+export const sentReport = report.extend({
+  newerConditions: z
+    .array(condition)
+    .default([])
+    .describe('Conditions of the alerts that are newer than release 1.2.0.'),
+})
+
 export type Counts = Omit<z.infer<typeof namedCounts>, 'name'>
 export type Step = z.infer<typeof step>
 export type Recording = z.infer<typeof recording>
 export type Condition = z.infer<typeof condition>
 export type Report = z.infer<typeof report>
+
+const ALERTS_OF_1_2: ReadonlySet<AlertName> = new Set([
+  'RaftNginxNoLeader',
+  'RaftNginxTakeover',
+  'RaftNginxQuarantined',
+  'RaftNginxDataUndecided',
+  'RaftNginxDiskNearlyFull',
+  'RaftNginxAgentDown',
+  'RaftNginxNotReady',
+  'RaftNginxLeaderChanges',
+  'RaftNginxSlowDisk',
+  'RaftNginxCertificateExpires',
+  'RaftNginxConfigSync',
+  'RaftNginxRulesNotInForce',
+  'RaftNginxRulesNotCompiled',
+  'RaftNginxOpening',
+  'RaftNginxSecrets',
+  'RaftNginxBackups',
+  'RaftNginxNginxDown',
+  'RaftNginxPoolDown',
+  'RaftNginxSiteErrors',
+  'RaftNginxSiteNotServed',
+  'RaftNginxRolloutWithdrawn',
+  'RaftNginxRolloutWaits',
+  'RaftNginxEdgesOff',
+  'RaftNginxEdgesInTrouble',
+  'RaftNginxEdgeNotFollowing',
+])
+
+export function toSentReport({ conditions, ...rest }: Report): z.infer<typeof sentReport> {
+  return {
+    ...rest,
+    conditions: conditions.filter(({ alert }) => ALERTS_OF_1_2.has(alert)),
+    newerConditions: conditions.filter(({ alert }) => !ALERTS_OF_1_2.has(alert)),
+  }
+}
+
+/** @throws ZodError if it is not a report */
+export function parseSentReport(json: unknown): Report {
+  const { conditions, newerConditions, ...rest } = sentReport.parse(json)
+  return { ...rest, conditions: [...conditions, ...newerConditions] }
+}
 
 /** Also drops steps of the future, after a clock was set back. */
 export function ofLastHour(steps: readonly Step[], now: number): Step[] {

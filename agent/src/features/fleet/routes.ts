@@ -20,7 +20,7 @@ import { edgeDetail, edgeFleet } from './edge-types.ts'
 import { EDGES_PATH } from './edge-words.ts'
 import { fleetHistory, fleetSchema } from './fleet-types.ts'
 import type { FleetView } from './fleet-view.ts'
-import { report } from './report.ts'
+import { sentReport, toSentReport } from './report.ts'
 import { getUiFile } from './ui-files.ts'
 
 const VIEWERS_MAX = 100
@@ -111,7 +111,7 @@ export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
     parameters: [
       query('after', 'Only the steps that began after this time, Unix ms.', z.int().min(0)),
     ],
-    reply: { description: 'Times are by its own clock.', schema: report },
+    reply: { description: 'Times are by its own clock.', schema: sentReport },
     responses: {
       400: { description: 'The time is not valid.' },
     },
@@ -123,7 +123,7 @@ export const FLEET_ROUTES: readonly RouteOf<FleetView>[] = [
       const after = parseWholeNumber(target.query.get('after') ?? '0')
       return after === null
         ? refuse(400, 'BAD_QUERY', 'after must be a time in Unix ms')
-        : recorder.report(after)
+        : recorder.report(after).then(toSentReport)
     },
   }),
   fallback(/^\/ui(?:\/|$)/, { name: 'ui', permission: 'open', method: 'GET', raw: getUiFile }),

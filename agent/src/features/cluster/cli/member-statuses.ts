@@ -6,6 +6,7 @@ import type { AgentResponse } from '../../../platform/agent-client.ts'
 import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
 import type { Serving } from '../../../platform/traffic/problems.ts'
 import type { TreeStatus } from '../../fleet/commands.ts'
+import type { RefusedCaller } from '../../operators/feature.ts'
 import type { RolloutProblem } from '../../rollouts/commands.ts'
 import type { SecretsProblem } from '../../rotation/commands.ts'
 import type { OwnOpenings } from '../../secure/commands.ts'
@@ -46,6 +47,8 @@ export interface Status {
   readonly rules?: GatewayReport | null
   /** missing before version 1.2; empty through a gateway */
   readonly openings?: Partial<OwnOpenings> | null
+  /** missing before version 1.3 */
+  readonly operators?: { readonly problems: readonly RefusedCaller[] } | null
   /** missing before version 1.2 */
   readonly secrets?: { readonly problems: readonly SecretsProblem[] } | null
   /** missing before version 1.2 */

@@ -95,11 +95,13 @@ function printStatus(
   const backups = problemsOf(nodes.map(({ status }) => status?.backups))
   const rollouts = problemsOf(nodes.map(({ status }) => status?.rollouts))
   const takeover = problemsOf(nodes.map(({ status }) => status?.takeover))
+  const callers = problemsOf(nodes.map(({ status }) => status?.operators))
   const serving = [...servingProblems([...nodes, ...asMembers(edges)]), ...rollouts, ...backups]
   const problems = [
     ...takeover,
     ...openings,
     ...secrets,
+    ...callers,
     ...serving,
     ...problemsOfEdges(first, edges),
   ]
@@ -118,7 +120,7 @@ function printStatus(
     ),
     ...(edges ? ['', ...edgeLines(edges)] : []),
     ...problemsText(openings),
-    ...[...secrets, ...serving].flatMap(problemLines),
+    ...[...secrets, ...callers, ...serving].flatMap(problemLines),
   ]
   printResult(
     context,

@@ -1,0 +1,31 @@
+/** Reports local users who were refused as operators. `refused-callers.ts` has the overview. */
+import { z } from 'zod'
+import { cameThroughGateway } from '../../http/access.ts'
+import type { Feature } from '../feature.ts'
+import { RefusedCallers, type RefusedCallersOptions, refusedCaller } from './refused-callers.ts'
+
+export type { RefusedCaller } from './refused-callers.ts'
+
+export const OPERATORS = {
+  routes: [],
+  start: ({ config, ledger }, requiresTokens) =>
+    new RefusedCallers({ config, ledger, requiresTokens }),
+  serving: (callers, api) => callers.watch(api.hostUsers),
+  status: {
+    field: 'operators',
+    schema: z.object({
+      problems: z
+        .array(refusedCaller)
+        .describe('Local users who were refused as operators. Empty through a gateway.'),
+    }),
+    of: (callers, { incoming }) => ({
+      problems: cameThroughGateway(incoming) ? [] : callers.problems(),
+    }),
+  },
+  metrics: (callers, into) =>
+    into.gauge(
+      'refused_local_users',
+      'Users of this host who were recently refused because they are not operators.',
+      callers.problems().length,
+    ),
+} satisfies Feature<RefusedCallers, RefusedCallersOptions['requiresTokens']>

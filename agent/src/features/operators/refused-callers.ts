@@ -1,0 +1,82 @@
+/**
+ * Reports the users of this host whose requests were refused because they are not operators. A job under a service user,
+ * such as a nightly backup, would otherwise fail unnoticed.
+ *
+ *     403 NOT_AN_OPERATOR ─► http/refused-users.ts ─► problems ─► /status, /v1/fleet, /metrics
+ *
+ * What must never happen: the report grants anything, or advises a command that would not help.
+ */
+import { z } from 'zod'
+import type { Config } from '../../config/config.ts'
+import type { HostUsers } from '../../http/host-users.ts'
+import { REFUSAL_HOURS, type RefusedUser } from '../../http/refused-users.ts'
+import type { Json } from '../../lib/json-type.ts'
+import { shellWord } from '../../lib/shell-word.ts'
+import type { User } from '../../os/users.ts'
+import type { Ledger } from '../../platform/ledger.ts'
+import { isClosed } from '../../platform/openings.ts'
+
+/** The default of `operators add --config`. */
+const USUAL_CONFIG = '/etc/raft-nginx/agent.json'
+
+export const refusedCaller = z.object({
+  name: z.string().describe('`refused/NODE/USER`.'),
+  risk: z.string().describe('Who was refused, how often, and when last.'),
+  remedy: z.string(),
+  node: z.string(),
+  user: z.string().describe('The name of the user, or its id if it has none.'),
+  command: z.string().describe('Makes the user an operator. Run it on that node.'),
+})
+
+export type RefusedCaller = Json<typeof refusedCaller>
+
+export interface RefusedCallersOptions {
+  readonly config: Pick<Config, 'nodeId' | 'file'>
+  readonly ledger: Pick<Ledger, 'get'>
+  /** Whether the cluster requires tokens. Being an operator does not help then. */
+  readonly requiresTokens: () => boolean
+}
+
+export class RefusedCallers {
+  readonly #options: RefusedCallersOptions
+  #users: HostUsers | null = null
+
+  constructor(options: RefusedCallersOptions) {
+    this.#options = options
+  }
+
+  watch(users: HostUsers): void {
+    this.#users = users
+  }
+
+  problems(): RefusedCaller[] {
+    const users = this.#users
+    if (users === null) return []
+    for (const { user } of users.refused.list()) {
+      if (users.isOperator(user) || this.#isOutdated(user)) users.refused.forget(user)
+    }
+    return users.refused.list().map(refused => this.#problemOf(refused))
+  }
+
+  /** Whether the cluster has changed so that the user would get another response now. */
+  #isOutdated({ canLogIn }: User): boolean {
+    const { ledger, requiresTokens } = this.#options
+    return requiresTokens() || (canLogIn && !isClosed(ledger, 'login-users'))
+  }
+
+  #problemOf({ user, count, request, lastMs }: RefusedUser): RefusedCaller {
+    const { nodeId: node, file } = this.#options.config
+    const option = file === USUAL_CONFIG ? '' : ` --config ${shellWord(file)}`
+    const command = `sudo raft-nginx operators add${option} ${shellWord(user.name)}`
+    const time = new Date(lastMs).toISOString().replace(/\.\d+Z$/, 'Z')
+    const requests = count === 1 ? '1 request' : `${count} requests`
+    return {
+      name: `refused/${node}/${user.name}`,
+      risk: `${node} refused ${requests} of the local user ${user.name}, who is not an operator; the last was ${request} at ${time}`,
+      remedy: `This report ends ${REFUSAL_HOURS} hours after the last refusal. If that user runs a job of yours and no web application, run on ${node}: ${command}`,
+      node,
+      user: user.name,
+      command,
+    }
+  }
+}
