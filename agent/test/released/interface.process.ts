@@ -19,11 +19,11 @@ function changesOf<Part extends keyof Interface>(file: string, part: Part, today
 t.test('the interface of this checkout', { skip: withoutMemory(), timeout: 300_000 }, async t => {
   const { parts, metricsText } = await readInterface(t, ROOT)
 
-  for (const version of Object.keys(RELEASES).filter(one => one !== '1.2.0')) {
+  for (const version of Object.keys(RELEASES)) {
     const folder = join(import.meta.dirname, version)
     const accepted = ACCEPTED[version] ?? []
     const all: string[] = []
-    for (const name of readdirSync(folder)) {
+    for (const name of readdirSync(folder).filter(one => one.endsWith('.json'))) {
       const part = basename(name, '.json') as keyof Interface
       const changes = changesOf(join(folder, name), part, parts)
       const broken = changes.filter(change => !accepted.some(known => known.test(change)))

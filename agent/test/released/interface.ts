@@ -5,6 +5,8 @@
  *                                                 │
  *     interface.process.ts ─► readInterface(this checkout) ─► COMPARERS ─► what has vanished or changed
  *
+ * pin.ts also stores what `site show --nginx` prints: see site-files.ts.
+ *
  * Something may be added; nothing may vanish or change its meaning. The files of a release never change.
  */
 
@@ -24,6 +26,8 @@ export interface Interface {
   readonly output: Readonly<Record<string, Facts>>
   readonly settings: Schema
   readonly rules: Schema
+  /** of the files for `apply` */
+  readonly apply: Schema
   readonly metrics: Facts
   readonly nginx: Facts
   readonly exports: Exports
@@ -39,6 +43,7 @@ export const COMPARERS: { readonly [Part in keyof Interface]: Comparer<Interface
   ),
   settings: asInput('settings'),
   rules: asInput('rules'),
+  apply: asInput('apply'),
   metrics: compareFacts,
   nginx: compareFacts,
   exports: compareExports,
@@ -50,12 +55,13 @@ export async function readInterface(
   root: string,
 ): Promise<{ readonly parts: Interface; readonly metricsText: string }> {
   const program = await loadProgram(root)
-  const schemaOf = async (group: string): Promise<Schema> =>
-    JSON.parse((await program.run([group, 'schema'])).stdout || '{}')
+  const schemaOf = async (...group: string[]): Promise<Schema> =>
+    JSON.parse((await program.run([...group, 'schema'])).stdout || '{}')
   const still = {
     commands: program.commands(),
     settings: await schemaOf('config'),
     rules: await schemaOf('rules'),
+    apply: await schemaOf(),
     exports: readExports(root),
   }
   const { metricsText, ...running } = await readRunning(owner, program)

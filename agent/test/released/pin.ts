@@ -3,8 +3,11 @@
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { ROOT } from '../../../scripts/lib/layout.ts'
+import type { Owner } from '../cluster/harness.ts'
 import type { Facts } from './facts.ts'
 import { readInterface } from './interface.ts'
+import { loadProgram } from './program.ts'
+import { printSiteFiles, SITE_FILES } from './site-files.ts'
 
 const LINE_LENGTH = 160
 /** Left out of the files, unless a field has such a name. */
@@ -19,11 +22,16 @@ if (existsSync(folder)) {
 }
 
 const endings: (() => unknown)[] = []
+const owner: Owner = { teardown: end => endings.unshift(end) }
 try {
-  const { parts } = await readInterface({ teardown: end => endings.unshift(end) }, root)
-  mkdirSync(folder)
-  for (const [name, part] of Object.entries({ ...parts, nginx: publicOf(parts.nginx) })) {
-    const hasWording = ['openapi', 'settings', 'rules'].includes(name)
+  const { parts } = await readInterface(owner, root)
+  const siteFiles = await printSiteFiles(owner, await loadProgram(root))
+  mkdirSync(join(folder, SITE_FILES), { recursive: true })
+  for (const [name, text] of siteFiles)
+    writeFileSync(join(folder, SITE_FILES, `${name}.conf`), text)
+  const nginx = publicOf(parts.nginx, [...siteFiles.values()])
+  for (const [name, part] of Object.entries({ ...parts, nginx })) {
+    const hasWording = ['openapi', 'settings', 'rules', 'apply'].includes(name)
     const text = format(hasWording ? withoutWording(part) : part, '')
     if (text !== '{}') writeFileSync(join(folder, `${name}.json`), `${text}\n`)
   }
@@ -32,14 +40,14 @@ try {
   for (const end of endings) await end()
 }
 
-/** Without the variables that neither manual nor examples name. */
-function publicOf(nginx: Facts): Facts {
+/** Without the variables that no page of the manual, example or printed site names. */
+function publicOf(nginx: Facts, siteFiles: readonly string[]): Facts {
   const pages = ['agent/docs', 'nginx/examples'].flatMap(one =>
     readdirSync(join(root, one))
       .filter(name => /\.(?:md|conf|js)$/.test(name))
       .map(name => readFileSync(join(root, one, name), 'utf8')),
   )
-  const named = new Set(pages.join('\n').match(/\$raft_\w+/g))
+  const named = new Set([...pages, ...siteFiles].join('\n').match(/\$raft_\w+/g))
   const isPublic = (word: string) => !word.startsWith('$') || named.has(word)
   const kept = Object.entries(nginx).filter(([name]) => isPublic(name))
   return Object.fromEntries(kept.map(([name, words]) => [name, words.filter(isPublic)]))

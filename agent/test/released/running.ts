@@ -94,7 +94,10 @@ class Tour {
       const { code, stdout, stderr } = await this.#program.run([...options, ...words])
       // An older release does not have the command.
       if (code === EXIT_USAGE) continue
-      const printed = `${stdout}\n${stderr}`.split('\n').filter(one => /^[[{]/.test(one))
+      // Most commands print one value on each line; `export` indents its only one.
+      const printed = stdout.startsWith('{\n')
+        ? [stdout]
+        : `${stdout}\n${stderr}`.split('\n').filter(one => /^[[{]/.test(one))
       const values = printed.map(one => JSON.parse(one) as Record<string, string>)
       // Whether there are notes depends on the host.
       const { '.notes[]': _, ...shape } = shapeOf(values)
