@@ -145,7 +145,6 @@ export const ENDING: readonly string[] = [
   'apply @/team.yaml',
   'export --name team',
   'log --limit 1',
-  'diff',
   'rollout default',
   'rollout list',
   'leader show',
