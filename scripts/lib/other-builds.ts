@@ -12,6 +12,8 @@ import { ROOTS } from './matrix.ts'
  */
 export const RELEASES = { '1.0.0': '8fa3816', '1.1.0': 'bfadb2e', '1.2.0': 'fdeac375' } as const
 
+export const LAST_RELEASE: keyof typeof RELEASES = '1.2.0'
+
 /** The first release. */
 export const RELEASED: string = RELEASES['1.0.0']
 

@@ -110,6 +110,7 @@ export const CALM: readonly string[] = [
   'three-hosts.process.ts',
   'package/independence.process.ts',
   'package/recovery.process.ts',
+  'rolling-upgrade.process.ts',
   'upgrade.process.ts',
 ]
 

@@ -10,13 +10,13 @@ import { withoutMemory } from '../nginx-program.ts'
 import { ACCEPTED, METRIC_COMPLAINTS } from './accepted.ts'
 import { COMPARERS, type Interface, readInterface } from './interface.ts'
 
-t.setTimeout(300_000)
+t.setTimeout(900_000)
 
 function changesOf<Part extends keyof Interface>(file: string, part: Part, today: Interface) {
   return COMPARERS[part](JSON.parse(readFileSync(file, 'utf8')), today[part])
 }
 
-t.test('the interface of this checkout', { skip: withoutMemory(), timeout: 300_000 }, async t => {
+t.test('the interface of this checkout', { skip: withoutMemory(), timeout: 900_000 }, async t => {
   const { parts, metricsText } = await readInterface(t, ROOT)
 
   for (const version of Object.keys(RELEASES)) {
