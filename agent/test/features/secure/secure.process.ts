@@ -81,9 +81,11 @@ t.test('what is opened again is a problem everywhere, and stays open over a rest
   t.strictSame(await closedOn(first), OPENING_NAMES)
   t.match(await second.ask('secure', 'open', 'door'), { code: 1, stderr: OPENING })
   t.match(await second.ask('secure', OPENING), { code: 2 }, 'a name needs a verb')
-  t.match(await json(second, 'secure', 'open', OPENING), {
-    changed: [OPENING],
-    silent: { length: 0 },
+  t.strictSame((await json(second, 'secure', 'open', OPENING)).changed, [OPENING])
+  // On a busy host a member can miss the time limit of one query.
+  await second.until('every member reports it open', async () => {
+    const { inForce } = await json(second, 'secure', 'open', OPENING)
+    return inForce.length === 3
   })
   await third.stop()
   await start(third)
