@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import { once } from 'node:events'
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import { access, constants, type FileHandle, open, rename, rm } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { dirname, resolve } from 'node:path'
@@ -17,6 +17,8 @@ import { certificateProblem } from '../../cli/local-agent.ts'
 import { type Config, readConfig } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { createFilesPrivately, syncDirectory } from '../../os/files.ts'
+import { EXTENSION } from './archive/names.ts'
+import { addRecoveryOptions, type RecoveryOptions } from './recovery/options.ts'
 import { SKIP_INDEXES } from './restore-target.ts'
 
 export { addRecoveryOptions, type RecoveryOptions } from './recovery/options.ts'
@@ -54,10 +56,13 @@ export function addBackupCommands(program: Command): void {
     'raft-nginx backup today.sqlite',
     'raft-nginx backup - | gzip > today.sqlite.gz',
   )
-  program
+  const restoreCommand = program
     .command('restore')
     .description('create the first node of a new cluster from a backup')
-    .requiredOption('--from <file>', 'the backup')
+    .requiredOption(
+      '--from <backup>',
+      'a file, or the directory or s3://BUCKET/PREFIX of scheduled backups',
+    )
     .requiredOption('-c, --config <file>', 'configuration of the node whose raft_dir is created')
     .option(
       '--cluster-name <name>',
@@ -73,6 +78,7 @@ export function addBackupCommands(program: Command): void {
     )
     .addHelpText('after', RESTORE_EPILOGUE)
     .writes(restore)
+  addRecoveryOptions(restoreCommand)
 }
 
 /** A backup whose headers have arrived. */
@@ -301,34 +307,56 @@ function joinSteps(config: Config, cluster: string, mayRejoin: boolean): readonl
   ]
 }
 
-interface RestoreCommandOptions {
+interface RestoreCommandOptions extends RecoveryOptions {
   readonly from: string
   readonly config: string
   readonly clusterName?: string
   readonly skipIndexes: number
 }
 
+/** False for a file of `raft-nginx backup FILE` that is restored as it is. */
+function needsRecovery({ from, ...options }: RestoreCommandOptions): boolean {
+  const { at, certificatesKey, s3Endpoint, s3Region, s3Credentials } = options
+  return (
+    [at, certificatesKey, s3Endpoint, s3Region, s3Credentials].some(given => given !== undefined) ||
+    from.startsWith('s3://') ||
+    from.endsWith(EXTENSION) ||
+    statSync(from, { throwIfNoEntry: false })?.isDirectory() === true
+  )
+}
+
+/** Imports late, so that only this command loads the state machines. */
+async function restoreData(context: Context, options: RestoreCommandOptions, config: Config) {
+  if (needsRecovery(options)) {
+    const { recoverIntoDataDirectory } = await import('./recovery/into-data-directory.ts')
+    return recoverIntoDataDirectory(context, options, config)
+  }
+  const operations = await import('./restore.ts')
+  const file = resolve(options.from)
+  const operation = context.preview ? operations.rehearseRestore : operations.restore
+  const restored = await operation({ file, config, skipIndexes: options.skipIndexes })
+  const { clusterId, applied } = restored.backup
+  const line = `${did(context, 'restore')} ${file}, a backup of cluster ${clusterId} up to log entry ${applied.index}`
+  return { restored, report: undefined, lines: [line] }
+}
+
 async function restore(context: Context, options: RestoreCommandOptions): Promise<void> {
-  const { clusterName, skipIndexes } = options
+  const { clusterName } = options
   const overrides = clusterName === undefined ? {} : { cluster_name: clusterName }
   const source = { file: options.config, env: agentEnvironment(options.config, context.env) }
   const result = readConfig({ ...source, overrides })
   if (result.kind === 'faults') throw failure(result.faults.join('\n'))
   const { config } = result
-  // Imported here, so that only this command loads the state machines.
-  const operations = await import('./restore.ts')
-  const file = resolve(options.from)
   createFilesPrivately()
-  const operation = context.preview ? operations.rehearseRestore : operations.restore
-  const restored = await operation({ file, config, skipIndexes }).catch(error => {
-    throw failure(messageOf(error))
+  const data = await restoreData(context, options, config).catch(error => {
+    throw error instanceof CommandError ? error : failure(messageOf(error))
   })
-  const { identity, backup: origin, position, open } = restored
+  const { identity, backup: origin, position, open } = data.restored
   const { clusterId, nodeId } = identity
   const asWritten = readConfig({ ...source, overrides: {} })
   const isNamed = asWritten.kind === 'config' && asWritten.config.clusterName === clusterId
   const lines = [
-    `${did(context, 'restore')} ${file}, a backup of cluster ${origin.clusterId} up to log entry ${origin.applied.index}`,
+    ...data.lines,
     `${nodeId} in ${config.raftDir} ${context.preview ? 'would be' : 'is now'} the only member of the new cluster ${clusterId}, whose log begins at entry ${position.index}`,
     'Next steps:',
     ...(isNamed ? [] : [`  set "cluster_name": "${clusterId}" in ${config.file}`]),
@@ -342,5 +370,5 @@ async function restore(context: Context, options: RestoreCommandOptions): Promis
     '  if you have run "raft-nginx rotate" since the backup, run it again: the old keys of sites are back',
   ]
   const value = { raftDir: config.raftDir, ...identity, former: origin, position, open }
-  reportChange(context, { summary: lines, json: value })
+  reportChange(context, { summary: lines, json: { ...value, restored: data.report } })
 }

@@ -1,5 +1,5 @@
 /** `init --from` below a directory, where no agent is started. package/recovery.ts has the same on hosts with systemd. */
-import { readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import t from 'tap'
@@ -17,7 +17,7 @@ import { temporaryDirectory } from '../../cluster/harness.ts'
 import { IDENTITY } from '../../machine/entries.ts'
 import { setText } from '../../machine/kv/kv-subject.ts'
 import { EnrolledHost } from '../enrolment/enrolled-host.ts'
-import { backupOf } from './backup-fixtures.ts'
+import { backupOf, writeConfig } from './backup-fixtures.ts'
 import { commandAt, SeriesWriter } from './series-fixtures.ts'
 
 t.setTimeout(300_000)
@@ -96,7 +96,7 @@ async function series() {
 
 const newHost = (): EnrolledHost => new EnrolledHost(t, '127.0.0.1:28185')
 
-async function stateOf({ places }: EnrolledHost) {
+async function stateOf({ places }: { readonly places: { readonly data: string } }) {
   const machine = new KvStateMachine({ file: join(places.data, 'kv.sqlite') })
   const identity = JSON.parse(readFileSync(join(places.data, 'identity.json'), 'utf8'))
   const { configuration } = await machine.open(identity)
@@ -212,4 +212,20 @@ t.test('a file of "backup FILE" needs the key of its certificates', async t => {
   t.match(ran.stdout, /as of log entry 6.*the settings in agent.json/s)
   t.equal((await stateOf(host)).colour, '6')
   t.equal(readFileSync(host.tls('certificates.key'), 'utf8'), oldKey.line())
+})
+
+t.test('restore fills a data directory from a series, as in a container', async t => {
+  const node = temporaryDirectory(t)
+  const data = join(node, 'data')
+  const restore = ['restore', '--from', whole.place, '--config', writeConfig(node)]
+  t.match(await run(restore), { code: 2, stderr: /--recovery-key FILE/ })
+  const preview = await run([...restore, ...KEY, '--preview'])
+  t.match(preview, { code: 0, stdout: /would restore the cluster cluster-1 .* log entry 9/ })
+  t.notOk(existsSync(data), 'neither has written anything')
+
+  const done = await run([...restore, ...KEY, ...at(8)])
+  t.match(done, { code: 0, stdout: /restored the cluster cluster-1 as of 2025-03-01T12:08:00/ })
+  t.equal((await stateOf({ places: { data } })).colour, '8')
+  t.equal(readFileSync(join(data, 'certificates.key'), 'utf8'), newKey.line() + oldKey.line())
+  t.match(await run([...restore, ...KEY]), { code: 1, stderr: /holds a node's data already/ })
 })

@@ -1,5 +1,5 @@
 /**
- * `raft-nginx init --from BACKUP` and `raft-nginx backups verify BACKUP`.
+ * `raft-nginx init --from BACKUP`, `raft-nginx restore --from BACKUP` and `raft-nginx backups verify BACKUP`.
  *
  *     series or file ─► sources.ts ─► replay.ts ─► contents.ts    in a temporary directory; `verify` ends here
  *                                         │ one file, as of the chosen moment
@@ -67,6 +67,8 @@ export interface Recovered {
   readonly hadConfigSync: boolean | null
   /** text of the key file; empty: there was none; null: its key is lost */
   readonly keyFile: string | null
+  /** the data as of the chosen moment, in the format of `raft-nginx backup FILE`; deleted when `use` has resolved */
+  readonly file: string
   /** Fills the empty data directory of the first node, which must have a new CA. */
   restoreInto(config: Config): Promise<void>
 }
@@ -89,7 +91,7 @@ export function withRecovered<Result>(
   return inTemporaryDirectory(request.scratch, async directory => {
     const replayed = await replayOf(context, request, { atMs, machine, directory, say })
     const file = join(directory, 'replayed')
-    let found: Omit<Recovered, 'restoreInto'>
+    let found: Omit<Recovered, 'file' | 'restoreInto'>
     try {
       found = await describe(context, request, replayed)
       await replayed.replay.writeTo(file)
@@ -106,7 +108,7 @@ export function withRecovered<Result>(
         keptLines: [SCHEDULE_LINE],
       })
     }
-    return await use({ ...found, restoreInto })
+    return await use({ ...found, file, restoreInto })
   })
 }
 
@@ -158,7 +160,7 @@ async function describe(
   context: Context,
   request: RecoveryRequest,
   replayed: Replayed,
-): Promise<Omit<Recovered, 'restoreInto'>> {
+): Promise<Omit<Recovered, 'file' | 'restoreInto'>> {
   const { replay, machine, momentMs, settings } = replayed
   const { cluster, index, configured, configuration } = replay
   const contents = configured.kind === 'keys' ? await contentsOf(configured.machine) : null

@@ -1,0 +1,47 @@
+/** `raft-nginx restore` from a scheduled backup: for containers and other nodes that `init --from` cannot set up. */
+import { tmpdir } from 'node:os'
+import { did } from '../../../cli/changes.ts'
+import type { Context } from '../../../cli/context.ts'
+import type { Config } from '../../../config/config.ts'
+import { addToKeyFile, parseKeyFile } from '../../../platform/key-file.ts'
+import { type RestoreResult, rehearseRestore, restore } from '../restore.ts'
+import { SCHEDULE_LINE } from '../schedule/stored.ts'
+import type { RecoveryOptions } from './options.ts'
+import { type RecoveryReport, reportLines, withRecovered } from './recovery.ts'
+
+interface Request extends RecoveryOptions {
+  readonly from: string
+  readonly skipIndexes: number
+}
+
+export interface RestoredData {
+  readonly restored: RestoreResult
+  readonly report: RecoveryReport
+  /** for the operator */
+  readonly lines: readonly string[]
+}
+
+/** Replays the backup into the node's data directory, and adds the backup's keys to the node's key file. */
+export function recoverIntoDataDirectory(
+  context: Context,
+  request: Request,
+  config: Config,
+): Promise<RestoredData> {
+  const replay = { ...request, machine: config.machine, scratch: tmpdir(), say: () => {} }
+  return withRecovered(context, replay, async ({ file, keyFile, report, text }) => {
+    const operation = context.preview ? rehearseRestore : restore
+    const { skipIndexes } = request
+    const restored = await operation({ file, config, skipIndexes, keptLines: [SCHEDULE_LINE] })
+    const lines = [`${did(context, 'restore')} ${text}`, ...reportLines(report)]
+    const keys = parseKeyFile(keyFile ?? '', 'certificates.key in the backup')
+    if (keys.length > 0) {
+      const target = config.certificates.keyFile
+      // Each key goes to the top of the file, where the newest must end up.
+      if (!context.preview) for (const key of keys.reverse()) await addToKeyFile(target, key)
+      lines.push(
+        `${did(context, 'write')} the key of the certificates to ${target}, which must belong to the agent's user`,
+      )
+    }
+    return { restored, report, lines }
+  })
+}
