@@ -35,9 +35,11 @@ RUN apt-get update \
  && install -d -m 0700 -o raft-nginx -g raft-nginx /var/lib/raft-nginx/secret /var/lib/raft-nginx/compiled
 WORKDIR /opt/raft-nginx
 COPY --from=build /opt/raft-nginx ./
-# The path from which nginx/examples and your own configuration import the scripts.
+# The same paths as in the Debian package: for the scripts that nginx imports, the DNS hook, and backups. A new volume gets
+# the owner of the directory on which it is mounted.
 RUN install -d /usr/share/raft-nginx /etc/raft-nginx/sites \
- && ln -s /opt/raft-nginx/build/njs /opt/raft-nginx/nginx/examples /usr/share/raft-nginx/ \
+ && install -d -m 0700 -o raft-nginx -g raft-nginx /var/backups/raft-nginx \
+ && ln -s /opt/raft-nginx/build/njs /opt/raft-nginx/nginx/examples /opt/raft-nginx/agent /usr/share/raft-nginx/ \
  && ln -s /opt/raft-nginx/agent/dist/cli/raft-nginx.js /usr/local/bin/raft-nginx
 COPY docker/agent.json /etc/raft-nginx/agent.json
 COPY docker/entrypoint docker/healthcheck /usr/local/libexec/raft-nginx/

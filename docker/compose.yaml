@@ -26,9 +26,14 @@ services:
   node0:
     <<: *node
     hostname: node0
-    # A variable without a value is taken from the shell that runs docker compose.
+    # A variable without a value is taken from the shell that runs docker compose, or from the file .env beside this one.
     environment:
-      [RAFT_NGINX_NODE_ID=node0, RAFT_NGINX_WRITE_MODE, RAFT_NGINX_LOG__LEVEL, *secret, *make]
+      - RAFT_NGINX_NODE_ID=node0
+      - RAFT_NGINX_CLUSTER_NAME
+      - RAFT_NGINX_WRITE_MODE
+      - RAFT_NGINX_LOG__LEVEL
+      - *secret
+      - *make
     ports: ["8100:8100", "8180:8180", "8143:8143", "127.0.0.1:8185:8185"]
     volumes:
       - node0:/var/lib/raft-nginx/data
@@ -38,7 +43,13 @@ services:
     <<: *node
     hostname: node1
     environment:
-      [RAFT_NGINX_NODE_ID=node1, RAFT_NGINX_WRITE_MODE, RAFT_NGINX_LOG__LEVEL, *secret, *make]
+      - RAFT_NGINX_NODE_ID=node1
+      - RAFT_NGINX_CLUSTER_NAME
+      - RAFT_NGINX_JOIN
+      - RAFT_NGINX_WRITE_MODE
+      - RAFT_NGINX_LOG__LEVEL
+      - *secret
+      - *make
     ports: ["8200:8100", "8280:8180", "8243:8143", "127.0.0.1:8285:8185"]
     volumes:
       - node1:/var/lib/raft-nginx/data
@@ -48,7 +59,13 @@ services:
     <<: *node
     hostname: node2
     environment:
-      [RAFT_NGINX_NODE_ID=node2, RAFT_NGINX_WRITE_MODE, RAFT_NGINX_LOG__LEVEL, *secret, *make]
+      - RAFT_NGINX_NODE_ID=node2
+      - RAFT_NGINX_CLUSTER_NAME
+      - RAFT_NGINX_JOIN
+      - RAFT_NGINX_WRITE_MODE
+      - RAFT_NGINX_LOG__LEVEL
+      - *secret
+      - *make
     ports: ["8300:8100", "8380:8180", "8343:8143", "127.0.0.1:8385:8185"]
     volumes:
       - node2:/var/lib/raft-nginx/data
