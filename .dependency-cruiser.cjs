@@ -22,7 +22,14 @@ const ports = [
 /** Commands, queries and their results; never what carries them out. */
 const kvInterface = 'machine/kv/(?:command|transaction|query|row|change|change-feed)\\.ts$'
 
-const belowPlatform = ['node/', kvInterface, 'raft/(?:types|ledger)\\.ts$', 'lib/', 'os/']
+const belowPlatform = [
+  'nginx/config/',
+  'node/',
+  kvInterface,
+  'raft/(?:types|ledger)\\.ts$',
+  'lib/',
+  'os/',
+]
 
 module.exports = {
   forbidden: [
@@ -75,6 +82,7 @@ module.exports = {
     layer('repair', 'platform/', 'config/', 'node/', 'log/', 'machine/', 'raft/', 'lib/', 'os/'),
     layer('tree', 'platform/', 'node/', 'log/', 'peers/', 'machine/', 'raft/', 'lib/', 'os/'),
     layer('nginx', 'platform/', 'node/', 'raft/types\\.ts$', 'lib/', 'os/'),
+    layer('nginx/config', 'lib/'),
     layer('host', 'cli/', 'nginx/', 'config/', 'lib/', 'os/'),
     {
       name: 'the core imports no feature',

@@ -2,7 +2,7 @@
 
 import { existsSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
-import { named, parseDirectives } from '../lib/nginx-syntax.ts'
+import { named, parseDirectives } from '../nginx/config/syntax.ts'
 import { findJsModule, runNginx, runNginxAsync } from '../nginx/nginx-binary.ts'
 import { NginxControl } from '../nginx/nginx-control.ts'
 import { bytesAsText } from './file-steps.ts'

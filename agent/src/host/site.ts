@@ -3,7 +3,10 @@
  * removing the line gives exactly the text from before.
  */
 
-import { type Directive, lineOf, named, parseDirectives } from '../lib/nginx-syntax.ts'
+import type { Location } from '../nginx/config/location.ts'
+import { parseServer, type Server } from '../nginx/config/server.ts'
+import { expandName } from '../nginx/config/server-name.ts'
+import { type Directive, lineOf, named, parseDirectives } from '../nginx/config/syntax.ts'
 import { SNIPPETS } from './places.ts'
 
 const SERVER_SNIPPET = `${SNIPPETS}/server.conf`
@@ -20,7 +23,9 @@ const ADDED = new RegExp(`(?:${WITHIN_LINE}|^[ \\t]*${LINE})[ \\t]*\\r?\\n`, 'gm
 export function withInclude(text: string, wanted?: string): string {
   const top = parseDirectives(text)
   const inHttp = named(top, 'http').flatMap(http => http.block ?? [])
-  const servers = named([...top, ...inHttp], 'server').filter(server => server.block !== null)
+  const servers = named([...top, ...inHttp], 'server')
+    .filter(server => server.block !== null)
+    .map(parseServer)
   if (servers.length === 0) throw new Error('it has no server block')
   const matching = servers.filter(server => wanted === undefined || matches(server, wanted))
   const serving = matching.filter(server => !onlyRedirects(server))
@@ -53,20 +58,12 @@ function includesGateway({ block }: Directive): boolean {
   return named(block, 'include').some(({ args }) => args[0]?.endsWith(SERVER_SNIPPET))
 }
 
-function matches(server: Directive, wanted: string): boolean {
+function matches(server: Server, wanted: string): boolean {
   const [, name = '', port] = /^(.*?)(?::(\d+))?$/s.exec(wanted.toLowerCase()) ?? []
-  const ports = listensOf(server).map(listen => /(?:^|:)(\d+)$/.exec(listen)?.[1] ?? '80')
-  const names = namesOf(server).flatMap(each => [each, each.replace(/^\./, '')])
-  return (name === '' || names.includes(name)) && (port === undefined || ports.includes(port))
-}
-
-function namesOf({ block }: Directive): string[] {
-  return named(block, 'server_name').flatMap(({ args }) => args.map(name => name.toLowerCase()))
-}
-
-function listensOf({ block }: Directive): string[] {
-  const listens = named(block, 'listen').map(({ args }) => args[0] ?? '')
-  return listens.length === 0 ? ['80'] : listens
+  const names = server.names.flatMap(({ text }) => [text.toLowerCase(), ...expandName(text)])
+  return (
+    (name === '' || names.includes(name)) && (port === undefined || server.ports.includes(port))
+  )
 }
 
 /** nginx runs a server's own `return` and `rewrite` before it looks for a location. */
@@ -75,11 +72,10 @@ function reachesLocations({ block }: Directive): boolean {
 }
 
 /** Also a server whose only other locations are for ACME challenges. */
-function onlyRedirects(server: Directive): boolean {
-  const locations = named(server.block, 'location').filter(
-    ({ args }) => !args.join().includes('well-known'),
-  )
-  const redirects = ({ args, block }: Directive) => args.join() === '/' && block?.some(redirectsAll)
+function onlyRedirects(server: Server): boolean {
+  const locations = server.locations.filter(({ pattern }) => !pattern.includes('well-known'))
+  const redirects = ({ type, pattern, block }: Location) =>
+    type === 'prefix' && pattern === '/' && block?.some(redirectsAll)
   return !reachesLocations(server) || (locations.length > 0 && locations.every(redirects))
 }
 
@@ -89,8 +85,9 @@ function redirectsAll({ name, args: [first = '', target = '', flag = ''] }: Dire
   return name === 'rewrite' && isRedirect && /^\^?\/?(?:\(?\/?\.\*\)?\$?)?$/.test(first)
 }
 
-function describe(server: Directive): string {
-  const names = namesOf(server).join(' ') || '""'
+function describe(server: Server): string {
+  const names = server.names.map(({ text }) => text).join(' ') || '""'
+  const listens = new Set(server.listens.map(({ args }) => args[0]))
   const remark = onlyRedirects(server) ? ' (only redirects or refuses)' : ''
-  return `server_name ${names}, listen ${listensOf(server).join(' ')}${remark}`
+  return `server_name ${names}, listen ${[...listens].join(' ')}${remark}`
 }

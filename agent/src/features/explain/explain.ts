@@ -8,8 +8,9 @@
  *
  * What must never happen: an explanation counts a hit, fills a bucket, or reaches a server.
  */
+import { primaryName } from '../../nginx/config/server-name.ts'
 import type { Explanation, Outcome } from '../../platform/explain.ts'
-import type { OwnLocation, OwnServer } from '../../platform/rules/own-servers.ts'
+import type { OwnServer } from '../../platform/rules/own-servers.ts'
 import { namesOf } from '../../platform/sites/parts.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import { type Visitor, visitorOf } from './proxy.ts'
@@ -164,7 +165,9 @@ function sceneOf({ world, visit, port, visitor }: Request, server: Server): Scen
     visit,
     address: visitor.address ?? ANY_ADDRESS,
     variables: {
-      ...{ server_port: `${port.number}`, server_name: server.names[0] ?? '', raft_built: '1' },
+      server_port: `${port.number}`,
+      server_name: primaryName(server.names[0]),
+      raft_built: '1',
       ...(server.kind === 'site' && { rn_site: server.id }),
       // The one row of the compiled table that the live way reads: see njs/src/rules/handlers/is-challenge.ts.
       ...(answersChallenges && { raft_row: `\r#acme ${port.number}\t1` }),
@@ -195,12 +198,8 @@ function explainOwn({ world, scene, trail }: Arrival, server: OwnServer): Outcom
   if (verdict !== null) return verdict
   const path = String(scene.visit.path)
   if (server.answersChallenges && path.startsWith(CHALLENGES)) return trail.end('path', CHALLENGE)
-  const location = locationFor(server.locations, path)
-  const isNamed = (name: string) => (each: OwnLocation) =>
-    each.words.at(-1) === name && !each.words[0]?.startsWith('~')
-  // nginx does that for a location with `proxy_pass`.
-  if (server.locations.find(isNamed(`${path}/`))?.pool && !server.locations.some(isNamed(path)))
-    return trail.end('path', withSlash(scene.visit))
+  const { location, addsSlash } = locationFor(server, path) ?? {}
+  if (addsSlash) return trail.end('path', withSlash(scene.visit))
   const answer = served('own-server', `your lines in ${(location ?? server).place} answer`)
   if (location === undefined) return answer
   trail.facts.path = location.words.join(' ')

@@ -1,5 +1,12 @@
 /** Which `server` and which `location` nginx chooses. */
+
 import { createContext, Script } from 'node:vm'
+import {
+  findLocation,
+  type LocationMatch,
+  parseLocationMatch,
+} from '../../nginx/config/location.ts'
+import { findName } from '../../nginx/config/server-name.ts'
 import type { OwnLocation, OwnServer } from '../../platform/rules/own-servers.ts'
 import { namesOf } from '../../platform/sites/parts.ts'
 import type { Site } from '../../platform/sites/site.ts'
@@ -57,58 +64,47 @@ function sitesOn(world: World, port: number): Server[] {
   })
 }
 
-/** The exact name, the longest wildcard at the start, the longest at the end, the first expression. */
+/** The server that has the host, and by which of its names. */
 export function serverFor<Each extends { readonly names: readonly string[] }>(
   servers: readonly Each[],
   host: string,
 ): { readonly server: Each; readonly name: string } | undefined {
-  const all = servers.flatMap(server => server.names.map(name => ({ server, name })))
-  const longest = (covers: (name: string) => boolean) =>
-    all
-      .filter(({ name }) => covers(name.toLowerCase()))
-      .sort((a, b) => b.name.replace('*', '').length - a.name.replace('*', '').length)[0]
-  return (
-    longest(name => name === host) ??
-    longest(name =>
-      name.startsWith('.')
-        ? `.${host}`.endsWith(name)
-        : name.startsWith('*.') && host.endsWith(name.slice(1)),
-    ) ??
-    longest(name => /^[^~].*\.\*$/.test(name) && host.startsWith(name.slice(0, -1))) ??
-    all.find(({ name }) => name.startsWith('~') && isFound(name.slice(1), /[A-Z]/.test(name), host))
-  )
+  const names = servers.flatMap(server => server.names.map(text => ({ server, text })))
+  const found = findName(names, host, testWithTimeout)
+  return found && { server: found.server, name: found.text }
 }
 
-/** The exact path, else the first expression unless the longest prefix has `^~`, else that prefix. */
-export function locationFor(all: readonly OwnLocation[], path: string): OwnLocation | undefined {
-  const parsed = all.map(location => {
-    const [, modifier = '', text = ''] =
-      /^(=|\^~|~\*?)? ?(.*)$/s.exec(location.words.join(' ')) ?? []
-    return { location, modifier, text }
+interface Candidate extends LocationMatch {
+  readonly own: OwnLocation
+  readonly locations: readonly Candidate[]
+}
+
+/** `addsSlash`: nginx redirects to the path with a slash at its end. */
+export function locationFor(
+  server: OwnServer,
+  path: string,
+): { readonly location: OwnLocation; readonly addsSlash: boolean } | undefined {
+  const candidateOf = (own: OwnLocation): Candidate => ({
+    ...parseLocationMatch(own.words),
+    own,
+    locations: (own.locations ?? []).map(candidateOf),
   })
-  const exact = parsed.find(({ modifier, text }) => modifier === '=' && text === path)
-  const [prefix] = parsed
-    .filter(({ modifier, text }) => ['', '^~'].includes(modifier) && path.startsWith(text))
-    .sort((a, b) => b.text.length - a.text.length)
-  if (exact || prefix?.modifier === '^~') return (exact ?? prefix)?.location
-  const expression = parsed.find(
-    ({ modifier, text }) => modifier.startsWith('~') && isFound(text, modifier === '~*', path),
-  )
-  return (expression ?? prefix)?.location
+  const found = findLocation(server.locations.map(candidateOf), path, {
+    test: testWithTimeout,
+    addsSlash: ({ own }) => own.pool !== null,
+  }).at(-1)
+  if (found === undefined) return undefined
+  return { location: found.own, addsSlash: found.type !== 'regex' && found.pattern === `${path}/` }
 }
 
-const TEST = new Script('new RegExp(source, flags).test(text)')
+const TEST = new Script('regex.test(text)')
 let context: object | undefined
 
-/** The expression is the operator's, and may take for ever. One that JavaScript does not understand matches nothing. */
-function isFound(pcre: string, ignoresCase: boolean, text: string): boolean {
-  const source = pcre.replace(/\(\?(?:P?<\w+>|'\w+')/g, '(').replace(/^\(\?i\)/, '')
-  const flags = ignoresCase || pcre.startsWith('(?i)') ? 'i' : ''
+/** The expression is the operator's, and may never finish. It then counts as no match. */
+function testWithTimeout(regex: RegExp, text: string): boolean {
   context ??= createContext()
   try {
-    return TEST.runInContext(Object.assign(context, { source, flags, text }), {
-      timeout: EXPRESSION_MS,
-    })
+    return TEST.runInContext(Object.assign(context, { regex, text }), { timeout: EXPRESSION_MS })
   } catch {
     return false
   }

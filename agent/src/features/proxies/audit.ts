@@ -1,43 +1,39 @@
 /** Finds the lines by which rules get a wrong address of the visitor: the proxy's, or one that the client has chosen. */
-import type { Finding } from '../../platform/rules/findings.ts'
-import {
-  called,
-  type Line,
-  linesOf,
-  portOf,
-  portsOf,
-  type Sites,
-  shown,
-  within,
-} from '../../platform/rules/sites.ts'
+
+import type { HostNginx } from '../../nginx/config/host-nginx.ts'
+import { type Listen, socketKey } from '../../nginx/config/listen.ts'
+import { allLocations } from '../../nginx/config/location.ts'
+import type { Server } from '../../nginx/config/server.ts'
+import { childrenOf, type Directive, inherited, named, shown } from '../../nginx/config/syntax.ts'
+import { type Finding, findingAt } from '../../platform/rules/findings.ts'
 import { formatNetwork, parseNetwork } from '../rules/commands.ts'
 import { isSameHeader } from './native.ts'
 import { FORWARDED_FOR, PROXY_PROTOCOL, type ProxyRule } from './schema.ts'
 
-type Fault = readonly [at: Line | undefined, problem: string, remedy: string]
+type Fault = readonly [at: Directive | undefined, problem: string, remedy: string]
 
 /** The operator's own lines that apply to a server. */
 interface RealIp {
-  readonly from: readonly Line[]
-  readonly header: Line | undefined
-  readonly recursive: Line | undefined
+  readonly from: readonly Directive[]
+  readonly header: Directive | undefined
+  readonly recursive: Directive | undefined
 }
 
 const SET = 'raft-nginx proxy set'
 const NAMES = ['set_real_ip_from', 'real_ip_header', 'real_ip_recursive']
 
-export function proxyFindings(sites: Sites, rule: ProxyRule | undefined): Finding[] {
-  const { http, servers } = sites
+export function proxyFindings(nginx: HostNginx, rule: ProxyRule | undefined): Finding[] {
+  const { http, serversWithRules: servers } = nginx
   // The parameter holds for all servers on its address.
-  const listens = sites.allServers.flatMap(server => called(linesOf(server), 'listen'))
+  const listens = nginx.servers.flatMap(server => server.listens)
   const withProtocol = new Map(
     listens
-      .filter(({ args }) => args.includes(PROXY_PROTOCOL))
+      .filter(({ parameters }) => parameters.includes(PROXY_PROTOCOL))
       .reverse()
-      .map(line => [addressOf(line), line]),
+      .map(listen => [socketKey(listen), listen]),
   )
-  const protocolOf = (server: Line): Line | undefined =>
-    called(linesOf(server), 'listen').flatMap(line => withProtocol.get(addressOf(line)) ?? [])[0]
+  const protocolOf = (server: Server): Listen | undefined =>
+    server.listens.flatMap(listen => withProtocol.get(socketKey(listen)) ?? [])[0]
   const faults = servers.flatMap((server): Fault[] => {
     const own = realIpOf(http, server)
     const listen = protocolOf(server)
@@ -53,20 +49,13 @@ export function proxyFindings(sites: Sites, rule: ProxyRule | undefined): Findin
   if (rule?.header === PROXY_PROTOCOL && !servers.some(protocolOf))
     faults.push(...noProtocol(servers))
   return faults.flatMap(([at, problem, remedy]) =>
-    at ? sites.finding(at, { topic: 'proxy', problem: `${shown(at)} ${problem}`, remedy }) : [],
+    at ? findingAt(nginx, at, { topic: 'proxy', problem: `${shown(at)} ${problem}`, remedy }) : [],
   )
 }
 
-function addressOf(listen: Line): string {
-  const [address = ''] = listen.args
-  return `${address.replace(/:?\d+$/, '').replace(/^(?:\*|0\.0\.0\.0)$/, '')} ${portOf(listen)}`
-}
-
-function realIpOf(http: readonly Line[], server: Line | null): RealIp {
-  const [from = [], header, recursive] = NAMES.map(name => {
-    const own = server ? called(linesOf(server), name) : []
-    return own.length > 0 ? own : called(http, name)
-  })
+function realIpOf(http: Directive, server: Server | null): RealIp {
+  const blocks = server ? [server, http] : [http]
+  const [from = [], header, recursive] = NAMES.map(name => inherited(blocks, name))
   return { from, header: header?.[0], recursive: recursive?.[0] }
 }
 
@@ -97,10 +86,10 @@ function ownFaults({ from, header }: RealIp, rule: ProxyRule | undefined): Fault
   ]
 }
 
-function conflicts(own: RealIp, server: Line | null, rule: ProxyRule): Fault[] {
+function conflicts(own: RealIp, server: Directive | null, rule: ProxyRule): Fault[] {
   const { header, recursive } = own
   // At http level the operator's networks add to the fleet's. In a server they replace them.
-  const inServer = server ? called(linesOf(server), 'set_real_ip_from') : []
+  const inServer = server ? named(server.block, 'set_real_ip_from') : []
   const hidden = rule.from.find(network => !inServer.some(({ args }) => covers(args[0], network)))
   return [
     [
@@ -134,23 +123,25 @@ function covers(outer: string | undefined, inner: string): boolean {
   }
 }
 
-function protocolFaults(own: RealIp, listen: Line | undefined, rule?: ProxyRule): Fault[] {
+function protocolFaults(own: RealIp, listen: Directive | undefined, rule?: ProxyRule): Fault[] {
   if (listen === undefined || (own.header?.args[0] ?? rule?.header) === PROXY_PROTOCOL) return []
   const problem = 'gets the address of the visitor, but rules do not use it'
   return [[listen, problem, `run "${SET} NETWORK --proxy-protocol"`]]
 }
 
-function noProtocol(servers: readonly Line[]): Fault[] {
-  const server = servers.find(each => !portsOf(each).includes(''))
-  const at = server && (called(linesOf(server), 'listen')[0] ?? server)
+function noProtocol(servers: readonly Server[]): Fault[] {
+  const server = servers.find(({ listens }) =>
+    listens.every(({ transport }) => transport !== 'unix'),
+  )
+  const at = server?.listens[0]
   const problem = 'does not expect the PROXY protocol, and no other server with rules does'
   return [[at, problem, `add ${PROXY_PROTOCOL} to the listen lines to which the proxies connect`]]
 }
 
 /** nginx applies the lines of a location after the rules have run. */
-function lateLines(server: Line): Fault[] {
-  return called(within(server), 'location').map(location => [
-    linesOf(location).find(({ name }) => NAMES.includes(name)),
+function lateLines(server: Server): Fault[] {
+  return allLocations(server).map(location => [
+    childrenOf(location).find(({ name }) => NAMES.includes(name)),
     'in a location comes too late for rules',
     `move it to the server, or run "${SET}"`,
   ])

@@ -40,5 +40,5 @@ export const PROXY: RuleKind<ProxyRule> = {
       return new Map([['proxy#', hash('sha256', JSON.stringify(rule))]])
     }),
   native: ({ rules, surroundings }) => nativeProxies(rules.get(PROXY_ID), surroundings.realIp),
-  audit: (sites, rules) => proxyFindings(sites, rules.get(PROXY_ID)),
+  audit: (nginx, rules) => proxyFindings(nginx, rules.get(PROXY_ID)),
 }

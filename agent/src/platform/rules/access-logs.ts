@@ -2,9 +2,12 @@
  * The `access_log` lines of traffic.conf hide those of `http {}`. So a generation repeats these in a file that traffic.conf includes.
  * It copies their formats and declares their variables, so that nginx still starts after the operator has deleted one. Pure.
  */
+
+import type { HostNginx } from '../../nginx/config/host-nginx.ts'
+import { snippetOf } from '../../nginx/config/includes.ts'
+import { serverKeys } from '../../nginx/config/server.ts'
+import { childrenOf, type Directive, flatten, named, unescaped } from '../../nginx/config/syntax.ts'
 import { quoted } from './native-tables.ts'
-import { unescaped } from './pool-headers.ts'
-import { called, type Line, linesOf, portsOf, type Sites, snippetOf, within } from './sites.ts'
 
 /** traffic.conf includes it. */
 export const ACCESS_LOG_FILE = 'access-log.conf'
@@ -26,12 +29,12 @@ export interface RepeatedLogs {
 }
 
 /** @param defaultLog the file that nginx writes without any `access_log` line; null: it cannot */
-export function repeatedLogs(sites: Sites, defaultLog: () => string | null): RepeatedLogs {
-  const logs = logsOf(sites.http, defaultLog)
+export function repeatedLogs(nginx: HostNginx, defaultLog: () => string | null): RepeatedLogs {
+  const logs = logsOf(childrenOf(nginx.http), defaultLog)
   if (logs.length === 0) return { files: [], needsSite: false }
-  const all = [...sites.http, ...sites.allServers].flatMap(line => [line, ...within(line)])
+  const all = flatten(nginx.http.block)
   const variables = ownVariables(logs, all)
-  const others = expressionsOf(serversWithOwnLogs(sites)).map(each => `${quoted(each)} 0;`)
+  const others = expressionsOf(serversWithOwnLogs(nginx)).map(each => `${quoted(each)} 0;`)
   const conditions = logs.map(({ condition }, at) =>
     others.length === 0
       ? ''
@@ -44,7 +47,7 @@ export function repeatedLogs(sites: Sites, defaultLog: () => string | null): Rep
     return `access_log ${words.map(quoted).join(' ')};\n`
   })
   const sets = variables.map(name => `set $${name} "";`).join(' ')
-  const declares = sets !== '' && !sites.http.some(isTraffic)
+  const declares = sets !== '' && !childrenOf(nginx.http).some(isTraffic)
   const files: RepeatedLogs['files'] = [
     [ACCESS_LOG_FILE, `${lines.join('')}${declares ? `if ($rn_tl) { ${sets} }\n` : ''}`],
     [
@@ -57,17 +60,17 @@ export function repeatedLogs(sites: Sites, defaultLog: () => string | null): Rep
   return { files, needsSite: declares && !all.some(isTraffic) }
 }
 
-export function isTraffic(line: Line): boolean {
+export function isTraffic(line: Directive): boolean {
   return snippetOf(line) === 'traffic'
 }
 
-function logsOf(http: readonly Line[], defaultLog: () => string | null): AccessLog[] {
-  const lines = called(http, 'access_log').map(({ args }) => args.map(unescaped))
+function logsOf(http: readonly Directive[], defaultLog: () => string | null): AccessLog[] {
+  const lines = named(http, 'access_log').map(({ args }) => args.map(unescaped))
   if (lines.some(([target]) => target === 'off')) return []
   const implied = lines.length === 0 ? defaultLog() : null
   return (implied === null ? lines : [[implied]]).map(
     ([target = '', name = 'combined', ...options]) => {
-      const format = called(http, 'log_format').find(
+      const format = named(http, 'log_format').find(
         ({ args }) => args[0]?.toLowerCase() === name.toLowerCase(),
       )
       const condition = options.findLast(option => option.startsWith('if='))?.slice(3) ?? null
@@ -85,7 +88,7 @@ function formatLines(logs: readonly AccessLog[], name: string): string {
 }
 
 /** Those of the logs' variables that the operator defines. */
-function ownVariables(logs: readonly AccessLog[], all: readonly Line[]): string[] {
+function ownVariables(logs: readonly AccessLog[], all: readonly Directive[]): string[] {
   const defined = all.flatMap(({ name, args }) => {
     if (/^(?:map|geo|split_clients)$/.test(name)) return args.slice(-1)
     if (/(?:^|_)(?:set|var)$/.test(name)) return args.slice(0, 1)
@@ -103,17 +106,12 @@ function ownVariables(logs: readonly AccessLog[], all: readonly Line[]): string[
 }
 
 /** As `$server_name:$server_port`: those that read the repeated lines, but must not write them. */
-function serversWithOwnLogs({ http, allServers }: Sites): string[] {
-  const keysOf = (server: Line): string[] => {
-    const first = unescaped(called(linesOf(server), 'server_name')[0]?.args[0] ?? '')
-    const name = first.startsWith('~') ? first : first.replace(/^\./, '').toLowerCase()
-    return portsOf(server).map(port => `${name}:${port}`)
-  }
-  const counted = allServers.filter(server => within(server).some(isTraffic))
-  const inheriting = counted.filter(server => called(linesOf(server), 'access_log').length === 0)
-  const kept = new Set(inheriting.flatMap(keysOf))
-  const readers = http.some(isTraffic) ? allServers : counted
-  return [...new Set(readers.flatMap(keysOf))].filter(key => !kept.has(key)).sort()
+function serversWithOwnLogs({ http, servers }: HostNginx): string[] {
+  const counted = servers.filter(server => flatten(server.block).some(isTraffic))
+  const inheriting = counted.filter(server => named(server.block, 'access_log').length === 0)
+  const kept = new Set(inheriting.flatMap(serverKeys))
+  const readers = childrenOf(http).some(isTraffic) ? servers : counted
+  return [...new Set(readers.flatMap(serverKeys))].filter(key => !kept.has(key)).sort()
 }
 
 /** A `map` has no room for long names, but for expressions. */

@@ -3,8 +3,7 @@ import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import type { CommonFields } from './api-types.ts'
 
-/** The link to the newest generation, in the directory of nginx's main file. */
-export const COMPILED_LINK = 'raft-compiled'
+export { COMPILED_LINK } from '../../nginx/config/includes.ts'
 
 /** One page of the changes that bring the compiler's rules up to those of the agent. */
 export interface RulesSince {

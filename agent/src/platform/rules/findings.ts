@@ -1,10 +1,13 @@
 /** Lines of the operator's configuration by which rules do less than they say. `rules check` prints them. */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import type { HostNginx } from '../../nginx/config/host-nginx.ts'
+import type { Directive } from '../../nginx/config/syntax.ts'
 
 export const FINDINGS_PATH = '/v1/rules/findings'
 export const FINDINGS_MAX = 100
-export const FINDING_CHARS_MAX = 600
+const FINDING_CHARS_MAX = 600
 /** How long an agent waits for its compiler to read the configuration. */
 export const FINDINGS_MS = 8_000
 
@@ -41,4 +44,16 @@ export type MemberFindings = Json<typeof memberFindings>
 
 export function findingText({ file, line, problem, remedy }: Finding): string {
   return `${file}:${line}: ${problem}; ${remedy}`
+}
+
+/** None if the operator has marked the directive as intended. */
+export function findingAt(
+  nginx: HostNginx,
+  directive: Directive,
+  { topic, problem, remedy }: Omit<Finding, 'file' | 'line'>,
+): Finding[] {
+  if (nginx.isIntended(directive)) return []
+  const cut = (words: string): string => words.slice(0, FINDING_CHARS_MAX)
+  const line = nginx.lineOf(directive)
+  return [{ topic, file: cut(directive.file), line, problem: cut(problem), remedy: cut(remedy) }]
 }

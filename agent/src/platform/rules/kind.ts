@@ -2,14 +2,15 @@
  * What a kind of rule provides, and the parts from which kinds are built. main/rule-kinds.ts lists the kinds; the API,
  * the command line, the page and nginx's configuration follow from that list.
  */
+
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Work } from '../../lib/work.ts'
+import type { HostNginx } from '../../nginx/config/host-nginx.ts'
 import type { CommonFields, RuleFields } from './api-types.ts'
 import type { NativePart, Surroundings } from './compiled.ts'
 import type { Finding } from './findings.ts'
 import { ALL_GATEWAYS } from './groups.ts'
-import type { Sites } from './sites.ts'
 
 /** The feature level from which all members understand the rules of release 1.2.0. */
 export const RULES_12_LEVEL = 4
@@ -75,7 +76,7 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** Its rules have no live way, so commands wait for a reload of each gateway. */
   readonly needsReload?: boolean
   /** The lines of the operator's configuration that keep its rules from doing what they say. */
-  audit?(sites: Sites, rules: ReadonlyMap<string, Rule>): Finding[]
+  audit?(nginx: HostNginx, rules: ReadonlyMap<string, Rule>): Finding[]
   /** On the compiled way its rules act without njs, so a busy gateway counts their hits from a sample. */
   readonly isSampled?: boolean
 }

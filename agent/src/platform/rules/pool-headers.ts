@@ -2,20 +2,19 @@
  * The `proxy_set_header` lines of pool.conf hide those of the blocks around it. So a generation repeats these in one file that
  * pool.conf includes. No variable names a location, so a header gets one value for each server. Pure.
  */
-import type { PlacedDirective } from '../../lib/nginx-dump.ts'
-import { flatten } from '../../lib/nginx-syntax.ts'
-import type { PoolHeaders } from './compiled.ts'
-import { inherited, isOurs, linesIn, type PoolLocation } from './pool-locations.ts'
 
-type Line = PlacedDirective
+import { serverKeys } from '../../nginx/config/server.ts'
+import { type Directive, flatten, inherited, named, unescaped } from '../../nginx/config/syntax.ts'
+import type { PoolHeaders } from './compiled.ts'
+import { isOurs, type PoolLocation } from './pool-locations.ts'
 
 /** A hidden line, or what else becomes of a header in a location. */
-type Source = Line | 'own' | 'client'
+type Source = Directive | 'own' | 'client'
 
 export interface HiddenHeaders {
   readonly headers: PoolHeaders | undefined
   /** The lines that do not apply in some location. `isRemoved`: neither does the client's header. */
-  readonly lost: readonly { readonly line: Line; readonly isRemoved: boolean }[]
+  readonly lost: readonly { readonly line: Directive; readonly isRemoved: boolean }[]
 }
 
 /** pool.conf sets these, or nginx does. */
@@ -37,7 +36,7 @@ export function hiddenHeaders(all: readonly PoolLocation[]): HiddenHeaders {
   if (names.length === 0) return { headers: undefined, lost: [] }
   const servers = [...groupedByServer(locations)]
   const declared = declarableVariables(locations[0]?.blocks.at(-1)?.block ?? [])
-  const lost = new Map<Line, boolean>()
+  const lost = new Map<Directive, boolean>()
   const values: Record<string, Record<string, string | null>> = {}
   for (const name of names) {
     const sources = servers.map(([, own]) => own.map(({ blocks }) => sourceOf(blocks, name)))
@@ -64,7 +63,7 @@ export function hiddenHeaders(all: readonly PoolLocation[]): HiddenHeaders {
 function repeatedText(
   sources: readonly Source[],
   declared: ReadonlySet<string>,
-  lost: Map<Line, boolean>,
+  lost: Map<Directive, boolean>,
 ): string | null {
   if (sources.includes('client')) return null
   const lines = sources.filter(source => typeof source !== 'string')
@@ -76,13 +75,13 @@ function repeatedText(
   return ''
 }
 
-function sourceOf(blocks: readonly Line[], name: string): Source {
-  const isIt = (line: Line): boolean => nameOf(line) === name
-  if (linesIn(blocks[0], 'proxy_set_header').some(isIt)) return 'own'
+function sourceOf(blocks: readonly Directive[], name: string): Source {
+  const isIt = (line: Directive): boolean => nameOf(line) === name
+  if (named(blocks[0]?.block ?? null, 'proxy_set_header').some(isIt)) return 'own'
   return hiddenLines(blocks).find(isIt) ?? 'client'
 }
 
-export function hiddenLines(blocks: readonly Line[]): Line[] {
+export function hiddenLines(blocks: readonly Directive[]): Directive[] {
   return inherited(blocks.slice(1), 'proxy_set_header').filter(line => !isOurs(line))
 }
 
@@ -90,22 +89,17 @@ export function hiddenLines(blocks: readonly Line[]): Line[] {
 function groupedByServer(locations: readonly PoolLocation[]): Map<string, PoolLocation[]> {
   const groups = new Map<string, PoolLocation[]>()
   for (const location of locations) {
-    const first = unescaped(linesIn(location.server, 'server_name')[0]?.args[0] ?? '')
-    const name = first.startsWith('~') ? first : first.replace(/^\./, '').toLowerCase()
-    const ports = linesIn(location.server, 'listen').map(({ args: [address = ''] }) =>
-      address.startsWith('unix:') ? '' : (/(?:^|:)(\d+)$/.exec(address)?.[1] ?? '80'),
-    )
-    for (const port of new Set(ports.length > 0 ? ports : ['80'])) {
-      groups.set(`${name}:${port}`, [...(groups.get(`${name}:${port}`) ?? []), location])
+    for (const key of serverKeys(location.server)) {
+      groups.set(key, [...(groups.get(key) ?? []), location])
     }
   }
   return groups
 }
 
 /** The operator's variables that a generation can declare without replacing their definitions. */
-function declarableVariables(http: readonly Line[]): Set<string> {
+function declarableVariables(http: readonly Directive[]): Set<string> {
   const ours = http.findLastIndex(({ file }) => file.endsWith('/raft-nginx/rules-http.conf'))
-  const definedIn = (lines: readonly Pick<Line, 'name' | 'args'>[]): string[] =>
+  const definedIn = (lines: readonly Pick<Directive, 'name' | 'args'>[]): string[] =>
     lines.flatMap(({ name, args }) => {
       if (/^(?:map|geo|split_clients)$/.test(name)) return args.slice(-1)
       return /^(?:js|perl)_(?:set|var)$/.test(name) ? args.slice(0, 1) : []
@@ -120,17 +114,12 @@ function declarableVariables(http: readonly Line[]): Set<string> {
   return new Set(own.map(name => name.slice(1)))
 }
 
-function nameOf({ args }: Line): string {
+function nameOf({ args }: Directive): string {
   return args[0]?.toLowerCase() ?? ''
 }
 
-function textOf({ args }: Line): string {
+function textOf({ args }: Directive): string {
   return unescaped(args[1] ?? '')
-}
-
-export function unescaped(word: string): string {
-  const marks: Readonly<Record<string, string>> = { t: '\t', r: '\r', n: '\n' }
-  return word.replace(/\\(["'\\trn])/g, (_, mark: string) => marks[mark] ?? mark)
 }
 
 function variablesOf(text: string | null): string[] {

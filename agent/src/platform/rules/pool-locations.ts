@@ -1,58 +1,49 @@
 /** The operator's locations that pass requests to a pool, and what they need of a generation. Pure. */
-import { hash } from 'node:crypto'
-import type { PlacedDirective } from '../../lib/nginx-dump.ts'
-import type { PoolUse } from './compiled.ts'
 
-type Line = PlacedDirective
+import { hash } from 'node:crypto'
+import type { ConfigTree } from '../../nginx/config/host-nginx.ts'
+import type { Server } from '../../nginx/config/server.ts'
+import { childrenOf, type Directive, inherited, named } from '../../nginx/config/syntax.ts'
+import type { PoolUse } from './compiled.ts'
 
 export interface PoolLocation {
   /** the line with `$raft_pool_pass` */
-  readonly pass: Line
+  readonly pass: Directive
   /** the blocks around it, from the innermost to `http` */
-  readonly blocks: readonly Line[]
-  readonly server: Line
+  readonly blocks: readonly Directive[]
+  readonly server: Server
 }
 
 export const PASS_VARIABLE = /\$(?:raft_pool_pass\b|\{raft_pool_pass\})/
 /** These are the same for all requests of a pool. */
 const OF_POOL = /\$\{?raft_pool\b\}?/g
 
-/** @param top the lines of the main file, with those of all included files */
-export function poolLocations(top: readonly Line[]): PoolLocation[] {
-  const found: PoolLocation[] = []
-  const visit = (line: Line, blocks: readonly Line[]): void => {
-    const server = blocks.at(-2)
-    if (server && line.name.endsWith('_pass') && PASS_VARIABLE.test(line.args[0] ?? '')) {
-      found.push({ pass: line, blocks, server })
-    }
-    if (line.block === null) return
-    const inner = [line, ...blocks]
-    for (const each of line.block) visit(each, inner)
-  }
-  for (const line of top) if (line.name === 'http') visit(line, [])
-  return found
+/** @param tree with our snippets expanded */
+export function poolLocations({ http, servers }: ConfigTree): PoolLocation[] {
+  const search = (
+    server: Server,
+    parent: Directive,
+    blocks: readonly Directive[],
+  ): PoolLocation[] =>
+    childrenOf(parent).flatMap(directive => {
+      if (directive.block !== null) return search(server, directive, [directive, ...blocks])
+      const isPass = directive.name.endsWith('_pass') && PASS_VARIABLE.test(directive.args[0] ?? '')
+      return isPass ? { pass: directive, blocks, server } : []
+    })
+  return servers.flatMap(server => search(server, server, [server, http]))
 }
 
-export function linesIn(block: Line | undefined, name: string): Line[] {
-  return block?.block?.filter(line => line.name === name) ?? []
-}
-
-/** As nginx inherits: the lines of the innermost block that has any. */
-export function inherited(blocks: readonly Line[], name: string): Line[] {
-  return blocks.map(block => linesIn(block, name)).find(lines => lines.length > 0) ?? []
-}
-
-export function isOurs({ file }: Line): boolean {
+export function isOurs({ file }: Directive): boolean {
   return file.includes('/snippets/raft-nginx/')
 }
 
-export function isTls({ args: [target = ''] }: Line): boolean {
+export function isTls({ args: [target = ''] }: Directive): boolean {
   return /^(?:https|grpcs|suwsgi):|^\$(?!\{?raft_pool_pass)/i.test(target)
 }
 
 /** Whether `$1` to `$9` are read after the headers of a request were made, or among them. */
 export function readsCapturesLate({ blocks }: PoolLocation): boolean {
-  const isLate = ({ name, args }: Line): boolean =>
+  const isLate = ({ name, args }: Directive): boolean =>
     !/^(?:rewrite|set|return|if)$/.test(name) && args.some(word => /\$\{?[1-9]/.test(word))
   return blocks.slice(0, -1).some(({ block }) => block?.some(line => !isOurs(line) && isLate(line)))
 }
@@ -78,12 +69,12 @@ export function usesOfAll(locations: readonly PoolLocation[]): PoolUse[] {
 
 /** The value of `$raft_pool`; `$` if it has several. */
 function poolOf({ blocks, server }: PoolLocation): string {
-  const valuesIn = (line: Line): string[] =>
+  const valuesIn = (line: Directive): string[] =>
     line.name === 'set' && line.args[0] === '$raft_pool'
       ? [line.args[1] ?? '']
       : (line.block ?? []).flatMap(valuesIn)
   const location = blocks.find(({ name }) => name === 'location') ?? server
-  const isOwn = linesIn(location, 'set').some(({ args }) => args[0] === '$raft_pool')
+  const isOwn = named(location.block, 'set').some(({ args }) => args[0] === '$raft_pool')
   const own = location.block?.filter(({ name }) => name !== 'location') ?? []
   const [value = '$', other] = new Set(isOwn ? own.flatMap(valuesIn) : valuesIn(server))
   return other === undefined ? value : '$'
@@ -96,7 +87,7 @@ function tlsOf({ pass, blocks, server }: PoolLocation, pool: string): string {
   const settings = [...new Set(names.filter(name => name.startsWith(prefix)))]
     .sort()
     .flatMap(name => inherited(blocks, name).map(({ args }) => [name, ...args].join(' ')))
-  const hosts = linesIn(server, 'server_name').flatMap(({ args }) => args)
+  const hosts = server.names.map(({ text }) => text)
   const text = [pass.args[0]?.split(PASS_VARIABLE)[0], ...settings]
     .join('\n')
     .replace(OF_POOL, 'POOL')

@@ -1,4 +1,5 @@
 /** Runs the compiler's rendering steps for one fixture, without nginx and without looking at this host. */
+
 import { parse } from 'yaml'
 import { z } from 'zod'
 import { withSites } from '../../../src/features/compiler/process/builder.ts'
@@ -12,11 +13,11 @@ import {
   type SitesInput,
 } from '../../../src/features/sites/commands.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { readTemplates } from '../../../src/nginx/render/gather.ts'
 import { DEFAULTS, render } from '../../../src/nginx/render/render.ts'
 import { readRuleSteps } from '../../../src/nginx/render/rule-steps.ts'
 import { repeatedLogs } from '../../../src/platform/rules/access-logs.ts'
-import { Sites } from '../../../src/platform/rules/sites.ts'
 import type { Site } from '../../../src/platform/sites/site.ts'
 import { withSiteLines } from '../../../src/platform/sites/site-lines.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
@@ -78,19 +79,19 @@ export function renderFixture(yaml: string): string {
 }
 
 function generate(fixture: Fixture): Map<string, string> {
-  const dump = dumpOf(fixture)
+  const nginx = new HostNginx(dumpOf(fixture))
   const rules = storedRules(fixture)
   const sites = renderSites({
     sites: rules.all<Site>('site'),
     refused: new Map(),
     settings: { ...SETTINGS, ...fixture.settings },
-    neighbours: new Neighbours(dump),
+    neighbours: new Neighbours(nginx),
     host: { ...HOST, ...fixture.host },
     paths: PATHS,
   })
-  const surroundings = withSites(surroundingsOf(dump), sites)
+  const surroundings = withSites(surroundingsOf(nginx), sites)
   const { files, siteLines } = rules.render({ index: 1, agentSocket: AGENT_SOCKET, surroundings })
-  const logs = repeatedLogs(new Sites(dump), () => null)
+  const logs = repeatedLogs(nginx, () => null)
   const problems = sites.problems.map(
     ({ sites, isServed, problem }) =>
       `# ${sites.join(' ')} (${isServed ? 'served' : 'left out'}): ${problem}`,

@@ -30,7 +30,9 @@ function settingsOf(node: NodePlace): Record<string, unknown> {
     node,
     `server { ${listen} default_server; location / { return 204; } }
      server { ${listen}; server_name own.test .all.test taken.test; ${snippet('rules')}
-       location / ${pool('shop')} location ^~ /api ${pool('api')} location = /api/x { return 204; }
+       location / ${pool('shop')} location = /api/x { return 204; }
+       location ^~ /api { set $raft_pool api; ${snippet('pool')} location ~ \\.pdf$ ${pool('next')} }
+       location /files { return 204; location /files/x/ ${pool('api')} }
        location /docs/ ${pool('api')} location ~* \\.PDF$ ${pool('empty')} }
      server { ${listen}; server_name mail.* "~^(?<n>\\d+)\\.test$";
        ${snippet('rules-base')} ${snippet('rules-redirect')} ${snippet('rules-deny')} location / ${pool('$host')} }`,
@@ -223,7 +225,15 @@ t.test('it counts nothing, and reaches no server', async t => {
 t.test('it agrees with nginx', async t => {
   const random = new Prng(Number(SEED))
   const tooLarge = { url: `http://shop.test:${http}/`, headers: ['Content-Length: 2000'] }
-  const requests = [tooLarge, ...Array.from({ length: Number(REQUESTS) }, () => generated(random))]
+  const nested = ['/api/a.pdf', '/files/x', '/files/x/a', '/files/y'].map(path => ({
+    url: `http://own.test:${http}${path}`,
+    from: '127.0.0.1',
+  }))
+  const requests = [
+    tooLarge,
+    ...nested,
+    ...Array.from({ length: Number(REQUESTS) }, () => generated(random)),
+  ]
   const [differences, seen] = [[] as object[], new Set<string>()]
   const work = async (): Promise<void> => {
     for (let request = requests.pop(); request !== undefined; request = requests.pop()) {

@@ -1,11 +1,12 @@
 /** What a generation learns from the locations with a pool. */
+
 import { readFileSync } from 'node:fs'
 import t from 'tap'
 import { poolFindings } from '../../../src/features/pools/findings.ts'
 import { isUniform, serverBlocks } from '../../../src/features/pools/native-servers.ts'
 import { RuleFiles, surroundingsOf } from '../../../src/features/rules/commands.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
-import { Sites } from '../../../src/platform/rules/sites.ts'
+import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 
 const SNIPPETS = new URL('../../../../nginx/snippets/raft-nginx/', import.meta.url)
 const POOL = 'include snippets/raft-nginx/pool.conf;'
@@ -21,6 +22,8 @@ function dumpOf(http: string): string {
     .map(([path, text]) => `# configuration file /n/${path}:\n${text}\n`)
     .join('')
 }
+
+const nginxOf = (http: string): HostNginx => new HostNginx(dumpOf(http))
 
 t.test('the lines that pool.conf hides', async t => {
   const set = (value: string): string => `proxy_set_header X-User ${value};`
@@ -45,7 +48,7 @@ t.test('the lines that pool.conf hides', async t => {
     [`server { ${set('$1')} ${plain} }`, { ':80': '' }],
     [`server { location /a { ${set('b')} ${plain} } ${plain} }`, undefined],
   ] as const) {
-    t.strictSame(surroundingsOf(dumpOf(http)).poolHeaders?.values['X-User'], values, http)
+    t.strictSame(surroundingsOf(nginxOf(http)).poolHeaders?.values['X-User'], values, http)
   }
 })
 
@@ -69,7 +72,7 @@ t.test('what rules check names', async t => {
     [own('proxy_pass http://$raft_pool_pass/v2/;'), 'replaces the whole target'],
     [own('proxy_pass http://$raft_pool_pass$request_uri;'), 'twice'],
   ] as const) {
-    const found = poolFindings(new Sites(dumpOf(`server { ${lines} }`)))
+    const found = poolFindings(new HostNginx(dumpOf(`server { ${lines} }`)))
     t.match(found, { length: problem ? 1 : 0, ...(problem && { 0: { line: 2, problem } }) }, lines)
   }
 })
@@ -78,7 +81,7 @@ t.test('a saved dump shows whether a compiler has repeated the lines', async t =
   const dump = dumpOf(`server { proxy_set_header X-User ""; location / { ${POOL} } }`)
   const compiled = (name: string): string =>
     `${dump}# configuration file /n/raft-compiled/pool-headers.conf:\nproxy_set_header ${name} $rn_v1;\n`
-  const found = (text: string) => poolFindings(new Sites(text, { isFinal: true }))
+  const found = (text: string) => poolFindings(new HostNginx(text, { isFinal: true }))
   t.match(found(dump), { length: 1, 0: { line: 2, problem: 'no compiler has repeated it' } })
   t.equal(found(compiled('X-Other')).length, 1)
   t.strictSame(found(compiled('x-user')), [])
@@ -86,7 +89,7 @@ t.test('a saved dump shows whether a compiler has repeated the lines', async t =
 
 t.test('a change of the repeated lines is in force only after a reload', async t => {
   const keyOf = (lines: string): string | undefined => {
-    const surroundings = surroundingsOf(dumpOf(`server { ${lines} location / { ${POOL} } }`))
+    const surroundings = surroundingsOf(nginxOf(`server { ${lines} location / { ${POOL} } }`))
     return new RuleFiles(RULE_KINDS).render({ index: 1, agentSocket: null, surroundings }).reloadKey
   }
   t.equal(keyOf(''), undefined)
@@ -96,14 +99,14 @@ t.test('a change of the repeated lines is in force only after a reload', async t
 t.test('captures of a rewrite in a header allow no expression for Host', async t => {
   const location = (lines: string): string =>
     `server { location / { ${POOL} rewrite /(.*) /$1 break; ${lines} } }`
-  t.notOk(surroundingsOf(dumpOf(location(''))).poolsNeedCaptures)
-  t.ok(surroundingsOf(dumpOf(location('proxy_set_header X-Id $1;'))).poolsNeedCaptures)
+  t.notOk(surroundingsOf(nginxOf(location(''))).poolsNeedCaptures)
+  t.ok(surroundingsOf(nginxOf(location('proxy_set_header X-Id $1;'))).poolsNeedCaptures)
 })
 
 t.test('which locations share connections', async t => {
   const location = (pool: string, lines = '', pass = 'proxy_pass https'): string =>
     `location / { set $raft_pool ${pool}; ${lines} ${pass}://$raft_pool_pass; }`
-  const usesOf = (lines: string) => surroundingsOf(dumpOf(`server { ${lines} }`)).poolUses
+  const usesOf = (lines: string) => surroundingsOf(nginxOf(`server { ${lines} }`)).poolUses
   const verify = 'proxy_ssl_verify on;'
   for (const [lines, shares] of [
     [location('a', verify) + location('b'), true],

@@ -1,13 +1,14 @@
 /** What `rules check` finds in the output of `nginx -T`, and where ACME challenges may pass. */
+
 import { readdirSync, readFileSync } from 'node:fs'
 import t from 'tap'
 import { PROXY } from '../../../src/features/proxies/kind.ts'
 import { challengeServers } from '../../../src/features/rules/check/challenges.ts'
 import { findingsOf } from '../../../src/features/rules/check/findings.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { findingText } from '../../../src/platform/rules/findings.ts'
 import type { RuleView } from '../../../src/platform/rules/kind.ts'
-import { Sites } from '../../../src/platform/rules/sites.ts'
 
 const WORDS: Readonly<Record<string, string>> = {
   ALL: 'include snippets/raft-nginx/rules.conf;',
@@ -122,6 +123,7 @@ check("the operator's own realip lines", [
   `ALL ${FROM} !!real_ip_header x-forwarded-for;`,
   `ALL location / { !!${FROM} ${XFF} }`,
   'server { !!listen *:80 proxy_protocol; } server { listen 80; ALL }',
+  'server { listen 10.0.0.1 proxy_protocol; } server { listen 10.0.0.2; ALL }',
 ])
 
 check(
@@ -186,10 +188,10 @@ t.test('challenges pass only where they cannot reach the application', async t =
     [`ALL error_page 404 = /index.php; ${own} { } location ~ \\.php$ { PHP }`]: false,
   }
   for (const [text, passes] of Object.entries(cases))
-    t.strictSame(challengeServers(new Sites(dumpOf(text))), passes ? ['80'] : [], text)
+    t.strictSame(challengeServers(new HostNginx(dumpOf(text))), passes ? ['80'] : [], text)
   const servers = `server { listen 80; listen [::1]:81; server_name .A.example b; ALL ACME }
     server { listen 80; server_name c; ALL ACME } server { listen 10.0.0.1; server_name c; ALL location / { APP } }`
-  t.strictSame(challengeServers(new Sites(dumpOf(servers))), ['80 a.example', '81'])
+  t.strictSame(challengeServers(new HostNginx(dumpOf(servers))), ['80 a.example', '81'])
 })
 
 check('other spellings of the check of the allow list', [

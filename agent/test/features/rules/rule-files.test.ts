@@ -1,4 +1,5 @@
 /** The text of a generation, for rules and sites at the edge of what nginx does. */
+
 import t from 'tap'
 import { RuleFiles } from '../../../src/features/rules/compiled/rule-files.ts'
 import {
@@ -6,6 +7,7 @@ import {
   surroundingsOf,
 } from '../../../src/features/rules/compiled/surroundings.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 
 function textOf(rules: Record<string, object>, surroundings = PLAIN_SURROUNDINGS): string {
   const files = new RuleFiles(RULE_KINDS)
@@ -51,7 +53,9 @@ t.test('a generation leaves the variables of the steps alone', async t => {
 
 t.test("a generation leaves an operator's request_pool_size alone", async t => {
   const around = (line: string) =>
-    surroundingsOf(`# configuration file /n/nginx.conf:\nhttp { server { ${line} } }\n`)
+    surroundingsOf(
+      new HostNginx(`# configuration file /n/nginx.conf:\nhttp { server { ${line} } }\n`),
+    )
   t.match(textOf({}, around('')), 'request_pool_size')
   t.notMatch(textOf({}, around('request_pool_size 8k;')), 'request_pool_size')
 })

@@ -1,11 +1,13 @@
 /** What the compiler reads from the output of `nginx -T`. */
+
 import t from 'tap'
 import {
   PLAIN_SURROUNDINGS,
   surroundingsOf,
 } from '../../../src/features/rules/compiled/surroundings.ts'
-import { readDump } from '../../../src/lib/nginx-dump.ts'
-import { flatten } from '../../../src/lib/nginx-syntax.ts'
+import { expandIncludes, filesOfDump } from '../../../src/nginx/config/dump.ts'
+import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
+import { flatten } from '../../../src/nginx/config/syntax.ts'
 
 function dumpOf(files: Readonly<Record<string, string>>): string {
   const part = ([path, text]: [string, string]) => `# configuration file ${path}:\n${text}\n`
@@ -14,11 +16,13 @@ function dumpOf(files: Readonly<Record<string, string>>): string {
 
 const around = (http: string) =>
   surroundingsOf(
-    dumpOf({
-      '/n/nginx.conf': `http { include raft-compiled/http*.conf; ${http} }`,
-      '/n/raft-compiled/http.conf': 'open_file_cache max=1;',
-      '/n/rules': 'if (-f $raft_marker) { } set $raft_headers $raft_do_all$raft_cell;',
-    }),
+    new HostNginx(
+      dumpOf({
+        '/n/nginx.conf': `http { include raft-compiled/http*.conf; ${http} }`,
+        '/n/raft-compiled/http.conf': 'open_file_cache max=1;',
+        '/n/rules': 'if (-f $raft_marker) { } set $raft_headers $raft_do_all$raft_cell;',
+      }),
+    ),
   )
 
 t.test('includes are expanded in place', async t => {
@@ -32,9 +36,9 @@ t.test('includes are expanded in place', async t => {
     '/x/ab': 'never;',
     '/x/bb': 'f;',
   })
-  const directives = flatten(readDump(`nginx: the syntax is ok\n${dump}`))
+  const directives = flatten(expandIncludes(filesOfDump(`nginx: the syntax is ok\n${dump}`)))
   t.equal(directives.map(({ name }) => name).join(' '), 'a http c d e e b f')
-  t.match(readDump(dump).at(-1), { file: '/x/bb' })
+  t.match(expandIncludes(filesOfDump(dump)).at(-1), { file: '/x/bb' })
 })
 
 t.test('generations and servers without rules do not count', async t => {

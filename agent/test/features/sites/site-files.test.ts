@@ -1,4 +1,5 @@
 /** Where sites listen and which names they get, beside configurations as operators have them. */
+
 import t from 'tap'
 import {
   type HostFacts,
@@ -6,6 +7,7 @@ import {
   renderSites,
   type SitesInput,
 } from '../../../src/features/sites/commands.ts'
+import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import type { Site } from '../../../src/platform/sites/site.ts'
 
 const OURS = 'include raft-compiled/sites*.conf;'
@@ -27,7 +29,9 @@ interface Case {
 }
 
 function neighboursOf(http: string, top = ''): Neighbours {
-  return new Neighbours(`# configuration file /etc/nginx/nginx.conf:\nhttp { ${http} } ${top}`)
+  return new Neighbours(
+    new HostNginx(`# configuration file /etc/nginx/nginx.conf:\nhttp { ${http} } ${top}`),
+  )
 }
 
 function render(http: string, given: Case = {}) {
@@ -67,6 +71,8 @@ t.test('sockets', async t => {
       ['', open('127.0.0.1', false), '', /^left out: another program listens on port 80/],
       ['', { ...open('127.0.0.1', false), settings: { address: '10.0.0.1' } }, '10.0.0.1:80'],
       ['', { top: `stream { ${server('443')} }` }, '', /^left out: .*nginx.conf:2 uses port 443/],
+      ['', { top: `stream { ${server('440-450')} }` }, '', /^left out: .* uses port 443/],
+      [server('8000-8002 ssl'), plain, '80, [::]:80'],
       [server('443 quic'), { top: `stream { ${server('80 udp')} }` }, render('').listens],
       [server('80 ssl', '[::]:80 ssl'), plain, '', /uses port 80 with TLS/],
       ['', { ...plain, after: server('80 default_server') }, '80, [::]:80'],
@@ -91,6 +97,7 @@ t.test('names', async t => {
     [String.raw`~^(?P<user>\w+)\.example$;`, 'shop.example', true],
     [String.raw`"~^app\d{2}\.shop\.example$";`, '*.shop.example', true],
     [String.raw`~^app\d\.other\.example$;`, '*.shop.example', false],
+    [String.raw`~\A[[:alpha:]]+\.example\z;`, 'shop.example', true],
     ['_ ~^.*$;', 'shop.example', false],
   ] as const
   for (const [own, name, isTaken] of cases) {

@@ -169,7 +169,8 @@ export class Compiler {
     const isComing = state === 'changing' || !this.#isHeld
     const loaded = !isWritten ? 'no' : isLoaded ? 'yes' : isComing ? 'soon' : 'no'
     const findings = this.#builder.findings()
-    const servers = ownServersOf(this.#configuration.survey?.dump ?? '')
+    const { survey } = this.#configuration
+    const servers = survey === null ? [] : ownServersOf(survey.nginx)
     this.#audit = findings === null ? undefined : { findings, loaded, servers }
     this.#done = order
   }

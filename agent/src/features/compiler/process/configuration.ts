@@ -1,10 +1,12 @@
 /** The operator's configuration of nginx as it is on disk. `nginx -T` runs again only after one of its files has changed. */
+
 import { createHash } from 'node:crypto'
 import { lstatSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { filesOfDump, readDump } from '../../../lib/nginx-dump.ts'
-import { flatten, named, parseDirectives } from '../../../lib/nginx-syntax.ts'
+import { filesOfDump } from '../../../nginx/config/dump.ts'
+import { HostNginx } from '../../../nginx/config/host-nginx.ts'
+import { flatten, named, parseDirectives } from '../../../nginx/config/syntax.ts'
 import { http2FileIn } from '../../../nginx/http2-file.ts'
 import {
   type LinkPaths,
@@ -17,7 +19,6 @@ import { SITES_LINE_TEXT } from '../../../nginx/sites-line.ts'
 import { TRAFFIC_LINES } from '../../../nginx/traffic-logs.ts'
 import { type RepeatedLogs, repeatedLogs } from '../../../platform/rules/access-logs.ts'
 import type { Surroundings } from '../../../platform/rules/compiled.ts'
-import { Sites } from '../../../platform/rules/sites.ts'
 import { surroundingsOf } from '../../rules/commands.ts'
 import { VARIABLES_SIZE } from '../../sites/commands.ts'
 import { MAIN } from './generations.ts'
@@ -26,6 +27,7 @@ import { withoutScripts } from './without-scripts.ts'
 /** A configuration that nginx accepts, without the files of any generation. */
 export interface Survey {
   readonly dump: string
+  readonly nginx: HostNginx
   /** of the whole dump */
   readonly digest: string
   /** by path */
@@ -49,6 +51,7 @@ export interface Survey {
 }
 
 const SITE_SNIPPET = /\/snippets\/raft-nginx\/(?:rules(?:-base)?|pool(?:-choice)?)\.conf$/
+const FILL_SNIPPET = '/snippets/raft-nginx/edge-http.conf'
 const OPTIONAL_FILE = /^[^*?[]+\.conf\*$/
 /** The cause of a refusal may lie outside the files: a name that DNS lacks, a missing certificate. */
 const RETRY_MS = 15_000
@@ -163,29 +166,30 @@ function surveyOf(output: NginxOutput, paths: LinkPaths, last: Survey | null): S
   const globs = patterns.filter(pattern => /[*?[]/.test(pattern) && !isOurs(pattern))
   const wide = globs.filter(glob => !OPTIONAL_FILE.test(glob))
   const edited = files.filter(([, text]) => text.trim() !== SITES_LINE_TEXT.trim())
-  const edge = files.find(([path]) => path.endsWith('/snippets/raft-nginx/edge-http.conf'))
+  const nginx = new HostNginx(dump)
+  const listens = nginx.servers.flatMap(server => server.listens)
   return {
     dump,
+    nginx,
     digest,
     digests: Object.fromEntries(edited.map(([path, text]) => [path, digestOf(text)])),
     folders: [...new Set(wide.map(glob => dirname(glob.replace(/[*?[].*/, '*'))))],
     optional: globs.filter(glob => OPTIONAL_FILE.test(glob)).map(glob => glob.slice(0, -1)),
-    surroundings: surroundingsOf(dump),
-    accessLogs: repeatedLogs(new Sites(dump), () => defaultAccessLog(paths.binary)),
+    surroundings: surroundingsOf(nginx),
+    accessLogs: repeatedLogs(nginx, () => defaultAccessLog(paths.binary)),
     includesLink: patterns.some(pattern => pattern.startsWith(join(root, paths.linkName, 'http'))),
     hasSites: files.some(([path]) => SITE_SNIPPET.test(path)),
-    fillSocket: /^\s*listen unix:([^;\s]+);/m.exec(edge?.[1] ?? '')?.[1] ?? null,
-    hasMinTimeout: hasAtHttpLevel(dump, 'keepalive_min_timeout'),
+    fillSocket: listens.find(({ file }) => file.endsWith(FILL_SNIPPET))?.address ?? null,
+    hasMinTimeout: hasAtHttpLevel(nginx, 'keepalive_min_timeout'),
     isShortOfVariables:
       output.stderr.includes('optimal variables_hash') &&
-      !hasAtHttpLevel(dump, VARIABLES_SIZE.name),
+      !hasAtHttpLevel(nginx, VARIABLES_SIZE.name),
     quickFiles: withoutScripts(paths.mainFile, dump),
   }
 }
 
-function hasAtHttpLevel(dump: string, name: string): boolean {
-  if (!dump.includes(name)) return false
-  return named(readDump(dump), 'http').some(({ block }) => named(block, name).length > 0)
+function hasAtHttpLevel({ http }: HostNginx, name: string): boolean {
+  return named(http.block, name).length > 0
 }
 
 /** Directives that exist only while the compiler reloads nginx. Each generation includes the file if it is there. */

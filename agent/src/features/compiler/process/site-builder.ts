@@ -269,9 +269,9 @@ export class SiteBuilder {
     return new Map([...invalid.map(({ id, fault }) => [id, fault] as const), ...tested])
   }
 
-  #neighboursOf({ digest, dump }: Survey): compiled.Neighbours {
+  #neighboursOf({ digest, nginx }: Survey): compiled.Neighbours {
     if (this.#neighbours?.digest === digest) return this.#neighbours.value
-    this.#neighbours = { digest, value: new compiled.Neighbours(dump) }
+    this.#neighbours = { digest, value: new compiled.Neighbours(nginx) }
     this.#verdicts = new WeakMap()
     return this.#neighbours.value
   }

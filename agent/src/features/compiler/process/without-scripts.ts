@@ -2,8 +2,9 @@
  * Compiling our scripts takes nginx most of the time of a small test. They are no part of a generation, and nginx has accepted
  * them with the operator's configuration. So the test of a generation imports an empty script in their place.
  */
+
 import { dirname, relative } from 'node:path'
-import { filesOfDump } from '../../../lib/nginx-dump.ts'
+import { filesOfDump } from '../../../nginx/config/dump.ts'
 
 const EMPTY_SCRIPT = 'raft-nginx-empty.js'
 const OUR_SNIPPET = /^snippets\/raft-nginx\/[\w-]+\.conf$/

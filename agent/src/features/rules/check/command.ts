@@ -1,7 +1,8 @@
 /** `rules check`, for the agent's gateway or for a saved output of `nginx -T`. */
+
 import { CommandError, failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
-import { filesOfDump } from '../../../lib/nginx-dump.ts'
+import { filesOfDump } from '../../../nginx/config/dump.ts'
 import { type Finding, findingText } from '../../../platform/rules/findings.ts'
 import { rulePage } from '../cli/changes.ts'
 import { faultLines } from '../cli/import.ts'

@@ -1,6 +1,6 @@
+import { HostNginx } from '../../../nginx/config/host-nginx.ts'
 import { FINDINGS_MAX, type Finding, findingText } from '../../../platform/rules/findings.ts'
 import type { RuleKind, RuleView } from '../../../platform/rules/kind.ts'
-import { Sites } from '../../../platform/rules/sites.ts'
 import { placementFindings } from './placement.ts'
 import { trafficFindings } from './traffic.ts'
 
@@ -10,11 +10,11 @@ export function findingsOf(
   kinds: readonly RuleKind[],
   view: RuleView | null,
 ): Finding[] {
-  const sites = new Sites(dump, { isFinal: view === null })
+  const nginx = new HostNginx(dump, { isFinal: view === null })
   const all = [
-    ...kinds.flatMap(kind => kind.audit?.(sites, view?.all(kind) ?? new Map()) ?? []),
-    ...placementFindings(sites, kinds),
-    ...trafficFindings(sites),
+    ...kinds.flatMap(kind => kind.audit?.(nginx, view?.all(kind) ?? new Map()) ?? []),
+    ...placementFindings(nginx, kinds),
+    ...trafficFindings(nginx),
   ]
   // Several servers may include one file.
   return [...new Map(all.map(each => [findingText(each), each])).values()].slice(0, FINDINGS_MAX)

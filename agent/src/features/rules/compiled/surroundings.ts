@@ -1,18 +1,17 @@
 /** Reads from the operator's configuration what the compiled way must take care of. */
-import { readDump } from '../../../lib/nginx-dump.ts'
-import { type Directive, flatten, named } from '../../../lib/nginx-syntax.ts'
-import {
-  COMPILED_LINK,
-  type OwnRealIp,
-  type Surroundings,
-} from '../../../platform/rules/compiled.ts'
+
+import type { ConfigTree, HostNginx } from '../../../nginx/config/host-nginx.ts'
+import { allLocations } from '../../../nginx/config/location.ts'
+import type { Server } from '../../../nginx/config/server.ts'
+import { isRegexName } from '../../../nginx/config/server-name.ts'
+import { childrenOf, type Directive, flatten, named } from '../../../nginx/config/syntax.ts'
+import type { OwnRealIp, Surroundings } from '../../../platform/rules/compiled.ts'
 import { hiddenHeaders } from '../../../platform/rules/pool-headers.ts'
 import {
   poolLocations,
   poolUsesOf,
   readsCapturesLate,
 } from '../../../platform/rules/pool-locations.ts'
-import { Sites } from '../../../platform/rules/sites.ts'
 import { challengeServers } from '../check/challenges.ts'
 import { digestOf } from './versions.ts'
 
@@ -24,30 +23,28 @@ export const PLAIN_SURROUNDINGS: Surroundings = {
 
 const LOWER_CASE = /^(?:[a-z0-9_.-]|\$host\b)*$/
 
-/** @param dump output of `nginx -T` */
-export function surroundingsOf(dump: string): Surroundings {
-  const isOurs = (pattern: string): boolean => pattern.startsWith(`${COMPILED_LINK}/`)
-  const top = readDump(dump, isOurs)
-  const withPools = poolLocations(top)
-  const [poolUses, poolHeaders] = [poolUsesOf(withPools), hiddenHeaders(withPools).headers]
-  const http = named(top, 'http').flatMap(({ block }) => block ?? [])
-  const servers = named(http, 'server').filter(({ block }) => flatten(block ?? []).some(isStep))
-  const inServers = flatten(servers)
+export function surroundingsOf(nginx: HostNginx): Surroundings {
+  const tree = nginx.expanded
+  const withPools = poolLocations(tree)
+  const poolUses = poolUsesOf(withPools)
+  const poolHeaders = hiddenHeaders(withPools).headers
+  const http = childrenOf(tree.http)
+  const servers = tree.servers.filter(({ block }) => flatten(block).some(isStep))
   const withHeaders = servers.filter(({ block }) =>
-    flatten(block ?? []).some(({ name }) => name.startsWith('add_header')),
+    flatten(block).some(({ name }) => name.startsWith('add_header')),
   )
   const names = named(http, 'add_header_inherit').length > 0 ? ['*'] : withHeaders.map(nameOf)
-  const withBase = named(http, 'server').filter(({ block }) => (block ?? []).some(isQuestion))
+  const withBase = tree.servers.filter(({ block }) => (block ?? []).some(isQuestion))
   const caches = [http, ...withBase.map(({ block }) => block)].flatMap(block =>
     named(block, 'open_file_cache'),
   )
-  const challenges = challengeServers(new Sites(dump))
-  const realIp = realIpOf(http)
+  const challenges = challengeServers(nginx)
+  const realIp = realIpOf(tree)
   return {
     serversWithHeaders: [...new Set(names)].sort(),
     cachesFiles: caches.some(({ args }) => args[0] !== 'off'),
-    needsCaptures: inServers.some(block => needsCaptures(block, isStep)),
-    ...((flatten(withBase).some(block => needsCaptures(block, isPool)) ||
+    needsCaptures: servers.some(server => needsCaptures(server, isStep)),
+    ...((withBase.some(server => needsCaptures(server, isPool)) ||
       withPools.some(readsCapturesLate)) && {
       poolsNeedCaptures: true,
     }),
@@ -63,14 +60,17 @@ export function surroundingsOf(dump: string): Surroundings {
   }
 }
 
-function realIpOf(http: readonly Directive[]): OwnRealIp {
+function realIpOf(tree: ConfigTree): OwnRealIp {
+  const http = childrenOf(tree.http)
   const header = named(http, 'real_ip_header')[0]?.args[0]
-  const inServers = named(http, 'server')
-    .flatMap(({ block }) => block ?? [])
-    .flatMap(({ name, args }) => {
-      if (name.includes('real_ip_')) return [name, ...args].join(' ')
-      return name === 'listen' && args.includes('proxy_protocol') ? name : []
-    })
+  const inServers = tree.servers.flatMap(server => [
+    ...childrenOf(server)
+      .filter(({ name }) => name.includes('real_ip_'))
+      .map(({ name, args }) => [name, ...args].join(' ')),
+    ...server.listens
+      .filter(({ parameters }) => parameters.includes('proxy_protocol'))
+      .map(({ name }) => name),
+  ])
   return {
     ...(inServers.length > 0 && { digest: digestOf([...new Set(inServers)].sort().join()) }),
     ...(named(flatten(http), 'set_real_ip_from').length > 0 && { hasNetworks: true }),
@@ -107,7 +107,7 @@ function skipsChoice({ block }: Directive): boolean {
 
 /** `limit_except` skips the choice too, so the choice of an earlier location would stay. */
 function mayKeepChoice({ block }: Directive): boolean {
-  const locations = flatten(block ?? []).filter(each => each.block?.some(isPool))
+  const locations = flatten(block).filter(each => each.block?.some(isPool))
   return (
     locations.length > 1 && locations.some(each => named(each.block, 'limit_except').length > 0)
   )
@@ -119,23 +119,29 @@ function needsServerEarly({ name, args }: Directive): boolean {
 }
 
 /** As `$server_name` has it. `*` if only nginx knows it. */
-function nameOf({ block }: Directive): string {
-  const name = named(block, 'server_name')[0]?.args[0] ?? ''
-  return /^[\w.*-]*$/.test(name) ? name.replace(/^\./, '').toLowerCase() : '*'
+function nameOf(server: Server): string {
+  return /^[\w.*-]*$/.test(server.primaryName) ? server.primaryName : '*'
 }
 
 /** Whether a line of ours may run between a match of the operator's and a use of its numbered captures. */
-function needsCaptures(
-  { name, args, block }: Directive,
+function needsCaptures(server: Server, isOurs: (line: Directive) => boolean): boolean {
+  const hasRegexName = server.names.some(({ text }) => isRegexName(text))
+  return (
+    blockNeedsCaptures(server, hasRegexName, isOurs) ||
+    allLocations(server).some(each => blockNeedsCaptures(each, each.type === 'regex', isOurs))
+  )
+}
+
+/** @param isRegex nginx has chosen the block by a regular expression */
+function blockNeedsCaptures(
+  parent: Directive,
+  isRegex: boolean,
   isOurs: (line: Directive) => boolean,
 ): boolean {
-  if (block === null) return false
+  const block = childrenOf(parent)
   const inner = flatten(block)
-  const at = block.findIndex(isOurs)
-  const hasMatch =
-    (name === 'location' && args.some(word => word.startsWith('~'))) ||
-    named(block, 'server_name').some(line => line.args.some(word => word.startsWith('~'))) ||
-    block.slice(0, Math.max(0, at)).some(isOwnMatch)
+  const before = block.slice(0, Math.max(0, block.findIndex(isOurs)))
+  const hasMatch = isRegex || before.some(isOwnMatch)
   const usesCapture = (line: Directive): boolean =>
     !(line.name === 'rewrite' && line.args[0]?.includes('(')) &&
     line.args.some(word => /\$\{?[1-9]/.test(word))

@@ -1,6 +1,7 @@
 /** The rules of Apache's mod_rewrite that are plain redirects. */
 
-import { byExpression, capture, fromPcre, withOurCaptures, withRoot } from './expressions.ts'
+import { fromPcre } from '../../../lib/pcre.ts'
+import { byExpression, capture, withOurCaptures, withRoot } from './expressions.ts'
 import { isUrl, quoted, type Redirect, statusOf } from './redirect.ts'
 
 export interface Directive {

@@ -1,7 +1,8 @@
 /** The redirects of an `.htaccess`: mod_alias, and the rules of mod_rewrite that are plain redirects. */
 
+import { fromPcre } from '../../../lib/pcre.ts'
 import { checkDecoded, type Directive, rewriteRedirects } from './apache-rewrite.ts'
-import { byExpression, fromPcre, withOurCaptures } from './expressions.ts'
+import { byExpression, withOurCaptures } from './expressions.ts'
 import {
   codeIn,
   type Line,

@@ -1,6 +1,7 @@
 /** The exports of content management systems and shops. */
 
-import { byExpression, fromPcre, isOpenEnded, replacing, withOurCaptures } from './expressions.ts'
+import { fromPcre } from '../../../lib/pcre.ts'
+import { byExpression, isOpenEnded, replacing, withOurCaptures } from './expressions.ts'
 import {
   applicationPath,
   isUrl,

@@ -1,30 +1,8 @@
 /** Turns the regular expressions of other tools into ours. */
 
+import type { TranslatedRegex } from '../../../lib/pcre.ts'
 import { tokensOf } from '../expression.ts'
 import { isUrl, type Redirect, rooted, withEitherSlash } from './redirect.ts'
-
-export interface Expression {
-  readonly source: string
-  readonly ignoreCase: boolean
-  /** `names[1]` is that of the first group; empty for a group without one */
-  readonly names: readonly string[]
-}
-
-const ANCHORS: Readonly<Record<string, string>> = { '\\A': '^', '\\z': '$', '\\Z': '$' }
-
-/** Takes out what only PCRE and RE2 know: `(?i)`, the names of groups, `\A` and `\z`. */
-export function fromPcre(given: string): Expression {
-  const bare = given.replace(/^(\^?)\(\?i\)/, '$1')
-  const tokens = tokensOf(bare).map(token => ANCHORS[token] ?? token)
-  const names = ['']
-  for (let at = tokens.indexOf('('); at >= 0; at = tokens.indexOf('(', at + 1)) {
-    const ahead = tokens[at + 1] === '?' ? tokens.slice(at + 1, at + 40).join('') : ''
-    const [label = '', name = ''] = /^\?P?<(\w+)>/.exec(ahead) ?? []
-    tokens.fill('', at + 1, at + 1 + label.length)
-    if (label !== '' || ahead === '') names.push(name)
-  }
-  return { source: tokens.join(''), ignoreCase: bare !== given, names }
-}
 
 /** @throws Error */
 export function capture(number: number): string {
@@ -77,7 +55,7 @@ export function withRoot(source: string): string {
  * @param root what comes before the text that the expression is meant for
  */
 export function replacing(
-  { source, names }: Pick<Expression, 'source' | 'names'>,
+  { source, names }: Pick<TranslatedRegex, 'source' | 'names'>,
   target: string,
   root: '' | '/' = '',
 ): { source: string; to: string } {

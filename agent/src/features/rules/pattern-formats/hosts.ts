@@ -1,6 +1,7 @@
 /** The CSV and JSON of hosting services. */
 
-import { byExpression, fromPcre, grouped } from './expressions.ts'
+import { fromPcre } from '../../../lib/pcre.ts'
+import { byExpression, grouped } from './expressions.ts'
 import {
   escaped,
   literal,

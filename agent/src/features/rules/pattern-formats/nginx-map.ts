@@ -1,7 +1,7 @@
 /** An nginx `map` of paths, or a file that such a map includes. */
 
-import { type Directive, flatten, named, parseDirectives } from '../../../lib/nginx-syntax.ts'
-import { fromPcre } from './expressions.ts'
+import { fromPcre } from '../../../lib/pcre.ts'
+import { type Directive, flatten, named, parseDirectives } from '../../../nginx/config/syntax.ts'
 import { lineAt, literal, quoted, type Reading, type Redirect, statusOf } from './redirect.ts'
 
 const PATH_VARIABLE = /^(\$(?:http_)?host)?\$(?:request_|document_)?uri$/

@@ -1,7 +1,9 @@
 /** A file for a `server` of nginx to include: `rewrite … permanent` and `location = /old { return 301 /new; }`. */
 
-import type { Directive } from '../../../lib/nginx-syntax.ts'
-import { byExpression, fromPcre } from './expressions.ts'
+import { fromPcre } from '../../../lib/pcre.ts'
+import { parseLocationMatch } from '../../../nginx/config/location.ts'
+import type { Directive } from '../../../nginx/config/syntax.ts'
+import { byExpression } from './expressions.ts'
 import { numbered, parseWithPlaces, QUERY } from './nginx-map.ts'
 import { lineAt, literal, quoted, type Reading, type Redirect, statusOf } from './redirect.ts'
 
@@ -37,9 +39,9 @@ function rewriteRedirects([pattern = '', url = '', flag, more]: readonly string[
 
 /** Which requests reach any other kind of location depends on all locations of the server. @throws Error */
 function locationRedirects({ args, block }: Directive): Redirect[] {
-  const [, path] = /^= ?(\/.*)$/s.exec(args.join(' ')) ?? []
+  const { type, pattern: path } = parseLocationMatch(args)
   const [only, second] = (block ?? []).filter(({ name }) => name !== '')
-  if (path === undefined || only?.name !== 'return' || second !== undefined)
+  if (type !== 'exact' || !path.startsWith('/') || only?.name !== 'return' || second !== undefined)
     throw new Error('a location is read only in the form "location = /old { return 301 /new; }"')
   const [code = '', url = ''] = /^\d/.test(only.args[0] ?? '') ? only.args : ['302', ...only.args]
   // nginx compares the decoded path with this text.

@@ -1,6 +1,7 @@
 /** Paths with placeholders, such as `/blog/:year/*`, as expressions. */
 
-import { capture, fromPcre } from './expressions.ts'
+import { fromPcre } from '../../../lib/pcre.ts'
+import { capture } from './expressions.ts'
 import { escaped, escapedPath, quoted } from './redirect.ts'
 
 export interface Template {

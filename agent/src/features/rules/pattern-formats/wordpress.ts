@@ -1,9 +1,9 @@
 /** The exports of four plugins for WordPress. */
 
+import { fromPcre } from '../../../lib/pcre.ts'
 import {
   byExpression,
   endsWithAnchor,
-  fromPcre,
   grouped,
   isOpenEnded,
   replacing,

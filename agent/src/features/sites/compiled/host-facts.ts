@@ -1,15 +1,16 @@
 /** What the compiler finds out about its host for sites. */
+
 import { closeSync, existsSync, openSync, readFileSync, readSync, realpathSync } from 'node:fs'
 import { isIP, isIPv6 } from 'node:net'
 import { endianness } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import type { Config } from '../../../config/config.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { normalAddress } from '../../../nginx/config/listen.ts'
 import type { Http2Way } from '../../../nginx/http2-file.ts'
 import { socketsOf } from '../../../nginx/nginx-processes.ts'
 import { ROOT_FILES } from '../../../os/trusted-roots.ts'
 import type { Site } from '../../../platform/sites/site.ts'
-import { addressOf } from './neighbours.ts'
 import type { Listener } from './sockets.ts'
 
 /** Equal if their JSON is. */
@@ -93,7 +94,7 @@ function addressIn(hex: string): string {
   const bytes = Buffer.from(hex, 'hex')
   if (endianness() === 'LE') bytes.swap32()
   if (bytes.length === 4) return bytes.join('.')
-  return addressOf(bytes.toString('hex').replace(/.{4}(?!$)/g, '$&:'))
+  return normalAddress(bytes.toString('hex').replace(/.{4}(?!$)/g, '$&:'))
 }
 
 function wordsOfLines(file: string): string[][] {

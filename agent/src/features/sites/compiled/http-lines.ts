@@ -1,5 +1,5 @@
 /** Lines at http level that all sites share. */
-import { called } from '../../../platform/rules/sites.ts'
+import { named } from '../../../nginx/config/syntax.ts'
 import type { Neighbours } from './neighbours.ts'
 import { type Lines, when } from './words.ts'
 
@@ -19,7 +19,7 @@ export function hashLines(
 ): Lines {
   const names = [...ours, ...neighbours.names]
   const line = (isNeeded: boolean, name: string, value: number) =>
-    when(isNeeded && called(neighbours.http, name).length === 0, `${name} ${value};`)
+    when(isNeeded && named(neighbours.http, name).length === 0, `${name} ${value};`)
   const { length } = names
   const isCrowded = length > NAMES_MAX.bucket || names.some(name => keyOf(name) > NAME_CHARS_USUAL)
   return [
@@ -31,7 +31,7 @@ export function hashLines(
 
 /** Null: the name fits into the operator's buckets. */
 export function lengthFault(name: string, neighbours: Neighbours): string | null {
-  const size = called(neighbours.http, BUCKET_SIZE)[0]?.args[0]
+  const size = named(neighbours.http, BUCKET_SIZE)[0]?.args[0]
   const { usual, overhead } = BUCKET_BYTES
   return keyOf(name) > Math.ceil(Number(size) / usual) * usual - overhead
     ? `${name} is too long for "${BUCKET_SIZE} ${size};": remove or raise that line`

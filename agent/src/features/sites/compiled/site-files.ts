@@ -10,11 +10,13 @@
  * What must never happen: a site takes a name or the default from the operator's servers; a request for an unknown name
  * reaches a site; users' text becomes nginx's syntax; nginx needs more to start than its own files.
  */
+
 import { hash } from 'node:crypto'
 import { isIPv4 } from 'node:net'
 import { join } from 'node:path'
 import type { Config } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
+import { normalAddress } from '../../../nginx/config/listen.ts'
 import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
 import { isWildcard, normalName } from '../../../platform/host-names.ts'
 import {
@@ -30,7 +32,7 @@ import { versionOf } from '../kind.ts'
 import type { SiteContext } from './context.ts'
 import type { HostFacts } from './host-facts.ts'
 import { cacheLine, hashLines, lengthFault } from './http-lines.ts'
-import { addressOf, type Neighbours } from './neighbours.ts'
+import type { Neighbours } from './neighbours.ts'
 import { moduleOf, useOf, usesCache } from './pool-lines.ts'
 import { definitionsFor, httpsPortText, siteText } from './site-text.ts'
 import { listenText, type PortPlan, planPort, type Socket } from './sockets.ts'
@@ -268,7 +270,7 @@ class Renderer {
     }
     const lacking = https.sockets.find(each => !isOursAlone(each) && !hasHttp2(each))
     return http2 === 'socket' && lacking
-      ? `gRPC needs HTTP/2: add "http2" to the line in ${lacking.shared[0]?.place}`
+      ? `gRPC needs HTTP/2: add "http2" to the line in ${lacking.shared[0]?.position}`
       : null
   }
 
@@ -287,7 +289,7 @@ class Renderer {
     const { host, settings, paths } = this.#input
     const { http, https } = this.#ports
     const [plain, secure] = this.#socketLines()
-    const only = settings.address === null ? null : addressOf(settings.address)
+    const only = settings.address === null ? null : normalAddress(settings.address)
     const isWider = [...http.sockets, ...https.sockets].some(({ address }) => address !== only)
     return [
       ...[...plain, ...when(hasTls, ...secure)],
@@ -355,5 +357,5 @@ function isOursAlone({ shared }: Socket): boolean {
 }
 
 function hasHttp2({ shared }: Socket): boolean {
-  return shared.some(({ options }) => options.includes('http2'))
+  return shared.some(({ parameters }) => parameters.includes('http2'))
 }

@@ -4,8 +4,10 @@
  * nginx gives a connection to the servers of its most exact address, and makes the first server of a socket its default.
  * Options such as `proxy_protocol` hold for all servers of a socket, so our lines have none of the operator's.
  */
+
 import { isIPv6 } from 'node:net'
-import { addressOf, type Listen, type Neighbours } from './neighbours.ts'
+import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../nginx/config/listen.ts'
+import type { Neighbours, OperatorListen } from './neighbours.ts'
 
 /** A socket that listens on this host now. */
 export interface Listener {
@@ -18,7 +20,7 @@ export interface Socket {
   readonly address: string
   readonly port: number
   /** the operator's lines for it */
-  readonly shared: readonly Listen[]
+  readonly shared: readonly OperatorListen[]
 }
 
 export interface PortPlan {
@@ -36,7 +38,6 @@ interface PortWish {
   readonly listeners: readonly Listener[]
 }
 
-const [ALL_4, ALL_6] = ['0.0.0.0', '::']
 /** With these, nginx opens a socket of its own for an address, beside which none for all addresses can be bound. */
 const BINDS = /^(?:bind|reuseport|deferred|(?:backlog|rcvbuf|sndbuf|fastopen|so_keepalive)=)/
 
@@ -48,7 +49,7 @@ export function planPort(wish: PortWish, neighbours: Neighbours): PortPlan {
   if (other && own.length === 0)
     return {
       sockets: [],
-      problem: `${other.place} uses port ${port}: change the setting ${setting}`,
+      problem: `${other.position} uses port ${port}: change the setting ${setting}`,
     }
   const wanted = addressesFor(wish, own).map(address => {
     return { address, port, shared: own.filter(each => each.address === address) }
@@ -58,28 +59,28 @@ export function planPort(wish: PortWish, neighbours: Neighbours): PortPlan {
   const isLocal = ({ address }: Socket) => isIPv6(address) || address.startsWith('127.')
   const local = wish.address === null && sockets.every(isLocal) && sockets[0]?.shared[0]
   const narrow = local
-    ? `nginx listens on port ${port} only at ${local.address} for IPv4 (${local.place}): add "listen ${port};" there, and restart nginx`
+    ? `nginx listens on port ${port} only at ${local.address} for IPv4 (${local.position}): add "listen ${port};" there, and restart nginx`
     : ''
   const problem = judged.find(({ fault }) => fault !== '')?.fault ?? narrow
   return { sockets, problem: own.some(isDualStack) && problem === narrow ? '' : problem }
 }
 
-function isDualStack({ address, options }: Listen): boolean {
-  return address === ALL_6 && options.includes('ipv6only=off')
+function isDualStack({ address, parameters }: OperatorListen): boolean {
+  return address === ANY_IPV6 && parameters.includes('ipv6only=off')
 }
 
 function allOf(address: string): string {
-  return isIPv6(address) ? ALL_6 : ALL_4
+  return isIPv6(address) ? ANY_IPV6 : ANY_IPV4
 }
 
-function addressesFor(wish: PortWish, own: readonly Listen[]): string[] {
+function addressesFor(wish: PortWish, own: readonly OperatorListen[]): string[] {
   const has = (address: string) => own.some(each => each.address === address)
   if (wish.address !== null) {
     // A socket of its own would take that address from the operator's servers.
-    const address = addressOf(wish.address)
+    const address = normalAddress(wish.address)
     return [!has(address) && has(allOf(address)) ? allOf(address) : address]
   }
-  const families = [ALL_4, ...(wish.hasIpv6 ? [ALL_6] : [])]
+  const families = [ANY_IPV4, ...(wish.hasIpv6 ? [ANY_IPV6] : [])]
   return families.flatMap(all => {
     const lines = own.filter(({ address }) => allOf(address) === all)
     const isOpen = wish.listeners.some(
@@ -89,31 +90,31 @@ function addressesFor(wish: PortWish, own: readonly Listen[]): string[] {
     const mayAdd =
       lines.length === 0
         ? !own.some(isDualStack)
-        : isOpen && !lines.some(({ options }) => options.some(option => BINDS.test(option)))
+        : isOpen && !lines.some(({ parameters }) => parameters.some(each => BINDS.test(each)))
     return [...new Set([...(mayAdd ? [all] : []), ...lines.map(({ address }) => address)])]
   })
 }
 
 function faultOf({ address, port, shared }: Socket, wish: PortWish, setting: string): string {
   const [first] = shared
-  const has = (option: string) => shared.some(({ options }) => options.includes(option))
   if (first === undefined) {
     const near = wish.listeners.filter(each => each.port === port)
     const isOpen = near.some(each => each.isOfNginx && each.address === address)
     const isInTheWay = (each: Listener) =>
-      !each.isOfNginx && (wish.address === null || [address, ALL_4, ALL_6].includes(each.address))
+      !each.isOfNginx &&
+      (wish.address === null || [address, ANY_IPV4, ANY_IPV6].includes(each.address))
     return !isOpen && near.some(isInTheWay)
       ? `another program listens on port ${port}: stop it, or change the setting ${setting}`
       : ''
   }
-  if (has('ssl') !== wish.isTls)
-    return `${first.place} uses port ${port} ${wish.isTls ? 'without' : 'with'} TLS: change the setting ${setting}`
-  return first.isEarly || has('default_server') || has('default')
+  if (shared.some(({ isTls }) => isTls) !== wish.isTls)
+    return `${first.position} uses port ${port} ${wish.isTls ? 'without' : 'with'} TLS: change the setting ${setting}`
+  return first.isEarly || shared.some(({ isDefault }) => isDefault)
     ? ''
-    : `sites would replace your server in ${first.place} as the default of port ${port}: add "default_server" to that line`
+    : `sites would replace your server in ${first.position} as the default of port ${port}: add "default_server" to that line`
 }
 
 export function listenText({ address, port }: Pick<Socket, 'address' | 'port'>): string {
-  if (address === ALL_4) return `${port}`
+  if (address === ANY_IPV4) return `${port}`
   return `${isIPv6(address) ? `[${address}]` : address}:${port}`
 }

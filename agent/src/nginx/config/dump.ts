@@ -1,10 +1,5 @@
 /** Reads the output of `nginx -T`: all files of a configuration, the main one first. */
-import { type Directive, parseDirectives } from './nginx-syntax.ts'
-
-export interface PlacedDirective extends Directive {
-  readonly file: string
-  readonly block: readonly PlacedDirective[] | null
-}
+import { type Directive, parseDirectives } from './syntax.ts'
 
 /** Text by path. */
 export function filesOfDump(output: string): ReadonlyMap<string, string> {
@@ -17,33 +12,30 @@ export function filesOfDump(output: string): ReadonlyMap<string, string> {
 
 /**
  * The directives of the main file, with those of the included files in place of each `include`.
- * @param isSkipped by its argument, whether an `include` is left out
+ * @param files from `filesOfDump`
  * @param isKept by its argument, whether an `include` stays as it is
  */
-export function readDump(
-  output: string,
-  isSkipped: (pattern: string) => boolean = () => false,
+export function expandIncludes(
+  files: ReadonlyMap<string, string>,
   isKept: (pattern: string) => boolean = () => false,
-): PlacedDirective[] {
-  const files = filesOfDump(output)
+): Directive[] {
   const [main = ''] = files.keys()
   const folder = main.slice(0, main.lastIndexOf('/') + 1)
-  const expanded = new Map<string, PlacedDirective[]>()
-  const read = (file: string): PlacedDirective[] => {
+  const expanded = new Map<string, Directive[]>()
+  const read = (file: string): Directive[] => {
     if (!expanded.has(file)) {
       // A file that includes itself finds it empty.
       expanded.set(file, [])
-      expanded.set(file, expand(parseDirectives(files.get(file) ?? ''), file))
+      expanded.set(file, expand(parseDirectives(files.get(file) ?? '', file)))
     }
     return expanded.get(file) ?? []
   }
-  const expand = (block: readonly Directive[], file: string): PlacedDirective[] =>
+  const expand = (block: readonly Directive[]): Directive[] =>
     block.flatMap(directive => {
       const { name, args, block: inner } = directive
       const [pattern = ''] = args
       if (name !== 'include' || isKept(pattern))
-        return { ...directive, file, block: inner && expand(inner, file) }
-      if (isSkipped(pattern)) return []
+        return { ...directive, block: inner && expand(inner) }
       const absolute = normalized(pattern.startsWith('/') ? pattern : folder + pattern)
       return filesMatching(files, absolute).flatMap(read)
     })
