@@ -34,8 +34,12 @@ const { outputFiles, metafile } = await build({
   target: 'node20.19',
   format: 'esm',
   external: [...DRIVERS],
-  // acme-client uses our version, in place of an older copy of its own.
-  alias: { '@peculiar/x509': '@peculiar/x509' },
+  alias: {
+    // acme-client uses our version, in place of an older copy of its own.
+    '@peculiar/x509': '@peculiar/x509',
+    // Of the ES modules, only the commands that backups use are kept.
+    '@aws-sdk/client-s3': '@aws-sdk/client-s3/dist-es/index.js',
+  },
   inject: ['scripts/packaging/node-globals.ts'],
   preserveSymlinks: true,
   // Libraries written in CommonJS load Node's own modules with `require`.

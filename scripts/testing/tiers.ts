@@ -6,7 +6,6 @@
 /** Run only with `--long`. A file can also stay in the default tier with fewer cases or tests: see agent/test/tier.ts. */
 export const LONG_ONLY: readonly string[] = [
   'attackers.process.ts',
-  'backup/backup.process.ts',
   'backup/init-from.test.ts',
   'backup/schedule.process.ts',
   'bench.process.ts',

@@ -1,11 +1,12 @@
 /** The leader's work against a directory, with a clock that the test moves, and without other processes. */
-import { mkdirSync, readdirSync, renameSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import t, { type Test } from 'tap'
 import { createRecoveryKey } from '../../../src/features/backup/archive/archive.ts'
 import { listFullBackups, logChain } from '../../../src/features/backup/archive/names.ts'
 import { BackupJob, type JobParts } from '../../../src/features/backup/schedule/backup-job.ts'
+import type { Share } from '../../../src/features/backup/schedule/own-disk.ts'
 import { problemsOf } from '../../../src/features/backup/schedule/problems.ts'
 import { problemOf, putVerified, TASKS } from '../../../src/features/backup/schedule/tasks.ts'
 import { DirectoryStorage } from '../../../src/features/backup/storage/directory.ts'
@@ -26,7 +27,7 @@ function cluster(t: Test) {
   const storage = new DirectoryStorage(place.path)
   const clock = new ManualClock()
   const entries: Entry[] = []
-  const state = { compacted: 0, copies: 0 }
+  const state = { compacted: 0, copies: 0, share: null as Share | null }
   const quiet = () => {}
   const parts: JobParts = {
     clock,
@@ -38,7 +39,12 @@ function cluster(t: Test) {
     appliedIndex: () => entries.length,
     skippedEntries: [],
     isIdle: command => command[0] === IDLE,
-    target: () => ({ access: { place, credentials: null }, series: SERIES, recipient }),
+    target: () => ({
+      access: { place, credentials: null },
+      series: SERIES,
+      recipient,
+      share: state.share,
+    }),
     label: fields => ({
       manifest: { format: 1, cluster: 'prod', node: 'n', version: '', ...fields },
       keyFile: '',
@@ -64,6 +70,7 @@ function cluster(t: Test) {
   return {
     ...{ state, storage, path: place.path },
     failures: () => [...job.failures().keys()],
+    job: () => job,
     write(kind = CHANGE) {
       entries.push(commandAt(entries.length + 1, clock.wallMs(), Uint8Array.of(kind)))
     },
@@ -162,6 +169,59 @@ t.test('retention removes an abandoned upload, but not one that may still run', 
   await pass(0)
   const drafts = readdirSync(folder).filter(name => name.endsWith('.part'))
   t.same(drafts, [draftOf(2999)])
+})
+
+t.test('retention goes on after a file that it cannot delete, and tries again', async t => {
+  const { write, pass, files, failures, path } = cluster(t)
+  await pass(0)
+  // `rm` refuses a directory.
+  const stuck = join(path, SERIES, 'log', `${'0'.repeat(16)}-from-0`)
+  mkdirSync(stuck, { recursive: true })
+  for (let hour = 1; hour <= 4; hour++) {
+    write()
+    await pass(HOUR_MS + 1)
+  }
+  t.equal(await files(), 'full 2 3 4 | log 3-3 4-4')
+  t.strictSame(failures(), ['retention'])
+  rmSync(stuck, { recursive: true })
+  await pass(HOUR_MS / 2)
+  t.strictSame(failures(), [])
+})
+
+t.test('nothing is written below the mount point of a share that is not mounted', async t => {
+  const { write, pass, files, job, elect, path, state, storage } = cluster(t)
+  await pass(0)
+  const [last] = await listFullBackups(storage, SERIES)
+  state.share = { dataDirectory: join(path, '..'), lastBackup: last?.path ?? null }
+  renameSync(path, `${path}.away`)
+  mkdirSync(path)
+  write()
+  await pass(HOUR_MS)
+  t.match(job().failures().get('log'), 'the share is not mounted')
+  t.match(job().failures().get('full'), 'the share is not mounted')
+  t.strictSame(readdirSync(path), [])
+
+  mkdirSync(join(path, SERIES))
+  elect()
+  await pass(0)
+  t.strictSame(readdirSync(join(path, SERIES)), [], 'nor into a folder that 1.2.0 has left there')
+
+  rmSync(path, { recursive: true })
+  renameSync(`${path}.away`, path)
+  await pass(2_000)
+  t.equal(await files(), 'full 0 1 | log 1-1', 'a host that has the backups on its disk goes on')
+  t.equal(job().failures().size, 0)
+  t.equal(job().isOnOwnDisk, true, 'and says so')
+})
+
+t.test('a restored cluster begins its series only beside the old one', async t => {
+  const { pass, files, path, state } = cluster(t)
+  state.share = { dataDirectory: join(path, '..'), lastBackup: null }
+  await pass(0)
+  t.strictSame(readdirSync(path), [])
+  mkdirSync(join(path, 'old-0000000b'))
+  await pass(2_000)
+  t.equal(await files(), 'full 0 | log')
 })
 
 t.test('a file that reads back differently is removed', async t => {

@@ -5,7 +5,7 @@
 
 import { execFile, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import Database from 'better-sqlite3'
@@ -27,8 +27,11 @@ import { until } from '../../../../scripts/lib/until.ts'
 import { Client } from '../../cluster/client.ts'
 import { CALM, startCluster, type TestCluster, temporaryDirectory } from '../../cluster/harness.ts'
 import { longTest } from '../../tier.ts'
+import { EnrolledHost } from '../enrolment/enrolled-host.ts'
+import { clearNetworkVariables, MOCK_CREDENTIALS, S3Mock, SLOW_DOWN } from './s3-mock.ts'
 
 t.setTimeout(240_000)
+clearNetworkVariables()
 
 const PROGRAM = join(ROOT, 'agent/dist/cli/raft-nginx.js')
 /** Distance between the last index of a backup and the first index after its restoration. */
@@ -131,6 +134,61 @@ async function restored(t: Test, cluster: TestCluster, file: string, nodes: numb
   return restoreCluster(wanted, file)
 }
 
+t.test('writes through nginx come back from S3, and from a backup by hand', async t => {
+  const s3 = await S3Mock.start(t)
+  // The service and the commands reach the bucket through a proxy, which is the mock too.
+  Object.assign(process.env, { HTTP_PROXY: s3.endpoint })
+  t.teardown(clearNetworkVariables)
+  const cluster = await startCluster(t, { nodes: 1 }, CALM)
+  const [node] = cluster.nodes
+  if (node === undefined) throw new Error('no node')
+  const directory = temporaryDirectory(t)
+  const env = {
+    ...process.env,
+    AWS_ACCESS_KEY_ID: MOCK_CREDENTIALS.accessKeyId,
+    AWS_SECRET_ACCESS_KEY: MOCK_CREDENTIALS.secretAccessKey,
+    AWS_ENDPOINT_URL_S3: `http://localhost:${s3.port}`,
+  }
+  const cli = (...args: string[]) =>
+    promisify(execFile)(process.execPath, [PROGRAM, ...args], { env })
+
+  await cluster.gateway(node).write({ before: 'in the full backup' })
+  s3.failNext('PUT', [SLOW_DOWN], '/full/')
+  const set = await cli('-e', agentUrl(node), 'backups', 'set', 's3://backups/edge')
+  t.match(set.stderr, 'stored and verified')
+  const recoveryKey = join(directory, 'recovery.key')
+  writeFileSync(recoveryKey, set.stdout)
+  const written = await cluster.gateway(node).write({ after: 'only in the log' })
+  await until('the write is shipped', async () => {
+    const { shippedIndex } = JSON.parse((await cluster.agent(node).get('/v1/backups')).body)
+    return shippedIndex >= Number(written.headers['x-raft-index'])
+  })
+  const expected = await rowsOf(gatewayUrl(node))
+  t.strictSame([...expected.keys()], ['after', 'before'])
+  const { file } = await backup(agentUrl(node), join(directory, 'by-hand.sqlite'))
+  t.notMatch(readFileSync(node.agentLog, 'utf8'), 'NodeVersionSupportWarning')
+  await down(cluster.place.directory)
+
+  s3.failNext('LIST', [SLOW_DOWN], '/log/')
+  s3.failNext('GET', [{ afterBytes: 100, ending: 'close' }], '/log/')
+  const host = new EnrolledHost(t, new URL(agentUrl(node)).host)
+  const from = ['--from', 's3://backups/edge', '--recovery-key', recoveryKey]
+  const init = await cli(...host.setUpLine('init', ...from))
+  t.match(init.stdout, /restored the cluster .* with 2 keys/)
+  t.equal(init.stderr, '')
+  t.ok(
+    s3.requests.every(({ headers }) => 'proxy-connection' in headers),
+    'every request went through the proxy',
+  )
+  host.start()
+  await host.settled()
+  t.equal((await host.ask('kv', 'get', 'after')).stdout.trim(), 'only in the log')
+  await host.stop()
+
+  const { nodes } = await restored(t, cluster, file, 1)
+  t.strictSame(await Promise.all(nodes.map(each => rowsOf(gatewayUrl(each)))), [expected])
+})
+
 longTest('"scripts/cluster restore" brings back a cluster that requires tokens', async t => {
   const lost = await startCluster(t, { nodes: 1, nginx: false }, CALM)
   const run = async (...args: string[]) =>
@@ -167,7 +225,7 @@ longTest('"scripts/cluster restore" brings back a cluster that requires tokens',
   await down(data)
 })
 
-t.test(
+longTest(
   'a cluster restored from a backup has all its data and refuses members of the old cluster',
   async t => {
     const cluster = await startCluster(t, {}, CALM)
@@ -254,7 +312,7 @@ longTest('a state machine in memory is restored from its image', async t => {
   t.equal((await client.ask(ask)).body, '6', 'changes after the backup are gone')
 })
 
-t.test('cluster restore does not overwrite a directory with data', async t => {
+longTest('cluster restore does not overwrite a directory with data', async t => {
   const cluster = await startCluster(t, { nodes: 1, nginx: false })
   const [node] = cluster.nodes
   if (node === undefined) throw new Error('no node')

@@ -1,12 +1,13 @@
 /** A real S3 server for tests: SeaweedFS, on loopback. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { S3mini } from 's3mini'
+import { CreateBucketCommand, DeleteObjectCommand, PutObjectCommand } from '@aws-sdk/client-s3'
 import { ensureCondaPackages } from '../../../../scripts/lib/conda.ts'
 import { ROOTS } from '../../../../scripts/lib/matrix.ts'
 import { portTakenBy } from '../../../../scripts/lib/ports.ts'
 import { launch, type Started } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
+import { clientFor } from '../../../src/features/backup/storage/s3-client.ts'
 import { type Owner, temporaryDirectory } from '../../cluster/harness.ts'
 
 const FOLDER = join(ROOTS, 'seaweedfs')
@@ -44,15 +45,15 @@ export async function startS3Server(owner: Owner): Promise<{ endpoint: string; s
   const server = launch({ program: join(FOLDER, 'bin/weed'), args, logFile })
   owner.teardown(() => server.end())
   const endpoint = `http://127.0.0.1:${port}`
-  const client = new S3mini({
-    ...CREDENTIALS,
-    endpoint: `${endpoint}/${BUCKET}`,
-    region: 'us-east-1',
-  })
+  const route = { bucketUrl: `${endpoint}/${BUCKET}`, proxy: null, trust: 'node' } as const
+  const client = clientFor(route, 'us-east-1', CREDENTIALS)
+  const file = { Bucket: BUCKET, Key: 'ready' }
   const takesFiles = async () => {
-    if (!(await client.bucketExists())) await client.createBucket()
-    await client.putObject('ready', 'yes')
-    return client.deleteObject('ready')
+    // An earlier attempt may have created it.
+    await client.send(new CreateBucketCommand({ Bucket: BUCKET })).catch(() => null)
+    await client.send(new PutObjectCommand({ ...file, Body: 'yes' }))
+    await client.send(new DeleteObjectCommand(file))
+    return true
   }
   await until('the S3 server takes files', () => takesFiles().catch(() => false), 90_000)
   return { endpoint, server }

@@ -14,7 +14,13 @@ import { decodeEnvelope } from '../../../node/envelope.ts'
 import { decodeEntry } from '../../../raft/codec.ts'
 import type { Entry } from '../../../raft/types.ts'
 import { openStorage } from '../storage/open.ts'
-import { type Access, type Place, placeText, type Storage } from '../storage/storage.ts'
+import {
+  type Access,
+  type Place,
+  placeText,
+  type Storage,
+  StorageError,
+} from '../storage/storage.ts'
 import { type Label, unpack, WrongKey } from './archive.ts'
 import {
   EXTENSION,
@@ -27,6 +33,7 @@ import {
 
 /** Log files that are fetched at the same time, if they are small. */
 const PREFETCH = { files: 16, bytes: 8 * 2 ** 20 }
+/** A file counts as damaged if so many downloads of it are. */
 const ATTEMPTS = 3
 
 export type LogPart =
@@ -61,7 +68,7 @@ export class Series {
     return this.backups.filter(({ timeMs }) => atMs === null || timeMs <= atMs).reverse()
   }
 
-  /** Writes what `raft-nginx backup FILE` would have written. @throws WrongKey | Error; delete the file then */
+  /** Writes what `raft-nginx backup FILE` would have written. @throws WrongKey | StorageError | Error; delete the file then */
   fetch(backup: FullBackup, path: string): Promise<Label> {
     return this.#withRetries(backup, async () => {
       const file = await open(path, 'w', 0o600)
@@ -71,7 +78,7 @@ export class Series {
     })
   }
 
-  /** The entries after a full backup, up to the first command that is later than `atMs`. @throws Error for a damaged file */
+  /** The entries after a full backup, up to the first command that is later than `atMs`. @throws StorageError | Error for a damaged file */
   async *logAfter(backup: FullBackup, atMs: number | null): AsyncGenerator<LogPart> {
     if (this.#folder === null) return
     const { files, behindGap } = await logChain(this.#source.storage, this.#folder, backup.index)
@@ -124,7 +131,7 @@ export class Series {
     onData: (piece: Buffer) => unknown,
   ): Promise<Label> {
     const { storage, secrets } = this.#source
-    const label = await unpack(storage.get(file.path), secrets, onData)
+    const label = await unpack(storage.get(file.path, file.bytes), secrets, onData)
     if (label.manifest.kind !== kind) throw new Error(`it is not a ${kind} backup`)
     if (this.#folder === null || label.manifest.index === file.index) return label
     throw new Error('it ends at another log entry than its name says')
@@ -137,6 +144,9 @@ export class Series {
       } catch (error) {
         const message = `cannot read ${placeText(this.#source.place, file.path)}: ${messageOf(error)}`
         if (error instanceof WrongKey) throw new WrongKey(message)
+        // The storage has repeated its requests already.
+        if (error instanceof StorageError)
+          throw new StorageError(message, { isTransient: error.isTransient })
         if (attempt === ATTEMPTS) throw new Error(message)
       }
     }
@@ -147,20 +157,22 @@ export class Series {
  * Finds the series that has a backup from before `atMs`. It never chooses among several: the newest may be that of a drill.
  * @param access names a place, one series in it, or the file of one full backup, whose time and index are then 0
  * @param secrets recovery keys, of which one must fit
+ * @param retryForMs see `openStorage`
  * @throws Error for the operator
  */
 export async function openSeries(
   access: Access,
   secrets: readonly string[],
   atMs: number | null,
+  retryForMs?: number,
 ): Promise<Series> {
   const text = placeText(access.place)
   if (text.endsWith(EXTENSION)) {
     const place = parentOf(access.place)
-    const source = { storage: await openStorage({ ...access, place }), place, secrets }
+    const source = { storage: await openStorage({ ...access, place }, retryForMs), place, secrets }
     return new Series(source, null, [{ path: basename(text), bytes: 0, timeMs: 0, index: 0 }])
   }
-  const source = { storage: await openStorage(access), place: access.place, secrets }
+  const source = { storage: await openStorage(access, retryForMs), place: access.place, secrets }
   const all = await seriesIn(source)
   const [found, ...others] = all.filter(series => series.backupsUntil(atMs).length > 0)
   if (found !== undefined && others.length === 0) return found

@@ -13,10 +13,11 @@ import { createReadStream, rmSync, statSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { buffer } from 'node:stream/consumers'
-import { failure, usageError } from '../../../cli/command-error.ts'
+import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Config } from '../../../config/config.ts'
 import { isObject, type RawSettings } from '../../../config/overrides.ts'
+import { placesIn } from '../../../host/places.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { parseKeyFile } from '../../../platform/key-file.ts'
 import { parseMoment } from '../../../platform/moment.ts'
@@ -26,8 +27,9 @@ import { openSeries } from '../archive/reader.ts'
 import { restore } from '../restore.ts'
 import { SKIP_INDEXES } from '../restore-target.ts'
 import { SCHEDULE_LINE, scheduleIn } from '../schedule/stored.ts'
+import { adoptNetworkVariables } from '../storage/network-variables.ts'
 import { accessOf } from '../storage/place-options.ts'
-import { type Place, placeText } from '../storage/storage.ts'
+import { type Place, placeText, StorageError } from '../storage/storage.ts'
 import { type Contents, contentsOf, countsText, listLine } from './contents.ts'
 import { readCertificatesKey, readRecoveryKeys } from './key-input.ts'
 import { sortSettings } from './old-settings.ts'
@@ -153,7 +155,18 @@ async function replayOf(context: Context, request: RecoveryRequest, wish: Wish):
     throw failure(`${path} is encrypted: give it a name that ends in ${EXTENSION} again`)
   }
   const secrets = await readRecoveryKeys(context, request.recoveryKey)
-  return await replaySeries(await openSeries(access, secrets, wish.atMs), wish)
+  if (access.place.kind === 's3') adoptNetworkVariables(placesIn('').environment, process.env)
+  try {
+    return await replaySeries(await openSeries(access, secrets, wish.atMs), wish)
+  } catch (error) {
+    throw error instanceof StorageError ? storageFailure(error) : error
+  }
+}
+
+function storageFailure({ message, isTransient }: StorageError): CommandError {
+  if (!isTransient) return failure(`${message}\nRemove the cause, and run this command again`)
+  const advice = 'The storage is unavailable. Run the same command again when it responds'
+  return new CommandError(EXIT.unsettled, `${message}\n${advice}`, null)
 }
 
 async function describe(

@@ -11,6 +11,7 @@ import { type Label, WrongKey } from '../archive/archive.ts'
 import type { FullBackup } from '../archive/names.ts'
 import type { Series } from '../archive/reader.ts'
 import { copyBackup } from '../restore.ts'
+import { StorageError } from '../storage/storage.ts'
 import { Replay } from './replay.ts'
 
 export interface Wish {
@@ -87,6 +88,8 @@ export async function replaySeries(series: Series, wish: Wish): Promise<Replayed
   } catch (error) {
     if (atMs === null || atMs > endMs) {
       await replay.close()
+      // The rest of the log may be intact, and an operator who follows the advice would lose it.
+      if (error instanceof StorageError) throw error
       const advice = `The backup is whole up to ${timeText(endMs)}. To go without what came later, add: --at ${timeText(endMs)}`
       throw failure([...damaged, messageOf(error), advice].join('\n'))
     }
@@ -109,6 +112,7 @@ async function newestIntact(series: Series, wish: Wish) {
     const copy = join(directory, 'copy')
     const label = await series.fetch(backup, copy).catch((error: Error) => error)
     if (label instanceof WrongKey) throw failure([...damaged, label.message].join('\n'))
+    if (label instanceof StorageError && label.isTransient) throw label
     if (label instanceof Error) {
       damaged.push(label.message)
       continue

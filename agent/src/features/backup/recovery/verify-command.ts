@@ -30,5 +30,9 @@ async function verify(context: Context, from: string, options: RecoveryOptions):
   })
   printResult(context, report, [`a restore brings back ${text}`, ...reportLines(report)].join('\n'))
   if (report.damaged.length > 0)
-    throw new CommandError(EXIT.failed, 'a restore is possible, but a full backup is damaged', null)
+    throw new CommandError(
+      EXIT.failed,
+      'a restore is possible, but a full backup is damaged or unreadable',
+      null,
+    )
 }

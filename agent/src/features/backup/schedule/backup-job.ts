@@ -16,6 +16,8 @@ const LOOK_MS = 60_000
 const RETRY_MS = 2_000
 /** A full backup costs much, so the pause after a failed one doubles up to this. */
 const FULL_RETRY_MS_MAX = 300_000
+/** The first pause after a failed retention. It doubles until the next full backup. */
+const PRUNE_RETRY_MS = 60_000
 /**
  * A long log makes a restore slow. So the next full backup is made early once the shipped log is larger than this, and twice
  * as large as the last full backup.
@@ -70,6 +72,8 @@ export class BackupJob {
   #requestedMs: number | null = null
   #fullRetryMs = RETRY_MS
   #mustPrune = false
+  #pruneRetryMs = PRUNE_RETRY_MS
+  #isOnOwnDisk = false
 
   constructor(parts: JobParts) {
     this.#parts = parts
@@ -83,6 +87,11 @@ export class BackupJob {
   get unshippedMs(): number {
     const oldestMs = this.#shipper?.oldestMs ?? null
     return oldestMs === null ? 0 : Math.max(0, Math.round(this.#parts.clock.wallMs() - oldestMs))
+  }
+
+  /** The directory should be a share, but this leader has it on its own disk. */
+  get isOnOwnDisk(): boolean {
+    return this.#isOnOwnDisk
   }
 
   get isBusy(): boolean {
@@ -179,6 +188,8 @@ export class BackupJob {
   /** The listing comes first, so that no copy of the data is made while the storage is down. */
   async #lookAndBackUp(): Promise<void> {
     const backups = await this.list()
+    const target = this.#parts.target()
+    this.#isOnOwnDisk = await this.#uploader.run('isOnOwnDisk', TIMEOUT_MS.request, target)
     if (this.#lookedAt === null) await this.#resume(backups.at(-1))
     else if (backups.every(({ path }) => path !== this.#base?.path)) this.#base = null
     this.#lookedAt = this.#parts.clock.now()
@@ -222,6 +233,8 @@ export class BackupJob {
       this.#hasGap = false
       this.#fullRetryMs = RETRY_MS
       this.#mustPrune = true
+      this.#pruneRetryMs = PRUNE_RETRY_MS
+      this.#lanes.retention.notBefore = Number.NEGATIVE_INFINITY
       logger.info(backup, 'backup stored and verified')
       await record(backup)
       if (this.#requestedMs === requestedMs) this.#requestedMs = null
@@ -251,10 +264,16 @@ export class BackupJob {
 
   async #prune(): Promise<void> {
     const { target, clock, schedule } = this.#parts
-    // After a failure it waits for the next full backup.
     this.#mustPrune = false
     const sinceMs = clock.wallMs() - schedule.keepMs
-    await this.#aside(uploader => uploader.run('prune', TIMEOUT_MS.prune, target(), sinceMs))
+    try {
+      await this.#aside(uploader => uploader.run('prune', TIMEOUT_MS.prune, target(), sinceMs))
+    } catch (error) {
+      this.#mustPrune = true
+      this.#lanes.retention.notBefore = clock.now() + this.#pruneRetryMs
+      this.#pruneRetryMs *= 2
+      throw error
+    }
     this.#succeeded('retention')
   }
 

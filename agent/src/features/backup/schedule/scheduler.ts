@@ -30,6 +30,7 @@ import { FORMAT, type FullBackup } from '../archive/names.ts'
 import type { BackupWriter } from '../backup-writer.ts'
 import type { BackupProblem, BackupsStatus, StoredSchedule } from './api-types.ts'
 import { BackupJob } from './backup-job.ts'
+import type { Share } from './own-disk.ts'
 import { problemsOf } from './problems.ts'
 import {
   newSeries,
@@ -109,7 +110,10 @@ export class Scheduler {
     const { identity, clock } = this.agent
     const { credentials: _sealed, ...schedule } = this.#schedule ?? { credentials: null }
     return {
-      schedule: 'place' in schedule ? schedule : null,
+      schedule:
+        'place' in schedule
+          ? { ...schedule, isLocal: schedule.isLocal || this.job?.isOnOwnDisk === true }
+          : null,
       series: this.#series?.folder ?? null,
       node: identity.nodeId,
       nowMs: Math.round(clock.wallMs()),
@@ -193,12 +197,22 @@ export class Scheduler {
         access: unseal(schedule, keyFile),
         series: folder,
         recipient: schedule.recipient,
+        share: this.#shareOf(schedule),
       }),
       label: fields => this.#label(fields),
       sizeOf: async path => (await stat(path)).size,
       startUploader: isUrgent => new UploaderProcess(isUrgent),
       record: backup => this.#record(folder, backup),
     })
+  }
+
+  #shareOf({ place, isLocal }: StoredSchedule): Share | null {
+    const { inMemory, raftDir } = this.agent.config
+    if (place.kind !== 'directory' || isLocal) return null
+    return {
+      dataDirectory: inMemory ? null : raftDir,
+      lastBackup: this.#series?.last?.path ?? null,
+    }
   }
 
   /** Log files have the key file too: `rotate` adds keys between two full backups. */

@@ -41,7 +41,9 @@ export async function setSchedule(
   if (isRefusal(wanted)) return wanted
   const proof = await proveOnVoters(scheduler, wanted, token)
   if (isRefusal(proof)) return proof
-  const { isLocal, warnings } = proof
+  const { warnings } = proof
+  // A share may be unmounted just now. Only a request that names the directory accepts the host's own disk in its place.
+  const isLocal = proof.isLocal && (request.place !== undefined || before?.isLocal === true)
   const edits: LedgerEdit[] = [
     { name: SCHEDULE_LINE, value: JSON.stringify({ ...wanted, isLocal }), ifValue },
   ]
@@ -137,7 +139,7 @@ async function proveOnVoters(
     )
   } else if (own.isOnDataDisk) {
     warnings.push(
-      `${place} is on the same file system as the data of ${leader}, so the backups are lost with that disk. Use a shared file system or S3`,
+      `${place} is on the same file system as the data or the operating system of ${leader}, so the backups are lost with that disk. Use a shared file system or S3`,
     )
   }
   return { isLocal: apart.length > 0 || own.isOnDataDisk, warnings }

@@ -8,24 +8,39 @@ import { codeOf } from '../../../os/files.ts'
 import { type Label, pack } from '../archive/archive.ts'
 import { type FullBackup, fullPath, listFullBackups, logChain, logPath } from '../archive/names.ts'
 import { openStorage } from '../storage/open.ts'
-import { type Access, placeText, type Storage } from '../storage/storage.ts'
+import { RETRY_FOR_MS } from '../storage/retries.ts'
+import { type Access, placeText, type Storage, StorageError } from '../storage/storage.ts'
+import { ownDiskOf, requireMounted, type Share } from './own-disk.ts'
 
 /** Where and for whom a series is written. */
 export interface Target {
   readonly access: Access
   readonly series: string
   readonly recipient: string
+  /** null: a bucket, or a directory that is known to be on the hosts themselves */
+  readonly share: Share | null
 }
 
 const DELETIONS_AT_ONCE = 8
+/** After so many transient failures in a row the storage is down, and the other files wait for the next attempt. */
+const DELETION_FAILURES_MAX = 3 * DELETIONS_AT_ONCE
+
+/** The tasks of a process share their connections. A process works for one schedule, so there are few entries. */
+const storages = new Map<string, Storage>()
 
 export const TASKS = {
-  list: async ({ access, series }: Target): Promise<FullBackup[]> =>
-    listFullBackups(await openStorage(access), series),
+  list: async (target: Target): Promise<FullBackup[]> =>
+    listFullBackups(await storageOf(target), target.series),
+
+  /** Whether a directory that should be a share is on this host's own disk. */
+  async isOnOwnDisk({ access: { place }, share }: Target): Promise<boolean> {
+    if (place.kind !== 'directory' || share === null) return false
+    return (await ownDiskOf(place.path, share.dataDirectory)) !== null
+  },
 
   /** How far the log continues after a full backup, and its size. */
-  async logEnd({ access, series }: Target, after: number) {
-    const { files } = await logChain(await openStorage(access), series, after)
+  async logEnd(target: Target, after: number) {
+    const { files } = await logChain(await storageOf(target), target.series, after)
     const bytes = files.reduce((sum, file) => sum + file.bytes, 0)
     return { index: files.at(-1)?.index ?? after, bytes }
   },
@@ -34,7 +49,7 @@ export const TASKS = {
   async putLog(target: Target, label: Label, first: number, entries: Uint8Array): Promise<number> {
     const path = logPath(target.series, { ...label.manifest, first })
     const content = pack(label, { bytes: entries.length, content: [entries] }, target.recipient)
-    return putVerified(await openStorage(target.access), path, content)
+    return putVerified(await storageOf(target), path, content)
   },
 
   /** @param copy path of the data */
@@ -45,15 +60,16 @@ export const TASKS = {
     })
     const { timeMs, index } = label.manifest
     const path = fullPath(target.series, label.manifest)
+    const storage = await storageOf(target, RETRY_FOR_MS.long)
     const data = { bytes: (await stat(copy)).size, content: createReadStream(copy) }
-    const storage = await openStorage(target.access)
     const bytes = await putVerified(storage, path, pack(label, data, target.recipient))
     return { path, bytes, timeMs, index }
   },
 
   /** Deletes what no restore to `sinceMs` or later needs. So the last full backup before that time stays. */
-  async prune({ access, series }: Target, sinceMs: number): Promise<void> {
-    const storage = await openStorage(access)
+  async prune(target: Target, sinceMs: number): Promise<void> {
+    const { series } = target
+    const storage = await storageOf(target)
     const backups = await listFullBackups(storage, series)
     const firstYoung = backups.findIndex(({ timeMs }) => timeMs > sinceMs)
     const oldest = backups.at(firstYoung < 0 ? -1 : Math.max(0, firstYoung - 1))
@@ -70,9 +86,7 @@ export const TASKS = {
       if (last > oldest.index) break
       if (!Number.isNaN(last)) paths.push(`${series}log/${name}`)
     }
-    for (let at = 0; at < paths.length; at += DELETIONS_AT_ONCE) {
-      await Promise.all(paths.slice(at, at + DELETIONS_AT_ONCE).map(path => storage.remove(path)))
-    }
+    await removeAll(storage, paths)
   },
 
   /**
@@ -87,7 +101,7 @@ export const TASKS = {
   ) {
     const { place } = access
     const isOnDataDisk = place.kind === 'directory' && (await prepare(place.path, dataDirectory))
-    const storage = await openStorage(access)
+    const storage = await openStorage(access, RETRY_FOR_MS.probe)
     const path = `${marker}-${randomBytes(4).toString('hex')}`
     const manifest = { format: 0, kind: 'log', cluster: '', node: '', version: '' } as const
     const label = { manifest: { ...manifest, timeMs: 0, index: 0 }, keyFile: '', agentJson: '' }
@@ -107,7 +121,43 @@ export const TASKS = {
   },
 
   remove: async (access: Access, path: string): Promise<void> =>
-    (await openStorage(access)).remove(path),
+    (await openStorage(access, RETRY_FOR_MS.probe)).remove(path),
+}
+
+/** @throws Error if the target is a share that is not mounted */
+async function storageOf(
+  { access, series, share }: Target,
+  retryForMs: number = RETRY_FOR_MS.short,
+): Promise<Storage> {
+  const { place } = access
+  if (place.kind === 'directory' && share !== null) await requireMounted(place.path, series, share)
+  const key = JSON.stringify([access, retryForMs])
+  const storage = storages.get(key) ?? (await openStorage(access, retryForMs))
+  storages.set(key, storage)
+  return storage
+}
+
+/** A file that cannot be deleted does not keep the others. @throws Error at the end, if any file is left */
+export async function removeAll(storage: Storage, paths: readonly string[]): Promise<void> {
+  let removed = 0
+  let transientInARow = 0
+  let firstProblem: string | null = null
+  const remove = async (path: string): Promise<void> => {
+    try {
+      await storage.remove(path)
+      removed++
+      transientInARow = 0
+    } catch (error) {
+      firstProblem ??= `${path}: ${problemOf(error)}`
+      if (error instanceof StorageError && error.isTransient) transientInARow++
+    }
+  }
+  for (let at = 0; at < paths.length; at += DELETIONS_AT_ONCE) {
+    await Promise.all(paths.slice(at, at + DELETIONS_AT_ONCE).map(remove))
+    if (transientInARow >= DELETION_FAILURES_MAX) break
+  }
+  if (firstProblem === null) return
+  throw new Error(`${paths.length - removed} of ${paths.length} files are left; ${firstProblem}`)
 }
 
 /** Stores a file, and reads it back. The cluster cannot decrypt it, so it compares the encrypted bytes. @returns its size */
@@ -127,7 +177,7 @@ export async function putVerified(
   }
   await storage.put(path, counted())
   try {
-    for await (const chunk of storage.get(path)) received.update(chunk)
+    for await (const chunk of storage.get(path, bytes)) received.update(chunk)
     if (sent.digest().equals(received.digest())) return bytes
     throw new Error('the storage returns other bytes than it was given')
   } catch (error) {
@@ -136,7 +186,7 @@ export async function putVerified(
   }
 }
 
-/** @returns whether the directory is on the file system of the node's data */
+/** @returns whether the directory is on this host's own disk */
 async function prepare(directory: string, dataDirectory: string | null): Promise<boolean> {
   const isIn = (folder: string) => `${directory}/`.startsWith(`${folder}/`)
   if (dataDirectory !== null && (isIn(dataDirectory) || isIn(await realpath(dataDirectory)))) {
@@ -150,7 +200,7 @@ async function prepare(directory: string, dataDirectory: string | null): Promise
     )
   }
   await mkdir(directory, { recursive: true, mode: 0o700 })
-  return dataDirectory !== null && (await stat(directory)).dev === (await stat(dataDirectory)).dev
+  return (await ownDiskOf(directory, dataDirectory)) !== null
 }
 
 const OWNER_HINT =
@@ -160,7 +210,8 @@ const SERVICE_HINT =
 
 /** For the operator. */
 export function problemOf(error: unknown): string {
-  const [message, code] = [messageOf(error), codeOf(error)]
+  const message = messageOf(error)
+  const code = codeOf(error instanceof StorageError ? error.cause : error)
   if (code === 'EACCES' || code === 'EPERM') return `${message}. ${OWNER_HINT}`
   // Node's recursive mkdir says ENOENT on a read-only file system.
   const isReadOnly = code === 'EROFS' || (Object(error).syscall === 'mkdir' && code === 'ENOENT')

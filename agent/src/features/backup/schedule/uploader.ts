@@ -6,6 +6,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { setPriority } from 'node:os'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { nodeArguments } from '../../../os/worker-files.ts'
+import { NETWORK_VARIABLES } from '../storage/network-variables.ts'
 import type { TASKS } from './tasks.ts'
 
 type Tasks = typeof TASKS
@@ -33,8 +34,6 @@ export interface Uploader {
   close(): void
 }
 
-/** Variables that say whom TLS trusts. The process gets no others. */
-const PASSED_ON = ['NODE_EXTRA_CA_CERTS', 'SSL_CERT_FILE', 'SSL_CERT_DIR']
 const NICE = 10
 /** The id of the response that a process sends when it is ready. */
 const STARTED = 0
@@ -94,7 +93,7 @@ export class UploaderProcess implements Uploader {
       process.execPath,
       nodeArguments('features/backup/schedule/uploader-child'),
       {
-        env: Object.fromEntries(PASSED_ON.map(name => [name, process.env[name]])),
+        env: Object.fromEntries(NETWORK_VARIABLES.map(name => [name, process.env[name]])),
         stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
         serialization: 'advanced',
       },

@@ -2,15 +2,22 @@ import { randomBytes } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { messageOf } from '../../../lib/error-message.ts'
 import { codeOf, syncDirectory } from '../../../os/files.ts'
-import type { Listed, Storage } from './storage.ts'
+import { RETRY_FOR_MS, withResumption, withRetries } from './retries.ts'
+import { type Listed, type Storage, StorageError } from './storage.ts'
+
+/** What NFS and SMB report while their server is away. */
+const TRANSIENT_CODES = /^(?:EAGAIN|ECONNRESET|EHOSTDOWN|EHOSTUNREACH|ENOTCONN|ESTALE|ETIMEDOUT)$/
 
 /** The directory itself is never created: if it is missing, its file system is probably not mounted. */
 export class DirectoryStorage implements Storage {
   readonly #root: string
+  readonly #retryForMs: number
 
-  constructor(root: string) {
+  constructor(root: string, retryForMs: number = RETRY_FOR_MS.short) {
     this.#root = root
+    this.#retryForMs = retryForMs
   }
 
   async put(path: string, content: AsyncIterable<Uint8Array>): Promise<void> {
@@ -35,15 +42,15 @@ export class DirectoryStorage implements Storage {
   }
 
   get(path: string): AsyncIterable<Uint8Array> {
-    return createReadStream(join(this.#root, path))
+    return withResumption(this.#retryForMs, offset => readFrom(join(this.#root, path), offset))
   }
 
   async *list(folder: string, after = ''): AsyncGenerator<Listed> {
-    await this.#requireRoot()
+    await this.#retried(() => this.#requireRoot())
     const directory = join(this.#root, folder)
-    const names = (await readdir(directory).catch(nullIfMissing)) ?? []
+    const names = (await this.#retried(() => readdir(directory).catch(nullIfMissing))) ?? []
     for (const name of names.filter(each => each > after).sort()) {
-      const found = await stat(join(directory, name)).catch(nullIfMissing)
+      const found = await this.#retried(() => stat(join(directory, name)).catch(nullIfMissing))
       if (found === null) continue
       yield found.isDirectory() ? { name: `${name}/`, bytes: 0 } : { name, bytes: found.size }
     }
@@ -53,10 +60,32 @@ export class DirectoryStorage implements Storage {
     return rm(join(this.#root, path), { force: true })
   }
 
+  #retried<Result>(read: () => Promise<Result>): Promise<Result> {
+    return withRetries(this.#retryForMs, () =>
+      read().catch(error => {
+        throw storageError(error)
+      }),
+    )
+  }
+
   async #requireRoot(): Promise<void> {
     const found = await stat(this.#root).catch(nullIfMissing)
     if (found?.isDirectory() !== true) throw new Error(`there is no directory ${this.#root}`)
   }
+}
+
+async function* readFrom(file: string, start: number): AsyncGenerator<Uint8Array> {
+  try {
+    // A pipe cannot be read at a position.
+    yield* createReadStream(file, start === 0 ? {} : { start })
+  } catch (error) {
+    throw storageError(error)
+  }
+}
+
+function storageError(cause: unknown): StorageError {
+  const isTransient = TRANSIENT_CODES.test(codeOf(cause) ?? '')
+  return new StorageError(messageOf(cause), { isTransient, cause })
 }
 
 function nullIfMissing(error: unknown): null {

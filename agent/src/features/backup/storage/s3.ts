@@ -1,120 +1,252 @@
-/** S3-compatible storage. Requests go to the endpoint only: no redirect is followed, and no credentials are looked up. */
-import { S3mini, type UploadPart } from 's3mini'
-import { messageOf } from '../../../lib/error-message.ts'
-import type { Credentials, Listed, Place, Storage } from './storage.ts'
+/**
+ * S3-compatible storage, through Amazon's client.
+ *
+ *     s3.ts              the operations of `Storage` as requests, each repeated by retries.ts
+ *     s3-connection.ts   one attempt with a time limit, and the route: addressing style, proxy, CAs
+ *     s3-client.ts       the client's settings for a route
+ *     s3-errors.ts       which errors are transient, and their messages
+ *
+ * Only `open.ts` imports this, when a bucket is used: the client is too large for every start of the agent and the CLI.
+ */
+import { createHash } from 'node:crypto'
+import type { Readable } from 'node:stream'
+import {
+  AbortMultipartUploadCommand,
+  type CompletedPart,
+  CompleteMultipartUploadCommand,
+  CreateMultipartUploadCommand,
+  DeleteObjectCommand,
+  GetObjectCommand,
+  HeadObjectCommand,
+  ListObjectsV2Command,
+  type ListObjectsV2Output,
+  PutObjectCommand,
+  UploadPartCommand,
+} from '@aws-sdk/client-s3'
+import { withResumption, withRetries } from './retries.ts'
+import { S3Connection, type S3Request, stallError } from './s3-connection.ts'
+import { responseOf } from './s3-errors.ts'
+import {
+  type Bucket,
+  type Credentials,
+  type Listed,
+  type Storage,
+  StorageError,
+} from './storage.ts'
 
-type Bucket = Extract<Place, { kind: 's3' }>
+interface S3Object {
+  readonly Bucket: string
+  readonly Key: string
+}
+
+interface Upload extends S3Object {
+  readonly UploadId: string | undefined
+}
+
+export interface S3Limits {
+  /** see `RETRY_FOR_MS` */
+  readonly retryForMs: number
+  /** How long a request may make no progress. One with a body gets more time, for a link of 1 Mbit/s. */
+  readonly stallMs?: number
+}
 
 /** S3 takes 10,000 parts, so a file may have 78 GiB. Some services need parts of equal size. */
 const PART_BYTES = 8 * 2 ** 20
 const PAGE_NAMES = 1_000
-/** How long a request may make no progress. One with a body gets more time, for a link of 1 Mbit/s. */
 const STALL_MS = 15_000
 const BYTES_PER_MS = 125
+/** Further time for each part that the service must join. */
+const JOIN_PART_MS = 1_000
 
 export class S3Storage implements Storage {
   readonly #place: Bucket
-  readonly #client: S3mini
+  readonly #connection: S3Connection
   readonly #prefix: string
+  readonly #retryForMs: number
+  readonly #stallMs: number
 
-  constructor(place: Bucket, credentials: Credentials) {
-    const { endpoint, bucket, region, prefix } = place
+  constructor(place: Bucket, credentials: Credentials, limits: S3Limits) {
     this.#place = place
-    this.#prefix = prefix === '' ? '' : `${prefix}/`
-    this.#client = new S3mini({
-      ...credentials,
-      endpoint: `${endpoint}/${bucket}`,
-      region,
-      fetch: send,
-    })
+    this.#connection = new S3Connection(place, credentials)
+    this.#prefix = place.prefix === '' ? '' : `${place.prefix}/`
+    this.#retryForMs = limits.retryForMs
+    this.#stallMs = limits.stallMs ?? STALL_MS
   }
 
-  put(path: string, content: AsyncIterable<Uint8Array>): Promise<void> {
-    return this.#explained(this.#upload(this.#prefix + path, partsOf(content)))
-  }
-
-  async *get(path: string): AsyncGenerator<Uint8Array> {
-    const response = await this.#explained(this.#client.getObjectResponse(this.#prefix + path))
-    if (!response?.body) throw new Error(`the bucket has no file ${this.#prefix}${path}`)
+  async put(path: string, content: AsyncIterable<Uint8Array>): Promise<void> {
+    const object = this.#objectAt(path)
+    const sent: CompletedPart[] = []
+    let upload: Upload | null = null
+    let bytes = 0
     try {
-      yield* response.body
-    } catch (error) {
-      throw this.#explain(error)
-    }
-  }
-
-  async *list(folder: string, after = ''): AsyncGenerator<Listed> {
-    const prefix = this.#prefix + folder
-    const query = { delimiter: '/', ...(after !== '' && { 'start-after': prefix + after }) }
-    let token: string | undefined
-    do {
-      const page = await this.#explained(
-        this.#client.listObjectsPaged('/', prefix, PAGE_NAMES, token, query),
-      )
-      if (!page) throw new Error(`${this.#place.endpoint} has no bucket ${this.#place.bucket}`)
-      yield* (page.objects ?? [])
-        .map(({ Key, Size }) => ({ name: Key.slice(prefix.length), bytes: Size }))
-        .filter(({ name }) => name > after)
-        .sort((a, b) => (a.name < b.name ? -1 : 1))
-      token = page.nextContinuationToken
-    } while (token)
-  }
-
-  async remove(path: string): Promise<void> {
-    await this.#client.deleteObject(this.#prefix + path).catch(error => {
-      if (Object(error).status !== 404) throw this.#explain(error)
-    })
-  }
-
-  async #upload(key: string, parts: AsyncIterable<Buffer>): Promise<void> {
-    const client = this.#client
-    const sent: UploadPart[] = []
-    let id: string | null = null
-    try {
-      for await (const part of parts) {
-        if (id === null && part.length < PART_BYTES) return void (await client.putObject(key, part))
-        id ??= await client.getMultipartUploadId(key)
-        if (part.length > 0) sent.push(await client.uploadPart(key, id, part, sent.length + 1))
+      for await (const part of partsOf(content)) {
+        if (upload === null && part.length < PART_BYTES) return await this.#putWhole(object, part)
+        upload ??= await this.#beginUpload(object)
+        if (part.length > 0) sent.push(await this.#putPart(upload, sent.length + 1, part))
+        bytes += part.length
       }
-      if (id !== null) await client.completeMultipartUpload(key, id, sent)
+      if (upload !== null) await this.#completeUpload(upload, sent, bytes)
     } catch (error) {
-      if (id !== null) await client.abortMultipartUpload(key, id).catch(() => null)
+      if (upload !== null) await this.#abortUpload(upload)
       throw error
     }
   }
 
-  #explained<Result>(request: Promise<Result>): Promise<Result> {
-    return request.catch(error => {
-      throw this.#explain(error)
-    })
+  get(path: string, bytes = 0): AsyncIterable<Uint8Array> {
+    const object = this.#objectAt(path)
+    return withResumption(this.#retryForMs, offset => this.#download(object, offset, bytes))
   }
 
-  #explain(error: unknown): Error {
-    const { endpoint, bucket } = this.#place
-    const { status, body } = Object(error) as { status?: number; body?: string }
-    if (status === undefined) {
-      let cause = error
-      while (Object(cause).cause instanceof Error) cause = Object(cause).cause
-      return new Error(`${endpoint}: ${messageOf(cause).trim() || Object(cause).code}`)
+  async *list(folder: string, after = ''): AsyncGenerator<Listed> {
+    const prefix = this.#prefix + folder
+    const query = {
+      Bucket: this.#place.bucket,
+      Prefix: prefix,
+      Delimiter: '/',
+      MaxKeys: PAGE_NAMES,
     }
-    // Only these fields: others repeat the access key.
-    const field = (name: string) => new RegExp(`<${name}>([\\w-]{1,64})<`).exec(body ?? '')?.[1]
-    const code = field('Code') ?? ''
-    const hint = status < 400 ? WRONG_REGION : HINTS[code]
-    const region = field('Region') === undefined ? '' : ` (it is ${field('Region')})`
-    const reply = `${endpoint} responds ${`${status} ${code}`.trim()} for the bucket ${bucket}`
-    return new Error(hint === undefined ? reply : `${reply}: ${hint}${region}`)
+    // S3Proxy refuses a request that has both fields.
+    let position: { StartAfter?: string; ContinuationToken?: string } =
+      after === '' ? {} : { StartAfter: prefix + after }
+    for (;;) {
+      const input = { ...query, ...position }
+      const page = await this.#send((s3, options) =>
+        s3.send(new ListObjectsV2Command(input), options),
+      )
+      yield* namesIn(page, prefix).filter(({ name }) => name > after)
+      const token = page.NextContinuationToken
+      if (!(page.IsTruncated ?? token)) return
+      if (!token || token === position.ContinuationToken) {
+        throw new StorageError(
+          `${this.#place.endpoint} lists only a part of ${prefix}, without a new continuation token`,
+        )
+      }
+      position = { ContinuationToken: token }
+    }
+  }
+
+  async remove(path: string): Promise<void> {
+    const object = this.#objectAt(path)
+    await this.#send((s3, options) => s3.send(new DeleteObjectCommand(object), options)).catch(
+      error => {
+        if (statusOf(error) !== 404) throw error
+      },
+    )
+  }
+
+  #objectAt(path: string): S3Object {
+    return { Bucket: this.#place.bucket, Key: this.#prefix + path }
+  }
+
+  #send<Result>(request: S3Request<Result>, extraMs = 0): Promise<Result> {
+    return withRetries(this.#retryForMs, () =>
+      this.#connection.send(request, this.#stallMs + extraMs),
+    )
+  }
+
+  async #putWhole(object: S3Object, body: Buffer): Promise<void> {
+    const input = { ...object, ...withDigest(body) }
+    await this.#send(
+      (s3, options) => s3.send(new PutObjectCommand(input), options),
+      body.length / BYTES_PER_MS,
+    )
+  }
+
+  async #beginUpload(object: S3Object): Promise<Upload> {
+    const { UploadId } = await this.#send((s3, options) =>
+      s3.send(new CreateMultipartUploadCommand(object), options),
+    )
+    return { ...object, UploadId }
+  }
+
+  async #putPart(upload: Upload, PartNumber: number, body: Buffer): Promise<CompletedPart> {
+    const input = { ...upload, PartNumber, ...withDigest(body) }
+    const { ETag } = await this.#send(
+      (s3, options) => s3.send(new UploadPartCommand(input), options),
+      body.length / BYTES_PER_MS,
+    )
+    return { PartNumber, ETag }
+  }
+
+  async #completeUpload(upload: Upload, Parts: CompletedPart[], bytes: number): Promise<void> {
+    const input = { ...upload, MultipartUpload: { Parts } }
+    try {
+      await this.#send(
+        (s3, options) => s3.send(new CompleteMultipartUploadCommand(input), options),
+        Parts.length * JOIN_PART_MS,
+      )
+    } catch (error) {
+      // The upload is unknown if an earlier attempt has completed it, and only its response was lost.
+      if (statusOf(error) !== 404) throw error
+      const object = { Bucket: upload.Bucket, Key: upload.Key }
+      const stored = await this.#send((s3, options) =>
+        s3.send(new HeadObjectCommand(object), options),
+      ).catch(() => null)
+      if (stored?.ContentLength !== bytes) throw error
+    }
+  }
+
+  /** One attempt: the storage has just failed, and the error of the upload should not wait. */
+  async #abortUpload(upload: Upload): Promise<void> {
+    const abort: S3Request<unknown> = (s3, options) =>
+      s3.send(new AbortMultipartUploadCommand(upload), options)
+    await this.#connection.send(abort, this.#stallMs).catch(() => null)
+  }
+
+  /** One attempt. @param bytes the size of the file is at least this */
+  async *#download(object: S3Object, offset: number, bytes: number): AsyncGenerator<Uint8Array> {
+    const input = offset === 0 ? object : { ...object, Range: `bytes=${offset}-` }
+    try {
+      const { Body, ContentRange } = await this.#connection.send(
+        (s3, options) => s3.send(new GetObjectCommand(input), options),
+        this.#stallMs,
+      )
+      // A server may ignore `Range`, and send the whole file.
+      let position = ContentRange === undefined ? 0 : offset
+      for await (const chunk of chunksOf(Body as Readable, this.#stallMs)) {
+        const fresh = chunk.subarray(Math.max(0, offset - position))
+        position += chunk.length
+        if (fresh.length > 0) yield fresh
+      }
+      if (position < bytes) throw new Error(`the response ends after ${position} of ${bytes} bytes`)
+    } catch (error) {
+      // The attempt before has failed after its last byte.
+      if (offset > 0 && offset >= bytes && statusOf(error) === 416) return
+      throw this.#connection.explain(error)
+    }
   }
 }
 
-const WRONG_REGION = 'check the region and the endpoint'
-const HINTS: Readonly<Record<string, string>> = {
-  AccessDenied: 'the access key needs the rights to list, get, put and delete',
-  AuthorizationHeaderMalformed: WRONG_REGION,
-  InvalidAccessKeyId: 'check the access key',
-  NoSuchBucket: 'create the bucket first',
-  RequestTimeTooSkewed: 'check the clock of this host',
-  SignatureDoesNotMatch: 'check the secret key',
+function statusOf(error: unknown): number | undefined {
+  return error instanceof StorageError ? responseOf(error.cause)?.status : undefined
+}
+
+/** A bucket with Object Lock refuses an upload without a digest. */
+function withDigest(body: Buffer): { Body: Buffer; ContentMD5: string } {
+  return { Body: body, ContentMD5: createHash('md5').update(body).digest('base64') }
+}
+
+function namesIn(page: ListObjectsV2Output, prefix: string): Listed[] {
+  const files = (page.Contents ?? []).map(({ Key = '', Size = 0 }) => ({ key: Key, bytes: Size }))
+  const folders = (page.CommonPrefixes ?? []).map(({ Prefix = '' }) => ({ key: Prefix, bytes: 0 }))
+  return [...files, ...folders]
+    .map(({ key, bytes }) => ({ name: key.slice(prefix.length), bytes }))
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
+}
+
+/** Fails if the server stalls. The time that the reader takes for a chunk does not count. */
+async function* chunksOf(body: Readable, stallMs: number): AsyncGenerator<Buffer> {
+  const startTimer = () => setTimeout(() => body.destroy(stallError(stallMs)), stallMs)
+  let timer = startTimer()
+  try {
+    for await (const chunk of body) {
+      clearTimeout(timer)
+      yield chunk
+      timer = startTimer()
+    }
+  } finally {
+    clearTimeout(timer)
+  }
 }
 
 /** Parts of `PART_BYTES`, and then the rest, which may be empty. */
@@ -130,30 +262,4 @@ async function* partsOf(content: AsyncIterable<Uint8Array>): AsyncGenerator<Buff
     }
   }
   yield Buffer.concat(held)
-}
-
-/** `fetch` that gives up when the server stalls, before the response or within it. */
-const send: typeof fetch = async (url, request) => {
-  const stalled = new AbortController()
-  const within = async <Result>(ms: number, step: Promise<Result>): Promise<Result> => {
-    const giveUp = () => stalled.abort(new Error(`no response in ${Math.round(ms / 1000)} s`))
-    const timer = setTimeout(giveUp, ms)
-    return step.finally(() => clearTimeout(timer))
-  }
-  const bytes = request?.body instanceof Uint8Array ? request.body.length : 0
-  const response = await within(
-    STALL_MS + bytes / BYTES_PER_MS,
-    fetch(url, { ...request, redirect: 'manual', signal: stalled.signal }),
-  )
-  const reader = response.body?.getReader()
-  if (reader === undefined) return response
-  const body = new ReadableStream<Uint8Array>({
-    async pull(controller) {
-      const { done, value } = await within(STALL_MS, reader.read())
-      if (done) controller.close()
-      else controller.enqueue(value)
-    },
-    cancel: reason => reader.cancel(reason),
-  })
-  return new Response(body, response)
 }

@@ -13,6 +13,8 @@ export type Place =
       readonly prefix: string
     }
 
+export type Bucket = Extract<Place, { kind: 's3' }>
+
 export interface Credentials {
   readonly accessKeyId: string
   readonly secretAccessKey: string
@@ -31,15 +33,37 @@ export interface Listed {
   readonly bytes: number
 }
 
+interface StorageErrorOptions extends ErrorOptions {
+  readonly isTransient?: boolean
+  readonly retryForMs?: number
+}
+
+/** The storage has not done what it was asked to. That says nothing about the content of a file, so it is never damage. */
+export class StorageError extends Error {
+  override readonly name = 'StorageError'
+  /** The same request may succeed later. */
+  readonly isTransient: boolean
+  /** Further attempts are not worth more time than this. */
+  readonly retryForMs: number
+
+  constructor(message: string, options: StorageErrorOptions = {}) {
+    super(message, options)
+    this.isTransient = options.isTransient ?? false
+    this.retryForMs = options.retryForMs ?? Number.POSITIVE_INFINITY
+  }
+}
+
 /** Paths are relative to the place. Every method rejects with a message for the operator. */
 export interface Storage {
   /** The file appears complete and durable, or not at all. */
   put(path: string, content: AsyncIterable<Uint8Array>): Promise<void>
-  get(path: string): AsyncIterable<Uint8Array>
+  /** @param bytes its size in a listing; a download that ends earlier has broken off @throws StorageError */
+  get(path: string, bytes?: number): AsyncIterable<Uint8Array>
   /**
    * What a folder holds, sorted by name; nothing if there is no such folder.
    * @param folder empty, or ending in `/`
    * @param after only names that sort after this
+   * @throws StorageError
    */
   list(folder: string, after?: string): AsyncIterable<Listed>
   /** Does nothing if there is no such file. */

@@ -1,0 +1,79 @@
+/** Repeats requests to a storage after transient errors, with exponential backoff. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { StorageError } from './storage.ts'
+
+/** How long one request is repeated, from its first failure. */
+export const RETRY_FOR_MS = {
+  /** `backups set` has a few seconds for all of its requests. */
+  probe: 1_500,
+  /** The leader reports the failure, and begins such work again by itself. */
+  short: 5_000,
+  /** A failure would discard a full backup or end a restore. */
+  long: 60_000,
+} as const
+
+const ATTEMPTS_MIN = 3
+const FIRST_PAUSE_MS = 100
+const PAUSE_MS_MAX = 5_000
+
+/** The failures in a row of one request. */
+class Backoff {
+  readonly #retryForMs: number
+  #failures = 0
+  #firstFailedAt = 0
+
+  constructor(retryForMs: number) {
+    this.#retryForMs = retryForMs
+  }
+
+  reset(): void {
+    this.#failures = 0
+  }
+
+  /** Resolves when the next attempt is due. @throws the error, if there is no next attempt */
+  async pauseAfter(error: unknown): Promise<void> {
+    if (!(error instanceof StorageError) || !error.isTransient) throw error
+    if (this.#failures === 0) this.#firstFailedAt = performance.now()
+    const pauseMs = Math.min(FIRST_PAUSE_MS * 2 ** this.#failures, PAUSE_MS_MAX)
+    this.#failures++
+    const elapsedMs = performance.now() - this.#firstFailedAt
+    const isTimeUp = elapsedMs + pauseMs > Math.min(this.#retryForMs, error.retryForMs)
+    if (isTimeUp && this.#failures >= ATTEMPTS_MIN) throw error
+    await sleep(pauseMs)
+  }
+}
+
+export async function withRetries<Result>(
+  retryForMs: number,
+  request: () => Promise<Result>,
+): Promise<Result> {
+  const backoff = new Backoff(retryForMs)
+  for (;;) {
+    try {
+      return await request()
+    } catch (error) {
+      await backoff.pauseAfter(error)
+    }
+  }
+}
+
+/** The bytes of a file. A download that breaks off continues at the first missing byte. */
+export async function* withResumption(
+  retryForMs: number,
+  readFrom: (offset: number) => AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
+  const backoff = new Backoff(retryForMs)
+  let offset = 0
+  for (;;) {
+    try {
+      for await (const chunk of readFrom(offset)) {
+        offset += chunk.length
+        backoff.reset()
+        yield chunk
+      }
+      return
+    } catch (error) {
+      await backoff.pauseAfter(error)
+    }
+  }
+}

@@ -1,0 +1,128 @@
+/** Interprets the errors of the S3 client, and explains them to the operator. */
+import { messageOf } from '../../../lib/error-message.ts'
+import { codeOf } from '../../../os/files.ts'
+import { StorageError } from './storage.ts'
+
+/** A response with a status of 300 or more. */
+interface ErrorResponse {
+  readonly status: number
+  /** of S3's XML; empty if the body was something else, such as the page of a proxy */
+  readonly code: string
+  readonly message: string
+  /** where the bucket is, if the service says so */
+  readonly region: string
+  /** The client has adjusted its clock to that of the service, so the next signature will be valid. */
+  readonly isClockCorrected: boolean
+}
+
+export interface FailedRequest {
+  readonly endpoint: string
+  readonly bucket: string
+  readonly accessKeyId: string
+  readonly proxy: URL | null
+  /** Whether any request has reached the service. */
+  readonly wasReached: boolean
+}
+
+const MESSAGE_CHARACTERS_MAX = 300
+/** For an endpoint that has never responded, and is probably mistyped. */
+const UNREACHED_RETRY_MS = 3_000
+const UNREACHED_CODES = /^(?:ENOTFOUND|ECONNREFUSED)$/
+const TRANSIENT_CODES =
+  /^(?:BadDigest|IncompleteBody|InternalError|OperationAborted|RequestTimeout|SlowDown)$/
+/** Not implemented, HTTP version not supported, insufficient storage. */
+const PERMANENT_SERVER_STATUSES = [501, 505, 507]
+const UNKNOWN_CA = /^UNABLE_TO_(?:GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED_CERT/
+const TLS_CODES = /CERT|^UNABLE_TO_|^ERR_(?:SSL|TLS)_|^EPROTO$/
+/** The codes of Alibaba, Tencent, Huawei and Volcengine, and the messages of others. */
+const VIRTUAL_HOST_ONLY = /SecondLevelDomainForbidden|InvalidPathAccess|path.?style|virtual.?host/i
+
+const WRONG_REGION = 'check the region and the endpoint'
+const HINTS: Readonly<Record<string, string>> = {
+  AccessDenied: 'the access key needs the rights to list, get, put and delete',
+  AuthorizationHeaderMalformed: WRONG_REGION,
+  InvalidAccessKeyId: 'check the access key',
+  NoSuchBucket: 'create the bucket first',
+  RequestTimeTooSkewed: 'check the clock of this host',
+  SignatureDoesNotMatch: 'check the secret key',
+}
+const CA_HINT =
+  'For a private CA, add it to the CAs of the system, or set NODE_EXTRA_CA_CERTS in /etc/default/raft-nginx'
+
+/** Null if the request has failed in another way: without a response, or within a successful one. */
+export function responseOf(error: unknown): ErrorResponse | null {
+  const { $metadata, $response, Code, Region } = Object(error)
+  const status: number = $metadata?.httpStatusCode ?? $response?.statusCode ?? 0
+  if (status < 300) return null
+  const code = typeof Code === 'string' ? Code : ''
+  const message = code === '' ? '' : messageOf(error)
+  return {
+    status,
+    code,
+    // The client's text for a response without a message.
+    message: /^Unknown(?:Error)?$/.test(message) ? '' : message,
+    region: String(Region ?? $response?.headers?.['x-amz-bucket-region'] ?? ''),
+    isClockCorrected: $metadata?.clockSkewCorrected === true,
+  }
+}
+
+export function isUnknownCa(error: unknown): boolean {
+  return UNKNOWN_CA.test(codeOf(error) ?? '')
+}
+
+export function needsVirtualHost(error: unknown): boolean {
+  const response = responseOf(error)
+  return response !== null && VIRTUAL_HOST_ONLY.test(`${response.code} ${response.message}`)
+}
+
+export function explain(error: unknown, request: FailedRequest): StorageError {
+  if (error instanceof StorageError) return error
+  const { endpoint, proxy } = request
+  // `origin` leaves out the proxy's password.
+  const server = proxy === null ? endpoint : `${endpoint} (through the proxy ${proxy.origin})`
+  const response = responseOf(error)
+  if (response !== null) {
+    const message = `${server} ${responseText(response, request)}`
+    return new StorageError(message, { isTransient: isTransient(response), cause: error })
+  }
+  const code = codeOf(error) ?? ''
+  const message = `${server}: ${networkText(error)}`
+  if (isUnknownCa(error)) return new StorageError(`${message}. ${CA_HINT}`, { cause: error })
+  const isUnreached = !request.wasReached && UNREACHED_CODES.test(code)
+  return new StorageError(message, {
+    isTransient: !TLS_CODES.test(code),
+    retryForMs: isUnreached ? UNREACHED_RETRY_MS : Number.POSITIVE_INFINITY,
+    cause: error,
+  })
+}
+
+function isTransient({ status, code, isClockCorrected }: ErrorResponse): boolean {
+  if (status >= 500) return !PERMANENT_SERVER_STATUSES.includes(status)
+  return status === 408 || status === 429 || TRANSIENT_CODES.test(code) || isClockCorrected
+}
+
+function responseText(response: ErrorResponse, { bucket, accessKeyId }: FailedRequest): string {
+  const { status, code, message, region } = response
+  // Some services repeat the access key in their message.
+  const quoted = message === '' ? '' : ` ("${printable(message.replaceAll(accessKeyId, '…'))}")`
+  const text = `responds ${printable(`${status} ${code}`)} for the bucket ${bucket}${quoted}`
+  const hint = status < 400 ? WRONG_REGION : HINTS[code]
+  if (hint === undefined) return text
+  const isRegionKnown = hint === WRONG_REGION && region !== ''
+  return `${text}: ${hint}${isRegionKnown ? ` (it is ${printable(region)})` : ''}`
+}
+
+function networkText(error: unknown): string {
+  const [firstLine = ''] = messageOf(error).split('\n')
+  if (firstLine === 'aborted') return 'the connection was closed in the middle of a response'
+  // The error for a name with several addresses has no message.
+  return printable(firstLine) || (codeOf(error) ?? 'the request has failed')
+}
+
+/** The text goes to terminals and logs. */
+function printable(text: string): string {
+  return text
+    .replace(/[\p{C}\s]+/gu, ' ')
+    .trim()
+    .slice(0, MESSAGE_CHARACTERS_MAX)
+}
