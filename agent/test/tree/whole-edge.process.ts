@@ -3,17 +3,19 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { agentStatus, writeAgentConfig } from '../../../scripts/lib/agent-server.ts'
+import { addEdge } from '../../../scripts/lib/edges.ts'
 import { agentUrl, type NodePlace, ROOT, seenBy } from '../../../scripts/lib/layout.ts'
 import { machineOf } from '../../../scripts/lib/machine-path.ts'
-import { down, kill, start, stop, up } from '../../../scripts/lib/operations.ts'
+import { down, kill, start, stop, up, wipe } from '../../../scripts/lib/operations.ts'
 import { portTakenBy } from '../../../scripts/lib/ports.ts'
+import { restoreCluster } from '../../../scripts/lib/restoration.ts'
 import { until } from '../../../scripts/lib/until.ts'
 import { run, speaker } from '../cli/harness.ts'
 import { Follower } from '../cluster/follower.ts'
 import { CALM, startCluster } from '../cluster/harness.ts'
 import { Served } from '../features/sites/served.ts'
 
-t.setTimeout(300_000)
+t.setTimeout(400_000)
 
 /** So that an edge without data soon needs a snapshot. */
 const COMPACTING = {
@@ -109,6 +111,21 @@ t.test('an edge is a whole gateway', async t => {
     for (const client of [gateway, cluster.agent(edge)]) {
       t.match(await client.write({ d: '2' }), { status: 403, body: /READ_ONLY.*tree\.writes/ })
     }
+  })
+
+  t.test('it joins a restored cluster under its name, and serves the certificates', async t => {
+    const { directory } = cluster.place
+    const backup = join(directory, 'backup')
+    t.equal((await cli('site set tls.example --redirect https://a.example')).code, 0)
+    t.equal((await cli(`backup ${backup}`)).code, 0)
+    await down(directory)
+    await wipe(voter)
+    await addEdge(await restoreCluster(cluster.place, backup), edge.id)
+    const untilListed = (text: RegExp) =>
+      until(`site list has ${text}`, async () => text.test((await cli('site list')).stdout))
+    await untilListed(/tls.example +live .* 2 of 2/)
+    const status = (name: string) => served.status(`https://${name}/`).catch(() => null)
+    t.equal(await until('the edge has the certificate', () => status('tls.example')), 301)
   })
 })
 

@@ -2,13 +2,18 @@
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { Records } from '../../platform/records.ts'
+import { restoredIndex } from '../../platform/restored.ts'
 import { GATEWAY_KIND, type Labels } from '../../platform/rules/groups.ts'
 import type { Agent } from '../feature.ts'
 import type { RuleBook } from './rule-book.ts'
 import type { RuleWrite } from './rule-writer.ts'
+import { RULES } from './storage.ts'
 
-/** By node: it has got the labels of its setting. So labels that were removed since do not come back at a restart. */
-const LABELLED = new Records<true>('labelled/')
+/**
+ * By node: it has got the labels of its setting. So labels that were removed since do not come back at a restart. The value is
+ * the cluster's `restoredIndex`, or `true` from release 1.2.0. It only makes a restored cluster's record differ from the backup's.
+ */
+const LABELLED = new Records<number | true>('labelled/')
 const RETRY_MS = 100
 
 /** Replaces the labels of a node. Works on the leader only. */
@@ -29,9 +34,14 @@ export function labelFirstNode({ config, node, clock }: Agent, book: RuleBook): 
   const isDone = async (): Promise<boolean> => {
     const { role, ready } = node.status()
     if (!ready) return false
-    if ((await LABELLED.get(node, nodeId)) !== null) return true
+    // A record from before a restore is about an earlier node with this name.
+    const firstIndex = restoredIndex(node.status())
+    const labelled = await LABELLED.get(node, nodeId)
+    if (labelled !== null && labelled.index >= firstIndex) return true
+    const rule = labelled && (await RULES.get(node, `${GATEWAY_KIND}/${nodeId}`))
+    if (rule && rule.index >= firstIndex) return true
     if (role !== 'leader') return false
-    const written = await writeLabels(book, nodeId, labels, [LABELLED.set(nodeId, true)])
+    const written = await writeLabels(book, nodeId, labels, [LABELLED.set(nodeId, firstIndex)])
     return written.kind === 'changed'
   }
   let isStopped = false

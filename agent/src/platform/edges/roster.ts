@@ -53,6 +53,11 @@ interface Head {
   readonly size: number
   /** the names of the last changes, oldest first */
   readonly recent: readonly string[]
+  /**
+   * The head's previous log index; missing if release 1.2.0 has written it. A record keeps its index unless its value changes, so
+   * without this the first head of a restored cluster could equal that of the backup, and be ignored.
+   */
+  readonly after?: number
 }
 
 const EDGES = new Records<Edge>('edges/edge/')
@@ -93,7 +98,7 @@ export class Roster {
       machine.kind === 'keys'
         ? cachedUntilChange(machine.changes, () => {
             const stored = HEAD.getNow(machine.machine)
-            return { ...(this.#own(stored) ?? NO_HEAD), index: stored?.index ?? 0 }
+            return { ...(this.#ownHead(stored) ?? NO_HEAD), index: stored?.index ?? 0 }
           })
         : () => ({ ...NO_HEAD, size: ledger.list(EDGE_LINE_PREFIX).size, index: 0 })
   }
@@ -191,6 +196,7 @@ export class Roster {
       version: version + changes.size,
       size: size + growth,
       recent: [...recent.slice(-RECENT_MIN), ...changes.keys()],
+      after: index,
     }
     return [
       HEAD.set('', head, { ifIndex: index }),
@@ -205,6 +211,13 @@ export class Roster {
       value: edge && JSON.stringify(edge),
       ifValue: this.#ledger.get(EDGE_LINE_PREFIX + name),
     }))
+  }
+
+  /** A head without `after` may have kept its index from before the restore. Its last edge then tells whose it is. */
+  #ownHead(stored: Stored<Head> | null): Head | null {
+    if (stored === null) return null
+    const last = stored.json().recent.at(-1)
+    return this.#own(stored) ?? (last !== undefined && this.get(last) ? stored.json() : null)
   }
 
   /** A restored cluster has no edges: one that was removed after the backup would be back otherwise. */

@@ -9,7 +9,7 @@ import { Roster } from '../../../src/platform/edges/roster.ts'
 import { voterFeedEdit, voterFeedsIn } from '../../../src/platform/edges/voter-feeds.ts'
 import { JOIN_TOKEN_PREFIX } from '../../../src/platform/join-records.ts'
 import { Ledger } from '../../../src/platform/ledger.ts'
-import { commit } from '../../../src/platform/records.ts'
+import { commit, Records } from '../../../src/platform/records.ts'
 import { RESTORED } from '../../../src/platform/restored.ts'
 import { initialConfiguration } from '../../../src/raft/configuration.ts'
 import { editLedger, type LedgerEdit, NO_LINES } from '../../../src/raft/ledger.ts'
@@ -18,6 +18,7 @@ import { SimulatedNode } from '../../http/simulated-node.ts'
 
 const TOKEN = { hash: 'a'.repeat(32), role: 'edge', expires: 1 } as const
 const GW1 = { id: asNodeId('gw1'), role: 'voter', raftBind: '', identified: true } as const
+const HEAD = new Records<object>('edges/head')
 
 class Cluster {
   readonly node = new SimulatedNode()
@@ -112,6 +113,34 @@ t.test('a restored cluster has none of the old edges', async t => {
   t.strictSame(await cluster.admit({ key: 'new', names: ['a'] }), ['a'])
   const { roster } = cluster
   t.strictSame([roster.size, roster.get('b'), roster.all().size], [1, null, 1])
+})
+
+t.test('an edge that joins a restored cluster exactly as it joined the old one counts', async t => {
+  const cluster = new Cluster('keys', 9)
+  await cluster.admit({ key: 'old', names: ['a'] })
+  const firstIndex = cluster.node.applied + 1
+  cluster.edit([{ name: RESTORED, value: String(firstIndex) }])
+  await cluster.admit({ key: 'new', names: ['a'] })
+  const { roster, node } = cluster
+  t.strictSame([roster.size, roster.all().get('a')?.key], [1, 'new'])
+  t.ok(Number(HEAD.getNow(node.machine)?.index) >= firstIndex, 'also for release 1.2.0')
+})
+
+t.test('so does one that release 1.2.0 has admitted without a change of the head', async t => {
+  const cluster = new Cluster('keys', 9)
+  const { roster, node } = cluster
+  const admit = (key: string) =>
+    commit(node, [
+      HEAD.set('', { version: 1, size: 1, recent: ['a'] }),
+      new Records<object>('edges/edge/').set('a', { name: 'a', key }),
+    ])
+  await admit('old')
+  cluster.edit([{ name: RESTORED, value: String(node.applied + 1) }])
+  t.equal(roster.size, 0)
+  await admit('new')
+  t.strictSame([roster.size, roster.all().get('a')?.key], [1, 'new'])
+  await cluster.admit({ key: 'b' })
+  t.equal(roster.size, 2)
 })
 
 t.test('the feed key of a removed voter does not count for a new one with its name', async t => {
