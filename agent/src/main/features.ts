@@ -103,6 +103,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
   const compiler = await start(COMPILER, {
     rules,
     certificates: certificates?.certificates.gateway.source ?? null,
+    certificateProblems: () => certificates?.sites.gatewayProblems() ?? [],
   })
   const limits = await start(LIMITS, rules)
   const upkeep = await startUpkeep(agent, { tokens, certificates })

@@ -73,6 +73,11 @@ export class LocalGateway {
     this.source = new CertificateSource(options.settings.keyFile)
   }
 
+  /** Since this agent has started, an error has kept all certificates from the compiler. */
+  get isStuck(): boolean {
+    return this.#problem !== null && this.source.digest() === null
+  }
+
   /** @throws Error for the operator */
   storeKey(): StoreKey {
     const id = secretsOf(this.#store.state)?.keyId ?? ''

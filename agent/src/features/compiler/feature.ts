@@ -5,6 +5,7 @@ import { visibleReport } from '../../http/visible-report.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { PartSource } from '../../platform/generation-part.ts'
+import type { SiteProblem } from '../../platform/rules/compiled.ts'
 import { gatewayReport } from '../../platform/rules/gateway-report.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
@@ -24,16 +25,19 @@ export type { Gateways }
 export interface Needs {
   readonly rules: RuleBook | null
   readonly certificates: PartSource | null
+  /** The sites whose certificate this gateway cannot serve. */
+  readonly certificateProblems: () => readonly SiteProblem[]
 }
 
 const HIDDEN = "shown on the agent's own port only"
 
 export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
   routes: COMPILER_ROUTES,
-  async start(agent, { rules, certificates }) {
+  async start(agent, { rules, certificates, certificateProblems }) {
     if (rules === null) return null
     const { config, node, clock, peers, tree, roster } = agent
-    const local = localGateway(agent, rules, await startService(agent, rules, certificates))
+    const service = await startService(agent, rules, certificates)
+    const local = localGateway(agent, rules, service, certificateProblems)
     const groupsOf = (id: string) => rules.groups.groupsOf(id)
     const edges = new EdgeGateways({ self: config.nodeId, tree, report: local.report, groupsOf })
     return {

@@ -1,4 +1,5 @@
 /** The gateway of this node, as operators see and command it. */
+import type { SiteProblem } from '../../platform/rules/compiled.ts'
 import { MANUAL_RELOAD, NOT_RELOADED, obstacleOf } from '../../platform/rules/gateway-state.ts'
 import type { Agent } from '../feature.ts'
 import type { RuleBook } from '../rules/feature.ts'
@@ -10,6 +11,7 @@ export function localGateway(
   { config, clock }: Pick<Agent, 'config' | 'clock'>,
   rules: RuleBook,
   service: CompilerService,
+  certificateProblems: () => readonly SiteProblem[],
 ): LocalGateway {
   const reporter = new Reporter()
   const gateway = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
@@ -24,8 +26,11 @@ export function localGateway(
         hasNginx,
         memoryProblem: memory.state === 'off' ? '' : memory.detail,
       }
+      const ofRules = reporter.report(facts, clock.now())
+      const siteProblems = [...(ofRules.siteProblems ?? []), ...certificateProblems()]
       const report = {
-        ...reporter.report(facts, clock.now()),
+        ...ofRules,
+        ...(siteProblems.length > 0 && { siteProblems }),
         ...(config.withoutNginx && { withoutNginx: config.withoutNginx }),
         ...rules.groups.membershipOf(config.nodeId),
       }

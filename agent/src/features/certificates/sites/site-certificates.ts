@@ -13,6 +13,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Operation } from '../../../machine/kv/transaction.ts'
 import type { Cancel } from '../../../os/clock.ts'
+import type { SiteProblem } from '../../../platform/rules/compiled.ts'
 import type {
   AccountBinding,
   SiteCertificate,
@@ -29,9 +30,11 @@ import { namesOf, needOf, Stock } from './needs.ts'
 import { type CaContext, dueAtOwnCa, issueDue, usableRoot } from './own-ca.ts'
 import { type Plan, planFor } from './plan.ts'
 import { faultOf, hasAll, stateOf } from './state.ts'
+import { UnservedSites } from './unserved.ts'
 
 const TICK_MS = 250
 const RETRY_MS = 2_000
+const CHECK_GATEWAY_MS = 2_000
 /** Certificates expire without a write. */
 const STOCK_MS = 5_000
 const CHANGES_MAX = 250
@@ -57,6 +60,7 @@ export class SiteFollower implements SiteCertificates {
   readonly #write: Write
   readonly #ca: CaContext
   readonly #gate: Gate
+  readonly #unserved = new UnservedSites()
   #stock: Stock | null = null
   /** what needs no write */
   #settled: readonly [stock: Stock, sites: object] | null = null
@@ -88,6 +92,7 @@ export class SiteFollower implements SiteCertificates {
         void this.#follow()
       }),
       clock.every(TICK_MS, () => void this.#follow()),
+      clock.every(CHECK_GATEWAY_MS, () => void this.gatewayProblems()),
     ]
     return () => {
       this.#notBefore = Number.POSITIVE_INFINITY
@@ -107,6 +112,22 @@ export class SiteFollower implements SiteCertificates {
       if (wanted?.settings.directory !== OWN_CA || key === null) return false
       return !hasAll(stock.state.certificates.get(key), wanted, stock.now)
     })
+  }
+
+  /** The sites whose certificate the nginx of this host should have, and does not. */
+  gatewayProblems(): SiteProblem[] {
+    const { gateway, options } = this.#certificates
+    const generation = gateway.source.running()
+    const { isStuck } = gateway
+    if (generation === null && !isStuck) return []
+    const facts = {
+      sites: this.#sites.now(),
+      stock: this.#stockOf(),
+      report: gateway.report(),
+      generation,
+      isStuck,
+    }
+    return this.#unserved.problems(facts, options.clock.now())
   }
 
   async refresh(): Promise<void> {

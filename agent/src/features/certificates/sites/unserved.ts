@@ -1,0 +1,61 @@
+/** Finds the sites for which the cluster has a certificate, while the nginx of this host does not. Their TLS handshakes fail. */
+import type { SiteProblem } from '../../../platform/rules/compiled.ts'
+import type { SiteTls } from '../../../platform/sites/certificate.ts'
+import { siteDigest } from '../compiled/messages.ts'
+import type { RunningGeneration } from '../compiled/source.ts'
+import type { GatewayReport } from '../messages.ts'
+import { namesOf, type Stock } from './needs.ts'
+
+/** A new certificate may take this long to reach nginx before that is a problem. */
+export const GRACE_MS = 5_000
+const CAUSE_CHARS_MAX = 1_000
+const NOT_RECEIVED = 'it has not received the private key; see "raft-nginx cert list"'
+
+export interface GatewayFacts {
+  readonly sites: ReadonlyMap<string, SiteTls & { readonly keepHttp?: boolean | undefined }>
+  /** the certificates of the cluster */
+  readonly stock: Pick<Stock, 'served'>
+  readonly report: Pick<GatewayReport, 'served' | 'problem'>
+  readonly generation: Pick<RunningGeneration, 'served' | 'fixed' | 'sites'> | null
+  /** The agent has failed to give the compiler any certificates, so the generation does not list the current sites. */
+  readonly isStuck: boolean
+}
+
+export class UnservedSites {
+  /** by site: since when a certificate is missing, monotonic ms */
+  #since = new Map<string, number>()
+
+  /** Call it regularly, so that the grace period starts before somebody asks. */
+  problems(facts: GatewayFacts, now: number): SiteProblem[] {
+    const missing = missingIn(facts)
+    this.#since = new Map([...missing.keys()].map(id => [id, this.#since.get(id) ?? now]))
+    const overdue = [...this.#since].filter(([, since]) => now - since >= GRACE_MS)
+    const cause = (facts.report.problem ?? NOT_RECEIVED).slice(0, CAUSE_CHARS_MAX)
+    const problem = `nginx does not have the site's certificate, so TLS handshakes fail: ${cause}`
+    return [false, true].flatMap(isServed => {
+      const sites = overdue.map(([id]) => id).filter(id => missing.get(id)?.isServed === isServed)
+      return sites.length === 0 ? [] : { sites, isServed, problem }
+    })
+  }
+}
+
+/** Only sites that nginx runs count: for the others, the compiler reports the cause. */
+function missingIn(facts: GatewayFacts): Map<string, Pick<SiteProblem, 'isServed'>> {
+  const { sites, stock, report, generation, isStuck } = facts
+  const missing = new Map<string, Pick<SiteProblem, 'isServed'>>()
+  if (generation?.sites === undefined && !isStuck) return missing
+  const fingerprints = new Set([...report.served, ...(generation?.served ?? [])])
+  const running = new Set(generation?.sites)
+  const withFile = new Set(generation?.fixed.map(([host]) => host))
+  for (const [id, site] of sites) {
+    const names = namesOf(id, site)
+    // After a renewal, the file has the earlier certificate until nginx is reloaded.
+    if (names.some(name => withFile.has(name))) continue
+    const wanted = names.flatMap(name => stock.served(name)?.fingerprint ?? [])
+    const held = wanted.filter(fingerprint => fingerprints.has(fingerprint))
+    if (held.length === wanted.length) continue
+    if (!isStuck && !running.has(siteDigest([id]))) continue
+    missing.set(id, { isServed: held.length > 0 || site.keepHttp === true })
+  }
+  return missing
+}
