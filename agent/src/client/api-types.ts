@@ -556,6 +556,12 @@ type SiteRule = {
   readonly compress?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
+  /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
+  readonly credentialHeaders?: ReadonlyArray<string> | undefined
+  /** true: all visitors share the cache, whatever their cookies and credentials. */
+  readonly cacheShared?: boolean | undefined
+  /** true: a directory also serves the source of scripts, such as .php files. */
+  readonly serveScripts?: boolean | undefined
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
   readonly paths?: ReadonlyArray<{
@@ -594,6 +600,12 @@ type SiteRule = {
     readonly compress?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
+    /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
+    readonly credentialHeaders?: ReadonlyArray<string> | undefined
+    /** true: all visitors share the cache, whatever their cookies and credentials. */
+    readonly cacheShared?: boolean | undefined
+    /** true: a directory also serves the source of scripts, such as .php files. */
+    readonly serveScripts?: boolean | undefined
   }> | undefined
 }
 
@@ -979,6 +991,12 @@ type SiteSpecInput = {
   readonly compress?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
+  /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
+  readonly credentialHeaders?: ReadonlyArray<string> | undefined
+  /** true: all visitors share the cache, whatever their cookies and credentials. */
+  readonly cacheShared?: boolean | undefined
+  /** true: a directory also serves the source of scripts, such as .php files. */
+  readonly serveScripts?: boolean | undefined
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
   /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
@@ -1027,6 +1045,12 @@ type SiteSpecInput = {
     readonly compress?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
+    /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
+    readonly credentialHeaders?: ReadonlyArray<string> | undefined
+    /** true: all visitors share the cache, whatever their cookies and credentials. */
+    readonly cacheShared?: boolean | undefined
+    /** true: a directory also serves the source of scripts, such as .php files. */
+    readonly serveScripts?: boolean | undefined
     /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
     readonly to?: ReadonlyArray<string> | undefined
     /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */

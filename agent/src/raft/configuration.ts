@@ -50,8 +50,9 @@ export interface Configuration {
  * | 2 | SQL commands on which one node has decided (see machine/sql/command.ts) |
  * | 3 | none; state hashes include data from then on (see node/applier.ts) |
  * | 4 | rules with the kinds and fields of release 1.2.0 (see `newIn12` in platform/rules/kind.ts); configurations with a ledger |
+ * | 5 | rules with the fields of release 1.3.0 (see `newIn13` in platform/rules/kind.ts) |
  */
-export const FEATURE_LEVEL = 4
+export const FEATURE_LEVEL = 5
 
 /** The configuration of a node that has not joined a cluster yet. */
 export const EMPTY_CONFIGURATION: Configuration = { members: [], outgoing: [], featureLevel: 0 }

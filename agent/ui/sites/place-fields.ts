@@ -209,6 +209,35 @@ export const REQUESTS: readonly Section[] = [
         hint: 'on: as the servers allow. A time such as 10m: also that long where they say nothing. Or off.',
       },
       {
+        path: 'credentialHeaders',
+        label: 'Further credential headers',
+        input: 'words',
+        placeholder: 'X-Customer-Key',
+        hint: 'Responses to requests with one of these are cached only if they are public.',
+      },
+      {
+        path: 'cacheShared',
+        label: 'Visitors with cookies or credentials',
+        input: 'choice',
+        options: [
+          [undefined, 'Default'],
+          [false, 'Share only public responses'],
+          [true, 'Share the whole cache'],
+        ],
+        isHalf: true,
+      },
+      {
+        path: 'serveScripts',
+        label: 'Script source in a directory',
+        input: 'choice',
+        options: [
+          [undefined, 'Default'],
+          [false, 'Hide'],
+          [true, 'Serve'],
+        ],
+        isHalf: true,
+      },
+      {
         path: 'compress',
         label: 'Compression',
         input: 'choice',

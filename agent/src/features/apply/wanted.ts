@@ -2,7 +2,7 @@
 import type { RuleFields } from '../../platform/rules/api-types.ts'
 import type { SiteSpec } from '../../platform/sites/site.ts'
 import { serialAt } from '../rules/commands.ts'
-import { BadSite, planSite } from '../sites/commands.ts'
+import { BadSite, planSite, scriptWarnings } from '../sites/commands.ts'
 import type { Server, Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { Mistake } from './file/mistakes.ts'
@@ -100,7 +100,8 @@ function withStates({ fields, given }: Entry, old: RuleFields | undefined): Rule
 
 function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wanted, 'entry'>[] {
   try {
-    const { changes } = planSite(entry.id, withMaintenance(entry, stored, findings), stored)
+    const { changes, site } = planSite(entry.id, withMaintenance(entry, stored, findings), stored)
+    findings.notes.push(...scriptWarnings(site).map(text => `${titleOf(entry)}: ${text}`))
     // Which pools go is decided when all changes are known.
     return changes.flatMap(({ kind, id, rule }) => (rule === null ? [] : { kind, id, rule }))
   } catch (error) {

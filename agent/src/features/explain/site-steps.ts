@@ -1,8 +1,10 @@
 /** What a site does with a request that has passed the rules: as features/sites/compiled/site-text.ts has nginx do it. */
 import type { Outcome } from '../../platform/explain.ts'
+import { credentialHeadersOf, hasUnnamedVisitors } from '../../platform/sites/credentials.ts'
 import { pathKey, placeFor } from '../../platform/sites/parts.ts'
 import { type FullPlace, fullPlaces } from '../../platform/sites/places.ts'
 import { isForwarded } from '../../platform/sites/ports.ts'
+import { fallbackOf, isHiddenScript } from '../../platform/sites/scripts.ts'
 import type { Site } from '../../platform/sites/site.ts'
 import { asUrl, bodySizeOf, isOddSpelling } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
@@ -25,6 +27,12 @@ const ODD_SPELLING: Outcome = refused(
   'bad-request',
   400,
   'the servers may read this spelling as a path with other access',
+)
+
+const SCRIPT_SOURCE: Outcome = refused(
+  'no-path',
+  404,
+  'the source of scripts is not served without --serve-scripts',
 )
 
 export interface Arrival {
@@ -53,7 +61,7 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   const refusal = checkAccess(place.access ?? {}, visit, visitor.address, trail)
   if (refusal !== null) return refusal
   if (choice === null) return ownAnswer(arrival, id, place)
-  if (place.cache) noteCache(arrival)
+  if (place.cache) noteCache(arrival, place)
   return explainPool(world, choice, trail)
 }
 
@@ -79,9 +87,11 @@ function beforeAccess(
   const bytes = Number.parseInt(size, 10) * 1024 ** ('kmg'.indexOf(size.slice(-1)) + 1)
   if (bytes > 0 && Number(headerValue(visit, 'content-length')) > bytes)
     return refused('bad-request', 413, `the body may have at most ${size}`)
-  if (place.directory === undefined || place.exact || rootFault(world, id, place)) return null
+  if (place.directory === undefined || rootFault(world, id, place)) return null
   const path = String(visit.path)
+  if (place.exact) return isHiddenScript(fileOf(place, path), place) ? SCRIPT_SOURCE : null
   if (path === place.path && path !== '/') return withSlash(visit)
+  if (isHiddenScript(path, place)) return SCRIPT_SOURCE
   const isHidden = /\/\.(?!well-known\/)/.test(path)
   return isHidden ? refused('no-path', 404, 'names that begin with a dot are not served') : null
 }
@@ -101,14 +111,14 @@ function ownAnswer(
   id: string,
   place: FullPlace,
 ): Outcome {
-  const { redirect, directory, status = 301, fallback } = place
+  const { redirect, directory, status = 301 } = place
   if (redirect !== undefined)
     return redirected(status, locationOf(place, visit), `the site redirects ${pathKey(place)}`)
   if (directory === undefined) return refused('no-path', 404, 'no path of the site covers it')
   const fault = rootFault(world, id, place)
   if (fault !== undefined) return trail.end('path', refused('no-path', 503, fault))
   const file = `${directory.replace(/\/$/, '')}${fileOf(place, String(visit.path))}`
-  return served('directory', `the file ${file}, or else ${fallback ?? '404'}`)
+  return served('directory', `the file ${file}, or else ${fallbackOf(place) ?? '404'}`)
 }
 
 function fileOf({ exact, base }: FullPlace, path: string): string {
@@ -129,8 +139,24 @@ function locationOf({ redirect = '', keepPath, base }: FullPlace, visit: Visit):
   return `${isBelow ? `${target.replace(/\/$/, '')}/${rest}` : target}${query}${fragment}`
 }
 
-function noteCache({ world, scene, trail }: Arrival): void {
-  trail.note('cache', 'the cache answers if it has this page', { effect: 'may-answer' })
+/** Why the request shares only public responses; null if it has no credentials. */
+function credentialOf(visit: Visit, place: FullPlace): string | null {
+  const header = credentialHeadersOf(place).find(name => headerValue(visit, name))
+  if (header !== undefined) return `the request has the header ${header}`
+  return hasUnnamedVisitors(place) ? 'the access service may have recognised the visitor' : null
+}
+
+function noteCache({ world, scene, trail }: Arrival, place: FullPlace): void {
+  if (!place.cacheShared && headerValue(scene.visit, 'authorization')) {
+    trail.note('cache', 'bypassed: the request has the header Authorization')
+    return
+  }
+  const credential = credentialOf(scene.visit, place)
+  const text =
+    credential === null
+      ? 'the cache answers if it has this page'
+      : `the cache answers only with a response that has public or s-maxage: ${credential}`
+  trail.note('cache', text, { effect: 'may-answer' })
   const { hits } = runScript(scene, ({ variables }) => variables.generation)
   for (const hit of hits) noteHit(world, trail, hit)
 }

@@ -8,7 +8,12 @@ import {
   type RuleFields,
   type RulesChanged,
 } from '../../platform/rules/api-types.ts'
-import { RULES_12_LEVEL, type RuleKind, type RuleView } from '../../platform/rules/kind.ts'
+import {
+  RULES_12_LEVEL,
+  RULES_13_LEVEL,
+  type RuleKind,
+  type RuleView,
+} from '../../platform/rules/kind.ts'
 import { groupConflict } from './group-checks.ts'
 import { type NamedSocket, socketsOf } from './own-sockets.ts'
 import type { RuleRights } from './rights.ts'
@@ -18,8 +23,9 @@ import { badRule, checkTyped, kindNamed, parseId, parseRule, splitName } from '.
 /** A rule may end while a long import is under way. An earlier end is a mistake, or shows a wrong clock. */
 const JUST_ENDED_MS = 300_000
 
-export const NEEDS_UPGRADE =
-  'needs version 1.2 on all members: upgrade or remove the older ones, and try again some seconds after all are up'
+const UPGRADE = 'upgrade or remove the older ones, and try again some seconds after all are up'
+export const NEEDS_UPGRADE = `needs version 1.2 on all members: ${UPGRADE}`
+export const NEEDS_UPGRADE_13 = `needs version 1.3 on all members: ${UPGRADE}`
 
 /** Serials follow the time, so that a cluster that was restored from a backup uses no generation of a cache again. */
 export function serialAt(unixMs: number): number {
@@ -102,11 +108,13 @@ export class ChangePlan implements RuleView {
   }
 
   /** Checks the changes against all other rules, and against the cluster's feature level. @throws BadRule */
-  *finish(featureLevel: number = RULES_12_LEVEL): Work<RulesChanged> {
+  *finish(featureLevel: number = RULES_13_LEVEL): Work<RulesChanged> {
     yield* this.#requirePlaces(this.#rights)
     for (const { kind, id, rule } of this.#planned) {
       const news = featureLevel < RULES_12_LEVEL && this.#newIn12(kind, id, rule)
       if (news) throw badRule(kind, id, `${news} ${NEEDS_UPGRADE}`)
+      const newer = featureLevel < RULES_13_LEVEL && this.#newIn13(kind, id)
+      if (newer) throw badRule(kind, id, `${newer} ${NEEDS_UPGRADE_13}`)
       const conflict = this.conflictOf(kind, id, rule)
       if (conflict !== null) throw badRule(kind, id, conflict)
       yield 0.1
@@ -153,6 +161,12 @@ export class ChangePlan implements RuleView {
     if (applied) return 'a rule that a file owns'
     if (group !== undefined) return 'a rule for one group'
     return (active && kind.newIn12?.(active, id)) ?? null
+  }
+
+  /** Also of a rule that is off: an older member could not read it. */
+  #newIn13(kind: RuleKind, id: string): string | null {
+    const rule = this.writes.get(`${kind.name}/${id}`)
+    return (rule && kind.newIn13?.(rule)) ?? null
   }
 
   /** What this rule requires and lacks; for a removal, which rule requires it. */

@@ -30,8 +30,8 @@ import {
   ruleList,
   rulesChanged,
 } from '../../platform/rules/api-types.ts'
-import { RULES_12_LEVEL, type RuleKind } from '../../platform/rules/kind.ts'
-import { NEEDS_UPGRADE } from './change-plan.ts'
+import { RULES_12_LEVEL, RULES_13_LEVEL, type RuleKind } from '../../platform/rules/kind.ts'
+import { NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from './change-plan.ts'
 import { hitsWithEdges } from './hits.ts'
 import { listRules, ruleQuery } from './listing.ts'
 import { Forbidden, RuleRights } from './rights.ts'
@@ -249,8 +249,11 @@ export async function changeRules(
 /** Tries again if the cluster was about to raise its feature level. */
 async function atLevel(api: Request['api'], write: () => Promise<RuleWrite>): Promise<RuleWrite> {
   const written = await write()
-  const isEarly = written.kind === 'refused' && written.why.endsWith(NEEDS_UPGRADE)
-  return isEarly && (await hasLevelSoon(api.node, RULES_12_LEVEL)) ? write() : written
+  if (written.kind !== 'refused') return written
+  const needs13 = written.why.endsWith(NEEDS_UPGRADE_13)
+  if (!needs13 && !written.why.endsWith(NEEDS_UPGRADE)) return written
+  const level = needs13 ? RULES_13_LEVEL : RULES_12_LEVEL
+  return (await hasLevelSoon(api.node, level)) ? write() : written
 }
 
 async function importRules(

@@ -16,6 +16,7 @@ import { poolNameOf } from '../../platform/sites/pool-names.ts'
 import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../platform/sites/site.ts'
 import type { Pool } from '../pools/feature.ts'
 import { poolFor, serverFieldsOf } from './own-pools.ts'
+import { scriptWarnings } from './script-warnings.ts'
 
 /** The stored rules of a kind by id, also those that are off. The kinds site, pool, canary and registered are read. */
 export type Stored = (
@@ -126,7 +127,10 @@ export function planSite(
     ],
     site,
     pools,
-    warnings: left.flatMap(({ pool, user }) => (user ? `the pool ${pool} stays: ${user}` : [])),
+    warnings: [
+      ...left.flatMap(({ pool, user }) => (user ? `the pool ${pool} stays: ${user}` : [])),
+      ...scriptWarnings(site),
+    ],
   }
 }
 

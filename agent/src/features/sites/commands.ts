@@ -20,6 +20,7 @@ export {
   partLines,
   requireInForce,
 } from './cli/report.ts'
+export { scriptWarnings } from './script-warnings.ts'
 
 export function addSiteCommands(program: Command): void {
   const site = program.command('site').description('serve host names on all gateways')

@@ -3,11 +3,12 @@ import { hash } from 'node:crypto'
 import type { Compiler, RuleKind } from '../../platform/rules/kind.ts'
 import { errorText, faultsOf } from '../../platform/sites/faults.ts'
 import { ownRules } from '../../platform/sites/own-rules.ts'
-import { namesOf, type Place, poolsOf } from '../../platform/sites/parts.ts'
-import { type Site, siteName, siteSchema } from '../../platform/sites/site.ts'
+import { namesOf, type Place, placesOf, poolsOf } from '../../platform/sites/parts.ts'
+import { type Site, type SiteSpec, siteName, siteSchema } from '../../platform/sites/site.ts'
 import { masked, needsOf, servicesOf } from './rights.ts'
 
 const PATHS_SHOWN = 3
+const FIELDS_OF_13 = ['credentialHeaders', 'cacheShared', 'serveScripts'] as const
 
 export const SITE: RuleKind<Site> = {
   name: 'site',
@@ -18,6 +19,7 @@ export const SITE: RuleKind<Site> = {
   }),
   needsReload: true,
   newIn12: () => 'a site',
+  newIn13,
   summary(site) {
     const { paths = [] } = site
     const own = paths.flatMap(path => (targetOf(path) ? `${path.path} ${targetOf(path)}` : []))
@@ -44,6 +46,12 @@ export const SITE: RuleKind<Site> = {
   compiler: versionCompiler,
   // features/compiler writes the `server` blocks.
   native: () => ({ rows: [] }),
+}
+
+export function newIn13(site: SiteSpec): string | null {
+  const places = placesOf(site).map(([, place]) => place)
+  const field = FIELDS_OF_13.find(name => places.some(place => place[name] !== undefined))
+  return field === undefined ? null : `the setting ${field}`
 }
 
 function targetOf({ pool, redirect, directory }: Place): string {

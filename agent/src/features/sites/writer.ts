@@ -6,7 +6,7 @@ import type { Request } from '../../http/route.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
 import { membersFor } from '../../platform/rules/groups.ts'
-import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
+import { RULES_12_LEVEL, RULES_13_LEVEL } from '../../platform/rules/kind.ts'
 import type { SiteChanged, SiteInfo, SitePut, SiteRemoval } from '../../platform/sites/api-types.ts'
 import { changeLines, settingLines } from '../../platform/sites/command-words.ts'
 import {
@@ -31,6 +31,8 @@ import {
 } from './changes.ts'
 import { grpcWarnings } from './grpc-hint.ts'
 import { probeChanged, whySilent } from './guard.ts'
+import { newIn13 } from './kind.ts'
+import { indexWarnings } from './script-warnings.ts'
 import { trustWarnings } from './server-trust.ts'
 import type { Sites, Survey } from './sites.ts'
 import { gatewaysOf, patienceFor } from './status.ts'
@@ -72,7 +74,7 @@ export async function writeSite(
 ): Promise<SiteChanged | Reply | Refusal> {
   const { name, spec, preview } = write
   const { api } = asker
-  await hasLevelSoon(api.node, RULES_12_LEVEL)
+  await hasLevelSoon(api.node, levelFor(spec))
   await catchUp(api.node)
   await sites.certificates.refresh()
   const stored = await sites.stored()
@@ -85,7 +87,11 @@ export async function writeSite(
   if (planned.kind === 'refused') checkUse(name, spec, stored)
   if (planned.kind !== 'changed') return failureOf(planned, api)
   const probes = probeChanged(sites.prober, plan, stored)
-  const ofServers = Promise.all([trustWarnings(name, plan), grpcWarnings(name, plan, stored)])
+  const ofServers = Promise.all([
+    trustWarnings(name, plan),
+    grpcWarnings(name, plan, stored),
+    indexWarnings(plan.site),
+  ])
   const refusal = await checkOutside(sites, asker, { write, plan, stored, probes })
   if (refusal !== null) return refusal
   const after = withPlan(stored, plan)
@@ -117,6 +123,10 @@ export async function writeSite(
       ? await arrival(sites, asker, { ...write, old }, probes)
       : { ...(await foreseen()), rollout }
   return { ...report, warnings: [...report.warnings, ...(await ofServers).flat()], ...arrived }
+}
+
+function levelFor(spec: SiteSpec | null): number {
+  return spec !== null && newIn13(spec) !== null ? RULES_13_LEVEL : RULES_12_LEVEL
 }
 
 function resultOf(

@@ -14,6 +14,8 @@ import { ALL_GATEWAYS } from './groups.ts'
 
 /** The feature level from which all members understand the rules of release 1.2.0. */
 export const RULES_12_LEVEL = 4
+/** The same for release 1.3.0. */
+export const RULES_13_LEVEL = 5
 
 export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** Lower-case letters. Also the name of its head row in nginx's memory. */
@@ -64,6 +66,8 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   derive?(rule: Rule, id: string): readonly DerivedRule[]
   /** What release 1.1.0 would leave out or misread, such as `a pattern with a scheme`; null: nothing. See `RULES_12_LEVEL`. */
   newIn12?(rule: Rule, id: string): string | null
+  /** The same for release 1.2.0, which leaves out a rule with an unknown field. See `RULES_13_LEVEL`. */
+  newIn13?(rule: Rule): string | null
   /** As `conflict`, for a kind with so many rules that it needs an index of them. */
   reviewer?(): Reviewer<Rule>
   /** For findings about the rule of another kind with the same id: those that hold where a staged version of that rule is applied. */

@@ -33,6 +33,9 @@ export const PLACE_OPTIONS = {
   'connect-timeout': 'connectTimeout',
   compress: 'compress',
   cache: 'cache',
+  'credential-header': 'credentialHeaders',
+  'cache-shared': 'cacheShared',
+  'serve-scripts': 'serveScripts',
 } as const
 
 /** These always concern the whole site. */
@@ -72,6 +75,8 @@ const DEFAULTS: Readonly<Record<string, string>> = {
     status: '301',
     verify: 'on',
     compress: 'default',
+    'cache-shared': 'default',
+    'serve-scripts': 'default',
   },
   ...{ 'body-size': 'default', 'server-timeout': 'default', 'connect-timeout': 'default' },
 }

@@ -23,11 +23,14 @@ export function fullPlaces(site: Site): [FullPlace, ...FullPlace[]] {
       ...{ access: nearest('access'), bodySize: nearest('bodySize'), cache: nearest('cache') },
       ...{ timeout: nearest('timeout'), connectTimeout: nearest('connectTimeout') },
       compress: nearest('compress'),
+      cacheShared: nearest('cacheShared'),
+      serveScripts: nearest('serveScripts'),
     }
     return {
       ...{ ...settings, ...(hasTarget ? {} : target), ...own },
       path: own.exact ? own.path : pathKey(own),
       base: hasTarget || own.strip ? own.path.replace(/\/$/, '') : '',
+      credentialHeaders: levels.flatMap(({ credentialHeaders = [] }) => credentialHeaders),
       headers: merged(...levels.map(({ headers }) => headers)),
       requestHeaders: merged(...levels.map(({ requestHeaders }) => requestHeaders)),
     }

@@ -105,6 +105,21 @@ const INHERITED = {
     .union([z.boolean(), DURATION])
     .optional()
     .describe('true: as the servers allow. A time: also that long where they say nothing.'),
+  credentialHeaders: z
+    .array(HEADER_NAME)
+    .max(16)
+    .optional()
+    .describe(
+      'Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it.',
+    ),
+  cacheShared: z
+    .boolean()
+    .optional()
+    .describe('true: all visitors share the cache, whatever their cookies and credentials.'),
+  serveScripts: z
+    .boolean()
+    .optional()
+    .describe('true: a directory also serves the source of scripts, such as .php files.'),
 }
 
 /** Where requests go: to one of pool, redirect and directory. A path without any goes where the site's requests go. */

@@ -89,7 +89,7 @@ const RULES: Record<string, Record<string, object>> = {
         { path: '/docs', redirect: 'https://docs.test/v2/', keepPath: true },
         { path: '/files', directory: www, access: { deny: ['127.0.2.0/24'] } },
         { path: '/dead', pool: 'empty', access: { users } },
-        { path: '/ü b', pool: 'api', cache: true },
+        { path: '/ü b', pool: 'api', cache: true, credentialHeaders: ['X-Customer'] },
       ],
     },
     'closed.shop.test': { pool: 'api', maintenance: { on: true, except: ['/api'] } },
@@ -229,9 +229,11 @@ t.test('it agrees with nginx', async t => {
     url: `http://own.test:${http}${path}`,
     from: '127.0.0.1',
   }))
+  const files = ['a.css', 'a.PHP~'].map(name => ({ url: `http://shop.test:${http}/files/${name}` }))
   const requests = [
     tooLarge,
     ...nested,
+    ...files,
     ...Array.from({ length: Number(REQUESTS) }, () => generated(random)),
   ]
   const [differences, seen] = [[] as object[], new Set<string>()]
@@ -260,6 +262,10 @@ t.test('the command says why', async t => {
   const admin = await said('shop.test/admin', '--from', '127.0.1.1', '--header', 'X-Canary: yes')
   t.match(admin, /site +shop\.test.*certificate|certificate.*site +shop\.test/s)
   t.match(admin, 'refused with 401: the site asks for a user and a password')
+  t.match(await said('shop.test/files/config.php'), 'not served without --serve-scripts')
+  const cached = (header: string) => said('shop.test/%C3%BC%20b', '--header', header)
+  t.match(await cached('X-Customer: 1'), /only with .* s-maxage: .* the header X-Customer/)
+  t.match(await cached('Authorization: x'), /cache +bypassed/)
   t.match(await said('bare.test'), 'no valid certificate covers bare.test')
   t.match(await said('off.test'), 'the site off.test is switched off')
   t.match(await said(`http://taken.test:${http}`), 'your own server')

@@ -1,13 +1,17 @@
 /** Which rules a gateway applies: by its groups, and by the staged change. */
 
 import t from 'tap'
+import { until } from '../../../../scripts/lib/until.ts'
 import { HEALTH, POOL } from '../../../src/features/pools/kinds.ts'
+import { labelFirstNode } from '../../../src/features/rules/first-labels.ts'
 import { PURGE } from '../../../src/features/rules/kinds/purge.ts'
 import { RuleBook } from '../../../src/features/rules/rule-book.ts'
 import { type Author, THE_CLUSTER } from '../../../src/features/rules/rule-writer.ts'
 import { STAGED_PARTS } from '../../../src/features/rules/stored-stage.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { SystemClock } from '../../../src/os/clock.ts'
+import { commit, Records } from '../../../src/platform/records.ts'
+import { RESTORED } from '../../../src/platform/restored.ts'
 import type { RuleChange } from '../../../src/platform/rules/api-types.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
 
@@ -191,4 +195,41 @@ t.test('the verdicts on a staged pool hold only where it is applied', async t =>
   t.strictSame(await verdicts(), [0, 1])
   await a.staged.drop(1, [])
   t.strictSame(await verdicts(), [0, 0])
+})
+
+t.test('the first node of a restored cluster gets its labels, also under an old name', async t => {
+  const { node, a } = await started()
+  const labelled = new Records<true>('labelled/')
+  await commit(node, [labelled.set('a', true)])
+  const firstIndex = node.applied + 1
+  const status = node.status.bind(node)
+  node.status = () => ({ ...status(), ledger: new Map([[RESTORED, String(firstIndex)]]) })
+  const config = { nodeId: 'a', rules: { firstLabels: { region: 'us' } } }
+  t.teardown(labelFirstNode({ config, node, clock: new SystemClock() } as never, a))
+  await until(
+    'it is recorded',
+    () => Number(labelled.getNow(node.machine, 'a')?.index) >= firstIndex,
+  )
+  await a.current()
+  t.strictSame(a.groups.labelsOf('a'), { region: 'us' })
+})
+
+t.test('a site gets no field of release 1.3.0 while a member could not read it', async t => {
+  const { node, write } = await started()
+  const status = node.status.bind(node)
+  node.status = () => ({ ...status(), featureLevel: 4 })
+  const site = { directory: '/srv/a' }
+  t.equal(await write({ 'site/a.test': site }), 'written')
+  const additions = [
+    { credentialHeaders: ['X-Key'] },
+    { cacheShared: false, off: true },
+    { paths: [{ path: '/a', serveScripts: true }] },
+  ]
+  for (const fields of additions)
+    t.match(
+      await write({ 'site/a.test': { ...site, ...fields } }),
+      'needs version 1.3 on all members',
+    )
+  node.status = status
+  t.equal(await write({ 'site/a.test': { ...site, ...additions[0] } }), 'written')
 })

@@ -1,6 +1,8 @@
 /** The commands and routes of sites, on an agent without nginx. site-set.process.ts has real gateways. */
+import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:http2'
 import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { RuleSet } from '../../../src/features/rules/rule-set.ts'
 import type { Caller } from '../../../src/http/permissions.ts'
@@ -14,6 +16,7 @@ import { hashPassword } from '../../../src/platform/sites/passwords.ts'
 import { isPoolNameOf, poolNameOf } from '../../../src/platform/sites/pool-names.ts'
 import type { SiteSpec } from '../../../src/platform/sites/site.ts'
 import { run, speaker } from '../../cli/harness.ts'
+import { temporaryDirectory } from '../../cluster/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
 import { longTest } from '../../tier.ts'
 import { startServers } from './served.ts'
@@ -53,9 +56,20 @@ await cli('site set one.example www.one.example --to :1 --no-tls')
 await cli('pool set taken.example 127.0.0.1:1')
 
 t.test('the slips of a newcomer are named with their remedy', async t => {
+  const application = temporaryDirectory(t)
+  writeFileSync(join(application, 'index.php'), '')
   for (const [line, stderr] of [
     ['localhost:3000', /write --to localhost:3000/],
     ['--root /srv/a', /served by --directory/],
+    [
+      '--directory /srv/a --fallback /index.php --preview',
+      /warning: the fallback \/index.php is a script/,
+    ],
+    [`--directory ${application} --preview`, /warning: .* has index.php, but no index.html/],
+    [
+      '--to :1 --cache --credential-header X:Y',
+      /--credential-header.*must be the name of a header/,
+    ],
     ['--to localhost --preview', /127\.0\.0\.1:80 is where the gateway itself serves sites/],
   ] as const)
     t.match(await cli(`site set slip.example ${line}`), { stderr }, line)
@@ -93,6 +107,8 @@ const FULL: SiteSpec = {
   headers: { 'X-A': "it's: $1", Server: '' },
   requestHeaders: { 'X-B': 'b' },
   ...{ bodySize: '20m', timeout: '90s', connectTimeout: '5s', compress: false, cache: '10m' },
+  credentialHeaders: ['X-Customer-Key', 'X-Tenant'],
+  cacheShared: true,
   limits: [
     { rate: '100/s' },
     { rate: '9/h', burst: 0, by: 'all' },
@@ -102,7 +118,14 @@ const FULL: SiteSpec = {
   paths: [
     { path: '/api', to: [], check: false, strip: true, access: {}, cache: false },
     { path: '/a b', exact: true, redirect: '/new', status: 302, keepPath: true },
-    { path: '/static', directory: '/srv/a', fallback: '/index.html', cache: true },
+    {
+      path: '/static',
+      directory: '/srv/a',
+      fallback: '/index.html',
+      cache: true,
+      cacheShared: false,
+      serveScripts: true,
+    },
     { path: '/admin', access: { allow: ['10.2.0.0/16'] } },
   ],
   ...{ off: true, expires: '2999-01-01T00:00:00Z', reason: '-all of it' },

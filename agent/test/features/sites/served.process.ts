@@ -20,6 +20,10 @@ const LONG = `${'long-'.repeat(12)}a.${'name-'.repeat(12)}b.example`
 const www = dirname(gateway.save('www/$a "b"/index.html', 'home'))
 for (const name of ['app.css', 'sub/index.html', '.env', '../secret'])
   gateway.save(`www/$a "b"/${name}`, name)
+const SCRIPTS =
+  `index.php config.php UPPER.PHP a.phtml a.php5 db.inc config.php.bak config.php~ config.php.txt
+  #config.php# sub/a.jsp settings.py settings.py.orig`.split(/\s+/)
+for (const name of [...SCRIPTS, 'mode.php.js']) gateway.save(`www/$a "b"/${name}`, 'source')
 const link = join(www, '../link')
 symlinkSync('/etc', link)
 const plain = (site: Site): Site => ({ tls: 'off', pool: 'app', ...site })
@@ -49,6 +53,9 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/files', directory: www },
       { path: '/spa', directory: www, fallback: '/index.html' },
       { path: '/app.css', exact: true, directory: www },
+      { path: '/php', directory: www, fallback: '/config.php' },
+      { path: '/config.php', exact: true, directory: www },
+      { path: '/exact', exact: true, directory: www, fallback: '/config.php' },
       { path: '/link', directory: link },
       { path: '/etc', directory: '/etc' },
       { path: '/in/side', access: { deny: ['127.0.0.0/8'] } },
@@ -64,10 +71,20 @@ const SITES: Readonly<Record<string, Site>> = {
     tls: 'off',
     directory: www,
     fallback: '/index.html',
-    paths: [{ path: '/app.css', headers: { 'X-More': '1' } }],
+    paths: [
+      { path: '/app.css', headers: { 'X-More': '1' } },
+      { path: '/sub', serveScripts: true },
+    ],
   },
   'half.example': plain({ pool: 'half', paths: [{ path: '/inner', pool: 'app' }] }),
-  'cached.example': plain({ cache: '10m' }),
+  'cached.example': plain({
+    cache: '10m',
+    credentialHeaders: ['X-Customer'],
+    paths: [
+      { path: '/assets', cacheShared: true },
+      { path: '/told', cache: true, credentialHeaders: ['X-Tenant'] },
+    ],
+  }),
   'staff.example': plain({
     access: { allow: ['127.0.0.0/24'], deny: ['127.0.0.9'], users: { ann: hashPassword('pw') } },
     paths: [
@@ -80,6 +97,7 @@ const SITES: Readonly<Record<string, Site>> = {
     paths: [
       { path: '/open', access: {} },
       { path: '/kept', cache: '10m' },
+      { path: '/unnamed', cache: '10m', access: { service: { url: service.url } } },
       { path: '/portal', access: { service: { url: `${service.url}?portal` } } },
       { path: '/lost', access: { service: { url: 'http://lost.invalid/check' } } },
     ],
@@ -223,6 +241,30 @@ t.test('directories', async t => {
   t.not(await bodyOf('paths.example/files../secret'), '../secret')
 })
 
+t.test('a directory does not serve the source of scripts', async t => {
+  const spellings = [
+    'config.%70hp',
+    'config%2Ephp',
+    'config.php/extra',
+    'config.php/',
+    './/config.php',
+  ]
+  for (const start of ['files.example', 'paths.example/files', 'paths.example/php']) {
+    const names = [
+      ...SCRIPTS.filter(name => !name.includes('/')).map(encodeURIComponent),
+      ...spellings,
+    ]
+    for (const name of names)
+      t.equal(await gateway.status(`http://${start}/${name}`), 404, `${start}/${name}`)
+    t.equal(await gateway.status(`http://${start}/mode.php.js`), 200)
+  }
+  for (const path of ['/php/unknown', '/files/sub/a.jsp', '/config.php', '/exact'])
+    t.equal(await gateway.status(`http://paths.example${path}`), 404, path)
+  gateway.save('www/$a "b"/bare/file', '')
+  t.equal(await gateway.status('http://paths.example/php/bare/'), 403, 'nor as an index')
+  t.equal((await gateway.visit('http://files.example/sub/a.jsp')).body, 'source', 'unless told to')
+})
+
 t.test('body size, timeout and compression', async t => {
   const post = { method: 'POST', body: 'x'.repeat(2e6) }
   const gzip = { headers: { 'Accept-Encoding': 'gzip' } }
@@ -241,18 +283,53 @@ t.test('the cache', async t => {
   const countAt = async (path: string, headers = {}) =>
     (await gateway.seen(`http://cached.example${path}`, { headers })).count
   const first = await countAt('/page')
-  t.equal(await countAt('/page', { Cookie: 'a=1' }), first)
+  t.equal(await countAt('/page'), first)
   const stream = { method: 'POST', body: 'ask', headers: { Accept: 'text/event-stream' } }
   t.match(await gateway.seen('http://cached.example/', stream), {
     headers: { 'content-length': /^3$/ },
   })
-  t.not(await countAt('/page', { Authorization: 'x' }), first)
-  t.not(await countAt('/mine', { Cookie: 'a=1' }), await countAt('/mine'), 'may be personal')
   const forged = { headers: { Forwarded: 'host=x', 'X-Forwarded-Prefix': '//x' } }
   const { headers } = await gateway.seen('http://cached.example/links', forged)
   for (const name of ['forwarded', 'x-forwarded-prefix']) t.equal(headers[name], undefined, name)
   await gateway.write({ 'purge/cached.example/page': {} })
   t.not(await countAt('/page'), first)
+})
+
+t.test('the cache keeps visitors with credentials apart', async t => {
+  /** For each visitor in turn, which of them has caused the response that they get. An empty name is a guest. */
+  const sources = async (path: string, header: string, visitors: string[], control = '') => {
+    const url = `http://cached.example${path}?${encodeURIComponent(header + control)}`
+    const reply = control === '' ? {} : { 'Reply-Cache-Control': control }
+    const counts: number[] = []
+    for (const name of visitors) {
+      const headers = { ...reply, ...(name !== '' && { [header]: name }) }
+      counts.push((await gateway.seen(url, { headers })).count)
+    }
+    return counts.map(count => counts.indexOf(count)).join('')
+  }
+  const visitors = ['ann', 'bob', '', '0', 'ann', '']
+  const [APART, AMONG_THEM, SHARED] = ['012342', '002002', '000000']
+  for (const header of ['Cookie', 'Authorization', 'X-Api-Key', 'Private-Token', 'X-Customer']) {
+    t.equal(await sources('/', header, visitors), APART, header)
+    t.equal(await sources('/', header, visitors, 'max-age=60'), APART, `${header}, max-age`)
+    t.equal(await sources('/assets', header, visitors), SHARED, `${header}, shared by the operator`)
+  }
+  for (const control of ['public', 'max-age=60, Public', 's-maxage=60'])
+    t.equal(await sources('/', 'Cookie', visitors, control), AMONG_THEM, control)
+  t.equal(await sources('/', 'X-Api-Key', visitors, 'max-age=60, x-public'), APART)
+  t.equal(await sources('/', 'Authorization', ['ann', 'bob'], 'public'), '01')
+  t.equal(await sources('/assets', 'Cookie', ['ann', 'bob'], 'private'), '01')
+  t.equal(await sources('/told', 'Cookie', visitors, 'max-age=60'), SHARED, 'the servers decide')
+  for (const header of ['X-Api-Key', 'X-Customer', 'X-Tenant'])
+    t.equal(await sources('/told', header, visitors, 'max-age=60'), APART, `${header}, no time`)
+
+  t.equal(await sources('/', 'X-Late', ['ann', '']), '00', 'an unknown header')
+  const site = { ...SITES['cached.example'], credentialHeaders: ['X-Late'] }
+  await gateway.write({ 'site/cached.example': site })
+  await until('naming the header discards what was stored for it', async () => {
+    const { headers } = await gateway.seen('http://cached.example/?X-Late')
+    return headers['x-late'] === undefined
+  })
 })
 
 t.test('address lists and passwords', async t => {
@@ -305,13 +382,17 @@ t.test('an access service', async t => {
 })
 
 t.test("behind an access service, nobody gets another's page from the cache", async t => {
-  const countOf = async (user: string, reply = {}) => {
+  const countOf = async (user: string, reply = {}, path = '/kept') => {
     const headers = { Cookie: 'user=ann', 'X-User': user, ...reply }
-    return (await gateway.seen('http://sso.example/kept', { headers })).count
+    return (await gateway.seen(`http://sso.example${path}`, { headers })).count
   }
   const first = await countOf('ann', { 'Reply-Cache-Control': 'max-age=60' })
   t.equal(await countOf('ann'), first)
   t.not(await countOf('cy'), first)
+  const unnamed = (user: string, control: string) =>
+    countOf(user, { 'Reply-Cache-Control': control }, '/unnamed')
+  t.not(await unnamed('ann', 'max-age=60'), await unnamed('cy', 'max-age=60'))
+  t.equal(await unnamed('ann', 'public, max-age=60'), await unnamed('cy', 'public, max-age=60'))
 })
 
 t.test('the maintenance page', async t => {

@@ -35,8 +35,16 @@ const SYNONYMS = new Map(
     limits: 'limit',
   }),
 )
-const LISTS = ['to', 'backup', 'allow', 'deny', 'auth-header', 'maintenance-except']
-const SWITCHES = [...OFF_BY_DEFAULT, 'verify', 'compress']
+const LISTS = [
+  'to',
+  'backup',
+  'allow',
+  'deny',
+  'auth-header',
+  'credential-header',
+  'maintenance-except',
+]
+const SWITCHES = [...OFF_BY_DEFAULT, 'verify', 'compress', 'cache-shared', 'serve-scripts']
 const SERVER_FIELDS = ['to', 'backup', 'check', 'balance', 'slowStart']
 const TRANSPORT_FIELDS = ['protocol', 'serverTls', 'strip']
 /** Each target with the fields that have no use without it. */

@@ -53,6 +53,10 @@ const GROUPS: Readonly<Record<string, readonly (readonly [flags: string, text: s
     ['--status <code>', 'of the redirect (default: 301)'],
     [`--keep-path ${SWITCH}`, 'append the rest of the path to the redirect'],
     ['--fallback <path>', 'the file for paths without one, such as /index.html'],
+    [
+      `--serve-scripts ${SWITCH}`,
+      'also serve the source of scripts, such as .php files (default: off)',
+    ],
   ],
   'Requests and responses:': [
     ['--header <line...>', '"NAME: VALUE" for responses; "NAME:" removes that of the servers'],
@@ -64,6 +68,14 @@ const GROUPS: Readonly<Record<string, readonly (readonly [flags: string, text: s
       'cache what the servers allow; with a time, also where they say nothing',
     ],
     ['--no-cache', 'do not cache'],
+    [
+      '--credential-header <name...>',
+      'request headers that identify a visitor, besides the common ones; responses to them are cached only if public',
+    ],
+    [
+      `--cache-shared ${SWITCH}`,
+      'all visitors share the cache, whatever their cookies and credentials (default: off)',
+    ],
   ],
   'Access:': [
     [

@@ -1,6 +1,7 @@
 /** What nginx answers itself: redirects, files, and the maintenance page. */
 import { posix } from 'node:path'
 import type { FullPlace } from '../../../platform/sites/places.ts'
+import { fallbackOf, isHiddenScript, SCRIPT_PATH } from '../../../platform/sites/scripts.ts'
 import type { SiteContext } from './context.ts'
 import { asUrl, block, inert, type Lines, pattern, when, word } from './words.ts'
 
@@ -36,16 +37,19 @@ export function redirectLines({ redirect = '', status = 301, keepPath, base }: F
 
 /** @param isFolder the location ends with a slash, and is not exact */
 export function directoryLines(place: FullPlace, isFolder: boolean): Lines {
-  const { directory = '', fallback, base, path, exact } = place
+  const { directory = '', base, path, exact, serveScripts } = place
+  const fallback = fallbackOf(place)
   const folder = inert(posix.join(directory, '/'))
   const last = fallback === undefined ? '=404' : `${word(inert(fallback))} =404`
   if (!isFolder && !exact && base !== '')
     return [`return 301 ${word(`${inert(asUrl(path))}/$is_args$args`)};`]
   const name = base === '' ? path : path.slice(path.lastIndexOf('/'))
   const file = word(inert(name.replace(/\/$/, '/index.html')))
+  if (exact && isHiddenScript(name, place)) return ['return 404;']
   if (exact) return [`root ${word(folder)};`, OWN_LINKS, `try_files ${file} ${last};`]
   return [
     String.raw`if ($uri ~ "/\.(?!well-known/)") { return 404; }`,
+    ...when(!serveScripts, `if ($uri ~* ${word(SCRIPT_PATH)}) { return 404; }`),
     `${base === '' ? 'root' : 'alias'} ${word(folder)};`,
     OWN_LINKS,
     `index index.html${fallback === undefined ? '' : ` ${word(inert(base + fallback))}`};`,

@@ -12,9 +12,6 @@ type Module = 'proxy' | 'grpc'
 
 /** WebSockets, event streams and gRPC calls may be idle for so long. */
 const IDLE = '1h'
-export const NOT_STORED = 'rn_sk'
-/** A response without caching headers may be one visitor's own page, or endless. */
-export const NOT_STORED_MAP = `map "$upstream_http_cache_control$upstream_http_expires|$upstream_http_content_type|$http_cookie" $${NOT_STORED} { volatile; "~^[|](?:text/event-stream|[^|]*[|].)" 1; }`
 
 /** Frameworks build links from these, so one visitor could put false links into a stored page. */
 const NOT_IN_KEY = { Forwarded: '""', 'X-Forwarded-Port': '""', 'X-Forwarded-Prefix': '""' }
@@ -119,22 +116,6 @@ export function hindersStreams(place: Place): boolean {
 
 export function usesCache(place: Place): boolean {
   return hindersStreams(place) && Boolean(place.cache)
-}
-
-/** Behind an access service, any header may say who asks. So only the servers can tell that a page is for all. */
-export function cacheLines({ cache, access }: Place, { cacheZone }: SiteContext): Lines {
-  const hasTime = typeof cache === 'string' && access?.service === undefined
-  const identity = (access?.service?.headers ?? []).map((_, at) => ` $rn_a${at}`).join('')
-  const key = `$raft_cache_generation:$raft_pool_name:$raft_scheme://$host$request_uri${identity}`
-  return [
-    'proxy_buffering on;',
-    `proxy_cache ${cacheZone};`,
-    `proxy_cache_key ${identity === '' ? key : `"${key}"`};`,
-    ...when(hasTime, `proxy_cache_valid ${cache};`),
-    'proxy_cache_revalidate on;',
-    'proxy_cache_bypass $http_authorization;',
-    `proxy_no_cache $http_authorization ${hasTime ? `$${NOT_STORED} ` : ''}$raft_cache_tags;`,
-  ]
 }
 
 /** A subrequest would overwrite what the direct way notes for a retry, and TLS would cost a second context for each location. */

@@ -5,7 +5,7 @@
  *     host-facts.ts    ports in use, directories, what nginx can do
  *     sockets.ts       where sites listen
  *     http-lines.ts    what all sites share
- *     site-text.ts     the `server` block of one site (access-lines.ts, pool-lines.ts, own-targets.ts)
+ *     site-text.ts     the `server` block of one site (access-lines.ts, pool-lines.ts, cache-lines.ts, own-targets.ts)
  *
  * What must never happen: a site takes a name or the default from the operator's servers; a request for an unknown name
  * reaches a site; users' text becomes nginx's syntax; nginx needs more to start than its own files.

@@ -10,6 +10,7 @@ import {
   SIGN_IN_PAGE,
   serviceLocations,
 } from './access-lines.ts'
+import { CACHE_MAPS, cacheLines, NOT_STORED } from './cache-lines.ts'
 import type { SiteContext } from './context.ts'
 import { directoryLines, maintenanceLocation, redirectLines, typeLines } from './own-targets.ts'
 import * as pools from './pool-lines.ts'
@@ -40,7 +41,7 @@ export function definitionsFor(servers: string, { https }: Ports): Lines {
   return [
     ...when(servers.includes(`$host${PORT}$`), `map $http_host ${PORT} { "~:[0-9]+$" :${https}; }`),
     ...when(servers.includes(`\${${DOLLAR}}`), `geo $${DOLLAR} { default "$"; }`),
-    ...when(servers.includes(` $${pools.NOT_STORED} `), pools.NOT_STORED_MAP),
+    ...when(servers.includes(` ${NOT_STORED} `), ...CACHE_MAPS),
   ]
 }
 
@@ -165,7 +166,7 @@ class Server {
       `error_page 418 = ${name};`,
       'if ($http_upgrade ~* websocket) { return 418; }',
       'if ($http_accept ~ text/event-stream) { return 418; }',
-      ...(place.cache ? pools.cacheLines(place, this.#context) : []),
+      ...(place.cache ? cacheLines(place, this.#context) : []),
       ...pass,
     ]
   }

@@ -1,0 +1,52 @@
+/** Warns of a directory that seems to hold an application: sites run no scripts, and do not serve their source. */
+import { access } from 'node:fs/promises'
+import { join } from 'node:path'
+import { pathKey } from '../../platform/sites/parts.ts'
+import { type FullPlace, fullPlaces } from '../../platform/sites/places.ts'
+import { isHiddenScript } from '../../platform/sites/scripts.ts'
+import type { Site } from '../../platform/sites/site.ts'
+
+const REMEDY =
+  'A directory does not run scripts, and responds 404 in place of their source. Put the application behind an HTTP server and use --to; to publish the source, use --serve-scripts'
+const INDEX_SCRIPTS = ['index.php', 'index.phtml', 'index.cgi', 'index.jsp']
+/** The directory may be on a share that hangs. */
+const LOOK_MS = 500
+
+/** For the scripts that the site itself names. */
+export function scriptWarnings(site: Site | null): string[] {
+  const warnings = directoriesOf(site).flatMap(place => {
+    const { fallback, exact, path } = place
+    if (exact && isHiddenScript(path, place)) return `${pathKey(place)} is a script. ${REMEDY}`
+    if (fallback === undefined || !isHiddenScript(fallback, place)) return []
+    return `the fallback ${fallback} is a script, so it is not used. ${REMEDY}`
+  })
+  return [...new Set(warnings)]
+}
+
+/** For directories whose only index file is a script, as far as this host can see them. */
+export async function indexWarnings(site: Site | null): Promise<string[]> {
+  const places = directoriesOf(site).filter(place => !place.serveScripts && !place.fallback)
+  const directories = new Set(places.flatMap(({ directory }) => directory ?? []))
+  const warnings = [...directories].map(async directory => {
+    const names = ['index.html', ...INDEX_SCRIPTS]
+    const found = await Promise.all(names.map(name => exists(join(directory, name))))
+    const index = names[found.indexOf(true)]
+    if (index === undefined || index === 'index.html') return []
+    return `${directory} has ${index}, but no index.html. ${REMEDY}`
+  })
+  return (await Promise.all(warnings)).flat()
+}
+
+function directoriesOf(site: Site | null): FullPlace[] {
+  return fullPlaces(site ?? {}).filter(({ directory }) => directory !== undefined)
+}
+
+function exists(file: string): Promise<boolean> {
+  return new Promise(resolve => {
+    setTimeout(resolve, LOOK_MS, false).unref()
+    access(file).then(
+      () => resolve(true),
+      () => resolve(false),
+    )
+  })
+}

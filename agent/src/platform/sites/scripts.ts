@@ -1,0 +1,30 @@
+/** Which file names are the source of server-side scripts. nginx and `explain` use the same regular expression. */
+import type { Place } from './parts.ts'
+
+/** Also with any further suffix, as in `config.php.bak`, `config.php~` and `config.php-dist`. */
+const SERVER_PAGES = String.raw`php\w{0,16}|phtml?|pht|phar|inc|aspx?|as[acmh]x|cshtml|jsp[xf]?|cf[mc]|erb|f?cgi|wsgi`
+/** Some of these are also codes of languages or countries, as in `manual.pl.txt`. So only a backup's suffix may follow. */
+const PROGRAMS = 'pyc?|rb|p[lm]'
+const BACKUP = String.raw`(?:[._-](?:bak|backup|old|orig|save|swp|tmp|copy|dist|\d+)){0,4}[~#]?`
+/** Such as `mode.php.js` and `index.php.html`. */
+const ASSETS = 'html?|css|m?js|map|svg|png|jpe?g|gif|webp|avif|ico|pdf'
+
+/** For a decoded path, ignoring case. A file name has at most 255 bytes, which also limits backtracking. */
+export const SCRIPT_PATH = [
+  String.raw`\.(?:${SERVER_PAGES})(?![a-z0-9])(?![^/]{0,255}\.(?:${ASSETS})$)[^/]{0,255}$`,
+  String.raw`\.(?:${PROGRAMS})${BACKUP}$`,
+  String.raw`\.php/`,
+].join('|')
+
+const SCRIPT = new RegExp(SCRIPT_PATH, 'i')
+
+/** Whether a directory with this setting responds 404 in place of the file. */
+export function isHiddenScript(path: string, { serveScripts }: Place): boolean {
+  return !serveScripts && SCRIPT.test(path)
+}
+
+/** A fallback that is a script is not used: every unknown path would show its source. */
+export function fallbackOf(place: Place): string | undefined {
+  const { fallback } = place
+  return fallback !== undefined && isHiddenScript(fallback, place) ? undefined : fallback
+}
