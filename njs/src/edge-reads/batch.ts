@@ -1,5 +1,6 @@
 /** Applies the agent's batches to nginx's memory. Pure; shared-dict.ts describes the stored form. */
 
+import { clearZone } from '../clear-zone.ts'
 import type { PublicPrefixes } from './acl.ts'
 import {
   CACHE_FORMAT,
@@ -103,12 +104,36 @@ interface Work {
   readonly mark: Watermark | null
 }
 
+/** Negative if the clock was set back. */
+function isOverdue(elapsedMs: number): boolean {
+  return elapsedMs > WRITE_MS_MAX || elapsedMs < 0
+}
+
+/**
+ * An older njs deletes the rows one by one, so the watermark goes first: without it, the remaining rows are not served.
+ * @returns false if the time ran out. The agent then sends the reset again
+ */
+function deleteCopy(dict: Dict, isLate: () => boolean): boolean {
+  dict.delete(WATERMARK_KEY)
+  while (!clearZone(dict)) {
+    if (isLate()) return false
+  }
+  return true
+}
+
+function writeRow(dict: Dict, op: readonly string[]): void {
+  if (op[1] === undefined) dict.delete(ROW_PREFIX + op[0])
+  else dict.set(ROW_PREFIX + op[0], op[1])
+}
+
 function write(dict: Dict, work: Work, now: () => number): BatchResult {
   const batch = work.batch
   const began = now()
+  const isLate = (): boolean => isOverdue(now() - began)
   let own = work.stored
   if (batch.kind === 'reset') {
-    dict.clear()
+    if (!deleteCopy(dict, isLate))
+      return { status: 503, error: 'the previous copy is not yet deleted completely' }
     own = undefined
   } else if (batch.kind === 'delta' && batch.ops.length > 0) {
     // Marks the rows as changing first, so that they are not served if this worker dies in the middle.
@@ -117,12 +142,8 @@ function write(dict: Dict, work: Work, now: () => number): BatchResult {
     dict.set(WATERMARK_KEY, own)
   }
   for (let at = 0; at < batch.ops.length; at++) {
-    const late = now() - began
-    if (late > WRITE_MS_MAX || late < 0)
-      return { status: 503, error: 'the worker was suspended while it wrote the batch' }
-    const op = batch.ops[at] as readonly string[]
-    if (op[1] === undefined) dict.delete(ROW_PREFIX + op[0])
-    else dict.set(ROW_PREFIX + op[0], op[1])
+    if (isLate()) return { status: 503, error: 'the worker was suspended while it wrote the batch' }
+    writeRow(dict, batch.ops[at] as readonly string[])
   }
   // Another worker has written at the same time, so the rows may be a mix of both: a full copy is needed.
   if (dict.get(WATERMARK_KEY) !== own) {

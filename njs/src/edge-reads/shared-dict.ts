@@ -16,14 +16,13 @@
  * rest of the read.
  */
 
+import type { ClearableZone } from '../clear-zone.ts'
 import type { PublicPrefixes } from './acl.ts'
 
 /** The part of nginx's shared dict that is used. */
-export interface Dict {
+export interface Dict extends ClearableZone {
   get(key: string): string | undefined
   set(key: string, value: string): unknown
-  delete(key: string): boolean
-  clear(): void
   freeSpace(): number
   /** size of the zone in bytes */
   readonly capacity: number

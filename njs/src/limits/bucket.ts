@@ -10,6 +10,8 @@
  * What must never happen: a bucket is dropped before it is empty. So a new one needs room: handlers/limit-room.ts.
  */
 
+import { type ClearableZone, clearZone } from '../clear-zone.ts'
+
 /** While no more is free, new buckets are rationed. */
 export const RESERVE_BYTES = 16_777_216
 
@@ -23,8 +25,7 @@ export interface Buckets {
   freeSpace(key: string): number
 }
 
-interface Usage {
-  clear(): void
+interface Usage extends ClearableZone {
   incr(key: string, delta: number, initial: number): number
 }
 
@@ -62,6 +63,6 @@ export function recordUsage(usage: Usage, key: string, rate: Rate): void {
     usage.incr(key, rate[0], 0)
   } catch {
     // The zone fills up while the agent is down. nginx logs each write that fails, and the next ones count more than the old.
-    usage.clear()
+    clearZone(usage)
   }
 }

@@ -1,3 +1,4 @@
+import { clearZone } from '../clear-zone.ts'
 import { type Buckets, RESERVE_BYTES } from './bucket.ts'
 
 /**
@@ -34,7 +35,7 @@ export default function chargeOnlyLimit(r: NginxHTTPRequest): string {
   try {
     usage.incr(key, cost, 0)
   } catch {
-    usage.clear()
+    clearZone(usage)
   }
   return ''
 }

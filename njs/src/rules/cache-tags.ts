@@ -5,6 +5,7 @@
  * A page gets the newest generation of all tags if one of its own tags is newer than the page, or if nothing is remembered.
  * Whatever is cached under that generation was fetched after every purge. So forgetting costs a fetch, and no more.
  */
+import { clearZone } from '../clear-zone.ts'
 import { countHit } from './memory.ts'
 import type { Rows } from './rows.ts'
 
@@ -46,7 +47,7 @@ export function rememberTags(r: NginxHTTPRequest, generation: string): void {
     .split(/[\s,]+/)
     .filter(tag => tag !== '' && earlier.indexOf(tag) < 0)
   try {
-    if (pages.freeSpace() < RESERVE_BYTES) pages.clear()
+    if (pages.freeSpace() < RESERVE_BYTES) clearZone(pages)
     pages.set(url, [generation].concat(earlier, added).join(' '))
   } catch {
     pages.delete(url)

@@ -74,6 +74,20 @@ function batches(t: Test): void {
     t.equal(answer.headers.get('x-raft-index'), '9')
   })
 
+  t.test('a full copy leaves no row of the previous one', async t => {
+    const cluster = await edgeOnly(t)
+    const keys = Array.from({ length: 2_500 }, (_, at) => `old${at}`)
+    const ops = keys.map(key => [key, 'u\nold'] as const)
+    t.equal(await sendBatch(cluster, { kind: 'reset', from: 7, to: 7 }), 200)
+    t.equal(await sendBatch(cluster, { kind: 'last', from: 7, to: 7, part: 1, ops }), 200)
+    t.equal((await cluster.read('old0')).body, '{"old0":"old"}')
+    t.equal(await sendBatch(cluster, { kind: 'reset', from: 9, to: 9 }), 200)
+    t.equal(await sendBatch(cluster, { kind: 'last', from: 9, to: 9, part: 1 }), 200)
+    for (const key of keys.filter((_, at) => at % 250 === 0)) {
+      t.equal((await cluster.read(key)).body, `{"${key}":""}`)
+    }
+  })
+
   t.test('nginx accepts only batches that continue its cache', async t => {
     const cluster = await edgeOnly(t)
     t.equal(await sendBatch(cluster, { kind: 'reset', from: 7, to: 7 }), 200)

@@ -24,7 +24,7 @@ import {
   WATERMARK_KEY,
   type Watermark,
 } from '../../src/edge-reads/shared-dict.ts'
-import { MapDict } from '../map-dict.ts'
+import { MapDict, njs } from '../map-dict.ts'
 
 /** Takes the agent's type and returns the scripts' type, so that the compiler checks that both are the same. */
 function batch(given: Partial<Sent> & Pick<Sent, 'kind' | 'from' | 'to'>): Batch {
@@ -184,6 +184,25 @@ t.test(
     t.match(readCached(dict, 'b', anyAge), { index: 8, row: 'ulate' })
   },
 )
+
+for (const version of [0x802, 0x803]) {
+  t.test(`with njs 0x${version.toString(16)}, a reset deletes every row`, async t => {
+    const usual = njs.version_number
+    njs.version_number = version
+    t.teardown(() => {
+      njs.version_number = usual
+    })
+    const dict = wholeDict()
+    for (let at = 0; at < 2_500; at++) dict.set(`k${at}`, 'uold')
+    const reset = batch({ kind: 'reset', from: 9, to: 9 })
+    const times = [0]
+    t.equal(applyBatch(dict, reset, () => times.shift() ?? 501).status, 503, 'out of time')
+    t.equal(dict.size, 1_501, 'the deleted rows stay deleted')
+    t.equal(dict.get(WATERMARK_KEY), undefined, 'the others are not served')
+    t.equal(applyBatch(dict, reset, () => 0).status, 200)
+    t.strictSame([...dict.keys()], [WATERMARK_KEY])
+  })
+}
 
 t.test('after two workers wrote at the same time, nothing is served', async t => {
   const dict = wholeDict()
