@@ -10,7 +10,8 @@ RUN apt-get update \
 WORKDIR /src
 # Compiles the SQLite driver against the headers of Debian's nodejs. This layer is rebuilt only when these files change.
 COPY package.json package-lock.json .npmrc ./
-RUN npm ci --ignore-scripts && npm_config_nodedir=/usr npm rebuild better-sqlite3
+COPY scripts/packaging/compile-driver scripts/packaging/
+RUN npm ci --ignore-scripts && scripts/packaging/compile-driver node_modules/better-sqlite3
 COPY agent agent
 COPY njs njs
 COPY scripts scripts

@@ -6,7 +6,7 @@ import { VERSION } from '../agent/src/os/package-files.ts'
 import { parseLine, runProgram, UsageError } from './lib/command-line.ts'
 import { buildClientPackage } from './packaging/client-package.ts'
 import { buildDebianPackage } from './packaging/debian-package.ts'
-import { isNodeSelfContained } from './packaging/node-binary.ts'
+import { includedNodeWarning, isNodeSelfContained } from './packaging/node-binary.ts'
 import { copyProgram } from './packaging/program-files.ts'
 
 const USAGE = `Builds the Debian package for this host's processor, and prints its path. Needs no root.
@@ -62,6 +62,8 @@ process.exitCode = await runProgram('package', () => {
   })
   const node = includesNode ? `with Node.js ${process.versions.node}` : 'without Node.js'
   console.error(`package: ${(statSync(file).size / 1e6).toFixed(1)} MB, ${node}; needs ${depends}`)
+  const warning = includesNode ? includedNodeWarning(process.versions.node, new Date()) : null
+  if (warning !== null) console.error(`package: warning: ${warning}`)
   console.log(file)
   return 0
 })

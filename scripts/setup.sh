@@ -149,20 +149,19 @@ ensure_nginx() {
   has_njs || need 'the njs module of nginx' libnginx-mod-http-js
 }
 
-# Uses the headers of the installed Node.js, from its own directory or Debian's package. Otherwise node-gyp downloads them.
-use_headers() {
-  local prefix header
-  prefix=$(dirname "$(dirname "$(readlink -f "$(command -v node)")")")
-  header=$prefix/include/node/node_version.h
-  if [ ! -e "$header" ] && [ "$prefix" = /usr ] && may_install; then apt_install libnode-dev; fi
-  # With the headers of another version, the driver would compile but crash.
-  if grep -qs "NODE_MAJOR_VERSION $(node -p 'process.versions.node.split(".")[0]')\$" "$header"; then
-    export npm_config_nodedir=$prefix
-  fi
+# Debian has the headers of its Node.js in a separate package.
+ensure_headers() {
+  [ "$(dirname "$(readlink -f "$(command -v node)")")" = /usr/bin ] || return 0
+  if [ ! -e /usr/include/node/node_version.h ] && may_install; then apt_install libnode-dev; fi
 }
 
 database_loads() {
   node -e 'new (require("better-sqlite3"))(":memory:").close()' >/dev/null 2>&1
+}
+
+# A driver that removes cleanup hooks loads, but makes some versions of Node.js abort later: see packaging/compile-driver.
+database_has_hooks() {
+  grep -qs RemoveEnvironmentCleanupHook node_modules/better-sqlite3/build/Release/better_sqlite3.node
 }
 
 compiling=
@@ -173,19 +172,26 @@ compile_database() {
   has make || missing+=(make)
   has g++ || missing+=(g++)
   if [ ${#missing[@]} -gt 0 ]; then need "a compiler for the database driver (${missing[*]})" "${missing[@]}"; fi
-  use_headers
+  ensure_headers
   say 'compiling the database driver: about 90 seconds'
   compiler_log=$(mktemp)
-  # Runs the compiler directly: downloading the binary has already failed.
-  (cd node_modules/better-sqlite3 && JOBS=max npm run build-release) >"$compiler_log" 2>&1 &
+  scripts/packaging/compile-driver node_modules/better-sqlite3 >"$compiler_log" 2>&1 &
   compiling=$!
 }
 
 begin_database() {
-  database_loads && return
-  say 'downloading the database driver: at most a minute'
-  (cd node_modules/better-sqlite3 && timeout 60 npx --no-install prebuild-install) >/dev/null 2>&1 || true
-  database_loads || compile_database
+  if ! database_loads; then
+    say 'downloading the database driver: at most a minute'
+    (cd node_modules/better-sqlite3 && timeout 60 npx --no-install prebuild-install) >/dev/null 2>&1 || true
+    if ! database_loads; then
+      compile_database
+      return
+    fi
+  fi
+  if database_has_hooks; then
+    say 'this build of the database driver would abort on Node.js 24 before 24.22 and 26 before 26.4, so it is replaced'
+    compile_database
+  fi
 }
 
 finish_database() {

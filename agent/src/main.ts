@@ -24,6 +24,7 @@ import { SystemClock } from './os/clock.ts'
 import { createFilesPrivately } from './os/files.ts'
 import { letSmallHeapGrow, saveMemory } from './os/heap-growth.ts'
 import { journalHooks } from './os/journal.ts'
+import { sqliteDriverProblem } from './os/sqlite-driver.ts'
 import { feedWatchdog } from './os/watchdog.ts'
 
 await main()
@@ -39,6 +40,8 @@ async function main(): Promise<void> {
     hooks: journalHooks(),
     base: { node: config.nodeId },
   })
+  const driverProblem = sqliteDriverProblem()
+  if (driverProblem !== null) logger.error(driverProblem)
   feedWatchdog(logger, { isPatient: !['sqlite-kv', 'level-kv'].includes(config.machine) })
   const clock = new SystemClock()
   // Before most of the program is loaded, which makes the heap grow.

@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { ROOT } from './layout.ts'
-import { ROOTS } from './matrix.ts'
+import { installDriver } from './other-drivers.ts'
 
 /**
  * The commit of each release. Each is built with the packages of this checkout, so a library that only a release
@@ -67,25 +67,7 @@ function resolveCommit(name: string): string {
 
 /** A release of the database driver with SQLite 3.51.3, the oldest that agents accept. */
 const OLDER_DRIVER = '12.8.0'
-const INSTALL_MS_MAX = 10 * 60_000
 const PARTS = ['package.json', 'agent/dist', 'build/njs', 'build/qjs', 'nginx']
-
-const INSTALL = `set -e
-folder=$1 version=$2
-[ ! -e "$folder/complete" ] || exit 0
-rm -rf "$folder"
-mkdir -p "$folder"
-npm install --silent --ignore-scripts --no-audit --no-fund --prefix "$folder" "better-sqlite3@$version"
-cd "$folder/node_modules/better-sqlite3"
-if ! timeout 20 npx --no-install prebuild-install; then
-  prefix=$(dirname "$(dirname "$(readlink -f "$(command -v node)")")")
-  if [ -e "$prefix/include/node/node_version.h" ]; then export npm_config_nodedir=$prefix; fi
-  # Compiles faster without optimization.
-  sed -i 's/-O3/-O0/' deps/common.gypi
-  npm run --silent build-release
-fi
-touch "$folder/complete"
-`
 
 /**
  * This build with an older SQLite. Compiles the database driver unless that was done before.
@@ -93,20 +75,8 @@ touch "$folder/complete"
  * @throws Error if the driver cannot be installed
  */
 export function buildWithOlderSqlite(): string {
-  const folder = join(ROOTS, `better-sqlite3-${OLDER_DRIVER}`)
-  mkdirSync(ROOTS, { recursive: true })
-  // Another test run may be installing it at the moment.
-  const command = [`${folder}.lock`, 'sh', '-c', INSTALL, 'sh', folder, OLDER_DRIVER]
-  const made = spawnSync('flock', command, { encoding: 'utf8', timeout: INSTALL_MS_MAX })
-  if (made.status !== 0) {
-    const reason = made.error?.message ?? made.stderr.trim().slice(-300)
-    throw new Error(`cannot install better-sqlite3 ${OLDER_DRIVER}: ${reason}`)
-  }
   const root = mkdtempSync(join(BUILDS, 'older-sqlite-'))
   for (const part of PARTS) cpSync(join(ROOT, part), join(root, part), { recursive: true })
-  const driver = 'node_modules/better-sqlite3'
-  for (const part of ['package.json', 'lib', 'build/Release/better_sqlite3.node']) {
-    cpSync(join(folder, driver, part), join(root, driver, part), { recursive: true })
-  }
+  installDriver(root, OLDER_DRIVER)
   return root
 }

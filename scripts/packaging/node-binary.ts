@@ -3,6 +3,35 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
+/** Major version → last day of security fixes, from schedule.json of github.com/nodejs/Release. */
+const END_OF_LIFE: Readonly<Record<number, string>> = {
+  20: '2026-04-30',
+  22: '2027-04-30',
+  23: '2025-06-01',
+  24: '2028-04-30',
+  25: '2026-06-01',
+  26: '2029-04-30',
+}
+
+/** The newest major version with long-term support. node-lts.process.ts tests it. */
+export const NODE_LTS = 26
+
+/**
+ * @param version such as "20.20.2"
+ * @returns why a package should not include this Node.js, or null
+ */
+export function includedNodeWarning(version: string, now: Date): string | null {
+  const end = END_OF_LIFE[Number.parseInt(version, 10)]
+  if (end !== undefined && now.toISOString().slice(0, 10) <= end) return null
+  const problem =
+    end === undefined
+      ? 'which this version of raft-nginx does not support'
+      : `which has had no security fixes since its end of life on ${end}`
+  const isNewest = version.startsWith(`${NODE_LTS}.`)
+  const remedy = isNewest ? 'Update raft-nginx and Node.js' : `Build with Node.js ${NODE_LTS}`
+  return `the package includes Node.js ${version}, ${problem}. ${remedy}, or use --system-node`
+}
+
 /** True for the builds of nodejs.org. Those of distributions need their own libnode, OpenSSL and more. */
 export function isNodeSelfContained(): boolean {
   return !Object.entries(process.config.variables).some(

@@ -5,6 +5,7 @@ import { createRequire } from 'node:module'
 import { dirname, join, relative } from 'node:path'
 import { buildSync } from 'esbuild'
 import { PACKAGE_ROOT } from '../../agent/src/os/package-files.ts'
+import { sqliteDriverProblem } from '../../agent/src/os/sqlite-driver.ts'
 import { DRIVERS, licencesOf, packagesOfFiles } from './libraries.ts'
 
 /** Compiled into the driver of LevelDB. SQLite is in the public domain. */
@@ -75,6 +76,8 @@ function unbundledModules(): string[] {
 
 /** Loads the drivers, to see which of their binaries fit this host. */
 function compiledModules(): string[] {
+  const problem = sqliteDriverProblem()
+  if (problem !== null) throw new Error(problem)
   const require = createRequire(import.meta.url)
   require('classic-level')
   require('better-sqlite3')(':memory:').close()
