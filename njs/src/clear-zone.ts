@@ -1,3 +1,6 @@
+/** Declared here, because the agent's tests import this file without the types of njs. */
+declare const njs: { readonly version_number: number }
+
 /** The part of nginx's shared dict that `clearZone` uses. */
 export interface ClearableZone {
   clear(): void

@@ -22,7 +22,7 @@ const FILES = [
   'agent/test/http/fast-connection.test.ts',
   // Files, the driver, worker threads and child processes.
   'agent/test/log/log-store.test.ts',
-  'agent/test/machine/kv/kv-state-machine.test.ts',
+  'agent/test/machine/sqlite/restore.test.ts',
   'agent/test/machine/sqlite/checkpointer.test.ts',
   'agent/test/machine/sql/sql.test.ts',
   // OpenSSL.
@@ -70,7 +70,11 @@ t.test('another Node.js', { skip: whyMissing ?? false, timeout: TIMEOUT_MS }, as
   const cwd = temporaryDirectory(t)
   copyCheckout(cwd)
   installDriver(cwd, driverVersion(), { path, version })
-  const env = { ...environmentOf({ path, version }), TEST_SHORT: '1', TAP_TIMEOUT: `${TIMEOUT_MS / 1000}` }
+  const env = {
+    ...environmentOf({ path, version }),
+    TEST_SHORT: '1',
+    TAP_TIMEOUT: `${TIMEOUT_MS / 1000}`,
+  }
 
   const output = execFileSync(path, ['-e', COLLECT_STATEMENTS], { cwd, env, encoding: 'utf8' })
   t.equal(output, 'collected\n', `Node.js ${version} garbage-collects statements`)
