@@ -39,11 +39,18 @@ function outcomeOf(r: NginxHTTPRequest): string {
   if (!isSafe || !hasWholeBody(r)) return failure.status
   const next = failed.pool ? nextAttempt(r, failed, failure) : fallbackAgain(r, failed, failure)
   if (next === null) return failure.status
-  variables.raft_pool_next = JSON.stringify(next)
-  if (next.uri !== r.uri) variables.raft_pool_uri = next.uri
+  const uri = validUtf8(next.uri)
+  const args = validUtf8(next.args)
+  variables.raft_pool_next = JSON.stringify(Object.assign({}, next, { uri, args }))
+  if (uri !== validUtf8(r.uri)) variables.raft_pool_uri = next.uri
   // njs-types does not know that nginx lets $args be set.
-  if (next.args !== (variables.args || '')) (variables as { args: string }).args = next.args
+  if (args !== validUtf8(variables.args || '')) (variables as { args: string }).args = next.args
   return 'retry'
+}
+
+/** Replaces invalid bytes, as njs 0.8.5 and later do themselves. In earlier versions, `JSON.stringify` throws on them. */
+function validUtf8(text: string): string {
+  return Buffer.from(text).toString()
 }
 
 function remember(server: string, failure: Failure): void {
