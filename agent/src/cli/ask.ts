@@ -9,13 +9,28 @@ export interface YesOption {
 
 export const YES_OPTION = ['--yes', 'do not ask at a terminal'] as const
 
+/** For commands of 1.1.0, which asked nothing: a script under `ssh -t` has a terminal too. They ask in strict mode only. */
+export async function askIfStrict(
+  context: Context,
+  question: string,
+  options: YesOption,
+): Promise<void> {
+  if (mayAsk(context, options) && (await context.checks.isStrict()))
+    await askTerminal(context, question, options)
+}
+
+function mayAsk({ stdin, stderr, preview }: Context, { yes }: YesOption): boolean {
+  return !yes && !preview && stdin.isTTY === true && stderr.isTTY === true
+}
+
 /** @param question a sentence, such as `Remove the whole pool shop?` @throws CommandError unless the operator agrees */
 export async function askTerminal(
-  { stdin, stderr, preview }: Context,
+  context: Context,
   question: string,
-  { yes }: YesOption,
+  options: YesOption,
 ): Promise<void> {
-  if (yes || preview || !stdin.isTTY || !stderr.isTTY) return
+  if (!mayAsk(context, options)) return
+  const { stdin, stderr } = context
   stderr.write(`${question} [y/N] `)
   const lines = createInterface({ input: stdin, terminal: false })
   const { value = '' } = await lines[Symbol.asyncIterator]().next()

@@ -15,6 +15,9 @@ type Action<Args extends unknown[]> = (context: Context, ...args: Args) => Promi
 /** What a command may ask of agents. */
 export type Access = 'none' | 'read' | 'write'
 
+/** What becomes of an empty value that is no error. */
+type EmptyValue = 'accept' | 'doubt'
+
 /** @param options those of the command and the global ones; `commandName` is such as `redirect import` */
 export type ContextFactory = (options: OptionValues, access: Access, isForHost: boolean) => Context
 
@@ -27,6 +30,9 @@ export class Command extends Commander {
   readonly #contextOf: ContextFactory
   #isOffline = false
   #isForHost = false
+  /** By `--flag` or `<argument>`. An empty note does no harm, and a ban must not fail for it. */
+  readonly #whenEmpty = new Map<string, EmptyValue>([['--reason', 'accept']])
+  readonly #doubts: string[] = []
 
   constructor(name: string | undefined, contextOf: ContextFactory) {
     super(name)
@@ -85,7 +91,7 @@ export class Command extends Commander {
 
   #does<Args extends unknown[]>(effect: Effect, action: Action<Args>): this {
     this.effect = effect
-    return this.action((...args) => {
+    return this.action(async (...args) => {
       const options = this.optsWithGlobals<{ preview?: boolean; config?: string }>()
       if (effect === 'runs' && options.preview)
         throw usageError(`"${this.name()}" runs a service and has no --preview`)
@@ -96,25 +102,38 @@ export class Command extends Commander {
         this.#isOffline ? 'none' : access,
         isForHost,
       )
+      await context.checks.doubt(this.#doubts)
       return action(context, ...(args as Args))
     })
   }
 
+  /** Exempts values that may be empty from `refuseEmptyArguments`. @param names such as `--except` or `<pool>` */
+  whenEmpty(outcome: EmptyValue, ...names: readonly string[]): this {
+    for (const name of names) this.#whenEmpty.set(name, outcome)
+    return this
+  }
+
   /** An empty argument of this command, or of those below it, is an error: it is mostly a variable that a script has not set. */
   refuseEmptyArguments(): void {
-    const refuse = (what: string): never => {
-      throw usageError(`${what} is empty; is a variable of your shell not set?`)
+    const onEmpty = (what: string, name: string): void => {
+      const text = `${what} ${name} is empty; is a variable of your shell not set?`
+      const outcome = this.#whenEmpty.get(name)
+      if (outcome === undefined) throw usageError(text)
+      if (outcome === 'doubt') this.#doubts.push(text)
     }
-    // An empty note does no harm, and a ban must not fail for it.
-    for (const option of this.options.filter(({ long }) => long !== '--reason')) {
+    for (const option of this.options) {
       // Not in the hook: by then the option's parser may have dropped the empty value.
       this.on(`option:${option.name()}`, (value: unknown) => {
-        if (typeof value === 'string' && value.trim() === '') refuse(`the value of ${option.long}`)
+        if (typeof value === 'string' && value.trim() === '')
+          onEmpty('the value of', option.long ?? option.flags)
       })
     }
-    this.hook('preAction', (_self, { args, registeredArguments: declared }) => {
+    this.hook('preAction', (self, command) => {
+      // Each command below this one has a hook of its own.
+      if (command !== self) return
+      const { args, registeredArguments: declared } = command
       const at = args.findIndex(word => word.trim() === '')
-      if (at >= 0) refuse(`the argument <${(declared[at] ?? declared.at(-1))?.name()}>`)
+      if (at >= 0) onEmpty('the argument', `<${(declared[at] ?? declared.at(-1))?.name()}>`)
     })
     for (const command of this.subcommands) command.refuseEmptyArguments()
   }

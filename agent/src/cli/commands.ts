@@ -24,6 +24,7 @@ import { addRotateCommands } from '../features/rotation/commands.ts'
 import { addRuleCommands } from '../features/rules/commands.ts'
 import { addSecureCommands } from '../features/secure/commands.ts'
 import { addSiteCommands } from '../features/sites/commands.ts'
+import { addStrictCommands } from '../features/strict/commands.ts'
 import { addAclCommands } from '../features/tokens/commands.ts'
 import { addTopCommand } from '../features/traffic/commands.ts'
 import { addTakeoverCommands } from '../features/two-hosts/commands.ts'
@@ -58,6 +59,7 @@ export function addCommands(program: Command, services: Services): void {
     program.subcommands.filter(each => each.helpGroup() === RULES),
   )
   addRolloutCommands(program)
+  addStrictCommands(program)
   program.commandsGroup('History:')
   addHistoryCommands(program)
   program.commandsGroup('Cluster:')

@@ -4,6 +4,7 @@ import type { Readable } from 'node:stream'
 import { InvalidArgumentError, Option } from 'commander'
 import type { Config } from '../config/config.ts'
 import type { RuleKind } from '../platform/rules/kind.ts'
+import type { Checks } from './checks.ts'
 import type { Client } from './client.ts'
 
 /** The parts of the process that commands use. Tests replace them. */
@@ -18,6 +19,7 @@ export interface ProcessIo {
 
 export interface Context extends ProcessIo {
   readonly client: Client
+  readonly checks: Checks
   /** configuration of the agent that is installed on this host; null if there is none, or if an endpoint was named */
   readonly installed: Config | null
   /** of the named context to which `client` goes; null: none */
@@ -33,7 +35,8 @@ export interface Context extends ProcessIo {
 
 /** Prints `value` as one line of JSON with `--json`, otherwise `text`. */
 export function printResult(context: Context, value: unknown, text: string): void {
-  context.stdout.write(context.json ? `${JSON.stringify(value)}\n` : `${text}\n`)
+  const line = context.json ? JSON.stringify(context.checks.withWarnings(value)) : text
+  context.stdout.write(`${line}\n`)
 }
 
 /** Left-aligned columns. */

@@ -6,6 +6,7 @@
  *                                    command.ts     a command declares whether it reads, writes or runs
  *                                    target.ts      its endpoints and token: from flags, variables or a context
  *                                    changes.ts     says what has changed, or would with --preview
+ *                                    checks.ts      warns of likely mistakes, or refuses them with --strict
  *                                    client.ts      retries, finds the leader
  *                                    endpoint.ts    one HTTP request to an agent or gateway; tls.ts verifies the server
  *
@@ -19,6 +20,7 @@
 
 import { Argument, CommanderError, Help, Option } from 'commander'
 import type { Services } from '../host/agent-commands.ts'
+import { Checks } from './checks.ts'
 import { Client } from './client.ts'
 import { type Access, Command } from './command.ts'
 import { CommandError, EXIT, type ExitCode, usageError } from './command-error.ts'
@@ -80,6 +82,9 @@ const GLOBAL_OPTIONS_HINT =
 interface GlobalOptions extends TargetOptions {
   readonly json?: boolean
   readonly preview?: boolean
+  readonly strict?: boolean
+  /** true: the `--check` of a command that reads a file */
+  readonly check?: unknown
   readonly commandName: string
   readonly message?: string
 }
@@ -175,6 +180,8 @@ function addGlobalOptions(program: Command, version: string): void {
     .addOption(timeout)
     .option('--json', 'print results and errors as JSON')
     .option('--preview', 'print what a command would change, and change nothing')
+    .option('--strict', 'refuse what looks like a mistake, instead of warning')
+    .option('--no-strict', 'only warn, also if the cluster is in strict mode')
     .exitOverride()
     .configureHelp({
       // commander shows only the first alias.
@@ -239,7 +246,19 @@ function createContext(
   const writeHeaders = mayWrite ? noteHeaders(io, options.commandName, options.message) : {}
   const aroundWrite = stagedWrites(options, { stderr: io.stderr, json })
   const client = new Client({ endpoints, timeoutMs: timeout, mayWrite, writeHeaders, aroundWrite })
-  return { ...io, client, installed, contextName, joinToken, ruleKinds: RULE_KINDS, json, preview }
+  const checks = new Checks({ strict: options.strict, json, client, stderr: io.stderr })
+  if (access === 'none' || options.check === true) checks.ignoreCluster()
+  return {
+    ...io,
+    client,
+    checks,
+    installed,
+    contextName,
+    joinToken,
+    ruleKinds: RULE_KINDS,
+    json,
+    preview,
+  }
 }
 
 /** Prints an error, unless commander has done so. @returns the exit status */

@@ -281,6 +281,8 @@ type Rules = {
   readonly unchanged: number
   /** The changes are staged, and go out with this rollout. */
   readonly rollout?: number | undefined
+  /** What looks like a mistake. */
+  readonly warnings?: ReadonlyArray<string> | undefined
 }
 
 type RuleList = {

@@ -6,6 +6,7 @@ import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { KeyScope } from '../machine/kv/query.ts'
 import { NotServing } from '../node/node-api.ts'
+import { SCOPED_MARK } from '../platform/scopes.ts'
 import {
   cameThroughGateway,
   checkOperator,
@@ -39,11 +40,12 @@ import { checkParameters } from './parameters.ts'
 import { type Caller, callerOf, checkPermission } from './permissions.ts'
 import { isRefusal, type Problem, problemReply, type Refusal, type Reply, refuse } from './reply.ts'
 import { checkReservedKeys, includesReserved } from './reserved-keys.ts'
+import { isStrict } from './strict-mode.ts'
 
 type Parsed = Pick<Exchange, 'head' | 'target'>
 export type Received = Exchange<IncomingMessage> | Refusal
 
-/** Parses and checks a request that Node has read. A promise only if it has to find out which user has sent it. */
+/** Parses and checks a request that Node has read. A promise only if it has to look something up, such as the user who has sent it. */
 export function receiveRequest(api: Api, incoming: IncomingMessage): Received | Promise<Received> {
   const head = readHead(incoming, api.limits.headBytesMax)
   if (isRefusal(head)) return head
@@ -51,8 +53,39 @@ export function receiveRequest(api: Api, incoming: IncomingMessage): Received | 
   const isFromPage = url.startsWith(`${UI_API}/`)
   const target = api.routes.parse(isFromPage ? url.slice(UI_API.length) : url, api.limits)
   if (isRefusal(target)) return target
+  const parsed = { head: isOverTls(incoming.socket) ? { ...head, fromTls: true } : head, target }
+  if (isFromPage || !mayIgnoreToken(api, incoming, parsed))
+    return identifyAndAdmit(api, incoming, parsed, isFromPage)
+  const withoutToken = { head: { ...head, token: null }, target }
+  return isStrict(api, target)
+    .catch(() => true)
+    .then(counts => identifyAndAdmit(api, incoming, counts ? parsed : withoutToken, false))
+}
+
+/**
+ * While tokens are off, release 1.1.0 ignored a token, so root could have an application's token in its environment. A token
+ * without scopes whose role does not suffice is therefore dropped. The sender gains nothing: it could leave the token out.
+ */
+function mayIgnoreToken(api: Api, incoming: IncomingMessage, { head, target }: Parsed): boolean {
+  if (head.token === null || !target.route.operatorsOnly) return false
+  if (head.fromTls || head.forwarded || head.browser !== null) return false
+  // A token that was made with scopes stays limited when they are taken away.
+  if (head.token.startsWith(SCOPED_MARK)) return false
+  const endpoint = endpointOf(target.route, incoming.method ?? '')
+  const caller = callerOf(api.acl, head, target)
+  const rights = caller.rights()
+  if (endpoint === null || isRefusal(rights) || api.acl.enabled) return false
+  const isDenied = checkPermission(caller, endpoint.permission, target.query) !== null
+  return isDenied && rights.scopes.list.length === 0
+}
+
+function identifyAndAdmit(
+  api: Api,
+  incoming: IncomingMessage,
+  parsed: Parsed,
+  isFromPage: boolean,
+): Received | Promise<Received> {
   const { socket, method = '' } = incoming
-  const parsed = { head: isOverTls(socket) ? { ...head, fromTls: true } : head, target }
   const isAuthor = isLocalVersionedWrite(api, incoming, parsed) && !api.hostUsers.of(socket)
   if (cameThroughGateway(incoming) || !(isAuthor || needsUser(api, socket, method, parsed)))
     return admitParsed(api, incoming, parsed, isFromPage)

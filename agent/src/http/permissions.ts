@@ -1,7 +1,7 @@
 /**
  * Access control by tokens, for every HTTP request. Tokens are off until `raft-nginx acl bootstrap` creates the first
  * one. Until then a request needs none, but a token that it has all the same counts on operators' routes; one with
- * scopes counts everywhere.
+ * scopes counts everywhere. `mayIgnoreToken` in `admission.ts` has an exception.
  *
  *     request ─► callerOf            finds the token of X-Consul-Token or Authorization
  *             ─► checkPermission     may this caller use the route at all?

@@ -30,6 +30,7 @@ import { ROTATION } from '../features/rotation/feature.ts'
 import { rulesFeature } from '../features/rules/feature.ts'
 import { SECURE } from '../features/secure/feature.ts'
 import { SITES } from '../features/sites/feature.ts'
+import { STRICT } from '../features/strict/feature.ts'
 import { TOKENS } from '../features/tokens/feature.ts'
 import { TRACING } from '../features/tracing/feature.ts'
 import { TRAFFIC } from '../features/traffic/feature.ts'
@@ -68,6 +69,7 @@ const FEATURES = {
   apply: applyFeature(RULE_KINDS),
   history: HISTORY,
   rollouts: ROLLOUTS,
+  strict: STRICT,
   secure: SECURE,
   operators: OPERATORS,
   rotation: ROTATION,
@@ -137,6 +139,7 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     }),
     ...upkeep,
     consul: null,
+    strict: null,
     ...(await startMembership(agent, rules)),
     tracing: await start(TRACING, undefined),
     ...{ certificates, compiler, pools },

@@ -44,6 +44,7 @@ const SET_UP = [
 
 const WITH_AGENT: Cases = {
   'kv set': ['a new', 'would replace key "a": "old" → "new"'],
+  'strict set': ['on', 'would switch strict mode on'],
   'rollout default': ['staged', 'would set the default: changes go out in stages of 90 s'],
   'kv add': ['b 1', 'would add key "b": "1"'],
   'kv remove': ['a', 'would remove key "a"'],

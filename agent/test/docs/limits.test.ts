@@ -135,6 +135,9 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   "[steps of a request's expressions](patterns.md#their-time), for each kind": `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
   'URLs that one write tries in search of [circles](patterns.md#circles)': `${count(constantIn('features/rules/circles', 'REQUESTS_MAX'))}, and ${constantIn('features/rules/circles', 'REQUESTS_PER_CHANGE')} for each change`,
+  'steps of the bounded matcher, for each kind and request': count(
+    constantIn('../../njs/src/rules', 'BOUNDED_STEPS_MAX'),
+  ),
   'expressions of one kind that begin with the same text': count(
     constantIn('features/rules', 'ALIKE_EXPRESSIONS_MAX'),
   ),

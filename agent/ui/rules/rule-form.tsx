@@ -54,11 +54,15 @@ interface RuleFormProps {
 
 function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.Element {
   const { kind, about } = draft.form
-  const preview = (change: RuleChange, signal?: AbortSignal): Promise<unknown> =>
-    askJson('/v1/rules/preview', { changes: [change] }, signal).catch((error: unknown) => {
-      // A leader of version 1.1 has no preview, and checks only the write.
-      if (statusOf(error) !== 404) throw error
-    })
+  const preview = (change: RuleChange, signal?: AbortSignal): Promise<readonly string[]> =>
+    askJson<RulesChanged>('/v1/rules/preview', { changes: [change] }, signal).then(
+      ({ warnings = [] }) => warnings,
+      (error: unknown) => {
+        // A leader of version 1.1 has no preview, and checks only the write.
+        if (statusOf(error) !== 404) throw error
+        return []
+      },
+    )
   /** The API names no field for a bad id. It is the id if even the removal gets the same error. */
   const blameId = async (error: unknown, change: RuleChange): Promise<never> => {
     if (reopen) throw error
@@ -74,9 +78,9 @@ function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.E
     const change = draft.change(values)
     await preview(change).catch(error => blameId(error, change))
     if (!isForced) await draft.guard(values)
-    await writeRules(change)
+    const { warnings = [] } = await writeRules(change)
     const verb = kind === 'purge' ? 'Purged' : `${stored ? 'Saved' : 'Added'} ${kind}`
-    return { message: `${verb} ${change.id}` }
+    return { message: [`${verb} ${change.id}`, ...warnings].join('; ') }
   }
   return (
     <Form
@@ -88,9 +92,16 @@ function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.E
       command={(values, isForced) => draft.command(values, isForced)}
       preview={async (values, signal) => {
         const change = draft.change(values)
-        await preview(change, signal).catch(error => blameId(error, change))
-        const warning = draft.form.warning?.(values)
-        return warning && <p class="warn toned">{warning}</p>
+        const warnings = await preview(change, signal).catch(error => blameId(error, change))
+        const lines = [draft.form.warning?.(values), ...warnings].filter(Boolean)
+        return (
+          lines.length > 0 &&
+          lines.map(line => (
+            <p key={line} class="warn toned">
+              {line}
+            </p>
+          ))
+        )
       }}
       save={save}
       reopen={reopen}

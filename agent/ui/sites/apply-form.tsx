@@ -74,7 +74,8 @@ export function ApplyForm(): JSX.Element {
     const answer = await postJson<FileAnswer>('/v1/apply', { ...values, digest })
     const [first] = answer.mistakes
     if (first) throw new Error(`nothing was changed: line ${first.line}: ${first.text}`)
-    return { message: `Applied the file: ${totalsOf(answer)}` }
+    const lines = [`Applied the file: ${totalsOf(answer)}`, ...(answer.warnings ?? [])]
+    return { message: lines.join('; ') }
   }
   return (
     <Form

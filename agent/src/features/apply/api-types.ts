@@ -51,6 +51,7 @@ export const fileAnswer = z.strictObject({
   adopted: z.int().describe('Entries that exist already, and that the file owns from now on.'),
   rollout: z.int().optional().describe('The change is staged, and goes out with this rollout.'),
   notes: z.array(z.string()),
+  warnings: z.array(z.string()).optional().describe('Written rules that look like mistakes.'),
   doubt: z.string().nullable().describe('Why the file may be cut off, or the wrong one.'),
   pools: z
     .array(z.strictObject({ id: z.string(), before: pool, after: pool }))

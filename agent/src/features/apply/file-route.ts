@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
+import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import { startWorkerThread } from '../../os/worker-files.ts'
 import { CHANGES_MAX, type RuleFields } from '../../platform/rules/api-types.ts'
 import { type RuleBook, writeRules } from '../rules/feature.ts'
@@ -27,6 +28,7 @@ let threads = 0
 
 export const FILE_ROUTE: RouteOf<Service> = route('POST /v1/apply', {
   ...FOR_ADMINS,
+  ...WITH_STRICT_MODE,
   name: 'apply',
   needsKeys: true,
   forPage: true,
@@ -79,7 +81,8 @@ async function applyFile(
   }))
   if (mistakes.length > 0 || body.preview || changes.length === 0) return { ...answer, mistakes }
   const written = await writeRules(book, { ...request, body: { changes } })
-  return 'written' in written ? { ...answer, rollout: written.rollout } : written
+  if (!('written' in written)) return written
+  return { ...answer, rollout: written.rollout, warnings: written.warnings }
 }
 
 function whyNot(body: FileQuestion, { digest, doubt }: FileAnswer): Refusal | null {

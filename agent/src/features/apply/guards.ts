@@ -4,7 +4,7 @@ import { countOf } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
-import { CHANGES_MAX } from '../../platform/rules/api-types.ts'
+import { CHANGES_MAX, type RulesChanged } from '../../platform/rules/api-types.ts'
 import type { Site } from '../../platform/sites/site.ts'
 import { awaitAnswers, type GuardOptions } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
@@ -52,11 +52,11 @@ export async function guardRemovals(
 }
 
 /** The leader knows the token's rights, the members' versions and the room. It judges a larger plan as it arrives. */
-export async function guardLeader({ client }: Context, plan: Plan): Promise<void> {
+export async function guardLeader({ client, checks }: Context, plan: Plan): Promise<void> {
   const changes = plan.changes.filter(
     ({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0,
   )
-  const request = jsonRequest('POST', '/v1/rules/preview', {
+  const request = jsonRequest('POST', checks.pathOf('/v1/rules/preview'), {
     changes: changes.map(({ index: _, ...change }) => change),
   })
   if (
@@ -65,7 +65,8 @@ export async function guardLeader({ client }: Context, plan: Plan): Promise<void
     request.body.length > PREVIEW_BYTES_MAX
   )
     return
-  await client.with({ mayWrite: true }).expect({ ...request, repeatable: true })
+  const answer = await client.with({ mayWrite: true }).expect({ ...request, repeatable: true })
+  checks.warn(parseBody<RulesChanged>(answer).warnings)
 }
 
 export function changedPools(plan: Plan): { id: string; before: Pool; after: Pool }[] {
@@ -86,7 +87,9 @@ export async function guardServers(
   const pools = changedPools(plan)
   for (let at = 0; at < pools.length; at += PROBES_AT_ONCE) {
     const some = pools.slice(at, at + PROBES_AT_ONCE)
-    await Promise.all(some.map(pool => awaitAnswers(context, pool, { ...options, yes: true })))
+    await Promise.all(
+      some.map(pool => awaitAnswers(context, pool, { ...options, yes: true, needsAll: true })),
+    )
   }
 }
 

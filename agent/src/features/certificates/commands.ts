@@ -221,18 +221,20 @@ async function importFiles(
   files: string[],
   { passphraseFile }: { readonly passphraseFile?: string },
 ): Promise<void> {
-  const warn = (text: string) => context.stderr.write(`warning: ${text}\n`)
-  const { pair, warnings, missingIssuer } = await readImportFiles(files, passphraseFile)
-  warnings.forEach(warn)
+  const { checks } = context
+  const { pair, warnings, doubts, missingIssuer } = await readImportFiles(files, passphraseFile)
+  checks.warn(warnings)
+  await checks.doubt(doubts)
   const { certificates } = await fetchList(context)
   if (context.preview) {
-    if (missingIssuer) warn(`${missingIssuer}. It is taken from a stored chain, if one has it`)
+    if (missingIssuer)
+      checks.warn([`${missingIssuer}. It is taken from a stored chain, if one has it`])
     await checkScopes(context, certificates, pair.names)
     return previewImport(context, certificates, pair)
   }
   const reply = await change(context, 'import', { pem: pair.chain + keyText(pair.key) })
   const { name } = reply
-  reply.warnings?.filter(text => !warnings.includes(text)).forEach(warn)
+  checks.warn(reply.warnings)
   const stored = await fetchOne(context, name)
   if (stored === null) throw notShown(name)
   const list = await awaitReloads(stored, () => fetchOne(context, name))

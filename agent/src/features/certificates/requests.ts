@@ -4,6 +4,7 @@ import { randomUUID } from 'node:crypto'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { isWildcard } from '../../platform/host-names.ts'
 import { ownKey, type StoreKey } from '../../platform/key-file.ts'
+import { ROUTE_OVERRIDE, strictRefusal } from '../../platform/strict.ts'
 import type { ImportedName, RemovedName, RevokedName, TrialInfo } from './api-types.ts'
 import type { Certificates } from './certificates.ts'
 import { choiceFor, chooseByHost } from './choice.ts'
@@ -132,15 +133,17 @@ function checkHook(
   }
 }
 
-export const importPair: Action<{ pem: string }, ImportedName> = async (
+export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedName> = async (
   certificates,
   write,
-  { pem },
+  { pem, isStrict },
 ) => {
   if (pem.length > PEM_BYTES_MAX) throw new Error('pem is larger than 256 KiB')
   const { store } = certificates
   const { completed, readImport } = await import('./import/import.ts')
   const given = readImport([{ name: 'pem', bytes: Buffer.from(pem) }], Date.now())
+  if (isStrict && given.doubts.length > 0)
+    throw new Error(strictRefusal(given.doubts, ROUTE_OVERRIDE))
   const { names, fingerprint } = given.pair
   const before = await store.read()
   const name = nameForImport(before, names)
@@ -150,14 +153,15 @@ export const importPair: Action<{ pem: string }, ImportedName> = async (
     each => each?.chain ?? [],
   )
   const stored = issuedIn(before).map(({ chain }) => chain)
-  const { pair, warnings } = completed(given, { stored, replaced }, Date.now())
+  const { pair, warnings: found } = completed(given, { stored, replaced }, Date.now())
+  const warnings = [...given.doubts, ...found]
   const issued = encryptKeyPair(pair, await sharedKey(certificates, write), 'imported')
   await store.change(write, state => [
     put('certificates', name, { ...emptyCertificate(slot(state, name).name), issued }),
   ])
   return {
     name,
-    ...(warnings.length > 0 && { warnings: [...warnings] }),
+    ...(warnings.length > 0 && { warnings }),
     ...(old?.fingerprint === fingerprint && old.chain !== pair.chain && { isNewChain: true }),
   }
 }

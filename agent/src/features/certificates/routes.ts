@@ -7,6 +7,7 @@ import { checkReadAll } from '../../http/permissions.ts'
 import { awaitConsistency, LINEARIZABLE } from '../../http/read-write.ts'
 import { contentReply, noStore, type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
+import { isStrict, WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { normalName } from '../../platform/host-names.ts'
 import { keyFromFile } from '../../platform/key-file.ts'
@@ -139,6 +140,7 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
   }),
   route(`POST ${CERTIFICATES_PATH}/import`, {
     ...CHANGE,
+    ...WITH_STRICT_MODE,
     name: 'certificates-import',
     permission: 'scoped',
     forPage: true,
@@ -146,8 +148,10 @@ export const CERTIFICATE_ROUTES: readonly RouteOf<CertificateService>[] = [
     body: { schema: importRequest, large: true },
     examples: [{ name: 'an empty file', body: { pem: '' }, status: 409 }],
     reply: { description: 'Stored.', schema: importedName },
-    handle: ({ certificates }, request) =>
-      importPair(certificates, writeOf(certificates, request), request.body).catch(refused),
+    async handle({ certificates }: CertificateService, request) {
+      const body = { ...request.body, isStrict: await isStrict(request.api, request.target) }
+      return importPair(certificates, writeOf(certificates, request), body).catch(refused)
+    },
   }),
   route(`POST ${CERTIFICATES_PATH}/renew`, {
     ...CHANGE,

@@ -104,7 +104,7 @@ export const SERVER_ROUTES: readonly RouteOf<Service>[] = [
   }),
 ]
 
-type Asker = Pick<Request, 'api' | 'caller' | 'incoming'>
+type Asker = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
 
 /** A renewal writes nothing, so no write checks its rights. */
 function checkScope({ caller }: Asker, pool: string): Refusal | null {

@@ -18,7 +18,16 @@ import { groupConflict } from './group-checks.ts'
 import { type NamedSocket, socketsOf } from './own-sockets.ts'
 import type { RuleRights } from './rights.ts'
 import type { RuleSet } from './rule-set.ts'
-import { badRule, checkTyped, kindNamed, parseId, parseRule, splitName } from './validation.ts'
+import {
+  aboutRule,
+  badRule,
+  checkTyped,
+  doubtsOf,
+  kindNamed,
+  parseId,
+  parseRule,
+  splitName,
+} from './validation.ts'
 
 /** A rule may end while a long import is under way. An earlier end is a mistake, or shows a wrong clock. */
 const JUST_ENDED_MS = 300_000
@@ -40,6 +49,8 @@ export class ChangePlan implements RuleView {
   readonly writes = new Map<string, CommonFields | null>()
   /** The unix sockets to which the written rules send visitors. */
   readonly sockets: NamedSocket[] = []
+  /** What looks like a mistake: see platform/strict.ts. Complete after `finish`. */
+  readonly doubts: string[] = []
   /** A rule no longer has the `index` that its change names. */
   isOutdated = false
   /** The rules were stored once, and come back as they were. */
@@ -81,7 +92,28 @@ export class ChangePlan implements RuleView {
     const old = (this.writes.has(name) ? this.writes.get(name) : stored?.rule) ?? undefined
     const rule = change.rule && this.#ruleAfter(kind, { ...change, id }, old)
     if (rule) this.#requireNew(this.#rights, kind, id, rule)
+    if (!this.isRestoring) this.#noteDoubts(kind, id, rule, old)
     this.#put(kind, id, rule, old)
+  }
+
+  /** What the stored rule already has blocks no write. */
+  #noteDoubts(
+    kind: RuleKind,
+    id: string,
+    rule: CommonFields | null,
+    old: CommonFields | undefined,
+  ): void {
+    const found = doubtsOf(kind, id, rule)
+    const known = found.length > 0 ? doubtsOf(kind, id, old && { ...old, off: false }) : []
+    this.doubts.push(...found.filter(doubt => !known.includes(doubt)))
+    const former = rule === null && old === undefined && kind.formerId?.(id)
+    // It is not removed instead: a client may repeat a removal whose response was lost.
+    if (
+      former &&
+      this.#rules.stored(kind).has(former) &&
+      !this.writes.has(`${kind.name}/${former}`)
+    )
+      this.doubts.push(aboutRule(kind, id, `there is no such rule, and ${former} stays`))
   }
 
   /** For a rule that an earlier plan has completed and allowed. @param name `kind/id` */
@@ -214,8 +246,11 @@ export class ChangePlan implements RuleView {
     if (changes.length === 0) return
     const reviewer = yield* this.#rules.reviewerOf(kind)
     if (reviewer === undefined) return
-    const refusal = yield* reviewer.refusal(new Map(changes.map(({ id, rule }) => [id, rule])))
+    const byId = new Map(changes.map(({ id, rule }) => [id, rule]))
+    const refusal = yield* reviewer.refusal(byId)
     if (refusal) throw badRule(kind, ...refusal)
+    const doubt = reviewer.doubt && !this.isRestoring && (yield* reviewer.doubt(byId))
+    if (doubt) this.doubts.push(aboutRule(kind, ...doubt))
   }
 
   #ruleAfter(kind: RuleKind, change: RuleChange, old: CommonFields | undefined): CommonFields {

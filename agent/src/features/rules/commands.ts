@@ -10,7 +10,7 @@ import { type RuleChange, ruleChange } from '../../platform/rules/api-types.ts'
 import type { RuleKind } from '../../platform/rules/kind.ts'
 import { checkDump, checkStored } from './check/command.ts'
 import { addAddressCommands } from './cli/address-commands.ts'
-import { changeRules, removeRules, setRules } from './cli/changes.ts'
+import { changeRules, removeRules, setRules, storedIds } from './cli/changes.ts'
 import { addGroupCommands } from './cli/group-commands.ts'
 import { faultLines } from './cli/import.ts'
 import { readInput } from './cli/input.ts'
@@ -24,7 +24,7 @@ import {
   withCommonOptions,
 } from './cli/kind-commands.ts'
 import { addPatternCommands } from './cli/pattern-commands.ts'
-import { checkTyped, kindNamed, parseId, parseRule } from './validation.ts'
+import { checkTyped, doubtsOf, kindNamed, parseId, parseRule } from './validation.ts'
 
 export { formatNetwork, parseNetwork } from '../../platform/network.ts'
 // For the commands of kinds that other features have.
@@ -95,7 +95,7 @@ function addFileCommands(parent: Command, kinds: Kinds): void {
   const check = parent
     .command('check')
     .description(
-      "check the stored rules, that the agent's nginx has them, and that no request gets around them; or check a file",
+      "check the stored rules and that the agent's nginx has them, and warn if requests get around them; or check a file",
     )
     .argument('[file]', FILE)
     .option('--nginx-dump <file>', 'check only this output of "nginx -T"; - is standard input')
@@ -151,19 +151,18 @@ function addSingleRuleCommands(parent: Command, kinds: readonly string[]): void 
     setRules(context, [{ kind, id, rule: { ...fields, ...commonFields(set.opts()) } }]),
   )
   add(['remove'], 'remove rules', EXAMPLE).argument('<id...>', ID).writes(removeRules)
-  add(['list'], 'list rules with their hits', 'redirect --json').reads((context, kind?: string) =>
-    printRules(context, { kind }),
-  )
+  add(['list'], 'list rules with their hits', 'redirect --json')
+    .whenEmpty('doubt', '<kind>')
+    .reads((context, kind?: string) => printRules(context, { kind: kind || undefined }))
   add(['show'], 'show a rule with all its fields', EXAMPLE).argument('<id>', ID).reads(showRule)
   for (const [names, description, fields] of MODES) {
     add(names, description, EXAMPLE)
       .argument('<id...>', ID)
-      .writes((context, kind: string, ids: string[]) =>
-        changeRules(
-          context,
-          ids.map(id => ({ kind, id, rule: { ...fields }, merge: true })),
-        ),
-      )
+      .writes(async (context, kind: string, ids: string[]) => {
+        const stored = await storedIds(context, kind, ids)
+        const changes = stored.map(id => ({ kind, id, rule: { ...fields }, merge: true }))
+        await changeRules(context, changes)
+      })
   }
 }
 
@@ -191,6 +190,7 @@ function addMaintenanceCommands(program: Command): void {
     .argument('<host...>', 'host names, or * for all')
     .option('--except <paths>', 'paths that stay open, such as /health,/status/*', parseList)
     .option('--retry-after <duration>', 'when clients should return (default: 1m)', parseLifetime)
+    .whenEmpty('doubt', '--except')
     .examples('raft-nginx maintenance set shop.example --except /health --for 30m')
     .writes((context, hosts: string[], options: MaintenanceOptions) => {
       const retryAfter = options.retryAfter && Math.round(options.retryAfter / 1000)
@@ -210,25 +210,42 @@ function isCurrent({ kind, rule }: RuleChange): boolean {
 }
 
 async function checkFile(context: Context, kinds: Kinds, file: string): Promise<void> {
-  const { length: total } = await readRules(context, kinds, file)
+  context.checks.ignoreCluster()
+  const changes = await readRules(context, kinds, file)
+  await context.checks.doubt(
+    changes.flatMap(({ kind, id, rule }) => doubtsOf(kindNamed(kinds, kind), id, rule)),
+  )
+  const total = changes.length
   printResult(context, { total }, `valid rules: ${total}`)
 }
 
 /** What `rules list --json` prints. Only the first three have an effect. */
 const LISTED_FIELDS = ['kind', 'id', 'rule', 'summary', 'hits', 'index']
+/** Ignoring one of these would activate a rule that the file has switched off. */
+const SWITCHES = ['enabled', 'disabled', 'active']
 const listedRule = z.object(ruleChange.pick({ kind: true, id: true, rule: true }).shape)
+
+/** @throws Error for a field that is surely meant to change the rule */
+function ignoredFields({ schema }: RuleKind, entry: object): string[] {
+  const names = Object.keys(entry).filter(name => !LISTED_FIELDS.includes(name))
+  const misplaced = names.find(
+    name => SWITCHES.includes(name) || (Object.hasOwn(schema.shape, name) && name !== 'reason'),
+  )
+  if (misplaced === undefined) return names
+  throw new Error(`unknown field "${misplaced}"; remove it, or move it into "rule"`)
+}
 
 async function readRules(context: Context, kinds: Kinds, file: string): Promise<RuleChange[]> {
   const json: unknown = await readInput(context, file, JSON.parse)
   const faults: string[] = []
+  const doubts: string[] = []
   const changes = [json].flat().flatMap((entry: unknown, at) => {
     try {
       const { data } = listedRule.safeParse(entry)
       if (data === undefined) throw new Error('must be an object with "kind", "id" and "rule"')
       const kind = kindNamed(kinds, data.kind)
-      const unknown = Object.keys(entry as object).find(name => !LISTED_FIELDS.includes(name))
-      if (unknown !== undefined)
-        throw new Error(`unknown field "${unknown}"; remove it, or move it into "rule"`)
+      for (const name of ignoredFields(kind, entry as object))
+        doubts.push(`entry ${at + 1}: the unknown field ${JSON.stringify(name)} is ignored`)
       const id = parseId(kind, data.id)
       checkTyped(kind, id, data.rule)
       return { kind: kind.name, id, rule: data.rule && { ...parseRule(kind, id, data.rule) } }
@@ -238,6 +255,7 @@ async function readRules(context: Context, kinds: Kinds, file: string): Promise<
     }
   })
   if (faults.length > 0) throw failure(faultLines(faults))
+  await context.checks.doubt(doubts)
   return changes
 }
 

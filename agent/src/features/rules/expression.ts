@@ -1,11 +1,12 @@
 /**
  * Regular expressions of rules. nginx runs them with PCRE or with QuickJS, and neither can be stopped in a match. So it gets
- * each one written anew (expressions/portable.ts), with a bound for its work (expressions/cost.ts).
+ * each one written anew (expressions/portable.ts), with a bound for its work (expressions/cost.ts). Where that bound is too
+ * high for a request, the slower platform/rules/bounded-match.inner.ts runs in their place.
  */
 import type { ExpressionProgram } from '../../platform/njs-types.ts'
 import { exampleOf } from './expressions/character-sets.ts'
-import { costOf, stepsOf } from './expressions/cost.ts'
-import { portable } from './expressions/portable.ts'
+import { costOf, stepsOf, UNBOUNDED } from './expressions/cost.ts'
+import { fitsPcre, portable } from './expressions/portable.ts'
 import {
   isAnyText,
   isLookahead,
@@ -18,7 +19,9 @@ export { tokensOf }
 
 /** For the expressions of one kind and one request. As in njs/src/rules/handlers/try-expressions.inner.ts. */
 export const STEPS_MAX = 1_000_000
-/** An expression is refused if those steps would not do for a path of this length, */
+/** The same for the bounded matcher. */
+export const BOUNDED_STEPS_MAX = 60_000
+/** An expression is slow if `STEPS_MAX` would not do for a path of this length, */
 const USUAL_LENGTH = 100
 /** which has each punctuation mark and digit this often. */
 const USUAL_REPEATS = 8
@@ -41,7 +44,7 @@ export function checkExpression(source: string): number {
 /** The checks and the compiler ask for the same expression one after the other. */
 let last: { readonly key: string; readonly program: ExpressionProgram } | null = null
 
-/** @param source has passed `checkExpression` @throws Error if nginx could not compile it, or not bound its time */
+/** @param source has passed `checkExpression` @throws Error if nginx could not compile it, or if it repeats a repetition */
 export function programOf(source: string, ignoreCase: boolean): ExpressionProgram {
   const key = `${ignoreCase} ${source}`
   if (last?.key !== key) last = { key, program: compile(source, ignoreCase) }
@@ -57,13 +60,9 @@ function compile(given: string, ignoreCase: boolean): ExpressionProgram {
     : beginsWith(tree, isAnyText)
       ? 'line'
       : 'anywhere'
-  const cost = costOf(tree, ignoreCase, starts)
-  const forks = Math.min(USUAL_LENGTH, USUAL_REPEATS * cost[3].length || USUAL_LENGTH)
-  if (!(stepsOf(cost, USUAL_LENGTH, forks) <= STEPS_MAX)) {
-    throw new Error(
-      'can divide a path in too many ways, so one request could stall nginx; begin it with ^, and write [^/]+ in place of .*',
-    )
-  }
+  const cost = fitsPcre(tree) ? costOf(tree, ignoreCase, starts) : UNBOUNDED
+  if (cost === UNBOUNDED && repeatsRepetition(tokensOf(given)))
+    throw new Error('repeats a repetition, as (a+)+ does; one request could stall nginx')
   return [
     starts === 'line' ? `(?:^|\\n)(?:${source})` : source,
     (starts === 'text' ? 'y' : '') + (ignoreCase ? 'i' : ''),
@@ -71,6 +70,30 @@ function compile(given: string, ignoreCase: boolean): ExpressionProgram {
     literalPart(given).toLowerCase(),
     places,
   ]
+}
+
+/** Whether even a usual path is left to the bounded matcher. */
+export function isSlow([, , cost]: ExpressionProgram): boolean {
+  const forks = Math.min(USUAL_LENGTH, USUAL_REPEATS * cost[3].length || USUAL_LENGTH)
+  return !(stepsOf(cost, USUAL_LENGTH, forks) <= STEPS_MAX)
+}
+
+/**
+ * A repeated group that has `.*`, or nothing but repeated and optional parts. No release has accepted these, so no stored rule
+ * has one. Do not widen this check: it also applies to stored rules.
+ */
+function repeatsRepetition(tokens: readonly string[]): boolean {
+  const shapeOf = (token: string): string => {
+    if (/^(?:[*+]|\{\d+,\})$/.test(token)) return '+'
+    return /^[()?.|]$/.test(token) ? token : 'x'
+  }
+  const shape = tokens.map(shapeOf).join('').replaceAll('(?x', '(')
+  const branches = [...shape.matchAll(/\(([^()]*)\)+\+/g)].flatMap(([, inner = '']) =>
+    inner.split('|'),
+  )
+  return branches.some(
+    inner => inner.includes('.+') || (inner.includes('+') && !/[x.](?![+?])/.test(inner)),
+  )
 }
 
 function beginsWith(node: Node | undefined, isIt: (node: Node) => boolean): boolean {

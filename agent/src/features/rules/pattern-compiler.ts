@@ -21,7 +21,7 @@ import {
   SOURCE,
   Tally,
 } from '../../platform/rules/kind.ts'
-import { literalStart, programOf } from './expression.ts'
+import { isSlow, literalStart, programOf } from './expression.ts'
 import { DOTLESS, type Pattern, parsePattern, queryKey, widened } from './pattern.ts'
 
 export const ORDERED_FIELDS = {
@@ -84,6 +84,24 @@ export function expressionFault(pattern: Pattern, rule: OrderedRule): string | n
   } catch (error) {
     return messageOf(error)
   }
+}
+
+/** For `RuleKind.doubts`. @param rule has passed `expressionFault` */
+export function expressionDoubts(rule: OrderedRule, id: string): string[] {
+  const pattern = parsePattern(id)
+  if (pattern.type !== 'expression') return []
+  if (!isSlow(programOf(pattern.text, comparisonOf(pattern, rule).ignoreCase))) return []
+  return [
+    'this regular expression may backtrack enough to stall nginx, so gateways run it in a slower matcher with a limit of steps, and gateways of 1.2.0 leave the rule out. To avoid that, begin it with ^, write [^/]+ in place of .*, and repeat no group that has a choice',
+  ]
+}
+
+/** For `RuleKind.formerId`: 1.1.0 dropped the scheme of a URL. */
+export function formerPatternId(id: string): string | null {
+  const pattern = parsePattern(id)
+  if (pattern.scheme === '' || pattern.host === '' || pattern.port !== '') return null
+  const former = widened(pattern).replace(/^\*:/, 'http:')
+  return former === id ? null : former
 }
 
 /** The text of an exact pattern, with the key of its query. */

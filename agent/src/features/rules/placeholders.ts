@@ -1,6 +1,6 @@
 /**
- * Finds the placeholders and variables of other tools, which visitors would get as text. Only new input is checked: stored
- * rules keep applying.
+ * Finds the placeholders and variables of other tools, which visitors would get as text. URLs may have such texts too, so most
+ * are only doubts. Only new input is checked: stored rules keep applying.
  */
 
 const VARIABLES = [
@@ -19,6 +19,8 @@ const IN_TARGETS = anyOf(
   /\\\d|<[a-z]\w{0,100}>|\(\.[*+]\)/,
   /(?<=\/)\*+(?=$|[/?#])|\*$(?<!\?.{0,200})/,
 )
+/** No URL is meant to have these as text. */
+const CERTAIN = /[$%]\{[^{}\s]{0,100}\}|\$[a-z_]\w*|:splat\b|\\\d|\(\.[*+]\)/i
 const IN_HEADERS = anyOf(...VARIABLES, /(?<=\/):[a-z_]\w*(?![\w:])/)
 const IN_PATHS = anyOf(
   /(?<=\/):[a-z_]\w*(?![\w:])/,
@@ -35,13 +37,27 @@ function asText(found: string): string {
   return `If it is meant as text, write ${escaped} for its ${found[0]}`
 }
 
-export function targetPlaceholder(target: unknown): string | null {
-  const [found] = IN_TARGETS.exec(String(target)) ?? []
-  if (found === undefined) return null
+function inTarget(found: string): string {
   return `${found} is not supported in a target; use $1 to $9 for captures, or $0 for the path. ${asText(found)}`
 }
 
-/** A value has no escapes, so such a text stays possible: only files are refused for it. */
+export function targetPlaceholder(target: string): string | null {
+  const [found] = IN_TARGETS.exec(target) ?? []
+  return found === undefined ? null : inTarget(found)
+}
+
+/** A placeholder that is surely meant as one: by its syntax, or because the pattern has its counterpart. */
+export function foreignCapture(target: string, pattern: string): string | null {
+  const [certain] = CERTAIN.exec(target) ?? []
+  if (certain !== undefined) return inTarget(certain)
+  const [found] = IN_TARGETS.exec(target) ?? []
+  if (found === undefined || /\$\d/.test(target)) return null
+  const hasCounterpart = found.startsWith('*')
+    ? pattern.endsWith('*') && target.endsWith('*')
+    : pattern.includes(found) || pattern.includes(encodeURI(found))
+  return hasCounterpart ? inTarget(found) : null
+}
+
 export function headerPlaceholder({ headers }: Readonly<Record<string, unknown>>): string | null {
   for (const [name, value] of Object.entries(headers ?? {})) {
     // Braces belong to the syntax of Link-Template (RFC 9652).

@@ -13,6 +13,7 @@ import {
   type RouteOf,
   route,
 } from '../../http/route.ts'
+import { isStrict, WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { STAGING_HEADER } from '../../platform/rollouts/api-types.ts'
 import {
@@ -64,6 +65,7 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
   })
   return route('POST /v1/rules', {
     ...FOR_ADMINS,
+    ...WITH_STRICT_MODE,
     permission: 'scoped',
     name: 'rules',
     needsKeys: true,
@@ -98,6 +100,7 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
 
 const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
   ...FOR_ADMINS,
+  ...WITH_STRICT_MODE,
   permission: 'scoped',
   name: 'rules-preview',
   needsKeys: true,
@@ -117,9 +120,10 @@ const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
     { name: 'deny a network', body: ban('192.0.2.0/24'), status: 200 },
     { name: 'a typing error', body: ban('192.0.2.0/42'), status: 400 },
   ],
-  async handle(book: RuleBook, { api, caller, incoming, body }) {
+  async handle(book: RuleBook, request) {
+    const { api, body } = request
     const planned = await atLevel(api, () =>
-      book.preview(body.changes, api.node, authorOf({ api, caller, incoming })),
+      book.preview(body.changes, api.node, checkedAuthorOf(request)),
     )
     return planned.kind === 'changed' ? planned.counts : failureOf(planned, api)
   },
@@ -127,6 +131,7 @@ const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
 
 const IMPORT_ROUTE: RouteOf<RuleBook> = route(`POST ${IMPORTS_PATH}`, {
   ...FOR_ADMINS,
+  ...WITH_STRICT_MODE,
   permission: 'scoped',
   name: 'rules-imports',
   needsKeys: true,
@@ -230,18 +235,20 @@ export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>):
   }
 }
 
+type Sender = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
+
+function checkedAuthorOf(request: Sender): Author {
+  return { ...authorOf(request), isStrict: () => isStrict(request.api, request.target) }
+}
+
 export async function changeRules(
   book: RuleBook,
-  {
-    api,
-    caller,
-    incoming,
-    body: { changes },
-  }: Pick<Request<RuleChanges>, 'api' | 'caller' | 'incoming' | 'body'>,
+  request: Sender & { readonly body: RuleChanges },
 ): Promise<RulesChanged | Reply | Refusal> {
+  const { api, body } = request
   // `api.node` refuses writes while a disk is nearly full.
   const written = await atLevel(api, () =>
-    book.write(changes, [], api.node, authorOf({ api, caller, incoming })),
+    book.write(body.changes, [], api.node, checkedAuthorOf(request)),
   )
   return written.kind === 'changed' ? written.counts : failureOf(written, api)
 }
@@ -258,10 +265,11 @@ async function atLevel(api: Request['api'], write: () => Promise<RuleWrite>): Pr
 
 async function importRules(
   book: RuleBook,
-  { api, caller, incoming, body }: Request<ImportPart>,
+  request: Request<ImportPart>,
 ): Promise<ImportProgress | Reply | Refusal> {
+  const { api, body } = request
   if (body.part === 0) await hasLevelSoon(api.node, RULES_12_LEVEL)
-  const progress = await book.import(body, api.node, authorOf({ api, caller, incoming }))
+  const progress = await book.import(body, api.node, checkedAuthorOf(request))
   switch (progress.kind) {
     case 'receiving':
     case 'storing':

@@ -10,6 +10,7 @@ import { commitChange, type PreparedChange } from '../../platform/history/record
 import { catchUp, commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
 import type { RuleChange, RuleRoom, RulesChanged } from '../../platform/rules/api-types.ts'
 import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
+import { firstDoubts, ROUTE_OVERRIDE, strictRefusal } from '../../platform/strict.ts'
 import { ChangePlan } from './change-plan.ts'
 import { ImportStore, type WritingNode } from './import-store.ts'
 import { refuseOwnSockets } from './own-sockets.ts'
@@ -81,6 +82,8 @@ export interface Author extends Recorded {
   readonly staging?: string | undefined
   /** The write commits the staged change, with these further operations. Its rules are complete. */
   readonly commits?: readonly Operation[]
+  /** Whether doubts refuse its write. Missing: they do not. */
+  isStrict?(): Promise<boolean>
   /** At this moment. Null: all. @throws Forbidden */
   rights(): RuleRights | null
 }
@@ -272,7 +275,10 @@ export class RuleWriter {
       const known = await room(!isUrgent(rules.kinds, plan.writes))
       await finishInTurns(checkRoom(rules, plan.writes, known))
     }
-    return { changes, plan, counts, author, term }
+    if (plan.doubts.length === 0) return { changes, plan, counts, author, term }
+    if (await author.isStrict?.()) throw new BadRule(strictRefusal(plan.doubts, ROUTE_OVERRIDE))
+    const warnings = firstDoubts(plan.doubts)
+    return { changes, plan, counts: { ...counts, warnings }, author, term }
   }
 
   async #commit(

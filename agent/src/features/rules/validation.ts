@@ -25,8 +25,12 @@ function shown(value: unknown): string {
   return text.length > SHOWN_CHARS_MAX ? `${text.slice(0, SHOWN_CHARS_MAX)}…` : text
 }
 
+export function aboutRule(kind: RuleKind, id: string, text: string): string {
+  return `${kind.name} ${shown(id)}: ${text}`
+}
+
 export function badRule(kind: RuleKind, id: string, fault: string): BadRule {
-  return new BadRule(`${kind.name} ${shown(id)}: ${fault}`)
+  return new BadRule(aboutRule(kind, id, fault))
 }
 
 /** @param name `kind/id` */
@@ -52,8 +56,18 @@ export function parseId(kind: RuleKind, id: string): string {
 
 /** Checks new fields, before `parseRule` gives them their one spelling. @throws BadRule */
 export function checkTyped(kind: RuleKind, id: string, fields: object | null): void {
-  const fault = kind.typedFault?.({ ...fields }) ?? null
+  const fault = kind.typedFault?.({ ...fields }, id) ?? null
   if (fault !== null) throw badRule(kind, id, fault)
+}
+
+/** Each names the rule. */
+export function doubtsOf(
+  kind: RuleKind,
+  id: string,
+  rule: CommonFields | null | undefined,
+): string[] {
+  if (!rule || rule.off) return []
+  return kind.doubts?.(rule, id).map(doubt => aboutRule(kind, id, doubt)) ?? []
 }
 
 /** The rule with its defaults. @throws BadRule */

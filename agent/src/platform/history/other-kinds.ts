@@ -74,5 +74,6 @@ const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
   revocation: () => forAll('no CA takes a revocation back'),
   'key-versions': () => forAll('"raft-nginx kv versions" turns versions on and off'),
   'rollout-default': () => forAll('"raft-nginx rollout default" sets it'),
+  'strict-mode': () => forAll('"raft-nginx strict set" switches it'),
   keys: id => forAll(`"raft-nginx kv rollback ${id} --to …" rolls keys back`),
 }

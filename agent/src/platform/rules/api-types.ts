@@ -45,6 +45,7 @@ export const rulesChanged = z.strictObject({
   removed: count,
   unchanged: count.describe('Rules that were already as requested.'),
   rollout: count.optional().describe('The changes are staged, and go out with this rollout.'),
+  warnings: z.array(z.string()).optional().describe('What looks like a mistake.'),
 })
 
 export const importPart = z.strictObject({

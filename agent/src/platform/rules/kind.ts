@@ -54,7 +54,11 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** Why the rule does not fit its id; null if it does. */
   fault?(rule: Rule, id: string): string | null
   /** Why fields are refused as a user has typed them; null if they are not. Stored rules are not asked. */
-  typedFault?(fields: Readonly<Record<string, unknown>>): string | null
+  typedFault?(fields: Readonly<Record<string, unknown>>, id: string): string | null
+  /** Why a valid rule looks like a mistake: see platform/strict.ts. */
+  doubts?(rule: Rule, id: string): readonly string[]
+  /** The id under which release 1.1.0 stored a rule that was given this id; null if it is the same. */
+  formerId?(id: string): string | null
   /** Why a write is refused, given all rules as they would be after it; null if it is not. `rule` null: a removal. */
   conflict?(id: string, rule: Rule | null, after: RuleView): string | null
   /** Rules of other kinds that must be in force while this one is. */
@@ -121,6 +125,8 @@ export interface Reviewer<Rule> {
   update(id: string, rule: Rule | null): void
   /** Why these changes are refused, and for which of them; null if they are not. */
   refusal(changes: ReadonlyMap<string, Rule | null>): Work<RuleRefusal | null>
+  /** Why these changes look like a mistake. */
+  doubt?(changes: ReadonlyMap<string, Rule | null>): Work<RuleRefusal | null>
 }
 
 export type RuleRefusal = readonly [id: string, why: string]

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import {
   completed,
-  type Import,
+  type ReadImport,
   readImport,
 } from '../../../src/features/certificates/import/import.ts'
 
@@ -30,7 +30,7 @@ function make(name: string, issuer: string, extensions: readonly string[], more 
 }
 
 /** @param files names in the folder, or contents */
-function read(files: string | readonly Buffer[], passphrase?: string, days = 0): Import {
+function read(files: string | readonly Buffer[], passphrase?: string, days = 0): ReadImport {
   const given =
     typeof files === 'string'
       ? files.split(' ').map(name => ({ name, bytes: bytesOf(name) }))
@@ -114,6 +114,14 @@ t.test('what is left out is named', async t => {
   t.equal(read('earlier.pem site.pem issuer.pem site.key').pair.chain, WHOLE, 'one key for both')
 })
 
+t.test('a certificate for a host that is marked as a CA is only doubted', async t => {
+  make('marked', 'issuer', ['basicConstraints=critical,CA:TRUE', 'subjectAltName=DNS:shop.example'])
+  const { pair, doubts } = read('marked.pem issuer.pem marked.key')
+  t.strictSame(pair.names, ['shop.example'])
+  t.match(doubts, [/CA:TRUE/])
+  t.strictSame(read('site.pem issuer.pem site.key').doubts, [])
+})
+
 t.test('what clients would refuse is refused', async t => {
   make('client', 'issuer', [...SITE, 'extendedKeyUsage=clientAuth'])
   make('signing', 'issuer', [...SITE, 'keyUsage=nonRepudiation'])
@@ -140,7 +148,7 @@ t.test('a chain does not lose its intermediate', async t => {
   make('direct', 'root', SITE)
   make('deep', 'issuer', CA)
   make('below', 'deep', SITE)
-  const over = (files: string, ...stored: string[]): Import =>
+  const over = (files: string, ...stored: string[]): ReturnType<typeof completed> =>
     completed(read(files), { stored, replaced: stored }, Date.now())
   t.match(over('site.pem site.key', WHOLE), { pair: { chain: WHOLE }, warnings: ['is taken from'] })
   t.throws(() => over('moved.pem moved.key', WHOLE), /issuer "issuer" is missing.* stays/)

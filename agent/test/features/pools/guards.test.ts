@@ -34,14 +34,21 @@ t.test('new servers replace working ones only once they answer', async t => {
   for (const [line, cause] of [
     [`pool set api ${DEAD}`, 'connection refused'],
     [`pool set api ${DEAD} --preview`, 'connection refused'],
-    [`pool set api ${b} ${DEAD}`, 'connection refused'],
     [`pool set api ${sick} --check /`, 'status 503'],
     ['canary remove api --promote', 'connection refused'],
   ] as const) {
     const stderr = new RegExp(`keeps ${a}, .*\\(${cause}\\).*--force`)
     t.match(await cli(`${line} --wait 0.01`), { code: 1, stderr }, line)
   }
+  const partly = `pool set api ${b} ${DEAD} --wait 0.01`
+  const silent = `new servers of the pool api do not answer: ${DEAD}`
+  t.match(await cli(`${partly} --strict`), {
+    code: 1,
+    stderr: new RegExp(`${silent}.*--force`, 's'),
+  })
   t.same(await stored(), before)
+  t.match(await cli(partly), { code: 0, stderr: `warning: ${silent}` }, 'the pool still works')
+  t.match(await cli(`pool set api ${a} 127.0.0.1:2 --strict --force`), { code: 0 })
   await cli('canary remove api')
   t.match(await cli(`pool set api ${starting} --check /`), {
     code: 0,
@@ -52,7 +59,7 @@ t.test('new servers replace working ones only once they answer', async t => {
   t.match(await cli('pool set api 127.0.0.1:2'), { code: 0 }, 'nothing that works is replaced')
 })
 
-t.test('a terminal is asked, and a script is not', async t => {
+t.test('a terminal is asked in strict mode only, and a script never', async t => {
   await cli(`pool set api ${a} ${DEAD} --no-check --force`)
   const before = await stored()
   for (const [line, stderr] of [
@@ -61,17 +68,18 @@ t.test('a terminal is asked, and a script is not', async t => {
     [`pool drain api ${a}`, 'no server that stays in api answers'],
     [`pool set api ${DEAD}`, 'no server that stays in api answers'],
     [`pool down api ${a} ${DEAD}`, 'no server of api is up'],
-    ['pool set api --for 1h', 'The whole pool api will end'],
+    ['pool set api --for 1h', 'the whole pool api will end'],
   ] as const) {
-    t.match(await cli(line, answering('')), { code: 1, stderr }, line)
+    t.match(await cli(`${line} --strict`, answering('')), { code: 1, stderr }, line)
   }
   t.match(await run(['-e', base, 'pool', 'remove', 'api', '']), { code: 2 }, 'an empty argument')
   t.same(await stored(), before)
-  t.notMatch(await cli(`pool drain api ${DEAD}`, answering('')), { stderr: '[y/N]' })
+  t.notMatch(await cli(`pool drain api ${DEAD} --strict`, answering('')), { stderr: '[y/N]' })
   for (const [option, given] of [
-    ['', {}],
-    ['', answering('y')],
-    [' --yes', answering('')],
+    ['', answering('')],
+    [' --strict', {}],
+    [' --strict', answering('y')],
+    [' --strict --yes', answering('')],
   ] as const) {
     await cli(`pool set api ${a}`)
     t.match(await cli(`pool remove api${option}`, given), { code: 0, stdout: 'removed pool api' })

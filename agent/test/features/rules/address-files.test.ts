@@ -260,7 +260,7 @@ t.test('what is not understood is named', async t => {
     ['0.0.0.0 ads.example', /hosts file/],
     [`allow ${ONE};\ndeny 198.51.100.0/24;`, /exception/],
     [`add bad ${ONE} nomatch`, /"nomatch"/],
-    [`ip,path\n${ONE},/login`, /not understood: "path"/],
+    [`ip,ttl\n${ONE},60`, /not understood: "ttl"/],
     [`ip,action\n${ONE},maybe`, /"maybe" in the column "action"/],
     [`ip,network\n${ONE},${NET}`, /"ip" and "network"/],
     [`ip,expires\n${ONE},01/02/2030`, /"01\/02\/2030" in the column "expires"/],
@@ -271,7 +271,10 @@ t.test('what is not understood is named', async t => {
     ['<!DOCTYPE html>', /download failed/],
   ] as const)
     t.match(await read(text), new RegExp(`^! .*${message.source}`), text)
-  t.equal(await read(`ip,Path\n${ONE},/login`, { ignoreColumn: ['path'] }), ONE)
+  const noted = `ip,Path\n${ONE},/login`
+  t.equal(await read(noted), ONE)
+  t.match((await readAddresses(noted, 'deny')).doubts, [/ignored: "Path"/])
+  t.strictSame((await readAddresses(noted, 'deny', { ignoreColumn: ['path'] })).doubts, [])
 })
 
 t.test('--where', async t => {
@@ -288,13 +291,14 @@ t.test('--where', async t => {
   t.equal(await read(`set_real_ip_from ${NET};\nreal_ip_header X;\ndeny all;`, {}, 'allow'), NET)
 })
 
-t.test('an allow list for everyone needs a flag', async t => {
+t.test('an allow list for everyone needs a flag in strict mode', async t => {
   const check = (stdin: string, ...flags: string[]) =>
-    run(['allow', 'import', '-', '--check', ...flags], { stdin })
+    run(['allow', 'import', '-', '--check', '--strict', ...flags], { stdin })
   t.match(await check('0.0.0.0/1\n128.0.0.0/1'), {
     code: 1,
-    stderr: /100 % of all IPv4.*--everyone/,
+    stderr: /100 % of all IPv4.*--everyone/s,
   })
+  t.match(await check('::/1', '--no-strict'), { code: 0, stderr: /warning: .*100 % of all IPv6/ })
   t.match(await check('::/1'), { code: 1, stderr: /100 % of all IPv6/ })
   t.match(await check('0.0.0.0/1\n128.0.0.0/1', '--everyone'), { code: 0 })
   t.match(await check('0.0.0.0/2\n0.0.0.0/3\n32.0.0.0/3\nfc00::/7\n8000::/1'), { code: 0 })

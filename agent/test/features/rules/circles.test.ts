@@ -9,6 +9,8 @@ import { sized } from '../../tier.ts'
 
 class Leader {
   readonly rules = new RuleSet(RULE_KINDS)
+  /** of the last write */
+  doubts: readonly string[] = []
   #serial = 0
 
   /** @param lines `PATTERN TARGET FLAG…`, or a pattern alone to remove it @returns the refusal, or '' */
@@ -24,6 +26,7 @@ class Leader {
       return messageOf(error)
     }
     this.#serial = plan.serial
+    this.doubts = plan.doubts
     for (const [name, rule] of plan.writes)
       this.rules.put(name, rule && { index: 1, json: () => rule })
     return ''
@@ -133,14 +136,20 @@ t.test('a rule is not hidden by another spelling of its pattern', async t => {
   t.match(leader.write(['/p?s=%D0%BC /2']), 'another spelling')
 })
 
-t.test('expressions that begin alike are limited across writes', async t => {
+t.test('expressions that begin alike are counted across writes', async t => {
   const leader = new Leader()
   t.equal(
     leader.write(Array.from({ length: 500 }, (_, at) => `~/p${at}$ https://new.example/`)),
     '',
   )
-  t.match(leader.write(['~/more$ /n']), 'over 500 expressions')
   t.equal(leader.write(['~/more$ /n', '~/p0$', '~/p1$ /n', '~^/other/ /n']), '')
+  t.strictSame(leader.doubts, [])
+  t.equal(leader.write(['~/further$ /n']), '')
+  t.match(leader.doubts, ['over 500 expressions'])
+})
+
+t.test('an expression for the bounded matcher is followed too', async t => {
+  t.match(new Leader().write(['~^/a(/\\w+/?)+$ /b', '/b /a/x']), 'in a circle')
 })
 
 t.test('a long chain is followed once', async t => {

@@ -1,10 +1,16 @@
 /** What the agent makes of regular expressions. njs/test/rules/patterns.process.ts runs them in nginx. */
 import fc from 'fast-check'
 import t from 'tap'
-import { checkExpression, programOf } from '../../../src/features/rules/expression.ts'
+import {
+  BOUNDED_STEPS_MAX,
+  checkExpression,
+  isSlow,
+  programOf,
+} from '../../../src/features/rules/expression.ts'
 import { RuleSet } from '../../../src/features/rules/rule-set.ts'
 import { finish } from '../../../src/lib/work.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import boundedMatch from '../../../src/platform/rules/bounded-match.inner.ts'
 import { sized } from '../../tier.ts'
 
 function compiled(source: string, ignoreCase = false) {
@@ -12,7 +18,7 @@ function compiled(source: string, ignoreCase = false) {
   return programOf(source, ignoreCase)
 }
 
-t.test('what nginx cannot compile, or not in bounded time, is refused', async t => {
+t.test('what nginx cannot compile is refused, and so is a repeated repetition', async t => {
   for (const [source, cause] of [
     ['^/.{1,70000}$', /counts up to 65535/],
     ['^/(?:ab){9000}$', /too large/],
@@ -22,21 +28,45 @@ t.test('what nginx cannot compile, or not in bounded time, is refused', async t 
     ['^/[[:^alpha:]]', /not supported/],
     ['^/(?=a)*', /quantifier/],
     [`${'('.repeat(300)}a${')'.repeat(300)}`, /within each other/],
-    ['^/(\\w|\\d)+\\.html$', /stall nginx/],
-    ['^/([a-z0-9]+-?){1,20}/$', /stall nginx/],
-    ['^/(a|ab|b)*$', /stall nginx/],
-    ['^/(?:[^/]+-[^/]+/)*$', /stall nginx/],
-    ['^/(a{1,2})+$', /stall nginx/],
-    ['^/(a?){30}a{30}$', /stall nginx/],
-    ['^/(?:){100}', /stall nginx/],
-    [`^/${'a?'.repeat(30)}${'a'.repeat(30)}`, /stall nginx/],
-    [`^/${'(a|a)'.repeat(30)}$`, /stall nginx/],
-    ['^/(.*)(.*)(.*)x', /stall nginx/],
+    ['^/(a+)+$', /stall nginx/],
     ['^/(?=(a+)+b)', /stall nginx/],
   ] as const) {
     t.throws(() => compiled(source), cause, source.slice(0, 50))
   }
-  t.throws(() => compiled('^/(a|A)+$', true), /stall nginx/)
+})
+
+t.test('what could stall an engine is left to the bounded matcher, which decides it', async t => {
+  const run = 'a'.repeat(100)
+  for (const [source, matching, failing] of [
+    ['^/a(/\\w+/?)+$', '/a/b//c/', `/a${'/b/'.repeat(40)}!`],
+    ['^/(\\w|\\d)+\\.html$', '/a1.html', `/${'1'.repeat(1000)}.htm`],
+    ['^/([a-z0-9]+-?){1,20}/$', '/red-shoes/', `/${run}!`],
+    ['^/(a|ab|b)*$', '/abab', `/${'ab'.repeat(500)}!`],
+    ['^/(?:[^/]+-[^/]+/)*$', '/a-b/c-d/', `/${'a-a-a/'.repeat(100)}!`],
+    ['^/(a{1,2})+$', '/aaa', `/${run}!`],
+    ['^/(a?){30}a{30}$', `/${'a'.repeat(30)}`, `/${run}`],
+    ['^/(?:){100}', '/', ''],
+    ['^/(?:[a-z]+/){1,500}$', '/a/b/', `/${run}`],
+    [`^/${'(a|a)'.repeat(30)}$`, `/${'a'.repeat(30)}`, `/${run}`],
+    ['^/(.*)(.*)(.*)x', '/abx', `/${run.repeat(10)}`],
+  ] as const) {
+    const program = compiled(source)
+    const match = (subject: string) =>
+      boundedMatch(program[0], `${program[1]}u`, subject, { steps: BOUNDED_STEPS_MAX })
+    t.ok(isSlow(program), source)
+    t.ok(match(matching))
+    t.equal(match(failing), null)
+  }
+  t.ok(isSlow(compiled('^/(a|A)+$', true)))
+  t.notOk(isSlow(compiled('([^/]+)\\.pdf$')))
+})
+
+t.test('the bounded matcher gives up when its steps are used', async t => {
+  for (const source of ['^/((?!.*x).)*$', '^/a{60000}', '^/(?:(?:(?:){999}){999}){999}']) {
+    const budget = { steps: 10_000 }
+    t.equal(boundedMatch(source, 'y', `/${'a'.repeat(8000)}`, budget), undefined, source)
+    t.ok(budget.steps < 0 && budget.steps > -100)
+  }
 })
 
 t.test('the cost names the characters at which an engine has a choice', async t => {
@@ -59,7 +89,7 @@ t.test('the cost names the characters at which an engine has a choice', async t 
   t.strictSame(costs, Object.values(expected))
 })
 
-t.test('the written form captures the same texts, and tells where', async t => {
+t.test('the written form captures the same texts in both matchers, and tells where', async t => {
   const atom = fc.constantFrom(
     ...String.raw`a b / - é \. . \w [^/] [\w-.] [a\]-] { ^ $ \b`.split(' '),
   )
@@ -74,7 +104,7 @@ t.test('the written form captures the same texts, and tells where', async t => {
             .tuple(fc.constantFrom('(', '(', '(?:', '(?=', '(a|'), tie('sequence'))
             .map(([opening, inner]) => `${opening}${inner})`),
         ),
-        fc.constantFrom('', '', '', '?', '*', '+?', '{2}'),
+        fc.constantFrom('', '', '', '?', '*', '+?', '{2}', '{1,3}?'),
       )
       .map(parts => parts.join('')),
   }))
@@ -93,6 +123,14 @@ t.test('the written form captures the same texts, and tells where', async t => {
     for (const subject of texts) {
       const wanted = new RegExp(source, 'd').exec(subject)
       const found = new RegExp(written, `${flags}u`).exec(subject)
+      const bounded = boundedMatch(written, `${flags}u`, subject, { steps: BOUNDED_STEPS_MAX })
+      // JavaScript and PCRE differ in what a group within a repetition captures.
+      const shown = (match: RegExpExecArray | null | undefined): string =>
+        JSON.stringify(
+          match && [match.index, isRepeated || Array.from(found ?? [], (_, at) => match[at] ?? '')],
+        )
+      if (shown(bounded) !== shown(found))
+        t.equal(shown(bounded), shown(found), `${source} on ${subject}`)
       const starts = (at: number, [, , characters, ...before]: (typeof places)[number]) =>
         isRepeated || written.startsWith('(?:^|\\n)') || wanted?.[at + 1] === undefined
           ? wanted?.indices?.[at + 1]?.[0]
@@ -112,17 +150,17 @@ t.test('the written form captures the same texts, and tells where', async t => {
 })
 
 t.test(
-  'a stored expression that could stall nginx is shown as faulty, and the others apply',
+  'a stored expression that nginx cannot compile is shown as faulty, and the others apply',
   async t => {
     const rules = new RuleSet(RULE_KINDS)
-    const bad = ['redirect/~^/(\\w|\\d)+$', 'header/~^/.{1,70000}', 'purge/~^/(a|a)*$']
+    const bad = ['redirect/~^/[]a]', 'header/~^/.{1,70000}', 'purge/~^/(?=a)*$']
     const fields = { redirect: { to: '/n' }, header: { headers: { A: 'b' } }, purge: {} }
-    for (const name of [...bad, 'redirect/~^/a/(.*)/(.*)/(.*)$']) {
+    for (const name of [...bad, 'redirect/~^/a/b(/\\w+/?)+$']) {
       rules.put(name, { index: 1, json: () => fields[name.split('/')[0] as 'purge'] })
     }
     t.strictSame(
       [...finish(rules.compile()).rows.keys()],
-      ['redirect^/a/', 'redirect:/a/', 'redirect'],
+      ['redirect^/a/b', 'redirect:/a/', 'redirect'],
     )
     t.strictSame([...rules.faults.keys()], bad)
   },

@@ -13,66 +13,86 @@ async function commandLine(t: Test) {
   return { cli, ids }
 }
 
-t.test('a deny list that covers internal addresses needs a flag', async t => {
-  const { cli, ids } = await commandLine(t)
-  const ssh = { SSH_CONNECTION: '198.51.100.7 50000 192.0.2.1 22' }
-  for (const [entry, stderr] of [
-    ['10.0.0.0/8', /10.0.0.0\/8 covers .*private addresses/],
-    ['192.168.7.0-192.168.7.9', /private addresses/],
-    ['fd00::/8', /private addresses/],
-    ['127.0.0.1', /the gateway \S+ \(127.0.0.1\)/],
-    ['198.51.100.0/24', /your SSH client \(198.51.100.7\)/],
-  ] as const)
-    t.match(await cli('deny import -', `203.0.113.9\n${entry}`, ssh), { code: 1, stderr }, entry)
-  t.strictSame(await ids('deny list'), [])
-  const list = '203.0.113.9\n10.9.0.0/16\n'
-  const warned = { code: 0, stderr: /warning: 10.9.0.0\/16 covers/ }
-  t.match(await cli('deny import - --check', list), warned)
-  t.match(await cli('deny import - --count-only', list), warned)
-  t.match(
-    await cli('deny import - --source a', list),
-    { code: 1 },
-    'a count-only rule is no consent',
-  )
-  await cli('deny remove 10.9.0.0/16')
-  t.match(await cli('deny import - --source a --skip-internal', list), { stderr: /skipped: 10.9/ })
-  t.strictSame(await ids('deny list'), ['203.0.113.9'])
-  t.match(await cli('deny import - --source a --allow-internal', list), { code: 0 })
-  t.match(await cli('deny import - --source a', list), warned, 'it is denied already')
-  t.match(await cli('allow import -', '198.51.100.7\n192.168.0.0/16', ssh), { code: 0 })
-  t.match(await cli('deny import -', '198.51.100.0/24\n192.168.7.0/24', ssh), { code: 0 }, 'exempt')
-  t.match(await cli('deny add 172.16.0.0/12'), {
-    code: 0,
-    stderr: /warning: 172.16.0.0\/12 covers/,
-  })
-})
+t.test(
+  'a deny list that covers a gateway needs a flag; other internal addresses are doubts',
+  async t => {
+    const { cli, ids } = await commandLine(t)
+    const ssh = { SSH_CONNECTION: '198.51.100.7 50000 192.0.2.1 22' }
+    for (const [entry, stderr, code] of [
+      ['10.251.0.0/16', /10.251.0.0\/16 covers private addresses/, 0],
+      ['192.168.251.0-192.168.251.9', /private addresses/, 0],
+      ['fdfb::/16', /private addresses/, 0],
+      ['198.51.100.0/24', /your SSH client \(198.51.100.7\)/, 0],
+      ['127.0.0.1', /the gateway \S+ \(127.0.0.1\)/, 1],
+      ['192.0.2.0/24', /lock out a gateway.*this host \(192.0.2.1\)/s, 1],
+    ] as const) {
+      const file = `203.0.113.9\n${entry}`
+      t.match(await cli('deny import - --strict', file, ssh), { code: 1, stderr }, entry)
+      t.match(await cli('deny import - --preview', file, ssh), { code, stderr }, entry)
+    }
+    t.strictSame(await ids('deny list'), [])
+    const list = '203.0.113.9\n10.9.0.0/16\n'
+    const warned = { code: 0, stderr: /warning: 10.9.0.0\/16 covers/ }
+    t.match(await cli('deny import - --check', list), warned)
+    await cli('strict set on')
+    t.match(await cli('deny import - --count-only', list), warned)
+    t.match(
+      await cli('deny import - --source a', list),
+      { code: 1 },
+      'a count-only rule is no consent',
+    )
+    await cli('deny remove 10.9.0.0/16')
+    t.match(await cli('deny import - --source a --skip-internal', list), {
+      stderr: /skipped: 10.9/,
+    })
+    t.strictSame(await ids('deny list'), ['203.0.113.9'])
+    t.match(await cli('deny import - --source a --allow-internal', list), { code: 0 })
+    t.match(await cli('deny import - --source a', list), warned, 'it is denied already')
+    t.match(await cli('allow import -', '198.51.100.7\n192.168.0.0/16', ssh), { code: 0 })
+    t.match(
+      await cli('deny import -', '198.51.100.0/24\n192.168.7.0/24', ssh),
+      { code: 0 },
+      'exempt',
+    )
+    t.match(await cli('deny add 172.16.0.0/12'), {
+      code: 0,
+      stderr: /warning: 172.16.0.0\/12 covers/,
+    })
+  },
+)
 
-longTest('an import that removes most of its source shows that, and needs a flag', async t => {
-  const { cli, ids } = await commandLine(t)
-  for (const [kind, line] of [
-    ['deny', (at: number) => `203.0.113.${at}`],
-    ['redirect', (at: number) => `/${at},/new`],
-    ['header', (at: number) => `/${at},X-A,1`],
-  ] as const) {
-    const load = (count: number, flags = '') =>
-      cli(
-        `${kind} import - --source a${flags}`,
-        Array.from({ length: count }, (_, at) => line(at)).join('\n'),
-      )
-    await load(20)
-    t.equal((await load(10)).code, 0, 'half is not most')
-    for (const flags of ['', ' --preview', ' --allow-empty'])
-      t.match(await load(4, flags), {
-        code: 1,
-        stdout: `would remove ${kind}`,
-        stderr: /6 of the 10 rules.*--allow-removal/,
-      })
-    t.equal((await ids(`${kind} list`)).length, 10)
-    t.equal((await load(4, ' --allow-removal')).code, 0)
-    t.equal((await load(0, ' --allow-empty')).code, 0)
-    t.strictSame(await ids(`${kind} list`), [])
-  }
-})
+longTest(
+  'an import that removes most of its source shows that, and needs a flag in strict mode',
+  async t => {
+    const { cli, ids } = await commandLine(t)
+    await cli('strict set on')
+    for (const [kind, line] of [
+      ['deny', (at: number) => `203.0.113.${at}`],
+      ['redirect', (at: number) => `/${at},/new`],
+      ['header', (at: number) => `/${at},X-A,1`],
+    ] as const) {
+      const load = (count: number, flags = '') =>
+        cli(
+          `${kind} import - --source a${flags}`,
+          Array.from({ length: count }, (_, at) => line(at)).join('\n'),
+        )
+      await load(20)
+      t.match(await load(4, ' --no-strict'), { code: 0, stderr: /warning: .* 16 of the 20 rules/ })
+      await load(20)
+      t.equal((await load(10)).code, 0, 'half is not most')
+      for (const flags of ['', ' --preview', ' --allow-empty'])
+        t.match(await load(4, flags), {
+          code: 1,
+          stdout: `would remove ${kind}`,
+          stderr: /6 of the 10 rules.*--allow-removal/s,
+        })
+      t.equal((await ids(`${kind} list`)).length, 10)
+      t.equal((await load(4, ' --allow-removal')).code, 0)
+      t.equal((await load(0, ' --allow-empty')).code, 0)
+      t.strictSame(await ids(`${kind} list`), [])
+    }
+  },
+)
 
 t.test('CrowdSec', async t => {
   const { cli, ids } = await commandLine(t)
@@ -81,9 +101,9 @@ t.test('CrowdSec', async t => {
     return cli('deny import - --source crowdsec', JSON.stringify([{ decisions }]))
   }
   const bans = ['198.51.100.1', '198.51.100.2', '198.51.100.3', '203.0.113.7/24']
-  t.match(await load([...bans, '10.0.0.0/8', 'x'], '4h'), {
+  t.match(await load([...bans, '127.0.0.0/8', 'x'], '4h'), {
     code: 0,
-    stderr: /"x".*skipped: 10.0.0.0/s,
+    stderr: /"x".*skipped: 127.0.0.0/s,
   })
   t.strictSame(await ids('deny list'), [...bans.slice(0, 3), '203.0.113.0/24'])
   t.match((await load(bans, '3h59m58s')).stdout, /^(?:unchanged: .*\n){4}$/)
@@ -96,7 +116,11 @@ t.test('CrowdSec', async t => {
     t.strictSame(await ids('deny list'), [])
   }
   await cli('deny import - --source cdn', '["203.0.113.1"]')
-  t.match(await cli('deny import - --source cdn', '[]'), { code: 1 }, 'bans without an end stay')
+  t.match(
+    await cli('deny import - --source cdn --strict', '[]'),
+    { code: 1 },
+    'bans without an end stay',
+  )
 })
 
 longTest('a search finds the rules that cover an address', async t => {

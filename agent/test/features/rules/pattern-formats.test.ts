@@ -64,38 +64,29 @@ t.test('files of headers', async t => {
   const file = 'path,header,value,host,enabled\n/a,X-A,1,shop.example,true\n/b,X-B,2,,false'
   t.equal((await read(file)).rules, 'shop.example/a {"X-A":"1"}')
   t.match((await read('from,name,value,action\n/a,X-A,1,remove')).said, /--ignore-column action/)
-  t.match((await read('/a,X-A,$host')).said, /line 1: \$host .* not replaced/)
-  const set = await run(['header', 'set', '/a/:id', 'X-A: $host'])
-  t.match(set.stderr, /warning: \$host .* as text/)
+  t.match(await read('/a,X-A,$host'), {
+    code: 0,
+    said: /warning: line 1: .*\$host .* not replaced/,
+  })
+  t.match(await check('/a,X-A,$host', ['--strict'], 'header'), {
+    code: 1,
+    said: /line 1: .*\$host/,
+  })
 })
 
-t.test('placeholders are refused in new rules, and stored rules stay valid', async t => {
-  const add = (to: string) =>
-    new ChangePlan(new RuleSet(RULE_KINDS), 0, 0).add({
-      kind: 'redirect',
-      id: '/x/*',
-      rule: { to },
-    })
-  for (const found of [
-    ':splat',
-    ':id',
-    '%{HTTP_HOST}',
-    '$host',
-    '{R:1}',
-    '[name]',
-    '%1',
-    '\\1',
-    '*',
-    '<front>',
-  ]) {
-    const named = (error: unknown) => String(error).includes(`${found} is not supported`)
-    for (const to of [`/a/${found}`, `https://${found}/a`]) {
-      const thrown = await Promise.resolve(to)
-        .then(add)
-        .catch((error: unknown) => error)
-      t.ok(named(thrown), to)
-    }
+t.test('placeholders are refused or doubted in new rules, and stored rules stay valid', async t => {
+  const add = (to: string): string[] => {
+    const plan = new ChangePlan(new RuleSet(RULE_KINDS), 0, 0)
+    plan.add({ kind: 'redirect', id: '/x/*', rule: { to } })
+    return plan.doubts
   }
+  for (const found of [':splat', '%{HTTP_HOST}', '$host', '\\1', '*'])
+    t.throws(() => add(`/a/${found}`), { message: `${found} is not supported` })
+  for (const found of [':id', '{R:1}', '[name]', '%1', '*/b']) {
+    t.match(add(`/a/${found}`), [`${found.replace('/b', '')} is not supported`])
+  }
+  for (const found of [':splat', ':id', '%{HTTP_HOST}', '$host', '[name]', '<front>'])
+    t.throws(() => add(`https://${found}/a`), /not supported|valid host name/)
   for (const to of [
     '/wiki/Special:Search',
     '/:w:/r',
@@ -106,10 +97,14 @@ t.test('placeholders are refused in new rules, and stored rules stay valid', asy
     '/%3Aid',
     '/?q=a*',
   ])
-    t.doesNotThrow(() => add(to), to)
+    t.strictSame(add(to), [], to)
   t.match(parseRule(kindNamed(RULE_KINDS, 'redirect'), '/a', { to: '/:splat' }), { to: '/:splat' })
   for (const command of ['redirect add /a/:id /b', 'header add /a/{id} X-A:1', 'purge /a/:id'])
-    t.match(await run(command.split(' ')), { code: 1, stderr: /id}? is not supported/ }, command)
+    t.match(
+      await run([...command.split(' '), '--strict']),
+      { code: 1, stderr: /id}? is not supported/ },
+      command,
+    )
   const listed = '[{"kind":"purge","id":"/a","rule":{},"disabled":true}]'
   t.match((await run(['rules', 'check', '-'], { stdin: listed })).stderr, /entry 1: .*"disabled"/)
 })

@@ -14,12 +14,12 @@ const raw = String.raw
 export const SAMPLES: Readonly<Record<string, Sample>> = {
   'ours, with states and statuses in any column': {
     file: 'Old URL,New URL,Type,Status,Hits\n/a,/b,302,active,7\n/c,/d,Permanent,disabled,1\n/e,/f,temporary,,\n/g,,410,,\n/h,/i,soon,,',
-    rules: '/a 302 /b\n/e 302 /f',
+    rules: '/a 302 /b\n/e 302 /f\n/h 301 /i',
     says: [
       /disabled or ended: line 3/,
       /effect: Hits/,
       /line 5: status 410/,
-      /line 6: "soon".*--ignore-column Type/,
+      /warning: line 6: "soon".*--ignore-column Type/,
     ],
   },
   'ours, with short titles and an expression that passes for a prefix': {
@@ -91,12 +91,12 @@ server { rewrite ^ https://new.example permanent; }`,
   },
   'ours, without titles': {
     file: '/a,/b,302,moved in May,shop.example\n/c,/d,301,TRUE\n/e,/f,301,,FALSE\n/g,/h,301,disabled\n/i/:id,/j\n/k/*,/l/*',
-    rules: 'shop.example/a 302 /b',
+    rules: 'shop.example/a 302 /b\n/i/:id 301 /j',
     says: [
       /line 2: "TRUE"/,
       /line 3: "FALSE"/,
       /line 4: "disabled"/,
-      /line 5: :id/,
+      /warning: line 5: :id/,
       /line 6: .*\* is not/,
     ],
   },

@@ -97,6 +97,8 @@ const ALLOWED: Readonly<Record<string, string>> = {
   'POST rollouts-promote': 'sa',
   'POST rollouts-abort': 'sa',
   'PUT rollouts-default': 'a',
+  'GET strict': 'sma',
+  'PUT strict': 'a',
   'GET openings': 'ma',
   'PUT openings': 'a',
   'GET rotation': 'a',

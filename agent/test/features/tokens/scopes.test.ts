@@ -284,17 +284,23 @@ t.test('the certificate of one site', async t => {
   t.match(await user.send('POST', '/v1/certificates/remove', { name: 'bank.example' }), /^403/)
 })
 
-t.test('while tokens are off, other tokens count on the routes of operators only', async t => {
-  const monitor = await userWith('--role monitor')
-  t.match(await monitor.write(), /^403/)
-  t.match(await monitor.send('POST', '/v1/cluster/acl/bootstrap'), /^403/)
-  await monitor.does(t, 'kv set a 1')
-  await new User('a'.repeat(43)).does(t, 'kv set a 2')
-  await new User('a'.repeat(43)).does(t, 'deny add 192.0.2.76')
-  t.match(await new User('a'.repeat(43)).send('GET', '/metrics'), /^200/, 'a stale token is none')
-  await new User('some-text-for-consul').does(t, 'deny add 192.0.2.77')
-  t.match(await root.does(t, 'acl status'), 'tokens are off')
-})
+t.test(
+  'while tokens are off, other tokens limit only the routes of operators, in strict mode',
+  async t => {
+    const monitor = await userWith('--role monitor')
+    t.match(await monitor.write(), /^200/, 'it does not limit an operator')
+    await root.does(t, 'strict set on')
+    t.match(await monitor.write(), /^403/)
+    t.match(await monitor.send('POST', '/v1/cluster/acl/bootstrap'), /^403/)
+    await root.does(t, 'strict set off')
+    await monitor.does(t, 'kv set a 1')
+    await new User('a'.repeat(43)).does(t, 'kv set a 2')
+    await new User('a'.repeat(43)).does(t, 'deny add 192.0.2.76')
+    t.match(await new User('a'.repeat(43)).send('GET', '/metrics'), /^200/, 'a stale token is none')
+    await new User('some-text-for-consul').does(t, 'deny add 192.0.2.77')
+    t.match(await root.does(t, 'acl status'), 'tokens are off')
+  },
+)
 
 longTest('no member of 1.1.0 meets a token with scopes that it could take for another', async t => {
   const { node, tcp } = await serve(t)

@@ -1,4 +1,5 @@
 import type { ExpressionProgram, PatternFlags } from '../../../../agent/src/platform/njs-types.ts'
+import boundedMatch from '../../../../agent/src/platform/rules/bounded-match.inner.ts'
 import type { Match } from '../request.ts'
 import ration from './ration.inner.ts'
 import sentText from './sent-text.inner.ts'
@@ -10,6 +11,8 @@ const ENCODED: PatternFlags['encoded'] = 16
 const STEPS_MAX = 1_000_000
 /** Each expression adds this, so that many plain ones all fit. */
 const STEPS_EACH = 1_000
+/** For all expressions of one kind that get no share of those steps. As in the same file. */
+const BOUNDED_STEPS_MAX = 60_000
 /** Without it, QuickJS takes a character beyond U+FFFF for two. */
 const BY_CHARACTERS = '😀'.length === 2 ? 'u' : ''
 
@@ -25,15 +28,18 @@ export default function tryExpressions<Action>(
   const verdicts = roughSteps(entries, subjects) > budget ? ration(entries, subjects, budget) : []
   const matches: Match<Action>[] = []
   let skipped: string | undefined
+  let reserve: Reserve | undefined
   for (let at = 0; at < entries.length; at++) {
     const entry = entries[at] as Match<Action>
-    const verdict = verdicts[at]
+    const subject = subjects[at] as string
+    let isMatch: boolean | undefined = verdicts[at] === undefined && isFound(r, entry, subject)
+    if (verdicts[at] === 'dear') {
+      reserve ??= { steps: BOUNDED_STEPS_MAX, users: verdicts.filter(is => is === 'dear').length }
+      isMatch = isFoundSlowly(entry, subject, reserve)
+    }
     // A purge in vain costs a fetch, and no more.
-    const isMatch = verdict
-      ? verdict === 'dear' && isPurge
-      : isFound(r, entry, subjects[at] as string)
-    if (isMatch) matches[matches.length] = entry
-    else if (verdict === 'dear') skipped = entry[1]
+    if (isMatch ?? isPurge) matches[matches.length] = entry
+    else if (isMatch === undefined) skipped = entry[1]
   }
   if (skipped)
     r.error(`raft-nginx: the rule ${skipped} was skipped: this URL could take it too long`)
@@ -87,4 +93,25 @@ function isFound(r: NginxHTTPRequest, entry: Match<unknown>, subject: string): b
     r.error(`raft-nginx: the rule ${entry[1]} was skipped: ${error}`)
   }
   return Boolean(entry[6])
+}
+
+/** The steps of the bounded matcher that are left, and the number of expressions that still need it. */
+interface Reserve {
+  steps: number
+  users: number
+}
+
+/** Undefined if its share of the steps does not suffice. So one expression cannot use up the steps of the others. */
+function isFoundSlowly(
+  entry: Match<unknown>,
+  subject: string,
+  reserve: Reserve,
+): boolean | undefined {
+  const program = entry[5] as ExpressionProgram
+  const share = Math.floor(reserve.steps / reserve.users--)
+  const budget = { steps: share }
+  const found = boundedMatch(program[0], program[1] + BY_CHARACTERS, subject, budget)
+  reserve.steps -= share - Math.max(0, budget.steps)
+  entry[6] = found ?? null
+  return found === undefined ? undefined : found !== null
 }

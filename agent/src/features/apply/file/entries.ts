@@ -184,7 +184,7 @@ function checked(
   }
   // Those of a valid site are found when it is planned.
   if (kind.name === 'site' && !reader.isValid) checkServers(id, given, reader)
-  const fault = reader.isValid ? kind.typedFault?.(whole) : null
+  const fault = reader.isValid ? kind.typedFault?.(whole, id) : null
   if (fault) reader.refuse('', fault)
   return reader.isValid ? (data as RuleFields) : null
 }

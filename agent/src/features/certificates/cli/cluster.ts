@@ -55,14 +55,15 @@ async function awaitOrder(
 
 /** @returns the name as the cluster writes it */
 export async function change<Reply = ImportedName>(
-  { client }: Context,
+  { client, checks }: Context,
   action: string,
   body: object,
 ): Promise<Reply> {
   const timeoutMs = Math.max(client.timeoutMs, CHANGE_MS)
+  const path = `${CERTIFICATES_PATH}/${action}`
   // The body may hold a secret. The agent passes it on encrypted, whereas the leader's own port is plain HTTP.
   const answer = await client.with({ timeoutMs, followLeader: false }).expect({
-    ...jsonRequest('POST', `${CERTIFICATES_PATH}/${action}`, body),
+    ...jsonRequest('POST', action === 'import' ? checks.pathOf(path) : path, body),
     repeatable: ['issue', 'import', 'trial'].includes(action),
   })
   return parseBody<Reply>(answer)

@@ -14,17 +14,26 @@ import { keyText } from '../../../os/key-pairs.ts'
 import { certificatesIn, type KeyPair, readKeyPair } from '../pem.ts'
 import { chainFrom, isAnchored, isIssuedBy, isRoot, issuerOf, titleOf } from './chain.ts'
 import { type Contents, contentsOf, GIVEN_MAX, type InputFile } from './contents.ts'
-import { isValidAt, lapseOf, whyUnfit } from './purpose.ts'
+import { doubtsOf, isValidAt, lapseOf, whyUnfit } from './purpose.ts'
 
 export interface Import {
   readonly pair: KeyPair
   readonly warnings: readonly string[]
 }
 
+export interface ReadImport extends Import {
+  /** See platform/strict.ts. */
+  readonly doubts: readonly string[]
+}
+
 const NAMED_MAX = 3
 
 /** @throws Error for the operator */
-export function readImport(files: readonly InputFile[], now: number, passphrase?: string): Import {
+export function readImport(
+  files: readonly InputFile[],
+  now: number,
+  passphrase?: string,
+): ReadImport {
   const contents = files.map(file => contentsOf(file, passphrase))
   const all = contents.flatMap(({ certificates }) => certificates)
   if (all.length > GIVEN_MAX) throw new Error(`there are more than ${GIVEN_MAX} certificates`)
@@ -45,7 +54,7 @@ export function readImport(files: readonly InputFile[], now: number, passphrase?
   if (!/(^|, )DNS:/.test(leaf.subjectAltName ?? '')) {
     warnings.push('the certificate has no subject alternative name, so browsers refuse it')
   }
-  return { pair, warnings }
+  return { pair, warnings, doubts: doubtsOf(leaf) }
 }
 
 /**

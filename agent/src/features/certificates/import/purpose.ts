@@ -35,10 +35,10 @@ export function whyUnfit(leaf: X509Certificate, now: number): string | null {
   const parsed = parsedOrNull(() => new Parsed(leaf.raw))
   const usages = parsedOrNull(() => parsed?.getExtension(KeyUsagesExtension)?.usages)
   const mayShakeHands = typeof usages !== 'number' || (usages & FOR_HANDSHAKES) !== 0
-  // `openssl req -x509` marks every self-signed certificate as a CA's.
+  // `openssl req -x509` marks every certificate as a CA's, also with `-CA`.
   const hasHost =
     /(^|, )DNS:/.test(leaf.subjectAltName ?? '') || /^CN=(\S+\.\S+|localhost)$/m.test(leaf.subject)
-  if (leaf.ca && !(isRoot(leaf) && hasHost && mayShakeHands)) {
+  if (leaf.ca && !(hasHost && mayShakeHands)) {
     return `the private key belongs to ${titleOf(leaf)}, which is the certificate of a CA, not of a server`
   }
   // Node's `keyUsage` is the extended one.
@@ -53,4 +53,12 @@ export function whyUnfit(leaf: X509Certificate, now: number): string | null {
     return 'this is a precertificate from a transparency log, which clients refuse: get the certificate from the CA'
   }
   return null
+}
+
+/** For a certificate that has passed `whyUnfit`. A self-signed one is a placeholder, which no browser accepts anyway. */
+export function doubtsOf(leaf: X509Certificate): string[] {
+  if (!leaf.ca || isRoot(leaf)) return []
+  return [
+    `${titleOf(leaf)} is marked as the certificate of a CA (CA:TRUE), which some clients refuse from a server`,
+  ]
 }

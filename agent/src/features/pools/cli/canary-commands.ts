@@ -42,6 +42,7 @@ export function addCanaryCommands(program: Command): void {
     .option('--by <visitor>', 'keep each visitor on one side, by ip, header:NAME or cookie:NAME')
     .option('--header <name[=value]>', 'requests with this header always go to the canary')
     .option('--cookie <name[=value]>', 'requests with this cookie always go to the canary')
+    .whenEmpty('accept', '--by', '--header', '--cookie')
     .writes(setCanary)
   withCommonOptions(set).examples(start, 'raft-nginx canary set shop --percent 25')
   const end = canary

@@ -1,6 +1,6 @@
 /** Keeps a command from taking the last working servers out of a pool by a slip. */
 import { setTimeout as pause } from 'node:timers/promises'
-import { askTerminal, YES_OPTION, type YesOption } from '../../../cli/ask.ts'
+import { askIfStrict, YES_OPTION, type YesOption } from '../../../cli/ask.ts'
 import { firstLines } from '../../../cli/changes.ts'
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
@@ -16,6 +16,8 @@ export interface GuardOptions extends YesOption {
   readonly force?: boolean
   /** ms */
   readonly wait?: number
+  /** A new server that does not answer refuses the change in any mode. */
+  readonly needsAll?: boolean
 }
 
 interface PoolChange {
@@ -32,7 +34,11 @@ export function withGuardOptions(command: Command): Command {
     .option(...YES_OPTION)
 }
 
-/** Returns when the new servers answer, or at once if no server that answers is replaced. @throws CommandError */
+/**
+ * Returns when the new servers answer, or at once if no server that answers is replaced. If only some answer in
+ * time, the pool still works, so that is a doubt.
+ * @throws CommandError
+ */
 export async function awaitAnswers(
   context: Context,
   change: PoolChange,
@@ -56,12 +62,19 @@ export async function awaitAnswers(
     silent = await silentOf(silent.map(({ address }) => address))
     if (silent.length === 0) return
   }
+  const others = upOf(after).filter(name => silent.every(({ address }) => address !== name))
+  const stillWorks =
+    others.length > 0 && (await probe(context, others, after)).some(({ passed }) => passed)
+  if (stillWorks && !options.needsAll) {
+    const doubt = `new servers of the pool ${id} do not answer: ${listOf(silent)}`
+    return context.checks.doubt([doubt], '--force')
+  }
   throw failure(
     `nothing was changed: the pool ${id} keeps ${upOf(before).join(', ')}, because new servers do not answer: ${listOf(silent)}. Correct them, wait longer with --wait, or add --force`,
   )
 }
 
-/** Warns, and asks a terminal, if the servers that stay could not serve. */
+/** Warns, and in strict mode asks a terminal, if the servers that stay could not serve. */
 export async function guardRest(
   context: Context,
   { id, before, after }: PoolChange,
@@ -76,8 +89,8 @@ export async function guardRest(
     if (results.some(({ passed }) => passed) || !(await worksAny(context, leaving, before))) return
     warning = `no server that stays in ${id} answers: ${listOf(results)}`
   }
-  context.stderr.write(`warning: ${warning}\n`)
-  if (isAtStake) await askTerminal(context, 'Go on?', options)
+  context.checks.warn([warning])
+  if (isAtStake) await askIfStrict(context, 'Go on?', options)
 }
 
 /** If all servers fail their checks, all get requests. So one that accepts a connection may still be working. */

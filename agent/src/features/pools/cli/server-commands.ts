@@ -1,5 +1,5 @@
 /** `raft-nginx pool add`, `drain`, `down`, `up` and `remove` */
-import { askTerminal, type YesOption } from '../../../cli/ask.ts'
+import { askIfStrict, type YesOption } from '../../../cli/ask.ts'
 import { countOf, did } from '../../../cli/changes.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -69,7 +69,7 @@ export async function remove(
   const { rule } = await readRule<Pool>(context, 'pool', name)
   if (rule !== null) {
     const question = `No server is named. Remove the whole pool ${name} (${addressList(rule.servers)})?`
-    await askTerminal(context, question, options)
+    await askIfStrict(context, question, options)
   }
   await changeRules(context, [{ kind: 'pool', id: name, rule: null }], {
     wording: withUndo(context),

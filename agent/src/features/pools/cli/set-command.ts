@@ -1,7 +1,7 @@
 /** `raft-nginx pool set` */
 
 import { InvalidArgumentError } from 'commander'
-import { askTerminal } from '../../../cli/ask.ts'
+import { askIfStrict } from '../../../cli/ask.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, parseCount } from '../../../cli/context.ts'
@@ -147,7 +147,8 @@ async function guardSet(
   // The agent names the mistake in a malformed pool.
   if (after === undefined) return
   if (after.expires && !before.expires) {
-    await askTerminal(context, `The whole pool ${id} will end at ${after.expires}. Go on?`, options)
+    context.checks.warn([`the whole pool ${id} will end at ${after.expires}`])
+    await askIfStrict(context, 'Go on?', options)
   }
   const { rule: registered } = await readRegistered(context, id)
   const change = {

@@ -7,6 +7,7 @@ export interface Item {
   /** without empty ones; a column may have several values */
   readonly cells: readonly Cell[]
   readonly fault?: string | undefined
+  readonly doubt?: string | undefined
   /** The program that the file was made for reads `203.0.113.7/24` as `203.0.113.0/24`. */
   readonly dropsHostBits?: boolean
 }
@@ -68,6 +69,13 @@ export function roleOf(title: string): Role | null {
   const role = (Object.keys(ROLES) as Role[]).find(each => ROLES[each].test(word)) ?? null
   if (known.size < KNOWN_MAX) known.set(title, role)
   return role
+}
+
+/** Whether the title of an unknown column suggests that it says which addresses are meant, or until when. */
+export function mayDecide(title: string): boolean {
+  return /mask|prefix|cidr|expir|until|ttl$|enabled|disabled|except|exclu|negat|invert|^(?:bits|size|upto)$/.test(
+    wordOf(title),
+  )
 }
 
 /** Values of the columns, in lower case. */

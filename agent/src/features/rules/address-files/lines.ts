@@ -1,9 +1,7 @@
 /** Lists without titles. Each line is read alone, so joined files may mix the formats. */
-import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { parseNetwork } from '../../../platform/network.ts'
 import { type Cell, type Item, WORDS } from './columns.ts'
 import { type List, quoted } from './meaning.ts'
-import { readPlain } from './plain-line.ts'
+import { mayBeLength, readPlain } from './plain-line.ts'
 import { ADDRESS, DASH } from './spellings.ts'
 
 type Found = Omit<Item, 'place'>
@@ -75,12 +73,16 @@ function readLine(content: string, list: List, hasCounts: boolean): Found[] {
   return readPlain(content, hasCounts)
 }
 
-/** IPsum has a tab and a count behind each address. They are no lengths of prefixes if most of them cannot be. */
+/** IPsum and many scripts write a count behind each address. They are no lengths of prefixes if most of them cannot be. */
 function isCounted(lines: readonly string[]): boolean {
-  const rows = lines.slice(0, 1000).filter(line => /^[\d.]+\t\d+\s*$/.test(line))
-  const cidrs = rows.filter(row => parsedOrNull(() => parseNetwork(row.trim().replace('\t', '/'))))
-  const areSmall = rows.some(row => Number(row.split('\t')[1]) < 16)
-  return areSmall && 2 * cidrs.length < rows.length
+  const rows = lines.slice(0, 1000).flatMap(line => {
+    const [, address, number] = /^([\d.]+)[\t ,;|]+(\d+)\s*$/.exec(line) ?? []
+    return address && number ? { address, number } : []
+  })
+  const networks = rows.filter(
+    ({ address, number }) => mayBeLength(address, number) || number === '32',
+  )
+  return 2 * networks.length < rows.length
 }
 
 function noted(addresses: readonly string[], note: string, more: readonly Cell[] = []): Found[] {

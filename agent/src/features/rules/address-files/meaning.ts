@@ -26,11 +26,14 @@ const DATE = /^\d{4}-\d\d-\d\d(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-
 export function meaningOf(
   item: Item,
   reading: Reading,
-): { networks: Network[]; rule: RuleFields } | null {
+): { networks: Network[]; rule: RuleFields; doubt: string | undefined } | null {
   const roles: Roles = {}
+  let doubt: string | undefined
   for (const cell of item.cells) {
     const role = roleOf(cell[0]) ?? 'describes'
-    if (role !== 'describes') roles[role] = [...(roles[role] ?? []), cell]
+    if (isRemark(role, cell))
+      doubt ??= `${quoted(cell[1])} in the column ${quoted(cell[0])} is not understood, and so ignored`
+    else if (role !== 'describes') roles[role] = [...(roles[role] ?? []), cell]
   }
   if (!isMeant(roles, reading)) return null
   const endMs = roles.end?.[0] && endOf(roles.end[0], reading.nowMs)
@@ -50,7 +53,16 @@ export function meaningOf(
       throw new Error(`${quoted(text)}: ${(error as Error).message}`)
     }
   })
-  return { networks, rule }
+  return { networks, rule, doubt }
+}
+
+/** Lists also use these titles for notes, such as the status "confirmed", or the person whom a report is "from". */
+function isRemark(role: Role, [title, value]: Cell): boolean {
+  if (/^from$/i.test(title)) return !/\d|:/.test(value)
+  if (role !== 'status' && !/^(?:mode|policy)$/i.test(title)) return false
+  const { listed, unlisted, deny, allow, otherAction, family, no } = WORDS
+  const known = [listed, unlisted, deny, allow, otherAction, family, no]
+  return !known.some(words => words.test(value.toLowerCase()))
 }
 
 export function quoted(text: string): string {

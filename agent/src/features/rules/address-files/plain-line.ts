@@ -1,4 +1,6 @@
 /** A line that begins with its address. What follows is a note, unless it could change which addresses are meant. */
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { isOneAddress, parseNetwork } from '../../../platform/network.ts'
 import { type Cell, type Item, WORDS } from './columns.ts'
 import { quoted } from './meaning.ts'
 import { ADDRESS, DASH, startsWithAddress } from './spellings.ts'
@@ -48,13 +50,26 @@ export function readPlain(line: string, hasCounts: boolean): Found[] {
         ['reason', `on ${rest} lists`],
       ]),
     ]
-  const fault = doubtOf(address, rest)
+  const fault = faultOf(address, rest)
   if (fault !== null) return [{ cells: [], fault }]
   const switches = rest.flatMap(switchOf)
   const note = [...rest.filter(cell => switchOf(cell).length === 0), comment.trim()]
-  return [
-    { cells: [['address', address], ...switches, ['reason', note.filter(Boolean).join(', ')]] },
-  ]
+  const reason = note.filter(Boolean).join(', ')
+  const doubt = lengthDoubt(address, rest[0] ?? '')
+  return [{ cells: [['address', address], ...switches, ['reason', reason]], doubt }]
+}
+
+/** Whether the address with this length would be a network. That of `192.0.2.2` and 17 would have bits beyond its prefix. */
+export function mayBeLength(address: string, number: string): boolean {
+  const network = parsedOrNull(() => parseNetwork(`${address}/${number}`))
+  return network !== null && number !== '0' && !isOneAddress(network)
+}
+
+/** For a note such as `24 failed logins`. */
+function lengthDoubt(address: string, note: string): string | undefined {
+  const [, number] = /^(\d+) /.exec(note) ?? []
+  if (number === undefined || !mayBeLength(address, number)) return undefined
+  return `${quoted(note)} behind ${address} is taken as a note; for a network write ${address}/${number}, for a note put # before it`
 }
 
 function switchOf(cell: string): Cell[] {
@@ -67,19 +82,15 @@ function switchOf(cell: string): Cell[] {
 }
 
 /** Why the cells behind an address are no mere note; null if they are. */
-function doubtOf(address: string, rest: readonly string[]): string | null {
+function faultOf(address: string, rest: readonly string[]): string | null {
   const [next = ''] = rest
   const titled = (titles: string) => `or begin the file with titles such as "${titles}"`
   const second = next.replace(/^(?:[-–—]|\.\.|to|(?:net)?mask|deny|allow) ?/, '')
   if (startsWithAddress(second) || /^[-–] ?\d+$/.test(next))
     return `write one address, network or range FIRST-LAST on each line, ${titled('start,end')}`
-  const number = /^\/? ?(\d+)(?: |$)/.exec(next)?.[1]
-  if (
-    number !== undefined &&
-    number !== '0' &&
-    !/[/-]/.test(address) &&
-    (next === number || Number(number) <= 128)
-  )
+  // A number before words is a count, unless the address looks like that of a network.
+  const [, number] = (/(?:\.0|::)$/.test(address) ? /^(\d+)(?: |$)/ : /^(\d+)$/).exec(next) ?? []
+  if (/^\/ ?\d/.test(next) || (number !== undefined && mayBeLength(address, number)))
     return `${quoted(next)} behind ${address} may be the length of a prefix, or a count; write ${address}/LENGTH, ${titled('ip,prefix" or "ip,score')}`
   const flag = rest.find(cell => WORDS.no.test(cell.toLowerCase()) && !/^(?:NO|N)$/.test(cell))
   if (flag !== undefined && (flag !== '0' || rest.length === 1))

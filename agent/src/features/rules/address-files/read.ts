@@ -3,7 +3,7 @@
  *
  *     json.ts, table.ts or lines.ts ─► items with titled cells (columns.ts) ─► meaning.ts ─► networks (spellings.ts)
  *
- * What must never happen: a cell that could change which addresses are meant is dropped, or taken as a note.
+ * What must never happen: a cell that could change which addresses are meant is dropped, or taken as a note, without a word.
  */
 import { InvalidArgumentError } from 'commander'
 import type { Command } from '../../../cli/command.ts'
@@ -11,7 +11,7 @@ import { parseList } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { formatNetwork } from '../../../platform/network.ts'
 import type { Entry } from '../cli/input.ts'
-import { type Item, roleOf, wordOf } from './columns.ts'
+import { type Item, mayDecide, roleOf, wordOf } from './columns.ts'
 import { type JsonList, looksLikeJson, readJson } from './json.ts'
 import { readLines } from './lines.ts'
 import { type List, meaningOf, quoted, type Reading } from './meaning.ts'
@@ -37,6 +37,8 @@ export interface AddressFile {
   readonly entries: readonly Entry[]
   /** for the operator */
   readonly notes: readonly string[]
+  /** about the file as a whole */
+  readonly doubts: readonly string[]
   /** It has all of CrowdSec's decisions, however few. */
   readonly isAllDecisions: boolean
 }
@@ -73,9 +75,13 @@ export async function readAddresses(
   const conditions = where.map(condition => conditionOf(condition, titles))
   const ignored = new Set(titles.filter(title => ignoreColumn.map(wordOf).includes(wordOf(title))))
   const chosen = conditions.flatMap(({ columns }) => columns)
-  refuseUnknown(
-    titles.filter(title => !roleOf(title) && !ignored.has(title) && !chosen.includes(title)),
+  const unknown = titles.filter(
+    title => !roleOf(title) && !ignored.has(title) && !chosen.includes(title),
   )
+  const hasAddresses = titles.some(title => ['address', 'first'].includes(roleOf(title) ?? ''))
+  refuseUnknown(hasAddresses ? unknown.filter(mayDecide) : unknown)
+  const doubts =
+    unknown.length > 0 ? [`columns that are not understood, and so ignored: ${named(unknown)}`] : []
   const items = all.filter(item => item.fault || conditions.every(({ holds }) => holds(item)))
   const heeded = (item: Item): Item => ({
     ...item,
@@ -91,7 +97,7 @@ export async function readAddresses(
       ? ['service', 'systemService', 'set'].flatMap(title => mixtureOf(items, title))
       : []),
   ]
-  return { entries, notes, isAllDecisions: isCrowdSec && !isPartial }
+  return { entries, notes, doubts, isAllDecisions: isCrowdSec && !isPartial }
 }
 
 function entriesOf(items: readonly Item[], reading: Reading) {
@@ -101,9 +107,10 @@ function entriesOf(items: readonly Item[], reading: Reading) {
     const { place, fault } = item
     try {
       if (fault !== undefined) throw new Error(fault)
-      const { networks, rule } = meaningOf(item, reading) ?? { networks: [], rule: {} }
+      const { networks = [], rule = {}, doubt = item.doubt } = meaningOf(item, reading) ?? {}
       if (networks.length === 0) skipped++
-      for (const network of networks) entries.push({ place, id: formatNetwork(network), rule })
+      for (const network of networks)
+        entries.push({ place, id: formatNetwork(network), rule, doubt })
     } catch (error) {
       entries.push({ place, id: '', rule: {}, fault: messageOf(error) })
     }

@@ -29,8 +29,12 @@ export async function checkStored(context: Context): Promise<void> {
     context.ruleKinds.some(kind => kind.needsReload && counts[kind.name])
   const lack = (lacking[0] ?? lackOf(own, nginx)) || (needsReload && site?.lack)
   if (lack) problems.unshift(`this agent's nginx lacks rules: ${lack}`)
-  const lines = [faultLines(problems), ...findingLines(site?.findings ?? [])].filter(Boolean)
-  if (lines.length > 0) throw failure(lines.join('\n'))
+  const findings = site?.findings ?? []
+  const isRefused =
+    problems.length > 0 || (findings.length > 0 && (await context.checks.isStrict()))
+  if (isRefused)
+    throw failure([faultLines(problems), ...findingLines(findings)].filter(Boolean).join('\n'))
+  context.checks.warn(findingLines(findings))
   if (site?.findings === null && !context.json)
     context.stderr.write(
       `warning: nginx's configuration was not read (${site.failure}); ${BY_HAND}\n`,

@@ -2,7 +2,8 @@
 import { posix } from 'node:path'
 import type { Work } from '../../../lib/work.ts'
 import type { ExpressionProgram } from '../../../platform/njs-types.ts'
-import { programOf, STEPS_MAX } from '../expression.ts'
+import boundedMatch from '../../../platform/rules/bounded-match.inner.ts'
+import { BOUNDED_STEPS_MAX, programOf, STEPS_MAX } from '../expression.ts'
 import { stepsOf } from '../expressions/cost.ts'
 import { decodePath, encodePath, queryKey } from '../pattern.ts'
 import { comparisonOf, exactKey } from '../pattern-compiler.ts'
@@ -183,11 +184,17 @@ export class Browser {
         ? subject
         : [...subject].filter(each => cost[3].includes(each))
     const steps = stepsOf(cost, subject.length, forks.length)
-    if (steps > STEPS_MAX) return null
-    this.allowance -= 0.1 + steps / 10_000
-    expression.lastIndex = 0
-    const found = expression.exec(subject)
-    const groups = found && places.map(([group]) => found[group] ?? '')
+    let found: RegExpExecArray | null | undefined
+    if (steps <= STEPS_MAX) {
+      this.allowance -= 0.1 + steps / 10_000
+      expression.lastIndex = 0
+      found = expression.exec(subject)
+    } else {
+      const budget = { steps: BOUNDED_STEPS_MAX }
+      found = boundedMatch(program[0], expression.flags, subject, budget)
+      this.allowance -= 0.1 + (BOUNDED_STEPS_MAX - budget.steps) / 100
+    }
+    const groups = found ? places.map(([group]) => found[group] ?? '') : null
     return groups === null || isEncoded ? groups : groups.map(encodePath)
   }
 }

@@ -43,7 +43,7 @@ export function addAddressCommands(program: Command): void {
         importList(context, kind, file, options),
       )
     if (kind === 'deny') withInternalOptions(load)
-    else load.option('--everyone', 'accept a list that covers half of the internet or more')
+    else load.option('--everyone', 'confirm that the list covers half of the internet or more')
     load.examples(`raft-nginx ${kind} import addresses.txt --source daily`)
     const remove = parent
       .command('remove')
@@ -91,13 +91,14 @@ async function addAddresses(
       shorter.push(foreignNote(id, old.rule))
     else changes.push({ kind, id, rule })
   }
+  const isBan = kind === 'deny' && !options.countOnly
+  if (isBan) warnOfInternal(context, ids)
   if (shorter.length < ids.length) await setRules(context, changes, { notes })
   if (shorter.length > 0) {
     const advice = 'That ban ends sooner than yours: add yours again then, or ask an admin'
     throw failure([...firstLines(shorter), advice].join('\n'))
   }
-  if (kind !== 'deny' || options.countOnly) return
-  warnOfInternal(context, ids)
+  if (!isBan) return
   await sayCovering(context, 'allow', ids, (asked, id) => [
     `warning: ${asked} is not refused, because ${id} is on the allow list`,
   ])

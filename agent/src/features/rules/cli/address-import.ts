@@ -31,6 +31,7 @@ async function readList(
 ): Promise<AddressFile> {
   const read = await readInput(context, file, text => readAddresses(text, list, options))
   for (const note of read.notes) context.stderr.write(`${note}\n`)
+  await context.checks.doubt(read.doubts, '--ignore-column')
   return read
 }
 
@@ -41,7 +42,10 @@ export async function readNetworks(
   options: ListOptions = {},
 ): Promise<string[]> {
   const { entries } = await readList(context, file, 'allow', options)
-  const faults = entries.flatMap(({ place, fault }) => (fault ? `${place}: ${fault}` : []))
+  const faults = entries.flatMap(({ place, fault, doubt }) => {
+    const mistake = fault ?? doubt
+    return mistake ? `${place}: ${mistake}` : []
+  })
   if (faults.length > 0) throw failure(`${file} has mistakes\n${faultLines(faults)}`)
   if (entries.length === 0) throw failure(`${file} has no addresses`)
   return [...new Set(entries.map(({ id }) => id))]
@@ -56,13 +60,16 @@ export async function importList(
   const { entries, isAllDecisions } = await readList(context, file, kind, given)
   // One odd decision must not hold back all later bans. If none is understood, something else is wrong.
   const isFeed = isAllDecisions && (entries.length === 0 || entries.some(({ fault }) => !fault))
-  const options = isFeed ? { ...given, skipInvalid: true, skipInternal: true } : given
+  const options = isFeed ? { ...given, skipInvalid: true, isFeed } : given
   const importer: Importer = {
     kind,
     isTransient: isFeed,
     combine: (first, second) => (outlasts(second, first) ? second : first),
     async admit(rules, existing) {
-      if (kind === 'allow') return notEveryone(rules, options)
+      if (kind === 'allow') {
+        await context.checks.doubt(wideFamilies(rules, options), '--everyone')
+        return rules
+      }
       const admitted = await withoutInternal(context, rules, existing, options)
       return existing === null ? admitted : withoutForeign(context, admitted, existing, isFeed)
     },
@@ -102,17 +109,15 @@ export function foreignNote(id: string, { source, expires }: RuleFields): string
   return `${id} has a ban of ${owner}${expires ? ` until ${expires}` : ''}, which this token may not replace`
 }
 
-/** Such a list would switch off all bans and limits, and open what only allowed addresses may see. @throws CommandError */
-function notEveryone(rules: Rules, { everyone, countOnly }: AddressImportOptions): Rules {
+/** Such a list would switch off all bans and limits, and open what only allowed addresses may see. */
+function wideFamilies(rules: Rules, { everyone, countOnly }: AddressImportOptions): string[] {
   const networks = everyone || countOnly ? [] : [...rules.keys()].map(id => parseNetwork(id))
-  for (const [family, whole] of Object.entries(INTERNET)) {
+  return Object.entries(INTERNET).flatMap(([family, whole]) => {
     const share = shareOf(parseNetwork(whole), networks)
-    if (share >= 0.5)
-      throw failure(
-        `nothing was imported: the list allows ${Math.round(100 * share)} % of all ${family} addresses. If that is meant, add --everyone`,
-      )
-  }
-  return rules
+    return share < 0.5
+      ? []
+      : `the list allows ${Math.round(100 * share)} % of all ${family} addresses`
+  })
 }
 
 function outlasts(rule: RuleFields, other: RuleFields): boolean {

@@ -5,6 +5,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { finish } from '../../../lib/work.ts'
 import {
   type CommonFields,
@@ -122,6 +123,7 @@ export async function changeRules(
   })
   const planned = plan?.planned ?? []
   if (guardsGroups) refuseWidening(changes, planned)
+  await context.checks.doubt(plan?.doubts ?? [])
   const counts = context.preview && plan ? plan.counts : await sendChanges(context, changes)
   if (unlessRemoved && counts.removed === 0) throw unlessRemoved
   const listed = planned.map(change => {
@@ -209,9 +211,38 @@ export async function setRules(
 }
 
 /** Fails if none of the rules exists. */
-export function removeRules(context: Context, kind: string, ids: readonly string[]): Promise<void> {
-  const changes = ids.map(id => ({ kind, id, rule: null }))
+export async function removeRules(
+  context: Context,
+  kind: string,
+  ids: readonly string[],
+): Promise<void> {
+  const changes = (await storedIds(context, kind, ids)).map(id => ({ kind, id, rule: null }))
   return changeRules(context, changes, { unlessRemoved: noSuchRule(kind, ids) })
+}
+
+/** Replaces an id that no rule has by the id under which release 1.1.0 has stored that rule, if it exists. */
+export async function storedIds(
+  context: Context,
+  kind: string,
+  ids: readonly string[],
+): Promise<string[]> {
+  const exists = async (id: string): Promise<boolean> =>
+    (await listRules(context, { kind, id })).length > 0
+  const stored: string[] = []
+  for (const id of ids) {
+    // The leader names the mistake in a malformed kind or id.
+    const former = parsedOrNull(() => {
+      const named = kindNamed(context.ruleKinds, kind)
+      return named.formerId?.(parseId(named, id))
+    })
+    const isMeant = former && !(await exists(id)) && (await exists(former))
+    if (isMeant)
+      await context.checks.doubt([
+        `there is no ${kind} ${id}, so this is taken to mean ${former}, which applies to HTTP and HTTPS`,
+      ])
+    stored.push(isMeant ? former : id)
+  }
+  return stored
 }
 
 /**
@@ -238,12 +269,18 @@ export async function updateRules(
   }
 }
 
+interface Plan {
+  readonly planned: readonly Planned[]
+  readonly counts: RulesChanged
+  readonly doubts: readonly string[]
+}
+
 /** @throws BadRule if the leader would refuse the changes */
 async function planChanges(
   context: Context,
   changes: readonly RuleChange[],
   existing: readonly ListedRule[] | undefined,
-): Promise<{ readonly planned: readonly Planned[]; readonly counts: RulesChanged }> {
+): Promise<Plan> {
   const { ruleKinds: kinds } = context
   const hasRemoval = changes.some(({ rule }) => rule === null)
   const leftOut = hasRemoval ? (await rulePage(context, { limit: '0' })).faults : []
@@ -284,7 +321,7 @@ async function planChanges(
   const dropped = changes
     .filter(isLeftOut)
     .map(({ kind, id }) => ({ kind, id, before: null, after: null, isInvalid: true }))
-  return { planned: [...planned, ...dropped], counts }
+  return { planned: [...planned, ...dropped], counts, doubts: plan.doubts }
 }
 
 /** Null: no scopes limit the command's token. */

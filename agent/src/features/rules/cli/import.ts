@@ -13,7 +13,8 @@ import type {
   RuleFields,
 } from '../../../platform/rules/api-types.ts'
 import type { RuleKind } from '../../../platform/rules/kind.ts'
-import { badRule, checkTyped, kindNamed, parseId, parseRule } from '../validation.ts'
+import { firstDoubts, strictRefusal } from '../../../platform/strict.ts'
+import { badRule, checkTyped, doubtsOf, kindNamed, parseId, parseRule } from '../validation.ts'
 import { changeRules, listRules } from './changes.ts'
 import type { Entry } from './input.ts'
 import { type CommonOptions, commonFields, withCommonOptions } from './kind-commands.ts'
@@ -50,7 +51,7 @@ export function addImportCommand(parent: Command): Command {
     .argument('<file>', '- is standard input')
     .option('--source <name>', 'name the list, and remove its rules that the file no longer has')
     .option('--allow-empty', 'accept a file without rules')
-    .option('--allow-removal', "accept a file that removes most of its source's rules")
+    .option('--allow-removal', "confirm that the file removes most of its source's rules")
     .option('--skip-invalid', 'import the valid rules even if others are not')
     .option('--check', 'only check the file; needs no agent')
 }
@@ -66,12 +67,7 @@ export async function importRules(
   options: ImportOptions,
 ): Promise<void> {
   const { kind } = importer
-  const { rules: read, faults } = checkEntries(context, importer, entries, options)
-  if (faults.length > 0) {
-    const hint = 'nothing was imported; correct these entries, or add --skip-invalid'
-    if (!options.skipInvalid) throw failure(`${hint}\n${faultLines(faults)}`)
-    context.stderr.write(`skipped:\n${faultLines(faults)}\n`)
-  }
+  const read = await validRules(context, importer, entries, options)
   // A failed download must not empty a list.
   if (read.size === 0 && !options.allowEmpty && !importer.isTransient)
     throw failure('the input has no rules; add --allow-empty if that is right')
@@ -101,13 +97,36 @@ export async function importRules(
   ]
   const made = changes.filter(({ id }) => !kept.has(id))
   const isMeant = options.allowRemoval || (options.allowEmpty && entries.length === 0)
-  const refusal = isMeant ? null : massRemoval(importer, made, existing, options.source)
-  await changeRules(refusal ? { ...context, preview: true } : context, made, {
-    existing,
-    notes,
-    guardsGroups: true,
-  })
-  if (refusal) throw failure(refusal)
+  const doubt = isMeant ? null : massRemoval(importer, made, existing, options.source)
+  const how = { existing, notes, guardsGroups: true }
+  if (doubt !== null && (await context.checks.isStrict())) {
+    await changeRules({ ...context, preview: true }, made, how)
+    throw failure(strictRefusal([doubt], '--allow-removal'))
+  }
+  if (doubt !== null) context.checks.warn([doubt])
+  await changeRules(context, made, how)
+}
+
+/** Warns of doubts. In strict mode they are faults. @throws CommandError for a fault, unless `--skip-invalid` is given */
+async function validRules(
+  context: Context,
+  importer: Importer,
+  entries: readonly Entry[],
+  options: ImportOptions,
+): Promise<Rules> {
+  const lenient = checkEntries(context, importer, entries, options)
+  const isStrict = lenient.doubts.length > 0 && (await context.checks.isStrict())
+  const { rules, faults, doubts } = isStrict
+    ? checkEntries(context, importer, entries, { ...options, isStrict })
+    : lenient
+  if (faults.length > 0) {
+    const flags = isStrict ? '--skip-invalid or --no-strict' : '--skip-invalid'
+    const hint = `nothing was imported; correct these entries, or add ${flags}`
+    if (!options.skipInvalid) throw failure(`${hint}\n${faultLines(faults)}`)
+    context.stderr.write(`skipped:\n${faultLines(faults)}\n`)
+  }
+  context.checks.warn(firstDoubts(doubts))
+  return rules
 }
 
 /** Why the changes look like those of a download that was cut off, or of the wrong file; null if they do not. */
@@ -122,7 +141,7 @@ function massRemoval(
   const lost = own.filter(({ id, rule }) => gone.has(id) && !(isTransient && rule.expires))
   const free = gone.size === changes.length && gone.size === own.length ? 0 : FREE_REMOVALS
   if (lost.length <= free || 2 * lost.length <= own.length) return null
-  return `nothing was imported: it would remove ${gone.size} of the ${own.length} rules of the source ${name}. If the file is whole and the right one, add --allow-removal`
+  return `the import removes ${gone.size} of the ${own.length} rules of the source ${name}; check that the file is complete and the right one`
 }
 
 /** Half of a row would be a rule that the file does not have. */
@@ -167,7 +186,7 @@ function checkEntries(
   { ruleKinds }: Context,
   importer: Importer,
   entries: readonly Entry[],
-  options: ImportOptions,
+  options: ImportOptions & { readonly isStrict?: boolean },
 ) {
   const kind = kindNamed(ruleKinds, importer.kind)
   const defaults = { ...commonFields(options), source: options.source }
@@ -175,6 +194,7 @@ function checkEntries(
   const origins = new Map<string, Entry>()
   const refusedRows = new Set<Entry['row']>()
   const faults: string[] = []
+  const doubts: string[] = []
   for (const entry of entries) {
     try {
       if (entry.fault !== undefined) throw new Error(entry.fault)
@@ -182,6 +202,9 @@ function checkEntries(
       checkTyped(kind, id, entry.rule)
       const checked = (fields: RuleFields) => ({ ...parseRule(kind, id, fields) })
       const [first, rule] = [rules.get(id), checked({ ...defaults, ...entry.rule })]
+      const own = [...(entry.doubt ? [entry.doubt] : []), ...doubtsOf(kind, id, rule)]
+      if (options.isStrict && own.length > 0) throw new Error(own[0])
+      doubts.push(...own.map(doubt => `${entry.place}: ${doubt}`))
       rules.set(id, first === undefined ? rule : checked(importer.combine(first, rule)))
       if (first === undefined) origins.set(id, entry)
     } catch (error) {
@@ -190,5 +213,5 @@ function checkEntries(
     }
   }
   dropRows(rules, origins, refusedRows)
-  return { rules, faults: [...faults, ...reviewAlone(kind, rules, origins)] }
+  return { rules, doubts, faults: [...faults, ...reviewAlone(kind, rules, origins)] }
 }

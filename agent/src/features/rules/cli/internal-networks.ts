@@ -20,11 +20,14 @@ import type { Rules } from './import.ts'
 export interface InternalOptions {
   readonly skipInternal?: boolean
   readonly allowInternal?: boolean
+  /** The list is CrowdSec's: an entry that would refuse it is left out instead. */
+  readonly isFeed?: boolean
 }
 
 interface Internal {
   readonly network: Network
   readonly name: string
+  readonly isGateway?: boolean
 }
 
 interface Covering {
@@ -32,6 +35,7 @@ interface Covering {
   readonly line: string
   /** One private address that is none of ours may well be an attacker in the house. */
   readonly isGrave: boolean
+  readonly locksOutGateway: boolean
 }
 
 /** RFC 6890 */
@@ -47,18 +51,20 @@ const RANGES: readonly Internal[] = Object.entries({
   'fe80::/10': 'link-local',
 }).map(([id, name]) => ({ network: parseNetwork(id), name: `${name} addresses` }))
 
+const OVERRIDES = '--skip-internal to leave these entries out, or --allow-internal to deny them too'
 const LOOKUP_MS = 2_000
 const ANCESTORS_MAX = 8
 
 /**
- * The rules that may be imported. What the list already denies, and count-only rules, give a warning only.
- * @param existing null: the agent is not asked, and nothing is refused
+ * The rules that may be imported. An entry that covers a gateway is refused; other internal networks are doubts. What the list
+ * already denies, and count-only rules, give a warning only.
+ * @param existing null: the agent is not asked, so no gateway is known
  */
 export async function withoutInternal(
   context: Context,
   rules: Rules,
   existing: readonly ListedRule[] | null,
-  { skipInternal, allowInternal }: InternalOptions,
+  { skipInternal, allowInternal, isFeed }: InternalOptions,
 ): Promise<Rules> {
   if (allowInternal) return rules
   const [members, allowed] =
@@ -67,38 +73,37 @@ export async function withoutInternal(
       : await Promise.all([memberAddresses(context), listRules(context, { kind: 'allow' })])
   // An exemption that ends leaves the ban.
   const exempt = allowed.filter(listed => isInForce(listed) && listed.rule.expires === undefined)
-  const found = coverings(rules.keys(), [...members, ...ownAddresses(context)], exempt)
+  const found = coverings(rules.keys(), [...members, ...ownAddresses(context, members)], exempt)
   const grave = found.filter(({ isGrave }) => isGrave)
-  if (skipInternal) {
-    const left = new Set(grave.map(({ id }) => id))
-    say(context, 'skipped: ', grave)
-    say(
-      context,
-      'warning: ',
-      found.filter(({ isGrave }) => !isGrave),
-    )
+  const lockouts = grave.filter(({ locksOutGateway }) => locksOutGateway)
+  if (skipInternal || isFeed) {
+    const skipsAll = skipInternal || (grave.length > 0 && (await context.checks.isStrict()))
+    const skipped = skipsAll ? grave : lockouts
+    for (const line of linesOf(skipped)) context.stderr.write(`skipped: ${line}\n`)
+    const left = new Set(skipped.map(({ id }) => id))
+    context.checks.warn(linesOf(found.filter(({ id }) => !left.has(id))))
     return new Map([...rules].filter(([id]) => !left.has(id)))
   }
   const denied = new Set(existing?.filter(isInForce).map(({ id }) => id))
-  const refused = grave.filter(({ id }) => !denied.has(id) && !rules.get(id)?.dryRun)
-  if (existing !== null && refused.length > 0) {
-    const hint =
-      'nothing was imported: the list covers internal addresses. Add --skip-internal to leave these entries out, or --allow-internal to deny them too'
-    throw failure([hint, ...firstLines(refused.map(({ line }) => line))].join('\n'))
+  const isNew = ({ id }: Covering): boolean => !denied.has(id) && !rules.get(id)?.dryRun
+  if (lockouts.some(isNew)) {
+    const hint = `nothing was imported: the list would lock out a gateway. Add ${OVERRIDES}`
+    throw failure([hint, ...linesOf(lockouts.filter(isNew))].join('\n'))
   }
-  say(context, 'warning: ', found)
+  await context.checks.doubt(linesOf(grave.filter(isNew)), OVERRIDES)
+  context.checks.warn(linesOf(found))
   return rules
 }
 
-/** For addresses that the operator has typed. It asks no agent, since a ban may be urgent. */
+/** For addresses that the operator has typed. It asks no agent and refuses nothing, since a ban may be urgent. */
 export function warnOfInternal(context: Context, ids: readonly string[]): void {
   const valid = ids.filter(id => parsedOrNull(() => parseNetwork(id)))
   const found = coverings(valid, ownAddresses(context), [])
-  say(context, 'warning: ', context.json ? [] : found.filter(({ isGrave }) => isGrave))
+  context.checks.warn(linesOf(found.filter(({ isGrave }) => isGrave)))
 }
 
-function say({ stderr }: Context, start: string, found: readonly Covering[]): void {
-  for (const line of firstLines(found.map(({ line }) => line))) stderr.write(`${start}${line}\n`)
+function linesOf(found: readonly Covering[]): string[] {
+  return firstLines(found.map(({ line }) => line))
 }
 
 function isInForce({ rule }: ListedRule): boolean {
@@ -125,7 +130,8 @@ function coverings(
     if (covered.length === 0) continue
     const names = [...new Set(covered.map(({ name }) => name))].slice(0, 4)
     const isGrave = !isOneAddress(denied) || covered.some(one => isOneAddress(one.network))
-    found.push({ id, line: `${id} covers ${names.join(', ')}`, isGrave })
+    const locksOutGateway = covered.some(({ isGateway }) => isGateway)
+    found.push({ id, line: `${id} covers ${names.join(', ')}`, isGrave, locksOutGateway })
   }
   return found
 }
@@ -137,15 +143,18 @@ function internalsOf(addresses: readonly (string | undefined)[], name: string): 
   })
 }
 
-function ownAddresses({ env }: Context): Internal[] {
+/** If this host has the address of a member, all its addresses are a gateway's. */
+function ownAddresses({ env }: Context, members: readonly Internal[] = []): Internal[] {
   const { SSH_CONNECTION, SSH_CLIENT, SUDO_USER } = env
   const login = SSH_CONNECTION ?? SSH_CLIENT ?? (SUDO_USER === undefined ? '' : loginBeforeSudo())
   const [client, , server] = login.split(' ')
   const interfaces = Object.values(parsedOrNull(networkInterfaces) ?? {}).flat()
-  return [
-    ...internalsOf([client], 'your SSH client'),
-    ...internalsOf(['127.0.0.1', server, ...interfaces.map(one => one?.address)], 'this host'),
-  ]
+  const own = internalsOf(
+    ['127.0.0.1', server, ...interfaces.map(one => one?.address)],
+    'this host',
+  )
+  const isGateway = own.some(one => members.some(({ network }) => overlaps(network, one.network)))
+  return [...internalsOf([client], 'your SSH client'), ...own.map(one => ({ ...one, isGateway }))]
 }
 
 /** sudo drops the variable, but the shell that has started it still has it. */
@@ -174,7 +183,7 @@ async function memberAddresses({ client }: Context): Promise<Internal[]> {
     const hosts = new Set(urls.filter(url => URL.canParse(url)).map(url => new URL(url).hostname))
     return internalsOf((await Promise.all([...hosts].map(addressesOf))).flat(), `the gateway ${id}`)
   })
-  return (await Promise.all(each)).flat()
+  return (await Promise.all(each)).flat().map(one => ({ ...one, isGateway: true }))
 }
 
 /** None if the name cannot be resolved in time. */

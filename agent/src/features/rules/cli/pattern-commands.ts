@@ -3,13 +3,13 @@
 import { Option } from 'commander'
 import { did } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
-import { failure, usageError } from '../../../cli/command-error.ts'
+import { usageError } from '../../../cli/command-error.ts'
 import { type Context, parseCount, parseList } from '../../../cli/context.ts'
 import type { ListedRule, RuleFields } from '../../../platform/rules/api-types.ts'
 import { serialAt } from '../change-plan.ts'
 import { escapeUrl, parsePattern, widened } from '../pattern.ts'
 import { FORMAT_NAMES, type FormatName } from '../pattern-formats/format-names.ts'
-import { headerPlaceholder, patternPlaceholder } from '../placeholders.ts'
+import { patternPlaceholder } from '../placeholders.ts'
 import { changeRules, setRules } from './changes.ts'
 import {
   addImportCommand,
@@ -55,6 +55,7 @@ function addPurgeCommands(parent: Command): void {
     .description("make every gateway's cache fetch pages again")
     .argument('[pattern...]', `a host name, or ${PATTERN}`)
     .option('--tag <tags>', 'pages with one of these tags in Cache-Tag or Surrogate-Key', parseList)
+    .whenEmpty('doubt', '--tag')
     .examples("raft-nginx purge 'shop.example/img/*'", 'raft-nginx purge --tag product-7')
     .writes(purge)
   addRemove(parent, 'purge', 'tag:product-7').description(
@@ -75,6 +76,7 @@ function withPatternOptions(command: Command): Command {
     .option('--host <name>', 'host name for patterns that have none (default: every host)')
     .option('--ignore-case', 'match paths in upper and lower case')
     .option('--first', 'try before all other rules (default: after them)')
+    .whenEmpty('doubt', '--host')
 }
 
 function withIgnoreColumn(command: Command): Command {
@@ -121,14 +123,13 @@ function addHeaderCommands(parent: Command): void {
     .argument('<header...>', "'Name: value'; $1 to $9 are captures")
     .writes((context, id: string, lines: string[], options: Options) => {
       const rule = lines.map(parseHeader).reduce(allHeaders)
-      const found = headerPlaceholder(rule)
-      if (found !== null) context.stderr.write(`warning: ${found}. It is sent as text\n`)
       return setRule(context, 'header', { id, rule }, options)
     })
   set.examples("raft-nginx header set '/drafts/*' 'X-Robots-Tag: noindex'")
   const load = withPatternOptions(withIgnoreColumn(addImportCommand(parent)))
     .description('add the headers of a file: CSV (from, name, value) or an nginx map')
     .option('--name <header>', 'the header whose values a map has')
+    .whenEmpty('doubt', '--name')
     .writes(async (context, file: string, options: Options) => {
       const { readHeaders } = await import('./pattern-files.ts')
       const read = await readInput(context, file, text => readHeaders(text, options))
@@ -183,25 +184,30 @@ function withHost(pattern: string, host: string): string {
   return pattern.replace(/(?<=^https?:\/\/)\*(?=[/~:])/i, () => name)
 }
 
-function refusePlaceholders(patterns: readonly string[]): void {
-  const fault = patterns.map(patternPlaceholder).find(each => each !== null)
-  if (fault !== undefined) throw failure(fault)
+function doubtPlaceholders({ checks }: Context, patterns: readonly string[]): Promise<void> {
+  return checks.doubt(patterns.flatMap(pattern => patternPlaceholder(pattern) ?? []))
 }
 
-function setRule(context: Context, kind: string, draft: Draft, options: Options): Promise<void> {
-  refusePlaceholders([draft.id])
+async function setRule(
+  context: Context,
+  kind: string,
+  draft: Draft,
+  options: Options,
+): Promise<void> {
+  await doubtPlaceholders(context, [draft.id])
   const { id, rule } = withOptions(draft, options)
   const place = options.first && { order: -serialAt(Date.now()) }
   return setRules(context, [{ kind, id, rule: { ...commonFields(options), ...rule, ...place } }])
 }
 
-function importPatterns(
+async function importPatterns(
   context: Context,
   importer: Omit<Importer, 'arrange'>,
-  { entries, disabled, notes }: PatternFile,
+  { entries, disabled, notes, doubts }: PatternFile,
   options: Options,
 ): Promise<void> {
   for (const note of notes) context.stderr.write(`note: ${note}\n`)
+  await context.checks.doubt(doubts, '--ignore-column')
   const arrange = (rules: Rules, existing: readonly ListedRule[]): Rules => {
     const first = options.first ? -serialAt(Date.now()) - rules.size : firstOrder(rules, existing)
     // As in `withOrder`: the same pattern without scheme and port must not hide a rule.
@@ -258,7 +264,7 @@ async function purge(context: Context, patterns: string[], options: Options): Pr
       `note: "${patterns[0]}" is taken as a host name; "purge PATTERN" purges, and "purge list" shows purges\n`,
     )
   }
-  refusePlaceholders(patterns)
+  await doubtPlaceholders(context, patterns)
   const rule = commonFields(options)
   const verb = options.countOnly ? `${did(context, 'count')} requests for` : did(context, 'purge')
   const changes = ids.map(id => ({ kind: 'purge', id, rule }))

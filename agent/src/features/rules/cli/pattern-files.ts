@@ -7,7 +7,7 @@ import { isMap, readMapValues } from '../pattern-formats/nginx-map.ts'
 import { FROM, isSwitchedOff, SCOPE_COLUMNS, scopeOf } from '../pattern-formats/plain.ts'
 import { isUrl, type Line, type Reading, type Redirect } from '../pattern-formats/redirect.ts'
 import { bind, readCsv } from '../pattern-formats/sheet.ts'
-import { headerPlaceholder, patternPlaceholder } from '../placeholders.ts'
+import { headerPlaceholder, patternPlaceholder, targetPlaceholder } from '../placeholders.ts'
 import { type Entry, reasonField } from './input.ts'
 
 export interface PatternFile {
@@ -16,6 +16,8 @@ export interface PatternFile {
   /** the rows that the file has switched off */
   readonly disabled: readonly Entry[]
   readonly notes: readonly string[]
+  /** about the file as a whole */
+  readonly doubts: readonly string[]
 }
 
 const PLACES_SHOWN = 10
@@ -67,6 +69,12 @@ function inOrder(lines: readonly Line[], { tool, firstWins }: Reading) {
   return { applied, hidden }
 }
 
+/** Another tool would have replaced a placeholder. In our own formats it may be text. */
+function placeholderIn({ from, to }: Redirect, tool: string | undefined): Partial<Entry> {
+  if (tool === undefined) return { doubt: patternPlaceholder(from) ?? undefined }
+  return { fault: patternPlaceholder(from) ?? targetPlaceholder(to) ?? undefined }
+}
+
 function fileOf(reading: Reading, ruleOf: (redirect: Redirect) => Entry['rule']): PatternFile {
   const { lines, tool } = reading
   const entryOf = (place: string, redirect: Redirect): Entry => ({
@@ -77,14 +85,17 @@ function fileOf(reading: Reading, ruleOf: (redirect: Redirect) => Entry['rule'])
       ...(redirect.ignoreCase && { ignoreCase: true }),
       ...reasonField(redirect.reason),
     },
-    fault: patternPlaceholder(redirect.from) ?? undefined,
+    ...placeholderIn(redirect, tool),
   })
   const [on, off] = [lines.filter(({ isOff }) => !isOff), lines.filter(({ isOff }) => isOff)]
   const entries = on.flatMap(({ place, fault }): Entry[] =>
     fault === undefined ? [] : [{ place, id: '', rule: {}, fault }],
   )
   const { applied, hidden } = inOrder(on, reading)
-  for (const { place, row, redirect } of applied) entries.push({ ...entryOf(place, redirect), row })
+  for (const { place, row, redirect } of applied) {
+    const entry = entryOf(place, redirect)
+    entries.push({ ...entry, row, doubt: entry.doubt ?? on[row]?.doubt })
+  }
   const notes = [
     ...(tool ? [`read as a file of ${tool}`] : []),
     ...reading.notes,
@@ -98,7 +109,12 @@ function fileOf(reading: Reading, ruleOf: (redirect: Redirect) => Entry['rule'])
   const disabled = off.flatMap(({ place, redirects }) =>
     redirects.map(each => entryOf(place, each)),
   )
-  return { entries, disabled: disabled.map(entry => ({ ...entry, id: spelling(entry.id) })), notes }
+  return {
+    entries,
+    disabled: disabled.map(entry => ({ ...entry, id: spelling(entry.id) })),
+    notes,
+    doubts: reading.doubts ?? [],
+  }
 }
 
 export async function readRedirects(text: string, options: FileOptions = {}): Promise<PatternFile> {
@@ -122,29 +138,17 @@ interface HeaderOptions extends FileOptions {
 }
 
 /** One entry for each header. */
-export async function readHeaders(text: string, options: HeaderOptions): Promise<PatternFile> {
-  const file = await readHeaderRows(text, options)
-  const entries = file.entries.map(entry => {
-    const found = entry.fault === undefined ? headerPlaceholder(entry.rule) : null
-    return found === null ? entry : { ...entry, fault: `${found}. "header set" takes it as text` }
-  })
-  return { ...file, entries }
-}
-
-async function readHeaderRows(
+export async function readHeaders(
   text: string,
   { name, ignoreColumn = [] }: HeaderOptions,
 ): Promise<PatternFile> {
-  if (isMap(text)) {
-    if (name === undefined) throw new Error('a map has only values; name their header with --name')
-    return fileOf(readMapValues(text), ({ to }) => ({ headers: { [name]: to } }))
-  }
+  if (isMap(text)) return readHeaderMap(text, name)
   const sheet = await readCsv(text, FROM)
   const columns = {
     ...HEADER_COLUMNS,
     ...(sheet.titles && SCOPE_COLUMNS),
   } as typeof HEADER_COLUMNS & typeof SCOPE_COLUMNS
-  const { rowOf, notes } = bind(sheet, { columns }, ignoreColumn)
+  const { rowOf, notes, doubts } = bind(sheet, { columns }, ignoreColumn)
   const off: string[] = []
   const entries = sheet.rows.flatMap((each): Entry[] => {
     const [{ place, fault }, row] = [each, rowOf(each)]
@@ -156,10 +160,22 @@ async function readHeaderRows(
       const { from, ignoreCase, reason } = scopeOf(row)
       const headers = { [row.text('name') || (name ?? '')]: row.text('value') }
       const rule = { headers, ...(ignoreCase && { ignoreCase }), ...reasonField(reason) }
-      return [{ place, id: from, rule, fault: fault ?? patternPlaceholder(from) ?? undefined }]
+      return [{ place, id: from, rule, fault, doubt: patternPlaceholder(from) ?? undefined }]
     } catch (error) {
       return [{ place, id: '', rule: {}, fault: messageOf(error) }]
     }
   })
-  return { entries, disabled: [], notes: [...notes, ...placesNote('as disabled', off)] }
+  return { entries, disabled: [], doubts, notes: [...notes, ...placesNote('as disabled', off)] }
+}
+
+function readHeaderMap(text: string, name: string | undefined): PatternFile {
+  if (name === undefined) throw new Error('a map has only values; name their header with --name')
+  const file = fileOf(readMapValues(text), ({ to }) => ({ headers: { [name]: to } }))
+  const entries = file.entries.map(entry => {
+    // nginx would have replaced a variable.
+    const hasVariable = /\$[a-z_{]/i.test(JSON.stringify(entry.rule))
+    const found = entry.fault === undefined && hasVariable ? headerPlaceholder(entry.rule) : null
+    return found === null ? entry : { ...entry, fault: found }
+  })
+  return { ...file, entries }
 }

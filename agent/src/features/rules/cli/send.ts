@@ -39,8 +39,13 @@ export async function sendChanges(
   return sendInSteps(context, changes)
 }
 
-async function post<Reply>({ client }: Context, path: string, body: object): Promise<Reply> {
-  return parseBody(await client.expect({ ...jsonRequest('POST', path, body), repeatable: true }))
+async function post<Reply>(
+  { client, checks }: Context,
+  path: string,
+  body: object,
+): Promise<Reply> {
+  const request = jsonRequest('POST', checks.pathOf(path), body)
+  return parseBody(await client.expect({ ...request, repeatable: true }))
 }
 
 async function sendImport(
@@ -61,7 +66,9 @@ async function sendImport(
         null,
       )
     })
-    if (counts !== undefined) return counts
+    if (counts === undefined) continue
+    context.checks.warn(counts.warnings)
+    return counts
   }
 }
 
@@ -80,6 +87,7 @@ async function sendInSteps(
       },
     )
     for (const name of ['written', 'removed', 'unchanged'] as const) sum[name] += counts[name]
+    context.checks.warn(counts.warnings)
     done += batch.length
   }
   return sum

@@ -1,4 +1,4 @@
-/** nginx compiles an expression anew for each request that begins like it. So their number is limited, for new writes. */
+/** nginx compiles an expression anew for each request that begins like it. So very many of them are a doubt. */
 import type { Work } from '../../../lib/work.ts'
 import type { Reviewer, RuleRefusal } from '../../../platform/rules/kind.ts'
 import { parsePattern } from '../pattern.ts'
@@ -15,7 +15,7 @@ export class AlikeExpressions<Rule> implements Reviewer<Rule> {
   readonly #byStart = new Map<string, Set<string>>()
   readonly #next: Reviewer<Rule> | undefined
 
-  /** @param next judges the changes that this one accepts */
+  /** @param next may refuse the changes */
   constructor(next?: Reviewer<Rule>) {
     this.#next = next
   }
@@ -32,6 +32,10 @@ export class AlikeExpressions<Rule> implements Reviewer<Rule> {
   }
 
   *refusal(changes: ReadonlyMap<string, Rule | null>): Work<RuleRefusal | null> {
+    return this.#next === undefined ? null : yield* this.#next.refusal(changes)
+  }
+
+  *doubt(changes: ReadonlyMap<string, Rule | null>): Work<RuleRefusal | null> {
     const growth = new Map<string, { count: number; added: string }>()
     for (const [id, rule] of changes) {
       yield 0.1
@@ -51,6 +55,6 @@ export class AlikeExpressions<Rule> implements Reviewer<Rule> {
         `each request for ${start}… would try over ${ALIKE_EXPRESSIONS_MAX} expressions. Begin them with ^ and more plain text`,
       ]
     }
-    return this.#next === undefined ? null : yield* this.#next.refusal(changes)
+    return null
   }
 }

@@ -4,7 +4,7 @@
  *
  * A repetition has a *fork* at each character that may both continue it and begin what follows: `.*` before `/` has one at
  * each slash. With `degree` such repetitions before a last one, the engine tries every choice of `degree` forks, and reads
- * the rest of the path for each. A fork within a repeated group makes the work exponential, and is refused.
+ * the rest of the path for each. A fork within a repeated group may make the work exponential, which has no bound.
  */
 import type { ExpressionCost } from '../../../platform/njs-types.ts'
 import { ANY, END, listOf, NEWLINE, setOf } from './character-sets.ts'
@@ -33,8 +33,11 @@ const VISITS_MAX = 20_000
 /** nginx counts each of these in the path. If there are more, every character counts. */
 const FORKS_MAX = 16
 
-const EXPONENTIAL =
-  'repeats a group that can match the same text in several ways, as (a+)+ and (\\w|\\d)+ do; one request could stall nginx'
+/** Exceeds every budget, so the engine never gets such an expression. Scripts of 1.2.0 skip it. */
+export const UNBOUNDED: ExpressionCost = [1e12, 0, 0, '']
+
+/** Ends the analysis. */
+class NoBound extends Error {}
 
 /** As in ration.ts. @param forks how many characters of the text are forks */
 export function stepsOf(
@@ -47,13 +50,19 @@ export function stepsOf(
   return choices * (fixed + each * ((forks + degree + 1) / (degree + 1) + length - forks))
 }
 
-/** @param starts where a match can begin @throws Error if the work can be exponential */
+/** @param starts where a match can begin @returns `UNBOUNDED` if the work may be exponential */
 export function costOf(
   tree: Group,
   ignoreCase: boolean,
   starts: 'text' | 'line' | 'anywhere',
 ): ExpressionCost {
-  const rest = new Analysis(ignoreCase).before(tree, DONE)
+  let rest: Rest
+  try {
+    rest = new Analysis(ignoreCase).before(tree, DONE)
+  } catch (error) {
+    if (error instanceof NoBound) return UNBOUNDED
+    throw error
+  }
   const { fixed, each, degree, forks } =
     starts === 'text' ? rest : looped(rest, starts === 'line' ? NEWLINE : ANY, 1, starts === 'line')
   return [
@@ -96,8 +105,7 @@ class Analysis {
   }
 
   before(node: Node, rest: Rest): Rest {
-    if (++this.#visits > VISITS_MAX)
-      throw new Error('is too intricate; divide it into several rules')
+    if (++this.#visits > VISITS_MAX) throw new NoBound()
     if (node.type === 'repeat') return this.#repeat(node, rest)
     const fixed = rest.fixed + CHARACTER_STEPS
     if (node.type === 'anchor') return { ...rest, fixed, ...(node.text === '$' && { first: END }) }
@@ -186,10 +194,10 @@ class Analysis {
 
   #loop({ body, min }: Repeat, rest: Rest): Rest {
     const { first } = this.before(body, { ...DONE, first: END << 1n })
-    if (first >= END << 1n || (first & ANY) === 0n) throw new Error(EXPONENTIAL)
+    if (first >= END << 1n || (first & ANY) === 0n) throw new NoBound()
     const ambiguities = this.#ambiguities
     const round = this.before(body, { ...DONE, first })
-    if (this.#ambiguities > ambiguities) throw new Error(EXPONENTIAL)
+    if (this.#ambiguities > ambiguities) throw new NoBound()
     const characters = this.#charactersOf(body)
     if (characters & rest.first) this.#ambiguities++
     const loop = looped(rest, characters, round.fixed + round.each + 0.5)

@@ -18,6 +18,8 @@ const CAPTURES_MAX = 9
 const GROUPS_MAX = 30
 /** PCRE compiles an expression into at most 64 KiB. */
 const COMPILED_BYTES_MAX = 40_000
+/** `compiledBytes` overestimates, but not this much: PCRE has never compiled such an expression. */
+const ESTIMATE_MAX = 10 * COMPILED_BYTES_MAX
 
 type Offset = readonly [characters: number, ...groups: number[]]
 
@@ -26,7 +28,7 @@ type Offset = readonly [characters: number, ...groups: number[]]
  * @throws Error if it is too large
  */
 export function portable(tree: Group): { source: string; places: CapturePlace[] } {
-  if (compiledBytes(tree) > COMPILED_BYTES_MAX) {
+  if (compiledBytes(tree) > ESTIMATE_MAX) {
     throw new Error('is too large for nginx, which copies a group for each count in { }')
   }
   const places: CapturePlace[] = []
@@ -69,6 +71,10 @@ export function portable(tree: Group): { source: string; places: CapturePlace[] 
   }
 
   return { source: branchesOf(tree, [0], false), places }
+}
+
+export function fitsPcre(tree: Group): boolean {
+  return compiledBytes(tree) <= COMPILED_BYTES_MAX
 }
 
 function isCapture(node: Node): boolean {

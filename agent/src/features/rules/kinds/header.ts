@@ -7,7 +7,9 @@ import { nativeHeaders } from '../compiled/native-headers.ts'
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { captureFault, PATTERN, parsePattern } from '../pattern.ts'
 import {
+  expressionDoubts,
   expressionFault,
+  formerPatternId,
   newInPattern,
   ORDERED_FIELDS,
   PatternCompiler,
@@ -16,6 +18,7 @@ import {
 } from '../pattern-compiler.ts'
 import { mayOverlap, SITE_OF_PATTERN } from '../pattern-rights.ts'
 import { coveringPatterns } from '../pattern-search.ts'
+import { headerPlaceholder } from '../placeholders.ts'
 
 /** A second one of these would corrupt the response. */
 const OWN_HEADERS =
@@ -94,6 +97,8 @@ export const HEADER: RuleKind<HeaderRule> = {
     const pattern = parsePattern(id)
     return expressionFault(pattern, rule) ?? captureFault(pattern, values.join(' '))
   },
+  doubts: (rule, id) => [...expressionDoubts(rule, id), ...[headerPlaceholder(rule) ?? []].flat()],
+  formerId: formerPatternId,
   reviewer: () => new AlikeExpressions(),
   newIn12: newInPattern,
   covering: coveringPatterns,

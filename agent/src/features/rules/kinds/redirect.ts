@@ -9,7 +9,9 @@ import { patternTrigger } from '../compiled/pattern-triggers.ts'
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { captureFault, escapeUrl, PATTERN, type Pattern, parsePattern } from '../pattern.ts'
 import {
+  expressionDoubts,
   expressionFault,
+  formerPatternId,
   newInPattern,
   ORDERED_FIELDS,
   PatternCompiler,
@@ -18,7 +20,7 @@ import {
 } from '../pattern-compiler.ts'
 import { mayOverlap, SITE_OF_PATTERN } from '../pattern-rights.ts'
 import { coveringPatterns } from '../pattern-search.ts'
-import { targetPlaceholder } from '../placeholders.ts'
+import { foreignCapture, targetPlaceholder } from '../placeholders.ts'
 
 function parseTarget(target: string): string {
   const [origin, rest] = splitTarget(target)
@@ -64,7 +66,12 @@ export const REDIRECT: RuleKind<Redirect> = {
   rivals: mayOverlap,
   summary: (rule, id) => `${rule.status} to ${rule.to}${schemeNote(rule, id)}`,
   complete: withOrder,
-  typedFault: ({ to }) => targetPlaceholder(to),
+  typedFault: ({ to }, id) => foreignCapture(String(to), id),
+  doubts: (rule, id) => [
+    ...expressionDoubts(rule, id),
+    ...[targetPlaceholder(rule.to) ?? []].flat(),
+  ],
+  formerId: formerPatternId,
   fault(rule, id) {
     const pattern = parsePattern(id)
     return (

@@ -69,9 +69,12 @@ export function scopeOf(row: ScopeRow, isRegex = row.flag('regex')) {
 const MIXED = ['status', 'code', 'type'] as const
 const STATUS = /^(?:http|redirect|response)?(?:status|code|statuscode|type)$|^(?:state|matchtype)$/
 
+/** Types that are neither a status nor a mere category. */
+const MATCHING = /prefix|wildcard|glob|start|end|contain|rewrite|proxy|pass|error|match/
+
 /** Without titles, a flag of some tool must not pass for a note. */
 const NO_NOTE =
-  /^(?:true|false|yes|no|[a-z]{2}(?:[-_][a-z]{2})?|[\d\s.:/T+-]+Z?|\w+=\S+|regexp?|prefix|wildcard|exact)$/i
+  /^(?:true|false|yes|no|[a-z]{2}(?:[-_][a-z]{2})?|[01]|\w+=\S+|regexp?|prefix|wildcard|exact)$/i
 
 /** @throws Error */
 function statusIn(row: Row<(typeof MIXED)[number] | 'permanent'>): number | undefined {
@@ -79,6 +82,11 @@ function statusIn(row: Row<(typeof MIXED)[number] | 'permanent'>): number | unde
   for (const role of MIXED) {
     const [text, word] = [row.text(role), titleWord(row.text(role))]
     if (/^(?:|url|redirect|exact|plain|regexp?)$/.test(word) || STATES.has(word)) continue
+    // A column "type" or "state" may also sort the rows, as by "campaign".
+    if (/^(?:type|state)$/.test(row.titleOf(role)) && !codeIn(text) && !MATCHING.test(word)) {
+      row.ignore(role)
+      continue
+    }
     if (codeIn(text) === undefined) throw row.refusal(role, 'is no status such as 301')
     status ??= statusOf(text)
     if (status !== codeIn(text)) throw row.refusal(role, `contradicts the status ${status}`)
@@ -112,6 +120,8 @@ function plainFormat(hasTitles: boolean) {
       const note = row.text('reason')
       if (!hasTitles && (NO_NOTE.test(note) || STATES.has(note.toLowerCase()) || codeIn(note)))
         throw row.refusal('reason', 'is not understood without a line of titles')
+      if (!hasTitles && /^[\d\s.:/T+-]+Z?$/.test(note))
+        row.doubt = `${quoted(note)} is taken as a note, since the file has no line of titles`
       const isRegex = row.flag('regex') || MIXED.some(role => /^regexp?$/i.test(row.text(role)))
       const status = statusIn(row)
       const dropQuery = row.flag('dropQuery') || !row.flag('keepQuery', true)

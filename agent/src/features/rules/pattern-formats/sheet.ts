@@ -1,8 +1,8 @@
-/** CSV and JSON as rows with titled columns. Each filled column gets a role, or the file is refused. */
+/** CSV and JSON as rows with titled columns. A filled column without a role is a doubt, or refuses the file. */
 
 import { messageOf } from '../../../lib/error-message.ts'
 import { findTitles, readRecords, titleWord } from '../cli/input.ts'
-import { quoted } from './redirect.ts'
+import { codeIn, quoted } from './redirect.ts'
 
 export interface SheetRow {
   readonly place: string
@@ -15,6 +15,8 @@ export interface Sheet {
   /** null: the file has none */
   readonly titles: readonly string[] | null
   readonly rows: readonly SheetRow[]
+  /** People add columns of notes to CSV. An unknown field of JSON is more likely a condition. */
+  readonly isCsv?: boolean
 }
 
 /** The titles of each role, as `titleWord` spells them. Without titles in the file, the columns have this order. */
@@ -38,7 +40,7 @@ export async function readCsv(text: string, first: RegExp): Promise<Sheet> {
       cells: cells.slice(0, width),
       fault: cells.slice(width).join('') === '' ? undefined : tooMany,
     }))
-  return { titles, rows }
+  return { titles, rows, isCsv: true }
 }
 
 export function isObject(value: unknown): value is Record<string, unknown> {
@@ -107,10 +109,27 @@ export function sheetOf(entries: readonly unknown[], lines: WeakMap<object, numb
 const BOOKKEEPING =
   /^(?:[ur]?id|no\.?|hits?|hitcount|count|clicks|last(?:hit|access|accessed|used)(?:on|at)?|(?:date)?(?:created|updated|modified)(?:at|on|by)?|author|owner|ticket|title|description|notes?|comments?|remarks?|category|group)$/
 
+/** Titles of columns that may say when a row applies, or what it does. */
+const DECIDING =
+  /condition|cookie|countr|lang|locale|device|agent|method|query|param|match|wildcard|regex|expir|until|^valid(?:in|from|to|for)?$|^(?:start|end)s?(?:at|date|time)?$|enabled|disabled|^(?:is)?(?:live|on|off|action|scheme|protocol|role|site|store|force|case)$/
+
+/** Whether ignoring an unknown column could activate a row that is switched off, or change its status or scope. */
+function mayDecide(title: string, values: readonly string[]): boolean {
+  const isStatus = (value: string): boolean =>
+    [302, 303, 307, 308, 410].includes(codeIn(value) ?? 0)
+  return (
+    DECIDING.test(titleWord(title)) ||
+    values.some(value => /^(?:disabled|inactive|deactivated|off)$/i.test(value)) ||
+    (values.some(isStatus) && values.every(value => isStatus(value) || codeIn(value) === 301))
+  )
+}
+
 /** The cells of a row by role. Undefined: the file lacks that column, or it is ignored. */
 export class Row<Role extends string> {
   readonly #cells: SheetRow['cells']
   readonly #columns: ReadonlyMap<string, readonly [at: number, title: string]>
+  /** Why a cell was ignored. */
+  doubt: string | undefined
 
   constructor(cells: SheetRow['cells'], columns: ReadonlyMap<string, readonly [number, string]>) {
     this.#cells = cells
@@ -148,6 +167,16 @@ export class Row<Role extends string> {
     throw this.refusal(role)
   }
 
+  /** Notes that the row is imported without this cell. */
+  ignore(role: Role): void {
+    const [, title = role] = this.#columns.get(role) ?? []
+    this.doubt ??= `${quoted(this.text(role))} in the column ${quoted(title)} is not understood, and so ignored; ${ignoreAdvice([title])}`
+  }
+
+  titleOf(role: Role): string {
+    return titleWord(this.#columns.get(role)?.[1] ?? '')
+  }
+
   refusal(role: Role, why = 'is not understood'): Error {
     const [, title = role] = this.#columns.get(role) ?? []
     const value = `${quoted(this.text(role))} in the column ${quoted(title)}`
@@ -170,17 +199,18 @@ export interface Layout<Role extends string> {
 
 /**
  * Gives each column its role. @param ignored titles, or numbers from 1
- * @returns `notes` name the columns that have no effect @throws Error for a filled column that is not understood
+ * @returns `notes` name the columns that have no effect, `doubts` those that are not understood
+ * @throws Error if such a column may decide about a row
  */
 export function bind<Role extends string>(
-  { titles, rows }: Sheet,
+  { titles, rows, isCsv }: Sheet,
   { columns, bookkeeping }: Layout<Role>,
   ignored: readonly string[],
-): { rowOf(row: SheetRow): Row<Role>; notes: string[] } {
+): { rowOf(row: SheetRow): Row<Role>; notes: string[]; doubts: string[] } {
   const roles = Object.keys(columns) as Role[]
   const ignoredWords = new Set(ignored.map(titleWord))
   const bound = new Map<Role, readonly [number, string]>()
-  const others: { title: string; example: string }[] = []
+  const others: { title: string; example: string; isNote: boolean }[] = []
   const width = rows.reduce((most, { cells }) => Math.max(most, cells.length), titles?.length ?? 0)
   for (let at = 0; at < width; at++) {
     const title = titles?.[at] || String(at + 1)
@@ -193,21 +223,24 @@ export function bind<Role extends string>(
     if (role !== undefined) bound.set(role, [at, title])
     else if (filled !== undefined) {
       const column = `the column ${quoted(title)}, with ${quoted(String(filled.cells[at]))}`
-      others.push({ title, example: `${filled.place}: ${column}, is not understood` })
+      const values = rows.flatMap(({ cells }) => cells[at] || [])
+      const isNote = isCsv === true && titles !== null && !mayDecide(title, values)
+      others.push({ title, example: `${filled.place}: ${column}, is not understood`, isNote })
     }
   }
   const unknown = others.filter(
     ({ title }) => ![BOOKKEEPING, bookkeeping].some(known => known?.test(titleWord(title))),
   )
-  if (unknown.length > 0) {
+  const lacking = roles.filter(role => /^(?:from|to)$/.test(role) && !bound.has(role))
+  if (unknown.some(({ isNote }) => !isNote || lacking.length > 0)) {
     const advice = `nothing was imported; ${ignoreAdvice(unknown.map(({ title }) => title))}`
-    const lacking = roles.filter(role => /^(?:from|to)$/.test(role) && !bound.has(role))
     const hints = lacking.map(
       role => `no title names the column "${role}"; rename the one that is meant`,
     )
     throw new Error([...unknown.map(({ example }) => example), ...hints, advice].join('\n'))
   }
-  const idle = others.map(({ title }) => title).join(', ')
+  const idle = others.flatMap(each => (unknown.includes(each) ? [] : each.title)).join(', ')
   const notes = idle === '' ? [] : [`columns without effect: ${idle}`]
-  return { rowOf: ({ cells }) => new Row(cells, bound), notes }
+  const doubts = unknown.map(({ example }) => `${example}, and so ignored`)
+  return { rowOf: ({ cells }) => new Row(cells, bound), notes, doubts }
 }

@@ -1,0 +1,89 @@
+/** The warnings of one command, and its doubts: see platform/strict.ts. */
+import { firstDoubts, STRICT_PATH, type StrictSetting, strictRefusal } from '../platform/strict.ts'
+import { answerError, type Client, parseBody } from './client.ts'
+import { failure } from './command-error.ts'
+
+interface ChecksOptions {
+  /** `--strict` or `--no-strict`; undefined: the cluster's setting decides */
+  readonly strict: boolean | undefined
+  readonly json: boolean
+  readonly client: Client
+  readonly stderr: { write(chunk: string): unknown }
+}
+
+export class Checks {
+  readonly #options: ChecksOptions
+  readonly #warned: string[] = []
+  /** With `--json`: the warnings that wait for the result. */
+  #pending: string[] = []
+  #isStrict: Promise<boolean> | undefined
+
+  constructor(options: ChecksOptions) {
+    this.#options = options
+    if (options.strict !== undefined) this.#isStrict = Promise.resolve(options.strict)
+  }
+
+  /** For a command that needs no agent: only `--strict` makes it strict. */
+  ignoreCluster(): void {
+    this.#isStrict ??= Promise.resolve(false)
+  }
+
+  /** Asks the cluster once at most. Call it only when there is a doubt, so that other commands need no request. */
+  isStrict(): Promise<boolean> {
+    this.#isStrict ??= this.#isClusterStrict()
+    return this.#isStrict
+  }
+
+  /**
+   * Warns, or in strict mode fails.
+   * @param override the flag that accepts the input all the same
+   * @throws CommandError
+   */
+  async doubt(doubts: readonly string[], override = '--no-strict'): Promise<void> {
+    if (doubts.length === 0) return
+    if (await this.isStrict()) throw failure(strictRefusal(doubts, override))
+    this.warn(firstDoubts(doubts))
+  }
+
+  /** Says each warning once, although the command and the leader may both find it, and the command may put a line before it. */
+  warn(warnings: readonly string[] = []): void {
+    for (const text of warnings) {
+      if (this.#warned.some(earlier => earlier === text || earlier.endsWith(`: ${text}`))) continue
+      this.#warned.push(text)
+      if (this.#options.json) this.#pending.push(text)
+      else this.#print(text)
+    }
+  }
+
+  /** The result for `--json`, with the warnings in its field `warnings`. A list has no fields, so they go to stderr then. */
+  withWarnings(result: unknown): unknown {
+    const pending = this.#pending
+    this.#pending = []
+    if (pending.length === 0) return result
+    if (typeof result === 'object' && result !== null && !Array.isArray(result)) {
+      const { warnings = [] } = result as { readonly warnings?: readonly string[] }
+      return { ...result, warnings: [...new Set([...pending, ...warnings])] }
+    }
+    for (const text of pending) this.#print(text)
+    return result
+  }
+
+  /** The path of a route that has doubts of its own, with the command's flag. */
+  pathOf(path: string): string {
+    const { strict } = this.#options
+    return strict === undefined ? path : `${path}?strict=${strict}`
+  }
+
+  #print(text: string): void {
+    this.#options.stderr.write(`warning: ${text}\n`)
+  }
+
+  async #isClusterStrict(): Promise<boolean> {
+    const request = { method: 'GET', path: STRICT_PATH, repeatable: true } as const
+    const answer = await this.#options.client.send(request)
+    // The agent is older than version 1.3.
+    if (answer.status === 404) return false
+    if (answer.status !== 200) throw answerError(answer)
+    return parseBody<StrictSetting>(answer).strict
+  }
+}

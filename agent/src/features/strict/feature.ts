@@ -1,0 +1,58 @@
+/** The cluster's setting for strict mode. platform/strict.ts has the overview. */
+import { THROUGH_GATEWAY } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
+import { FOR_ADMINS, type Request, route } from '../../http/route.ts'
+import { isClusterStrict, STRICT_SETTING } from '../../http/strict-mode.ts'
+import { recordChange } from '../../platform/history/record.ts'
+import { catchUp } from '../../platform/records.ts'
+import { STRICT_PATH, type StrictSetting, strictSetting } from '../../platform/strict.ts'
+import type { Feature } from '../feature.ts'
+
+/** Without a leader, a node answers from the data that it has. */
+const LEADER_WAIT_MS = 1_000
+
+const COMMON = { ...FOR_ADMINS, name: 'strict', needsKeys: true, tag: 'cluster' } as const
+
+export const STRICT: Feature<null> = {
+  routes: [
+    route(`GET ${STRICT_PATH}`, {
+      ...COMMON,
+      permission: 'viewer',
+      summary: 'Show whether the cluster refuses changes that look like mistakes.',
+      reply: { description: 'The setting.', schema: strictSetting },
+      responses: THROUGH_GATEWAY,
+      examples: [{ name: 'the setting', status: 200 }],
+      async handle(_: null, { api }) {
+        await api.node.readBarrier(LEADER_WAIT_MS)
+        return { strict: await isClusterStrict(api) }
+      },
+    }),
+    route(`PUT ${STRICT_PATH}`, {
+      ...COMMON,
+      on: 'leader',
+      summary: 'Set whether the cluster refuses changes that look like mistakes, or only warns.',
+      body: { schema: strictSetting },
+      reply: { description: 'Stored.', schema: strictSetting },
+      responses: {
+        ...THROUGH_GATEWAY,
+        503: { description: 'There is no leader; nothing was changed.' },
+      },
+      examples: [{ name: 'only warn', body: { strict: false }, status: 200 }],
+      handle: (_: null, request) => storeSetting(request),
+    }),
+  ],
+}
+
+async function storeSetting(request: Request<StrictSetting>): Promise<StrictSetting> {
+  const { api, body } = request
+  await catchUp(api.node)
+  const before = { strict: await isClusterStrict(api) }
+  if (before.strict === body.strict) return body
+  const draft = {
+    origin: originOf(request),
+    objects: [{ kind: 'strict-mode', id: 'cluster', before, after: body }],
+    summary: `switched strict mode ${body.strict ? 'on' : 'off'}`,
+  }
+  await recordChange(api.node, draft, [STRICT_SETTING.set('', body)])
+  return body
+}
