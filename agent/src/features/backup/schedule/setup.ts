@@ -8,7 +8,7 @@ import { hasLevelSoon } from '../../../platform/feature-level.ts'
 import { readKeyFile } from '../../../platform/key-file.ts'
 import { askAgent } from '../../../platform/members.ts'
 import { LEDGER_CONFLICT, LEDGER_LEVEL, type LedgerEdit } from '../../../raft/ledger.ts'
-import { placeText } from '../storage/storage.ts'
+import { type Access, placeText } from '../storage/storage.ts'
 import {
   EVERY_MS,
   KEEP_MS,
@@ -26,6 +26,7 @@ import { UploaderProcess } from './uploader.ts'
 
 /** For the leader's probe, and again for those of the others. A follower waits 15 s for the leader's reply. */
 const PROBE_MS = 6_000
+const LOAD_MS = 60_000
 export const OLD_MEMBER = 'scheduled backups need release 1.2.0 on every member: upgrade them first'
 
 /** On the leader. @param token of the caller, for agents that do not authenticate each other */
@@ -127,9 +128,9 @@ async function proveOnVoters(
       ),
   )
   const access = unseal(schedule, config.certificates.keyFile)
-  await withUploader(uploader => uploader.run('remove', PROBE_MS, access, body.marker)).catch(
-    () => null,
-  )
+  await withUploader(access, uploader =>
+    uploader.run('remove', PROBE_MS, access, body.marker),
+  ).catch(() => null)
   const others = replies.flat()
   for (const { id, problem } of others) if (problem !== null) return unusable(id, problem)
   const apart = others.filter(({ seesMarker }) => !seesMarker).map(({ id }) => id)
@@ -165,16 +166,23 @@ export async function probe(
       { marker, leaves, recipient: schedule.recipient },
       config.inMemory ? null : config.raftDir,
     ] as const
-    const found = await withUploader(uploader => uploader.run('probe', PROBE_MS, ...args))
+    const found = await withUploader(args[0], uploader => uploader.run('probe', PROBE_MS, ...args))
     return { problem: null, ...found }
   } catch (error) {
     return { problem: messageOf(error), seesMarker: false, isOnDataDisk: false }
   }
 }
 
-function withUploader<Result>(
+async function withUploader<Result>(
+  access: Access,
   use: (uploader: UploaderProcess) => Promise<Result>,
 ): Promise<Result> {
   const uploader = new UploaderProcess(true)
-  return use(uploader).finally(() => uploader.close())
+  try {
+    // On a busy host the S3 client takes seconds to load, which must not count as the storage's time.
+    await uploader.run('load', LOAD_MS, access)
+    return await use(uploader)
+  } finally {
+    uploader.close()
+  }
 }

@@ -29,6 +29,11 @@ const DELETION_FAILURES_MAX = 3 * DELETIONS_AT_ONCE
 const storages = new Map<string, Storage>()
 
 export const TASKS = {
+  /** Loads the code for a storage, without a request. */
+  async load(access: Access): Promise<void> {
+    await openStorage(access)
+  },
+
   list: async (target: Target): Promise<FullBackup[]> =>
     listFullBackups(await storageOf(target), target.series),
 
