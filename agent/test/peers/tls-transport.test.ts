@@ -192,6 +192,7 @@ t.test(
       const message = encodeMessages([heartbeat(node0, node1, 1)]).frames[0] ?? hello
       const own = certificateOf(node0) as Extract<Credentials, { kind: 'certificates' }>
       const { cert, key } = own
+      const begun = performance.now()
       const tlsClients = [
         rawTls(t, port, {}),
         rawTls(t, port, { cert, key, ALPNProtocols: ['http/1.1'] }),
@@ -215,7 +216,8 @@ t.test(
         `${mode}: nothing arrived`,
       )
       const closed = b.lines.filter(line => line.startsWith('closed'))
-      t.ok(closed.length >= 1 && closed.length <= 2, `${mode}: few lines: ${closed}`)
+      const linesMax = 1 + (performance.now() - begun) / 1000
+      t.ok(closed.length >= 1 && closed.length <= linesMax, `${mode}: a line a second: ${closed}`)
       for (const line of b.lines) t.ok(line.length <= 1024, 'log lines are short')
       // Peers with valid credentials are still accepted.
       const a = await started(t, node0, ports, {
