@@ -19,20 +19,36 @@ x-server: &server
 services:
   node0:
     <<: *node
-    ports: !override ["127.0.0.1:$CHECK_PORT_0:8100", "127.0.0.1:$CHECK_PORT_3:8185", "127.0.0.1:$CHECK_PORT_6:8143"]
+    ports:
+      !override [
+        "127.0.0.1:$CHECK_PORT_0:8100",
+        "127.0.0.1:$CHECK_PORT_3:8185",
+        "127.0.0.1:$CHECK_PORT_6:8143",
+      ]
   node1:
     <<: *node
-    ports: !override ["127.0.0.1:$CHECK_PORT_1:8100", "127.0.0.1:$CHECK_PORT_4:8185", "127.0.0.1:$CHECK_PORT_7:8143"]
+    ports:
+      !override [
+        "127.0.0.1:$CHECK_PORT_1:8100",
+        "127.0.0.1:$CHECK_PORT_4:8185",
+        "127.0.0.1:$CHECK_PORT_7:8143",
+      ]
   node2:
     <<: *node
-    ports: !override ["127.0.0.1:$CHECK_PORT_2:8100", "127.0.0.1:$CHECK_PORT_5:8185", "127.0.0.1:$CHECK_PORT_8:8143"]
+    ports:
+      !override [
+        "127.0.0.1:$CHECK_PORT_2:8100",
+        "127.0.0.1:$CHECK_PORT_5:8185",
+        "127.0.0.1:$CHECK_PORT_8:8143",
+      ]
   pebble:
     <<: *server
     environment: [PEBBLE_VA_NOSLEEP=1]
     command: [pebble, -config, /srv/pebble.json]
   storage:
     <<: *server
-    command: [python3, -m, moto.server, -H, 0.0.0.0, -p, "9000", -c, /srv/server.pem, -k, /srv/server.key]
+    command:
+      [python3, -m, moto.server, -H, 0.0.0.0, -p, "9000", -c, /srv/server.pem, -k, /srv/server.key]
   backend:
     <<: *server
     command: [python3, /srv/backend.py]
