@@ -117,7 +117,8 @@ async function mixed(values: Values, args: readonly string[]): Promise<number> {
     max: edgesMax,
   })
   const only = kindsOf(values.only)
-  const [peers, from] = [peersOf(values.peers, seed), buildAt(values.from)]
+  const peers = peersOf(values.peers, seed)
+  const from = buildAt(values.from)
   if (!isInside() && (await whyNoMachine()) === null) {
     return inside('machine', sameCommand([...args, ...(values.seed ? [] : ['--seed', `${seed}`])]))
   }

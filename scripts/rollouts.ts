@@ -84,7 +84,8 @@ async function main(): Promise<number> {
   ) => whole(values[name], usual, { name: `--${name}`, min, max })
   const gateways = number('gateways', 5, 5, 7)
   const noise = new Noise(number('seed', 1, 0, 2 ** 31), gateways, number('rate', 20, 2, 1_000))
-  const [changes, seconds] = [number('changes', 100, 1, 1_000), number('stage-time', 20, 1, 3_600)]
+  const changes = number('changes', 100, 1, 1_000)
+  const seconds = number('stage-time', 20, 1, 3_600)
   const ends: (() => unknown)[] = []
   const end = async (): Promise<void> => {
     for (const each of ends.splice(0).reverse()) await each()

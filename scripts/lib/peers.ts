@@ -26,7 +26,8 @@ export function peerSettings(place: Place, node: NodePlace): Record<string, unkn
       const tls = certificateDirectory(place)
       const file = (name: string) => join(tls, name)
       if (!existsSync(file(`${node.id}.pem`))) makeCertificate(place, node)
-      const [cert, key] = [file(`${node.id}.pem`), file(`${node.id}.key`)]
+      const cert = file(`${node.id}.pem`)
+      const key = file(`${node.id}.key`)
       return { peer_tls: { ca: file('ca.pem'), cert, key } }
     }
     case 'secret': {

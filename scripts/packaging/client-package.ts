@@ -30,7 +30,8 @@ function manifest(version: string): object {
   const { license, engines } = JSON.parse(
     readFileSync(join(PACKAGE_ROOT, 'package.json'), 'utf8'),
   ) as Record<string, unknown>
-  const [types, main] = ['./types/client.d.ts', './client.js']
+  const types = './types/client.d.ts'
+  const main = './client.js'
   return {
     name: NAME,
     version,

@@ -35,7 +35,8 @@ export class Noise {
   /** The visits of the next second, for each gateway. */
   next(): Visit[][] {
     const wave = 1 + 0.4 * Math.sin(this.#second++ / 20)
-    const [isOut, isSlow] = [this.#lasts('outage'), this.#lasts('slowness')]
+    const isOut = this.#lasts('outage')
+    const isSlow = this.#lasts('slowness')
     return this.#rates.map((rate, at) => {
       const errors = Math.max(this.#lasts('hiccup', at) ? 0.5 : 0.005, isOut ? 0.33 : 0)
       // The first gateway is far from the servers.
@@ -58,7 +59,8 @@ export class Noise {
   }
 
   #lasts(event: keyof typeof EVENTS, gateway = -1): boolean {
-    const [key, { chance, seconds }] = [`${event} ${gateway}`, EVENTS[event]]
+    const key = `${event} ${gateway}`
+    const { chance, seconds } = EVENTS[event]
     if (this.#chance() < chance) this.#until.set(key, this.#second + seconds * this.#chance())
     return this.#second <= (this.#until.get(key) ?? -1)
   }

@@ -29,7 +29,8 @@ export async function runJobs<J extends Job>(
   run: (job: J, lane: number) => Promise<void>,
 ): Promise<void> {
   const cores = Math.min(availableParallelism(), 8)
-  const [calm, others] = [jobs.filter(job => job.isCalm), jobs.filter(job => !job.isCalm)]
+  const calm = jobs.filter(job => job.isCalm)
+  const others = jobs.filter(job => !job.isCalm)
   await runGroup(others, { least: cores + 1, most: 3 * cores }, run)
   await runGroup(calm, { least: 1, most: CALM_MAX }, run)
 }

@@ -79,7 +79,8 @@ function follow(parser: Parser, path: readonly string[], report: TapReport): voi
     else if (ok && below.all === before.all) report.passed++
     else if (!ok && below.failed === before.failed) report.failures.push(note(textOf(Object(diag))))
     const after = counts()
-    const [passed, failed] = [after.passed - before.passed, after.failed - before.failed]
+    const passed = after.passed - before.passed
+    const failed = after.failed - before.failed
     if (path.length === 0 && !reason) report.tests.push({ name, ok, ms: time, passed, failed })
     before = after
   })

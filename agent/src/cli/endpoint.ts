@@ -126,7 +126,13 @@ async function open(
   const path = isPage && !asked.startsWith('/ui/') ? `/ui/api${asked}` : asked
   try {
     return await openRequest({
-      ...{ ...connectTo, ...connectorOf(endpoint), tls, method, path, signal, timeoutMs: null },
+      ...connectTo,
+      ...connectorOf(endpoint),
+      tls,
+      method,
+      path,
+      signal,
+      timeoutMs: null,
       headers: {
         ...PRECISE_STATUS,
         ...(token !== null && { 'X-Consul-Token': token }),

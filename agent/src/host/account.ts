@@ -106,7 +106,8 @@ function runs(pid: number, { config }: Places): boolean {
     const [, program, verb, ...rest] = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')
     const hasConfig = [verb, ...rest].some(word => word?.replace('--config=', '') === config)
     if (!hasConfig || !SERVICE_COMMAND.test(`${program} ${verb}`)) return false
-    const [theirs, here] = [statSync(`/proc/${pid}/root/`), statSync('/')]
+    const theirs = statSync(`/proc/${pid}/root/`)
+    const here = statSync('/')
     return theirs.dev === here.dev && theirs.ino === here.ino
   } catch {
     // The process has exited.

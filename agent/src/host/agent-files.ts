@@ -243,7 +243,8 @@ function renewedFiles({ peers: given }: Config, { peers: installed }: Config): s
   if (given?.kind !== 'certificates' || installed?.kind !== 'certificates') return []
   const read = (file: string) => new X509Certificate(decodeAsciiText(readFileSync(file)))
   try {
-    const [copy, current] = [read(given.cert), read(installed.cert)]
+    const copy = read(given.cert)
+    const current = read(installed.cert)
     const isSuccessor =
       current.publicKey.equals(copy.publicKey) && current.verify(read(given.ca).publicKey)
     return isSuccessor && Date.parse(current.validTo) > Date.parse(copy.validTo)

@@ -74,7 +74,8 @@ export function needsAddress(address: string): boolean {
 
 /** Whether two listeners, each `address:port` or `off`, would compete for connections. */
 export function overlaps(first: string, second: string): boolean {
-  const [a, b] = [parseHostPort(first), parseHostPort(second)]
+  const a = parseHostPort(first)
+  const b = parseHostPort(second)
   if (a === null || b === null || a.port !== b.port) return false
   return a.host === b.host || isWildcard(a.host) || isWildcard(b.host)
 }

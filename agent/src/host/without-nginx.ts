@@ -110,7 +110,10 @@ function prepare(host: Host, config: Config, request: Request) {
   const { config: text, files: given = [] } = request
   const files = agentFileSteps(host, { config, text, files: given, group })
   const services = {
-    ...{ places, program, nginx, group },
+    places,
+    program,
+    nginx,
+    group,
     hasEdgeReads: false,
     writable: files.writable,
     fingerprint: fingerprint(['agent/dist'], ['package.json']),

@@ -41,7 +41,12 @@ export async function startAsEdge(config: Config, running: Process): Promise<Run
   const stopUpkeep = clock.every(config.snapshot.intervalSec * 1000, upkeep)
   return {
     core: {
-      ...{ node, clientNode: node, machine, ledger, roster, identity: options.identity },
+      node,
+      clientNode: node,
+      machine,
+      ledger,
+      roster,
+      identity: options.identity,
       lastRepair: inMemory ? '' : await newestSetAside(systemDisk, raftDir),
       log: new MemoryLogStore(),
       logReader: { needsAfter: null },
@@ -104,7 +109,11 @@ async function optionsOf(
   // In memory it is new for each process, so that nginx's copy of the keys is not continued.
   const incarnation = inMemory ? randomBytes(16).toString('hex') : publicKeyText(key)
   return {
-    ...{ ...running, key, inMemory, leaderWaitMs, skippedEntries },
+    ...running,
+    key,
+    inMemory,
+    leaderWaitMs,
+    skippedEntries,
     identity: { clusterId: config.clusterName, nodeId: config.nodeId, incarnation },
     directory: inMemory ? temporaryDirectory() : raftDir,
     address: config.nodes[0]?.address ?? '',

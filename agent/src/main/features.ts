@@ -115,7 +115,13 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
   const trials = configSync && trialsOf(configSync.revisions)
   const rollouts = await start(ROLLOUTS, { rules, traffic, gateway, trials })
   return {
-    ...{ tokens, traffic, edgeReads, configSync, rules, limits, rollouts },
+    tokens,
+    traffic,
+    edgeReads,
+    configSync,
+    rules,
+    limits,
+    rollouts,
     explain: await start(EXPLAIN, {
       rules,
       gateway: compiler?.gateways.local,
@@ -142,7 +148,9 @@ export async function startFeatures(agent: Agent): Promise<Required<Services>> {
     strict: null,
     ...(await startMembership(agent, rules)),
     tracing: await start(TRACING, undefined),
-    ...{ certificates, compiler, pools },
+    certificates,
+    compiler,
+    pools,
     fleet: FLEET.start(agent, {
       edgeCache: edgeReads,
       configSync: configSync?.withoutNginx ? null : (configSync?.tracker ?? null),

@@ -58,7 +58,12 @@ export function startMemberTree(
     } else if (stopFeeding === null && addresses !== null) {
       const seed = randomBytes(4).readUInt32LE()
       const feed = new VoterFeed({
-        ...{ ...host, key, ledger, links, childrenMax, seed },
+        ...host,
+        key,
+        ledger,
+        links,
+        childrenMax,
+        seed,
         node: agent.node.tap(),
         edgeCount: () => roster.size,
       })

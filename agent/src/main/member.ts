@@ -28,7 +28,14 @@ export async function startMember(config: Config, process: Process): Promise<Run
   let stopJoining = () => {}
   return {
     core: {
-      ...{ identity, lastRepair, node, log, logReader, machine, ledger, roster },
+      identity,
+      lastRepair,
+      node,
+      log,
+      logReader,
+      machine,
+      ledger,
+      roster,
       takeover: raftNode.takeover,
       clientNode: withLowDiskGuard(config, node, process),
       peers: {

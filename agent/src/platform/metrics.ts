@@ -114,7 +114,8 @@ class PrecountedHistogram extends Histogram {
 
   /** The registry calls this when it writes its text. */
   getForPromString() {
-    const [name, help] = [this.#name, this.#help]
+    const name = this.#name
+    const help = this.#help
     const values = this.#samples.flatMap(([counts, labels]) => samplesOf(name, counts, labels))
     return { name, help, type: 'histogram', values }
   }

@@ -60,7 +60,8 @@ export function shareOf(whole: Network, networks: readonly Network[]): number {
     .map(one => (one.bits < whole.bits ? whole : one))
     .map(one => [startOf(one), startOf(one) + 2 ** -one.bits] as const)
     .sort(([a], [b]) => a - b)
-  let [sum, reached] = [0, 0]
+  let sum = 0
+  let reached = 0
   for (const [start, end] of parts) {
     sum += Math.max(0, end - Math.max(start, reached))
     reached = Math.max(reached, end)

@@ -99,7 +99,10 @@ t.test('changes of rules and pools say what they were', async t => {
     )
   }
   t.strictSame(JSON.parse((await cli('redirect set /a /b --json')).stdout), {
-    ...{ written: 1, removed: 0, unchanged: 0, preview: false },
+    written: 1,
+    removed: 0,
+    unchanged: 0,
+    preview: false,
     changes: [{ kind: 'redirect', id: '/a', action: 'add' }],
     summary: ['added redirect /a: 301 to /b'],
   })

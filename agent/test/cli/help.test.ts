@@ -59,7 +59,8 @@ t.test('every program names an option that it does not know, in one sentence', a
 
 t.test('--help of the programs in scripts/ needs no packages, and not even node', async t => {
   const directory = t.testdir()
-  const [scripts, bin] = [join(directory, 'scripts'), join(directory, 'bin')]
+  const scripts = join(directory, 'scripts')
+  const bin = join(directory, 'bin')
   cpSync(join(ROOT, 'scripts'), scripts, { recursive: true })
   mkdirSync(bin)
   for (const name of ['bash', 'cat', 'dirname', 'sed']) {

@@ -236,7 +236,8 @@ t.test('a preview leaves the log and the files as they are', async t => {
   const before = await state()
   for (const [command, [args, says]] of Object.entries(WITH_AGENT)) {
     const line = `${command} ${args.replace('ACCESSOR', accessor)} --preview`
-    const [text, json] = [await cli(line), await cli(`--json ${line}`)]
+    const text = await cli(line)
+    const json = await cli(`--json ${line}`)
     t.strictSame([text.code, json.code], [0, 0], `${line} ${text.stderr}`)
     const notes = text.stderr.replace(/^warning: .*\n/gm, '')
     t.match(text.stdout + notes, /preview: nothing was changed\n$/)
@@ -279,7 +280,8 @@ t.test('a preview leaves the log and the files as they are', async t => {
       'restore --from @/addresses --config @/agent.json',
       'restore --from @/backup.sqlite --config @/agent.json --cluster-name cluster-1',
     ]) {
-      const [preview, real] = [await cli(`${line} --preview`), await cli(line)]
+      const preview = await cli(`${line} --preview`)
+      const real = await cli(line)
       t.strictSame([preview.code, real.code], [1, 1], `${line.slice(0, 70)}: ${preview.stderr}`)
     }
   })

@@ -135,7 +135,8 @@ t.test(
       const answer = await clocks.put(leader, '/v1/session/create', body)
       return (JSON.parse(answer.body) as { ID: string }).ID
     }
-    const [holder, rival] = [await session(), await session()]
+    const holder = await session()
+    const rival = await session()
     const acquire = (at: NodePlace, who: string) =>
       clocks.put(at, `/v1/kv/lock?acquire=${who}`, who)
     const renew = (at: NodePlace, who: string) => clocks.put(at, `/v1/session/renew/${who}`)

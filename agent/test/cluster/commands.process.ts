@@ -272,7 +272,8 @@ async function outputOf(child: ChildProcess): Promise<() => string> {
 
 t.test('setup.sh does not change the target of a node_modules link', async t => {
   const checkout = temporaryDirectory(t)
-  const [scripts, elsewhere] = [join(checkout, 'scripts'), join(checkout, 'elsewhere')]
+  const scripts = join(checkout, 'scripts')
+  const elsewhere = join(checkout, 'elsewhere')
   mkdirSync(scripts)
   mkdirSync(elsewhere)
   for (const name of ['package.json', 'package-lock.json', 'scripts/setup.sh']) {

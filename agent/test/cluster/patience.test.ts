@@ -25,7 +25,8 @@ t.test('waits for a node as long as it receives data, and 30 s longer', async t 
 t.test('waits longer for an empty node if another member has much data', async t => {
   const directory = t.testdir()
   const shape = { ...DEFAULT_SHAPE, basePort: 1 }
-  const [leader, joining] = [nodePlace(directory, shape, 0), nodePlace(directory, shape, 1)]
+  const leader = nodePlace(directory, shape, 0)
+  const joining = nodePlace(directory, shape, 1)
   const members = [leader, joining]
   t.match(new Patience(members).problem('node1'), 'after 30 s without progress')
 

@@ -116,7 +116,8 @@ longTest(
     await stop(other)
     const config = JSON.parse(readFileSync(other.configFile, 'utf8'))
     const file = (name: string) => join(foreign, name)
-    const [cert, key] = [file(`${other.id}.pem`), file(`${other.id}.key`)]
+    const cert = file(`${other.id}.pem`)
+    const key = file(`${other.id}.key`)
     const wrong = { ...config, peer_tls: { ca: file('ca.pem'), cert, key } }
     writeFileSync(other.configFile, JSON.stringify(wrong))
     await startAgent(other)

@@ -27,12 +27,10 @@ t.test('the status of an answer tells whether an increment happened', async t =>
 
 t.test('consistent answers are no failure', async t => {
   const tally = new Tally()
-  const [first, lost, second, refused] = [
-    tally.begin(),
-    tally.begin(),
-    tally.begin(),
-    tally.begin(),
-  ]
+  const first = tally.begin()
+  const lost = tally.begin()
+  const second = tally.begin()
+  const refused = tally.begin()
   tally.end(first, 200, 1)
   tally.end(lost, 504, null)
   tally.end(refused, 503, null)
@@ -51,12 +49,13 @@ t.test('every inconsistent answer is found', async t => {
   const told = (tally: Tally, number: number) => tally.end(tally.begin(), 200, number)
   const lies: Readonly<Record<string, (tally: Tally) => void>> = {
     'two increments returned 1': tally => {
-      const [first, second] = [tally.begin(), tally.begin()]
+      const first = tally.begin()
+      const second = tally.begin()
       tally.end(first, 200, 1)
       tally.end(second, 200, 1)
     },
     'returned 1 after an earlier one had returned 2': tally => {
-      const [late] = [tally.begin()]
+      const late = tally.begin()
       told(tally, 2)
       tally.end(late, 503, null)
       tally.begin()

@@ -39,7 +39,8 @@ function anchorsIn(text: string): ReadonlySet<string> {
       .toLowerCase()
       .replace(/[^\p{L}\p{M}\p{N}\p{Pc} -]/gu, '')
       .replaceAll(' ', '-')
-    let [unique, count] = [anchor, 0]
+    let unique = anchor
+    let count = 0
     while (anchors.has(unique)) unique = `${anchor}-${++count}`
     anchors.add(unique)
   }

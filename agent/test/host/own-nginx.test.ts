@@ -58,7 +58,11 @@ async function createHost(t: Test, pidFile?: string) {
   symlinkSync('shop', site)
   const open = () => openHost({ root, nginx: NGINX, dryRun: false, say: () => {} })
   return {
-    ...{ root, folder, port, site, put },
+    root,
+    folder,
+    port,
+    site,
+    put,
     setUp: (settings: GivenSettings) =>
       setUpHost(open(), { config: JSON.stringify({ nodes }), settings }),
     refresh: (settings: GivenSettings = {}) => refreshHost(open(), { settings }),

@@ -116,7 +116,10 @@ export async function serve(
     compiler,
     ...(settings.secure && { secure: settings.secure }),
     ...settings.reports,
-    ...{ rotation, rollouts, backups, twoHosts },
+    rotation,
+    rollouts,
+    backups,
+    twoHosts,
     ...(settings.traffic && { traffic: settings.traffic.service({ node, send }) }),
     certificates: {
       certificates,

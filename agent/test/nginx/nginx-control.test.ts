@@ -127,7 +127,8 @@ t.test('the workers of a reload that was under way do not count as reloaded', as
   await nginx.starts()
   // The master waits at each of these pipes until it is opened for writing.
   const directory = t.testdir()
-  const [first, second] = [join(directory, 'first'), join(directory, 'second')]
+  const first = join(directory, 'first')
+  const second = join(directory, 'second')
   execFileSync('mkfifo', [first, second])
   const master = nginx.control.masterPid() ?? 0
   nginx.configure(1, 'outdated', `include ${first};`)

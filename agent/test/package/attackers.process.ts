@@ -175,12 +175,10 @@ async function joinEdge(
   address?: string,
 ): Promise<Position> {
   const edge = await stolenEdge(owner, {
-    ...{
-      cluster: 'prod',
-      name,
-      labels: { certificates: 'without-site' },
-      ...(address && { address }),
-    },
+    cluster: 'prod',
+    name,
+    labels: { certificates: 'without-site' },
+    ...(address && { address }),
     admin: patiently(onHost(voter, 'root').ways[0] as Send),
     voters: ['gw1', 'gw3'],
   })
@@ -197,7 +195,8 @@ async function serveSite(host: SystemdHost): Promise<void> {
 /** @returns what the removed host keeps: its files, its certificate, and those that it can make */
 async function joinAndRemove(t: Test, owner: Test, hosts: Three, role: string): Promise<Position> {
   const [first, , host] = hosts
-  const [name, directory] = [`old-${role}`, temporaryDirectory(owner)]
+  const name = `old-${role}`
+  const directory = temporaryDirectory(owner)
   await joinAs(host, first, role, name)
   const identity = await copyNodeFiles(host, directory)
   const { status } = await asNode(identity.config, first)({ method: 'GET', path: '/status' })

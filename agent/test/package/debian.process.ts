@@ -24,7 +24,8 @@ _raft_nginx; echo -n "\${COMPREPLY[*]}"`
  */
 async function upgradeKeepsUnits(t: Test, file: string): Promise<void> {
   const work = temporaryDirectory(t)
-  const [old, root] = [join(work, 'old'), join(work, 'root')]
+  const old = join(work, 'old')
+  const root = join(work, 'root')
   const fields = 'Architecture: all\nMaintainer: nobody <a@b.example>\nDescription: its units'
   putFile(join(old, 'DEBIAN/control'), `Package: raft-nginx\nVersion: 1.1.0\n${fields}\n`)
   for (const unit of UNITS) putFile(join(old, 'lib/systemd/system', unit), 'old')

@@ -105,7 +105,8 @@ async function upgradeRelease(t: Test, host: SystemdHost, file: string): Promise
 }
 
 async function reloadByHand(t: Test, host: SystemdHost): Promise<void> {
-  const [workers, generation] = [await host.run(WORKERS), await host.run(GENERATION)]
+  const workers = await host.run(WORKERS)
+  const generation = await host.run(GENERATION)
   await host.run('raft-nginx deny add 192.0.2.1')
   await until('new files are written', async () => (await host.run(GENERATION)) !== generation)
   t.equal(await host.run(WORKERS), workers, 'a change reloads nothing')
@@ -140,7 +141,8 @@ async function withoutProcesses(t: Test, host: SystemdHost): Promise<void> {
 async function withHangingAgent(t: Test, host: SystemdHost): Promise<void> {
   const show = async (name: string) =>
     (await host.run(`systemctl show --value -p ${name} raft-nginx`)).trim()
-  const [pid, fedAt] = [await show('MainPID'), await show('WatchdogTimestampMonotonic')]
+  const pid = await show('MainPID')
+  const fedAt = await show('WatchdogTimestampMonotonic')
   await until(
     'the agent tells the watchdog',
     async () => (await show('WatchdogTimestampMonotonic')) !== fedAt,

@@ -58,7 +58,8 @@ async function hasAddress(host: SystemdHost): Promise<boolean> {
 }
 
 async function servedBy(t: Test, host: SystemdHost, other: SystemdHost): Promise<void> {
-  const [what, began] = [`${host.name} alone has the address, and serves`, performance.now()]
+  const what = `${host.name} alone has the address, and serves`
+  const began = performance.now()
   const holds = async () =>
     (await hasAddress(host)) && !(await hasAddress(other)) && (await visit(SHARED)) === 200
   await until(what, holds, WAIT_MS)

@@ -142,7 +142,8 @@ export class Visitors {
   async during(host: SystemdHost, work: () => Promise<unknown>): Promise<Watched> {
     const lost = Object.fromEntries(Object.keys(this.#visits).map(name => [name, 0]))
     const wrong: string[] = []
-    let [rounds, isOver] = [0, false]
+    let rounds = 0
+    let isOver = false
     const visiting = (async () => {
       for (; !isOver; rounds++) {
         for (const [name, seen] of await this.#round(host)) {
@@ -189,13 +190,11 @@ export class Visitors {
     const options = { localAddress: from, ca: this.#roots, servername: name }
     try {
       const { status, headers } = await sendRequest({
-        ...{
-          host: addressOf(host),
-          port: tls ? 443 : 80,
-          path,
-          tls,
-          headers: { Host: name, ...visit.headers },
-        },
+        host: addressOf(host),
+        port: tls ? 443 : 80,
+        path,
+        tls,
+        headers: { Host: name, ...visit.headers },
         ...(body !== undefined && { method: 'POST', body }),
         agent: tls ? new TlsAgent(options) : new Agent(options),
         timeoutMs: 20_000,

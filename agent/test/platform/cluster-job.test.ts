@@ -52,10 +52,12 @@ t.test('the lock is held only while there is work', async t => {
 
 t.test('a paused holder can write nothing after another has taken over', async t => {
   const node = new SimulatedNode()
-  const [paused, next] = [startMember(t, node), startMember(t, node)]
+  const paused = startMember(t, node)
+  const next = startMember(t, node)
   await paused.tick()
   await next.tick()
-  const [old, current] = [paused.leases[0] as JobLease, next.leases[0] as JobLease]
+  const old = paused.leases[0] as JobLease
+  const current = next.leases[0] as JobLease
   t.ok(current.token > old.token)
   await t.rejects(old.write([operation('set', KEY)]), /no longer holds the lock/)
   t.ok(old.signal.aborted)

@@ -26,8 +26,12 @@ t.test('every member has a result, whatever its agent does', async t => {
   const alive = setInterval(() => {}, 1_000)
   t.teardown(() => clearInterval(alive))
   node.members = ['own', 'good', 'old', 'foreign', 'silent', 'down', ''].map((address, at) => ({
-    ...{ id: asNodeId(`node${at}`), address, raftBind: '', gateway: null },
-    ...{ role: 'voter', identified: true },
+    id: asNodeId(`node${at}`),
+    address,
+    raftBind: '',
+    gateway: null,
+    role: 'voter',
+    identified: true,
   }))
   const results = await askAll(
     { node, send },

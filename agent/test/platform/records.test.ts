@@ -98,8 +98,10 @@ t.test('a cached read is repeated only after a change of records', async t => {
 })
 
 t.test('a follower hears of each change, and tries again after a failure', async t => {
-  const [node, clock] = [new SimulatedNode(), new ManualClock()]
-  let [calls, isBroken] = [0, false]
+  const node = new SimulatedNode()
+  const clock = new ManualClock()
+  let calls = 0
+  let isBroken = false
   const stop = followChanges({ feed: node.machine.changes, clock }, async () => {
     calls++
     if (isBroken) throw new Error('cannot read')

@@ -120,7 +120,8 @@ function subcommand({ commands = {} }: CommandTree, word: string): CommandTree |
 }
 
 function compareArguments(released: CommandTree, today: CommandTree, path: string): string[] {
-  const [olds = [], news = []] = [released.arguments, today.arguments]
+  const olds = released.arguments ?? []
+  const news = today.arguments ?? []
   const rest = news.at(-1)?.variadic ? news.at(-1) : undefined
   const added = news.flatMap(({ required }, at) =>
     required && at >= olds.length ? [`${path} argument ${at + 1}: is now required`] : [],

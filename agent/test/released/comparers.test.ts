@@ -11,7 +11,8 @@ import { compareOpenApi } from './openapi.ts'
 import { compareSchemas, type Direction } from './schemas.ts'
 
 const object = (properties: object, more = {}) => ({ type: 'object', properties, ...more })
-const [TEXT, NUMBER] = [{ type: 'string' }, { type: 'number' }]
+const TEXT = { type: 'string' }
+const NUMBER = { type: 'number' }
 const ONE = object({ a: TEXT })
 const NEEDED = object({ a: TEXT }, { required: ['a'] })
 const LIST = { $ref: '#/$defs/L', $defs: { L: object({ next: { $ref: '#/$defs/L' } }) } }
@@ -56,7 +57,8 @@ t.test('an input may accept more, and an output may have more', async t => {
 t.test('OpenAPI: operations, parameters, bodies and replies', async t => {
   const read = () =>
     JSON.parse(readFileSync(join(import.meta.dirname, '1.1.0/openapi.json'), 'utf8'))
-  const [released, today] = [read(), read()]
+  const released = read()
+  const today = read()
   const { get, post } = today.paths['/v1/rules']
   const reply = post.responses[200].content['application/json']
   today.components.schemas.Counts = reply.schema

@@ -28,8 +28,11 @@ export function readExports(root: string): Exports {
   const program = ts.createProgram(
     modules.map(({ file }) => file),
     {
-      ...{ strict: true, module: ts.ModuleKind.NodeNext, lib: ['lib.es2023.d.ts'] },
-      ...{ types: ['node'], typeRoots: [join(root, 'node_modules/@types')] },
+      strict: true,
+      module: ts.ModuleKind.NodeNext,
+      lib: ['lib.es2023.d.ts'],
+      types: ['node'],
+      typeRoots: [join(root, 'node_modules/@types')],
     },
   )
   const checker = program.getTypeChecker()

@@ -78,7 +78,8 @@ function compareParameters(released: Operation, today: Operation, at: Place): st
         .map(parameter => resolve(parameter, root))
         .map(one => [`${one.in} ${one.in === 'header' ? one.name.toLowerCase() : one.name}`, one]),
     )
-  const [olds, news] = [byName(released, roots.released), byName(today, roots.today)]
+  const olds = byName(released, roots.released)
+  const news = byName(today, roots.today)
   const changes = [...olds].flatMap(([name, { schema = {} }]) => {
     const now = news.get(name)
     const comparison = { roots, direction: 'input', path: `${path} ${name}` } as const

@@ -44,8 +44,10 @@ export function compareSchemas(released: Schema, today: Schema, given: Compariso
   const pair = `${direction} ${released.$ref} ${today.$ref}`
   if (released.$ref !== undefined && open.includes(pair)) return []
   const at = { ...given, open: [...open, pair] }
-  const [before, after] = [resolve(released, roots.released), resolve(today, roots.today)]
-  const [olds, news] = [alternatives(before, roots.released), alternatives(after, roots.today)]
+  const before = resolve(released, roots.released)
+  const after = resolve(today, roots.today)
+  const olds = alternatives(before, roots.released)
+  const news = alternatives(after, roots.today)
   const changes = olds.flatMap(old => {
     const tried = news.filter(one => isSameKind(old, one, direction))
     if (tried.length > 0) return fewest(tried.map(one => compareAlternatives(old, one, at)))
@@ -57,7 +59,8 @@ export function compareSchemas(released: Schema, today: Schema, given: Compariso
     const added = news.filter(one => !types.some(old => isSameKind(old, one, direction)))
     changes.push(...added.map(one => `${path}: may now be ${nameOf(one)}`))
   }
-  const [was, is] = [JSON.stringify(before.default), JSON.stringify(after.default)]
+  const was = JSON.stringify(before.default)
+  const is = JSON.stringify(after.default)
   if (direction === 'input' && was !== undefined && was !== is) {
     changes.push(`${path}: default ${was} is now ${is ?? 'missing'}`)
   }
@@ -141,7 +144,8 @@ function compareLimits(released: Schema, today: Schema, path: string): string[] 
     return isRefused ? [`${path}: ${nameOf(released)} no longer matches the pattern`] : []
   }
   return [...LOWER_BOUNDS, ...UPPER_BOUNDS, 'pattern', 'format'].flatMap(keyword => {
-    const [was, is] = [Reflect.get(released, keyword), Reflect.get(today, keyword)]
+    const was = Reflect.get(released, keyword)
+    const is = Reflect.get(today, keyword)
     if (is === undefined || is === was) return []
     if (typeof was === 'number' && LOWER_BOUNDS.includes(keyword) === is < was) return []
     return [`${path}: ${keyword} ${was ?? 'none'} is now ${is}`]
@@ -155,7 +159,8 @@ function compareFields(released: Schema, today: Schema, at: Comparison): string[
     const field = `${path}.${name}`
     return now ? compareSchemas(old, now, { ...at, path: field }) : [`${field}: vanished`]
   })
-  const [was, is] = [released.required ?? [], today.required ?? []]
+  const was = released.required ?? []
+  const is = today.required ?? []
   if (direction === 'input') {
     const added = is.filter(name => !was.includes(name))
     changes.push(...added.map(name => `${path}.${name}: is now required`))
@@ -163,7 +168,8 @@ function compareFields(released: Schema, today: Schema, at: Comparison): string[
     const optional = was.filter(name => !is.includes(name) && today.properties?.[name])
     changes.push(...optional.map(name => `${path}.${name}: may now be missing`))
   }
-  const [old = true, now = true] = [released.additionalProperties, today.additionalProperties]
+  const old = released.additionalProperties ?? true
+  const now = today.additionalProperties ?? true
   if (direction === 'input' && old !== false && now === false) {
     changes.push(`${path}: other fields are now refused`)
   }

@@ -145,7 +145,8 @@ export class Coverage {
     const { role, configuration } = raft.state
     if (log.changes !== before.changes) this.#overwritten(log, before.changes)
     if (configuration === before.configuration) return
-    const [joint, wasJoint] = [isJoint(configuration), isJoint(before.configuration)]
+    const joint = isJoint(configuration)
+    const wasJoint = isJoint(before.configuration)
     if (joint && !wasJoint) this.reached.add('joint consensus entered')
     if (wasJoint && !joint) this.reached.add('joint consensus left')
     const led = before.leads && role.kind !== 'leader'

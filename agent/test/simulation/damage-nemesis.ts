@@ -80,7 +80,8 @@ export class DamageNemesis {
 
   #clog(): void {
     const { chance, nodes, network, faults } = this.#parts
-    const [from, to] = [chance.oneOf(nodes), chance.oneOf(nodes)]
+    const from = chance.oneOf(nodes)
+    const to = chance.oneOf(nodes)
     const ticks = chance.within(1, 5 * ELECTION_TICKS)
     if (from === to) return
     faults.add('clog')

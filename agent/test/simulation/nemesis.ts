@@ -44,7 +44,12 @@ export class Nemesis {
     this.#parts = parts
     const { mix, damage, network, nodes, memberships, faults } = parts
     this.#damage = new DamageNemesis({
-      ...{ mix: mix.damage, chance: damage, network, nodes, memberships, faults },
+      mix: mix.damage,
+      chance: damage,
+      network,
+      nodes,
+      memberships,
+      faults,
       restartLater: node => this.restartLater(node),
     })
   }
@@ -215,7 +220,8 @@ export class Nemesis {
 
   #cut(nodes: readonly SimulatedNode[], bothWays: boolean): void {
     const { chance, network } = this.#parts
-    const [a, b] = [chance.oneOf(nodes), chance.oneOf(nodes)]
+    const a = chance.oneOf(nodes)
+    const b = chance.oneOf(nodes)
     if (bothWays) this.#separate(a, b)
     else network.block(a.id, b.id)
   }

@@ -258,7 +258,13 @@ export class SimulatedNode {
   #createDisk(): SimulatedDisk {
     const { options, mix, chance, damage, scheduler, faults, reached } = this.#parts
     return new SimulatedDisk({
-      ...{ seed: options.seed, mix: mix.disk, chance, damage, scheduler, faults, reached },
+      seed: options.seed,
+      mix: mix.disk,
+      chance,
+      damage,
+      scheduler,
+      faults,
+      reached,
       completed: writes => this.#completed(writes),
       failed: () => this.#stop(damage.happens(0.5) ? 'EIO' : 'ENOSPC'),
     })

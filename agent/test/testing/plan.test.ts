@@ -26,7 +26,8 @@ t.test('each entry of a list in tiers.ts fits exactly one test file', async t =>
 })
 
 t.test('--long runs every test file, and the default tier all that are not listed', async t => {
-  const [long, short] = [await namesOf({ long: true }), await namesOf({})]
+  const long = await namesOf({ long: true })
+  const short = await namesOf({})
   t.strictSame(
     FILES.filter(file => !long.includes(file)),
     [],

@@ -29,7 +29,9 @@ t.test('an edge is a whole gateway', async t => {
   const voter = await cluster.leader()
   t.equal(await portTakenBy(voter.raftPort + 1), null, 'no port for edges before the first one')
   const edge = await cluster.addEdge('node1')
-  const [core, gateway, served] = [cluster.agent(voter), cluster.gateway(edge), new Served(edge)]
+  const core = cluster.agent(voter)
+  const gateway = cluster.gateway(edge)
+  const served = new Served(edge)
   const restart = async (node: NodePlace) => void (await start(seenBy(cluster.place, node), node))
   const cli = (line: string) => run(['-e', agentUrl(voter), '--timeout', '60', ...line.split(' ')])
 

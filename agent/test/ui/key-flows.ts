@@ -79,7 +79,8 @@ export async function editing(t: Test, { tab, store, open }: Scene): Promise<voi
 
 export async function unusualValues(t: Test, { tab, store, open, shell }: Scene): Promise<void> {
   const { page } = tab
-  const [key, value] = ["-<b>it's</b> $HOME ?#%+ 键", '<img src=x onerror=alert(1)>']
+  const key = "-<b>it's</b> $HOME ?#%+ 键"
+  const value = '<img src=x onerror=alert(1)>'
   await open('keys')
   await tab.button('New key').click()
   await tab.field('Key').fill(key)

@@ -77,7 +77,8 @@ export function AddMember(): JSX.Element {
   const [typedId, setId] = useState('')
   const [typedAddress, setAddress] = useState('')
   const [isReplica, setReplica] = useState(false)
-  const [id, addr] = [typedId.trim(), typedAddress.trim()]
+  const id = typedId.trim()
+  const addr = typedAddress.trim()
   const run = async (): Promise<Done> => {
     if (!/^[\w.-]{1,64}$/.test(id))
       throw new Error('a name has up to 64 letters, digits, dots, dashes and underscores')

@@ -137,7 +137,8 @@ export const POOL_FORM: KindForm = {
     },
   ],
   toValues(rule) {
-    const [servers, backup] = [wordsOf(rule, false), wordsOf(rule, true)]
+    const servers = wordsOf(rule, false)
+    const backup = wordsOf(rule, true)
     return { ...rule, servers: servers[0] && servers, backup: backup[0] && backup }
   },
   toRule: ({ servers = [], backup = [], ...others }, stored) => ({

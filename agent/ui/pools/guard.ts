@@ -34,7 +34,8 @@ function upOnlyIn(pool: Values, other: Values): string[] {
 
 /** @throws Slip */
 export async function guardServers(after: Values, before: Values): Promise<void> {
-  const [leaving, coming] = [upOnlyIn(before, after), upOnlyIn(after, before)]
+  const leaving = upOnlyIn(before, after)
+  const coming = upOnlyIn(after, before)
   if (leaving.length === 0) return
   if (serversOf(after).length === 0) throw new Slip('servers: the pool would have no server')
   const silent = (await probe(coming, after)).filter(({ passed }) => !passed)

@@ -27,7 +27,8 @@ export function serverCondition(server: ServerStatus, row: TrafficRow | undefine
 export function serversCondition(servers: readonly Server[]): Condition {
   const up = servers.filter(({ state }) => state === 'up')
   const count = (verdict: boolean): number => up.filter(({ healthy }) => healthy === verdict).length
-  const [healthy, failing] = [count(true), count(false)]
+  const healthy = count(true)
+  const failing = count(false)
   if (up.length === 0) return { tone: 'bad', text: 'no server is up' }
   if (healthy + failing === 0) return { tone: 'idle', text: `${up.length} not checked` }
   const tone = healthy === 0 ? 'bad' : failing > 0 ? 'warn' : 'good'

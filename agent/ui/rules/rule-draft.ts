@@ -110,7 +110,8 @@ export class RuleDraft {
     const rule = this.#rule(values)
     const { id = 'NAME', first, for: lifetime } = values
     const fields = shownOf(fieldsOf(this.sections), values).filter(({ flag }) => flag)
-    const [operands, options] = [form.operands?.(rule) ?? {}, form.options?.(rule) ?? {}]
+    const operands = form.operands?.(rule) ?? {}
+    const options = form.options?.(rule) ?? {}
     const said = [
       'dryRun',
       ...fields.map(({ path }) => path.split('.')[0]),

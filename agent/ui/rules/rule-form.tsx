@@ -67,10 +67,8 @@ function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.E
   const blameId = async (error: unknown, change: RuleChange): Promise<never> => {
     if (reopen) throw error
     if (isOutdated(error)) throw new Error(`id: this ${kind} exists; edit it in the list`)
-    const [other, message] = [
-      await preview({ ...change, rule: null }).catch(messageOf),
-      messageOf(error),
-    ]
+    const other = await preview({ ...change, rule: null }).catch(messageOf)
+    const message = messageOf(error)
     const isId = codeOf(error) === 'BAD_RULE' && other === message
     throw isId ? new Error(message.replace(/^\w+ ".*?["…]: /, 'id: ')) : error
   }

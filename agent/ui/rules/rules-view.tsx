@@ -86,11 +86,9 @@ function countsOf(list: RuleList | null): [kind: string, count: number][] {
 
 export function RulesView(): JSX.Element {
   const { query } = useStore(place)
-  const [kind, search, offset] = [
-    query.get('kind') ?? '',
-    query.get('search') ?? '',
-    Number(query.get('offset')) || 0,
-  ]
+  const kind = query.get('kind') ?? ''
+  const search = query.get('search') ?? ''
+  const offset = Number(query.get('offset')) || 0
   const polled = useJson<RuleList>(
     withQuery('/v1/rules', {
       kind: kind || undefined,

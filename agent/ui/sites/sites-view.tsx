@@ -103,7 +103,8 @@ function rowsOf(sites: readonly SiteStatus[], overview: TrafficOverview | null):
   )
   return [...new Set([stored, counted].flatMap(some => [...some.keys()].sort(BY_NAME)))]
     .map(name => {
-      const [site, traffic] = [stored.get(name), counted.get(name)]
+      const site = stored.get(name)
+      const traffic = counted.get(name)
       return { name, site, traffic, ...siteCondition(site, traffic) }
     })
     .sort(worstFirst)
@@ -183,7 +184,8 @@ function AllSites(): JSX.Element {
 function summaryOf(rows: readonly Row[], traffic: TrafficOverview | null): string {
   const count = (tone: string): number => rows.filter(row => row.tone === tone).length
   const others = rows.filter(({ site }) => site === undefined).length
-  const [bad, warn] = [count('bad'), count('warn')]
+  const bad = count('bad')
+  const warn = count('warn')
   return [
     plural(rows.length - others, 'site'),
     others > 0 && `${plural(others, 'other name')} with traffic`,

@@ -80,7 +80,8 @@ export class Gateway {
 
   /** As `nginx -s reload`. Resolves when only new workers accept connections. */
   async reload(): Promise<void> {
-    const [old, logged] = [this.workers(), this.errorLog().length]
+    const old = this.workers()
+    const logged = this.errorLog().length
     signalProcess(gatewayPid(this.node), 'SIGHUP')
     await until('nginx has new workers', () => {
       // The compiler's `nginx -t` may hold a new port for a moment. nginx logs that, and tries again.

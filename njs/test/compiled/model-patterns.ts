@@ -39,7 +39,8 @@ function sentPart(
   isEncoded: boolean,
 ): string {
   const spellings = spellingsOf(target)
-  let [position, text] = [0, '']
+  let position = 0
+  let text = ''
   for (const [at, character] of [...path].entries()) {
     const spelling = spellings[at] ?? ''
     if (position >= (start ?? 0) && position < (end ?? 0)) text += spelling

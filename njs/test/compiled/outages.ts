@@ -101,7 +101,8 @@ export async function changesUnderLoad(t: Test): Promise<void> {
   await publish()
 
   const faults: string[] = []
-  let [responses, isOver] = [0, false]
+  let responses = 0
+  let isOver = false
   const ask = async (probe: Probe | 'purge', agent: http.Agent | false): Promise<void> => {
     const from = editions.inForce
     const banned = from - (responses % 2)
@@ -184,7 +185,8 @@ export async function changesByReload(t: Test): Promise<void> {
   await shop.publish(1)
   await shop.gateway.compile()
   for (let edition = 2; edition < sized(3, 6); edition++) {
-    const [generation, workers] = [await shop.generation(), shop.gateway.workers()]
+    const generation = await shop.generation()
+    const workers = shop.gateway.workers()
     await shop.publish(edition)
     const isThere = async () => (await shop.observe('header', edition)) === String(edition)
     await until('the change is in force', isThere, promisedMs(2_000))

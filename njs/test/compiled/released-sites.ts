@@ -55,7 +55,8 @@ export async function releasedSites(t: Test): Promise<void> {
   )
   const gateway = new Gateway(cluster.nodes[0] as NodePlace)
   const { prefix } = gateway.node
-  const [port, toolPort] = [await freePort(), await freePort()]
+  const port = await freePort()
+  const toolPort = await freePort()
   writeFileSync(join(prefix, 'listen-http.conf'), `listen 127.0.0.1:${port};`)
   for (const name of ['rules.conf', 'pools.conf', 'raft-pools.conf']) {
     const text = readFileSync(join(FOLDER, name), 'utf8').replaceAll('@DIR@', prefix)

@@ -42,8 +42,12 @@ t.test('nginx writes the same JSON for a row as the agent', async t => {
 t.test('a row without complete metadata is left to the agent', async t => {
   const plain = {
     value: Buffer.from('x'),
-    ...{ createIndex: 1, modifyIndex: 2, lockIndex: 0 },
-    ...{ flags: 0n, session: '', contentType: '' },
+    createIndex: 1,
+    modifyIndex: 2,
+    lockIndex: 0,
+    flags: 0n,
+    session: '',
+    contentType: '',
   }
   t.equal(metadataOf(encodeRow(plain.value, null)), null)
   t.equal(metadataOf(encodeRow(plain.value, { ...plain, contentType: 'text/\u00e9' })), null)

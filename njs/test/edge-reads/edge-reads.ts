@@ -160,7 +160,8 @@ function ages(t: Test): void {
     await sleep(1_000)
     const secondSent = Date.now()
     const answer = await cluster.read('a')
-    const [least, most] = [secondSent - firstAnswered, Date.now() - firstSent]
+    const least = secondSent - firstAnswered
+    const most = Date.now() - firstSent
     t.equal(servedBy(answer), 'nginx', 'nginx still answers without heartbeats')
     const grown = ageOf(answer) - first
     t.ok(

@@ -116,15 +116,17 @@ t.test('a watermark is decoded to what was encoded', async t => {
   const spelled = fc.stringMatching(/^[A-Za-z0-9._~%-]{1,20}$/)
   const rules = fc.array(fc.tuple(fc.stringMatching(/^[A-Za-z0-9._~%-]{0,20}$/), fc.boolean()))
   const marks: fc.Arbitrary<Watermark> = fc.record({
-    ...{ format: fc.constant(CACHE_FORMAT), epoch: fc.string(), copy: fc.string(), node: spelled },
-    ...{
-      only: fc.array(spelled),
-      open: fc.option(rules),
-      index: number,
-      next: number,
-      knownAt: number,
-    },
-    ...{ whole: fc.boolean(), part: fc.nat() },
+    format: fc.constant(CACHE_FORMAT),
+    epoch: fc.string(),
+    copy: fc.string(),
+    node: spelled,
+    only: fc.array(spelled),
+    open: fc.option(rules),
+    index: number,
+    next: number,
+    knownAt: number,
+    whole: fc.boolean(),
+    part: fc.nat(),
   })
   fc.assert(
     fc.property(marks, mark => {

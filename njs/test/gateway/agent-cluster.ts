@@ -71,7 +71,9 @@ async function placeFor(
   const place = placeOf(temporaryFolder(t), shape)
   const nodes: NodePlace[] = []
   for (const node of place.nodes) {
-    const [httpPort, raftPort, gatewayPort] = [await freePort(), await freePort(), await freePort()]
+    const httpPort = await freePort()
+    const raftPort = await freePort()
+    const gatewayPort = await freePort()
     nodes.push({ ...node, httpPort, raftPort, gatewayPort })
   }
   return { ...place, nodes }

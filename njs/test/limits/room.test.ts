@@ -16,7 +16,8 @@ class Zone extends Map<string, number> {
 }
 
 function start() {
-  const [zone, usage] = [new Zone(), new Zone()]
+  const zone = new Zone()
+  const usage = new Zone()
   const keys = () => [...Map.prototype.keys.call(zone)]
   const shared = { raft_limits: Object.assign(zone, { keys }), raft_limit_usage: usage }
   Object.assign(globalThis, { ngx: { shared }, njs: { version_number: 0x802 } })

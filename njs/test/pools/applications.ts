@@ -102,7 +102,14 @@ export async function startGateways(t: TestScope) {
   await compile()
   const get = (at: number, path: string, visit: Visit = {}) => fetchPage(portOf(at), path, visit)
   return {
-    ...{ nodes, portOf, agents, hasMemory, cli, run, compile, get },
+    nodes,
+    portOf,
+    agents,
+    hasMemory,
+    cli,
+    run,
+    compile,
+    get,
     /** Runs the check as the last change is in force, and again when it is compiled. */
     async bothWays(check: (way: 'live' | 'compiled') => Promise<void>): Promise<void> {
       if (hasMemory) await check('live')

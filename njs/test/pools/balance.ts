@@ -70,7 +70,8 @@ export async function stickySessions(t: Test, fleet: Gateways): Promise<void> {
       t.same([page.body, cookiesOf(page)], [name, ''])
     }
   }
-  const [ofA, ofB] = [await visitorOf('a'), await visitorOf('b')]
+  const ofA = await visitorOf('a')
+  const ofB = await visitorOf('b')
   t.match(ofA, /^raft_pool_a\.example=[0-9a-f]{16}$/)
   await fleet.run(`pool set a.example ${c.address} ${a.address}*9 ${b.address}`)
   await fleet.bothWays(async () => {
@@ -84,7 +85,8 @@ export async function stickySessions(t: Test, fleet: Gateways): Promise<void> {
   await b.listen()
   await stays(cookiesOf(moved), moved.body)
 
-  const [d, e] = [await App.start(t, 'd'), await App.start(t, 'e')]
+  const d = await App.start(t, 'd')
+  const e = await App.start(t, 'e')
   const canary = 'canary set a.example --to new --percent 50'
   await fleet.run(`pool set new ${d.address} ${e.address}`, canary)
   const ofD = await visitorOf('d')
@@ -122,7 +124,8 @@ export async function leastConnections(t: Test, fleet: Gateways): Promise<void> 
 }
 
 export async function backupsAndSockets(t: Test, fleet: Gateways): Promise<void> {
-  const [a, u] = [await App.start(t, 'a'), await App.start(t, 'u', true)]
+  const a = await App.start(t, 'a')
+  const u = await App.start(t, 'u', true)
   const dead = [await deadServer(), await deadServer(), await deadServer()].join(' ')
   await fleet.run(
     `pool set well ${a.address} --backup ${u.address}`,

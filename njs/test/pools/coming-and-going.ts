@@ -18,7 +18,8 @@ async function webSocket(port: number, pool: string): Promise<Duplex> {
 }
 
 export async function drainAndWait(t: Test, fleet: Gateways): Promise<void> {
-  const [a, b] = [await App.start(t, 'a'), await App.start(t, 'b')]
+  const a = await App.start(t, 'a')
+  const b = await App.start(t, 'b')
   await fleet.run(`pool set shop ${a.address}`)
   await fleet.compile()
   const socket = await webSocket(fleet.portOf(1), 'shop')
@@ -77,7 +78,8 @@ export async function registration(t: Test, fleet: Gateways): Promise<void> {
 }
 
 export async function lossOfTheLeader(t: Test, fleet: Gateways): Promise<void> {
-  const [a, b] = [await App.start(t, 'a'), await App.start(t, 'b')]
+  const a = await App.start(t, 'a')
+  const b = await App.start(t, 'b')
   const brief = await fetch(`${fleet.agents[0]}/status?brief=1`)
   const { leader } = (await brief.json()) as { leader: { id: string } }
   const at = Number(leader.id.slice(-1))

@@ -7,7 +7,8 @@ import { Backend, type PoolFleet } from './pool-fleet.ts'
 
 export async function refusingServer(t: Test, fleet: PoolFleet): Promise<void> {
   const { a, run, visit } = fleet
-  const [first, second] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`]
+  const first = `127.0.0.1:${await freePort()}`
+  const second = `127.0.0.1:${await freePort()}`
   await run(`pool set next ${first} ${second} --force`)
   t.match(await visit(0, '/named?pool=next'), { status: 502, body: 'sorry' })
   // From now on each request fails twice before it reaches a.

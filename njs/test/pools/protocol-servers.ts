@@ -69,7 +69,8 @@ function fastCgiRecords(response: string): Buffer {
 
 export async function startProtocolServers(t: TestScope) {
   const folder = temporaryFolder(t)
-  const [key, certificate] = [join(folder, 'key.pem'), join(folder, 'cert.pem')]
+  const key = join(folder, 'key.pem')
+  const certificate = join(folder, 'cert.pem')
   const request =
     'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=shop.internal'
   execFileSync('openssl', [...request.split(' '), '-keyout', key, '-out', certificate], {

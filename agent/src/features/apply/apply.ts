@@ -146,7 +146,7 @@ async function write(context: Context, source: Source, first: Plan): Promise<voi
     differenceOf(plan)
       .map(({ line }) => line)
       .join('\n')
-  for (let [plan, attempt] = [first, 1]; plan.changes.length > 0; attempt++) {
+  for (let plan = first, attempt = 1; plan.changes.length > 0; attempt++) {
     try {
       await sendChanges(context, plan.changes)
       return

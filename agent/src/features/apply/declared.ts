@@ -57,7 +57,8 @@ function withoutDefaults(value: unknown, shape: Shape): unknown {
   if (typeof value !== 'object' || value === null || shape.properties === undefined) return value
   const given = new Map(Object.entries(value))
   const fields = Object.entries(shape.properties).flatMap(([name, each]) => {
-    const [own, inner] = [given.get(name), shapeOf(each) ?? {}]
+    const own = given.get(name)
+    const inner = shapeOf(each) ?? {}
     const isDefault = own === undefined || JSON.stringify(own) === JSON.stringify(inner.default)
     return isDefault ? [] : [[name, withoutDefaults(own, inner)]]
   })

@@ -56,7 +56,8 @@ function movedOf({ steps, before }: Plan): Set<Step> {
 function partsOf(before: Settings, after: Settings, action: Difference['action']): string[] {
   const names = [...new Set([...after.keys(), ...before.keys()])]
   return names.flatMap(name => {
-    const [old, now] = [before.get(name), after.get(name)]
+    const old = before.get(name)
+    const now = after.get(name)
     if (old === now) return []
     if (action !== 'change') return `${name} ${shown(name, old ?? now)}`
     return old && now && UNSHOWN.test(name)

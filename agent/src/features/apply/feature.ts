@@ -81,7 +81,8 @@ export function applyFeature(kinds: readonly RuleKind[]): Feature<Service, Servi
 
 async function exportAll({ rules: book }: Service) {
   if (book === null) return NO_SITES
-  const [current, sections] = [await book.current(), sectionsOf(book.kinds)]
+  const current = await book.current()
+  const sections = sectionsOf(book.kinds)
   const rules: (Held & { kind: string })[] = []
   let transient = 0
   for (const { kind } of sections.filter(each => each.kind.name !== 'purge')) {

@@ -25,14 +25,16 @@ export function ordersFor(
   const end = [...stored.values()].reduce((last, each) => Math.max(last, orderOf(each) + 1), now)
   const orders = new Map<string, number>()
   let next = places[0] ? orderOf(places[0]) - ids.findIndex(id => stored.has(id)) : end
-  let [at, previous] = [0, '']
+  let at = 0
+  let previous = ''
   for (const id of ids) {
     const place = stored.has(id) ? places[at++] : undefined
     // Two rules may have one order.
     const isTie = place?.id === id && orderOf(place) === next - 1 && previous === places[at - 2]?.id
     const order = isTie ? next - 1 : Math.max(next, place ? orderOf(place) : next)
     orders.set(id, order)
-    ;[next, previous] = [order + 1, id]
+    next = order + 1
+    previous = id
   }
   return orders
 }

@@ -29,7 +29,8 @@ export interface Outcome {
 export function totalsOf(entries: readonly { readonly section: Section }[]): string {
   const count = (kind: string): number =>
     entries.filter(({ section }) => section.kind.name === kind).length
-  const [sites, pools] = [count('site'), count('pool')]
+  const sites = count('site')
+  const pools = count('pool')
   return `${countOf(sites, 'site')}, ${countOf(pools, 'pool')}, ${countOf(entries.length - sites - pools, 'rule')}`
 }
 

@@ -117,7 +117,8 @@ function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wante
 
 /** A deployment during an operator's maintenance must not open the site, unless the file says `on: false`. */
 function withMaintenance(entry: Entry, stored: Stored, { notes }: Findings): SiteSpec {
-  const [spec, given] = [entry.fields as SiteSpec, entry.given as SiteSpec]
+  const spec = entry.fields as SiteSpec
+  const given = entry.given as SiteSpec
   const old = stored('site').get(entry.id)?.rule
   const { maintenance } = (old ?? {}) as SiteSpec
   if (maintenance === undefined || given.maintenance?.on !== undefined) return spec

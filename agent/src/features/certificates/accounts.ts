@@ -66,7 +66,8 @@ async function open(
 ): Promise<Session> {
   const { store, signal } = context
   await store.read()
-  const [stored, secrets] = [accountAt(store.state, directory), secretsOf(store.state)]
+  const stored = accountAt(store.state, directory)
+  const secrets = secretsOf(store.state)
   assert(secrets !== null, 'a cluster with a CA has an account key')
   const { email, ca } = address ?? stored
   const sessionWith = ({ encryptedKey, thumbprint }: AccountKey): Session => {

@@ -106,7 +106,7 @@ export class Acme extends HttpClient {
     send: () => Promise<Response>,
     isSafe: (problem: AcmeProblem) => boolean,
   ): Promise<Response> {
-    for (let [pauseMs, leftMs] = [FIRST_PAUSE_MS, REPEAT_MS]; ; pauseMs *= 2) {
+    for (let pauseMs = FIRST_PAUSE_MS, leftMs = REPEAT_MS; ; pauseMs *= 2) {
       try {
         return await send()
       } catch (error) {

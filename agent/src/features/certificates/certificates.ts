@@ -61,8 +61,12 @@ export class Certificates {
     const { node, settings, edgeKey: privateKey } = options
     this.local = privateKey
       ? new OpenedCertificates({
-          ...{ name: node.status().id, privateKey, keyFile: settings.keyFile },
-          ...{ store: this.store, node, feed },
+          name: node.status().id,
+          privateKey,
+          keyFile: settings.keyFile,
+          store: this.store,
+          node,
+          feed,
         })
       : this.store
     this.gateway = new LocalGateway(options, this.local)
@@ -118,7 +122,9 @@ export class Certificates {
     ])
     const reports = all.filter(({ reload }) => reload !== undefined || state.certificates.size > 0)
     const revocations = [...state.revocations.values()].map(({ name, serial, state, retry }) => ({
-      ...{ name, serial, state },
+      name,
+      serial,
+      state,
       error: retry?.message ?? null,
     }))
     return {
@@ -202,7 +208,8 @@ function describe(
   reports: readonly MemberReport[],
 ): CertificateInfo {
   const { name, wanted, issued } = certificate
-  const [now, orderAt] = [Date.now(), nextOrderAt(certificate, state)]
+  const now = Date.now()
+  const orderAt = nextOrderAt(certificate, state)
   return {
     name,
     names: [...new Set([name, ...((issued ?? wanted)?.names ?? [])])],

@@ -180,7 +180,11 @@ async function requestOf(
     throw failure(`${file} is a file, not a host name; "raft-nginx cert import" stores files`)
   if (!eabKid !== !eabKeyFile) throw usageError('give both --eab-kid and --eab-key-file')
   return {
-    ...{ email, directory, dns, keyType, profile },
+    email,
+    directory,
+    dns,
+    keyType,
+    profile,
     ...(fromKey === undefined ? { names } : { list: fromKey }),
     ...(directoryCa && { ca: await readCertificates(directoryCa) }),
     ...(eabKeyFile && { binding: { kid: eabKid, hmacKey: readText(eabKeyFile).trim() } }),

@@ -75,7 +75,11 @@ function serveEdges(
   const { store, gateway } = certificates
   const placement = placementIn(rules)
   certificates.edges = new EdgeReports({
-    ...{ self: config.nodeId, tree, store, gateway, placement },
+    self: config.nodeId,
+    tree,
+    store,
+    gateway,
+    placement,
     waitApplied: (index, timeoutMs) => node.waitApplied(asLogIndex(index), timeoutMs),
   })
   if (tree.isEdge) return () => {}

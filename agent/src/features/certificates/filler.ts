@@ -48,7 +48,9 @@ export class CertificateFiller {
   }
 
   async #round(send: Send<CertificatesRequest>): Promise<void> {
-    const [rows, sent, isCurrent] = [this.#wanted, this.#sent, this.#isCurrent]
+    const rows = this.#wanted
+    const sent = this.#sent
+    const isCurrent = this.#isCurrent
     // A round that the filler repeats by itself says nothing about the leader.
     this.#isCurrent = false
     this.#sent = null

@@ -13,7 +13,8 @@ export function hookTurns(
   pause = (ms: number): Promise<void> => sleep(ms, undefined, { ref: false }),
 ): (call: Call) => Promise<void> {
   const queue = oneAtATime()
-  let [turnMs, queued] = [TURN_MS, 0]
+  let turnMs = TURN_MS
+  let queued = 0
   return async call => {
     if (queued++ === 0) turnMs = TURN_MS
     const { running } = await queue(async () => {

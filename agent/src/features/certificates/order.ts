@@ -75,7 +75,7 @@ async function newOrder(context: OrderContext): Promise<Pick<PlacedOrder, 'url' 
 async function findLostOrder({ acme, wanted }: OrderContext): Promise<string | null> {
   const list = (await acme.post<{ orders?: string }>(acme.account ?? '')).data.orders || null
   const urls: string[] = []
-  for (let [page, count] = [list, 0]; page !== null && count < LOST_ORDER_REQUESTS; count++) {
+  for (let page = list, count = 0; page !== null && count < LOST_ORDER_REQUESTS; count++) {
     const { data, headers } = await acme.post<{ orders?: string[] }>(page)
     urls.push(...(data.orders ?? []))
     page = /<([^>]+)>;\s*rel="?next/.exec(headers.link ?? '')?.[1] ?? null

@@ -152,7 +152,9 @@ export function orderAfter(order: Order, error: unknown, now: number): Order | n
 export async function askForAdvice(orderer: Orderer, certificate: Certificate): Promise<void> {
   const { name, advice, issued, wanted } = certificate
   assert(advice !== null && issued !== null, 'only an issued certificate has advice')
-  let [{ window }, { orderAt }, waitMs] = [advice, certificate, adviceIntervalMs(null)]
+  let { window } = advice
+  let { orderAt } = certificate
+  let waitMs = adviceIntervalMs(null)
   try {
     const authority = accountAt(orderer.store.state, wanted?.settings.directory ?? '')
     const acme = new Acme({ authority, key: '', signal: orderer.signal })
@@ -160,7 +162,8 @@ export async function askForAdvice(orderer: Orderer, certificate: Certificate): 
     if (!base) throw new Error('the CA no longer offers it')
     const response = await acme.request(`${base}/${advice.id}`, 'get')
     const suggested = Object(Object(response.data).suggestedWindow)
-    const [start, end] = [Date.parse(suggested.start), Date.parse(suggested.end)]
+    const start = Date.parse(suggested.start)
+    const end = Date.parse(suggested.end)
     if (!(start < end)) throw new Error('the response has no valid window')
     window = `${start}-${end}`
     if (window !== advice.window) orderAt = timeInWindow(issued, start, end)

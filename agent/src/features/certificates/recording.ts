@@ -43,12 +43,14 @@ function objectOf(state: State, operation: Operation): ChangedObject | null {
   const certificate = recordIn('certificates', operation)
   if (certificate !== null) {
     const { id, record } = certificate
-    const [before, after] = [stateOf(state.certificates.get(id) ?? null), stateOf(record)]
+    const before = stateOf(state.certificates.get(id) ?? null)
+    const after = stateOf(record)
     return { kind: 'certificate', id, before, after }
   }
   const list = recordIn('lists', operation)
   if (list !== null) {
-    const [before, after] = [state.lists.get(list.id)?.settings, list.record?.settings]
+    const before = state.lists.get(list.id)?.settings
+    const after = list.record?.settings
     const shown = (settings?: object) => (settings ? { ...settings } : null)
     return { kind: 'certificate-list', id: list.id, before: shown(before), after: shown(after) }
   }

@@ -93,7 +93,12 @@ export function revocationOf(
     throw new Error(`the CA of ${name} is not known: name it with --directory`)
   }
   const revocation: Revocation = {
-    ...{ name, fingerprint, serial, notAfter, encryptedKey, authorities },
+    name,
+    fingerprint,
+    serial,
+    notAfter,
+    encryptedKey,
+    authorities,
     leaf: String(certificatesIn(chain)[0]),
     reason: REASON_CODES[reason],
     isAfterRenewal: wanted !== null && !now,

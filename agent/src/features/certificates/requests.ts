@@ -195,7 +195,8 @@ export const remove: Action<RemoveRequest, RemovedName> = async (certificates, w
 
 /** Whoever removes all certificates to get rid of known keys must not get the same key file and account key again. */
 function spentBy(state: State, name: string): Operation[] {
-  const [secrets, [last, other]] = [secretsOf(state), issuedIn(state)]
+  const secrets = secretsOf(state)
+  const [last, other] = issuedIn(state)
   const isLast = secrets !== null && last?.name === name && other === undefined
   return isLast ? [put('secrets', '', { ...secrets, isSpent: true })] : []
 }

@@ -307,7 +307,8 @@ export function recordIn<Kind extends keyof RecordKinds>(
   kind: Kind,
   { key, value }: Operation,
 ): { readonly id: string; readonly record: RecordKinds[Kind] | null } | null {
-  const [prefix, text] = [`${Buffer.from(put(kind, '', null).key)}`, `${Buffer.from(key)}`]
+  const prefix = `${Buffer.from(put(kind, '', null).key)}`
+  const text = `${Buffer.from(key)}`
   if (!text.startsWith(prefix)) return null
   const record = value.length === 0 ? null : JSON.parse(Buffer.from(value).toString())
   return { id: text.slice(prefix.length), record }

@@ -52,7 +52,8 @@ async function recordAll(node: Node, members: readonly MemberStatus[]): Promise<
 }
 
 function differencesOf(known: KnownMembers, now: KnownMembers): ChangedObject[] {
-  const [before, after] = [new Map(Object.entries(known)), new Map(Object.entries(now))]
+  const before = new Map(Object.entries(known))
+  const after = new Map(Object.entries(now))
   return [...new Set([...before.keys(), ...after.keys()])]
     .map(id => ({
       kind: 'member',
@@ -71,7 +72,8 @@ async function record(
   const { id, before, after } = object
   const name = `${verbOf(object)}/${id}`
   const noted = (await MEMBER_ORIGINS.get(node, name))?.json()
-  const [{ role: was }, { role }] = [{ ...before }, { ...after }]
+  const { role: was } = { ...before }
+  const { role } = { ...after }
   const isPromotion = was === 'learner' && role === 'voter'
   // Nobody has noted what a leader of an older release did, or a restore.
   const unknown = { author: { kind: 'unknown', name: '', host: node.status().id } } as const

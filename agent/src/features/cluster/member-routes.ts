@@ -181,7 +181,8 @@ export const MEMBER_ROUTES: readonly RouteOf<Names>[] = [
     guard: (_none, request) => checkMemberId(request) ?? checkNotRunning(request),
     async handle(_none, request) {
       const { api, target } = request
-      const [id, incarnation] = [memberIdOf(request), target.query.get('incarnation')]
+      const id = memberIdOf(request)
+      const incarnation = target.query.get('incarnation')
       const removal = (): MembershipChange => {
         const ledger = returnEdits(api.node.status(), id, !!incarnation, momentOf(api))
         return {
@@ -254,7 +255,8 @@ function additionOf({ id, addr, voter }: NewMember): Addition {
 }
 
 function momentOf({ ledger }: Api): Moment {
-  const [isOpen, votersReturn] = [!isClosed(ledger, 'rejoin'), !isClosed(ledger, 'voters-return')]
+  const isOpen = !isClosed(ledger, 'rejoin')
+  const votersReturn = !isClosed(ledger, 'voters-return')
   return { lines: ledger, isOpen, votersReturn, nowMs: Date.now() }
 }
 
@@ -301,7 +303,8 @@ async function addItself(
   sender: Proof,
 ): Promise<MemberList | Reply | Refusal> {
   const { api, body } = request
-  const [status, addition] = [api.node.status(), additionOf(body)]
+  const status = api.node.status()
+  const addition = additionOf(body)
   if (status.members.every(({ id }) => id !== body.id)) {
     const ledger = api.ledger.isAvailable ? keyEdits(api.ledger, sender.node, [sender.key]) : []
     return checkSelfJoin(api, sender, body) ?? change(request, { ...addition, ledger })

@@ -163,7 +163,8 @@ export class CompilerService {
     const deadline = known.waits ? clock.now() + POLL_MS : 0
     for (;;) {
       // Taken first, so that the page is at least as new.
-      const [edition, order] = [this.#edition(), this.#order()]
+      const edition = this.#edition()
+      const order = this.#order()
       const page = await rules.changesSince(known.cursor)
       this.#isTrusted = page !== null
       await this.#awaitPart(signal)

@@ -34,7 +34,9 @@ export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'to
     const send = peers.send ?? sendToOperatorPort
     const ownReport = () => tracker.status()
     const revisions = new Revisions(prefix, {
-      ...{ node, send, ownReport },
+      node,
+      send,
+      ownReport,
       edges: { send: tree.send, reports: edgeReports(tree, config.nodeId, ownReport) },
     })
     if (machine.kind === 'keys')

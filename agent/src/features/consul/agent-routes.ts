@@ -126,8 +126,12 @@ function memberJson({ id, raftBind }: MemberStatus, node: NodeStatus, version: s
     // `consul members` prints the build up to the colon, and the protocol from `vsn`.
     Tags: { role: 'consul', dc: DATACENTER, id, port: `${port}`, build: `${version}:`, vsn: '2' },
     Status: isAlive ? ALIVE : FAILED,
-    ...{ ProtocolMin: 1, ProtocolMax: 5, ProtocolCur: 2 },
-    ...{ DelegateMin: 2, DelegateMax: 5, DelegateCur: 4 },
+    ProtocolMin: 1,
+    ProtocolMax: 5,
+    ProtocolCur: 2,
+    DelegateMin: 2,
+    DelegateMax: 5,
+    DelegateCur: 4,
   }
 }
 

@@ -21,7 +21,8 @@ const FILTERED_KEYS = 250
 export function parsePage(
   query: ReadonlyMap<string, string>,
 ): { readonly page?: KeyPage } | Refusal {
-  const [text, cursor] = [query.get('limit'), query.get('cursor')]
+  const text = query.get('limit')
+  const cursor = query.get('cursor')
   if (text === undefined && cursor === undefined) return {}
   const limit = parseWholeNumber(text ?? String(PAGE_NAMES_MAX))
   if (limit === null || limit < 1 || limit > PAGE_NAMES_MAX) {

@@ -89,7 +89,8 @@ function parseWriteMode(exchange: Exchange): WriteMode | Refusal {
   const { query } = exchange.target
   const index = expectedIndex(exchange)
   if (index !== null && typeof index === 'object') return index
-  const [acquire, release] = [query.get('acquire'), query.get('release')]
+  const acquire = query.get('acquire')
+  const release = query.get('release')
   const condition = index ?? exchange.head.ifMatch ?? exchange.head.ifNoneMatch ?? undefined
   const given = [condition, acquire, release].filter(one => one !== undefined)
   if (given.length > 1) return conflictingOptions('send only one of cas, acquire and release')

@@ -83,7 +83,9 @@ async function passOn(
   const { body } = await readResponse(incoming, BODY_BYTES_MAX)
   const headers = Object.entries(incoming.headers).filter(([name]) => REQUEST_HEADERS.test(name))
   const request: HttpRequest = {
-    ...{ method: incoming.method as Method, path, body },
+    method: incoming.method as Method,
+    path,
+    body,
     headers: Object.fromEntries(headers.map(([name, value]) => [name, String(value)])),
   }
   const failures: string[] = []

@@ -77,7 +77,8 @@ export async function add(context: Context, name: string, ...[, command]: Given)
 /** Only flags count: a variable that happens to be set must not replace a part of the context. */
 export async function set(context: Context, name: string, ...[, command]: Given): Promise<void> {
   const options = command.optsWithGlobals<Options>()
-  const [ca, token] = [givenClusterCa({}, options), givenToken({}, options)]
+  const ca = givenClusterCa({}, options)
+  const token = givenToken({}, options)
   const given = {
     ...(options.endpoint && { endpoints: [...options.endpoint] }),
     ...(ca !== null && { cluster_ca: ca }),

@@ -112,7 +112,9 @@ async function list(
   const { roster } = registry
   const found = only === undefined ? [...roster.all().values()] : [roster.get(only) ?? []].flat()
   const edges = found.map(({ name, key, address, token, joinedAt }) => ({
-    ...{ name, key, address },
+    name,
+    key,
+    address,
     labels: registry.labelsOf(name),
     token: token || null,
     joined: new Date(joinedAt).toISOString(),

@@ -38,7 +38,8 @@ export function edgeSignature(token: string, applied: Applicant, key: KeyObject)
 }
 
 export function hasEdgeSignature(applied: EdgeApplication): boolean {
-  const [signed, signature] = [signedPart(applied.token, applied), applied.signature]
+  const signed = signedPart(applied.token, applied)
+  const signature = applied.signature
   const check = () =>
     verify(null, signed, publicKeyOf(applied.key), Buffer.from(signature, 'base64url'))
   return parsedOrNull(check) === true

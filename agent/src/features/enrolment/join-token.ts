@@ -66,7 +66,8 @@ export function looksLikeJoinToken(text: string): boolean {
 export function parseJoinToken(text: string): JoinToken | null {
   if (!TOKEN.test(text)) return null
   const bytes = Buffer.from(text.replace(PREFIX, ''), 'base64url')
-  const [head, secret] = [bytes.subarray(0, -SECRET_BYTES), bytes.subarray(-SECRET_BYTES)]
+  const head = bytes.subarray(0, -SECRET_BYTES)
+  const secret = bytes.subarray(-SECRET_BYTES)
   if (isRn1({ id: head })) return { id: head, secret }
   const { x = '' } = keyOf(secret).export({ format: 'jwk' })
   const parts = [head.subarray(0, KEY_START), Buffer.from(x, 'base64url'), head.subarray(KEY_START)]

@@ -21,7 +21,8 @@ export function operatorCertificateOf(config: Config): OperatorCertificate | nul
   if (config.peers?.kind !== 'certificates') return null
   let last: { source: string; context: SecureContext } | null = null
   const read = async (): Promise<SecureContext> => {
-    const [{ ca, cert, key }, authority] = [readCertificates(config), readCa(config)]
+    const { ca, cert, key } = readCertificates(config)
+    const authority = readCa(config)
     const source = `${ca}${cert}${authority?.certificate}`
     if (last?.source === source) return last.context
     const shown = authority === null ? { ca, cert, key } : await voterChain(authority, cert)

@@ -60,7 +60,10 @@ function repeat(
 ): Cancel {
   const { node, clock, log } = options
   let seen: readonly MemberStatus[] | null = null
-  let [dueAt, pauseMs, isRunning, lastProblem] = [0, POLL_MS, false, '']
+  let dueAt = 0
+  let pauseMs = POLL_MS
+  let isRunning = false
+  let lastProblem = ''
   const run = async (): Promise<void> => {
     try {
       await task(options)
@@ -145,7 +148,8 @@ async function maySignItself({ config, node }: UpkeepOptions): Promise<boolean> 
 /** The response may have come over plain HTTP, from anybody. */
 function checkRenewed(options: UpkeepOptions, own: Certificates, pem: string): string {
   const { config } = options
-  const [current, renewed] = [new X509Certificate(own.cert), new X509Certificate(pem)]
+  const current = new X509Certificate(own.cert)
+  const renewed = new X509Certificate(pem)
   const isOwn =
     issuerOf(renewed, own.authorities) !== undefined &&
     renewed.publicKey.equals(current.publicKey) &&

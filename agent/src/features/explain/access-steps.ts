@@ -37,7 +37,8 @@ function checkAddress(
       ? network === '0.0.0.0/0'
       : contains(parseNetwork(network), parseNetwork(address))
   const who = address ?? 'an address that is on no list'
-  const [denied, allowed] = [deny.find(covers), allow?.find(covers)]
+  const denied = deny.find(covers)
+  const allowed = allow?.find(covers)
   if (denied !== undefined) return refused('access-list', 403, `the site denies ${denied}`)
   if (allowed !== undefined) trail.note('access', `the site allows ${allowed}`)
   else if (allow !== undefined)

@@ -34,7 +34,10 @@ export function explain(world: World, visit: Visit): Explanation {
   const visitor = visitorOf(world, visit, trail)
   const outcome = malformed(visit, port) ?? route({ world, visit, port, visitor }, trail)
   return {
-    ...{ method: visit.method, url: visit.url, from: visitor.address, gateway: world.gateway },
+    method: visit.method,
+    url: visit.url,
+    from: visitor.address,
+    gateway: world.gateway,
     ...trail.facts,
     steps: trail.steps,
     // Without a site, the missing certificate is only a consequence.

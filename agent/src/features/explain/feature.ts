@@ -103,7 +103,8 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
     ([id, { rule }]) => [id, rule as Site] as const,
   )
   const served = new Map<string, Site>(kind && rules.here.all(kind))
-  const [{ nodeId }, staged] = [agent.config, rules.staged.current]
+  const { nodeId } = agent.config
+  const staged = rules.staged.current
   const steps = rules.kinds
     .flatMap(({ name, step }) => (step ? { name, order: step.order } : []))
     .sort((a, b) => a.order - b.order)
@@ -111,7 +112,10 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
   const isBehind = Math.min(report.inForce ?? 0, report.reloaded ?? 0) < rules.index
   const cause = obstacleOf(report) || 'they are on their way'
   return {
-    ...{ gateway: nodeId, ports: agent.config.sites, ownServers, steps },
+    gateway: nodeId,
+    ports: agent.config.sites,
+    ownServers,
+    steps,
     sites: new Map([...stored.filter(([, { off }]) => off), ...served]),
     otherSites: new Map(stored.filter(([id, { off, group }]) => group && !off && !served.has(id))),
     groups: rules.groups.groupsOf(nodeId),

@@ -13,8 +13,12 @@ export interface Visitor {
 }
 
 const SCHEMES: Readonly<Record<string, string>> = {
-  ...{ https: 'https', on: 'https', wss: 'https' },
-  ...{ http: 'http', off: 'http', ws: 'http' },
+  https: 'https',
+  on: 'https',
+  wss: 'https',
+  http: 'http',
+  off: 'http',
+  ws: 'http',
 }
 
 export function visitorOf(world: World, visit: Visit, trail: Trail): Visitor {

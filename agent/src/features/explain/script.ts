@@ -68,11 +68,15 @@ export function runScript(
   }
   // As in nginx, each request gets the script anew.
   const script = load({ shared: zonesOf(scene, count) }, NJS, crypto).more
-  const [errors, unknown] = [[] as string[], [] as string[]]
+  const errors = [] as string[]
+  const unknown = [] as string[]
   const { variables, rawVariables } = variablesOf(scene, name => unknown.push(name))
   const { visit, address } = scene
   const r = {
-    ...{ variables, rawVariables, method: visit.method, remoteAddress: address },
+    variables,
+    rawVariables,
+    method: visit.method,
+    remoteAddress: address,
     uri: visit.path?.toString() ?? '',
     rawHeadersIn: acceptedHeaders(visit),
     headersOut: {},
@@ -110,9 +114,15 @@ function zonesOf({ row, debtOf }: Scene, count: (name: string) => void): object 
 function variablesOf(scene: Scene, onUnknown: (name: string) => void) {
   const { visit, address } = scene
   const known: Variables = {
-    ...{ host: visit.host, scheme: visit.scheme, request_method: visit.method },
-    ...{ request_uri: visit.target, uri: visit.path?.toString(), args: visit.query },
-    ...{ query_string: visit.query, is_args: visit.query && '?', remote_addr: address },
+    host: visit.host,
+    scheme: visit.scheme,
+    request_method: visit.method,
+    request_uri: visit.target,
+    uri: visit.path?.toString(),
+    args: visit.query,
+    query_string: visit.query,
+    is_args: visit.query && '?',
+    remote_addr: address,
     https: visit.scheme === 'https' ? 'on' : '',
     remote_user: credentialsOf(visit)?.user,
     // All kinds take the live way, which reads only rows.

@@ -42,7 +42,10 @@ type Facts = Pick<Explanation, 'site' | 'path' | 'certificate' | 'pool' | 'serve
 export class Trail {
   readonly steps: ExplainStep[] = []
   readonly facts: { -readonly [Field in keyof Facts]: Facts[Field] } = {
-    ...{ site: null, path: null, certificate: null, pool: null },
+    site: null,
+    path: null,
+    certificate: null,
+    pool: null,
     servers: [],
   }
 

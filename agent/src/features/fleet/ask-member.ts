@@ -53,8 +53,11 @@ export async function askMember(
 }
 
 function reportOfStatus(json: unknown, before: Report | null): Report {
-  const [status, shared, now] = [oldStatus.parse(json), sharedState.parse(json), Date.now()]
-  const [node, startedAt] = [status.me.id, now - status.uptimeMs]
+  const status = oldStatus.parse(json)
+  const shared = sharedState.parse(json)
+  const now = Date.now()
+  const node = status.me.id
+  const startedAt = now - status.uptimeMs
   return {
     node,
     now,

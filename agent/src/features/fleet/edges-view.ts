@@ -126,7 +126,9 @@ export class EdgesView {
     const why = isCutOff ? CUT_OFF : places.has(name) ? HANGS : EDGE_IS_OFF
     const off = { trouble: 'off', detail: why } as const
     return {
-      ...{ name, address: edge.address, joinedAt: edge.joinedAt },
+      name,
+      address: edge.address,
+      joinedAt: edge.joinedAt,
       labels: groups?.labelsOf(name) ?? {},
       groups: groups?.groupsOf(name) ?? [],
       seenAt: this.#seenAt.get(name) ?? null,
@@ -145,7 +147,9 @@ export class EdgesView {
       this.total === 0 ? NOTHING_GATHERED : await this.#gather(null, GATHER_MS)
     const isCutOff = tree.isEdge && !answered.includes(self)
     const summary = summaryOf({
-      ...{ states: value?.states ?? [], silent: isCutOff ? [] : silent, version },
+      states: value?.states ?? [],
+      silent: isCutOff ? [] : silent,
+      version,
       members: isCutOff ? [] : members(),
       groupsOf: node => groups?.groupsOf(node) ?? [],
     })
@@ -176,7 +180,9 @@ export class EdgesView {
 function stateTopic({ self, own }: EdgesViewOptions): Topic<null, Answer> {
   const name = 'fleet'
   const states = folded<OwnState | null, EdgeState>(self, {
-    ...{ name, question: () => null, value: edgeState.parse },
+    name,
+    question: () => null,
+    value: edgeState.parse,
     own: async state => edgeStateOf(state ?? (await own())),
   })
   return {

@@ -90,7 +90,9 @@ export class FleetView {
     this.recorder = new Recorder(options)
     const { node, version, groups = null, tree = WITHOUT_EDGES } = options
     this.edges = new EdgesView({
-      ...{ ...tree, version, groups },
+      ...tree,
+      version,
+      groups,
       members: () => node.status().members.map(({ id }) => id),
       own: () => this.recorder.report(Infinity),
     })

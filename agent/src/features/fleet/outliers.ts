@@ -134,7 +134,8 @@ function groupsOf(
   return [...groups]
     .sort(([a], [b]) => (a === null || (b !== null && a > b) ? 1 : -1))
     .map(([name, group]) => ({
-      ...{ name, ...group },
+      name,
+      ...group,
       off: group.edges.filter(node => off.has(node)).length,
       troubled: group.edges.filter(node => troubled.has(node)).length,
     }))

@@ -84,7 +84,8 @@ export class Recorder {
     const disk = await diskOf()
     await this.#observe()
     await this.#hour.settled
-    const [status, now] = [node.status(), Date.now()]
+    const status = node.status()
+    const now = Date.now()
     const { steps, marks } = this.#hour.recording
     const { nginx = 'unknown', problems = [] } = this.#options.visitors?.serving() ?? {}
     return {
@@ -123,7 +124,8 @@ export class Recorder {
   async #observe(): Promise<void> {
     const diskShort = await gaugeOf('raft_nginx_disk_short')
     const expiry = await gaugeOf('raft_nginx_peer_certificate_expiry_timestamp_seconds')
-    const [status, now] = [this.#status(), Date.now()]
+    const status = this.#status()
+    const now = Date.now()
     if (status === null) return
     if (Math.floor(now / STEP_MS) !== Math.floor(this.#stepBeganAt / STEP_MS)) {
       this.#endStep(now)
@@ -180,7 +182,8 @@ export class Recorder {
 
   /** A slow disk is reported only once there are samples of the whole period: the first few writes say little. */
   #trends(): { leaderChanges?: number; persistP99?: number } {
-    const [oldest, newest] = [this.#samples[0], this.#samples.at(-1)]
+    const oldest = this.#samples[0]
+    const newest = this.#samples.at(-1)
     if (oldest === undefined || newest === undefined) return {}
     const before = this.#samples.at(-1 - ALERT_LIMITS.persistMinutes * STEPS_A_MINUTE) ?? newest
     const persists = newest.persists.map((count, at) => count - (before.persists[at] ?? 0))

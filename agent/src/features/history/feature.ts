@@ -33,7 +33,8 @@ export const HISTORY: Feature<Service, Needs> = {
   start(agent, { rules, others }) {
     const { machine, node, clock, logger } = agent
     if (machine.kind !== 'keys' || rules === null) return null
-    const [journal, writing] = [new Journal(node, logger, clock.wallMs()), oneAtATime()]
+    const journal = new Journal(node, logger, clock.wallMs())
+    const writing = oneAtATime()
     untilStopping(
       agent,
       followChanges({ feed: machine.changes, clock }, () => writing(() => journal.writeNew())),

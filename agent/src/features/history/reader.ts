@@ -55,7 +55,8 @@ export class History {
 
   /** Of the lane's first change after that point. @param from no earlier position is looked at */
   async positionAfter(lane: LaneName, point: Point, from = 0): Promise<number> {
-    let [low, high] = [Math.max(from, this.head[lane].first), this.head[lane].next]
+    let low = Math.max(from, this.head[lane].first)
+    let high = this.head[lane].next
     while (low < high) {
       const middle = Math.floor((low + high) / 2)
       const entry = await this.at(lane, middle)

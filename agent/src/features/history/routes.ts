@@ -114,7 +114,8 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     responses: { ...BAD_QUERY, ...THROUGH_GATEWAY, ...NOT_FOUND },
     examples: [{ name: 'everything', target: `${DIFF_PATH}?since=0`, status: 200 }],
     handle: withQuery(diffQuery, async (service, request, asked) => {
-      const [history, sight] = [await historyFor(request), sightOf(request, service.kinds)]
+      const history = await historyFor(request)
+      const sight = sightOf(request, service.kinds)
       const found = await service.inTurn(() => differenceOf(history, asked, sight))
       return revealed(service, request, found)
     }),

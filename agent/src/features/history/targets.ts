@@ -147,7 +147,8 @@ async function laterOnes(
   objects: readonly RecordedObject[],
 ): Promise<ReadonlyMap<string, Folded>> {
   if (objects.length === 0) return new Map()
-  const [kinds, names] = [new Set(objects.map(({ kind }) => kind)), new Set(objects.map(nameOf))]
+  const kinds = new Set(objects.map(({ kind }) => kind))
+  const names = new Set(objects.map(nameOf))
   return fold(history, history.after(LANES, number), {
     kind: kind => kinds.has(kind),
     object: object => names.has(nameOf(object)),

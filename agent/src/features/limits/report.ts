@@ -57,7 +57,9 @@ export function decodeReport(notice: Uint8Array): Report | null {
   const kind = KINDS.find(name => NOTICE[name] === notice[0])
   if (kind === undefined) return null
   const reader = new ByteReader(notice, 1)
-  const [run, sentAt, periodMs] = [reader.u32(), readAmount(reader), readAmount(reader)]
+  const run = reader.u32()
+  const sentAt = readAmount(reader)
+  const periodMs = readAmount(reader)
   const counts: Count[] = []
   while (reader.remaining > 0) counts.push([UTF8.decode(reader.bytes()), readAmount(reader)])
   return { kind, run, sentAt, periodMs, counts }

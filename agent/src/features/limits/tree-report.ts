@@ -86,7 +86,8 @@ export function decodeTreeReport(notice: Uint8Array): TreeReport | null {
   const flags = reader.u8()
   const kind = KINDS[flags & ~ROOTED]
   if (kind === undefined) return null
-  const [run, sentAt] = [reader.u32(), readAmount(reader)]
+  const run = reader.u32()
+  const sentAt = readAmount(reader)
   const receiver = { run: reader.u32(), at: readAmount(reader) }
   const share = reader.u32()
   const counts: TreeCount[] = []

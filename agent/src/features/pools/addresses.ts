@@ -40,7 +40,8 @@ function isHostAndPort(text: string): boolean {
 }
 
 function faultOf(text: string): string | null {
-  const [path, service] = [socketPathOf(text), serviceOf(text)]
+  const path = socketPathOf(text)
+  const service = serviceOf(text)
   if (path !== null) {
     if (path.length > SOCKET_PATH_BYTES_MAX)
       return `has a path of more than ${SOCKET_PATH_BYTES_MAX} bytes`

@@ -51,7 +51,8 @@ export class EdgeCheckers {
     const { clock } = this.#options
     const edges = this.#candidatesOf(group)
     const names = this.#due(edges, ATTEMPTS_MAX)
-    const [answers, startedAt] = [[] as Answer[], clock.now()]
+    const answers = [] as Answer[]
+    const startedAt = clock.now()
     return new Promise(resolve => {
       let grace: Cancel | undefined
       const end = (): void => {
@@ -89,7 +90,8 @@ export class EdgeCheckers {
   }
 
   #due(edges: Candidates['edges'], countMax: number): string[] {
-    const [names, now] = [[] as string[], this.#options.clock.now()]
+    const names = [] as string[]
+    const now = this.#options.clock.now()
     for (const [name, failedAt] of edges) {
       if (names.length === countMax) break
       if (now - failedAt >= REST_MS) names.push(name)

@@ -66,7 +66,8 @@ function poolsToWatch(book: RuleBook): Set<string> {
 }
 
 function versionsOf(book: RuleBook, name: string): Versions {
-  const [stored, registered] = [book.all(POOL).get(name), book.all(REGISTERED).get(name)]
+  const stored = book.all(POOL).get(name)
+  const registered = book.all(REGISTERED).get(name)
   return { stored, staged: stagedPool(book, name), registered }
 }
 

@@ -68,7 +68,8 @@ export class OwnChecks {
 
   #suspect(name: string): void {
     const { book, logger } = this.#options
-    const [pool, watch] = [book.here.all(POOL).get(name), this.#watches.get(name)]
+    const pool = book.here.all(POOL).get(name)
+    const watch = this.#watches.get(name)
     if (watch !== undefined) watch.pauseMs = Math.max(PAUSE_MS_MIN, pool?.check?.intervalMs ?? 0)
     else if (pool !== undefined && needsMonitor(pool, book.here.all(REGISTERED).get(name))) {
       logger.warn(

@@ -50,7 +50,8 @@ export class PoolMonitor {
   #startsOf(pool: Pool, health: Health): Health['started'] {
     const { slowStartMs } = pool
     if (slowStartMs === undefined) return undefined
-    const [known, now] = [this.#started, Date.now()]
+    const known = this.#started
+    const now = Date.now()
     const starts = servingServers(pool, health).flatMap(({ address }) => {
       // While all fail, all get requests. The first to recover has not started by that.
       if (health.servers[address]?.healthy === false) return []

@@ -71,7 +71,8 @@ export const POOL_ROUTES: readonly RouteOf<{
     async handle({ book }, request) {
       await request.api.node.readBarrier(LEADER_WAIT_MS)
       const rules = await book.current()
-      const [only, mayRead] = [request.target.query.get('pool'), readerOf(request)]
+      const only = request.target.query.get('pool')
+      const mayRead = readerOf(request)
       const pools = (only === undefined ? rules.sortedIds(POOL) : [only]).flatMap(name => {
         const stored = rules.stored(POOL).get(name)
         return stored && mayRead(name, stored.rule) ? [poolStatus(book, name, stored)] : []

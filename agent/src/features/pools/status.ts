@@ -24,7 +24,8 @@ export interface PoolRules {
 /** Empty if the pool does not exist or is switched off. */
 export function serversOfPool(rules: RuleView, name: string): ServerStatus[] {
   const pool = rules.all(POOL).get(name)
-  const [health, registered] = [rules.all(HEALTH).get(name), rules.all(REGISTERED).get(name)]
+  const health = rules.all(HEALTH).get(name)
+  const registered = rules.all(REGISTERED).get(name)
   return pool === undefined ? [] : serverStatuses({ pool, health, registered })
 }
 
@@ -34,7 +35,8 @@ export function poolStatus(
   stored: Indexed<CommonFields>,
 ): PoolStatus {
   const pool = stored.rule as Pool
-  const [health, canary] = [rules.all(HEALTH).get(name), rules.all(CANARY).get(name)]
+  const health = rules.all(HEALTH).get(name)
+  const canary = rules.all(CANARY).get(name)
   return {
     name,
     mode: pool.off ? 'off' : pool.dryRun ? 'count-only' : 'on',

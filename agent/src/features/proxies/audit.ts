@@ -112,7 +112,8 @@ function conflicts(own: RealIp, server: Directive | null, rule: ProxyRule): Faul
 
 function covers(outer: string | undefined, inner: string): boolean {
   try {
-    const [{ bytes, bits }, network] = [parseNetwork(outer ?? ''), parseNetwork(inner)]
+    const { bytes, bits } = parseNetwork(outer ?? '')
+    const network = parseNetwork(inner)
     const mask = (at: number): number => 0xff00 >> Math.min(8, Math.max(0, bits - 8 * at))
     const masked = network.bytes.map((byte, at) => byte & mask(at))
     const isSame = formatNetwork({ bytes: masked, bits }) === formatNetwork({ bytes, bits })

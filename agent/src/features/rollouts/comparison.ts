@@ -94,7 +94,8 @@ export class Comparison {
         .flatMap(subject => sides.map(side => this.#stretch(subject, from, 0)[side]))
         .reduce((sum, sums) => sum + countOf(sums, 'requests'), 0)
     const lacking = needs.flatMap(subjects => {
-      const [all, late] = [requestsOf(subjects, seconds), requestsOf(subjects, seconds / 3)]
+      const all = requestsOf(subjects, seconds)
+      const late = requestsOf(subjects, seconds / 3)
       if (all < REQUESTS_MIN)
         return `${subjects[0]} had ${all} of the ${REQUESTS_MIN} requests needed`
       return late < LATE_REQUESTS_MIN ? `${subjects[0]} has fallen silent` : []
@@ -117,7 +118,8 @@ export class Comparison {
 
   #track(subject: string): void {
     if (this.#tracks.has(subject) || this.#tracks.size > SUBJECTS_MAX) return
-    const [before, paces] = [new Map<string, Sums>(), new Map<string, Pace>()]
+    const before = new Map<string, Sums>()
+    const paces = new Map<string, Pace>()
     for (const [gateway, readings] of this.#baseline) {
       const steps = readings.map(reading => reading[subject] ?? [])
       const pace = paceOf(steps)
@@ -173,7 +175,8 @@ export function isPool(subject: string): boolean {
 function extend({ sums, dispersions, paces }: Track, subject: string, slice: Slice): void {
   const last = sums.at(-1) ?? NOTHING
   const at = (side: Side) => [...slice[side].values()].map(reading => reading[subject] ?? [])
-  const [changed, unchanged] = [at('changed'), at('unchanged')]
+  const changed = at('changed')
+  const unchanged = at('unchanged')
   for (const [signal, dispersion] of dispersions)
     dispersion.add(unchanged.map(own => shareOf(signal, own)))
   const pacedAt = (side: Side) =>

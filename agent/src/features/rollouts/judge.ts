@@ -70,7 +70,8 @@ interface Measure {
 }
 
 export function shareOf(signal: Counted, sums: Sums): Share {
-  const [whole, refused] = [countOf(sums, 'requests'), countOf(sums, 'refused')]
+  const whole = countOf(sums, 'requests')
+  const refused = countOf(sums, 'refused')
   const parts = {
     // A retry hides a server that does not respond.
     errors: Math.max(countOf(sums, 'errors'), countOf(sums, 'failedAttempts')),
@@ -100,7 +101,8 @@ export function harmIn(evidence: Evidence, intended: readonly Signal[]): Finding
     })
     if (measure) return findingOf(measure, whole, evidence.before, 3 * third)
     if (!isGross && !intended.includes('rate') && thirds.every(hasLostRequests)) {
-      const [got, due] = [countOf(whole.changed, 'requests'), Math.round(whole.due)]
+      const got = countOf(whole.changed, 'requests')
+      const due = Math.round(whole.due)
       return { signal: 'rate', text: `${got} requests in ${3 * third} s, where ${due} were due` }
     }
   }
@@ -180,7 +182,8 @@ function limitOf(usual: number, margin: number): number {
 
 /** Less than half of what was due. */
 function hasLostRequests({ changed, unchanged, due }: Stretch): boolean {
-  const [own, others] = [countOf(changed, 'requests'), countOf(unchanged, 'requests')]
+  const own = countOf(changed, 'requests')
+  const others = countOf(unchanged, 'requests')
   const { high } = boundsOf({ part: own, whole: own + others }, PAGE_REQUESTS)
   return high < fractionOf({ part: due / 2, whole: due / 2 + others })
 }

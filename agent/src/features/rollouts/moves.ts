@@ -77,11 +77,21 @@ export class Moves {
   /** A trial push has begun: it gets a rollout. */
   adopt(trial: Trial, earlier: readonly StoredRollout[], gateways: number): Promise<boolean> {
     const { operations } = addition(earlier, {
-      ...{ of: 'files', trial: trial.id, summary: 'a trial push of config sync' },
-      ...{ author: oneLine(trial.author), accessor: null, startedAt: trial.time },
-      ...{ sites: null, pools: [], needs: [[ALL]], needsReload: true },
-      ...{ stages: [1, gateways], gateways: [trial.node], seconds: trial.healthyForMs / 1000 },
-      ...{ probes: trial.probes, expect: [] },
+      of: 'files',
+      trial: trial.id,
+      summary: 'a trial push of config sync',
+      author: oneLine(trial.author),
+      accessor: null,
+      startedAt: trial.time,
+      sites: null,
+      pools: [],
+      needs: [[ALL]],
+      needsReload: true,
+      stages: [1, gateways],
+      gateways: [trial.node],
+      seconds: trial.healthyForMs / 1000,
+      probes: trial.probes,
+      expect: [],
     })
     return commit(this.#options.node, operations)
   }

@@ -29,7 +29,8 @@ export function paceOf(steps: readonly Sums[]): Pace | null {
   // The lower third: bursts only add requests.
   const usual = (of: (sums: Sums) => number): number =>
     busy.map(of).sort((a, b) => a - b)[Math.floor(busy.length / 3)] ?? 0
-  const [requests, served] = [usual(requestsOf), usual(servedOf)]
+  const requests = usual(requestsOf)
+  const served = usual(servedOf)
   if (served < KNOWN.requests) return null
   return { requests: requests / STEP_SECONDS, served: served / STEP_SECONDS }
 }

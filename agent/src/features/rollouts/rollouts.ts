@@ -94,7 +94,9 @@ export class Rollouts {
     })
     const moves = new Moves({ node, book, trials, clock, logger })
     const observer = new Observer({
-      ...{ node, clock, send: peers.send ?? sendToOperatorPort },
+      node,
+      clock,
+      send: peers.send ?? sendToOperatorPort,
       own: (rollout, spans, askedAt) => ownSample(this.#own, rollout, spans, askedAt),
       token: () => (peers.send === null ? this.token : null),
       edges: {
@@ -121,7 +123,10 @@ export class Rollouts {
     const { node, clock, logger } = this.#agent
     const stops = [
       startClusterJob({
-        ...{ name: 'rollouts', node, clock, logger },
+        name: 'rollouts',
+        node,
+        clock,
+        logger,
         isWanted: () => this.driver.hasWork(),
         run: ({ signal }) => this.driver.run(signal),
       }),

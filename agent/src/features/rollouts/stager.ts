@@ -37,9 +37,17 @@ export function stagerOf(options: StagerOptions): Stager<Author> {
       const { seconds = usual.seconds, probes = [], expect = [], first } = wish
       const start = addition(await readRollouts(node), {
         ...(await finishInTurns(reachOf(write, book))),
-        ...{ of: 'rules', startedAt: Math.round(clock.wallMs()), stages: [], gateways: [] },
-        ...{ author: authorText(author.origin.author), accessor: author.accessor },
-        ...{ seconds, probes, expect, first, ...(write.group !== null && { group: write.group }) },
+        of: 'rules',
+        startedAt: Math.round(clock.wallMs()),
+        stages: [],
+        gateways: [],
+        author: authorText(author.origin.author),
+        accessor: author.accessor,
+        seconds,
+        probes,
+        expect,
+        first,
+        ...(write.group !== null && { group: write.group }),
       })
       return { ...start, gateways: [] }
     },

@@ -19,7 +19,8 @@ export function fractionOf({ part, whole }: Share): number {
  */
 export function boundsOf(share: Share, clump = 1): { readonly low: number; readonly high: number } {
   if (share.whole <= 0) return { low: 0, high: 1 }
-  const [p, weight] = [Math.min(1, fractionOf(share)), (Z * Z * clump) / share.whole]
+  const p = Math.min(1, fractionOf(share))
+  const weight = (Z * Z * clump) / share.whole
   const spread = Math.sqrt(weight * p * (1 - p) + (weight * weight) / 4)
   const middle = p + weight / 2
   return { low: (middle - spread) / (1 + weight), high: (middle + spread) / (1 + weight) }

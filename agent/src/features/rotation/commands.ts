@@ -167,7 +167,9 @@ async function cancel(context: Context): Promise<void> {
 
 /** Watches until the rotation ends or stalls. Agents that do not answer for a while are no reason to stop. */
 async function follow(context: Context, first: RotationStatus, { within }: Options): Promise<void> {
-  let [status, progressAt, isMentioned] = [first, performance.now(), false]
+  let status = first
+  let progressAt = performance.now()
+  let isMentioned = false
   let fewest = Number.POSITIVE_INFINITY
   while (status.state === 'running' && performance.now() - progressAt < within) {
     await sleep(POLL_MS)
@@ -177,7 +179,10 @@ async function follow(context: Context, first: RotationStatus, { within }: Optio
     })
     const isNewStep = next.step !== status.step || next.since !== status.since
     const count = next.waiting.length || Number.POSITIVE_INFINITY
-    if (isNewStep || count < fewest) [progressAt, fewest] = [performance.now(), count]
+    if (isNewStep || count < fewest) {
+      progressAt = performance.now()
+      fewest = count
+    }
     if (isNewStep) isMentioned = false
     status = next
     if (!isMentioned && next.waiting.length > 0 && performance.now() - progressAt > QUIET_MS) {

@@ -84,7 +84,8 @@ export class Member {
       peers.reloadCredentials()
       return { ...DONE, keys }
     }
-    const [ca, certificate] = [newCaIn(ledger), nextCertificateIn(ledger, config.nodeId)]
+    const ca = newCaIn(ledger)
+    const certificate = nextCertificateIn(ledger, config.nodeId)
     await trust(files, ca)
     if (isBefore('ca-trust', step)) await switchTo(files, certificate)
     if (isBefore('ca-switch', step)) await retireOthers(files, ca)

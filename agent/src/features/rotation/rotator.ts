@@ -87,7 +87,8 @@ export class Rotator {
   /** @returns stops it */
   run(): Cancel {
     const { node, clock } = this.#agent
-    let [isBusy, endedAt] = [false, 0]
+    let isBusy = false
+    let endedAt = 0
     return clock.every(TICK_MS, () => {
       const { role, ready } = node.status()
       if (isBusy || role !== 'leader' || !ready || clock.now() < endedAt + this.#pauseMs) return

@@ -137,7 +137,8 @@ function addSingleRuleCommands(parent: Command, kinds: readonly string[]): void 
       .argument(name === 'list' ? '[kind]' : '<kind>', kinds.join(', '))
       .suggests(kinds)
       .examples(`raft-nginx rules ${name} ${example}`)
-  const [ID, EXAMPLE] = ['as "list" shows it', 'deny 203.0.113.0/24']
+  const ID = 'as "list" shows it'
+  const EXAMPLE = 'deny 203.0.113.0/24'
   const set = withCommonOptions(
     add(['set', 'add'], 'add or replace a rule of any kind', 'limit login rate=10/m burst=5'),
   )

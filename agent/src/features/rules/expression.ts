@@ -140,7 +140,9 @@ export function literalStart(source: string): string {
 /** The longest ASCII text outside of groups that every match contains: `.pdf` for `\.pdf$`. Empty if there is none. */
 export function literalPart(source: string): string {
   const tokens = tokensOf(source)
-  let [depth, run, longest] = [0, '', '']
+  let depth = 0
+  let run = ''
+  let longest = ''
   for (const [at, token] of tokens.entries()) {
     depth += Number(token === '(') - Number(token === ')')
     if (token === '|' && depth === 0) return ''

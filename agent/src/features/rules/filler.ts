@@ -211,7 +211,8 @@ export class RuleFiller {
 
   /** @returns whether rows were sent, and there was room for all */
   async #sendChanges(post: Post, how: Pick<RulesRequest, 'stage' | 'isUrgent'>): Promise<boolean> {
-    const [changes, versions] = [this.#unsent, this.#versions]
+    const changes = this.#unsent
+    const versions = this.#versions
     if (changes.size === 0 && versions === this.#sentVersions) return false
     this.#unsent = new Map()
     const staged: string[] = []
@@ -248,7 +249,8 @@ export class RuleFiller {
   }
 
   async #write(post: Post, request: RulesRequest): Promise<RulesResponse> {
-    const [from, to] = [this.#watermark ?? '', randomUUID()]
+    const from = this.#watermark ?? ''
+    const to = randomUUID()
     this.#watermark = null
     const response = await post({ ...request, from, to })
     if (response.mark !== to) throw new Error('nginx has lost its rules')
@@ -263,7 +265,9 @@ export class RuleFiller {
   *#inOrder(changes: Changes): Work<RowUpdate[]> {
     const kinds = this.#options.kinds.map(({ name }) => name)
     const byKind = kinds.map((): RowUpdate[] => [])
-    const [heads, deleted, summaries]: [RowUpdate[], RowUpdate[], RowUpdate[]] = [[], [], []]
+    const heads: RowUpdate[] = []
+    const deleted: RowUpdate[] = []
+    const summaries: RowUpdate[] = []
     for (const [name, text] of changes) {
       yield ROW_COST
       this.#withoutRoom.delete(name)

@@ -43,7 +43,8 @@ export class GatewayView {
 
   /** @param writes null: no staged change has reached this gateway */
   setStaged(writes: RuleWriteMap | null): void {
-    const [old, next] = [this.#staged, writes ?? NO_WRITES]
+    const old = this.#staged
+    const next = writes ?? NO_WRITES
     if (old === next) return
     for (const [name, rule] of old) if (next.get(name) !== rule) this.#due.add(name)
     for (const [name, rule] of next) if (old.get(name) !== rule) this.#due.add(name)
@@ -106,7 +107,8 @@ export class GatewayView {
 
   *#regroup(): Work<void> {
     this.#mayHaveOtherGroups = false
-    const [old, groups] = [this.#groups, this.#ownGroups()]
+    const old = this.#groups
+    const groups = this.#ownGroups()
     if (old.size === groups.size && [...old].every(group => groups.has(group))) return
     this.#groups = groups
     // Derived rules have no group: they move with their source.

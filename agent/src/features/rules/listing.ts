@@ -62,7 +62,9 @@ export async function listRules(
   const faults = [...current.faults.values()]
     .filter(fault => reader?.ownsId(fault.kind, fault.id) ?? true)
     .slice(0, FAULTS_MAX)
-  const [nginx, room, silentMembers] = [book.inNginx(), book.room(), book.silentMembers()]
+  const nginx = book.inNginx()
+  const room = book.room()
+  const silentMembers = book.silentMembers()
   return { rules, total, counts, faults, nginx, room, silentMembers }
 }
 
@@ -101,7 +103,8 @@ function listed(
   return ids.flatMap(id => {
     const { rule, index = 0 } = stored.get(id) ?? {}
     if (rule === undefined) return []
-    const [summary, hits] = [kind.summary(rule, id), hitsOf(kind.name, id)]
+    const summary = kind.summary(rule, id)
+    const hits = hitsOf(kind.name, id)
     return { kind: kind.name, id, rule: { ...rule }, summary, index, hits }
   })
 }

@@ -34,7 +34,8 @@ function reachOf([id, rule]: Entry): Reach {
 
 /** False if no request matches both. */
 export function mayOverlap(one: Entry, other: Entry): boolean {
-  const [a, b] = [reachOf(one), reachOf(other)]
+  const a = reachOf(one)
+  const b = reachOf(other)
   if (a.host !== b.host && a.host !== '' && b.host !== '') return false
   return includes(a, b) || includes(b, a)
 }

@@ -64,7 +64,8 @@ export class RuleRestorer {
 
   /** Whether the stored rule is as on that side of the change. */
   isAs(object: RecordedObject, side: Side): boolean {
-    const [now, then] = [this.#now(object), this.#then(object, side)]
+    const now = this.#now(object)
+    const then = this.#then(object, side)
     if (now === null || then === null) return now === then
     return now.digest === object.digests?.[side] && isDeepStrictEqual(now.open, then)
   }
@@ -101,7 +102,8 @@ export class RuleRestorer {
     for (const target of targets) {
       yield 0.5
       const { kind, id } = target
-      const [now, after] = [this.#now(target), this.#then(target, 'before')]
+      const now = this.#now(target)
+      const after = this.#then(target, 'before')
       const digests = { before: now?.digest, after: target.digests?.before }
       objects.push({ kind, id, before: now?.open ?? null, after, digests })
       if (kind === 'registered') continue

@@ -84,7 +84,8 @@ export class RuleRights {
   /** @throws Forbidden */
   requireNew(kind: RuleKind, id: string, rule: CommonFields, stored: Stored): void {
     if (!this.owns(kind, id, rule)) {
-      const [lack, limits] = [this.#lack(kind, id, rule), kind.scope?.limits]
+      const lack = this.#lack(kind, id, rule)
+      const limits = kind.scope?.limits
       const isUnowned = kind.scope?.names(id, rule).length === 0 && limits !== undefined
       throw this.#lacking(`${lack} for ${kind.name} ${id}${isUnowned ? ` (${limits})` : ''}`)
     }
@@ -146,7 +147,8 @@ export class RuleRights {
     const precedes = (one: Entry, other: Entry): boolean =>
       (one[1].order ?? last) <= (other[1].order ?? last) && (isMany || rivals(one, other))
     for (const change of early) {
-      const [id, old] = [change[0], stored.get(change[0])?.rule]
+      const id = change[0]
+      const old = stored.get(change[0])?.rule
       const [name] =
         others.find(other => precedes(change, other) && !(old && precedes([id, old], other))) ?? []
       if (name) throw this.#lacking(`${kind.name}:${name}, so ${id} cannot come before that rule`)

@@ -90,20 +90,23 @@ function mebibytes(bytes: number): string {
 /** Compiles the changed rules alone, as they are and as they will be. That errs upwards where they share a row with others. */
 function* addGrowth(growth: Growth, kind: RuleKind, before: Before, writes: Writes): Work<void> {
   const prefix = `${kind.name}/`
-  const [old, next] = [kind.compiler(), kind.compiler()]
+  const old = kind.compiler()
+  const next = kind.compiler()
   const active = before.all(kind)
   for (const [name, rule] of writes) {
     yield 0.01
     if (!name.startsWith(prefix)) continue
     const id = name.slice(prefix.length)
-    const [was, is] = [active.get(id), rule?.off ? null : rule]
+    const was = active.get(id)
+    const is = rule?.off ? null : rule
     if (was) old.update(id, was)
     if (is) next.update(id, is)
     growth.rules += Number(is !== null) - Number(was !== undefined)
     growth.isBulk ||= is !== null && kind.leavesFree !== undefined
     yield 1
   }
-  const [oldRows, rows] = [yield* rowsOf(old.compile(before)), yield* rowsOf(next.compile(before))]
+  const oldRows = yield* rowsOf(old.compile(before))
+  const rows = yield* rowsOf(next.compile(before))
   yield* addRows(growth, oldRows, rows)
   checkLengths(kind, oldRows, rows, before.rowsOf?.(kind).rows ?? oldRows)
 }

@@ -121,7 +121,8 @@ async function change(
   const after = await awaitMembers(context, lags)
   const idsOf = (test: typeof lags) => after.members.filter(test).map(({ id }) => id)
   const inForce = idsOf(member => member.openings !== null && !lags(member))
-  const [behind, silent] = [idsOf(lags), idsOf(({ openings }) => openings === null)]
+  const behind = idsOf(lags)
+  const silent = idsOf(({ openings }) => openings === null)
   const summary = [
     ...lines,
     `in force on: ${inForce.join(', ') || 'no member yet'}`,

@@ -58,7 +58,8 @@ export async function whySilent(
   if (old === undefined || old.off || plan.site === null) return null
   const reasons = placesOf(plan.site).map(async ([, place]) => {
     const [, was] = placesOf(old).find(([, each]) => pathKey(each) === pathKey(place)) ?? []
-    const [before, after] = [storedPool(was?.pool ?? '', stored), plan.pools.get(place.pool ?? '')]
+    const before = storedPool(was?.pool ?? '', stored)
+    const after = plan.pools.get(place.pool ?? '')
     const leaving = upOf(before).filter(address => !upOf(after).includes(address))
     if (after === undefined || leaving.length === 0) return null
     // If all fail their check, all get requests. So one that accepts a connection may be working.

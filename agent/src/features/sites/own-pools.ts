@@ -131,7 +131,8 @@ function checkFor(
     host: (serverTls?.name ?? site).replace('*.', 'www.'),
     tls: protocol === 'https' || undefined,
   })
-  const [before, after] = [requestOf(oldTransport), requestOf(transport)]
+  const before = requestOf(oldTransport)
+  const after = requestOf(transport)
   const stays =
     oldWord && oldWord !== 'tcp' && `${Object.values(before)}` === `${Object.values(after)}`
   return { ...timing, ...(stays ? { host, tls } : after), status, path: word }

@@ -129,7 +129,8 @@ export class Sites {
 
   statusOf(name: string, site: Site, survey: Survey): SiteStatus {
     const { stored, members, edges } = survey
-    const [ownMembers, ownEdges] = [membersFor(members, [site]), membersFor(edges, [site])]
+    const ownMembers = membersFor(members, [site])
+    const ownEdges = membersFor(edges, [site])
     const parts = {
       pools: poolsOf(site).map(pool => ({
         name: pool,
@@ -146,7 +147,8 @@ export class Sites {
         ...(site.group && { group: site.group }),
       },
     }
-    const [names, summary] = [namesOf(name, site), SITE.summary(site, name)]
+    const names = namesOf(name, site)
+    const summary = SITE.summary(site, name)
     const hasErrors = ({ sitesWithErrors }: MemberSites | EdgeSites) =>
       sitesWithErrors?.includes(name)
     const errors = errorProblems(name, members.filter(hasErrors), edges.filter(hasErrors))
@@ -175,10 +177,8 @@ export class Sites {
   #serversOf(name: string, { stored, probes }: Survey): SiteStatus['pools'][number]['servers'] {
     const pool = storedPool(name, stored)
     if (pool === undefined) return []
-    const [health, registered] = [
-      this.book.all(HEALTH).get(name),
-      this.book.all(REGISTERED).get(name),
-    ]
+    const health = this.book.all(HEALTH).get(name)
+    const registered = this.book.all(REGISTERED).get(name)
     return serverStatuses({ pool, health, registered }).map(server => {
       const { state, healthy, detail } = server
       const address = server.address ?? server.name

@@ -68,7 +68,10 @@ function listed(state: LackingGateway['state'], lacks: readonly Lack[]): Lacking
     ({ nodes, why: detail }) => {
       const others = nodes.length - EDGES_LISTED
       return nodes.slice(0, EDGES_LISTED).map((node, at) => ({
-        ...{ node, state, detail, isEdge: true as const },
+        node,
+        state,
+        detail,
+        isEdge: true as const,
         ...(others > 0 && at === EDGES_LISTED - 1 && { others }),
       }))
     },

@@ -224,7 +224,8 @@ interface GeneratedToken {
 
 /** A token with a new secret. Only its hash is stored, so the response to this request is the only copy of the secret. */
 function generateToken(acl: Acl, fields: Omit<StoredToken, 'version' | 'hash'>): GeneratedToken {
-  const [accessor, secret] = [newAccessor(), newSecret(fields.allow?.length ? SCOPED_MARK : '')]
+  const accessor = newAccessor()
+  const secret = newSecret(fields.allow?.length ? SCOPED_MARK : '')
   const hash = hashSecret(secret)
   assert(hash !== null, 'a generated secret is well-formed')
   const write = tokenWrite(acl, { accessor, token: { hash, ...fields }, index: 0 })

@@ -74,7 +74,8 @@ export class Tracer {
     log.persist = batch => {
       const start = now()
       const written = persist(batch)
-      const [first, count] = [batch.entries[0]?.index ?? 0, batch.entries.length]
+      const first = batch.entries[0]?.index ?? 0
+      const count = batch.entries.length
       this.#diskWrites.push({ first, count, start, end: written.then(now, now) })
       if (this.#diskWrites.length > DISK_WRITES_KEPT) this.#diskWrites.shift()
       return written
@@ -107,7 +108,8 @@ export class Tracer {
     const start = performance.now()
     const client = { traceId, spanId, offset: Date.now() - start }
     const [, node, sentAt, spent] = GATEWAY.exec(String(via)) ?? []
-    const [gateway, own] = [node === undefined ? client : childOf(client), childOf(client)]
+    const gateway = node === undefined ? client : childOf(client)
+    const own = childOf(client)
     this.#traced.set(request, own)
     const finish = ({ status }: { readonly status: number }) => {
       const attributes = {
@@ -147,7 +149,8 @@ export class Tracer {
   }
 
   async #emitCommit(parent: Parent, start: number, outcome: WriteOutcome): Promise<void> {
-    const [commit, end] = [childOf(parent), performance.now()]
+    const commit = childOf(parent)
+    const end = performance.now()
     const position = outcome.kind === 'applied' ? outcome.position : null
     const attributes = {
       'raft.outcome': outcome.kind,
@@ -184,13 +187,11 @@ export class Tracer {
 
   #emit(parent: Parent, span: Pick<Span, 'name' | 'start' | 'end'> & Partial<Span>): void {
     this.#exporter.add({
-      ...({
-        service: 'raft-nginx',
-        node: this.#node,
-        kind: 'internal',
-        attributes: {},
-        failed: false,
-      } as const),
+      service: 'raft-nginx' as const,
+      node: this.#node,
+      kind: 'internal' as const,
+      attributes: {} as const,
+      failed: false as const,
       ...span,
       traceId: parent.traceId,
       parentSpanId: parent.spanId,

@@ -73,7 +73,8 @@ function read(
   for (const [name, { rule }] of rules.stored(POOL)) {
     const split = book.all(CANARY).get(name)
     const canary = split && acts(split) ? { to: split.to, percent: split.percent ?? null } : null
-    const [servers, owner] = [serversOfPool(viewOf(name), name), (rule as Pool).site ?? null]
+    const servers = serversOfPool(viewOf(name), name)
+    const owner = (rule as Pool).site ?? null
     pools.set(name, { isOff: !acts(rule), servers, canary, sites: [], owner })
   }
   // A staged change may have brought this gateway a pool that is not stored yet.

@@ -141,7 +141,10 @@ export function edgePartOf(part: Part, groups: readonly string[], query: Query):
     ?.replace(/of \d+ s$/, 'of some seconds')
     .slice(0, TEXT_MAX)
   const single: EdgePart = {
-    ...{ age: Math.max(0, age ?? 0), curve, rows, notes },
+    age: Math.max(0, age ?? 0),
+    curve,
+    rows,
+    notes,
     gateways:
       own === null
         ? []
@@ -164,7 +167,9 @@ export function edgePartOf(part: Part, groups: readonly string[], query: Query):
 function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | null {
   if (parts.length === 0) return null
   const curve: Sums[] = []
-  const [rows, groups, notes] = [new RowSum(), new RowSum(), new NoteSum()]
+  const rows = new RowSum()
+  const groups = new RowSum()
+  const notes = new NoteSum()
   for (const part of parts) {
     for (const [at, sums] of part.curve.entries()) curve[at] = addSums(curve[at] ?? [], sums)
     rows.addAll(part.rows)

@@ -177,7 +177,8 @@ export class FleetTraffic {
 
   async #survey(query: Query, token: string | null): Promise<Survey> {
     const { node, tree, clock } = this.#options
-    const [now, catalog] = [clock.wallMs(), await this.#options.catalog()]
+    const now = clock.wallMs()
+    const catalog = await this.#options.catalog()
     const isAsked = (id: string): boolean => isAmong(query, id, catalog)
     if (tree.isEdge) {
       const parts = isAsked(node.status().id) ? [await this.ownPart(query, now)] : []
@@ -207,7 +208,8 @@ export class FleetTraffic {
   }
 
   async #ownEdgePart({ now, ...query }: EdgeQuestion): Promise<EdgePart | null> {
-    const [{ id }, catalog] = [this.#options.node.status(), await this.#options.catalog()]
+    const { id } = this.#options.node.status()
+    const catalog = await this.#options.catalog()
     if (!isAmong(query, id, catalog)) return null
     return edgePartOf(await this.ownPart(query, now), groupsOf(catalog, id), query)
   }

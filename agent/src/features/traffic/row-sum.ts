@@ -35,7 +35,8 @@ export class RowSum {
 
   /** So many of each dimension. The others are summed up as `(other)`. */
   busiest(countMax: number): Row[] {
-    const [kept, counts] = [new RowSum(), new Map<string, number>()]
+    const kept = new RowSum()
+    const counts = new Map<string, number>()
     for (const row of this.sorted()) {
       const count = (counts.get(row.of) ?? 0) + 1
       counts.set(row.of, count)

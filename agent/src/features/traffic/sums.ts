@@ -103,7 +103,9 @@ export function pack(sums: readonly number[]): Buffer {
 export function addPacked(sums: Sums, packed: Uint8Array): Sums {
   for (let offset = 0; offset < packed.length; ) {
     const at = packed[offset++] as number
-    let [value, scale, byte] = [0, 1, 128]
+    let value = 0
+    let scale = 1
+    let byte = 128
     for (; byte >= 128; scale *= 128) {
       byte = packed[offset++] ?? 0
       value += (byte % 128) * scale

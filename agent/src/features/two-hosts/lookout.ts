@@ -83,7 +83,8 @@ export class Lookout {
   async tick(): Promise<void> {
     const { agent, ask } = this.#options
     if (this.#declaration !== null || agent.clock.now() < this.#askAt) return
-    const [missing, lost] = [this.#missingMembers(), this.#lostVoters()]
+    const missing = this.#missingMembers()
+    const lost = this.#lostVoters()
     if (missing.length + lost.length + this.#findings.length === 0) return
     this.#askAt = Number.POSITIVE_INFINITY
     const learning = missing.map(async member => {

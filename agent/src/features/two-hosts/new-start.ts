@@ -129,7 +129,8 @@ async function replaceCredentials(
 async function asOwnerOf(directory: string, work: () => Promise<unknown>): Promise<void> {
   const { uid, gid } = statSync(directory)
   const switches = process.geteuid?.() === 0 && uid !== 0
-  const [mask, group] = [process.umask(0o077), process.getegid?.() ?? 0]
+  const mask = process.umask(0o077)
+  const group = process.getegid?.() ?? 0
   try {
     if (switches) process.setegid?.(gid)
     if (switches) process.seteuid?.(uid)

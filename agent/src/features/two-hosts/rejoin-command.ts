@@ -53,7 +53,10 @@ export async function rejoin(context: Context, member: HostPort, options: Option
   }
   const started = await setUpHost(host, { waitMs: options.wait, keepsStarted: true })
   const outcome = {
-    ...{ ...started, cluster, node, changed: true },
+    ...started,
+    cluster,
+    node,
+    changed: true,
     steps: [...done.steps, ...started.steps],
     notes: [...started.notes, ...done.notes],
   }

@@ -131,7 +131,9 @@ export class Survivor {
     const { id, address, lastIndex } = agent.node.status()
     const idsOf = (members: Removals['kept'] = []) => members.map(member => member.id)
     return {
-      ...{ node: id, address, lastIndex },
+      node: id,
+      address,
+      lastIndex,
       takesTokens: agent.config.caKey !== undefined,
       changed: work !== null,
       undecided: work?.remains.undecided ?? 0,

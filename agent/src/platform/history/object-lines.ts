@@ -44,9 +44,11 @@ function partsOf({ before, after }: ChangedObject, isShown: (field: string) => b
     new Map(
       Object.entries(fields ?? {}).flatMap(entry => (isShown(entry[0]) ? textsOf(entry) : [])),
     )
-  const [old, now] = [textsIn(before), textsIn(after)]
+  const old = textsIn(before)
+  const now = textsIn(after)
   return [...new Set([...old.keys(), ...now.keys()])].flatMap(name => {
-    const [was, is] = [old.get(name), now.get(name)]
+    const was = old.get(name)
+    const is = now.get(name)
     if (was === is) return []
     if (before === null || after === null) return `${name} ${shortened(was ?? is)}`
     return `${name} ${shortened(was)} → ${shortened(is)}`

@@ -97,7 +97,9 @@ export async function commitChange(
   const name = change.automatic ? 'programs' : 'people'
   for (;;) {
     const { head, index } = await readHead(node)
-    const [last, timeMs, lane] = [head.last + 1, Math.max(head.timeMs, nowMs), head[name]]
+    const last = head.last + 1
+    const timeMs = Math.max(head.timeMs, nowMs)
+    const lane = head[name]
     const longer = { ...lane, next: lane.next + 1, bytes: lane.bytes + bytes }
     const numbered = { number: last, time: new Date(timeMs).toISOString(), ...change }
     const outcome = await execute(node, {

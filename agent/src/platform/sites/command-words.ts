@@ -67,18 +67,18 @@ export const OFF_BY_DEFAULT: readonly string[] = [
 
 /** Where a missing option does not mean none. */
 const DEFAULTS: Readonly<Record<string, string>> = {
-  ...{
-    tls: 'auto',
-    group: 'all',
-    check: 'default',
-    protocol: 'http',
-    status: '301',
-    verify: 'on',
-    compress: 'default',
-    'cache-shared': 'default',
-    'serve-scripts': 'default',
-  },
-  ...{ 'body-size': 'default', 'server-timeout': 'default', 'connect-timeout': 'default' },
+  tls: 'auto',
+  group: 'all',
+  check: 'default',
+  protocol: 'http',
+  status: '301',
+  verify: 'on',
+  compress: 'default',
+  'cache-shared': 'default',
+  'serve-scripts': 'default',
+  'body-size': 'default',
+  'server-timeout': 'default',
+  'connect-timeout': 'default',
 }
 
 const SHOWN_CHARS_MAX = 80
@@ -99,7 +99,8 @@ type Settings = ReadonlyMap<string, ReadonlyMap<string, Setting>>
  * @param before the site as it is stored; the words then name only what differs
  */
 export function commandWords(name: string, spec: SiteSpec, before?: SiteSpec | null): string[] {
-  const [old, all] = [settingsOf(before ?? {}), settingsOf(spec)]
+  const old = settingsOf(before ?? {})
+  const all = settingsOf(spec)
   const gone = (before?.paths ?? []).map(pathKey).filter(key => !hasPath(spec, key))
   const keys = new Set([...all.keys(), ...old.keys()])
   const words = [...keys].flatMap(key => {
@@ -133,11 +134,13 @@ export function settingLines(spec: SiteSpec): string[] {
 
 /** Such as `limit 100/s → 200/s` and `/api: cache none → on`. */
 export function changeLines(before: SiteSpec, after: SiteSpec): string[] {
-  const [old, all] = [settingsOf(before), settingsOf(after)]
+  const old = settingsOf(before)
+  const all = settingsOf(after)
   return [...new Set([...all.keys(), ...old.keys()])].flatMap(key => {
     const names = new Set([...(all.get(key)?.keys() ?? []), ...(old.get(key)?.keys() ?? [])])
     return [...names].flatMap(name => {
-      const [from, to] = [old.get(key)?.get(name), all.get(key)?.get(name)]
+      const from = old.get(key)?.get(name)
+      const to = all.get(key)?.get(name)
       if (isSame(from, to)) return []
       return `${key && `${key}: `}${changeText(name, from, to)}`
     })

@@ -20,14 +20,19 @@ export function fullPlaces(site: Site): [FullPlace, ...FullPlace[]] {
     const nearest = <Field extends keyof Place & keyof Site>(field: Field) =>
       levels.findLast(level => level[field] !== undefined)?.[field]
     const settings = {
-      ...{ access: nearest('access'), bodySize: nearest('bodySize'), cache: nearest('cache') },
-      ...{ timeout: nearest('timeout'), connectTimeout: nearest('connectTimeout') },
+      access: nearest('access'),
+      bodySize: nearest('bodySize'),
+      cache: nearest('cache'),
+      timeout: nearest('timeout'),
+      connectTimeout: nearest('connectTimeout'),
       compress: nearest('compress'),
       cacheShared: nearest('cacheShared'),
       serveScripts: nearest('serveScripts'),
     }
     return {
-      ...{ ...settings, ...(hasTarget ? {} : target), ...own },
+      ...settings,
+      ...(hasTarget ? {} : target),
+      ...own,
       path: own.exact ? own.path : pathKey(own),
       base: hasTarget || own.strip ? own.path.replace(/\/$/, '') : '',
       credentialHeaders: levels.flatMap(({ credentialHeaders = [] }) => credentialHeaders),

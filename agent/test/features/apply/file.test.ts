@@ -60,7 +60,10 @@ rules:
 `
   t.same(await fieldsOf(text), {
     'site *.shop.example': {
-      ...{ tls: 'off', compress: true, bodySize: '0', aliases: ['*.shop.test', 'no'] },
+      tls: 'off',
+      compress: true,
+      bodySize: '0',
+      aliases: ['*.shop.test', 'no'],
       to: ['[fd00::8]:80', '10.0.0.8:80*2'],
       headers: { 'X-Version': '1.10', 'X-Agent': '007', 'X-Any': '*', Server: '' },
     },

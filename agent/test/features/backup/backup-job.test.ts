@@ -19,7 +19,8 @@ import { commandAt } from './series-fixtures.ts'
 const { recipient } = await createRecoveryKey()
 const SERIES = 'prod-0000000a/'
 const HOUR_MS = 3_600_000
-const [CHANGE, IDLE] = [1, 2]
+const CHANGE = 1
+const IDLE = 2
 
 function cluster(t: Test) {
   const directory = t.testdir({ place: {}, copy: 'data' })
@@ -68,7 +69,9 @@ function cluster(t: Test) {
   }
   let job = new BackupJob(parts)
   return {
-    ...{ state, storage, path: place.path },
+    state,
+    storage,
+    path: place.path,
     failures: () => [...job.failures().keys()],
     job: () => job,
     write(kind = CHANGE) {

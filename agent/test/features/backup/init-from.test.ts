@@ -29,7 +29,8 @@ const save = (name: string, content: string | Uint8Array): string => {
 }
 const recoveryKey = await createRecoveryKey()
 const KEY = ['--recovery-key', save('recovery.key', recoveryKey.secret)]
-const [oldKey, newKey] = [new StoreKey(), new StoreKey()]
+const oldKey = new StoreKey()
+const newKey = new StoreKey()
 
 /** Entry N is written N minutes after noon. */
 const timeOf = (index: number): number => Date.parse('2025-03-01T12:00Z') + index * 60_000

@@ -66,7 +66,9 @@ async function start(t: Test, config: Config) {
     clock: new SystemClock(),
     logger: { info() {}, warn() {}, error() {} },
     seed: 1,
-    ...{ electionTimeoutMs: 200, heartbeatIntervalMs: 25, commitTimeoutMs: 2000 },
+    electionTimeoutMs: 200,
+    heartbeatIntervalMs: 25,
+    commitTimeoutMs: 2000,
     onFatal: error => fatal.push(error),
   })
   await node.start()

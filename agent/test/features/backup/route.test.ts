@@ -19,8 +19,10 @@ import { setText } from '../../machine/kv/kv-subject.ts'
 const BACKUP = '/v1/cluster/backup'
 const ASK = `GET ${BACKUP}`
 const APPLIED = {
-  ...{ index: 7, term: 2 },
-  ...{ configuration: new Uint8Array(0), chainHash: new Uint8Array(32) },
+  index: 7,
+  term: 2,
+  configuration: new Uint8Array(0),
+  chainHash: new Uint8Array(32),
 } as SnapshotView['applied']
 
 /** A source whose copies have `bytes` bytes, and are finished only when `gate` resolves. */

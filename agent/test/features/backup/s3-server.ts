@@ -26,7 +26,8 @@ export function ensureS3Server(): string | null {
 /** Resolves when `BUCKET` takes files. */
 export async function startS3Server(owner: Owner): Promise<{ endpoint: string; server: Started }> {
   const directory = temporaryDirectory(owner)
-  const [config, port] = [join(directory, 's3.json'), await freePorts(2 * PARTS.length)]
+  const config = join(directory, 's3.json')
+  const port = await freePorts(2 * PARTS.length)
   const { accessKeyId: accessKey, secretAccessKey: secretKey } = CREDENTIALS
   const actions = ['Admin', 'Read', 'Write', 'List']
   const identities = [{ name: 'test', credentials: [{ accessKey, secretKey }], actions }]

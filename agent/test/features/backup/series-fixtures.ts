@@ -28,7 +28,8 @@ export class SeriesWriter {
   log(entries: readonly Entry[], timeMs: number): Promise<string> {
     const writer = new ByteWriter()
     for (const entry of entries) encodeEntry(writer, entry)
-    const [first, index] = [entries[0]?.index ?? 0, entries.at(-1)?.index ?? 0]
+    const first = entries[0]?.index ?? 0
+    const index = entries.at(-1)?.index ?? 0
     const path = logPath(this.#series, { first, index, timeMs })
     return this.#put(path, writer.view(), { kind: 'log', index, timeMs })
   }

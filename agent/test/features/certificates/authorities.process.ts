@@ -93,7 +93,8 @@ if (HAS_PEBBLE) {
   const ports = { port: PORT + 1, httpPort: PORT }
   pebble = await startPebble(t, folder, { ...ports, isSlow: false, badNonces: 0 })
   await holder.start(t, PORT)
-  const [{ directory }, ca] = [pebble, readFileSync(pebble.caFile, 'utf8')]
+  const { directory } = pebble
+  const ca = readFileSync(pebble.caFile, 'utf8')
   const authority = { directory, ca, email: null, usedAt: 0, pausedUntil: 0 }
   await holder.change(() => [put('authorities', directory, authority)])
   await openAccount(holder.orderer, directory, { binding })

@@ -156,7 +156,8 @@ if (knotd === undefined || !isRoot || (acmeSh ?? lexicon) === undefined) {
     "acme.sh's requests are whole, and their credentials are in no command line",
     { skip },
     async t => {
-      const [token, body] = ['s3cret/t0ken+', '{"a": "b\\\\c\\n"}\n\t%s']
+      const token = 's3cret/t0ken+'
+      const body = '{"a": "b\\\\c\\n"}\n\t%s'
       const seen: object[] = []
       const provider = createServer(async (request, response) => {
         const lines = processIds().map(commandLine)

@@ -73,7 +73,8 @@ t.test('an import loses no name and no certificate silently', async t => {
     writeFileSync(file, `${certificate}\n${ca}\n${key}`)
     return file
   }
-  const [wide, narrow] = [await save('blog.test', 'www.blog.test'), await save('blog.test')]
+  const wide = await save('blog.test', 'www.blog.test')
+  const narrow = await save('blog.test')
   const importing = (...files: string[]) => cli(nodes, 'cert', 'import', ...files)
   t.match(await importing(wide, narrow), { code: 1, stderr: 'several private keys' })
   t.match(await importing(wide, wide), {
@@ -107,7 +108,8 @@ t.test('after a change, commands do not print old data of a lagging follower', a
 })
 
 t.test('a restored cluster needs the key file', async t => {
-  const [backup, saved] = [join(folder, 'backup'), join(folder, 'saved.key')]
+  const backup = join(folder, 'backup')
+  const saved = join(folder, 'saved.key')
   const keyFile = join(place.directory, 'certificates.key')
   await succeed(nodes, 'backup', backup)
   await companion.end('SIGTERM')

@@ -24,7 +24,8 @@ import { SimulatedNode } from '../../http/simulated-node.ts'
 import { ManualClock } from '../../node/manual-clock.ts'
 import { longTest } from '../../tier.ts'
 
-const [EU, US] = [{ region: 'eu' }, { region: 'us' }]
+const EU = { region: 'eu' }
+const US = { region: 'us' }
 const RULES = new Records<number>('test')
 
 /** A leader and its edges on one store. The private key of a certificate is its name and a number. */
@@ -64,7 +65,8 @@ class Cluster {
     const leader = { propose, query: node.query.bind(node), status: node.status.bind(node) }
     const logger = { warn: (_: object, text: string) => t.fail(text) }
     const certificates = {
-      ...{ store, gateway: { storeKey: () => this.storeKey } },
+      store,
+      gateway: { storeKey: () => this.storeKey },
       options: { node: leader, clock: new ManualClock(), logger },
     }
     const sharer = new KeySharer({
@@ -89,15 +91,15 @@ class Cluster {
   async issue(name: string, number: number, names = [name]): Promise<void> {
     const text = `${name} ${number}`
     const issued = {
-      ...{
-        names,
-        chain: '',
-        fingerprint: text,
-        issuer: 'CA',
-        serial: '',
-        origin: 'issued' as const,
-      },
-      ...{ notBefore: 0, notAfter: Number.MAX_SAFE_INTEGER, storedAt: number },
+      names,
+      chain: '',
+      fingerprint: text,
+      issuer: 'CA',
+      serial: '',
+      origin: 'issued' as const,
+      notBefore: 0,
+      notAfter: Number.MAX_SAFE_INTEGER,
+      storedAt: number,
       encryptedKey: this.storeKey.encrypt(text),
     }
     await this.#change(put('certificates', name, { ...emptyCertificate(name), issued }))
@@ -115,7 +117,8 @@ class Cluster {
   }
 
   async enrol(name: string, labels: Labels): Promise<void> {
-    const [key, file] = [createTreeKey(), join(this.#directory, `${name}.key`)]
+    const key = createTreeKey()
+    const file = join(this.#directory, `${name}.key`)
     const { node, store } = this
     const options = {
       name,

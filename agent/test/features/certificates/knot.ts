@@ -28,7 +28,8 @@ export async function valuesAt(server: string, name: string): Promise<string[]> 
 /** Serves shop.example and other.example from both servers, and locked.example, which nobody may change. */
 export async function startKnot(owner: Owner, program: string): Promise<Knot> {
   const network = `127.53.${randomInt(256)}`
-  const [primary, secondary] = [`${network}.1`, `${network}.2`]
+  const primary = `${network}.1`
+  const secondary = `${network}.2`
   const secret = randomBytes(32).toString('base64')
   const folder = temporaryDirectory(owner)
   const head = `@ SOA ns1.shop.example. me 1 3600 3600 86400 1\n@ NS ns1.shop.example.\n@ NS ns2.shop.example.\n@ TXT up`

@@ -34,7 +34,8 @@ const ADMIN = { isLimited: false, hasDnsHook: false }
 type Sites = Record<string, SiteTls>
 
 function issuedFor(names: readonly string[], more: Partial<Issued> = {}): Issued {
-  const [notBefore, notAfter] = [Date.now() - DAY_MS, Date.now() + 89 * DAY_MS]
+  const notBefore = Date.now() - DAY_MS
+  const notAfter = Date.now() + 89 * DAY_MS
   const texts = { chain: '', encryptedKey: '', fingerprint: names.join(), issuer: 'CA', serial: '' }
   return { names, ...texts, notBefore, notAfter, storedAt: notBefore, origin: 'issued', ...more }
 }

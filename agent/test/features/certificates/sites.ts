@@ -61,7 +61,8 @@ export async function visit(
   })
   try {
     await once(socket, 'secureConnect')
-    const [serial, isResumed] = [socket.getPeerCertificate().serialNumber, socket.isSessionReused()]
+    const serial = socket.getPeerCertificate().serialNumber
+    const isResumed = socket.isSessionReused()
     socket.resume().write('GET / HTTP/1.0\r\n\r\n')
     await once(socket, 'close')
     return { serial, isResumed, session }

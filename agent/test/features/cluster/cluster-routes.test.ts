@@ -181,7 +181,8 @@ t.test('none of it is served through a gateway', async t => {
 async function pair(
   t: Parameters<typeof serve>[0],
 ): Promise<{ follower: Harness; leader: Harness }> {
-  const [follower, leader] = [await serve(t), await serve(t)]
+  const follower = await serve(t)
+  const leader = await serve(t)
   follower.node.leader = 'node1'
   follower.node.members = follower.node.members.map(member =>
     member.id === 'node1' ? { ...member, address: `127.0.0.1:${leader.http.port}` } : member,

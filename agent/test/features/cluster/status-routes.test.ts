@@ -29,8 +29,15 @@ t.test('GET /status has the fields of hraftd, and more', async t => {
       { id: 'node1' },
       { id: 'node2' },
     ],
-    ...{ role: 'follower', term: 3, commitIndex: 0, appliedIndex: 0, lastIndex: 0, ready: true },
-    ...{ version: '1.2.3', uptimeMs: 7, links: [{ peer: 'node1' }] },
+    role: 'follower',
+    term: 3,
+    commitIndex: 0,
+    appliedIndex: 0,
+    lastIndex: 0,
+    ready: true,
+    version: '1.2.3',
+    uptimeMs: 7,
+    links: [{ peer: 'node1' }],
     chain: { index: 0, hash: /^00$/ },
     firstIndex: 1,
     snapshots: { stored: 5, sending: null, installing: false },
@@ -55,7 +62,10 @@ t.test('nginx may cache GET /status?brief=1 if it names a leader', async t => {
   node.leader = null
   const unled = await get(tcp, '/status?brief=1')
   t.strictSame(JSON.parse(unled.body), {
-    ...{ me: { id: 'node0' }, leader: null, term: 3, relay: false },
+    me: { id: 'node0' },
+    leader: null,
+    term: 3,
+    relay: false,
   })
   t.equal(unled.headers.get('cache-control'), 'no-store')
 })

@@ -8,7 +8,8 @@ import { AgentLink } from '../../../src/features/compiler/process/agent-link.ts'
 
 t.test('the compiler follows no link to the socket of another service', async t => {
   const directory = mkdtempSync(join(tmpdir(), 'raft-link-'))
-  const [other, socket] = [join(directory, 'other'), join(directory, 'comp')]
+  const other = join(directory, 'other')
+  const socket = join(directory, 'comp')
   const server = createServer(connection => connection.destroy()).listen(other)
   t.teardown(() => {
     server.close()

@@ -15,7 +15,8 @@ type Reports = readonly (GatewayReport | null)[]
 async function agentWith(t: Test, ...members: readonly Reports[]) {
   const asked = members.map(() => 0)
   const next = (at: number): MemberRules => {
-    const [reports = [], count = 0] = [members[at], asked[at]]
+    const reports = members[at] ?? []
+    const count = asked[at] ?? 0
     asked[at] = count + 1
     const rules = reports[Math.min(count, reports.length - 1)] ?? null
     return { node: `n${at}`, rules, failure: rules === null ? DOWN : '' }

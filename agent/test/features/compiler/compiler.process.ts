@@ -38,8 +38,12 @@ t.test('changes reach nginx, and an unfinished edit does not', async t => {
   t.equal(pool.mode & 0o777, 0o600)
   const index = rules.write(BAN)
   t.match(await gateway.reaches('nginx runs the ban', ({ isSettled }) => isSettled), {
-    ...{ inForce: index, compiled: index, written: index },
-    ...{ compiler: 'running', waiting: '', problem: '' },
+    inForce: index,
+    compiled: index,
+    written: index,
+    compiler: 'running',
+    waiting: '',
+    problem: '',
   })
   t.equal(await gateway.visit(), 403)
   t.equal(statSync(join(gateway.generation, 'pool.conf')).ino, pool.ino, 'is not written again')

@@ -11,7 +11,9 @@ t.test('the neighbours of an optional file are no part of the configuration', as
   const root = t.testdir()
   const at = (name: string) => join(root, name)
   for (const folder of ['etc', 'run', 'sites']) mkdirSync(at(folder))
-  const [binary, mainFile, optional] = [at('nginx'), at('etc/nginx.conf'), at('run/listen.conf')]
+  const binary = at('nginx')
+  const mainFile = at('etc/nginx.conf')
+  const optional = at('run/listen.conf')
   writeFileSync(mainFile, `http { include ${optional}*; include ${at('sites')}/*.conf; }\n`)
   writeFileSync(at('sites/shop.conf'), '')
   const script = `for file in ${mainFile} ${optional}*; do
@@ -19,8 +21,12 @@ t.test('the neighbours of an optional file are no part of the configuration', as
   done`
   writeFileSync(binary, `#!/bin/sh\n${script}\n`, { mode: 0o755 })
   const configuration = new Configuration({
-    ...{ binary, mainFile, prefix: null, pidFile: null },
-    ...{ linkName: 'raft-compiled', workDirectory: at('compiled') },
+    binary,
+    mainFile,
+    prefix: null,
+    pidFile: null,
+    linkName: 'raft-compiled',
+    workDirectory: at('compiled'),
   })
   await sleep(TICK_MS)
   await configuration.refresh()

@@ -27,7 +27,11 @@ export class FakeRules {
     const fake = this
     const status = () => ({ id: 'a', members: [], appliedIndex: this.index }) as never
     this.service = new CompilerService({
-      ...{ reload, clock, part: part ?? null, node: { status }, noSocket: () => null },
+      reload,
+      clock,
+      part: part ?? null,
+      node: { status },
+      noSocket: () => null,
       rules: {
         get index() {
           return fake.index

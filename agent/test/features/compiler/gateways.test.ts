@@ -16,7 +16,9 @@ import { compilerWith, LATE, SETTLED } from './reports.ts'
 const ABSENT = {
   compiler: 'absent',
   problem: 'no compiler',
-  ...{ compiled: null, written: null, isSettled: false },
+  compiled: null,
+  written: null,
+  isSettled: false,
 } as const
 
 function factsOf(state: GatewayRules, rest: Partial<Facts> = {}): Facts {
@@ -79,7 +81,8 @@ t.test('the files stay in force when the compiler stops', async t => {
 function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
   const node = new SimulatedNode()
   t.teardown(() => node.machine.close())
-  const [asked, time] = [[] as string[], { now: 0 }]
+  const asked = [] as string[]
+  const time = { now: 0 }
   const gateways = new Gateways({
     node,
     clock: { now: () => time.now },

@@ -10,9 +10,18 @@ import {
 import { PLAIN_SURROUNDINGS } from '../../../src/features/rules/commands.ts'
 
 const USUAL: Situation = {
-  ...{ now: 0, lack: 'rules', since: 0, changedAt: 0, reloadedAt: Number.NEGATIVE_INFINITY },
-  ...{ refusals: 0, reload: 'auto', isOrdered: false, hasLiveWay: true },
-  ...{ turn: 0, lingering: 0, editedFile: null },
+  now: 0,
+  lack: 'rules',
+  since: 0,
+  changedAt: 0,
+  reloadedAt: Number.NEGATIVE_INFINITY,
+  refusals: 0,
+  reload: 'auto',
+  isOrdered: false,
+  hasLiveWay: true,
+  turn: 0,
+  lingering: 0,
+  editedFile: null,
 }
 const URGENCY: readonly Lack[] = ['addresses', 'rules', 'urgent']
 const TICK_MS = 50
@@ -115,8 +124,13 @@ t.test('a refused reload is tried again ever more seldom, and at once on request
 
 t.test('what the workers lack', async t => {
   const running: Description = {
-    ...{ id: 'a', index: 1, testKey: 'k', servers: ['10.0.0.1:80'], bytes: 0 },
-    ...{ surroundings: PLAIN_SURROUNDINGS, part: NO_PART },
+    id: 'a',
+    index: 1,
+    testKey: 'k',
+    servers: ['10.0.0.1:80'],
+    bytes: 0,
+    surroundings: PLAIN_SURROUNDINGS,
+    part: NO_PART,
   }
   const after = (changed: Partial<Description>) =>
     lackOf(running, { ...running, id: 'b', testKey: 'other', ...changed })

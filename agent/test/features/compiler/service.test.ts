@@ -13,8 +13,15 @@ import { ManualClock } from '../../node/manual-clock.ts'
 import { FakeRules } from './fake-rules.ts'
 
 const REPORT: Report = {
-  ...{ written: 1, compiled: 1, settled: null, done: null, waiting: '', problem: '' },
-  ...{ isNginxRunning: true, hasMemory: false, hasSites: true },
+  written: 1,
+  compiled: 1,
+  settled: null,
+  done: null,
+  waiting: '',
+  problem: '',
+  isNginxRunning: true,
+  hasMemory: false,
+  hasSites: true,
   workers: { verified: [7], isMismatch: false },
 }
 

@@ -160,7 +160,8 @@ t.test('keys become the configuration of three nginx, and an invalid one of none
   for (const node of cluster.nodes) prepare(node)
   const companions = new Map(cluster.nodes.map(node => [node.id, startCompanion(t, node)]))
   const directory = temporaryDirectory(t)
-  const [blue, green] = [await backend(t, 'blue'), await backend(t, 'green')]
+  const blue = await backend(t, 'blue')
+  const green = await backend(t, 'green')
   const sync = (...args: string[]) => run(['-e', agentUrl(follower), 'config-sync', ...args])
   const push = (...more: string[]) =>
     cli('--endpoint', agentUrl(follower), 'config-sync', 'push', directory, '--wait', ...more)

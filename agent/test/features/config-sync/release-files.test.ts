@@ -195,7 +195,8 @@ t.test(
 t.test('a push changes only the files that differ', async t => {
   const files = (texts: Record<string, string>): Files =>
     new Map(Object.entries(texts).map(([name, text]) => [name, Buffer.from(text)]))
-  const [stored, local] = [files({ a: '1', b: '1', c: '1' }), files({ a: '1', b: '2', d: '3' })]
+  const stored = files({ a: '1', b: '1', c: '1' })
+  const local = files({ a: '1', b: '2', d: '3' })
   const edits = (wanted: Files) =>
     [...editsBetween(stored, wanted)].map(([name, content]) => `${name}=${content}`)
   t.strictSame(edits(withEdits(stored, local)), ['b=2', 'd=3'])

@@ -24,7 +24,8 @@ const file = (name: string, text: string) => ({ name, content: btoa(text) })
 async function twoColleagues(t: Test) {
   const { base } = await realAgent(t)
   const root = t.testdir({ a: { files: { one: '1\n' } } })
-  const [a, b] = [join(root, 'a'), join(root, 'b')]
+  const a = join(root, 'a')
+  const b = join(root, 'b')
   const sync = (...args: string[]) => run(['-e', base, 'config-sync', ...args])
   const send = async (method: string, path: string, body?: string | object, token?: string) => {
     const answer = await fetch(`${base}/v1/${path}`, {

@@ -81,7 +81,11 @@ async function started(t: Test, draining = () => 0) {
   }
   const logged: string[] = []
   const options = {
-    ...{ configSync, agent, intervals, drainingWorkers: draining, signal: end.signal },
+    configSync,
+    agent,
+    intervals,
+    drainingWorkers: draining,
+    signal: end.signal,
     log: (line: string) => logged.push(line),
   }
   const changed = () =>

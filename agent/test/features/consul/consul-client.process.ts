@@ -60,7 +60,8 @@ t.test('the npm client: every call works through every gateway', async t => {
 
 t.test('the npm client: transactions are atomic', async t => {
   const cluster = await startCluster(t)
-  const [first, last] = [cluster.nodes[0], cluster.nodes[2]] as [NodePlace, NodePlace]
+  const first = cluster.nodes[0] as NodePlace
+  const last = cluster.nodes[2] as NodePlace
   const Value = Buffer.from('v').toString('base64')
   const done = await clientOf(last).transaction.create(
     steps([
@@ -82,7 +83,8 @@ t.test('the npm client: transactions are atomic', async t => {
 
 t.test('the npm client: a lock ends with its session', async t => {
   const cluster = await startCluster(t)
-  const [one, two] = [cluster.nodes[0], cluster.nodes[1]] as [NodePlace, NodePlace]
+  const one = cluster.nodes[0] as NodePlace
+  const two = cluster.nodes[1] as NodePlace
   const session = async (node: NodePlace, options: object): Promise<string> =>
     (await clientOf(node).session.create(options)).ID
   const mine = await session(one, { ttl: '10s', lockdelay: '1s', name: 'mine' })
@@ -129,7 +131,8 @@ t.test('the npm client: a lock ends with its session', async t => {
 
 t.test('the npm client: a watch at another gateway continues while the leader changes', async t => {
   const cluster = await startCluster(t)
-  const [one, two] = [cluster.nodes[0], cluster.nodes[1]] as [NodePlace, NodePlace]
+  const one = cluster.nodes[0] as NodePlace
+  const two = cluster.nodes[1] as NodePlace
   const seen: string[] = []
   const { kv } = clientOf(two)
   const watch = clientOf(two).watch({ method: kv.get.bind(kv), options: { key: 'w' } })

@@ -36,10 +36,8 @@ t.test('the pages together are the whole list, also for a token that sees few ke
   const { secret } = await bootstrap(tcp)
   const rules = ['a/', 'b/open', 'c/z', 'ä'].map(prefix => ({ prefix, access: 'read' as const }))
   const clientOf = (token: string) => connect(`127.0.0.1:${http.port}`, { token })
-  const [admin, reader] = [
-    clientOf(secret),
-    clientOf((await create(tcp, secret, { rules })).secret),
-  ]
+  const admin = clientOf(secret)
+  const reader = clientOf((await create(tcp, secret, { rules })).secret)
   await admin.request('POST', '/key', {
     json: Object.fromEntries([...KEYS, ...MANY].map(key => [key, ''])),
   })

@@ -49,7 +49,8 @@ for (const { way, ...how } of WAYS) {
 
   t.test(`${way}: a lock has one holder, and LockIndex rises with each new one`, async t => {
     const { tcp } = await serve(t, { ...how })
-    const [first, second] = [await create(tcp, { LockDelay: 0 }), await create(tcp)]
+    const first = await create(tcp, { LockDelay: 0 })
+    const second = await create(tcp)
     const row = async (): Promise<Record<string, unknown>> =>
       ((await json(get(tcp, 'kv/lock'))) as Record<string, unknown>[])[0] ?? {}
     t.equal((await put(tcp, `kv/lock?acquire=${first}`, 'a')).body, 'true')
@@ -104,7 +105,8 @@ t.test(
 
 t.test('transactions can lock, check and unlock keys', async t => {
   const { tcp } = await serve(t)
-  const [Session, other] = [await create(tcp), await create(tcp)]
+  const Session = await create(tcp)
+  const other = await create(tcp)
   const txn = async (...steps: object[]): Promise<[number, unknown]> => {
     const body = JSON.stringify(steps.map(step => ({ KV: { Key: 'l', ...step } })))
     const answer = await put(tcp, 'txn', body)
@@ -189,7 +191,8 @@ t.test('the Node of a session need not be a member', async t => {
 t.test('repeating a request with its Idempotency-Key creates no second session', async t => {
   const { tcp } = await serve(t)
   const again = () => put(tcp, 'session/create', '{"Name":"once"}', 'Idempotency-Key: r7')
-  const [first, second] = [await again(), await again()]
+  const first = await again()
+  const second = await again()
   t.equal(first.body, second.body)
   t.match((JSON.parse(first.body) as { ID: string }).ID, UUID)
   t.equal(((await json(get(tcp, 'session/list'))) as unknown[]).length, 1)

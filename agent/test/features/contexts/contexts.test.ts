@@ -27,7 +27,8 @@ import { askAgent } from '../../../src/platform/members.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 import { run, speaker } from '../../cli/harness.ts'
 
-const [ours, foreign] = [await newCa('prod'), await newCa('prod')]
+const ours = await newCa('prod')
+const foreign = await newCa('prod')
 const PIN = pinOf(ours.certificate)
 const MEMBERS = '{"leader":"n1","members":[]}'
 
@@ -143,7 +144,8 @@ t.test('an endpoint that says nothing leaves time for the next', async t => {
 
 t.test('flags and variables come before the current context', async t => {
   const { cli, file } = laptop(t)
-  const [a, b] = [await member(t, voter), await member(t, voter)]
+  const a = await member(t, voter)
+  const b = await member(t, voter)
   const plain = await speaker(t, (_seen, answer) => answer(200, MEMBERS))
   for (const [name, { name: address }] of Object.entries({ a, b }))
     t.match(

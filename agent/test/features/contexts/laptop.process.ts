@@ -30,7 +30,9 @@ t.setTimeout(600_000)
 const shape = { ...DEFAULT_SHAPE, nodes: 3 }
 const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
 const hostAt = (at: number) => new EnrolledHost(t, `127.0.0.1:${nodes[at]?.httpPort}`)
-const [leader, follower, replica] = [hostAt(0), hostAt(1), hostAt(2)]
+const leader = hostAt(0)
+const follower = hostAt(1)
+const replica = hostAt(2)
 const HOME = temporaryDirectory(t)
 const wordsOf = (line: string) => ['--timeout', '60', ...line.replaceAll('@', HOME).split(' ')]
 const cli = (line: string) => run(wordsOf(line), { env: { HOME } })
@@ -51,7 +53,8 @@ const tunnel = createServer(near => {
 await once(tunnel.listen(0, '127.0.0.1'), 'listening')
 t.teardown(() => void tunnel.close())
 const TUNNEL = `localhost:${(tunnel.address() as AddressInfo).port}`
-let [clusterCa, admin] = ['', '']
+let clusterCa = ''
+let admin = ''
 
 /** The bundle alone: no node_modules, so no SQLite, and no PATH, so no nginx. */
 function startBare(line: string, env: Record<string, string> = {}): Started {

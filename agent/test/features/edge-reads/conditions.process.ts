@@ -13,7 +13,8 @@ const CONDITIONS = [
 t.test('conditional edge reads are left to the agent', { skip: withoutMemory() }, async t => {
   const cluster = await startCluster(t, { nodes: 1 })
   const node = await cluster.leader()
-  const [gateway, agent] = [cluster.gateway(node), cluster.agent(node)]
+  const gateway = cluster.gateway(node)
+  const agent = cluster.agent(node)
   await gateway.write({ k: 'v' })
   for (const path of ['/key/k?stale', '/v1/kv/k?stale&raw']) {
     await until(

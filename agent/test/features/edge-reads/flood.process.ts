@@ -45,7 +45,8 @@ t.test('own writes in a flood', { skip: withoutMemory(), timeout: 300_000 }, asy
   const cluster = await startCluster(t, { peers: 'tls' }, CALM)
   const leader = await cluster.leader()
   for (const node of [leader, ...cluster.others(leader).slice(1)]) {
-    const [gateway, file] = [cluster.gateway(node), notedFilePath(node.socket)]
+    const gateway = cluster.gateway(node)
+    const file = notedFilePath(node.socket)
     t.strictSame(await flood(gateway, file), [], node === leader ? 'leader' : 'follower')
     await until('nginx answers again', async () => {
       const { headers } = await gateway.get('/key/k0?stale')

@@ -16,7 +16,8 @@ t.test('all keys are tried again only if they may fit now', async t => {
 
 t.test('a value that grows large leaves the copy', async t => {
   const keys = new ReadKeys()
-  const [key, large] = [Buffer.from('a'), Buffer.alloc(16 * 1024 + 1)]
+  const key = Buffer.from('a')
+  const large = Buffer.alloc(16 * 1024 + 1)
   t.notOk(keys.want({ key, value: large }))
   t.ok(keys.want({ key, value: Buffer.from('1') }))
   await keys.admit({ row: async () => null })

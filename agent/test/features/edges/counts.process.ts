@@ -25,10 +25,8 @@ t.test('edges', { skip: !hasMemory() && 'this nginx has no shared memory' }, asy
   const cluster = await startCluster(t, { nodes: 1, compiler: 'auto' }, CALM)
   const voter = await cluster.leader()
   const labels = { region: 'eu' }
-  const [first, second] = [
-    await cluster.addEdge('node1', { labels }),
-    await cluster.addEdge('node2', { labels }),
-  ]
+  const first = await cluster.addEdge('node1', { labels })
+  const second = await cluster.addEdge('node2', { labels })
   const cli = (line: string, on = voter) =>
     run(['-e', agentUrl(on), '--timeout', '60', ...line.split(' ')])
   const shows = (line: string, pattern: RegExp, on = voter) =>

@@ -97,7 +97,9 @@ class Cluster {
 }
 
 t.test('a token admits its role only', async t => {
-  const [voter, replica, any] = [tokenOf('voter', 1), tokenOf('replica', 1), tokenOf('any', null)]
+  const voter = tokenOf('voter', 1)
+  const replica = tokenOf('replica', 1)
+  const any = tokenOf('any', null)
   const cluster = new Cluster(voter, replica, any)
   for (const step of ['check', 'join'] as const) {
     t.throws(() => cluster.join(replica, 'a', { step, voter: true }), /for a replica.*--voter/)
@@ -115,7 +117,8 @@ t.test('a use is counted once', async t => {
   const token = tokenOf('replica', 1)
   const cluster = new Cluster(token)
   t.equal(cluster.plan(token, 'a', { step: 'check' }), null)
-  const [first, second] = [cluster.plan(token, 'a'), cluster.plan(token, 'b')]
+  const first = cluster.plan(token, 'a')
+  const second = cluster.plan(token, 'b')
   cluster.change(first)
   t.throws(() => cluster.change(second), /came first/, 'two hosts at once')
   t.throws(() => cluster.join(token, 'b', { step: 'check' }), /used up/)
@@ -139,7 +142,8 @@ t.test('a use is counted once', async t => {
 })
 
 t.test('a used token does not take over the host of another token', async t => {
-  const [used, other] = [tokenOf('replica', 1), { ...tokenOf('replica', 1), hash: 'other' }]
+  const used = tokenOf('replica', 1)
+  const other = { ...tokenOf('replica', 1), hash: 'other' }
   const cluster = new Cluster(used, other)
   cluster.join(used, 'a')
   cluster.change({ kind: 'remove', id: asNodeId('a') })
@@ -150,7 +154,9 @@ t.test('a used token does not take over the host of another token', async t => {
 })
 
 t.test('a token ends when it is revoked, expires, or its voter is removed', async t => {
-  const [voter, replica, any] = [tokenOf('voter', 9), tokenOf('replica', 9), tokenOf('any', null)]
+  const voter = tokenOf('voter', 9)
+  const replica = tokenOf('replica', 9)
+  const any = tokenOf('any', null)
   const cluster = new Cluster(voter, replica, any)
   const planned = cluster.plan(replica, 'a')
   cluster.enter({ ...replica, revoked: true })
@@ -182,7 +188,10 @@ t.test(
       return cluster
     }
     t.throws(() => new Cluster().join(old, 'a'), /does not have it/, 'a new cluster has none')
-    const [open, exposed, closed, revoked] = [upgraded(), upgraded(), upgraded(), upgraded()]
+    const open = upgraded()
+    const exposed = upgraded()
+    const closed = upgraded()
+    const revoked = upgraded()
     t.throws(() => open.join({ ...old, expires: HOUR_MS + 1 }, 'a'), /does not have it/)
     t.throws(() => open.join(tokenOf('voter', 1), 'a'), /does not have it/)
     open.join(old, 'a')
@@ -218,7 +227,8 @@ t.test("the CA's key and a token's id do not give the proof of a token with a ro
     return token
   }
   for (const role of ['voter', 'replica', 'any'] as const) {
-    const [token, other] = [make(role), make(role)]
+    const token = make(role)
+    const other = make(role)
     t.match(factsOf(token), { role, expires: HOUR_MS })
     t.not(factsOf(token).hash, factsOf(other).hash)
     t.ok(isTokenProof(ca, token, 'text', tokenProof(token, 'text')))

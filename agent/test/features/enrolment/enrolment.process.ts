@@ -29,7 +29,10 @@ const hasIpv6 = Object.values(networkInterfaces())
   .flat()
   .some(each => each?.address === '::1')
 const hostAt = (at: number, ip = '127.0.0.1') => new EnrolledHost(t, `${ip}:${nodes[at]?.httpPort}`)
-const [first, second, replica, successor] = [hostAt(0), hostAt(1), hostAt(3), hostAt(4)]
+const first = hostAt(0)
+const second = hostAt(1)
+const replica = hostAt(3)
+const successor = hostAt(4)
 const third = hostAt(2, hasIpv6 ? '[::1]' : '127.0.0.1')
 let token = ''
 let admin = ''

@@ -20,8 +20,13 @@ const shape = { ...DEFAULT_SHAPE, nodes: 9 }
 const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
 const addressAt = (at: number) => `127.0.0.1:${nodes[at]?.httpPort}`
 const hostAt = (at: number) => new EnrolledHost(t, addressAt(at))
-const [gw1, gw2, edge, other] = [hostAt(0), hostAt(1), hostAt(2), hostAt(3)]
-const [FEED_1, FEED_2, CLOSED] = [addressAt(6), addressAt(7), addressAt(8)]
+const gw1 = hostAt(0)
+const gw2 = hostAt(1)
+const edge = hostAt(2)
+const other = hostAt(3)
+const FEED_1 = addressAt(6)
+const FEED_2 = addressAt(7)
+const CLOSED = addressAt(8)
 
 function jsonOf({ code, stdout, stderr }: Ran) {
   assert(code === 0, stderr)

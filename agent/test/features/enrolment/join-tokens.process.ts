@@ -22,7 +22,10 @@ const shape = { ...DEFAULT_SHAPE, nodes: 9 }
 const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
 const addressAt = (at: number) => `127.0.0.1:${nodes[at]?.httpPort}`
 const hostAt = (at: number) => new EnrolledHost(t, addressAt(at))
-const [gw1, gw2, gw3, replica] = [hostAt(0), hostAt(1), hostAt(2), hostAt(3)]
+const gw1 = hostAt(0)
+const gw2 = hostAt(1)
+const gw3 = hostAt(2)
+const replica = hostAt(3)
 
 const tokenCommand = (host: EnrolledHost, ...args: readonly string[]): Promise<Ran> =>
   run(['join-token', ...args, '--config', host.places.config, '--timeout', '60'])
@@ -209,7 +212,8 @@ t.test('plain tokens of both releases work before, during and after an upgrade',
       encoding: 'utf8',
       stdio: 'pipe',
     })
-  const [first, second] = [hostAt(5), hostAt(6)]
+  const first = hostAt(5)
+  const second = hostAt(6)
   const init = first.setUpLine('init', '--name', 'old', '--node', 'first', '--json')
   const { token: old } = JSON.parse(runOld(init))
   first.start(released)

@@ -14,7 +14,9 @@ t.setTimeout(600_000)
 const shape = { ...DEFAULT_SHAPE, nodes: 3 }
 const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
 const hostAt = (at: number) => new EnrolledHost(t, `127.0.0.1:${nodes[at]?.httpPort}`)
-const [gw1, gw2, far] = [hostAt(0), hostAt(1), hostAt(2)]
+const gw1 = hostAt(0)
+const gw2 = hostAt(1)
+const far = hostAt(2)
 const released = buildOfCommit(RELEASES['1.1.0'])
 
 function runOld(args: readonly string[]): string {

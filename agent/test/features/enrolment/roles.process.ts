@@ -18,7 +18,11 @@ t.setTimeout(600_000)
 const shape = { ...DEFAULT_SHAPE, nodes: 5 }
 const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
 const hostAt = (at: number) => new EnrolledHost(t, `127.0.0.1:${nodes[at]?.httpPort}`)
-const [gw1, gw2, gw3, far, gw5] = [hostAt(0), hostAt(1), hostAt(2), hostAt(3), hostAt(4)]
+const gw1 = hostAt(0)
+const gw2 = hostAt(1)
+const gw3 = hostAt(2)
+const far = hostAt(3)
+const gw5 = hostAt(4)
 const MEMBERS = '/v1/cluster/members'
 
 async function done(host: EnrolledHost, ...args: readonly string[]): Promise<string> {
@@ -173,9 +177,11 @@ t.test('a removed voter stays out, whatever its ca.key signs', async t => {
   await gw2.stop()
   gw2.start()
   await gw2.settled()
-  const [authority, directory] = [readCa(gw3.config), temporaryDirectory(t)]
+  const authority = readCa(gw3.config)
+  const directory = temporaryDirectory(t)
   assert(authority !== null, 'it was a voter')
-  const [cert, key] = [join(directory, 'cert'), join(directory, 'key')]
+  const cert = join(directory, 'cert')
+  const key = join(directory, 'key')
   for (const node of [gw1, gw2, gw3].map(({ config }) => config.nodeId)) {
     const { publicKey, privateKey } = createKeyPair()
     const subject = { cluster: 'prod', node, role: 'voter', hosts: [], publicKey } as const

@@ -69,7 +69,9 @@ async function poolOf(name: string): Promise<object> {
 const users = { ann: hashPassword('secret') }
 const RULES: Record<string, Record<string, object>> = {
   pool: {
-    ...{ shop: await poolOf('shop'), api: await poolOf('api'), next: await poolOf('next') },
+    shop: await poolOf('shop'),
+    api: await poolOf('api'),
+    next: await poolOf('next'),
     '7.test': await poolOf('7.test'),
     empty: { servers: [{ address: '127.0.0.1:9', state: 'drain' }] },
   },
@@ -79,7 +81,9 @@ const RULES: Record<string, Record<string, object>> = {
   },
   site: {
     'shop.test': {
-      ...{ aliases: ['www.shop.test', '*.shop.test', 'taken.test'], pool: 'shop', keepHttp: true },
+      aliases: ['www.shop.test', '*.shop.test', 'taken.test'],
+      pool: 'shop',
+      keepHttp: true,
       bodySize: '1k',
       limits: [{ rate: '10000/s', path: '/login' }],
       paths: [
@@ -188,19 +192,18 @@ function compared(
   const announced = met('limit').filter(id => !id.startsWith('site:'))
   return [
     {
-      ...{
-        status: true,
-        pool: true,
-        location: outcome.location,
-        certificate: explained.certificate,
-      },
+      status: true,
+      pool: true,
+      location: outcome.location,
+      certificate: explained.certificate,
       rules: met('header').sort(),
       isLimited: announced.length > 0,
     },
     {
       status: possible.includes(status ?? 0) || status,
       pool: pools.includes(pool) || pool,
-      ...{ location: target, certificate },
+      location: target,
+      certificate,
       rules: Object.entries(HEADERS_OF).flatMap(([id, name]) => (headers[name] ? id : [])),
       isLimited: policy !== undefined,
     },
@@ -236,7 +239,8 @@ t.test('it agrees with nginx', async t => {
     ...files,
     ...Array.from({ length: Number(REQUESTS) }, () => generated(random)),
   ]
-  const [differences, seen] = [[] as object[], new Set<string>()]
+  const differences = [] as object[]
+  const seen = new Set<string>()
   const work = async (): Promise<void> => {
     for (let request = requests.pop(); request !== undefined; request = requests.pop()) {
       const [explained, answer] = await Promise.all([explain(request), send(request, root)])

@@ -17,10 +17,8 @@ t.test('what operators see of edges', { timeout: TIMEOUT_MS }, async t => {
   const cluster = await startCluster(t, { nodes: 1, peers: 'tls', compiler: 'auto' }, CALM)
   const voter = await cluster.leader()
   const labels = { region: 'eu' }
-  const [one, two] = [
-    await cluster.addEdge('node5', { labels }),
-    await cluster.addEdge('node6', { labels }),
-  ]
+  const one = await cluster.addEdge('node5', { labels })
+  const two = await cluster.addEdge('node6', { labels })
   const backend = createServer((_, response) => response.end()).listen(0, '127.0.0.1')
   await once(backend, 'listening')
   t.teardown(() => backend.close().closeAllConnections())

@@ -32,9 +32,22 @@ export function answerAsGateway(
     return {
       conditions,
       status: {
-        ...{ role: 'follower', term: 1, commitIndex: index, appliedIndex: index, stalenessMs: 300 },
-        ...{ ready: true, version, edge: null, structure: null, rules: report(), leader: null },
-        ...{ startedAt: Date.now() - 3_600_000, disk: null, nginx: 'up', hosts: [], ...status },
+        role: 'follower',
+        term: 1,
+        commitIndex: index,
+        appliedIndex: index,
+        stalenessMs: 300,
+        ready: true,
+        version,
+        edge: null,
+        structure: null,
+        rules: report(),
+        leader: null,
+        startedAt: Date.now() - 3_600_000,
+        disk: null,
+        nginx: 'up',
+        hosts: [],
+        ...status,
       },
     }
   }
@@ -43,7 +56,13 @@ export function answerAsGateway(
   return {
     gateways: new EdgeGateways({ self, tree, report, groupsOf }),
     view: new EdgesView({
-      ...{ self, tree, own, roster, version: state().version, groups: null, members: () => [] },
+      self,
+      tree,
+      own,
+      roster,
+      version: state().version,
+      groups: null,
+      members: () => [],
       ...parts,
     }),
   }

@@ -185,10 +185,8 @@ t.test('a token with scopes sees and undoes only what is its own', async t => {
   const { cli, does, last, rules } = await commandLine(t)
   const tokenOf = async (flags: string): Promise<string> =>
     JSON.parse(await does(`acl add --json ${flags}`)).secret
-  const [own, monitor] = [
-    await tokenOf('--name ci --allow pool:a'),
-    await tokenOf('--role monitor'),
-  ]
+  const own = await tokenOf('--name ci --allow pool:a')
+  const monitor = await tokenOf('--role monitor')
   const pool = (id: string, address: string) =>
     ({ kind: 'pool', id, rule: { servers: [{ address }] } }) as const
   await rules.change([pool('a', '127.0.0.1:1'), pool('b', '192.0.2.1:80')])

@@ -104,7 +104,8 @@ t.test('prefixes are bytes, and keys that are not UTF-8 are also sent as base64'
 t.test('a client that reads too slowly delays nobody, and is dropped with the reason', async t => {
   const harness = await serve(t)
   const { node } = harness
-  const [slow, fast] = [watch(t, harness), watch(t, harness)]
+  const slow = watch(t, harness)
+  const fast = watch(t, harness)
   await until('both begin', () => slow.events.length > 0 && fast.events.length > 0)
   slow.pause()
   const value = Buffer.alloc(256 * 1024, 'v')
@@ -156,7 +157,8 @@ t.test(
   async t => {
     const harness = await serve(t)
     const { changes } = harness.node.machine
-    const [stream, other] = [watch(t, harness), watch(t, harness, '?prefix=zz')]
+    const stream = watch(t, harness)
+    const other = watch(t, harness, '?prefix=zz')
     await until('they begin', () => stream.events.length > 0 && other.events.length > 0)
     const key = Buffer.from('k')
     const entry = {

@@ -122,7 +122,8 @@ t.test(
   'a flood of visitors is bounded, and displaces no heavy visitor and no other limit',
   async t => {
     const keyOf = (limit: string, visitor: string | number) => limit.padEnd(PREFIX_LENGTH) + visitor
-    const [heavy, login] = [keyOf('api', 'heavy'), keyOf('login', 1)]
+    const heavy = keyOf('api', 'heavy')
+    const login = keyOf('login', 1)
     const buckets = new FleetBuckets(100)
     buckets.add(
       {

@@ -101,7 +101,8 @@ class SimulatedNginx implements Counters {
       this.#since = clock.now()
       await new Promise<void>(resolve => clock.after(POLL_MS, resolve))
     }
-    const [costs, periodMs] = [[...this.#usage], clock.now() - this.#since]
+    const costs = [...this.#usage]
+    const periodMs = clock.now() - this.#since
     this.#usage.clear()
     this.#since = clock.now()
     return { costs, hits: [], periodMs, hasMore: false, isNew: false }
@@ -196,7 +197,8 @@ export class SimulatedFleet {
   restart(name: string): void {
     this.#hosts.get(name)?.counts.stop()
     const clock = this.time.clockAt(this.#prng.between(1_000, 1e8))
-    const [nginx, listener] = [new SimulatedNginx(clock), {}]
+    const nginx = new SimulatedNginx(clock)
+    const listener = {}
     const others = VOTERS.filter(id => id !== name)
     const counts = new Counts({
       nginx,

@@ -75,7 +75,8 @@ t.test('who learns a debt', async t => {
 })
 
 t.test('an edge is believed no more than its nginx can have counted', async t => {
-  const [caps, edge] = [new ChildCaps(), { name: 'a', feeds: false }]
+  const caps = new ChildCaps()
+  const edge = { name: 'a', feeds: false }
   const limit = {
     costMs: 1_000,
     capacityMs: 5_000,
@@ -92,7 +93,8 @@ t.test('an edge is believed no more than its nginx can have counted', async t =>
 })
 
 t.test('the hits of edges are summed', async t => {
-  const [tree, clock] = [new MemoryTree(), { after: () => () => {} }]
+  const tree = new MemoryTree()
+  const clock = { after: () => () => {} }
   const hits = new EdgeHits(tree.add('node0'), clock, () => [['deny a', 100]])
   new EdgeHits(tree.add('a', 'node0'), clock, () => [['deny a', 1]])
   new EdgeHits(tree.add('b', 'a'), clock, () => [

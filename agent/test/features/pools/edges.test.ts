@@ -12,11 +12,11 @@ import { agreedSighting, type Sighting } from '../../../src/features/pools/sight
 import { MemoryTree } from '../../tree/memory-tree.ts'
 
 const logger = pino({ level: 'silent' })
-const [A, B, EVIL] = ['192.0.2.1:80', '192.0.2.2:80', '192.0.2.66:80']
-const [UP, DOWN] = [
-  { passed: true, detail: 'connected' },
-  { passed: false, detail: 'refused' },
-]
+const A = '192.0.2.1:80'
+const B = '192.0.2.2:80'
+const EVIL = '192.0.2.66:80'
+const UP = { passed: true, detail: 'connected' }
+const DOWN = { passed: false, detail: 'refused' }
 const poolOf = (address: string) =>
   poolSchema.parse({ servers: [{ address }], check: { path: 'tcp' } })
 
@@ -30,7 +30,8 @@ t.test('one edge of three changes nothing', async t => {
   const liar = seeing({ [A]: DOWN, [B]: UP, [EVIL]: UP })
   t.strictSame(agreedSighting(pool, [liar, honest, honest], undefined), honest)
   t.strictSame(agreedSighting(pool, [liar, seeing({}), seeing({})], undefined), seeing({}))
-  const [first, second] = [seeing({ [A]: UP }), seeing({ [B]: UP })]
+  const first = seeing({ [A]: UP })
+  const second = seeing({ [B]: UP })
   t.strictSame(agreedSighting(pool, [first, second], second), second, 'name servers that differ')
   const beyond = {
     names: { 'app.test:80': ['127.0.0.1:22'], other: [EVIL] },
@@ -45,7 +46,8 @@ t.test('one edge of three changes nothing', async t => {
 
 t.test('three edges of the group check, and stay until they fail', async t => {
   const names = Array.from({ length: 1_000 }, (_, at) => `edge${at}`)
-  const [off, asked] = [new Set<string>(), [] as string[]]
+  const off = new Set<string>()
+  const asked = [] as string[]
   let scans = 0
   const all = () => {
     scans++

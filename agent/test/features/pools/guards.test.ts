@@ -23,7 +23,9 @@ async function server(status: () => number = () => 200): Promise<string> {
 }
 
 let failures = 2
-const [a, b, sick] = [await server(), await server(), await server(() => 503)]
+const a = await server()
+const b = await server()
+const sick = await server(() => 503)
 const starting = await server(() => (failures-- > 0 ? 503 : 200))
 
 t.test('new servers replace working ones only once they answer', async t => {

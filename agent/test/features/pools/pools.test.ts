@@ -70,7 +70,8 @@ t.test('a check has the name of its server, as Host and for TLS', async t => {
 })
 
 t.test('healthy servers serve, else unchecked ones, else all', async t => {
-  const [a, b] = ['127.0.0.1:1', '127.0.0.1:2']
+  const a = '127.0.0.1:1'
+  const b = '127.0.0.1:2'
   const pool = poolOf([a, b], { path: '/' })
   const good = { healthy: true, since: '', detail: '' }
   const bad = { ...good, healthy: false }

@@ -103,7 +103,8 @@ t.test('SRV records give port, weight and priority', async t => {
 t.test('a lifetime passes only under one running leader', async t => {
   const rule = { servers: [{ address: 'a:80', weight: 1, state: 'up', ttlMs: 2000 }] }
   const status = { role: 'leader', term: 1, ready: true }
-  let [tick, removals] = [() => {}, 0]
+  let tick = () => {}
+  let removals = 0
   const stored = (kind: unknown) => new Map(kind === REGISTERED ? [['p', { rule, index: 1 }]] : [])
   const registry = new Registry({
     book: {

@@ -10,8 +10,11 @@ import { run } from '../../cli/harness.ts'
 import { startCluster } from '../../cluster/harness.ts'
 import { withoutMemory } from '../../nginx-program.ts'
 
-const [BALANCER, CLIENT] = ['127.0.0.2', '127.0.0.3']
-const [BANNED, OFFICE, VISITOR] = ['203.0.113.9', '198.51.100.7', '192.0.2.1']
+const BALANCER = '127.0.0.2'
+const CLIENT = '127.0.0.3'
+const BANNED = '203.0.113.9'
+const OFFICE = '198.51.100.7'
+const VISITOR = '192.0.2.1'
 const CHALLENGE = '/.well-known/acme-challenge/token'
 
 t.setTimeout(300_000)
@@ -19,7 +22,9 @@ t.setTimeout(300_000)
 async function startSite(t: Test, compiler: 'auto' | 'manual') {
   const { nodes } = await startCluster(t, { nodes: 1, compiler })
   const gateway = new Gateway(nodes[0] as NodePlace)
-  const [port, protocolPort, application] = [await freePort(), await freePort(), await freePort()]
+  const port = await freePort()
+  const protocolPort = await freePort()
+  const application = await freePort()
   const cli = (line: string) =>
     run(['-e', agentUrl(gateway.node), '--timeout', '60', ...line.split(' ')])
   const write = (own: string, listen = '') =>

@@ -60,7 +60,7 @@ async function stage({
   const comparison = new Comparison(new Map(nodes.map(node => [node, stepsOf(node)])), expect)
   const watch = new StageWatch(TERMS, comparison, 0)
   const look = { conditions: new Map([[first, RUNNING]]), probe: async () => null }
-  for (let [second, turn] = [0, 0]; ; second++) {
+  for (let second = 0, turn = 0; ; second++) {
     const visits = noise.next()
     const own = visits[Number(first)]?.flatMap(
       one => change(one, (turn++ * 37) % 100, second) ?? [],

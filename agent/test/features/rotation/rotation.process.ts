@@ -206,7 +206,8 @@ test('everything is replaced while no request fails, and the removed host learns
   const steal = () => Promise.all(thefts.map(theft => theft()))
   t.match(await steal(), [403, /^4/], 'TLS alone accepts them')
   const oldKeyFile = fileOf(stolen, 'certificates.key')
-  const [before, nodeKey] = [await storedKeys(), textOf(first, 'node.key')]
+  const before = await storedKeys()
+  const nodeKey = textOf(first, 'node.key')
   const served = await listed(members, 'shop.test')
   t.equal(openedBy(oldKeyFile, before.keys), 3)
   const leader = await cluster.leader()
@@ -216,7 +217,8 @@ test('everything is replaced while no request fails, and the removed host learns
     writersPerUrl: 1,
     prefix: 'a',
   })
-  const [stopVisitors, stopThief] = [visitors(t, 150), repeating(t, 400, steal)]
+  const stopVisitors = visitors(t, 150)
+  const stopThief = repeating(t, 400, steal)
   const ran = await rotate('--within', '60')
   await cluster.grows(load, 20)
   await load.stop()
@@ -267,7 +269,8 @@ test('the relay of a gateway has the new certificate too', async t => {
 })
 
 long('the leader is killed in each step', async t => {
-  const [before, ca] = [await storedKeys(), textOf(first, 'ca.pem')]
+  const before = await storedKeys()
+  const ca = textOf(first, 'ca.pem')
   cpSync(fileOf(first, 'certificates.key'), join(folder, 'second.key'))
   const stopVisitors = visitors(t, 400)
   const command = rotate('--revoke', '--within', '300')
@@ -303,7 +306,8 @@ long('the leader is killed in each step', async t => {
 
 long('after the last certificate is removed, the next one gets other keys', async t => {
   await must('secure', 'close', 'followed-keys')
-  const [before, keyFile] = [await storedKeys(), textOf(first, 'certificates.key')]
+  const before = await storedKeys()
+  const keyFile = textOf(first, 'certificates.key')
   const { since } = (await status(first)) ?? {}
   t.match(await cli(members, 'cert', 'remove', 'shop.test'), { code: 0, stderr: 'Save that file' })
   await must('cert', 'add', 'shop.test', '--directory', pebble.directory)
@@ -329,7 +333,9 @@ longTest('the CA of hosts that have joined, with another state machine', async t
   const shape = { ...DEFAULT_SHAPE, nodes: 3 }
   const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
   const hostAt = (at: number) => new EnrolledHost(t, `127.0.0.1:${nodes[at]?.httpPort}`)
-  const [voter, replica, late] = [hostAt(0), hostAt(1), hostAt(2)]
+  const voter = hostAt(0)
+  const replica = hostAt(1)
+  const late = hostAt(2)
   await voter.setUp('init', '--name', 'prod', '--machine', 'sql', '--secure')
   voter.start()
   await voter.settled()
@@ -342,7 +348,8 @@ longTest('the CA of hosts that have joined, with another state machine', async t
   t.match(await joinAs(replica, await invite()), { code: 0 })
   replica.start()
   await replica.settled()
-  const [oldToken, before] = [await invite(), replica.certificate]
+  const oldToken = await invite()
+  const before = replica.certificate
   t.match(await voter.ask('rotate', 'sites'), { code: 1, stderr: 'nothing to replace for: sites' })
   const { code, stdout } = await voter.ask('rotate', '--json')
   const ended = { state: 'ended', parts: [{ name: 'ca', isReplaced: true }] }

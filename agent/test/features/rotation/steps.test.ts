@@ -106,7 +106,8 @@ t.test('a step waits for every member, and a secret is lost only if all lack it'
 })
 
 const node = asNodeId('gw1')
-const [oldCa, ca] = [await newCa(CLUSTER), await newCa(CLUSTER)]
+const oldCa = await newCa(CLUSTER)
+const ca = await newCa(CLUSTER)
 
 function started(files: NodeFiles): { serial: string; authorities: number } {
   const found = readCredentials(
@@ -158,10 +159,12 @@ t.test('a certificate for another key replaces nothing', async t => {
 
 t.test('the old keys of a key file still open, and nothing new needs them', async t => {
   const file = join(temporaryDirectory(t), 'certificates.key')
-  const [old, fresh] = [new StoreKey(), new StoreKey()]
+  const old = new StoreKey()
+  const fresh = new StoreKey()
   for (const key of [old, fresh]) await addToKeyFile(file, key)
   const key = keyFromFile(file, fresh.id)
-  const [before, foreign] = [old.encrypt('secret'), new StoreKey().encrypt('other')]
+  const before = old.encrypt('secret')
+  const foreign = new StoreKey().encrypt('other')
   const after = key.reencrypt(before)
   t.strictSame([key.decrypt(before), fresh.decrypt(after)], ['secret', 'secret'])
   t.throws(() => old.decrypt(after))

@@ -6,7 +6,9 @@ import { networksOf } from '../../../src/features/rules/address-files/spellings.
 import { contains, parseNetwork } from '../../../src/platform/network.ts'
 import { run } from '../../cli/harness.ts'
 
-const [NET, ONE, SIX] = ['192.0.2.0/24', '198.51.100.7', '2001:db8::/32']
+const NET = '192.0.2.0/24'
+const ONE = '198.51.100.7'
+const SIX = '2001:db8::/32'
 const json = JSON.stringify
 
 /** The ids, and `!` with the message for each refusal. */

@@ -28,12 +28,16 @@ async function started() {
   const node = new SimulatedNode()
   const bookOf = (gateway: string) =>
     new RuleBook({
-      ...{ kinds: RULE_KINDS, node, gateway, clock: new SystemClock() },
+      kinds: RULE_KINDS,
+      node,
+      gateway,
+      clock: new SystemClock(),
       feed: { onBatch: () => () => {}, reservedKeysVersion: 0 },
       zones: { ask: async () => {}, smallest: () => ({ capacity: 2 ** 27, gateway: '' }) },
       logger: { info() {}, warn() {}, error() {} },
     })
-  const [a, b] = [bookOf('a'), bookOf('b')]
+  const a = bookOf('a')
+  const b = bookOf('b')
   const overtaken: string[] = []
   let rollouts = 0
   a.staged.stager = {
@@ -61,7 +65,8 @@ async function started() {
   }
   /** Also checks that a member which starts now has the same. */
   const applied = async (): Promise<string[]> => {
-    const [old, fresh] = [[a, b], ['a', 'b'].map(bookOf)]
+    const old = [a, b]
+    const fresh = ['a', 'b'].map(bookOf)
     const names = await Promise.all(old.map(namesAt))
     await Promise.all(fresh.map(book => book.current()))
     const isSame = fresh.every(({ versions }, at) => versions === old[at]?.versions)

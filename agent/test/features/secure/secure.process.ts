@@ -22,7 +22,9 @@ const shape = { ...DEFAULT_SHAPE, nodes: 5 }
 const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
 const addressOf = (at: number, offset = 0) => `127.0.0.1:${Number(nodes[at]?.httpPort) + offset}`
 const hostAt = (at: number) => new EnrolledHost(t, addressOf(at))
-const [first, second, third] = [hostAt(0), hostAt(1), hostAt(2)]
+const first = hostAt(0)
+const second = hostAt(1)
+const third = hostAt(2)
 const directory = temporaryDirectory(t)
 
 async function json(host: EnrolledHost, ...args: string[]) {

@@ -106,7 +106,11 @@ const FULL: SiteSpec = {
   },
   headers: { 'X-A': "it's: $1", Server: '' },
   requestHeaders: { 'X-B': 'b' },
-  ...{ bodySize: '20m', timeout: '90s', connectTimeout: '5s', compress: false, cache: '10m' },
+  bodySize: '20m',
+  timeout: '90s',
+  connectTimeout: '5s',
+  compress: false,
+  cache: '10m',
   credentialHeaders: ['X-Customer-Key', 'X-Tenant'],
   cacheShared: true,
   limits: [
@@ -128,7 +132,9 @@ const FULL: SiteSpec = {
     },
     { path: '/admin', access: { allow: ['10.2.0.0/16'] } },
   ],
-  ...{ off: true, expires: '2999-01-01T00:00:00Z', reason: '-all of it' },
+  off: true,
+  expires: '2999-01-01T00:00:00Z',
+  reason: '-all of it',
 }
 
 longTest('the equal command leads from any site to any other', async t => {
@@ -292,10 +298,8 @@ t.test('working servers and used pools are guarded', async t => {
 t.test("the scope site: covers the site and its own pools, and nothing of others'", async t => {
   const tokenWith = async (options: string): Promise<string> =>
     JSON.parse((await cli(`acl add ${options} --json`)).stdout).secret
-  const [own, monitor] = [
-    await tokenWith('--allow site:own.example'),
-    await tokenWith('--role monitor'),
-  ]
+  const own = await tokenWith('--allow site:own.example')
+  const monitor = await tokenWith('--role monitor')
   await set(t, 'own.example --to none --no-tls --path /a --to none', own)
   await set(
     t,

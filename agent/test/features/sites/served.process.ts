@@ -34,7 +34,8 @@ const page = `<p>${ODD}\n${'$"'.repeat(3_000)}`
 
 const SITES: Readonly<Record<string, Site>> = {
   'shop.example': {
-    ...{ aliases: ['*.shop.example', LONG], pool: 'app' },
+    aliases: ['*.shop.example', LONG],
+    pool: 'app',
     paths: [
       { path: '/rpc', pool: 'grpc', protocol: 'grpc' },
       { path: '/tls', pool: 'secure', protocol: 'https', serverTls },
@@ -45,7 +46,8 @@ const SITES: Readonly<Record<string, Site>> = {
   'own.shop.example': { tls: 'off', redirect: 'https://new.example/', keepPath: true },
   'paths.example': plain({
     aliases: ['*.paths.example'],
-    ...{ headers: { 'X-Odd': ODD, 'X-Powered-By': '' }, requestHeaders: { 'X-Odd': ODD } },
+    headers: { 'X-Odd': ODD, 'X-Powered-By': '' },
+    requestHeaders: { 'X-Odd': ODD },
     paths: [
       { path: '/a $b"', pool: 'app', strip: true, headers: { 'X-More': '1' } },
       { path: '/old', redirect: '/', keepPath: true, status: 307 },
@@ -104,7 +106,8 @@ const SITES: Readonly<Record<string, Site>> = {
   }),
   'closed.example': plain({ maintenance: { on: true, page, except: ['/health'] } }),
   'broken.example': plain({
-    ...{ pool: 'broken', protocol: 'https' },
+    pool: 'broken',
+    protocol: 'https',
     serverTls: { ca: '-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----' },
   }),
   'refused.paths.example': plain({
@@ -119,7 +122,8 @@ t.test('a port that another program holds', t => heldPort(t, gateway))
 
 t.test('many sites at once', async t => {
   await gateway.write({
-    ...{ 'pool/app': pool(servers.app), 'pool/grpc': pool(servers.grpc) },
+    'pool/app': pool(servers.app),
+    'pool/grpc': pool(servers.grpc),
     ...Object.fromEntries(
       ['secure', 'wrong', 'unknown', 'broken'].map(name => [`pool/${name}`, pool(servers.secure)]),
     ),
@@ -227,7 +231,8 @@ t.test("paths, and users' text stays text", async t => {
 t.test('directories', async t => {
   const bodyOf = async (url: string) => (await gateway.visit(`http://${url}`)).body
   t.match(await gateway.visit('http://paths.example/app.css'), {
-    ...{ body: 'app.css', headers: { 'content-type': 'text/css' } },
+    body: 'app.css',
+    headers: { 'content-type': 'text/css' },
   })
   t.equal(await gateway.redirect('http://paths.example/files?a'), '301 /files/?a')
   t.equal(await gateway.redirect('http://paths.example/files/sub'), '301 /files/sub/')
@@ -308,7 +313,9 @@ t.test('the cache keeps visitors with credentials apart', async t => {
     return counts.map(count => counts.indexOf(count)).join('')
   }
   const visitors = ['ann', 'bob', '', '0', 'ann', '']
-  const [APART, AMONG_THEM, SHARED] = ['012342', '002002', '000000']
+  const APART = '012342'
+  const AMONG_THEM = '002002'
+  const SHARED = '000000'
   for (const header of ['Cookie', 'Authorization', 'X-Api-Key', 'Private-Token', 'X-Customer']) {
     t.equal(await sources('/', header, visitors), APART, header)
     t.equal(await sources('/', header, visitors, 'max-age=60'), APART, `${header}, max-age`)

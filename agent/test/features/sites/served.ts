@@ -97,9 +97,15 @@ export class Served {
     const [, scheme, host = '', path = '/'] = /^(\w+):\/\/([^/]+)(\/.*)?$/.exec(url) ?? []
     const isTls = scheme === 'https'
     return (isTls ? https : http).request({
-      ...{ host: this.node.host, port: isTls ? this.ports.https : this.ports.http, path, method },
-      ...{ headers: { Host: host, ...headers }, localAddress: from, agent: false },
-      ...{ servername: host, rejectUnauthorized: false },
+      host: this.node.host,
+      port: isTls ? this.ports.https : this.ports.http,
+      path,
+      method,
+      headers: { Host: host, ...headers },
+      localAddress: from,
+      agent: false,
+      servername: host,
+      rejectUnauthorized: false,
     })
   }
 

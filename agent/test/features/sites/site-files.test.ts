@@ -13,8 +13,14 @@ import type { Site } from '../../../src/platform/sites/site.ts'
 const OURS = 'include raft-compiled/sites*.conf;'
 const SETTINGS = { http: 80, https: 443, address: null, roots: ['/srv'], cacheMb: 100 }
 const HOST: HostFacts = {
-  ...{ listeners: [], hasIpv6: true, http2: 'server', hasTraffic: true },
-  ...{ roots: '/roots.pem', resolvers: ['10.0.0.53'], addresses: {}, directories: {} },
+  listeners: [],
+  hasIpv6: true,
+  http2: 'server',
+  hasTraffic: true,
+  roots: '/roots.pem',
+  resolvers: ['10.0.0.53'],
+  addresses: {},
+  directories: {},
 }
 
 interface Case {
@@ -37,8 +43,11 @@ function neighboursOf(http: string, top = ''): Neighbours {
 function render(http: string, given: Case = {}) {
   const { name = 'shop.example', site = { pool: 'shop' }, after = '' } = given
   const { text, problems } = renderSites({
-    ...{ sites: new Map([[name, site]]), refused: new Map(), earlier: given.earlier ?? new Map() },
-    ...{ settings: { ...SETTINGS, ...given.settings }, host: { ...HOST, ...given.host } },
+    sites: new Map([[name, site]]),
+    refused: new Map(),
+    earlier: given.earlier ?? new Map(),
+    settings: { ...SETTINGS, ...given.settings },
+    host: { ...HOST, ...given.host },
     neighbours: neighboursOf(`${http}\n${OURS} ${after}`, given.top),
     paths: { files: '/files', cache: '/cache', http2: '/http2.conf' },
   })

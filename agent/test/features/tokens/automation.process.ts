@@ -18,7 +18,8 @@ const shape = { ...DEFAULT_SHAPE, nodes: 2 }
 const basePort = await freeBasePort(shape)
 const { nodes } = placeOf('/', { ...shape, basePort })
 const hostAt = (at: number) => new EnrolledHost(t, `127.0.0.1:${nodes[at]?.httpPort}`)
-const [voter, replica] = [hostAt(0), hostAt(1)]
+const voter = hostAt(0)
+const replica = hostAt(1)
 const HOME = temporaryDirectory(t)
 
 const { token } = JSON.parse(

@@ -317,7 +317,8 @@ longTest('no member of 1.1.0 meets a token with scopes that it could take for an
 const SHOP = new Scopes(['site:shop.example', 'ban:own'])
 
 t.test('an import is checked again when it is committed', async t => {
-  const [rules, rights] = [new RuleSet(RULE_KINDS), new RuleRights(SHOP, [])]
+  const rules = new RuleSet(RULE_KINDS)
+  const rights = new RuleRights(SHOP, [])
   const plan = new ChangePlan(rules, 0, 0, rights)
   plan.add({ kind: 'deny', id: '192.0.2.1', rule: { source: 'own' } })
   finish(plan.confirm(rights))
@@ -329,7 +330,8 @@ t.test('an order goes to the CA of the admins, and leaves their account as it is
   const { machine } = new SimulatedNode()
   t.teardown(() => machine.close())
   const caller = { rights: () => ({ unrestricted: false, scopes: SHOP }) as Rights }
-  const [directory, earlier] = ['https://ca.example/dir', 'https://old.example/dir']
+  const directory = 'https://ca.example/dir'
+  const earlier = 'https://old.example/dir'
   const authority = { directory, email: 'ops@shop.example', ca: null, usedAt: 2, pausedUntil: 0 }
   const store = new CertificateStore(machine, machine.changes)
   const authorities = new Map([

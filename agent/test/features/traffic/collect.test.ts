@@ -12,9 +12,20 @@ import { Counted } from './counted.ts'
 /** The turn of the first log begins. */
 const START = 1_800_000_000
 const FIELDS = {
-  ...{ path: '/', address: '192.0.2.1', bytesIn: '80', bytesOut: '1000', time: '0.004' },
-  ...{ header: '-', response: '-', site: 'shop', status: '200', rule: '', id: '' },
-  ...{ pool: '', server: '-', upstreamStatus: '-' },
+  path: '/',
+  address: '192.0.2.1',
+  bytesIn: '80',
+  bytesOut: '1000',
+  time: '0.004',
+  header: '-',
+  response: '-',
+  site: 'shop',
+  status: '200',
+  rule: '',
+  id: '',
+  pool: '',
+  server: '-',
+  upstreamStatus: '-',
 }
 
 function line(fields: Partial<typeof FIELDS> = {}, second = START): string {
@@ -27,7 +38,8 @@ function logsOf(t: Test) {
   mendTrafficFiles(directory, null)
   const time = { ms: 1000 * START }
   const clock = { wallMs: () => time.ms, now: () => time.ms, every: () => () => {} }
-  const [counted, log] = [new Counted({ directory, clock }), join(directory, '0.log')]
+  const counted = new Counted({ directory, clock })
+  const log = join(directory, '0.log')
   const write = (...lines: string[]): Promise<void> => {
     appendFileSync(log, lines.join(''))
     return counted.collector.collect()
@@ -43,8 +55,12 @@ t.test('attempts count for their servers, and a request once for its pool', asyn
     line({ ...one, status: '499', upstreamStatus: '-', header: '-' }),
     line({ ...one, status: '500', upstreamStatus: '500' }),
     line({
-      ...{ id: 'web next', pool: 'web', server: 'c:80 : a:80', upstreamStatus: '504 : 200' },
-      ...{ header: '- : 0.003', response: '2.000 : 9.000' },
+      id: 'web next',
+      pool: 'web',
+      server: 'c:80 : a:80',
+      upstreamStatus: '504 : 200',
+      header: '- : 0.003',
+      response: '2.000 : 9.000',
     }),
     line({ id: 'web web', status: '503', server: 'raft_no_server', upstreamStatus: '502' }),
     line({ status: '503', server: 'raft_no_server', upstreamStatus: '502' }),
@@ -84,8 +100,14 @@ t.test('refusals, texts, and what is no latency', async t => {
     bytesOut: 5_000_003_000,
   })
   t.strictSame(Object.fromEntries(counted.texts), {
-    ...{ 'shop maintenance site:shop': 1, 'shop /': 2, 'shop /é"': 1 },
-    ...{ 'shop 192.0.2.1': 3, 'shop 2001:db8::1': 1, '_ /': 3, '_ 192.0.2.1': 3, '_ login ': 1 },
+    'shop maintenance site:shop': 1,
+    'shop /': 2,
+    'shop /é"': 1,
+    'shop 192.0.2.1': 3,
+    'shop 2001:db8::1': 1,
+    '_ /': 3,
+    '_ 192.0.2.1': 3,
+    '_ login ': 1,
   })
 })
 
@@ -154,7 +176,8 @@ t.test('a frequent text is found among any number of others', async t => {
 
 t.test('a quantile is off by less than a sixth', async t => {
   const errors = Array.from({ length: 2_000 }, (_, at) => {
-    const [ms, buckets] = [at < 200 ? at : 50 * at, Array<number>(92).fill(0)]
+    const ms = at < 200 ? at : 50 * at
+    const buckets = Array<number>(92).fill(0)
     buckets[bucketOf(ms)] = 100
     return Math.abs((latencyQuantile(0.99, buckets) ?? Number.NaN) - ms) / Math.max(1, ms)
   })

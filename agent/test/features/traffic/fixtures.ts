@@ -16,7 +16,8 @@ import { Totals } from '../../../src/features/traffic/totals.ts'
 import { NO_TREE } from '../../../src/platform/edges/tree.ts'
 import type { GatewayReport } from '../../../src/platform/rules/gateway-report.ts'
 
-export const [A, B] = ['127.0.0.1:81', '127.0.0.1:82']
+export const A = '127.0.0.1:81'
+export const B = '127.0.0.1:82'
 /** Unix seconds, in the middle of every tier's step. */
 export const START = 1_800_001_835
 
@@ -24,7 +25,8 @@ export function countsOf(requests: number, status = 200, ms = 5): Counts {
   const counts = noCounts()
   counts.statuses[Math.floor(status / 100) - 1] = requests
   counts.latency.push(...new Array(bucketOf(ms)).fill(0), requests)
-  const [errors, failed] = [status >= 500 ? requests : 0, status === 502 ? requests : 0]
+  const errors = status >= 500 ? requests : 0
+  const failed = status === 502 ? requests : 0
   return {
     ...counts,
     requests,

@@ -14,7 +14,8 @@ const EVIL = '/\x1b]0;title\x07\x9b2J\u202e'
 
 /** node1 answers as this test's own second server does, and node2 is of version 1.1. */
 async function fleet(t: Test) {
-  const [own, other] = [new FakeGateway(), new FakeGateway('node1')]
+  const own = new FakeGateway()
+  const other = new FakeGateway('node1')
   const base = catalogWith(['shop.example', 'blog.example', 'next'])
   const canary = { to: 'next', percent: 5 }
   const pools = [...base.pools].map(
@@ -68,11 +69,9 @@ t.test('the fleet', async t => {
   })
 
   await t.test("top shows it, and a visitor's path cannot control the terminal", async t => {
-    const [list, detail, asJson] = [
-      await top(),
-      await top('SHOP.example'),
-      await top('shop.example', '--json'),
-    ]
+    const list = await top()
+    const detail = await top('SHOP.example')
+    const asJson = await top('shop.example', '--json')
     t.match(list.stdout, /missing: node2.*\nblog.example +failing.*\nshop.example +ok +1000 +1000/s)
     t.match(detail.stdout, /^stable shop.example .*\ncanary next 5 % /m)
     t.match(detail.stdout, '3  /\\u001b]0;title\\u0007\\u009b2J\\u202e\n')
@@ -90,7 +89,8 @@ t.test('the fleet', async t => {
   await t.test('a limited token sees only its own', async t => {
     const admin = (await bootstrap(tcp)).secret
     const tokenFor = async (scope: string) => (await create(tcp, admin, { allow: [scope] })).secret
-    const [site, pool] = [await tokenFor('site:shop.example'), await tokenFor('pool:next')]
+    const site = await tokenFor('site:shop.example')
+    const pool = await tokenFor('pool:next')
     const views = [
       '?by=site',
       '?by=pool',
@@ -100,10 +100,8 @@ t.test('the fleet', async t => {
       `/detail?server=${A}`,
     ]
     for (const view of [...views, '/self', '/self?scopes=site:*']) {
-      const [ofSite, ofPool] = [
-        await get(`/v1/traffic${view}`, site),
-        await get(`/v1/traffic${view}`, pool),
-      ]
+      const ofSite = await get(`/v1/traffic${view}`, site)
+      const ofPool = await get(`/v1/traffic${view}`, pool)
       t.strictSame([ofSite.status, ofPool.status], [200, 200], view)
       t.notMatch(ofSite.body, /blog|secret|"next"/, view)
       t.notMatch(ofPool.body, /blog|secret|shop|203\.0/, view)
@@ -118,7 +116,8 @@ t.test('the fleet', async t => {
 })
 
 t.test('names that are invented, or too many, share one series', async t => {
-  const [totals, catalog] = [new Totals(), catalogWith([])]
+  const totals = new Totals()
+  const catalog = catalogWith([])
   for (let at = 0; at < 1_100; at++) {
     const tally = tallyOf(1, countsOf(1), { site: `${at}.example` })
     totals.add(tally, entriesOf(tally, catalog))

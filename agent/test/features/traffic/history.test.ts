@@ -35,7 +35,8 @@ t.test('each range has each of its requests once, however late they came', async
   const store = new Store(null, 2 ** 25)
   const sent: (readonly [second: number, requests: number])[] = []
   const wrong: string[] = []
-  let [now, seed] = [START, 1]
+  let now = START
+  let seed = 1
   const draw = (...choices: number[]): number => {
     seed = (seed * 48_271) % 2_147_483_647
     return choices[seed % choices.length] as number

@@ -88,13 +88,17 @@ async function send(
 }
 
 t.test('the traffic of a real nginx', async t => {
-  const [gateway, origin] = [await renderedGateway(t), await startOrigin(t)]
+  const gateway = await renderedGateway(t)
+  const origin = await startOrigin(t)
   writeConfiguration(gateway)
   const rules = await gateway.startAgent({ reload: 'manual' })
   const servers = (...addresses: string[]) => ({ servers: addresses.map(address => ({ address })) })
   rules.write({
-    ...{ 'pool/web': servers(origin), 'pool/half': servers(DEAD, origin), 'pool/none': servers() },
-    ...{ 'pool/old': servers(origin), 'canary/old': { to: 'web', header: 'host' } },
+    'pool/web': servers(origin),
+    'pool/half': servers(DEAD, origin),
+    'pool/none': servers(),
+    'pool/old': servers(origin),
+    'canary/old': { to: 'web', header: 'host' },
     'limit/once': { rate: '1/h', burst: 0, match: ['path:/own/limited'] },
     'maintenance/closed.shop.example': {},
   })
@@ -120,20 +124,26 @@ t.test('the traffic of a real nginx', async t => {
     t.strictSame(
       Object.fromEntries([...counted.counts].map(([key, { requests }]) => [key, requests])),
       {
-        ...{ [site]: 16, 'logged.example': 1, 'none>none': 2 },
-        ...{ 'web>web': 3, [`web>web ${origin}`]: 3, 'old>web': 2, [`old>web ${origin}`]: 2 },
-        ...{
-          'half>half': 2,
-          [`half>half ${origin}`]: 2,
-          [`half>half ${DEAD}`]: counted.counts.get(`half>half ${DEAD}`)?.failed,
-        },
+        [site]: 16,
+        'logged.example': 1,
+        'none>none': 2,
+        'web>web': 3,
+        [`web>web ${origin}`]: 3,
+        'old>web': 2,
+        [`old>web ${origin}`]: 2,
+        'half>half': 2,
+        [`half>half ${origin}`]: 2,
+        [`half>half ${DEAD}`]: counted.counts.get(`half>half ${DEAD}`)?.failed,
       },
     )
     t.hasStrict(counted.counts.get(site), { statuses: [0, 9, 0, 2, 5], errors: 4 })
     t.ok((latencyQuantile(1, counted.counts.get(site)?.latency ?? []) ?? STREAM_MS) < STREAM_MS)
     t.hasStrict(Object.fromEntries(counted.texts), {
-      ...{ [`${site} limit once`]: 2, [`${site} maintenance closed.shop.example`]: 1 },
-      ...{ [`${site} /a`]: 10, [`${site} /own/${'x'.repeat(123)}`]: 1, [`${site} unix:`]: 16 },
+      [`${site} limit once`]: 2,
+      [`${site} maintenance closed.shop.example`]: 1,
+      [`${site} /a`]: 10,
+      [`${site} /own/${'x'.repeat(123)}`]: 1,
+      [`${site} unix:`]: 16,
     })
     t.notMatch(logs.map(log => readFileSync(log, 'utf8')).join(), 'secret')
   })
@@ -162,7 +172,9 @@ t.test('the traffic of a real nginx', async t => {
   })
 
   await t.test('reloads, rotation and a crash of the agent lose nothing', async t => {
-    let [sent, emptied, sizes] = [16, 0, [0, 0]]
+    let sent = 16
+    let emptied = 0
+    let sizes = [0, 0]
     const restart = async (): Promise<void> => {
       counted.isStoring = false
       await counted.collector.close()

@@ -59,7 +59,8 @@ t.test('a member stays only if it cannot have applied what the survivor lacks', 
     return [isComplete, ...kept.map(({ id }) => id)]
   }
   const roles = { a: 'voter', b: 'voter', r: 'edge' } as const
-  const [two, three] = [configurationOf(roles), configurationOf({ ...roles, c: 'voter' })]
+  const two = configurationOf(roles)
+  const three = configurationOf({ ...roles, c: 'voter' })
   t.strictSame(plan([two], {}), [true, 'r'])
   t.strictSame(plan([three], {}), [false])
   t.strictSame(plan([two, three], {}), [false], 'the third voter may be in force elsewhere')
@@ -72,7 +73,8 @@ t.test('a member stays only if it cannot have applied what the survivor lacks', 
 })
 
 t.test('only a declaration of its own voter about its own data fences a node', async t => {
-  const [own, other] = [createKeyPair().privateKey, createKeyPair().privateKey]
+  const own = createKeyPair().privateKey
+  const other = createKeyPair().privateKey
   const line = JSON.stringify({ keys: [fingerprintOf(createPublicKey(own))], former: [] })
   const isFencedBy = async (by: string, incarnation: string, key = own) => {
     const facts = { by, at: 1, index: 2, term: 1, lost: [dataOf(incarnation)] }
@@ -80,7 +82,9 @@ t.test('only a declaration of its own voter about its own data fences a node', a
     const proof = sign('sha256', signed, key).toString('base64url')
     const claim: Declaration = { ...facts, key: keyText(createPublicKey(key)), proof }
     const agent = {
-      ...{ config: { inMemory: true }, identity: { incarnation: 'a' }, logger },
+      config: { inMemory: true },
+      identity: { incarnation: 'a' },
+      logger,
       node: { status: () => configurationOf({ a: 'voter', b: 'voter', r: 'edge' }) },
       machine: { machine: { applied: () => ZERO_POSITION } },
       ledger: { get: (name: string) => (name.startsWith('member/') ? line : null) },
@@ -105,13 +109,15 @@ t.test('a removed host is ahead by a later entry, or by one of a later term', as
 })
 
 t.test('a leadership that keeps coming back is handed over ever more rarely', async t => {
-  let [now, isReady] = [0, false]
+  let now = 0
+  let isReady = false
   const transfers: string[] = []
   const links = ['a', 'b'].map(peer => ({ peer, connected: true }))
   const { members } = configurationOf({ a: 'voter', b: 'voter', small: 'voter' })
   const body = () => JSON.stringify({ ready: isReady, uptimeMs: 9_000, links })
   const handBack = new HandBack({
-    ...{ logger, clock: { now: () => now } },
+    logger,
+    clock: { now: () => now },
     peers: { send: async () => ({ status: 200, body: body() }) },
     node: {
       status: () => ({ role: 'leader', members, links }),

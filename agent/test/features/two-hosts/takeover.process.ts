@@ -13,7 +13,10 @@ t.setTimeout(600_000)
 const shape = { ...DEFAULT_SHAPE, nodes: 4 }
 const { nodes } = placeOf('/', { ...shape, basePort: await freeBasePort(shape) })
 const hostAt = (at: number) => new EnrolledHost(t, `127.0.0.1:${nodes[at]?.httpPort}`)
-const [gw1, gw2, far, small] = [hostAt(0), hostAt(1), hostAt(2), hostAt(3)]
+const gw1 = hostAt(0)
+const gw2 = hostAt(1)
+const far = hostAt(2)
+const small = hostAt(3)
 
 async function done(running: Promise<Ran>): Promise<string> {
   const { code, stdout, stderr } = await running

@@ -18,7 +18,8 @@ import type { KeyLimits, TlsConnector } from '../../../src/peers/tls-connector.t
 import { asNodeId } from '../../../src/raft/types.ts'
 import { connectorOf } from '../../peers/tls-harness.ts'
 
-export const [self, leader] = [asNodeId('node0'), asNodeId('node1')]
+export const self = asNodeId('node0')
+export const leader = asNodeId('node1')
 
 type Serve = (incoming: IncomingMessage, outgoing: ServerResponse) => void
 

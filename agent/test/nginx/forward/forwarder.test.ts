@@ -144,7 +144,8 @@ t.test(
       incoming.resume()
     })
     const near = await startForwarderHost(t, SECRET, far.port)
-    const [cut, idle] = [near.connect(), near.connect()]
+    const cut = near.connect()
+    const idle = near.connect()
     cut.sendRequest('/cut', 'x')
     idle.sendRequest('/idle', 'x')
     await until('both requests have arrived', () => seen.length === 2)
@@ -209,7 +210,8 @@ t.test('a client that does not read stops its response, and does not hold up oth
     answering.end()
   })
   const near = await startForwarderHost(t, SECRET, far.port)
-  const [slow, quick] = [near.connect(), near.connect()]
+  const slow = near.connect()
+  const quick = near.connect()
   slow.socket.pause()
   slow.sendRequest('/slow', 'x')
   await until('the request has arrived', () => outgoing !== null)
@@ -228,13 +230,15 @@ for (const who of ['the forwarder', 'the leader'] as const) {
   t.test(
     `when ${who} gets new certificates, running requests are answered and new ones use a new connection`,
     async t => {
-      const [old, next] = [await createCa(), await createCa()]
+      const old = await createCa()
+      const next = await createCa()
       const pair = async (id: typeof self) => ({
         before: certificates(await issue(old, id), old, next),
         between: certificates(await issue(next, id), old, next),
         after: certificates(await issue(next, id), next),
       })
-      const [ours, theirs] = [await pair(self), await pair(leader)]
+      const ours = await pair(self)
+      const theirs = await pair(leader)
       let held: ServerResponse | null = null
       const far = await startLeader(t, theirs.before, (incoming, outgoing) => {
         incoming.resume()
@@ -242,7 +246,8 @@ for (const who of ['the forwarder', 'the leader'] as const) {
         else outgoing.end('at once')
       })
       const near = await startForwarderHost(t, ours.before, far.port)
-      const [waiting, resting] = [near.connect(), near.connect()]
+      const waiting = near.connect()
+      const resting = near.connect()
       waiting.sendRequest('/held')
       resting.sendRequest('/first')
       t.match(await resting.answer(), { status: 200 })
@@ -275,7 +280,8 @@ t.test(
     const spoken: unknown[] = []
     const http = createHttpServer(echo)
     const server = createTlsServer({
-      ...{ minVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' },
+      minVersion: 'TLSv1.3',
+      ciphers: 'TLS_AES_128_GCM_SHA256',
       ALPNProtocols: ['raft-nginx', 'raft-nginx-http'],
       pskCallback: () => psk,
     })
@@ -308,7 +314,8 @@ t.test(
       held = outgoing
     })
     const near = await startForwarderHost(t, SECRET, far.port)
-    const [waiting, late] = [near.connect(), near.connect()]
+    const waiting = near.connect()
+    const late = near.connect()
     await once(late.socket, 'connect')
     waiting.sendRequest('/held')
     await until('the first request is running', () => held !== null)

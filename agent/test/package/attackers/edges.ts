@@ -34,7 +34,8 @@ export async function stolenEdge(
   enrolment: Enrolment,
 ): Promise<Required<Omit<Position, 'identity'>>> {
   const { cluster, name, labels, address, admin } = enrolment
-  const [key, directory] = [createTreeKey(), temporaryDirectory(owner)]
+  const key = createTreeKey()
+  const directory = temporaryDirectory(owner)
   const edges = [{ name, key: publicKeyText(key), labels, address }]
   const added = await admin({ method: 'POST', path: '/v1/edges', body: { edges } })
   if (added.status !== 200) throw new Error(`${name} was not added: ${added.body}`)
@@ -45,7 +46,12 @@ export async function stolenEdge(
   const { node, links, stop } = await startEdge(machine, {
     identity: { clusterId: cluster, nodeId: asNodeId(name), incarnation: name },
     firstVoters: voters.map(({ id, ...rest }) => ({ name: id, ...rest })),
-    ...{ key, directory, feeds: null, inMemory: false, seed: 1, clock: new SystemClock() },
+    key,
+    directory,
+    feeds: null,
+    inMemory: false,
+    seed: 1,
+    clock: new SystemClock(),
     logger: { info: nothing, warn: nothing, error: nothing },
     onFatal: error => owner.error(error),
   })

@@ -69,7 +69,8 @@ export class LogShipper {
     await this.#scan(appliedIndex())
     if (this.#oldestMs === null || clock.now() - this.#cutAt < SHIP_MS) return
     this.#cutAt = clock.now()
-    const [end, endMs] = [appliedIndex(), Math.round(clock.wallMs())]
+    const end = appliedIndex()
+    const endMs = Math.round(clock.wallMs())
     while (this.#shipped < end) {
       const batch = await this.#cut(end, endMs)
       await this.#put(batch)

@@ -127,7 +127,8 @@ export class Scheduler {
 
   problems(): BackupProblem[] {
     const { identity, clock, node } = this.agent
-    const [schedule, series] = [this.#schedule, this.#series]
+    const schedule = this.#schedule
+    const series = this.#series
     // A member that catches up has an old ledger.
     if (schedule === null || series === null || !node.status().ready) return []
     const failures = this.job?.failures() ?? new Map()
@@ -137,7 +138,8 @@ export class Scheduler {
   #tick(): void {
     const { node, ledger, clock, logReader } = this.agent
     const { role, term, id, members, quarantine } = node.status()
-    const [schedule, series] = [this.#schedule, this.#series]
+    const schedule = this.#schedule
+    const series = this.#series
     const leads = schedule !== null && role === 'leader' && quarantine === null
     const key = `${term} ${series?.folder} ${ledger.get(SCHEDULE_LINE)}`
     if (!leads || key !== this.#running?.key) this.#endJob()
@@ -189,7 +191,12 @@ export class Scheduler {
     const { config, log, clock, logger, node, machine } = this.agent
     const { keyFile } = config.certificates
     return new BackupJob({
-      ...{ schedule, log, clock, logger, writer: this.#writer, shippedBefore: this.#shipped },
+      schedule,
+      log,
+      clock,
+      logger,
+      writer: this.#writer,
+      shippedBefore: this.#shipped,
       skippedEntries: config.skippedEntries,
       appliedIndex: () => node.status().appliedIndex,
       isIdle: command => machine.kind === 'keys' && isRenewal(command),
@@ -231,7 +238,8 @@ export class Scheduler {
 
   async #record(folder: string, last: FullBackup): Promise<void> {
     const { ledger } = this.agent
-    const [series, ifValue] = [seriesIn(ledger), ledger.get(SERIES_LINE)]
+    const series = seriesIn(ledger)
+    const ifValue = ledger.get(SERIES_LINE)
     if (series?.folder !== folder || (series.last?.index ?? -1) > last.index) return
     const { path, bytes, timeMs, index } = last
     if (series.last?.path === path) return

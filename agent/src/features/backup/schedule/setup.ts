@@ -37,7 +37,8 @@ export async function setSchedule(
 ): Promise<ScheduleChanged | Refusal> {
   const { node, ledger, identity, clock, config, logger } = scheduler.agent
   if (!(await hasLevelSoon(node, LEDGER_LEVEL))) return refuse(409, 'BAD_CHANGE', OLD_MEMBER)
-  const [before, ifValue] = [scheduleIn(ledger), ledger.get(SCHEDULE_LINE)]
+  const before = scheduleIn(ledger)
+  const ifValue = ledger.get(SCHEDULE_LINE)
   const wanted = await merged(before, request, config.certificates.keyFile)
   if (isRefusal(wanted)) return wanted
   const proof = await proveOnVoters(scheduler, wanted, token)
@@ -119,7 +120,9 @@ async function proveOnVoters(
       .filter(({ id, role }) => id !== leader && role !== 'edge')
       .map(member =>
         askAgent(peers.send ?? sendToOperatorPort, member, {
-          ...{ ...question, body, token },
+          ...question,
+          body,
+          token,
           parse: json => [{ id: member.id, ...probeReply.parse(json) }],
         }).catch(error => {
           warnings.push(`${member.id} was not tested (${messageOf(error)}): run this again later`)

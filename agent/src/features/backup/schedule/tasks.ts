@@ -171,7 +171,8 @@ export async function putVerified(
   path: string,
   content: AsyncIterable<Uint8Array>,
 ): Promise<number> {
-  const [sent, received] = [createHash('sha256'), createHash('sha256')]
+  const sent = createHash('sha256')
+  const received = createHash('sha256')
   let bytes = 0
   async function* counted() {
     for await (const chunk of content) {

@@ -97,7 +97,8 @@ export async function serversWith({ name, servers }: DnsRecord, value: string): 
   const saying = (answer: boolean | null) => [
     ...new Set(servers.filter((_, at) => answers[at] === answer).map(({ host }) => host)),
   ]
-  const [having, lacking] = [saying(true), saying(false)]
+  const having = saying(true)
+  const lacking = saying(false)
   const silent = saying(null).filter(host => ![...having, ...lacking].includes(host))
   return { having, lacking, silent }
 }

@@ -72,7 +72,8 @@ export class OpenedCertificates {
   }
 
   #open(granted: ReadonlyMap<string, StoreKey>, localKey: StoreKey): Map<string, Issued> {
-    const [opened, encrypted] = [new Map<string, Issued>(), new Map<string, string>()]
+    const opened = new Map<string, Issued>()
+    const encrypted = new Map<string, string>()
     for (const [name, copy] of this.#shared.copies) {
       const found = openable(copy, granted)
       if (found === null) continue

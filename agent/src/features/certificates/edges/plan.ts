@@ -73,7 +73,8 @@ function grantChanges(situation: Situation): { marks: Operation[]; grants: Opera
 }
 
 function grantChange({ shared, edges, storeKey }: Situation, name: string): Operation | null {
-  const [old, edge] = [shared.grants.get(name), edges.get(name)]
+  const old = shared.grants.get(name)
+  const edge = edges.get(name)
   const held = (edge?.audiences ?? []).toSorted().flatMap(audience => {
     const record = shared.audiences.get(audience)
     return record ? { audience, record } : []
@@ -89,7 +90,8 @@ function grantChange({ shared, edges, storeKey }: Situation, name: string): Oper
 
 /** The audiences whose present key the holder of this grant knows, and to which it no longer belongs. */
 function leftBy({ shared, edges }: Situation, name: string): string[] {
-  const [grant, edge] = [shared.grants.get(name), edges.get(name)]
+  const grant = shared.grants.get(name)
+  const edge = edges.get(name)
   const kept = edge !== undefined && edge.key === grant?.publicKey ? edge.audiences : []
   return (grant?.keyIds ?? []).flatMap(([audience, keyId]) =>
     !kept.includes(audience) && shared.audiences.get(audience)?.keyId === keyId ? audience : [],
@@ -114,7 +116,8 @@ function audienceChanges(situation: Situation): Operation[] {
 
 /** Copies keep their keys: whoever has left knows what is in them. */
 function withNewKey({ shared, storeKey }: Situation, name: string): Operation {
-  const [old, key] = [shared.audiences.get(name), new StoreKey()]
+  const old = shared.audiences.get(name)
+  const key = new StoreKey()
   const inCopies = new Set(
     [...shared.copies.values()].flatMap(it => it.keys.map(each => each.keyId)),
   )
@@ -146,7 +149,8 @@ function copyChanges(situation: Situation): Operation[] {
 
 function copyChange(situation: Situation, name: string): Operation | null {
   const { shared, certificates, storeKey } = situation
-  const [old, certificate] = [shared.copies.get(name), certificates.get(name)]
+  const old = shared.copies.get(name)
+  const certificate = certificates.get(name)
   if (certificate === undefined) return COPIES.delete(name)
   const { encryptedKey, ...issued } = certificate.issued
   const kept = keptKeys(situation, name)
@@ -165,7 +169,8 @@ function copyChange(situation: Situation, name: string): Operation | null {
 
 /** Those of the stored copy that are right as they are. */
 function keptKeys({ shared, certificates }: Situation, name: string): Copy['keys'] {
-  const [copy, certificate] = [shared.copies.get(name), certificates.get(name)]
+  const copy = shared.copies.get(name)
+  const certificate = certificates.get(name)
   if (copy === undefined || certificate === undefined) return []
   const { fingerprint, storedAt } = certificate.issued
   if (copy.issued.fingerprint !== fingerprint || copy.issued.storedAt !== storedAt) return []

@@ -55,8 +55,11 @@ export interface Shared {
 }
 
 export const NOTHING_SHARED: Shared = {
-  ...{ index: 0, version: 0 },
-  ...{ audiences: new Map(), copies: new Map(), grants: new Map() },
+  index: 0,
+  version: 0,
+  audiences: new Map(),
+  copies: new Map(),
+  grants: new Map(),
 }
 
 /**

@@ -95,8 +95,10 @@ export class EdgeReports {
     const { self, store, gateway, placement, waitApplied } = this.#options
     if (!(await waitApplied(index, withinMs / 2))) return { lacking: null, problem: BEHIND }
     const report = await gateway.reportAt(0)
-    const [state, rules] = [await store.read(), await placement()]
-    const [own, served] = [audiencesOfEdge(rules, self), new Set(report.served)]
+    const state = await store.read()
+    const rules = await placement()
+    const own = audiencesOfEdge(rules, self)
+    const served = new Set(report.served)
     const lacking = [...audiencesOfCertificates(rules, state, Date.now())].flatMap(([name, of]) => {
       const { fingerprint = '' } = state.certificates.get(name)?.issued ?? {}
       return of.some(each => own.includes(each)) && !served.has(fingerprint) ? name : []

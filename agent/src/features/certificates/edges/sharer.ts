@@ -79,7 +79,8 @@ export class KeySharer {
         const seen = `${feed.reservedKeysVersion} ${minute}`
         if (seen === this.#seen || !this.#hasWork()) break
         await this.#step(minute)
-        ;[this.#seen, this.#problem] = [seen, null]
+        this.#seen = seen
+        this.#problem = null
       }
     } catch (error) {
       const problem = messageOf(error)

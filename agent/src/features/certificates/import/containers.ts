@@ -8,7 +8,8 @@ import { pemOf } from '../pem.ts'
 const SIGNED_DATA = '1.2.840.113549.1.7.2'
 const CERTIFICATE_BAG = '1.2.840.113549.1.12.10.1.3'
 const CONTEXT_SPECIFIC = 0x80
-const [SEQUENCE, BIT_STRING] = [16, 3]
+const SEQUENCE = 16
+const BIT_STRING = 3
 const PKCS12_VERSION = '\x03'
 
 export const NO_PASSPHRASE =

@@ -54,7 +54,8 @@ export class Gate {
       sites ? { id: member?.id ?? '', sites: new Set(sites) } : [],
     )
     const now = this.#clock.now()
-    const [since, open] = [new Map<string, number>(), new Set<string>()]
+    const since = new Map<string, number>()
+    const open = new Set<string>()
     for (const names of waiting) {
       const own = gateways.filter(({ id }) => this.#isFor(id, names[0] ?? ''))
       if (!own.some(({ sites }) => sites.has(siteDigest(names.slice(0, 1))))) continue

@@ -12,9 +12,21 @@ const COMMON_NAME_MAX = 64
 
 /** X.690 */
 const TAG = {
-  ...{ boolean: 0x01, integer: 0x02, bits: 0x03, octets: 0x04, oid: 0x06, text: 0x0c },
-  ...{ utcTime: 0x17, time: 0x18, sequence: 0x30, set: 0x31 },
-  ...{ keyId: 0x80, dnsName: 0x82, address: 0x87, version: 0xa0, extensions: 0xa3 },
+  boolean: 0x01,
+  integer: 0x02,
+  bits: 0x03,
+  octets: 0x04,
+  oid: 0x06,
+  text: 0x0c,
+  utcTime: 0x17,
+  time: 0x18,
+  sequence: 0x30,
+  set: 0x31,
+  keyId: 0x80,
+  dnsName: 0x82,
+  address: 0x87,
+  version: 0xa0,
+  extensions: 0xa3,
 }
 const OID = {
   commonName: '550403',

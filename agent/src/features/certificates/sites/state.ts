@@ -13,8 +13,17 @@ const DAY_MS = 86_400_000
 const FULL = `a cluster has at most ${CERTIFICATES_MAX} certificates: remove some, or import a wildcard certificate for many sites`
 
 const NO_TLS: SiteCertificate = {
-  ...{ state: 'off', source: 'off', name: null, issuer: null, expires: null, daysLeft: null },
-  ...{ directory: null, terms: null, uncovered: [], error: null, nextAttempt: null },
+  state: 'off',
+  source: 'off',
+  name: null,
+  issuer: null,
+  expires: null,
+  daysLeft: null,
+  directory: null,
+  terms: null,
+  uncovered: [],
+  error: null,
+  nextAttempt: null,
   summary: 'no TLS',
 }
 

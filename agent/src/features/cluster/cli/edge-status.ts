@@ -24,8 +24,14 @@ export async function fetchEdges(
 ): Promise<EdgeFleet | null> {
   if (!tree?.edges) return null
   return read<EdgeFleet>(client, local, EDGES_PATH).catch((error: unknown) => ({
-    ...{ total: tree.edges, failure: `they cannot be asked: ${messageOf(error)}` },
-    ...{ off: 0, troubled: 0, versions: [], groups: [], outliers: [], serving: [] },
+    total: tree.edges,
+    failure: `they cannot be asked: ${messageOf(error)}`,
+    off: 0,
+    troubled: 0,
+    versions: [],
+    groups: [],
+    outliers: [],
+    serving: [],
   }))
 }
 

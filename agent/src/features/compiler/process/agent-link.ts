@@ -186,9 +186,14 @@ export class AgentLink {
     if (lstatSync(socket, { throwIfNoEntry: false })?.isSymbolicLink())
       throw new Error(`${socket} is a link, not a socket`)
     const response = await sendRequest({
-      ...{ socketPath: socket, agent: this.#connections },
-      ...{ method: 'POST', path, body, signal },
-      ...{ timeoutMs: TIMEOUT_MS, bytesMax: RESPONSE_BYTES_MAX },
+      socketPath: socket,
+      agent: this.#connections,
+      method: 'POST',
+      path,
+      body,
+      signal,
+      timeoutMs: TIMEOUT_MS,
+      bytesMax: RESPONSE_BYTES_MAX,
     })
     if (response.status === 200) return response.body
     throw new Error(`status ${response.status}: ${response.body.subarray(0, 200)}`)

@@ -146,12 +146,10 @@ export class Builder {
       siteLines,
       ...rendered
     } = rules.render({
-      ...{
-        index,
-        agentSocket,
-        extra: `${VERSION} ${part.key}${logs.files}${reloaded}${sizes}`,
-        reloaded,
-      },
+      index,
+      agentSocket,
+      extra: `${VERSION} ${part.key}${logs.files}${reloaded}${sizes}`,
+      reloaded,
       surroundings: withSites(surroundings, sites),
     })
     const { files: partFiles, ...partDescription } = part

@@ -71,7 +71,11 @@ async function runCompiler(context: Context, options: CompilerOptions): Promise<
   const lock = lockDirectory(paths.workDirectory)
   try {
     const compiler = new Compiler({
-      ...{ paths, raftDir, sites, renderPart, onCrashPoint },
+      paths,
+      raftDir,
+      sites,
+      renderPart,
+      onCrashPoint,
       agentSocket: server.socket,
       trafficDirectory: traffic.directory,
       kinds: context.ruleKinds,

@@ -221,7 +221,8 @@ export class Compiler {
   async #compile(): Promise<void> {
     const generations = this.#generations
     const { active: before } = generations
-    const [begin, cpuBefore] = [performance.now(), cpuMs()]
+    const begin = performance.now()
+    const cpuBefore = cpuMs()
     await this.#configuration.refresh()
     const { hasLostLine } = this.#sites
     // Otherwise our new line would look like an edit after the operator's reload.
@@ -284,8 +285,17 @@ export class Compiler {
     const { reload, turn } = this.#agent.settings
     const { at: reloadedAt, refusals } = this.#reload
     const situation: Situation = {
-      ...{ now, lack, ...this.#lacks.of(lack, now), reloadedAt, refusals },
-      ...{ reload, turn, isOrdered, hasLiveWay: this.#hasLiveWay(), lingering, editedFile },
+      now,
+      lack,
+      ...this.#lacks.of(lack, now),
+      reloadedAt,
+      refusals,
+      reload,
+      turn,
+      isOrdered,
+      hasLiveWay: this.#hasLiveWay(),
+      lingering,
+      editedFile,
     }
     const decision = decide(situation)
     const isGuess = decision.kind === 'held' && this.#isCurrent()
@@ -355,9 +365,16 @@ export class Compiler {
     const built = active === null ? null : this.#built
     const written = built?.known.index ?? active?.index ?? null
     const { report, part } = reportOf({
-      ...{ built, active, written, compiled: this.#compiledIndex(written), nginx: this.#nginx },
-      ...{ configuration: this.#configuration, paths: this.#options.paths, waiting: this.#waiting },
-      ...{ failure: this.#build.failure, reloadRefusal: this.#reload.refusal },
+      built,
+      active,
+      written,
+      compiled: this.#compiledIndex(written),
+      nginx: this.#nginx,
+      configuration: this.#configuration,
+      paths: this.#options.paths,
+      waiting: this.#waiting,
+      failure: this.#build.failure,
+      reloadRefusal: this.#reload.refusal,
     })
     const { problem } = report
     const order = { done: this.#done, ...(this.#audit && { audit: this.#audit }) }

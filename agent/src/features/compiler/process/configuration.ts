@@ -90,7 +90,8 @@ export class Configuration {
     const isRetry =
       this.refusal !== null && (isUrgent || performance.now() > this.#surveyedAt + RETRY_MS)
     if (!isRetry && this.#signature === this.#takeSignature()) return
-    const [begin, beginWall] = [performance.now(), Date.now()]
+    const begin = performance.now()
+    const beginWall = Date.now()
     const output = await this.#dump()
     this.#surveyedAt = performance.now()
     this.readMs = this.#surveyedAt - begin

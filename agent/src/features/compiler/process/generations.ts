@@ -115,8 +115,10 @@ export class Generations {
     this.#current = join(paths.workDirectory, 'current')
     const shared = (name: string) =>
       new LinkedDirectories({
-        ...{ parent: join(paths.workDirectory, name), link: this.#current },
-        ...{ names: PART_KEY, mode: 0o700 },
+        parent: join(paths.workDirectory, name),
+        link: this.#current,
+        names: PART_KEY,
+        mode: 0o700,
       })
     this.#parts = shared('parts')
     this.#folders = shared('folders')

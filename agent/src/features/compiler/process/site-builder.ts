@@ -155,7 +155,8 @@ export class SiteBuilder {
   /** Those of the active generation. */
   previous(): RenderedSites {
     const { active, activeFiles } = this.#options.generations
-    const [text = '', served = '[]'] = [activeFiles.get(SITES), activeFiles.get(SERVED_SITES)]
+    const text = activeFiles.get(SITES) ?? ''
+    const served = activeFiles.get(SERVED_SITES) ?? '[]'
     return { part: active?.sites, text, served }
   }
 
@@ -251,7 +252,10 @@ export class SiteBuilder {
     const from = `${survey.digest} ${this.hostKey}`
     if (this.#blocks?.from !== from) this.#blocks = { from, value: new WeakMap() }
     const input = {
-      ...{ sites: this.#sites, refused: this.#refused(), settings, neighbours },
+      sites: this.#sites,
+      refused: this.#refused(),
+      settings,
+      neighbours,
       earlier: new Map([...this.#earlier].filter(([, site]) => !this.#verdicts.has(site))),
       paths: { files: this.#files.folder, cache, http2: this.#http2.file },
       blocks: this.#blocks.value,

@@ -41,8 +41,12 @@ async function testWithNginx(
     const all = withStoredCertificates(files, join(dirname(main), link))
     const release = store.write(all, { index: 0, digest })
     const paths = {
-      ...{ binary: nginx, mainFile: main, prefix: null, pidFile: null },
-      ...{ linkName: link, workDirectory: work },
+      binary: nginx,
+      mainFile: main,
+      prefix: null,
+      pidFile: null,
+      linkName: link,
+      workDirectory: work,
     }
     const result = await new ReleaseNginx(paths).check(release.directory)
     if (result.kind === 'unincluded') {

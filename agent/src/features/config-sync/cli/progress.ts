@@ -150,7 +150,8 @@ async function awaitEdges(
   let deadline = untilMs
   for (; ; await sleep(EDGE_POLL_MS)) {
     const edges = (await fetchFleetStatus(context, true))?.edges ?? []
-    const [results, now] = [edges.map(each => edgeResultOf(each, wait)), performance.now()]
+    const results = edges.map(each => edgeResultOf(each, wait))
+    const now = performance.now()
     if (!results.includes('waiting') || now > deadline) return edges
     if (results.includes('rejected')) deadline = Math.min(deadline, now + AFTER_REJECTION_MS)
   }

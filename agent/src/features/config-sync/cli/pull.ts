@@ -36,7 +36,8 @@ export async function pull(
     [...all].filter(([name]) => !isHidden(name) && !name.split('/').includes('')),
   )
   const local: Files = existsSync(directory) ? readFiles(directory) : new Map()
-  const [ours, theirs] = [manifestOf(local), manifestOf(files)]
+  const ours = manifestOf(local)
+  const theirs = manifestOf(files)
   const base = readBase(directory, history)?.files
   const incoming = changesBetween(ours, theirs).filter(
     ({ name }) => theirs.get(name) !== base?.get(name),
@@ -74,7 +75,8 @@ export async function pull(
 function writeFiles(directory: string, changes: readonly FileChange[], files: Files): void {
   mkdirSync(directory, { recursive: true })
   for (const { name } of changes) {
-    const [path, content] = [join(directory, name), files.get(name)]
+    const path = join(directory, name)
+    const content = files.get(name)
     if (content === undefined) {
       rmSync(path)
       continue

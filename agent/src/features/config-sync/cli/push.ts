@@ -132,7 +132,10 @@ async function makePlan(context: Context, directory: string, options: PushOption
   const wanted = options.delete ? local : withEdits(stored.files, local)
   const status = await fetchFleetStatus(context)
   return {
-    ...{ directory, options, stored, local },
+    directory,
+    options,
+    stored,
+    local,
     edits: editsBetween(stored.files, wanted),
     diff: await diffFiles(stored.files, wanted),
     base: readBase(directory, status?.history ?? null),
@@ -174,7 +177,9 @@ function requestOf(context: Context, { directory, options, edits, base }: Plan):
     edits.has(name) ? { name, sha256 } : [],
   )
   return {
-    ...{ message, force, dryRun: context.preview },
+    message,
+    force,
+    dryRun: context.preview,
     author: author ?? claimedAuthor(context),
     // A pipeline names itself, and has a new directory each time.
     directory: author === undefined ? resolve(directory) : '',

@@ -65,7 +65,9 @@ export class LocalAgent implements SyncAgent {
       await sleep(REFUSED_PAUSE_MS, undefined, { signal: this.#options.signal }).catch(() => {})
       throw new Error(this.#refusal)
     }
-    const [prefix, waits, ms] = [this.#prefix, after !== null && waitMs > 0, Math.ceil(waitMs)]
+    const prefix = this.#prefix
+    const waits = after !== null && waitMs > 0
+    const ms = Math.ceil(waitMs)
     const { endpoint, signal } = this.#options
     const client = new Client({ endpoints: [endpoint], timeoutMs: waitMs * 1.1 + EXTRA_WAIT_MS })
     const path = `/v1/structure/release${waits ? `?after=${after}&wait_ms=${ms}` : ''}`

@@ -140,7 +140,9 @@ async function companion(context: Context, options: CompanionOptions): Promise<v
     const client = new Client({ endpoints: [endpoint], timeoutMs: context.client.timeoutMs })
     const running = () => (nginx.masterPid() === null ? null : (store.active()?.directory ?? null))
     const loop: SyncLoopOptions = {
-      ...{ configSync, log, signal },
+      configSync,
+      log,
+      signal,
       agent: new WithCertificateFiles({ agent, client, agentUid, running, signal }),
       intervals: { ...DEFAULT_INTERVALS, reloadGapMs, retryMs },
       drainingWorkers: () => nginx.drainingWorkers(LINGERING_MAX),

@@ -53,7 +53,8 @@ export function editsBetween(before: Files, after: Files): Edits {
 export async function diffFiles(before: Files, after: Files): Promise<FileDiff[]> {
   const diffs: FileDiff[] = []
   for (const change of changesBetween(manifestOf(before), manifestOf(after))) {
-    const [old = EMPTY, next = EMPTY] = [before.get(change.name), after.get(change.name)]
+    const old = before.get(change.name) ?? EMPTY
+    const next = after.get(change.name) ?? EMPTY
     const hidden = whyHidden(change.name, old) ?? whyHidden(change.name, next)
     const patch = hidden === null ? await patchOf(decodeAsciiText(old), decodeAsciiText(next)) : ''
     diffs.push({ ...change, hidden, patch })
@@ -91,7 +92,8 @@ async function patchOf(before: string, after: string): Promise<string> {
 
 function replacement(before: string, after: string) {
   const linesOf = (text: string) => (text === '' ? [] : text.replace(/\n$/, '').split('\n'))
-  const [old, next] = [linesOf(before), linesOf(after)]
+  const old = linesOf(before)
+  const next = linesOf(after)
   const lines = [...old.map(line => `-${line}`), ...next.map(line => `+${line}`)]
   return { oldStart: 1, oldLines: old.length, newStart: 1, newLines: next.length, lines }
 }

@@ -86,7 +86,8 @@ export class Revisions {
       withEdges ? this.gateways.ofEdges() : [],
     ])
     await this.#untilRecorded()
-    const [{ head }, revisions] = [await this.store.head(), await this.log()]
+    const { head } = await this.store.head()
+    const revisions = await this.log()
     const canary = head.canary && (await this.#publicTrial(head.canary))
     const trial = canary?.state === 'running' ? canary : null
     const revisionOf = (id: string | undefined, index: number | null): number | null => {
@@ -95,7 +96,10 @@ export class Revisions {
       return revisions.find(each => each.index <= index)?.number ?? null
     }
     const gateways = reports.map(({ id, state, index, error }) => ({
-      ...{ id, state, index, error },
+      id,
+      state,
+      index,
+      error,
       revision: revisionOf(id, index),
     }))
     const edges = ofEdges.map(each => ({
@@ -163,7 +167,13 @@ export class Revisions {
       if (canary === undefined) return this.store.commit(state, draft, edits, null)
       const node = await this.gateways.chooseForTrial(canary.node, requester.secret)
       const started: StoredTrial = {
-        ...{ ...canary, id, node, author, message, time: Date.now(), base: state.head.newest },
+        ...canary,
+        id,
+        node,
+        author,
+        message,
+        time: Date.now(),
+        base: state.head.newest,
         state: 'running',
         reason: null,
         draft: { ...draft, canary: node },

@@ -46,8 +46,15 @@ export interface Draft extends Omit<Revision, 'number' | 'index' | 'time' | 'cha
 }
 
 export const UNSIGNED = {
-  ...{ id: '', author: '', token: null, directory: '', message: '' },
-  ...{ forced: [], replaced: [], restored: null, canary: null },
+  id: '',
+  author: '',
+  token: null,
+  directory: '',
+  message: '',
+  forced: [],
+  replaced: [],
+  restored: null,
+  canary: null,
 } as const
 
 export type StoredRevision = Revision & Omit<Draft, 'origin'>
@@ -174,7 +181,8 @@ export class RevisionStore {
   async release(node: string): Promise<Pick<Keys, 'index' | 'files'>> {
     for (;;) {
       const trialIndex = await this.trialIndex(node)
-      const [edits, { index, files }] = [await this.trialEdits(node), await this.keys()]
+      const edits = await this.trialEdits(node)
+      const { index, files } = await this.keys()
       if (trialIndex !== (await this.trialIndex(node))) continue
       return { index: Math.max(index, trialIndex), files: withEdits(files, edits) }
     }
@@ -250,7 +258,8 @@ export class RevisionStore {
       ...unused.map(hash => CONTENTS.delete(hash)),
       ...(trial === null ? [] : [trialWrite(trial.node, new Map())]),
       ...[...edits].map(([name, value]) => {
-        const [key, index] = [Buffer.from(this.#prefix + name), state.modifyIndexes.get(name) ?? 0]
+        const key = Buffer.from(this.#prefix + name)
+        const index = state.modifyIndexes.get(name) ?? 0
         return value === null
           ? operation('delete-cas', key, { index })
           : operation('cas', key, { index, value })

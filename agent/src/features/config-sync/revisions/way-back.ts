@@ -74,8 +74,10 @@ export class FilesInHistory implements OtherKind {
   }
 
   async #patchOf(object: ChangedObject): Promise<string> {
-    const [old, next] = [manifestAt('before', [object]), manifestAt('after', [object])]
-    const [before, after] = [await this.#store.contents(old), await this.#store.contents(next)]
+    const old = manifestAt('before', [object])
+    const next = manifestAt('after', [object])
+    const before = await this.#store.contents(old)
+    const after = await this.#store.contents(next)
     if (before.size < old.size || after.size < next.size) return `(not shown: ${NOT_KEPT})`
     const [diff] = await diffFiles(before, after)
     return diff?.hidden ? `(not shown: ${diff.hidden})` : printable(diff?.patch ?? '')

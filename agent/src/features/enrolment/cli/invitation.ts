@@ -47,7 +47,8 @@ export interface Invitation {
 /** @throws CommandError if this node does not have the CA's key */
 export function requireCa(config: Config): Ca & { readonly file: string } {
   if (isEdge(config)) throw failure('this host is an edge: run this on a voter')
-  const [authority, file] = [readCa(config), config.caKey]
+  const authority = readCa(config)
+  const file = config.caKey
   if (file === undefined) {
     throw failure(`join tokens need the setting peer_tls.ca_key in ${config.file}`)
   }

@@ -45,7 +45,8 @@ export async function awaitAnswers(
   options: GuardOptions,
 ): Promise<void> {
   const { id, before, after } = change
-  const [leaving, coming] = [upOnlyIn(before, after), upOnlyIn(after, before)]
+  const leaving = upOnlyIn(before, after)
+  const coming = upOnlyIn(after, before)
   if (options.force || !isServing(before) || leaving.length === 0) return
   if (coming.length === 0) return guardRest(context, change, options)
   const waitMs = context.preview ? 0 : (options.wait ?? WAIT_MS)
@@ -80,7 +81,8 @@ export async function guardRest(
   { id, before, after }: PoolChange,
   options: YesOption,
 ): Promise<void> {
-  const [leaving, staying] = [upOnlyIn(before, after), upOf(after)]
+  const leaving = upOnlyIn(before, after)
+  const staying = upOf(after)
   const isAtStake = isServing(before) && leaving.length > 0
   let warning = `no server of ${id} is up, so gateways answer 503`
   if (staying.length > 0) {

@@ -119,7 +119,8 @@ function startServer({ stdin, env }: Context, [program = '', ...args]: readonly 
   const detached = stdin.isTTY === true
   const child = spawn(program, args, { stdio: 'inherit', detached, env })
   const ended = new AbortController()
-  let [fault, isStopping] = ['', false]
+  let fault = ''
+  let isStopping = false
   const end = new Promise<void>(resolve => {
     const note = (text: string): void => {
       fault ||= text

@@ -130,7 +130,8 @@ async function editServers(
   { edit, action, yes }: Edit,
 ): Promise<void> {
   const { rule: health } = await readRule<Health>(context, 'health', id)
-  let [before, after] = [[], []] as [Servers, Servers]
+  let before = [] as Servers
+  let after = [] as Servers
   let count = 0
   const changesNow = async (): Promise<RuleChange[]> => {
     const stored = await existingPool(context, id)

@@ -12,7 +12,8 @@ export function withUndo(context: Context): Wording {
 }
 
 export function undoLines({ preview }: Context, change: Change): string[] {
-  const [before, after] = [change.before as Pool | null, change.after as Pool | null]
+  const before = change.before as Pool | null
+  const after = change.after as Pool | null
   if (preview || change.kind !== 'pool' || before === null) return []
   const kept = new Set(after?.servers.map(({ address }) => address))
   if (before.servers.every(({ address }) => kept.has(address))) return []

@@ -135,7 +135,8 @@ export class RedirectIndex {
 
 /** The position of the first key that is not less than `text`. */
 function firstFrom(keys: readonly string[], text: string): number {
-  let [low, high] = [0, keys.length]
+  let low = 0
+  let high = keys.length
   while (low < high) {
     const middle = (low + high) >>> 1
     if ((keys[middle] as string) < text) low = middle + 1

@@ -92,7 +92,8 @@ async function withoutForeign(
   if (scopes === null) return rules
   const rights = new RuleRights(scopes, [])
   const stored = new Map(existing.map(({ id, rule }) => [id, rule]))
-  const [kept, lines] = [new Map(rules), [] as string[]]
+  const kept = new Map(rules)
+  const lines = [] as string[]
   for (const [id, rule] of rules) {
     const old = stored.get(id)
     const isForeign = old && !rights.owns(DENY, id, old) && mayReplace(rule, old)
@@ -132,7 +133,8 @@ function outlasts(rule: RuleFields, other: RuleFields): boolean {
  */
 export function mayReplace(rule: RuleFields, old: RuleFields | undefined): boolean {
   if (old === undefined) return true
-  const [{ source }, { source: owner }] = [rule, old]
+  const { source } = rule
+  const { source: owner } = old
   if (source !== undefined && source === owner) return true
   if (rule.group === old.group) return outlasts(rule, old)
   return old.group !== undefined && (!rule.dryRun || old.dryRun === true)

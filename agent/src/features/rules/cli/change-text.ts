@@ -90,7 +90,8 @@ export function usualLine(context: Context, change: Planned): string {
     return `${start}: ${[summary(rule), mode !== 'on' && mode, rule.group && `in the group ${rule.group}`, until].filter(Boolean).join(', ')}`
   }
   // A list of objects, such as the servers of a pool, reads best as the kind sums it up.
-  const [old, now] = [fieldTexts(before), fieldTexts(after)]
+  const old = fieldTexts(before)
+  const now = fieldTexts(after)
   const parts = differences(old, now)
   const plain = parts.filter(part => !/^\S+ \[\{/.test(part))
   const isSummed = plain.length < parts.length && summary(before) !== summary(after)

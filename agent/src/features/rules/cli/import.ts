@@ -201,7 +201,8 @@ function checkEntries(
       const id = parseId(kind, entry.id)
       checkTyped(kind, id, entry.rule)
       const checked = (fields: RuleFields) => ({ ...parseRule(kind, id, fields) })
-      const [first, rule] = [rules.get(id), checked({ ...defaults, ...entry.rule })]
+      const first = rules.get(id)
+      const rule = checked({ ...defaults, ...entry.rule })
       const own = [...(entry.doubt ? [entry.doubt] : []), ...doubtsOf(kind, id, rule)]
       if (options.isStrict && own.length > 0) throw new Error(own[0])
       doubts.push(...own.map(doubt => `${entry.place}: ${doubt}`))

@@ -87,7 +87,8 @@ function fileOf(reading: Reading, ruleOf: (redirect: Redirect) => Entry['rule'])
     },
     ...placeholderIn(redirect, tool),
   })
-  const [on, off] = [lines.filter(({ isOff }) => !isOff), lines.filter(({ isOff }) => isOff)]
+  const on = lines.filter(({ isOff }) => !isOff)
+  const off = lines.filter(({ isOff }) => isOff)
   const entries = on.flatMap(({ place, fault }): Entry[] =>
     fault === undefined ? [] : [{ place, id: '', rule: {}, fault }],
   )
@@ -151,7 +152,8 @@ export async function readHeaders(
   const { rowOf, notes, doubts } = bind(sheet, { columns }, ignoreColumn)
   const off: string[] = []
   const entries = sheet.rows.flatMap((each): Entry[] => {
-    const [{ place, fault }, row] = [each, rowOf(each)]
+    const { place, fault } = each
+    const row = rowOf(each)
     try {
       if (isSwitchedOff(row)) {
         off.push(place)

@@ -13,7 +13,9 @@ function range(first: number, last: number): bigint {
   return last < 128 ? ascii : ascii | BEYOND_ASCII
 }
 
-const [DIGITS, UPPER, LOWER] = [range(48, 57), range(65, 90), range(97, 122)]
+const DIGITS = range(48, 57)
+const UPPER = range(65, 90)
+const LOWER = range(97, 122)
 const WORD = DIGITS | UPPER | LOWER | range(95, 95)
 const SPACE = range(9, 13) | range(32, 32)
 const ESCAPES: Readonly<Record<string, bigint>> = {

@@ -46,7 +46,8 @@ export function tokensOf(source: string): string[] {
 export function parseExpression(source: string): Group {
   const tokens = tokensOf(source)
   const hasEscapes = source.includes('%')
-  let [at, captures] = [0, 0]
+  let at = 0
+  let captures = 0
 
   function group(opening: Group['opening'], depth: number): Group {
     if (depth > DEPTH_MAX) throw new Error(`has more than ${DEPTH_MAX} groups within each other`)

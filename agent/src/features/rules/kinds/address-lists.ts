@@ -51,7 +51,8 @@ class AddressCompiler implements Compiler<CommonFields> {
     const network = parseNetwork(id)
     const isIpv4 = network.bytes.length === 4
     const depth = Math.max(0, Math.ceil(network.bits / 8) - 1)
-    const [first, bits] = [network.bytes[depth] ?? 0, network.bits - 8 * depth]
+    const first = network.bytes[depth] ?? 0
+    const bits = network.bits - 8 * depth
     const name =
       this.#kind + (isIpv4 ? 4 : 6) + Buffer.from(network.bytes).toString('hex', 0, depth)
     const before = this.#rows.get(name) ?? []

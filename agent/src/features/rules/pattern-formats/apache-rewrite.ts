@@ -83,7 +83,8 @@ function scopeOf(conditions: readonly Directive[]): Scope {
   const scope: Scope = { hosts: [], scheme: '', query: null }
   let followsOr = false
   for (const { line, args } of conditions) {
-    const [hosts, hasOr] = [hostsIn(args), flagsOf(args[2]).has('or')]
+    const hosts = hostsIn(args)
+    const hasOr = flagsOf(args[2]).has('or')
     if (hosts.length > 0 && (followsOr || scope.hosts.length === 0)) scope.hosts.push(...hosts)
     else if (followsOr || hasOr || !narrow(scope, args))
       throw new Error(

@@ -77,7 +77,9 @@ export function readApache(text: string, host?: string): Reading {
   const lastRule = last('rewriterule')
   const base = last('rewritebase')?.args[0]?.replace(/\/?$/, '/') ?? null
   const isEngineOff = last('rewriteengine')?.args[0]?.toLowerCase() === 'off'
-  const [lines, others, waiting] = [[] as Line[], new Set<string>(), [] as Directive[]]
+  const lines = [] as Line[]
+  const others = new Set<string>()
+  const waiting = [] as Directive[]
   for (const [directive, section] of withSections(directives)) {
     const { line, name, args } = directive
     if (name === 'rewritecond') waiting.push(directive)

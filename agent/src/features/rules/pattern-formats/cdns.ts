@@ -46,7 +46,8 @@ export const CLOUDFLARE = tableFormat({
         'subdomains',
         'is include_subdomains, but a pattern has one host: add a row for each',
       )
-    const [from, to] = [literal(row.text('from')), row.text('to')]
+    const from = literal(row.text('from'))
+    const to = row.text('to')
     const [site, path] = partsOf(from)
     if (/[?#]/.test(to) && row.flag('subpaths') && row.flag('keepsRest'))
       throw row.refusal('keepsRest', 'is not supported for a target with a query or a fragment')

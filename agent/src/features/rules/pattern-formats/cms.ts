@@ -95,7 +95,8 @@ export const TYPO3 = tableFormat({
   bookkeeping: /^(?:pid|disablehitcount|protected|creationtype|integritystatus|redirecttype)$/,
   isOff: row => row.flag('disabled') || row.flag('deleted') || hasEnded(row, 'end'),
   read(row) {
-    const [from, host] = [row.text('from'), row.text('host').replace(/^\*$/, '')]
+    const from = row.text('from')
+    const host = row.text('host').replace(/^\*$/, '')
     const to = typo3Target(row, host)
     const base = {
       to,
@@ -200,7 +201,8 @@ export const MAGENTO = tableFormat({
       throw new Error(
         `its redirect_type ${row.text('status')} is a rewrite within Magento, and no redirect`,
       )
-    const [from, to] = [applicationPath(row.text('from')), rooted(row.text('to'))]
+    const from = applicationPath(row.text('from'))
+    const to = rooted(row.text('to'))
     return withEitherSlash({ from, to, status: statusOf(row.text('status')), ignoreCase: true })
   },
 })

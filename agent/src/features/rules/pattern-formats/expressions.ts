@@ -59,7 +59,9 @@ export function replacing(
   target: string,
   root: '' | '/' = '',
 ): { source: string; to: string } {
-  let [body, to, groups] = [grouped(source), target, names.length - 1]
+  let body = grouped(source)
+  let to = target
+  let groups = names.length - 1
   if (body.startsWith('^')) [body, to] = [`^${root}${body.slice(1)}`, rooted(to)]
   // Text before a whole URL would be no URL.
   else if (OPEN_START.test(body) || isUrl(to)) [body, to] = [`^${root}${body}`, rooted(to)]

@@ -28,7 +28,8 @@ export function readGhostYaml(text: string): Reading {
       )
     const status = Number(textOf(code))
     return (isMap(section) ? section.items : []).map(({ key, value }) => {
-      const [from, to] = [textOf(key), textOf(value)]
+      const from = textOf(key)
+      const to = textOf(value)
       // Ghost tries the temporary ones first.
       const read = () =>
         ghostRedirects(from, to, status).map(each => ({ ...each, rank: [-status] }))

@@ -138,7 +138,8 @@ export const WEBFLOW = tableFormat({
   },
   read(row) {
     const plain = (text: string) => text.replace(/%([-%&*()=_+?])/g, '$1')
-    const [from, target] = [row.text('from'), row.text('to')]
+    const from = row.text('from')
+    const target = row.text('to')
     if (!from.includes('(.*)')) return [{ from: literal(plain(from)), to: target, status: 301 }]
     const [, path, query] = partsOf(plain(from))
     const { source, names } = templateOf(path, /\(\.\*\)/g, () => ['(.*)', ''])

@@ -20,7 +20,8 @@ export function parseWithPlaces(text: string) {
   const directives = parseDirectives(whole)
   const all = flatten(directives)
   const places = new Map<Directive, string>()
-  let [line, offset] = [1, 0]
+  let line = 1
+  let offset = 0
   for (const directive of all) {
     line += whole.slice(offset, directive.end - 1).split('\n').length - 1
     offset = directive.end - 1

@@ -51,7 +51,8 @@ export function isSwitchedOff(row: ScopeRow): boolean {
 
 /** @throws Error */
 export function scopeOf(row: ScopeRow, isRegex = row.flag('regex')) {
-  const [from, host] = [row.text('from'), row.text('host').replace(/^\*$|\/$/, '')]
+  const from = row.text('from')
+  const host = row.text('host').replace(/^\*$|\/$/, '')
   if (!/^$|\.|^\[|^localhost$|^https?:/i.test(host)) throw row.refusal('host', 'is no host name')
   if (!isRegex && /^[^~]*[^/~]\/\.\*$/.test(from))
     throw new Error(
@@ -80,7 +81,8 @@ const NO_NOTE =
 function statusIn(row: Row<(typeof MIXED)[number] | 'permanent'>): number | undefined {
   let status: number | undefined
   for (const role of MIXED) {
-    const [text, word] = [row.text(role), titleWord(row.text(role))]
+    const text = row.text(role)
+    const word = titleWord(row.text(role))
     if (/^(?:|url|redirect|exact|plain|regexp?)$/.test(word) || STATES.has(word)) continue
     // A column "type" or "state" may also sort the rows, as by "campaign".
     if (/^(?:type|state)$/.test(row.titleOf(role)) && !codeIn(text) && !MATCHING.test(word)) {

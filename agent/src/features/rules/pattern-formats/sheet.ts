@@ -62,8 +62,9 @@ function checkJson(text: string): void {
 export function parseJson(text: string): { json: unknown; lines: WeakMap<object, number> } {
   checkJson(text)
   // The reviver sees objects in the order in which they end.
-  const [open, ended]: [number[], number[]] = [[], []]
-  for (let [at, line, inString] = [0, 1, false]; at < text.length; at++) {
+  const open: number[] = []
+  const ended: number[] = []
+  for (let at = 0, line = 1, inString = false; at < text.length; at++) {
     const mark = text[at]
     if (mark === '"') inString = !inString
     else if (inString) at += Number(mark === '\\')

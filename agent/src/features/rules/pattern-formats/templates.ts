@@ -53,7 +53,8 @@ function parameter(found: string): Placeholder {
     /^([/.]?)(?::(\w+))?(?:\((.*)\))?([?*+]?)$/s.exec(found) ?? []
   if (given !== undefined && fromPcre(given).names.length > 1)
     throw new Error(`${quoted(found)} has a capture within a capture`)
-  const [before, one] = [escaped(lead), given ?? (lead === '.' ? '[^/.]+' : '[^/]+')]
+  const before = escaped(lead)
+  const one = given ?? (lead === '.' ? '[^/.]+' : '[^/]+')
   const isSegments = given === undefined && lead === '/'
   const many = isSegments ? '.*[^/]' : `(?:${one})(?:${before}(?:${one}))*`
   const source = `${before}(${/[*+]/.test(repeat) ? many : one})`

@@ -59,7 +59,9 @@ export const REDIRECTION_CSV = tableFormat({
   read(row) {
     row.choice('action', ACTIONS)
     row.choice('match', { '': true, url: true })
-    const [from, target, status] = [row.text('from'), row.text('to'), statusOf(row.text('status'))]
+    const from = row.text('from')
+    const target = row.text('to')
+    const status = statusOf(row.text('status'))
     if (target === '/unknown')
       throw new Error('/unknown stands for a condition, such as a cookie, which is not supported')
     if (!row.flag('regex')) return [{ from: applicationPath(from), to: target, status }]
@@ -234,7 +236,8 @@ export const SAFE_REDIRECT_MANAGER = tableFormat({
     }),
   read(row) {
     const status = statusOf(row.text('status'), 302)
-    const [from, given] = [row.text('from'), rooted(row.text('to'))]
+    const from = row.text('from')
+    const given = rooted(row.text('to'))
     if (row.flag('https') && !isUrl(given)) throw row.refusal('https', 'needs a target with a host')
     const target = row.flag('https') ? given.replace(/^http:/, 'https:') : given
     const base = { status, ignoreCase: true, reason: row.text('reason'), ...ownQueryWins(target) }

@@ -162,7 +162,8 @@ class Edit {
   }
 
   #set(name: string, text: string): void {
-    const [holder, field = name] = [this.#holderOf(name), FIELDS[name]]
+    const holder = this.#holderOf(name)
+    const field = FIELDS[name] ?? name
     if (name === 'strip' && this.#scope === null)
       throw usageError('--strip needs a --path before it')
     const isFirst = this.#note(name) === 0
@@ -248,7 +249,8 @@ class Edit {
 
   /** The first `--limit` changes the first limit of its path, and so on. */
   #setLimit(text: string): void {
-    const [own, all = []] = [this.#limits(), this.#site.limits]
+    const own = this.#limits()
+    const all = this.#site.limits ?? []
     if (text === 'off' || text === 'none') {
       this.#site.limits = all.filter(limit => !own.includes(limit))
       return

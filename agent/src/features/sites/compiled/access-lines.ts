@@ -99,12 +99,19 @@ function questionLines(url: URL, context: SiteContext): Lines {
   const path = `${pathname}${search}`.replaceAll('$', '%24')
   const original = '$raft_scheme://$raft_pool_host$request_uri'
   const headers = {
-    ...{ Host: word(inert(host)), 'Content-Length': '""', Connection: 'close' },
-    ...{ 'X-Real-IP': '$remote_addr', 'X-Forwarded-For': '$remote_addr' },
-    ...{ 'X-Forwarded-Method': '$request_method', 'X-Original-Method': '$request_method' },
-    ...{ 'X-Forwarded-Proto': '$raft_scheme', 'X-Forwarded-Host': '$raft_pool_host' },
-    ...{ 'X-Forwarded-Uri': '$request_uri', 'X-Original-URI': '$request_uri' },
-    ...{ 'X-Original-URL': original, 'X-Auth-Request-Redirect': original },
+    Host: word(inert(host)),
+    'Content-Length': '""',
+    Connection: 'close',
+    'X-Real-IP': '$remote_addr',
+    'X-Forwarded-For': '$remote_addr',
+    'X-Forwarded-Method': '$request_method',
+    'X-Original-Method': '$request_method',
+    'X-Forwarded-Proto': '$raft_scheme',
+    'X-Forwarded-Host': '$raft_pool_host',
+    'X-Forwarded-Uri': '$request_uri',
+    'X-Original-URI': '$request_uri',
+    'X-Original-URL': original,
+    'X-Auth-Request-Redirect': original,
   }
   const needsResolver = !isKnown && !context.inherited.has('resolver')
   return [

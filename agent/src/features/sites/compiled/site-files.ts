@@ -111,7 +111,9 @@ class Renderer {
     this.#input = input
     this.#ports = { http: plan(settings.http, false), https: plan(settings.https, true) }
     this.#shared = {
-      ...{ hasTraffic: host.hasTraffic, roots: host.roots, resolvers: host.resolvers },
+      hasTraffic: host.hasTraffic,
+      roots: host.roots,
+      resolvers: host.resolvers,
       inherited: new Set(neighbours.http.map(({ name }) => name)),
       hiddenHeaders: neighbours.plainHeaders.set('', PLAIN_HEADERS),
       keepsSlashes: neighbours.keepsSlashes,
@@ -179,7 +181,8 @@ class Renderer {
   /** @param fault of the stored version */
   #keepEarlier(id: string, fault: string): void {
     const { sites, earlier } = this.#input
-    const [site, stored] = [earlier?.get(id), sites.get(id)]
+    const site = earlier?.get(id)
+    const stored = sites.get(id)
     const isOther = site && (stored === undefined || versionOf(site) !== versionOf(stored))
     const isKept = isOther && this.#tryToAdd(id, this.#withFreeNames(id, site)) === null
     this.#note(id, isKept === true, isKept ? `${KEEPS_EARLIER}: ${fault}` : fault)
@@ -229,7 +232,11 @@ class Renderer {
       places.some(place => moduleOf(place) === 'grpc') && this.#grpcProblem(hasTls),
     ]
     return {
-      ...{ text: siteText(site, context), site, names, certificateLine, files },
+      text: siteText(site, context),
+      site,
+      names,
+      certificateLine,
+      files,
       uses: places.flatMap(place => (place.pool ? useOf(place, context) : [])),
       hasCache: places.some(usesCache),
       problems: [...new Set(problems)].flatMap(problem => problem || []),

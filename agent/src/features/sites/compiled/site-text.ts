@@ -83,7 +83,8 @@ class Server {
   }
 
   lines(): Lines {
-    const [context, places] = [this.#context, this.#places]
+    const context = this.#context
+    const places = this.#places
     const page = this.#site.maintenance?.page
     const locations = places.flatMap(place => this.#locations(place))
     const sections = [
@@ -134,7 +135,8 @@ class Server {
     const isShadowed = this.#places.some(other => other.exact && other.path === path)
     const hasFolder = !exact
     const hasExact = exact || (path !== '/' && !isShadowed)
-    const [asPath, asFolder] = [`= ${word(path)}`, word(path.replace(/\/?$/, '/'))]
+    const asPath = `= ${word(path)}`
+    const asFolder = word(path.replace(/\/?$/, '/'))
     return [
       ...(hasExact ? [block(`location ${asPath}`, this.#content(place, false))] : []),
       ...(hasFolder ? [block(`location ${asFolder}`, this.#content(place, true))] : []),

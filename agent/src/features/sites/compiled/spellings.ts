@@ -55,7 +55,8 @@ function spellingsOf(site: Site): Spelling[] {
   return guarded
     .filter(place => !isCovered(place))
     .map(place => {
-      const [loose, own] = [looseOf(place), strictOf(place)]
+      const loose = looseOf(place)
+      const own = strictOf(place)
       const twins = places.filter(({ path }) => begins(path, loose, 'i') && !begins(path, own))
       return { loose, strict: [own, ...twins.map(strictOf)].join('|') }
     })

@@ -39,8 +39,15 @@ const BY_KEY: Readonly<Record<string, Breakdown>> = {
 }
 /** In lines, by what a key sends after its escape character. */
 const MOVES: Readonly<Record<string, number>> = {
-  ...{ j: 1, '[B': 1, OB: 1, k: -1, '[A': -1, OA: -1 },
-  ...{ ' ': 15, '[6~': 15, '[5~': -15 },
+  j: 1,
+  '[B': 1,
+  OB: 1,
+  k: -1,
+  '[A': -1,
+  OA: -1,
+  ' ': 15,
+  '[6~': 15,
+  '[5~': -15,
 }
 const HELP = 'q quit  s sites  p pools  v servers  g gateways  o groups  r range'
 
@@ -73,7 +80,8 @@ export class Screen {
     const { stdin, stdout } = this.#context
     this.#layout = await this.#load(this.#choice, this.#quit.signal)
     this.#context.interrupt().addEventListener('abort', () => this.#end())
-    const [input, output] = [stdin as Terminal, stdout as Terminal]
+    const input = stdin as Terminal
+    const output = stdout as Terminal
     const draw = (): void => this.#draw()
     const onData = (chunk: Buffer): void => this.#onKeys(chunk.toString())
     stdout.write(ENTER)
@@ -98,7 +106,10 @@ export class Screen {
     const { signal } = this.#round
     try {
       const layout = await this.#load(this.#choice, signal)
-      if (!signal.aborted) [this.#layout, this.#failure] = [layout, '']
+      if (!signal.aborted) {
+        this.#layout = layout
+        this.#failure = ''
+      }
     } catch (error) {
       if (!signal.aborted) this.#failure = `not up to date: ${messageOf(error)}`
     }
@@ -117,7 +128,8 @@ export class Screen {
   }
 
   #onKey(key: string): void {
-    const [by, subject] = [BY_KEY[key], this.#subjects[this.#line]]
+    const by = BY_KEY[key]
+    const subject = this.#subjects[this.#line]
     const range = RANGES[RANGES.indexOf(this.#choice.range) + 1] ?? RANGES[0]
     if (key === 'q' || key === '\x03') this.#end()
     else if (by !== undefined) this.#choose({ by, subject: null })
@@ -136,7 +148,8 @@ export class Screen {
 
   #draw(): void {
     const { stdout } = this.#context
-    const [width, height] = [widthOf(this.#context), (stdout as Terminal).rows || 24]
+    const width = widthOf(this.#context)
+    const height = (stdout as Terminal).rows || 24
     const page = this.#layout?.(width) ?? { head: [], body: [], subjects: [] }
     const failure: Line[] = this.#failure === '' ? [] : [{ text: this.#failure, tone: 'bad' }]
     const head = [...failure, ...page.head]

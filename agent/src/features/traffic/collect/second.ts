@@ -147,7 +147,8 @@ export class Cell {
     if (this.#rule !== '') counts.errors = 0
     addCounts(this.site.counts, counts)
     if (this.#rule === '') this.#addToPool(counts, poolOf)
-    const [{ refusals }, refusal] = [this.site, this.#refusal()]
+    const { refusals } = this.site
+    const refusal = this.#refusal()
     if (refusal !== null) refusals.set(refusal, (refusals.get(refusal) ?? 0) + counts.requests)
   }
 

@@ -15,7 +15,8 @@ export const is = (health: Health, cause: string): Verdict => ({ health, cause }
 export function gatewayVerdict(member: Findings): Verdict {
   if (!member.hasNginx) return is('off', 'it has no nginx')
   const find = (alert: string) => member.problems.find(problem => problem.alert === alert)
-  const [down, lack] = [find('RaftNginxNginxDown'), find('RaftNginxSiteNotServed')]
+  const down = find('RaftNginxNginxDown')
+  const lack = find('RaftNginxSiteNotServed')
   if (down !== undefined) return is('failing', down.detail)
   if (lack !== undefined) return is('degraded', lack.detail)
   return member.nginx === 'up' ? OK : is('unknown', 'its agent does not reach its nginx')

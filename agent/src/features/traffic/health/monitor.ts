@@ -103,7 +103,8 @@ export class Monitor {
   async judge(): Promise<void> {
     const { id, clock } = this.#options
     const catalog = await this.#options.catalog()
-    const [at, second] = [clock.now(), this.#second()]
+    const at = clock.now()
+    const second = this.#second()
     this.catalog = catalog
     if (this.#options.isCurrent()) this.#currentAt = at
     this.#failures.forget(second, (pool, address) =>

@@ -81,10 +81,8 @@ export class RowHealth {
       const all = new Set([...members.map(({ node }) => node), ...edges])
       return names.filter(name => all.has(name))
     }
-    const [down, degraded] = [
-      among('failing', this.#edges?.down),
-      among('degraded', this.#edges?.degraded),
-    ]
+    const down = among('failing', this.#edges?.down)
+    const degraded = among('degraded', this.#edges?.degraded)
     const share = (some: readonly string[]) =>
       `${thousands(some.length)} of ${thousands(names.length)} gateways: ${namesText(some)}`
     if (down.length > 0)
@@ -114,7 +112,8 @@ export class RowHealth {
     if (problem !== undefined) return is('failing', problem.detail)
     const verdicts = pool.servers.map(server => this.#server(name, server).health)
     const count = (health: Health): number => verdicts.filter(one => one === health).length
-    const [failing, up] = [count('failing'), verdicts.length - count('off')]
+    const failing = count('failing')
+    const up = verdicts.length - count('off')
     if (up === 0) return is('off', 'no server is up')
     const cause = `${failing} of ${up} servers of pool ${name} ${failing === 1 ? 'fails' : 'fail'}`
     if (failing > 0) return is(failing === up ? 'failing' : 'degraded', cause)
@@ -144,7 +143,8 @@ export class RowHealth {
             (one.alert === 'RaftNginxSiteNotServed' && one.site === site),
         ) ?? [],
     )
-    const [notServed, down] = [this.#notServed.get(site), this.#edges?.down.filter(isFor) ?? []]
+    const notServed = this.#notServed.get(site)
+    const down = this.#edges?.down.filter(isFor) ?? []
     const cause =
       lacks[0]?.detail ??
       (notServed && reportOfEdges(notServed).detail) ??

@@ -59,7 +59,8 @@ function judge(seconds: readonly Second[], now: number): Errors | null {
   if (lastError === undefined) return null
   const hasRecovered = lastError !== seconds[0] || lastError.errors < lastError.requests
   if (hasRecovered && isOld(lastError)) return null
-  let [requests, errors] = [0, 0]
+  let requests = 0
+  let errors = 0
   for (const second of seconds) {
     if (isOld(second) && requests >= ERROR_LIMITS.requests) break
     requests += second.requests

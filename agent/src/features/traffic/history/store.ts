@@ -230,7 +230,8 @@ export class Store {
 
 /** @param position in its curves; null: it has none */
 function addToRow({ sums, requests, errors }: Row, packed: Buffer, position: number | null): void {
-  const [hadRequests, hadErrors] = [sums[AT.requests] ?? 0, sums[AT.errors] ?? 0]
+  const hadRequests = sums[AT.requests] ?? 0
+  const hadErrors = sums[AT.errors] ?? 0
   addPacked(sums, packed)
   if (position === null) return
   requests[position] = (requests[position] ?? 0) + (sums[AT.requests] ?? 0) - hadRequests
