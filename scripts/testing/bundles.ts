@@ -32,7 +32,8 @@ globalThis.importAtRunTime = async url => {
   if (url.endsWith('.ts')) await import(loader)
   return import(url)
 }
-await import(pathToFileURL(bundle))
+const url = pathToFileURL(bundle)
+await import(url)
 `
 
 const COMMON: BuildOptions = {

@@ -43,7 +43,10 @@ t.test('--long runs every test file, and the default tier all that are not liste
 })
 
 /** Features whose main process tests are not in a folder of their name. */
-const TESTED_IN: Readonly<Record<string, string>> = { keys: 'cluster' }
+const TESTED_IN: Readonly<Record<string, string>> = {
+  keys: 'cluster/gateways',
+  operators: 'released/rolling-upgrade',
+}
 
 t.test('each feature has a process test in the default tier', async t => {
   const short = await namesOf({})
@@ -51,7 +54,7 @@ t.test('each feature has a process test in the default tier', async t => {
   const features = entries.filter(entry => entry.isDirectory()).map(entry => entry.name)
   const hasTest = (feature: string) =>
     short.some(
-      name => name.endsWith('.process.ts') && name.includes(`/${TESTED_IN[feature] ?? feature}/`),
+      name => name.endsWith('.process.ts') && name.includes(TESTED_IN[feature] ?? `/${feature}/`),
     )
   t.ok(features.includes('sites'))
   t.strictSame(
