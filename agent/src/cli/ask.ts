@@ -19,7 +19,7 @@ export async function askIfStrict(
     await askTerminal(context, question, options)
 }
 
-function mayAsk({ stdin, stderr, preview }: Context, { yes }: YesOption): boolean {
+export function mayAsk({ stdin, stderr, preview }: Context, { yes }: YesOption): boolean {
   return !yes && !preview && stdin.isTTY === true && stderr.isTTY === true
 }
 

@@ -77,6 +77,7 @@ function serveEdges(
   certificates.edges = new EdgeReports({
     self: config.nodeId,
     tree,
+    roster,
     store,
     gateway,
     placement,

@@ -1,11 +1,16 @@
 /** `raft-nginx site` */
-import { askTerminal, YES_OPTION, type YesOption } from '../../cli/ask.ts'
+import { askTerminal, mayAsk, YES_OPTION, type YesOption } from '../../cli/ask.ts'
 import { did, reportChange } from '../../cli/changes.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
 import { inForceLines } from '../../platform/edges/in-force.ts'
-import { SITES_PATH, type SiteInfo, type SiteList } from '../../platform/sites/api-types.ts'
+import {
+  SITES_PATH,
+  type SiteChanged,
+  type SiteInfo,
+  type SiteList,
+} from '../../platform/sites/api-types.ts'
 import { commandLine, settingLines } from '../../platform/sites/command-words.ts'
 import { gatewayCount, lacksOf } from '../../platform/sites/gateway-count.ts'
 import { awaitLacking, partLines, siteTable } from './cli/report.ts'
@@ -93,18 +98,27 @@ async function removeSite(
     const command = commandLine(name, { aliases: rest }, { aliases: names.slice(1) })
     throw failure(`${given} is only an alias of the site ${name}; this takes it away: ${command}`)
   }
+  const { keep } = options
+  // The operator should know before confirming that edges would lose the certificate.
+  const isWarnedFirst = keep === true && mayAsk(context, options)
+  if (isWarnedFirst)
+    printWarnings(context, await writeSite({ ...context, preview: true }, name, { keep }))
   await askTerminal(context, `Remove the site ${names.join(' ')} from all gateways?`, options)
-  const changed = await writeSite(context, name, { keep: options.keep })
+  const changed = await writeSite(context, name, { keep })
   const undo = [commandLine(name, changed.before ?? site.spec), ...stateCommands(site)].join(' && ')
   const lines = [
     `${did(context, 'remove')} site ${name}: ${summary}`,
     ...(context.preview ? [] : [`to get it back: ${undo}`]),
   ]
-  if (!context.json) for (const line of changed.warnings) context.stderr.write(`warning: ${line}\n`)
+  if (!context.json && !isWarnedFirst) printWarnings(context, changed)
   reportChange(context, { summary: lines, json: changed })
   const gateways = await awaitLacking(context, changed)
   const count = inForceLines(gatewayCount(gateways), lacksOf(gateways.lacking))
   if (gateways.hasEdges && !context.json) context.stdout.write(`${count.join('\n')}\n`)
+}
+
+function printWarnings({ stderr }: Context, { warnings }: SiteChanged): void {
+  for (const line of warnings) stderr.write(`warning: ${line}\n`)
 }
 
 function stateCommands({ pools }: SiteInfo): string[] {

@@ -3,6 +3,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
+import { namesText } from '../../platform/edges/in-force.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
 import { membersFor } from '../../platform/rules/groups.ts'
@@ -104,6 +105,7 @@ export async function writeSite(
       ...plan.warnings,
       ...accessWarnings(before, now),
       ...circleWarnings(now, sites.settings),
+      ...(await keepWarnings(sites, write)),
     ],
     before,
   }
@@ -213,6 +215,17 @@ function accessWarnings(before: SiteSpec | null, after: SiteSpec | null): string
       return `${pathKey(path)} has its own access, so that of ${outer?.path ?? 'the site'} (${lost.join(', ')}) does not apply there`
     })
   return lines(after).filter(line => !lines(before).includes(line))
+}
+
+/** Not refused, because the operator's own server may be meant for the members only. */
+async function keepWarnings({ certificates }: Sites, write: SiteWrite): Promise<string[]> {
+  const { name, spec, keep } = write
+  const edges = spec === null && keep ? await certificates.edgesDependingOn(name) : []
+  if (edges.length === 0) return []
+  const edge = edges.length === 1 ? edges[0] : 'EDGE'
+  return [
+    `HTTPS for ${name} stops on ${namesText(edges)}: an edge gets a certificate that no site uses only with a label. For each edge that has your own server, run: raft-nginx gateway label ${edge} certificates=without-site`,
+  ]
 }
 
 /** Not refused, because another program may have that port. */

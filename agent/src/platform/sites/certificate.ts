@@ -54,4 +54,6 @@ export interface SiteCertificates {
   prepare(id: string, site: SiteTls, binding?: AccountBinding): Promise<string | null>
   /** On the leader, before a site is removed: its certificate becomes the operator's, and is renewed as before. */
   keep(id: string): Promise<void>
+  /** The edges that get a certificate only because of this site. `keep` does not keep it for them. */
+  edgesDependingOn(id: string): Promise<string[]>
 }

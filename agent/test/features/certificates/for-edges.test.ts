@@ -3,7 +3,10 @@ import type { KeyObject } from 'node:crypto'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { listText } from '../../../src/features/certificates/cli/list-text.ts'
-import type { Placement } from '../../../src/features/certificates/edges/audiences.ts'
+import {
+  edgesLosingCertificate,
+  type Placement,
+} from '../../../src/features/certificates/edges/audiences.ts'
 import { grantedKeys, OpenedCertificates } from '../../../src/features/certificates/edges/opener.ts'
 import { NOTHING_SHARED, readShared } from '../../../src/features/certificates/edges/records.ts'
 import { summaryOf } from '../../../src/features/certificates/edges/reports.ts'
@@ -212,6 +215,25 @@ t.test('an edge opens the keys of its sites, and no other secret', async t => {
   await cluster.issue('all.test', 2)
   await cluster.enrol('eu3', EU)
   t.equal(cluster.writes - before, 2, 'one entry for a renewal, and one for an edge')
+})
+
+t.test('the edges that would lose a certificate with a site', async t => {
+  const cluster = await withSites(t)
+  const losing = (id: string) => {
+    const removal = { id, edges: [...cluster.roster.keys()], now: 1 }
+    return edgesLosingCertificate(cluster.placement, cluster.store.state, removal)
+  }
+  t.strictSame(losing('all.test'), ['eu1', 'eu2', 'us1'])
+  t.strictSame(losing('eu.test'), ['eu1', 'eu2'])
+  await cluster.label('eu2', { ...EU, certificates: 'without-site' })
+  t.strictSame(losing('eu.test'), ['eu1'])
+  await cluster.issue('*.shop.test', 1)
+  await cluster.site('a.shop.test')
+  await cluster.site('b.shop.test', 'eu')
+  t.strictSame(losing('a.shop.test'), ['us1'], 'another site keeps it for its group')
+  t.strictSame(losing('b.shop.test'), [])
+  await cluster.site('uncertified.test')
+  t.strictSame(losing('uncertified.test'), [])
 })
 
 longTest(

@@ -47,3 +47,22 @@ export function audiencesOfCertificates(
   }
   return new Map([...groups].map(([name, used]) => [name, audiencesOf(used)]))
 }
+
+/** The edges that serve a site, and would no longer get one of its certificates if the site were removed. */
+export function edgesLosingCertificate(
+  placement: Placement,
+  state: State,
+  removal: { readonly id: string; readonly edges: readonly string[]; readonly now: number },
+): string[] {
+  const { id, edges, now } = removal
+  const audiencesWith = (sites: Placement['sites']) =>
+    audiencesOfCertificates({ ...placement, sites }, state, now)
+  const ofSite = audiencesWith(placement.sites.filter(([other]) => other === id))
+  const after = audiencesWith(placement.sites.filter(([other]) => other !== id))
+  const used = [...ofSite].filter(([, audiences]) => !audiences.includes(WITHOUT_SITE))
+  return edges.filter(edge => {
+    const own = audiencesOfEdge(placement, edge)
+    const isIn = (audiences: readonly string[] = []) => audiences.some(each => own.includes(each))
+    return used.some(([name, audiences]) => isIn(audiences) && !isIn(after.get(name)))
+  })
+}

@@ -2,6 +2,7 @@
 import { z } from 'zod'
 import { type Folded, folded } from '../../../platform/edges/fold.ts'
 import { EDGE_IS_OFF, joinLacks, type Lack } from '../../../platform/edges/in-force.ts'
+import type { Roster } from '../../../platform/edges/roster.ts'
 import type { Gather, Tree } from '../../../platform/edges/tree.ts'
 import { type CertificateList, type EdgesServing, neededReload } from '../api-types.ts'
 import type { LocalGateway } from '../local-gateway.ts'
@@ -9,6 +10,7 @@ import { CERTIFICATES_MAX, type CertificateStore, type State } from '../store.ts
 import {
   audiencesOfCertificates,
   audiencesOfEdge,
+  edgesLosingCertificate,
   type Placement,
   WITHOUT_SITE,
 } from './audiences.ts'
@@ -39,6 +41,7 @@ export type EdgeReport = z.infer<typeof edgeReport>
 export interface EdgeReportsOptions {
   readonly self: string
   readonly tree: Tree
+  readonly roster: Pick<Roster, 'all'>
   readonly store: Pick<CertificateStore, 'read'>
   readonly gateway: Pick<LocalGateway, 'reportAt'>
   readonly placement: () => Promise<Placement>
@@ -89,6 +92,15 @@ export class EdgeReports {
     const own = silent.includes(self) ? [{ value: await this.#own(asked, 0), names: [self] }] : []
     const others = silent.filter(name => name !== self)
     return summaryOf(state, await placement(), [...(value ?? []), ...own], others)
+  }
+
+  /** The edges, also those that are off, that would lose a certificate if this site were removed. */
+  async dependingOn(id: string): Promise<string[]> {
+    const { roster, store, placement } = this.#options
+    const edges = [...roster.all().keys()].sort()
+    if (edges.length === 0) return []
+    const state = await store.read()
+    return edgesLosingCertificate(await placement(), state, { id, edges, now: Date.now() })
   }
 
   async #own({ index, sites }: Question, withinMs: number): Promise<EdgeReport> {

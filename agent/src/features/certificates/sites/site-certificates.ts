@@ -185,6 +185,10 @@ export class SiteFollower implements SiteCertificates {
     })
   }
 
+  async edgesDependingOn(id: string): Promise<string[]> {
+    return (await this.#certificates.edges?.dependingOn(id)) ?? []
+  }
+
   /** Of the members, and of the edges that are connected. */
   async #gatewayReports(digests: readonly string[]) {
     const { edges, options } = this.#certificates
