@@ -29,11 +29,8 @@ const ODD_SPELLING: Outcome = refused(
   'the servers may read this spelling as a path with other access',
 )
 
-const SCRIPT_SOURCE: Outcome = refused(
-  'no-path',
-  404,
-  'the source of scripts is not served without --serve-scripts',
-)
+const NO_SOURCE = 'the source of scripts is not served without --serve-scripts'
+const SCRIPT_SOURCE: Outcome = refused('no-path', 404, NO_SOURCE)
 
 export interface Arrival {
   readonly world: World
@@ -91,7 +88,6 @@ function beforeAccess(
   const path = String(visit.path)
   if (place.exact) return isHiddenScript(fileOf(place, path), place) ? SCRIPT_SOURCE : null
   if (path === place.path && path !== '/') return withSlash(visit)
-  if (isHiddenScript(path, place)) return SCRIPT_SOURCE
   const isHidden = /\/\.(?!well-known\/)/.test(path)
   return isHidden ? refused('no-path', 404, 'names that begin with a dot are not served') : null
 }
@@ -118,7 +114,11 @@ function ownAnswer(
   const fault = rootFault(world, id, place)
   if (fault !== undefined) return trail.end('path', refused('no-path', 503, fault))
   const file = `${directory.replace(/\/$/, '')}${fileOf(place, String(visit.path))}`
-  return served('directory', `the file ${file}, or else ${fallbackOf(place) ?? '404'}`)
+  const otherwise = fallbackOf(place) ?? '404'
+  const text = isHiddenScript(String(visit.path), place)
+    ? `the file ${file}/index.html, or else ${otherwise}: ${NO_SOURCE}`
+    : `the file ${file}, or else ${otherwise}`
+  return served('directory', text)
 }
 
 function fileOf({ exact, base }: FullPlace, path: string): string {

@@ -7,7 +7,7 @@ import { isHiddenScript } from '../../platform/sites/scripts.ts'
 import type { Site } from '../../platform/sites/site.ts'
 
 const REMEDY =
-  'A directory does not run scripts, and responds 404 in place of their source. Put the application behind an HTTP server and use --to; to publish the source, use --serve-scripts'
+  'A directory does not run scripts, and does not serve their source. Put the application behind an HTTP server and use --to; to publish the source, use --serve-scripts'
 const INDEX_SCRIPTS = ['index.php', 'index.phtml', 'index.cgi', 'index.jsp']
 /** The directory may be on a share that hangs. */
 const LOOK_MS = 500

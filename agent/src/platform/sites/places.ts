@@ -1,5 +1,6 @@
 /** The settings that each part of a site has in the end. */
 import { type Place, pathKey, pathsAround } from './parts.ts'
+import { fallbackOf } from './scripts.ts'
 import type { Site } from './site.ts'
 
 /** With all that it has from the site, and from the paths around it. */
@@ -14,6 +15,8 @@ export interface FullPlace extends Place {
 export function fullPlaces(site: Site): [FullPlace, ...FullPlace[]] {
   const { pool, protocol, serverTls, redirect, status, keepPath, directory, fallback } = site
   const target = { pool, protocol, serverTls, redirect, status, keepPath, directory, fallback }
+  // A path that serves scripts must not reveal a fallback that the site hides.
+  const inheritedTarget = { ...target, fallback: fallbackOf(site) }
   const complete = (own: Place & { readonly path: string }): FullPlace => {
     const hasTarget = (own.pool ?? own.redirect ?? own.directory) !== undefined
     const levels = [site, ...pathsAround(site.paths ?? [], own), own]
@@ -31,7 +34,7 @@ export function fullPlaces(site: Site): [FullPlace, ...FullPlace[]] {
     }
     return {
       ...settings,
-      ...(hasTarget ? {} : target),
+      ...(hasTarget ? {} : inheritedTarget),
       ...own,
       path: own.exact ? own.path : pathKey(own),
       base: hasTarget || own.strip ? own.path.replace(/\/$/, '') : '',
@@ -40,7 +43,7 @@ export function fullPlaces(site: Site): [FullPlace, ...FullPlace[]] {
       requestHeaders: merged(...levels.map(({ requestHeaders }) => requestHeaders)),
     }
   }
-  return [complete({ path: '/' }), ...(site.paths ?? []).map(complete)]
+  return [complete({ ...target, path: '/' }), ...(site.paths ?? []).map(complete)]
 }
 
 /** The last value of each name wins, in whichever case it is written. */

@@ -2,23 +2,26 @@
 import type { Place } from './parts.ts'
 
 /** Also with any further suffix, as in `config.php.bak`, `config.php~` and `config.php-dist`. */
-const SERVER_PAGES = String.raw`php\w{0,16}|phtml?|pht|phar|inc|aspx?|as[acmh]x|cshtml|jsp[xf]?|cf[mc]|erb|f?cgi|wsgi`
-/** Some of these are also codes of languages or countries, as in `manual.pl.txt`. So only a backup's suffix may follow. */
-const PROGRAMS = 'pyc?|rb|p[lm]'
-const BACKUP = String.raw`(?:[._-](?:bak|backup|old|orig|save|swp|tmp|copy|dist|\d+)){0,4}[~#]?`
+const SERVER_PAGES = String.raw`php\w{0,16}|phtml?|pht|phar|inc|aspx?|as[acmh]x|(?:cs|vb)html|jsp[xf]?|cf[mc]|erb|f?cgi|wsgi|psgi`
+/** Some of these are also codes of languages or countries, as in `manual.pl.txt`. So only the suffix of a backup or a compressed copy may follow. */
+const PROGRAMS = 'py[cow]?|rb|p[lm]'
+const BACKUP = String.raw`(?:[._-](?:bak|backup|old|orig|save|swp|tmp|copy|dist|gz|br|zst|bz2|xz|\d+)){0,4}[~#]?`
 /** Such as `mode.php.js` and `index.php.html`. */
-const ASSETS = 'html?|css|m?js|map|svg|png|jpe?g|gif|webp|avif|ico|pdf'
+const ASSETS = [
+  'html?|css|m?js|map|json|wasm|woff2?|[ot]tf',
+  'svg|png|jpe?g|gif|webp|avif|ico|mp[34]|webm|ogg',
+  'pdf|epub|docx|xlsx|pptx',
+].join('|')
 
 /** For a decoded path, ignoring case. A file name has at most 255 bytes, which also limits backtracking. */
 export const SCRIPT_PATH = [
   String.raw`\.(?:${SERVER_PAGES})(?![a-z0-9])(?![^/]{0,255}\.(?:${ASSETS})$)[^/]{0,255}$`,
   String.raw`\.(?:${PROGRAMS})${BACKUP}$`,
-  String.raw`\.php/`,
 ].join('|')
 
 const SCRIPT = new RegExp(SCRIPT_PATH, 'i')
 
-/** Whether a directory with this setting responds 404 in place of the file. */
+/** Whether a directory with this setting treats a file with this path as missing. */
 export function isHiddenScript(path: string, { serveScripts }: Place): boolean {
   return !serveScripts && SCRIPT.test(path)
 }

@@ -1,5 +1,5 @@
 /** The cases of served.process.ts in which sites share their nginx and their host. */
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import type { Test } from 'tap'
@@ -10,7 +10,7 @@ import { until } from '../../../../scripts/lib/until.ts'
 import { listen } from '../../../src/os/sockets.ts'
 import { hashPassword } from '../../../src/platform/sites/passwords.ts'
 import { succeed } from '../certificates/sites.ts'
-import type { Served } from './served.ts'
+import type { Served, Visit } from './served.ts'
 
 export async function heldPort(t: Test, gateway: Served): Promise<void> {
   const other = createServer(socket => socket.destroy())
@@ -47,6 +47,14 @@ export async function faultyChange(t: Test, gateway: Served): Promise<void> {
   t.equal(await target('kept.example'), '301 https://third.example/')
 }
 
+/** The compiler tests a change with the first site and the changed ones only. What the others need must not make that fail. */
+export async function unrelatedChange(t: Test, gateway: Served): Promise<void> {
+  for (const redirect of ['https://first.example/', 'https://second.example/']) {
+    await gateway.write({ 'site/*.a.example': { tls: 'off', redirect } })
+    t.equal(await gateway.redirect('http://www.a.example/'), `301 ${redirect}`)
+  }
+}
+
 export async function takingOver(t: Test, gateway: Served): Promise<void> {
   const { node } = gateway
   const access = { users: { ann: hashPassword('pw') } }
@@ -64,6 +72,34 @@ export async function takingOver(t: Test, gateway: Served): Promise<void> {
   const page = await gateway.visit('https://mine.example/', { headers })
   t.match(page, { status: 200, headers: { 'x-price': '$5' } })
   t.equal(await gateway.status('https://mine.example/'), 401)
+}
+
+export async function inheritedCacheLines(t: Test, gateway: Served): Promise<void> {
+  const { node } = gateway
+  const lines = `proxy_cache_valid 10m; proxy_cache_methods POST; proxy_cache_convert_head off;
+    proxy_ignore_headers Set-Cookie Cache-Control; proxy_ignore_headers Vary X-Accel-Redirect;`
+  const file = gateway.save(`${node.id}/nginx/sites/cache.conf`, lines)
+  await succeed([node], 'rules', 'compile')
+  const paths = [{ path: '/told', cache: true }]
+  await gateway.write({ 'site/heir.example': { tls: 'off', pool: 'app', cache: '10m', paths } })
+  const isShared = async (path: string, first: Visit, second = first) => {
+    const url = `http://heir.example${path}`
+    return (await gateway.seen(url, first)).count === (await gateway.seen(url, second)).count
+  }
+  const reply = (name: string, value: string) => ({ headers: { [`Reply-${name}`]: value } })
+  t.equal(await isShared('/guests', {}), true)
+  t.equal(await isShared('/told/allowed', reply('Cache-Control', 'max-age=60')), true)
+  t.equal(await isShared('/told/mine', { headers: { Cookie: 'a=1' } }, {}), false)
+  t.equal(await isShared('/login', reply('Set-Cookie', 'a=1')), false)
+  t.equal(await isShared('/private', reply('Cache-Control', 'private')), false)
+  t.equal(await isShared('/vary', reply('Vary', 'Reply-Vary'), {}), false)
+  t.equal(await isShared('/form', { method: 'POST', body: 'a' }), false)
+  await gateway.visit('http://heir.example/head', { method: 'HEAD' })
+  t.equal((await gateway.seen('http://heir.example/head')).url, '/head', 'it has a body')
+  const moved = reply('X-Accel-Redirect', '/no-replies')
+  t.equal((await gateway.seen('http://heir.example/a', moved)).url, '/a', 'still ignored')
+  rmSync(file)
+  await succeed([node], 'rules', 'compile')
 }
 
 export async function besideOwnServers(t: Test, gateway: Served): Promise<void> {

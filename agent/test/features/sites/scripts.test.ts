@@ -3,11 +3,12 @@ import t from 'tap'
 import { isHiddenScript } from '../../../src/platform/sites/scripts.ts'
 
 const SCRIPTS = `a.php A.PHP a.php5 a.php74 a.phps a.phtml a.pht a.phar a.inc a.inc.php a.html.php a.blade.php
-  a.php.bak a.php~ a.php. a.php.txt a.php.gz a.php_old a.php-dist a.phpbak a.php.2026-01-01 #a.php# a.php/extra
-  a.php/b.css a.php.html.bak a.asp a.aspx a.ashx a.cshtml a.jsp a.jspx a.cfm a.html.erb a.cgi a.fcgi a.wsgi
+  a.php.bak a.php~ a.php. a.php.txt a.php.gz a.php_old a.php-dist a.phpbak a.php.2026-01-01 #a.php# a.psgi
+  a.py.gz a.pyo a.php.html.bak a.asp a.aspx a.ashx a.cshtml a.jsp a.jspx a.cfm a.html.erb a.cgi a.fcgi a.wsgi
   a.py a.pyc a.rb a.pl a.pm a.py~ a.py.bak a.rb.orig.1`
 const OTHERS = `index.html php php/a.txt a.php.html mode.php.min.js a.php.png Acme.Inc.pdf acme.inc/ a.include
-  a.aspect a.pls manual.pl.txt strings.pl.json shop.pl/ a.py.html install.sh a.js a.tar.gz`
+  a.aspect a.pls manual.pl.txt strings.pl.json shop.pl/ a.py.html install.sh a.js a.tar.gz
+  old.php/index.html Acme.Inc.2024.xlsx grammar.php.wasm grammar.php.json Learn.PHP.mp4`
 
 t.test('scripts and their backups are hidden, and similar names are not', async t => {
   const hidden = (names: string, place = {}) =>

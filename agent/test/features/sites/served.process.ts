@@ -9,7 +9,14 @@ import { runNginx } from '../../../src/nginx/nginx-binary.ts'
 import { hashPassword } from '../../../src/platform/sites/passwords.ts'
 import type { Site } from '../../../src/platform/sites/site.ts'
 import { NGINX } from '../../nginx-program.ts'
-import { besideOwnServers, faultyChange, heldPort, takingOver } from './beside.ts'
+import {
+  besideOwnServers,
+  faultyChange,
+  heldPort,
+  inheritedCacheLines,
+  takingOver,
+  unrelatedChange,
+} from './beside.ts'
 import { Served, startServers } from './served.ts'
 
 t.setTimeout(300_000)
@@ -22,8 +29,9 @@ for (const name of ['app.css', 'sub/index.html', '.env', '../secret'])
   gateway.save(`www/$a "b"/${name}`, name)
 const SCRIPTS =
   `index.php config.php UPPER.PHP a.phtml a.php5 db.inc config.php.bak config.php~ config.php.txt
-  #config.php# sub/a.jsp settings.py settings.py.orig`.split(/\s+/)
+  #config.php# sub/a.jsp settings.py settings.py.orig settings.py.gz`.split(/\s+/)
 for (const name of [...SCRIPTS, 'mode.php.js']) gateway.save(`www/$a "b"/${name}`, 'source')
+gateway.save('www/$a "b"/old.php/index.html', 'folder')
 const link = join(www, '../link')
 symlinkSync('/etc', link)
 const plain = (site: Site): Site => ({ tls: 'off', pool: 'app', ...site })
@@ -77,6 +85,12 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/app.css', headers: { 'X-More': '1' } },
       { path: '/sub', serveScripts: true },
     ],
+  },
+  'php.example': {
+    tls: 'off',
+    directory: www,
+    fallback: '/index.php',
+    paths: [{ path: '/downloads', serveScripts: true }],
   },
   'half.example': plain({ pool: 'half', paths: [{ path: '/inner', pool: 'app' }] }),
   'cached.example': plain({
@@ -259,12 +273,18 @@ t.test('a directory does not serve the source of scripts', async t => {
       ...SCRIPTS.filter(name => !name.includes('/')).map(encodeURIComponent),
       ...spellings,
     ]
-    for (const name of names)
-      t.equal(await gateway.status(`http://${start}/${name}`), 404, `${start}/${name}`)
+    const missing = await gateway.visit(`http://${start}/missing`)
+    for (const name of [...names, 'blob/main/setup.py']) {
+      const { status, body } = await gateway.visit(`http://${start}/${name}`)
+      t.strictSame([status, body], [missing.status, missing.body], `${start}/${name} is missing`)
+    }
+    for (const name of ['old.php', 'old.php/'])
+      t.equal((await gateway.visit(`http://${start}/${name}`)).body, 'folder', `${start}/${name}`)
     t.equal(await gateway.status(`http://${start}/mode.php.js`), 200)
   }
   for (const path of ['/php/unknown', '/files/sub/a.jsp', '/config.php', '/exact'])
     t.equal(await gateway.status(`http://paths.example${path}`), 404, path)
+  t.equal(await gateway.status('http://php.example/downloads/missing'), 404, 'nor as a fallback')
   gateway.save('www/$a "b"/bare/file', '')
   t.equal(await gateway.status('http://paths.example/php/bare/'), 403, 'nor as an index')
   t.equal((await gateway.visit('http://files.example/sub/a.jsp')).body, 'source', 'unless told to')
@@ -289,6 +309,7 @@ t.test('the cache', async t => {
     (await gateway.seen(`http://cached.example${path}`, { headers })).count
   const first = await countAt('/page')
   t.equal(await countAt('/page'), first)
+  t.not(await countAt('/page', { Host: 'cached.example:1' }), first, 'links may have the port')
   const stream = { method: 'POST', body: 'ask', headers: { Accept: 'text/event-stream' } }
   t.match(await gateway.seen('http://cached.example/', stream), {
     headers: { 'content-length': /^3$/ },
@@ -422,5 +443,7 @@ t.test('the direct way to a pool retries, and follows a change at once', async t
   t.equal(await gateway.status('http://half.example/'), 502)
 })
 
+t.test('a site changes beside one with a cache', t => unrelatedChange(t, gateway))
+t.test("the operator's cache lines store nothing personal", t => inheritedCacheLines(t, gateway))
 t.test('a site can be taken over', t => takingOver(t, gateway))
 t.test("beside the operator's servers", t => besideOwnServers(t, gateway))

@@ -15,7 +15,7 @@ import {
 } from '../../../platform/sites/credentials.ts'
 import type { Place } from '../../../platform/sites/parts.ts'
 import type { SiteContext } from './context.ts'
-import { type Lines, when } from './words.ts'
+import { type Lines, when, word } from './words.ts'
 
 /** The values of all credential headers. */
 const CREDENTIALS = '$rn_cw'
@@ -27,14 +27,18 @@ const RESPONSE = '$upstream_http_cache_control|$upstream_http_expires|$upstream_
 const NOT_PUBLIC = '~*^1[|](?!(?:[^|]*,)? *(?:public *[,|]|s-maxage=))'
 /** It would be stored for the default time, and never ends. */
 const BARE_EVENT_STREAM = '~^[|][|][|]text/event-stream'
+/** The response headers that say whether a response may be stored, and for whom. */
+const DECIDING_HEADERS = /^(?:Set-Cookie|Cache-Control|Expires|Vary)$/i
 
 /** For the http level. Files from `site show --nginx` define these variables too, so a new meaning needs a new name. */
 export const CACHE_MAPS: Lines = [
+  // The compiler may test these lines without the sites that set the variable.
+  `map "" ${CREDENTIALS} { }`,
   `map ${CREDENTIALS} ${HAS_CREDENTIALS} { volatile; "" ""; default 1; }`,
   `map "${HAS_CREDENTIALS}|${RESPONSE}" ${NOT_STORED} { volatile; "${NOT_PUBLIC}" 1; "${BARE_EVENT_STREAM}" 1; }`,
 ]
 
-export function cacheLines(place: Place, { cacheZone }: SiteContext): Lines {
+export function cacheLines(place: Place, { cacheZone, inherited }: SiteContext): Lines {
   const { access, cacheShared } = place
   const time = defaultCacheTime(place)
   const credentials = hasUnnamedVisitors(place) ? '1' : variablesOf(credentialHeadersOf(place))
@@ -42,7 +46,8 @@ export function cacheLines(place: Place, { cacheZone }: SiteContext): Lines {
   const identity = identityHeaders.map((_, at) => ` $rn_a${at}`).join('')
   // What was stored under another definition of credentials, also by an earlier release, may be personal. It is never found again.
   const policy = hash('sha256', [credentials, ...identityHeaders].join()).slice(0, 8)
-  const url = '$raft_scheme://$host$request_uri'
+  // The servers may build links from the port in `Host`, which `$host` does not have.
+  const url = '$raft_scheme://$host$request_uri $http_host'
   const never = cacheShared ? '' : '$http_authorization '
   return [
     `set ${CREDENTIALS} "${credentials}";`,
@@ -50,9 +55,24 @@ export function cacheLines(place: Place, { cacheZone }: SiteContext): Lines {
     `proxy_cache ${cacheZone};`,
     `proxy_cache_key "${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}";`,
     ...when(time, `proxy_cache_valid ${time};`),
+    ...overridingLines(inherited, time !== null),
     'proxy_cache_revalidate on;',
     ...when(!cacheShared, 'proxy_cache_bypass $http_authorization;'),
     `proxy_no_cache ${never}${NOT_STORED} $raft_cache_tags;`,
+  ]
+}
+
+/** Overrides the lines of the operator's `http {}` that would store a personal response, or store it under the wrong key. */
+function overridingLines(inherited: SiteContext['inherited'], hasTime: boolean): Lines {
+  const ignored = inherited.get('proxy_ignore_headers') ?? []
+  const stillIgnored = ignored.filter(name => !DECIDING_HEADERS.test(name))
+  // The directive needs an argument. This one does not affect the cache.
+  const names = stillIgnored.map(word).join(' ') || 'X-Accel-Charset'
+  return [
+    ...when(!hasTime && inherited.has('proxy_cache_valid'), 'proxy_cache_valid any 0;'),
+    ...when(stillIgnored.length < ignored.length, `proxy_ignore_headers ${names};`),
+    ...when(inherited.has('proxy_cache_methods'), 'proxy_cache_methods GET HEAD;'),
+    ...when(inherited.has('proxy_cache_convert_head'), 'proxy_cache_convert_head on;'),
   ]
 }
 

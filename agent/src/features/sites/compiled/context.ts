@@ -8,8 +8,8 @@ export interface SiteContext {
   readonly listen: Lines
   /** what follows the host in the redirect from HTTP; null: there is none */
   readonly httpsPort: string | null
-  /** names of the directives in the operator's `http {}` */
-  readonly inherited: ReadonlySet<string>
+  /** The directives in the operator's `http {}`: by name, the arguments of all lines. */
+  readonly inherited: ReadonlyMap<string, readonly string[]>
   /** By name: the `add_header` lines that a block with its own would hide. */
   readonly hiddenHeaders: ReadonlyMap<string, string>
   /** whether nginx may leave `//` in a path */

@@ -49,7 +49,8 @@ export function directoryLines(place: FullPlace, isFolder: boolean): Lines {
   if (exact) return [`root ${word(folder)};`, OWN_LINKS, `try_files ${file} ${last};`]
   return [
     String.raw`if ($uri ~ "/\.(?!well-known/)") { return 404; }`,
-    ...when(!serveScripts, `if ($uri ~* ${word(SCRIPT_PATH)}) { return 404; }`),
+    // With a final slash, the name matches no file. A folder with that name, or the fallback, still responds.
+    ...when(!serveScripts, `rewrite ${word(`(?i)${SCRIPT_PATH}`)} $uri/ last;`),
     `${base === '' ? 'root' : 'alias'} ${word(folder)};`,
     OWN_LINKS,
     `index index.html${fallback === undefined ? '' : ` ${word(inert(base + fallback))}`};`,

@@ -22,7 +22,9 @@ export function moduleOf({ protocol }: Place): Module {
 
 /** nginx refuses sizes of buffers that do not fit those of the operator. */
 export function inheritsBuffers({ inherited }: SiteContext): boolean {
-  return [...inherited].some(name => /^proxy_(?:bu(?:ffer(?:s|_)|sy)|.*temp_file)/.test(name))
+  return [...inherited.keys()].some(name =>
+    /^proxy_(?:bu(?:ffer(?:s|_)|sy)|.*temp_file)/.test(name),
+  )
 }
 
 /** For the whole site. Responses pass as they come, so that no stream stalls. */

@@ -96,6 +96,16 @@ export function renderSites(input: SitesInput): SiteFiles {
   return new Renderer(input).render()
 }
 
+function argumentsByName(directives: Neighbours['http']): Map<string, string[]> {
+  const byName = new Map<string, string[]>()
+  for (const { name, args } of directives) {
+    const all = byName.get(name) ?? []
+    for (const argument of args) all.push(argument)
+    byName.set(name, all)
+  }
+  return byName
+}
+
 class Renderer {
   readonly #input: SitesInput
   readonly #ports: { readonly http: PortPlan; readonly https: PortPlan }
@@ -114,7 +124,7 @@ class Renderer {
       hasTraffic: host.hasTraffic,
       roots: host.roots,
       resolvers: host.resolvers,
-      inherited: new Set(neighbours.http.map(({ name }) => name)),
+      inherited: argumentsByName(neighbours.http),
       hiddenHeaders: neighbours.plainHeaders.set('', PLAIN_HEADERS),
       keepsSlashes: neighbours.keepsSlashes,
       isCompiled: true,

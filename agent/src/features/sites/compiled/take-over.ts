@@ -15,6 +15,11 @@ import { definitionsFor, httpsPortText, siteText } from './site-text.ts'
 import { listenText } from './sockets.ts'
 import { type Lines, when } from './words.ts'
 
+const CERTIFICATE_NOTE: Lines = [
+  "It needs the site's certificate. Before you remove the site, give each edge that has this file",
+  'the label for that: raft-nginx gateway label EDGE certificates=without-site',
+]
+
 /** @throws Error if nginx cannot hold the site */
 export function takeOverText(id: string, site: Site, settings: Config['sites']): string {
   const name = folderOf(id)
@@ -24,7 +29,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     names: namesOf(id, site),
     listen: listenLines(id, hasTls, settings),
     httpsPort: hasTls && !site.keepHttp ? httpsPortText(settings) : null,
-    inherited: new Set(),
+    inherited: new Map(),
     hiddenHeaders: new Map(),
     keepsSlashes: false,
     hasTraffic: true,
@@ -50,7 +55,12 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
   if (server.includes(' resolver ')) notes.push('', 'Give the line "resolver" your name server.')
   if (http.includes(cache))
-    notes.push('', "Give the cache a directory; this one is in nginx's prefix.")
+    notes.push(
+      '',
+      "Give the cache a directory; this one is in nginx's prefix.",
+      'It inherits proxy_cache_valid, proxy_cache_methods and proxy_ignore_headers from http {}.',
+      'If you have such lines there, check that they store no personal responses.',
+    )
   if (context.names.some(each => each.length > NAME_CHARS_USUAL))
     notes.push('', 'A name this long needs "server_names_hash_bucket_size 512;" in http {}.')
   if (hasTls)
@@ -64,7 +74,7 @@ function steps(id: string, site: Site): Lines {
     `The site ${id} as your own configuration. On each gateway, save it where your servers are,`,
     'and reload nginx: your server then has these names, and the site gives way.',
     ...when(pools.length > 0, `It needs the pool ${pools.join(', ')}.`),
-    ...when(site.tls !== 'off', "It needs the site's certificate."),
+    ...when(site.tls !== 'off', ...CERTIFICATE_NOTE),
     ...when(site.limits?.length, "The site's limits apply while the site is stored."),
     `To end the site and keep what this file needs: raft-nginx site remove '${id}' --keep`,
   ]
