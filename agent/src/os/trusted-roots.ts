@@ -17,13 +17,13 @@ export const ROOT_FILES = [
 let cached: { readonly version: string; readonly context: SecureContext } | null = null
 
 /**
- * For the option `secureContext` of a TLS client: the roots of Node.js, of the system, and of `NODE_EXTRA_CA_CERTS`.
- * Parsing them takes some 50 ms, so the files are read again only after a change.
+ * For the option `secureContext` of a TLS client: the roots of Node.js and of the system, and the files in
+ * `SSL_CERT_FILE` and `NODE_EXTRA_CA_CERTS`. Parsing them takes some 50 ms, so the files are read again only after a change.
  */
 export function trustedRoots(candidates: readonly string[] = ROOT_FILES): SecureContext {
   // Node.js 20 drops the extra roots from a context to which others are added.
-  const { NODE_EXTRA_CA_CERTS: extra } = process.env
-  const files = [candidates.find(existsSync), extra].filter(file => file !== undefined)
+  const { NODE_EXTRA_CA_CERTS: extra, SSL_CERT_FILE: ofOpenSsl } = process.env
+  const files = [candidates.find(existsSync), ofOpenSsl, extra].filter(file => file !== undefined)
   const version = JSON.stringify(files.map(versionOf))
   if (cached?.version === version) return cached.context
   const context = createSecureContext()

@@ -22,6 +22,8 @@ export interface Request {
 
 export type Fault =
   | { readonly status: number; readonly code?: string; readonly message?: string }
+  /** The request does not reach the storage. Something else responds with 200, without `Content-Length` if this is HTML. */
+  | { readonly page: string }
   /** The request takes effect. After so many bytes of the response its connection is closed, stalls, or the body ends. */
   | { readonly afterBytes: number; readonly ending: 'close' | 'stall' | 'end' }
 
@@ -87,6 +89,10 @@ export class S3Mock {
     const request = await parse(incoming)
     this.requests.push(request)
     const fault = this.faultOf(request)
+    if (fault !== null && 'page' in fault) {
+      if (fault.page.startsWith('<html')) outgoing.writeHead(200, { 'Content-Type': 'text/html' })
+      return void outgoing.end(fault.page)
+    }
     const isRefused = fault !== null && 'status' in fault
     const reply = isRefused ? errorReply(fault) : this.#replyTo(request)
     const body = Buffer.from(reply.body)

@@ -27,6 +27,7 @@ const key = await createRecoveryKey()
 const KEY_FILE = join(directory, 'recovery.key')
 writeFileSync(KEY_FILE, key.secret)
 const DATA = readFileSync(await keysBackup(directory))
+const MAINTENANCE_PAGE = '<html>\n<body>Back soon</body>\n</html>'
 const ENV = {
   AWS_ACCESS_KEY_ID: MOCK_CREDENTIALS.accessKeyId,
   AWS_SECRET_ACCESS_KEY: MOCK_CREDENTIALS.secretAccessKey,
@@ -69,11 +70,15 @@ t.test('an outage that lasts is neither damage nor a reason for --at', async t =
     ['LIST', '/log/', SLOW_DOWN],
     ['GET', '/log/', { afterBytes: 30, ending: 'close' }],
     ['GET', '/full/', { afterBytes: 300, ending: 'end' }],
+    ['LIST', '/log/', { page: '' }],
+    ['LIST', '/log/', { page: MAINTENANCE_PAGE }],
+    ['GET', '/log/', { page: 'back soon\n'.repeat(500) }],
+    ['GET', '/log/', { page: MAINTENANCE_PAGE }],
   ]
   mock.ignoresRange = true
   for (const [kind, folder, fault] of outages) {
     mock.faultOf = request => (request.kind === kind && request.key.includes(folder) ? fault : null)
-    const series = await openSeries(access, [key.secret], null, 0)
+    const series = await openSeries(access, [key.secret], null, { retryForMs: 0 })
     const wish = { atMs: null, machine: undefined, directory: temporaryDirectory(t), say() {} }
     const error = await replaySeries(series, wish).catch(error => error)
     t.strictSame([error.name, error.isTransient], ['StorageError', true], `${kind} ${folder}`)

@@ -46,7 +46,7 @@ export async function startS3Server(owner: Owner): Promise<{ endpoint: string; s
   const server = launch({ program: join(FOLDER, 'bin/weed'), args, logFile })
   owner.teardown(() => server.end())
   const endpoint = `http://127.0.0.1:${port}`
-  const route = { bucketUrl: `${endpoint}/${BUCKET}`, proxy: null, trust: 'node' } as const
+  const route = { bucketUrl: `${endpoint}/${BUCKET}`, proxy: null }
   const client = clientFor(route, 'us-east-1', CREDENTIALS)
   const file = { Bucket: BUCKET, Key: 'ready' }
   const takesFiles = async () => {

@@ -9,8 +9,10 @@ import { join } from 'node:path'
 import { pipeline, Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
-import { removeAll } from '../../../src/features/backup/schedule/tasks.ts'
+import { createRecoveryKey } from '../../../src/features/backup/archive/archive.ts'
+import { removeAll, TASKS } from '../../../src/features/backup/schedule/tasks.ts'
 import { adoptNetworkVariables } from '../../../src/features/backup/storage/network-variables.ts'
+import { proxyFor } from '../../../src/features/backup/storage/proxy.ts'
 import { S3Storage } from '../../../src/features/backup/storage/s3.ts'
 import type { Bucket, Storage } from '../../../src/features/backup/storage/storage.ts'
 import { clearNetworkVariables, MOCK_CREDENTIALS, S3Mock, SLOW_DOWN } from './s3-mock.ts'
@@ -205,12 +207,15 @@ t.test('a private CA is trusted, also through a proxy', async t => {
   const ca = join(directory, 'cert')
   const tls = { key: readFileSync(join(directory, 'key')), cert: readFileSync(ca) }
   const mock = await S3Mock.start(t, tls)
-  await t.rejects(put(storageAt(mock.place)), {
+  const running = storageAt(mock.place)
+  await t.rejects(put(running), {
     isTransient: false,
-    message: /self-signed certificate.*NODE_EXTRA_CA_CERTS/,
+    message: /self-signed certificate.*set NODE_EXTRA_CA_CERTS/,
   })
+  Object.assign(process.env, { NODE_EXTRA_CA_CERTS: `${ca}.missing` })
+  await t.rejects(put(running), /names .*missing, which cannot be read/)
   Object.assign(process.env, { SSL_CERT_FILE: ca })
-  await t.resolves(put(storageAt(mock.place)), "as one of the system's CAs")
+  await t.resolves(put(running), 'a CA that is added later needs no restart')
 
   clearNetworkVariables()
   const proxy = await startProxy(t, mock)
@@ -221,11 +226,11 @@ t.test('a private CA is trusted, also through a proxy', async t => {
   t.equal(proxy.seen.at(-1), `CONNECT 127.0.0.1:${mock.port} user:hidden`)
   mock.failNext('GET', [{ status: 403, code: 'AccessDenied' }])
   await t.rejects(hasFile(storage), /\(through the proxy http:\/\/127.0.0.1:\d+\) responds 403/)
-  t.equal(proxy.seen.length, 2, 'one tunnel for the untrusted attempt, and one for all requests')
+  t.equal(proxy.seen.length, 1, 'one tunnel for all requests')
 
   Object.assign(process.env, { NO_PROXY: 'other.localhost,127.0.0.1' })
   t.ok(await hasFile(storageAt(mock.place)))
-  t.equal(proxy.seen.length, 2, 'NO_PROXY')
+  t.equal(proxy.seen.length, 1, 'NO_PROXY')
 })
 
 t.test('a storage that the proxy does not reach is used directly, with a warning', async t => {
@@ -238,6 +243,44 @@ t.test('a storage that the proxy does not reach is used directly, with a warning
   t.ok(await hasFile(storage))
   t.strictSame(proxy.seen, ['PUT'])
   t.match(written.args().join(), /^WARNING: .*responds 403.*add 127.0.0.1 to NO_PROXY\n$/)
+})
+
+t.test('the probe of "backups set" gets past a proxy that never responds, and says so', async t => {
+  const mock = await S3Mock.start(t)
+  const silent = createServer(() => {})
+  await once(silent.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => void silent.close())
+  Object.assign(process.env, { HTTP_PROXY: `127.0.0.1:${(silent.address() as AddressInfo).port}` })
+  const { recipient } = await createRecoveryKey()
+  const access = { place: mock.place, credentials: MOCK_CREDENTIALS }
+  const { warnings } = await TASKS.probe(access, { marker: 'm1', leaves: false, recipient }, null)
+  t.match(warnings.join('\n'), /^connecting without the proxy.*no response in 3 s.*NO_PROXY$/)
+})
+
+t.test('a proxy may be named without a scheme, and one that is unusable is warned of', async t => {
+  const chosen = (value: string): string => {
+    Object.assign(process.env, { HTTPS_PROXY: value })
+    const warnings: string[] = []
+    const proxy = proxyFor('https://s3.localhost', warning => warnings.push(warning))
+    return `${proxy?.origin ?? 'direct'} ${warnings.join()}`.trim()
+  }
+  t.equal(chosen(''), 'direct')
+  t.equal(chosen('proxy.localhost:3128'), 'http://proxy.localhost:3128')
+  t.equal(chosen('https://proxy.localhost:3128/'), 'https://proxy.localhost:3128')
+  t.equal(chosen('http://me:p%23ss@proxy.localhost:3128'), 'http://proxy.localhost:3128')
+  for (const start of ['socks5://me:4711', 'http://me:4711#a', 'http://me:a/4711', 'me:4711%']) {
+    const result = chosen(`${start}@proxy.localhost:3128`)
+    t.match(result, /^direct connecting to .* without a proxy, because HTTPS_PROXY/, start)
+    t.notMatch(result, '4711', 'the password is not shown')
+  }
+})
+
+t.test('an endpoint that is not S3, or does not use TLS, is named as such', async t => {
+  const { mock, storage } = await bucket(t)
+  mock.faultOf = () => ({ page: 'Welcome' })
+  await t.rejects(names(storage), /the response is not valid S3/)
+  const endpoint = mock.endpoint.replace('http:', 'https:')
+  await t.rejects(names(storageAt({ ...mock.place, endpoint })), /does not use TLS on this port/)
 })
 
 t.test("a command takes the service's proxy and CA, unless it has its own", async t => {

@@ -20,6 +20,7 @@ import {
   placeText,
   type Storage,
   StorageError,
+  type StorageOptions,
 } from '../storage/storage.ts'
 import { type Label, unpack, WrongKey } from './archive.ts'
 import {
@@ -157,22 +158,21 @@ export class Series {
  * Finds the series that has a backup from before `atMs`. It never chooses among several: the newest may be that of a drill.
  * @param access names a place, one series in it, or the file of one full backup, whose time and index are then 0
  * @param secrets recovery keys, of which one must fit
- * @param retryForMs see `openStorage`
  * @throws Error for the operator
  */
 export async function openSeries(
   access: Access,
   secrets: readonly string[],
   atMs: number | null,
-  retryForMs?: number,
+  options?: StorageOptions,
 ): Promise<Series> {
   const text = placeText(access.place)
   if (text.endsWith(EXTENSION)) {
     const place = parentOf(access.place)
-    const source = { storage: await openStorage({ ...access, place }, retryForMs), place, secrets }
+    const source = { storage: await openStorage({ ...access, place }, options), place, secrets }
     return new Series(source, null, [{ path: basename(text), bytes: 0, timeMs: 0, index: 0 }])
   }
-  const source = { storage: await openStorage(access, retryForMs), place: access.place, secrets }
+  const source = { storage: await openStorage(access, options), place: access.place, secrets }
   const all = await seriesIn(source)
   const [found, ...others] = all.filter(series => series.backupsUntil(atMs).length > 0)
   if (found !== undefined && others.length === 0) return found

@@ -109,6 +109,8 @@ export const probeReply = z.object({
   problem: z.string().nullable(),
   seesMarker: z.boolean(),
   isOnDataDisk: z.boolean(),
+  /** Release 1.2.0 sends none. */
+  warnings: z.array(z.string()).optional(),
 })
 
 export type Schedule = z.infer<typeof schedule>

@@ -114,7 +114,7 @@ export const BACKUP_SCHEDULE: Feature<Scheduler, Needs> = {
       body: { schema: probeRequest },
       reply: { description: 'It has tried.', schema: probeReply },
       examples: [{ name: 'no place', body: {}, status: 400 }],
-      handle: (scheduler, { body }) => probe(scheduler, body, false),
+      handle: (scheduler, { body }) => probe(scheduler, body),
     }),
   ],
   start(agent, { writer, obtainKey }) {

@@ -8,7 +8,7 @@ import { hasLevelSoon } from '../../../platform/feature-level.ts'
 import { readKeyFile } from '../../../platform/key-file.ts'
 import { askAgent } from '../../../platform/members.ts'
 import { LEDGER_CONFLICT, LEDGER_LEVEL, type LedgerEdit } from '../../../raft/ledger.ts'
-import { type Access, placeText } from '../storage/storage.ts'
+import { placeText } from '../storage/storage.ts'
 import {
   EVERY_MS,
   KEEP_MS,
@@ -22,7 +22,7 @@ import {
 } from './api-types.ts'
 import type { Scheduler } from './scheduler.ts'
 import { newSeries, SCHEDULE_LINE, SERIES_LINE, scheduleIn, seal, unseal } from './stored.ts'
-import { UploaderProcess } from './uploader.ts'
+import { type Uploader, UploaderProcess } from './uploader.ts'
 
 /** For the leader's probe, and again for those of the others. A follower waits 15 s for the leader's reply. */
 const PROBE_MS = 6_000
@@ -41,7 +41,7 @@ export async function setSchedule(
   const ifValue = ledger.get(SCHEDULE_LINE)
   const wanted = await merged(before, request, config.certificates.keyFile)
   if (isRefusal(wanted)) return wanted
-  const proof = await proveOnVoters(scheduler, wanted, token)
+  const proof = await withUploader(uploader => proveOnVoters(scheduler, uploader, wanted, token))
   if (isRefusal(proof)) return proof
   const { warnings } = proof
   // A share may be unmounted just now. Only a request that names the directory accepts the host's own disk in its place.
@@ -102,6 +102,7 @@ async function merged(
 
 async function proveOnVoters(
   scheduler: Scheduler,
+  uploader: Uploader,
   schedule: StoredSchedule,
   token: string | null,
 ): Promise<{ readonly isLocal: boolean; readonly warnings: string[] } | Refusal> {
@@ -111,7 +112,7 @@ async function proveOnVoters(
   const unusable = (id: string, problem: string) =>
     refuse(409, 'BAD_CHANGE', `nothing was changed, since ${id} cannot use ${place}: ${problem}`)
   const body = { schedule, marker: `probe-${randomBytes(8).toString('hex')}` }
-  const own = await probe(scheduler, body, true)
+  const own = await probeWith(uploader, scheduler, body, true)
   if (own.problem !== null) return unusable(leader, own.problem)
   const warnings: string[] = []
   const question = { method: 'POST', path: PROBE_PATH, timeoutMs: PROBE_MS + 500 } as const
@@ -131,11 +132,12 @@ async function proveOnVoters(
       ),
   )
   const access = unseal(schedule, config.certificates.keyFile)
-  await withUploader(access, uploader =>
-    uploader.run('remove', PROBE_MS, access, body.marker),
-  ).catch(() => null)
+  await uploader.run('remove', PROBE_MS, access, body.marker).catch(() => null)
   const others = replies.flat()
   for (const { id, problem } of others) if (problem !== null) return unusable(id, problem)
+  for (const reply of [{ id: leader, ...own }, ...others]) {
+    warnings.push(...(reply.warnings ?? []).map(warning => `${reply.id}: ${warning}`))
+  }
   const apart = others.filter(({ seesMarker }) => !seesMarker).map(({ id }) => id)
   if (apart.length > 0) {
     warnings.push(
@@ -149,8 +151,14 @@ async function proveOnVoters(
   return { isLocal: apart.length > 0 || own.isOnDataDisk, warnings }
 }
 
-/** Tries the place from this node. @param leaves the marker there, for the other members to look for */
-export async function probe(
+/** Tries the place from this follower. */
+export function probe(scheduler: Scheduler, request: ProbeRequest): Promise<ProbeReply> {
+  return withUploader(uploader => probeWith(uploader, scheduler, request, false))
+}
+
+/** @param leaves the marker there, for the other members to look for */
+async function probeWith(
+  uploader: Uploader,
   { agent: { config }, obtainKey }: Scheduler,
   { schedule, marker }: ProbeRequest,
   leaves: boolean,
@@ -164,26 +172,21 @@ export async function probe(
         `it lacks the key of the credentials. Add the lines of the leader's key file to ${keyFile}`,
       )
     }
-    const args = [
-      unseal(schedule, keyFile),
-      { marker, leaves, recipient: schedule.recipient },
-      config.inMemory ? null : config.raftDir,
-    ] as const
-    const found = await withUploader(args[0], uploader => uploader.run('probe', PROBE_MS, ...args))
+    const access = unseal(schedule, keyFile)
+    // On a busy host the S3 client takes seconds to load, which must not count as the storage's time.
+    await uploader.run('load', LOAD_MS, access)
+    const wish = { marker, leaves, recipient: schedule.recipient }
+    const dataDirectory = config.inMemory ? null : config.raftDir
+    const found = await uploader.run('probe', PROBE_MS, access, wish, dataDirectory)
     return { problem: null, ...found }
   } catch (error) {
     return { problem: messageOf(error), seesMarker: false, isOnDataDisk: false }
   }
 }
 
-async function withUploader<Result>(
-  access: Access,
-  use: (uploader: UploaderProcess) => Promise<Result>,
-): Promise<Result> {
+async function withUploader<Result>(use: (uploader: Uploader) => Promise<Result>): Promise<Result> {
   const uploader = new UploaderProcess(true)
   try {
-    // On a busy host the S3 client takes seconds to load, which must not count as the storage's time.
-    await uploader.run('load', LOAD_MS, access)
     return await use(uploader)
   } finally {
     uploader.close()

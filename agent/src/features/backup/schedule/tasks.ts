@@ -21,6 +21,8 @@ export interface Target {
   readonly share: Share | null
 }
 
+/** A proxy that never responds must leave time for the direct connection. */
+const PROBE_OPTIONS = { retryForMs: RETRY_FOR_MS.probe, stallMs: 3_000 }
 const DELETIONS_AT_ONCE = 8
 /** After so many transient failures in a row the storage is down, and the other files wait for the next attempt. */
 const DELETION_FAILURES_MAX = 3 * DELETIONS_AT_ONCE
@@ -106,7 +108,11 @@ export const TASKS = {
   ) {
     const { place } = access
     const isOnDataDisk = place.kind === 'directory' && (await prepare(place.path, dataDirectory))
-    const storage = await openStorage(access, RETRY_FOR_MS.probe)
+    const warnings: string[] = []
+    const storage = await openStorage(access, {
+      ...PROBE_OPTIONS,
+      warn: text => warnings.push(text),
+    })
     const path = `${marker}-${randomBytes(4).toString('hex')}`
     const manifest = { format: 0, kind: 'log', cluster: '', node: '', version: '' } as const
     const label = { manifest: { ...manifest, timeMs: 0, index: 0 }, keyFile: '', agentJson: '' }
@@ -122,11 +128,11 @@ export const TASKS = {
     }
     if (!names.includes(path)) throw new Error(`${placeText(place)} does not list a new file`)
     if (leaves) await storage.put(marker, Readable.from([Buffer.from(marker)]))
-    return { isOnDataDisk, seesMarker: leaves || names.includes(marker) }
+    return { isOnDataDisk, seesMarker: leaves || names.includes(marker), warnings }
   },
 
   remove: async (access: Access, path: string): Promise<void> =>
-    (await openStorage(access, RETRY_FOR_MS.probe)).remove(path),
+    (await openStorage(access, PROBE_OPTIONS)).remove(path),
 }
 
 /** @throws Error if the target is a share that is not mounted */
@@ -137,7 +143,7 @@ async function storageOf(
   const { place } = access
   if (place.kind === 'directory' && share !== null) await requireMounted(place.path, series, share)
   const key = JSON.stringify([access, retryForMs])
-  const storage = storages.get(key) ?? (await openStorage(access, retryForMs))
+  const storage = storages.get(key) ?? (await openStorage(access, { retryForMs }))
   storages.set(key, storage)
   return storage
 }

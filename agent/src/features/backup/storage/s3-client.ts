@@ -1,39 +1,20 @@
-/// <reference path="./proxy-from-env.d.ts" />
 /** Sets up Amazon's client for one route to a bucket. */
-import { readFileSync } from 'node:fs'
 import { Agent as HttpAgent } from 'node:http'
 import { Agent as HttpsAgent } from 'node:https'
-import { createSecureContext, type SecureContext } from 'node:tls'
 import { S3Client } from '@aws-sdk/client-s3'
 import { HttpProxyAgent } from 'http-proxy-agent'
 import { HttpsProxyAgent } from 'https-proxy-agent'
-import { getProxyForUrl } from 'proxy-from-env'
-import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { type Credentials, StorageError } from './storage.ts'
+import { trustedRoots } from '../../../os/trusted-roots.ts'
+import type { Credentials } from './storage.ts'
 
 export interface Route {
   /** with the bucket in its path or in its host name */
   readonly bucketUrl: string
   readonly proxy: URL | null
-  /** `host`: the CAs of the operating system and of `NODE_EXTRA_CA_CERTS` */
-  readonly trust: 'node' | 'host'
 }
 
 /** An unused connection is closed before a firewall forgets it. */
 const IDLE_MS = 15_000
-/** Debian and Alpine; Red Hat; SUSE. */
-const SYSTEM_CA_FILES = [
-  '/etc/ssl/certs/ca-certificates.crt',
-  '/etc/pki/tls/certs/ca-bundle.crt',
-  '/etc/ssl/ca-bundle.pem',
-]
-
-/** The proxy that `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` name for an endpoint. */
-export function proxyFor(endpoint: string): URL | null {
-  const text = getProxyForUrl(endpoint)
-  const proxy = parsedOrNull(() => new URL(text))
-  return proxy !== null && /^https?:$/.test(proxy.protocol) ? proxy : null
-}
 
 /**
  * Every setting that the client would look up is given here. So it reads neither `~/.aws` nor `AWS_…`, and never asks a
@@ -81,8 +62,9 @@ export function clientFor(route: Route, region: string, credentials: Credentials
   })
 }
 
-function agentFor({ bucketUrl, proxy, trust }: Route): HttpAgent {
-  const tls = trust === 'host' ? { secureContext: hostTrust() } : {}
+function agentFor({ bucketUrl, proxy }: Route): HttpAgent {
+  const usesTls = bucketUrl.startsWith('https:') || proxy?.protocol === 'https:'
+  const tls = usesTls ? { secureContext: trustedRoots() } : {}
   const options = { keepAlive: true, timeout: IDLE_MS, ...tls }
   if (bucketUrl.startsWith('http:')) {
     return proxy === null ? new HttpAgent(options) : new HttpProxyAgent(proxy, options)
@@ -93,17 +75,4 @@ function agentFor({ bucketUrl, proxy, trust }: Route): HttpAgent {
   // Without `secureEndpoint` the agent guesses from the call stack, and never reuses a tunnel.
   Object.assign(agent.options, tls, { secureEndpoint: true })
   return agent
-}
-
-function hostTrust(): SecureContext {
-  const { NODE_EXTRA_CA_CERTS: extra, SSL_CERT_FILE: system } = process.env
-  const read = (file: string): string | null => parsedOrNull(() => readFileSync(file, 'utf8'))
-  const ca = (system ? [system] : SYSTEM_CA_FILES).flatMap(file => read(file) ?? [])
-  if (extra) {
-    const text = read(extra)
-    if (text === null)
-      throw new StorageError(`cannot read ${extra}, which NODE_EXTRA_CA_CERTS names`)
-    ca.push(text)
-  }
-  return createSecureContext({ ca })
 }

@@ -1,13 +1,19 @@
 /**
  * Sends requests to one bucket, and finds the route on which the service accepts them. It begins with the bucket in the
- * path, the proxy of the environment and Node's CAs, and changes one of these when an error calls for it. So the route is no
+ * path and with the proxy of the environment, and changes one of these when an error calls for it. So the route is no
  * setting: members of every release store the same schedule, and a restore needs no further options.
  *
  * No redirect is followed.
  */
-import { ListObjectsV2Command, type S3Client } from '@aws-sdk/client-s3'
-import { clientFor, proxyFor, type Route } from './s3-client.ts'
-import { explain, isUnknownCa, needsVirtualHost, responseOf } from './s3-errors.ts'
+import {
+  ListObjectsV2Command,
+  type ListObjectsV2CommandInput,
+  type ListObjectsV2Output,
+  type S3Client,
+} from '@aws-sdk/client-s3'
+import { proxyFor } from './proxy.ts'
+import { clientFor, type Route } from './s3-client.ts'
+import { explain, ForeignResponse, isUnknownCa, needsVirtualHost, responseOf } from './s3-errors.ts'
 import type { Bucket, Credentials, StorageError } from './storage.ts'
 
 export type S3Request<Result> = (
@@ -17,21 +23,26 @@ export type S3Request<Result> = (
 
 /** For the test whether the endpoint responds without the proxy. */
 const DIRECT_TIMEOUT_MS = 2_000
+/** Behind a firewall that test always takes its whole time, so it is not repeated with every attempt. */
+const DIRECT_PAUSE_MS = 10_000
 
 export class S3Connection {
   readonly #place: Bucket
   readonly #credentials: Credentials
+  readonly #warn: (warning: string) => void
   readonly #clients = new WeakMap<Route, S3Client>()
   #route: Route
   /** The endpoint's host name begins with the bucket's name, and no request has shown yet whether that is by chance. */
   #mayBeBucketHost: boolean
   #wasReached = false
+  #directNotBefore = 0
 
-  constructor(place: Bucket, credentials: Credentials) {
+  constructor(place: Bucket, credentials: Credentials, warn: (warning: string) => void) {
     const { endpoint, bucket } = place
     this.#place = place
     this.#credentials = credentials
-    this.#route = { bucketUrl: `${endpoint}/${bucket}`, proxy: proxyFor(endpoint), trust: 'node' }
+    this.#warn = warn
+    this.#route = { bucketUrl: `${endpoint}/${bucket}`, proxy: proxyFor(endpoint, warn) }
     this.#mayBeBucketHost = new URL(endpoint).hostname.startsWith(`${bucket}.`)
   }
 
@@ -84,6 +95,8 @@ export class S3Connection {
       return result
     } catch (error) {
       this.#wasReached ||= isFromService(error)
+      // The next client reads the trusted roots again, so a CA that the operator adds needs no restart.
+      if (isUnknownCa(error)) this.#clients.delete(route)
       throw timeout.signal.aborted ? stallError(timeoutMs) : error
     } finally {
       clearTimeout(timer)
@@ -93,7 +106,6 @@ export class S3Connection {
   /** Each change happens once, so the search ends. @returns null if no other route would help */
   async #routeAfter(route: Route, error: unknown): Promise<Route | null> {
     const { endpoint, bucket } = this.#place
-    if (isUnknownCa(error) && route.trust === 'node') return { ...route, trust: 'host' }
     if (needsVirtualHost(error) && route.bucketUrl === `${endpoint}/${bucket}`) {
       const bucketUrl = endpoint.replace('://', `://${bucket}.`)
       const isAddress = /^[\d.]+$|^\[/.test(new URL(endpoint).hostname)
@@ -101,25 +113,22 @@ export class S3Connection {
     }
     if (route.proxy === null || this.#wasReached) return null
     // Release 1.2.0 used no proxy, so a host may name one that does not reach its storage.
-    const direct = await this.#ifResponds({ ...route, proxy: null })
-    if (direct === null) return null
-    process.stderr.write(
-      `WARNING: ${this.explain(error).message}. Connecting without the proxy; add ${new URL(endpoint).hostname} to NO_PROXY\n`,
+    const direct = { ...route, proxy: null }
+    if (!(await this.#respondsDirectly(direct))) return null
+    this.#warn(
+      `connecting without the proxy, because it has failed: ${this.explain(error).message}. Repair the proxy, or add ${new URL(endpoint).hostname} to NO_PROXY`,
     )
     return direct
   }
 
-  /** @returns the route, with the CAs that it needs; null if the service does not respond on it */
-  async #ifResponds(route: Route): Promise<Route | null> {
-    try {
-      await this.#sendOn(route, this.#listOne, DIRECT_TIMEOUT_MS)
-      return route
-    } catch (error) {
-      if (isUnknownCa(error) && route.trust === 'node') {
-        return this.#ifResponds({ ...route, trust: 'host' })
-      }
-      return isFromService(error) ? route : null
-    }
+  async #respondsDirectly(direct: Route): Promise<boolean> {
+    if (performance.now() < this.#directNotBefore) return false
+    const responds = await this.#sendOn(direct, this.#listOne, DIRECT_TIMEOUT_MS).then(
+      () => true,
+      isFromService,
+    )
+    if (!responds) this.#directNotBefore = performance.now() + DIRECT_PAUSE_MS
+    return responds
   }
 
   /** On the bucket's own host, an upload with the bucket in its path would succeed, under the wrong key. A listing fails. */
@@ -140,7 +149,18 @@ export class S3Connection {
   readonly #listOne: S3Request<unknown> = (client, options) => {
     const { bucket, prefix } = this.#place
     const input = { Bucket: bucket, Prefix: prefix && `${prefix}/`, Delimiter: '/', MaxKeys: 1 }
-    return client.send(new ListObjectsV2Command(input), options)
+    return listRequest(input)(client, options)
+  }
+}
+
+/** The client takes an empty body or an HTML page for an empty listing, and a restore would silently go without the log. */
+export function listRequest(input: ListObjectsV2CommandInput): S3Request<ListObjectsV2Output> {
+  return async (client, options) => {
+    const page = await client.send(new ListObjectsV2Command(input), options)
+    const { IsTruncated, Name, KeyCount, Contents, CommonPrefixes } = page
+    const fields = [IsTruncated, Name, KeyCount, Contents, CommonPrefixes]
+    if (fields.every(field => field === undefined)) throw new ForeignResponse()
+    return page
   }
 }
 

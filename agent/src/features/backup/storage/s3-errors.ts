@@ -1,5 +1,7 @@
 /** Interprets the errors of the S3 client, and explains them to the operator. */
+import { readFileSync } from 'node:fs'
 import { messageOf } from '../../../lib/error-message.ts'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { codeOf } from '../../../os/files.ts'
 import { StorageError } from './storage.ts'
 
@@ -27,7 +29,7 @@ export interface FailedRequest {
 const MESSAGE_CHARACTERS_MAX = 300
 /** For an endpoint that has never responded, and is probably mistyped. */
 const UNREACHED_RETRY_MS = 3_000
-const UNREACHED_CODES = /^(?:ENOTFOUND|ECONNREFUSED)$/
+const UNREACHED_CODES = /^(?:ENOTFOUND|ECONNREFUSED|EHOSTUNREACH|ENETUNREACH)$/
 const TRANSIENT_CODES =
   /^(?:BadDigest|IncompleteBody|InternalError|OperationAborted|RequestTimeout|SlowDown)$/
 /** Not implemented, HTTP version not supported, insufficient storage. */
@@ -48,6 +50,15 @@ const HINTS: Readonly<Record<string, string>> = {
 }
 const CA_HINT =
   'For a private CA, add it to the CAs of the system, or set NODE_EXTRA_CA_CERTS in /etc/default/raft-nginx'
+
+const FOREIGN_RESPONSE = 'the response is not valid S3, or is incomplete'
+
+/** A response with status 200 that is not the storage's, such as the maintenance page of a load balancer. */
+export class ForeignResponse extends Error {
+  constructor() {
+    super(FOREIGN_RESPONSE)
+  }
+}
 
 /** Null if the request has failed in another way: without a response, or within a successful one. */
 export function responseOf(error: unknown): ErrorResponse | null {
@@ -86,14 +97,22 @@ export function explain(error: unknown, request: FailedRequest): StorageError {
     return new StorageError(message, { isTransient: isTransient(response), cause: error })
   }
   const code = codeOf(error) ?? ''
-  const message = `${server}: ${networkText(error)}`
-  if (isUnknownCa(error)) return new StorageError(`${message}. ${CA_HINT}`, { cause: error })
-  const isUnreached = !request.wasReached && UNREACHED_CODES.test(code)
+  const text = networkText(error)
+  const message = `${server}: ${text}`
+  if (isUnknownCa(error)) return new StorageError(`${message}. ${caHint()}`, { cause: error })
+  const isUnreached =
+    !request.wasReached && (UNREACHED_CODES.test(code) || text === FOREIGN_RESPONSE)
   return new StorageError(message, {
     isTransient: !TLS_CODES.test(code),
     retryForMs: isUnreached ? UNREACHED_RETRY_MS : Number.POSITIVE_INFINITY,
     cause: error,
   })
+}
+
+function caHint(): string {
+  const { NODE_EXTRA_CA_CERTS: file } = process.env
+  const isUnreadable = file && parsedOrNull(() => readFileSync(file)) === null
+  return isUnreadable ? `NODE_EXTRA_CA_CERTS names ${file}, which cannot be read` : CA_HINT
 }
 
 function isTransient({ status, code, isClockCorrected }: ErrorResponse): boolean {
@@ -106,6 +125,7 @@ function responseText(response: ErrorResponse, { bucket, accessKeyId }: FailedRe
   // Some services repeat the access key in their message.
   const quoted = message === '' ? '' : ` ("${printable(message.replaceAll(accessKeyId, '…'))}")`
   const text = `responds ${printable(`${status} ${code}`)} for the bucket ${bucket}${quoted}`
+  if (status === 407) return `${text}: check the user and the password of the proxy`
   const hint = status < 400 ? WRONG_REGION : HINTS[code]
   if (hint === undefined) return text
   const isRegionKnown = hint === WRONG_REGION && region !== ''
@@ -115,6 +135,10 @@ function responseText(response: ErrorResponse, { bucket, accessKeyId }: FailedRe
 function networkText(error: unknown): string {
   const [firstLine = ''] = messageOf(error).split('\n')
   if (firstLine === 'aborted') return 'the connection was closed in the middle of a response'
+  if (firstLine.includes('XML parse error')) return FOREIGN_RESPONSE
+  if (firstLine.includes('wrong version number')) {
+    return 'the server does not use TLS on this port; check "https://" and the port'
+  }
   // The error for a name with several addresses has no message.
   return printable(firstLine) || (codeOf(error) ?? 'the request has failed')
 }

@@ -2,7 +2,8 @@
  * S3-compatible storage, through Amazon's client.
  *
  *     s3.ts              the operations of `Storage` as requests, each repeated by retries.ts
- *     s3-connection.ts   one attempt with a time limit, and the route: addressing style, proxy, CAs
+ *     s3-connection.ts   one attempt with a time limit, and the route: addressing style and proxy
+ *     proxy.ts           the proxy that the environment names
  *     s3-client.ts       the client's settings for a route
  *     s3-errors.ts       which errors are transient, and their messages
  *
@@ -18,20 +19,20 @@ import {
   DeleteObjectCommand,
   GetObjectCommand,
   HeadObjectCommand,
-  ListObjectsV2Command,
   type ListObjectsV2Output,
   PutObjectCommand,
   UploadPartCommand,
 } from '@aws-sdk/client-s3'
 import { withResumption, withRetries } from './retries.ts'
-import { S3Connection, type S3Request, stallError } from './s3-connection.ts'
-import { responseOf } from './s3-errors.ts'
+import { listRequest, S3Connection, type S3Request, stallError } from './s3-connection.ts'
+import { ForeignResponse, responseOf } from './s3-errors.ts'
 import {
   type Bucket,
   type Credentials,
   type Listed,
   type Storage,
   StorageError,
+  type StorageOptions,
 } from './storage.ts'
 
 interface S3Object {
@@ -41,13 +42,6 @@ interface S3Object {
 
 interface Upload extends S3Object {
   readonly UploadId: string | undefined
-}
-
-export interface S3Limits {
-  /** see `RETRY_FOR_MS` */
-  readonly retryForMs: number
-  /** How long a request may make no progress. One with a body gets more time, for a link of 1 Mbit/s. */
-  readonly stallMs?: number
 }
 
 /** S3 takes 10,000 parts, so a file may have 78 GiB. Some services need parts of equal size. */
@@ -65,12 +59,12 @@ export class S3Storage implements Storage {
   readonly #retryForMs: number
   readonly #stallMs: number
 
-  constructor(place: Bucket, credentials: Credentials, limits: S3Limits) {
+  constructor(place: Bucket, credentials: Credentials, options: StorageOptions) {
     this.#place = place
-    this.#connection = new S3Connection(place, credentials)
+    this.#connection = new S3Connection(place, credentials, options.warn ?? warnOnStderr)
     this.#prefix = place.prefix === '' ? '' : `${place.prefix}/`
-    this.#retryForMs = limits.retryForMs
-    this.#stallMs = limits.stallMs ?? STALL_MS
+    this.#retryForMs = options.retryForMs
+    this.#stallMs = options.stallMs ?? STALL_MS
   }
 
   async put(path: string, content: AsyncIterable<Uint8Array>): Promise<void> {
@@ -109,10 +103,7 @@ export class S3Storage implements Storage {
     let position: { StartAfter?: string; ContinuationToken?: string } =
       after === '' ? {} : { StartAfter: prefix + after }
     for (;;) {
-      const input = { ...query, ...position }
-      const page = await this.#send((s3, options) =>
-        s3.send(new ListObjectsV2Command(input), options),
-      )
+      const page = await this.#send(listRequest({ ...query, ...position }))
       yield* namesIn(page, prefix).filter(({ name }) => name > after)
       const token = page.NextContinuationToken
       if (!(page.IsTruncated ?? token)) return
@@ -193,17 +184,25 @@ export class S3Storage implements Storage {
     await this.#connection.send(abort, this.#stallMs).catch(() => null)
   }
 
-  /** One attempt. @param bytes the size of the file is at least this */
+  /** One attempt. @param bytes the size of the file; 0 if it is not known */
   async *#download(object: S3Object, offset: number, bytes: number): AsyncGenerator<Uint8Array> {
     const input = offset === 0 ? object : { ...object, Range: `bytes=${offset}-` }
     try {
-      const { Body, ContentRange } = await this.#connection.send(
+      const { Body, ContentRange, ContentLength, ContentType } = await this.#connection.send(
         (s3, options) => s3.send(new GetObjectCommand(input), options),
         this.#stallMs,
       )
       // A server may ignore `Range`, and send the whole file.
       let position = ContentRange === undefined ? 0 : offset
-      for await (const chunk of chunksOf(Body as Readable, this.#stallMs)) {
+      const body = Body as Readable
+      const hasOtherSize =
+        bytes > 0 && ContentLength !== undefined && position + ContentLength !== bytes
+      // The reader would report the bytes of such a response as a damaged file.
+      if (hasOtherSize || ContentType?.startsWith('text/html')) {
+        body.destroy()
+        throw new ForeignResponse()
+      }
+      for await (const chunk of chunksOf(body, this.#stallMs)) {
         const fresh = chunk.subarray(Math.max(0, offset - position))
         position += chunk.length
         if (fresh.length > 0) yield fresh
@@ -215,6 +214,10 @@ export class S3Storage implements Storage {
       throw this.#connection.explain(error)
     }
   }
+}
+
+function warnOnStderr(warning: string): void {
+  process.stderr.write(`WARNING: ${warning}\n`)
 }
 
 function statusOf(error: unknown): number | undefined {

@@ -33,6 +33,15 @@ export interface Listed {
   readonly bytes: number
 }
 
+export interface StorageOptions {
+  /** How long a request is repeated after a transient error: see `RETRY_FOR_MS`. */
+  readonly retryForMs: number
+  /** How long a request to S3 may make no progress. One with a body gets more time, for a link of 1 Mbit/s. */
+  readonly stallMs?: number
+  /** Is told if S3 is reached without the configured proxy. The default writes to stderr. */
+  readonly warn?: (warning: string) => void
+}
+
 interface StorageErrorOptions extends ErrorOptions {
   readonly isTransient?: boolean
   readonly retryForMs?: number

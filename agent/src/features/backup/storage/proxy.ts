@@ -1,0 +1,28 @@
+/// <reference path="./proxy-from-env.d.ts" />
+/** Chooses the HTTP proxy for an endpoint from `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`. */
+import { getProxyForUrl } from 'proxy-from-env'
+import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { NETWORK_VARIABLES } from './network-variables.ts'
+
+/** A value that cannot be used is no error, because release 1.2.0 ignored these variables. @returns null: connect directly */
+export function proxyFor(endpoint: string, warn: (warning: string) => void): URL | null {
+  const text = getProxyForUrl(endpoint)
+  if (text === '') return null
+  // The library gives `HOST:PORT` the scheme of the endpoint. For curl and other programs it means `http://HOST:PORT`.
+  const hasOwnScheme = NETWORK_VARIABLES.some(name => process.env[name] === text)
+  const proxy = parsedOrNull(() => new URL(hasOwnScheme ? text : text.replace(/^https/, 'http')))
+  if (proxy !== null && isUsable(proxy)) return proxy
+  const variable = endpoint.startsWith('https:') ? 'HTTPS_PROXY' : 'HTTP_PROXY'
+  // The value is not shown, because it may contain a password.
+  warn(
+    `connecting to ${endpoint} without a proxy, because ${variable} or ALL_PROXY is not of the form http://[USER:PASSWORD@]HOST:PORT. Percent-encode special characters of the password`,
+  )
+  return null
+}
+
+function isUsable({ protocol, username, password, pathname, search, hash }: URL): boolean {
+  // An unencoded `/`, `?` or `#` in the password ends the authority early.
+  const hasOnlyAuthority = `${pathname}${search}${hash}` === '/'
+  const isDecodable = parsedOrNull(() => decodeURIComponent(`${username}:${password}`)) !== null
+  return /^https?:$/.test(protocol) && hasOnlyAuthority && isDecodable
+}
