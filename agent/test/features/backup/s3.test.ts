@@ -183,7 +183,7 @@ async function startProxy(t: Test, mock: S3Mock): Promise<{ url: string; seen: s
   const seen: string[] = []
   const server = createServer(({ method }, outgoing) => {
     seen.push(`${method}`)
-    outgoing.writeHead(403).end('no')
+    outgoing.writeHead(407).end('no')
   })
   server.on('connect', ({ url, headers }, socket) => {
     seen.push(`CONNECT ${url} ${atob(headers['proxy-authorization']?.slice(6) ?? '')}`)
@@ -242,7 +242,10 @@ t.test('a storage that the proxy does not reach is used directly, with a warning
   await put(storage)
   t.ok(await hasFile(storage))
   t.strictSame(proxy.seen, ['PUT'])
-  t.match(written.args().join(), /^WARNING: .*responds 403.*add 127.0.0.1 to NO_PROXY\n$/)
+  t.match(
+    written.args().join(),
+    /^WARNING: .*responds 407.*password of the proxy.*add 127.0.0.1 to NO_PROXY\n$/,
+  )
 })
 
 t.test('the probe of "backups set" gets past a proxy that never responds, and says so', async t => {

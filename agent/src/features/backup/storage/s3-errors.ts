@@ -44,7 +44,7 @@ const HINTS: Readonly<Record<string, string>> = {
   AccessDenied: 'the access key needs the rights to list, get, put and delete',
   AuthorizationHeaderMalformed: WRONG_REGION,
   InvalidAccessKeyId: 'check the access key',
-  NoSuchBucket: 'create the bucket first',
+  NoSuchBucket: 'check the name, or create the bucket',
   RequestTimeTooSkewed: 'check the clock of this host',
   SignatureDoesNotMatch: 'check the secret key',
 }
@@ -120,12 +120,15 @@ function isTransient({ status, code, isClockCorrected }: ErrorResponse): boolean
   return status === 408 || status === 429 || TRANSIENT_CODES.test(code) || isClockCorrected
 }
 
-function responseText(response: ErrorResponse, { bucket, accessKeyId }: FailedRequest): string {
+function responseText(response: ErrorResponse, request: FailedRequest): string {
+  const { bucket, accessKeyId, proxy } = request
   const { status, code, message, region } = response
   // Some services repeat the access key in their message.
   const quoted = message === '' ? '' : ` ("${printable(message.replaceAll(accessKeyId, '…'))}")`
   const text = `responds ${printable(`${status} ${code}`)} for the bucket ${bucket}${quoted}`
-  if (status === 407) return `${text}: check the user and the password of the proxy`
+  // Tinyproxy responds to a wrong password with 401.
+  const needsLogin = proxy !== null && code === '' && (status === 407 || status === 401)
+  if (needsLogin) return `${text}: check the user and the password of the proxy`
   const hint = status < 400 ? WRONG_REGION : HINTS[code]
   if (hint === undefined) return text
   const isRegionKnown = hint === WRONG_REGION && region !== ''
