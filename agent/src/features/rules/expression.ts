@@ -20,7 +20,7 @@ export { tokensOf }
 /** For the expressions of one kind and one request. As in njs/src/rules/handlers/try-expressions.inner.ts. */
 export const STEPS_MAX = 1_000_000
 /** The same for the bounded matcher. */
-export const BOUNDED_STEPS_MAX = 60_000
+export const BOUNDED_STEPS_MAX = 20_000
 /** An expression is slow if `STEPS_MAX` would not do for a path of this length, */
 const USUAL_LENGTH = 100
 /** which has each punctuation mark and digit this often. */

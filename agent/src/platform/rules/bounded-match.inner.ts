@@ -10,13 +10,18 @@
  */
 
 interface Instruction {
-  readonly op: 'character' | 'anchor' | 'branch' | 'jump' | 'save' | 'lookahead' | 'accept'
+  /** `star` is a character class with a greedy `*`. It takes one step for a character, where a loop would take three. */
+  readonly op: 'character' | 'star' | 'anchor' | 'branch' | 'jump' | 'save' | 'lookahead' | 'accept'
   /** the character class, the anchor, or the opening of the lookahead */
   readonly text: string
   /** the instruction to run next, or to try first; for `save`, the slot of the position */
   first: number
   /** the instruction to try if the first fails; for `lookahead`, the one after its body */
   second: number
+  /** for `character` and `star`: by character, whether it is in the class */
+  known: Record<string, boolean> | undefined
+  /** for `branch` and `star`: by position, the id of the last search that has been there */
+  visits: Uint16Array | undefined
 }
 
 /** The steps that are left. The matcher counts them down. */
@@ -27,7 +32,9 @@ interface Budget {
 /** Of the form that features/rules/expressions/portable.ts writes. A token is an atom, an opening, `|`, `)` or a quantifier. */
 const TOKEN = /\[[^\]]*\]|\\x..|\\.|\((?:\?.)?|(?:[*+?]|\{[\d,]+\})\??|[\s\S]/g
 /** Compiling an instruction, or asking the engine about a character, takes about as long as this many steps. */
-const SLOW_STEPS = 4
+const SLOW_STEPS = 6
+/** A step pays for allocating this many entries of `visits`. */
+const VISITS_PER_STEP = 64
 
 /**
  * @param flags as for `RegExp`: `y` if the expression can match only at the start, `i`, and `u` if strings are UTF-16
@@ -44,8 +51,9 @@ export default function boundedMatch(
   if (budget.steps < 0) return undefined
   const program = compile(source.match(TOKEN) ?? [], subject.length, budget)
   const characters = flags.includes('u') ? Array.from(subject) : subject.split('')
-  const run: Run = { program, characters, budget, fits: classTester(flags, budget) }
-  const search = newSearch(0, 0)
+  const classFlags = flags.replace('y', '')
+  const run: Run = { program, characters, budget, classFlags, classes: {}, searches: 0 }
+  const search = newSearch(run, 0, 0)
   const lastStart = flags.includes('y') ? 0 : characters.length
   for (let start = 0; start <= lastStart && budget.steps >= 0; start++) {
     search.next = 0
@@ -72,7 +80,7 @@ function compile(tokens: readonly string[], length: number, budget: Budget): Ins
   })
 
   function emit(op: Instruction['op'], text: string, first: number): Instruction {
-    const instruction = { op, text, first, second: 0 }
+    const instruction = { op, text, first, second: 0, known: undefined, visits: undefined }
     program.push(instruction)
     budget.steps -= SLOW_STEPS
     return instruction
@@ -106,20 +114,26 @@ function compile(tokens: readonly string[], length: number, budget: Budget): Ins
     const counts = countsOf(quantifier)
     const isLoop = counts.max - counts.min > length
     for (let count = 0; count < counts.min && budget.steps-- >= 0; count++) atom(at)
+    const isLazy = quantifier.length > 1 && quantifier.endsWith('?')
+    if (isLoop && !isLazy && end === at + 1) emit('star', tokens[at] as string, 0)
+    else optional(at, isLoop ? Infinity : counts.max - counts.min, isLazy)
+    return end + 1
+  }
+
+  /** Up to `max` times the atom. */
+  function optional(at: number, max: number, isLazy: boolean): void {
     const branches: Instruction[] = []
     const loopStart = program.length
-    const optional = isLoop ? 1 : counts.max - counts.min
-    for (let count = 0; count < optional && budget.steps >= 0; count++) {
+    const copies = max === Infinity ? 1 : max
+    for (let count = 0; count < copies && budget.steps >= 0; count++) {
       branches.push(emit('branch', '', program.length + 1))
       atom(at)
     }
-    if (isLoop) emit('jump', '', loopStart)
-    const isLazy = quantifier.length > 1 && quantifier.endsWith('?')
+    if (max === Infinity) emit('jump', '', loopStart)
     branches.forEach(branch => {
       branch.second = isLazy ? branch.first : program.length
       if (isLazy) branch.first = program.length
     })
-    return end + 1
   }
 
   function atom(at: number): void {
@@ -156,39 +170,28 @@ function countsOf(quantifier: string): { min: number; max: number } {
   return { min, max: braces[3] === '' ? Infinity : Number(braces[3]) }
 }
 
-type ClassTester = (atom: string, character: string | undefined) => boolean
-
-/** The engine decides which characters an atom matches, so both matchers agree on classes and on case. */
-function classTester(flags: string, budget: Budget): ClassTester {
-  const expressions: Record<string, RegExp> = {}
-  const known: Record<string, boolean> = {}
-  return (atom, character) => {
-    if (character === undefined) return false
-    const key = character + atom
-    let fits = known[key]
-    if (fits === undefined) {
-      budget.steps -= SLOW_STEPS
-      expressions[atom] ??= new RegExp(atom, flags.replace('y', ''))
-      fits = expressions[atom].test(character)
-      known[key] = fits
-    }
-    return fits
-  }
+interface CharacterClass {
+  readonly expression: RegExp
+  readonly known: Record<string, boolean>
 }
 
 interface Run {
   readonly program: readonly Instruction[]
   readonly characters: readonly string[]
   readonly budget: Budget
-  readonly fits: ClassTester
+  readonly classFlags: string
+  /** by their text */
+  readonly classes: Record<string, CharacterClass>
+  /** How many were begun. The budget keeps it within the range of `visits`. */
+  searches: number
 }
 
 /** The search for the whole expression, or for one lookahead. */
 interface Search {
+  /** from 1 */
+  readonly id: number
   /** where each capture begins and ends */
   readonly slots: number[]
-  /** the branches that were taken, with their positions */
-  readonly tried: Record<number, boolean>
   /** Pairs: an instruction and a position to try, or the complement of a slot and its earlier value. */
   readonly stack: number[]
   /** index of an instruction */
@@ -210,11 +213,13 @@ function matches(run: Run, search: Search): boolean {
 function execute(run: Run, search: Search, instruction: Instruction): boolean {
   switch (instruction.op) {
     case 'character':
-      return run.fits(instruction.text, run.characters[search.position++])
+      return fits(run, instruction, search.position++)
+    case 'star':
+      return takeAll(run, search, instruction)
     case 'branch': {
-      const state = search.position * run.program.length + search.next
-      if (search.tried[state]) return false
-      search.tried[state] = true
+      const visits = instruction.visits ?? newVisits(run, instruction)
+      if (visits[search.position] === search.id) return false
+      visits[search.position] = search.id
       search.stack.push(instruction.second, search.position)
       search.next = instruction.first
       return true
@@ -230,6 +235,45 @@ function execute(run: Run, search: Search, instruction: Instruction): boolean {
     default:
       return looksAhead(run, search, instruction)
   }
+}
+
+/** Takes the characters of a `star`, and notes each position as a way back. False if it reaches a position that it has tried. */
+function takeAll(run: Run, search: Search, star: Instruction): boolean {
+  const visits = star.visits ?? newVisits(run, star)
+  while (visits[search.position] !== search.id && run.budget.steps-- > 0) {
+    visits[search.position] = search.id
+    if (!fits(run, star, search.position)) return true
+    search.stack.push(search.next, search.position++)
+  }
+  return false
+}
+
+function newVisits(run: Run, instruction: Instruction): Uint16Array {
+  run.budget.steps -= run.characters.length / VISITS_PER_STEP
+  instruction.visits = new Uint16Array(run.characters.length + 1)
+  return instruction.visits
+}
+
+function fits(run: Run, instruction: Instruction, position: number): boolean {
+  const character = run.characters[position]
+  if (character === undefined) return false
+  instruction.known ??= classOf(run, instruction.text).known
+  return instruction.known[character] ?? isInClass(run, instruction.text, character)
+}
+
+function classOf(run: Run, text: string): CharacterClass {
+  run.classes[text] ??= { expression: new RegExp(text, run.classFlags), known: {} }
+  return run.classes[text]
+}
+
+/** The engine decides which characters a class has, so both matchers agree on classes and on case. */
+function isInClass(run: Run, text: string, character: string | undefined): boolean {
+  if (character === undefined) return false
+  const members = classOf(run, text)
+  const isKnown = members.known[character] !== undefined
+  run.budget.steps -= isKnown ? 1 : SLOW_STEPS
+  members.known[character] ??= members.expression.test(character)
+  return members.known[character]
 }
 
 function save(search: Search, slot: number, position: number): void {
@@ -249,7 +293,7 @@ function backtrack(search: Search): boolean {
 }
 
 function looksAhead(run: Run, search: Search, instruction: Instruction): boolean {
-  const ahead = newSearch(instruction.first, search.position)
+  const ahead = newSearch(run, instruction.first, search.position)
   const isFound = matches(run, ahead)
   run.budget.steps -= SLOW_STEPS + ahead.slots.length
   search.next = instruction.second
@@ -260,15 +304,16 @@ function looksAhead(run: Run, search: Search, instruction: Instruction): boolean
   return isFound
 }
 
-function newSearch(next: number, position: number): Search {
-  return { slots: [], tried: {}, stack: [], next, position }
+function newSearch(run: Run, next: number, position: number): Search {
+  return { id: ++run.searches, slots: [], stack: [], next, position }
 }
 
 function isAtAnchor(run: Run, anchor: string, position: number): boolean {
   if (anchor === '^') return position === 0
   if (anchor === '$') return position === run.characters.length
   const isBoundary =
-    run.fits('\\w', run.characters[position - 1]) !== run.fits('\\w', run.characters[position])
+    isInClass(run, '\\w', run.characters[position - 1]) !==
+    isInClass(run, '\\w', run.characters[position])
   return isBoundary === (anchor === '\\b')
 }
 

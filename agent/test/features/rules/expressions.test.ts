@@ -58,7 +58,10 @@ t.test('what could stall an engine is left to the bounded matcher, which decides
     t.equal(match(failing), null)
   }
   t.ok(isSlow(compiled('^/(a|A)+$', true)))
-  t.notOk(isSlow(compiled('([^/]+)\\.pdf$')))
+  const pdf = compiled('([^/]+)\\.pdf$')
+  t.notOk(isSlow(pdf))
+  const long = `/${'a'.repeat(8000)}.pdf`
+  t.equal(boundedMatch(pdf[0], 'u', long, { steps: BOUNDED_STEPS_MAX })?.[1]?.length, 8000)
 })
 
 t.test('the bounded matcher gives up when its steps are used', async t => {

@@ -12,7 +12,7 @@ const STEPS_MAX = 1_000_000
 /** Each expression adds this, so that many plain ones all fit. */
 const STEPS_EACH = 1_000
 /** For all expressions of one kind that get no share of those steps. As in the same file. */
-const BOUNDED_STEPS_MAX = 60_000
+const BOUNDED_STEPS_MAX = 20_000
 /** Without it, QuickJS takes a character beyond U+FFFF for two. */
 const BY_CHARACTERS = '😀'.length === 2 ? 'u' : ''
 
