@@ -3,6 +3,10 @@ import { setTimeout as pause } from 'node:timers/promises'
 const WAIT_MS = 2_500
 const POLL_MS = 50
 
+const UPGRADE = 'upgrade or remove the older ones, and try again some seconds after all are up'
+export const NEEDS_UPGRADE = `needs version 1.2 on all members: ${UPGRADE}`
+export const NEEDS_UPGRADE_13 = `needs version 1.3 on all members: ${UPGRADE}`
+
 /** A cluster that has just started needs a moment to raise its feature level. */
 export async function hasLevelSoon(
   node: { status(): { readonly featureLevel: number } },

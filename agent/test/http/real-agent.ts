@@ -26,7 +26,12 @@ const silent = { info: () => {}, warn: () => {}, error: () => {} }
 export async function realAgent(
   t: { teardown(end: () => Promise<void>): void },
   file: string | null = null,
-): Promise<{ readonly http: HttpServer; readonly base: string; featureLevel(): number }> {
+): Promise<{
+  readonly http: HttpServer
+  readonly base: string
+  readonly node: Pick<RaftNode<never, unknown>, 'status'>
+  featureLevel(): number
+}> {
   const id = asNodeId('node0')
   const addresses = { id, address: '127.0.0.1:8185', raftBind: '127.0.0.1:8186', gateway: null }
   const stateMachine = new KvStateMachine({ file })
@@ -102,6 +107,7 @@ export async function realAgent(
   return {
     http,
     base: `http://127.0.0.1:${http.port}`,
+    node,
     featureLevel: () => node.status().featureLevel,
   }
 }

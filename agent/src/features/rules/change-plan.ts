@@ -1,6 +1,7 @@
 /** Turns the changes of one request into the rules to store. */
 
 import type { Work } from '../../lib/work.ts'
+import { NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../../platform/feature-level.ts'
 import {
   CHANGES_MAX,
   type CommonFields,
@@ -31,10 +32,6 @@ import {
 
 /** A rule may end while a long import is under way. An earlier end is a mistake, or shows a wrong clock. */
 const JUST_ENDED_MS = 300_000
-
-const UPGRADE = 'upgrade or remove the older ones, and try again some seconds after all are up'
-export const NEEDS_UPGRADE = `needs version 1.2 on all members: ${UPGRADE}`
-export const NEEDS_UPGRADE_13 = `needs version 1.3 on all members: ${UPGRADE}`
 
 /** Serials follow the time, so that a cluster that was restored from a backup uses no generation of a cache again. */
 export function serialAt(unixMs: number): number {
@@ -198,7 +195,7 @@ export class ChangePlan implements RuleView {
   /** Also of a rule that is off: an older member could not read it. */
   #newIn13(kind: RuleKind, id: string): string | null {
     const rule = this.writes.get(`${kind.name}/${id}`)
-    return (rule && kind.newIn13?.(rule)) ?? null
+    return (rule && kind.newIn13?.(rule, id)) ?? null
   }
 
   /** What this rule requires and lacks; for a removal, which rule requires it. */

@@ -95,7 +95,7 @@ function addFileCommands(parent: Command, kinds: Kinds): void {
   const check = parent
     .command('check')
     .description(
-      "check the stored rules and that the agent's nginx has them, and warn if requests get around them; or check a file",
+      "check the stored rules, that the agent's nginx has them, and that no request gets around them; or check a file",
     )
     .argument('[file]', FILE)
     .option('--nginx-dump <file>', 'check only this output of "nginx -T"; - is standard input')

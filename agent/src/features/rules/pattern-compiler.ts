@@ -86,14 +86,26 @@ export function expressionFault(pattern: Pattern, rule: OrderedRule): string | n
   }
 }
 
-/** For `RuleKind.doubts`. @param rule has passed `expressionFault` */
-export function expressionDoubts(rule: OrderedRule, id: string): string[] {
+/** @param rule has passed `expressionFault` */
+function hasSlowExpression(rule: OrderedRule, id: string): boolean {
   const pattern = parsePattern(id)
-  if (pattern.type !== 'expression') return []
-  if (!isSlow(programOf(pattern.text, comparisonOf(pattern, rule).ignoreCase))) return []
+  if (pattern.type !== 'expression') return false
+  return isSlow(programOf(pattern.text, comparisonOf(pattern, rule).ignoreCase))
+}
+
+/** For `RuleKind.doubts`. */
+export function expressionDoubts(rule: OrderedRule, id: string): string[] {
+  if (!hasSlowExpression(rule, id)) return []
   return [
-    'this regular expression may backtrack enough to stall nginx, so gateways run it in a slower matcher with a limit of steps, and gateways of 1.2.0 leave the rule out. To avoid that, begin it with ^, write [^/]+ in place of .*, and repeat no group that has a choice',
+    'this regular expression can backtrack heavily, so gateways run it in a slower matcher, which may skip it for very long URLs. To avoid that, begin it with ^, write [^/]+ in place of .*, and leave optional parts out of repeated groups: (/\\w+)+/? in place of (/\\w+/?)+',
   ]
+}
+
+/** For `RuleKind.newIn13`. Release 1.2.0 leaves such a rule out, which is right for one that is off. */
+export function newInExpression(rule: OrderedRule, id: string): string | null {
+  return !rule.off && hasSlowExpression(rule, id)
+    ? 'a regular expression that can backtrack heavily'
+    : null
 }
 
 /** For `RuleKind.formerId`: 1.1.0 dropped the scheme of a URL. */

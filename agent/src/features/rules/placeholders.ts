@@ -38,7 +38,7 @@ function asText(found: string): string {
 }
 
 function inTarget(found: string): string {
-  return `${found} is not supported in a target; use $1 to $9 for captures, or $0 for the path. ${asText(found)}`
+  return `${found} in the target is not replaced; use $1 to $9 for captures, or $0 for the path. ${asText(found)}`
 }
 
 export function targetPlaceholder(target: string): string | null {
@@ -74,5 +74,5 @@ export function patternPlaceholder(pattern: string): string | null {
   if (/^(?:https?:\/\/)?[^/]*~/i.test(pattern)) return null
   const [found] = IN_PATHS.exec(pattern.split('?', 1)[0] ?? '') ?? []
   if (found === undefined) return null
-  return `${found} is not supported in the pattern ${pattern.slice(0, 100)}; write a /prefix* or an expression such as ~^/blog/([^/]+)$. ${asText(found)}`
+  return `${found} in the pattern ${pattern.slice(0, 100)} is no placeholder, and matches only that text; write a /prefix* or a regular expression such as ~^/blog/([^/]+)$. ${asText(found)}`
 }

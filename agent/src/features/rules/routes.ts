@@ -14,7 +14,7 @@ import {
   route,
 } from '../../http/route.ts'
 import { isStrict, WITH_STRICT_MODE } from '../../http/strict-mode.ts'
-import { hasLevelSoon } from '../../platform/feature-level.ts'
+import { hasLevelSoon, NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../../platform/feature-level.ts'
 import { STAGING_HEADER } from '../../platform/rollouts/api-types.ts'
 import {
   CHANGES_MAX,
@@ -32,7 +32,6 @@ import {
   rulesChanged,
 } from '../../platform/rules/api-types.ts'
 import { RULES_12_LEVEL, RULES_13_LEVEL, type RuleKind } from '../../platform/rules/kind.ts'
-import { NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from './change-plan.ts'
 import { hitsWithEdges } from './hits.ts'
 import { listRules, ruleQuery } from './listing.ts'
 import { Forbidden, RuleRights } from './rights.ts'

@@ -1,10 +1,13 @@
 /** The cluster's setting for strict mode. platform/strict.ts has the overview. */
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
+import { type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, route } from '../../http/route.ts'
 import { isClusterStrict, STRICT_SETTING } from '../../http/strict-mode.ts'
+import { hasLevelSoon, NEEDS_UPGRADE_13 } from '../../platform/feature-level.ts'
 import { recordChange } from '../../platform/history/record.ts'
 import { catchUp } from '../../platform/records.ts'
+import { RULES_13_LEVEL } from '../../platform/rules/kind.ts'
 import { STRICT_PATH, type StrictSetting, strictSetting } from '../../platform/strict.ts'
 import type { Feature } from '../feature.ts'
 
@@ -35,6 +38,7 @@ export const STRICT: Feature<null> = {
       reply: { description: 'Stored.', schema: strictSetting },
       responses: {
         ...THROUGH_GATEWAY,
+        409: { description: 'A member runs a release before 1.3.0; nothing was changed.' },
         503: { description: 'There is no leader; nothing was changed.' },
       },
       examples: [{ name: 'only warn', body: { strict: false }, status: 200 }],
@@ -43,8 +47,11 @@ export const STRICT: Feature<null> = {
   ],
 }
 
-async function storeSetting(request: Request<StrictSetting>): Promise<StrictSetting> {
+async function storeSetting(request: Request<StrictSetting>): Promise<StrictSetting | Refusal> {
   const { api, body } = request
+  // An older agent would tell commands that there is no such setting.
+  if (body.strict && !(await hasLevelSoon(api.node, RULES_13_LEVEL)))
+    return refuse(409, 'CONFLICT', `strict mode ${NEEDS_UPGRADE_13}`)
   await catchUp(api.node)
   const before = { strict: await isClusterStrict(api) }
   if (before.strict === body.strict) return body

@@ -70,8 +70,8 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   derive?(rule: Rule, id: string): readonly DerivedRule[]
   /** What release 1.1.0 would leave out or misread, such as `a pattern with a scheme`; null: nothing. See `RULES_12_LEVEL`. */
   newIn12?(rule: Rule, id: string): string | null
-  /** The same for release 1.2.0, which leaves out a rule with an unknown field. See `RULES_13_LEVEL`. */
-  newIn13?(rule: Rule): string | null
+  /** The same for release 1.2.0. It is also asked about a rule that is off. See `RULES_13_LEVEL`. */
+  newIn13?(rule: Rule, id: string): string | null
   /** As `conflict`, for a kind with so many rules that it needs an index of them. */
   reviewer?(): Reviewer<Rule>
   /** For findings about the rule of another kind with the same id: those that hold where a staged version of that rule is applied. */

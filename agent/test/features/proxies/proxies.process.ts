@@ -141,8 +141,7 @@ t.test('one setting gives rules the address and the URL of the visitor', async t
 
   write('set_real_ip_from 127.0.0.4;\nreal_ip_header X-Forwarded-For; real_ip_recursive on;')
   const conflict = /site.conf:2: "real_ip_header X-Forwarded-For" keeps the fleet's/
-  t.match(await cli('rules check'), { code: 0, stderr: conflict })
-  t.match(await cli('rules check --strict'), { code: 1, stderr: conflict })
+  t.match(await cli('rules check'), { code: 1, stderr: conflict })
   await gateway.compile()
   t.match(await see(BALANCER, '/', secure), `${BALANCER} http `, 'not with their header')
   t.match(await see('127.0.0.4', '/sale', secure), 'https://shop.example/offers', 'own lines')

@@ -238,3 +238,18 @@ t.test('a site gets no field of release 1.3.0 while a member could not read it',
   node.status = status
   t.equal(await write({ 'site/a.test': { ...site, ...additions[0] } }), 'written')
 })
+
+t.test('no rule is stored whose expression a member of release 1.2.0 would leave out', async t => {
+  const { node, write } = await started()
+  const status = node.status.bind(node)
+  node.status = () => ({ ...status(), featureLevel: 4 })
+  const rules = { redirect: { to: '/n' }, header: { headers: { A: 'b' } }, purge: {} }
+  const slow = '~^/a(/\\w+/?)+$'
+  for (const [kind, rule] of Object.entries(rules)) {
+    t.match(await write({ [`${kind}/${slow}`]: rule }), 'needs version 1.3 on all members')
+    t.equal(await write({ [`${kind}/~^/a(/\\w+)+$`]: rule }), 'written')
+  }
+  t.equal(await write({ [`redirect/${slow}`]: { to: '/n', off: true } }), 'written')
+  node.status = status
+  t.equal(await write({ [`redirect/${slow}`]: rules.redirect }), 'written')
+})

@@ -81,12 +81,12 @@ t.test('placeholders are refused or doubted in new rules, and stored rules stay 
     return plan.doubts
   }
   for (const found of [':splat', '%{HTTP_HOST}', '$host', '\\1', '*'])
-    t.throws(() => add(`/a/${found}`), { message: `${found} is not supported` })
+    t.throws(() => add(`/a/${found}`), { message: `${found} in the target is not replaced` })
   for (const found of [':id', '{R:1}', '[name]', '%1', '*/b']) {
-    t.match(add(`/a/${found}`), [`${found.replace('/b', '')} is not supported`])
+    t.match(add(`/a/${found}`), [`${found.replace('/b', '')} in the target is not replaced`])
   }
   for (const found of [':splat', ':id', '%{HTTP_HOST}', '$host', '[name]', '<front>'])
-    t.throws(() => add(`https://${found}/a`), /not supported|valid host name/)
+    t.throws(() => add(`https://${found}/a`), /not replaced|valid host name/)
   for (const to of [
     '/wiki/Special:Search',
     '/:w:/r',
@@ -102,7 +102,7 @@ t.test('placeholders are refused or doubted in new rules, and stored rules stay 
   for (const command of ['redirect add /a/:id /b', 'header add /a/{id} X-A:1', 'purge /a/:id'])
     t.match(
       await run([...command.split(' '), '--strict']),
-      { code: 1, stderr: /id}? is not supported/ },
+      { code: 1, stderr: /id}? in the pattern/ },
       command,
     )
   const listed = '[{"kind":"purge","id":"/a","rule":{},"disabled":true}]'

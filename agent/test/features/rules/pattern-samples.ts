@@ -97,7 +97,7 @@ server { rewrite ^ https://new.example permanent; }`,
       /line 3: "FALSE"/,
       /line 4: "disabled"/,
       /warning: line 5: :id/,
-      /line 6: .*\* is not/,
+      /line 6: .*\* in the target/,
     ],
   },
   'ours, with a circle': {
@@ -237,7 +237,7 @@ shop.example/a/ 307 /b -q
       /same source: line 3/,
       /line 7: the condition "Country/,
       /line 8: status 200/,
-      /line 9: .*:z is not/,
+      /line 9: .*:z in the target/,
     ],
   },
   'Cloudflare Pages': {

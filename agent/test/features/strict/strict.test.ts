@@ -1,10 +1,10 @@
 /** What release 1.1.0 handled correctly gives a warning, and is refused in strict mode only. With a real agent. */
 import t from 'tap'
-import { run } from '../../cli/harness.ts'
+import { run, speaker } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
 
 t.setTimeout(300_000)
-const { base } = await realAgent(t)
+const { base, node } = await realAgent(t)
 /** `''` stands for an empty argument. */
 const cli = (line: string, stdin = '') =>
   run(['-e', base, ...line.split(' ').map(word => word.replace("''", ''))], { stdin })
@@ -23,8 +23,8 @@ const DOUBTS: readonly (readonly [string, string, string, string?])[] = [
   ['redirect set ~^/a(/\\w+/?)+$ /new', '', 'slower matcher'],
   ['header set ~^/(\\w|\\d)+$ X-A:1', '', 'slower matcher'],
   ['purge ~^/(a|a)*$', '', 'slower matcher'],
-  ['redirect set /history https://archive.example/web/*/shop', '', '* is not supported'],
-  ['redirect set /odata/$metadata /new', '', '$metadata is not supported'],
+  ['redirect set /history https://archive.example/web/*/shop', '', '* in the target'],
+  ['redirect set /odata/$metadata /new', '', '$metadata in the pattern'],
   [
     'redirect import -',
     '/b,/find/[red]',
@@ -33,6 +33,9 @@ const DOUBTS: readonly (readonly [string, string, string, string?])[] = [
   ],
   ['redirect import -', 'from,to,campaign\n/c,/d,autumn', '"campaign"', '--ignore-column campaign'],
   ['redirect import -', 'from,to,type\n/e,/f,seasonal', '"seasonal"', '--ignore-column type'],
+  ['redirect import -', 'from,to,match score\n/q,/r,0.93', '"match score"'],
+  ['redirect import -', 'from,to,match\n/s,/t,exact', '"match"'],
+  ['redirect import -', 'from,to,agent\n/u,/v,ann', '"agent"'],
   ['redirect import -', '/g,/h,301,2024-01-31', 'taken as a note'],
   ['header import -', '/i,X-Shape,{round}', '{round}'],
   [
@@ -90,12 +93,14 @@ t.test('what is no mistake passes in strict mode', async t => {
 
 t.test('what 1.1.0 misread is refused in any mode', async t => {
   for (const [line, stdin, stderr] of [
-    ['redirect set /docs/* /new/:splat', '', ':splat is not supported'],
-    ['redirect set /docs/* /new/*', '', '* is not supported'],
-    ['redirect set /blog/:slug /news/:slug', '', ':slug is not supported'],
+    ['redirect set /docs/* /new/:splat', '', ':splat in the target'],
+    ['redirect set /docs/* /new/*', '', '* in the target'],
+    ['redirect set /blog/:slug /news/:slug', '', ':slug in the target'],
     ['redirect import -', 'from,to,visible\n/a,/b,disabled', '"visible"'],
     ['redirect import -', 'from,to,http\n/a,/b,302', '"http"'],
     ['redirect import -', 'from,to,country\n/a,/b,DE', '"country"'],
+    ['redirect import -', 'from,to,match\n/a,/b,exact\n/c,/d,prefix', '"match"'],
+    ['redirect import -', 'from,to,User-Agent\n/a,/b,iPhone', '"User-Agent"'],
     ['header import - --name X-A', '/a $host;', '$host'],
     ['deny import -', '198.51.100.0 24', 'length of a prefix'],
     ['deny import -', 'ip,mask_size\n198.51.100.0,24', '"mask_size"'],
@@ -120,7 +125,7 @@ t.test('a rule that 1.1.0 has stored without its scheme is found by its URL', as
 t.test("--json and the API get the warnings, and obey the cluster's setting", async t => {
   const changes = (id: string) => ({ changes: [{ kind: 'redirect', id, rule: { to: '/w/*/x' } }] })
   const { stdout, stderr } = await cli('--json redirect set /l /w/*/x')
-  t.match(JSON.parse(stdout), { written: 1, warnings: [/^redirect "\/l": \* is not supported/] })
+  t.match(JSON.parse(stdout), { written: 1, warnings: [/^redirect "\/l": \* in the target/] })
   t.equal(stderr, '')
   const warned = { status: 200, text: '"warnings":["redirect' }
   const refused = { status: 400, text: /BAD_RULE/ }
@@ -142,6 +147,35 @@ t.test("--json and the API get the warnings, and obey the cluster's setting", as
     t.match(await cli(line), { code: 0 }, 'a stored doubt blocks no write')
   t.match(await cli('strict set off'), { code: 0 })
   t.match(await post('/v1/rules', changes('/p')), warned)
+})
+
+t.test('the setting is refused while a member could not obey it', async t => {
+  const status = node.status.bind(node)
+  node.status = () => Object.assign(status(), { featureLevel: 4 })
+  t.teardown(() => {
+    node.status = status
+  })
+  t.match(await cli('strict set on'), { code: 1, stderr: 'needs version 1.3 on all members' })
+  t.match(await cli('strict show'), { stdout: 'strict mode is off' })
+})
+
+t.test('rules check fails in any mode if requests get around rules', async t => {
+  const check = async (topic: string, counts: object, ...flags: string[]): Promise<number> => {
+    const findings = [{ topic, file: 'site.conf', line: 2, problem: 'wrong', remedy: 'correct it' }]
+    const nginx = { state: 'current', detail: '' }
+    const { name } = await speaker(t, ({ line }, answer) => {
+      if (line.includes('/findings')) return answer(200, JSON.stringify({ findings, lack: '' }))
+      if (!line.startsWith('GET /v1/rules?')) return answer(404, 'not found')
+      return answer(200, JSON.stringify({ rules: [], total: 0, counts, faults: [], nginx }))
+    })
+    const { code, stderr } = await run(['-e', name, 'rules', 'check', ...flags])
+    t.match(stderr, 'site.conf:2: wrong')
+    return code
+  }
+  t.equal(await check('placement', {}), 1)
+  t.equal(await check('proxy', { proxy: 1 }), 1)
+  for (const topic of ['proxy', 'pool', 'traffic'])
+    t.strictSame([await check(topic, {}), await check(topic, {}, '--strict')], [0, 1], topic)
 })
 
 t.test("while tokens are off, a client's token does not limit an operator", async t => {

@@ -30,8 +30,13 @@ export async function checkStored(context: Context): Promise<void> {
   const lack = (lacking[0] ?? lackOf(own, nginx)) || (needsReload && site?.lack)
   if (lack) problems.unshift(`this agent's nginx lacks rules: ${lack}`)
   const findings = site?.findings ?? []
+  // The other findings concern lines that release 1.1.0 asked for or accepted.
+  const defeatsRules = ({ topic }: Finding): boolean =>
+    topic === 'placement' || (topic === 'proxy' && Boolean(counts[topic]))
   const isRefused =
-    problems.length > 0 || (findings.length > 0 && (await context.checks.isStrict()))
+    problems.length > 0 ||
+    findings.some(defeatsRules) ||
+    (findings.length > 0 && (await context.checks.isStrict()))
   if (isRefused)
     throw failure([faultLines(problems), ...findingLines(findings)].filter(Boolean).join('\n'))
   context.checks.warn(findingLines(findings))

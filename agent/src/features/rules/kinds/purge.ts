@@ -15,7 +15,12 @@ import {
 } from '../../../platform/rules/kind.ts'
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { decodePath, parsePattern, widened } from '../pattern.ts'
-import { expressionDoubts, expressionFault, PatternCompiler } from '../pattern-compiler.ts'
+import {
+  expressionDoubts,
+  expressionFault,
+  newInExpression,
+  PatternCompiler,
+} from '../pattern-compiler.ts'
 import { SITE_OF_PATTERN } from '../pattern-rights.ts'
 
 const TAG = 'tag:'
@@ -87,6 +92,7 @@ export const PURGE: RuleKind<Purge> = {
     return id.startsWith(TAG) ? null : expressionFault(parsePattern(id), {})
   },
   doubts: (_, id) => (id.startsWith(TAG) ? [] : expressionDoubts({}, id)),
+  newIn13: (_, id) => (id.startsWith(TAG) ? null : newInExpression({}, id)),
   reviewer: () => new AlikeExpressions(),
   // A count-only purge leaves an earlier purge as it is: its end would bring purged pages back. So would a smaller group.
   complete(rule, { old, serial }) {

@@ -12,6 +12,7 @@ import {
   expressionDoubts,
   expressionFault,
   formerPatternId,
+  newInExpression,
   newInPattern,
   ORDERED_FIELDS,
   PatternCompiler,
@@ -80,6 +81,7 @@ export const REDIRECT: RuleKind<Redirect> = {
   },
   reviewer: () => new AlikeExpressions<Redirect>(new CircleReviewer()),
   newIn12: newInPattern,
+  newIn13: newInExpression,
   covering: coveringPatterns,
   native: ({ rules }) => ({ triggers: [...rules].map(([id, rule]) => patternTrigger(id, rule)) }),
   compiler: () =>

@@ -112,10 +112,14 @@ const BOOKKEEPING =
 
 /** Titles of columns that may say when a row applies, or what it does. */
 const DECIDING =
-  /condition|cookie|countr|lang|locale|device|agent|method|query|param|match|wildcard|regex|expir|until|^valid(?:in|from|to|for)?$|^(?:start|end)s?(?:at|date|time)?$|enabled|disabled|^(?:is)?(?:live|on|off|action|scheme|protocol|role|site|store|force|case)$/
+  /condition|cookie|countr|lang|locale|device|useragent|method|query|param|match|wildcard|regex|expir|until|^valid(?:in|from|to|for)?$|^(?:start|end)s?(?:at|date|time)?$|enabled|disabled|^(?:is)?(?:live|on|off|action|scheme|protocol|role|site|store|force|case)$/
+
+/** Values of a column about matching that change nothing: the default, or the score of a tool that pairs old and new URLs. */
+const HARMLESS_MATCH = /^(?:exact|\d+[.,]\d{1,6} ?%?|\d+ ?%)$/i
 
 /** Whether ignoring an unknown column could activate a row that is switched off, or change its status or scope. */
 function mayDecide(title: string, values: readonly string[]): boolean {
+  if (/match/i.test(title) && values.every(value => HARMLESS_MATCH.test(value))) return false
   const isStatus = (value: string): boolean =>
     [302, 303, 307, 308, 410].includes(codeIn(value) ?? 0)
   return (
