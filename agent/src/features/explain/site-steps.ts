@@ -114,11 +114,12 @@ function ownAnswer(
   const fault = rootFault(world, id, place)
   if (fault !== undefined) return trail.end('path', refused('no-path', 503, fault))
   const file = `${directory.replace(/\/$/, '')}${fileOf(place, String(visit.path))}`
-  const otherwise = fallbackOf(place) ?? '404'
-  const text = isHiddenScript(String(visit.path), place)
-    ? `the file ${file}/index.html, or else ${otherwise}: ${NO_SOURCE}`
-    : `the file ${file}, or else ${otherwise}`
-  return served('directory', text)
+  const fallback = fallbackOf(place)
+  if (!isHiddenScript(String(visit.path), place))
+    return served('directory', `the file ${file}, or else ${fallback ?? '404'}`)
+  const why = `unless ${file} is a folder: ${NO_SOURCE}`
+  if (fallback !== undefined) return served('directory', `the fallback ${fallback}, ${why}`)
+  return trail.end('path', refused('no-path', 404, why))
 }
 
 function fileOf({ exact, base }: FullPlace, path: string): string {
