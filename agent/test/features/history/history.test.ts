@@ -198,6 +198,8 @@ t.test('a token with scopes sees and undoes only what is its own', async t => {
   t.notMatch(log + (await does(`diff 1h --token ${own}`)), /pool b|added token/)
   t.notMatch(await does(`log --token ${monitor}`), 'added token')
   await does(`undo ${both + 2} --token ${own}`)
+  // While tokens are off, only strict mode holds an operator to the role of a token without scopes.
+  await does('strict set on')
   for (const [line, stderr] of [
     [`undo ${both + 1} --token ${own}`, 'the role admin for the server 127.0.0.1:1'],
     [`undo ${both} --token ${own}`, 'beyond the scopes'],
