@@ -7,7 +7,7 @@ import { codeOf, syncDirectory } from '../../../os/files.ts'
 import { RETRY_FOR_MS, withResumption, withRetries } from './retries.ts'
 import { type Listed, type Storage, StorageError } from './storage.ts'
 
-/** What NFS and SMB report while their server is away. */
+/** What NFS and SMB report while their server is down. */
 const TRANSIENT_CODES = /^(?:EAGAIN|ECONNRESET|EHOSTDOWN|EHOSTUNREACH|ENOTCONN|ESTALE|ETIMEDOUT)$/
 
 /** The directory itself is never created: if it is missing, its file system is probably not mounted. */

@@ -21,7 +21,7 @@ export function proxyFor(endpoint: string, warn: (warning: string) => void): URL
 }
 
 function isUsable({ protocol, username, password, pathname, search, hash }: URL): boolean {
-  // An unencoded `/`, `?` or `#` in the password ends the authority early.
+  // An unencoded `/`, `?` or `#` in the password begins a path, query or fragment.
   const hasOnlyAuthority = `${pathname}${search}${hash}` === '/'
   const isDecodable = parsedOrNull(() => decodeURIComponent(`${username}:${password}`)) !== null
   return /^https?:$/.test(protocol) && hasOnlyAuthority && isDecodable
