@@ -10,6 +10,7 @@ import { mkdirSync, readFileSync, realpathSync, rmSync, statSync, writeFileSync 
 import { createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
 import t, { type Test } from 'tap'
 import { gatewayPid } from '../../../../scripts/lib/gateway-server.ts'
@@ -19,6 +20,7 @@ import { childrenOf, commandLine } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { type Ran, run } from '../../cli/harness.ts'
 import { CALM, startCluster, type TestCluster, temporaryDirectory } from '../../cluster/harness.ts'
+import { sized } from '../../tier.ts'
 import { CLI, NGINX, startCompanion } from './companion-process.ts'
 
 t.setTimeout(300_000)
@@ -142,6 +144,8 @@ function clients(cluster: TestCluster) {
     while (!state.stopped) {
       const answer = (await answered(node)).replace(/^(200) .*/, '$1')
       counts.set(answer, (counts.get(answer) ?? 0) + 1)
+      // Without a pause these clients use a whole core.
+      await sleep(sized(20, 0))
     }
   })
   const stop = async () => {
