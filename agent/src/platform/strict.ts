@@ -11,7 +11,7 @@ import { z } from 'zod'
 import type { Json } from '../lib/json-type.ts'
 
 export const STRICT_PATH = '/v1/strict'
-/** Doubts of one kind that a command or a response names. */
+/** Maximum number of warnings of one kind that a command or a response lists. */
 const DOUBTS_MAX = 20
 
 export const strictSetting = z

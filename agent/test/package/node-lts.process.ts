@@ -34,7 +34,7 @@ const PARTS = ['package.json', 'agent', 'njs', 'nginx', 'scripts', 'build/njs', 
 const DRIVER = 'better-sqlite3'
 const TIMEOUT_MS = 15 * 60_000
 
-/** Aborts if the driver and Node.js do not fit: see agent/src/os/sqlite-driver.ts. */
+/** This script aborts Node.js if the SQLite driver has the faulty cleanup hooks: see agent/src/os/sqlite-driver.ts. */
 const COLLECT_STATEMENTS = `const db = require('${DRIVER}')(':memory:')
 let garbage = []
 for (let count = 0; count < 3_000_000; count++) {

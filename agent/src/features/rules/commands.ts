@@ -226,7 +226,7 @@ const LISTED_FIELDS = ['kind', 'id', 'rule', 'summary', 'hits', 'index']
 const SWITCHES = ['enabled', 'disabled', 'active']
 const listedRule = z.object(ruleChange.pick({ kind: true, id: true, rule: true }).shape)
 
-/** @throws Error for a field that is surely meant to change the rule */
+/** The fields of an imported entry that are ignored. @throws Error if ignoring one would change the rule's meaning */
 function ignoredFields({ schema }: RuleKind, entry: object): string[] {
   const names = Object.keys(entry).filter(name => !LISTED_FIELDS.includes(name))
   const misplaced = names.find(

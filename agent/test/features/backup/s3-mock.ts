@@ -197,7 +197,7 @@ function xmlReply(element: string, content: string): Reply {
   return { status: 200, body: `<${element}>${content}</${element}>` }
 }
 
-/** Without a code, it is the page of a proxy or a load balancer. */
+/** S3's XML error. A fault without a code gives an HTML page, as a proxy or a load balancer would send. */
 function errorReply({ status, code, message = '' }: Extract<Fault, { status: number }>): Reply {
   if (code === undefined) return { status, body: '<!DOCTYPE html><html><hr>Sorry</html>' }
   return { status, body: `<Error><Code>${code}</Code><Message>${message}</Message></Error>` }

@@ -88,7 +88,7 @@ function faultOf(address: string, rest: readonly string[]): string | null {
   const second = next.replace(/^(?:[-–—]|\.\.|to|(?:net)?mask|deny|allow) ?/, '')
   if (startsWithAddress(second) || /^[-–] ?\d+$/.test(next))
     return `write one address, network or range FIRST-LAST on each line, ${titled('start,end')}`
-  // A number before words is a count, unless the address looks like that of a network.
+  // In "192.0.2.2 17 failed logins", 17 is a count. After an address that ends in ".0" or "::", it may be a prefix length.
   const [, number] = (/(?:\.0|::)$/.test(address) ? /^(\d+)(?: |$)/ : /^(\d+)$/).exec(next) ?? []
   if (/^\/ ?\d/.test(next) || (number !== undefined && mayBeLength(address, number)))
     return `${quoted(next)} behind ${address} may be the length of a prefix, or a count; write ${address}/LENGTH, ${titled('ip,prefix" or "ip,score')}`
