@@ -1,6 +1,6 @@
 /** Shows on real gateways that stages catch mistakes, and only mistakes: see `USAGE`. */
 import { setTimeout as pause } from 'node:timers/promises'
-import { STAGE_SECONDS } from '../agent/src/platform/rollouts/api-types.ts'
+import { STAGE_SECONDS } from '../agent/src/model/rollouts/api-types.ts'
 import { parseLine, runProgram, whole } from './lib/command-line.ts'
 import { Noise } from './rollouts/noise.ts'
 import { Scene, SITE } from './rollouts/scene.ts'

@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { COMPILE_PATH } from '../../agent/src/platform/rules/gateway-report.ts'
+import { COMPILE_PATH } from '../../agent/src/model/gateways/report.ts'
 import { buildOf } from './builds.ts'
 import { DEFAULT_SHAPE, type NodePlace, type Place } from './layout.ts'
 import { tailOf } from './log-tail.ts'

@@ -136,7 +136,7 @@ export const OWN_PROCESS: readonly string[] = [
   'faults/leaks.test.ts',
   'history/moment.test.ts',
   'peers/tcp-transport.test.ts',
-  'tree/saving-memory.test.ts',
+  'edges/saving-memory.test.ts',
 ]
 
 /** Run through tsx and not as a bundle, because they load sources whose names are only known when they run. */

@@ -3,7 +3,7 @@
 import type { Readable } from 'node:stream'
 import { InvalidArgumentError, Option } from 'commander'
 import type { Config } from '../config/config.ts'
-import type { RuleKind } from '../platform/rules/kind.ts'
+import type { RuleKind } from '../model/rules/kind.ts'
 import type { Checks } from './checks.ts'
 import type { Client } from './client.ts'
 

@@ -2,7 +2,7 @@
 import { hostname, userInfo } from 'node:os'
 import { InvalidArgumentError, Option } from 'commander'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
-import { NOTE_HEADERS, NOTE_LENGTH_MAX } from '../platform/history/api-types.ts'
+import { NOTE_HEADERS, NOTE_LENGTH_MAX } from '../model/history/api-types.ts'
 import type { ProcessIo } from './context.ts'
 
 export const MESSAGE_HINT = '\nWith -m TEXT it gives the reason, for "raft-nginx log".'

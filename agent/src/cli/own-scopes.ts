@@ -1,5 +1,5 @@
-import { CALLER_PATH, type CallerJson } from '../platform/caller.ts'
-import { Scopes } from '../platform/scopes.ts'
+import { CALLER_PATH, type CallerJson } from '../model/caller.ts'
+import { Scopes } from '../model/scopes.ts'
 import { CommandError } from './command-error.ts'
 import type { Context } from './context.ts'
 

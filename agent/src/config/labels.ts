@@ -1,4 +1,4 @@
-/** The form of labels, such as `region=eu`. platform/rules/groups.ts says what they are for. */
+/** The form of labels, such as `region=eu`. model/rules/groups.ts says what they are for. */
 import { z } from 'zod'
 
 /** Of one gateway, and of one selector. */

@@ -5,8 +5,8 @@
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { KeyScope } from '../machine/kv/query.ts'
+import { SCOPED_MARK } from '../model/scopes.ts'
 import { NotServing } from '../node/node-api.ts'
-import { SCOPED_MARK } from '../platform/scopes.ts'
 import {
   cameThroughGateway,
   checkOperator,

@@ -5,7 +5,7 @@
  *     a replica     reads, clients' writes, and what it needs for itself. All else needs a token, as from any other host
  *     a stranger    only to ask for its own membership or certificate; the handlers decide
  *
- * An edge asks through a tunnel (`tree/links/`). It has the rights of the token in each request, and without one those of a
+ * An edge asks through a tunnel (`edges/links/`). It has the rights of the token in each request, and without one those of a
  * client. No opening gives it more.
  *
  * So a new route is closed to replicas and edges unless it is listed here.

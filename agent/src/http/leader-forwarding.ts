@@ -1,6 +1,6 @@
+import { STAGING_HEADER } from '../model/rollouts/api-types.ts'
 import type { Proof } from '../node/node-api.ts'
 import type { AgentResponse } from '../platform/agent-client.ts'
-import { STAGING_HEADER } from '../platform/rollouts/api-types.ts'
 import { isTrustedReplica } from './agent-rights.ts'
 import type { Api, Exchange } from './exchange.ts'
 import { originHeaders } from './origin.ts'

@@ -1,12 +1,13 @@
 /** Who has sent a write and why, for the history. It stays the same when a follower forwards the request to the leader. */
+
+import type { Asker } from '../changes/history/other-kinds.ts'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
 import {
   type Author,
   NOTE_HEADERS,
   NOTE_LENGTH_MAX,
   type Origin,
-} from '../platform/history/api-types.ts'
-import type { Asker } from '../platform/history/other-kinds.ts'
+} from '../model/history/api-types.ts'
 import { cameThroughGateway, isLocal } from './access.ts'
 import type { IncomingRequest } from './body.ts'
 import type { Api, Exchange } from './exchange.ts'

@@ -13,7 +13,7 @@
  */
 import { createHash } from 'node:crypto'
 import { isWrite, type Operation } from '../machine/kv/transaction.ts'
-import { SCOPED_MARK, type Scopes } from '../platform/scopes.ts'
+import { SCOPED_MARK, type Scopes } from '../model/scopes.ts'
 import { CONSUL_PATHS, type ConsulTarget } from './consul-errors.ts'
 import type { Head } from './head.ts'
 import { isRefusal, type Refusal, refuse } from './reply.ts'

@@ -1,6 +1,6 @@
 /** A gateway's report names the sites that it cannot serve, and their directories. */
 
-import type { GatewayRules } from '../platform/rules/compiled.ts'
+import type { GatewayRules } from '../model/rules/compiled.ts'
 import type { Caller } from './permissions.ts'
 import { isRefusal } from './reply.ts'
 

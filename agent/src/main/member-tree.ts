@@ -2,14 +2,14 @@
 
 import { randomBytes } from 'node:crypto'
 import type { Config } from '../config/config.ts'
+import { VoterFeed } from '../edges/feed/voter-feed.ts'
+import { Links } from '../edges/links/links.ts'
+import { directoryOf } from '../edges/node/directory.ts'
+import { openFeedPort } from '../edges/node/feed-port.ts'
+import { feedKeyOf } from '../edges/roster/keys.ts'
+import type { Roster } from '../edges/roster/roster.ts'
 import type { Cancel, Clock } from '../os/clock.ts'
-import { feedKeyOf } from '../platform/edges/keys.ts'
-import type { Roster } from '../platform/edges/roster.ts'
 import type { Ledger } from '../platform/ledger.ts'
-import { VoterFeed } from '../tree/feed/voter-feed.ts'
-import { Links } from '../tree/links/links.ts'
-import { directoryOf } from '../tree/node/directory.ts'
-import { openFeedPort } from '../tree/node/feed-port.ts'
 import type { AgentContext, AgentNode } from './agent-node.ts'
 
 const RETRY_MS = 1_000

@@ -1,9 +1,9 @@
 /** Starts this agent as a member: its Raft node, its connections to the other members, and its part in the tree of edges. */
 
 import type { Config } from '../config/config.ts'
+import { Roster } from '../edges/roster/roster.ts'
 import type { NodeAddresses } from '../peers/transport.ts'
 import { sendToOperatorPort, startJoining } from '../platform/agent-client.ts'
-import { Roster } from '../platform/edges/roster.ts'
 import { Ledger } from '../platform/ledger.ts'
 import { type AgentContext, type AgentNode, startNode } from './agent-node.ts'
 import { startMemberTree } from './member-tree.ts'

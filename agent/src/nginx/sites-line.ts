@@ -1,5 +1,5 @@
 /** nginx must read the sites after the operator's own servers: the first server of a port is its default. */
-import { COMPILED_LINK } from '../platform/rules/compiled.ts'
+import { COMPILED_LINK } from '../model/rules/compiled.ts'
 
 export const SITES_INCLUDE = `${COMPILED_LINK}/sites*.conf`
 /** The compiler writes it into the last folder that `http {}` includes, unless the configuration has the line. */

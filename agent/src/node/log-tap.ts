@@ -1,4 +1,4 @@
-/** Lets a voter feed edges (`tree/feed/`): it reads what this node has applied, and keeps no entry from being compacted. */
+/** Lets a voter feed edges (`edges/feed/`): it reads what this node has applied, and keeps no entry from being compacted. */
 import { LogCompacted, termAt } from '../log/log-store.ts'
 import { SnapshotDamage } from '../log/snapshot-store.ts'
 import type { Applied } from '../machine/state-machine.ts'

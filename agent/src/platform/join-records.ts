@@ -1,7 +1,8 @@
 /** What the ledger says about join tokens. `features/enrolment/admission.ts` writes it. Names and values are stored data. */
+
+import type { Labels } from '../model/rules/groups.ts'
 import { UPGRADED_AT } from '../raft/ledger.ts'
 import type { Ledger } from './ledger.ts'
-import type { Labels } from './rules/groups.ts'
 
 /** Followed by the hash of a token's id. */
 export const JOIN_TOKEN_PREFIX = 'join/token/'

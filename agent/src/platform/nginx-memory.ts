@@ -10,10 +10,10 @@
  * Edge reads share only the connection and the size of batches: their watermark carries a promise about staleness.
  */
 import { messageOf } from '../lib/error-message.ts'
+import type { RowUpdate } from '../model/njs-types.ts'
 import type { Cancel, Clock } from '../os/clock.ts'
 import { RequestFailed } from '../os/http-request.ts'
 import { SocketClient } from '../os/socket-client.ts'
-import type { RowUpdate } from './njs-types.ts'
 
 /**
  * Limits of one batch. A worker that applies a batch holds up all others that read, and one that is killed while it

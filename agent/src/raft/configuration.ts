@@ -49,8 +49,8 @@ export interface Configuration {
  * | 1 | configurations with a feature level |
  * | 2 | SQL commands on which one node has decided (see machine/sql/command.ts) |
  * | 3 | none; state hashes include data from then on (see node/applier.ts) |
- * | 4 | rules with the kinds and fields of release 1.2.0 (see `newIn12` in platform/rules/kind.ts); configurations with a ledger |
- * | 5 | rules with the fields of release 1.3.0 (see `newIn13` in platform/rules/kind.ts) |
+ * | 4 | rules with the kinds and fields of release 1.2.0 (see `newIn12` in model/rules/kind.ts); configurations with a ledger |
+ * | 5 | rules with the fields of release 1.3.0 (see `newIn13` in model/rules/kind.ts) |
  */
 export const FEATURE_LEVEL = 5
 

@@ -1,6 +1,6 @@
 /** The rows of `agent/docs/limits.md` about edges, for `limits.test.ts`. */
-import { DEPTH_MAX, HANDOVERS_MAX } from '../../src/tree/feed/messages.ts'
-import { HANDSHAKES } from '../../src/tree/links/gate.ts'
+import { DEPTH_MAX, HANDOVERS_MAX } from '../../src/edges/feed/messages.ts'
+import { HANDSHAKES } from '../../src/edges/links/gate.ts'
 import {
   type ChildLimits,
   FEEDER,
@@ -8,8 +8,8 @@ import {
   QUESTIONS_FROM_EDGES,
   TUNNEL,
   TUNNELS_PER_HOST,
-} from '../../src/tree/links/limits.ts'
-import { OVERHEAD_BYTES } from '../../src/tree/links/requests.ts'
+} from '../../src/edges/links/limits.ts'
+import { OVERHEAD_BYTES } from '../../src/edges/links/requests.ts'
 import { bytes, constantIn, count } from './source-figures.ts'
 
 const ofChild = (figure: (limits: ChildLimits) => string) => [LEAF, FEEDER].map(figure).join('; ')
@@ -30,12 +30,12 @@ export const EDGES = {
     QUESTIONS_FROM_EDGES.perSecond,
   ),
   '[edges](edges.md), and uses of a join token for them': count(
-    constantIn('platform/edges/roster.ts', 'EDGES_MAX'),
+    constantIn('edges/roster/roster.ts', 'EDGES_MAX'),
   ),
   'edges, with another state machine than keys and values': count(
-    constantIn('platform/edges/roster.ts', 'EDGES_IN_LEDGER_MAX'),
+    constantIn('edges/roster/roster.ts', 'EDGES_IN_LEDGER_MAX'),
   ),
-  'edges that one request adds': count(constantIn('platform/edges', 'EDGES_PER_REQUEST_MAX')),
+  'edges that one request adds': count(constantIn('edges/roster', 'EDGES_PER_REQUEST_MAX')),
   'edges that wait to join at one voter': count(constantIn('features/enrolment', 'WAITING_MAX')),
   'different visitors a second that one edge reports for rate limits': count(
     constantIn('features/limits', 'EDGE_COSTS_PER_SECOND'),

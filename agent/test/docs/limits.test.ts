@@ -12,8 +12,8 @@ import {
   DELETE_TREE_KEYS_MAX,
   KEY_LIST_BYTES_MAX,
 } from '../../src/machine/kv/row.ts'
+import { SERVERS_MAX, SLOW_START_MS, TTL_MS, WEIGHT } from '../../src/model/pools/api-types.ts'
 import { DEFAULTS } from '../../src/nginx/render/render.ts'
-import { SERVERS_MAX, SLOW_START_MS, TTL_MS, WEIGHT } from '../../src/platform/pools/api-types.ts'
 import { DEFAULT_LIMITS } from '../../src/raft/state.ts'
 import { EDGES } from './limits-of-edges.ts'
 import {
@@ -115,17 +115,15 @@ const SQL: Readonly<Record<string, string>> = {
   ),
 }
 
-const UPLOADS = 'features/rules/import-uploads.ts'
+const UPLOADS = 'changes/import-uploads.ts'
 
 const RULES: Readonly<Record<string, string>> = {
-  'changes in one `POST /v1/rules`': count(
-    numberIn('platform/rules', 'export const CHANGES_MAX = '),
-  ),
-  'changes in one import': count(constantIn('platform/rules', 'IMPORT_CHANGES_MAX')),
+  'changes in one `POST /v1/rules`': count(numberIn('model/rules', 'export const CHANGES_MAX = ')),
+  'changes in one import': count(constantIn('model/rules', 'IMPORT_CHANGES_MAX')),
   'imports that are sent at the same time': count(constantIn(UPLOADS, 'UPLOADS_MAX')),
   'size of these imports, as JSON': bytes(constantIn(UPLOADS, 'BYTES_MAX')),
   'pause between two parts of an import': time(constantIn(UPLOADS, 'IDLE_MS')),
-  'all rules': count(constantIn('features/rules/room.ts', 'RULES_MAX')),
+  'all rules': count(constantIn('changes/room.ts', 'RULES_MAX')),
   'a file of rules': `${constantIn('features/rules/cli', 'INPUT_MIB_MAX')} MiB`,
   'columns in a file of redirects or headers': count(
     constantIn('features/rules/pattern-formats', 'COLUMNS_MAX'),
@@ -158,9 +156,9 @@ const RULES: Readonly<Record<string, string>> = {
   'bits in the prefix of such a network, at least': count(
     constantIn('features/proxies', 'PREFIX_BITS_MIN'),
   ),
-  'findings that `rules check` names': count(constantIn('platform/rules', 'FINDINGS_MAX')),
+  'findings that `rules check` names': count(constantIn('model/rules', 'FINDINGS_MAX')),
   'rules of one kind with a metric series each': count(constantIn('features', 'SERIES_PER_KIND')),
-  '`rules compile` waits for one gateway': time(constantIn('platform/rules', 'COMPILE_MS_MAX')),
+  '`rules compile` waits for one gateway': time(constantIn('model/rules', 'COMPILE_MS_MAX')),
   'time for which the [compiled files](compiled-rules.md#files) lag under a stream of changes':
     time(constantIn('features/compiler', 'PAUSE_MS_MAX')),
   "generations of old workers that the compiler's reloads leave": count(
@@ -178,7 +176,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('features/rules/compiled', 'PARTS_MAX'),
   ),
   'bytes of one compiled row, such as all limits for one host and path': count(
-    constantIn('platform/rules', 'PARTS_MAX') * constantIn('platform/rules', 'WORD_BYTES_MAX'),
+    constantIn('model/rules', 'PARTS_MAX') * constantIn('model/rules', 'WORD_BYTES_MAX'),
   ),
   'combinations of values by which one limit is indexed': count(
     constantIn('features/limits', 'PLACES_MAX'),
@@ -186,8 +184,8 @@ const RULES: Readonly<Record<string, string>> = {
   'visitors who are counted [without shared memory](rate-limits.md#without-shared-memory)': count(
     constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'PLACES'),
   ),
-  'rate, in requests a second': count(constantIn('platform/rules', 'PER_SECOND_MAX')),
-  burst: count(constantIn('platform/rules', 'BURST_MAX')),
+  'rate, in requests a second': count(constantIn('model/rules', 'PER_SECOND_MAX')),
+  burst: count(constantIn('model/rules', 'BURST_MAX')),
   'conditions of one limit': count(maximumOf('features/limits', 'match')),
   'memory for visitors that is rationed': bytes(
     constantIn('../../njs/src/limits', 'RESERVE_BYTES'),
@@ -216,7 +214,7 @@ const RULES: Readonly<Record<string, string>> = {
   "path of a server's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
   'weight of a server': count(WEIGHT.maxValue ?? 0),
   'names of [headers that the compiler repeats](pools.md#the-servers-own-headers)': count(
-    constantIn('platform/rules', 'POOL_HEADERS_MAX'),
+    constantIn('model/rules', 'POOL_HEADERS_MAX'),
   ),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
 }
@@ -237,18 +235,16 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   "former roots of the cluster's CA that clients may still use": count(
     constantIn('features/certificates', 'BRIDGES_MAX'),
   ),
-  'headers given to `explain`': count(numberIn('platform/explain.ts', '\\)\\)\\n +\\.max\\(')),
-  'characters of a URL or header given to `explain`': count(
-    maximumOf('platform/explain.ts', 'url'),
-  ),
+  'headers given to `explain`': count(numberIn('model/explain.ts', '\\)\\)\\n +\\.max\\(')),
+  'characters of a URL or header given to `explain`': count(maximumOf('model/explain.ts', 'url')),
   'what `explain` is told of your own servers': bytes(
-    constantIn('platform/rules/own-servers.ts', 'BYTES_MAX'),
+    constantIn('compiler/own-servers.ts', 'BYTES_MAX'),
   ),
   'folders in `raft-compiled/certificates`': count(
     constantIn('features/certificates', 'FOLDERS_MAX'),
   ),
   'names of one ordered certificate': count(
-    numberIn('platform/host-names.ts', "\\.max\\((?=\\d+, 'a certificate has)"),
+    numberIn('model/host-names.ts', "\\.max\\((?=\\d+, 'a certificate has)"),
   ),
   'trials that run at a time': count(constantIn('features/certificates', 'TRIALS_MAX')),
   "time of the shipped hook's tool": `${constantIn('features/certificates', 'TOOL_SECONDS')} s`,
@@ -265,7 +261,7 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   ),
 }
 
-const SITE = 'platform/sites/site.ts'
+const SITE = 'model/sites/site.ts'
 
 const SITES: Readonly<Record<string, string>> = {
   'labels of one gateway, or of one group': count(constantIn('config/labels.ts', 'LABELS_MAX')),
@@ -273,7 +269,7 @@ const SITES: Readonly<Record<string, string>> = {
     constantIn('config/labels.ts', 'WORD_CHARS_MAX'),
   ),
   'rules of a staged change that later bans and purges may replace': count(
-    constantIn('features/rules/staged-writer.ts', 'SKIPPED_MAX'),
+    constantIn('changes/staged-writer.ts', 'SKIPPED_MAX'),
   ),
   'names of one site': count(maximumOf(SITE, 'aliases') + 1),
   "bytes of a header's value or a redirect in nginx's syntax, where `$` takes 8": count(
@@ -284,15 +280,15 @@ const SITES: Readonly<Record<string, string>> = {
   'limits of one site': count(maximumOf(SITE, 'limits')),
   'paths that stay open during its maintenance': count(maximumOf(SITE, 'except')),
   'headers of a site or path, in each direction': count(
-    numberIn('platform/sites', 'MAX = { headers: '),
+    numberIn('model/sites', 'MAX = { headers: '),
   ),
   "characters of such a header's name": count(numberIn(SITE, 'header, of at most ')),
   'characters of its value': count(numberIn(SITE, 'HEADER_NAME,\\s+LINE\\.max\\(')),
   'users, and networks of each address list, of a site or path': count(
-    numberIn('platform/sites', 'MAX = {.* users: '),
+    numberIn('model/sites', 'MAX = {.* users: '),
   ),
   'characters of a password': count(numberIn(SITE, 'USER, LINE.*max\\(')),
-  'cost of a bcrypt hash': count(constantIn('platform/sites', 'BCRYPT_COST_MAX')),
+  'cost of a bcrypt hash': count(constantIn('model/sites', 'BCRYPT_COST_MAX')),
   'characters of a maintenance page, or of a file of roots': count(maximumOf(SITE, 'page')),
   'sites in one `GET /v1/sites`': count(constantIn('features/sites', 'PAGE_SITES_MAX')),
 }
@@ -309,7 +305,7 @@ const CHANGES: Readonly<Record<string, string>> = {
   'automatic changes': bound(BOUNDS.programs),
   'replaced secrets': `${constantIn('features/rules', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
-    constantIn('platform/history', 'NOTE_LENGTH_MAX'),
+    constantIn('model/history', 'NOTE_LENGTH_MAX'),
   ),
   'changes, and objects of a difference, in one reply': ['CHANGES_MAX', 'OBJECTS_MAX']
     .map(name => count(constantIn('features/history', name)))
@@ -322,7 +318,7 @@ const APPLIED: Readonly<Record<string, string>> = {
   'characters of its name': count(numberIn('features/apply', 'FILE_NAME = .*\\.max\\(')),
   'mistakes that one run shows': count(constantIn('features/apply', 'MISTAKES_SHOWN')),
   'entries in `GET /v1/export`': count(constantIn('features/apply', 'EXPORTED_MAX')),
-  'rules that one `POST /v1/apply` writes': count(constantIn('platform/rules', 'CHANGES_MAX')),
+  'rules that one `POST /v1/apply` writes': count(constantIn('model/rules', 'CHANGES_MAX')),
   'stored rules that it compares with, without bans that expire or were imported': count(
     constantIn('features/apply', 'COMPARED_MAX'),
   ),
@@ -359,10 +355,8 @@ const HISTORY: Readonly<Record<string, string>> = {
 }
 
 const STAGES: Readonly<Record<string, string>> = {
-  'time of a [stage](stages.md)': time(
-    1000 * numberIn('platform/rollouts', 'positive\\(\\).max\\('),
-  ),
-  'probes of a rollout': count(constantIn('platform/rollouts', 'PROBES_MAX')),
+  'time of a [stage](stages.md)': time(1000 * numberIn('model/rollouts', 'positive\\(\\).max\\(')),
+  'probes of a rollout': count(constantIn('model/rollouts', 'PROBES_MAX')),
   'sites and pools of a rollout that are judged one by one': count(
     constantIn('features/rollouts', 'SUBJECTS_MAX'),
   ),

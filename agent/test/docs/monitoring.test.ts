@@ -23,6 +23,7 @@ import type { Clock } from '../../src/os/clock.ts'
 import { Metrics } from '../../src/platform/metrics.ts'
 import { asNodeId } from '../../src/raft/types.ts'
 import { temporaryDirectory } from '../cluster/harness.ts'
+import { MemoryTree } from '../edges/memory-tree.ts'
 import { compilerWith, SETTLED } from '../features/compiler/reports.ts'
 import { answerAsGateway } from '../features/fleet/light-edges.ts'
 import { openingsOf } from '../features/secure/fixtures.ts'
@@ -31,7 +32,6 @@ import { serve } from '../http/harness.ts'
 import { parseMetrics, type Scrape } from '../http/metrics-text.ts'
 import { request } from '../http/raw-client.ts'
 import { createCa, issue } from '../peers/tls-harness.ts'
-import { MemoryTree } from '../tree/memory-tree.ts'
 
 const read = (name: string): string =>
   readFileSync(new URL(`../../docs/${name}`, import.meta.url), 'utf8')

@@ -18,7 +18,7 @@ import { type HttpServer, startHttp } from '../../src/http/server.ts'
 import { mountFeatures, type Services } from '../../src/main/features.ts'
 import { RULE_KINDS } from '../../src/main/rule-kinds.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../src/platform/agent-client.ts'
-import type { Members } from '../../src/platform/members.ts'
+import type { Members } from '../../src/platform/gather/members.ts'
 import { idleCertificates } from '../features/certificates/fixtures.ts'
 import { SimulatedNode } from './simulated-node.ts'
 

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import t from 'tap'
 import { z } from 'zod'
 import type { SendToAgent } from '../../src/platform/agent-client.ts'
-import { askAll } from '../../src/platform/members.ts'
+import { askAll } from '../../src/platform/gather/members.ts'
 import { asNodeId } from '../../src/raft/types.ts'
 import { SimulatedNode } from '../http/simulated-node.ts'
 

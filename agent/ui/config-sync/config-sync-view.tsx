@@ -8,7 +8,7 @@ import type {
   RevisionList,
   TrialPush,
 } from '../../src/features/config-sync/api-types.ts'
-import { namesText } from '../../src/platform/edges/in-force.ts'
+import { namesText } from '../../src/model/gateways/progress-text.ts'
 import { codeOf, postJson } from '../lib/api.ts'
 import { formatTime, NONE, plural } from '../lib/format.ts'
 import { linkTo, place } from '../lib/location.ts'

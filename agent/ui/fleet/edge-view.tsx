@@ -2,7 +2,7 @@
 import type { ComponentChildren, JSX } from 'preact'
 import type { EdgeDetail } from '../../src/features/fleet/edge-types.ts'
 import { EDGES_PATH, TROUBLES } from '../../src/features/fleet/edge-words.ts'
-import { labelText } from '../../src/platform/rules/groups.ts'
+import { labelText } from '../../src/model/rules/groups.ts'
 import { formatBytes, formatMs, formatTime, NONE } from '../lib/format.ts'
 import { linkTo } from '../lib/location.ts'
 import { useJson } from '../lib/polling.ts'

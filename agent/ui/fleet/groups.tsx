@@ -1,8 +1,8 @@
 /** The labels of the gateways, and the groups that they make. Nothing in a cluster without any. */
 import type { JSX } from 'preact'
 import type { FleetMember } from '../../src/features/fleet/fleet-types.ts'
-import type { ListedRule, RuleList } from '../../src/platform/rules/api-types.ts'
-import { GROUP_KIND, type Labels, labelText } from '../../src/platform/rules/groups.ts'
+import type { ListedRule, RuleList } from '../../src/model/rules/api-types.ts'
+import { GROUP_KIND, type Labels, labelText } from '../../src/model/rules/groups.ts'
 import { fleetNow } from '../lib/connection.ts'
 import { NONE } from '../lib/format.ts'
 import { useJson } from '../lib/polling.ts'

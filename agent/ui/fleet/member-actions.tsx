@@ -3,7 +3,7 @@
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
 import type { Fleet, FleetMember } from '../../src/features/fleet/fleet-types.ts'
-import { spareOf } from '../../src/platform/tolerance.ts'
+import { spareOf } from '../../src/model/tolerance.ts'
 import { send } from '../lib/api.ts'
 import { commandLine, plural } from '../lib/format.ts'
 import { ask, Confirm, type Done } from '../parts/actions.tsx'

@@ -1,8 +1,8 @@
 /** The changes that may have touched a site, for its curves. */
 import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
-import type { Change, ChangeList } from '../../src/platform/history/api-types.ts'
-import { authorText, totalOf } from '../../src/platform/history/words.ts'
+import type { Change, ChangeList } from '../../src/model/history/api-types.ts'
+import { authorText, totalOf } from '../../src/model/history/words.ts'
 import type { ChartMark } from '../fleet/chart.tsx'
 import { getJson } from '../lib/api.ts'
 import { formatTime } from '../lib/format.ts'

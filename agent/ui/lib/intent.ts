@@ -1,5 +1,5 @@
 /** What the reader says about a change besides its content: why, and whether it goes out in stages. */
-import type { NOTE_HEADERS } from '../../src/platform/history/api-types.ts'
+import type { NOTE_HEADERS } from '../../src/model/history/api-types.ts'
 import { shellWord } from './format.ts'
 
 /** A copy, since their module would bring zod into the page. */

@@ -1,6 +1,6 @@
 /** Turns the status of a server or pool into a `Condition`: a colour and a short text. Green needs a health check that passes, and requests that succeed. */
-import type { PoolStatus, ServerStatus } from '../../src/platform/pools/api-types.ts'
-import type { TrafficRow } from '../../src/platform/traffic/api-types.ts'
+import type { PoolStatus, ServerStatus } from '../../src/model/pools/api-types.ts'
+import type { TrafficRow } from '../../src/model/traffic/api-types.ts'
 import { type Condition, worstOf } from '../lib/condition.ts'
 
 type Server = Pick<ServerStatus, 'healthy'> & { readonly state: string }

@@ -1,8 +1,8 @@
 /** Which rules each gateway has in force, and which it has compiled. */
 import type { JSX } from 'preact'
 import type { FleetMember } from '../../src/features/fleet/fleet-types.ts'
-import type { GatewayReport, RulesState } from '../../src/platform/rules/gateway-report.ts'
-import { isWorthShowing, notesOf } from '../../src/platform/rules/gateway-state.ts'
+import type { GatewayReport, RulesState } from '../../src/model/gateways/report.ts'
+import { isWorthShowing, notesOf } from '../../src/model/gateways/state.ts'
 import { FIGURES } from '../fleet/figures.ts'
 import type { Tone } from '../lib/condition.ts'
 import { fleetNow } from '../lib/connection.ts'

@@ -1,8 +1,8 @@
 /** From the values of a form to the change of a rule, and to the command that makes the same change. */
 
 import { parseDuration } from '../../src/lib/duration.ts'
-import type { ListedRule, RuleChange } from '../../src/platform/rules/api-types.ts'
-import { LEADERS_FIELDS } from '../../src/platform/rules/leaders-fields.ts'
+import type { ListedRule, RuleChange } from '../../src/model/rules/api-types.ts'
+import { LEADERS_FIELDS } from '../../src/model/rules/leaders-fields.ts'
 import {
   type FieldSpec,
   fieldsOf,

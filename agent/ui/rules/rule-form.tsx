@@ -6,7 +6,7 @@ import type {
   RuleChange,
   RuleList,
   RulesChanged,
-} from '../../src/platform/rules/api-types.ts'
+} from '../../src/model/rules/api-types.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { askJson, codeOf, getJson, isOutdated, messageOf, postJson, statusOf } from '../lib/api.ts'

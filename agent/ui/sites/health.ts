@@ -1,9 +1,9 @@
 /** Turns the status of a site, its certificate, gateways and pools into a `Condition`: a colour and a short text. */
 import { thousands } from '../../src/lib/thousands.ts'
-import type { SiteStatus } from '../../src/platform/sites/api-types.ts'
-import type { SiteCertificate } from '../../src/platform/sites/certificate.ts'
-import { faultyOf, gatewayCount } from '../../src/platform/sites/gateway-count.ts'
-import type { TrafficRow } from '../../src/platform/traffic/api-types.ts'
+import type { SiteStatus } from '../../src/model/sites/api-types.ts'
+import type { SiteCertificate } from '../../src/model/sites/certificate.ts'
+import { faultyOf, gatewayCount } from '../../src/model/sites/gateway-count.ts'
+import type { TrafficRow } from '../../src/model/traffic/api-types.ts'
 import { type Condition, type Tone, worstOf } from '../lib/condition.ts'
 import { plural } from '../lib/format.ts'
 import { byTraffic, serversCondition } from '../pools/health.ts'

@@ -1,7 +1,7 @@
 /** The buttons of a site. */
 import type { JSX } from 'preact'
-import type { SiteChanged, SiteInfo } from '../../src/platform/sites/api-types.ts'
-import { placesOf } from '../../src/platform/sites/parts.ts'
+import type { SiteChanged, SiteInfo } from '../../src/model/sites/api-types.ts'
+import { placesOf } from '../../src/model/sites/parts.ts'
 import { getJson, writeJson } from '../lib/api.ts'
 import { download } from '../lib/download.ts'
 import { commandLine } from '../lib/format.ts'

@@ -1,7 +1,7 @@
 /** The form of a site, and the way from its values to a spec and to a command. */
-import type { SiteInfo } from '../../src/platform/sites/api-types.ts'
-import { commandWords } from '../../src/platform/sites/command-words.ts'
-import type { SiteSpec } from '../../src/platform/sites/site.ts'
+import type { SiteInfo } from '../../src/model/sites/api-types.ts'
+import { commandWords } from '../../src/model/sites/command-words.ts'
+import type { SiteSpec } from '../../src/model/sites/site.ts'
 import {
   type FieldSpec,
   rowsAt,

@@ -1,8 +1,8 @@
 /** Creates and edits a site. */
 
 import type { JSX } from 'preact'
-import type { SiteChanged, SiteInfo, SitePut } from '../../src/platform/sites/api-types.ts'
-import { lackingNames } from '../../src/platform/sites/gateway-count.ts'
+import type { SiteChanged, SiteInfo, SitePut } from '../../src/model/sites/api-types.ts'
+import { lackingNames } from '../../src/model/sites/gateway-count.ts'
 import { Slip } from '../forms/faults.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'

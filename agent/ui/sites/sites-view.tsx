@@ -1,8 +1,8 @@
 /** The opening view: all sites, the worst first. With `?site=` it shows one. */
 import type { JSX } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
-import type { SiteList, SiteStatus } from '../../src/platform/sites/api-types.ts'
-import type { TrafficOverview } from '../../src/platform/traffic/api-types.ts'
+import type { SiteList, SiteStatus } from '../../src/model/sites/api-types.ts'
+import type { TrafficOverview } from '../../src/model/traffic/api-types.ts'
 import { summarize } from '../fleet/fleet-view.tsx'
 import { Problems } from '../fleet/problems.tsx'
 import { getJson } from '../lib/api.ts'

@@ -1,6 +1,6 @@
 /** The requests of one site: curves, gateways, and who asks for what. */
 import type { ComponentChildren, JSX } from 'preact'
-import type { TrafficDetail } from '../../src/platform/traffic/api-types.ts'
+import type { TrafficDetail } from '../../src/model/traffic/api-types.ts'
 import { Chart, type Curve } from '../fleet/chart.tsx'
 import { type Subject, useChangeMarks } from '../history/marks.tsx'
 import { formatBytes, formatNumber, formatSeconds, formatShare, plural } from '../lib/format.ts'

@@ -9,7 +9,7 @@
  *     settle    seconds later, when no request has an earlier epoch, the row becomes its plain text again
  */
 
-import type { RulesRequest, RulesResponse } from '../../../agent/src/platform/njs-types.ts'
+import type { RulesRequest, RulesResponse } from '../../../agent/src/model/njs-types.ts'
 import { answerAgent } from './memory.ts'
 
 type Zone = NgxSharedDict<string>

@@ -5,13 +5,13 @@ import http from 'node:http'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { messageOf } from '../../../agent/src/lib/error-message.ts'
-import type { RuleChange, RuleList } from '../../../agent/src/platform/rules/api-types.ts'
 import {
   COMPILE_PATH,
   type FleetRules,
   GATEWAYS_PATH,
   type GatewayReport,
-} from '../../../agent/src/platform/rules/gateway-report.ts'
+} from '../../../agent/src/model/gateways/report.ts'
+import type { RuleChange, RuleList } from '../../../agent/src/model/rules/api-types.ts'
 import { signalProcess } from '../../../agent/test/cluster/harness.ts'
 import {
   gatewayErrorLog,

@@ -1,7 +1,7 @@
 /** Whether a request costs as much with many entries, limits and pools as with few. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { RuleChange } from '../../../agent/src/platform/rules/api-types.ts'
+import type { RuleChange } from '../../../agent/src/model/rules/api-types.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import { until } from '../../lib/until.ts'
 import { table, thousands } from '../figures.ts'

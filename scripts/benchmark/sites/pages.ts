@@ -1,7 +1,7 @@
 /** The rows with a proxied page of 1 kB. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { RuleChange } from '../../../agent/src/platform/rules/api-types.ts'
+import type { RuleChange } from '../../../agent/src/model/rules/api-types.ts'
 import { gatewayServer, startGateway } from '../../lib/gateway-server.ts'
 import type { NodePlace } from '../../lib/layout.ts'
 import { GRACE_MS } from '../../lib/operations.ts'

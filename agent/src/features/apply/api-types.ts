@@ -1,8 +1,8 @@
 /** The JSON of `/v1/apply`, `/v1/apply/tls` and `/v1/export`. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
-import { LINE } from '../../platform/rules/kind.ts'
-import { siteName, siteSchema } from '../../platform/sites/site.ts'
+import { LINE } from '../../model/rules/kind.ts'
+import { siteName, siteSchema } from '../../model/sites/site.ts'
 
 export const TLS_PATH = '/v1/apply/tls'
 /** Each may have 64 KiB of roots, and 100 names. */

@@ -1,9 +1,11 @@
 /** The way of `raft-nginx apply`: read the file, plan, show the difference, write, wait. */
 
+import { listRules } from '../../changes/cli/changes.ts'
+import { readInput } from '../../changes/cli/input.ts'
+import { sendChanges } from '../../changes/cli/send.ts'
 import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
-import { listRules, readInput, sendChanges } from '../rules/commands.ts'
 import { storedOf } from './declared.ts'
 import { type Difference, differenceOf, idleNotes } from './difference.ts'
 import { limitedTo, readEntries } from './file/entries.ts'

@@ -3,7 +3,7 @@
  * which server is drained. `export` prints this form, a difference compares it, and a rule's digest is made of it.
  */
 import { hash } from 'node:crypto'
-import type { ListedRule, RuleChange, RuleFields } from '../../platform/rules/api-types.ts'
+import type { ListedRule, RuleChange, RuleFields } from '../../model/rules/api-types.ts'
 import { specOf } from '../sites/feature.ts'
 import type { Section } from './file/sections.ts'
 import { type Shape, shapeOf } from './file/typed.ts'

@@ -1,8 +1,8 @@
 /** A plan in words: one line for each entry that is added, changed or removed. */
 import { countOf } from '../../cli/changes.ts'
-import type { RuleFields } from '../../platform/rules/api-types.ts'
-import { pathKey, poolsOf } from '../../platform/sites/parts.ts'
-import type { SiteSpec } from '../../platform/sites/site.ts'
+import type { RuleFields } from '../../model/rules/api-types.ts'
+import { pathKey, poolsOf } from '../../model/sites/parts.ts'
+import type { SiteSpec } from '../../model/sites/site.ts'
 import { declaredOf, type Server, type Stored } from './declared.ts'
 import { byOrder } from './order.ts'
 import type { Plan, Step } from './plan.ts'

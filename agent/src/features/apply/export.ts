@@ -1,8 +1,8 @@
 /** The stored sites, pools and rules as a file that `apply` finds nothing to do with. */
 import { countOf } from '../../cli/changes.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import type { RuleFields } from '../../platform/rules/api-types.ts'
-import type { SiteSpec } from '../../platform/sites/site.ts'
+import type { RuleFields } from '../../model/rules/api-types.ts'
+import type { SiteSpec } from '../../model/sites/site.ts'
 import { planSite, specOf } from '../sites/feature.ts'
 import { canonical, formOf, type Held, type Stored } from './declared.ts'
 import type { Section } from './file/sections.ts'

@@ -1,6 +1,6 @@
 /** Each rule that a file writes gets the field `applied`: the file's name, and a digest by which a later run sees an edit. */
-import type { RuleFields } from '../../platform/rules/api-types.ts'
-import type { SiteSpec } from '../../platform/sites/site.ts'
+import type { RuleFields } from '../../model/rules/api-types.ts'
+import type { SiteSpec } from '../../model/sites/site.ts'
 import { canonical, declaredOf, digestOf, type Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { Section } from './file/sections.ts'

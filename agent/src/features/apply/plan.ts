@@ -7,9 +7,10 @@
  * What must never happen: a rule is deleted that this file does not own, or that was edited since; another file's rule is changed
  * unasked; a second run writes anything.
  */
-import type { RuleChange, RuleFields } from '../../platform/rules/api-types.ts'
-import type { RuleKind } from '../../platform/rules/kind.ts'
-import { reviewChanges } from '../rules/commands.ts'
+
+import { reviewChanges } from '../../changes/cli/review.ts'
+import type { RuleChange, RuleFields } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import { canonical, overlay, type Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { Section } from './file/sections.ts'

@@ -1,6 +1,6 @@
 /** What the leader would refuse, each at its line of the file. */
-import type { RuleFault } from '../../platform/rules/api-types.ts'
-import type { SiteSpec } from '../../platform/sites/site.ts'
+import type { RuleFault } from '../../model/rules/api-types.ts'
+import type { SiteSpec } from '../../model/sites/site.ts'
 import type { Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { Mistake } from './file/mistakes.ts'

@@ -1,12 +1,14 @@
 /** After the write: waits for the gateways, and says what was done and how the sites are doing. */
+
+import { confirmChanges } from '../../changes/cli/changes.ts'
+import { reportAndConfirm } from '../../changes/cli/everywhere.ts'
 import { countOf, did, firstLines, LINES_MAX, reportChange } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'
-import type { SiteStatus } from '../../platform/sites/api-types.ts'
-import { areAllOff, lackingNames } from '../../platform/sites/gateway-count.ts'
-import { poolsOf } from '../../platform/sites/parts.ts'
+import type { SiteStatus } from '../../model/sites/api-types.ts'
+import { areAllOff, lackingNames } from '../../model/sites/gateway-count.ts'
+import { poolsOf } from '../../model/sites/parts.ts'
 import { probe } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
-import { confirmChanges, reportAndConfirm } from '../rules/commands.ts'
 import {
   awaitRemoval,
   awaitSites,

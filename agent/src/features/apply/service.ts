@@ -1,9 +1,10 @@
 /** What the routes of this feature share. */
+
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
-import type { SiteCertificates } from '../../platform/sites/certificate.ts'
-import { namesOf } from '../../platform/sites/parts.ts'
-import type { RuleBook } from '../rules/feature.ts'
+import type { SiteCertificates } from '../../model/sites/certificate.ts'
+import { namesOf } from '../../model/sites/parts.ts'
 import type { TlsFaults, TlsQuestion } from './api-types.ts'
 
 export const NO_SITES: Refusal = refuse(501, 'NO_KEYS', 'this agent stores no sites')

@@ -1,7 +1,7 @@
 /** The pools that hold the servers which a site names. They have no owner of their own, and come and go with the site. */
-import type { RuleChange } from '../../platform/rules/api-types.ts'
-import { poolsOf } from '../../platform/sites/parts.ts'
-import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
+import type { RuleChange } from '../../model/rules/api-types.ts'
+import { poolsOf } from '../../model/sites/parts.ts'
+import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import { overlay, type Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'
 import type { OwnRule } from './marks.ts'

@@ -1,7 +1,8 @@
 /** The rules that a file's entries stand for, given those that are stored. */
-import type { RuleFields } from '../../platform/rules/api-types.ts'
-import type { SiteSpec } from '../../platform/sites/site.ts'
-import { serialAt } from '../rules/commands.ts'
+
+import { serialAt } from '../../changes/change-plan.ts'
+import type { RuleFields } from '../../model/rules/api-types.ts'
+import type { SiteSpec } from '../../model/sites/site.ts'
 import { BadSite, planSite, scriptWarnings } from '../sites/commands.ts'
 import type { Server, Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'

@@ -1,5 +1,6 @@
 /** The certificates of sites. `certificates.ts` has the overview. */
 
+import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Tokens } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
 import type { Cancel } from '../../os/clock.ts'
@@ -8,7 +9,6 @@ import { isClosed } from '../../platform/openings.ts'
 import type { RecordFeed } from '../../platform/records.ts'
 import { asLogIndex } from '../../raft/types.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { Certificates } from './certificates.ts'
 import { placementIn } from './edges/placement.ts'
 import { EdgeReports } from './edges/reports.ts'

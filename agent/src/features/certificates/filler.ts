@@ -3,10 +3,10 @@
  * has certificates-fill.ts, which stores them, and rows.ts, which reads them and lists their kinds.
  */
 import { randomUUID } from 'node:crypto'
+import type { CertificatesRequest } from '../../model/njs-types.ts'
 import type { Clock } from '../../os/clock.ts'
 import type { StoreKey } from '../../platform/key-file.ts'
 import { FillRefused, MemoryFiller, type Send, splitUpdates } from '../../platform/nginx-memory.ts'
-import type { CertificatesRequest } from '../../platform/njs-types.ts'
 import { chooseByHost } from './choice.ts'
 import { accountOf, type Issued, issuedIn, type State } from './store.ts'
 

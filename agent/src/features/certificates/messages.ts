@@ -1,8 +1,8 @@
 /** Bodies of the requests about certificates, from operators, other agents and the companion. */
 import { z } from 'zod'
+import { hostName, hostNames } from '../../model/host-names.ts'
+import { accountBinding } from '../../model/sites/certificate.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
-import { hostName, hostNames } from '../../platform/host-names.ts'
-import { accountBinding } from '../../platform/sites/certificate.ts'
 import { neededReload } from './api-types.ts'
 
 export const CERTIFICATES_PATH = '/v1/certificates'

@@ -2,8 +2,8 @@
 import { isDeepStrictEqual } from 'node:util'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
+import { hostNames } from '../../model/host-names.ts'
 import { decodeText } from '../../os/files.ts'
-import { hostNames } from '../../platform/host-names.ts'
 import { emptyCertificate, renewalTime, withWanted } from './schedule.ts'
 import {
   CERTIFICATES_MAX,

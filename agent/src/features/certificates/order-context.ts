@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
-import type { Folded } from '../../platform/edges/fold.ts'
+import type { Folded } from '../../platform/gather/fold.ts'
 import type { AccountContext } from './accounts.ts'
 import type { Acme } from './acme.ts'
 import { AcmeProblem, retryAfterMs } from './acme-problem.ts'

@@ -1,7 +1,8 @@
 /** Certificates in the history: names, settings and what is public of the issued one. No key, not even an encrypted one. */
+
+import { type Draft, recordChange } from '../../changes/history/record.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
-import { BY_THE_CLUSTER, type ChangedObject } from '../../platform/history/api-types.ts'
-import { type Draft, recordChange } from '../../platform/history/record.ts'
+import { BY_THE_CLUSTER, type ChangedObject } from '../../model/history/api-types.ts'
 import { commit, type RecordNode } from '../../platform/records.ts'
 import {
   type Certificate,

@@ -2,7 +2,7 @@
 
 import { randomUUID } from 'node:crypto'
 import type { Operation } from '../../machine/kv/transaction.ts'
-import { isWildcard } from '../../platform/host-names.ts'
+import { isWildcard } from '../../model/host-names.ts'
 import { ownKey, type StoreKey } from '../../platform/key-file.ts'
 import { ROUTE_OVERRIDE, strictRefusal } from '../../platform/strict.ts'
 import type { ImportedName, RemovedName, RevokedName, TrialInfo } from './api-types.ts'

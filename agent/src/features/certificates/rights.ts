@@ -4,7 +4,7 @@
  */
 import type { Caller } from '../../http/permissions.ts'
 import { isRefusal } from '../../http/reply.ts'
-import type { Scopes } from '../../platform/scopes.ts'
+import type { Scopes } from '../../model/scopes.ts'
 import type { CertificateList } from './api-types.ts'
 import type { IssueRequest } from './messages.ts'
 import { settingsOf } from './requests.ts'

@@ -9,7 +9,7 @@ import { contentReply, noStore, type Refusal, refuse } from '../../http/reply.ts
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
 import { isStrict, WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import { messageOf } from '../../lib/error-message.ts'
-import { normalName } from '../../platform/host-names.ts'
+import { normalName } from '../../model/host-names.ts'
 import { keyFromFile } from '../../platform/key-file.ts'
 import { commit, WriteFailed } from '../../platform/records.ts'
 import {

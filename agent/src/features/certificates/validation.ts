@@ -1,7 +1,7 @@
 /** Proves to the CA that the names of an order are ours, and says why that has failed. */
 import { createHash } from 'node:crypto'
 import { messageOf } from '../../lib/error-message.ts'
-import { isWildcard } from '../../platform/host-names.ts'
+import { isWildcard } from '../../model/host-names.ts'
 import type { Acme } from './acme.ts'
 import { detailOf, nullIfFinal } from './acme-problem.ts'
 import { runDnsHook } from './dns-hook.ts'

@@ -1,6 +1,7 @@
 /** Members and edges share their names, since labels and `remove` go by the name alone. */
+
+import type { Roster } from '../../edges/roster/roster.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
-import type { Roster } from '../../platform/edges/roster.ts'
 
 export type Names = Pick<Roster, 'get'>
 

@@ -1,14 +1,15 @@
-/** The leader records each change of the members in the history. platform/history/members.ts says why it does so afterwards. */
-import type { MemberStatus } from '../../node/node-api.ts'
-import { BY_THE_CLUSTER, type ChangedObject } from '../../platform/history/api-types.ts'
+/** The leader records each change of the members in the history. changes/history/members.ts says why it does so afterwards. */
+
 import {
   KNOWN_MEMBERS,
   type KnownMembers,
   knownMembersOf,
   MEMBER_ORIGINS,
-} from '../../platform/history/members.ts'
-import { recordChange } from '../../platform/history/record.ts'
-import { verbOf } from '../../platform/history/words.ts'
+} from '../../changes/history/members.ts'
+import { recordChange } from '../../changes/history/record.ts'
+import { BY_THE_CLUSTER, type ChangedObject } from '../../model/history/api-types.ts'
+import { verbOf } from '../../model/history/words.ts'
+import type { MemberStatus } from '../../node/node-api.ts'
 import type { Stored } from '../../platform/records.ts'
 import { type Agent, untilStopping } from '../feature.ts'
 

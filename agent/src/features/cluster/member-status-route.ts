@@ -4,8 +4,8 @@ import { checkPermission } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
 import { type RouteOf, route } from '../../http/route.ts'
 import { visibleReport } from '../../http/visible-report.ts'
-import { askAgent, type MemberFailed } from '../../platform/members.ts'
-import { gatewayReport } from '../../platform/rules/gateway-report.ts'
+import { gatewayReport } from '../../model/gateways/report.ts'
+import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
 
 const STATUS_MS = 1500
 const anyStatus = z.looseObject({

@@ -2,11 +2,11 @@
 import { Registry, register } from 'prom-client'
 import { type Api, type Handler, statusOrNull } from '../../http/exchange.ts'
 import { contentReply, healthReply, noStore } from '../../http/reply.ts'
+import { spareOf } from '../../model/tolerance.ts'
 import type { NodeMetrics } from '../../node/metrics.ts'
 import type { NodeStatus } from '../../node/node-api.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import { Metrics } from '../../platform/metrics.ts'
-import { spareOf } from '../../platform/tolerance.ts'
 
 /** `GET /metrics` in Prometheus' text format. The default metrics of the process come last. */
 export const getMetrics: Handler = async api => {

@@ -1,2 +1,2 @@
 export { addCompileCommand } from './cli/compile-command.ts'
-export { addCompilerCommand } from './process/command.ts'
+export { addCompilerCommand } from './cli/compiler-command.ts'

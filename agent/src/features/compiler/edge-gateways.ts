@@ -1,14 +1,10 @@
 /** The rules on the gateways of all edges, by one question down the tree. */
 import { z } from 'zod'
-import { type Folded, folded } from '../../platform/edges/fold.ts'
-import { CUT_OFF, EDGE_IS_OFF } from '../../platform/edges/in-force.ts'
-import { SharedResult } from '../../platform/edges/shared-result.ts'
-import type { Gather, Tree } from '../../platform/edges/tree.ts'
-import {
-  type EdgeRules,
-  type GatewayReport,
-  gatewayReport,
-} from '../../platform/rules/gateway-report.ts'
+import { CUT_OFF, EDGE_IS_OFF } from '../../model/gateways/progress-text.ts'
+import { type EdgeRules, type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
+import { type Folded, folded } from '../../platform/gather/fold.ts'
+import { SharedResult } from '../../platform/gather/shared-result.ts'
+import type { Gather, Tree } from '../../platform/gather/tree.ts'
 
 export type EdgeSites = EdgeRules & { readonly sitesWithErrors?: readonly string[] }
 

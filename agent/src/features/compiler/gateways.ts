@@ -1,24 +1,25 @@
 /** Asks the members about the rules on their gateways, and passes on the order to compile. */
 import { z } from 'zod'
-import type { MemberStatus } from '../../node/node-api.ts'
-import type { Clock } from '../../os/clock.ts'
-import type { AgentAddress, SendToAgent } from '../../platform/agent-client.ts'
-import { edgeAddress } from '../../platform/edges/tree.ts'
-import { askOne, type MemberFailed, type Members, type Survey } from '../../platform/members.ts'
-import {
-  FINDINGS_PATH,
-  type MemberFindings,
-  memberFindings,
-} from '../../platform/rules/findings.ts'
+import type { OwnServer } from '../../compiler/own-servers.ts'
 import {
   COMPILE_PATH,
   type GatewayReport,
   gatewayReport,
   type MemberRules,
   memberRules,
-} from '../../platform/rules/gateway-report.ts'
-import type { OwnServer } from '../../platform/rules/own-servers.ts'
-import { serving } from '../../platform/traffic/problems.ts'
+} from '../../model/gateways/report.ts'
+import { FINDINGS_PATH, type MemberFindings, memberFindings } from '../../model/rules/findings.ts'
+import { serving } from '../../model/traffic/problems.ts'
+import type { MemberStatus } from '../../node/node-api.ts'
+import type { Clock } from '../../os/clock.ts'
+import type { AgentAddress, SendToAgent } from '../../platform/agent-client.ts'
+import {
+  askOne,
+  type MemberFailed,
+  type Members,
+  type Survey,
+} from '../../platform/gather/members.ts'
+import { edgeAddress } from '../../platform/gather/tree.ts'
 import type { EdgeGateways } from './edge-gateways.ts'
 
 export interface LocalGateway {

@@ -1,8 +1,9 @@
 /** The gateway of this node, as operators see and command it. */
-import type { SiteProblem } from '../../platform/rules/compiled.ts'
-import { MANUAL_RELOAD, NOT_RELOADED, obstacleOf } from '../../platform/rules/gateway-state.ts'
+
+import type { RuleBook } from '../../changes/rule-book.ts'
+import { MANUAL_RELOAD, NOT_RELOADED, obstacleOf } from '../../model/gateways/state.ts'
+import type { SiteProblem } from '../../model/rules/compiled.ts'
 import type { Agent } from '../feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import type { LocalGateway } from './gateways.ts'
 import { Reporter } from './report.ts'
 import type { CompilerService } from './service.ts'

@@ -1,6 +1,6 @@
+import { type GatewayReport, RULES_STATES } from '../../model/gateways/report.ts'
+import { hasProblem } from '../../model/gateways/state.ts'
 import type { Metrics } from '../../platform/metrics.ts'
-import { type GatewayReport, RULES_STATES } from '../../platform/rules/gateway-report.ts'
-import { hasProblem } from '../../platform/rules/gateway-state.ts'
 
 export function registerRules(into: Metrics, report: GatewayReport): void {
   const { state, latest, inForce, compiled, written, hasMemory, reload, compiler, waiting } = report

@@ -1,8 +1,9 @@
 /** Turns what the compiler and nginx's memory tell into one word for operators. */
-import type { GatewayRules } from '../../platform/rules/compiled.ts'
-import type { GatewayReport, RulesState } from '../../platform/rules/gateway-report.ts'
-import { hasInForce } from '../../platform/rules/gateway-state.ts'
-import { STOPPED } from './process/messages.ts'
+
+import { STOPPED } from '../../compiler/process/messages.ts'
+import type { GatewayReport, RulesState } from '../../model/gateways/report.ts'
+import { hasInForce } from '../../model/gateways/state.ts'
+import type { GatewayRules } from '../../model/rules/compiled.ts'
 
 /** A gateway that makes no progress for so long is behind. A change takes up to 2 s by a reload. */
 export const BEHIND_MS = 5_000

@@ -5,7 +5,6 @@ import { checkPermission } from '../../http/permissions.ts'
 import { isRefusal, type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
 import { visibleReport } from '../../http/visible-report.ts'
-import { FINDINGS_MS, FINDINGS_PATH, memberFindings } from '../../platform/rules/findings.ts'
 import {
   COMPILE_MS_DEFAULT,
   COMPILE_MS_MAX,
@@ -14,7 +13,8 @@ import {
   GATEWAYS_PATH,
   type MemberRules,
   memberRules,
-} from '../../platform/rules/gateway-report.ts'
+} from '../../model/gateways/report.ts'
+import { FINDINGS_MS, FINDINGS_PATH, memberFindings } from '../../model/rules/findings.ts'
 import { NODE_ID } from '../../raft/types.ts'
 import type { Gateways } from './gateways.ts'
 

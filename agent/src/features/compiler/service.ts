@@ -1,10 +1,7 @@
 /** The agent's side: gives the compiler the changes, and knows from its reports what nginx runs. */
 import { hash, randomUUID } from 'node:crypto'
-import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
-import type { Clock } from '../../os/clock.ts'
-import type { PartSource } from '../../platform/generation-part.ts'
-import type { GatewayRules } from '../../platform/rules/compiled.ts'
-import type { RuleBook } from '../rules/feature.ts'
+import type { RuleBook } from '../../changes/rule-book.ts'
+import type { PartSource } from '../../compiler/generation-part.ts'
 import {
   type News,
   ONLY_LOOK,
@@ -12,7 +9,10 @@ import {
   type Poll,
   type Report,
   type RunningPart,
-} from './protocol.ts'
+} from '../../compiler/protocol.ts'
+import type { GatewayRules } from '../../model/rules/compiled.ts'
+import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
+import type { Clock } from '../../os/clock.ts'
 
 export interface CompilerServiceOptions {
   readonly rules: Pick<

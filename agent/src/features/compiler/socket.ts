@@ -1,9 +1,16 @@
 /** The socket on which the agent serves its compiler. Only the agent's user and root can connect, so it needs no token. */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import {
+  PART_PATH,
+  POLL_PATH,
+  poll,
+  REPORT_PATH,
+  report,
+  runningPart,
+} from '../../compiler/protocol.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { readResponse } from '../../os/http-request.ts'
 import { clearSocketPath, listen } from '../../os/sockets.ts'
-import { PART_PATH, POLL_PATH, poll, REPORT_PATH, report, runningPart } from './protocol.ts'
 import type { CompilerService } from './service.ts'
 
 const BODY_BYTES_MAX = 2 * 1024 * 1024

@@ -1,9 +1,10 @@
 /** Config sync: keys that become nginx's configuration. `revisions/` has the revisions, `companion/` the process that installs them. */
+
+import type { OtherKind } from '../../changes/history/other-kinds.ts'
 import type { Config } from '../../config/config.ts'
 import { cameThroughGateway } from '../../http/access.ts'
 import { refuse } from '../../http/reply.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
-import type { OtherKind } from '../../platform/history/other-kinds.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
 import { edgeReports } from './revisions/edge-reports.ts'

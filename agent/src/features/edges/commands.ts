@@ -4,15 +4,15 @@ import { parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
-import { thousands } from '../../lib/thousands.ts'
 import {
   EDGES_PATH,
   type EdgeList,
   type ListedEdge,
   type RemovedEdge,
-} from '../../platform/edges/api-types.ts'
-import { CUT_OFF } from '../../platform/edges/in-force.ts'
-import { labelText } from '../../platform/rules/groups.ts'
+} from '../../edges/roster/api-types.ts'
+import { thousands } from '../../lib/thousands.ts'
+import { CUT_OFF } from '../../model/gateways/progress-text.ts'
+import { labelText } from '../../model/rules/groups.ts'
 
 const LIST = 'list the edges with their parents and labels'
 

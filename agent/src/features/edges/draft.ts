@@ -1,7 +1,8 @@
 /** Changes of the roster that are planned for one log entry. It shows the roster as it will be after them. */
+
+import type { Edge, Roster } from '../../edges/roster/roster.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
-import type { Edge, Roster } from '../../platform/edges/roster.ts'
-import type { Labels } from '../../platform/rules/groups.ts'
+import type { Labels } from '../../model/rules/groups.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 
 /** Nothing was changed. The message is for the operator. */

@@ -1,8 +1,9 @@
-/** Who is an edge. `registry.ts` has the overview; `tree/` is how edges get their data. */
+/** Who is an edge. `registry.ts` has the overview; `edges/` is how edges get their data. */
+
+import type { RuleBook } from '../../changes/rule-book.ts'
+import { FOLLOWS } from '../../edges/roster/api-types.ts'
 import { refuse } from '../../http/reply.ts'
-import { FOLLOWS } from '../../platform/edges/api-types.ts'
 import { type Feature, untilStopping } from '../feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { EdgesRefused } from './draft.ts'
 import { recordFeedKeys } from './feed-keys.ts'
 import { EdgeRegistry } from './registry.ts'

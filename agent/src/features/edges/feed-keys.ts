@@ -3,14 +3,14 @@
  * A voter repeats a notice to the leader until it finds its line.
  */
 import { z } from 'zod'
+import { edgeKey, feedAddress } from '../../edges/roster/api-types.ts'
+import { feedKeyOf, publicKeyText } from '../../edges/roster/keys.ts'
+import type { Roster } from '../../edges/roster/roster.ts'
+import { VOTER_FEED_PREFIX, voterFeedEdit } from '../../edges/roster/voter-feeds.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { NOTICE } from '../../node/notices.ts'
 import type { Cancel } from '../../os/clock.ts'
-import { edgeKey, feedAddress } from '../../platform/edges/api-types.ts'
-import { feedKeyOf, publicKeyText } from '../../platform/edges/keys.ts'
-import type { Roster } from '../../platform/edges/roster.ts'
-import { VOTER_FEED_PREFIX, voterFeedEdit } from '../../platform/edges/voter-feeds.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { NodeId } from '../../raft/types.ts'
 import type { Agent } from '../feature.ts'

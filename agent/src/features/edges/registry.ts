@@ -1,5 +1,5 @@
 /**
- * The leader's writes of the roster (`platform/edges/roster.ts`).
+ * The leader's writes of the roster (`edges/roster/roster.ts`).
  *
  *     raft-nginx join     ─► features/enrolment/edge-admission.ts ─┐
  *     POST /v1/edges      ─► routes.ts ────────────────────────────┼─► change ─► one log entry: roster, labels, history
@@ -9,22 +9,22 @@
  * another key without a removal.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { oneAtATime } from '../../os/one-at-a-time.ts'
-import { type KnownVoters, NEEDS_UPGRADE } from '../../platform/edges/api-types.ts'
+import type { RuleBook } from '../../changes/rule-book.ts'
+import { type KnownVoters, NEEDS_UPGRADE } from '../../edges/roster/api-types.ts'
 import {
   EDGES_IN_LEDGER_MAX,
   EDGES_MAX,
   type Edge,
   type Roster,
-} from '../../platform/edges/roster.ts'
+} from '../../edges/roster/roster.ts'
+import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
+import { GATEWAY_KIND, type Labels } from '../../model/rules/groups.ts'
+import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
-import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
 import { LedgerRefused } from '../../platform/ledger.ts'
 import { catchUp, WriteFailed } from '../../platform/records.ts'
-import { GATEWAY_KIND, type Labels } from '../../platform/rules/groups.ts'
 import { LEDGER_LEVEL } from '../../raft/ledger.ts'
 import type { Agent } from '../feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { EdgesRefused, RosterDraft } from './draft.ts'
 
 /** More labels in one write would wait for an import of rules. */

@@ -1,9 +1,6 @@
 /** `/v1/edges`: who is an edge. Hosts with a join token come in by `features/enrolment`. */
 import { z } from 'zod'
 import { LABELS } from '../../config/labels.ts'
-import { inPath, query, THROUGH_GATEWAY } from '../../http/operation.ts'
-import { originOf } from '../../http/origin.ts'
-import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
 import {
   EDGES_PATH,
   EDGES_PER_REQUEST_MAX,
@@ -15,8 +12,11 @@ import {
   knownVoters,
   type RemovedEdge,
   removedEdge,
-} from '../../platform/edges/api-types.ts'
-import type { Tree } from '../../platform/edges/tree.ts'
+} from '../../edges/roster/api-types.ts'
+import { inPath, query, THROUGH_GATEWAY } from '../../http/operation.ts'
+import { originOf } from '../../http/origin.ts'
+import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
+import type { Tree } from '../../platform/gather/tree.ts'
 import { joinRecords } from '../../platform/join-records.ts'
 import { catchUp } from '../../platform/records.ts'
 import type { Agent } from '../feature.ts'

@@ -1,9 +1,9 @@
 /** What a new edge, a voter and the leader send each other. `edge-reception.ts` shows the order. */
 import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
+import { edgeKey, edgeName, feedAddress, knownVoters } from '../../edges/roster/api-types.ts'
+import { publicKeyOf } from '../../edges/roster/keys.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import { edgeKey, edgeName, feedAddress, knownVoters } from '../../platform/edges/api-types.ts'
-import { publicKeyOf } from '../../platform/edges/keys.ts'
 import { admissionRequest, application, welcome } from './messages.ts'
 
 export const EDGE_ADMISSION_PATH = '/v1/cluster/edge-admission'

@@ -3,8 +3,8 @@
 import { type KeyObject, sign, verify } from 'node:crypto'
 import { z } from 'zod'
 import { LABELS } from '../../config/labels.ts'
+import { EDGES_MAX } from '../../edges/roster/roster.ts'
 import { parseHostPort } from '../../os/sockets.ts'
-import { EDGES_MAX } from '../../platform/edges/roster.ts'
 import { JOIN_ROLES } from '../../platform/join-records.ts'
 import { NODE_ID } from '../../raft/types.ts'
 

@@ -1,16 +1,17 @@
 /** Applies the rules of `admission.ts` on the leader. It needs no key of the CA, which a new leader may lack. */
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { noteMemberChange } from '../../changes/history/members.ts'
+import { recordAfterwards } from '../../changes/history/record.ts'
+import type { RuleBook } from '../../changes/rule-book.ts'
+import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
 import type { MembershipChange } from '../../node/node-api.ts'
-import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
-import { noteMemberChange } from '../../platform/history/members.ts'
-import { recordAfterwards } from '../../platform/history/record.ts'
 import { catchUp, type RecordReader, WriteFailed } from '../../platform/records.ts'
 import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
 import type { NodeId } from '../../raft/types.ts'
 import { type EdgeRegistry, EdgesRefused, type RosterDraft } from '../edges/feature.ts'
 import type { Agent } from '../feature.ts'
-import { type RuleBook, writeLabels } from '../rules/feature.ts'
+import { writeLabels } from '../rules/feature.ts'
 import {
   type ClusterState,
   listTokens,

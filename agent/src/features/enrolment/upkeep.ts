@@ -15,7 +15,7 @@ import {
 } from '../../peers/credentials.ts'
 import { fingerprintOf, isExposed } from '../../peers/member-keys.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../platform/agent-client.ts'
-import { askAgent } from '../../platform/members.ts'
+import { askAgent } from '../../platform/gather/members.ts'
 import type { Identity } from '../../raft/types.ts'
 import { type Certificates, caOf, issuerOf, readCa, readCertificates } from './ca.ts'
 import { rememberMembers } from './known-members.ts'

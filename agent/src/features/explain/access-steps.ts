@@ -1,9 +1,9 @@
 /** Who gets into a path of a site: as features/sites/compiled/access-lines.ts has nginx decide. */
 import { hash } from 'node:crypto'
-import type { Outcome } from '../../platform/explain.ts'
-import { contains, parseNetwork } from '../../platform/network.ts'
-import type { Place } from '../../platform/sites/parts.ts'
-import { hashPassword } from '../../platform/sites/passwords.ts'
+import type { Outcome } from '../../model/explain.ts'
+import { contains, parseNetwork } from '../../model/network.ts'
+import type { Place } from '../../model/sites/parts.ts'
+import { hashPassword } from '../../model/sites/passwords.ts'
 import { credentialsOf } from './script.ts'
 import type { Visit } from './visit.ts'
 import { refused, type Trail } from './world.ts'

@@ -8,10 +8,11 @@
  *
  * What must never happen: an explanation counts a hit, fills a bucket, or reaches a server.
  */
+
+import type { OwnServer } from '../../compiler/own-servers.ts'
+import type { Explanation, Outcome } from '../../model/explain.ts'
+import { namesOf } from '../../model/sites/parts.ts'
 import { primaryName } from '../../nginx/config/server-name.ts'
-import type { Explanation, Outcome } from '../../platform/explain.ts'
-import type { OwnServer } from '../../platform/rules/own-servers.ts'
-import { namesOf } from '../../platform/sites/parts.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import { type Visitor, visitorOf } from './proxy.ts'
 import { applyRules } from './rule-steps.ts'

@@ -1,21 +1,17 @@
 /** Says what a request would meet. `explain.ts` has the overview. */
+
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, route } from '../../http/route.ts'
-import { edgeAddress } from '../../platform/edges/tree.ts'
-import {
-  EXPLAIN_PATH,
-  type Explanation,
-  explainRequest,
-  explanation,
-} from '../../platform/explain.ts'
-import { askAgent, type MemberFailed } from '../../platform/members.ts'
-import { obstacleOf } from '../../platform/rules/gateway-state.ts'
-import type { Site } from '../../platform/sites/site.ts'
+import { EXPLAIN_PATH, type Explanation, explainRequest, explanation } from '../../model/explain.ts'
+import { obstacleOf } from '../../model/gateways/state.ts'
+import type { Site } from '../../model/sites/site.ts'
+import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
+import { edgeAddress } from '../../platform/gather/tree.ts'
 import type { SiteFollower } from '../certificates/feature.ts'
 import type { LocalGateway } from '../compiler/feature.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { serversOfPool } from '../pools/feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { BadQuestion, visitOf } from './visit.ts'
 import type { World } from './world.ts'
 

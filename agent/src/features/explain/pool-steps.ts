@@ -1,7 +1,7 @@
 /** The canary and the servers that a request meets. nginx's own script chooses: see script.ts. */
-import type { Outcome } from '../../platform/explain.ts'
-import type { PoolRow } from '../../platform/njs-types.ts'
-import type { ServerStatus } from '../../platform/pools/api-types.ts'
+import type { Outcome } from '../../model/explain.ts'
+import type { PoolRow } from '../../model/njs-types.ts'
+import type { ServerStatus } from '../../model/pools/api-types.ts'
 import { noteHit } from './rule-steps.ts'
 import { runScript, type Scene } from './script.ts'
 import { refused, served, type Trail, type World } from './world.ts'

@@ -1,6 +1,6 @@
 /** What nginx's realip module and the lines of features/proxies/native.ts make of a request. */
 import { isIP } from 'node:net'
-import { contains, formatNetwork, parseNetwork } from '../../platform/network.ts'
+import { contains, formatNetwork, parseNetwork } from '../../model/network.ts'
 import { PROXY_ID, PROXY_PROTOCOL, type ProxyRule, schemeOf } from '../proxies/feature.ts'
 import { headerValue, type Visit } from './visit.ts'
 import type { Trail, World } from './world.ts'

@@ -1,5 +1,5 @@
 /** The rules that a request meets. nginx's own script decides: see script.ts. */
-import type { Outcome } from '../../platform/explain.ts'
+import type { Outcome } from '../../model/explain.ts'
 import { type Effects, runScript, type Scene } from './script.ts'
 import { redirected, refused, type Trail, type World } from './world.ts'
 

@@ -6,8 +6,8 @@ import * as crypto from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { compileFunction } from 'node:vm'
+import { parseNetwork } from '../../model/network.ts'
 import { PACKAGE_ROOT } from '../../os/package-files.ts'
-import { parseNetwork } from '../../platform/network.ts'
 import { acceptedHeaders, headerValue, type Visit } from './visit.ts'
 
 type Variables = Record<string, string | undefined>

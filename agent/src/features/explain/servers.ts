@@ -1,15 +1,15 @@
 /** Which `server` and which `location` nginx chooses. */
 
 import { createContext, Script } from 'node:vm'
+import type { OwnLocation, OwnServer } from '../../compiler/own-servers.ts'
+import { namesOf } from '../../model/sites/parts.ts'
+import type { Site } from '../../model/sites/site.ts'
 import {
   findLocation,
   type LocationMatch,
   parseLocationMatch,
 } from '../../nginx/config/location.ts'
 import { findName } from '../../nginx/config/server-name.ts'
-import type { OwnLocation, OwnServer } from '../../platform/rules/own-servers.ts'
-import { namesOf } from '../../platform/sites/parts.ts'
-import type { Site } from '../../platform/sites/site.ts'
 import type { Visit } from './visit.ts'
 import type { World } from './world.ts'
 

@@ -1,7 +1,7 @@
 /** The request to explain, as nginx would have parsed it. */
 import { isIP } from 'node:net'
-import type { ExplainRequest } from '../../platform/explain.ts'
-import { formatNetwork, parseNetwork } from '../../platform/network.ts'
+import type { ExplainRequest } from '../../model/explain.ts'
+import { formatNetwork, parseNetwork } from '../../model/network.ts'
 
 /** Begins with the field. */
 export class BadQuestion extends Error {}

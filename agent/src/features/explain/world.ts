@@ -1,10 +1,11 @@
 /** All that an explanation is made from, and the record that its parts write. */
-import type { ExplainStep, Explanation, Outcome } from '../../platform/explain.ts'
-import type { ServerStatus } from '../../platform/pools/api-types.ts'
-import type { CommonFields } from '../../platform/rules/api-types.ts'
-import type { SiteProblem } from '../../platform/rules/compiled.ts'
-import type { OwnServer } from '../../platform/rules/own-servers.ts'
-import type { Site } from '../../platform/sites/site.ts'
+
+import type { OwnServer } from '../../compiler/own-servers.ts'
+import type { ExplainStep, Explanation, Outcome } from '../../model/explain.ts'
+import type { ServerStatus } from '../../model/pools/api-types.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { SiteProblem } from '../../model/rules/compiled.ts'
+import type { Site } from '../../model/sites/site.ts'
 
 /** As one gateway has it. */
 export interface World {

@@ -1,7 +1,7 @@
 import { z } from 'zod'
 import type { MemberStatus } from '../../node/node-api.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'
-import { askAgent, type MemberFailed } from '../../platform/members.ts'
+import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
 import { conditionsOf } from './conditions.ts'
 import { sharedState } from './fleet-types.ts'
 import { parseSentReport, type Report } from './report.ts'

@@ -1,6 +1,6 @@
 /** The conditions of `agent/docs/alerts.yml` that a member can tell by itself. A test compares the limits. */
-import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
-import { hasProblem, obstacleOf } from '../../platform/rules/gateway-state.ts'
+import type { GatewayReport } from '../../model/gateways/report.ts'
+import { hasProblem, obstacleOf } from '../../model/gateways/state.ts'
 import type { AlertName } from './fleet-types.ts'
 import type { Condition } from './report.ts'
 

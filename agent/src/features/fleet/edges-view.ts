@@ -6,18 +6,9 @@
  * The tree is asked only while somebody looks, and all who look share the result.
  */
 import { z } from 'zod'
-import { type Folded, folded } from '../../platform/edges/fold.ts'
-import { CUT_OFF, EDGE_IS_OFF } from '../../platform/edges/in-force.ts'
-import type { Roster } from '../../platform/edges/roster.ts'
-import { SharedResult } from '../../platform/edges/shared-result.ts'
-import {
-  type Gather,
-  NOTHING_GATHERED,
-  type Place,
-  type Topic,
-  type Tree,
-} from '../../platform/edges/tree.ts'
-import type { Labels } from '../../platform/rules/groups.ts'
+import type { Roster } from '../../edges/roster/roster.ts'
+import { CUT_OFF, EDGE_IS_OFF } from '../../model/gateways/progress-text.ts'
+import type { Labels } from '../../model/rules/groups.ts'
 import {
   type EdgeProblem,
   edgeProblems,
@@ -25,7 +16,16 @@ import {
   mergeEdgeProblems,
   reportOfEdges,
   type ServingProblem,
-} from '../../platform/traffic/problems.ts'
+} from '../../model/traffic/problems.ts'
+import { type Folded, folded } from '../../platform/gather/fold.ts'
+import { SharedResult } from '../../platform/gather/shared-result.ts'
+import {
+  type Gather,
+  NOTHING_GATHERED,
+  type Place,
+  type Topic,
+  type Tree,
+} from '../../platform/gather/tree.ts'
 import { type EdgeDetail, type EdgeFleet, finding } from './edge-types.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
 import type { FleetProblem } from './fleet-types.ts'

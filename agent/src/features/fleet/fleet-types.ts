@@ -4,7 +4,7 @@
  */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
-import { gatewayReport } from '../../platform/rules/gateway-report.ts'
+import { gatewayReport } from '../../model/gateways/report.ts'
 
 /** The alerts of `agent/docs/alerts.yml`. */
 export type AlertName =

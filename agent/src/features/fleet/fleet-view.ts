@@ -13,11 +13,11 @@
  * What must never happen: memory that grows with the names that clients invent, or a silent member that holds up the others.
  */
 import { messageOf } from '../../lib/error-message.ts'
+import { joinProblems } from '../../model/traffic/problems.ts'
 import type { EdgeStatus, MemberStatus } from '../../node/node-api.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'
-import { NO_TREE } from '../../platform/edges/tree.ts'
-import { joinProblems } from '../../platform/traffic/problems.ts'
+import { NO_TREE } from '../../platform/gather/tree.ts'
 import { askMember, type MemberAnswer } from './ask-member.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
 import type { AlertName, Fleet, FleetHistory, FleetMember, FleetProblem } from './fleet-types.ts'

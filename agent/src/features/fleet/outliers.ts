@@ -1,8 +1,8 @@
 /** What makes an edge an outlier, and the summary of all edges. Pure. */
 
 import { thousands } from '../../lib/thousands.ts'
-import type { Folded } from '../../platform/edges/fold.ts'
-import { EDGE_IS_OFF, namesText } from '../../platform/edges/in-force.ts'
+import { EDGE_IS_OFF, namesText } from '../../model/gateways/progress-text.ts'
+import type { Folded } from '../../platform/gather/fold.ts'
 import type { EdgeFleet, EdgeGroup, Finding } from './edge-types.ts'
 import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
 import type { AlertName, FleetProblem, MemberState } from './fleet-types.ts'

@@ -1,5 +1,7 @@
 /** `raft-nginx log`, `diff`, `undo` and `rollback`. */
 import { InvalidArgumentError } from 'commander'
+import { confirmChanges } from '../../changes/cli/changes.ts'
+import { reportAndConfirm } from '../../changes/cli/everywhere.ts'
 import { reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
@@ -17,10 +19,9 @@ import {
   ROLLBACK_PATH,
   type RollbackRequest,
   UNDO_PATH,
-} from '../../platform/history/api-types.ts'
-import { totalOf } from '../../platform/history/words.ts'
-import { MOMENT_EXAMPLES, parseMoment } from '../../platform/moment.ts'
-import { confirmChanges, reportAndConfirm } from '../rules/commands.ts'
+} from '../../model/history/api-types.ts'
+import { totalOf } from '../../model/history/words.ts'
+import { MOMENT_EXAMPLES, parseMoment } from '../../model/moment.ts'
 import type { Point } from './reader.ts'
 import { differenceText, logText, pointText, revertedLines } from './text.ts'
 

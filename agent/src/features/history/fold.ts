@@ -1,9 +1,9 @@
 /** Sums changes up: each object as it was before the first of them, and after the last. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Change, ChangedObject, Difference } from '../../platform/history/api-types.ts'
-import type { Entry, RecordedObject } from '../../platform/history/storage.ts'
-import { countsOf } from '../../platform/history/words.ts'
-import { HIDDEN } from '../../platform/sites/site.ts'
+import type { Entry, RecordedObject } from '../../changes/history/storage.ts'
+import type { Change, ChangedObject, Difference } from '../../model/history/api-types.ts'
+import { countsOf } from '../../model/history/words.ts'
+import { HIDDEN } from '../../model/sites/site.ts'
 import type { History } from './reader.ts'
 
 export interface Folded extends RecordedObject {

@@ -1,8 +1,8 @@
 /** The list of changes, and differences, as far as the caller may see them. */
 import { z } from 'zod'
-import type { Change, ChangeList, Difference } from '../../platform/history/api-types.ts'
-import { type Entry, LANES } from '../../platform/history/storage.ts'
-import { authorText, outlineOf, summaryBySite, totalOf } from '../../platform/history/words.ts'
+import { type Entry, LANES } from '../../changes/history/storage.ts'
+import type { Change, ChangeList, Difference } from '../../model/history/api-types.ts'
+import { authorText, outlineOf, summaryBySite, totalOf } from '../../model/history/words.ts'
 import { fold, isChanged, pageOf } from './fold.ts'
 import { type History, isAfter, NotInHistory } from './reader.ts'
 import type { Sight } from './sight.ts'

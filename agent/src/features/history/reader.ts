@@ -1,7 +1,6 @@
-/** Reads the records of platform/history/storage.ts from this node's own data. */
+/** Reads the records of changes/history/storage.ts from this node's own data. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { inflateRawSync } from 'node:zlib'
-import type { Change } from '../../platform/history/api-types.ts'
 import {
   ENTRIES,
   type Entry,
@@ -11,7 +10,8 @@ import {
   PARTS,
   type RecordedObject,
   readHead,
-} from '../../platform/history/storage.ts'
+} from '../../changes/history/storage.ts'
+import type { Change } from '../../model/history/api-types.ts'
 import type { RecordReader } from '../../platform/records.ts'
 
 /** What was asked for is not in the history. The message is for the operator. */

@@ -2,29 +2,26 @@
  * Undo and rollback. Each is an ordinary write of rules by its caller, with all checks of rights and room, so it can do
  * nothing that the caller could not type. The write fails if one of its objects has changed since the plan, and is planned again.
  */
+
+import type { OtherKind, WayBack } from '../../changes/history/other-kinds.ts'
+import type { RecordedObject } from '../../changes/history/storage.ts'
+import { mayAccess, RuleRestorer } from '../../changes/restoring.ts'
+import type { RuleBook } from '../../changes/rule-book.ts'
+import type { RuleWrite } from '../../changes/rule-writer.ts'
 import { askerOf } from '../../http/origin.ts'
 import { type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
-import type { Clock } from '../../os/clock.ts'
-import { oneAtATime } from '../../os/one-at-a-time.ts'
 import type {
   Change,
   Reverted,
   RollbackRequest,
   UndoRequest,
-} from '../../platform/history/api-types.ts'
-import type { OtherKind, WayBack } from '../../platform/history/other-kinds.ts'
-import type { RecordedObject } from '../../platform/history/storage.ts'
+} from '../../model/history/api-types.ts'
+import { CHANGES_MAX } from '../../model/rules/api-types.ts'
+import type { Clock } from '../../os/clock.ts'
+import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { catchUp } from '../../platform/records.ts'
-import { CHANGES_MAX } from '../../platform/rules/api-types.ts'
-import {
-  authorOf,
-  failureOf,
-  mayAccess,
-  type RuleBook,
-  RuleRestorer,
-  type RuleWrite,
-} from '../rules/feature.ts'
+import { authorOf, failureOf } from '../rules/feature.ts'
 import { fold, pageOf } from './fold.ts'
 import { History } from './reader.ts'
 import { CannotRevert, rollbackTargets, type Scene, type Targets, undoTargets } from './targets.ts'

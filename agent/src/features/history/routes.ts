@@ -1,5 +1,6 @@
 /** `/v1/changes`: who has changed what, the differences, undo and rollback. */
 import { z } from 'zod'
+import type { OtherKind } from '../../changes/history/other-kinds.ts'
 import { checkOperator } from '../../http/access.ts'
 import { header, index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { askerOf } from '../../http/origin.ts'
@@ -24,9 +25,8 @@ import {
   rollbackRequest,
   UNDO_PATH,
   undoRequest,
-} from '../../platform/history/api-types.ts'
-import type { OtherKind } from '../../platform/history/other-kinds.ts'
-import type { RuleKind } from '../../platform/rules/kind.ts'
+} from '../../model/history/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import { differenceOf, diffQuery, flag, listChanges, listQuery, point, whole } from './listing.ts'
 import { History } from './reader.ts'
 import type { Reverter } from './reverter.ts'

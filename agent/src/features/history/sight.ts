@@ -1,9 +1,11 @@
 /** What a caller may read of the history: no more than the routes for the objects themselves would show it. */
+
+import type { RecordedObject } from '../../changes/history/storage.ts'
+import { mayAccess } from '../../changes/restoring.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import type { Request } from '../../http/route.ts'
-import type { RecordedObject } from '../../platform/history/storage.ts'
-import type { RuleKind } from '../../platform/rules/kind.ts'
-import { authorOf, mayAccess } from '../rules/feature.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { authorOf } from '../rules/feature.ts'
 
 const FOR_ADMINS_ONLY = ['token', 'acl', 'join-token', 'keys', 'key-versions']
 

@@ -1,7 +1,7 @@
 /** Which recorded objects a search by kind and id asks for. A search for a site includes the site's own pools. */
-import type { ChangedObject } from '../../platform/history/api-types.ts'
-import { SITE_PART_KINDS, siteOf } from '../../platform/history/site-parts.ts'
-import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
+import type { ChangedObject } from '../../model/history/api-types.ts'
+import { SITE_PART_KINDS, siteOf } from '../../model/history/site-parts.ts'
+import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 
 type Named = Pick<ChangedObject, 'kind' | 'id'>
 

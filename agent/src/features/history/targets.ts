@@ -1,12 +1,13 @@
 /** Which objects an undo or a rollback brings back to their `before`. It reads only. */
+
+import { whyLeft } from '../../changes/history/other-kinds.ts'
+import { type Entry, LANES, type RecordedObject } from '../../changes/history/storage.ts'
+import type { RuleRestorer } from '../../changes/restoring.ts'
 import type { Work } from '../../lib/work.ts'
+import type { Change, RollbackRequest } from '../../model/history/api-types.ts'
+import { SITE_PART_KINDS, siteOf } from '../../model/history/site-parts.ts'
+import { authorText } from '../../model/history/words.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import type { Change, RollbackRequest } from '../../platform/history/api-types.ts'
-import { whyLeft } from '../../platform/history/other-kinds.ts'
-import { SITE_PART_KINDS, siteOf } from '../../platform/history/site-parts.ts'
-import { type Entry, LANES, type RecordedObject } from '../../platform/history/storage.ts'
-import { authorText } from '../../platform/history/words.ts'
-import type { RuleRestorer } from '../rules/feature.ts'
 import { type Folded, fold, isChanged, nameOf } from './fold.ts'
 import { type History, isAfter } from './reader.ts'
 

@@ -1,10 +1,10 @@
 /** What the commands of the history print. Times are in the local zone. */
 import { countOf } from '../../cli/changes.ts'
 import { type Context, formatTable } from '../../cli/context.ts'
-import type { Change, Difference, Reverted } from '../../platform/history/api-types.ts'
-import { objectLines } from '../../platform/history/object-lines.ts'
-import { authorText, countsText, titleOf } from '../../platform/history/words.ts'
-import { momentText } from '../../platform/moment.ts'
+import type { Change, Difference, Reverted } from '../../model/history/api-types.ts'
+import { objectLines } from '../../model/history/object-lines.ts'
+import { authorText, countsText, titleOf } from '../../model/history/words.ts'
+import { momentText } from '../../model/moment.ts'
 import type { Point } from './reader.ts'
 
 /** For an undo or rollback that was made. */

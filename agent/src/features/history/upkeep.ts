@@ -1,6 +1,5 @@
 /** The leader keeps the history within its bounds, and each member writes a line for each change into its journal. */
-import type { Logger } from '../../lib/logger.ts'
-import type { Operation } from '../../machine/kv/transaction.ts'
+
 import {
   ENTRIES,
   type Entry,
@@ -11,8 +10,10 @@ import {
   OPEN,
   PARTS,
   readHead,
-} from '../../platform/history/storage.ts'
-import { authorText, titleOf } from '../../platform/history/words.ts'
+} from '../../changes/history/storage.ts'
+import type { Logger } from '../../lib/logger.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import { authorText, titleOf } from '../../model/history/words.ts'
 import { commit, type RecordNode, type RecordReader } from '../../platform/records.ts'
 import { History } from './reader.ts'
 

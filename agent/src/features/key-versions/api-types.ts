@@ -1,7 +1,7 @@
 /** The JSON of `/v1/versions`. Imports nothing of Node. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
-import { origin } from '../../platform/history/api-types.ts'
+import { origin } from '../../model/history/api-types.ts'
 
 export const VERSIONS_PATH = '/v1/versions'
 

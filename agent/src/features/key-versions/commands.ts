@@ -8,8 +8,8 @@ import type { Command } from '../../cli/command.ts'
 import { type Context, formatTable, parseCount, printResult } from '../../cli/context.ts'
 import { withQuery } from '../../client/encoding.ts'
 import { messageOf } from '../../lib/error-message.ts'
-import { authorText } from '../../platform/history/words.ts'
-import { momentText, parseMoment } from '../../platform/moment.ts'
+import { authorText } from '../../model/history/words.ts'
+import { momentText, parseMoment } from '../../model/moment.ts'
 import {
   type ChangePage,
   type KeptVersion,

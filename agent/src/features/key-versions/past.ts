@@ -1,4 +1,6 @@
 /** Reads the versions of keys, and rolls them back. */
+
+import { recordAfterwards } from '../../changes/history/record.ts'
 import { proposeKeyWrite } from '../../http/key-writes.ts'
 import { originOf } from '../../http/origin.ts'
 import {
@@ -20,9 +22,8 @@ import { operation } from '../../machine/kv/transaction.ts'
 import type { NoPast, Version } from '../../machine/kv/versions/answers.ts'
 import type { Content, Provenance } from '../../machine/kv/versions/codec.ts'
 import { type RollbackSummary, summarize } from '../../machine/kv/versions/rollback.ts'
+import { BY_THE_CLUSTER, type Origin } from '../../model/history/api-types.ts'
 import { bufferOf } from '../../os/buffers.ts'
-import { BY_THE_CLUSTER, type Origin } from '../../platform/history/api-types.ts'
-import { recordAfterwards } from '../../platform/history/record.ts'
 import { catchUp } from '../../platform/records.ts'
 import {
   type ChangePage,

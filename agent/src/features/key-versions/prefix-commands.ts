@@ -5,7 +5,7 @@ import { jsonRequest } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
-import { momentText } from '../../platform/moment.ts'
+import { momentText } from '../../model/moment.ts'
 import {
   DEFAULT_BOUNDS,
   keepRequest,

@@ -1,4 +1,6 @@
 /** Turns versions on and off for a prefix. */
+
+import { recordAfterwards } from '../../changes/history/record.ts'
 import type { Api } from '../../http/exchange.ts'
 import { checkKey } from '../../http/key-names.ts'
 import { VERSIONS_LEVEL } from '../../http/key-writes.ts'
@@ -11,7 +13,6 @@ import { type KeepResult, VERSIONED_PREFIXES_MAX } from '../../machine/kv/versio
 import type { WriteOutcome } from '../../node/node-api.ts'
 import { bufferOf } from '../../os/buffers.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
-import { recordAfterwards } from '../../platform/history/record.ts'
 import { catchUp, query, type RecordReader, WriteFailed } from '../../platform/records.ts'
 import {
   DAY_MS,

@@ -1,13 +1,13 @@
 import { InvalidArgumentError } from 'commander'
-import type { Command } from '../../cli/command.ts'
-import type { Context } from '../../cli/context.ts'
+import { setRules } from '../../changes/cli/changes.ts'
 import {
   addRemoveListShow,
   type CommonOptions,
   commonFields,
-  setRules,
   withCommonOptions,
-} from '../rules/commands.ts'
+} from '../../changes/cli/kind-commands.ts'
+import type { Command } from '../../cli/command.ts'
+import type { Context } from '../../cli/context.ts'
 
 const kind = 'limit'
 

@@ -1,6 +1,6 @@
 import type { Logger } from '../../lib/logger.ts'
+import type { Count } from '../../model/njs-types.ts'
 import type { Clock } from '../../os/clock.ts'
-import type { Count } from '../../platform/njs-types.ts'
 
 /** njs/src/limits/handlers/limit-verdict.ts counts under this name, and the id of the limit. */
 const HIT = 'crowded '

@@ -1,8 +1,8 @@
 /** The hits of rules on edges. They are gathered when somebody lists rules, so they cost nothing until then. */
 import { z } from 'zod'
+import type { Count } from '../../model/njs-types.ts'
 import type { Clock } from '../../os/clock.ts'
-import type { Gather, Tree } from '../../platform/edges/tree.ts'
-import type { Count } from '../../platform/njs-types.ts'
+import type { Gather, Tree } from '../../platform/gather/tree.ts'
 
 /** Of each kind, the rules with the most hits. */
 const RULES_PER_KIND = 1_000

@@ -1,6 +1,6 @@
+import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import { type Feature, untilStopping } from '../feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { Counts, NginxCounters } from './counts.ts'
 import { EdgeHits } from './edge-hits.ts'
 import { bucketsOf, type KnownLimit, LIMIT, type Limit } from './limit.ts'

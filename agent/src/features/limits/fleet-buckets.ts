@@ -1,4 +1,4 @@
-import type { Count } from '../../platform/njs-types.ts'
+import type { Count } from '../../model/njs-types.ts'
 
 interface Bucket {
   emptyAt: number

@@ -1,4 +1,4 @@
-import type { Count } from '../../platform/njs-types.ts'
+import type { Count } from '../../model/njs-types.ts'
 import type { NodeId } from '../../raft/types.ts'
 
 export interface RuleHits {

@@ -2,7 +2,7 @@
 
 import { createHash } from 'node:crypto'
 import { z } from 'zod'
-import type { CompiledLimit, LimitCondition } from '../../platform/njs-types.ts'
+import type { CompiledLimit, LimitCondition } from '../../model/njs-types.ts'
 import {
   COMMON_FIELDS,
   LINE,
@@ -10,9 +10,9 @@ import {
   type RuleKind,
   variableOf,
   wholeCompiler,
-} from '../../platform/rules/kind.ts'
-import { FIELD, LIMIT_FIELDS, parseRate, RUNS_RULES } from '../../platform/rules/limit-fields.ts'
-import { SITE_VARIABLE, siteOfOwnRule } from '../../platform/sites/own-rules.ts'
+} from '../../model/rules/kind.ts'
+import { FIELD, LIMIT_FIELDS, parseRate, RUNS_RULES } from '../../model/rules/limit-fields.ts'
+import { SITE_VARIABLE, siteOfOwnRule } from '../../model/sites/own-rules.ts'
 import { PREFIX_LENGTH } from './fleet-buckets.ts'
 import { nativeLimits } from './native.ts'
 import { type Conditions, rowsOf } from './rows.ts'

@@ -1,8 +1,9 @@
 /** Rate limits on the compiled way. Counting needs njs, so nginx only finds out whether a request may meet a limit. */
-import type { CompiledLimit } from '../../platform/njs-types.ts'
-import type { NativePart, Surroundings, Trigger } from '../../platform/rules/compiled.ts'
-import { quoted, WORD_BYTES_MAX } from '../../platform/rules/native-tables.ts'
-import { SITE_LIMIT_VARIABLE, SITE_VARIABLE } from '../../platform/sites/own-rules.ts'
+
+import { quoted, WORD_BYTES_MAX } from '../../compiler/native-tables.ts'
+import type { CompiledLimit } from '../../model/njs-types.ts'
+import type { NativePart, Surroundings, Trigger } from '../../model/rules/compiled.ts'
+import { SITE_LIMIT_VARIABLE, SITE_VARIABLE } from '../../model/sites/own-rules.ts'
 import { conditionsOf, PLACES_MAX } from './rows.ts'
 
 /** nginx refuses a configuration that names a variable which does not exist. */

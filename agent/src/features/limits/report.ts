@@ -7,8 +7,8 @@
  */
 
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts'
+import type { Count } from '../../model/njs-types.ts'
 import { NOTICE, NOTICE_BYTES_MAX } from '../../node/notices.ts'
-import type { Count } from '../../platform/njs-types.ts'
 import type { NodeId } from '../../raft/types.ts'
 
 const KINDS = ['limitCosts', 'limitDebts', 'ruleHits'] as const

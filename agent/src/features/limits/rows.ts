@@ -16,8 +16,8 @@
  *     `limit`                all others, after two letters: `h` if there are rows of hosts, `p` of paths, else `-`
  */
 import { createHash } from 'node:crypto'
-import type { CompiledLimit, LimitIndex } from '../../platform/njs-types.ts'
-import { SITE_VARIABLE } from '../../platform/sites/own-rules.ts'
+import type { CompiledLimit, LimitIndex } from '../../model/njs-types.ts'
+import { SITE_VARIABLE } from '../../model/sites/own-rules.ts'
 
 /** By nginx variable, or `/` for the path: the values of which the request must have one. */
 export type Conditions = ReadonlyMap<string, readonly string[]>

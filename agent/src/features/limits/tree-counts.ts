@@ -16,7 +16,7 @@
  * What must never happen: a debt ends later than the visitor's requests justify. So every date errs on the early side
  * (`tree-report.ts`), and a debt that was told is never added to: it may already contain the next cost to arrive.
  */
-import type { Count } from '../../platform/njs-types.ts'
+import type { Count } from '../../model/njs-types.ts'
 import type { NodeId } from '../../raft/types.ts'
 import { Budget } from './budget.ts'
 import { type Child, TIER_COSTS_PER_SECOND } from './child-caps.ts'

@@ -1,7 +1,7 @@
 /** With whom a host exchanges counts for the tree of edges, and how it dates them. `tree-counts.ts` has the overview. */
 import { decodeOrNull } from '../../lib/bytes.ts'
 import type { Clock } from '../../os/clock.ts'
-import type { Notices, Tree } from '../../platform/edges/tree.ts'
+import type { Notices, Tree } from '../../platform/gather/tree.ts'
 import { asNodeId, type NodeId } from '../../raft/types.ts'
 import { type Child, ChildCaps } from './child-caps.ts'
 import type { PeerReports } from './report.ts'

@@ -1,10 +1,10 @@
 /** `raft-nginx pool` and `canary` */
 
+import { withCommonOptions } from '../../changes/cli/kind-commands.ts'
 import { YES_OPTION, type YesOption } from '../../cli/ask.ts'
 import { did } from '../../cli/changes.ts'
 import type { Command } from '../../cli/command.ts'
 import type { Context } from '../../cli/context.ts'
-import { withCommonOptions } from '../rules/commands.ts'
 import { SERVER_WORDS } from './addresses.ts'
 import { addCanaryCommands } from './cli/canary-commands.ts'
 import { confirmEnded, type WaitOption, withWaitOption } from './cli/drain-wait.ts'

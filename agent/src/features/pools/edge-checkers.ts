@@ -3,13 +3,13 @@
  * answer; one that does not goes to the end of the group's list.
  */
 import { createHash } from 'node:crypto'
+import type { RuleBook } from '../../changes/rule-book.ts'
+import type { Roster } from '../../edges/roster/roster.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
-import type { Roster } from '../../platform/edges/roster.ts'
-import { edgeAddress, type Tree } from '../../platform/edges/tree.ts'
-import { askAgent, type Question } from '../../platform/members.ts'
-import type { RuleBook } from '../rules/feature.ts'
+import { askAgent, type Question } from '../../platform/gather/members.ts'
+import { edgeAddress, type Tree } from '../../platform/gather/tree.ts'
 
 const CHECKERS = 3
 /** While edges are off, so many are tried for one question. */

@@ -1,13 +1,13 @@
 /** Which edges still have requests at some servers. The result names a few, and counts the others. */
 import { z } from 'zod'
 import { thousands } from '../../lib/thousands.ts'
-import type { Topic } from '../../platform/edges/tree.ts'
 import {
   type GatewayRequests,
   type RequestsQuestion,
   requestsQuestion,
-} from '../../platform/pools/api-types.ts'
-import { LINE } from '../../platform/rules/kind.ts'
+} from '../../model/pools/api-types.ts'
+import { LINE } from '../../model/rules/kind.ts'
+import type { Topic } from '../../platform/gather/tree.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
 
 const NAMED_MAX = 10

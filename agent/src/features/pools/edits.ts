@@ -1,6 +1,6 @@
 /** A pool's servers are in two rules: those that an operator lists, and those that have registered themselves. */
 import { isDeepStrictEqual } from 'node:util'
-import type { RuleChange } from '../../platform/rules/api-types.ts'
+import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { Pool, PoolServer, RegisteredServer, RegisteredServers } from './schema.ts'
 
 export interface Indexed<Rule> {

@@ -9,12 +9,12 @@
  * njs/src/pools/pool.ts has the way of a request.
  */
 
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { refuse } from '../../http/reply.ts'
+import type { GatewayReport } from '../../model/gateways/report.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
-import type { Tree } from '../../platform/edges/tree.ts'
-import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
+import type { Tree } from '../../platform/gather/tree.ts'
 import { type Feature, untilStopping } from '../feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { EdgeCheckers } from './edge-checkers.ts'
 import { startHealthChecks } from './health-checker.ts'
 import { withdrawTunnels } from './old-tunnels.ts'

@@ -1,17 +1,17 @@
 /** For `rules check`: lines that work with an upstream block, and would do something else with a pool. */
 
-import type { HostNginx } from '../../nginx/config/host-nginx.ts'
-import { inherited, named, shown } from '../../nginx/config/syntax.ts'
-import type { PoolHeaders } from '../../platform/rules/compiled.ts'
-import { type Finding, findingAt } from '../../platform/rules/findings.ts'
-import { hiddenHeaders, hiddenLines } from '../../platform/rules/pool-headers.ts'
+import { hiddenHeaders, hiddenLines } from '../../compiler/pool-headers.ts'
 import {
   isOurs,
   isTls,
   PASS_VARIABLE,
   type PoolLocation,
   poolLocations,
-} from '../../platform/rules/pool-locations.ts'
+} from '../../compiler/pool-locations.ts'
+import type { PoolHeaders } from '../../model/rules/compiled.ts'
+import { type Finding, findingAt } from '../../model/rules/findings.ts'
+import type { HostNginx } from '../../nginx/config/host-nginx.ts'
+import { inherited, named, shown } from '../../nginx/config/syntax.ts'
 import { HEADERS_FILE } from './native-headers.ts'
 
 const topic = 'pool'

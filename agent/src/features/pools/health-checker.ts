@@ -9,6 +9,7 @@
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
+import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { Cancel } from '../../os/clock.ts'
 import {
@@ -16,7 +17,6 @@ import {
   type JobLease,
   startClusterJob,
 } from '../../platform/cluster-job.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { needsMonitor, type Round, type Rounds, stagedPool } from './rounds.ts'
 import type { Health, Pool, RegisteredServers } from './schema.ts'

@@ -4,8 +4,8 @@
  */
 
 import { randomBytes } from 'node:crypto'
-import { RULE_NAME, type RuleKind, wholeCompiler } from '../../platform/rules/kind.ts'
-import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
+import { RULE_NAME, type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
+import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import { serviceOf, socketPathOf } from './addresses.ts'
 import { poolFindings } from './findings.ts'
 import { nativePools } from './native.ts'

@@ -1,8 +1,8 @@
 /** The headers of pool.conf that depend on the operator's configuration. */
 import { hash } from 'node:crypto'
-import type { NativePart, PoolHeaders, Surroundings } from '../../platform/rules/compiled.ts'
-import { variableOf } from '../../platform/rules/kind.ts'
-import { KeyHash, quoted } from '../../platform/rules/native-tables.ts'
+import { KeyHash, quoted } from '../../compiler/native-tables.ts'
+import type { NativePart, PoolHeaders, Surroundings } from '../../model/rules/compiled.ts'
+import { variableOf } from '../../model/rules/kind.ts'
 
 /** pool.conf includes it. */
 export const HEADERS_FILE = 'pool-headers.conf'

@@ -5,9 +5,9 @@
  * verified the server, and whichever protocol it speaks. So only locations that agree in both may get the same block.
  */
 import { hash } from 'node:crypto'
-import type { PoolRow, ServerGroup } from '../../platform/njs-types.ts'
-import { blockKey } from '../../platform/pools/block-key.ts'
-import type { PoolUse } from '../../platform/rules/compiled.ts'
+import type { PoolRow, ServerGroup } from '../../model/njs-types.ts'
+import { blockKey } from '../../model/pools/block-key.ts'
+import type { PoolUse } from '../../model/rules/compiled.ts'
 
 /** Nothing tells an idle connection from a busy one, so `pool drain --wait` needs the idle ones to close soon. */
 export const KEEPALIVE = 'keepalive 64; keepalive_requests 100000; keepalive_timeout 4s;'

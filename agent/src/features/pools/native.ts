@@ -1,8 +1,9 @@
 /** Pools on the compiled way: an upstream block for each pool, and one for each server. njs/src/pools/pool.ts has the overview. */
-import type { NativePart } from '../../platform/rules/compiled.ts'
-import type { NativeInput } from '../../platform/rules/kind.ts'
-import { KeyHash, placeOf, split } from '../../platform/rules/native-tables.ts'
-import { poolLinesKey } from '../../platform/sites/site-lines.ts'
+
+import { KeyHash, placeOf, split } from '../../compiler/native-tables.ts'
+import { poolLinesKey } from '../../compiler/site-lines.ts'
+import type { NativePart } from '../../model/rules/compiled.ts'
+import type { NativeInput } from '../../model/rules/kind.ts'
 import { nativeHeaders } from './native-headers.ts'
 import {
   isUniform,

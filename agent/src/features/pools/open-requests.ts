@@ -1,18 +1,19 @@
 /** Whether the requests of some servers have ended. Each member and each edge answers for its own gateway. */
+
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { messageOf } from '../../lib/error-message.ts'
-import { namesText } from '../../platform/edges/in-force.ts'
-import { type Gather, NOTHING_GATHERED, type Tree } from '../../platform/edges/tree.ts'
-import { askAll, type Members } from '../../platform/members.ts'
+import { namesText } from '../../model/gateways/progress-text.ts'
+import type { GatewayReport } from '../../model/gateways/report.ts'
+import { hasInForce, obstacleOf } from '../../model/gateways/state.ts'
 import {
   type GatewayRequests,
   type OpenRequests,
   openRequests,
   REQUESTS_PATH,
   type RequestsQuestion,
-} from '../../platform/pools/api-types.ts'
-import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
-import { hasInForce, obstacleOf } from '../../platform/rules/gateway-state.ts'
-import type { RuleBook } from '../rules/feature.ts'
+} from '../../model/pools/api-types.ts'
+import { askAll, type Members } from '../../platform/gather/members.ts'
+import { type Gather, NOTHING_GATHERED, type Tree } from '../../platform/gather/tree.ts'
 import { hasHostName } from './addresses.ts'
 import { connectionsOfNginx } from './connections.ts'
 import { type BusyEdges, requestsTopic, rowsOfEdges } from './edge-requests.ts'

@@ -5,9 +5,9 @@
  * A thousand edges may do so at once, so the pauses double while no request fails.
  */
 import { isDeepStrictEqual } from 'node:util'
+import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { PoolMonitor } from './pool-monitor.ts'
 import { needsMonitor } from './rounds.ts'

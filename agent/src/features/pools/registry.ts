@@ -6,13 +6,13 @@
  * leads and runs, and a new leader begins all lifetimes anew.
  */
 import { isDeepStrictEqual } from 'node:util'
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
+import type { RuleChange } from '../../model/rules/api-types.ts'
 import type { NodeApi } from '../../node/node-api.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
-import type { RuleChange } from '../../platform/rules/api-types.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { type Indexed, registeredChange, type StoredPool } from './edits.ts'
 import { POOL, REGISTERED } from './kinds.ts'
 import type { Pool, RegisteredServer, RegisteredServers } from './schema.ts'

@@ -4,11 +4,11 @@
  * a few of its edges ask. They only say what they see: this member judges by their majority.
  */
 import { z } from 'zod'
+import type { RuleBook } from '../../changes/rule-book.ts'
 import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'
-import { askAgent, MemberFailed } from '../../platform/members.ts'
+import { askAgent, MemberFailed } from '../../platform/gather/members.ts'
 import { asLogIndex } from '../../raft/types.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { hasHostName } from './addresses.ts'
 import type { EdgeCheckers } from './edge-checkers.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'

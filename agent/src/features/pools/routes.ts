@@ -1,12 +1,12 @@
 /** `/v1/pools`: the routes that store nothing. server-routes.ts has the others. */
 
 import { z } from 'zod'
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { leaderReply } from '../../http/leader-forwarding.ts'
 import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import { isRefusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
-import type { Tree } from '../../platform/edges/tree.ts'
 import {
   openRequests,
   POOLS_PATH,
@@ -14,10 +14,11 @@ import {
   REQUESTS_PATH,
   requestsQuestion,
   SERVERS_MAX,
-} from '../../platform/pools/api-types.ts'
-import type { CommonFields } from '../../platform/rules/api-types.ts'
-import { GROUP_NAME } from '../../platform/rules/kind.ts'
-import { authorOf, type RuleBook } from '../rules/feature.ts'
+} from '../../model/pools/api-types.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import { GROUP_NAME } from '../../model/rules/kind.ts'
+import type { Tree } from '../../platform/gather/tree.ts'
+import { authorOf } from '../rules/feature.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
 import { POOL } from './kinds.ts'
 import type { RequestWatch } from './open-requests.ts'

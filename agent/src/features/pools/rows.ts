@@ -3,8 +3,8 @@
  * shared memory and the compiled configuration are both made of it. It depends only on the rules, so all gateways get the same.
  */
 import { hash } from 'node:crypto'
-import type { Balance, CanaryRow, PoolRow, Ramp, ServerGroup } from '../../platform/njs-types.ts'
-import { variableOf } from '../../platform/rules/kind.ts'
+import type { Balance, CanaryRow, PoolRow, Ramp, ServerGroup } from '../../model/njs-types.ts'
+import { variableOf } from '../../model/rules/kind.ts'
 import type { Canary, Health, Pool, PoolServer, RegisteredServers } from './schema.ts'
 import { resolvedServers, serverGroups, withRegistered } from './servers.ts'
 

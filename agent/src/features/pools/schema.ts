@@ -8,8 +8,8 @@ import {
   SLOW_START_MS,
   TTL_MS,
   WEIGHT,
-} from '../../platform/pools/api-types.ts'
-import { COMMON_FIELDS, LINE, RULE_NAME } from '../../platform/rules/kind.ts'
+} from '../../model/pools/api-types.ts'
+import { COMMON_FIELDS, LINE, RULE_NAME } from '../../model/rules/kind.ts'
 import { IP_AND_PORT, SERVER_ADDRESS } from './addresses.ts'
 
 export const PROBE_PATH = '/v1/pools/probe'

@@ -1,4 +1,6 @@
 /** The routes that change single servers: registering, leaving, and draining. All run on the leader. */
+
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.ts'
@@ -15,10 +17,10 @@ import {
   type StateChange,
   stateChange,
   TTL_MS_DEFAULT,
-} from '../../platform/pools/api-types.ts'
+} from '../../model/pools/api-types.ts'
+import { type RuleChange, rulesChanged } from '../../model/rules/api-types.ts'
 import { catchUp } from '../../platform/records.ts'
-import { type RuleChange, rulesChanged } from '../../platform/rules/api-types.ts'
-import { authorOf, type RuleBook, writeRules } from '../rules/feature.ts'
+import { authorOf, writeRules } from '../rules/feature.ts'
 import { REGISTERED_ADDRESS, spelled } from './addresses.ts'
 import { changesFor, registeredChange } from './edits.ts'
 import { POOL } from './kinds.ts'

@@ -1,7 +1,7 @@
 /** What one gateway sees of a pool's servers at one moment, and what several agree on. `pool-monitor.ts` makes verdicts of it. */
 import { z } from 'zod'
+import { LINE } from '../../model/rules/kind.ts'
 import { parseHostPort } from '../../os/sockets.ts'
-import { LINE } from '../../platform/rules/kind.ts'
 import { hasHostName, IP_AND_PORT, serviceOf, socketPathOf } from './addresses.ts'
 import { HostNames } from './host-names.ts'
 import { type ProbeResult, probe } from './probe.ts'

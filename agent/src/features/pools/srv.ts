@@ -1,8 +1,8 @@
 /** The servers that the SRV records of a name list (RFC 2782). */
 import type { SrvRecord } from 'node:dns'
 import { Resolver } from 'node:dns/promises'
+import { SERVERS_MAX } from '../../model/pools/api-types.ts'
 import { codeOf } from '../../os/files.ts'
-import { SERVERS_MAX } from '../../platform/pools/api-types.ts'
 import { IP_AND_PORT } from './addresses.ts'
 import type { Health } from './schema.ts'
 

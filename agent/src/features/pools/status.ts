@@ -1,7 +1,7 @@
 /** The servers of a pool as operators see them: one row for each address. */
-import type { PoolStatus, ServerStatus } from '../../platform/pools/api-types.ts'
-import type { CommonFields } from '../../platform/rules/api-types.ts'
-import type { RuleView } from '../../platform/rules/kind.ts'
+import type { PoolStatus, ServerStatus } from '../../model/pools/api-types.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { RuleView } from '../../model/rules/kind.ts'
 import { socketPathOf } from './addresses.ts'
 import { type Indexed, isRegistered } from './edits.ts'
 import { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'

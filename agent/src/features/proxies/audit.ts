@@ -1,12 +1,12 @@
 /** Finds the lines by which rules get a wrong address of the visitor: the proxy's, or one that the client has chosen. */
 
+import { formatNetwork, parseNetwork } from '../../model/network.ts'
+import { type Finding, findingAt } from '../../model/rules/findings.ts'
 import type { HostNginx } from '../../nginx/config/host-nginx.ts'
 import { type Listen, socketKey } from '../../nginx/config/listen.ts'
 import { allLocations } from '../../nginx/config/location.ts'
 import type { Server } from '../../nginx/config/server.ts'
 import { childrenOf, type Directive, inherited, named, shown } from '../../nginx/config/syntax.ts'
-import { type Finding, findingAt } from '../../platform/rules/findings.ts'
-import { formatNetwork, parseNetwork } from '../rules/commands.ts'
 import { isSameHeader } from './native.ts'
 import { FORWARDED_FOR, PROXY_PROTOCOL, type ProxyRule } from './schema.ts'
 

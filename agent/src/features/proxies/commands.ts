@@ -1,18 +1,11 @@
 /** `proxy set`, `show`, `remove`. They change the one rule of the kind in kind.ts. */
 import { Option } from 'commander'
+import { listRules, removeRules, setRules } from '../../changes/cli/changes.ts'
+import { commonFields, GROUP_OPTION, showRule } from '../../changes/cli/kind-commands.ts'
 import type { Command } from '../../cli/command.ts'
 import { usageError } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
-import {
-  commonFields,
-  GROUP_OPTION,
-  listRules,
-  readNetworks,
-  removeRules,
-  setRules,
-  showRule,
-  withListOptions,
-} from '../rules/commands.ts'
+import { readNetworks, withListOptions } from '../rules/commands.ts'
 import { FORWARDED_FOR, PROXY_ID, PROXY_PROTOCOL } from './schema.ts'
 
 const kind = 'proxy'

@@ -1,7 +1,7 @@
 /** Trusted proxies become lines of nginx's realip module, so they have no live way: a change needs a reload. */
 import { hash } from 'node:crypto'
 import { z } from 'zod'
-import { type RuleKind, wholeCompiler } from '../../platform/rules/kind.ts'
+import { type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
 import { proxyFindings } from './audit.ts'
 import { nativeProxies } from './native.ts'
 import { PROXY_ID, PROXY_PROTOCOL, type ProxyRule, proxySchema, schemeOf } from './schema.ts'

@@ -5,8 +5,8 @@
  *
  *     $rn_via    1: one of the fleet's proxies has sent the request. own: one that the operator's own lines trust
  */
-import type { NativePart, OwnRealIp } from '../../platform/rules/compiled.ts'
-import { variableOf } from '../../platform/rules/kind.ts'
+import type { NativePart, OwnRealIp } from '../../model/rules/compiled.ts'
+import { variableOf } from '../../model/rules/kind.ts'
 import { type ProxyRule, schemeOf } from './schema.ts'
 
 export function nativeProxies(given: ProxyRule | undefined, own: OwnRealIp = {}): NativePart {

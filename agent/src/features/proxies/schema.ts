@@ -1,7 +1,7 @@
 /** The fleet's trusted proxies: load balancers and CDNs whose word on the visitor counts. */
 import { z } from 'zod'
-import { COMMON_FIELDS, parsedBy } from '../../platform/rules/kind.ts'
-import { formatNetwork, parseNetwork } from '../rules/commands.ts'
+import { formatNetwork, parseNetwork } from '../../model/network.ts'
+import { COMMON_FIELDS, parsedBy } from '../../model/rules/kind.ts'
 
 /** The kind has one rule. */
 export const PROXY_ID = 'trusted'

@@ -1,5 +1,5 @@
 /** Which gateways of a stage are watched, and when its edges must be replaced. Pure; times are monotonic ms. */
-import type { Rollout } from '../../platform/rollouts/api-types.ts'
+import type { Rollout } from '../../model/rollouts/api-types.ts'
 
 /** A larger stage is judged by so many of its edges, and by all its members. */
 const WATCHED_EDGES_MAX = 16

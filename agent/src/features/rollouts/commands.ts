@@ -1,6 +1,7 @@
 /** `raft-nginx rollout` */
 
 import { Argument } from 'commander'
+import { confirmEverywhere } from '../../changes/cli/everywhere.ts'
 import { reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
@@ -19,9 +20,8 @@ import {
   PROMOTE_PATH,
   type Rollout,
   STAGE_SECONDS,
-} from '../../platform/rollouts/api-types.ts'
-import { defaultText } from '../../platform/rollouts/words.ts'
-import { confirmEverywhere } from '../rules/commands.ts'
+} from '../../model/rollouts/api-types.ts'
+import { defaultText } from '../../model/rollouts/words.ts'
 import { awaitGateways, follow, readRollouts, requireGone, unsettled } from './cli/follow.ts'
 import { detailText, type Listed, stateText } from './cli/text.ts'
 

@@ -1,5 +1,5 @@
 /** The traffic of one stage, as the leader has collected it. Pure; `judge.ts` draws the conclusions. */
-import type { Figures, Progress, Signal } from '../../platform/rollouts/api-types.ts'
+import type { Figures, Progress, Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, totalOf } from '../traffic/feature.ts'
 import {
   COUNTED,

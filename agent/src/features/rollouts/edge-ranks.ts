@@ -1,9 +1,9 @@
 /** Which edges suit a stage. Each edge works out its own score, and equal scores fold in the tree. */
 import { createHash } from 'node:crypto'
 import { z } from 'zod'
-import { type Folded, folded } from '../../platform/edges/fold.ts'
-import { EDGE_IS_OFF, type Lack } from '../../platform/edges/in-force.ts'
-import type { Gather, Tree } from '../../platform/edges/tree.ts'
+import { EDGE_IS_OFF, type Lack } from '../../model/gateways/progress-text.ts'
+import { type Folded, folded } from '../../platform/gather/fold.ts'
+import type { Gather, Tree } from '../../platform/gather/tree.ts'
 import type { Span } from './sample.ts'
 import type { Scored } from './stages.ts'
 

@@ -1,12 +1,13 @@
 /** Changes that go out in stages. `rollouts.ts` has the overview. */
+
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { cameThroughGateway } from '../../http/access.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
-import { isUnderWay } from '../../platform/rollouts/api-types.ts'
-import type { Trials } from '../../platform/rollouts/trials.ts'
-import type { GatewayReport } from '../../platform/rules/gateway-report.ts'
+import type { GatewayReport } from '../../model/gateways/report.ts'
+import { isUnderWay } from '../../model/rollouts/api-types.ts'
+import type { Trials } from '../../model/rollouts/trials.ts'
 import type { Feature } from '../feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import type { FleetTraffic } from '../traffic/feature.ts'
 import { ownRollouts, PROBLEM_NAMES } from './problems.ts'
 import { RolloutRefusal, Rollouts } from './rollouts.ts'

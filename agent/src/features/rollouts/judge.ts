@@ -8,7 +8,7 @@
  * So none of these is harm: a fault of all gateways, a gateway that has always been slower, one burst of errors, or a scanner,
  * whose requests come on top of those of the visitors.
  */
-import type { Signal } from '../../platform/rollouts/api-types.ts'
+import type { Signal } from '../../model/rollouts/api-types.ts'
 import { countOf, percentileOf, type Sums, slowerThan, totalOf } from '../traffic/feature.ts'
 import { boundsOf, fractionOf, type Share } from './statistics.ts'
 

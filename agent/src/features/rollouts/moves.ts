@@ -1,13 +1,15 @@
 /** The steps of a rollout, by the leader's verdict or a person's word. A step fails if the rollout has moved since it was read. */
+
+import { recordChange } from '../../changes/history/record.ts'
+import type { RuleBook } from '../../changes/rule-book.ts'
+import type { RuleWrite } from '../../changes/rule-writer.ts'
 import type { Logger } from '../../lib/logger.ts'
+import { BY_THE_CLUSTER, type Origin } from '../../model/history/api-types.ts'
+import { authorText } from '../../model/history/words.ts'
+import type { Trial, Trials } from '../../model/rollouts/trials.ts'
+import { withdrawalText } from '../../model/rollouts/words.ts'
 import type { Clock } from '../../os/clock.ts'
-import { BY_THE_CLUSTER, type Origin } from '../../platform/history/api-types.ts'
-import { recordChange } from '../../platform/history/record.ts'
-import { authorText } from '../../platform/history/words.ts'
 import { commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
-import type { Trial, Trials } from '../../platform/rollouts/trials.ts'
-import { withdrawalText } from '../../platform/rollouts/words.ts'
-import type { RuleBook, RuleWrite } from '../rules/feature.ts'
 import { ALL } from './comparison.ts'
 import {
   addition,

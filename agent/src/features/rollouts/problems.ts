@@ -1,8 +1,8 @@
 /** What `status`, the page and the alerts say about rollouts. Pure. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
-import type { Rollout } from '../../platform/rollouts/api-types.ts'
-import { withdrawalText } from '../../platform/rollouts/words.ts'
+import type { Rollout } from '../../model/rollouts/api-types.ts'
+import { withdrawalText } from '../../model/rollouts/words.ts'
 
 export const PROBLEM_NAMES = ['withdrawn', 'waiting'] as const
 /** A withdrawal is a problem for so long, unless a later rollout completes. */

@@ -1,5 +1,6 @@
 /** The routes below `/v1/rollouts`. See `rollouts.ts`. */
 import { z } from 'zod'
+import { recordChange } from '../../changes/history/record.ts'
 import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
 import { accessorOf, checkPermission } from '../../http/permissions.ts'
@@ -13,9 +14,6 @@ import {
   type RouteOf,
   route,
 } from '../../http/route.ts'
-import { hasLevelSoon } from '../../platform/feature-level.ts'
-import { recordChange } from '../../platform/history/record.ts'
-import { catchUp } from '../../platform/records.ts'
 import {
   ABORT_PATH,
   abortRequest,
@@ -29,9 +27,11 @@ import {
   STAGE_SECONDS,
   type StagingDefault,
   stagingDefault,
-} from '../../platform/rollouts/api-types.ts'
-import { defaultText } from '../../platform/rollouts/words.ts'
-import { RULES_12_LEVEL } from '../../platform/rules/kind.ts'
+} from '../../model/rollouts/api-types.ts'
+import { defaultText } from '../../model/rollouts/words.ts'
+import { RULES_12_LEVEL } from '../../model/rules/kind.ts'
+import { hasLevelSoon } from '../../platform/feature-level.ts'
+import { catchUp } from '../../platform/records.ts'
 import type { Operator, Rollouts } from './rollouts.ts'
 import { SAMPLE_PATH, type Span, sample } from './sample.ts'
 import { DEFAULT, publicRollout, readDefault, type StoredRollout } from './store.ts'

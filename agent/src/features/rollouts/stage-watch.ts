@@ -1,6 +1,6 @@
 /** One leader's watch over one stage. A new leader begins anew. Pure; times are monotonic ms. */
-import type { Progress } from '../../platform/rollouts/api-types.ts'
-import type { Condition } from '../../platform/rollouts/trials.ts'
+import type { Progress } from '../../model/rollouts/api-types.ts'
+import type { Condition } from '../../model/rollouts/trials.ts'
 import type { Comparison } from './comparison.ts'
 import type { Finding } from './judge.ts'
 

@@ -1,13 +1,13 @@
 /** The records of rollouts. Each change of one compares and sets it, in the transaction that moves its rules. */
 import type { Operation } from '../../machine/kv/transaction.ts'
-import type { Origin } from '../../platform/history/api-types.ts'
-import { type RecordReader, Records } from '../../platform/records.ts'
+import type { Origin } from '../../model/history/api-types.ts'
 import {
   isUnderWay,
   type Rollout,
   STAGE_SECONDS,
   type StagingDefault,
-} from '../../platform/rollouts/api-types.ts'
+} from '../../model/rollouts/api-types.ts'
+import { type RecordReader, Records } from '../../platform/records.ts'
 
 export interface RolloutRecord extends Rollout {
   /** of the token that has started it */

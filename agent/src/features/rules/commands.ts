@@ -2,18 +2,9 @@
 
 import { InvalidArgumentError } from 'commander'
 import { z } from 'zod'
-import type { Command } from '../../cli/command.ts'
-import { failure, usageError } from '../../cli/command-error.ts'
-import { type Context, parseList, printResult } from '../../cli/context.ts'
-import { messageOf } from '../../lib/error-message.ts'
-import { type RuleChange, ruleChange } from '../../platform/rules/api-types.ts'
-import type { RuleKind } from '../../platform/rules/kind.ts'
-import { checkDump, checkStored } from './check/command.ts'
-import { addAddressCommands } from './cli/address-commands.ts'
-import { changeRules, removeRules, setRules, storedIds } from './cli/changes.ts'
-import { addGroupCommands } from './cli/group-commands.ts'
-import { faultLines } from './cli/import.ts'
-import { readInput } from './cli/input.ts'
+import { changeRules, removeRules, setRules, storedIds } from '../../changes/cli/changes.ts'
+import { faultLines } from '../../changes/cli/import.ts'
+import { readInput } from '../../changes/cli/input.ts'
 import {
   addRemoveListShow,
   type CommonOptions,
@@ -22,48 +13,25 @@ import {
   printRules,
   showRule,
   withCommonOptions,
-} from './cli/kind-commands.ts'
+} from '../../changes/cli/kind-commands.ts'
+import { checkTyped, doubtsOf, kindNamed, parseId, parseRule } from '../../changes/validation.ts'
+import type { Command } from '../../cli/command.ts'
+import { failure, usageError } from '../../cli/command-error.ts'
+import { type Context, parseList, printResult } from '../../cli/context.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { type RuleChange, ruleChange } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { checkDump, checkStored } from './check/command.ts'
+import { addAddressCommands } from './cli/address-commands.ts'
+import { addGroupCommands } from './cli/group-commands.ts'
 import { addPatternCommands } from './cli/pattern-commands.ts'
-import { checkTyped, doubtsOf, kindNamed, parseId, parseRule } from './validation.ts'
 
-export { formatNetwork, parseNetwork } from '../../platform/network.ts'
 // For the commands of kinds that other features have.
 export { withListOptions } from './address-files/read.ts'
-export { serialAt } from './change-plan.ts'
 export { readNetworks } from './cli/address-import.ts'
-export { modeOf, usualLine, type Wording } from './cli/change-text.ts'
-export {
-  changeRules,
-  confirmChanges,
-  existingRule,
-  listRules,
-  noSuchRule,
-  readRule,
-  removeRules,
-  setRules,
-  updateRules,
-} from './cli/changes.ts'
-export { awaitTally, confirmEverywhere, reportAndConfirm } from './cli/everywhere.ts'
+
 // For the compiler.
-export { awaitReloads, notInForce } from './cli/in-force.ts'
-export { readInput } from './cli/input.ts'
-export {
-  addList,
-  addRemoveListShow,
-  addShow,
-  type CommonOptions,
-  commonFields,
-  GROUP_OPTION,
-  parseLifetime,
-  showRule,
-  withCommonOptions,
-} from './cli/kind-commands.ts'
-export { reviewChanges } from './cli/review.ts'
-export { sendChanges } from './cli/send.ts'
 // For the compiler.
-export { RuleFiles } from './compiled/rule-files.ts'
-export { PLAIN_SURROUNDINGS, surroundingsOf } from './compiled/surroundings.ts'
-export { recordsOfKind } from './storage.ts'
 
 type Kinds = readonly RuleKind[]
 

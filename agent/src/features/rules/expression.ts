@@ -1,9 +1,9 @@
 /**
  * Regular expressions of rules. nginx runs them with PCRE or with QuickJS, and neither can be stopped in a match. So it gets
  * each one written anew (expressions/portable.ts), with a bound for its work (expressions/cost.ts). Where that bound is too
- * high for a request, the slower platform/rules/bounded-match.inner.ts runs in their place.
+ * high for a request, the slower model/rules/bounded-match.inner.ts runs in their place.
  */
-import type { ExpressionProgram } from '../../platform/njs-types.ts'
+import type { ExpressionProgram } from '../../model/njs-types.ts'
 import { exampleOf } from './expressions/character-sets.ts'
 import { costOf, stepsOf, UNBOUNDED } from './expressions/cost.ts'
 import { fitsPcre, portable } from './expressions/portable.ts'

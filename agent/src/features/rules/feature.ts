@@ -1,24 +1,19 @@
 /** Rules that all gateways share. `rule-book.ts` has the overview. */
 
+import { RuleBook } from '../../changes/rule-book.ts'
+import { ZoneSizes } from '../../changes/zone-sizes.ts'
 import { refuse } from '../../http/reply.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import type { Cancel } from '../../os/clock.ts'
-import type { RuleKind } from '../../platform/rules/kind.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
 import { Ways } from './compiled/ways.ts'
 import { type Knowledge, RuleFiller } from './filler.ts'
 import { labelFirstNode } from './first-labels.ts'
 import { ruleRoutes } from './routes.ts'
-import { RuleBook } from './rule-book.ts'
-import { ZoneSizes } from './zone-sizes.ts'
 
 export { writeLabels } from './first-labels.ts'
 export { isHuge } from './kinds/address-lists.ts'
-export { mayAccess, RuleRestorer } from './restoring.ts'
-export { Forbidden } from './rights.ts'
 export { authorOf, changeRules as writeRules, failureOf } from './routes.ts'
-export type { Author, RuleWrite } from './rule-writer.ts'
-export { BadRule, splitName } from './validation.ts'
-export type { RuleBook }
 
 /** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */
 const CATCH_UP_MS = 5_000

@@ -8,6 +8,15 @@
 import { randomUUID } from 'node:crypto'
 import type { Logger } from '../../lib/logger.ts'
 import type { Work } from '../../lib/work.ts'
+import type { RowUpdate, RulesRequest, RulesResponse } from '../../model/njs-types.ts'
+import type { RulesInNginx } from '../../model/rules/api-types.ts'
+import {
+  headsRowName,
+  headsRowText,
+  type StepHead,
+  stepHeadsOf,
+} from '../../model/rules/heads-row.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
 import {
@@ -16,15 +25,6 @@ import {
   type Send,
   splitUpdates,
 } from '../../platform/nginx-memory.ts'
-import type { RowUpdate, RulesRequest, RulesResponse } from '../../platform/njs-types.ts'
-import type { RulesInNginx } from '../../platform/rules/api-types.ts'
-import {
-  headsRowName,
-  headsRowText,
-  type StepHead,
-  stepHeadsOf,
-} from '../../platform/rules/heads-row.ts'
-import type { RuleKind } from '../../platform/rules/kind.ts'
 
 export interface RuleFillerOptions {
   readonly socket: string

@@ -1,13 +1,14 @@
 /** The labels that `init --label` and `join --label` give a new node. From then on they are rules like any other. */
+
+import type { RuleBook } from '../../changes/rule-book.ts'
+import type { RuleWrite } from '../../changes/rule-writer.ts'
+import { RULES } from '../../changes/storage.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
+import { GATEWAY_KIND, type Labels } from '../../model/rules/groups.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { Records } from '../../platform/records.ts'
 import { restoredIndex } from '../../platform/restored.ts'
-import { GATEWAY_KIND, type Labels } from '../../platform/rules/groups.ts'
 import type { Agent } from '../feature.ts'
-import type { RuleBook } from './rule-book.ts'
-import type { RuleWrite } from './rule-writer.ts'
-import { RULES } from './storage.ts'
 
 /**
  * By node: it has got the labels of its setting. So labels that were removed since do not come back at a restart. The value is

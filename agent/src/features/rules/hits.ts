@@ -1,9 +1,10 @@
 /** Where a listing of rules gets their hits from. */
+
+import type { HitsOf, RuleBook } from '../../changes/rule-book.ts'
 import { forwardToLeader } from '../../http/leader-forwarding.ts'
 import type { Request } from '../../http/route.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import type { RuleList } from '../../platform/rules/api-types.ts'
-import type { HitsOf, RuleBook } from './rule-book.ts'
+import type { RuleList } from '../../model/rules/api-types.ts'
 
 /** With edges this takes a question down the tree. An edge lets the leader ask; without the core it has only its own hits. */
 export async function hitsWithEdges(book: RuleBook, request: Request): Promise<HitsOf> {

@@ -1,14 +1,14 @@
 /** One page of the rules, as `GET /v1/rules` shows it. */
 import { z } from 'zod'
+import type { RuleRights } from '../../changes/rights.ts'
+import type { HitsOf, RuleBook } from '../../changes/rule-book.ts'
+import type { StoredRule } from '../../changes/rule-set.ts'
+import { kindNamed, parseId } from '../../changes/validation.ts'
 import type { Work } from '../../lib/work.ts'
+import { type ListedRule, PAGE_RULES_MAX, type RuleList } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import { type ListedRule, PAGE_RULES_MAX, type RuleList } from '../../platform/rules/api-types.ts'
-import type { RuleKind } from '../../platform/rules/kind.ts'
 import type { OrderedRule } from './pattern-compiler.ts'
-import type { RuleRights } from './rights.ts'
-import type { HitsOf, RuleBook } from './rule-book.ts'
-import type { StoredRule } from './rule-set.ts'
-import { kindNamed, parseId } from './validation.ts'
 
 const FAULTS_MAX = 1000
 

@@ -11,8 +11,8 @@
 
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
-import type { PatternEntry, PatternFlags } from '../../platform/njs-types.ts'
-import type { CommonFields } from '../../platform/rules/api-types.ts'
+import type { PatternEntry, PatternFlags } from '../../model/njs-types.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
 import {
   COMMON_FIELDS,
   type Compiler,
@@ -20,7 +20,7 @@ import {
   type RowChanges,
   SOURCE,
   Tally,
-} from '../../platform/rules/kind.ts'
+} from '../../model/rules/kind.ts'
 import { isSlow, literalStart, programOf } from './expression.ts'
 import { DOTLESS, type Pattern, parsePattern, queryKey, widened } from './pattern.ts'
 

@@ -1,5 +1,5 @@
 /** For tokens with scopes: whose a rule with a pattern is, and with which others it competes. */
-import type { RuleScope } from '../../platform/rules/kind.ts'
+import type { RuleScope } from '../../model/rules/kind.ts'
 import { hostOf, parsePattern } from './pattern.ts'
 import { startOf } from './pattern-compiler.ts'
 

@@ -8,7 +8,7 @@
  */
 import { posix } from 'node:path'
 import { domainToASCII } from 'node:url'
-import { parsedBy } from '../../platform/rules/kind.ts'
+import { parsedBy } from '../../model/rules/kind.ts'
 import { checkExpression } from './expression.ts'
 
 export interface Pattern {

@@ -1,6 +1,10 @@
 /** `/v1/rules`: the only way to read and change the rules that all gateways share. */
 
 import { z } from 'zod'
+import { Forbidden, RuleRights } from '../../changes/rights.ts'
+import type { RuleBook } from '../../changes/rule-book.ts'
+import type { Author, RuleWrite } from '../../changes/rule-writer.ts'
+import { BadRule, kindNamed } from '../../changes/validation.ts'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
 import { accessorOf, checkPermission } from '../../http/permissions.ts'
@@ -14,8 +18,7 @@ import {
   route,
 } from '../../http/route.ts'
 import { isStrict, WITH_STRICT_MODE } from '../../http/strict-mode.ts'
-import { hasLevelSoon, NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../../platform/feature-level.ts'
-import { STAGING_HEADER } from '../../platform/rollouts/api-types.ts'
+import { STAGING_HEADER } from '../../model/rollouts/api-types.ts'
 import {
   CHANGES_MAX,
   IMPORTS_PATH,
@@ -30,14 +33,11 @@ import {
   ruleChanges,
   ruleList,
   rulesChanged,
-} from '../../platform/rules/api-types.ts'
-import { RULES_12_LEVEL, RULES_13_LEVEL, type RuleKind } from '../../platform/rules/kind.ts'
+} from '../../model/rules/api-types.ts'
+import { RULES_12_LEVEL, RULES_13_LEVEL, type RuleKind } from '../../model/rules/kind.ts'
+import { hasLevelSoon, NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../../platform/feature-level.ts'
 import { hitsWithEdges } from './hits.ts'
 import { listRules, ruleQuery } from './listing.ts'
-import { Forbidden, RuleRights } from './rights.ts'
-import type { RuleBook } from './rule-book.ts'
-import type { Author, RuleWrite } from './rule-writer.ts'
-import { BadRule, kindNamed } from './validation.ts'
 
 /** Without a leader, a node lists the rules that it has: they are the ones that its gateway applies. */
 const LEADER_WAIT_MS = 1_000

@@ -9,8 +9,8 @@
  */
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
+import { askAll, type Members } from '../../platform/gather/members.ts'
 import type { Ledger } from '../../platform/ledger.ts'
-import { askAll, type Members } from '../../platform/members.ts'
 import {
   type Circumstances,
   CLOSED_PREFIX,

@@ -1,19 +1,13 @@
 /** Between a site as people write it, and the rules that store it: the site and its own pools. Pure. */
 import type { z } from 'zod'
 import { meantBy } from '../../lib/nearest.ts'
-import type { CommonFields, RuleChange } from '../../platform/rules/api-types.ts'
-import type { FieldError } from '../../platform/sites/api-types.ts'
-import { errorText, faultsOf } from '../../platform/sites/faults.ts'
-import {
-  type Place,
-  pathKey,
-  placesOf,
-  poolsOf,
-  type SpecPlace,
-} from '../../platform/sites/parts.ts'
-import { hashPassword } from '../../platform/sites/passwords.ts'
-import { poolNameOf } from '../../platform/sites/pool-names.ts'
-import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../platform/sites/site.ts'
+import type { CommonFields, RuleChange } from '../../model/rules/api-types.ts'
+import type { FieldError } from '../../model/sites/api-types.ts'
+import { errorText, faultsOf } from '../../model/sites/faults.ts'
+import { type Place, pathKey, placesOf, poolsOf, type SpecPlace } from '../../model/sites/parts.ts'
+import { hashPassword } from '../../model/sites/passwords.ts'
+import { poolNameOf } from '../../model/sites/pool-names.ts'
+import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../model/sites/site.ts'
 import type { Pool } from '../pools/feature.ts'
 import { poolFor, serverFieldsOf } from './own-pools.ts'
 import { scriptWarnings } from './script-warnings.ts'

@@ -4,15 +4,15 @@ import { did, reportChange } from '../../cli/changes.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
-import { inForceLines } from '../../platform/edges/in-force.ts'
+import { inForceLines } from '../../model/gateways/progress-text.ts'
 import {
   SITES_PATH,
   type SiteChanged,
   type SiteInfo,
   type SiteList,
-} from '../../platform/sites/api-types.ts'
-import { commandLine, settingLines } from '../../platform/sites/command-words.ts'
-import { gatewayCount, lacksOf } from '../../platform/sites/gateway-count.ts'
+} from '../../model/sites/api-types.ts'
+import { commandLine, settingLines } from '../../model/sites/command-words.ts'
+import { gatewayCount, lacksOf } from '../../model/sites/gateway-count.ts'
 import { awaitLacking, partLines, siteTable } from './cli/report.ts'
 import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'

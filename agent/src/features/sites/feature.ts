@@ -1,11 +1,12 @@
 /** Sites that all gateways serve. `sites.ts` has the overview. */
+
+import type { RuleBook } from '../../changes/rule-book.ts'
 import { refuse } from '../../http/reply.ts'
-import type { SiteCertificates } from '../../platform/sites/certificate.ts'
-import type { Serving } from '../../platform/traffic/problems.ts'
+import type { SiteCertificates } from '../../model/sites/certificate.ts'
+import type { Serving } from '../../model/traffic/problems.ts'
 import type { Gateways } from '../compiler/feature.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { POOL, type Prober } from '../pools/feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import type { Acl } from '../tokens/feature.ts'
 import { BadSite } from './changes.ts'
 import { SITE } from './kind.ts'

@@ -4,8 +4,8 @@
  */
 import { once } from 'node:events'
 import { connect } from 'node:net'
+import { placesOf } from '../../model/sites/parts.ts'
 import { parseHostPort } from '../../os/sockets.ts'
-import { placesOf } from '../../platform/sites/parts.ts'
 import { type SitePlan, type Stored, storedPool } from './changes.ts'
 import { upOf } from './guard.ts'
 

@@ -1,5 +1,5 @@
 /** Asks the servers of a site once, and keeps a slip from replacing working ones. As the guard of `pool set` does. */
-import { pathKey, placesOf } from '../../platform/sites/parts.ts'
+import { pathKey, placesOf } from '../../model/sites/parts.ts'
 import type { Pool, Prober, ServerProbe } from '../pools/feature.ts'
 import { type SitePlan, type Stored, storedPool, storedSite } from './changes.ts'
 

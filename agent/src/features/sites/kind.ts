@@ -1,10 +1,10 @@
 /** A site is a rule, whose id is its first name. It becomes `server` blocks, so only its limits and maintenance have a live way. */
 import { hash } from 'node:crypto'
-import type { Compiler, RuleKind } from '../../platform/rules/kind.ts'
-import { errorText, faultsOf } from '../../platform/sites/faults.ts'
-import { ownRules } from '../../platform/sites/own-rules.ts'
-import { namesOf, type Place, placesOf, poolsOf } from '../../platform/sites/parts.ts'
-import { type Site, type SiteSpec, siteName, siteSchema } from '../../platform/sites/site.ts'
+import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
+import { errorText, faultsOf } from '../../model/sites/faults.ts'
+import { ownRules } from '../../model/sites/own-rules.ts'
+import { namesOf, type Place, placesOf, poolsOf } from '../../model/sites/parts.ts'
+import { type Site, type SiteSpec, siteName, siteSchema } from '../../model/sites/site.ts'
 import { masked, needsOf, servicesOf } from './rights.ts'
 
 const PATHS_SHOWN = 3

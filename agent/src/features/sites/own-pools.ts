@@ -1,7 +1,7 @@
 /** Between the servers that a spec names for one place, and the pool that holds them. Pure. */
 import { isIP } from 'node:net'
-import type { FieldError } from '../../platform/sites/api-types.ts'
-import { protocolOf, type SpecPlace, schemeOf } from '../../platform/sites/parts.ts'
+import type { FieldError } from '../../model/sites/api-types.ts'
+import { protocolOf, type SpecPlace, schemeOf } from '../../model/sites/parts.ts'
 import { POOL, type Pool, type PoolServer, parseServerWord } from '../pools/feature.ts'
 
 type Check = NonNullable<Pool['check']>

@@ -1,8 +1,8 @@
-/** What the scope `site:HOST` does not give, and what mere readers do not see. features/rules/rights.ts applies it. */
+/** What the scope `site:HOST` does not give, and what mere readers do not see. changes/rights.ts applies it. */
 import { hash } from 'node:crypto'
-import type { Need } from '../../platform/rules/kind.ts'
-import { type Place, placesOf, poolsOf } from '../../platform/sites/parts.ts'
-import { HIDDEN, SECRET_HEADER, type Site } from '../../platform/sites/site.ts'
+import type { Need } from '../../model/rules/kind.ts'
+import { type Place, placesOf, poolsOf } from '../../model/sites/parts.ts'
+import { HIDDEN, SECRET_HEADER, type Site } from '../../model/sites/site.ts'
 
 export function needsOf(site: Site): Need[] {
   const { aliases = [], acme = {}, limits = [] } = site

@@ -11,7 +11,6 @@ import {
   type RouteOf,
   route,
 } from '../../http/route.ts'
-import { bufferOf } from '../../os/buffers.ts'
 import {
   SITES_PATH,
   type SiteInfo,
@@ -21,9 +20,10 @@ import {
   siteList,
   sitePut,
   siteRemoval,
-} from '../../platform/sites/api-types.ts'
-import { namesOf } from '../../platform/sites/parts.ts'
-import { type Site, siteName } from '../../platform/sites/site.ts'
+} from '../../model/sites/api-types.ts'
+import { namesOf } from '../../model/sites/parts.ts'
+import { type Site, siteName } from '../../model/sites/site.ts'
+import { bufferOf } from '../../os/buffers.ts'
 import { BadSite, parseSpec } from './changes.ts'
 import { SITE } from './kind.ts'
 import type { Sites } from './sites.ts'

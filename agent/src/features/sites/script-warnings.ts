@@ -1,10 +1,10 @@
 /** Warns of a directory that seems to hold an application: sites run no scripts, and do not serve their source. */
 import { access } from 'node:fs/promises'
 import { join } from 'node:path'
-import { pathKey } from '../../platform/sites/parts.ts'
-import { type FullPlace, fullPlaces } from '../../platform/sites/places.ts'
-import { isHiddenScript } from '../../platform/sites/scripts.ts'
-import type { Site } from '../../platform/sites/site.ts'
+import { pathKey } from '../../model/sites/parts.ts'
+import { type FullPlace, fullPlaces } from '../../model/sites/places.ts'
+import { isHiddenScript } from '../../model/sites/scripts.ts'
+import type { Site } from '../../model/sites/site.ts'
 
 const REMEDY =
   'A directory does not run scripts, and does not serve their source. Put the application behind an HTTP server and use --to; to publish the source, use --serve-scripts'

@@ -9,14 +9,15 @@
  * of another; a write is reported as in force while a gateway lacks it.
  */
 
+import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
-import { hasInForce } from '../../platform/rules/gateway-state.ts'
-import { membersFor } from '../../platform/rules/groups.ts'
-import type { SiteInfo, SiteStatus } from '../../platform/sites/api-types.ts'
-import type { SiteCertificates } from '../../platform/sites/certificate.ts'
-import { namesOf, pathKey, placesOf, poolsOf } from '../../platform/sites/parts.ts'
-import type { Site } from '../../platform/sites/site.ts'
+import { hasInForce } from '../../model/gateways/state.ts'
+import { membersFor } from '../../model/rules/groups.ts'
+import type { SiteInfo, SiteStatus } from '../../model/sites/api-types.ts'
+import type { SiteCertificates } from '../../model/sites/certificate.ts'
+import { namesOf, pathKey, placesOf, poolsOf } from '../../model/sites/parts.ts'
+import type { Site } from '../../model/sites/site.ts'
 import type { EdgeSites, Gateways, MemberSites } from '../compiler/feature.ts'
 import {
   HEALTH,
@@ -25,7 +26,6 @@ import {
   type ServerProbe,
   serverStatuses,
 } from '../pools/feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
 import { takeOverText } from './compiled/take-over.ts'
 import { SITE, versionOf } from './kind.ts'

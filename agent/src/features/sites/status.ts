@@ -1,10 +1,10 @@
 /** How a site is doing: its servers, its certificate and its gateways in one word. Pure. */
-import { joinLacks, type Lack, namesText } from '../../platform/edges/in-force.ts'
-import type { EdgeRules, GatewayReport, MemberRules } from '../../platform/rules/gateway-report.ts'
-import { hasInForce, RELOAD_FOLLOWS, STOPPED } from '../../platform/rules/gateway-state.ts'
-import type { LackingGateway, SiteStatus } from '../../platform/sites/api-types.ts'
-import { faultyOf, lackingNames } from '../../platform/sites/gateway-count.ts'
-import type { Site } from '../../platform/sites/site.ts'
+import { joinLacks, type Lack, namesText } from '../../model/gateways/progress-text.ts'
+import type { EdgeRules, GatewayReport, MemberRules } from '../../model/gateways/report.ts'
+import { hasInForce, RELOAD_FOLLOWS, STOPPED } from '../../model/gateways/state.ts'
+import type { LackingGateway, SiteStatus } from '../../model/sites/api-types.ts'
+import { faultyOf, lackingNames } from '../../model/sites/gateway-count.ts'
+import type { Site } from '../../model/sites/site.ts'
 
 /** Log indexes that a gateway must have reached. */
 export interface Goal {

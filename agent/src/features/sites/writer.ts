@@ -3,22 +3,16 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
-import { namesText } from '../../platform/edges/in-force.ts'
+import { namesText } from '../../model/gateways/progress-text.ts'
+import { membersFor } from '../../model/rules/groups.ts'
+import { RULES_12_LEVEL, RULES_13_LEVEL } from '../../model/rules/kind.ts'
+import type { SiteChanged, SiteInfo, SitePut, SiteRemoval } from '../../model/sites/api-types.ts'
+import { changeLines, settingLines } from '../../model/sites/command-words.ts'
+import { namesOf, pathKey, pathsAround, placesOf, type SpecPlace } from '../../model/sites/parts.ts'
+import { isPoolNameOf } from '../../model/sites/pool-names.ts'
+import type { Site, SiteSpec } from '../../model/sites/site.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
-import { membersFor } from '../../platform/rules/groups.ts'
-import { RULES_12_LEVEL, RULES_13_LEVEL } from '../../platform/rules/kind.ts'
-import type { SiteChanged, SiteInfo, SitePut, SiteRemoval } from '../../platform/sites/api-types.ts'
-import { changeLines, settingLines } from '../../platform/sites/command-words.ts'
-import {
-  namesOf,
-  pathKey,
-  pathsAround,
-  placesOf,
-  type SpecPlace,
-} from '../../platform/sites/parts.ts'
-import { isPoolNameOf } from '../../platform/sites/pool-names.ts'
-import type { Site, SiteSpec } from '../../platform/sites/site.ts'
 import { serversOfPool } from '../pools/feature.ts'
 import { authorOf, failureOf } from '../rules/feature.ts'
 import {

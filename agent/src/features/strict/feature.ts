@@ -1,13 +1,14 @@
 /** The cluster's setting for strict mode. platform/strict.ts has the overview. */
+
+import { recordChange } from '../../changes/history/record.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, type Request, route } from '../../http/route.ts'
 import { isClusterStrict, STRICT_SETTING } from '../../http/strict-mode.ts'
+import { RULES_13_LEVEL } from '../../model/rules/kind.ts'
 import { hasLevelSoon, NEEDS_UPGRADE_13 } from '../../platform/feature-level.ts'
-import { recordChange } from '../../platform/history/record.ts'
 import { catchUp } from '../../platform/records.ts'
-import { RULES_13_LEVEL } from '../../platform/rules/kind.ts'
 import { STRICT_PATH, type StrictSetting, strictSetting } from '../../platform/strict.ts'
 import type { Feature } from '../feature.ts'
 

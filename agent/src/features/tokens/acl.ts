@@ -16,14 +16,14 @@ import type { z } from 'zod'
 import type { Rights as CallerRights } from '../../http/permissions.ts'
 import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { Scopes, type SiteOfPool } from '../../model/scopes.ts'
 import {
   cachedUntilChange,
   type RecordReader,
   Records,
   type Stored,
 } from '../../platform/records.ts'
-import type { RuleKind } from '../../platform/rules/kind.ts'
-import { Scopes, type SiteOfPool } from '../../platform/scopes.ts'
 import {
   ANONYMOUS,
   hashSecret,

@@ -5,7 +5,7 @@ import { callerOf } from '../../http/permissions.ts'
 import { isRefusal, type Refusal } from '../../http/reply.ts'
 import { checkReservedKeys } from '../../http/reserved-keys.ts'
 import { type Request, type RouteOf, route } from '../../http/route.ts'
-import { CALLER_PATH, type CallerJson, callerJson } from '../../platform/caller.ts'
+import { CALLER_PATH, type CallerJson, callerJson } from '../../model/caller.ts'
 import { isClosed, type OpeningName } from '../../platform/openings.ts'
 import type { Acl } from './acl.ts'
 

@@ -1,6 +1,7 @@
 /** Tokens: `acl.ts` has the overview, and `http/permissions.ts` checks each request against them. */
+
+import type { RuleKind } from '../../model/rules/kind.ts'
 import type { RecordReader } from '../../platform/records.ts'
-import type { RuleKind } from '../../platform/rules/kind.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { Acl, aclSource, NO_ACL } from './acl.ts'
 import { CALLER_ROUTE } from './caller-route.ts'

@@ -1,8 +1,9 @@
 /** Tokens in the history: what they allow, and neither their secret nor its hash. */
+
+import { recordChange } from '../../changes/history/record.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
-import type { ChangedObject, Origin } from '../../platform/history/api-types.ts'
-import { recordChange } from '../../platform/history/record.ts'
-import { verbOf } from '../../platform/history/words.ts'
+import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
+import { verbOf } from '../../model/history/words.ts'
 import { commit, type RecordNode } from '../../platform/records.ts'
 import type { StoredToken } from './token.ts'
 

@@ -6,7 +6,7 @@
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { assert } from '../../lib/assert.ts'
 import { parseDuration } from '../../lib/duration.ts'
-import { SCOPED_MARK } from '../../platform/scopes.ts'
+import { SCOPED_MARK } from '../../model/scopes.ts'
 import { type Acl, switchWrite, TOKENS, type Token } from './acl.ts'
 import type { CreatedToken, NewToken, SwitchJson, TokenChange, TokenJson } from './api-types.ts'
 import { commitWrites, switchObject, tokenObject, type Write, type Writer } from './recording.ts'

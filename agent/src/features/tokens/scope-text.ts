@@ -1,7 +1,7 @@
 /** Checks the scopes that an operator types, so that a mistake does not make a token that is refused everything. */
 import { domainToASCII } from 'node:url'
-import type { RuleKind } from '../../platform/rules/kind.ts'
-import { HOST_SCOPES, splitScope } from '../../platform/scopes.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { HOST_SCOPES, splitScope } from '../../model/scopes.ts'
 import { ANONYMOUS } from './token.ts'
 
 const HOST = /^(?:\*|(?:\*\.)?[\w-]+(?:\.[\w-]+)*)$/

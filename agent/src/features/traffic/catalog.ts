@@ -1,10 +1,11 @@
 /** The stored sites and pools, as far as their traffic and their health need them. */
-import type { ServerStatus } from '../../platform/pools/api-types.ts'
-import type { CommonFields } from '../../platform/rules/api-types.ts'
-import { namesOf, poolsOf } from '../../platform/sites/parts.ts'
-import type { Site } from '../../platform/sites/site.ts'
+
+import type { RuleBook } from '../../changes/rule-book.ts'
+import type { ServerStatus } from '../../model/pools/api-types.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import { namesOf, poolsOf } from '../../model/sites/parts.ts'
+import type { Site } from '../../model/sites/site.ts'
 import { CANARY, POOL, type Pool, serversOfPool } from '../pools/feature.ts'
-import type { RuleBook } from '../rules/feature.ts'
 
 export interface KnownSite {
   /** log index of its last change */

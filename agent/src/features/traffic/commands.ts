@@ -14,8 +14,8 @@ import {
   TRAFFIC_PATH,
   type TrafficDetail,
   type TrafficOverview,
-} from '../../platform/traffic/api-types.ts'
-import { joinProblems, type Serving } from '../../platform/traffic/problems.ts'
+} from '../../model/traffic/api-types.ts'
+import { joinProblems, type Serving } from '../../model/traffic/problems.ts'
 import { type Choice, type Layout, Screen, widthOf } from './cli/screen.ts'
 import { harmless } from './cli/table.ts'
 import { detailPage, overviewPage } from './cli/top-text.ts'

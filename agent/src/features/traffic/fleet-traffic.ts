@@ -15,14 +15,19 @@
  */
 import { setTimeout as pause } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
+import { namesText } from '../../model/gateways/progress-text.ts'
+import type { Range } from '../../model/traffic/api-types.ts'
+import type { ServingProblem } from '../../model/traffic/problems.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import { namesText } from '../../platform/edges/in-force.ts'
-import { type Gather, NOTHING_GATHERED, type Tree } from '../../platform/edges/tree.ts'
-import { askAgent, gatewaysAmong, MemberFailed, type Members } from '../../platform/members.ts'
-import type { Range } from '../../platform/traffic/api-types.ts'
-import type { ServingProblem } from '../../platform/traffic/problems.ts'
+import {
+  askAgent,
+  gatewaysAmong,
+  MemberFailed,
+  type Members,
+} from '../../platform/gather/members.ts'
+import { type Gather, NOTHING_GATHERED, type Tree } from '../../platform/gather/tree.ts'
 import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
 import { type EdgePart, type EdgeQuestion, edgePartOf, trafficTopic } from './edge-part.ts'
 import type { Monitor } from './health/monitor.ts'

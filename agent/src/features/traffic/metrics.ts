@@ -1,6 +1,7 @@
 /** The traffic of this gateway, and the health of its nginx and of the servers, in `/metrics`. */
+
+import { NGINX_STATES, type ServingAlert } from '../../model/traffic/problems.ts'
 import type { Labels, Metrics, Sample } from '../../platform/metrics.ts'
-import { NGINX_STATES, type ServingAlert } from '../../platform/traffic/problems.ts'
 import { LATENCY_BOUNDS_MS } from './collect/latency.ts'
 import type { Monitor } from './health/monitor.ts'
 import { AT, countOf, STATUS_CLASSES } from './sums.ts'

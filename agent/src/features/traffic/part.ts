@@ -1,8 +1,8 @@
 /** What a member tells another about its own traffic: `GET /v1/traffic/self`. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
-import { DIMENSIONS } from '../../platform/traffic/api-types.ts'
-import { serving } from '../../platform/traffic/problems.ts'
+import { DIMENSIONS } from '../../model/traffic/api-types.ts'
+import { serving } from '../../model/traffic/problems.ts'
 import type { Row } from './history/types.ts'
 import { countOf, totalOf } from './sums.ts'
 

@@ -1,13 +1,13 @@
 /** Adds up the parts of the members, and that of the edges. Percentiles come from the sum of the buckets, never from those of the members. */
 import type { Work } from '../../lib/work.ts'
-import { namesText } from '../../platform/edges/in-force.ts'
+import { namesText } from '../../model/gateways/progress-text.ts'
 import type {
   Breakdown,
   Dimension,
   TrafficDetail,
   TrafficOverview,
   TrafficRow,
-} from '../../platform/traffic/api-types.ts'
+} from '../../model/traffic/api-types.ts'
 import { type Catalog, groupsOf } from './catalog.ts'
 import type { Ranking } from './collect/tally.ts'
 import { type Edges, RowHealth } from './health/row-health.ts'

@@ -19,7 +19,7 @@ import {
   TRAFFIC_PATH,
   trafficDetail,
   trafficOverview,
-} from '../../platform/traffic/api-types.ts'
+} from '../../model/traffic/api-types.ts'
 import { type FleetTraffic, QUESTIONS_MAX } from './fleet-traffic.ts'
 import { PART_PATH, part } from './part.ts'
 import { type Query, scopesOf } from './view.ts'

@@ -1,5 +1,5 @@
 /** The counts of some requests as one list of whole numbers, which is cheap to add, to send and to store. */
-import type { TrafficFigures } from '../../platform/traffic/api-types.ts'
+import type { TrafficFigures } from '../../model/traffic/api-types.ts'
 import { bucketOf, latencyQuantile } from './collect/latency.ts'
 import type { Counts } from './collect/tally.ts'
 

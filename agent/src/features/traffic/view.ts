@@ -1,7 +1,7 @@
 /** What a caller may see, and which series answer its question. */
 import type { Rights } from '../../http/permissions.ts'
-import { Scopes, splitScope } from '../../platform/scopes.ts'
-import type { Breakdown, Range } from '../../platform/traffic/api-types.ts'
+import { Scopes, splitScope } from '../../model/scopes.ts'
+import type { Breakdown, Range } from '../../model/traffic/api-types.ts'
 import { type Catalog, withCanaries } from './catalog.ts'
 import type { Selection, Selector } from './history/types.ts'
 

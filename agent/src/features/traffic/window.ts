@@ -1,5 +1,5 @@
 /** Which seconds a range covers, and how they fall into the steps of a curve. All times are in seconds. */
-import type { Range } from '../../platform/traffic/api-types.ts'
+import type { Range } from '../../model/traffic/api-types.ts'
 
 /** nginx's buffer and the collector hold a request back this long. Newer seconds would show as a dip. */
 export const SETTLE_SECONDS = 2

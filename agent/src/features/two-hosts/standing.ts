@@ -2,7 +2,7 @@
 import { sendAsNode } from '../../cli/local-agent.ts'
 import type { Config } from '../../config/config.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../platform/agent-client.ts'
-import { askAgent, type MemberFailed } from '../../platform/members.ts'
+import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
 import type { Member } from '../../raft/configuration.ts'
 import { STANDING_PATH, type Standing, standing } from './api-types.ts'
 

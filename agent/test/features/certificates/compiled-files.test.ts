@@ -3,6 +3,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
+import type { PartContext, PartFiles } from '../../../src/compiler/generation-part.ts'
 import { renderCertificateFiles } from '../../../src/features/certificates/compiled/files.ts'
 import type {
   GenerationReport,
@@ -10,7 +11,6 @@ import type {
 } from '../../../src/features/certificates/compiled/messages.ts'
 import type { RunningGeneration } from '../../../src/features/certificates/compiled/source.ts'
 import { servedBy } from '../../../src/features/certificates/served.ts'
-import type { PartContext, PartFiles } from '../../../src/platform/generation-part.ts'
 import { StoreKey } from '../../../src/platform/key-file.ts'
 
 const storeKey = new StoreKey()

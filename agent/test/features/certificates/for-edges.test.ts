@@ -2,6 +2,8 @@
 import type { KeyObject } from 'node:crypto'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { createTreeKey, publicKeyText } from '../../../src/edges/roster/keys.ts'
+import type { Edge } from '../../../src/edges/roster/roster.ts'
 import { listText } from '../../../src/features/certificates/cli/list-text.ts'
 import {
   edgesLosingCertificate,
@@ -17,11 +19,9 @@ import { emptyCertificate } from '../../../src/features/certificates/schedule.ts
 import { CertificateStore, issuedIn, put } from '../../../src/features/certificates/store.ts'
 import { parsedOrNull } from '../../../src/lib/parsed-or-null.ts'
 import type { Operation } from '../../../src/machine/kv/transaction.ts'
-import { createTreeKey, publicKeyText } from '../../../src/platform/edges/keys.ts'
-import type { Edge } from '../../../src/platform/edges/roster.ts'
+import type { Labels } from '../../../src/model/rules/groups.ts'
 import { readKeyFile, StoreKey } from '../../../src/platform/key-file.ts'
 import { commit, Records } from '../../../src/platform/records.ts'
-import type { Labels } from '../../../src/platform/rules/groups.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
 import { ManualClock } from '../../node/manual-clock.ts'

@@ -23,7 +23,7 @@ import {
   put,
   rootOf,
 } from '../../../src/features/certificates/store.ts'
-import type { SiteTls } from '../../../src/platform/sites/certificate.ts'
+import type { SiteTls } from '../../../src/model/sites/certificate.ts'
 import { LockHolder } from './lock-holder.ts'
 
 const DAY_MS = 86_400_000

@@ -4,7 +4,7 @@ import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import { AgentLink } from '../../../src/features/compiler/process/agent-link.ts'
+import { AgentLink } from '../../../src/compiler/process/agent-link.ts'
 
 t.test('the compiler follows no link to the socket of another service', async t => {
   const directory = mkdtempSync(join(tmpdir(), 'raft-link-'))

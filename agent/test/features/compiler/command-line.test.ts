@@ -1,6 +1,6 @@
 /** What `rules compile`, `status` and commands that change rules make of the members' reports. A stand-in gives these. */
 import t, { type Test } from 'tap'
-import type { GatewayReport, MemberRules } from '../../../src/platform/rules/gateway-report.ts'
+import type { GatewayReport, MemberRules } from '../../../src/model/gateways/report.ts'
 import { run, speaker } from '../../cli/harness.ts'
 import { LATE, SETTLED } from './reports.ts'
 

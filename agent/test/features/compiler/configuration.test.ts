@@ -2,7 +2,7 @@ import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
-import { Configuration } from '../../../src/features/compiler/process/configuration.ts'
+import { Configuration } from '../../../src/compiler/process/configuration.ts'
 
 /** Longer than a tick of the clock that dates files. */
 const TICK_MS = 50

@@ -7,7 +7,7 @@ import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
 import { inside, isInside } from '../../../../scripts/net/inside.ts'
 import { run } from '../../../../scripts/net/tools.ts'
-import { CRASH_POINTS } from '../../../src/features/compiler/process/generations.ts'
+import { CRASH_POINTS } from '../../../src/compiler/process/generations.ts'
 import { renderedGateway } from './gateway.ts'
 
 t.setTimeout(300_000)

@@ -1,9 +1,10 @@
 /** The rule book of an agent, as far as the compiler's service uses it. */
+
+import { ChangeJournal } from '../../../src/changes/change-journal.ts'
+import type { PartSource } from '../../../src/compiler/generation-part.ts'
 import { CompilerService } from '../../../src/features/compiler/service.ts'
-import { ChangeJournal } from '../../../src/features/rules/compiled/change-journal.ts'
+import type { RulesSince, Workers } from '../../../src/model/rules/compiled.ts'
 import type { Clock } from '../../../src/os/clock.ts'
-import type { PartSource } from '../../../src/platform/generation-part.ts'
-import type { RulesSince, Workers } from '../../../src/platform/rules/compiled.ts'
 
 const PAGE = 500
 

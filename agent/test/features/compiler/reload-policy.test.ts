@@ -1,13 +1,9 @@
 import t from 'tap'
-import { CpuBudget } from '../../../src/features/compiler/process/cpu-budget.ts'
-import { type Description, NO_PART } from '../../../src/features/compiler/process/generations.ts'
-import { LackTimes, lackOf } from '../../../src/features/compiler/process/lacks.ts'
-import {
-  decide,
-  type Lack,
-  type Situation,
-} from '../../../src/features/compiler/process/reload-policy.ts'
-import { PLAIN_SURROUNDINGS } from '../../../src/features/rules/commands.ts'
+import { CpuBudget } from '../../../src/compiler/process/cpu-budget.ts'
+import { type Description, NO_PART } from '../../../src/compiler/process/generations.ts'
+import { LackTimes, lackOf } from '../../../src/compiler/process/lacks.ts'
+import { decide, type Lack, type Situation } from '../../../src/compiler/process/reload-policy.ts'
+import { PLAIN_SURROUNDINGS } from '../../../src/compiler/surroundings.ts'
 
 const USUAL: Situation = {
   now: 0,

@@ -2,8 +2,11 @@
 
 import { parse } from 'yaml'
 import { z } from 'zod'
-import { withSites } from '../../../src/features/compiler/process/builder.ts'
-import { RuleFiles, surroundingsOf } from '../../../src/features/rules/commands.ts'
+import { repeatedLogs } from '../../../src/compiler/access-logs.ts'
+import { withSites } from '../../../src/compiler/process/builder.ts'
+import { RuleFiles } from '../../../src/compiler/rule-files.ts'
+import { withSiteLines } from '../../../src/compiler/site-lines.ts'
+import { surroundingsOf } from '../../../src/compiler/surroundings.ts'
 import { parseSpec } from '../../../src/features/sites/changes.ts'
 import {
   type HostFacts,
@@ -13,13 +16,11 @@ import {
   type SitesInput,
 } from '../../../src/features/sites/commands.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import type { Site } from '../../../src/model/sites/site.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { readTemplates } from '../../../src/nginx/render/gather.ts'
 import { DEFAULTS, render } from '../../../src/nginx/render/render.ts'
 import { readRuleSteps } from '../../../src/nginx/render/rule-steps.ts'
-import { repeatedLogs } from '../../../src/platform/rules/access-logs.ts'
-import type { Site } from '../../../src/platform/sites/site.ts'
-import { withSiteLines } from '../../../src/platform/sites/site-lines.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 
 const fields = z.record(z.string(), z.unknown())

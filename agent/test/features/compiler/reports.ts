@@ -1,5 +1,5 @@
 import type { Gateways, LocalGateway } from '../../../src/features/compiler/gateways.ts'
-import type { GatewayReport } from '../../../src/platform/rules/gateway-report.ts'
+import type { GatewayReport } from '../../../src/model/gateways/report.ts'
 
 /** A gateway with shared memory that runs the files of index 7. */
 export const SETTLED: GatewayReport = {

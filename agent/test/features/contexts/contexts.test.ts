@@ -23,7 +23,7 @@ import {
 } from '../../../src/features/enrolment/signing.ts'
 import { createKeyPair, keyText } from '../../../src/os/key-pairs.ts'
 import type { SendToAgent } from '../../../src/platform/agent-client.ts'
-import { askAgent } from '../../../src/platform/members.ts'
+import { askAgent } from '../../../src/platform/gather/members.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 import { run, speaker } from '../../cli/harness.ts'
 

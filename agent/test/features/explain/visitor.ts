@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { connect as connectTls, type SecureContext } from 'node:tls'
-import type { ExplainRequest } from '../../../src/platform/explain.ts'
+import type { ExplainRequest } from '../../../src/model/explain.ts'
 
 export interface Answer {
   /** null: no response, or the certificate is refused */

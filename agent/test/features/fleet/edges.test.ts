@@ -1,17 +1,17 @@
 /** What operators see of 1,000 edges. */
 import t from 'tap'
+import { type Change, hasFailed, tallyOf } from '../../../src/changes/cli/everywhere.ts'
 import { excusedSites } from '../../../src/features/apply/report.ts'
 import { detailLines, edgeLines } from '../../../src/features/fleet/cli/edges-text.ts'
 import { Attendance } from '../../../src/features/rollouts/attendance.ts'
 import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
-import { type Change, hasFailed, tallyOf } from '../../../src/features/rules/cli/everywhere.ts'
 import { requireInForce } from '../../../src/features/sites/cli/report.ts'
 import { gatewaysOf, lackLines, stateOf } from '../../../src/features/sites/status.ts'
-import { EDGE_IS_OFF, inForceLines } from '../../../src/platform/edges/in-force.ts'
-import { STOPPED } from '../../../src/platform/rules/gateway-state.ts'
-import type { SiteStatus } from '../../../src/platform/sites/api-types.ts'
-import { gatewayCount } from '../../../src/platform/sites/gateway-count.ts'
-import type { Site } from '../../../src/platform/sites/site.ts'
+import { EDGE_IS_OFF, inForceLines } from '../../../src/model/gateways/progress-text.ts'
+import { STOPPED } from '../../../src/model/gateways/state.ts'
+import type { SiteStatus } from '../../../src/model/sites/api-types.ts'
+import { gatewayCount } from '../../../src/model/sites/gateway-count.ts'
+import type { Site } from '../../../src/model/sites/site.ts'
 import { NAMES, thousandEdges } from './thousand.ts'
 
 const { off, states, member } = thousandEdges()

@@ -2,8 +2,8 @@
 import { EdgeGateways } from '../../../src/features/compiler/edge-gateways.ts'
 import { EdgesView, type EdgesViewOptions } from '../../../src/features/fleet/edges-view.ts'
 import type { OwnState } from '../../../src/features/fleet/outliers.ts'
-import type { Tree } from '../../../src/platform/edges/tree.ts'
-import type { GatewayReport } from '../../../src/platform/rules/gateway-report.ts'
+import type { GatewayReport } from '../../../src/model/gateways/report.ts'
+import type { Tree } from '../../../src/platform/gather/tree.ts'
 import { SETTLED } from '../compiler/reports.ts'
 
 export interface LightState {

@@ -1,6 +1,6 @@
 /** A member and 1,000 edges in memory: ten feeders with 99 edges each, in two groups. */
 import type { EdgesViewOptions } from '../../../src/features/fleet/edges-view.ts'
-import { MemoryTree } from '../../tree/memory-tree.ts'
+import { MemoryTree } from '../../edges/memory-tree.ts'
 import { answerAsGateway, type LightState } from './light-edges.ts'
 
 export const NAMES = Array.from({ length: 1_000 }, (_, at) => `e${String(at).padStart(3, '0')}`)

@@ -1,8 +1,8 @@
 /** Log, diff, undo and rollback, by the command line against a real agent. */
 import t, { type Test } from 'tap'
+import { joinSecrets, splitSecrets } from '../../../src/changes/secrets.ts'
 import { connect } from '../../../src/client/client.ts'
-import { joinSecrets, splitSecrets } from '../../../src/features/rules/secrets.ts'
-import type { Change } from '../../../src/platform/history/api-types.ts'
+import type { Change } from '../../../src/model/history/api-types.ts'
 import { run } from '../../cli/harness.ts'
 import { realAgent } from '../../http/real-agent.ts'
 

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { momentText, parseMoment } from '../../../src/platform/moment.ts'
+import { momentText, parseMoment } from '../../../src/model/moment.ts'
 
 Object.assign(process.env, { TZ: 'Europe/Berlin' })
 /** 00:30 on the day after summer time has begun */

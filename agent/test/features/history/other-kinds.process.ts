@@ -7,7 +7,7 @@ import { kill, start } from '../../../../scripts/lib/operations.ts'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { connect } from '../../../src/client/client.ts'
-import type { ChangeList } from '../../../src/platform/history/api-types.ts'
+import type { ChangeList } from '../../../src/model/history/api-types.ts'
 import { run } from '../../cli/harness.ts'
 import { CALM, startCluster, temporaryDirectory } from '../../cluster/harness.ts'
 

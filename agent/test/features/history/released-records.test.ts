@@ -1,10 +1,10 @@
 /** Records in the form in which 1.2.0 stored them: the outline of a change names pools, and only the objects name their site. */
 import { deflateRawSync } from 'node:zlib'
 import t from 'tap'
+import { ENTRIES, type Entry, HEAD, PARTS } from '../../../src/changes/history/storage.ts'
 import { listChanges, listQuery } from '../../../src/features/history/listing.ts'
 import { History } from '../../../src/features/history/reader.ts'
 import type { Sight } from '../../../src/features/history/sight.ts'
-import { ENTRIES, type Entry, HEAD, PARTS } from '../../../src/platform/history/storage.ts'
 import { commit } from '../../../src/platform/records.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
 

@@ -1,13 +1,13 @@
 /** The bounds of the history, its lines in the journal, and what counts as a program's routine. */
 import t from 'tap'
+import { prepareChange, recordChange } from '../../../src/changes/history/record.ts'
+import { OPEN, PARTS } from '../../../src/changes/history/storage.ts'
+import { RoutineJudge } from '../../../src/changes/routine.ts'
+import { joinSecrets, splitSecrets } from '../../../src/changes/secrets.ts'
 import { listChanges, listQuery } from '../../../src/features/history/listing.ts'
 import { History } from '../../../src/features/history/reader.ts'
 import { Journal, trim } from '../../../src/features/history/upkeep.ts'
-import { RoutineJudge } from '../../../src/features/rules/routine.ts'
-import { joinSecrets, splitSecrets } from '../../../src/features/rules/secrets.ts'
-import { BY_THE_CLUSTER } from '../../../src/platform/history/api-types.ts'
-import { prepareChange, recordChange } from '../../../src/platform/history/record.ts'
-import { OPEN, PARTS } from '../../../src/platform/history/storage.ts'
+import { BY_THE_CLUSTER } from '../../../src/model/history/api-types.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
 
 const DAY = 86_400_000

@@ -10,10 +10,10 @@ import { HitCounts } from '../../../src/features/limits/hit-counts.ts'
 import { decodeReport, encodeReport, PeerReports } from '../../../src/features/limits/report.ts'
 import { DecodeError } from '../../../src/lib/bytes.ts'
 import { Prng } from '../../../src/lib/prng.ts'
+import type { Count } from '../../../src/model/njs-types.ts'
 import { SystemClock } from '../../../src/os/clock.ts'
 import { NOTICE_BYTES_MAX } from '../../../src/peers/transport.ts'
-import { NO_TREE } from '../../../src/platform/edges/tree.ts'
-import type { Count } from '../../../src/platform/njs-types.ts'
+import { NO_TREE } from '../../../src/platform/gather/tree.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 
 const PEER = asNodeId('node1')

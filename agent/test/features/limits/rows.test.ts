@@ -1,7 +1,7 @@
 /** The rows for the scripts of 1.1.0. njs/test/limits/search.test.ts has the others. */
 import t from 'tap'
 import { rowsOf } from '../../../src/features/limits/rows.ts'
-import type { CompiledLimit, LimitCondition } from '../../../src/platform/njs-types.ts'
+import type { CompiledLimit, LimitCondition } from '../../../src/model/njs-types.ts'
 
 function limit(id: string, ...conditions: LimitCondition[]): CompiledLimit {
   return [1, 1, id, 'ip', conditions.length === 0 ? 0 : conditions, false, false, id, 1, 1]

@@ -8,9 +8,9 @@ import { type Buckets, charge } from '../../../../njs/src/limits/bucket.ts'
 import { type Counters, Counts } from '../../../src/features/limits/counts.ts'
 import { bucketsOf } from '../../../src/features/limits/limit.ts'
 import { Prng } from '../../../src/lib/prng.ts'
+import type { Collected, Count } from '../../../src/model/njs-types.ts'
 import type { Cancel, Clock } from '../../../src/os/clock.ts'
-import { NO_TREE, type NoticeListener } from '../../../src/platform/edges/tree.ts'
-import type { Collected, Count } from '../../../src/platform/njs-types.ts'
+import { NO_TREE, type NoticeListener } from '../../../src/platform/gather/tree.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 
 export interface FleetShape {

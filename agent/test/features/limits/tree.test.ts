@@ -2,7 +2,7 @@
 import t from 'tap'
 import { ChildCaps } from '../../../src/features/limits/child-caps.ts'
 import { EdgeHits } from '../../../src/features/limits/edge-hits.ts'
-import { MemoryTree } from '../../tree/memory-tree.ts'
+import { MemoryTree } from '../../edges/memory-tree.ts'
 import { type FleetShape, SimulatedFleet, VOTERS } from './simulated-fleet.ts'
 
 async function started(shape: FleetShape): Promise<SimulatedFleet> {

@@ -9,7 +9,7 @@ import { requestsTopic, rowsOfEdges } from '../../../src/features/pools/edge-req
 import { OwnChecks, type OwnChecksOptions } from '../../../src/features/pools/own-checks.ts'
 import { poolSchema } from '../../../src/features/pools/schema.ts'
 import { agreedSighting, type Sighting } from '../../../src/features/pools/sighting.ts'
-import { MemoryTree } from '../../tree/memory-tree.ts'
+import { MemoryTree } from '../../edges/memory-tree.ts'
 
 const logger = pino({ level: 'silent' })
 const A = '192.0.2.1:80'

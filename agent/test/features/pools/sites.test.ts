@@ -2,9 +2,10 @@
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
+import { RuleFiles } from '../../../src/compiler/rule-files.ts'
+import { surroundingsOf } from '../../../src/compiler/surroundings.ts'
 import { poolFindings } from '../../../src/features/pools/findings.ts'
 import { isUniform, serverBlocks } from '../../../src/features/pools/native-servers.ts'
-import { RuleFiles, surroundingsOf } from '../../../src/features/rules/commands.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 

@@ -7,9 +7,9 @@ import { StageWatch } from '../../../src/features/rollouts/stage-watch.ts'
 import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
 import { bucketOf } from '../../../src/features/traffic/collect/latency.ts'
 import { AT, totalOf } from '../../../src/features/traffic/sums.ts'
+import { type Signal, STAGE_SECONDS } from '../../../src/model/rollouts/api-types.ts'
+import type { Condition } from '../../../src/model/rollouts/trials.ts'
 import { finishInTurns } from '../../../src/os/turns.ts'
-import { type Signal, STAGE_SECONDS } from '../../../src/platform/rollouts/api-types.ts'
-import type { Condition } from '../../../src/platform/rollouts/trials.ts'
 import { sized } from '../../tier.ts'
 
 t.setTimeout(300_000)

@@ -3,7 +3,7 @@ import t from 'tap'
 import type { List } from '../../../src/features/rules/address-files/meaning.ts'
 import { type ListOptions, readAddresses } from '../../../src/features/rules/address-files/read.ts'
 import { networksOf } from '../../../src/features/rules/address-files/spellings.ts'
-import { contains, parseNetwork } from '../../../src/platform/network.ts'
+import { contains, parseNetwork } from '../../../src/model/network.ts'
 import { run } from '../../cli/harness.ts'
 
 const NET = '192.0.2.0/24'

@@ -1,16 +1,16 @@
 /** What the agent makes of regular expressions. njs/test/rules/patterns.process.ts runs them in nginx. */
 import fc from 'fast-check'
 import t from 'tap'
+import { RuleSet } from '../../../src/changes/rule-set.ts'
 import {
   BOUNDED_STEPS_MAX,
   checkExpression,
   isSlow,
   programOf,
 } from '../../../src/features/rules/expression.ts'
-import { RuleSet } from '../../../src/features/rules/rule-set.ts'
 import { finish } from '../../../src/lib/work.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
-import boundedMatch from '../../../src/platform/rules/bounded-match.inner.ts'
+import boundedMatch from '../../../src/model/rules/bounded-match.inner.ts'
 import { sized } from '../../tier.ts'
 
 function compiled(source: string, ignoreCase = false) {

@@ -2,17 +2,17 @@
 
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import { RuleBook } from '../../../src/changes/rule-book.ts'
+import { type Author, THE_CLUSTER } from '../../../src/changes/rule-writer.ts'
+import { STAGED_PARTS } from '../../../src/changes/stored-stage.ts'
 import { HEALTH, POOL } from '../../../src/features/pools/kinds.ts'
 import { labelFirstNode } from '../../../src/features/rules/first-labels.ts'
 import { PURGE } from '../../../src/features/rules/kinds/purge.ts'
-import { RuleBook } from '../../../src/features/rules/rule-book.ts'
-import { type Author, THE_CLUSTER } from '../../../src/features/rules/rule-writer.ts'
-import { STAGED_PARTS } from '../../../src/features/rules/stored-stage.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import type { RuleChange } from '../../../src/model/rules/api-types.ts'
 import { SystemClock } from '../../../src/os/clock.ts'
 import { commit, Records } from '../../../src/platform/records.ts'
 import { RESTORED } from '../../../src/platform/restored.ts'
-import type { RuleChange } from '../../../src/platform/rules/api-types.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
 
 type Rules = Readonly<Record<string, RuleChange['rule']>>

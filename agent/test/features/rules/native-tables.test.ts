@@ -1,9 +1,9 @@
 /** The text of compiled tables. njs/test/compiled shows that nginx reads it as intended. */
 
 import t from 'tap'
+import { literal, placeOf, quoted, rowTable } from '../../../src/compiler/native-tables.ts'
 import { literalPart } from '../../../src/features/rules/expression.ts'
 import { named, parseDirectives } from '../../../src/nginx/config/syntax.ts'
-import { literal, placeOf, quoted, rowTable } from '../../../src/platform/rules/native-tables.ts'
 
 const ODD = `a"; } # \\ ' $uri {{dir}} ä\\`
 

@@ -2,13 +2,13 @@
 
 import { readdirSync, readFileSync } from 'node:fs'
 import t from 'tap'
+import { challengeServers } from '../../../src/compiler/audit/challenges.ts'
+import { findingsOf } from '../../../src/compiler/audit/findings.ts'
 import { PROXY } from '../../../src/features/proxies/kind.ts'
-import { challengeServers } from '../../../src/features/rules/check/challenges.ts'
-import { findingsOf } from '../../../src/features/rules/check/findings.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { findingText } from '../../../src/model/rules/findings.ts'
+import type { RuleView } from '../../../src/model/rules/kind.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
-import { findingText } from '../../../src/platform/rules/findings.ts'
-import type { RuleView } from '../../../src/platform/rules/kind.ts'
 
 const WORDS: Readonly<Record<string, string>> = {
   ALL: 'include snippets/raft-nginx/rules.conf;',

@@ -4,7 +4,7 @@ import { z } from 'zod'
 import { bulkKindsOf, rulesEntry, stepsOf } from '../../../../scripts/lib/rule-script.ts'
 import { MAINTENANCE } from '../../../src/features/rules/kinds/maintenance.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
-import type { RuleKind } from '../../../src/platform/rules/kind.ts'
+import type { RuleKind } from '../../../src/model/rules/kind.ts'
 
 t.test('the released steps keep their order, variables and statuses', async t => {
   t.strictSame(

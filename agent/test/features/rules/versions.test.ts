@@ -1,9 +1,9 @@
 /** How agent and compiler come to the same rules, and notice it. */
 import t from 'tap'
-import { ChangeJournal } from '../../../src/features/rules/compiled/change-journal.ts'
-import { RuleFiles } from '../../../src/features/rules/compiled/rule-files.ts'
-import { PLAIN_SURROUNDINGS } from '../../../src/features/rules/compiled/surroundings.ts'
-import { KindRows } from '../../../src/features/rules/compiled/versions.ts'
+import { ChangeJournal } from '../../../src/changes/change-journal.ts'
+import { KindRows } from '../../../src/changes/versions.ts'
+import { RuleFiles } from '../../../src/compiler/rule-files.ts'
+import { PLAIN_SURROUNDINGS } from '../../../src/compiler/surroundings.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 
 type Change<Value> = readonly [name: string, value: Value | null]

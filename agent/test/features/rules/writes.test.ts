@@ -1,14 +1,14 @@
 /** What the leader stores, and what members then read: imports, the room in nginx's memory, and the order of writes. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
+import { RuleBook } from '../../../src/changes/rule-book.ts'
+import { PARTS } from '../../../src/changes/stored-import.ts'
+import { ZoneSizes } from '../../../src/changes/zone-sizes.ts'
 import { DENY } from '../../../src/features/rules/kinds/address-lists.ts'
-import { RuleBook } from '../../../src/features/rules/rule-book.ts'
-import { PARTS } from '../../../src/features/rules/stored-import.ts'
-import { ZoneSizes } from '../../../src/features/rules/zone-sizes.ts'
 import { operation } from '../../../src/machine/kv/transaction.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import type { RuleChange } from '../../../src/model/rules/api-types.ts'
 import { SystemClock } from '../../../src/os/clock.ts'
-import type { RuleChange } from '../../../src/platform/rules/api-types.ts'
 import { asNodeId } from '../../../src/raft/types.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
 

@@ -7,8 +7,8 @@ import { compilerServer, launchCompiler } from '../../../../scripts/lib/compiler
 import { gatewayServer, startGateway } from '../../../../scripts/lib/gateway-server.ts'
 import { endServer, killServer } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
+import { hashPassword } from '../../../src/model/sites/passwords.ts'
 import { listen } from '../../../src/os/sockets.ts'
-import { hashPassword } from '../../../src/platform/sites/passwords.ts'
 import { succeed } from '../certificates/sites.ts'
 import type { Served, Visit } from './served.ts'
 

@@ -1,6 +1,6 @@
 /** Which names count as script source. served.process.ts asks nginx. */
 import t from 'tap'
-import { isHiddenScript } from '../../../src/platform/sites/scripts.ts'
+import { isHiddenScript } from '../../../src/model/sites/scripts.ts'
 
 const SCRIPTS = `a.php A.PHP a.php5 a.php74 a.phps a.phtml a.pht a.phar a.inc a.inc.php a.html.php a.blade.php
   a.php.bak a.php~ a.php. a.php.txt a.php.gz a.php_old a.php-dist a.phpbak a.php.2026-01-01 #a.php# a.psgi

@@ -5,9 +5,9 @@ import { connect } from 'node:http2'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { until } from '../../../../scripts/lib/until.ts'
+import { hashPassword } from '../../../src/model/sites/passwords.ts'
+import type { Site } from '../../../src/model/sites/site.ts'
 import { runNginx } from '../../../src/nginx/nginx-binary.ts'
-import { hashPassword } from '../../../src/platform/sites/passwords.ts'
-import type { Site } from '../../../src/platform/sites/site.ts'
 import { NGINX } from '../../nginx-program.ts'
 import {
   besideOwnServers,

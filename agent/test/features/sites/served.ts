@@ -11,9 +11,9 @@ import type { TLSSocket } from 'node:tls'
 import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
 import { until } from '../../../../scripts/lib/until.ts'
+import type { GatewayReport } from '../../../src/model/gateways/report.ts'
+import type { Site } from '../../../src/model/sites/site.ts'
 import { listen } from '../../../src/os/sockets.ts'
-import type { GatewayReport } from '../../../src/platform/rules/gateway-report.ts'
-import type { Site } from '../../../src/platform/sites/site.ts'
 import { type Owner, startCluster } from '../../cluster/harness.ts'
 
 export interface Visit {

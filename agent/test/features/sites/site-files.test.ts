@@ -7,8 +7,8 @@ import {
   renderSites,
   type SitesInput,
 } from '../../../src/features/sites/commands.ts'
+import type { Site } from '../../../src/model/sites/site.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
-import type { Site } from '../../../src/platform/sites/site.ts'
 
 const OURS = 'include raft-compiled/sites*.conf;'
 const SETTINGS = { http: 80, https: 443, address: null, roots: ['/srv'], cacheMb: 100 }

@@ -3,10 +3,10 @@ import t from 'tap'
 import { trafficTopic } from '../../../src/features/traffic/edge-part.ts'
 import type { FleetTraffic } from '../../../src/features/traffic/fleet-traffic.ts'
 import type { Query } from '../../../src/features/traffic/view.ts'
+import { trafficDetail, trafficOverview } from '../../../src/model/traffic/api-types.ts'
 import type { NodeStatus } from '../../../src/node/node-api.ts'
-import { NO_TREE } from '../../../src/platform/edges/tree.ts'
-import { trafficDetail, trafficOverview } from '../../../src/platform/traffic/api-types.ts'
-import { MemoryTree } from '../../tree/memory-tree.ts'
+import { NO_TREE } from '../../../src/platform/gather/tree.ts'
+import { MemoryTree } from '../../edges/memory-tree.ts'
 import { catalogWith, countsOf, FakeGateway } from './fixtures.ts'
 
 const EDGES = Array.from({ length: 56 }, (_, at) => `edge${at + 10}`)

@@ -13,8 +13,8 @@ import type { NginxVerdict } from '../../../src/features/traffic/health/nginx-wa
 import { Store } from '../../../src/features/traffic/history/store.ts'
 import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
 import { Totals } from '../../../src/features/traffic/totals.ts'
-import { NO_TREE } from '../../../src/platform/edges/tree.ts'
-import type { GatewayReport } from '../../../src/platform/rules/gateway-report.ts'
+import type { GatewayReport } from '../../../src/model/gateways/report.ts'
+import { NO_TREE } from '../../../src/platform/gather/tree.ts'
 
 export const A = '127.0.0.1:81'
 export const B = '127.0.0.1:82'

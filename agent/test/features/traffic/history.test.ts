@@ -10,7 +10,7 @@ import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
 import { addPacked, countOf, pack, totalOf } from '../../../src/features/traffic/sums.ts'
 import { View } from '../../../src/features/traffic/view.ts'
 import { windowOf } from '../../../src/features/traffic/window.ts'
-import { RANGES, type Range } from '../../../src/platform/traffic/api-types.ts'
+import { RANGES, type Range } from '../../../src/model/traffic/api-types.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
 import { countsOf, START, tallyOf, type Visit } from './fixtures.ts'
 

@@ -6,9 +6,9 @@ import { dataOf, isAheadOf } from '../../../src/features/two-hosts/declarations.
 import { Lookout, type LookoutOptions } from '../../../src/features/two-hosts/lookout.ts'
 import { planRemovals } from '../../../src/features/two-hosts/plan.ts'
 import { HandBack } from '../../../src/features/two-hosts/without-nginx.ts'
+import { toleranceOf } from '../../../src/model/tolerance.ts'
 import { createKeyPair, keyText } from '../../../src/os/key-pairs.ts'
 import { fingerprintOf } from '../../../src/peers/member-keys.ts'
-import { toleranceOf } from '../../../src/platform/tolerance.ts'
 import type { Configuration, MemberRole } from '../../../src/raft/configuration.ts'
 import { asNodeId, ZERO_POSITION } from '../../../src/raft/types.ts'
 

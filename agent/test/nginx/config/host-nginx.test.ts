@@ -1,9 +1,9 @@
 import t from 'tap'
+import { ownServersOf } from '../../../src/compiler/own-servers.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { socketKey } from '../../../src/nginx/config/listen.ts'
 import { serverKeys } from '../../../src/nginx/config/server.ts'
 import { childrenOf } from '../../../src/nginx/config/syntax.ts'
-import { ownServersOf } from '../../../src/platform/rules/own-servers.ts'
 
 function nginxOf(main: string, others: Readonly<Record<string, string>> = {}): HostNginx {
   const files = Object.entries({ 'nginx.conf': main, ...others })

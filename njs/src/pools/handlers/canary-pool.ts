@@ -1,4 +1,4 @@
-import type { CanaryRow, PoolRow } from '../../../../agent/src/platform/njs-types.ts'
+import type { CanaryRow, PoolRow } from '../../../../agent/src/model/njs-types.ts'
 import { countHit } from '../../rules/memory.ts'
 import type { Rows } from '../../rules/rows.ts'
 import { poolRow } from '../pool.ts'

@@ -1,4 +1,4 @@
-import { blockKey } from '../../../../agent/src/platform/pools/block-key.ts'
+import { blockKey } from '../../../../agent/src/model/pools/block-key.ts'
 import { rowsOf } from '../../rules/rows.ts'
 import { tableRow } from '../../rules/table.ts'
 import { type Attempt, poolRow } from '../pool.ts'

@@ -2,7 +2,7 @@ import type {
   FixedHeaders,
   HeaderAction,
   PatternFlags,
-} from '../../../../agent/src/platform/njs-types.ts'
+} from '../../../../agent/src/model/njs-types.ts'
 import { countHit, row, weightOf } from '../memory.ts'
 import { matchesOf } from '../patterns.ts'
 import { type Match, pathOf } from '../request.ts'

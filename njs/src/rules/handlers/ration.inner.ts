@@ -1,4 +1,4 @@
-import type { ExpressionCost, ExpressionProgram } from '../../../../agent/src/platform/njs-types.ts'
+import type { ExpressionCost, ExpressionProgram } from '../../../../agent/src/model/njs-types.ts'
 import type { Match } from '../request.ts'
 
 /** What is known of one subject. */

@@ -1,5 +1,5 @@
-import type { ExpressionProgram, PatternFlags } from '../../../../agent/src/platform/njs-types.ts'
-import boundedMatch from '../../../../agent/src/platform/rules/bounded-match.inner.ts'
+import type { ExpressionProgram, PatternFlags } from '../../../../agent/src/model/njs-types.ts'
+import boundedMatch from '../../../../agent/src/model/rules/bounded-match.inner.ts'
 import type { Match } from '../request.ts'
 import ration from './ration.inner.ts'
 import sentText from './sent-text.inner.ts'

@@ -1,9 +1,9 @@
 /** Reads a file into entries, each checked by itself. It needs no cluster. */
 import type { z } from 'zod'
-import type { RuleFields } from '../../../platform/rules/api-types.ts'
-import { ALL_GATEWAYS, isMembershipKind } from '../../../platform/rules/groups.ts'
-import { placesOf } from '../../../platform/sites/parts.ts'
-import { type SiteSpec, siteSpec } from '../../../platform/sites/site.ts'
+import type { RuleFields } from '../../../model/rules/api-types.ts'
+import { ALL_GATEWAYS, isMembershipKind } from '../../../model/rules/groups.ts'
+import { placesOf } from '../../../model/sites/parts.ts'
+import { type SiteSpec, siteSpec } from '../../../model/sites/site.ts'
 import { parseServerWord } from '../../pools/commands.ts'
 import { BadSite, planSite } from '../../sites/commands.ts'
 import { FILE_NAME } from '../api-types.ts'

@@ -1,5 +1,5 @@
 /** The JSON Schema of a file, for editors. It allows the short forms that `typed.ts` reads. */
-import type { RuleKind } from '../../../platform/rules/kind.ts'
+import type { RuleKind } from '../../../model/rules/kind.ts'
 import { type Section, sectionsOf } from './sections.ts'
 import { type Shape, shapeOf } from './typed.ts'
 

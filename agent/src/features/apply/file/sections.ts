@@ -1,8 +1,8 @@
 /** The form of a file: one section for each kind of rule. Its fields are those of the kind's own schema, so a new kind needs no line here. */
 import { z } from 'zod'
-import type { RuleKind } from '../../../platform/rules/kind.ts'
-import { LEADERS_FIELDS, LEADERS_KINDS } from '../../../platform/rules/leaders-fields.ts'
-import { siteSpec } from '../../../platform/sites/site.ts'
+import type { RuleKind } from '../../../model/rules/kind.ts'
+import { LEADERS_FIELDS, LEADERS_KINDS } from '../../../model/rules/leaders-fields.ts'
+import { siteSpec } from '../../../model/sites/site.ts'
 import { type Shape, shapeOf } from './typed.ts'
 
 export interface Section {

@@ -1,12 +1,12 @@
 /** What a backup contains, and what that depends on besides the backup. */
 import { existsSync } from 'node:fs'
+import { recordsOfKind } from '../../../changes/storage.ts'
 import { countOf, firstLines } from '../../../cli/changes.ts'
-import { edgesInBackup } from '../../../platform/edges/roster.ts'
+import { edgesInBackup } from '../../../edges/roster/roster.ts'
+import { GATEWAY_KIND, type Labels, labelText } from '../../../model/rules/groups.ts'
+import type { Site } from '../../../model/sites/site.ts'
 import { query, type RecordReader } from '../../../platform/records.ts'
-import { GATEWAY_KIND, type Labels, labelText } from '../../../platform/rules/groups.ts'
-import type { Site } from '../../../platform/sites/site.ts'
 import { storedCertificates } from '../../certificates/commands.ts'
-import { recordsOfKind } from '../../rules/commands.ts'
 
 const PAGE_KEYS = 10_000
 /** A server that only the gateway's own host reaches. */

@@ -1,7 +1,7 @@
 import { did } from '../../../cli/changes.ts'
 import type { Context } from '../../../cli/context.ts'
 import { formatTable } from '../../../cli/context.ts'
-import { namesText, reasonLines } from '../../../platform/edges/in-force.ts'
+import { namesText, reasonLines } from '../../../model/gateways/progress-text.ts'
 import type { CertificateInfo, CertificateList } from '../api-types.ts'
 import { servedText } from '../served-text.ts'
 

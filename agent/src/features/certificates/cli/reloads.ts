@@ -1,7 +1,7 @@
 /** Gateways that serve certificates from files have a change only after a reload, and edges a moment after the members. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
-import { reasonLines } from '../../../platform/edges/in-force.ts'
+import { reasonLines } from '../../../model/gateways/progress-text.ts'
 import type { CertificateList } from '../api-types.ts'
 
 const POLL_MS = 300

@@ -9,9 +9,9 @@
  * nginx's master reads them when it loads its configuration, so workers need no access.
  */
 import { isIP } from 'node:net'
-import type { PartContext, PartRenderer } from '../../../platform/generation-part.ts'
-import { normalName } from '../../../platform/host-names.ts'
-import { rowTable } from '../../../platform/rules/native-tables.ts'
+import type { PartContext, PartRenderer } from '../../../compiler/generation-part.ts'
+import { rowTable } from '../../../compiler/native-tables.ts'
+import { normalName } from '../../../model/host-names.ts'
 import { choiceFor, chooseByHost } from '../choice.ts'
 import { content, type GenerationReport, siteDigest } from './messages.ts'
 import { checkedPairs, type Pair } from './pairs.ts'

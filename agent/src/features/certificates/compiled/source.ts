@@ -1,7 +1,7 @@
 /** In the agent: offers the certificates to the compiler, and learns which of them nginx runs. */
 import { createHash } from 'node:crypto'
+import type { PartContent, PartSource } from '../../../compiler/generation-part.ts'
 import type { Cancel } from '../../../os/clock.ts'
-import type { PartContent, PartSource } from '../../../platform/generation-part.ts'
 import { choiceFor, chooseByHost } from '../choice.ts'
 import { accountOf, issuedIn, type State, secretsOf } from '../store.ts'
 import { type Content, type GenerationReport, generationReport } from './messages.ts'

@@ -2,8 +2,8 @@
  * Which edge gets the private key of which certificate. An audience is a set of edges that share keys: a group, all edges, or
  * those that get the certificates which no site uses. No I/O.
  */
-import { ALL_GATEWAYS, type Labels, selects } from '../../../platform/rules/groups.ts'
-import type { Site } from '../../../platform/sites/site.ts'
+import { ALL_GATEWAYS, type Labels, selects } from '../../../model/rules/groups.ts'
+import type { Site } from '../../../model/sites/site.ts'
 import { choiceFor, chooseByHost } from '../choice.ts'
 import { namesOf } from '../sites/needs.ts'
 import { issuedIn, type State } from '../store.ts'

@@ -5,8 +5,8 @@
  * get them as on a member.
  */
 import type { KeyObject } from 'node:crypto'
+import { publicKeyText } from '../../../edges/roster/keys.ts'
 import { oneAtATime } from '../../../os/one-at-a-time.ts'
-import { publicKeyText } from '../../../platform/edges/keys.ts'
 import { ownKey, parseKeyFile, type StoreKey } from '../../../platform/key-file.ts'
 import { cachedUntilChange, type RecordFeed, type RecordReader } from '../../../platform/records.ts'
 import { type CertificateStore, type Issued, type State, secretsOf } from '../store.ts'

@@ -1,7 +1,8 @@
 /** Reads sites, groups and labels from the rules. */
-import { GATEWAY_KIND, GROUP_KIND, type Labels } from '../../../platform/rules/groups.ts'
-import type { Site } from '../../../platform/sites/site.ts'
-import type { RuleBook } from '../../rules/feature.ts'
+
+import type { RuleBook } from '../../../changes/rule-book.ts'
+import { GATEWAY_KIND, GROUP_KIND, type Labels } from '../../../model/rules/groups.ts'
+import type { Site } from '../../../model/sites/site.ts'
 import type { Placement } from './audiences.ts'
 
 const SITE_KIND = 'site'

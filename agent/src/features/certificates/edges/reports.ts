@@ -1,9 +1,9 @@
 /** What the edges serve. Each says only what it lacks, so that 1,000 edges give one short answer. */
 import { z } from 'zod'
-import { type Folded, folded } from '../../../platform/edges/fold.ts'
-import { EDGE_IS_OFF, joinLacks, type Lack } from '../../../platform/edges/in-force.ts'
-import type { Roster } from '../../../platform/edges/roster.ts'
-import type { Gather, Tree } from '../../../platform/edges/tree.ts'
+import type { Roster } from '../../../edges/roster/roster.ts'
+import { EDGE_IS_OFF, joinLacks, type Lack } from '../../../model/gateways/progress-text.ts'
+import { type Folded, folded } from '../../../platform/gather/fold.ts'
+import type { Gather, Tree } from '../../../platform/gather/tree.ts'
 import { type CertificateList, type EdgesServing, neededReload } from '../api-types.ts'
 import type { LocalGateway } from '../local-gateway.ts'
 import { CERTIFICATES_MAX, type CertificateStore, type State } from '../store.ts'

@@ -14,9 +14,10 @@
  * What must never happen: an edge can open a private key that no site of its groups has ever used, or one that was stored after
  * it had left the group; a key of the key file, or any other private key than a certificate's, is written for an edge.
  */
+
+import type { Roster } from '../../../edges/roster/roster.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Cancel } from '../../../os/clock.ts'
-import type { Roster } from '../../../platform/edges/roster.ts'
 import { commit, type RecordFeed } from '../../../platform/records.ts'
 import type { Certificates } from '../certificates.ts'
 import { secretsOf } from '../store.ts'

@@ -1,6 +1,6 @@
 /** Which certificate a site needs, given those that the store has. No I/O. `site-certificates.ts` has the overview. */
 import { isIP } from 'node:net'
-import type { SiteTls } from '../../../platform/sites/certificate.ts'
+import type { SiteTls } from '../../../model/sites/certificate.ts'
 import { choiceFor, chooseByHost } from '../choice.ts'
 import { defaultDirectory, isPublicCa, isStaging } from '../staging.ts'
 import { type Certificate, type Issued, OWN_CA, type State, type Wanted } from '../store.ts'

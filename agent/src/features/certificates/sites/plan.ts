@@ -1,7 +1,7 @@
 /** The writes that bring the certificates in line with the sites. No I/O. `site-certificates.ts` has the overview. */
 import { isDeepStrictEqual } from 'node:util'
-import { isWildcard } from '../../../platform/host-names.ts'
-import type { SiteTls } from '../../../platform/sites/certificate.ts'
+import { isWildcard } from '../../../model/host-names.ts'
+import type { SiteTls } from '../../../model/sites/certificate.ts'
 import { emptyCertificate, isSameRequest, renewalTime } from '../schedule.ts'
 import { type AcmeCa, CERTIFICATES_MAX, type Certificate, OWN_CA, type Wanted } from '../store.ts'
 import { namesOf, needOf, type Stock } from './needs.ts'

@@ -12,14 +12,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../../lib/error-message.ts'
 import type { Operation } from '../../../machine/kv/transaction.ts'
-import type { Cancel } from '../../../os/clock.ts'
-import type { SiteProblem } from '../../../platform/rules/compiled.ts'
+import type { SiteProblem } from '../../../model/rules/compiled.ts'
 import type {
   AccountBinding,
   SiteCertificate,
   SiteCertificates,
   SiteTls,
-} from '../../../platform/sites/certificate.ts'
+} from '../../../model/sites/certificate.ts'
+import type { Cancel } from '../../../os/clock.ts'
 import type { Certificates } from '../certificates.ts'
 import { OWN_WORK, recordingWrite } from '../recording.ts'
 import { register, sharedKey } from '../requests.ts'

@@ -1,7 +1,7 @@
 /** What operators are told about the certificate of a site, before and after its write. No I/O. */
 import { messageOf } from '../../../lib/error-message.ts'
-import { isWildcard } from '../../../platform/host-names.ts'
-import type { SiteCertificate, SiteTls } from '../../../platform/sites/certificate.ts'
+import { isWildcard } from '../../../model/host-names.ts'
+import type { SiteCertificate, SiteTls } from '../../../model/sites/certificate.ts'
 import { NO_DNS_HOOK } from '../dns-hook.ts'
 import { certificatesIn } from '../pem.ts'
 import { errorOf, isSameRequest, nextOrderAt } from '../schedule.ts'

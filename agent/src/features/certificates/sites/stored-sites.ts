@@ -1,6 +1,7 @@
 /** The sites that need certificates: the stored ones of all groups, and those of the staged change. */
-import type { Site } from '../../../platform/sites/site.ts'
-import type { RuleBook } from '../../rules/feature.ts'
+
+import type { RuleBook } from '../../../changes/rule-book.ts'
+import type { Site } from '../../../model/sites/site.ts'
 import type { StoredSites } from './site-certificates.ts'
 
 const KIND = 'site'

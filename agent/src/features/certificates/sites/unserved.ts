@@ -1,6 +1,6 @@
 /** Finds the sites for which the cluster has a certificate, while the nginx of this host does not. Their TLS handshakes fail. */
-import type { SiteProblem } from '../../../platform/rules/compiled.ts'
-import type { SiteTls } from '../../../platform/sites/certificate.ts'
+import type { SiteProblem } from '../../../model/rules/compiled.ts'
+import type { SiteTls } from '../../../model/sites/certificate.ts'
 import { siteDigest } from '../compiled/messages.ts'
 import type { RunningGeneration } from '../compiled/source.ts'
 import type { GatewayReport } from '../messages.ts'

@@ -4,7 +4,7 @@ import { CommandError } from '../../../cli/command-error.ts'
 import { fetchAnswer } from '../../../cli/endpoint.ts'
 import type { Config } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import type { Serving, ServingProblem } from '../../../platform/traffic/problems.ts'
+import type { Serving, ServingProblem } from '../../../model/traffic/problems.ts'
 import {
   EDGES_PATH,
   type EdgeDetail,

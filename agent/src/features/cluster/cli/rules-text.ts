@@ -1,9 +1,9 @@
 /** The part of `status` about rules. A cluster without rules has none. */
 
 import { formatTable } from '../../../cli/context.ts'
-import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
-import { isWorthShowing, notesOf } from '../../../platform/rules/gateway-state.ts'
-import { labelText } from '../../../platform/rules/groups.ts'
+import type { GatewayReport } from '../../../model/gateways/report.ts'
+import { isWorthShowing, notesOf } from '../../../model/gateways/state.ts'
+import { labelText } from '../../../model/rules/groups.ts'
 
 interface Member {
   readonly id: string

@@ -13,8 +13,8 @@ import {
   type GatewayReport,
   type MemberRules,
   WITH_EDGES_PATH,
-} from '../../../platform/rules/gateway-report.ts'
-import { allGateways, hasCompiled, obstacleOf } from '../../../platform/rules/gateway-state.ts'
+} from '../../../model/gateways/report.ts'
+import { allGateways, hasCompiled, obstacleOf } from '../../../model/gateways/state.ts'
 
 interface Outcome extends MemberRules {
   /** `skipped`: it is no gateway. In a preview, `compiled` is what would be tried. */

@@ -8,7 +8,7 @@ import {
   EDGE_IS_OFF,
   inForceLines,
   namesText,
-} from '../../../platform/edges/in-force.ts'
+} from '../../../model/gateways/progress-text.ts'
 import { configSyncText } from '../../cluster/commands.ts'
 import type { EdgesState, FleetStatus, TrialPush } from '../api-types.ts'
 import { printable } from '../revisions/files.ts'

@@ -1,7 +1,7 @@
 /** What the nginx of each edge runs. These reports only inform: no push is undone because of one. */
 import { z } from 'zod'
-import { folded } from '../../../platform/edges/fold.ts'
-import type { Tree } from '../../../platform/edges/tree.ts'
+import { folded } from '../../../platform/gather/fold.ts'
+import type { Tree } from '../../../platform/gather/tree.ts'
 import { type EdgesState, edgeState } from '../api-types.ts'
 import { CONFIG_SYNC_STATES, type ConfigSyncStatus } from '../status.ts'
 

@@ -1,8 +1,8 @@
 /** Asks the gateways which configuration their nginx runs. */
 
-import { namesText } from '../../../platform/edges/in-force.ts'
-import { edgeAddress } from '../../../platform/edges/tree.ts'
-import { askAll, askOne, type Members, type Survey } from '../../../platform/members.ts'
+import { namesText } from '../../../model/gateways/progress-text.ts'
+import { askAll, askOne, type Members, type Survey } from '../../../platform/gather/members.ts'
+import { edgeAddress } from '../../../platform/gather/tree.ts'
 import type { ConfigSyncStatus } from '../status.ts'
 import { type EdgesReport, edgeStateOf } from './edge-reports.ts'
 import { ConfigSyncRefusal } from './requests.ts'

@@ -2,9 +2,9 @@
  * nginx's files in the history of the cluster. A file may contain a password, so the history has only its hash; the contents
  * stay with the revisions, under the rights of the configuration keys.
  */
-import type { ChangedObject, Origin } from '../../../platform/history/api-types.ts'
-import { NOTE_LENGTH_MAX } from '../../../platform/history/api-types.ts'
-import { authorText } from '../../../platform/history/words.ts'
+import type { ChangedObject, Origin } from '../../../model/history/api-types.ts'
+import { NOTE_LENGTH_MAX } from '../../../model/history/api-types.ts'
+import { authorText } from '../../../model/history/words.ts'
 import type { Revision } from '../api-types.ts'
 import { changesBetween, type Manifest } from './files.ts'
 

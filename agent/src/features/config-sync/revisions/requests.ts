@@ -1,7 +1,7 @@
 /** What clients may ask of config sync, and how it refuses. */
 
 import { z } from 'zod'
-import type { Origin } from '../../../platform/history/api-types.ts'
+import type { Origin } from '../../../model/history/api-types.ts'
 
 const count = z.int().min(0)
 const line = (max: number) =>

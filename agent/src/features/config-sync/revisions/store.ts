@@ -11,11 +11,11 @@
  */
 
 import { randomUUID } from 'node:crypto'
+import { recordChange } from '../../../changes/history/record.ts'
 import type { KvAnswer, KvQuery } from '../../../machine/kv/query.ts'
 import { type Operation, operation } from '../../../machine/kv/transaction.ts'
+import type { ChangedObject, Origin } from '../../../model/history/api-types.ts'
 import type { NodeApi } from '../../../node/node-api.ts'
-import type { ChangedObject, Origin } from '../../../platform/history/api-types.ts'
-import { recordChange } from '../../../platform/history/record.ts'
 import { commit, query, Records } from '../../../platform/records.ts'
 import type { Revision, TrialPush } from '../api-types.ts'
 import {

@@ -1,5 +1,5 @@
 /** Trial pushes, as features/rollouts drives them. */
-import type { Condition, Trials } from '../../../platform/rollouts/trials.ts'
+import type { Condition, Trials } from '../../../model/rollouts/trials.ts'
 import type { GatewayReport } from './gateways.ts'
 import type { Revisions } from './revisions.ts'
 

@@ -1,8 +1,8 @@
 /** What `raft-nginx undo`, `rollback` and `diff` do with nginx's files. Going back makes a revision, like any other change. */
 import { randomUUID } from 'node:crypto'
-import type { ChangedObject } from '../../../platform/history/api-types.ts'
-import type { Asker, OtherKind, WayBack } from '../../../platform/history/other-kinds.ts'
-import { authorText } from '../../../platform/history/words.ts'
+import type { Asker, OtherKind, WayBack } from '../../../changes/history/other-kinds.ts'
+import type { ChangedObject } from '../../../model/history/api-types.ts'
+import { authorText } from '../../../model/history/words.ts'
 import {
   changesBetween,
   diffFiles,

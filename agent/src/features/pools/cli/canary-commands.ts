@@ -1,20 +1,18 @@
 /** `raft-nginx canary` */
 
 import { InvalidArgumentError } from 'commander'
-import type { Command } from '../../../cli/command.ts'
-import { failure, usageError } from '../../../cli/command-error.ts'
-import type { Context } from '../../../cli/context.ts'
+import type { Wording } from '../../../changes/cli/change-text.ts'
+import { existingRule, readRule, updateRules } from '../../../changes/cli/changes.ts'
 import {
   addList,
   addShow,
   type CommonOptions,
   commonFields,
-  existingRule,
-  readRule,
-  updateRules,
-  type Wording,
   withCommonOptions,
-} from '../../rules/commands.ts'
+} from '../../../changes/cli/kind-commands.ts'
+import type { Command } from '../../../cli/command.ts'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
 import type { Canary, Health, Pool } from '../schema.ts'
 import { awaitAnswers, type GuardOptions, withGuardOptions } from './guards.ts'
 import { readRegistered } from './stored-pool.ts'

@@ -11,7 +11,7 @@ import {
   type OpenRequests,
   REQUESTS_PATH,
   type RequestsQuestion,
-} from '../../../platform/pools/api-types.ts'
+} from '../../../model/pools/api-types.ts'
 
 const WAIT_DEFAULT = '5m'
 const WAIT_MS_MAX = 86_400_000

@@ -5,7 +5,6 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import { type HostPort, parseHostPort } from '../../../os/sockets.ts'
 import {
   DEREGISTER_PATH,
   type OpenRequests,
@@ -13,7 +12,8 @@ import {
   REQUESTS_PATH,
   type Registered,
   type Registration,
-} from '../../../platform/pools/api-types.ts'
+} from '../../../model/pools/api-types.ts'
+import { type HostPort, parseHostPort } from '../../../os/sockets.ts'
 import { socketPathOf } from '../addresses.ts'
 import { Agents } from './agents.ts'
 import { awaitEnd } from './drain-wait.ts'

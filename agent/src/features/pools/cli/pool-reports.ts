@@ -1,9 +1,10 @@
 /** `raft-nginx pool list` and `pool upstreams` */
 
+import { modeOf } from '../../../changes/cli/change-text.ts'
+import { listRules } from '../../../changes/cli/changes.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
-import type { ServerStatus } from '../../../platform/pools/api-types.ts'
-import { listRules, modeOf } from '../../rules/commands.ts'
+import type { ServerStatus } from '../../../model/pools/api-types.ts'
 import { socketPathOf } from '../addresses.ts'
 import { hostOf } from '../probe.ts'
 import type { Health, Pool } from '../schema.ts'

@@ -1,28 +1,24 @@
 /** `raft-nginx pool register` */
 import { spawn } from 'node:child_process'
 import { InvalidArgumentError, Option } from 'commander'
+import { readRule } from '../../../changes/cli/changes.ts'
+import { confirmEverywhere, reportAndConfirm } from '../../../changes/cli/everywhere.ts'
+import { awaitReloads, notInForce } from '../../../changes/cli/in-force.ts'
 import { did, reportChange } from '../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { parseDuration } from '../../../lib/duration.ts'
-import { codeOf } from '../../../os/files.ts'
 import {
   REGISTER_PATH,
   type Registered,
   registration,
   TTL_MS,
   TTL_MS_DEFAULT,
-} from '../../../platform/pools/api-types.ts'
-import type { RuleVersion } from '../../../platform/rules/groups.ts'
-import {
-  awaitReloads,
-  confirmEverywhere,
-  notInForce,
-  readRule,
-  reportAndConfirm,
-} from '../../rules/commands.ts'
+} from '../../../model/pools/api-types.ts'
+import type { RuleVersion } from '../../../model/rules/groups.ts'
+import { codeOf } from '../../../os/files.ts'
 import { REGISTERED_ADDRESS } from '../addresses.ts'
 import { parseWait } from './drain-wait.ts'
 import { Membership, type Wish } from './membership.ts'

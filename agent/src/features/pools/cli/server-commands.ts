@@ -1,10 +1,11 @@
 /** `raft-nginx pool add`, `drain`, `down`, `up` and `remove` */
+
+import { changeRules, noSuchRule, readRule, updateRules } from '../../../changes/cli/changes.ts'
 import { askIfStrict, type YesOption } from '../../../cli/ask.ts'
 import { countOf, did } from '../../../cli/changes.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
-import type { RuleChange } from '../../../platform/rules/api-types.ts'
-import { changeRules, noSuchRule, readRule, updateRules } from '../../rules/commands.ts'
+import type { RuleChange } from '../../../model/rules/api-types.ts'
 import { SERVER_WORDS } from '../addresses.ts'
 import { changesFor, isRegistered } from '../edits.ts'
 import type { Health, Pool, PoolServer } from '../schema.ts'

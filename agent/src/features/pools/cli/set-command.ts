@@ -1,14 +1,15 @@
 /** `raft-nginx pool set` */
 
 import { InvalidArgumentError } from 'commander'
+import { readRule, updateRules } from '../../../changes/cli/changes.ts'
+import { type CommonOptions, commonFields } from '../../../changes/cli/kind-commands.ts'
 import { askIfStrict } from '../../../cli/ask.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, parseCount } from '../../../cli/context.ts'
 import { parseDuration } from '../../../lib/duration.ts'
-import { BALANCE, BALANCE_WORDS, SLOW_START_MS } from '../../../platform/pools/api-types.ts'
-import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
-import { type CommonOptions, commonFields, readRule, updateRules } from '../../rules/commands.ts'
+import { BALANCE, BALANCE_WORDS, SLOW_START_MS } from '../../../model/pools/api-types.ts'
+import { ALL_GATEWAYS } from '../../../model/rules/groups.ts'
 import { hasHostName, SERVER_ADDRESS, SERVER_WORDS } from '../addresses.ts'
 import { addressesOf } from '../host-names.ts'
 import { type Pool, type PoolServer, poolSchema } from '../schema.ts'

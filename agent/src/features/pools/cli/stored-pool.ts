@@ -1,7 +1,8 @@
 /** What the commands of pools share: reading a pool, and servers as people type them. */
+
+import { existingRule, listRules } from '../../../changes/cli/changes.ts'
 import { CommandError, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
-import { existingRule, listRules } from '../../rules/commands.ts'
 import { parseServerWord, SERVER_WORDS } from '../addresses.ts'
 import type { StoredPool } from '../edits.ts'
 import type { Pool, PoolServer, RegisteredServers } from '../schema.ts'

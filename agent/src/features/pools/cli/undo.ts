@@ -1,8 +1,8 @@
 /** The commands that bring back a pool as it was before it lost servers. */
 
+import { usualLine, type Wording } from '../../../changes/cli/change-text.ts'
 import type { Context } from '../../../cli/context.ts'
-import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
-import { usualLine, type Wording } from '../../rules/commands.ts'
+import { ALL_GATEWAYS } from '../../../model/rules/groups.ts'
 import { type Check, checkSchema, type Pool, type PoolServer } from '../schema.ts'
 
 type Change = Parameters<Wording>[0]

@@ -1,22 +1,18 @@
 /** Waiting for the end of a rollout, and the exit status of each of its states. */
 import { setTimeout as pause } from 'node:timers/promises'
+import { awaitTally } from '../../../changes/cli/everywhere.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import { reasonLines } from '../../../platform/edges/in-force.ts'
+import { reasonLines } from '../../../model/gateways/progress-text.ts'
+import { type FleetRules, GATEWAYS_PATH, type MemberRules } from '../../../model/gateways/report.ts'
+import { hasInForce, obstacleOf } from '../../../model/gateways/state.ts'
 import {
   isUnderWay,
   ROLLOUTS_PATH,
   type Rollout,
   type RolloutList,
-} from '../../../platform/rollouts/api-types.ts'
-import {
-  type FleetRules,
-  GATEWAYS_PATH,
-  type MemberRules,
-} from '../../../platform/rules/gateway-report.ts'
-import { hasInForce, obstacleOf } from '../../../platform/rules/gateway-state.ts'
-import { awaitTally } from '../../rules/commands.ts'
+} from '../../../model/rollouts/api-types.ts'
 import { type Listed, stageText, stateText } from './text.ts'
 
 export type Follower = Pick<Context, 'client' | 'stderr' | 'json'>

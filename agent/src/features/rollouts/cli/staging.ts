@@ -14,7 +14,7 @@ import {
   type Signal,
   STAGING_HEADER,
   type Staging,
-} from '../../../platform/rollouts/api-types.ts'
+} from '../../../model/rollouts/api-types.ts'
 import { awaitGateways, follow, readRollouts, requireCompleted } from './follow.ts'
 import { stateText } from './text.ts'
 

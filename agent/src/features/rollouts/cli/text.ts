@@ -1,7 +1,7 @@
 /** What the commands say about a rollout. */
 import { formatTable } from '../../../cli/context.ts'
-import type { Figures, RolloutList } from '../../../platform/rollouts/api-types.ts'
-import { gatewaysText } from '../../../platform/rollouts/words.ts'
+import type { Figures, RolloutList } from '../../../model/rollouts/api-types.ts'
+import { gatewaysText } from '../../../model/rollouts/words.ts'
 
 export type Listed = RolloutList['rollouts'][number]
 

@@ -1,9 +1,9 @@
 /** Turns the cells of one item into networks and the fields of their rule. */
 
+import { reasonField } from '../../../changes/cli/input.ts'
 import { parseDays } from '../../../lib/duration.ts'
-import type { Network } from '../../../platform/network.ts'
-import type { RuleFields } from '../../../platform/rules/api-types.ts'
-import { reasonField } from '../cli/input.ts'
+import type { Network } from '../../../model/network.ts'
+import type { RuleFields } from '../../../model/rules/api-types.ts'
 import { type Cell, type Item, type Role, roleOf, WORDS } from './columns.ts'
 import { isNetmask, networksOf, startsWithAddress } from './spellings.ts'
 

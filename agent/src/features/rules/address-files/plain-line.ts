@@ -1,6 +1,6 @@
 /** A line that begins with its address. What follows is a note, unless it could change which addresses are meant. */
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { isOneAddress, parseNetwork } from '../../../platform/network.ts'
+import { isOneAddress, parseNetwork } from '../../../model/network.ts'
 import { type Cell, type Item, WORDS } from './columns.ts'
 import { quoted } from './meaning.ts'
 import { ADDRESS, DASH, startsWithAddress } from './spellings.ts'

@@ -6,11 +6,11 @@
  * What must never happen: a cell that could change which addresses are meant is dropped, or taken as a note, without a word.
  */
 import { InvalidArgumentError } from 'commander'
+import type { Entry } from '../../../changes/cli/input.ts'
 import type { Command } from '../../../cli/command.ts'
 import { parseList } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import { formatNetwork } from '../../../platform/network.ts'
-import type { Entry } from '../cli/input.ts'
+import { formatNetwork } from '../../../model/network.ts'
 import { type Item, mayDecide, roleOf, wordOf } from './columns.ts'
 import { type JsonList, looksLikeJson, readJson } from './json.ts'
 import { readLines } from './lines.ts'

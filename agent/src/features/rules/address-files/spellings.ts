@@ -1,5 +1,5 @@
 /** The ways in which lists write a set of addresses. */
-import { type Network, parseNetwork } from '../../../platform/network.ts'
+import { type Network, parseNetwork } from '../../../model/network.ts'
 
 const IPV4 = String.raw`\d{1,3}(?:\.(?:\d{1,3}|\*)){3}`
 const IPV6 = '[0-9a-f]{0,4}:[0-9a-f]{0,4}:[0-9a-f:.]{0,40}'

@@ -1,15 +1,15 @@
 /** `rules check`, for the agent's gateway or for a saved output of `nginx -T`. */
 
+import { rulePage } from '../../../changes/cli/changes.ts'
+import { settledFindings } from '../../../changes/cli/gateways.ts'
+import { faultLines } from '../../../changes/cli/import.ts'
+import { awaitReloads, lackOf } from '../../../changes/cli/in-force.ts'
+import { readInput } from '../../../changes/cli/input.ts'
 import { CommandError, failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
+import { findingsOf } from '../../../compiler/audit/findings.ts'
+import { type Finding, findingText } from '../../../model/rules/findings.ts'
 import { filesOfDump } from '../../../nginx/config/dump.ts'
-import { type Finding, findingText } from '../../../platform/rules/findings.ts'
-import { rulePage } from '../cli/changes.ts'
-import { faultLines } from '../cli/import.ts'
-import { awaitReloads, lackOf } from '../cli/in-force.ts'
-import { readInput } from '../cli/input.ts'
-import { findingsOf } from './findings.ts'
-import { settledFindings } from './gateways.ts'
 
 const BY_HAND = 'check it with "nginx -T | raft-nginx rules check --nginx-dump -"'
 const INTENDED = 'If a line is meant as it is, end it with the comment "# raft-nginx: intended".'

@@ -6,7 +6,7 @@
  * lie below a target with captures: `/a/*` to `/b/$1` forms a circle with `/b/page` to `/a/page`.
  */
 import type { Work } from '../../../lib/work.ts'
-import type { Reviewer, RuleRefusal } from '../../../platform/rules/kind.ts'
+import type { Reviewer, RuleRefusal } from '../../../model/rules/kind.ts'
 import { examplesOf } from '../expression.ts'
 import { encodePath } from '../pattern.ts'
 import { comparisonOf, exactKey } from '../pattern-compiler.ts'

@@ -1,5 +1,5 @@
 /** The redirects that act, by the beginning of their paths and by host. Each change and each lookup takes the same time at any size. */
-import { Tally } from '../../../platform/rules/kind.ts'
+import { Tally } from '../../../model/rules/kind.ts'
 import type { Pattern } from '../pattern.ts'
 import { exactKey, type OrderedRule, patternOf, startOf } from '../pattern-compiler.ts'
 

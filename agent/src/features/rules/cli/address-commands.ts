@@ -1,20 +1,25 @@
+import { changeRules, listRules, removeRules, setRules } from '../../../changes/cli/changes.ts'
+import { addImportCommand, type ImportOptions, outlastsNote } from '../../../changes/cli/import.ts'
+import {
+  addList,
+  addShow,
+  commonFields,
+  withCommonOptions,
+} from '../../../changes/cli/kind-commands.ts'
+import { RuleRights } from '../../../changes/rights.ts'
 import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import { contains, formatNetwork, parseNetwork } from '../../../platform/network.ts'
-import type { ListedRule, RuleChange, RuleFields } from '../../../platform/rules/api-types.ts'
+import { contains, formatNetwork, parseNetwork } from '../../../model/network.ts'
+import type { ListedRule, RuleChange, RuleFields } from '../../../model/rules/api-types.ts'
 import type { List } from '../address-files/meaning.ts'
 import { withListOptions } from '../address-files/read.ts'
 import { DENY } from '../kinds/address-lists.ts'
-import { RuleRights } from '../rights.ts'
 import { type AddressImportOptions, foreignNote, importList, mayReplace } from './address-import.ts'
-import { changeRules, listRules, removeRules, setRules } from './changes.ts'
-import { addImportCommand, type ImportOptions, outlastsNote } from './import.ts'
 import { warnOfInternal } from './internal-networks.ts'
-import { addList, addShow, commonFields, withCommonOptions } from './kind-commands.ts'
 
 const LISTS = {
   deny: 'refuse addresses with 403',

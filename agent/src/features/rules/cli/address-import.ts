@@ -1,16 +1,23 @@
 /** `deny import` and `allow import`, and the same files for other features. */
+
+import {
+  faultLines,
+  type Importer,
+  type ImportOptions,
+  importRules,
+  type Rules,
+} from '../../../changes/cli/import.ts'
+import { readInput } from '../../../changes/cli/input.ts'
+import { RuleRights } from '../../../changes/rights.ts'
 import { firstLines } from '../../../cli/changes.ts'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
-import { parseNetwork, shareOf } from '../../../platform/network.ts'
-import type { ListedRule, RuleFields } from '../../../platform/rules/api-types.ts'
+import { parseNetwork, shareOf } from '../../../model/network.ts'
+import type { ListedRule, RuleFields } from '../../../model/rules/api-types.ts'
 import type { List } from '../address-files/meaning.ts'
 import { type AddressFile, type ListOptions, readAddresses } from '../address-files/read.ts'
 import { DENY, isHuge } from '../kinds/address-lists.ts'
-import { RuleRights } from '../rights.ts'
-import { faultLines, type Importer, type ImportOptions, importRules, type Rules } from './import.ts'
-import { readInput } from './input.ts'
 import { type InternalOptions, withoutInternal } from './internal-networks.ts'
 
 export type AddressImportOptions = ImportOptions &

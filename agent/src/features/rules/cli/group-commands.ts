@@ -1,5 +1,7 @@
-/** `raft-nginx gateway` and `raft-nginx group`: see platform/rules/groups.ts. */
+/** `raft-nginx gateway` and `raft-nginx group`: see model/rules/groups.ts. */
 
+import type { Planned } from '../../../changes/cli/change-text.ts'
+import { listRules, readRule, removeRules, updateRules } from '../../../changes/cli/changes.ts'
 import { did, firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../../cli/command-error.ts'
@@ -7,17 +9,15 @@ import { type Context, formatTable, parseList, printResult } from '../../../cli/
 import { parseLabels } from '../../../config/labels.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { meantBy } from '../../../lib/nearest.ts'
-import { namesText } from '../../../platform/edges/in-force.ts'
-import type { CommonFields } from '../../../platform/rules/api-types.ts'
+import { namesText } from '../../../model/gateways/progress-text.ts'
+import type { CommonFields } from '../../../model/rules/api-types.ts'
 import {
   GATEWAY_KIND,
   GROUP_KIND,
   type Labels,
   labelText,
   selects,
-} from '../../../platform/rules/groups.ts'
-import type { Planned } from './change-text.ts'
-import { listRules, readRule, removeRules, updateRules } from './changes.ts'
+} from '../../../model/rules/groups.ts'
 
 type Gateway = CommonFields & { readonly labels: Labels }
 type Group = CommonFields & { readonly select: Labels }

@@ -2,6 +2,8 @@
 import { lookup } from 'node:dns/promises'
 import { readFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
+import { listRules } from '../../../changes/cli/changes.ts'
+import type { Rules } from '../../../changes/cli/import.ts'
 import { firstLines } from '../../../cli/changes.ts'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
@@ -12,10 +14,8 @@ import {
   type Network,
   overlaps,
   parseNetwork,
-} from '../../../platform/network.ts'
-import type { ListedRule } from '../../../platform/rules/api-types.ts'
-import { listRules } from './changes.ts'
-import type { Rules } from './import.ts'
+} from '../../../model/network.ts'
+import type { ListedRule } from '../../../model/rules/api-types.ts'
 
 export interface InternalOptions {
   readonly skipInternal?: boolean

@@ -1,31 +1,31 @@
 /** `redirect`, `header` and `purge`: the rules that apply to a pattern of URLs. */
 
 import { Option } from 'commander'
-import { did } from '../../../cli/changes.ts'
-import type { Command } from '../../../cli/command.ts'
-import { usageError } from '../../../cli/command-error.ts'
-import { type Context, parseCount, parseList } from '../../../cli/context.ts'
-import type { ListedRule, RuleFields } from '../../../platform/rules/api-types.ts'
-import { serialAt } from '../change-plan.ts'
-import { escapeUrl, parsePattern, widened } from '../pattern.ts'
-import { FORMAT_NAMES, type FormatName } from '../pattern-formats/format-names.ts'
-import { patternPlaceholder } from '../placeholders.ts'
-import { changeRules, setRules } from './changes.ts'
+import { serialAt } from '../../../changes/change-plan.ts'
+import { changeRules, setRules } from '../../../changes/cli/changes.ts'
 import {
   addImportCommand,
   type Importer,
   type ImportOptions,
   importRules,
   type Rules,
-} from './import.ts'
-import { type Entry, readInput } from './input.ts'
+} from '../../../changes/cli/import.ts'
+import { type Entry, readInput } from '../../../changes/cli/input.ts'
 import {
   addList,
   addRemove,
   addRemoveListShow,
   commonFields,
   withCommonOptions,
-} from './kind-commands.ts'
+} from '../../../changes/cli/kind-commands.ts'
+import { did } from '../../../cli/changes.ts'
+import type { Command } from '../../../cli/command.ts'
+import { usageError } from '../../../cli/command-error.ts'
+import { type Context, parseCount, parseList } from '../../../cli/context.ts'
+import type { ListedRule, RuleFields } from '../../../model/rules/api-types.ts'
+import { escapeUrl, parsePattern, widened } from '../pattern.ts'
+import { FORMAT_NAMES, type FormatName } from '../pattern-formats/format-names.ts'
+import { patternPlaceholder } from '../placeholders.ts'
 import type { PatternFile } from './pattern-files.ts'
 
 const PATTERN =

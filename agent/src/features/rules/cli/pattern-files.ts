@@ -1,5 +1,6 @@
 /** Turns files of redirects and of headers into entries. ../pattern-formats has the formats. */
 
+import { type Entry, reasonField } from '../../../changes/cli/input.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { parsePattern } from '../pattern.ts'
 import { type FileOptions, readAnyFormat } from '../pattern-formats/formats.ts'
@@ -8,7 +9,6 @@ import { FROM, isSwitchedOff, SCOPE_COLUMNS, scopeOf } from '../pattern-formats/
 import { isUrl, type Line, type Reading, type Redirect } from '../pattern-formats/redirect.ts'
 import { bind, readCsv } from '../pattern-formats/sheet.ts'
 import { headerPlaceholder, patternPlaceholder, targetPlaceholder } from '../placeholders.ts'
-import { type Entry, reasonField } from './input.ts'
 
 export interface PatternFile {
   /** in the order in which they are tried */

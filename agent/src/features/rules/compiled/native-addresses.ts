@@ -1,8 +1,8 @@
 /** An address list on the compiled way: a `geo`. njs/src/rules/addresses.ts reads its value. */
 
-import { formatNetwork, type Network, parseNetwork, widen } from '../../../platform/network.ts'
-import type { CommonFields } from '../../../platform/rules/api-types.ts'
-import type { NativePart } from '../../../platform/rules/compiled.ts'
+import { formatNetwork, type Network, parseNetwork, widen } from '../../../model/network.ts'
+import type { CommonFields } from '../../../model/rules/api-types.ts'
+import type { NativePart } from '../../../model/rules/compiled.ts'
 
 /** `geo` takes the client of a unix socket for this address. */
 const NO_ADDRESS = '255.255.255.255'

@@ -5,10 +5,11 @@
  * of the cell, and each header has its value by that number. njs sets the same headers from `$raft_fixed` if it must count
  * their hits, or if the server does not inherit those lines. It also applies all other rules.
  */
-import type { FixedHeaders } from '../../../platform/njs-types.ts'
-import type { NativePart, Surroundings } from '../../../platform/rules/compiled.ts'
-import type { NativeInput } from '../../../platform/rules/kind.ts'
-import { KeyHash, literal, quoted, WORD_BYTES_MAX } from '../../../platform/rules/native-tables.ts'
+
+import { KeyHash, literal, quoted, WORD_BYTES_MAX } from '../../../compiler/native-tables.ts'
+import type { FixedHeaders } from '../../../model/njs-types.ts'
+import type { NativePart, Surroundings } from '../../../model/rules/compiled.ts'
+import type { NativeInput } from '../../../model/rules/kind.ts'
 import { type Pattern, parsePattern } from '../pattern.ts'
 import type { OrderedRule } from '../pattern-compiler.ts'
 import { patternTrigger } from './pattern-triggers.ts'

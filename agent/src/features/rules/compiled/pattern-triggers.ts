@@ -1,5 +1,5 @@
 /** The requests that a redirect or header may match. */
-import type { PathTrigger, Trigger } from '../../../platform/rules/compiled.ts'
+import type { PathTrigger, Trigger } from '../../../model/rules/compiled.ts'
 import { literalPart, literalStart } from '../expression.ts'
 import type { Pattern } from '../pattern.ts'
 import { comparisonOf, type OrderedRule, patternOf } from '../pattern-compiler.ts'

@@ -12,10 +12,10 @@
  */
 import { chmodSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { markerDirectory, markersOf } from '../../../changes/versions.ts'
 import type { Logger } from '../../../lib/logger.ts'
+import type { Workers } from '../../../model/rules/compiled.ts'
 import type { Clock } from '../../../os/clock.ts'
-import type { Workers } from '../../../platform/rules/compiled.ts'
-import { markerDirectory, markersOf } from './versions.ts'
 
 export interface WaysOptions {
   /** null: nginx cannot reach this agent */

@@ -1,6 +1,6 @@
 /** nginx compiles an expression anew for each request that begins like it. So very many of them are a doubt. */
 import type { Work } from '../../../lib/work.ts'
-import type { Reviewer, RuleRefusal } from '../../../platform/rules/kind.ts'
+import type { Reviewer, RuleRefusal } from '../../../model/rules/kind.ts'
 import { parsePattern } from '../pattern.ts'
 import { startOf } from '../pattern-compiler.ts'
 

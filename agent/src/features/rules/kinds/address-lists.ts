@@ -17,8 +17,8 @@ import {
   overlaps,
   parseNetwork,
   widen,
-} from '../../../platform/network.ts'
-import type { CommonFields } from '../../../platform/rules/api-types.ts'
+} from '../../../model/network.ts'
+import type { CommonFields } from '../../../model/rules/api-types.ts'
 import {
   COMMON_FIELDS,
   type Compiler,
@@ -27,7 +27,7 @@ import {
   type RuleKind,
   SOURCE,
   Tally,
-} from '../../../platform/rules/kind.ts'
+} from '../../../model/rules/kind.ts'
 import { nativeAddresses } from '../compiled/native-addresses.ts'
 
 /** The last byte of a prefix. */

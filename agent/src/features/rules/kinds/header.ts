@@ -1,8 +1,8 @@
 /** Headers that are added to responses. njs/src/rules/handlers/header.ts sets them. */
 
 import { z } from 'zod'
-import type { FixedHeaders, HeaderAction } from '../../../platform/njs-types.ts'
-import type { Compiler, RowChanges, RuleKind } from '../../../platform/rules/kind.ts'
+import type { FixedHeaders, HeaderAction } from '../../../model/njs-types.ts'
+import type { Compiler, RowChanges, RuleKind } from '../../../model/rules/kind.ts'
 import { nativeHeaders } from '../compiled/native-headers.ts'
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { captureFault, PATTERN, parsePattern } from '../pattern.ts'

@@ -2,16 +2,16 @@
 
 import { z } from 'zod'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import type { MaintenanceRow } from '../../../platform/njs-types.ts'
-import type { Trigger } from '../../../platform/rules/compiled.ts'
+import type { MaintenanceRow } from '../../../model/njs-types.ts'
+import type { Trigger } from '../../../model/rules/compiled.ts'
 import {
   COMMON_FIELDS,
   LINE,
   parsedBy,
   type RuleKind,
   wholeCompiler,
-} from '../../../platform/rules/kind.ts'
-import { SITE_VARIABLE, siteOfOwnRule } from '../../../platform/sites/own-rules.ts'
+} from '../../../model/rules/kind.ts'
+import { SITE_VARIABLE, siteOfOwnRule } from '../../../model/sites/own-rules.ts'
 import { parseHost } from '../pattern.ts'
 
 const schema = z.strictObject({

@@ -12,7 +12,7 @@ import {
   parsedBy,
   type RowChanges,
   type RuleKind,
-} from '../../../platform/rules/kind.ts'
+} from '../../../model/rules/kind.ts'
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { decodePath, parsePattern, widened } from '../pattern.ts'
 import {

@@ -1,8 +1,8 @@
 /** Redirects. njs/src/rules/handlers/redirect-to.inner.ts builds the `Location`. */
 
 import { z } from 'zod'
-import type { RedirectAction } from '../../../platform/njs-types.ts'
-import { parsedBy, type RuleKind } from '../../../platform/rules/kind.ts'
+import type { RedirectAction } from '../../../model/njs-types.ts'
+import { parsedBy, type RuleKind } from '../../../model/rules/kind.ts'
 import { splitTarget } from '../circles/browser.ts'
 import { CircleReviewer } from '../circles/circles.ts'
 import { patternTrigger } from '../compiled/pattern-triggers.ts'

@@ -1,6 +1,6 @@
 /** Our own CSV, with the titles that spreadsheets, Shopify, Wix and others have for its columns. */
 
-import { titleWord } from '../cli/input.ts'
+import { titleWord } from '../../../changes/cli/input.ts'
 import { codeIn, partsOf, quoted, statusOf } from './redirect.ts'
 import type { Row, Sheet } from './sheet.ts'
 import { tableFormat } from './table-format.ts'

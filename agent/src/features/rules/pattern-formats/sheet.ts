@@ -1,7 +1,7 @@
 /** CSV and JSON as rows with titled columns. A filled column without a role is a doubt, or refuses the file. */
 
+import { findTitles, readRecords, titleWord } from '../../../changes/cli/input.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import { findTitles, readRecords, titleWord } from '../cli/input.ts'
 import { codeIn, quoted } from './redirect.ts'
 
 export interface SheetRow {

@@ -1,6 +1,6 @@
 /** A format of redirects that has columns. */
 
-import { titleWord } from '../cli/input.ts'
+import { titleWord } from '../../../changes/cli/input.ts'
 import { lineAt, quoted, type Reading, type Redirect } from './redirect.ts'
 import { bind, type Layout, type Row, type Sheet } from './sheet.ts'
 

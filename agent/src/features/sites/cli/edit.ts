@@ -2,15 +2,15 @@
 
 import { usageError } from '../../../cli/command-error.ts'
 import { meantBy } from '../../../lib/nearest.ts'
-import { ALL_GATEWAYS } from '../../../platform/rules/groups.ts'
+import { ALL_GATEWAYS } from '../../../model/rules/groups.ts'
 import {
   OFF_BY_DEFAULT,
   PLACE_OPTIONS,
   SITE_OPTIONS,
   valueAt,
-} from '../../../platform/sites/command-words.ts'
-import { pathKey, schemeOf } from '../../../platform/sites/parts.ts'
-import { PATH, type SiteSpec } from '../../../platform/sites/site.ts'
+} from '../../../model/sites/command-words.ts'
+import { pathKey, schemeOf } from '../../../model/sites/parts.ts'
+import { PATH, type SiteSpec } from '../../../model/sites/site.ts'
 import type { Step } from './options.ts'
 
 type Fields = Record<string, unknown>

@@ -1,9 +1,10 @@
 /** Reads what the options of `site set` only name: files, passwords, and the time. */
 import { createInterface } from 'node:readline'
 import { Writable } from 'node:stream'
+import { readInput } from '../../../changes/cli/input.ts'
+import { parseLifetime } from '../../../changes/cli/kind-commands.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
-import { parseLifetime, readInput } from '../../rules/commands.ts'
 import type { Step } from './options.ts'
 
 /** A page that is given as text has a space or a tag. */

@@ -2,7 +2,7 @@
 import { Option } from 'commander'
 import type { Command } from '../../../cli/command.ts'
 import { usageError } from '../../../cli/command-error.ts'
-import { BALANCE_WORDS } from '../../../platform/pools/api-types.ts'
+import { BALANCE_WORDS } from '../../../model/pools/api-types.ts'
 
 /** One option with one of its values. A switch has `on` or `off`. */
 export type Step = readonly [name: string, value: string]

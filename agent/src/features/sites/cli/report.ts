@@ -5,24 +5,24 @@ import { firstLines } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable } from '../../../cli/context.ts'
 import { thousands } from '../../../lib/thousands.ts'
-import { inForceLines } from '../../../platform/edges/in-force.ts'
-import { KEEPS_EARLIER } from '../../../platform/rules/compiled.ts'
-import { type FleetRules, WITH_EDGES_PATH } from '../../../platform/rules/gateway-report.ts'
-import { membersFor } from '../../../platform/rules/groups.ts'
+import { inForceLines } from '../../../model/gateways/progress-text.ts'
+import { type FleetRules, WITH_EDGES_PATH } from '../../../model/gateways/report.ts'
+import { KEEPS_EARLIER } from '../../../model/rules/compiled.ts'
+import { membersFor } from '../../../model/rules/groups.ts'
 import {
   type LackingGateway,
   SITES_PATH,
   type SiteChanged,
   type SiteList,
   type SiteStatus,
-} from '../../../platform/sites/api-types.ts'
+} from '../../../model/sites/api-types.ts'
 import {
   faultyOf,
   gatewayCount,
   isOffEdge,
   lackingNames,
   lacksOf,
-} from '../../../platform/sites/gateway-count.ts'
+} from '../../../model/sites/gateway-count.ts'
 import { awaitAllServed } from '../../certificates/commands.ts'
 import {
   gatewaysOf,

@@ -7,9 +7,9 @@ import {
   SITES_PATH,
   type SiteChanged,
   type SiteInfo,
-} from '../../../platform/sites/api-types.ts'
-import { PLACE_OPTIONS, SITE_OPTIONS, valueAt } from '../../../platform/sites/command-words.ts'
-import { siteName } from '../../../platform/sites/site.ts'
+} from '../../../model/sites/api-types.ts'
+import { PLACE_OPTIONS, SITE_OPTIONS, valueAt } from '../../../model/sites/command-words.ts'
+import { siteName } from '../../../model/sites/site.ts'
 
 /** The leader asks servers and waits for the gateways before it responds. */
 const WRITE_MS = 10_000

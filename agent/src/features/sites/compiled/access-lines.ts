@@ -1,6 +1,6 @@
 /** Who gets in: by address, by password, or as another service says. All that are given must agree. */
 import { isIP } from 'node:net'
-import type { Place } from '../../../platform/sites/parts.ts'
+import type { Place } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
 import { inheritsBuffers, tlsLines } from './pool-lines.ts'
 import { asUrl, block, inert, type Lines, when, word } from './words.ts'

@@ -12,8 +12,8 @@ import {
   credentialHeadersOf,
   defaultCacheTime,
   hasUnnamedVisitors,
-} from '../../../platform/sites/credentials.ts'
-import type { Place } from '../../../platform/sites/parts.ts'
+} from '../../../model/sites/credentials.ts'
+import type { Place } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
 import { type Lines, when, word } from './words.ts'
 

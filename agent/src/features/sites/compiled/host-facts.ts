@@ -6,11 +6,11 @@ import { endianness } from 'node:os'
 import { basename, dirname, join } from 'node:path'
 import type { Config } from '../../../config/config.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import type { Site } from '../../../model/sites/site.ts'
 import { normalAddress } from '../../../nginx/config/listen.ts'
 import type { Http2Way } from '../../../nginx/http2-file.ts'
 import { socketsOf } from '../../../nginx/nginx-processes.ts'
 import { ROOT_FILES } from '../../../os/trusted-roots.ts'
-import type { Site } from '../../../platform/sites/site.ts'
 import type { Listener } from './sockets.ts'
 
 /** Equal if their JSON is. */

@@ -1,5 +1,8 @@
 /** What sites must know of the operator's own configuration: its sockets, its names, and what `http {}` hands down. Pure. */
 
+import { quoted } from '../../../compiler/native-tables.ts'
+import { poolLocations, usesOfAll } from '../../../compiler/pool-locations.ts'
+import type { PoolUse } from '../../../model/rules/compiled.ts'
 import type { HostNginx } from '../../../nginx/config/host-nginx.ts'
 import type { Listen } from '../../../nginx/config/listen.ts'
 import {
@@ -17,9 +20,6 @@ import {
   unescaped,
 } from '../../../nginx/config/syntax.ts'
 import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
-import type { PoolUse } from '../../../platform/rules/compiled.ts'
-import { quoted } from '../../../platform/rules/native-tables.ts'
-import { poolLocations, usesOfAll } from '../../../platform/rules/pool-locations.ts'
 
 /** One of the operator's TCP sockets. */
 export interface OperatorListen extends Listen {

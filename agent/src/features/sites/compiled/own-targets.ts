@@ -1,7 +1,7 @@
 /** What nginx answers itself: redirects, files, and the maintenance page. */
 import { posix } from 'node:path'
-import type { FullPlace } from '../../../platform/sites/places.ts'
-import { fallbackOf, isHiddenScript, SCRIPT_PATH } from '../../../platform/sites/scripts.ts'
+import type { FullPlace } from '../../../model/sites/places.ts'
+import { fallbackOf, isHiddenScript, SCRIPT_PATH } from '../../../model/sites/scripts.ts'
 import type { SiteContext } from './context.ts'
 import { asUrl, block, inert, type Lines, pattern, when, word } from './words.ts'
 

@@ -1,10 +1,10 @@
 /** The way from a location to the servers of a pool. */
 import { X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
-import type { PoolUse } from '../../../platform/rules/compiled.ts'
-import type { Place } from '../../../platform/sites/parts.ts'
-import { type FullPlace, merged } from '../../../platform/sites/places.ts'
-import { DIRECT_MARK } from '../../../platform/sites/site-lines.ts'
+import { DIRECT_MARK } from '../../../compiler/site-lines.ts'
+import type { PoolUse } from '../../../model/rules/compiled.ts'
+import type { Place } from '../../../model/sites/parts.ts'
+import { type FullPlace, merged } from '../../../model/sites/places.ts'
 import type { SiteContext } from './context.ts'
 import { inert, type Lines, pattern, when, word } from './words.ts'
 

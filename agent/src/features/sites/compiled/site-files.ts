@@ -16,18 +16,18 @@ import { isIPv4 } from 'node:net'
 import { join } from 'node:path'
 import type { Config } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
-import { normalAddress } from '../../../nginx/config/listen.ts'
-import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
-import { isWildcard, normalName } from '../../../platform/host-names.ts'
+import { isWildcard, normalName } from '../../../model/host-names.ts'
 import {
   COMPILED_LINK,
   KEEPS_EARLIER,
   type PoolUse,
   type SiteProblem,
-} from '../../../platform/rules/compiled.ts'
-import { namesOf } from '../../../platform/sites/parts.ts'
-import { fullPlaces } from '../../../platform/sites/places.ts'
-import type { Site } from '../../../platform/sites/site.ts'
+} from '../../../model/rules/compiled.ts'
+import { namesOf } from '../../../model/sites/parts.ts'
+import { fullPlaces } from '../../../model/sites/places.ts'
+import type { Site } from '../../../model/sites/site.ts'
+import { normalAddress } from '../../../nginx/config/listen.ts'
+import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
 import { versionOf } from '../kind.ts'
 import type { SiteContext } from './context.ts'
 import type { HostFacts } from './host-facts.ts'

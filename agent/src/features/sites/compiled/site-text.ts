@@ -1,7 +1,7 @@
 /** One site as a `server` block, which uses our snippets as an operator would. Pure. */
-import { type FullPlace, fullPlaces } from '../../../platform/sites/places.ts'
-import { isForwarded, type Ports } from '../../../platform/sites/ports.ts'
-import type { Site } from '../../../platform/sites/site.ts'
+import { type FullPlace, fullPlaces } from '../../../model/sites/places.ts'
+import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
+import type { Site } from '../../../model/sites/site.ts'
 import {
   accessLines,
   identityHeaders,

@@ -6,9 +6,9 @@
  *
  * nginx and `explain` use the same expressions. No input makes them backtrack far.
  */
-import { pathsAround } from '../../../platform/sites/parts.ts'
-import { type FullPlace, fullPlaces } from '../../../platform/sites/places.ts'
-import type { Site } from '../../../platform/sites/site.ts'
+import { pathsAround } from '../../../model/sites/parts.ts'
+import { type FullPlace, fullPlaces } from '../../../model/sites/places.ts'
+import type { Site } from '../../../model/sites/site.ts'
 import { isGuarded } from './access-lines.ts'
 import { type Lines, pattern, word } from './words.ts'
 

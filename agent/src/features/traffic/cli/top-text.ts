@@ -7,7 +7,7 @@ import {
   type TrafficFigures,
   type TrafficOverview,
   type TrafficRow,
-} from '../../../platform/traffic/api-types.ts'
+} from '../../../model/traffic/api-types.ts'
 import { OTHER } from '../history/types.ts'
 import type { Subject } from '../view.ts'
 import {

@@ -1,5 +1,5 @@
 /** The health of one gateway, by what it reports. Pure. */
-import type { Health } from '../../../platform/traffic/api-types.ts'
+import type { Health } from '../../../model/traffic/api-types.ts'
 import type { Part } from '../part.ts'
 
 export interface Verdict {

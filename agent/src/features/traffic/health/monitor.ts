@@ -1,7 +1,8 @@
 /** Watches whether this gateway serves its visitors. It asks no other member, so it works without a leader. */
+
+import type { GatewayReport } from '../../../model/gateways/report.ts'
+import type { NginxState, Serving, ServingProblem } from '../../../model/traffic/problems.ts'
 import type { Cancel, Clock } from '../../../os/clock.ts'
-import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
-import type { NginxState, Serving, ServingProblem } from '../../../platform/traffic/problems.ts'
 import { type Catalog, type KnownServer, NO_CATALOG } from '../catalog.ts'
 import type { Tally } from '../collect/tally.ts'
 import { type NginxVerdict, UNKNOWN } from './nginx-watch.ts'

@@ -1,6 +1,6 @@
 /** Finds out whether the nginx of this host is alive. */
 import { connect, type NetConnectOpts } from 'node:net'
-import type { NginxState } from '../../../platform/traffic/problems.ts'
+import type { NginxState } from '../../../model/traffic/problems.ts'
 
 export interface NginxSigns {
   /** nginx's fill socket; null: none */

@@ -1,8 +1,9 @@
 /** Turns what a gateway knows into problems with cause and remedy. Pure. */
-import { KEEPS_EARLIER } from '../../../platform/rules/compiled.ts'
-import type { GatewayReport } from '../../../platform/rules/gateway-report.ts'
-import { obstacleOf } from '../../../platform/rules/gateway-state.ts'
-import type { ServingProblem } from '../../../platform/traffic/problems.ts'
+
+import type { GatewayReport } from '../../../model/gateways/report.ts'
+import { obstacleOf } from '../../../model/gateways/state.ts'
+import { KEEPS_EARLIER } from '../../../model/rules/compiled.ts'
+import type { ServingProblem } from '../../../model/traffic/problems.ts'
 import type { Catalog, KnownPool, KnownServer } from '../catalog.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
 import type { ServerFailures } from './server-failures.ts'

@@ -1,15 +1,15 @@
 /** The health of each site, pool, server, gateway and group, from the stored rules and from what the gateways report. Pure. */
 
 import { thousands } from '../../../lib/thousands.ts'
-import { namesText } from '../../../platform/edges/in-force.ts'
-import type { Health } from '../../../platform/traffic/api-types.ts'
+import { namesText } from '../../../model/gateways/progress-text.ts'
+import type { Health } from '../../../model/traffic/api-types.ts'
 import {
   type EdgeProblem,
   edgesOf,
   joinProblems,
   reportOfEdges,
   type ServingProblem,
-} from '../../../platform/traffic/problems.ts'
+} from '../../../model/traffic/problems.ts'
 import { type Catalog, groupsOf, type KnownServer } from '../catalog.ts'
 import type { EdgePart } from '../edge-part.ts'
 import { OTHER, type Series } from '../history/types.ts'

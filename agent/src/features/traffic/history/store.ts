@@ -5,7 +5,7 @@
  *
  * What must never happen: a request is in a reading twice; sums are committed without the collector's position.
  */
-import { DIMENSIONS } from '../../../platform/traffic/api-types.ts'
+import { DIMENSIONS } from '../../../model/traffic/api-types.ts'
 import type { Gap } from '../collect/tally.ts'
 import { AT, addPacked, addSums, countOf, type Sums } from '../sums.ts'
 import { positionOf, type Window } from '../window.ts'

@@ -1,7 +1,7 @@
 /** The SQL of the history. A tier is named by the seconds of its steps. */
 import Database from 'better-sqlite3'
+import { DIMENSIONS, type Dimension } from '../../../model/traffic/api-types.ts'
 import { isSavingMemory } from '../../../os/heap-growth.ts'
-import { DIMENSIONS, type Dimension } from '../../../platform/traffic/api-types.ts'
 import { addPacked, pack } from '../sums.ts'
 import { NoteSum, type Notes } from './notes.ts'
 import type { Entry, NoteEntry, Selector } from './types.ts'

@@ -1,5 +1,5 @@
 /** What is written to the history, and read from it. Times are Unix seconds. */
-import type { Dimension } from '../../../platform/traffic/api-types.ts'
+import type { Dimension } from '../../../model/traffic/api-types.ts'
 import type { Gap } from '../collect/tally.ts'
 import type { Sums } from '../sums.ts'
 import type { Window } from '../window.ts'

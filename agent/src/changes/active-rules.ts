@@ -1,0 +1,100 @@
+/** Rules that are in force, with those that derive from them, and their compilation into rows for nginx. */
+import { messageOf } from '../lib/error-message.ts'
+import type { Work } from '../lib/work.ts'
+import type { CommonFields, RuleFault } from '../model/rules/api-types.ts'
+import type { Compiler, RuleKind, RuleView } from '../model/rules/kind.ts'
+import { kindNamed } from './validation.ts'
+import { KindRows } from './versions.ts'
+
+type OnUpdate = (kind: RuleKind, id: string, rule: CommonFields | null) => void
+
+export class ActiveRules implements RuleView {
+  readonly #kinds: readonly RuleKind[]
+  readonly #byKind: ReadonlyMap<string, Map<string, CommonFields>>
+  readonly #onUpdate: OnUpdate
+
+  /** @param onUpdate also called for derived rules */
+  constructor(kinds: readonly RuleKind[], onUpdate: OnUpdate) {
+    this.#kinds = kinds
+    this.#byKind = new Map(kinds.map(({ name }) => [name, new Map()]))
+    this.#onUpdate = onUpdate
+  }
+
+  all<Rule extends CommonFields>(kind: Pick<RuleKind<Rule>, 'name'>): ReadonlyMap<string, Rule> {
+    return (this.#byKind.get(kind.name) ?? new Map()) as Map<string, Rule>
+  }
+
+  /** @param rule null ends it @returns whether anything has changed */
+  set(kind: RuleKind, id: string, rule: CommonFields | null): boolean {
+    const old = this.all(kind).get(id) ?? null
+    if (old === rule) return false
+    if (old !== null) this.#update(kind, id, old, false)
+    if (rule !== null) this.#update(kind, id, rule, true)
+    return true
+  }
+
+  #update(kind: RuleKind, id: string, rule: CommonFields, isActive: boolean): void {
+    this.#onUpdate(kind, id, isActive ? rule : null)
+    if (isActive) this.#byKind.get(kind.name)?.set(id, rule)
+    else this.#byKind.get(kind.name)?.delete(id)
+    for (const [name, otherId, other] of kind.derive?.(rule, id) ?? [])
+      this.#update(kindNamed(this.#kinds, name), otherId, other, isActive)
+  }
+}
+
+export interface RowsChanged {
+  readonly kinds: ReadonlySet<string>
+  /** null: deleted */
+  readonly rows: ReadonlyMap<string, string | null>
+}
+
+export class CompiledRules {
+  readonly active: ActiveRules
+  readonly #kinds: readonly RuleKind[]
+  readonly #byKind = new Map<string, { compiler: Compiler<CommonFields>; rows: KindRows }>()
+  #changedKinds = new Set<string>()
+
+  constructor(kinds: readonly RuleKind[]) {
+    this.#kinds = kinds
+    this.active = new ActiveRules(kinds, (kind, id, rule) => {
+      this.#of(kind).compiler.update(id, rule)
+      this.#changedKinds.add(kind.name)
+    })
+  }
+
+  /** As of the last `compile`. */
+  rowsOf(kind: RuleKind): Pick<KindRows, 'rows' | 'version' | 'bytes'> {
+    return this.#of(kind).rows
+  }
+
+  /** What has changed since the last call. A kind that fails to compile keeps its rows, and gets an entry in `faults`. */
+  *compile(faults: Map<string, RuleFault>): Work<RowsChanged> {
+    const kinds = this.#changedKinds
+    this.#changedKinds = new Set()
+    const rows = new Map<string, string | null>()
+    for (const kind of this.#kinds) {
+      if (![kind.name, ...(kind.uses ?? [])].some(name => kinds.has(name))) continue
+      faults.delete(`${kind.name}/`)
+      try {
+        for (const [name, text] of this.#of(kind).compiler.compile(this.active)) {
+          rows.set(name, text)
+          this.#of(kind).rows.set(name, text)
+          yield 1
+        }
+      } catch (error) {
+        const fault = `cannot compile the rules of kind ${kind.name}: ${messageOf(error)}`
+        faults.set(`${kind.name}/`, { kind: kind.name, id: '', fault })
+      }
+    }
+    return { kinds, rows }
+  }
+
+  #of(kind: RuleKind): { compiler: Compiler<CommonFields>; rows: KindRows } {
+    let own = this.#byKind.get(kind.name)
+    if (own === undefined) {
+      own = { compiler: kind.compiler(), rows: new KindRows() }
+      this.#byKind.set(kind.name, own)
+    }
+    return own
+  }
+}

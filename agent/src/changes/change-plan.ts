@@ -1,0 +1,286 @@
+/** Turns the changes of one request into the rules to store. */
+
+import type { Work } from '../lib/work.ts'
+import {
+  CHANGES_MAX,
+  type CommonFields,
+  type RuleChange,
+  type RuleFields,
+  type RulesChanged,
+} from '../model/rules/api-types.ts'
+import {
+  RULES_12_LEVEL,
+  RULES_13_LEVEL,
+  type RuleKind,
+  type RuleView,
+} from '../model/rules/kind.ts'
+import { NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../platform/feature-level.ts'
+import { groupConflict } from './group-checks.ts'
+import { type NamedSocket, socketsOf } from './own-sockets.ts'
+import type { RuleRights } from './rights.ts'
+import type { RuleSet } from './rule-set.ts'
+import {
+  aboutRule,
+  badRule,
+  checkTyped,
+  doubtsOf,
+  kindNamed,
+  parseId,
+  parseRule,
+  splitName,
+} from './validation.ts'
+
+/** A rule may end while a long import is under way. An earlier end is a mistake, or shows a wrong clock. */
+const JUST_ENDED_MS = 300_000
+
+/** Serials follow the time, so that a cluster that was restored from a backup uses no generation of a cache again. */
+export function serialAt(unixMs: number): number {
+  return unixMs * CHANGES_MAX
+}
+
+/** The command line plans too, with the rules that it has read. */
+export type StoredRules = Pick<RuleSet, 'kinds' | 'faults' | 'stored' | 'all' | 'reviewerOf'>
+
+export class ChangePlan implements RuleView {
+  /** by `kind/id`; null deletes */
+  readonly writes = new Map<string, CommonFields | null>()
+  /** The unix sockets to which the written rules send visitors. */
+  readonly sockets: NamedSocket[] = []
+  /** What looks like a mistake: see platform/strict.ts. Complete after `finish`. */
+  readonly doubts: string[] = []
+  /** A rule no longer has the `index` that its change names. */
+  isOutdated = false
+  /** The rules were stored once, and come back as they were. */
+  isRestoring = false
+  /** of the next change */
+  serial: number
+  readonly #rules: StoredRules
+  readonly #nowMs: number
+  readonly #firstSerial: number
+  readonly #rights: RuleRights | null
+  readonly #planned: { kind: RuleKind; id: string; rule: CommonFields | null }[] = []
+  readonly #after = new Map<string, ReadonlyMap<string, CommonFields>>()
+  #unchanged = 0
+  #required: ReadonlyMap<string, string> | undefined
+
+  /** @param rights null: all */
+  constructor(rules: StoredRules, serial: number, nowMs: number, rights: RuleRights | null = null) {
+    this.#rights = rights
+    this.#rules = rules
+    this.#nowMs = nowMs
+    this.serial = Math.max(serial, serialAt(nowMs))
+    this.#firstSerial = this.serial
+  }
+
+  /** @throws BadRule */
+  add(change: RuleChange): void {
+    const givenName = `${change.kind}/${change.id}`
+    if (change.rule === null && this.#rules.faults.has(givenName)) {
+      this.#rights?.requireId(change.kind, change.id)
+      this.writes.set(givenName, null)
+      return
+    }
+    const kind = kindNamed(this.#rules.kinds, change.kind)
+    const id = parseId(kind, change.id)
+    const name = `${kind.name}/${id}`
+    const stored = this.#rules.stored(kind).get(id)
+    this.#requireStored(this.#rights, kind, id)
+    if (change.index !== undefined && change.index !== (stored?.index ?? 0)) this.isOutdated = true
+    const old = (this.writes.has(name) ? this.writes.get(name) : stored?.rule) ?? undefined
+    const rule = change.rule && this.#ruleAfter(kind, { ...change, id }, old)
+    if (rule) this.#requireNew(this.#rights, kind, id, rule)
+    if (!this.isRestoring) this.#noteDoubts(kind, id, rule, old)
+    this.#put(kind, id, rule, old)
+  }
+
+  /** What the stored rule already has blocks no write. */
+  #noteDoubts(
+    kind: RuleKind,
+    id: string,
+    rule: CommonFields | null,
+    old: CommonFields | undefined,
+  ): void {
+    const found = doubtsOf(kind, id, rule)
+    const known = found.length > 0 ? doubtsOf(kind, id, old && { ...old, off: false }) : []
+    this.doubts.push(...found.filter(doubt => !known.includes(doubt)))
+    const former = rule === null && old === undefined && kind.formerId?.(id)
+    // It is not removed instead: a client may repeat a removal whose response was lost.
+    if (
+      former &&
+      this.#rules.stored(kind).has(former) &&
+      !this.writes.has(`${kind.name}/${former}`)
+    )
+      this.doubts.push(aboutRule(kind, id, `there is no such rule, and ${former} stays`))
+  }
+
+  /** For a rule that an earlier plan has completed and allowed. @param name `kind/id` */
+  addAsIs(name: string, rule: CommonFields | null): void {
+    if (rule === null && this.#rules.faults.has(name)) {
+      this.writes.set(name, null)
+      return
+    }
+    const [kindName, id] = splitName(name)
+    const kind = kindNamed(this.#rules.kinds, kindName)
+    this.#put(kind, id, rule, this.#rules.stored(kind).get(id)?.rule)
+  }
+
+  #put(kind: RuleKind, id: string, rule: CommonFields | null, old: CommonFields | undefined): void {
+    const name = `${kind.name}/${id}`
+    if (JSON.stringify(rule) === JSON.stringify(old ?? null)) {
+      this.#unchanged += 1
+      return
+    }
+    this.writes.set(name, rule)
+    if (rule && kind.servers) this.sockets.push(...socketsOf(kind, id, rule))
+    this.#after.delete(kind.name)
+    this.#planned.push({ kind, id, rule: rule?.off ? null : rule })
+  }
+
+  /** Checks the changes against all other rules, and against the cluster's feature level. @throws BadRule */
+  *finish(featureLevel: number = RULES_13_LEVEL): Work<RulesChanged> {
+    yield* this.#requirePlaces(this.#rights)
+    for (const { kind, id, rule } of this.#planned) {
+      const news = featureLevel < RULES_12_LEVEL && this.#newIn12(kind, id, rule)
+      if (news) throw badRule(kind, id, `${news} ${NEEDS_UPGRADE}`)
+      const newer = featureLevel < RULES_13_LEVEL && this.#newIn13(kind, id)
+      if (newer) throw badRule(kind, id, `${newer} ${NEEDS_UPGRADE_13}`)
+      const conflict = this.conflictOf(kind, id, rule)
+      if (conflict !== null) throw badRule(kind, id, conflict)
+      yield 0.1
+    }
+    for (const kind of this.#rules.kinds) if (kind.reviewer) yield* this.#review(kind)
+    const removed = [...this.writes.values()].filter(rule => rule === null).length
+    return { written: this.writes.size - removed, removed, unchanged: this.#unchanged }
+  }
+
+  /** Why a change does not fit the rules as they will be; null if it does. @param rule null: removed, or off */
+  conflictOf(kind: RuleKind, id: string, rule: CommonFields | null): string | null {
+    return (
+      kind.conflict?.(id, rule, this) ??
+      this.#unmet(kind, id, rule) ??
+      groupConflict(this.#rules.kinds, [kind, id, rule], this)
+    )
+  }
+
+  /** Checks the rights again, for a plan that has waited while others could write. @throws Forbidden */
+  *confirm(rights: RuleRights | null): Work<void> {
+    if (rights === null) return
+    for (const { kind, id } of this.#planned) {
+      const rule = this.writes.get(`${kind.name}/${id}`)
+      this.#requireStored(rights, kind, id)
+      if (rule) this.#requireNew(rights, kind, id, rule)
+      yield 0.1
+    }
+  }
+
+  all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
+    const known = this.#after.get(kind.name)
+    if (known) return known as ReadonlyMap<string, Rule>
+    const after = new Map(this.#rules.all(kind))
+    this.#after.set(kind.name, after)
+    for (const { id, rule } of this.#planned.filter(each => each.kind === kind)) {
+      if (rule === null) after.delete(id)
+      else after.set(id, rule as Rule)
+    }
+    return after
+  }
+
+  #newIn12(kind: RuleKind, id: string, active: CommonFields | null): string | null {
+    const { applied, group } = this.writes.get(`${kind.name}/${id}`) ?? {}
+    if (applied) return 'a rule that a file owns'
+    if (group !== undefined) return 'a rule for one group'
+    return (active && kind.newIn12?.(active, id)) ?? null
+  }
+
+  /** Also of a rule that is off: an older member could not read it. */
+  #newIn13(kind: RuleKind, id: string): string | null {
+    const rule = this.writes.get(`${kind.name}/${id}`)
+    return (rule && kind.newIn13?.(rule, id)) ?? null
+  }
+
+  /** What this rule requires and lacks; for a removal, which rule requires it. */
+  #unmet(kind: RuleKind, id: string, rule: CommonFields | null): string | null {
+    const { kinds } = this.#rules
+    if (rule !== null) {
+      const [name, missing] =
+        kind.requires?.(rule).find(([of, other]) => !this.all(kindNamed(kinds, of)).has(other)) ??
+        []
+      return name ? `there is no ${name} ${missing}; create it with "raft-nginx ${name} set"` : null
+    }
+    this.#required ??= requiredIn(kinds, this)
+    const user = this.#required.get(`${kind.name}/${id}`)
+    return user ? `the ${user} uses it; first change or remove that` : null
+  }
+
+  #requireNew(rights: RuleRights | null, kind: RuleKind, id: string, rule: CommonFields): void {
+    const rules = this.#rules
+    rights?.requireNew(kind, id, rule, rules.stored(kind))
+    rights?.requireNeeds(kind, [rule, rules.stored(kind).get(id)?.rule], (of, other) =>
+      rules.stored(kindNamed(rules.kinds, of)).has(other),
+    )
+  }
+
+  #requireStored(rights: RuleRights | null, kind: RuleKind, id: string): void {
+    if (rights === null) return
+    // Nobody knows whose a rule is that cannot be read.
+    if (this.#rules.faults.has(`${kind.name}/${id}`)) rights.requireId(kind.name, id)
+    rights.requireStored(kind, id, this.#rules.stored(kind).get(id)?.rule)
+  }
+
+  *#requirePlaces(rights: RuleRights | null): Work<void> {
+    if (rights === null) return
+    for (const kind of this.#rules.kinds.filter(({ rivals }) => rivals)) {
+      const changes = this.#planned.flatMap(({ kind: other, id }) => {
+        const rule = other === kind && this.writes.get(`${kind.name}/${id}`)
+        return rule ? [[id, rule] as const] : []
+      })
+      yield* rights.requirePlaces(kind, changes, this.#rules.stored(kind), this.#firstSerial)
+    }
+  }
+
+  *#review(kind: RuleKind): Work<void> {
+    const changes = this.#planned.filter(each => each.kind === kind)
+    if (changes.length === 0) return
+    const reviewer = yield* this.#rules.reviewerOf(kind)
+    if (reviewer === undefined) return
+    const byId = new Map(changes.map(({ id, rule }) => [id, rule]))
+    const refusal = yield* reviewer.refusal(byId)
+    if (refusal) throw badRule(kind, ...refusal)
+    const doubt = reviewer.doubt && !this.isRestoring && (yield* reviewer.doubt(byId))
+    if (doubt) this.doubts.push(aboutRule(kind, ...doubt))
+  }
+
+  #ruleAfter(kind: RuleKind, change: RuleChange, old: CommonFields | undefined): CommonFields {
+    const { id, merge } = change
+    if (merge && old === undefined) throw badRule(kind, id, 'there is no such rule')
+    if (!this.isRestoring) checkTyped(kind, id, change.rule)
+    const merged = () =>
+      Object.entries({ ...old, ...change.rule }).filter(field => field[1] !== null)
+    // A rule that is replaced still belongs to its file, unless `applied` is null.
+    const { applied = old?.applied, ...fields } = change.rule ?? {}
+    const replaced = applied ? { ...fields, applied } : fields
+    const rule = parseRule(kind, id, merge ? Object.fromEntries(merged()) : replaced)
+    if (rule.expires !== undefined && Date.parse(rule.expires) < this.#nowMs - JUST_ENDED_MS) {
+      const now = new Date(this.#nowMs).toISOString()
+      throw badRule(kind, id, `it expires at ${rule.expires}, but the leader's clock shows ${now}`)
+    }
+    const stored = (other: string) => this.#rules.stored(kind).get(other)?.rule
+    const whole = kind.complete?.(rule, { id, old, serial: this.serial++, stored }) ?? rule
+    if (!this.isRestoring) return whole
+    const { site, httpOnly } = rule as RuleFields
+    const recorded = { site, httpOnly }
+    return { ...whole, ...recorded }
+  }
+}
+
+/** By `kind/id`: a rule that requires it. */
+function requiredIn(kinds: readonly RuleKind[], view: RuleView): Map<string, string> {
+  const users = new Map<string, string>()
+  for (const kind of kinds.filter(({ requires }) => requires)) {
+    for (const [id, rule] of view.all(kind)) {
+      for (const [of, other] of kind.requires?.(rule) ?? [])
+        users.set(`${of}/${other}`, `${kind.name} ${id}`)
+    }
+  }
+  return users
+}

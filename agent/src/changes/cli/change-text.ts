@@ -1,0 +1,121 @@
+/** Says in words what changes of rules do. */
+import { countOf, did, differences, firstLines, LINES_MAX } from '../../cli/changes.ts'
+import type { Context } from '../../cli/context.ts'
+import type { CommonFields, RulesChanged } from '../../model/rules/api-types.ts'
+import { kindNamed } from '../validation.ts'
+
+export interface Planned {
+  readonly kind: string
+  readonly id: string
+  /** null: there is no such rule */
+  readonly before: CommonFields | null
+  /** the same object as `before` if the rule stays as it is */
+  readonly after: CommonFields | null
+  /** the removal of a stored rule that gateways leave out */
+  readonly isInvalid?: boolean
+}
+
+/** A command's own line for a rule that changes. Null: the usual line. Empty: none. */
+export type Wording = (change: Planned) => string | null
+
+interface Outcome {
+  readonly planned: readonly Planned[]
+  /** as the leader has counted; in a preview, as planned */
+  readonly counts: RulesChanged
+  readonly notes: readonly string[]
+  readonly wording: Wording | undefined
+}
+
+/** The agent keeps these fields for itself. */
+const UNSHOWN = ['serial', 'previous', 'salt', 'off', 'dryRun', 'applied']
+
+export function actionOf(change: Planned): 'add' | 'change' | 'remove' | 'none' {
+  const { before, after, isInvalid } = change
+  if (before === after) return isInvalid ? 'remove' : 'none'
+  return before === null ? 'add' : after === null ? 'remove' : 'change'
+}
+
+export function modeOf({ off, dryRun }: CommonFields): string {
+  return off ? 'off' : dryRun ? 'count-only' : 'on'
+}
+
+/** A line for each rule; for many rules, the first changes and the totals. */
+export function summaryOf(
+  context: Context,
+  { planned, counts, notes, wording }: Outcome,
+): string[] {
+  const changed = planned.filter(change => actionOf(change) !== 'none')
+  const isLong = planned.length > LINES_MAX
+  const lineOf = (change: Planned): string => {
+    const own = wording?.(change) ?? null
+    const isUsual = own === null || (own !== '' && actionOf(change) === 'none')
+    return isUsual ? usualLine(context, change) : own
+  }
+  const shown = isLong ? changed.slice(0, LINES_MAX) : planned
+  const lines = [
+    ...shown.map(lineOf).filter(line => line !== ''),
+    ...(isLong && changed.length > LINES_MAX ? [`and ${changed.length - LINES_MAX} more`] : []),
+    ...(isLong ? [totalsOf(context, planned)] : []),
+    ...firstLines(notes),
+  ]
+  const { written, removed, unchanged } = counts
+  // Another client has written since the plan, or this version cannot plan the change.
+  if (written + removed !== changed.length) {
+    lines.push(`the leader counts ${written} written, ${removed} removed, ${unchanged} unchanged`)
+  }
+  return lines.length > 0 ? lines : ['unchanged: no rule needs a change']
+}
+
+function totalsOf(context: Context, planned: readonly Planned[]): string {
+  const count = (action: string): number => planned.filter(each => actionOf(each) === action).length
+  const parts = (['add', 'change', 'remove'] as const)
+    .filter(action => count(action) > 0)
+    .map(action => `${did(context, action)} ${countOf(count(action), 'rule')}`)
+  if (parts.length === 0) return `unchanged: ${countOf(planned.length, 'rule')}`
+  return `${parts.join(', ')}${count('none') > 0 ? `; ${count('none')} unchanged` : ''}`
+}
+
+export function usualLine(context: Context, change: Planned): string {
+  const { kind, id, before, after } = change
+  const action = actionOf(change)
+  const rule = after ?? before
+  if (action === 'none') return `unchanged: ${rule ? '' : 'there is no '}${kind} ${id}`
+  const start = `${did(context, action)} ${kind} ${id}`
+  if (rule === null) return `${start}, which was invalid`
+  const summary = (fields: CommonFields): string =>
+    kindNamed(context.ruleKinds, kind).summary(fields, id)
+  if (before === null || after === null) {
+    const mode = modeOf(rule)
+    const until = after?.expires && `until ${timeText(after.expires)}`
+    return `${start}: ${[summary(rule), mode !== 'on' && mode, rule.group && `in the group ${rule.group}`, until].filter(Boolean).join(', ')}`
+  }
+  // A list of objects, such as the servers of a pool, reads best as the kind sums it up.
+  const old = fieldTexts(before)
+  const now = fieldTexts(after)
+  const parts = differences(old, now)
+  const plain = parts.filter(part => !/^\S+ \[\{/.test(part))
+  const isSummed = plain.length < parts.length && summary(before) !== summary(after)
+  const shown = isSummed ? [`${summary(before)} → ${summary(after)}`, ...plain] : parts
+  return shown.length === 0 ? start : `${start}: ${shown.join(', ')}`
+}
+
+/** The fields of a rule as texts. Those of an inner object are named like `check.path`. */
+export function fieldTexts(rule: CommonFields): Record<string, string> {
+  const fields = Object.entries({ ...rule, expires: rule.expires && timeText(rule.expires) })
+  const shown = fields.filter(([name]) => !UNSHOWN.includes(name))
+  return { mode: modeOf(rule), ...Object.fromEntries(shown.flatMap(textsOf)) }
+}
+
+function textsOf([name, value]: [string, unknown]): [string, string][] {
+  if (value === undefined || value === null) return []
+  if (typeof value !== 'object') return [[name, String(value)]]
+  if (!Array.isArray(value)) {
+    return Object.entries(value).flatMap(([inner, each]) => textsOf([`${name}.${inner}`, each]))
+  }
+  if (value.some(each => typeof each === 'object')) return [[name, JSON.stringify(value)]]
+  return value.length === 0 ? [] : [[name, value.join(' ')]]
+}
+
+function timeText(time: string): string {
+  return time.replace(/\.\d+/, '')
+}

@@ -1,0 +1,218 @@
+/** The part of `import` that is the same for all kinds: the whole file is checked before the first rule is written. */
+
+import { firstLines } from '../../cli/changes.ts'
+import type { Command } from '../../cli/command.ts'
+import { failure } from '../../cli/command-error.ts'
+import { type Context, printResult } from '../../cli/context.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { finish } from '../../lib/work.ts'
+import type {
+  CommonFields,
+  ListedRule,
+  RuleChange,
+  RuleFields,
+} from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { firstDoubts, strictRefusal } from '../../platform/strict.ts'
+import { badRule, checkTyped, doubtsOf, kindNamed, parseId, parseRule } from '../validation.ts'
+import { changeRules, listRules } from './changes.ts'
+import type { Entry } from './input.ts'
+import { type CommonOptions, commonFields, withCommonOptions } from './kind-commands.ts'
+
+export interface ImportOptions extends CommonOptions {
+  readonly source?: string
+  readonly allowEmpty?: boolean
+  readonly allowRemoval?: boolean
+  readonly skipInvalid?: boolean
+  readonly check?: boolean
+}
+
+/** By id, in the order of the file. */
+export type Rules = ReadonlyMap<string, RuleFields>
+
+export interface Importer {
+  readonly kind: string
+  /** The file is whole, and of bans that come and go, like CrowdSec's. It may be empty, and remove any rule that would end anyway. */
+  readonly isTransient?: boolean
+  /** The rules of the file that may be imported. `existing` is null for `--check`. @throws CommandError */
+  admit?(rules: Rules, existing: readonly ListedRule[] | null): Promise<Rules>
+  /** The rule for an id that the file has twice. @throws Error if the two contradict each other */
+  combine(first: RuleFields, second: RuleFields): RuleFields
+  /** The rules to write, given those that exist. */
+  arrange(rules: Rules, existing: readonly ListedRule[]): Rules
+}
+
+const FAULTS_SHOWN = 20
+/** So many rules may go unless none is left: a list of one or two changes wholly by an ordinary edit. */
+const FREE_REMOVALS = 2
+
+export function addImportCommand(parent: Command): Command {
+  return withCommonOptions(parent.command('import'))
+    .argument('<file>', '- is standard input')
+    .option('--source <name>', 'name the list, and remove its rules that the file no longer has')
+    .option('--allow-empty', 'accept a file without rules')
+    .option('--allow-removal', "confirm that the file removes most of its source's rules")
+    .option('--skip-invalid', 'import the valid rules even if others are not')
+    .option('--check', 'only check the file; needs no agent')
+}
+
+export function faultLines(faults: readonly string[]): string {
+  return firstLines(faults, FAULTS_SHOWN).join('\n')
+}
+
+export async function importRules(
+  context: Context,
+  importer: Importer,
+  entries: readonly Entry[],
+  options: ImportOptions,
+): Promise<void> {
+  const { kind } = importer
+  const read = await validRules(context, importer, entries, options)
+  // A failed download must not empty a list.
+  if (read.size === 0 && !options.allowEmpty && !importer.isTransient)
+    throw failure('the input has no rules; add --allow-empty if that is right')
+  const changesOf = (all: Rules): RuleChange[] => [...all].map(([id, rule]) => ({ kind, id, rule }))
+  const existing = options.check ? null : await listRules(context, { kind })
+  const rules = (await importer.admit?.(read, existing)) ?? read
+  if (existing === null) return printResult(context, changesOf(rules), `valid rules: ${rules.size}`)
+  const outdated = existing
+    .filter(
+      ({ id, rule: { source } }) =>
+        source !== undefined && source === options.source && !rules.has(id),
+    )
+    .map(({ id }) => ({ kind, id, rule: null }))
+  // An import switches no rule back on, and --count-only takes none out of force.
+  const kept = new Set(
+    existing
+      .filter(({ rule }) => rule.off || (options.countOnly && !rule.dryRun))
+      .map(({ id }) => id),
+  )
+  const arranged = importer.arrange(rules, existing)
+  const changes = [...changesOf(arranged), ...outdated]
+  const notes = [
+    ...[...rules.keys()].filter(id => !arranged.has(id)).map(id => outlastsNote(kind, id)),
+    ...changes
+      .filter(({ id }) => kept.has(id))
+      .map(({ id }) => `unchanged: ${kind} ${id}, since an import does not switch rules on or off`),
+  ]
+  const made = changes.filter(({ id }) => !kept.has(id))
+  const isMeant = options.allowRemoval || (options.allowEmpty && entries.length === 0)
+  const doubt = isMeant ? null : massRemoval(importer, made, existing, options.source)
+  const how = { existing, notes, guardsGroups: true }
+  if (doubt !== null && (await context.checks.isStrict())) {
+    await changeRules({ ...context, preview: true }, made, how)
+    throw failure(strictRefusal([doubt], '--allow-removal'))
+  }
+  if (doubt !== null) context.checks.warn([doubt])
+  await changeRules(context, made, how)
+}
+
+/** Warns of doubts. In strict mode they are faults. @throws CommandError for a fault, unless `--skip-invalid` is given */
+async function validRules(
+  context: Context,
+  importer: Importer,
+  entries: readonly Entry[],
+  options: ImportOptions,
+): Promise<Rules> {
+  const lenient = checkEntries(context, importer, entries, options)
+  const isStrict = lenient.doubts.length > 0 && (await context.checks.isStrict())
+  const { rules, faults, doubts } = isStrict
+    ? checkEntries(context, importer, entries, { ...options, isStrict })
+    : lenient
+  if (faults.length > 0) {
+    const flags = isStrict ? '--skip-invalid or --no-strict' : '--skip-invalid'
+    const hint = `nothing was imported; correct these entries, or add ${flags}`
+    if (!options.skipInvalid) throw failure(`${hint}\n${faultLines(faults)}`)
+    context.stderr.write(`skipped:\n${faultLines(faults)}\n`)
+  }
+  context.checks.warn(firstDoubts(doubts))
+  return rules
+}
+
+/** Why the changes look like those of a download that was cut off, or of the wrong file; null if they do not. */
+function massRemoval(
+  { isTransient }: Importer,
+  changes: readonly RuleChange[],
+  existing: readonly ListedRule[],
+  name: string | undefined,
+): string | null {
+  const gone = new Set(changes.filter(({ rule }) => rule === null).map(({ id }) => id))
+  const own = existing.filter(({ rule: { source } }) => source === name)
+  const lost = own.filter(({ id, rule }) => gone.has(id) && !(isTransient && rule.expires))
+  const free = gone.size === changes.length && gone.size === own.length ? 0 : FREE_REMOVALS
+  if (lost.length <= free || 2 * lost.length <= own.length) return null
+  return `the import removes ${gone.size} of the ${own.length} rules of the source ${name}; check that the file is complete and the right one`
+}
+
+/** Half of a row would be a rule that the file does not have. */
+function dropRows(
+  rules: Map<string, RuleFields>,
+  origins: ReadonlyMap<string, Entry>,
+  rows: ReadonlySet<Entry['row']>,
+): void {
+  for (const [id, { row }] of origins) if (row !== undefined && rows.has(row)) rules.delete(id)
+}
+
+/** Checks the rules of a file against each other, and takes the refused ones out. Returns their faults. */
+function reviewAlone(
+  kind: RuleKind,
+  rules: Map<string, RuleFields>,
+  origins: ReadonlyMap<string, Entry>,
+): string[] {
+  const faults: string[] = []
+  while (kind.reviewer !== undefined) {
+    const ordered = [...rules].map(
+      ([id, rule], order) => [id, { order, ...rule } as CommonFields] as const,
+    )
+    const changes = new Map(ordered.filter(([, rule]) => !rule.off))
+    const refusal = finish(kind.reviewer().refusal(changes))
+    if (refusal === null) break
+    const origin = origins.get(refusal[0])
+    faults.push(`${origin?.place}: ${badRule(kind, ...refusal).message}`)
+    rules.delete(refusal[0])
+    dropRows(rules, origins, new Set([origin?.row]))
+    // Each round reads all rules.
+    if (faults.length > FAULTS_SHOWN)
+      throw failure(`nothing was imported; correct these entries first\n${faultLines(faults)}`)
+  }
+  return faults
+}
+
+export function outlastsNote(kind: string, id: string): string {
+  return `unchanged: ${kind} ${id}, whose stored rule lasts at least as long`
+}
+
+function checkEntries(
+  { ruleKinds }: Context,
+  importer: Importer,
+  entries: readonly Entry[],
+  options: ImportOptions & { readonly isStrict?: boolean },
+) {
+  const kind = kindNamed(ruleKinds, importer.kind)
+  const defaults = { ...commonFields(options), source: options.source }
+  const rules = new Map<string, RuleFields>()
+  const origins = new Map<string, Entry>()
+  const refusedRows = new Set<Entry['row']>()
+  const faults: string[] = []
+  const doubts: string[] = []
+  for (const entry of entries) {
+    try {
+      if (entry.fault !== undefined) throw new Error(entry.fault)
+      const id = parseId(kind, entry.id)
+      checkTyped(kind, id, entry.rule)
+      const checked = (fields: RuleFields) => ({ ...parseRule(kind, id, fields) })
+      const first = rules.get(id)
+      const rule = checked({ ...defaults, ...entry.rule })
+      const own = [...(entry.doubt ? [entry.doubt] : []), ...doubtsOf(kind, id, rule)]
+      if (options.isStrict && own.length > 0) throw new Error(own[0])
+      doubts.push(...own.map(doubt => `${entry.place}: ${doubt}`))
+      rules.set(id, first === undefined ? rule : checked(importer.combine(first, rule)))
+      if (first === undefined) origins.set(id, entry)
+    } catch (error) {
+      faults.push(`${entry.place}: ${messageOf(error)}`)
+      refusedRows.add(entry.row)
+    }
+  }
+  dropRows(rules, origins, refusedRows)
+  return { rules, doubts, faults: [...faults, ...reviewAlone(kind, rules, origins)] }
+}

@@ -1,0 +1,151 @@
+/** Reads the files from which rules are imported. */
+import { createReadStream } from 'node:fs'
+import { gunzipSync } from 'node:zlib'
+import { failure } from '../../cli/command-error.ts'
+import type { ProcessIo } from '../../cli/context.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import type { RuleFields } from '../../model/rules/api-types.ts'
+import { decodeText } from '../../os/files.ts'
+
+/** A rule as a file has it, not checked yet. */
+export interface Entry {
+  /** such as `line 7` */
+  readonly place: string
+  readonly id: string
+  readonly rule: RuleFields
+  /** why the entry cannot be read */
+  readonly fault?: string | undefined
+  /** why it looks like a mistake; in strict mode this is a fault */
+  readonly doubt?: string | undefined
+  /** Entries with the same row are imported together or not at all. */
+  readonly row?: number | undefined
+}
+
+const INPUT_MIB_MAX = 64
+
+async function bytesOf(chunks: AsyncIterable<Uint8Array | string>): Promise<Buffer> {
+  const parts: Uint8Array[] = []
+  let size = 0
+  for await (const chunk of chunks) {
+    const part = typeof chunk === 'string' ? Buffer.from(chunk) : chunk
+    size += part.length
+    if (size > INPUT_MIB_MAX * 2 ** 20)
+      throw new Error(`it has more than ${INPUT_MIB_MAX} MiB; split it`)
+    parts.push(part)
+  }
+  return Buffer.concat(parts)
+}
+
+function unpacked(bytes: Buffer): Buffer {
+  if (bytes.toString('hex', 0, 2) !== '1f8b') return bytes
+  try {
+    return gunzipSync(bytes, { maxOutputLength: INPUT_MIB_MAX * 2 ** 20 })
+  } catch (cause) {
+    const why =
+      cause instanceof RangeError
+        ? `unpacked, it has more than ${INPUT_MIB_MAX} MiB; split it`
+        : `its gzip data is damaged or cut off (${messageOf(cause)})`
+    throw new Error(why, { cause })
+  }
+}
+
+/** @param file `-` is standard input */
+export async function readInput<Content>(
+  { stdin }: Pick<ProcessIo, 'stdin'>,
+  file: string,
+  parse: (text: string) => Content | Promise<Content>,
+): Promise<Content> {
+  try {
+    const bytes = unpacked(await bytesOf(file === '-' ? stdin : createReadStream(file)))
+    const isTar =
+      bytes.toString('latin1', 257, 263) === 'ustar\0' ||
+      bytes.toString('latin1', 257, 265) === 'ustar  \0'
+    if (
+      isTar ||
+      /^(?:504b0304|d0cf11e0|1f8b|fd377a58|28b52ffd|425a683)/.test(bytes.toString('hex', 0, 4))
+    ) {
+      throw new Error('it is a workbook or an archive; save it as CSV, or unpack it')
+    }
+    // Files that were joined have byte order marks inside.
+    return await parse(
+      decodeText(bytes)
+        .replace(/\r{0,2}\n|\r/g, '\n')
+        .replaceAll('\ufeff', ''),
+    )
+  } catch (error) {
+    throw failure(`cannot read ${file === '-' ? 'standard input' : file}: ${messageOf(error)}`)
+  }
+}
+
+const DELIMITERS = ['\t', ',', ';', '|']
+/** Lines in which the titles of the columns are looked for. */
+const TOP_LINES = 30
+
+/** `Status Code`, `status_code` and `statusCode` are one title. */
+export function titleWord(title: string): string {
+  return title.toLowerCase().replace(/[\s"_-]/g, '')
+}
+
+/** The line with the titles of the columns, and its delimiter. Null if there is none above the data. @param known one of the titles, as `titleWord` spells it */
+export function findTitles(text: string, known: RegExp) {
+  for (const [line, content] of text.split('\n', TOP_LINES).entries()) {
+    const delimiter = commonest([content])
+    const cells = content.split(delimiter)
+    if (content.startsWith('#')) continue
+    if (cells.some(cell => /^[\s"]*(?:[/~]|https?:|\d+(?:\.\d+){3}|\w{4}:\w*:)/.test(cell)))
+      return null
+    if (cells.some(cell => known.test(titleWord(cell)))) return { line, delimiter }
+  }
+  return null
+}
+
+/** The delimiter that most lines have; a space if they have none. */
+function commonest(lines: readonly string[]): string {
+  const bare = lines
+    .filter(line => !line.startsWith('#'))
+    .map(line => line.replace(/"[^"]*"/g, '').trim())
+  const counts = DELIMITERS.map(mark => bare.filter(line => line.includes(mark)).length)
+  const most = Math.max(...counts)
+  return (most > 0 && DELIMITERS[counts.indexOf(most)]) || ' '
+}
+
+export interface CsvRecord {
+  readonly line: number
+  readonly cells: readonly string[]
+}
+
+/** Reads CSV without empty lines and comments. @param start the first line, from 0, and the delimiter; default: guessed */
+export async function readRecords(
+  whole: string,
+  start?: { readonly line: number; readonly delimiter: string } | null,
+): Promise<{ records: CsvRecord[]; delimiter: string }> {
+  const { parse } = await import('csv-parse/sync')
+  const text = whole.replace(/^"?sep=."?(?=\n)/, '')
+  const delimiter = start?.delimiter ?? commonest(text.split('\n', TOP_LINES))
+  const records: CsvRecord[] = []
+  // With the option from_line, a comment above that line would swallow it.
+  const above = text.split('\n', start?.line ?? 0)
+  const offset = above.reduce((length, line) => length + line.length + 1, 0)
+  parse('\n'.repeat(above.length) + text.slice(offset), {
+    delimiter,
+    comment: '#',
+    comment_no_infix: true,
+    ltrim: delimiter.trim() !== '',
+    relax_column_count: true,
+    relax_quotes: true,
+    on_record: (record: string[], { lines }) => {
+      const cells = record.map(cell => cell.trim()).filter(cell => delimiter !== ' ' || cell !== '')
+      if (cells.some(cell => cell !== '')) records.push({ line: lines, cells })
+      return null
+    },
+  })
+  return { records, delimiter }
+}
+
+/** Text from a file as the `reason` of a rule. */
+export function reasonField(text: unknown): RuleFields {
+  const line = String(text ?? '')
+    .replace(/[\s\p{Cc}]+/gu, ' ')
+    .trim()
+  return line === '' ? {} : { reason: line.slice(0, 200).replace(/\p{Cs}/gu, '') }
+}

@@ -1,0 +1,77 @@
+/** Judges changes as the leader will, but goes on after a refusal, so that all mistakes of a file are named at once. */
+import { finish } from '../../lib/work.ts'
+import type { CommonFields, RuleChange, RuleFault } from '../../model/rules/api-types.ts'
+import { introduce, type Reviewer, type RuleKind } from '../../model/rules/kind.ts'
+import { ChangePlan, type StoredRules } from '../change-plan.ts'
+import type { StoredRule } from '../rule-set.ts'
+import { BadRule, badRule, kindNamed } from '../validation.ts'
+
+export interface Review {
+  /** The rules that would be written, as they would be stored. */
+  readonly after: readonly RuleChange[]
+  readonly faults: readonly RuleFault[]
+}
+
+/** Each round of a reviewer reads all changes, and finds one refusal. */
+const ROUNDS_MAX = 20
+
+/** @param changes with ids in their one spelling, each once @param stored the rules of a kind by id */
+export function reviewChanges(
+  kinds: readonly RuleKind[],
+  changes: readonly RuleChange[],
+  stored: (kind: string) => ReadonlyMap<string, StoredRule>,
+  nowMs: number,
+): Review {
+  const all = <Rule extends CommonFields>({ name }: RuleKind<Rule>): Map<string, Rule> =>
+    new Map([...stored(name)].flatMap(([id, { rule }]) => (rule.off ? [] : [[id, rule as Rule]])))
+  function* reviewerOf(kind: RuleKind): ReturnType<StoredRules['reviewerOf']> {
+    return kind.reviewer && (yield* introduce(kind.reviewer(), all(kind)))
+  }
+  const plan = new ChangePlan(
+    { kinds, faults: new Map(), stored: ({ name }) => stored(name), all, reviewerOf },
+    0,
+    nowMs,
+  )
+  const faults = changes.flatMap(change => refusalOf(plan, kindNamed(kinds, change.kind), change))
+  const after = changes.flatMap(({ kind, id }) => {
+    const rule = plan.writes.get(`${kind}/${id}`)
+    return rule === undefined ? [] : { kind, id, rule: rule && { ...rule } }
+  })
+  for (const kind of kinds) {
+    const own = after.filter(change => change.kind === kind.name)
+    const active = new Map(own.map(({ id, rule }) => [id, rule?.off ? null : rule]))
+    for (const [id, rule] of active) {
+      const fault = plan.conflictOf(kind, id, rule)
+      if (fault !== null) faults.push({ kind: kind.name, id, fault })
+    }
+    const reviewer = active.size > 0 && finish(reviewerOf(kind))
+    if (reviewer) faults.push(...reviewed(kind, reviewer, active))
+  }
+  return { after, faults }
+}
+
+function refusalOf(plan: ChangePlan, kind: RuleKind, change: RuleChange): RuleFault[] {
+  try {
+    plan.add(change)
+    return []
+  } catch (error) {
+    if (!(error instanceof BadRule)) throw error
+    const fault = error.message.replace(badRule(kind, change.id, '').message, '')
+    return [{ kind: kind.name, id: change.id, fault }]
+  }
+}
+
+function reviewed(
+  { name: kind }: RuleKind,
+  reviewer: Reviewer<CommonFields>,
+  changes: Map<string, CommonFields | null>,
+): RuleFault[] {
+  const faults: RuleFault[] = []
+  while (faults.length < ROUNDS_MAX) {
+    const [id = '', fault] = finish(reviewer.refusal(changes)) ?? []
+    if (fault === undefined) break
+    faults.push({ kind, id, fault })
+    if (!changes.delete(id)) break
+  }
+  return faults
+}

@@ -1,0 +1,53 @@
+/** What the leader checks about groups. A gateway that applies a rule must also get the rules that it requires. */
+import type { CommonFields } from '../model/rules/api-types.ts'
+import type { RuleKind, RuleView } from '../model/rules/kind.ts'
+import { GROUP } from './group-kinds.ts'
+import { kindNamed } from './validation.ts'
+
+/** Why a change does not fit the groups; null if it does. @param rule null: removed, or off */
+export function groupConflict(
+  kinds: readonly RuleKind[],
+  [kind, id, rule]: readonly [RuleKind, string, CommonFields | null],
+  after: RuleView,
+): string | null {
+  if (rule === null) return kind.name === GROUP.name ? userOfGroup(kinds, id, after) : null
+  const { group } = rule
+  if (group !== undefined && !after.all(GROUP).has(group))
+    return `there is no group ${group}; see "raft-nginx group list"`
+  for (const [of, other] of kind.requires?.(rule) ?? []) {
+    const limit = after.all(kindNamed(kinds, of)).get(other)?.group
+    if (limit !== undefined && limit !== group)
+      return `only the group ${limit} has the ${of} ${other}; limit the ${kind.name} to that group too`
+  }
+  const user = group && widerUsers(kinds, after).get(`${kind.name}/${id}`)
+  return user ? `the ${user} uses it outside the group ${group}; first limit or change that` : null
+}
+
+function userOfGroup(kinds: readonly RuleKind[], group: string, after: RuleView): string | null {
+  for (const kind of kinds) {
+    for (const [id, rule] of after.all(kind))
+      if (rule.group === group)
+        return `the ${kind.name} ${id} is limited to it; first change or remove that`
+  }
+  return null
+}
+
+/** One plan asks for each of its rules. */
+const known = new WeakMap<RuleView, ReadonlyMap<string, string>>()
+
+/** By `kind/id` of a limited rule: a rule that requires it, and is not limited to the same group. */
+function widerUsers(kinds: readonly RuleKind[], after: RuleView): ReadonlyMap<string, string> {
+  const cached = known.get(after)
+  if (cached) return cached
+  const users = new Map<string, string>()
+  for (const kind of kinds.filter(({ requires }) => requires)) {
+    for (const [id, rule] of after.all(kind)) {
+      const others = (kind.requires?.(rule) ?? []).filter(
+        ([of, other]) => after.all(kindNamed(kinds, of)).get(other)?.group !== rule.group,
+      )
+      for (const [of, other] of others) users.set(`${of}/${other}`, `${kind.name} ${id}`)
+    }
+  }
+  known.set(after, users)
+  return users
+}

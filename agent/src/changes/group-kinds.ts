@@ -1,0 +1,41 @@
+/** The labels of a gateway, and a group: see model/rules/groups.ts. nginx gets neither. */
+
+import { z } from 'zod'
+import { LABELS } from '../config/labels.ts'
+import type { CommonFields } from '../model/rules/api-types.ts'
+import { GATEWAY_KIND, GROUP_KIND, labelText } from '../model/rules/groups.ts'
+import { COMMON_FIELDS, GROUP_NAME, type RuleKind, wholeCompiler } from '../model/rules/kind.ts'
+import { NODE_ID } from '../raft/types.ts'
+
+const { reason, applied } = COMMON_FIELDS
+const gatewaySchema = z.strictObject({ reason, applied, labels: LABELS })
+const groupSchema = z.strictObject({
+  reason,
+  applied,
+  select: LABELS.describe('A gateway is in the group if it has all these labels.'),
+})
+
+export const GATEWAY: RuleKind<CommonFields & z.output<typeof gatewaySchema>> = {
+  name: GATEWAY_KIND,
+  id: z.string().regex(NODE_ID, 'must be the id of a member'),
+  schema: gatewaySchema.meta({ id: 'GatewayRule', description: 'The labels of one gateway.' }),
+  newIn12: () => 'a label',
+  summary: rule => labelText(rule.labels),
+  compiler: () => wholeCompiler(() => new Map()),
+}
+
+export const GROUP: RuleKind<CommonFields & z.output<typeof groupSchema>> = {
+  name: GROUP_KIND,
+  id: GROUP_NAME,
+  schema: groupSchema.meta({
+    id: 'GroupRule',
+    description: 'The gateways that have certain labels. Other rules can be limited to them.',
+  }),
+  // Any of their rules may be limited to a group.
+  readers: 'site pool canary limit ban deny allow redirect header maintenance purge proxy'.split(
+    ' ',
+  ),
+  newIn12: () => 'a group',
+  summary: ({ select }) => `gateways with ${labelText(select)}`,
+  compiler: () => wholeCompiler(() => new Map()),
+}

@@ -1,0 +1,42 @@
+/** The servers to which only an admin may send visitors, since a gateway reaches there what they cannot reach by themselves. */
+import { BlockList, isIP } from 'node:net'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
+import { parseHostPort } from '../os/sockets.ts'
+
+export interface MemberAddresses {
+  readonly address: string
+  readonly raftBind: string
+  readonly gateway: string | null
+}
+
+const OWN_HOST = new BlockList()
+OWN_HOST.addSubnet('0.0.0.0', 8)
+OWN_HOST.addSubnet('127.0.0.0', 8)
+OWN_HOST.addSubnet('::', 127, 'ipv6')
+/** Clouds hand out a host's credentials there. */
+const LINK_LOCAL = new BlockList()
+LINK_LOCAL.addSubnet('169.254.0.0', 16)
+LINK_LOCAL.addSubnet('fe80::', 10, 'ipv6')
+const LOCALHOST = /(?:^|\.)(?:localhost|localhost\.localdomain|ip6-localhost|ip6-loopback)\.?$/i
+
+/** Why `HOST:PORT` is such a server, or null. Any name may stand for a member's host, so there the port decides. */
+export function whyGuarded(server: string, members: readonly MemberAddresses[]): string | null {
+  const address = parseHostPort(server)
+  if (address === null)
+    return server.startsWith('srv:') ? 'whose port is not known in advance' : 'on a unix socket'
+  const { host, port } = address
+  const isOnPortOf = (address: string): boolean => parseHostPort(address)?.port === port
+  if (members.some(({ address, raftBind }) => isOnPortOf(address) || isOnPortOf(raftBind)))
+    return 'on a port of agents'
+  if (members.some(({ gateway }) => storePortOf(gateway) === port))
+    return 'on the port of the store'
+  const family = isIP(host) === 6 ? 'ipv6' : 'ipv4'
+  if (LOCALHOST.test(host) || OWN_HOST.check(host, family)) return "on the gateway's own host"
+  return LINK_LOCAL.check(host, family) ? 'at a link-local address' : null
+}
+
+/** Null also for the default ports of HTTP and HTTPS, on which most servers of pools listen. */
+function storePortOf(gateway: string | null): number | null {
+  const port = Number(parsedOrNull(() => new URL(gateway ?? '').port))
+  return [0, 80, 443].includes(port) ? null : port
+}

@@ -1,0 +1,64 @@
+/**
+ * A change of the members is an entry of Raft's own, and cannot carry a record. So whoever proposes one first leaves its
+ * origin here, and the leader of the moment records each difference (features/cluster/member-history.ts). That also works if
+ * a leader removes itself, or fails.
+ */
+
+import type { Origin } from '../../model/history/api-types.ts'
+import type { MemberStatus, MembershipChange, NodeStatus } from '../../node/node-api.ts'
+import { commit, type RecordNode, Records } from '../../platform/records.ts'
+
+/** by ID */
+export type KnownMembers = Readonly<
+  Record<string, { readonly role: string; readonly raftBind: string }>
+>
+
+/** The members as the history has them. Missing before their first change. */
+export const KNOWN_MEMBERS = new Records<KnownMembers>('history-members')
+/** by `VERB/ID`, such as `removed/gw2` */
+export const MEMBER_ORIGINS = new Records<Origin>('history-member-origins/')
+
+/** The origin of a change that was refused ends by itself. */
+const ORIGIN_TTL_MS = 60_000
+
+/** Call it directly before `changeMembership`. It does not wait, since the change may be what brings a majority back. */
+export function noteMemberChange(
+  node: Pick<RecordNode, 'propose'> & { status(): NodeStatus },
+  change: MembershipChange,
+  origin: Origin,
+): void {
+  const { role, members } = node.status()
+  const ids = effectsOf(change, members)
+  if (role !== 'leader' || ids.length === 0) return
+  const first = KNOWN_MEMBERS.set('', knownMembersOf(members), { ifIndex: 0 })
+  const origins = ids.map(id => MEMBER_ORIGINS.set(id, origin, { ttlMs: ORIGIN_TTL_MS }))
+  // If they fail, the change is recorded without its author.
+  for (const operations of [[first], origins]) commit(node, operations).catch(() => false)
+}
+
+export function knownMembersOf(members: readonly MemberStatus[]): KnownMembers {
+  return Object.fromEntries(
+    members.map(({ id, role, raftBind }) => [
+      id,
+      { role: role === 'edge' ? 'replica' : role, raftBind },
+    ]),
+  )
+}
+
+function effectsOf(change: MembershipChange, members: readonly MemberStatus[]): string[] {
+  if (change.kind === 'reconfigure') {
+    const moved = members.filter(
+      ({ id, role }) => (role === 'voter') !== change.voters.includes(id),
+    )
+    return moved.flatMap(({ id, role }) => [
+      `changed/${id}`,
+      ...(role === 'voter' ? [`removed/${id}`] : []),
+    ])
+  }
+  if (change.kind !== 'add' && change.kind !== 'remove' && change.kind !== 'promote') return []
+  const member = members.find(({ id }) => id === change.id)
+  if (member === undefined) return change.kind === 'add' ? [`added/${change.id}`] : []
+  if (change.kind === 'remove') return [`removed/${change.id}`]
+  const isSame = change.kind === 'add' && change.raftBind === member.raftBind
+  return isSame ? [] : [`changed/${change.id}`]
+}

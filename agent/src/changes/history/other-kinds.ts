@@ -1,0 +1,79 @@
+/** What the history needs for objects that are no rules: a feature's own way back, or the reason why there is none. */
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
+
+/** The client of a request to the history. */
+export interface Asker {
+  readonly origin: Origin
+  /** Whether it may read or write this key of a client, also one of config sync. */
+  may(access: 'read' | 'write', key: string): boolean
+}
+
+export interface WayBack {
+  /** For the transaction that records the new change. Their conditions fail if the objects change meanwhile. */
+  readonly operations: readonly Operation[]
+  /** What they change. */
+  readonly objects: readonly ChangedObject[]
+  /** What stays as it is, and why; one sentence each. */
+  readonly left: readonly string[]
+}
+
+export interface OtherKind {
+  readonly kind: string
+  /**
+   * Plans to bring each object from `after` back to `before`; writes nothing. Also runs for a preview.
+   * @returns a text: why it is not possible now
+   */
+  planBack(objects: readonly ChangedObject[], asker: Asker): Promise<WayBack | string>
+  /** Adds to the objects of a difference what the history does not store, as far as the client may see it. */
+  reveal(objects: readonly ChangedObject[], asker: Asker): Promise<ChangedObject[]>
+}
+
+/** Why undo and rollback leave an object of a kind that has no way back, and what an operator can do. */
+export function whyLeft({ kind, id, before, after }: ChangedObject): string {
+  const advice = ADVICE[kind]?.(id) ?? NO_ADVICE
+  const { name: given } = after ?? before ?? {}
+  const name = `${kind} ${given || id}`
+  if (before === null) return `${name} stays: ${advice.added}`
+  return after === null
+    ? `${name} stays removed: ${advice.removed}`
+    : `${name} stays as it is: ${advice.changed}`
+}
+
+type Advice = Readonly<Record<'added' | 'changed' | 'removed', string>>
+
+const forAll = (text: string): Advice => ({ added: text, changed: text, removed: text })
+const NO_ADVICE = forAll('this agent cannot take it back')
+
+const ADVICE: Readonly<Record<string, (id: string) => Advice>> = {
+  token: id => ({
+    added: `programs may use it by now. "raft-nginx acl remove ${id}" revokes it`,
+    changed: `undo gives and takes no rights. "raft-nginx acl set ${id}" does`,
+    removed: 'its secret is gone. "raft-nginx acl add" makes a new one',
+  }),
+  acl: () => forAll('"raft-nginx acl enable" and "acl disable" switch tokens on and off'),
+  'join-token': () => ({
+    ...forAll('"raft-nginx join-token" manages join tokens'),
+    removed: 'its secret is gone. "raft-nginx join-token" makes a new one',
+  }),
+  member: id => ({
+    added: `it may hold a vote. "raft-nginx members remove ${id}" removes it`,
+    changed: 'undo moves no votes. See "raft-nginx members"',
+    removed: 'its host has to join again, with "raft-nginx join"',
+  }),
+  edge: id => ({
+    ...forAll(`it may serve visitors. "raft-nginx remove ${id}" removes it`),
+    removed: 'its host has to join again, with "raft-nginx join"',
+  }),
+  certificate: id => ({
+    added: `gateways may serve it. "raft-nginx cert remove ${id}" removes it`,
+    changed: 'the history has no private keys. Use "raft-nginx cert import" or "cert add"',
+    removed: 'its private key is gone. Use "raft-nginx cert import" or "cert add"',
+  }),
+  'certificate-list': () => forAll('see --from-key of "raft-nginx cert add" and "cert remove"'),
+  revocation: () => forAll('no CA takes a revocation back'),
+  'key-versions': () => forAll('"raft-nginx kv versions" turns versions on and off'),
+  'rollout-default': () => forAll('"raft-nginx rollout default" sets it'),
+  'strict-mode': () => forAll('"raft-nginx strict set" switches it'),
+  keys: id => forAll(`"raft-nginx kv rollback ${id} --to …" rolls keys back`),
+}

@@ -1,0 +1,97 @@
+/** The leader's part of stored-import.ts. The caller lets only one write of rules run at a time, except for `writeParts`. */
+import type { Operation } from '../machine/kv/transaction.ts'
+import { RULES_12_LEVEL } from '../model/rules/kind.ts'
+import type { NodeStatus } from '../node/node-api.ts'
+import { commit, type RecordNode } from '../platform/records.ts'
+import { headOperations, readHead, ruleOperations } from './storage.ts'
+import { IMPORT, PARTS, type RuleWrites, readPacked, readPart } from './stored-import.ts'
+
+export type WritingNode = RecordNode & {
+  status(): Pick<NodeStatus, 'featureLevel' | 'role' | 'term' | 'leader'>
+}
+
+export class ImportStore {
+  readonly #node: WritingNode
+  readonly #nowMs: () => number
+  /** The part of each rule of a committed import. It may be unpacked by now. */
+  #packed: { readonly id: string; readonly parts: ReadonlyMap<string, number> } | null = null
+
+  constructor(node: WritingNode, nowMs: () => number) {
+    this.#node = node
+    this.#nowMs = nowMs
+  }
+
+  /** The previous import must be tidied. @returns the index that the import's record must have at the commit; null: conflict */
+  async writeParts(
+    node: RecordNode,
+    id: string,
+    parts: readonly RuleWrites[],
+  ): Promise<number | null> {
+    const previous = await IMPORT.get(node)
+    if (previous?.json().parts) return null
+    const begin = IMPORT.set('', { id, parts: parts.length }, { ifIndex: previous?.index ?? 0 })
+    const record = (await commit(node, [begin])) ? await IMPORT.get(node) : null
+    if (record?.json().id !== id) return null
+    for (const [number, rules] of parts.entries()) {
+      const operations = [IMPORT.check(record), PARTS.set(`${number}`, { id, rules })]
+      if (!(await commit(node, operations))) return null
+    }
+    return record.index
+  }
+
+  /** Unpacks the parts that have any of these rules. False if another leader has interfered. */
+  async makeWayFor(names: Iterable<string>): Promise<boolean> {
+    const record = await readPacked(this.#node)
+    if (record === null) {
+      this.#packed = null
+      return true
+    }
+    const { id, parts: count } = record.json()
+    if (this.#packed?.id !== id) this.#packed = { id, parts: await this.#partsByName(id, count) }
+    const { parts } = this.#packed
+    for (const number of new Set([...names].flatMap(name => parts.get(name) ?? []))) {
+      if (!(await this.#unpack(id, number, record.index))) return false
+    }
+    return true
+  }
+
+  /**
+   * Unpacks the last import, or drops it if it is not committed.
+   * @param inTurn runs one step while no other write does
+   */
+  async tidy(inTurn: (step: () => Promise<boolean>) => Promise<boolean>): Promise<boolean> {
+    const record = await IMPORT.get(this.#node)
+    const stored = record?.json()
+    if (record === null || !stored?.parts) return true
+    for (let number = 0; number < stored.parts; number++) {
+      const step = () =>
+        stored.counts
+          ? this.#unpack(stored.id, number, record.index)
+          : commit(this.#node, [IMPORT.check(record), PARTS.delete(`${number}`)])
+      if (!(await inTurn(step))) return false
+    }
+    this.#packed = null
+    return commit(this.#node, [IMPORT.set('', { ...stored, parts: 0 }, { ifIndex: record.index })])
+  }
+
+  async #partsByName(id: string, count: number): Promise<Map<string, number>> {
+    const parts = new Map<string, number>()
+    for (let number = 0; number < count; number++) {
+      const part = await readPart(this.#node, id, number)
+      for (const [name] of part?.rules ?? []) parts.set(name, number)
+    }
+    return parts
+  }
+
+  async #unpack(id: string, number: number, index: number): Promise<boolean> {
+    const node = this.#node
+    const part = await readPart(node, id, number)
+    if (part === null) return true
+    // A member of 1.1.0 knows no parts, and learns of the rules only now.
+    const hasOlder = node.status().featureLevel < RULES_12_LEVEL
+    const names = part.rules.map(([name]) => name)
+    const notice: Operation[] = hasOlder ? headOperations(await readHead(node), { names }) : []
+    const rules = ruleOperations(part.rules, this.#nowMs(), hasOlder ? 0 : index)
+    return commit(node, [part.isThere, ...notice, ...rules, PARTS.delete(`${number}`)])
+  }
+}

@@ -1,0 +1,106 @@
+/** The leader collects the requests of an import in its memory. Until the last one has come, nothing is stored. */
+import { thousands } from '../lib/thousands.ts'
+import { IMPORT_CHANGES_MAX, type ImportPart, type RuleChange } from '../model/rules/api-types.ts'
+import type { Cancel, Clock } from '../os/clock.ts'
+import type { RuleWrite } from './rule-writer.ts'
+
+export type Progress =
+  | RuleWrite
+  | { readonly kind: 'receiving' }
+  | { readonly kind: 'storing' }
+  /** This leader lacks an earlier part. */
+  | { readonly kind: 'unknown' }
+  | { readonly kind: 'busy'; readonly why: string }
+
+type Store = (changes: readonly RuleChange[]) => Promise<RuleWrite>
+
+interface Upload {
+  changes: RuleChange[]
+  parts: number
+  /** 0 once it has ended */
+  bytes: number
+  result: Promise<RuleWrite> | null
+  cancelTimer: Cancel
+}
+
+/** Of all imports that are under way. */
+const BYTES_MAX = 256 * 1024 * 1024
+const UPLOADS_MAX = 100
+/** An import whose client is silent for so long is forgotten. */
+const IDLE_MS = 60_000
+/** A request waits so long for the result; then the client asks again. */
+const WAIT_MS = 1_000
+
+export class ImportUploads {
+  readonly #clock: Pick<Clock, 'after'>
+  readonly #uploads = new Map<string, Upload>()
+
+  constructor(clock: Pick<Clock, 'after'>) {
+    this.#clock = clock
+  }
+
+  /** A part that comes again changes nothing. @param store called once, with all changes */
+  async add({ id, part, changes, isLast }: ImportPart, store: Store): Promise<Progress> {
+    if (part === 0 && !this.#uploads.has(id)) {
+      if ([...this.#uploads.values()].filter(({ bytes }) => bytes > 0).length >= UPLOADS_MAX)
+        return { kind: 'busy', why: `${UPLOADS_MAX} imports are under way; try again in a minute` }
+      this.#uploads.set(id, { changes: [], parts: 0, bytes: 0, result: null, cancelTimer() {} })
+    }
+    const upload = this.#uploads.get(id)
+    if (upload === undefined || part > upload.parts) return { kind: 'unknown' }
+    upload.cancelTimer()
+    upload.cancelTimer = this.#clock.after(IDLE_MS, () => this.#forget(id))
+    if (part === upload.parts && upload.result === null) {
+      const refusal = this.#append(upload, changes)
+      if (refusal !== null) {
+        this.#forget(id)
+        return refusal
+      }
+      if (isLast) upload.result = this.#store(upload, store)
+    }
+    if (upload.result === null) return { kind: 'receiving' }
+    const progress = await this.#soon(upload.result)
+    // The client that asks again must learn from the store what has become of it.
+    if (progress.kind === 'failed') this.#forget(id)
+    return progress
+  }
+
+  stop(): void {
+    for (const id of this.#uploads.keys()) this.#forget(id)
+  }
+
+  #append(upload: Upload, changes: readonly RuleChange[]): Progress | null {
+    upload.parts++
+    upload.changes.push(...changes)
+    upload.bytes += JSON.stringify(changes).length
+    if (upload.changes.length > IMPORT_CHANGES_MAX || upload.bytes > BYTES_MAX) {
+      const limit = `${thousands(IMPORT_CHANGES_MAX)} changes and ${BYTES_MAX / 2 ** 20} MiB`
+      return { kind: 'no-room', why: `an import has at most ${limit}; nothing was changed` }
+    }
+    const bytes = [...this.#uploads.values()].reduce((sum, each) => sum + each.bytes, 0)
+    if (bytes <= BYTES_MAX) return null
+    return { kind: 'busy', why: 'other large imports are under way; try again in a minute' }
+  }
+
+  #store(upload: Upload, store: Store): Promise<RuleWrite> {
+    const result = store(upload.changes)
+    const release = (): void => {
+      upload.changes = []
+      upload.bytes = 0
+    }
+    result.then(release, release)
+    return result
+  }
+
+  #soon(result: Promise<RuleWrite>): Promise<Progress> {
+    return new Promise((resolve, reject) => {
+      const cancel = this.#clock.after(WAIT_MS, () => resolve({ kind: 'storing' }))
+      void result.then(resolve, reject).finally(cancel)
+    })
+  }
+
+  #forget(id: string): void {
+    this.#uploads.get(id)?.cancelTimer()
+    this.#uploads.delete(id)
+  }
+}

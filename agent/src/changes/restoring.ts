@@ -1,0 +1,153 @@
+/** The rules as the history sees them: who may see and restore a recorded one, and the changes that bring it back. */
+import { isDeepStrictEqual } from 'node:util'
+import type { Work } from '../lib/work.ts'
+import type { RuleChange, RuleFields } from '../model/rules/api-types.ts'
+import type { RuleKind } from '../model/rules/kind.ts'
+import { finishInTurns } from '../os/turns.ts'
+import type { RecordReader } from '../platform/records.ts'
+import type { RecordedObject } from './history/storage.ts'
+import {
+  type Registered,
+  recordedState,
+  type StoredView,
+  storedRule,
+  UNREADABLE,
+} from './recording.ts'
+import type { RuleRights } from './rights.ts'
+import { FORMER_SECRETS, FORMER_SECRETS_DAYS, joinSecrets, type Split } from './secrets.ts'
+
+export type Side = 'before' | 'after'
+
+interface Restoration {
+  readonly changes: RuleChange[]
+  /** from the rules in force to the restored ones */
+  readonly objects: RecordedObject[]
+}
+
+/** Whether a token owns the rule, or with `read` may list it, both before and after. False for what is no rule. */
+export function mayAccess(
+  kinds: readonly RuleKind[],
+  rights: RuleRights,
+  access: 'read' | 'write',
+  object: RecordedObject,
+): boolean {
+  const kind = kinds.find(({ name }) => name === object.kind)
+  if (kind === undefined) return false
+  const id = kind.name === 'registered' ? serverOf(object).pool : object.id
+  return [object.before, object.after].every(rule => {
+    if (rule === null) return true
+    if (isDeepStrictEqual(rule, UNREADABLE)) return rights.ownsId(kind.name, id)
+    return access === 'read' ? rights.mayRead(kind, id, rule) : rights.owns(kind, id, rule)
+  })
+}
+
+export class RuleRestorer {
+  readonly #rules: StoredView
+  readonly #nowMs: number
+
+  constructor(rules: StoredView, nowMs: number) {
+    this.#rules = rules
+    this.#nowMs = nowMs
+  }
+
+  isRule({ kind }: RecordedObject): boolean {
+    return this.#rules.kinds.some(({ name }) => name === kind)
+  }
+
+  /** Why the rule cannot be restored, for a sentence that names it; null if it can. */
+  obstacle(object: RecordedObject): string | null {
+    if (object.kind === 'purge') return 'purged pages do not come back'
+    if (isDeepStrictEqual(object.before, UNREADABLE)) return 'it was invalid'
+    const isGone = object.kind === 'registered' && this.#now(object) === null
+    return isGone ? 'the server is no longer registered' : null
+  }
+
+  /** Whether the stored rule is as on that side of the change. */
+  isAs(object: RecordedObject, side: Side): boolean {
+    const now = this.#now(object)
+    const then = this.#then(object, side)
+    if (now === null || then === null) return now === then
+    return now.digest === object.digests?.[side] && isDeepStrictEqual(now.open, then)
+  }
+
+  /**
+   * The changes that give each rule its `before`. They fail if one of the rules changes meanwhile.
+   * @param secrets where the former ones are; null: the caller must not get them
+   * @returns a text: why it is not possible
+   */
+  async plan(
+    objects: readonly RecordedObject[],
+    secrets: RecordReader | null,
+  ): Promise<Restoration | string> {
+    const former = new Map<string, readonly string[]>()
+    for (const object of objects) {
+      const digest = this.#then(object, 'before') && object.digests?.before
+      if (!digest || digest === this.#now(object)?.digest) continue
+      const what = `${object.kind} ${object.id} had other passwords or secret headers`
+      if (secrets === null) return `${what}, and only an admin may bring those of others back`
+      const found = await FORMER_SECRETS.get(secrets, digest)
+      if (found === null)
+        return `${what}, which are kept for ${FORMER_SECRETS_DAYS} days only; "raft-nginx diff" shows the rest`
+      former.set(digest, found.json())
+    }
+    return finishInTurns(this.#plan(objects, former))
+  }
+
+  *#plan(
+    targets: readonly RecordedObject[],
+    former: ReadonlyMap<string, readonly string[]>,
+  ): Work<Restoration> {
+    const changes: RuleChange[] = []
+    const objects: RecordedObject[] = []
+    for (const target of targets) {
+      yield 0.5
+      const { kind, id } = target
+      const now = this.#now(target)
+      const after = this.#then(target, 'before')
+      const digests = { before: now?.digest, after: target.digests?.before }
+      objects.push({ kind, id, before: now?.open ?? null, after, digests })
+      if (kind === 'registered') continue
+      const secrets = former.get(digests.after ?? '') ?? now?.secrets ?? []
+      // A write keeps the mark of a file unless it is null.
+      const rule = after && ({ applied: null, ...joinSecrets(after, secrets) } as object)
+      const index = storedRule(this.#rules, kind, id)?.index ?? 0
+      changes.push({ kind, id, rule: rule as RuleFields | null, index })
+    }
+    for (const change of this.#serverChanges(targets)) changes.push(change)
+    return { changes, objects }
+  }
+
+  *#serverChanges(targets: readonly RecordedObject[]): Generator<RuleChange> {
+    const own = targets.filter(({ kind }) => kind === 'registered')
+    const states = new Map(own.map(({ id, before }) => [id, before]))
+    for (const id of new Set(own.map(target => serverOf(target).pool))) {
+      const { rule, index = 0 } = storedRule(this.#rules, 'registered', id) ?? {}
+      const servers = (rule as Registered | undefined)?.servers.map(server => ({
+        ...server,
+        ...states.get(`${id} ${server.address}`),
+      }))
+      if (servers) yield { kind: 'registered', id, index, rule: { ...rule, servers } }
+    }
+  }
+
+  #now(object: RecordedObject): Split | null {
+    const { kind, id } = object
+    if (kind !== 'registered')
+      return recordedState(`${kind}/${id}`, storedRule(this.#rules, kind, id)?.rule ?? null)
+    const { pool, address } = serverOf(object)
+    const rule = storedRule(this.#rules, kind, pool)?.rule as Registered | undefined
+    const server = rule?.servers.find(each => each.address === address)
+    return recordedState(id, server ? { state: server.state } : null)
+  }
+
+  /** A rule that would have expired by now counts as none. */
+  #then(object: RecordedObject, side: Side): RecordedObject['before'] {
+    const { expires } = object[side] ?? {}
+    return typeof expires === 'string' && Date.parse(expires) <= this.#nowMs ? null : object[side]
+  }
+}
+
+function serverOf({ id }: RecordedObject): { pool: string; address: string } {
+  const space = id.indexOf(' ')
+  return { pool: id.slice(0, space), address: id.slice(space + 1) }
+}

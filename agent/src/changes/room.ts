@@ -1,0 +1,153 @@
+/** Whether a change fits into the memory of the smallest gateway. The leader asks before it stores anything. */
+
+import { ROW_BYTES_MAX } from '../compiler/native-tables.ts'
+import { thousands } from '../lib/thousands.ts'
+import type { Work } from '../lib/work.ts'
+import type { CommonFields, RuleRoom } from '../model/rules/api-types.ts'
+import type { RowChanges, RuleKind, RuleView } from '../model/rules/kind.ts'
+import { BadRule } from './validation.ts'
+import { rowBytes, slabBytes } from './versions.ts'
+
+/** For a cluster in which no gateway has shared memory: that of `--edge-reads 64m`. */
+export const DEFAULT_CAPACITY = 128 * 1024 * 1024
+const RULES_MAX = 1_000_000
+export const URGENT_CHANGES_MAX = 50
+
+/** Shares of the zone that all rules may take after a change. */
+const SHARES = { bulk: 0.7, other: 0.8, urgent: 0.95 } as const
+/** The same while the old rows are still there. */
+const SHARE_WHILE_CHANGING = 0.85
+/** An urgent change also fits if nginx reports that this share stays free. */
+const LAST_SHARE = 0.01
+/** Bulk kinds that leave no more than this are urgent when they come one by one. */
+const URGENT_LEAVES_FREE = 0.05
+/** What a history adds to a row besides the earlier text. */
+const HISTORY_BYTES = 12
+/** As JSON, a row must fit into one request to the fill socket. */
+const LIVE_ROW_BYTES_MAX = 3_000_000
+
+export class NoRoom extends BadRule {}
+
+type Rows = ReadonlyMap<string, string>
+type Writes = ReadonlyMap<string, CommonFields | null>
+
+export interface Before extends RuleView {
+  readonly kinds: readonly RuleKind[]
+  /** The command line does not know the rows. */
+  rowsOf?(kind: RuleKind): { readonly rows: Rows }
+}
+
+interface Growth {
+  /** bytes; negative if the rules shrink */
+  lasting: number
+  /** bytes while nginx has both the old and the new rows */
+  passing: number
+  rules: number
+  isBulk: boolean
+}
+
+/** Bans and allows by hand, maintenance, purges, pools and limits: imports leave room for them. */
+export function isUrgent(kinds: readonly RuleKind[], writes: Writes): boolean {
+  if (writes.size > URGENT_CHANGES_MAX) return false
+  const slow = kinds.filter(({ leavesFree = 0 }) => leavesFree > URGENT_LEAVES_FREE)
+  const names = [...writes].flatMap(([name, rule]) => (rule === null ? [] : name))
+  return !slow.some(kind => names.some(name => name.startsWith(`${kind.name}/`)))
+}
+
+/** @param writes by `kind/id`; null deletes @throws NoRoom */
+export function* checkRoom(before: Before, writes: Writes, room: RuleRoom): Work<void> {
+  if ([...writes.values()].every(rule => rule === null || rule.off)) return
+  const growth: Growth = { lasting: 0, passing: 0, rules: 0, isBulk: false }
+  for (const kind of before.kinds) yield* addGrowth(growth, kind, before, writes)
+  const { lasting, passing, rules, isBulk } = growth
+  const { used, capacity, free = capacity } = room
+  if (isUrgent(before.kinds, writes)) {
+    if (lasting <= 0 || free - passing >= LAST_SHARE * capacity) return
+    return checkShare(room, used + lasting, SHARES.urgent, 'the rules')
+  }
+  if (rules > 0 && room.rules + rules > RULES_MAX) {
+    const [count, max] = [room.rules + rules, RULES_MAX].map(thousands)
+    throw new NoRoom(`there would be ${count} rules, and the limit is ${max}; nothing was changed`)
+  }
+  if (lasting > 0) checkShare(room, used + lasting, SHARES[isBulk ? 'bulk' : 'other'], 'the rules')
+  const both = 'during the change, the old and the new rules together'
+  if (passing > 0) checkShare(room, used + passing, SHARE_WHILE_CHANGING, both)
+}
+
+function checkShare(room: RuleRoom, bytes: number, share: number, subject: string): void {
+  const { capacity, gateway } = room
+  if (bytes <= share * capacity) return
+  const zone = gateway === '' ? 'the default zone' : `the zone of ${gateway}`
+  const limit = `${mebibytes(share * capacity)}, ${Math.round(100 * share)} % of ${zone}`
+  throw new NoRoom(
+    `no room in nginx's memory: ${subject} would take ${mebibytes(bytes)}, and the limit for this change is ${limit}. Nothing was changed. Remove rules, or render nginx's configuration with a larger --edge-reads`,
+  )
+}
+
+function mebibytes(bytes: number): string {
+  return `${(bytes / 2 ** 20).toFixed(2)} MiB`
+}
+
+/** Compiles the changed rules alone, as they are and as they will be. That errs upwards where they share a row with others. */
+function* addGrowth(growth: Growth, kind: RuleKind, before: Before, writes: Writes): Work<void> {
+  const prefix = `${kind.name}/`
+  const old = kind.compiler()
+  const next = kind.compiler()
+  const active = before.all(kind)
+  for (const [name, rule] of writes) {
+    yield 0.01
+    if (!name.startsWith(prefix)) continue
+    const id = name.slice(prefix.length)
+    const was = active.get(id)
+    const is = rule?.off ? null : rule
+    if (was) old.update(id, was)
+    if (is) next.update(id, is)
+    growth.rules += Number(is !== null) - Number(was !== undefined)
+    growth.isBulk ||= is !== null && kind.leavesFree !== undefined
+    yield 1
+  }
+  const oldRows = yield* rowsOf(old.compile(before))
+  const rows = yield* rowsOf(next.compile(before))
+  yield* addRows(growth, oldRows, rows)
+  checkLengths(kind, oldRows, rows, before.rowsOf?.(kind).rows ?? oldRows)
+}
+
+function* rowsOf(changes: RowChanges): Work<Rows> {
+  const rows = new Map<string, string>()
+  for (const [name, text] of changes) {
+    if (text !== null) rows.set(name, text)
+    yield 0.5
+  }
+  return rows
+}
+
+function* addRows(growth: Growth, oldRows: Rows, rows: Rows): Work<void> {
+  for (const [name, old] of oldRows) {
+    const bytes = Buffer.byteLength(old)
+    growth.lasting -= rowBytes(name, old)
+    if (!rows.has(name)) growth.passing += slabBytes(bytes + HISTORY_BYTES) - slabBytes(bytes)
+    yield 0.1
+  }
+  for (const [name, text] of rows) {
+    const old = oldRows.get(name)
+    growth.lasting += rowBytes(name, text)
+    if (old === undefined) growth.passing += rowBytes(name, '')
+    if (old !== text)
+      growth.passing += slabBytes(Buffer.byteLength(text + (old ?? '')) + HISTORY_BYTES)
+    yield 0.1
+  }
+}
+
+/** @param stored the kind's rows with all its rules */
+function checkLengths(kind: RuleKind, oldRows: Rows, rows: Rows, stored: Rows): void {
+  const bytesIn = (some: Rows, name: string): number => Buffer.byteLength(some.get(name) ?? '')
+  for (const name of rows.keys()) {
+    const added = bytesIn(rows, name) - bytesIn(oldRows, name)
+    const bytes = bytesIn(stored, name) + added
+    const max = kind.isLiveOnly?.(name) ? LIVE_ROW_BYTES_MAX : ROW_BYTES_MAX
+    if (added <= 0 || bytes <= max) continue
+    throw new NoRoom(
+      `the rules that nginx finds at "${name.slice(0, 100)}" would take ${bytes} bytes, and the limit is ${max}. Nothing was changed. Give them different hosts or paths`,
+    )
+  }
+}

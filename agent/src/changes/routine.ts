@@ -1,0 +1,56 @@
+/**
+ * Tells the bans and purges of programs from those of people. fail2ban and an operator may be the same user, so this goes by
+ * what is written and how. A wrong judgement loses nothing: the change is in the other lane, and `undo` takes it back from either.
+ */
+import type { ChangedObject, Origin } from '../model/history/api-types.ts'
+
+/** So many such changes in a minute, all with the same author and notes, are no person's. */
+const PER_MINUTE_MAX = 10
+const ADDRESSES_MAX = 10
+/** One visitor: an address, or an IPv6 network of at least 64 bits. */
+const ONE_VISITOR = /^[^/]+$|\/(?:6[4-9]|[7-9]\d|1\d\d)$/
+
+export class RoutineJudge {
+  #minute = 0
+  /** in this minute and the one before, by origin */
+  #counts = new Map<string, number>()
+  #earlier = new Map<string, number>()
+
+  /** @param isScoped the author is a token with scopes */
+  isRoutine(
+    objects: readonly ChangedObject[],
+    origin: Origin,
+    isScoped: boolean,
+    nowMs: number,
+  ): boolean {
+    if (!objects.every(isBanOrPurge)) return false
+    if (this.#count(origin, nowMs) > PER_MINUTE_MAX) return true
+    if (origin.byHand) return false
+    const isTerse = origin.message === undefined && objects.length <= ADDRESSES_MAX
+    return isScoped || objects.every(object => isTypical(object, isTerse))
+  }
+
+  #count({ author, ...notes }: Origin, nowMs: number): number {
+    const minute = Math.floor(nowMs / 60_000)
+    if (minute !== this.#minute) {
+      this.#earlier = minute === this.#minute + 1 ? this.#counts : new Map()
+      this.#counts = new Map()
+      this.#minute = minute
+    }
+    const key = JSON.stringify([author.accessor ?? author, notes])
+    const count = (this.#counts.get(key) ?? 0) + 1
+    this.#counts.set(key, count)
+    return Math.max(count, this.#earlier.get(key) ?? 0)
+  }
+}
+
+function isBanOrPurge({ kind, before, after }: ChangedObject): boolean {
+  const { applied } = after ?? before ?? {}
+  return (kind === 'deny' || kind === 'purge') && applied === undefined
+}
+
+function isTypical({ kind, id, before, after }: ChangedObject, isTerse: boolean): boolean {
+  if (kind === 'purge') return isTerse
+  const { expires, source } = after ?? before ?? {}
+  return ONE_VISITOR.test(id) ? isTerse || expires !== undefined : Boolean(expires && source)
+}

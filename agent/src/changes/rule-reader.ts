@@ -1,0 +1,94 @@
+/** Brings a `RuleSet` up to the records of this node. It stops only between two writes, so no gateway gets a part of one. */
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { CommonFields } from '../model/rules/api-types.ts'
+import type { RecordReader, Stored } from '../platform/records.ts'
+import type { RuleSet } from './rule-set.ts'
+import { type Head, RULES, readHead, readJournal } from './storage.ts'
+import { readPacked, readPart } from './stored-import.ts'
+import { readStaged } from './stored-stage.ts'
+
+const RULES_PER_TURN = 125
+/** Writes may come faster than all rules can be read. Then rules that are nearly current are better than none. */
+const WHOLE_READS_MAX = 3
+
+export class RuleReader {
+  head: Head = { version: 0, serial: 0, index: 0 }
+  /** False after a read has failed half-way. */
+  isWhole = true
+  readonly #node: RecordReader
+  readonly #rules: RuleSet
+
+  constructor(node: RecordReader, rules: RuleSet) {
+    this.#node = node
+    this.#rules = rules
+  }
+
+  /** A record may show a write that came after the head was read. So this goes on until the head stays as it is. */
+  async read(): Promise<void> {
+    for (let wholeReads = 0; wholeReads < WHOLE_READS_MAX; ) {
+      const head = await readHead(this.#node)
+      if (head.index === this.head.index) break
+      this.isWhole = false
+      if (!(await this.#readJournal(head))) {
+        await this.#readAll()
+        wholeReads++
+      }
+      this.#rules.setStaged(await readStaged(this.#node, this.#rules.kinds, this.#rules.staged))
+      this.head = head
+    }
+    this.isWhole = true
+  }
+
+  /** False if the journal does not lead from the known version to this one. */
+  async #readJournal({ version: last }: Head): Promise<boolean> {
+    for (let version = this.head.version + 1; version <= last; version++) {
+      const entry = await readJournal(this.#node, version)
+      if (entry === null) return false
+      if (entry.import !== undefined && (await this.#readParts()) !== entry.import) return false
+      while (entry.names.length > 0) {
+        const records = await RULES.getMany(this.#node, entry.names.splice(0, RULES_PER_TURN))
+        for (const [name, record] of records) this.#put(name, record)
+        await nextTurn()
+      }
+    }
+    return last > this.head.version
+  }
+
+  /** @param read gets the names of their rules @returns the id of the import; null if some parts are unpacked already */
+  async #readParts(read?: Set<string>): Promise<string | null> {
+    const packed = await readPacked(this.#node)
+    if (packed === null) return null
+    const { id, parts } = packed.json()
+    for (let number = 0; number < parts; number++) {
+      const part = await readPart(this.#node, id, number)
+      if (part === null && read === undefined) return null
+      for (const [name, rule] of part?.rules ?? []) {
+        this.#rules.put(name, rule && { index: packed.index, json: () => rule })
+        read?.add(name)
+      }
+      await nextTurn()
+    }
+    return id
+  }
+
+  /** The parts come first: one that is unpacked meanwhile is then found among the records. */
+  async #readAll(): Promise<void> {
+    const gone = this.#rules.names()
+    const packed = new Set<string>()
+    await this.#readParts(packed)
+    for await (const records of RULES.pages(this.#node)) {
+      for (const record of records) {
+        if (!packed.has(record.id)) this.#put(record.id, record)
+        gone.delete(record.id)
+      }
+      await nextTurn()
+    }
+    for (const name of gone) if (!packed.has(name)) this.#rules.put(name, null)
+  }
+
+  /** An unpacked rule keeps the index of its import, which is in the flags. */
+  #put(name: string, record: Stored<CommonFields> | null): void {
+    const index = record?.flags || record?.index || 0
+    this.#rules.put(name, record && { index, json: () => record.json() })
+  }
+}

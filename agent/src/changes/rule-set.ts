@@ -1,0 +1,217 @@
+/** The parsed rules in an agent's memory: those of the whole cluster, and in `here` those that its gateway applies. */
+import { messageOf } from '../lib/error-message.ts'
+import type { Work } from '../lib/work.ts'
+import type { CommonFields, RuleFault } from '../model/rules/api-types.ts'
+import { introduce, type Reviewer, type RuleKind, type RuleView } from '../model/rules/kind.ts'
+import type { Stored } from '../platform/records.ts'
+import { ActiveRules, type CompiledRules, type RowsChanged } from './active-rules.ts'
+import { GatewayView } from './gateway-view.ts'
+import type { Staged } from './stored-stage.ts'
+import { kindNamed, parseRule, splitName } from './validation.ts'
+
+export interface StoredRule {
+  readonly rule: CommonFields
+  /** log index of its last change */
+  readonly index: number
+}
+
+interface OfKind {
+  readonly stored: Map<string, StoredRule>
+  reviewer?: Reviewer<CommonFields> | undefined
+  /** the ids at the last listing, and those that have changed since */
+  listed?: { readonly ids: readonly string[]; readonly changed: Set<string> } | undefined
+}
+
+export class RuleSet implements RuleView {
+  readonly kinds: readonly RuleKind[]
+  /** Rules that are left out, by `kind/id`. A newer agent may have written them. */
+  readonly faults = new Map<string, RuleFault>()
+  /** No rule expires before this time, Unix ms. */
+  nextExpiryMs = Number.POSITIVE_INFINITY
+  readonly #byKind = new Map<string, OfKind>()
+  /** Unix ms, by `kind/id` */
+  readonly #expiries = new Map<string, number>()
+  /** those that are not switched off, and those that derive from other rules */
+  readonly #active: ActiveRules
+  readonly #view: GatewayView
+  readonly #node: string | null
+  #staged: Staged | null = null
+
+  /** For `onChange` and `node`, see `GatewayViewOptions`. */
+  constructor(
+    kinds: readonly RuleKind[],
+    onChange: (name: string, isActive: boolean) => void = () => {},
+    node: string | null = null,
+  ) {
+    this.kinds = kinds
+    this.#node = node
+    this.#active = new ActiveRules(kinds, (kind, id, rule) =>
+      this.#of(kind).reviewer?.update(id, rule),
+    )
+    this.#view = new GatewayView({ kinds, node, stored: kind => this.stored(kind), onChange })
+  }
+
+  /** The rules that this gateway applies. */
+  get here(): RuleView {
+    return this.#view.here.active
+  }
+
+  get staged(): Staged | null {
+    return this.#staged
+  }
+
+  /** It takes effect with the next `compile`. */
+  setStaged(staged: Staged | null): void {
+    if (staged === this.#staged) return
+    if (staged?.writes !== this.#staged?.writes) this.nextExpiryMs = 0
+    this.#staged = staged
+    const isReached = this.#node !== null && staged?.change.gateways.includes(this.#node)
+    this.#view.setStaged(staged && isReached ? staged.writes : null)
+  }
+
+  /** It takes effect with the next `compile`. @param name `kind/id` */
+  overrule(name: string, rule: CommonFields | null): void {
+    this.#view.overrule(name, rule)
+  }
+
+  /** As of the last `compile`: `deny=1f… pool=0 …` */
+  get versions(): string {
+    return this.kinds.map(kind => `${kind.name}=${this.rowsOf(kind).version}`).join(' ')
+  }
+
+  /** Of this gateway, as of the last `compile`. */
+  rowsOf(kind: RuleKind): ReturnType<CompiledRules['rowsOf']> {
+    return this.#view.here.rowsOf(kind)
+  }
+
+  /** What the rules of all groups together would take of nginx's memory. */
+  bytesOf(kind: RuleKind): number {
+    return this.rowsOf(kind).bytes + this.#view.elsewhere.rowsOf(kind).bytes
+  }
+
+  /** @param name `kind/id` @returns null unless this gateway applies it */
+  activeRule(name: string): CommonFields | null {
+    const [kind, id] = splitName(name)
+    return this.#view.here.active.all({ name: kind }).get(id) ?? null
+  }
+
+  /** Of all groups, without the staged change. */
+  all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
+    return this.#active.all(kind)
+  }
+
+  *reviewerOf(kind: RuleKind): Work<Reviewer<CommonFields> | undefined> {
+    const rules = this.#of(kind)
+    if (rules.reviewer !== undefined || kind.reviewer === undefined) return rules.reviewer
+    rules.reviewer = kind.reviewer()
+    return yield* introduce(rules.reviewer, this.all(kind))
+  }
+
+  /** By id, with the rules that are switched off. */
+  stored(kind: RuleKind): ReadonlyMap<string, StoredRule> {
+    return this.#of(kind).stored
+  }
+
+  /** Sorting 100,000 ids takes long, but not if nearly all are in order from the last time. */
+  sortedIds(kind: RuleKind): readonly string[] {
+    const rules = this.#of(kind)
+    const { ids, changed } = rules.listed ?? { ids: [], changed: rules.stored }
+    if (changed.size === 0) return ids
+    const added = [...changed.keys()].filter(id => rules.stored.has(id))
+    rules.listed = {
+      ids: ids
+        .filter(id => !changed.has(id))
+        .concat(added)
+        .sort(),
+      changed: new Set(),
+    }
+    return rules.listed.ids
+  }
+
+  /** `kind/id` of all rules, valid or not. */
+  names(): Set<string> {
+    const names = new Set(this.faults.keys())
+    for (const [kind, { stored }] of this.#byKind) {
+      for (const id of stored.keys()) names.add(`${kind}/${id}`)
+    }
+    return names
+  }
+
+  /** @param name `kind/id` @param record null: deleted */
+  put(name: string, record: Pick<Stored<CommonFields>, 'index' | 'json'> | null): void {
+    const [kindName, id] = splitName(name)
+    this.#remove(kindName, id)
+    try {
+      if (record !== null) this.#add(kindNamed(this.kinds, kindName), id, record)
+    } catch (error) {
+      this.faults.set(name, { kind: kindName, id, fault: messageOf(error) })
+    }
+    const kind = this.kinds.find(each => each.name === kindName)
+    if (kind !== undefined) this.#view.place(kind, id)
+  }
+
+  /** Drops expired rules. Each agent does so by its own clock, so a ban ends on a node that is cut off, too. */
+  *expire(nowMs: number): Work<void> {
+    if (nowMs < this.nextExpiryMs) return
+    this.nextExpiryMs = Number.POSITIVE_INFINITY
+    for (const [name, atMs] of this.#expiries) {
+      if (atMs > nowMs) {
+        this.nextExpiryMs = Math.min(this.nextExpiryMs, atMs)
+        continue
+      }
+      this.put(name, null)
+      yield 1
+    }
+    this.#expireStaged(nowMs)
+  }
+
+  /** The kinds and rows of this gateway that have changed since the last call. */
+  compile(): Work<RowsChanged> {
+    return this.#view.compile(this.faults)
+  }
+
+  /** A staged rule that has expired becomes a removal. */
+  #expireStaged(nowMs: number): void {
+    const staged = this.#staged
+    if (staged === null) return
+    const ended: (readonly [string, null])[] = []
+    for (const [name, rule] of staged.writes) {
+      const atMs = rule?.expires === undefined ? Infinity : Date.parse(rule.expires)
+      if (atMs <= nowMs) ended.push([name, null])
+      else this.nextExpiryMs = Math.min(this.nextExpiryMs, atMs)
+    }
+    if (ended.length > 0)
+      this.setStaged({ ...staged, writes: new Map([...staged.writes, ...ended]) })
+  }
+
+  #add(kind: RuleKind, id: string, record: Pick<Stored<CommonFields>, 'index' | 'json'>): void {
+    const rule = parseRule(kind, id, record.json())
+    if (!rule.off) this.#active.set(kind, id, rule)
+    this.#of(kind).stored.set(id, { rule, index: record.index })
+    if (rule.expires !== undefined) this.#expireAt(`${kind.name}/${id}`, Date.parse(rule.expires))
+  }
+
+  #expireAt(name: string, atMs: number): void {
+    this.#expiries.set(name, atMs)
+    this.nextExpiryMs = Math.min(this.nextExpiryMs, atMs)
+  }
+
+  #remove(kind: string, id: string): void {
+    this.faults.delete(`${kind}/${id}`)
+    const rules = this.#byKind.get(kind)
+    if (rules?.listed && rules.listed.changed.add(id).size > rules.stored.size)
+      rules.listed = undefined
+    if (!rules?.stored.delete(id)) return
+    this.#expiries.delete(`${kind}/${id}`)
+    this.#active.set(kindNamed(this.kinds, kind), id, null)
+  }
+
+  #of(kind: RuleKind): OfKind {
+    let rules = this.#byKind.get(kind.name)
+    if (rules === undefined) {
+      rules = { stored: new Map() }
+      this.#byKind.set(kind.name, rules)
+    }
+    return rules
+  }
+}

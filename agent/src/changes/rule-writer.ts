@@ -1,0 +1,370 @@
+/** The leader's writes of rules. They run one at a time, but neither an import nor health verdicts hold up a ban. */
+import type { Work } from '../lib/work.ts'
+import type { Operation } from '../machine/kv/transaction.ts'
+import { BY_THE_CLUSTER } from '../model/history/api-types.ts'
+import type { RuleChange, RuleRoom, RulesChanged } from '../model/rules/api-types.ts'
+import { RULES_12_LEVEL } from '../model/rules/kind.ts'
+import type { WriteOutcome } from '../node/node-api.ts'
+import type { Clock } from '../os/clock.ts'
+import { oneAtATime } from '../os/one-at-a-time.ts'
+import { finishInTurns } from '../os/turns.ts'
+import { catchUp, commit, type RecordNode, WriteFailed } from '../platform/records.ts'
+import { firstDoubts, ROUTE_OVERRIDE, strictRefusal } from '../platform/strict.ts'
+import { ChangePlan } from './change-plan.ts'
+import { commitChange, type PreparedChange } from './history/record.ts'
+import { ImportStore, type WritingNode } from './import-store.ts'
+import { refuseOwnSockets } from './own-sockets.ts'
+import { type Recorded, RuleRecorder } from './recording.ts'
+import { Forbidden, type RuleRights } from './rights.ts'
+import { checkRoom, isUrgent, NoRoom, URGENT_CHANGES_MAX } from './room.ts'
+import type { RuleSet } from './rule-set.ts'
+import { type Head, headOperations, ruleOperations } from './storage.ts'
+import { IMPORT, partsOf, type RuleWrites } from './stored-import.ts'
+import { BadRule, RolloutRunning } from './validation.ts'
+
+export interface RuleWriterOptions {
+  readonly node: WritingNode
+  readonly rules: RuleSet
+  readonly ownSockets: readonly string[]
+  /** Brings `rules` up to this node's records. */
+  readonly read: () => Promise<Head>
+  /** @param mayWait for the members to tell their sizes */
+  readonly room: (mayWait: boolean) => Promise<RuleRoom>
+  readonly clock: Clock
+  readonly stages: () => Stages
+}
+
+export type InTurn = <Result>(step: () => Promise<Result>) => Promise<Result>
+
+/** A write that has passed all checks. */
+export interface CheckedWrite {
+  readonly changes: readonly RuleChange[]
+  readonly plan: ChangePlan
+  readonly counts: RulesChanged
+  readonly author: Author
+}
+
+/** See staged-writer.ts. */
+export interface Stages {
+  /**
+   * Stages a write if that is wanted; else null.
+   * @param lastStep gets the step that stores the change. Null: a preview
+   * @throws BadRule
+   */
+  divert(
+    write: CheckedWrite,
+    node: RecordNode,
+    guards: readonly Operation[],
+    lastStep: InTurn | null,
+  ): Promise<RuleWrite | null>
+  /** For a write that takes effect at once: what its transaction must do to the staged change. @throws RolloutRunning */
+  makeWay(write: CheckedWrite): Promise<readonly Operation[]>
+  /** Its counts, with the removals of rules that are only staged. */
+  countsOf(write: CheckedWrite): RulesChanged
+}
+
+export type RuleWrite =
+  /** `change`: the number of an undo or rollback in the history */
+  | { readonly kind: 'changed'; readonly counts: RulesChanged; readonly change?: number }
+  | { readonly kind: 'refused'; readonly why: string }
+  | { readonly kind: 'forbidden'; readonly why: string }
+  | { readonly kind: 'no-room'; readonly why: string }
+  | { readonly kind: 'rollout-running'; readonly why: string }
+  /** A guard or an `index` did not hold; nothing was changed. */
+  | { readonly kind: 'conflict' }
+  | { readonly kind: 'failed'; readonly outcome: WriteOutcome }
+
+/** Who writes. */
+export interface Author extends Recorded {
+  /** of its token; null: it has none */
+  readonly accessor: string | null
+  /** What the request says about stages, for the stager; unchecked. */
+  readonly staging?: string | undefined
+  /** The write commits the staged change, with these further operations. Its rules are complete. */
+  readonly commits?: readonly Operation[]
+  /** Whether doubts refuse its write. Missing: they do not. */
+  isStrict?(): Promise<boolean>
+  /** At this moment. Null: all. @throws Forbidden */
+  rights(): RuleRights | null
+}
+
+export const THE_CLUSTER: Author = { accessor: null, origin: BY_THE_CLUSTER, rights: () => null }
+
+interface Planned extends CheckedWrite {
+  /** The plan holds while this term lasts: no other node has written then. */
+  readonly term: number
+}
+
+interface Ready extends Planned {
+  /** null: no change for the history */
+  readonly entry: PreparedChange | null
+}
+
+export const CONFLICT: RuleWrite = { kind: 'conflict' }
+/** Members read an import faster from its parts than from the records, so they get time for that. */
+const UNPACK_AFTER_MS = 5_000
+
+export class RuleWriter {
+  readonly #options: RuleWriterOptions
+  readonly #store: ImportStore
+  readonly #recorder: RuleRecorder
+  readonly #writing = oneAtATime()
+  /** Runs a step while no write does. */
+  readonly inTurn: InTurn = this.#writing
+  readonly #importing = oneAtATime()
+  /** Writes of these kinds wait for the running import, whose checks they could make wrong. */
+  #running: { readonly kinds: ReadonlySet<string>; readonly ended: Promise<unknown> } | null = null
+  /** When the store may have parts of an import to tidy; monotonic ms. */
+  #tidyAt = 0
+  #unpackAt = 0
+
+  constructor(options: RuleWriterOptions) {
+    this.#options = options
+    this.#recorder = new RuleRecorder(options.rules)
+    this.#store = new ImportStore(options.node, () => this.#nowMs())
+  }
+
+  /** Makes all changes or none, in one log entry. @param guards further operations of the transaction */
+  async write(
+    changes: readonly RuleChange[],
+    guards: readonly Operation[],
+    node: RecordNode,
+    author: Author,
+  ): Promise<RuleWrite> {
+    const isLarge = changes.length > URGENT_CHANGES_MAX
+    while (this.#running && (isLarge || changes.some(({ kind }) => this.#running?.kinds.has(kind))))
+      await this.#running.ended
+    return this.#writing(async () => {
+      const planned = await this.#plan(changes, node, author)
+      if (planned === null) return CONFLICT
+      const staged = await this.#options.stages().divert(planned, node, guards, step => {
+        this.#checkTerm(planned.term)
+        return step()
+      })
+      return staged ?? this.#commit(await this.#record(planned, node), guards, node)
+    }).catch(outcomeOf)
+  }
+
+  /** What `write` would answer. Nothing is written. */
+  preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
+    return this.#writing(async (): Promise<RuleWrite> => {
+      const planned = await this.#plan(changes, node, author)
+      if (planned === null) return CONFLICT
+      const staged = await this.#options.stages().divert(planned, node, [], null)
+      if (staged === null) await this.#options.stages().makeWay(planned)
+      return staged ?? { kind: 'changed', counts: planned.counts }
+    }).catch(outcomeOf)
+  }
+
+  /** Makes any number of changes, all or none. */
+  import(
+    id: string,
+    changes: readonly RuleChange[],
+    node: RecordNode,
+    author: Author,
+  ): Promise<RuleWrite> {
+    return this.#importing(async () => {
+      if (!(await this.#store.tidy(this.#writing))) return CONFLICT
+      const result = this.#import(id, changes, node, author).finally(() => {
+        this.#running = null
+        this.expectParts()
+      })
+      this.#running = { kinds: this.#heldKinds(changes), ended: result.catch(() => {}) }
+      return result
+    }).catch(outcomeOf)
+  }
+
+  /** The counts of this import, if it was the last one that was committed. @throws WriteFailed */
+  async countsOf(id: string): Promise<RulesChanged | null> {
+    const { node } = this.#options
+    await catchUp(node)
+    const stored = (await IMPORT.get(node))?.json()
+    return (stored?.id === id && stored.counts) || null
+  }
+
+  /** Some leader may have stored an import. */
+  expectParts(): void {
+    this.#tidyAt = Math.min(this.#tidyAt, this.#options.clock.now() + this.#unpackDelayMs())
+  }
+
+  /** Call it regularly, on every member. */
+  tick(): void {
+    const { node, clock } = this.#options
+    if (clock.now() < this.#tidyAt) return
+    this.#tidyAt = Infinity
+    const tidy = async (): Promise<boolean> =>
+      node.status().role === 'leader' && clock.now() >= this.#unpackAt
+        ? this.#store.tidy(this.#writing)
+        : !(await IMPORT.get(node))?.json().parts
+    void this.#importing(tidy)
+      .catch(() => false)
+      .then(isDone => isDone || this.expectParts())
+  }
+
+  async #import(
+    id: string,
+    changes: readonly RuleChange[],
+    node: RecordNode,
+    author: Author,
+  ): Promise<RuleWrite> {
+    // Writes that are under way have not seen `#running`.
+    await this.#writing(async () => {})
+    const planned = await this.#plan(changes, node, author)
+    if (planned === null) return CONFLICT
+    const { plan, counts, term } = planned
+    const staged = await this.#options.stages().divert(planned, node, [], step =>
+      this.#writing(async () => {
+        await finishInTurns(plan.confirm(author.rights()))
+        this.#checkTerm(term)
+        return step()
+      }),
+    )
+    if (staged !== null) return staged
+    const recorded = await this.#record(planned, node)
+    const parts = await finishInTurns(collect(partsOf(plan.writes)))
+    const ifIndex = parts.length > 1 ? await this.#store.writeParts(node, id, parts) : 0
+    return this.#writing(async () => {
+      const head = await this.#options.read()
+      this.#checkTerm(term)
+      if (ifIndex === null) return CONFLICT
+      await finishInTurns(plan.confirm(author.rights()))
+      if (parts.length <= 1) return this.#commit(recorded, [], node)
+      const serial = Math.max(head.serial, plan.serial)
+      const operations = [
+        ...(await this.#options.stages().makeWay(planned)),
+        IMPORT.set('', { id, parts: parts.length, counts }, { ifIndex }),
+        ...headOperations({ ...head, serial }, { names: [], import: id }),
+      ]
+      const written = await this.#propose(recorded, operations, node)
+      this.#unpackAt = this.#options.clock.now() + this.#unpackDelayMs()
+      return written
+    })
+  }
+
+  /** Address lists and maintenance go on, since their rules do not depend on each other. */
+  #heldKinds(changes: readonly RuleChange[]): Set<string> {
+    const { kinds } = this.#options.rules
+    const names = new Set(changes.map(({ kind }) => kind))
+    const isConditional = changes.some(({ index, merge }) => merge || index !== undefined)
+    const own = kinds.filter(({ name }) => names.has(name))
+    const related = own.some(kind => kind.conflict) ? kinds.filter(kind => kind.conflict) : []
+    const held = [
+      ...own.filter(kind => isConditional || kind.complete || kind.reviewer),
+      ...related,
+    ]
+    return new Set(held.map(({ name }) => name))
+  }
+
+  /** Null if a rule lacks the `index` of its change. @throws BadRule */
+  async #plan(
+    changes: readonly RuleChange[],
+    node: RecordNode,
+    author: Author,
+  ): Promise<Planned | null> {
+    const { rules, read, room } = this.#options
+    await catchUp(node)
+    const { term } = this.#options.node.status()
+    const head = await read()
+    const plan = new ChangePlan(rules, head.serial, this.#nowMs(), author.rights())
+    plan.isRestoring = author.reverts !== undefined
+    await finishInTurns(addAll(plan, changes, author))
+    if (plan.isOutdated) return null
+    await refuseOwnSockets(plan.sockets, this.#options.ownSockets)
+    const counts = await finishInTurns(plan.finish(this.#options.node.status().featureLevel))
+    if (counts.written > 0) {
+      const known = await room(!isUrgent(rules.kinds, plan.writes))
+      await finishInTurns(checkRoom(rules, plan.writes, known))
+    }
+    if (plan.doubts.length === 0) return { changes, plan, counts, author, term }
+    if (await author.isStrict?.()) throw new BadRule(strictRefusal(plan.doubts, ROUTE_OVERRIDE))
+    const warnings = firstDoubts(plan.doubts)
+    return { changes, plan, counts: { ...counts, warnings }, author, term }
+  }
+
+  async #commit(
+    planned: Ready,
+    guards: readonly Operation[],
+    node: RecordNode,
+  ): Promise<RuleWrite> {
+    const { read } = this.#options
+    const { plan, counts, term } = planned
+    const forStages = await this.#options.stages().makeWay(planned)
+    if (plan.writes.size + forStages.length === 0 && planned.entry === null)
+      return { kind: 'changed', counts }
+    if (!(await this.#store.makeWayFor(plan.writes.keys()))) return CONFLICT
+    const head = await read()
+    this.#checkTerm(term)
+    const serial = Math.max(head.serial, plan.serial)
+    const operations = [
+      ...guards,
+      ...forStages,
+      ...headOperations({ ...head, serial }, { names: [...plan.writes.keys()] }),
+      ...ruleOperations(plan.writes, this.#nowMs()),
+    ]
+    const all = forStages.length > 0 ? this.#options.stages().countsOf(planned) : counts
+    return this.#propose({ ...planned, counts: all }, operations, node)
+  }
+
+  async #record(planned: Planned, node: RecordNode): Promise<Ready> {
+    const { plan, author } = planned
+    const recorded = { ...author, isScoped: author.rights() !== null }
+    const entry = await this.#recorder.prepare(node, plan.writes, recorded, this.#nowMs())
+    return { ...planned, entry }
+  }
+
+  async #propose(
+    { entry, author, counts }: Ready,
+    own: readonly Operation[],
+    node: RecordNode,
+  ): Promise<RuleWrite> {
+    const operations = [...own, ...(author.reverts?.operations ?? [])]
+    const change = entry && (await commitChange(node, entry, operations, this.#nowMs()))
+    if (entry ? change === null : !(await commit(node, operations))) return CONFLICT
+    await this.#options.read()
+    return { kind: 'changed', counts, ...(change && author.reverts && { change }) }
+  }
+
+  /** @throws WriteFailed */
+  #checkTerm(planned: number): void {
+    const { term, leader } = this.#options.node.status()
+    if (term !== planned) throw new WriteFailed({ kind: 'not-leader', leader })
+  }
+
+  /** A member of 1.1.0 gets the rules only as they are unpacked. */
+  #unpackDelayMs(): number {
+    return this.#options.node.status().featureLevel < RULES_12_LEVEL ? 0 : UNPACK_AFTER_MS
+  }
+
+  #nowMs(): number {
+    return Math.floor(this.#options.clock.wallMs())
+  }
+}
+
+function* addAll(
+  plan: ChangePlan,
+  changes: readonly RuleChange[],
+  { commits }: Author,
+): Work<void> {
+  for (const change of changes) {
+    if (commits) plan.addAsIs(`${change.kind}/${change.id}`, change.rule)
+    else plan.add(change)
+    yield 1
+  }
+}
+
+function* collect(parts: Iterable<RuleWrites>): Work<RuleWrites[]> {
+  const all: RuleWrites[] = []
+  for (const part of parts) {
+    all.push(part)
+    yield part.length / 4
+  }
+  return all
+}
+
+export function outcomeOf(error: unknown): RuleWrite {
+  if (error instanceof WriteFailed) return { kind: 'failed', outcome: error.outcome }
+  if (!(error instanceof BadRule)) throw error
+  if (error instanceof RolloutRunning) return { kind: 'rollout-running', why: error.message }
+  if (error instanceof Forbidden) return { kind: 'forbidden', why: error.message }
+  return { kind: error instanceof NoRoom ? 'no-room' : 'refused', why: error.message }
+}

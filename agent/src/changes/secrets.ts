@@ -1,0 +1,73 @@
+/**
+ * The secrets in rules, which the history must not hold: hashes of passwords, values of headers with names such as
+ * `Authorization`, also in conditions, URLs with credentials, and the queries of health checks.
+ *
+ * The history has a rule with `(hidden)` in their places, and a digest of them all. To restore that rule, undo takes the
+ * secrets from the rule in force if they have that digest. Otherwise it looks among the former secrets, which no route returns:
+ *
+ *     \0rules-former-secrets/DIGEST    ["$6$…","Bearer …"]    for 7 days after a change has replaced them
+ */
+import { hash } from 'node:crypto'
+import { HIDDEN, SECRET_HEADER } from '../model/sites/site.ts'
+import { Records } from '../platform/records.ts'
+
+export const FORMER_SECRETS = new Records<readonly string[]>('rules-former-secrets/')
+export const FORMER_SECRETS_DAYS = 7
+
+/** The fields of canaries and limits with `NAME=VALUE`. */
+const CONDITIONS = ['header', 'cookie', 'match']
+
+type Fields = Readonly<Record<string, unknown>>
+
+export interface Split {
+  readonly open: Fields
+  readonly secrets: readonly string[]
+  /** Missing: the rule has none. */
+  readonly digest: string | undefined
+}
+
+/** @param name `kind/id` */
+export function splitSecrets(name: string, rule: Fields): Split {
+  const secrets: string[] = []
+  const open = withSecrets(rule, '', secret => {
+    secrets.push(secret)
+    return HIDDEN
+  })
+  const digest =
+    secrets.length === 0 ? undefined : hash('sha256', JSON.stringify([name, secrets]), 'base64url')
+  return { open, secrets, digest }
+}
+
+export function joinSecrets(open: Fields, secrets: readonly string[]): Fields {
+  const rest = secrets.values()
+  return withSecrets(open, '', () => rest.next().value ?? HIDDEN)
+}
+
+/** @param field the name under which `fields` stands */
+function withSecrets(fields: Fields, field: string, replace: (secret: string) => string): Fields {
+  const copy = (value: unknown, name: string): unknown => {
+    if (typeof value === 'string') {
+      const open = beforeSecret(field, name, value)
+      return open === null ? value : open + replace(value.slice(open.length))
+    }
+    if (Array.isArray(value)) return value.map(each => copy(each, name))
+    return value && typeof value === 'object' ? withSecrets(value as Fields, name, replace) : value
+  }
+  return Object.fromEntries(Object.entries(fields).map(([name, each]) => [name, copy(each, name)]))
+}
+
+/** The open beginning of a text whose rest is a secret, or `HIDDEN` in its place. Null: it has no secret. */
+function beforeSecret(outer: string, name: string, text: string): string | null {
+  if (outer === 'users') return ''
+  if (outer === 'headers' || outer === 'requestHeaders')
+    return text !== '' && SECRET_HEADER.test(name) ? '' : null
+  if (name === 'url') return text === HIDDEN || /[@?]/.test(text) ? '' : null
+  if (outer === 'check' ? name === 'path' : name === 'check')
+    return /^.*?\?/.exec(text)?.[0] ?? null
+  return CONDITIONS.includes(name) ? beforeComparedSecret(text) : null
+}
+
+function beforeComparedSecret(text: string): string | null {
+  const [open, compared = ''] = /^(?:(?:header|cookie|query|var):)?([^:=]*)=/.exec(text) ?? []
+  return open !== undefined && SECRET_HEADER.test(compared) ? open : null
+}

@@ -1,0 +1,314 @@
+/**
+ * The leader's writes of the staged change (changes/staged.ts), and what it means for all other writes:
+ *
+ *     a write that the stager wants     becomes the staged change; refused while there is another
+ *     a ban, purge, label or verdict    passes. If the same rule is staged, it leaves the staged change
+ *     another write of a staged rule,   is refused. An undo or rollback passes, and drops the staged change
+ *     or one that breaks a staged rule
+ *     any other write                   passes
+ */
+
+import { createHash, randomUUID } from 'node:crypto'
+import { parsedOrNull } from '../lib/parsed-or-null.ts'
+import type { Work } from '../lib/work.ts'
+import type { Operation } from '../machine/kv/transaction.ts'
+import type { CommonFields, RuleChange, RulesChanged } from '../model/rules/api-types.ts'
+import { GATEWAY_KIND, GROUP_KIND } from '../model/rules/groups.ts'
+import { RULES_12_LEVEL } from '../model/rules/kind.ts'
+import { finishInTurns } from '../os/turns.ts'
+import { NEEDS_UPGRADE } from '../platform/feature-level.ts'
+import { catchUp, commit, type RecordNode } from '../platform/records.ts'
+import { ChangePlan } from './change-plan.ts'
+import type { WritingNode } from './import-store.ts'
+import { storedRule } from './recording.ts'
+import type { RuleSet } from './rule-set.ts'
+import {
+  type Author,
+  type CheckedWrite,
+  CONFLICT,
+  type InTurn,
+  outcomeOf,
+  type RuleWrite,
+  type Stages,
+  THE_CLUSTER,
+} from './rule-writer.ts'
+import type { RolloutStart, RuleWriteMap, Stager } from './staged.ts'
+import { type Head, headOperations } from './storage.ts'
+import { partsOf, type RuleWrites } from './stored-import.ts'
+import { STAGED, STAGED_PARTS, type Staged, type StagedRecord } from './stored-stage.ts'
+import { BadRule, kindNamed, parseId, RolloutRunning, splitName } from './validation.ts'
+
+/** A write of only these passes at once. Withdrawing a purge would bring the purged pages back. */
+const NEVER_STAGED: readonly string[] = ['health', 'registered', 'purge', GATEWAY_KIND]
+/** Their rules do not depend on each other, so one can leave a staged change. */
+const OVERTAKING: readonly string[] = ['deny', 'allow', ...NEVER_STAGED]
+/** Beyond it, the staged change is dropped. */
+const SKIPPED_MAX = 1_000
+const NO_WRITES: RuleWriteMap = new Map()
+
+export interface StagedWriterOptions {
+  readonly node: WritingNode
+  readonly rules: RuleSet
+  /** Brings `rules` up to this node's records. */
+  read(): Promise<Head>
+  /** Runs a step while no other write of rules does. */
+  readonly inTurn: InTurn
+  import(id: string, changes: readonly RuleChange[], author: Author): Promise<RuleWrite>
+}
+
+export class StagedWriter implements Stages {
+  /** Null: nothing is staged. */
+  stager: Stager<Author> | null = null
+  readonly #options: StagedWriterOptions
+  #isStarting = false
+  #ids: { readonly writes: RuleWriteMap; readonly byKind: Map<string, string[]> } | null = null
+
+  constructor(options: StagedWriterOptions) {
+    this.#options = options
+  }
+
+  /** As this member has read it. `index`: of its last change. */
+  get current(): (StagedRecord & { readonly index: number }) | null {
+    const { staged } = this.#options.rules
+    return staged && { ...staged.change, index: staged.record.index }
+  }
+
+  get writes(): RuleWriteMap {
+    return this.#options.rules.staged?.writes ?? NO_WRITES
+  }
+
+  /** The stored rule with this `kind/id`. */
+  readonly before = (name: string): CommonFields | null =>
+    storedRule(this.#options.rules, ...splitName(name))?.rule ?? null
+
+  /** Of the staged rules of a kind, also removals. */
+  idsOf(kind: string): readonly string[] {
+    const { writes } = this
+    if (this.#ids?.writes !== writes) this.#ids = { writes, byKind: new Map() }
+    const ids =
+      this.#ids.byKind.get(kind) ??
+      [...writes.keys()].filter(name => name.startsWith(`${kind}/`)).map(name => splitName(name)[1])
+    this.#ids.byKind.set(kind, ids)
+    return ids
+  }
+
+  /** @param gateways all that apply it from now on */
+  widen(id: number, gateways: readonly string[], more: readonly Operation[]): Promise<RuleWrite> {
+    return this.#change(id, ({ change, record }) => [
+      ...more,
+      STAGED.set('', { ...change, gateways }, { ifIndex: record.index }),
+    ])
+  }
+
+  drop(id: number, more: readonly Operation[]): Promise<RuleWrite> {
+    return this.#change(id, staged => [...more, ...removal(staged)])
+  }
+
+  /** Stores its rules as the gateways have tried them, as one change of its author. They are checked again. */
+  async commit(id: number, more: readonly Operation[]): Promise<RuleWrite> {
+    try {
+      const staged = await this.#read(id)
+      if (staged === null) return CONFLICT
+      const changes = Array.from(staged.writes, ([name, rule]) => {
+        const [kind, ruleId] = splitName(name)
+        return { kind, id: ruleId, rule: rule as RuleChange['rule'] }
+      })
+      const commits = [...more, ...removal(staged)]
+      const author = { accessor: null, origin: staged.change.origin, rights: () => null, commits }
+      return await this.#options.import(randomUUID(), changes, author)
+    } catch (error) {
+      return outcomeOf(error)
+    }
+  }
+
+  async divert(
+    write: CheckedWrite,
+    node: RecordNode,
+    guards: readonly Operation[],
+    lastStep: InTurn | null,
+  ): Promise<RuleWrite | null> {
+    const { plan, counts, changes, author } = write
+    const { rules } = this.#options
+    if (this.stager === null || !mayBeStaged(write)) return null
+    const { before } = this
+    const group = groupOf(plan.writes, before)
+    const start = await this.stager.begin({ writes: plan.writes, before, group, author })
+    if (start === null) return null
+    if (this.#options.node.status().featureLevel < RULES_12_LEVEL)
+      throw new BadRule(`a staged change ${NEEDS_UPGRADE}`)
+    const digest = await finishInTurns(digestOf(changes))
+    const running = rules.staged?.change
+    if (running?.digest === digest)
+      return { kind: 'changed', counts: { ...running.counts, rollout: running.id } }
+    if (running || this.#isStarting)
+      throw new RolloutRunning(running?.id, 'is under way, and changes go out one at a time')
+    if (lastStep === null) return { kind: 'changed', counts }
+    this.#isStarting = true
+    const first = { ...start, operations: [...guards, ...start.operations] }
+    return this.#start(write, first, { group, digest }, [node, lastStep]).finally(() => {
+      this.#isStarting = false
+    })
+  }
+
+  async makeWay(write: CheckedWrite): Promise<readonly Operation[]> {
+    const { author, changes } = write
+    const { rules } = this.#options
+    const { staged } = rules
+    if (author.commits || staged === null) return author.commits ?? []
+    const { change, record } = staged
+    const shared = await finishInTurns(sharedNames(rules, changes, staged.writes))
+    const held = shared.find(name => !OVERTAKING.includes(splitName(name)[0]))
+    const why = held
+      ? `changes the ${splitName(held).join(' ')} too`
+      : await breakage(rules, write.plan.writes, staged.writes)
+    if (why === null && shared.length === 0) return []
+    if (why !== null && !author.reverts) throw new RolloutRunning(change.id, why)
+    const skipped = [...change.skipped, ...shared]
+    const isLeft = skipped.length <= SKIPPED_MAX && shared.length < staged.writes.size
+    if (why === null && isLeft && !author.reverts)
+      return [STAGED.set('', { ...change, skipped }, { ifIndex: record.index })]
+    const cause = author.reverts
+      ? `an undo or rollback has overtaken it: it ${why ?? 'changes the same rules'}`
+      : 'a later write has changed the same rules'
+    return [...((await this.stager?.overtaken(change, cause)) ?? []), ...removal(staged)]
+  }
+
+  countsOf({ changes, counts, plan }: CheckedWrite): RulesChanged {
+    const names = changes.flatMap(change =>
+      change.rule ? [] : nameOf(this.#options.rules, change),
+    )
+    const { length } = names.filter(name => this.writes.get(name) && !plan.writes.has(name))
+    return { ...counts, removed: counts.removed + length, unchanged: counts.unchanged - length }
+  }
+
+  /** The parts come first, so that a ban waits for one of them at most. */
+  async #start(
+    { plan, counts, author }: CheckedWrite,
+    { id, gateways, operations }: RolloutStart,
+    facts: Pick<StagedRecord, 'group' | 'digest'>,
+    [node, lastStep]: readonly [RecordNode, InTurn],
+  ): Promise<RuleWrite> {
+    let parts = 0
+    let last: RuleWrites = []
+    for (const rules of partsOf(plan.writes)) {
+      if (parts > 0) await commit(node, [STAGED_PARTS.set(`${parts - 1}`, { id, rules: last })])
+      last = rules
+      parts++
+    }
+    const { origin } = author
+    const change = { id, gateways, counts, parts, skipped: [], origin, ...facts }
+    return lastStep(async () => {
+      const all = [
+        ...operations,
+        STAGED_PARTS.set(`${parts - 1}`, { id, rules: last }),
+        STAGED.set('', change, { ifIndex: 0 }),
+      ]
+      const isStored = await this.#announce(node, all, plan.serial)
+      return isStored ? { kind: 'changed', counts: { ...counts, rollout: id } } : CONFLICT
+    })
+  }
+
+  #change(id: number, operationsFor: (staged: Staged) => Operation[]): Promise<RuleWrite> {
+    const { node, inTurn } = this.#options
+    return inTurn(async (): Promise<RuleWrite> => {
+      const staged = await this.#read(id)
+      if (staged === null || !(await this.#announce(node, operationsFor(staged)))) return CONFLICT
+      return { kind: 'changed', counts: staged.change.counts }
+    }).catch(outcomeOf)
+  }
+
+  /** Null if another change is staged, or none. @throws WriteFailed */
+  async #read(id: number): Promise<Staged | null> {
+    const { node, read, rules } = this.#options
+    await catchUp(node)
+    await read()
+    return rules.staged?.change.id === id ? rules.staged : null
+  }
+
+  /** Commits them with a new head, so that all members read the staged change again. */
+  async #announce(node: RecordNode, operations: Operation[], serial = 0): Promise<boolean> {
+    const head = await this.#options.read()
+    const next = headOperations({ ...head, serial: Math.max(head.serial, serial) }, { names: [] })
+    if (!(await commit(node, [...operations, ...next]))) return false
+    await this.#options.read()
+    return true
+  }
+}
+
+function removal({ record }: Staged): Operation[] {
+  return [STAGED.check(record), STAGED.delete(''), STAGED_PARTS.deleteAll()]
+}
+
+function mayBeStaged({ author, plan }: CheckedWrite): boolean {
+  if (author === THE_CLUSTER || author.reverts || author.commits) return false
+  const kinds = new Set(Array.from(plan.writes.keys(), name => splitName(name)[0]))
+  // A server that registers may also create its pool, and renews at once.
+  return !kinds.has('registered') && [...kinds].some(kind => !NEVER_STAGED.includes(kind))
+}
+
+function groupOf(
+  writes: RuleWriteMap,
+  before: (name: string) => CommonFields | null,
+): string | null {
+  const groups = new Set<string | null>()
+  for (const [name, after] of writes) {
+    for (const rule of [before(name), after]) if (rule) groups.add(rule.group ?? null)
+    if (groups.has(null) || groups.size > 1) return null
+  }
+  return [...groups][0] ?? null
+}
+
+function* digestOf(changes: readonly RuleChange[]): Work<string> {
+  const digest = createHash('sha256')
+  for (const change of changes) {
+    digest.update(JSON.stringify(change))
+    yield 0.2
+  }
+  return digest.digest('base64url')
+}
+
+function nameOf({ kinds }: RuleSet, { kind, id }: RuleChange): string {
+  return `${kind}/${parsedOrNull(() => parseId(kindNamed(kinds, kind), id)) ?? id}`
+}
+
+/** Also where a change leaves the stored rule as it is: its author would believe that this rule is in force everywhere. */
+function* sharedNames(
+  rules: RuleSet,
+  changes: readonly RuleChange[],
+  staged: RuleWriteMap,
+): Work<string[]> {
+  const names = new Set<string>()
+  for (const change of changes) {
+    const name = nameOf(rules, change)
+    if (staged.has(name)) names.add(name)
+    yield 1
+  }
+  return [...names]
+}
+
+/** Why the staged rules would not fit the stored ones after these writes; null if they would. */
+async function breakage(
+  rules: RuleSet,
+  writes: RuleWriteMap,
+  staged: RuleWriteMap,
+): Promise<string | null> {
+  const linked = rules.kinds.filter(kind => kind.conflict ?? kind.requires).map(({ name }) => name)
+  const isLinked = (name: string): boolean => [GROUP_KIND, ...linked].includes(splitName(name)[0])
+  const matters = ([name, rule]: readonly [string, CommonFields | null]): boolean =>
+    isLinked(name) || rule?.group !== undefined
+  const own = [...writes].filter(matters)
+  const hasGroups = (some: RuleWriteMap): boolean =>
+    [...some.keys()].some(name => splitName(name)[0] === GROUP_KIND)
+  if (own.length === 0) return null
+  const others = [...staged].filter(hasGroups(writes) ? matters : ([name]) => isLinked(name))
+  if (others.length === 0) return null
+  const plan = new ChangePlan(rules, 0, 0)
+  try {
+    for (const [name, rule] of [...own, ...others]) plan.addAsIs(name, rule)
+    await finishInTurns(plan.finish())
+    return null
+  } catch (error) {
+    if (error instanceof BadRule) return `does not fit this change (${error.message})`
+    throw error
+  }
+}

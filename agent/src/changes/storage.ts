@@ -1,0 +1,79 @@
+/**
+ * The records of the rules:
+ *
+ *     \0rules/deny/203.0.113.0/24    {"reason":"scan"}
+ *     \0rules-head                   {"version":7,"serial":1798170000000000}
+ *     \0rules-journal/7              {"version":7,"names":["deny/203.0.113.0/24"]}
+ *
+ * The feed does not tell which records have changed. So each write raises the version and lists its rules in
+ * the journal, a ring of records: an agent that has version 6 reads one rule, not all 100,000. stored-import.ts has the records of larger writes.
+ */
+import type { Operation } from '../machine/kv/transaction.ts'
+import type { CommonFields } from '../model/rules/api-types.ts'
+import { type RecordReader, Records } from '../platform/records.ts'
+
+/** by `kind/id` */
+export const RULES = new Records<CommonFields>('rules/')
+const HEAD = new Records<Omit<Head, 'index'>>('rules-head')
+const JOURNAL = new Records<JournalEntry & { version: number }>('rules-journal/')
+const JOURNAL_LENGTH = 64
+
+/** The rules of one kind, by id, for a reader that has no `RuleBook`. */
+export function recordsOfKind<Rule>(kind: string): Records<Rule> {
+  return new Records(`rules/${kind}/`)
+}
+
+interface JournalEntry {
+  /** of the rules that the write has changed */
+  readonly names: string[]
+  /** id of the import that it has committed */
+  readonly import?: string
+}
+
+export interface Head {
+  /** number of writes so far */
+  readonly version: number
+  /** greater than that of every change so far: see `RuleKind.complete` */
+  readonly serial: number
+  /** of the record; 0: no rule was ever written */
+  readonly index: number
+}
+
+export async function readHead(node: RecordReader): Promise<Head> {
+  const head = await HEAD.get(node)
+  return head === null ? { version: 0, serial: 0, index: 0 } : { ...head.json(), index: head.index }
+}
+
+/** Null if the journal no longer has that version. */
+export async function readJournal(
+  node: RecordReader,
+  version: number,
+): Promise<JournalEntry | null> {
+  const entry = (await JOURNAL.get(node, `${version % JOURNAL_LENGTH}`))?.json()
+  return entry?.version === version ? entry : null
+}
+
+/** The beginning of a transaction that changes rules. It fails if another one was applied since `head` was read. */
+export function headOperations(head: Head, entry: JournalEntry): Operation[] {
+  const version = head.version + 1
+  return [
+    HEAD.set('', { version, serial: head.serial }, { ifIndex: head.index }),
+    JOURNAL.set(`${version % JOURNAL_LENGTH}`, { version, ...entry }),
+  ]
+}
+
+/**
+ * @param rules by `kind/id`; null deletes
+ * @param index of their change, if that is not this transaction
+ */
+export function ruleOperations(
+  rules: Iterable<readonly [name: string, rule: CommonFields | null]>,
+  nowMs: number,
+  index = 0,
+): Operation[] {
+  return Array.from(rules, ([name, rule]) => {
+    if (rule === null) return RULES.delete(name)
+    const ttlMs = rule.expires === undefined ? 0 : Math.max(1, Date.parse(rule.expires) - nowMs)
+    return RULES.set(name, rule, { ttlMs, flags: index })
+  })
+}

@@ -1,0 +1,68 @@
+/**
+ * Changes that are too many for one log entry, and still take effect at once:
+ *
+ *     write     \0rules-import    {"id":"…","parts":400}          nothing has changed yet
+ *               \0rules-parts/0   {"id":"…","rules":[[name, rule], …]}, one log entry for each part
+ *     commit    \0rules-import    {"id":"…","parts":400,"counts":…}, with a new head. The parts now override the rules' records
+ *     unpack    one log entry moves the rules of one part into their records, and deletes it. Any leader can go on with that
+ *
+ * A later write of a rule first unpacks the part that has it.
+ */
+import type { Operation } from '../machine/kv/transaction.ts'
+import type { CommonFields, RulesChanged } from '../model/rules/api-types.ts'
+import { type RecordReader, Records, type Stored } from '../platform/records.ts'
+
+export interface ImportRecord {
+  readonly id: string
+  /** 0: all are unpacked or dropped */
+  readonly parts: number
+  /** Missing: it is not committed. */
+  readonly counts?: RulesChanged | undefined
+}
+
+/** `kind/id`; null deletes */
+export type RuleWrites = readonly (readonly [name: string, rule: CommonFields | null])[]
+
+export interface Part {
+  readonly id: string
+  readonly rules: RuleWrites
+}
+
+export const IMPORT = new Records<ImportRecord>('rules-import')
+export const PARTS = new Records<Part>('rules-parts/')
+
+/** An agent does nothing else while it applies one log entry. */
+const PART_RULES_MAX = 250
+const PART_BYTES_MAX = 512 * 1024
+
+/** Null if that part is gone. `isThere` fails a transaction unless it still is as it was read. */
+export async function readPart(
+  node: RecordReader,
+  id: string,
+  number: number,
+): Promise<{ readonly rules: RuleWrites; readonly isThere: Operation } | null> {
+  const record = await PARTS.get(node, `${number}`)
+  const part = record?.json()
+  if (record === null || part?.id !== id) return null
+  return { rules: part.rules, isThere: PARTS.check(record) }
+}
+
+/** Null unless the last import is committed, and not wholly unpacked. */
+export async function readPacked(node: RecordReader): Promise<Stored<ImportRecord> | null> {
+  const record = await IMPORT.get(node)
+  const { parts = 0, counts } = record?.json() ?? {}
+  return parts > 0 && counts !== undefined ? record : null
+}
+
+export function* partsOf(writes: Iterable<RuleWrites[number]>): Generator<RuleWrites> {
+  let part: RuleWrites[number][] = []
+  let bytes = 0
+  for (const write of writes) {
+    bytes += JSON.stringify(write).length
+    if (part.push(write) < PART_RULES_MAX && bytes < PART_BYTES_MAX) continue
+    yield part
+    part = []
+    bytes = 0
+  }
+  if (part.length > 0) yield part
+}

@@ -1,0 +1,80 @@
+/**
+ * The records of the staged change (changes/staged.ts):
+ *
+ *     \0rules-staged            {"id":7,"gateways":["node2"],"parts":1,…}
+ *     \0rules-staged-parts/0    {"id":7,"rules":[[name, rule], …]}
+ *
+ * Each write of the first also raises the head of the rules, so gateways read it like any change, and report it as in force.
+ */
+
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { Origin } from '../model/history/api-types.ts'
+import type { CommonFields } from '../model/rules/api-types.ts'
+import type { RuleKind } from '../model/rules/kind.ts'
+import { type RecordReader, Records, type Stored } from '../platform/records.ts'
+import type { RuleWriteMap, StagedChange } from './staged.ts'
+import type { RuleWrites } from './stored-import.ts'
+import { kindNamed, parseRule, splitName } from './validation.ts'
+
+export interface StagedRecord extends StagedChange {
+  readonly parts: number
+  /** of the request, to recognize it if it is sent again */
+  readonly digest: string
+  /** Who has made the change and why, for the history. */
+  readonly origin: Origin
+}
+
+export const STAGED = new Records<StagedRecord>('rules-staged')
+export const STAGED_PARTS = new Records<{ id: number; rules: RuleWrites }>('rules-staged-parts/')
+
+export interface Staged {
+  readonly record: Stored<StagedRecord>
+  readonly change: StagedRecord
+  /** without the skipped ones */
+  readonly writes: RuleWriteMap
+}
+
+/** Null if there is none. @param known its parts are not read again */
+export async function readStaged(
+  node: RecordReader,
+  kinds: readonly RuleKind[],
+  known: Staged | null,
+): Promise<Staged | null> {
+  const record = await STAGED.get(node)
+  if (record === null) return null
+  if (record.index === known?.record.index) return known
+  const change = record.json()
+  const isSame = known?.record.createIndex === record.createIndex
+  const all = isSame ? known.writes : await readWrites(node, kinds, change)
+  if (all === null) return null
+  if (!change.skipped.some(name => all.has(name))) return { record, change, writes: all }
+  const writes = new Map(all)
+  for (const name of change.skipped) writes.delete(name)
+  return { record, change, writes }
+}
+
+/** Null if the change has ended meanwhile. */
+async function readWrites(
+  node: RecordReader,
+  kinds: readonly RuleKind[],
+  { id, parts }: StagedRecord,
+): Promise<RuleWriteMap | null> {
+  const writes = new Map<string, CommonFields | null>()
+  for (let number = 0; number < parts; number++) {
+    const part = (await STAGED_PARTS.get(node, `${number}`))?.json()
+    if (part?.id !== id) return null
+    for (const [name, rule] of part.rules) writes.set(name, rule && checked(kinds, name, rule))
+    await nextTurn()
+  }
+  return writes
+}
+
+/** A rule that this version cannot read is left out, as it will be once it is stored. */
+function checked(kinds: readonly RuleKind[], name: string, rule: unknown): CommonFields | null {
+  const [kind, id] = splitName(name)
+  try {
+    return parseRule(kindNamed(kinds, kind), id, rule)
+  } catch {
+    return null
+  }
+}

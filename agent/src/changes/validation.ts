@@ -1,0 +1,96 @@
+/** Checks one rule: before the command line sends it, before the leader stores it, and when an agent reads it. */
+import type { z } from 'zod'
+import { meantBy } from '../lib/nearest.ts'
+import type { CommonFields } from '../model/rules/api-types.ts'
+import type { RuleKind } from '../model/rules/kind.ts'
+
+/** The message names the rule and its mistake. */
+export class BadRule extends Error {
+  override readonly name = 'BadRule'
+}
+
+/** A write is refused because of the staged change. */
+export class RolloutRunning extends BadRule {
+  constructor(id: number | undefined, why: string) {
+    super(
+      `${id === undefined ? 'another rollout' : `rollout ${id}`} ${why}. Nothing was changed. Wait for its end (see "raft-nginx rollout status"), or end it with "raft-nginx rollout abort"`,
+    )
+  }
+}
+
+const SHOWN_CHARS_MAX = 100
+
+function shown(value: unknown): string {
+  const text = JSON.stringify(value)
+  return text.length > SHOWN_CHARS_MAX ? `${text.slice(0, SHOWN_CHARS_MAX)}…` : text
+}
+
+export function aboutRule(kind: RuleKind, id: string, text: string): string {
+  return `${kind.name} ${shown(id)}: ${text}`
+}
+
+export function badRule(kind: RuleKind, id: string, fault: string): BadRule {
+  return new BadRule(aboutRule(kind, id, fault))
+}
+
+/** @param name `kind/id` */
+export function splitName(name: string): readonly [kind: string, id: string] {
+  const slash = name.indexOf('/')
+  return [name.slice(0, slash), name.slice(slash + 1)]
+}
+
+/** @throws BadRule */
+export function kindNamed(kinds: readonly RuleKind[], name: string): RuleKind {
+  const kind = kinds.find(each => each.name === name)
+  if (kind !== undefined) return kind
+  const names = kinds.map(each => each.name).sort()
+  throw new BadRule(`${shown(name)} is no kind of rule; the kinds are ${names.join(', ')}`)
+}
+
+/** The id in its one spelling. @throws BadRule */
+export function parseId(kind: RuleKind, id: string): string {
+  const parsed = kind.id.safeParse(id)
+  if (parsed.success) return parsed.data
+  throw badRule(kind, id, parsed.error.issues[0]?.message ?? 'invalid id')
+}
+
+/** Checks new fields, before `parseRule` gives them their one spelling. @throws BadRule */
+export function checkTyped(kind: RuleKind, id: string, fields: object | null): void {
+  const fault = kind.typedFault?.({ ...fields }, id) ?? null
+  if (fault !== null) throw badRule(kind, id, fault)
+}
+
+/** Each names the rule. */
+export function doubtsOf(
+  kind: RuleKind,
+  id: string,
+  rule: CommonFields | null | undefined,
+): string[] {
+  if (!rule || rule.off) return []
+  return kind.doubts?.(rule, id).map(doubt => aboutRule(kind, id, doubt)) ?? []
+}
+
+/** The rule with its defaults. @throws BadRule */
+export function parseRule(kind: RuleKind, id: string, fields: unknown): CommonFields {
+  const parsed = kind.schema.safeParse(fields)
+  if (!parsed.success) {
+    const { error = parsed.error } = kind.schema.safeParse(fields, { reportInput: true })
+    throw badRule(kind, id, error.issues.map(issue => issueText(kind, issue)).join('; '))
+  }
+  const fault = kind.fault?.(parsed.data, id) ?? null
+  if (fault !== null) throw badRule(kind, id, fault)
+  return parsed.data
+}
+
+function issueText({ schema }: RuleKind, issue: z.core.$ZodIssue): string {
+  const field = issue.path.join('.')
+  if (issue.code === 'unrecognized_keys') {
+    const [name = ''] = issue.keys
+    const meant = meantBy(name, Object.keys(schema.shape))
+    return `unknown field ${shown(name)}${meant === null ? '' : `, did you mean ${meant}?`}`
+  }
+  if (field === '') return issue.message
+  if (issue.code === 'invalid_key') return `${shown(issue.input)}: ${issue.issues[0]?.message}`
+  if (issue.input === undefined) return `${field} is missing`
+  return `${field} ${shown(issue.input)}: ${issue.message}`
+}

@@ -1,0 +1,101 @@
+/** How large the zone for rules is on each gateway. Members tell each other when theirs changes, and when they are asked. */
+
+import type { RuleRoom } from '../model/rules/api-types.ts'
+import { NOTICE } from '../node/notices.ts'
+import type { Clock } from '../os/clock.ts'
+import type { NodeId } from '../raft/types.ts'
+import { DEFAULT_CAPACITY } from './room.ts'
+
+/** In bytes. A capacity of 0: the member knows of no zone. */
+export interface Zone {
+  readonly capacity: number
+  readonly free: number
+}
+
+export interface ZoneSizesOptions {
+  readonly id: NodeId
+  /** the other voters */
+  readonly peers: () => readonly NodeId[]
+  readonly notify: (to: NodeId, notice: Uint8Array) => void
+  readonly clock: Pick<Clock, 'now' | 'after'>
+}
+
+const NOTICE_BYTES = 10
+const KIB = 1024
+const ASK_AGAIN_MS = 10_000
+/** A member that is down, or of 1.1.0, does not respond. */
+const RESPONSE_MS = 300
+/** Smaller changes of the free space are no news. */
+const NEWS_SHARE = 0.005
+
+export class ZoneSizes {
+  readonly #options: ZoneSizesOptions
+  readonly #zones = new Map<string, Zone>()
+  readonly #askedAt = new Map<string, number>()
+  readonly #awaited = new Map<string, () => void>()
+  #responses: Promise<unknown> = Promise.resolve()
+
+  constructor(options: ZoneSizesOptions) {
+    this.#options = options
+  }
+
+  setOwn({ capacity, free }: Zone): void {
+    const { id, peers } = this.#options
+    const known = this.#zones.get(id)
+    if (known?.capacity === capacity && Math.abs(known.free - free) < NEWS_SHARE * capacity) return
+    this.#zones.set(id, { capacity, free })
+    for (const peer of peers()) this.#tell(peer, false)
+  }
+
+  /** Ignores notices of other kinds. */
+  onNotice(from: NodeId, notice: Uint8Array): void {
+    if (notice[0] !== NOTICE.ruleZone || notice.length < NOTICE_BYTES) return
+    const view = new DataView(notice.buffer, notice.byteOffset)
+    this.#zones.set(from, { capacity: view.getUint32(2) * KIB, free: view.getUint32(6) * KIB })
+    this.#awaited.get(from)?.()
+    if (notice[1] === 1) this.#tell(from, false)
+  }
+
+  /** Notices may be lost. Resolves when the members that were not asked lately have responded, or soon. */
+  ask(): Promise<unknown> {
+    const { peers, clock } = this.#options
+    const isDue = (peer: string): boolean =>
+      clock.now() - (this.#askedAt.get(peer) ?? -Infinity) >= ASK_AGAIN_MS
+    const asked = peers().filter(isDue)
+    if (asked.length > 0) this.#responses = Promise.all(asked.map(peer => this.#ask(peer)))
+    return this.#responses
+  }
+
+  smallest(): Pick<RuleRoom, 'capacity' | 'free' | 'gateway'> {
+    const { id, peers } = this.#options
+    const zones = [id, ...peers()]
+      .map(gateway => ({ gateway, capacity: 0, free: 0, ...this.#zones.get(gateway) }))
+      .filter(({ capacity }) => capacity > 0)
+      .sort((a, b) => a.capacity - b.capacity || a.free - b.free)
+    return zones[0] ?? { gateway: '', capacity: DEFAULT_CAPACITY }
+  }
+
+  #ask(peer: NodeId): Promise<void> {
+    const { clock } = this.#options
+    this.#askedAt.set(peer, clock.now())
+    return new Promise(resolve => {
+      const end = (): void => {
+        cancel()
+        this.#awaited.delete(peer)
+        resolve()
+      }
+      const cancel = clock.after(RESPONSE_MS, end)
+      this.#awaited.set(peer, end)
+      this.#tell(peer, true)
+    })
+  }
+
+  #tell(peer: NodeId, asks: boolean): void {
+    const { capacity = 0, free = 0 } = this.#zones.get(this.#options.id) ?? {}
+    const notice = Buffer.alloc(NOTICE_BYTES)
+    notice.set([NOTICE.ruleZone, Number(asks)])
+    notice.writeUInt32BE(Math.floor(capacity / KIB), 2)
+    notice.writeUInt32BE(Math.floor(free / KIB), 6)
+    this.#options.notify(peer, notice)
+  }
+}

@@ -1,0 +1,408 @@
+/**
+ * The compiler: keeps the rules, pools and certificates in nginx's own configuration. It is a process of its own,
+ * `raft-nginx compiler`, with the rights of nginx's master.
+ *
+ *     agent-link.ts        gets the changes from the agent (../../features/compiler/service.ts), and sends the report
+ *     builder.ts           renders a generation, lets nginx test it, and links it (generations.ts)
+ *     site-builder.ts      its sites
+ *     cpu-budget.ts        spaces that out under a stream of changes
+ *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (lacks.ts)
+ *     running-nginx.ts     finds out what the workers run, whoever has started them
+ *     configuration.ts     knows the operator's own files
+ *     traffic-keeper.ts    brings deleted traffic logs back
+ *
+ * One loop does one thing at a time. Neither nginx nor the agent needs it to serve.
+ *
+ * What must never happen: the link leads to files that nginx refuses, or to a part of a generation; an agent that knows
+ * nothing yet empties the files; a reload that nobody has asked for puts somebody's unfinished edit into effect.
+ */
+import { messageOf } from '../../lib/error-message.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { NginxControl } from '../../nginx/nginx-control.ts'
+import { timesOf } from '../../nginx/nginx-processes.ts'
+import { codeOf } from '../../os/files.ts'
+import { ownServersOf } from '../own-servers.ts'
+import { compilerSocketPath, ONLY_LOOK, type Report } from '../protocol.ts'
+import { RuleFiles } from '../rule-files.ts'
+import { AgentLink, type Known } from './agent-link.ts'
+import { Builder, type BuilderOptions, type Built } from './builder.ts'
+import { Configuration } from './configuration.ts'
+import { CpuBudget } from './cpu-budget.ts'
+import { type CrashPoint, Generations } from './generations.ts'
+import { LackTimes, lackOf } from './lacks.ts'
+import * as say from './messages.ts'
+import { decide, type Lack, type Situation } from './reload-policy.ts'
+import { Reloader } from './reloader.ts'
+import { reportOf } from './report-of.ts'
+import { RunningNginx } from './running-nginx.ts'
+import { SiteBuilder, type SiteBuilderOptions } from './site-builder.ts'
+import { TrafficKeeper, type TrafficKeeperOptions } from './traffic-keeper.ts'
+
+export interface CompilerOptions
+  extends Pick<BuilderOptions, 'paths' | 'agentSocket' | 'raftDir' | 'renderPart'>,
+    TrafficKeeperOptions {
+  readonly kinds: readonly RuleKind[]
+  readonly sites: SiteBuilderOptions['sites']
+  readonly onCrashPoint: (point: CrashPoint) => void
+}
+
+/** How often nginx's workers are looked at; while they change, the second. */
+const LOOK_MS = 400
+const LOOK_AGAIN_MS = 50
+const REST_MS_MIN = 10
+/** How often the operator's files are looked at, at least and for each file. */
+const FILES_MS = 2_000
+const FILES_MS_EACH = 20
+const RETRY_MS = 5_000
+/** Without the live way a generation is built for each reload, whatever it costs. */
+const ONLY_WAY_GAP_MS = 1_000
+/** A command waits for a site, so the budget does not hold it up. */
+const SITES_GAP_MS = 100
+/** A test binds nginx's ports for a moment, which would delay an nginx that starts at the same boot. */
+const BOOT_MS = 3_000
+/** `keepalive_min_timeout`. Without the live way, an old worker applies old rules for so long. */
+const KEEP_SECONDS = { live: 5, only: 1 }
+const NEVER = Number.POSITIVE_INFINITY
+
+export class Compiler {
+  readonly #options: CompilerOptions
+  readonly #agent: AgentLink
+  readonly #control: NginxControl
+  readonly #configuration: Configuration
+  readonly #generations: Generations
+  readonly #builder: Builder
+  readonly #sites: SiteBuilder
+  readonly #nginx: RunningNginx
+  readonly #reloader: Reloader
+  readonly #traffic: TrafficKeeper
+  readonly #budget = new CpuBudget()
+  readonly #lacks = new LackTimes()
+  #built: Built | null = null
+  /** Since when the files lack a change; null: they do not. */
+  #dirtyAt: number | null = null
+  #isFlushDue = false
+  #build = { at: -NEVER, survey: '', failure: '', sites: 0 }
+  #reload = { at: -NEVER, refusals: 0, refusal: '' }
+  /** The newest index for which a running generation had the right files. */
+  #reached: { readonly id: string; readonly index: number } | null = null
+  #filesAt = -NEVER
+  #done: string | null = null
+  #audit: Report['audit']
+  #waiting = ''
+  #isHeld = false
+  #logged = ''
+  #wake: (() => void) | null = null
+  #isWoken = false
+
+  constructor(options: CompilerOptions) {
+    const { paths, agentSocket, kinds, onCrashPoint, log } = options
+    const rules = new RuleFiles(kinds)
+    const control = new NginxControl(paths)
+    const configuration = new Configuration(paths)
+    const generations = new Generations(paths, onCrashPoint)
+    const directory = paths.workDirectory
+    this.#options = options
+    this.#control = control
+    this.#configuration = configuration
+    this.#generations = generations
+    const parts = { ...options, rules, generations, configuration }
+    this.#sites = new SiteBuilder(parts)
+    this.#builder = new Builder({ ...parts, sites: this.#sites })
+    this.#nginx = new RunningNginx({ control, configuration, generations, directory })
+    this.#reloader = new Reloader(paths, control)
+    this.#traffic = new TrafficKeeper(options)
+    const onNews = (what: 'changed' | 'other' | 'gone'): void => {
+      if (what === 'changed') this.#dirtyAt ??= performance.now()
+      if (what === 'gone') this.#isFlushDue = true
+      this.#wakeUp()
+    }
+    this.#agent = new AgentLink({ socket: compilerSocketPath(agentSocket), rules, onNews, log })
+  }
+
+  /** Until the signal. Then it writes what it has got. @throws Error if its directory or the link cannot be used */
+  async run(signal: AbortSignal): Promise<void> {
+    this.#generations.open()
+    this.#reloader.cleanUp()
+    signal.addEventListener('abort', () => this.#wakeUp())
+    const following = this.#agent.follow(signal)
+    const bootEnd = performance.now() + (this.#generations.active === null ? 0 : BOOT_MS)
+    while (!signal.aborted) {
+      const isBooting = performance.now() < bootEnd && this.#control.masterPid() === null
+      const at = isBooting
+        ? performance.now() + LOOK_AGAIN_MS
+        : await this.#step().catch(error => this.#survive(error))
+      this.#report()
+      await this.#rest(Math.min(LOOK_MS, Math.max(REST_MS_MIN, at - performance.now())))
+    }
+    await following
+    if (this.#dirtyAt !== null) await this.#compile()
+    this.#report()
+    this.#agent.close()
+  }
+
+  /** Returns when the next step is due. */
+  async #step(): Promise<number> {
+    const order = this.#agent.known?.order ?? null
+    const isAsked = order !== null && order !== this.#done
+    const isOrdered = isAsked && !order.endsWith(ONLY_LOOK)
+    // They are large, and only whoever has given the order reads them.
+    if (order === null && this.#audit?.servers) this.#audit = { ...this.#audit, servers: undefined }
+    await this.#nginx.look()
+    this.#report()
+    await this.#lookAtFiles(isOrdered, isAsked)
+    const isDue =
+      isOrdered || (isAsked && this.#dirtyAt !== null) || this.#compileAt() <= performance.now()
+    if (isDue) await this.#compile()
+    const reloadAt = await this.#reloadIfDue(isOrdered, isDue)
+    if (isAsked && (!isOrdered || reloadAt === NEVER)) this.#finish(order)
+    if (this.#nginx.state !== 'changing') this.#generations.prune(this.#nginx.candidates)
+    return Math.min(reloadAt, this.#compileAt())
+  }
+
+  #finish(order: string): void {
+    const { state, generation } = this.#nginx
+    const isWritten = this.#build.failure === '' && this.#built !== null
+    // An nginx that is stopped starts with the newest files.
+    const isLoaded =
+      state === 'stopped' ||
+      (state !== 'changing' && generation?.reloadKey === this.#generations.active?.reloadKey)
+    const isComing = state === 'changing' || !this.#isHeld
+    const loaded = !isWritten ? 'no' : isLoaded ? 'yes' : isComing ? 'soon' : 'no'
+    const findings = this.#builder.findings()
+    const { survey } = this.#configuration
+    const servers = survey === null ? [] : ownServersOf(survey.nginx)
+    this.#audit = findings === null ? undefined : { findings, loaded, servers }
+    this.#done = order
+  }
+
+  #survive(error: unknown): number {
+    this.#build = { ...this.#build, at: performance.now(), failure: messageOf(error) }
+    return NEVER
+  }
+
+  async #lookAtFiles(isOrdered: boolean, isAsked: boolean): Promise<void> {
+    const configuration = this.#configuration
+    const intervalMs = Math.max(FILES_MS, FILES_MS_EACH * configuration.fileCount)
+    if (isAsked || performance.now() > this.#filesAt + intervalMs) {
+      this.#traffic.look(this.#control.masterPid())
+      if (!isAsked) await configuration.afterEdits()
+      await configuration.refresh(isOrdered)
+      this.#filesAt = performance.now()
+      if (isOrdered && this.#build.failure !== '') this.#builder.forgetTests()
+      if (this.#generations.isDisturbed) this.#generations.open()
+      this.#generations.mendCurrent()
+      await this.#sites.look(this.#control.masterPid())
+    }
+    const isStale = this.#build.survey !== this.#surveyKey() || this.#generations.active === null
+    if (isStale && this.#agent.known !== null) this.#dirtyAt ??= performance.now()
+  }
+
+  #surveyKey(): string {
+    const { survey, refusal } = this.#configuration
+    return `${survey?.digest} ${refusal} ${this.#sites.hostKey}`
+  }
+
+  #compileAt(): number {
+    const { at, failure } = this.#build
+    if (this.#agent.known === null) return NEVER
+    if (this.#dirtyAt === null) {
+      return failure || this.#built?.omissions
+        ? Math.max(at + RETRY_MS, this.#budget.freeAt)
+        : NEVER
+    }
+    if (this.#isFlushDue) return 0
+    if (failure !== '') return Math.max(at + ONLY_WAY_GAP_MS, this.#budget.freeAt)
+    if (this.#build.sites !== this.#sites.changes) return at + SITES_GAP_MS
+    const isPressing = !this.#hasLiveWay() && !this.#isHeld && this.#nginx.state !== 'stopped'
+    if (isPressing && this.#agent.settings.reload === 'auto') return at + ONLY_WAY_GAP_MS
+    return this.#budget.freeAt
+  }
+
+  async #compile(): Promise<void> {
+    const generations = this.#generations
+    const { active: before } = generations
+    const begin = performance.now()
+    const cpuBefore = cpuMs()
+    await this.#configuration.refresh()
+    const { hasLostLine } = this.#sites
+    // Otherwise our new line would look like an edit after the operator's reload.
+    if (hasLostLine) await this.#nginx.lookAtRest()
+    await this.#sites.prepare(this.#control.masterPid())
+    if (hasLostLine) this.#nginx.forgetGeneration()
+    const changedAt = this.#dirtyAt ?? begin
+    this.#dirtyAt = null
+    this.#isFlushDue = false
+    this.#build = { at: begin, survey: this.#surveyKey(), failure: '', sites: this.#sites.changes }
+    // Reading all rules once is no stream of changes.
+    const isFree = this.#built === null
+    try {
+      const current = () => this.#agent.known as Known
+      this.#built = await this.#builder.build(current, this.#agent.settings.reload)
+    } catch (error) {
+      this.#build.failure = messageOf(error)
+      if (codeOf(error) === 'ENOSPC') generations.prune(this.#nginx.candidates, RETRY_MS)
+    }
+    const change = generations.active && lackOf(before, generations.active)
+    if (change) this.#lacks.note(change, changedAt)
+    if (!isFree) this.#budget.spend(cpuMs() - cpuBefore, performance.now())
+  }
+
+  /** Returns when to decide again. @param isCompiled in this step */
+  async #reloadIfDue(isOrdered: boolean, isCompiled: boolean): Promise<number> {
+    const { state } = this.#nginx
+    if (state === 'changing') return performance.now() + LOOK_AGAIN_MS
+    const first = this.#dueAt(isOrdered)
+    if (first > performance.now()) return first
+    if (!isCompiled && this.#dirtyAt !== null && this.#hasLiveWay()) await this.#compile()
+    this.#report()
+    return this.#control.exclusively(async () => {
+      // Somebody may have edited a file, or reloaded nginx, in the meantime.
+      await this.#configuration.refresh()
+      await this.#nginx.look()
+      const isUnchanged = this.#nginx.state === 'running' && this.#isCompiledForFiles()
+      const at = isUnchanged ? this.#dueAt(isOrdered) : performance.now() + LOOK_AGAIN_MS
+      return at > performance.now() ? at : this.#reloadNow()
+    })
+  }
+
+  #isCompiledForFiles(): boolean {
+    return this.#build.survey === this.#surveyKey()
+  }
+
+  /** When the policy wants a reload. Notes why it waits. */
+  #dueAt(isOrdered: boolean): number {
+    const { state, editedFile, lingering } = this.#nginx
+    const { survey, refusal } = this.#configuration
+    const lack = state === 'running' ? this.#lack(isOrdered) : null
+    this.#waiting = state === 'stopped' ? say.STOPPED : state === 'upgrading' ? say.UPGRADING : ''
+    this.#isHeld = refusal !== null || survey?.includesLink !== true
+    if (lack === null) {
+      this.#lacks.clear()
+      this.#reload = { at: this.#reload.at, refusals: 0, refusal: '' }
+    }
+    if (lack === null || this.#isHeld || this.#built === null) return NEVER
+    const now = performance.now()
+    const { reload, turn } = this.#agent.settings
+    const { at: reloadedAt, refusals } = this.#reload
+    const situation: Situation = {
+      now,
+      lack,
+      ...this.#lacks.of(lack, now),
+      reloadedAt,
+      refusals,
+      reload,
+      turn,
+      isOrdered,
+      hasLiveWay: this.#hasLiveWay(),
+      lingering,
+      editedFile,
+    }
+    const decision = decide(situation)
+    const isGuess = decision.kind === 'held' && this.#isCurrent()
+    this.#waiting = isGuess && decision.by === 'manual' ? '' : say.waitingText(decision, situation)
+    this.#isHeld = decision.kind === 'held'
+    return decision.kind === 'reload' ? now : decision.kind === 'later' ? decision.at : NEVER
+  }
+
+  #lack(isOrdered: boolean): Lack | null {
+    const { generation, isSure, workers, editedFile } = this.#nginx
+    const { active } = this.#generations
+    if (active === null) return null
+    // An order also loads an edit, which would otherwise hold up the next change.
+    const isDoubtful =
+      !isSure ||
+      this.#traffic.isMissedBy(this.#nginx.loadedAt) ||
+      (isOrdered && (workers.verified.length === 0 || editedFile !== null))
+    return lackOf(generation, active) ?? (isDoubtful ? 'urgent' : null)
+  }
+
+  async #reloadNow(): Promise<number> {
+    const { active } = this.#generations
+    const { masterPid } = this.#nginx
+    if (active === null || masterPid === null) return NEVER
+    const begin = performance.now()
+    const cpuOfMaster = () => timesOf(masterPid)?.cpuMs ?? 0
+    const cpuBefore = cpuOfMaster()
+    const seconds = this.#hasLiveWay() ? KEEP_SECONDS.live : KEEP_SECONDS.only
+    const keep = this.#configuration.survey?.hasMinTimeout ? null : seconds
+    const result = await this.#reloader.reload(masterPid, keep, () =>
+      this.#options.onCrashPoint('reloading'),
+    )
+    this.#budget.spend(Math.max(0, cpuOfMaster() - cpuBefore), performance.now())
+    if (result.kind === 'refused') {
+      this.#reload = { at: begin, refusals: this.#reload.refusals + 1, refusal: result.message }
+      this.#builder.forgetTests()
+      return NEVER
+    }
+    this.#reload = { at: begin, refusals: 0, refusal: '' }
+    await this.#nginx.look(result.kind === 'reloaded' ? active : undefined)
+    if (result.kind === 'reloaded') this.#options.log(`reloaded nginx with index ${active.index}`)
+    this.#dueAt(false)
+    return NEVER
+  }
+
+  #hasLiveWay(): boolean {
+    return this.#agent.settings.fillsMemory && this.#configuration.survey?.fillSocket !== null
+  }
+
+  /** Whether nginx runs files like those of the link. */
+  #isCurrent(): boolean {
+    const { generation } = this.#nginx
+    return generation !== null && generation.id === this.#generations.active?.id
+  }
+
+  #compiledIndex(written: number | null): number | null {
+    const { generation } = this.#nginx
+    if (generation === null || written === null) return generation?.index ?? null
+    if (this.#isCurrent()) this.#reached = { id: generation.id, index: written }
+    const { index } = this.#reached?.id === generation.id ? this.#reached : generation
+    // A higher one is from before a restore, and would make every new change look as if it were in force.
+    return index > written ? null : index
+  }
+
+  #report(): void {
+    const { active } = this.#generations
+    const built = active === null ? null : this.#built
+    const written = built?.known.index ?? active?.index ?? null
+    const { report, part } = reportOf({
+      built,
+      active,
+      written,
+      compiled: this.#compiledIndex(written),
+      nginx: this.#nginx,
+      configuration: this.#configuration,
+      paths: this.#options.paths,
+      waiting: this.#waiting,
+      failure: this.#build.failure,
+      reloadRefusal: this.#reload.refusal,
+    })
+    const { problem } = report
+    const order = { done: this.#done, ...(this.#audit && { audit: this.#audit }) }
+    this.#agent.report({ ...report, ...order }, part)
+    if (problem === this.#logged) return
+    this.#logged = problem
+    if (problem === '') this.#options.log('the problem is gone')
+    else this.#options.log(problem, 'warning')
+  }
+
+  #wakeUp(): void {
+    this.#isWoken = true
+    this.#wake?.()
+  }
+
+  async #rest(ms: number): Promise<void> {
+    if (!this.#isWoken) {
+      await new Promise<void>(resolve => {
+        const timer = setTimeout(resolve, ms)
+        this.#wake = () => resolve(clearTimeout(timer))
+      })
+    }
+    this.#isWoken = false
+  }
+}
+
+/** Of this process, and of the tests that it has run. */
+function cpuMs(): number {
+  const { user, system } = process.cpuUsage()
+  return (user + system) / 1000 + (timesOf(process.pid)?.childrenCpuMs ?? 0)
+}

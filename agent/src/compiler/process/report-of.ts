@@ -1,0 +1,64 @@
+/** What the compiler tells its agent. Pure. */
+import type { LinkPaths } from '../../nginx/mirrored-test.ts'
+import { MESSAGE_CHARS_MAX, type Report, type RunningPart } from '../protocol.ts'
+import type { Built } from './builder.ts'
+import type { Configuration } from './configuration.ts'
+import type { Generation } from './generations.ts'
+import * as say from './messages.ts'
+import type { RunningNginx } from './running-nginx.ts'
+
+interface Facts extends Pick<Report, 'written' | 'compiled' | 'waiting'> {
+  readonly built: Built | null
+  readonly active: Generation | null
+  readonly nginx: RunningNginx
+  readonly configuration: Configuration
+  readonly paths: LinkPaths
+  /** of the last build; empty: none */
+  readonly failure: string
+  readonly reloadRefusal: string
+}
+
+export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: RunningPart } {
+  const { built, active, nginx, written, compiled } = facts
+  const { generation, workers } = nginx
+  const { survey } = facts.configuration
+  const isCurrent = generation !== null && generation.id === active?.id
+  const isWhole = facts.failure === '' && built?.omissions === ''
+  const hasSamePart = built !== null && generation?.part.key === active?.part.key
+  const part = hasSamePart ? built.part : generation?.part
+  const report = {
+    written,
+    compiled,
+    ...ofSites(facts),
+    settled: isCurrent && isWhole && !workers.isMismatch ? built.known.edition : null,
+    isNginxRunning: nginx.state !== 'stopped',
+    hasMemory: survey === null ? null : survey.fillSocket !== null,
+    hasSites: survey === null ? null : survey.hasSites || active?.sites !== undefined,
+    workers,
+    loadedAt: nginx.loadedAt,
+    hasEdit: nginx.editedFile !== null,
+    waiting: facts.waiting.slice(0, MESSAGE_CHARS_MAX),
+    problem: problemsOf(facts).filter(Boolean).join('\n').slice(0, MESSAGE_CHARS_MAX),
+  }
+  return { report, part: { digest: part?.digest ?? null, report: part?.report } }
+}
+
+function ofSites(facts: Facts): Pick<Report, 'reloaded' | 'siteProblems'> {
+  const { built, active, nginx, written, compiled } = facts
+  const isLoaded = nginx.generation !== null && nginx.generation.reloadKey === active?.reloadKey
+  const siteProblems = built?.siteProblems ?? active?.sites?.problems ?? []
+  const reloaded = isLoaded ? written : compiled
+  const lastSites = built?.sitesIndex ?? reloaded
+  return { reloaded: reloaded && Math.min(reloaded, lastSites ?? reloaded), siteProblems }
+}
+
+function problemsOf(facts: Facts): (string | false | undefined)[] {
+  const { survey, refusal } = facts.configuration
+  return [
+    facts.failure && say.notWritten(facts.failure),
+    refusal !== null && say.brokenConfiguration(refusal),
+    survey?.includesLink === false && say.unincluded(facts.paths.mainFile),
+    facts.reloadRefusal && say.refusedReload(facts.reloadRefusal),
+    facts.built?.omissions,
+  ]
+}

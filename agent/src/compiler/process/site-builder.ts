@@ -1,0 +1,282 @@
+/** The sites of a generation: looks at the host, renders them (features/sites/compiled), and finds those that nginx refuses. */
+import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import type { Config } from '../../config/config.ts'
+import * as compiled from '../../features/sites/commands.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { Site } from '../../model/sites/site.ts'
+import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
+import { SITES_LINE_FILE, SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
+import type { RuleFiles } from '../rule-files.ts'
+import { type Configuration, digestOf, type Survey } from './configuration.ts'
+import {
+  type Generations,
+  MAIN,
+  type Part,
+  SERVED_SITES,
+  SITES,
+  type SitesPart,
+} from './generations.ts'
+import { Http2Keeper } from './http2-keeper.ts'
+import { WorkerFiles } from './worker-files.ts'
+
+export interface SiteBuilderOptions {
+  readonly paths: LinkPaths
+  readonly sites: Config['sites']
+  readonly rules: RuleFiles
+  readonly generations: Generations
+  readonly configuration: Configuration
+}
+
+export interface RenderedSites {
+  /** undefined: there are no sites */
+  readonly part: SitesPart | undefined
+  readonly text: string
+  /** `sites.json` */
+  readonly served: string
+}
+
+type NginxFacts = Pick<compiled.HostFacts, 'http2' | 'listeners'>
+
+const KIND = 'site'
+/** An nginx that starts has its ports before it has a pid file. */
+const STRANGER_MS = 5_000
+
+export class SiteBuilder {
+  /** Changes with the host. */
+  hostKey = ''
+  readonly #options: SiteBuilderOptions
+  readonly #files: WorkerFiles
+  readonly #http2: Http2Keeper
+  #nginx: NginxFacts | null = null
+  #host: compiled.HostFacts | null = null
+  #master: number | null = null
+  #strangerAt: number | null = null
+  #neighbours: { readonly digest: string; readonly value: compiled.Neighbours } | null = null
+  #last: { readonly from: string; readonly files: compiled.SiteFiles } | null = null
+  /** What nginx has said of a site, while neither it nor the operator's configuration has changed. */
+  #verdicts = new WeakMap<Site, string>()
+  /** The `server` blocks of the last rendering, while the host and the operator's configuration are as they were. */
+  #blocks: { readonly from: string; readonly value: compiled.ServerBlocks } | null = null
+  /** The sites of the active generation. */
+  #served: { readonly text: string; readonly sites: ReadonlyMap<string, Site> } | null = null
+  #lookedAt = -1
+  #siftings = 0
+  #sifted = ''
+
+  constructor(options: SiteBuilderOptions) {
+    this.#options = options
+    this.#files = new WorkerFiles(options.paths.workDirectory)
+    this.#http2 = new Http2Keeper(options.paths)
+  }
+
+  /** Changes with each write of a site. */
+  get changes(): number {
+    return this.#options.rules.changesOf(KIND)
+  }
+
+  /** Whether somebody has deleted the line that includes the sites, as by emptying sites-enabled. */
+  get hasLostLine(): boolean {
+    const { configuration, generations } = this.#options
+    const { survey } = configuration
+    if (survey === null || !generations.active?.sites?.key) return false
+    return !this.#neighboursOf(survey).includesSites
+  }
+
+  get #sites(): ReadonlyMap<string, Site> {
+    return this.#options.rules.all<Site>(KIND)
+  }
+
+  get #earlier(): ReadonlyMap<string, Site> {
+    const text = this.previous().served
+    if (this.#served?.text !== text)
+      this.#served = { text, sites: new Map(parsedOrNull(() => JSON.parse(text)) ?? []) }
+    return this.#served.sites
+  }
+
+  get #isEmpty(): boolean {
+    return this.#sites.size === 0 && this.#refused().size === 0
+  }
+
+  /** @param master process id; null: nginx does not run */
+  async look(master: number | null): Promise<void> {
+    const { generations } = this.#options
+    const isSameNginx = master === this.#master
+    this.#master = master
+    this.#files.keepOnly(new Set(generations.all.flatMap(({ sites }) => sites?.files ?? [])))
+    if (!isSameNginx) this.#nginx = null
+    // Until the agent has answered, the compiler knows no sites, but the active generation may have some.
+    if (this.#isEmpty && !generations.active?.sites) return
+    const http2 = this.#http2.look(master)
+    this.#nginx = { http2, listeners: await this.#listeners() }
+    this.#lookAtFiles(this.#nginx)
+  }
+
+  #lookAtFiles(nginx: NginxFacts): void {
+    const { paths, sites: settings } = this.#options
+    const sites = [...this.#sites.values(), ...this.#earlier.values()]
+    this.#host = { ...compiled.hostFacts(sites, settings, dirname(paths.mainFile)), ...nginx }
+    this.hostKey = digestOf(JSON.stringify(this.#host))
+    this.#lookedAt = this.changes
+  }
+
+  /** The sockets of the newest generation count as nginx's own while it is stopped or starts. */
+  async #listeners(): Promise<NginxFacts['listeners']> {
+    const { sites: settings, generations } = this.#options
+    const found = await compiled.listenersOn([settings.http, settings.https], this.#master)
+    const used = generations.active?.sites?.sockets ?? []
+    const isUsed = ({ port }: { port: number }) => used.some(each => each.port === port)
+    const hasStranger = found.some(each => !each.isOfNginx && isUsed(each))
+    this.#strangerAt = hasStranger ? (this.#strangerAt ?? performance.now()) : null
+    const isSure = performance.now() > (this.#strangerAt ?? Number.NaN) + STRANGER_MS
+    if (isSure || (this.#master !== null && !hasStranger)) return found
+    return [
+      ...found.filter(each => !isUsed(each)),
+      ...used.map(each => ({ ...each, isOfNginx: true })),
+    ]
+  }
+
+  /** Before a build. Gives the configuration the line that includes the sites, in the last file that `http {}` reads. */
+  async prepare(master: number | null): Promise<void> {
+    if (this.#lookedAt !== this.changes) await this.look(master)
+    const { configuration, paths } = this.#options
+    if (this.#sites.size === 0 || configuration.survey?.includesLink !== true) return
+    const { includesSites, lastFolder } = this.#neighboursOf(configuration.survey)
+    if (includesSites || lastFolder === undefined || configuration.refusal !== null) return
+    const path = resolve(dirname(paths.mainFile), lastFolder, SITES_LINE_FILE)
+    // If that fails, each site's problem names the line.
+    parsedOrNull(() => {
+      if (!existsSync(dirname(path))) mkdirSync(dirname(path))
+      writeFileSync(path, SITES_LINE_TEXT, { flag: 'wx', mode: 0o644 })
+    })
+    await configuration.refresh()
+  }
+
+  /** Those of the active generation. */
+  previous(): RenderedSites {
+    const { active, activeFiles } = this.#options.generations
+    const text = activeFiles.get(SITES) ?? ''
+    const served = activeFiles.get(SERVED_SITES) ?? '[]'
+    return { part: active?.sites, text, served }
+  }
+
+  /**
+   * Null while they cannot be tested in the operator's configuration.
+   * @param certificates missing: each site has its folder
+   */
+  render(certificates?: Part): RenderedSites | null {
+    const { survey, refusal } = this.#options.configuration
+    if (this.#isEmpty) return { part: undefined, text: '', served: '[]' }
+    if (survey?.includesLink !== true || refusal !== null || this.#nginx === null) return null
+    if (this.#lookedAt !== this.changes) this.#lookAtFiles(this.#nginx)
+    const from = `${this.changes} ${survey.digest} ${this.hostKey} ${this.#siftings}`
+    if (this.#last?.from !== from) this.#last = { from, files: this.#render(survey, {}) }
+    const present = certificates && new Set(Object.keys(certificates.folders ?? {}))
+    const lacks = ([id = '']: readonly string[]) => present?.has(compiled.folderOf(id)) === false
+    const { text, files, served, ...rest } = this.#last.files.names.some(lacks)
+      ? this.#render(survey, { certificates: present })
+      : this.#last.files
+    if (text !== '') this.#files.write(files)
+    const part = { ...rest, key: text && digestOf(text), files: [...files.keys()] }
+    return { text, part, served: JSON.stringify([...served]) }
+  }
+
+  /** After nginx has refused a generation. @returns whether it has found further versions of sites that nginx refuses */
+  async sift(): Promise<boolean> {
+    const { survey, refusal } = this.#options.configuration
+    const last = this.#last
+    if (survey === null || refusal !== null || last === null || this.#sifted === last.from)
+      return false
+    this.#sifted = last.from
+    const sites = [...last.files.served]
+    const before = this.#siftings
+    const common = await this.#test(survey, [['plain.invalid', { tls: 'off', pool: 'any' }]])
+    if (common === null) await this.#search(survey, sites)
+    else this.#refuse(sites, common)
+    return this.#siftings !== before
+  }
+
+  forgetTests(): void {
+    this.#verdicts = new WeakMap()
+    this.#siftings++
+  }
+
+  /** Halves the list, unless the cause is a port, which all share. */
+  async #search(survey: Survey, sites: readonly [string, Site][]): Promise<void> {
+    const refusal = sites.length === 0 ? null : await this.#test(survey, sites)
+    if (refusal === null) return
+    const half = sites.length >> 1
+    if (half > 0 && !/bind\(\)|socket\(\)/.test(refusal)) {
+      await this.#search(survey, sites.slice(0, half))
+      return this.#search(survey, sites.slice(half))
+    }
+    this.#refuse(sites, refusal)
+  }
+
+  #refuse(sites: readonly [string, Site][], refusal: string): void {
+    for (const [, site] of sites) this.#verdicts.set(site, `nginx refuses it: ${refusal}`)
+    this.#siftings++
+  }
+
+  /** Without rules and certificates. Null: nginx accepts them. */
+  async #test(survey: Survey, sites: readonly [string, Site][]): Promise<string | null> {
+    const { paths } = this.#options
+    const directory = join(paths.workDirectory, 'sifting')
+    const refused = this.#refused()
+    for (const [id] of sites) refused.delete(id)
+    const own = { sites: new Map(sites), refused, earlier: new Map() }
+    const { text } = this.#render(survey, { ...own, certificates: new Set() })
+    try {
+      mkdirSync(directory, { recursive: true, mode: 0o700 })
+      writeFileSync(join(directory, MAIN), '')
+      writeFileSync(join(directory, SITES), text)
+      const output = await testMirrored(paths, {
+        directory,
+        flag: '-t',
+        replaced: survey.quickFiles,
+      })
+      return output.ok
+        ? null
+        : refusalOf(output)
+            .replace(/^.*?\[emerg\] (?:\d+#\d+: )?| in \S+sites\.conf:\d+/g, '')
+            .trim()
+    } finally {
+      rmSync(directory, { recursive: true, force: true })
+    }
+  }
+
+  #render(survey: Survey, own: Partial<compiled.SitesInput>): compiled.SiteFiles {
+    const { sites: settings, paths } = this.#options
+    const neighbours = this.#neighboursOf(survey)
+    const cache = join(paths.workDirectory, 'cache')
+    const from = `${survey.digest} ${this.hostKey}`
+    if (this.#blocks?.from !== from) this.#blocks = { from, value: new WeakMap() }
+    const input = {
+      sites: this.#sites,
+      refused: this.#refused(),
+      settings,
+      neighbours,
+      earlier: new Map([...this.#earlier].filter(([, site]) => !this.#verdicts.has(site))),
+      paths: { files: this.#files.folder, cache, http2: this.#http2.file },
+      blocks: this.#blocks.value,
+    }
+    if (this.#host === null) throw new Error('the compiler has not looked at its host')
+    return compiled.renderSites({ ...input, host: this.#host, ...own })
+  }
+
+  #refused(): Map<string, string> {
+    const invalid = this.#options.rules.faults.filter(({ kind }) => kind === KIND)
+    const tested = [...this.#sites].flatMap(([id, site]) => {
+      const verdict = this.#verdicts.get(site)
+      return verdict === undefined ? [] : [[id, verdict] as const]
+    })
+    return new Map([...invalid.map(({ id, fault }) => [id, fault] as const), ...tested])
+  }
+
+  #neighboursOf({ digest, nginx }: Survey): compiled.Neighbours {
+    if (this.#neighbours?.digest === digest) return this.#neighbours.value
+    this.#neighbours = { digest, value: new compiled.Neighbours(nginx) }
+    this.#verdicts = new WeakMap()
+    return this.#neighbours.value
+  }
+}

@@ -1,0 +1,191 @@
+/**
+ * Turns rules into nginx's own configuration: the files of a generation. The compiler runs this as root, so it checks each
+ * rule again. Pure.
+ *
+ *     each kind's `native`   upstream blocks, `geo`, headers; and which requests its rules may concern
+ *     triggers.ts            `$raft_native`: the kinds that may concern this request. Empty for most, which then run no njs
+ *     native-tables.ts       the rows that njs reads for the other requests, the same as those in nginx's memory
+ *     versions.ts, ways.ts   whether the generation is still current, for each kind
+ *
+ * nginx/snippets/raft-nginx/rules-http.conf uses the variables that are defined here, and gives them their defaults.
+ *
+ * What must never happen: a request that a rule concerns passes without njs, or users' text becomes nginx's syntax.
+ */
+
+import { RuleSet } from '../changes/rule-set.ts'
+import { parseId } from '../changes/validation.ts'
+import { digestOf, markerDirectory } from '../changes/versions.ts'
+import type { CommonFields, RuleFault } from '../model/rules/api-types.ts'
+import type { NativePart, Surroundings } from '../model/rules/compiled.ts'
+import type { Finding } from '../model/rules/findings.ts'
+import type { RuleKind } from '../model/rules/kind.ts'
+import { findingsOf } from './audit/findings.ts'
+import { computed, rowTable } from './native-tables.ts'
+import { compileTriggers } from './triggers.ts'
+
+export interface RenderRequest {
+  /** log index of the rules */
+  readonly index: number
+  /** `server.socket` of the agent; null: it has none */
+  readonly agentSocket: string | null
+  readonly surroundings: Surroundings
+  /** Changes with further files of the generation, and becomes part of its id. */
+  readonly extra?: string
+  /** Changes with those of them that have no live way, and becomes part of `reloadKey`. */
+  readonly reloaded?: string
+}
+
+export interface RenderedRules {
+  /** Equal for generations that behave alike, whatever their index. `GET /compiled` returns it, a space, and the index. */
+  readonly id: string
+  /** By name. `http.conf` includes the others, and only there `{{dir}}` stands for their directory. */
+  readonly files: ReadonlyMap<string, string>
+  /** If nginx has accepted one generation with this value, it accepts all. Address lists do not change it. */
+  readonly testKey: string
+  /** Changes with what has no live way. Missing: there is nothing of that sort. */
+  readonly reloadKey?: string
+  /** addresses of the servers of pools */
+  readonly servers: readonly string[]
+  /** see `NativePart` */
+  readonly grpcServers: readonly string[]
+  /** see `NativePart` */
+  readonly siteLines: ReadonlyMap<string, string>
+}
+
+/** Only these characters become part of a path in nginx's configuration. */
+const PLAIN_PATH = /^\/[\w./@+,=-]+$/
+
+/** The snippets for single kinds search `$raft_filter` by a regular expression, unless it is empty or `?`. */
+const FILTER_WITHOUT_EXPRESSIONS =
+  'map $raft_behind$raft_weight$raft_native $raft_filter { volatile; 0 ""; default ?; }'
+
+/**
+ * rules-base.conf includes these. Compiling scripts leaves thousands of small gaps in a worker's heap, which make each
+ * `malloc` of nginx's default of 4 kB slow. One larger block for a request saves about 5 % of its time.
+ */
+const SERVER_LINES = 'request_pool_size 12k;\n'
+
+export class RuleFiles {
+  #rules: RuleSet
+  /** The last result of each step, with what it depends on. */
+  readonly #results = new Map<string, { readonly from: string; readonly value: unknown }>()
+
+  readonly #changes = new Map<string, number>()
+
+  constructor(kinds: readonly RuleKind[]) {
+    this.#rules = new RuleSet(kinds)
+  }
+
+  /** The rules that are left out. */
+  get faults(): readonly RuleFault[] {
+    return [...this.#rules.faults.values()]
+  }
+
+  /** @param name `kind/id` @param rule unchecked; null: it is gone */
+  put(name: string, rule: unknown): void {
+    const json = (): CommonFields => {
+      const kind = this.#rules.kinds.find(each => name.startsWith(`${each.name}/`))
+      const id = name.slice(name.indexOf('/') + 1)
+      if (kind && parseId(kind, id) !== id) throw new Error('its id has another spelling')
+      return rule as CommonFields
+    }
+    const kindName = name.slice(0, name.indexOf('/'))
+    this.#changes.set(kindName, this.changesOf(kindName) + 1)
+    this.#rules.put(name, rule === null ? null : { index: 0, json })
+  }
+
+  clear(): void {
+    this.#rules = new RuleSet(this.#rules.kinds)
+    for (const [kind, count] of this.#changes) this.#changes.set(kind, count + 1)
+  }
+
+  /** Grows with each change of a rule of this kind. */
+  changesOf(kind: string): number {
+    return this.#changes.get(kind) ?? 0
+  }
+
+  /** The valid rules of a kind, by id. */
+  all<Rule extends CommonFields>(name: string): ReadonlyMap<string, Rule> {
+    const kind = this.#rules.kinds.find(each => each.name === name)
+    return (kind ? this.#rules.all(kind) : new Map()) as ReadonlyMap<string, Rule>
+  }
+
+  /** Takes time only for the kinds that have changed. @throws Error if the rules do not fit into nginx's syntax */
+  render(request: RenderRequest): RenderedRules {
+    const { index, agentSocket, surroundings, extra = '' } = request
+    const rules = this.#rules
+    for (const work = rules.compile(); !work.next().done; );
+    const around = digestOf(JSON.stringify(surroundings))
+    const parts = rules.kinds.map(kind => {
+      const from = `${rules.rowsOf(kind).version} ${around}`
+      return { kind, from, ...this.#once(kind.name, from, () => this.#partOf(kind, surroundings)) }
+    })
+    const tabled = parts.filter(({ isOnlyAddresses }) => !isOnlyAddresses)
+    const from = tabled.map(part => part.from).join()
+    const triggers = this.#once('triggers', from, () =>
+      compileTriggers(
+        parts.flatMap(({ kind, triggers: own = [] }) =>
+          own.map(trigger => ({ ...(surroundings.needsCaptures ? {} : trigger), kind: kind.name })),
+        ),
+      ),
+    )
+    const rows = () => [
+      ...tabled.flatMap(part => part.rows ?? [...rules.rowsOf(part.kind).rows]),
+      ...(surroundings.challenges ?? []).map(server => [`#acme ${server}`, '1'] as const),
+    ]
+    const files = new Map([
+      ...parts.flatMap(({ kind, text }) => (text ? [[`${kind.name}.conf`, text] as const] : [])),
+      ['triggers.conf', triggers.text],
+      ['rows.conf', this.#once('rows', from, () => rowTable('raft_row', 'rn_r', rows()))],
+    ])
+    const { versions } = rules
+    const id = digestOf(`${versions} ${around} ${agentSocket} ${extra}`)
+    const look = [...parts.map(part => part.look ?? ''), triggers.look].join('')
+    const hasMarkers = PLAIN_PATH.test(agentSocket ?? '') && !surroundings.cachesFiles
+    const markers = markerDirectory(agentSocket ?? '', versions)
+    const marker = hasMarkers ? `${markers}/$pid.$raft_sample` : ''
+    const main = [
+      `# The rules of raft-nginx at index ${Math.trunc(index)}. Do not edit: change the rules instead.`,
+      `js_var $raft_compiled "${id} ${Math.trunc(index)}";`,
+      `js_var $raft_built "${versions}";`,
+      `js_var $raft_marker "${marker}";`,
+      computed('raft_native', look),
+      `js_var $rn_n0 "${parts.map(part => part.lookOfMost ?? part.look ?? '').join('')}${triggers.look}";`,
+      ...(surroundings.needsCaptures ? [FILTER_WITHOUT_EXPRESSIONS] : []),
+      ...[...files.keys()].map(name => `include {{dir}}/${name};`),
+    ]
+    const reloaded = [
+      request.reloaded ?? '',
+      ...parts.map(({ kind, text }) => (kind.needsReload && text) || ''),
+      ...[surroundings.poolHeaders, surroundings.poolUses].map(each => JSON.stringify(each) ?? ''),
+    ].join('')
+    for (const [name, text] of parts.flatMap(part => part.files ?? [])) files.set(name, text)
+    if (!surroundings.sizesRequestPools) files.set('server.conf', SERVER_LINES)
+    return {
+      id,
+      ...(reloaded !== '' && { reloadKey: digestOf(reloaded) }),
+      files: files.set('http.conf', `${main.join('\n')}\n`),
+      testKey: digestOf(`${from} ${extra}`),
+      siteLines: new Map(parts.flatMap(({ siteLines = [] }) => siteLines)),
+      servers: parts.flatMap(({ servers = [] }) => servers),
+      grpcServers: parts.flatMap(({ grpcServers = [] }) => grpcServers),
+    }
+  }
+
+  /** @param dump output of `nginx -T` */
+  findings(dump: string): Finding[] {
+    return findingsOf(dump, this.#rules.kinds, this.#rules)
+  }
+
+  /** The step of a kind without `native` runs for every request. */
+  #partOf(kind: RuleKind, surroundings: Surroundings): NativePart {
+    const { rows } = this.#rules.rowsOf(kind)
+    if (kind.native) return kind.native({ rules: this.#rules.all(kind), rows, surroundings })
+    return kind.step && rows.size > 0 ? { triggers: [{}] } : {}
+  }
+
+  #once<Value>(step: string, from: string, make: () => Value): Value {
+    if (this.#results.get(step)?.from !== from) this.#results.set(step, { from, value: make() })
+    return this.#results.get(step)?.value as Value
+  }
+}

@@ -1,0 +1,139 @@
+import { existsSync, mkdirSync, realpathSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+import type { Command } from '../../../cli/command.ts'
+import { failure, usageError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { Compiler } from '../../../compiler/process/compiler.ts'
+import { CRASH_POINTS } from '../../../compiler/process/generations.ts'
+import { readConfig } from '../../../config/config.ts'
+import { messageOf } from '../../../lib/error-message.ts'
+import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
+import { PLAIN_PATH } from '../../../nginx/linked-directories.ts'
+import type { LinkPaths } from '../../../nginx/mirrored-test.ts'
+import { runNginx } from '../../../nginx/nginx-binary.ts'
+import { type FileLock, lockFile } from '../../../os/file-lock.ts'
+import { withPriority } from '../../../os/journal.ts'
+import { plannedCrash } from '../../../os/planned-crash.ts'
+import { renderCertificateFiles as renderPart } from '../../certificates/commands.ts'
+
+interface CompilerOptions {
+  readonly config: string
+  readonly dir: string
+  readonly main: string
+  readonly nginx: string
+  readonly prefix?: string
+  readonly pid?: string
+}
+
+const EPILOGUE = `
+The compiler runs beside nginx, as the user of its master process. It turns the
+rules, pools and certificates into nginx's own configuration, tests it, and links
+it as ${COMPILED_LINK} beside the main file. With "rules": { "reload": "auto" } in
+the agent's configuration it also reloads nginx. "init" and "join" install it as
+raft-nginx-compiler.service.
+
+Example:
+  raft-nginx compiler --config /etc/raft-nginx/agent.json`
+
+/** `compiler` */
+export function addCompilerCommand(program: Command): void {
+  program
+    .command('compiler')
+    .description('keep the rules in the files of the nginx on this host, until Ctrl-C')
+    .option(
+      '-c, --config <file>',
+      'configuration of the agent on this host',
+      '/etc/raft-nginx/agent.json',
+    )
+    .option('--dir <directory>', 'where the files are kept', '/var/lib/raft-nginx-compiled')
+    .option('--main <file>', 'main configuration file of nginx', '/etc/nginx/nginx.conf')
+    .option('--nginx <file>', 'the nginx binary', '/usr/sbin/nginx')
+    .option('--prefix <directory>', "nginx's prefix, as for nginx -p")
+    .option('--pid <file>', "nginx's pid file (default: as in its configuration)")
+    .addHelpText('after', EPILOGUE)
+    .offline()
+    .runs(runCompiler)
+}
+
+async function runCompiler(context: Context, options: CompilerOptions): Promise<void> {
+  const { RAFT_NGINX_FAIL: crashPlan = '', ...env } = context.env
+  const onCrashPoint = plannedCrash(crashPlan, 'compiler', CRASH_POINTS)
+  if (typeof onCrashPoint === 'string') throw usageError(onCrashPoint)
+  const paths = pathsOf(options)
+  const result = readConfig({ file: options.config, env, overrides: {} })
+  if (result.kind === 'faults') throw failure(result.faults.join('\n'))
+  const { file: configFile, server, raftDir, sites, traffic } = result.config
+  if (server.socket === null) {
+    throw failure(`${configFile} has no server.socket, by which the compiler finds its agent`)
+  }
+  const signal = context.interrupt()
+  checkLinkIsFree(paths)
+  const lock = lockDirectory(paths.workDirectory)
+  try {
+    const compiler = new Compiler({
+      paths,
+      raftDir,
+      sites,
+      renderPart,
+      onCrashPoint,
+      agentSocket: server.socket,
+      trafficDirectory: traffic.directory,
+      kinds: context.ruleKinds,
+      log(text, level) {
+        const line = `compiler: ${text}\n`
+        context.stderr.write(level ? withPriority(level, line) : line)
+      },
+    })
+    await compiler.run(signal).catch(error => {
+      throw failure(messageOf(error))
+    })
+  } finally {
+    lock.release()
+  }
+}
+
+function pathsOf({ dir, main, nginx, prefix, pid }: CompilerOptions): LinkPaths {
+  const directory = resolve(dir)
+  if (!PLAIN_PATH.test(directory)) {
+    throw usageError(
+      `--dir ${directory}: nginx's configuration cannot contain this path; use letters, digits and . _ / @ + , = - only`,
+    )
+  }
+  if (!existsSync(main)) throw failure(`${main} does not exist; name nginx's main file with --main`)
+  const version = runNginx(nginx, ['-v'])
+  if (!version.ok) throw failure(`${version.text.trim()}; name the nginx binary with --nginx`)
+  return {
+    binary: nginx,
+    mainFile: resolve(main),
+    prefix: prefix === undefined ? null : resolve(prefix),
+    pidFile: pid === undefined ? null : resolve(pid),
+    linkName: COMPILED_LINK,
+    workDirectory: directory,
+  }
+}
+
+/** Two compilers with different directories would take the link from each other for ever. */
+function checkLinkIsFree({ mainFile, linkName, workDirectory }: LinkPaths): void {
+  const link = join(dirname(mainFile), linkName)
+  if (!existsSync(link)) return
+  const owner = resolve(realpathSync(link), '../..')
+  const isOwn = existsSync(workDirectory) && realpathSync(workDirectory) === owner
+  if (isOwn || !existsSync(join(owner, 'lock'))) return
+  const lock = lockFile(join(owner, 'lock'))
+  if (lock === null) throw failure(`another compiler, with --dir ${owner}, keeps ${link}; stop it`)
+  lock.release()
+}
+
+function lockDirectory(directory: string): FileLock {
+  let lock: FileLock | null
+  try {
+    mkdirSync(directory, { recursive: true, mode: 0o700 })
+    lock = lockFile(join(directory, 'lock'))
+  } catch (error) {
+    throw failure(
+      `cannot use ${directory}: ${messageOf(error)}. Run the compiler as the user of nginx's master process, or choose another --dir`,
+    )
+  }
+  if (lock !== null) return lock
+  throw failure(`another compiler is using ${directory}; stop it, or choose another --dir`)
+}

@@ -1,0 +1,71 @@
+/** What a gateway's report means. Imports types only, so that the page can use it. */
+import type { EdgeRules, FleetRules, GatewayReport } from './report.ts'
+
+/** What differs on an nginx without shared memory. */
+const WITHOUT_MEMORY =
+  'no shared memory: changes need a reload, limits count for each gateway, and hits are not counted'
+
+export const STOPPED = 'nginx is not running; it gets the newest files when it starts'
+
+export const RELOAD_FOLLOWS = 'a reload follows shortly'
+
+export const NOT_RELOADED = 'nginx is not reloaded yet'
+
+export const MANUAL_RELOAD =
+  'rules.reload is "manual": reload nginx, or run "raft-nginx rules compile"'
+
+/** Members and edges in one form. */
+export function allGateways({
+  gateways,
+  edges = [],
+}: Pick<FleetRules, 'gateways' | 'edges'>): EdgeRules[] {
+  return [...gateways.map(({ node, ...rest }) => ({ nodes: [node], ...rest })), ...edges]
+}
+
+/** Whether the rules of this log index, or newer ones, are in force. */
+export function hasInForce({ inForce }: Pick<GatewayReport, 'inForce'>, index: number): boolean {
+  return (inForce ?? 0) >= index
+}
+
+/** Whether nginx runs files with the rules of this log index, and lacks nothing but later rules. */
+export function hasCompiled(report: GatewayReport, index: number): boolean {
+  const { compiled, latest, isSettled } = report
+  return compiled !== null && compiled >= index && (isSettled || (latest ?? 0) > compiled)
+}
+
+/** Whether the compiler finds nginx's master process. Null: the report does not tell. */
+export function hasMaster(report: GatewayReport | null): boolean | null {
+  if (report?.compiler !== 'running') return null
+  if (report.waiting === STOPPED) return false
+  return report.compiled === null ? null : true
+}
+
+/** Whether there is anything to tell about this gateway's rules. */
+export function isWorthShowing(report: GatewayReport | null | undefined): report is GatewayReport {
+  return report !== null && report !== undefined && report.state !== 'none'
+}
+
+/** Why a gateway does not run the newest rules as compiled files; empty if nothing is known. */
+export function obstacleOf({ problem, waiting }: GatewayReport): string {
+  return problem || waiting
+}
+
+/** A cluster without rules has no use for a compiler, and no problem with it. */
+export function hasProblem({ state, problem }: Pick<GatewayReport, 'state' | 'problem'>): boolean {
+  return state !== 'none' && problem !== ''
+}
+
+/** What the indexes do not tell, for `status` and the page. */
+export function notesOf(report: GatewayReport): string[] {
+  const { hasNginx, hasMemory, state, problem, waiting, crowdedLimits } = report
+  if (!hasNginx) return ['no nginx: the rules are only stored']
+  return [
+    hasProblem(report) ? `problem: ${problem}` : '',
+    waiting === '' ? '' : `the reload waits: ${waiting}`,
+    state === 'stored' ? 'no site is known to use rules: they are only stored' : '',
+    hasMemory ? '' : WITHOUT_MEMORY,
+    crowdedLimits
+      ? `too many visitors for the memory of rate limits: some new ones are refused by ${crowdedLimits.join(', ')}`
+      : '',
+  ].filter(note => note !== '')
+}

@@ -1,0 +1,179 @@
+/** What the agent, the compiler and the kinds of rules know of each other. compiler/rule-files.ts has the overview. */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+import type { CommonFields } from './api-types.ts'
+
+export { COMPILED_LINK } from '../../nginx/config/includes.ts'
+
+/** One page of the changes that bring the compiler's rules up to those of the agent. */
+export interface RulesSince {
+  /** asks for the changes after these */
+  readonly cursor: string
+  /** The given cursor is unknown, so this is the first page of all rules. */
+  readonly isReset: boolean
+  /** by `kind/id`; null: it is gone, switched off or expired */
+  readonly rules: readonly (readonly [name: string, rule: CommonFields | null])[]
+  /** Only after the last page are the rules those of `index`. */
+  readonly hasMore: boolean
+  /** log index of the last write of rules; 0: there was none */
+  readonly index: number
+}
+
+/** What the compiled way must know about the operator's own configuration. It is equal if its JSON is. */
+export interface Surroundings {
+  /** First names of the servers that have `add_header` lines, and so do not inherit ours. Sorted. `*`: all. */
+  readonly serversWithHeaders: readonly string[]
+  /** With `open_file_cache`, nginx would not notice that a marker is gone. */
+  readonly cachesFiles: boolean
+  /** `$1` is used after a snippet of ours, so no regular expression of ours may run. */
+  readonly needsCaptures: boolean
+  /** The same for a location with a pool. Missing: false. */
+  readonly poolsNeedCaptures?: true
+  /** `$raft_pool` may have capital letters. Missing: false. */
+  readonly poolsInAnyCase?: true
+  /** The operator has `request_pool_size`. Missing: false. */
+  readonly sizesRequestPools?: true
+  /** Only the script chooses rightly: a location may skip pool-choice.conf, or needs the server's address early. Missing: false. */
+  readonly skipsPoolChoice?: true
+  /** Where ACME challenges may pass rules: see compiler/audit/challenges.ts. Missing: nowhere. */
+  readonly challenges?: readonly string[]
+  /** Missing: there are no such lines. */
+  readonly realIp?: OwnRealIp
+  /** How locations reach the servers of pools. Missing: none has TLS or gRPC. */
+  readonly poolUses?: readonly PoolUse[]
+  /** The operator's lines that pool.conf hides. Missing: none. */
+  readonly poolHeaders?: PoolHeaders
+}
+
+/** The operator's own lines for nginx's realip module. */
+export interface OwnRealIp {
+  /** `set_real_ip_from`, at any level */
+  readonly hasNetworks?: true
+  /** `real_ip_header` at http level */
+  readonly header?: string
+  /** `real_ip_recursive` at http level */
+  readonly hasRecursive?: true
+  /** Of the different lines in servers. An edit of them is in force only after a reload, as the fleet's setting is. */
+  readonly digest?: string
+}
+
+export interface PoolUse {
+  /** `*`: any */
+  readonly pool: string
+  readonly isProxy: boolean
+  readonly isGrpc: boolean
+  /** Equal for locations with the same settings. Empty: no TLS. `?`: they depend on the request. */
+  readonly tls: string
+}
+
+export interface PoolHeaders {
+  /** By header, then by `$server_name:$server_port`: a text with nginx's variables; null for the client's header. */
+  readonly values: Readonly<Record<string, Readonly<Record<string, string | null>>>>
+  /** those in the values that the operator sets */
+  readonly variables: readonly string[]
+}
+
+/** What the compiler has found out about nginx's workers. */
+export interface Workers {
+  /** Process ids of those whose configuration has the surroundings for which their generation was compiled. */
+  readonly verified: readonly number[]
+  /** The workers' configuration has other surroundings. All rules then take the live way, if there is one. */
+  readonly isMismatch: boolean
+}
+
+/** Some requests, among which are all that a rule concerns. Every given part must hold. */
+export interface Trigger {
+  /** a name, or `*.` and a name */
+  readonly host?: string | undefined
+  /** further nginx variables that exist in every configuration, each with its value */
+  readonly fields?: readonly (readonly [variable: string, value: string])[] | undefined
+  readonly path?: PathTrigger | undefined
+}
+
+export interface PathTrigger {
+  readonly type: 'exact' | 'prefix' | 'part'
+  /** decoded */
+  readonly text: string
+  readonly ignoreCase?: boolean | undefined
+  /** Any path with `;` or `\` may match too. */
+  readonly skipsParameters?: boolean
+}
+
+/** What one kind adds to a generation. */
+export interface NativePart {
+  /** The kind's step runs only for these requests. */
+  readonly triggers?: readonly Trigger[]
+  /** nginx text with variables. The step also runs if its value contains the kind's name; if only in upper case, with the head `!`. */
+  readonly look?: string
+  /** The same for a request that counts no hits, if that is cheaper. */
+  readonly lookOfMost?: string
+  /** directives at http level */
+  readonly text?: string
+  /** The rows that njs can read. Default: those of the kind. */
+  readonly rows?: readonly (readonly [name: string, text: string])[]
+  /** `text` is a list of checked addresses, which nginx always accepts, and the kind has neither triggers nor rows. */
+  readonly isOnlyAddresses?: boolean
+  /** addresses for which `text` has upstream blocks */
+  readonly servers?: readonly string[]
+  /** The same for pools with gRPC, each with the name of its pool. */
+  readonly grpcServers?: readonly string[]
+  /** Directives for the servers of sites, in one line each: see compiler/site-lines.ts. */
+  readonly siteLines?: readonly (readonly [key: string, directives: string])[]
+  /** Further files of the generation, which snippets include. */
+  readonly files?: readonly (readonly [name: string, text: string])[]
+}
+
+const index = z.int().min(0).nullable()
+
+/** The beginning of a `problem`, before the fault of the stored version. */
+export const KEEPS_EARLIER = 'the earlier version stays, because the new one is faulty'
+
+export const siteProblem = z.object({
+  sites: z.array(z.string()).readonly(),
+  isServed: z
+    .boolean()
+    .describe(
+      'true: a part is missing, or the earlier version stays. false: the site is left out.',
+    ),
+  problem: z.string().max(2_000).describe('Cause and remedy.'),
+})
+
+/** What keeps one gateway from serving these sites as they are stored. */
+export type SiteProblem = Json<typeof siteProblem>
+
+export const gatewayRules = z
+  .strictObject({
+    inForce: index.describe('Log index of the rules that visitors meet. null: none, or unknown.'),
+    compiled: index.describe('The same for the files that nginx runs.'),
+    written: index.describe('The same for the files with which nginx would start.'),
+    reloaded: index.optional().describe('The same for the sites and all else that needs a reload.'),
+    siteProblems: z
+      .array(siteProblem)
+      .readonly()
+      .optional()
+      .describe('Of the sites in the newest files. Missing: none.'),
+    latest: index.describe('Log index of the newest rules that this agent knows.'),
+    isSettled: z.boolean().describe('nginx runs files with the newest rules and certificates.'),
+    hasMemory: z
+      .boolean()
+      .describe('false: a change needs a reload, limits count for each gateway, and no hits.'),
+    crowdedLimits: z
+      .array(z.string())
+      .optional()
+      .describe(
+        'Rate limits that had no memory for a new visitor within the last minute. Missing: none.',
+      ),
+    reload: z.enum(['auto', 'manual']).describe('The setting `rules.reload`.'),
+    compiler: z.enum(['running', 'absent']),
+    loadedAt: z.number().optional().describe('Changes with each start or reload of nginx.'),
+    hasEdit: z
+      .literal(true)
+      .optional()
+      .describe("A file of nginx's configuration was changed since then."),
+    waiting: z.string().describe('Why nginx is not reloaded yet; empty if nothing waits.'),
+    problem: z.string().describe('Cause and remedy; empty if all is well.'),
+  })
+  .meta({ id: 'GatewayRules' })
+
+/** The rules on one gateway. */
+export type GatewayRules = Json<typeof gatewayRules>

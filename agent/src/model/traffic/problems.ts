@@ -1,0 +1,128 @@
+/** What keeps visitors from a site. Each gateway tells its own; `status` and `/v1/fleet` join them. */
+import { z } from 'zod'
+import type { Json } from '../../lib/json-type.ts'
+import { namesText } from '../gateways/progress-text.ts'
+
+export const NGINX_STATES = ['up', 'down', 'stuck', 'unknown'] as const
+
+export type ServingAlert =
+  'RaftNginxNginxDown' | 'RaftNginxPoolDown' | 'RaftNginxSiteErrors' | 'RaftNginxSiteNotServed'
+
+const servingProblem = z.object({
+  /** Any name is accepted: a newer member may know more alerts. */
+  alert: z.string() as z.ZodType<string> as z.ZodType<ServingAlert>,
+  since: z.number().describe('Unix ms.'),
+  detail: z.string().describe('What is wrong, and the cause.'),
+  remedy: z.string(),
+  site: z.string().optional(),
+  pool: z.string().optional(),
+})
+
+/** The field `serving` of `/status`. */
+export const serving = z
+  .object({
+    nginx: z.enum(NGINX_STATES),
+    problems: z.array(servingProblem),
+    sitesWithErrors: z
+      .array(z.string())
+      .optional()
+      .describe('All that answer errors; `problems` names only the first.'),
+  })
+  .meta({ id: 'Serving' })
+
+export type NginxState = (typeof NGINX_STATES)[number]
+export type ServingProblem = Json<typeof servingProblem>
+export type Serving = Json<typeof serving>
+
+interface Reported {
+  readonly alert: string
+  readonly since: number
+  readonly detail: string
+  readonly node: string | null
+  readonly site?: string | undefined
+  readonly pool?: string | undefined
+}
+
+const OF_FLEET: readonly string[] = ['RaftNginxPoolDown', 'RaftNginxSiteErrors']
+const NODES_NAMED_MAX = 5
+
+/** A pool that is down, or a site with errors, is one problem however many gateways report it. Others stay as they are. */
+export function joinProblems<Problem extends Reported>(problems: readonly Problem[]): Problem[] {
+  const groups = new Map<unknown, [Problem, ...Problem[]]>()
+  for (const problem of problems) {
+    const { alert, site, pool } = problem
+    const key = OF_FLEET.includes(alert) ? `${alert} ${site} ${pool}` : problem
+    const group = groups.get(key)
+    if (group === undefined) groups.set(key, [problem])
+    else group.push(problem)
+  }
+  return [...groups.values()].map(([first, ...rest]) => {
+    if (!OF_FLEET.includes(first.alert)) return first
+    const nodes = rest.filter(({ detail }) => detail !== first.detail).map(({ node }) => node)
+    const more = nodes.length > NODES_NAMED_MAX ? ` and ${nodes.length - NODES_NAMED_MAX} more` : ''
+    const also = nodes.length > 0 ? `; also on ${nodes.slice(0, NODES_NAMED_MAX).join(', ')}` : ''
+    const since = Math.min(first.since, ...rest.map(({ since }) => since))
+    return { ...first, node: null, since, detail: `${first.detail}${also}${more}` }
+  })
+}
+
+const EDGE_PROBLEMS_MAX = 500
+const words = z.string().max(2_000)
+
+/** What keeps visitors from a site on some edges. Bounded, because an edge may send anything. */
+export const edgeProblems = z
+  .array(
+    servingProblem.extend({
+      alert: z.string().max(100) as z.ZodType<string> as z.ZodType<ServingAlert>,
+      detail: words.describe('As the first of `nodes` says it.'),
+      remedy: words,
+      site: words.optional(),
+      pool: words.optional(),
+      nodes: z.array(words).min(1).max(NODES_NAMED_MAX),
+      others: z.int().min(0).describe('Further edges that have it.'),
+    }),
+  )
+  .max(EDGE_PROBLEMS_MAX)
+
+export type EdgeProblem = Json<typeof edgeProblems>[number]
+
+export function edgeProblemsOf(node: string, problems: readonly ServingProblem[]): EdgeProblem[] {
+  return problems.slice(0, EDGE_PROBLEMS_MAX).map(problem => ({
+    ...problem,
+    detail: problem.detail.slice(0, 2_000),
+    nodes: [node],
+    others: 0,
+  }))
+}
+
+/** One problem for each alert, site and pool. If there are too many, those of the most edges stay. */
+export function mergeEdgeProblems(lists: readonly (readonly EdgeProblem[])[]): EdgeProblem[] {
+  const merged = new Map<string, EdgeProblem>()
+  for (const problem of lists.flat()) {
+    const key = `${problem.alert} ${problem.site} ${problem.pool}`
+    const known = merged.get(key)
+    merged.set(key, known === undefined ? problem : joinTwo(known, problem))
+  }
+  return [...merged.values()].sort((a, b) => edgesOf(b) - edgesOf(a)).slice(0, EDGE_PROBLEMS_MAX)
+}
+
+export function edgesOf({ nodes, others }: EdgeProblem): number {
+  return nodes.length + others
+}
+
+/** In the form that `joinProblems` takes. Its detail names the other edges. */
+export function reportOfEdges({
+  nodes: [node = '', ...rest],
+  others,
+  ...problem
+}: EdgeProblem): ServingProblem & { readonly node: string } {
+  const also = rest.length > 0 ? `; also on ${namesText(rest, others)}` : ''
+  return { ...problem, node, detail: problem.detail + also }
+}
+
+/** The lowest name speaks, so the text does not change with the order in which answers arrive. */
+function joinTwo(a: EdgeProblem, b: EdgeProblem): EdgeProblem {
+  const nodes = [...a.nodes, ...b.nodes].sort().slice(0, NODES_NAMED_MAX)
+  const others = edgesOf(a) + edgesOf(b) - nodes.length
+  return { ...(a.nodes[0] === nodes[0] ? a : b), since: Math.min(a.since, b.since), nodes, others }
+}
