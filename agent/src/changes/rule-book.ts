@@ -36,17 +36,17 @@ import {
   type RecordNode,
   WriteFailed,
 } from '../platform/records.ts'
-import { ChangeJournal } from './change-journal.ts'
-import { Groups } from './groups.ts'
-import type { WritingNode } from './import-store.ts'
-import { ImportUploads, type Progress } from './import-uploads.ts'
-import { URGENT_CHANGES_MAX } from './room.ts'
-import { RuleReader } from './rule-reader.ts'
-import { RuleSet } from './rule-set.ts'
+import { ChangeJournal } from './active/change-journal.ts'
+import { Groups } from './active/groups.ts'
+import { RuleReader } from './active/rule-reader.ts'
+import { RuleSet } from './active/rule-set.ts'
+import { URGENT_CHANGES_MAX } from './plan/room.ts'
+import type { ZoneSizes } from './plan/zone-sizes.ts'
 import { type Author, type RuleWrite, RuleWriter, THE_CLUSTER } from './rule-writer.ts'
-import { SlowLane } from './slow-lane.ts'
-import { StagedWriter } from './staged-writer.ts'
-import type { ZoneSizes } from './zone-sizes.ts'
+import { StagedWriter } from './staging/staged-writer.ts'
+import type { WritingNode } from './store/import-store.ts'
+import { ImportUploads, type Progress } from './store/import-uploads.ts'
+import { SlowLane } from './store/slow-lane.ts'
 
 export interface RuleBookOptions {
   readonly kinds: readonly RuleKind[]

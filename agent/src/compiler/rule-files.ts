@@ -12,9 +12,9 @@
  * What must never happen: a request that a rule concerns passes without njs, or users' text becomes nginx's syntax.
  */
 
-import { RuleSet } from '../changes/rule-set.ts'
-import { parseId } from '../changes/validation.ts'
-import { digestOf, markerDirectory } from '../changes/versions.ts'
+import { RuleSet } from '../changes/active/rule-set.ts'
+import { digestOf, markerDirectory } from '../changes/active/versions.ts'
+import { parseId } from '../changes/plan/validation.ts'
 import type { CommonFields, RuleFault } from '../model/rules/api-types.ts'
 import type { NativePart, Surroundings } from '../model/rules/compiled.ts'
 import type { Finding } from '../model/rules/findings.ts'

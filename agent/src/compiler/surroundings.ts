@@ -1,6 +1,6 @@
 /** Reads from the operator's configuration what the compiled way must take care of. */
 
-import { digestOf } from '../changes/versions.ts'
+import { digestOf } from '../changes/active/versions.ts'
 import type { OwnRealIp, Surroundings } from '../model/rules/compiled.ts'
 import type { ConfigTree, HostNginx } from '../nginx/config/host-nginx.ts'
 import { allLocations } from '../nginx/config/location.ts'

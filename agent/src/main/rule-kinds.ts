@@ -1,4 +1,4 @@
-import { GATEWAY, GROUP } from '../changes/group-kinds.ts'
+import { GATEWAY, GROUP } from '../changes/active/group-kinds.ts'
 import { LIMIT } from '../features/limits/limit.ts'
 import { CANARY, HEALTH, POOL, REGISTERED } from '../features/pools/kinds.ts'
 import { PROXY } from '../features/proxies/kind.ts'

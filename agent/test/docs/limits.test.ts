@@ -115,7 +115,7 @@ const SQL: Readonly<Record<string, string>> = {
   ),
 }
 
-const UPLOADS = 'changes/import-uploads.ts'
+const UPLOADS = 'changes/store/import-uploads.ts'
 
 const RULES: Readonly<Record<string, string>> = {
   'changes in one `POST /v1/rules`': count(numberIn('model/rules', 'export const CHANGES_MAX = ')),
@@ -123,7 +123,7 @@ const RULES: Readonly<Record<string, string>> = {
   'imports that are sent at the same time': count(constantIn(UPLOADS, 'UPLOADS_MAX')),
   'size of these imports, as JSON': bytes(constantIn(UPLOADS, 'BYTES_MAX')),
   'pause between two parts of an import': time(constantIn(UPLOADS, 'IDLE_MS')),
-  'all rules': count(constantIn('changes/room.ts', 'RULES_MAX')),
+  'all rules': count(constantIn('changes/plan/room.ts', 'RULES_MAX')),
   'a file of rules': `${constantIn('features/rules/cli', 'INPUT_MIB_MAX')} MiB`,
   'columns in a file of redirects or headers': count(
     constantIn('features/rules/pattern-formats', 'COLUMNS_MAX'),
@@ -269,7 +269,7 @@ const SITES: Readonly<Record<string, string>> = {
     constantIn('config/labels.ts', 'WORD_CHARS_MAX'),
   ),
   'rules of a staged change that later bans and purges may replace': count(
-    constantIn('changes/staged-writer.ts', 'SKIPPED_MAX'),
+    constantIn('changes/staging/staged-writer.ts', 'SKIPPED_MAX'),
   ),
   'names of one site': count(maximumOf(SITE, 'aliases') + 1),
   "bytes of a header's value or a redirect in nginx's syntax, where `$` takes 8": count(

@@ -6,7 +6,7 @@ import {
   kindNamed,
   parseId,
   parseRule,
-} from '../../../agent/src/changes/validation.ts'
+} from '../../../agent/src/changes/plan/validation.ts'
 import { finish } from '../../../agent/src/lib/work.ts'
 import { RULE_KINDS } from '../../../agent/src/main/rule-kinds.ts'
 import {

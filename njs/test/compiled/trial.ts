@@ -1,7 +1,7 @@
 /** Runs one generated case on a gateway, step by step, with the model beside it. */
 import { createHash } from 'node:crypto'
 import http from 'node:http'
-import { kindNamed, parseId } from '../../../agent/src/changes/validation.ts'
+import { kindNamed, parseId } from '../../../agent/src/changes/plan/validation.ts'
 import { messageOf } from '../../../agent/src/lib/error-message.ts'
 import { RULE_KINDS } from '../../../agent/src/main/rule-kinds.ts'
 import { hasMemory } from '../../../scripts/lib/matrix.ts'

@@ -2,7 +2,7 @@
 import { countOf, did, differences, firstLines, LINES_MAX } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'
 import type { CommonFields, RulesChanged } from '../../model/rules/api-types.ts'
-import { kindNamed } from '../validation.ts'
+import { kindNamed } from '../plan/validation.ts'
 
 export interface Planned {
   readonly kind: string

@@ -14,7 +14,7 @@ import type {
 } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { firstDoubts, strictRefusal } from '../../platform/strict.ts'
-import { badRule, checkTyped, doubtsOf, kindNamed, parseId, parseRule } from '../validation.ts'
+import { badRule, checkTyped, doubtsOf, kindNamed, parseId, parseRule } from '../plan/validation.ts'
 import { changeRules, listRules } from './changes.ts'
 import type { Entry } from './input.ts'
 import { type CommonOptions, commonFields, withCommonOptions } from './kind-commands.ts'

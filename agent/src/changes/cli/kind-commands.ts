@@ -8,7 +8,7 @@ import { type Context, formatTable, printResult } from '../../cli/context.ts'
 import { parseDays } from '../../lib/duration.ts'
 import type { ListedRule, RuleFields } from '../../model/rules/api-types.ts'
 import { ALL_GATEWAYS } from '../../model/rules/groups.ts'
-import { kindNamed } from '../validation.ts'
+import { kindNamed } from '../plan/validation.ts'
 import { fieldTexts, modeOf } from './change-text.ts'
 import { listRules, noSuchRule, type Query, removeRules, rulePage } from './changes.ts'
 

@@ -2,9 +2,9 @@
 import { finish } from '../../lib/work.ts'
 import type { CommonFields, RuleChange, RuleFault } from '../../model/rules/api-types.ts'
 import { introduce, type Reviewer, type RuleKind } from '../../model/rules/kind.ts'
-import { ChangePlan, type StoredRules } from '../change-plan.ts'
-import type { StoredRule } from '../rule-set.ts'
-import { BadRule, badRule, kindNamed } from '../validation.ts'
+import type { StoredRule } from '../active/rule-set.ts'
+import { ChangePlan, type StoredRules } from '../plan/change-plan.ts'
+import { BadRule, badRule, kindNamed } from '../plan/validation.ts'
 
 export interface Review {
   /** The rules that would be written, as they would be stored. */

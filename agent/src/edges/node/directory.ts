@@ -6,7 +6,7 @@ import type { FeedDirectory } from '../feed/feed-api.ts'
 import type { Directory } from '../links/link-api.ts'
 import type { Roster } from '../roster/roster.ts'
 
-/** Where `changes/storage.ts` has them. */
+/** Where `changes/store/storage.ts` has them. */
 const LABELS = new Records<{ readonly labels?: Labels }>(`rules/${GATEWAY_KIND}/`)
 
 /** @param voters those that this host believes */

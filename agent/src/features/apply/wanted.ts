@@ -1,6 +1,6 @@
 /** The rules that a file's entries stand for, given those that are stored. */
 
-import { serialAt } from '../../changes/change-plan.ts'
+import { serialAt } from '../../changes/plan/change-plan.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
 import { BadSite, planSite, scriptWarnings } from '../sites/commands.ts'

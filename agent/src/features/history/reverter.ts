@@ -4,8 +4,8 @@
  */
 
 import type { OtherKind, WayBack } from '../../changes/history/other-kinds.ts'
+import { mayAccess, RuleRestorer } from '../../changes/history/restoring.ts'
 import type { RecordedObject } from '../../changes/history/storage.ts'
-import { mayAccess, RuleRestorer } from '../../changes/restoring.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { RuleWrite } from '../../changes/rule-writer.ts'
 import { askerOf } from '../../http/origin.ts'

@@ -1,7 +1,7 @@
 /** What a caller may read of the history: no more than the routes for the objects themselves would show it. */
 
+import { mayAccess } from '../../changes/history/restoring.ts'
 import type { RecordedObject } from '../../changes/history/storage.ts'
-import { mayAccess } from '../../changes/restoring.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import type { Request } from '../../http/route.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'

@@ -1,8 +1,8 @@
 /** Which objects an undo or a rollback brings back to their `before`. It reads only. */
 
 import { whyLeft } from '../../changes/history/other-kinds.ts'
+import type { RuleRestorer } from '../../changes/history/restoring.ts'
 import { type Entry, LANES, type RecordedObject } from '../../changes/history/storage.ts'
-import type { RuleRestorer } from '../../changes/restoring.ts'
 import type { Work } from '../../lib/work.ts'
 import type { Change, RollbackRequest } from '../../model/history/api-types.ts'
 import { SITE_PART_KINDS, siteOf } from '../../model/history/site-parts.ts'

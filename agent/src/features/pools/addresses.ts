@@ -8,7 +8,7 @@ const HOST_NAME = /^(?:\w[\w-]{0,62}\.){0,15}(?![0-9]+\.?$)\w[\w-]{0,62}\.?$/
 /** Without `.` and `..`, and without the characters that nginx or our rows take for separators. */
 const SOCKET_PATH = /^(?:\/(?!\.\.?(?:\/|$))[\w.@+~-]+)+$/
 
-/** Where hosts and containers have the sockets of agent and nginx. changes/own-sockets.ts knows other settings. */
+/** Where hosts and containers have the sockets of agent and nginx. changes/plan/own-sockets.ts knows other settings. */
 const OWN_SOCKET =
   /^(?:\/var)?\/run\/raft-nginx(?:-fill|-cache)?\/|^\/proc\/|\/(?:agent|edge)\.sock[^/]*$/
 

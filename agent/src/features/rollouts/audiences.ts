@@ -1,6 +1,6 @@
 /** A change may hold rules of several groups. A gateway tries only its own, so each group needs one in the first stage. Pure. */
 
-import type { StagedWrite } from '../../changes/staged.ts'
+import type { StagedWrite } from '../../changes/staging/staged.ts'
 import type { Work } from '../../lib/work.ts'
 import { GATEWAY_KIND, GROUP_KIND, type Labels, selects } from '../../model/rules/groups.ts'
 

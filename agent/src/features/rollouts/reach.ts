@@ -1,7 +1,7 @@
 /** What a write of rules touches: whose traffic is compared, and whether it must pass at once. Pure. */
 
-import type { StagedWrite } from '../../changes/staged.ts'
-import { splitName } from '../../changes/validation.ts'
+import { splitName } from '../../changes/plan/validation.ts'
+import type { StagedWrite } from '../../changes/staging/staged.ts'
 import type { Work } from '../../lib/work.ts'
 import type { ChangedObject } from '../../model/history/api-types.ts'
 import { outlineOf } from '../../model/history/words.ts'

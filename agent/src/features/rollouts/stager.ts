@@ -1,9 +1,9 @@
 /** Decides which writes of rules go out in stages, and makes their rollouts. It runs within the write, so it asks no member. */
 
+import { BadRule } from '../../changes/plan/validation.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Author } from '../../changes/rule-writer.ts'
-import type { StagedWrite, Stager } from '../../changes/staged.ts'
-import { BadRule } from '../../changes/validation.ts'
+import type { StagedWrite, Stager } from '../../changes/staging/staged.ts'
 import { firstFault } from '../../http/route.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'

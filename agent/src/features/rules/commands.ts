@@ -14,7 +14,13 @@ import {
   showRule,
   withCommonOptions,
 } from '../../changes/cli/kind-commands.ts'
-import { checkTyped, doubtsOf, kindNamed, parseId, parseRule } from '../../changes/validation.ts'
+import {
+  checkTyped,
+  doubtsOf,
+  kindNamed,
+  parseId,
+  parseRule,
+} from '../../changes/plan/validation.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure, usageError } from '../../cli/command-error.ts'
 import { type Context, parseList, printResult } from '../../cli/context.ts'

@@ -1,7 +1,7 @@
 /** Rules that all gateways share. `rule-book.ts` has the overview. */
 
+import { ZoneSizes } from '../../changes/plan/zone-sizes.ts'
 import { RuleBook } from '../../changes/rule-book.ts'
-import { ZoneSizes } from '../../changes/zone-sizes.ts'
 import { refuse } from '../../http/reply.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import type { Cancel } from '../../os/clock.ts'

@@ -2,7 +2,7 @@
 
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { RuleWrite } from '../../changes/rule-writer.ts'
-import { RULES } from '../../changes/storage.ts'
+import { RULES } from '../../changes/store/storage.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import { GATEWAY_KIND, type Labels } from '../../model/rules/groups.ts'
 import type { Cancel } from '../../os/clock.ts'

@@ -1,9 +1,9 @@
 /** One page of the rules, as `GET /v1/rules` shows it. */
 import { z } from 'zod'
-import type { RuleRights } from '../../changes/rights.ts'
+import type { StoredRule } from '../../changes/active/rule-set.ts'
+import type { RuleRights } from '../../changes/plan/rights.ts'
+import { kindNamed, parseId } from '../../changes/plan/validation.ts'
 import type { HitsOf, RuleBook } from '../../changes/rule-book.ts'
-import type { StoredRule } from '../../changes/rule-set.ts'
-import { kindNamed, parseId } from '../../changes/validation.ts'
 import type { Work } from '../../lib/work.ts'
 import { type ListedRule, PAGE_RULES_MAX, type RuleList } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'

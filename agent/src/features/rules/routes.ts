@@ -1,10 +1,10 @@
 /** `/v1/rules`: the only way to read and change the rules that all gateways share. */
 
 import { z } from 'zod'
-import { Forbidden, RuleRights } from '../../changes/rights.ts'
+import { Forbidden, RuleRights } from '../../changes/plan/rights.ts'
+import { BadRule, kindNamed } from '../../changes/plan/validation.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Author, RuleWrite } from '../../changes/rule-writer.ts'
-import { BadRule, kindNamed } from '../../changes/validation.ts'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
 import { accessorOf, checkPermission } from '../../http/permissions.ts'

@@ -1,4 +1,4 @@
-/** What the scope `site:HOST` does not give, and what mere readers do not see. changes/rights.ts applies it. */
+/** What the scope `site:HOST` does not give, and what mere readers do not see. changes/plan/rights.ts applies it. */
 import { hash } from 'node:crypto'
 import type { Need } from '../../model/rules/kind.ts'
 import { type Place, placesOf, poolsOf } from '../../model/sites/parts.ts'

@@ -33,7 +33,7 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   readonly leavesFree?: number
   /** Whether `native` leaves this row out of the generation, so that it may be longer. */
   isLiveOnly?(row: string): boolean
-  /** Which tokens own a rule, besides those with the scope `KIND:ID`: see changes/rights.ts. */
+  /** Which tokens own a rule, besides those with the scope `KIND:ID`: see changes/plan/rights.ts. */
   readonly scope?: RuleScope<Rule>
   /** A token with a scope of one of these kinds reads all rules of this kind, because its commands need them. */
   readonly readers?: readonly string[]

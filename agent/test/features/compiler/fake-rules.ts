@@ -1,6 +1,6 @@
 /** The rule book of an agent, as far as the compiler's service uses it. */
 
-import { ChangeJournal } from '../../../src/changes/change-journal.ts'
+import { ChangeJournal } from '../../../src/changes/active/change-journal.ts'
 import type { PartSource } from '../../../src/compiler/generation-part.ts'
 import { CompilerService } from '../../../src/features/compiler/service.ts'
 import type { RulesSince, Workers } from '../../../src/model/rules/compiled.ts'

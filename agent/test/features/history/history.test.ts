@@ -1,6 +1,6 @@
 /** Log, diff, undo and rollback, by the command line against a real agent. */
 import t, { type Test } from 'tap'
-import { joinSecrets, splitSecrets } from '../../../src/changes/secrets.ts'
+import { joinSecrets, splitSecrets } from '../../../src/changes/history/secrets.ts'
 import { connect } from '../../../src/client/client.ts'
 import type { Change } from '../../../src/model/history/api-types.ts'
 import { run } from '../../cli/harness.ts'

@@ -1,9 +1,9 @@
 /** The bounds of the history, its lines in the journal, and what counts as a program's routine. */
 import t from 'tap'
 import { prepareChange, recordChange } from '../../../src/changes/history/record.ts'
+import { RoutineJudge } from '../../../src/changes/history/routine.ts'
+import { joinSecrets, splitSecrets } from '../../../src/changes/history/secrets.ts'
 import { OPEN, PARTS } from '../../../src/changes/history/storage.ts'
-import { RoutineJudge } from '../../../src/changes/routine.ts'
-import { joinSecrets, splitSecrets } from '../../../src/changes/secrets.ts'
 import { listChanges, listQuery } from '../../../src/features/history/listing.ts'
 import { History } from '../../../src/features/history/reader.ts'
 import { Journal, trim } from '../../../src/features/history/upkeep.ts'

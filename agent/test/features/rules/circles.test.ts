@@ -1,7 +1,7 @@
 /** Writes of redirects that the leader refuses because of other rules. */
 import t from 'tap'
-import { ChangePlan } from '../../../src/changes/change-plan.ts'
-import { RuleSet } from '../../../src/changes/rule-set.ts'
+import { RuleSet } from '../../../src/changes/active/rule-set.ts'
+import { ChangePlan } from '../../../src/changes/plan/change-plan.ts'
 import { messageOf } from '../../../src/lib/error-message.ts'
 import { finish } from '../../../src/lib/work.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'

@@ -1,7 +1,7 @@
 /** What the agent makes of regular expressions. njs/test/rules/patterns.process.ts runs them in nginx. */
 import fc from 'fast-check'
 import t from 'tap'
-import { RuleSet } from '../../../src/changes/rule-set.ts'
+import { RuleSet } from '../../../src/changes/active/rule-set.ts'
 import {
   BOUNDED_STEPS_MAX,
   checkExpression,

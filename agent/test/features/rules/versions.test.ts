@@ -1,7 +1,7 @@
 /** How agent and compiler come to the same rules, and notice it. */
 import t from 'tap'
-import { ChangeJournal } from '../../../src/changes/change-journal.ts'
-import { KindRows } from '../../../src/changes/versions.ts'
+import { ChangeJournal } from '../../../src/changes/active/change-journal.ts'
+import { KindRows } from '../../../src/changes/active/versions.ts'
 import { RuleFiles } from '../../../src/compiler/rule-files.ts'
 import { PLAIN_SURROUNDINGS } from '../../../src/compiler/surroundings.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'

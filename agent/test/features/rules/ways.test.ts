@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { markerDirectory, markersOf } from '../../../src/changes/versions.ts'
+import { markerDirectory, markersOf } from '../../../src/changes/active/versions.ts'
 import { Ways } from '../../../src/features/rules/compiled/ways.ts'
 import type { Logger } from '../../../src/lib/logger.ts'
 

@@ -1,9 +1,9 @@
 /** What the leader stores, and what members then read: imports, the room in nginx's memory, and the order of writes. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
+import { ZoneSizes } from '../../../src/changes/plan/zone-sizes.ts'
 import { RuleBook } from '../../../src/changes/rule-book.ts'
-import { PARTS } from '../../../src/changes/stored-import.ts'
-import { ZoneSizes } from '../../../src/changes/zone-sizes.ts'
+import { PARTS } from '../../../src/changes/store/stored-import.ts'
 import { DENY } from '../../../src/features/rules/kinds/address-lists.ts'
 import { operation } from '../../../src/machine/kv/transaction.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'

@@ -1,6 +1,6 @@
 /** What a backup contains, and what that depends on besides the backup. */
 import { existsSync } from 'node:fs'
-import { recordsOfKind } from '../../../changes/storage.ts'
+import { recordsOfKind } from '../../../changes/store/storage.ts'
 import { countOf, firstLines } from '../../../cli/changes.ts'
 import { edgesInBackup } from '../../../edges/roster/roster.ts'
 import { GATEWAY_KIND, type Labels, labelText } from '../../../model/rules/groups.ts'

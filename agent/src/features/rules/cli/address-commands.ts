@@ -6,7 +6,7 @@ import {
   commonFields,
   withCommonOptions,
 } from '../../../changes/cli/kind-commands.ts'
-import { RuleRights } from '../../../changes/rights.ts'
+import { RuleRights } from '../../../changes/plan/rights.ts'
 import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'

@@ -8,7 +8,7 @@ import {
   type Rules,
 } from '../../../changes/cli/import.ts'
 import { readInput } from '../../../changes/cli/input.ts'
-import { RuleRights } from '../../../changes/rights.ts'
+import { RuleRights } from '../../../changes/plan/rights.ts'
 import { firstLines } from '../../../cli/changes.ts'
 import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'

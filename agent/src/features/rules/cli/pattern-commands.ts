@@ -1,7 +1,6 @@
 /** `redirect`, `header` and `purge`: the rules that apply to a pattern of URLs. */
 
 import { Option } from 'commander'
-import { serialAt } from '../../../changes/change-plan.ts'
 import { changeRules, setRules } from '../../../changes/cli/changes.ts'
 import {
   addImportCommand,
@@ -18,6 +17,7 @@ import {
   commonFields,
   withCommonOptions,
 } from '../../../changes/cli/kind-commands.ts'
+import { serialAt } from '../../../changes/plan/change-plan.ts'
 import { did } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { usageError } from '../../../cli/command-error.ts'

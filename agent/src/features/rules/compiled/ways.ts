@@ -12,7 +12,7 @@
  */
 import { chmodSync, mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { markerDirectory, markersOf } from '../../../changes/versions.ts'
+import { markerDirectory, markersOf } from '../../../changes/active/versions.ts'
 import type { Logger } from '../../../lib/logger.ts'
 import type { Workers } from '../../../model/rules/compiled.ts'
 import type { Clock } from '../../../os/clock.ts'

@@ -8,9 +8,9 @@
  *
  * A later write of a rule first unpacks the part that has it.
  */
-import type { Operation } from '../machine/kv/transaction.ts'
-import type { CommonFields, RulesChanged } from '../model/rules/api-types.ts'
-import { type RecordReader, Records, type Stored } from '../platform/records.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { CommonFields, RulesChanged } from '../../model/rules/api-types.ts'
+import { type RecordReader, Records, type Stored } from '../../platform/records.ts'
 
 export interface ImportRecord {
   readonly id: string

@@ -1,5 +1,5 @@
 /**
- * The leader's writes of the staged change (changes/staged.ts), and what it means for all other writes:
+ * The leader's writes of the staged change (changes/staging/staged.ts), and what it means for all other writes:
  *
  *     a write that the stager wants     becomes the staged change; refused while there is another
  *     a ban, purge, label or verdict    passes. If the same rule is staged, it leaves the staged change
@@ -9,19 +9,19 @@
  */
 
 import { createHash, randomUUID } from 'node:crypto'
-import { parsedOrNull } from '../lib/parsed-or-null.ts'
-import type { Work } from '../lib/work.ts'
-import type { Operation } from '../machine/kv/transaction.ts'
-import type { CommonFields, RuleChange, RulesChanged } from '../model/rules/api-types.ts'
-import { GATEWAY_KIND, GROUP_KIND } from '../model/rules/groups.ts'
-import { RULES_12_LEVEL } from '../model/rules/kind.ts'
-import { finishInTurns } from '../os/turns.ts'
-import { NEEDS_UPGRADE } from '../platform/feature-level.ts'
-import { catchUp, commit, type RecordNode } from '../platform/records.ts'
-import { ChangePlan } from './change-plan.ts'
-import type { WritingNode } from './import-store.ts'
-import { storedRule } from './recording.ts'
-import type { RuleSet } from './rule-set.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { Work } from '../../lib/work.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { CommonFields, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
+import { GATEWAY_KIND, GROUP_KIND } from '../../model/rules/groups.ts'
+import { RULES_12_LEVEL } from '../../model/rules/kind.ts'
+import { finishInTurns } from '../../os/turns.ts'
+import { NEEDS_UPGRADE } from '../../platform/feature-level.ts'
+import { catchUp, commit, type RecordNode } from '../../platform/records.ts'
+import type { RuleSet } from '../active/rule-set.ts'
+import { storedRule } from '../history/recording.ts'
+import { ChangePlan } from '../plan/change-plan.ts'
+import { BadRule, kindNamed, parseId, RolloutRunning, splitName } from '../plan/validation.ts'
 import {
   type Author,
   type CheckedWrite,
@@ -31,12 +31,12 @@ import {
   type RuleWrite,
   type Stages,
   THE_CLUSTER,
-} from './rule-writer.ts'
+} from '../rule-writer.ts'
+import type { WritingNode } from '../store/import-store.ts'
+import { type Head, headOperations } from '../store/storage.ts'
+import { partsOf, type RuleWrites } from '../store/stored-import.ts'
 import type { RolloutStart, RuleWriteMap, Stager } from './staged.ts'
-import { type Head, headOperations } from './storage.ts'
-import { partsOf, type RuleWrites } from './stored-import.ts'
 import { STAGED, STAGED_PARTS, type Staged, type StagedRecord } from './stored-stage.ts'
-import { BadRule, kindNamed, parseId, RolloutRunning, splitName } from './validation.ts'
 
 /** A write of only these passes at once. Withdrawing a purge would bring the purged pages back. */
 const NEVER_STAGED: readonly string[] = ['health', 'registered', 'purge', GATEWAY_KIND]

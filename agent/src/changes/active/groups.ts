@@ -1,6 +1,6 @@
 /** Which gateway is in which group, by the stored rules. */
-import { type Labels, selects } from '../model/rules/groups.ts'
-import type { RuleView } from '../model/rules/kind.ts'
+import { type Labels, selects } from '../../model/rules/groups.ts'
+import type { RuleView } from '../../model/rules/kind.ts'
 import { GATEWAY, GROUP } from './group-kinds.ts'
 
 export class Groups {

@@ -1,7 +1,7 @@
 /** No rule may send visitors to a socket of ours, whatever the settings call it and whichever link leads there. */
 import { realpath } from 'node:fs/promises'
-import type { CommonFields } from '../model/rules/api-types.ts'
-import type { RuleKind } from '../model/rules/kind.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 import { badRule } from './validation.ts'
 
 export interface NamedSocket {

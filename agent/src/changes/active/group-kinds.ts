@@ -1,11 +1,11 @@
 /** The labels of a gateway, and a group: see model/rules/groups.ts. nginx gets neither. */
 
 import { z } from 'zod'
-import { LABELS } from '../config/labels.ts'
-import type { CommonFields } from '../model/rules/api-types.ts'
-import { GATEWAY_KIND, GROUP_KIND, labelText } from '../model/rules/groups.ts'
-import { COMMON_FIELDS, GROUP_NAME, type RuleKind, wholeCompiler } from '../model/rules/kind.ts'
-import { NODE_ID } from '../raft/types.ts'
+import { LABELS } from '../../config/labels.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import { GATEWAY_KIND, GROUP_KIND, labelText } from '../../model/rules/groups.ts'
+import { COMMON_FIELDS, GROUP_NAME, type RuleKind, wholeCompiler } from '../../model/rules/kind.ts'
+import { NODE_ID } from '../../raft/types.ts'
 
 const { reason, applied } = COMMON_FIELDS
 const gatewaySchema = z.strictObject({ reason, applied, labels: LABELS })

@@ -1,8 +1,8 @@
 /** Checks one rule: before the command line sends it, before the leader stores it, and when an agent reads it. */
 import type { z } from 'zod'
-import { meantBy } from '../lib/nearest.ts'
-import type { CommonFields } from '../model/rules/api-types.ts'
-import type { RuleKind } from '../model/rules/kind.ts'
+import { meantBy } from '../../lib/nearest.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
 
 /** The message names the rule and its mistake. */
 export class BadRule extends Error {

@@ -1,9 +1,9 @@
 /** How large the zone for rules is on each gateway. Members tell each other when theirs changes, and when they are asked. */
 
-import type { RuleRoom } from '../model/rules/api-types.ts'
-import { NOTICE } from '../node/notices.ts'
-import type { Clock } from '../os/clock.ts'
-import type { NodeId } from '../raft/types.ts'
+import type { RuleRoom } from '../../model/rules/api-types.ts'
+import { NOTICE } from '../../node/notices.ts'
+import type { Clock } from '../../os/clock.ts'
+import type { NodeId } from '../../raft/types.ts'
 import { DEFAULT_CAPACITY } from './room.ts'
 
 /** In bytes. A capacity of 0: the member knows of no zone. */

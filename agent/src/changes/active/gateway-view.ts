@@ -2,14 +2,14 @@
  * Decides which rules one gateway applies: the stored rules, with the staged change on top if it has reached the gateway,
  * without those of groups that the gateway is not in. nginx's memory, the compiler, limits and `explain` all get these.
  */
-import type { Work } from '../lib/work.ts'
-import type { CommonFields, RuleFault } from '../model/rules/api-types.ts'
-import { isMembershipKind, selects } from '../model/rules/groups.ts'
-import type { RuleKind } from '../model/rules/kind.ts'
+import type { Work } from '../../lib/work.ts'
+import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
+import { isMembershipKind, selects } from '../../model/rules/groups.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { splitName } from '../plan/validation.ts'
+import type { RuleWriteMap } from '../staging/staged.ts'
 import { CompiledRules, type RowsChanged } from './active-rules.ts'
 import { GATEWAY, GROUP } from './group-kinds.ts'
-import type { RuleWriteMap } from './staged.ts'
-import { splitName } from './validation.ts'
 
 export interface GatewayViewOptions {
   readonly kinds: readonly RuleKind[]

@@ -8,9 +8,9 @@
  * The feed does not tell which records have changed. So each write raises the version and lists its rules in
  * the journal, a ring of records: an agent that has version 6 reads one rule, not all 100,000. stored-import.ts has the records of larger writes.
  */
-import type { Operation } from '../machine/kv/transaction.ts'
-import type { CommonFields } from '../model/rules/api-types.ts'
-import { type RecordReader, Records } from '../platform/records.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import { type RecordReader, Records } from '../../platform/records.ts'
 
 /** by `kind/id` */
 export const RULES = new Records<CommonFields>('rules/')

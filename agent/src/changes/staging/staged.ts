@@ -3,8 +3,8 @@
  * dropping it restores them everywhere. There is one at a time: traffic could not tell which of two has done harm.
  * features/rules stores it and applies it; the `Stager` decides what is staged, and how far it goes.
  */
-import type { Operation } from '../machine/kv/transaction.ts'
-import type { CommonFields, RulesChanged } from '../model/rules/api-types.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { CommonFields, RulesChanged } from '../../model/rules/api-types.ts'
 
 /** by `kind/id`; null deletes */
 export type RuleWriteMap = ReadonlyMap<string, CommonFields | null>

@@ -1,11 +1,11 @@
 /** The rules as the history sees them: who may see and restore a recorded one, and the changes that bring it back. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Work } from '../lib/work.ts'
-import type { RuleChange, RuleFields } from '../model/rules/api-types.ts'
-import type { RuleKind } from '../model/rules/kind.ts'
-import { finishInTurns } from '../os/turns.ts'
-import type { RecordReader } from '../platform/records.ts'
-import type { RecordedObject } from './history/storage.ts'
+import type { Work } from '../../lib/work.ts'
+import type { RuleChange, RuleFields } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { finishInTurns } from '../../os/turns.ts'
+import type { RecordReader } from '../../platform/records.ts'
+import type { RuleRights } from '../plan/rights.ts'
 import {
   type Registered,
   recordedState,
@@ -13,8 +13,8 @@ import {
   storedRule,
   UNREADABLE,
 } from './recording.ts'
-import type { RuleRights } from './rights.ts'
 import { FORMER_SECRETS, FORMER_SECRETS_DAYS, joinSecrets, type Split } from './secrets.ts'
+import type { RecordedObject } from './storage.ts'
 
 export type Side = 'before' | 'after'
 

@@ -2,7 +2,7 @@
  * Tells the bans and purges of programs from those of people. fail2ban and an operator may be the same user, so this goes by
  * what is written and how. A wrong judgement loses nothing: the change is in the other lane, and `undo` takes it back from either.
  */
-import type { ChangedObject, Origin } from '../model/history/api-types.ts'
+import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
 
 /** So many such changes in a minute, all with the same author and notes, are no person's. */
 const PER_MINUTE_MAX = 10

@@ -1,8 +1,8 @@
 /** Writes that the cluster makes by itself, such as health verdicts. They share log entries, and give way to operators. */
-import type { Operation } from '../machine/kv/transaction.ts'
-import type { RuleChange } from '../model/rules/api-types.ts'
-import type { Clock } from '../os/clock.ts'
-import type { RuleWrite } from './rule-writer.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { RuleChange } from '../../model/rules/api-types.ts'
+import type { Clock } from '../../os/clock.ts'
+import type { RuleWrite } from '../rule-writer.ts'
 
 interface Waiting {
   readonly change: RuleChange

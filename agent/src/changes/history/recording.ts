@@ -1,16 +1,16 @@
 /** What the history gets of a write of rules. restoring.ts is the way back. */
-import type { Work } from '../lib/work.ts'
-import type { Operation } from '../machine/kv/transaction.ts'
-import type { Change, Origin } from '../model/history/api-types.ts'
-import type { CommonFields } from '../model/rules/api-types.ts'
-import { finishInTurns } from '../os/turns.ts'
-import { commit, type RecordNode } from '../platform/records.ts'
-import { type PreparedChange, prepareChange } from './history/record.ts'
-import type { RecordedObject } from './history/storage.ts'
+import type { Work } from '../../lib/work.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import type { Change, Origin } from '../../model/history/api-types.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import { finishInTurns } from '../../os/turns.ts'
+import { commit, type RecordNode } from '../../platform/records.ts'
+import type { RuleSet } from '../active/rule-set.ts'
+import { splitName } from '../plan/validation.ts'
+import { type PreparedChange, prepareChange } from './record.ts'
 import { RoutineJudge } from './routine.ts'
-import type { RuleSet } from './rule-set.ts'
 import { FORMER_SECRETS, FORMER_SECRETS_DAYS, type Split, splitSecrets } from './secrets.ts'
-import { splitName } from './validation.ts'
+import type { RecordedObject } from './storage.ts'
 
 export interface Recorded {
   /** for the history */

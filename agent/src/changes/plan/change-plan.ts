@@ -1,24 +1,24 @@
 /** Turns the changes of one request into the rules to store. */
 
-import type { Work } from '../lib/work.ts'
+import type { Work } from '../../lib/work.ts'
 import {
   CHANGES_MAX,
   type CommonFields,
   type RuleChange,
   type RuleFields,
   type RulesChanged,
-} from '../model/rules/api-types.ts'
+} from '../../model/rules/api-types.ts'
 import {
   RULES_12_LEVEL,
   RULES_13_LEVEL,
   type RuleKind,
   type RuleView,
-} from '../model/rules/kind.ts'
-import { NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../platform/feature-level.ts'
+} from '../../model/rules/kind.ts'
+import { NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../../platform/feature-level.ts'
+import type { RuleSet } from '../active/rule-set.ts'
 import { groupConflict } from './group-checks.ts'
 import { type NamedSocket, socketsOf } from './own-sockets.ts'
 import type { RuleRights } from './rights.ts'
-import type { RuleSet } from './rule-set.ts'
 import {
   aboutRule,
   badRule,

@@ -1,8 +1,12 @@
 /** The leader collects the requests of an import in its memory. Until the last one has come, nothing is stored. */
-import { thousands } from '../lib/thousands.ts'
-import { IMPORT_CHANGES_MAX, type ImportPart, type RuleChange } from '../model/rules/api-types.ts'
-import type { Cancel, Clock } from '../os/clock.ts'
-import type { RuleWrite } from './rule-writer.ts'
+import { thousands } from '../../lib/thousands.ts'
+import {
+  IMPORT_CHANGES_MAX,
+  type ImportPart,
+  type RuleChange,
+} from '../../model/rules/api-types.ts'
+import type { Cancel, Clock } from '../../os/clock.ts'
+import type { RuleWrite } from '../rule-writer.ts'
 
 export type Progress =
   | RuleWrite

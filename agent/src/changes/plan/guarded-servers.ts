@@ -1,7 +1,7 @@
 /** The servers to which only an admin may send visitors, since a gateway reaches there what they cannot reach by themselves. */
 import { BlockList, isIP } from 'node:net'
-import { parsedOrNull } from '../lib/parsed-or-null.ts'
-import { parseHostPort } from '../os/sockets.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { parseHostPort } from '../../os/sockets.ts'
 
 export interface MemberAddresses {
   readonly address: string

@@ -1,9 +1,9 @@
 /** Rules that are in force, with those that derive from them, and their compilation into rows for nginx. */
-import { messageOf } from '../lib/error-message.ts'
-import type { Work } from '../lib/work.ts'
-import type { CommonFields, RuleFault } from '../model/rules/api-types.ts'
-import type { Compiler, RuleKind, RuleView } from '../model/rules/kind.ts'
-import { kindNamed } from './validation.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import type { Work } from '../../lib/work.ts'
+import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
+import type { Compiler, RuleKind, RuleView } from '../../model/rules/kind.ts'
+import { kindNamed } from '../plan/validation.ts'
 import { KindRows } from './versions.ts'
 
 type OnUpdate = (kind: RuleKind, id: string, rule: CommonFields | null) => void

@@ -1,8 +1,8 @@
 /** The leader's part of stored-import.ts. The caller lets only one write of rules run at a time, except for `writeParts`. */
-import type { Operation } from '../machine/kv/transaction.ts'
-import { RULES_12_LEVEL } from '../model/rules/kind.ts'
-import type { NodeStatus } from '../node/node-api.ts'
-import { commit, type RecordNode } from '../platform/records.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
+import { RULES_12_LEVEL } from '../../model/rules/kind.ts'
+import type { NodeStatus } from '../../node/node-api.ts'
+import { commit, type RecordNode } from '../../platform/records.ts'
 import { headOperations, readHead, ruleOperations } from './storage.ts'
 import { IMPORT, PARTS, type RuleWrites, readPacked, readPart } from './stored-import.ts'
 

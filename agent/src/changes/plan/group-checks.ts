@@ -1,7 +1,7 @@
 /** What the leader checks about groups. A gateway that applies a rule must also get the rules that it requires. */
-import type { CommonFields } from '../model/rules/api-types.ts'
-import type { RuleKind, RuleView } from '../model/rules/kind.ts'
-import { GROUP } from './group-kinds.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
+import { GROUP } from '../active/group-kinds.ts'
 import { kindNamed } from './validation.ts'
 
 /** Why a change does not fit the groups; null if it does. @param rule null: removed, or off */

@@ -1,13 +1,13 @@
 /** The parsed rules in an agent's memory: those of the whole cluster, and in `here` those that its gateway applies. */
-import { messageOf } from '../lib/error-message.ts'
-import type { Work } from '../lib/work.ts'
-import type { CommonFields, RuleFault } from '../model/rules/api-types.ts'
-import { introduce, type Reviewer, type RuleKind, type RuleView } from '../model/rules/kind.ts'
-import type { Stored } from '../platform/records.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import type { Work } from '../../lib/work.ts'
+import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
+import { introduce, type Reviewer, type RuleKind, type RuleView } from '../../model/rules/kind.ts'
+import type { Stored } from '../../platform/records.ts'
+import { kindNamed, parseRule, splitName } from '../plan/validation.ts'
+import type { Staged } from '../staging/stored-stage.ts'
 import { ActiveRules, type CompiledRules, type RowsChanged } from './active-rules.ts'
 import { GatewayView } from './gateway-view.ts'
-import type { Staged } from './stored-stage.ts'
-import { kindNamed, parseRule, splitName } from './validation.ts'
 
 export interface StoredRule {
   readonly rule: CommonFields

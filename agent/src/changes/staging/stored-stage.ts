@@ -1,5 +1,5 @@
 /**
- * The records of the staged change (changes/staged.ts):
+ * The records of the staged change (changes/staging/staged.ts):
  *
  *     \0rules-staged            {"id":7,"gateways":["node2"],"parts":1,…}
  *     \0rules-staged-parts/0    {"id":7,"rules":[[name, rule], …]}
@@ -8,13 +8,13 @@
  */
 
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import type { Origin } from '../model/history/api-types.ts'
-import type { CommonFields } from '../model/rules/api-types.ts'
-import type { RuleKind } from '../model/rules/kind.ts'
-import { type RecordReader, Records, type Stored } from '../platform/records.ts'
+import type { Origin } from '../../model/history/api-types.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { type RecordReader, Records, type Stored } from '../../platform/records.ts'
+import { kindNamed, parseRule, splitName } from '../plan/validation.ts'
+import type { RuleWrites } from '../store/stored-import.ts'
 import type { RuleWriteMap, StagedChange } from './staged.ts'
-import type { RuleWrites } from './stored-import.ts'
-import { kindNamed, parseRule, splitName } from './validation.ts'
 
 export interface StagedRecord extends StagedChange {
   readonly parts: number

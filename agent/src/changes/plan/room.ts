@@ -1,12 +1,12 @@
 /** Whether a change fits into the memory of the smallest gateway. The leader asks before it stores anything. */
 
-import { ROW_BYTES_MAX } from '../compiler/native-tables.ts'
-import { thousands } from '../lib/thousands.ts'
-import type { Work } from '../lib/work.ts'
-import type { CommonFields, RuleRoom } from '../model/rules/api-types.ts'
-import type { RowChanges, RuleKind, RuleView } from '../model/rules/kind.ts'
+import { ROW_BYTES_MAX } from '../../compiler/native-tables.ts'
+import { thousands } from '../../lib/thousands.ts'
+import type { Work } from '../../lib/work.ts'
+import type { CommonFields, RuleRoom } from '../../model/rules/api-types.ts'
+import type { RowChanges, RuleKind, RuleView } from '../../model/rules/kind.ts'
+import { rowBytes, slabBytes } from '../active/versions.ts'
 import { BadRule } from './validation.ts'
-import { rowBytes, slabBytes } from './versions.ts'
 
 /** For a cluster in which no gateway has shared memory: that of `--edge-reads 64m`. */
 export const DEFAULT_CAPACITY = 128 * 1024 * 1024

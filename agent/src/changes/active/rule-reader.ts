@@ -1,11 +1,11 @@
 /** Brings a `RuleSet` up to the records of this node. It stops only between two writes, so no gateway gets a part of one. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import type { CommonFields } from '../model/rules/api-types.ts'
-import type { RecordReader, Stored } from '../platform/records.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { RecordReader, Stored } from '../../platform/records.ts'
+import { readStaged } from '../staging/stored-stage.ts'
+import { type Head, RULES, readHead, readJournal } from '../store/storage.ts'
+import { readPacked, readPart } from '../store/stored-import.ts'
 import type { RuleSet } from './rule-set.ts'
-import { type Head, RULES, readHead, readJournal } from './storage.ts'
-import { readPacked, readPart } from './stored-import.ts'
-import { readStaged } from './stored-stage.ts'
 
 const RULES_PER_TURN = 125
 /** Writes may come faster than all rules can be read. Then rules that are nearly current are better than none. */

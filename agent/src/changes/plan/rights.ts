@@ -5,10 +5,10 @@
  * What must never happen: a token writes unless the rule is its own both as it is stored and as it will be; its rule moves
  * ahead of somebody else's.
  */
-import type { Work } from '../lib/work.ts'
-import { CHANGES_MAX, type CommonFields } from '../model/rules/api-types.ts'
-import type { RuleKind } from '../model/rules/kind.ts'
-import type { Scopes } from '../model/scopes.ts'
+import type { Work } from '../../lib/work.ts'
+import { CHANGES_MAX, type CommonFields } from '../../model/rules/api-types.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import type { Scopes } from '../../model/scopes.ts'
 import { type MemberAddresses, whyGuarded } from './guarded-servers.ts'
 import { BadRule } from './validation.ts'
 
