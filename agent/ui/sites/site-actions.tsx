@@ -1,7 +1,7 @@
 /** The buttons of a site. */
 import type { JSX } from 'preact'
 import type { SiteChanged, SiteInfo } from '../../src/model/sites/api-types.ts'
-import { placesOf } from '../../src/model/sites/parts.ts'
+import { locationsOf } from '../../src/model/sites/parts.ts'
 import { getJson, writeJson } from '../lib/api.ts'
 import { download } from '../lib/download.ts'
 import { commandLine } from '../lib/format.ts'
@@ -18,7 +18,7 @@ export function SiteActions({ site }: { readonly site: SiteInfo }): JSX.Element 
   const { name, spec } = site
   return (
     <>
-      {placesOf(spec).some(([, { cache }]) => cache) && (
+      {locationsOf(spec).some(([, { cache }]) => cache) && (
         <Button onClick={() => askToPurge(site)}>Purge the cache</Button>
       )}
       <Button onClick={() => askForMaintenance(site)}>

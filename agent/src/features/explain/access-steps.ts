@@ -2,13 +2,13 @@
 import { hash } from 'node:crypto'
 import type { Outcome } from '../../model/explain.ts'
 import { contains, parseNetwork } from '../../model/network.ts'
-import type { Place } from '../../model/sites/parts.ts'
+import type { SiteLocation } from '../../model/sites/parts.ts'
 import { hashPassword } from '../../model/sites/passwords.ts'
 import { credentialsOf } from './script.ts'
 import type { Visit } from './visit.ts'
 import { refused, type Trail } from './world.ts'
 
-type Access = NonNullable<Place['access']>
+type Access = NonNullable<SiteLocation['access']>
 
 /** @param address null: one that is on no list @returns null if the request may get in */
 export function checkAccess(

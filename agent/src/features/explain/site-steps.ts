@@ -1,8 +1,8 @@
 /** What a site does with a request that has passed the rules: as features/sites/compiled/site-text.ts has nginx do it. */
 import type { Outcome } from '../../model/explain.ts'
 import { credentialHeadersOf, hasUnnamedVisitors } from '../../model/sites/credentials.ts'
-import { pathKey, placeFor } from '../../model/sites/parts.ts'
-import { type FullPlace, fullPlaces } from '../../model/sites/places.ts'
+import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
+import { locationFor, pathKey } from '../../model/sites/parts.ts'
 import { isForwarded } from '../../model/sites/ports.ts'
 import { fallbackOf, isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -47,8 +47,8 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   if (!isSentOn && isOddSpelling(site, visit.target, path)) return trail.end('path', ODD_SPELLING)
   if (path.startsWith(CHALLENGES)) return trail.end('path', CHALLENGE)
   if (isSentOn) return trail.end('site', toHttps(world, visit))
-  const [whole, ...places] = fullPlaces(site)
-  const covering = placeFor(site, path)
+  const [whole, ...places] = resolveLocations(site)
+  const covering = locationFor(site, path)
   const place = places.find((_, at) => site.paths?.[at] === covering) ?? whole
   trail.facts.path = pathKey(place)
   trail.note('path', `${pathKey(place)} ${targetOf(place)}`)
@@ -68,7 +68,7 @@ function toHttps({ ports }: World, visit: Visit): Outcome {
   return redirected(308, location, 'the site sends HTTP to HTTPS')
 }
 
-function targetOf({ pool, redirect, directory, strip }: FullPlace): string {
+function targetOf({ pool, redirect, directory, strip }: ResolvedLocation): string {
   if (pool !== undefined) return `goes to the pool ${pool}${strip ? ', without this prefix' : ''}`
   if (redirect !== undefined) return `redirects to ${redirect}`
   return directory === undefined ? 'leads nowhere' : `is served from ${directory}`
@@ -78,7 +78,7 @@ function targetOf({ pool, redirect, directory, strip }: FullPlace): string {
 function beforeAccess(
   { world, scene: { visit } }: Arrival,
   id: string,
-  place: FullPlace,
+  place: ResolvedLocation,
 ): Outcome | null {
   const size = bodySizeOf(place)
   const bytes = Number.parseInt(size, 10) * 1024 ** ('kmg'.indexOf(size.slice(-1)) + 1)
@@ -97,7 +97,7 @@ export function withSlash(visit: Visit): Outcome {
   return redirected(301, location, 'this path needs a final slash')
 }
 
-function rootFault(world: World, id: string, { directory }: FullPlace): string | undefined {
+function rootFault(world: World, id: string, { directory }: ResolvedLocation): string | undefined {
   const start = `the directory ${directory} is not below `
   return problemsOf(world, id).find(({ problem }) => problem.startsWith(start))?.problem
 }
@@ -105,7 +105,7 @@ function rootFault(world: World, id: string, { directory }: FullPlace): string |
 function ownAnswer(
   { world, scene: { visit }, trail }: Arrival,
   id: string,
-  place: FullPlace,
+  place: ResolvedLocation,
 ): Outcome {
   const { redirect, directory, status = 301 } = place
   if (redirect !== undefined)
@@ -122,7 +122,7 @@ function ownAnswer(
   return trail.end('path', refused('no-path', 404, why))
 }
 
-function fileOf({ exact, base }: FullPlace, path: string): string {
+function fileOf({ exact, base }: ResolvedLocation, path: string): string {
   const rest = exact && base !== '' ? path.slice(path.lastIndexOf('/')) : path.slice(base.length)
   return rest.replace(/\/$/, '/index.html')
 }
@@ -131,7 +131,7 @@ function queryOf({ query }: Visit): string {
   return query === '' ? '' : `?${query}`
 }
 
-function locationOf({ redirect = '', keepPath, base }: FullPlace, visit: Visit): string {
+function locationOf({ redirect = '', keepPath, base }: ResolvedLocation, visit: Visit): string {
   const [, target = '', query = queryOf(visit), fragment = ''] =
     /^([^?#]*)(\?[^#]*)?(#.*)?$/.exec(asUrl(redirect)) ?? []
   const start = `${asUrl(base)}/`
@@ -141,13 +141,13 @@ function locationOf({ redirect = '', keepPath, base }: FullPlace, visit: Visit):
 }
 
 /** Why the request shares only public responses; null if it has no credentials. */
-function credentialOf(visit: Visit, place: FullPlace): string | null {
+function credentialOf(visit: Visit, place: ResolvedLocation): string | null {
   const header = credentialHeadersOf(place).find(name => headerValue(visit, name))
   if (header !== undefined) return `the request has the header ${header}`
   return hasUnnamedVisitors(place) ? 'the access service may have recognised the visitor' : null
 }
 
-function noteCache({ world, scene, trail }: Arrival, place: FullPlace): void {
+function noteCache({ world, scene, trail }: Arrival, place: ResolvedLocation): void {
   if (!place.cacheShared && headerValue(scene.visit, 'authorization')) {
     trail.note('cache', 'bypassed: the request has the header Authorization')
     return

@@ -4,7 +4,13 @@ import { meantBy } from '../../lib/nearest.ts'
 import type { CommonFields, RuleChange } from '../../model/rules/api-types.ts'
 import type { FieldError } from '../../model/sites/api-types.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
-import { type Place, pathKey, placesOf, poolsOf, type SpecPlace } from '../../model/sites/parts.ts'
+import {
+  locationsOf,
+  pathKey,
+  poolsOf,
+  type SiteLocation,
+  type SpecLocation,
+} from '../../model/sites/parts.ts'
 import { hashPassword } from '../../model/sites/passwords.ts'
 import { poolNameOf } from '../../model/sites/pool-names.ts'
 import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../model/sites/site.ts'
@@ -79,10 +85,11 @@ export function indexOf(name: string, stored: Stored): number {
 
 /** The site with the servers of its own pools. `planSite` makes the same rules of it. */
 export function specOf(name: string, site: Site, stored: Stored): SiteSpec {
-  const withServers = <Own extends Place>(place: Own): Own => {
-    const pool = storedPool(place.pool ?? '', stored)
-    if (pool?.site !== name || place.pool !== poolNameOf(name, pathKey(place))) return place
-    return { ...place, pool: undefined, ...serverFieldsOf(pool, place) }
+  const withServers = <Own extends SiteLocation>(location: Own): Own => {
+    const pool = storedPool(location.pool ?? '', stored)
+    if (pool?.site !== name || location.pool !== poolNameOf(name, pathKey(location)))
+      return location
+    return { ...location, pool: undefined, ...serverFieldsOf(pool, location) }
   }
   const { applied, dryRun, ...fields } = site
   return withoutGaps({ ...withServers(fields), paths: site.paths?.map(withServers) })
@@ -131,19 +138,19 @@ export function planSite(
 /** @param pools gets the site's own @throws BadSite */
 function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string, Pool>): Site {
   const errors: FieldError[] = []
-  const oldPlaces = placesOf(storedSite(name, stored) ?? {}).map(([, place]) => place)
-  const [own, ...paths] = placesOf(spec).map(([prefix, place]): SpecPlace => {
-    const { to, backup, check, balance, slowStart, ...rest } = place
-    const key = pathKey(place)
+  const oldPlaces = locationsOf(storedSite(name, stored) ?? {}).map(([, location]) => location)
+  const [own, ...paths] = locationsOf(spec).map(([prefix, location]): SpecLocation => {
+    const { to, backup, check, balance, slowStart, ...rest } = location
+    const key = pathKey(location)
     const before = oldPlaces.find(each => pathKey(each) === key) ?? {}
-    const path = place.exact ? place.path : key
-    const fields = { ...rest, ...(path && { path }), access: accessOf(place, before) }
+    const path = location.exact ? location.path : key
+    const fields = { ...rest, ...(path && { path }), access: accessOf(location, before) }
     if (to === undefined) return fields
     const id = poolNameOf(name, key)
     const old = storedPool(id, stored)
     const result =
       old === undefined || old.site === name
-        ? poolFor(place, { site: name, old, oldTransport: before })
+        ? poolFor(location, { site: name, old, oldTransport: before })
         : [
             {
               field: 'to',
@@ -163,7 +170,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
 }
 
 /** A password that is already stored keeps its hash, so the same spec changes nothing. */
-function accessOf({ access }: SpecPlace, before: Place): Place['access'] {
+function accessOf({ access }: SpecLocation, before: SiteLocation): SiteLocation['access'] {
   if (access?.passwords === undefined) return access
   const { passwords, ...rest } = access
   const known = new Map(Object.entries(before.access?.users ?? {}))

@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import { placesOf } from '../../model/sites/parts.ts'
+import { locationsOf } from '../../model/sites/parts.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import { type SitePlan, type Stored, storedPool } from './changes.ts'
 import { upOf } from './guard.ts'
@@ -20,7 +20,7 @@ export async function grpcWarnings(
   { site, pools }: SitePlan,
   stored: Stored,
 ): Promise<string[]> {
-  const asked = placesOf(site ?? {}).map(
+  const asked = locationsOf(site ?? {}).map(
     async ([, { pool = '', protocol = 'http', path = '' }]) => {
       const known = upOf(storedPool(pool, stored))
       const server = upOf(pools.get(pool)).find(

@@ -1,5 +1,5 @@
 /** Asks the servers of a site once, and keeps a slip from replacing working ones. As the guard of `pool set` does. */
-import { pathKey, placesOf } from '../../model/sites/parts.ts'
+import { locationsOf, pathKey } from '../../model/sites/parts.ts'
 import type { Pool, Prober, ServerProbe } from '../pools/feature.ts'
 import { type SitePlan, type Stored, storedPool, storedSite } from './changes.ts'
 
@@ -56,8 +56,8 @@ export async function whySilent(
 ): Promise<string | null> {
   const old = storedSite(name, stored)
   if (old === undefined || old.off || plan.site === null) return null
-  const reasons = placesOf(plan.site).map(async ([, place]) => {
-    const [, was] = placesOf(old).find(([, each]) => pathKey(each) === pathKey(place)) ?? []
+  const reasons = locationsOf(plan.site).map(async ([, place]) => {
+    const [, was] = locationsOf(old).find(([, each]) => pathKey(each) === pathKey(place)) ?? []
     const before = storedPool(was?.pool ?? '', stored)
     const after = plan.pools.get(place.pool ?? '')
     const leaving = upOf(before).filter(address => !upOf(after).includes(address))

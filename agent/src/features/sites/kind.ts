@@ -3,7 +3,7 @@ import { hash } from 'node:crypto'
 import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
 import { ownRules } from '../../model/sites/own-rules.ts'
-import { namesOf, type Place, placesOf, poolsOf } from '../../model/sites/parts.ts'
+import { locationsOf, namesOf, poolsOf, type SiteLocation } from '../../model/sites/parts.ts'
 import { type Site, type SiteSpec, siteName, siteSchema } from '../../model/sites/site.ts'
 import { masked, needsOf, servicesOf } from './rights.ts'
 
@@ -49,12 +49,12 @@ export const SITE: RuleKind<Site> = {
 }
 
 export function newIn13(site: SiteSpec): string | null {
-  const places = placesOf(site).map(([, place]) => place)
-  const field = FIELDS_OF_13.find(name => places.some(place => place[name] !== undefined))
+  const places = locationsOf(site).map(([, location]) => location)
+  const field = FIELDS_OF_13.find(name => places.some(location => location[name] !== undefined))
   return field === undefined ? null : `the setting ${field}`
 }
 
-function targetOf({ pool, redirect, directory }: Place): string {
+function targetOf({ pool, redirect, directory }: SiteLocation): string {
   if (pool !== undefined) return `to pool ${pool}`
   if (redirect !== undefined) return `redirects to ${redirect}`
   return directory === undefined ? '' : `from ${directory}`

@@ -1,13 +1,13 @@
 /** Between the servers that a spec names for one place, and the pool that holds them. Pure. */
 import { isIP } from 'node:net'
 import type { FieldError } from '../../model/sites/api-types.ts'
-import { protocolOf, type SpecPlace, schemeOf } from '../../model/sites/parts.ts'
+import { protocolOf, type SpecLocation, schemeOf } from '../../model/sites/parts.ts'
 import { POOL, type Pool, type PoolServer, parseServerWord } from '../pools/feature.ts'
 
 type Check = NonNullable<Pool['check']>
-type Protocol = NonNullable<SpecPlace['protocol']>
-type Transport = Pick<SpecPlace, 'protocol' | 'serverTls'>
-export type ServerFields = Pick<SpecPlace, 'to' | 'backup' | 'check' | 'balance' | 'slowStart'>
+type Protocol = NonNullable<SpecLocation['protocol']>
+type Transport = Pick<SpecLocation, 'protocol' | 'serverTls'>
+export type ServerFields = Pick<SpecLocation, 'to' | 'backup' | 'check' | 'balance' | 'slowStart'>
 
 /** Without a check, nobody would learn of a dead server. This one asks nothing of the application. */
 const DEFAULT_CHECK = { path: 'tcp', intervalMs: 5_000, fall: 2, rise: 1 } as const
@@ -23,7 +23,7 @@ interface Context {
 
 /** @param place with `to`. The fields of the errors are those of the place */
 export function poolFor(
-  place: SpecPlace,
+  place: SpecLocation,
   context: Context,
 ): { readonly pool: Pool; readonly transport: Transport } | FieldError[] {
   const words = (['to', 'backup'] as const).flatMap(list =>
@@ -108,7 +108,7 @@ function commonName(servers: readonly PoolServer[]): string | undefined {
   return names.size === 1 && name !== undefined && isIP(name) === 0 ? name : undefined
 }
 
-function checkWordOf(check: Check | undefined): SpecPlace['check'] {
+function checkWordOf(check: Check | undefined): SpecLocation['check'] {
   if (check === undefined) return false
   const isDefault = check.path === 'tcp' && check.intervalMs === DEFAULT_CHECK.intervalMs
   return isDefault ? undefined : check.path
@@ -116,7 +116,7 @@ function checkWordOf(check: Check | undefined): SpecPlace['check'] {
 
 /** What `pool set` has tuned stays. */
 function checkFor(
-  word: SpecPlace['check'],
+  word: SpecLocation['check'],
   transport: Transport,
   context: Context,
 ): object | undefined {

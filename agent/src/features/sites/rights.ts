@@ -1,13 +1,13 @@
 /** What the scope `site:HOST` does not give, and what mere readers do not see. changes/plan/rights.ts applies it. */
 import { hash } from 'node:crypto'
 import type { Need } from '../../model/rules/kind.ts'
-import { type Place, placesOf, poolsOf } from '../../model/sites/parts.ts'
+import { locationsOf, poolsOf, type SiteLocation } from '../../model/sites/parts.ts'
 import { HIDDEN, SECRET_HEADER, type Site } from '../../model/sites/site.ts'
 
 export function needsOf(site: Site): Need[] {
   const { aliases = [], acme = {}, limits = [] } = site
   const forAdmins = [
-    ...placesOf(site).map(([, { directory }]) => directory && `the directory ${directory}`),
+    ...locationsOf(site).map(([, { directory }]) => directory && `the directory ${directory}`),
     // Variables may hold what a site must not read.
     ...limits.map(({ by }) => by?.startsWith('var:') && `a limit by ${by}`),
     // The CAs and their accounts belong to all sites.
@@ -26,19 +26,19 @@ export function needsOf(site: Site): Need[] {
 
 /** `HOST:PORT` of the services that decide on access. */
 export function servicesOf(site: Site): string[] {
-  return placesOf(site).flatMap(([, { access }]) => {
+  return locationsOf(site).flatMap(([, { access }]) => {
     if (access?.service === undefined) return []
     const { hostname, port, protocol } = new URL(access.service.url)
     return `${hostname}:${port || (protocol === 'https:' ? 443 : 80)}`
   })
 }
 
-export function masked<Whole extends Pick<Site, 'paths'> & Place>(site: Whole): Whole {
+export function masked<Whole extends Pick<Site, 'paths'> & SiteLocation>(site: Whole): Whole {
   return { ...maskedPlace(site), ...(site.paths && { paths: site.paths.map(maskedPlace) }) }
 }
 
-function maskedPlace<Own extends Place>(place: Own): Own {
-  const { access, requestHeaders } = place
+function maskedPlace<Own extends SiteLocation>(location: Own): Own {
+  const { access, requestHeaders } = location
   const hidden = (values: Record<string, string>, names: RegExp) =>
     Object.fromEntries(
       Object.entries(values).map(([name, text]) => [
@@ -47,7 +47,7 @@ function maskedPlace<Own extends Place>(place: Own): Own {
       ]),
     )
   return {
-    ...place,
+    ...location,
     ...(access?.users && { access: { ...access, users: hidden(access.users, /^/) } }),
     ...(requestHeaders && { requestHeaders: hidden(requestHeaders, SECRET_HEADER) }),
   }

@@ -1,8 +1,8 @@
 /** Warns of a directory that seems to hold an application: sites run no scripts, and do not serve their source. */
 import { access } from 'node:fs/promises'
 import { join } from 'node:path'
+import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
 import { pathKey } from '../../model/sites/parts.ts'
-import { type FullPlace, fullPlaces } from '../../model/sites/places.ts'
 import { isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
 
@@ -37,8 +37,8 @@ export async function indexWarnings(site: Site | null): Promise<string[]> {
   return (await Promise.all(warnings)).flat()
 }
 
-function directoriesOf(site: Site | null): FullPlace[] {
-  return fullPlaces(site ?? {}).filter(({ directory }) => directory !== undefined)
+function directoriesOf(site: Site | null): ResolvedLocation[] {
+  return resolveLocations(site ?? {}).filter(({ directory }) => directory !== undefined)
 }
 
 function exists(file: string): Promise<boolean> {

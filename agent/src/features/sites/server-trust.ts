@@ -5,7 +5,7 @@ import { isIP } from 'node:net'
 import { connect, createSecureContext, type SecureContext } from 'node:tls'
 import { messageOf } from '../../lib/error-message.ts'
 import { isWildcard } from '../../model/host-names.ts'
-import { placesOf, type SpecPlace } from '../../model/sites/parts.ts'
+import { locationsOf, type SpecLocation } from '../../model/sites/parts.ts'
 import { codeOf } from '../../os/files.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import { ROOT_FILES } from '../../os/trusted-roots.ts'
@@ -18,13 +18,13 @@ const NO_TLS = /^ERR_SSL_(?:WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG)$/
 /** A warning for each of the first servers of the site's own pools. Never rejects. */
 export async function trustWarnings(id: string, { site, pools }: SitePlan): Promise<string[]> {
   let hostRoots: SecureContext | undefined
-  const rootsOf = ({ serverTls }: SpecPlace): SecureContext => {
+  const rootsOf = ({ serverTls }: SpecLocation): SecureContext => {
     if (serverTls?.ca) return createSecureContext({ ca: serverTls.ca })
     const file = ROOT_FILES.find(existsSync)
     hostRoots ??= createSecureContext({ ca: file ? readFileSync(file) : [] })
     return hostRoots
   }
-  const asked = placesOf(site ?? {}).flatMap(([, place]) => {
+  const asked = locationsOf(site ?? {}).flatMap(([, place]) => {
     const { name = id, verify = true } = place.serverTls ?? {}
     if (!place.protocol?.endsWith('s') || !verify || isWildcard(name) || isIP(name)) return []
     const servers = upOf(pools.get(place.pool ?? '')).filter(each => !/^(?:unix|srv):\D/.test(each))

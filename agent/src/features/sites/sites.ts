@@ -16,7 +16,7 @@ import { hasInForce } from '../../model/gateways/state.ts'
 import { membersFor } from '../../model/rules/groups.ts'
 import type { SiteInfo, SiteStatus } from '../../model/sites/api-types.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
-import { namesOf, pathKey, placesOf, poolsOf } from '../../model/sites/parts.ts'
+import { locationsOf, namesOf, pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import type { EdgeSites, Gateways, MemberSites } from '../compiler/feature.ts'
 import {
@@ -135,7 +135,7 @@ export class Sites {
       pools: poolsOf(site).map(pool => ({
         name: pool,
         isOwn: storedPool(pool, stored)?.site === name,
-        paths: placesOf(site).flatMap(([, place]) =>
+        paths: locationsOf(site).flatMap(([, place]) =>
           place.pool === pool ? pathKey(place) || '/' : [],
         ),
         servers: this.#serversOf(pool, survey),

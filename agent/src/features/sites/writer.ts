@@ -8,7 +8,13 @@ import { membersFor } from '../../model/rules/groups.ts'
 import { RULES_12_LEVEL, RULES_13_LEVEL } from '../../model/rules/kind.ts'
 import type { SiteChanged, SiteInfo, SitePut, SiteRemoval } from '../../model/sites/api-types.ts'
 import { changeLines, settingLines } from '../../model/sites/command-words.ts'
-import { namesOf, pathKey, pathsAround, placesOf, type SpecPlace } from '../../model/sites/parts.ts'
+import {
+  locationsOf,
+  namesOf,
+  pathKey,
+  pathsAround,
+  type SpecLocation,
+} from '../../model/sites/parts.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import type { Site, SiteSpec } from '../../model/sites/site.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
@@ -146,7 +152,7 @@ function checkUse(name: string, spec: SiteSpec | null, stored: Stored): void {
     const message = `${own} is a name of the site ${other}; first take it away there`
     return other === undefined ? [] : { field: at === 0 ? 'name' : `aliases.${at - 1}`, message }
   })
-  for (const [prefix, { pool }] of placesOf(spec)) {
+  for (const [prefix, { pool }] of locationsOf(spec)) {
     if (pool === undefined || stored('pool').has(pool) || isPoolNameOf(name, pool)) continue
     const message = `there is no pool ${pool}; create it with "raft-nginx pool set", or name servers`
     errors.push({ field: `${prefix}pool`, message })
@@ -228,11 +234,11 @@ function circleWarnings(
   { http, https, address }: Sites['settings'],
 ): string[] {
   const own = [http, https].map(port => `${address ?? '127.0.0.1'}:${port}`)
-  const keepsHost = (place: SpecPlace): boolean =>
+  const keepsHost = (place: SpecLocation): boolean =>
     !Object.keys({ ...spec?.requestHeaders, ...place.requestHeaders }).some(name =>
       /^host$/i.test(name),
     )
-  return placesOf(spec ?? {})
+  return locationsOf(spec ?? {})
     .flatMap(([, place]) => (keepsHost(place) ? (place.to ?? []) : []))
     .filter(word => own.includes(word.replace(/\*\d+$/, '')))
     .map(

@@ -1,5 +1,5 @@
 /** A site as the options of `site set`. Imports neither Node nor zod, so that the page can show the equal command. */
-import { pathKey, placesOf, type SpecPlace } from './parts.ts'
+import { locationsOf, pathKey, type SpecLocation } from './parts.ts'
 import type { SiteSpec } from './site.ts'
 
 /** By option, without its dashes: the field that it sets. After `--path`, these concern that path. */
@@ -182,7 +182,7 @@ function changedWords(
 }
 
 function settingsOf(spec: SiteSpec): Settings {
-  const all = new Map(placesOf(spec).map(([, place]) => [pathKey(place), ofPlace(place)]))
+  const all = new Map(locationsOf(spec).map(([, place]) => [pathKey(place), ofPlace(place)]))
   const { aliases = [], limits = [] } = spec
   const names =
     aliases.length === 0 ? [] : [['aliases', { words: aliases, text: aliases.join(' ') }] as const]
@@ -206,7 +206,7 @@ function settingsOf(spec: SiteSpec): Settings {
   return all
 }
 
-function ofPlace(place: SpecPlace): Map<string, Setting> {
+function ofPlace(place: SpecLocation): Map<string, Setting> {
   const settings = new Map(ofOptions(PLACE_OPTIONS, place))
   const { access, path } = place
   for (const user of Object.keys(access?.passwords ?? {}))

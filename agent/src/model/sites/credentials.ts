@@ -1,5 +1,5 @@
 /** Which requests may get a response that is meant for one visitor only. For nginx's configuration and for `explain`. */
-import type { Place } from './parts.ts'
+import type { SiteLocation } from './parts.ts'
 
 /** Request headers that carry a credential, or the identity that a proxy in front of the gateway has verified. */
 export const CREDENTIAL_HEADERS: readonly string[] = [
@@ -36,18 +36,18 @@ export const CREDENTIAL_HEADERS: readonly string[] = [
 ]
 
 /** Behind an access service, only the servers can tell that a response may be stored. */
-export function defaultCacheTime({ cache, cacheShared, access }: Place): string | null {
+export function defaultCacheTime({ cache, cacheShared, access }: SiteLocation): string | null {
   return typeof cache === 'string' && (cacheShared || access?.service === undefined) ? cache : null
 }
 
 /** An access service that names no visitor may have recognised one by anything, so each request counts as having credentials. */
-export function hasUnnamedVisitors({ cacheShared, access }: Place): boolean {
+export function hasUnnamedVisitors({ cacheShared, access }: SiteLocation): boolean {
   return !cacheShared && access?.service !== undefined && !access.service.headers?.length
 }
 
 /** Without a default time, the servers decide about responses to requests with cookies, as in RFC 9111. */
-export function credentialHeadersOf(place: Place): string[] {
-  if (place.cacheShared) return []
-  const cookie = defaultCacheTime(place) === null ? [] : ['Cookie']
-  return [...CREDENTIAL_HEADERS, ...cookie, ...(place.credentialHeaders ?? [])]
+export function credentialHeadersOf(location: SiteLocation): string[] {
+  if (location.cacheShared) return []
+  const cookie = defaultCacheTime(location) === null ? [] : ['Cookie']
+  return [...CREDENTIAL_HEADERS, ...cookie, ...(location.credentialHeaders ?? [])]
 }

@@ -3,13 +3,13 @@ import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { RUNS_RULES } from '../rules/limit-fields.ts'
 import type { FieldError } from './api-types.ts'
 import {
+  locationFor,
+  locationsOf,
   namesOf,
   pathKey,
-  placeFor,
-  placesOf,
   protocolOf,
+  type SpecLocation,
   type SpecPath,
-  type SpecPlace,
 } from './parts.ts'
 import type { SiteSpec } from './site.ts'
 
@@ -19,7 +19,7 @@ const ENTRIES_MAX = { headers: 64, requestHeaders: 64, users: 1000 } as const
 const FRAMING = /^(?:content-length|transfer-encoding|connection|upgrade)$/i
 
 /** Fields that mean something only beside one of these. */
-const BESIDE: readonly (readonly [keyof SpecPlace, ...(keyof SpecPlace)[]])[] = [
+const BESIDE: readonly (readonly [keyof SpecLocation, ...(keyof SpecLocation)[]])[] = [
   ['check', 'to'],
   ['backup', 'to'],
   ['balance', 'to'],
@@ -38,8 +38,8 @@ type Candidate = readonly [field: string, message: string | false | undefined]
 export function faultsOf(site: SiteSpec, name: string): FieldError[] {
   const all = [
     ...ofSite(site, name),
-    ...placesOf(site).flatMap(([prefix, place]) =>
-      [...ofTarget(place), ...ofHeaders(place), ofCircle(site, name, place)].map(
+    ...locationsOf(site).flatMap(([prefix, location]) =>
+      [...ofTarget(location), ...ofHeaders(location), ofCircle(site, name, location)].map(
         ([field, message]): Candidate => [prefix + field, message],
       ),
     ),
@@ -54,13 +54,13 @@ export function errorText(errors: readonly FieldError[]): string {
   return errors.map(({ field, message }) => `${field || 'the site'}: ${message}`).join('; ')
 }
 
-function targetsOf(place: SpecPlace): string[] {
-  return TARGETS.filter(field => place[field] !== undefined)
+function targetsOf(location: SpecLocation): string[] {
+  return TARGETS.filter(field => location[field] !== undefined)
 }
 
 function ofSite(site: SiteSpec, name: string): Candidate[] {
   const { aliases = [], tls = 'auto', limits = [] } = site
-  const isEmpty = placesOf(site).every(([, place]) => targetsOf(place).length === 0)
+  const isEmpty = locationsOf(site).every(([, location]) => targetsOf(location).length === 0)
   return [
     ['to', isEmpty && 'a site needs servers, a pool, a redirect or a directory'],
     ['acme', site.acme && tls !== 'auto' && tls !== 'acme' && `has no use with tls ${tls}`],
@@ -79,23 +79,23 @@ function ofSite(site: SiteSpec, name: string): Candidate[] {
   ]
 }
 
-function ofTarget(place: SpecPlace): Candidate[] {
-  const [first, second = ''] = targetsOf(place)
-  const { redirect, directory, check } = place
-  const protocol = protocolOf(place) ?? 'http'
+function ofTarget(location: SpecLocation): Candidate[] {
+  const [first, second = ''] = targetsOf(location)
+  const { redirect, directory, check } = location
+  const protocol = protocolOf(location) ?? 'http'
   return [
     [second, second && `requests go to one place, and ${first} is given too`],
     ...BESIDE.map(
       ([field, ...needed]): Candidate => [
         field,
-        place[field] !== undefined &&
-          needed.every(other => place[other] === undefined) &&
+        location[field] !== undefined &&
+          needed.every(other => location[other] === undefined) &&
           `has no use without ${needed.join(' or ')}`,
       ],
     ),
     [
       'serverTls',
-      place.serverTls && !protocol.endsWith('s') && 'needs the protocol https or grpcs',
+      location.serverTls && !protocol.endsWith('s') && 'needs the protocol https or grpcs',
     ],
     ['check', protocol.startsWith('grpc') && check && check !== 'tcp' && 'must be tcp for gRPC'],
     [
@@ -108,23 +108,23 @@ function ofTarget(place: SpecPlace): Candidate[] {
   ]
 }
 
-function ofCircle(site: SiteSpec, name: string, place: SpecPlace): Candidate {
-  const { redirect } = place
+function ofCircle(site: SiteSpec, name: string, location: SpecLocation): Candidate {
+  const { redirect } = location
   const base = `https://${name.replace('*', 'any')}`
   if (redirect === undefined || !URL.canParse(redirect, base)) return ['redirect', false]
   const { hostname, port, pathname } = new URL(redirect, base)
   const isOwn = !redirect.includes('//') || (port === '' && namesOf(name, site).includes(hostname))
   const path = parsedOrNull(() => decodeURIComponent(pathname)) ?? pathname
-  const isCircle = isOwn && placeFor(site, path) === place
+  const isCircle = isOwn && locationFor(site, path) === location
   return [
     'redirect',
     isCircle && `leads back to itself; a redirect between two names needs two sites`,
   ]
 }
 
-function ofHeaders(place: SpecPlace): Candidate[] {
-  const { headers = {}, requestHeaders = {} } = place
-  const users = { ...place.access?.users, ...place.access?.passwords }
+function ofHeaders(location: SpecLocation): Candidate[] {
+  const { headers = {}, requestHeaders = {} } = location
+  const users = { ...location.access?.users, ...location.access?.passwords }
   const many = (field: keyof typeof ENTRIES_MAX, entries: object) =>
     Object.keys(entries).length > ENTRIES_MAX[field] && `the limit is ${ENTRIES_MAX[field]}`
   const named = Object.entries({ headers, requestHeaders }).flatMap(([field, values]) =>

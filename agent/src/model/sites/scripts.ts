@@ -1,5 +1,5 @@
 /** Which file names are the source of server-side scripts. nginx and `explain` use the same regular expression. */
-import type { Place } from './parts.ts'
+import type { SiteLocation } from './parts.ts'
 
 /** Also with any further suffix, as in `config.php.bak`, `config.php~` and `config.php-dist`. */
 const SERVER_PAGES = String.raw`php\w{0,16}|phtml?|pht|phar|inc|aspx?|as[acmh]x|(?:cs|vb)html|jsp[xf]?|cf[mc]|erb|f?cgi|wsgi|psgi`
@@ -22,12 +22,12 @@ export const SCRIPT_PATH = [
 const SCRIPT = new RegExp(SCRIPT_PATH, 'i')
 
 /** Whether a directory with this setting treats a file with this path as missing. */
-export function isHiddenScript(path: string, { serveScripts }: Place): boolean {
+export function isHiddenScript(path: string, { serveScripts }: SiteLocation): boolean {
   return !serveScripts && SCRIPT.test(path)
 }
 
 /** A fallback that is a script is not used: every unknown path would show its source. */
-export function fallbackOf(place: Place): string | undefined {
-  const { fallback } = place
-  return fallback !== undefined && isHiddenScript(fallback, place) ? undefined : fallback
+export function fallbackOf(location: SiteLocation): string | undefined {
+  const { fallback } = location
+  return fallback !== undefined && isHiddenScript(fallback, location) ? undefined : fallback
 }

@@ -2,7 +2,7 @@
 import type { z } from 'zod'
 import type { RuleFields } from '../../../model/rules/api-types.ts'
 import { ALL_GATEWAYS, isMembershipKind } from '../../../model/rules/groups.ts'
-import { placesOf } from '../../../model/sites/parts.ts'
+import { locationsOf } from '../../../model/sites/parts.ts'
 import { type SiteSpec, siteSpec } from '../../../model/sites/site.ts'
 import { parseServerWord } from '../../pools/commands.ts'
 import { BadSite, planSite } from '../../sites/commands.ts'
@@ -191,7 +191,7 @@ function checked(
 
 /** The servers of a site that has other mistakes. */
 function checkServers(id: string, site: SiteSpec, reader: TypedReader): void {
-  for (const [prefix, place] of placesOf(site)) {
+  for (const [prefix, place] of locationsOf(site)) {
     // A path with a mistake is undefined.
     const { data } = siteSpec.safeParse({
       to: place?.to,

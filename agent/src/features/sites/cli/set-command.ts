@@ -10,7 +10,7 @@ import { type Context, parseSeconds } from '../../../cli/context.ts'
 import type { SiteChanged } from '../../../model/sites/api-types.ts'
 import type { AccountBinding } from '../../../model/sites/certificate.ts'
 import { commandLine } from '../../../model/sites/command-words.ts'
-import { placesOf } from '../../../model/sites/parts.ts'
+import { locationsOf } from '../../../model/sites/parts.ts'
 import type { SiteSpec } from '../../../model/sites/site.ts'
 import { editSpec } from './edit.ts'
 import { readInputs } from './inputs.ts'
@@ -191,7 +191,7 @@ function headOf(context: Context, { name, result, changes }: SiteChanged): strin
 
 function losesServers(before: SiteSpec, after: SiteSpec): boolean {
   const serversOf = (spec: SiteSpec): string[] =>
-    placesOf(spec).flatMap(([, { to = [], backup = [] }]) =>
+    locationsOf(spec).flatMap(([, { to = [], backup = [] }]) =>
       [...to, ...backup].map(word => word.replace(/\*\d+$/, '')),
     )
   const kept = serversOf(after)

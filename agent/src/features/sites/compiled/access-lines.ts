@@ -1,11 +1,11 @@
 /** Who gets in: by address, by password, or as another service says. All that are given must agree. */
 import { isIP } from 'node:net'
-import type { Place } from '../../../model/sites/parts.ts'
+import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
 import { inheritsBuffers, tlsLines } from './pool-lines.ts'
 import { asUrl, block, inert, type Lines, when, word } from './words.ts'
 
-type Access = NonNullable<Place['access']>
+type Access = NonNullable<SiteLocation['access']>
 type Service = NonNullable<Access['service']>
 
 export const SIGN_IN_PAGE = 'error_page 401 = @sign-in;'

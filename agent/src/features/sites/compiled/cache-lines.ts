@@ -13,7 +13,7 @@ import {
   defaultCacheTime,
   hasUnnamedVisitors,
 } from '../../../model/sites/credentials.ts'
-import type { Place } from '../../../model/sites/parts.ts'
+import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
 import { type Lines, when, word } from './words.ts'
 
@@ -38,7 +38,7 @@ export const CACHE_MAPS: Lines = [
   `map "${HAS_CREDENTIALS}|${RESPONSE}" ${NOT_STORED} { volatile; "${NOT_PUBLIC}" 1; "${BARE_EVENT_STREAM}" 1; }`,
 ]
 
-export function cacheLines(place: Place, { cacheZone, inherited }: SiteContext): Lines {
+export function cacheLines(place: SiteLocation, { cacheZone, inherited }: SiteContext): Lines {
   const { access, cacheShared } = place
   const time = defaultCacheTime(place)
   const credentials = hasUnnamedVisitors(place) ? '1' : variablesOf(credentialHeadersOf(place))

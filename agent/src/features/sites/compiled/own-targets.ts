@@ -1,6 +1,6 @@
 /** What nginx answers itself: redirects, files, and the maintenance page. */
 import { posix } from 'node:path'
-import type { FullPlace } from '../../../model/sites/places.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { fallbackOf, isHiddenScript, SCRIPT_PATH } from '../../../model/sites/scripts.ts'
 import type { SiteContext } from './context.ts'
 import { asUrl, block, inert, type Lines, pattern, when, word } from './words.ts'
@@ -24,7 +24,12 @@ export function typeLines({ inherited }: SiteContext): Lines {
 }
 
 /** The visitor's query is passed on, unless the target has its own. */
-export function redirectLines({ redirect = '', status = 301, keepPath, base }: FullPlace): Lines {
+export function redirectLines({
+  redirect = '',
+  status = 301,
+  keepPath,
+  base,
+}: ResolvedLocation): Lines {
   const [, target = '', query, fragment = ''] =
     /^([^?#]*)(\?[^#]*)?(#.*)?$/.exec(inert(asUrl(redirect))) ?? []
   const answer = (path: string) =>
@@ -36,7 +41,7 @@ export function redirectLines({ redirect = '', status = 301, keepPath, base }: F
 }
 
 /** @param isFolder the location ends with a slash, and is not exact */
-export function directoryLines(place: FullPlace, isFolder: boolean): Lines {
+export function directoryLines(place: ResolvedLocation, isFolder: boolean): Lines {
   const { directory = '', base, path, exact, serveScripts } = place
   const fallback = fallbackOf(place)
   const folder = inert(posix.join(directory, '/'))

@@ -3,8 +3,8 @@ import { X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
 import { DIRECT_MARK } from '../../../compiler/site-lines.ts'
 import type { PoolUse } from '../../../model/rules/compiled.ts'
-import type { Place } from '../../../model/sites/parts.ts'
-import { type FullPlace, merged } from '../../../model/sites/places.ts'
+import { merged, type ResolvedLocation } from '../../../model/sites/locations.ts'
+import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
 import { inert, type Lines, pattern, when, word } from './words.ts'
 
@@ -16,7 +16,7 @@ const IDLE = '1h'
 /** Frameworks build links from these, so one visitor could put false links into a stored page. */
 const NOT_IN_KEY = { Forwarded: '""', 'X-Forwarded-Port': '""', 'X-Forwarded-Prefix': '""' }
 
-export function moduleOf({ protocol }: Place): Module {
+export function moduleOf({ protocol }: SiteLocation): Module {
   return protocol?.startsWith('grpc') ? 'grpc' : 'proxy'
 }
 
@@ -41,7 +41,7 @@ export function proxyLines(context: SiteContext): Lines {
 }
 
 /** @param identity see `identityHeaders` */
-export function requestHeaderLines(place: Place, identity: Record<string, string>): Lines {
+export function requestHeaderLines(place: SiteLocation, identity: Record<string, string>): Lines {
   const module = moduleOf(place)
   const own = Object.entries(place.requestHeaders ?? {})
   // As in pool.conf, reading $raft_pool_host sets the faster ones.
@@ -61,7 +61,7 @@ export function requestHeaderLines(place: Place, identity: Record<string, string
   return Object.entries(headers).map(([name, value]) => `${module}_set_header ${name} ${value};`)
 }
 
-export function timeoutLines(place: Place): Lines {
+export function timeoutLines(place: SiteLocation): Lines {
   const { timeout = IDLE, connectTimeout = '2s' } = place
   const module = moduleOf(place)
   return [
@@ -72,7 +72,7 @@ export function timeoutLines(place: Place): Lines {
 }
 
 /** Empty without TLS. */
-export function serverTlsLines(place: Place, context: SiteContext): Lines {
+export function serverTlsLines(place: SiteLocation, context: SiteContext): Lines {
   if (!place.protocol?.endsWith('s')) return []
   return tlsLines(moduleOf(place), place.serverTls ?? {}, context)
 }
@@ -80,7 +80,7 @@ export function serverTlsLines(place: Place, context: SiteContext): Lines {
 /** @throws Error if `ca` is damaged */
 export function tlsLines(
   module: Module,
-  { name, ca, verify = true }: NonNullable<Place['serverTls']>,
+  { name, ca, verify = true }: NonNullable<SiteLocation['serverTls']>,
   context: SiteContext,
 ): Lines {
   const own = name ?? context.names[0] ?? ''
@@ -104,30 +104,30 @@ function certificatesIn(pem: string): string {
   }
 }
 
-export function useOf(place: Place, context: SiteContext): PoolUse {
+export function useOf(place: SiteLocation, context: SiteContext): PoolUse {
   const tls = serverTlsLines(place, context).join(' ')
   const isGrpc = moduleOf(place) === 'grpc'
   return { pool: place.pool ?? '', isProxy: !isGrpc, isGrpc, tls: tls.includes('$') ? '?' : tls }
 }
 
 /** Whether WebSockets and event streams need a location of their own. */
-export function hindersStreams(place: Place): boolean {
+export function hindersStreams(place: SiteLocation): boolean {
   const isProxy = place.pool !== undefined && moduleOf(place) === 'proxy'
   return isProxy && (Boolean(place.cache) || place.timeout !== undefined)
 }
 
-export function usesCache(place: Place): boolean {
+export function usesCache(place: SiteLocation): boolean {
   return hindersStreams(place) && Boolean(place.cache)
 }
 
 /** A subrequest would overwrite what the direct way notes for a retry, and TLS would cost a second context for each location. */
-function mayGoDirect(place: FullPlace, { isCompiled, inherited }: SiteContext): boolean {
+function mayGoDirect(place: ResolvedLocation, { isCompiled, inherited }: SiteContext): boolean {
   const { protocol = 'http', strip, access } = place
   const hasSubrequests = access?.service || inherited.has('auth_request') || inherited.has('mirror')
   return isCompiled && protocol === 'http' && !strip && !hasSubrequests
 }
 
-export function passLines(place: FullPlace, context: SiteContext): Lines {
+export function passLines(place: ResolvedLocation, context: SiteContext): Lines {
   const { pool = '', protocol = 'http', strip, base } = place
   const module = moduleOf(place)
   return [

@@ -23,8 +23,8 @@ import {
   type PoolUse,
   type SiteProblem,
 } from '../../../model/rules/compiled.ts'
+import { resolveLocations } from '../../../model/sites/locations.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
-import { fullPlaces } from '../../../model/sites/places.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { normalAddress } from '../../../nginx/config/listen.ts'
 import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
@@ -235,7 +235,7 @@ class Renderer {
         return join(paths.files, name)
       },
     }
-    const places = fullPlaces(site)
+    const places = resolveLocations(site)
     const problems = [
       ...[...faults, http.problem, hasTls && https.problem],
       ...places.map(({ directory }) => directory && this.#directoryProblem(directory)),

@@ -1,5 +1,5 @@
 /** One site as a `server` block, which uses our snippets as an operator would. Pure. */
-import { type FullPlace, fullPlaces } from '../../../model/sites/places.ts'
+import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
 import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import {
@@ -24,7 +24,7 @@ const COMPRESSED =
   'text/plain text/css text/xml text/csv text/javascript application/javascript application/json application/xml application/wasm image/svg+xml'
 
 /** Lines that nginx inherits together, so a location repeats them only if its own differ. */
-type Group = (place: FullPlace) => Lines
+type Group = (place: ResolvedLocation) => Lines
 
 /** @throws Error with a message for the operator */
 export function siteText(site: Site, context: SiteContext): string {
@@ -48,14 +48,14 @@ export function definitionsFor(servers: string, { https }: Ports): Lines {
 class Server {
   readonly #site: Site
   readonly #context: SiteContext
-  readonly #places: readonly [FullPlace, ...FullPlace[]]
+  readonly #places: readonly [ResolvedLocation, ...ResolvedLocation[]]
   readonly #services
   /** each with the lines that the server has */
   readonly #groups: readonly (readonly [Group, Lines])[]
   readonly #named: Lines[] = []
 
   constructor(site: Site, context: SiteContext) {
-    const places = fullPlaces(site)
+    const places = resolveLocations(site)
     const accesses = places.flatMap(({ access }) => access ?? [])
     this.#site = site
     this.#context = context
@@ -125,12 +125,12 @@ class Server {
     ]
   }
 
-  #accessLines({ access }: FullPlace, outer?: FullPlace): Lines {
+  #accessLines({ access }: ResolvedLocation, outer?: ResolvedLocation): Lines {
     if (outer && access === outer.access) return []
     return accessLines(access, outer?.access, { context: this.#context, services: this.#services })
   }
 
-  #locations(place: FullPlace): Lines[] {
+  #locations(place: ResolvedLocation): Lines[] {
     const { path, exact } = place
     const isShadowed = this.#places.some(other => other.exact && other.path === path)
     const hasFolder = !exact
@@ -143,7 +143,7 @@ class Server {
     ]
   }
 
-  #content(place: FullPlace, isFolder: boolean): Lines {
+  #content(place: ResolvedLocation, isFolder: boolean): Lines {
     const settings = this.#settings(place)
     if (place.pool !== undefined) return this.#poolContent(place, settings)
     const { redirect, directory } = place
@@ -158,7 +158,7 @@ class Server {
     return [...settings, 'root /dev/null;', `try_files /none ${name};`]
   }
 
-  #poolContent(place: FullPlace, settings: Lines): Lines {
+  #poolContent(place: ResolvedLocation, settings: Lines): Lines {
     const pass = pools.passLines(place, this.#context)
     if (!pools.hindersStreams(place)) return [...settings, ...pass]
     const plain = this.#settings({ ...place, cache: false, timeout: undefined })
@@ -173,7 +173,7 @@ class Server {
     ]
   }
 
-  #settings(place: FullPlace): Lines {
+  #settings(place: ResolvedLocation): Lines {
     const groups = this.#groups.flatMap(([group, outer]) => {
       const lines = group(place)
       return lines.join('\n') === outer.join('\n') ? [] : lines
@@ -185,7 +185,7 @@ class Server {
     ]
   }
 
-  #addNamed(place: FullPlace, purpose: string, lines: Lines): string {
+  #addNamed(place: ResolvedLocation, purpose: string, lines: Lines): string {
     const name = `@${purpose}-${this.#places.indexOf(place) + 1}`
     const location = block(`location ${name}`, lines)
     if (!this.#named.some(([head]) => head === location[0])) this.#named.push(location)
@@ -193,22 +193,22 @@ class Server {
   }
 }
 
-export function bodySizeOf(place: FullPlace): string {
+export function bodySizeOf(place: ResolvedLocation): string {
   return place.bodySize ?? (pools.moduleOf(place) === 'grpc' ? '0' : '100m')
 }
 
-function compressionLines({ compress = true }: FullPlace): Lines {
+function compressionLines({ compress = true }: ResolvedLocation): Lines {
   if (!compress) return ['gzip off;']
   const lines = ['gzip on;', 'gzip_vary on;', 'gzip_proxied any;', 'gzip_min_length 1024;']
   return [...lines, `gzip_types ${COMPRESSED};`]
 }
 
-function hidingLines(place: FullPlace): Lines {
+function hidingLines(place: ResolvedLocation): Lines {
   const names = Object.keys(place.headers ?? {})
   return names.map(name => `${pools.moduleOf(place)}_hide_header ${name};`)
 }
 
-function headerLines(place: FullPlace, { hiddenHeaders }: SiteContext): Lines {
+function headerLines(place: ResolvedLocation, { hiddenHeaders }: SiteContext): Lines {
   const headers = Object.entries(place.headers ?? {})
   const names = new Set(headers.map(([name]) => name.toLowerCase()))
   const own = [

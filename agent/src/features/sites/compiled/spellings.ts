@@ -6,8 +6,9 @@
  *
  * nginx and `explain` use the same expressions. No input makes them backtrack far.
  */
+
+import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
 import { pathsAround } from '../../../model/sites/parts.ts'
-import { type FullPlace, fullPlaces } from '../../../model/sites/places.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { isGuarded } from './access-lines.ts'
 import { type Lines, pattern, word } from './words.ts'
@@ -42,15 +43,15 @@ export function isOddSpelling(site: Site, target: string, path: string): boolean
 
 function isAtRisk(site: Site): boolean {
   const { paths = [] } = site
-  return paths.some(({ access }) => access) && fullPlaces(site).some(({ pool }) => pool)
+  return paths.some(({ access }) => access) && resolveLocations(site).some(({ pool }) => pool)
 }
 
 function spellingsOf(site: Site): Spelling[] {
-  const [whole, ...places] = fullPlaces(site)
+  const [whole, ...places] = resolveLocations(site)
   const guarded = places.filter(
     ({ pool, access }) => pool !== undefined && access !== whole.access && isGuarded(access),
   )
-  const isCovered = (place: FullPlace) =>
+  const isCovered = (place: ResolvedLocation) =>
     pathsAround(guarded, place).at(-1)?.access === place.access
   return guarded
     .filter(place => !isCovered(place))
@@ -62,11 +63,11 @@ function spellingsOf(site: Site): Spelling[] {
     })
 }
 
-function strictOf({ path, exact }: FullPlace): string {
+function strictOf({ path, exact }: ResolvedLocation): string {
   return `${pattern(path)}${exact ? '$' : '(?:/|$)'}`
 }
 
-function looseOf({ path, exact }: FullPlace): string {
+function looseOf({ path, exact }: ResolvedLocation): string {
   const segments = path.split('/').filter(Boolean)
   const start = segments.map(each => String.raw`${SLASHES}[/\\]${pattern(each)}${PARAMETERS}`)
   return `${start.join('')}${exact ? `${SLASHES}$` : String.raw`(?:[/\\]|$)`}`

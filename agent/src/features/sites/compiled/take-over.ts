@@ -3,9 +3,9 @@
 import { withSiteLines } from '../../../compiler/site-lines.ts'
 import type { Config } from '../../../config/config.ts'
 import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
+import { resolveLocations } from '../../../model/sites/locations.ts'
 import { SITE_LIMIT_VARIABLE } from '../../../model/sites/own-rules.ts'
 import { namesOf, poolsOf } from '../../../model/sites/parts.ts'
-import { fullPlaces } from '../../../model/sites/places.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { ROOT_FILES } from '../../../os/trusted-roots.ts'
 import type { SiteContext } from './context.ts'
@@ -51,7 +51,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   const cache = cacheLine(`cache-${name}`, name, settings.cacheMb)
   const http = [
     ...definitionsFor(server, settings),
-    ...when(fullPlaces(site).some(usesCache), cache),
+    ...when(resolveLocations(site).some(usesCache), cache),
   ]
   const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
   if (server.includes(' resolver ')) notes.push('', 'Give the line "resolver" your name server.')
