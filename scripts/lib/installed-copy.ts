@@ -14,8 +14,8 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { dirname, join } from 'node:path'
+import type { InstallationPaths } from '../../agent/src/config/installation-paths.ts'
 import { removeStep } from '../../agent/src/host/file-steps.ts'
-import type { Places } from '../../agent/src/host/places.ts'
 import { fingerprint } from '../../agent/src/host/program.ts'
 import type { Step } from '../../agent/src/host/steps.ts'
 import { VERSION } from '../../agent/src/os/package-files.ts'
@@ -79,7 +79,7 @@ function stamp(): string {
 }
 
 /** Links the command `raft-nginx` to the copy. */
-export function commandStep({ command, share }: Places): Step {
+export function commandStep({ command, share }: InstallationPaths): Step {
   const target = join(share, CLI)
   return {
     what: `link ${command}`,

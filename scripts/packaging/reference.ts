@@ -2,8 +2,8 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { CommandHelp } from '../../agent/src/cli/command-help.ts'
-import { helpOfCommands } from '../../agent/src/cli/program.ts'
 import { SCHEMA_FILE, schemaText } from '../../agent/src/features/apply/file/json-schema.ts'
+import { helpOfCommands } from '../../agent/src/main/cli/program.ts'
 import { RULE_KINDS } from '../../agent/src/main/rule-kinds.ts'
 import { ROOT } from '../lib/layout.ts'
 

@@ -8,7 +8,7 @@
  */
 import { readFileSync } from 'node:fs'
 import type { Config } from '../config/config.ts'
-import { placesIn } from '../host/places.ts'
+import { installationPaths } from '../config/installation-paths.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { decodeText } from '../os/files.ts'
 import { usageError } from './command-error.ts'
@@ -68,7 +68,7 @@ export function targetOf(
   }
   if (clusterCa !== null && !isForHost)
     throw usageError("the cluster's CA is given, but no --endpoint or RAFT_NGINX_ENDPOINT")
-  const installed = named.length > 0 ? null : configOrNull(placesIn('').config)
+  const installed = named.length > 0 ? null : configOrNull(installationPaths('').config)
   const own = installed === null ? DEFAULT_ENDPOINT : localAddress(installed.server.listen)
   const endpoints = (named.length > 0 ? named : [own]).map(name => parseEndpoint(name, token))
   return { endpoints, installed, contextName: null }

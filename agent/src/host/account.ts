@@ -10,7 +10,7 @@ import {
   rmSync,
   statSync,
 } from 'node:fs'
-import { type Places, USER } from './places.ts'
+import { type InstallationPaths, USER } from '../config/installation-paths.ts'
 import { must, run } from './programs.ts'
 import { actStep, checkStep, type Step } from './steps.ts'
 
@@ -95,13 +95,13 @@ const SERVICE_COMMAND =
   /agent\/dist\/(?:main|relay)\.js |raft-nginx(?:\.js)? (?:agent|relay|compiler|companion)$/
 
 /** Process ids of the installed agent, relay, compiler and companion, without those in containers. */
-export function processesOf(places: Places): number[] {
+export function processesOf(places: InstallationPaths): number[] {
   return readdirSync('/proc')
     .map(Number)
     .filter(pid => pid > 0 && pid !== process.pid && runs(pid, places))
 }
 
-function runs(pid: number, { config }: Places): boolean {
+function runs(pid: number, { config }: InstallationPaths): boolean {
   try {
     const [, program, verb, ...rest] = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')
     const hasConfig = [verb, ...rest].some(word => word?.replace('--config=', '') === config)
@@ -116,7 +116,7 @@ function runs(pid: number, { config }: Places): boolean {
 }
 
 /** Fails while one of the services runs, because its files are about to be deleted. */
-export function endedStep(places: Places): Step {
+export function endedStep(places: InstallationPaths): Step {
   return checkStep(
     'check that no agent runs',
     () => {

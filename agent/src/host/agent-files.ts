@@ -5,13 +5,13 @@ import { existsSync, readdirSync, readFileSync, realpathSync, rmSync } from 'nod
 import { dirname, isAbsolute, join, relative } from 'node:path'
 import { parseEnv } from 'node:util'
 import { type Config, loadConfig } from '../config/config.ts'
+import { type InstallationPaths, isWithin, USER } from '../config/installation-paths.ts'
 import { isEdge } from '../config/tree.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { codeOf, decodeAsciiText, decodeText } from '../os/files.ts'
 import { folderStep, ownerStep } from './account.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
-import { isWithin, type Places, USER } from './places.ts'
 import { HIDDEN } from './program.ts'
 import { must } from './programs.ts'
 import { actStep, type Step } from './steps.ts'
@@ -64,7 +64,7 @@ export function readConfigText(file: string): string {
   }
 }
 
-export function serviceEnvironment(places: Places): Record<string, string | undefined> {
+export function serviceEnvironment(places: InstallationPaths): Record<string, string | undefined> {
   return { ...serviceVariables(places), ...parseEnv(bytesAsText(places.environment)) }
 }
 

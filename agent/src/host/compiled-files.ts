@@ -3,9 +3,9 @@
 import { rmSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Config } from '../config/config.ts'
+import { COMPILER_UNIT, type InstallationPaths } from '../config/installation-paths.ts'
 import { isThere, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
-import { COMPILER_UNIT, type Places } from './places.ts'
 import { writtenFiles } from './services.ts'
 import { afterUndo, checkStep, type Step } from './steps.ts'
 
@@ -21,7 +21,7 @@ export function withAutoReload(text: string): string {
 }
 
 /** Gives up silently: nginx serves without these files too, and `status` says why there are none. */
-export function generationStep({ compiledLink }: Places, waitMs: number): Step {
+export function generationStep({ compiledLink }: InstallationPaths, waitMs: number): Step {
   return checkStep('wait until the rules are compiled', async () => {
     const deadline = performance.now() + waitMs
     while (!isThere(compiledLink) && performance.now() < deadline) await sleep(POLL_MS)
@@ -29,7 +29,7 @@ export function generationStep({ compiledLink }: Places, waitMs: number): Step {
 }
 
 /** Comes before the start of the compiler: if that is undone, deletes the files of a first run. */
-export function forgetFirstRunStep({ compiled, compiledLink }: Places): Step {
+export function forgetFirstRunStep({ compiled, compiledLink }: InstallationPaths): Step {
   const created = [compiledLink, compiled].filter(path => !isThere(path))
   return afterUndo(() => {
     for (const path of created) rmSync(path, { recursive: true, force: true })
@@ -41,7 +41,7 @@ export function forgetFirstRunStep({ compiled, compiledLink }: Places): Step {
  * A generation may not fit snippets of another version, or with other options. If the test fails, this step repeats it
  * without the generation. The compiler makes a new one when it is restarted.
  */
-export function orWithoutGeneration({ compiledLink }: Places, test: Step): Step {
+export function orWithoutGeneration({ compiledLink }: InstallationPaths, test: Step): Step {
   const unlink = takeFileStep(compiledLink)
   const perform = async (): Promise<void> => {
     try {

@@ -17,7 +17,7 @@
 
 import { existsSync, realpathSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Places, placesIn, UNIT } from './places.ts'
+import { type InstallationPaths, installationPaths, UNIT } from '../config/installation-paths.ts'
 import { POLICY_FILE, Policy } from './policy.ts'
 import { type HostSettings, installedSettings } from './settings.ts'
 import type { StepOptions } from './steps.ts'
@@ -35,7 +35,7 @@ export interface HostOptions extends StepOptions {
 export interface Host extends StepOptions {
   /** '' for this host itself */
   readonly root: string
-  readonly places: Places
+  readonly places: InstallationPaths
   /** path of the nginx program */
   readonly nginx: string
   readonly systemd: Systemd
@@ -55,7 +55,7 @@ export function openHost({ root: given = '/', nginx, policyRc, dryRun, say }: Ho
     throw new Error('root is required: run this with sudo')
   // The agent's user must be able to enter new directories, however strict the caller's umask is.
   process.umask(0o022)
-  const places = placesIn(root)
+  const places = installationPaths(root)
   const installed = installedSettings(places)
   const policy = new Policy(policyRc ? root + POLICY_FILE : null)
   return {

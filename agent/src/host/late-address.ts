@@ -6,9 +6,9 @@
  */
 
 import { isIPv6 } from 'node:net'
+import type { InstallationPaths } from '../config/installation-paths.ts'
 import { parseHostPort } from '../os/sockets.ts'
 import { needsAddress } from './own-server.ts'
-import type { Places } from './places.ts'
 
 export interface LateAddress {
   /** exists only while the further server is needed */
@@ -18,7 +18,7 @@ export interface LateAddress {
 }
 
 /** @param listen `address:port` or `off` @returns null if every host has that address */
-export function lateAddressOf({ run }: Places, listen: string): LateAddress | null {
+export function lateAddressOf({ run }: InstallationPaths, listen: string): LateAddress | null {
   const address = parseHostPort(listen)
   if (address === null || !needsAddress(listen)) return null
   const { host, port } = address

@@ -2,12 +2,12 @@
 
 import { existsSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
+import { isWithin } from '../config/installation-paths.ts'
 import { named, parseDirectives } from '../nginx/config/syntax.ts'
 import { findJsModule, runNginx, runNginxAsync } from '../nginx/nginx-binary.ts'
 import { NginxControl } from '../nginx/nginx-control.ts'
 import { bytesAsText } from './file-steps.ts'
 import type { Host } from './host.ts'
-import { isWithin } from './places.ts'
 import { actStep, afterUndo, type Step } from './steps.ts'
 
 /** Long, because nginx looks up host names while it tests. */

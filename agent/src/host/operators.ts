@@ -5,12 +5,12 @@ import { did, reportChange } from '../cli/changes.ts'
 import type { Command } from '../cli/command.ts'
 import { failure } from '../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../cli/context.ts'
+import { installationPaths, USER } from '../config/installation-paths.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { codeOf } from '../os/files.ts'
 import { nameInLine, namesIn, operatorsFileOf, readOperatorsText } from '../os/operators-file.ts'
 import { findUser } from '../os/users.ts'
 import { fileStep } from './file-steps.ts'
-import { placesIn, USER } from './places.ts'
 import type { Step } from './steps.ts'
 
 interface Options {
@@ -31,7 +31,11 @@ export function addOperatorCommands(program: Command): void {
     group
       .command(line)
       .description(description)
-      .option('-c, --config <file>', 'configuration of the agent on this host', placesIn('').config)
+      .option(
+        '-c, --config <file>',
+        'configuration of the agent on this host',
+        installationPaths('').config,
+      )
       .offline()
   command('add <user...>', 'make users operators of this host, at once')
     .writes(add)

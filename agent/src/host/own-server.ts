@@ -4,11 +4,11 @@ import { lookup } from 'node:dns/promises'
 import { BlockList, createServer, isIP, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { isLoopback } from '../config/cross-checks.ts'
+import { SNIPPETS } from '../config/installation-paths.ts'
 import { parseAddress } from '../nginx/render/input.ts'
 import { bracketed } from '../nginx/render/render.ts'
 import { codeOf } from '../os/files.ts'
 import { listen, parseHostPort } from '../os/sockets.ts'
-import { SNIPPETS } from './places.ts'
 
 const DEFAULT_PORT = 8100
 

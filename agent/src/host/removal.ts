@@ -3,6 +3,19 @@
 import { existsSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { readConfig } from '../config/config.ts'
+import {
+  COMPANION_UNIT,
+  COMPILER_UNIT,
+  CONF,
+  EARLY_CONF,
+  isWithin,
+  OWN_SERVER,
+  RELAY_UNIT,
+  SNIPPETS,
+  UNIT,
+  UNITS,
+  USER,
+} from '../config/installation-paths.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { flatten, parseDirectives } from '../nginx/config/syntax.ts'
 import { SITES_LINE_FILE } from '../nginx/sites-line.ts'
@@ -21,19 +34,6 @@ import {
 import type { Host } from './host.ts'
 import { lateAddressOf } from './late-address.ts'
 import { reloadSteps, testNginx } from './nginx.ts'
-import {
-  COMPANION_UNIT,
-  COMPILER_UNIT,
-  CONF,
-  EARLY_CONF,
-  isWithin,
-  OWN_SERVER,
-  RELAY_UNIT,
-  SNIPPETS,
-  UNIT,
-  UNITS,
-  USER,
-} from './places.ts'
 import { runningProgram } from './program.ts'
 import { dropInOf, enablingLink, writtenFiles } from './services.ts'
 import { currentSettings } from './set-up.ts'

@@ -4,13 +4,19 @@ import { existsSync } from 'node:fs'
 import { connect } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import {
+  type InstallationPaths,
+  RELAY_UNIT,
+  UNIT,
+  type Unit,
+  USER,
+} from '../config/installation-paths.ts'
 import { sendRequest } from '../os/http-request.ts'
 import { type HostPort, relaySocketPath } from '../os/sockets.ts'
 import { processesOf } from './account.ts'
 import { bytesAsText, fileStep, takeFileStep } from './file-steps.ts'
 import type { Host } from './host.ts'
 import { lateAddressOf } from './late-address.ts'
-import { type Places, RELAY_UNIT, UNIT, type Unit, USER } from './places.ts'
 import { run } from './programs.ts'
 import { checkStep, type Step } from './steps.ts'
 import { isActive, propertyOf } from './systemd.ts'
@@ -37,18 +43,18 @@ export interface ServiceInput extends HostUnitInput {
   readonly causes: readonly Step[]
 }
 
-export function dropInOf({ units }: Places, unit: Unit): string {
+export function dropInOf({ units }: InstallationPaths, unit: Unit): string {
   return join(units, `${unit}.d/host.conf`)
 }
 
 /** The files of a unit that we have written, not those of a package or of the operator. */
-export function writtenFiles(places: Places, unit: Unit): string[] {
+export function writtenFiles(places: InstallationPaths, unit: Unit): string[] {
   const files = [join(places.units, unit), dropInOf(places, unit)]
   return files.filter(file => bytesAsText(file).startsWith(SIGNATURE))
 }
 
 /** The link that `systemctl enable` creates. */
-export function enablingLink({ units }: Places, unit: Unit): string {
+export function enablingLink({ units }: InstallationPaths, unit: Unit): string {
   return join(units, 'multi-user.target.wants', unit)
 }
 
@@ -85,7 +91,7 @@ export function serviceSteps(
 }
 
 /** The drop-ins for nginx's own unit. */
-export function nginxUnitSteps(places: Places, listen: string): Step[] {
+export function nginxUnitSteps(places: InstallationPaths, listen: string): Step[] {
   const late = lateAddressOf(places, listen)
   const retry = late
     ? [fileStep(places.nginxRetry, NGINX_RETRY_TEXT)]

@@ -3,6 +3,16 @@
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Config } from '../config/config.ts'
+import {
+  COMPANION_UNIT,
+  COMPILER_UNIT,
+  CONF,
+  OWN_SERVER,
+  RELAY_UNIT,
+  UNIT,
+  UNITS,
+  type Unit,
+} from '../config/installation-paths.ts'
 import { isEdge } from '../config/tree.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { LEFT_OUT } from '../nginx/render-main.ts'
@@ -30,16 +40,6 @@ import type { Host } from './host.ts'
 import { checkNginx, isAmong, testNginx, workerGroup } from './nginx.ts'
 import { firstOperatorSteps } from './operators.ts'
 import { checkPortIsFree, defaultListen, parseListen } from './own-server.ts'
-import {
-  COMPANION_UNIT,
-  COMPILER_UNIT,
-  CONF,
-  OWN_SERVER,
-  RELAY_UNIT,
-  UNIT,
-  UNITS,
-  type Unit,
-} from './places.ts'
 import { checkProgram, fingerprint, type Program, runningProgram } from './program.ts'
 import {
   nginxUnitSteps,

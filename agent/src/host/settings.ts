@@ -3,10 +3,16 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { z } from 'zod'
+import {
+  COMPANION_UNIT,
+  CONF,
+  type InstallationPaths,
+  SNIPPETS,
+  UNIT,
+} from '../config/installation-paths.ts'
 import { messageOf } from '../lib/error-message.ts'
 import { decodeText } from '../os/files.ts'
 import { bytesAsText, fileStep } from './file-steps.ts'
-import { COMPANION_UNIT, CONF, type Places, SNIPPETS, UNIT } from './places.ts'
 import type { Step } from './steps.ts'
 
 const schema = z.object({
@@ -41,12 +47,12 @@ export function mergeSettings(...sources: readonly object[]): HostSettings {
   return schema.parse(Object.fromEntries(entries.filter(([, value]) => value !== undefined)))
 }
 
-export function settingsStep(places: Places, settings: HostSettings): Step {
+export function settingsStep(places: InstallationPaths, settings: HostSettings): Step {
   return fileStep(places.settings, `${JSON.stringify(settings, null, 2)}\n`)
 }
 
 /** @throws Error if host.json is damaged */
-export function installedSettings(places: Places): HostSettings | null {
+export function installedSettings(places: InstallationPaths): HostSettings | null {
   if (!existsSync(places.settings)) return settingsOfFirstRelease(places)
   try {
     return schema.parse(JSON.parse(decodeText(readFileSync(places.settings))))
@@ -57,7 +63,7 @@ export function installedSettings(places: Places): HostSettings | null {
 }
 
 /** Version 1.0 wrote no host.json, so its options are read from the files that it rendered. */
-function settingsOfFirstRelease({ nginx, units }: Places): HostSettings | null {
+function settingsOfFirstRelease({ nginx, units }: InstallationPaths): HostSettings | null {
   if (!existsSync(join(units, UNIT)) || !existsSync(join(nginx, CONF))) return null
   const find = (name: string, pattern: RegExp) => pattern.exec(bytesAsText(join(nginx, name)))?.[1]
   const hasEdgeReads = find(CONF, /^(include) \S+edge-http\.conf/m) !== undefined

@@ -4,20 +4,20 @@
  */
 
 import { dirname, join } from 'node:path'
-import { http2FileIn, LACKS_HTTP2_COMMAND } from '../nginx/http2-file.ts'
-import { TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
-import { EDGE_ENVIRONMENT } from '../os/heap-growth.ts'
 import {
   COMPANION_UNIT,
   COMPILER_UNIT,
-  type Places,
-  placesIn,
+  type InstallationPaths,
+  installationPaths,
   RELAY_UNIT,
   UNIT,
   UNITS,
   type Unit,
   USER,
-} from './places.ts'
+} from '../config/installation-paths.ts'
+import { http2FileIn, LACKS_HTTP2_COMMAND } from '../nginx/http2-file.ts'
+import { TRAFFIC_MODES, trafficFiles } from '../nginx/traffic-logs.ts'
+import { EDGE_ENVIRONMENT } from '../os/heap-growth.ts'
 import type { Program } from './program.ts'
 
 /** How all files of ours begin, also those of version 1.0. */
@@ -25,7 +25,7 @@ export const SIGNATURE = '# Written by raft-nginx'
 const HEAD = `${SIGNATURE}. Upgrades overwrite this file: use "systemctl edit" for your changes.`
 
 export interface UnitInput {
-  readonly places: Places
+  readonly places: InstallationPaths
   readonly program: Program
   /** path of the nginx program */
   readonly nginx: string
@@ -45,7 +45,7 @@ export interface HostUnitInput extends UnitInput {
 
 /** The units for a package: name → text. */
 export function packagedUnits(program: Program): Map<string, string> {
-  const input = { places: placesIn(''), program, nginx: '/usr/sbin/nginx' }
+  const input = { places: installationPaths(''), program, nginx: '/usr/sbin/nginx' }
   return new Map(UNITS.map(unit => [unit, commonPart(unit, input)]))
 }
 
@@ -106,7 +106,7 @@ function orderOf(unit: Unit): string {
   return `After=network-online.target${after}\nWants=network-online.target`
 }
 
-function confinedLines({ run }: Places): string {
+function confinedLines({ run }: InstallationPaths): string {
   return `User=${USER}
 # Reads the certificates again. A minimal system has no /bin/kill.
 ExecReload=/bin/sh -c 'kill -HUP $MAINPID'
@@ -123,7 +123,7 @@ PrivateDevices=yes
 ReadWritePaths=${quoted(run)}`
 }
 
-function agentLines({ traffic, backups }: Places): string {
+function agentLines({ traffic, backups }: InstallationPaths): string {
   const writable = [traffic, backups].map(path => `ReadWritePaths=${quoted(`-${path}`)}\n`)
   return `${writable.join('')}StateDirectory=raft-nginx
 StateDirectoryMode=0700
@@ -135,7 +135,7 @@ NotifyAccess=all
 }
 
 /** No private view of the file system: "nginx -t" must see what nginx sees. */
-function rootLines(unit: Unit, { config }: Places): string {
+function rootLines(unit: Unit, { config }: InstallationPaths): string {
   const token = `# If the cluster requires tokens: RAFT_NGINX_TOKEN=…, readable by root only.
 EnvironmentFile=-${join(dirname(config), 'companion.env')}`
   return `${unit === COMPANION_UNIT ? token : 'TimeoutStopSec=10'}
@@ -171,7 +171,11 @@ function execStart(unit: Unit, input: UnitInput): string {
 }
 
 /** The settings that the units give to agent, relay and compiler, in place of those in agent.json. */
-export function serviceVariables({ data, agentSocket, traffic }: Places): Record<string, string> {
+export function serviceVariables({
+  data,
+  agentSocket,
+  traffic,
+}: InstallationPaths): Record<string, string> {
   return {
     RAFT_NGINX_RAFT_DIR: data,
     RAFT_NGINX_SERVER__SOCKET: agentSocket,
@@ -179,7 +183,7 @@ export function serviceVariables({ data, agentSocket, traffic }: Places): Record
   }
 }
 
-function environmentOf(unit: Unit, places: Places): string[] {
+function environmentOf(unit: Unit, places: InstallationPaths): string[] {
   const variables = unit === COMPANION_UNIT ? {} : serviceVariables(places)
   return Object.entries({ NODE_ENV: 'production', ...variables }).map(pair => pair.join('='))
 }
@@ -210,7 +214,10 @@ export function commandByHand(unit: Unit, input: HostUnitInput): string {
 }
 
 /** Creates the sockets' directories and the traffic logs at boot, before nginx or any service of ours needs them. */
-export function tmpfilesText({ run, edgeSocket, traffic }: Places, group: string): string {
+export function tmpfilesText(
+  { run, edgeSocket, traffic }: InstallationPaths,
+  group: string,
+): string {
   const files = trafficFiles(traffic).map(({ path, mode, text }) =>
     `f ${path} 0${mode.toString(8)} root ${group} - ${text}`.trim(),
   )
@@ -228,7 +235,7 @@ ${files.join('\n')}
  * @param addressScript see late-address.ts
  */
 export function nginxUnitText(
-  { compiled, edgeSocket, run, tmpfiles, traffic }: Places,
+  { compiled, edgeSocket, run, tmpfiles, traffic }: InstallationPaths,
   addressScript: string | null,
 ): string {
   const files = trafficFiles(traffic).map(({ path }) => path)

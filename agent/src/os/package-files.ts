@@ -25,6 +25,7 @@ export type EntryPoint = (typeof ENTRY_POINTS)[number]
 
 /** Sources whose file in the bundle has another path, because users' scripts start that file. */
 const SOURCES: Partial<Record<EntryPoint, string>> = {
+  'cli/raft-nginx': 'main/cli/raft-nginx',
   'dns-hook': 'features/certificates/dns/hook-main',
   'gateway/render-main': 'nginx/render-main',
 }

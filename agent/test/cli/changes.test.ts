@@ -1,6 +1,6 @@
 /** The verbs, and what commands say about their changes, with a real agent. */
 import t, { type Test } from 'tap'
-import { helpOfCommands } from '../../src/cli/program.ts'
+import { helpOfCommands } from '../../src/main/cli/program.ts'
 import { realAgent } from '../http/real-agent.ts'
 import { type Ran, run } from './harness.ts'
 

@@ -3,7 +3,7 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { AddressInfo } from 'node:net'
 import { Readable } from 'node:stream'
 import type { ProcessIo } from '../../src/cli/context.ts'
-import { runProgram } from '../../src/cli/program.ts'
+import { runProgram } from '../../src/main/cli/program.ts'
 
 export interface Ran {
   readonly code: number

@@ -1,14 +1,14 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { placesIn, UNIT } from '../../src/host/places.ts'
+import { installationPaths, UNIT } from '../../src/config/installation-paths.ts'
 import { packagedUnits } from '../../src/host/units.ts'
 import { realAgent } from '../http/real-agent.ts'
 import { run } from './harness.ts'
 
 t.test('commands use the data directory of the installed service', async t => {
   const root = t.testdir()
-  const { config, data } = placesIn(root)
+  const { config, data } = installationPaths(root)
   const agentUnit = join(root, 'usr/lib/systemd/system', UNIT)
   for (const file of [config, agentUnit]) mkdirSync(dirname(file), { recursive: true })
   const nodes = [{ id: 'node0', address: '127.0.0.1:9185', raft_bind: '127.0.0.1:9186' }]

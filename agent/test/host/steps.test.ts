@@ -4,11 +4,11 @@ import assert from 'node:assert'
 import { existsSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { installationPaths } from '../../src/config/installation-paths.ts'
 import { folderStep } from '../../src/host/account.ts'
 import { orWithoutGeneration, withAutoReload } from '../../src/host/compiled-files.ts'
 import { fileStep, isThere, removeStep, takeFileStep } from '../../src/host/file-steps.ts'
 import { lateAddressOf } from '../../src/host/late-address.ts'
-import { placesIn } from '../../src/host/places.ts'
 import { run } from '../../src/host/programs.ts'
 import { nginxUnitSteps } from '../../src/host/services.ts'
 import {
@@ -230,7 +230,7 @@ t.test('without systemd `systemctl` is not called', async t => {
 })
 
 t.test('nginx retries its start only if the store needs an address that may come late', async t => {
-  const places = placesIn(t.testdir())
+  const places = installationPaths(t.testdir())
   for (const listen of ['off', '127.0.0.1:8100', '[::]:8100']) {
     await perform(nginxUnitSteps(places, '10.0.0.1:8100'))
     t.match(readFileSync(places.nginxRetry, 'utf8'), 'Restart=on-failure')
@@ -264,7 +264,7 @@ t.test(
 )
 
 t.test('a generation is taken away only if nginx accepts the rest', async t => {
-  const places = placesIn(
+  const places = installationPaths(
     t.testdir({ etc: { nginx: { 'raft-compiled': t.fixture('symlink', '.') } } }),
   )
   const testThat = (passes: () => boolean) =>
@@ -283,7 +283,7 @@ t.test('a generation is taken away only if nginx accepts the rest', async t => {
 })
 
 t.test('an IPv6 address of the store is looked for as the kernel lists it', async t => {
-  const places = placesIn('')
+  const places = installationPaths('')
   t.match(lateAddressOf(places, '[fd00:1::a]:8100')?.script, `^fd000001${'0'.repeat(23)}a(`)
   t.equal(lateAddressOf(places, '[::1]:8100'), null)
 })

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { pathToFileURL } from 'node:url'
 import { AGENT_PROGRAM, RENDER_PROGRAM } from '../../../scripts/lib/builds.ts'
-import type * as Cli from '../../src/cli/program.ts'
+import type * as Cli from '../../src/main/cli/program.ts'
 import type { Ran } from '../cli/harness.ts'
 import { type CommandTree, treeOf, treeOfHelp } from './commands.ts'
 
@@ -23,7 +23,9 @@ const SCRIPTS = ['bench', 'cluster', 'install', 'package', 'run', 'test']
 const OPTIONS = { version: '0.0.0', startAgent: async () => {}, startRelay: async () => {} }
 
 export async function loadProgram(root: string): Promise<Program> {
-  const cli: typeof Cli = await import(pathToFileURL(join(root, 'agent/src/cli/program.ts')).href)
+  const cli: typeof Cli = await import(
+    pathToFileURL(join(root, 'agent/src/main/cli/program.ts')).href
+  )
   const helpOf = (file: string) => {
     const args = [...(file.endsWith('.ts') ? ['--import', 'tsx'] : []), file, '--help']
     return treeOfHelp(execFileSync(process.execPath, args, { cwd: root, encoding: 'utf8' }))

@@ -4,7 +4,7 @@
  */
 import { InvalidArgumentError } from 'commander'
 import type { Command } from '../../cli/command.ts'
-import { placesIn } from '../../host/places.ts'
+import { installationPaths } from '../../config/installation-paths.ts'
 import { printInvitation } from './invitation.ts'
 import { add, list, remove, set, show, use } from './saved.ts'
 import { openUi } from './ui.ts'
@@ -60,7 +60,7 @@ export function addContextCommands(program: Command): void {
     .argument(...NAME)
     .writes(remove)
   command('invite', 'print the "context add" line for this cluster; as root, on any member')
-    .option('--config <file>', 'configuration of the agent', placesIn('').config)
+    .option('--config <file>', 'configuration of the agent', installationPaths('').config)
     .reads(printInvitation)
   program
     .command('ui')

@@ -25,7 +25,7 @@ import {
   readToken,
   type TargetOptions,
 } from '../../cli/target.ts'
-import { placesIn } from '../../host/places.ts'
+import { installationPaths } from '../../config/installation-paths.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { looksLikeJoinToken } from '../enrolment/commands.ts'
 
@@ -58,7 +58,7 @@ export async function add(context: Context, name: string, ...[, command]: Given)
   const token = givenToken(env, options) ?? old?.token ?? (await askToken(context))
   const { checked, notes } = await check({ ...wanted, token }, options)
   // On a member, commands keep going to its own agent until the operator says otherwise.
-  const mayBeCurrent = !existsSync(placesIn('').config)
+  const mayBeCurrent = !existsSync(installationPaths('').config)
   const { current } = await change(context, saved => {
     refuseOther(saved)
     const isFirst = mayBeCurrent && saved.contexts.length === 0

@@ -6,7 +6,10 @@ import { launch, type Started } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { requireConfig } from '../../../src/cli/local-agent.ts'
 import type { Config } from '../../../src/config/config.ts'
-import { type Places, placesIn } from '../../../src/host/places.ts'
+import {
+  type InstallationPaths,
+  installationPaths,
+} from '../../../src/config/installation-paths.ts'
 import { findJsModule } from '../../../src/nginx/nginx-binary.ts'
 import { type Ran, run } from '../../cli/harness.ts'
 import { type Owner, temporaryDirectory } from '../../cluster/harness.ts'
@@ -14,14 +17,14 @@ import { NGINX } from '../../nginx-program.ts'
 
 export class EnrolledHost {
   readonly address: string
-  readonly places: Places
+  readonly places: InstallationPaths
   readonly #root: string
   #agent: Started | null = null
 
   constructor(owner: Owner, address: string) {
     this.address = address
     this.#root = temporaryDirectory(owner)
-    this.places = placesIn(this.#root)
+    this.places = installationPaths(this.#root)
     owner.teardown(() => this.stop())
     for (const folder of ['etc/nginx', 'run', 'var/lib'])
       mkdirSync(join(this.#root, folder), { recursive: true })

@@ -16,8 +16,8 @@ import { buffer } from 'node:stream/consumers'
 import { CommandError, EXIT, failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Config } from '../../../config/config.ts'
+import { installationPaths } from '../../../config/installation-paths.ts'
 import { isObject, type RawSettings } from '../../../config/overrides.ts'
-import { placesIn } from '../../../host/places.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { parseMoment } from '../../../model/moment.ts'
 import { parseKeyFile } from '../../../platform/key-file.ts'
@@ -155,7 +155,8 @@ async function replayOf(context: Context, request: RecoveryRequest, wish: Wish):
     throw failure(`${path} is encrypted: give it a name that ends in ${EXTENSION} again`)
   }
   const secrets = await readRecoveryKeys(context, request.recoveryKey)
-  if (access.place.kind === 's3') adoptNetworkVariables(placesIn('').environment, process.env)
+  if (access.place.kind === 's3')
+    adoptNetworkVariables(installationPaths('').environment, process.env)
   try {
     return await replaySeries(await openSeries(access, secrets, wish.atMs), wish)
   } catch (error) {

@@ -7,8 +7,8 @@ import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import { requireConfig } from '../../../cli/local-agent.ts'
 import type { Config } from '../../../config/config.ts'
+import { installationPaths } from '../../../config/installation-paths.ts'
 import { parseLabels } from '../../../config/labels.ts'
-import { placesIn } from '../../../host/places.ts'
 import { parseDuration } from '../../../lib/duration.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
@@ -64,7 +64,7 @@ export function addTokenCommands(program: Command): void {
       parseUses,
     )
     .addOption(ttl.argParser(parseTtl).default(TOKEN_TTL_MS, '1h'))
-    .option('--config <file>', 'configuration of the agent', placesIn('').config)
+    .option('--config <file>', 'configuration of the agent', installationPaths('').config)
     .writes(reporting(create))
     .examples(
       'sudo raft-nginx join-token --voter',

@@ -2,7 +2,7 @@
 
 import { join } from 'node:path'
 
-export interface Places {
+export interface InstallationPaths {
   /** where scripts/install copies the package: programs, bundles, templates, examples */
   readonly share: string
   readonly command: string
@@ -59,7 +59,7 @@ export interface Places {
 const CACHES = ['/var/lib/nginx/raft', '/var/cache/nginx/raft']
 
 /** @param root '' for this host; otherwise all paths are below this directory */
-export function placesIn(root: string): Places {
+export function installationPaths(root: string): InstallationPaths {
   const at = (path: string) => (root === '' ? path : join(root, path))
   const cache = root === '' ? null : at('/run/raft-nginx-cache')
   return {

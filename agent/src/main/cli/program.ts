@@ -19,23 +19,29 @@
  */
 
 import { Argument, CommanderError, Help, Option } from 'commander'
-import type { Services } from '../host/agent-commands.ts'
-import { Checks } from './checks.ts'
-import { Client } from './client.ts'
-import { type Access, Command } from './command.ts'
-import { CommandError, EXIT, type ExitCode, usageError } from './command-error.ts'
-import { type CommandHelp, helpOf } from './command-help.ts'
-import { addCommands, looksLikeJoinToken, RULE_KINDS, stagedWrites } from './commands.ts'
-import { COMPLETIONS } from './completion.ts'
-import { type Context, type ProcessIo, parseList, parseSeconds, printResult } from './context.ts'
-import { MESSAGE_HINT, messageOption, noteHeaders } from './notes.ts'
+import { Checks } from '../../cli/checks.ts'
+import { Client } from '../../cli/client.ts'
+import { type Access, Command } from '../../cli/command.ts'
+import { CommandError, EXIT, type ExitCode, usageError } from '../../cli/command-error.ts'
+import { type CommandHelp, helpOf } from '../../cli/command-help.ts'
+import { COMPLETIONS } from '../../cli/completion.ts'
+import {
+  type Context,
+  type ProcessIo,
+  parseList,
+  parseSeconds,
+  printResult,
+} from '../../cli/context.ts'
+import { MESSAGE_HINT, messageOption, noteHeaders } from '../../cli/notes.ts'
 import {
   DEFAULT_ENDPOINT,
   readToken,
   refuseContext,
   type TargetOptions,
   targetOf,
-} from './target.ts'
+} from '../../cli/target.ts'
+import type { Services } from '../../host/agent-commands.ts'
+import { addCommands, looksLikeJoinToken, RULE_KINDS, stagedWrites } from './commands.ts'
 
 const TIMEOUT_MS = 10_000
 const TOKEN_HINT =
