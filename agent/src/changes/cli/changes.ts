@@ -7,22 +7,13 @@ import type { Context } from '../../cli/context.ts'
 import { ownScopes } from '../../cli/own-scopes.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { finish } from '../../lib/work.ts'
-import {
-  type CommonFields,
-  type ListedRule,
-  PAGE_RULES_MAX,
-  type RuleChange,
-  type RuleList,
-  type RulesChanged,
+import type {
+  CommonFields,
+  ListedRule,
+  RuleChange,
+  RulesChanged,
 } from '../../model/rules/api-types.ts'
-import {
-  GATEWAY_KIND,
-  GROUP_KIND,
-  isMembershipKind,
-  type Labels,
-  type RuleVersion,
-  selects,
-} from '../../model/rules/groups.ts'
+import { GROUP_KIND } from '../../model/rules/groups.ts'
 import { introduce, type RuleKind } from '../../model/rules/kind.ts'
 import { ChangePlan, type StoredRules } from '../plan/change-plan.ts'
 import type { MemberAddresses } from '../plan/guarded-servers.ts'
@@ -30,13 +21,12 @@ import { RuleRights } from '../plan/rights.ts'
 import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../plan/room.ts'
 import { BadRule, kindNamed, parseId } from '../plan/validation.ts'
 import { actionOf, type Planned, summaryOf, type Wording } from './change-text.ts'
-import { type Counting, confirmEverywhere, reportAndConfirm } from './everywhere.ts'
-import { confirmRegrouped, confirmReloaded } from './gateways.ts'
+import { confirmChanges } from './confirm.ts'
+import { reportAndConfirm } from './everywhere.ts'
 import { groupWarnings, refuseWidening } from './group-guards.ts'
-import { awaitReloads, lackOf, type Mode, notInForce, unknownArrival } from './in-force.ts'
-import { STEP_CHANGES_MAX, sendChanges } from './send.ts'
+import { listRules, type Query, rulePage } from './list-rules.ts'
+import { sendChanges } from './send.ts'
 
-const RULES = '/v1/rules'
 /** For more changes, all rules of their kind are read. */
 const SINGLE_READS_MAX = 20
 const ATTEMPTS = 30
@@ -46,28 +36,6 @@ interface Stored<Rule> {
   readonly rule: Rule
   /** for `RuleChange.index` */
   readonly index: number
-}
-
-export type Query = Partial<
-  Record<'kind' | 'id' | 'search' | 'hits' | 'offset' | 'limit', string | undefined>
->
-
-export function rulePage({ client }: Context, query: Query): Promise<RuleList> {
-  const given = Object.entries(query).flatMap(([name, value]) =>
-    value === undefined ? [] : `${name}=${encodeURIComponent(value)}`,
-  )
-  return client.get(`${RULES}?${given.join('&')}`)
-}
-
-/** All pages. Unless `query.hits` says otherwise, no edge is asked, so a slow one delays no change. */
-export async function listRules(context: Context, query: Query): Promise<ListedRule[]> {
-  const rules: ListedRule[] = []
-  for (;;) {
-    const place = { offset: String(rules.length), limit: String(PAGE_RULES_MAX) }
-    const page = await rulePage(context, { hits: 'members', ...query, ...place })
-    rules.push(...page.rules)
-    if (page.rules.length === 0 || rules.length >= page.total) return rules
-  }
 }
 
 export async function readRule<Rule>(
@@ -141,57 +109,6 @@ export async function changeRules(
     const versions = planned.flatMap(({ before, after }) => [before, after])
     await confirmChanges(counting, changes, counts.written > 0, versions)
   })
-}
-
-/** Waits until the gateways run the changes, and fails if they do not. @param versions of their rules, before and after */
-export async function confirmChanges(
-  context: Counting,
-  changes: readonly RuleChange[],
-  hasWritten: boolean,
-  versions: readonly RuleVersion[],
-): Promise<void> {
-  const mode = changes.length > STEP_CHANGES_MAX ? 'import' : hasWritten ? 'written' : undefined
-  const hasEdges = await confirm(context, hasWritten, mode, versions)
-  const regroups = async () =>
-    changes.some(({ kind }) => isMembershipKind(kind)) && hasLimitedFiles(context)
-  const checkMembers = () => confirmReloaded(context, changes, versions)
-  if (!hasEdges) {
-    await checkMembers()
-    if (await regroups()) await confirmRegrouped(context, changes)
-    return
-  }
-  const changesFiles = context.ruleKinds.some(
-    ({ name, needsReload }) => needsReload && changes.some(({ kind }) => kind === name),
-  )
-  const needsReload = changesFiles || (await regroups())
-  const nodes = await regroupedBy(context, changes, versions)
-  const needs = changesFiles ? 'members' : undefined
-  await confirmEverywhere(context, { versions, nodes, mode, needsReload, needs }, checkMembers)
-}
-
-/** The gateways that a change of labels and groups concerns. Undefined: it changes other rules too. */
-async function regroupedBy(
-  context: Context,
-  changes: readonly RuleChange[],
-  versions: readonly RuleVersion[],
-): Promise<ReadonlySet<string> | undefined> {
-  const rules = versions.flatMap(rule => (rule ?? []) as { labels?: Labels; select?: Labels })
-  const isOfGroups = ({ labels, select }: (typeof rules)[number]) => labels ?? select
-  if (rules.length === 0 || !rules.every(isOfGroups)) return undefined
-  const selectors = rules.flatMap(({ select }) => (select ? [select] : []))
-  const labelled = selectors.length > 0 ? await listRules(context, { kind: GATEWAY_KIND }) : []
-  const selected = labelled.filter(({ rule: { labels } }) =>
-    selectors.some(select => selects(select, labels as Labels)),
-  )
-  const named = changes.filter(({ kind }) => kind === GATEWAY_KIND)
-  return new Set([...named, ...selected].map(({ id }) => id))
-}
-
-/** Whether a rule that needs a reload, such as a site, is limited to a group. */
-async function hasLimitedFiles(context: Context): Promise<boolean> {
-  const kinds = context.ruleKinds.filter(({ needsReload }) => needsReload)
-  const rules = await Promise.all(kinds.map(({ name }) => listRules(context, { kind: name })))
-  return rules.flat().some(({ rule }) => rule.group !== undefined)
 }
 
 /** Like `changeRules`, but refuses a count-only rule that would replace a rule in force: that would change responses. */
@@ -379,27 +296,4 @@ function storedRules(rules: readonly ListedRule[]): Pick<StoredRules, 'stored' |
       return new Map(active.map(({ id, rule }) => [id, rule as Rule]))
     },
   }
-}
-
-/** Fails unless the gateways run the stored rules. Warns if the agent's nginx cannot apply them. @returns `Arrival.hasEdges` */
-async function confirm(
-  context: Context,
-  hasWritten: boolean,
-  mode: Mode | undefined,
-  versions: readonly RuleVersion[],
-): Promise<boolean> {
-  const warns = hasWritten && !context.json
-  // The rules are stored, so the command has succeeded whatever these requests do.
-  const [arrival, list] = await Promise.all([
-    awaitReloads(context, mode, versions).catch(unknownArrival),
-    warns ? rulePage(context, { limit: '0' }).catch(() => null) : null,
-  ])
-  const { own, lacking, warnings } = arrival
-  const isElsewhere = own === null ? versions.some(rule => rule?.group) : own.withoutNginx
-  const lack = list === null || lacking.length > 0 || isElsewhere ? '' : lackOf(own, list.nginx)
-  const lines =
-    lack === '' ? warnings : [`stored, but this agent's nginx lacks rules: ${lack}`, ...warnings]
-  if (!context.json) for (const line of lines) context.stderr.write(`warning: ${line}\n`)
-  if (lacking.length > 0) throw notInForce(lacking)
-  return arrival.hasEdges === true
 }

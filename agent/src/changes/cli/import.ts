@@ -15,9 +15,10 @@ import type {
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { firstDoubts, strictRefusal } from '../../platform/strict.ts'
 import { badRule, checkTyped, doubtsOf, kindNamed, parseId, parseRule } from '../plan/validation.ts'
-import { changeRules, listRules } from './changes.ts'
+import { changeRules } from './changes.ts'
 import type { Entry } from './input.ts'
 import { type CommonOptions, commonFields, withCommonOptions } from './kind-commands.ts'
+import { listRules } from './list-rules.ts'
 
 export interface ImportOptions extends CommonOptions {
   readonly source?: string

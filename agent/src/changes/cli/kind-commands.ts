@@ -10,7 +10,8 @@ import type { ListedRule, RuleFields } from '../../model/rules/api-types.ts'
 import { ALL_GATEWAYS } from '../../model/rules/groups.ts'
 import { kindNamed } from '../plan/validation.ts'
 import { fieldTexts, modeOf } from './change-text.ts'
-import { listRules, noSuchRule, type Query, removeRules, rulePage } from './changes.ts'
+import { noSuchRule, removeRules } from './changes.ts'
+import { listRules, type Query, rulePage } from './list-rules.ts'
 
 const DAY_MS = 86_400_000
 

@@ -1,7 +1,7 @@
 /** The way of `raft-nginx apply`: read the file, plan, show the difference, write, wait. */
 
-import { listRules } from '../../changes/cli/changes.ts'
 import { readInput } from '../../changes/cli/input.ts'
+import { listRules } from '../../changes/cli/list-rules.ts'
 import { sendChanges } from '../../changes/cli/send.ts'
 import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'

@@ -1,7 +1,7 @@
 /** `apply`, `export` and `schema`. `plan.ts` has the overview. */
 import { join } from 'node:path'
 import { InvalidArgumentError } from 'commander'
-import { listRules } from '../../changes/cli/changes.ts'
+import { listRules } from '../../changes/cli/list-rules.ts'
 import { YES_OPTION } from '../../cli/ask.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure } from '../../cli/command-error.ts'

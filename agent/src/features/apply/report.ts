@@ -1,6 +1,6 @@
 /** After the write: waits for the gateways, and says what was done and how the sites are doing. */
 
-import { confirmChanges } from '../../changes/cli/changes.ts'
+import { confirmChanges } from '../../changes/cli/confirm.ts'
 import { reportAndConfirm } from '../../changes/cli/everywhere.ts'
 import { countOf, did, firstLines, LINES_MAX, reportChange } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'

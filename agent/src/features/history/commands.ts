@@ -1,6 +1,6 @@
 /** `raft-nginx log`, `diff`, `undo` and `rollback`. */
 import { InvalidArgumentError } from 'commander'
-import { confirmChanges } from '../../changes/cli/changes.ts'
+import { confirmChanges } from '../../changes/cli/confirm.ts'
 import { reportAndConfirm } from '../../changes/cli/everywhere.ts'
 import { reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'

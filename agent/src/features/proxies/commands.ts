@@ -1,7 +1,8 @@
 /** `proxy set`, `show`, `remove`. They change the one rule of the kind in kind.ts. */
 import { Option } from 'commander'
-import { listRules, removeRules, setRules } from '../../changes/cli/changes.ts'
+import { removeRules, setRules } from '../../changes/cli/changes.ts'
 import { commonFields, GROUP_OPTION, showRule } from '../../changes/cli/kind-commands.ts'
+import { listRules } from '../../changes/cli/list-rules.ts'
 import type { Command } from '../../cli/command.ts'
 import { usageError } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'

@@ -1,12 +1,10 @@
 /** The leader's part of PUT and DELETE: checks, writes, and waits for the gateways. */
 
-import { setTimeout as pause } from 'node:timers/promises'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
-import { membersFor } from '../../model/rules/groups.ts'
 import { RULES_12_LEVEL, RULES_13_LEVEL } from '../../model/rules/kind.ts'
-import type { SiteChanged, SiteInfo, SitePut, SiteRemoval } from '../../model/sites/api-types.ts'
+import type { SiteChanged, SitePut, SiteRemoval } from '../../model/sites/api-types.ts'
 import { changeLines, settingLines } from '../../model/sites/command-words.ts'
 import {
   locationsOf,
@@ -16,11 +14,11 @@ import {
   type SpecLocation,
 } from '../../model/sites/parts.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
-import type { Site, SiteSpec } from '../../model/sites/site.ts'
+import type { SiteSpec } from '../../model/sites/site.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
-import { serversOfPool } from '../pools/feature.ts'
 import { authorOf, failureOf } from '../rules/feature.ts'
+import { awaitActivation } from './activation.ts'
 import {
   BadSite,
   indexOf,
@@ -35,8 +33,7 @@ import { probeChanged, whySilent } from './guard.ts'
 import { newIn13 } from './kind.ts'
 import { indexWarnings } from './script-warnings.ts'
 import { trustWarnings } from './server-trust.ts'
-import type { Sites, Survey } from './sites.ts'
-import { gatewaysOf, patienceFor } from './status.ts'
+import type { Sites } from './sites.ts'
 
 export type SiteWrite = Omit<SitePut, 'spec'> &
   SiteRemoval & {
@@ -46,10 +43,6 @@ export type SiteWrite = Omit<SitePut, 'spec'> &
   }
 
 type Asker = Pick<Request, 'api' | 'caller' | 'incoming' | 'head'>
-
-const WAIT_MS = 5_000
-const LOOKUP_MS = 2_000
-const POLL_MS = 75
 
 const CHANGED_MEANWHILE = refuse(
   409,
@@ -122,7 +115,7 @@ export async function writeSite(
   const { rollout } = written.counts
   const arrived =
     rollout === undefined
-      ? await arrival(sites, asker, { ...write, old }, probes)
+      ? await awaitActivation(sites, asker, { ...write, old }, probes)
       : { ...(await foreseen()), rollout }
   return { ...report, warnings: [...report.warnings, ...(await ofServers).flat()], ...arrived }
 }
@@ -245,58 +238,4 @@ function circleWarnings(
       word =>
         `${word} is where the gateway itself serves sites, so requests may go in a circle: name the application's port`,
     )
-}
-
-/** Waits until no gateway is about to get the change. */
-async function arrival(
-  sites: Sites,
-  { api, head }: Asker,
-  { name, spec, old, wait = true }: SiteWrite & { readonly old: Site | undefined },
-  probing: Attempt['probes'],
-): Promise<Pick<SiteChanged, 'site' | 'lacking' | 'hasEdges'>> {
-  const startedAt = performance.now()
-  const waitedMs = (): number =>
-    wait && !api.closing.aborted ? performance.now() - startedAt : Infinity
-  const { index } = sites.book
-  const { token } = head
-  const probes = await probing
-  // Gateways have no server for a host name until the checker has stored its addresses.
-  while (awaitsLookup(sites, probes) && waitedMs() < LOOKUP_MS) await pause(POLL_MS)
-  const inForce = sites.book.index
-  let survey: Survey = await sites.survey(token)
-  const order = { index: inForce, timeoutMs: WAIT_MS, token, signal: AbortSignal.timeout(WAIT_MS) }
-  // The reports below tell how it has gone.
-  sites.orderReloads(survey, order).catch(() => {})
-  for (;;) {
-    const site = spec && sites.infoOf(name, { ...survey, probes }, true)
-    const reloaded = site ? sites.goalOf(name, survey.stored).reloaded : index
-    const { lacking } = gatewaysOf(
-      name,
-      { reloaded, inForce },
-      membersFor(survey.members, [old, spec]),
-      membersFor(survey.edges, [old, spec]),
-    )
-    const isIssuing = site?.certificate.source === 'internal' && isPending(site)
-    if (waitedMs() >= (isIssuing ? WAIT_MS : patienceFor(lacking, WAIT_MS)))
-      return { site, lacking, ...(survey.edges.length > 0 && { hasEdges: true }) }
-    await pause(POLL_MS)
-    survey = await sites.survey(token)
-  }
-}
-
-/** Errors of the version before do not end the wait for the certificate. */
-function isPending({ state, certificate }: SiteInfo): boolean {
-  return (
-    state === 'pending' ||
-    (state === 'degraded' && ['waiting', 'ordering'].includes(certificate.state))
-  )
-}
-
-function awaitsLookup({ book }: Sites, probes: NonNullable<Survey['probes']>): boolean {
-  return [...probes].some(([pool, results]) =>
-    serversOfPool(book, pool).some(
-      ({ name, address }) =>
-        address === null && results.some(each => each.address === name && each.passed),
-    ),
-  )
 }

@@ -1,7 +1,7 @@
 /** `raft-nginx pool list` and `pool upstreams` */
 
 import { modeOf } from '../../../changes/cli/change-text.ts'
-import { listRules } from '../../../changes/cli/changes.ts'
+import { listRules } from '../../../changes/cli/list-rules.ts'
 import { failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import type { ServerStatus } from '../../../model/pools/api-types.ts'

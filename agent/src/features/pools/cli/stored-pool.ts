@@ -1,6 +1,7 @@
 /** What the commands of pools share: reading a pool, and servers as people type them. */
 
-import { existingRule, listRules } from '../../../changes/cli/changes.ts'
+import { existingRule } from '../../../changes/cli/changes.ts'
+import { listRules } from '../../../changes/cli/list-rules.ts'
 import { CommandError, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { parseServerWord, SERVER_WORDS } from '../addresses.ts'

@@ -1,10 +1,10 @@
 /** `rules check`, for the agent's gateway or for a saved output of `nginx -T`. */
 
-import { rulePage } from '../../../changes/cli/changes.ts'
 import { settledFindings } from '../../../changes/cli/gateways.ts'
 import { faultLines } from '../../../changes/cli/import.ts'
 import { awaitReloads, lackOf } from '../../../changes/cli/in-force.ts'
 import { readInput } from '../../../changes/cli/input.ts'
+import { rulePage } from '../../../changes/cli/list-rules.ts'
 import { CommandError, failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { findingsOf } from '../../../compiler/audit/findings.ts'

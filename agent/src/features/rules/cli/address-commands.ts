@@ -1,4 +1,4 @@
-import { changeRules, listRules, removeRules, setRules } from '../../../changes/cli/changes.ts'
+import { changeRules, removeRules, setRules } from '../../../changes/cli/changes.ts'
 import { addImportCommand, type ImportOptions, outlastsNote } from '../../../changes/cli/import.ts'
 import {
   addList,
@@ -6,6 +6,7 @@ import {
   commonFields,
   withCommonOptions,
 } from '../../../changes/cli/kind-commands.ts'
+import { listRules } from '../../../changes/cli/list-rules.ts'
 import { RuleRights } from '../../../changes/plan/rights.ts'
 import { firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'

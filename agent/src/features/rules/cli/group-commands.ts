@@ -1,7 +1,8 @@
 /** `raft-nginx gateway` and `raft-nginx group`: see model/rules/groups.ts. */
 
 import type { Planned } from '../../../changes/cli/change-text.ts'
-import { listRules, readRule, removeRules, updateRules } from '../../../changes/cli/changes.ts'
+import { readRule, removeRules, updateRules } from '../../../changes/cli/changes.ts'
+import { listRules } from '../../../changes/cli/list-rules.ts'
 import { did, firstLines } from '../../../cli/changes.ts'
 import type { Command } from '../../../cli/command.ts'
 import { CommandError, failure, usageError } from '../../../cli/command-error.ts'
