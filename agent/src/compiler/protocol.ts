@@ -5,7 +5,7 @@
 import { z } from 'zod'
 import { siteProblem } from '../model/rules/compiled.ts'
 import { FINDINGS_MAX, finding } from '../model/rules/findings.ts'
-import { ownServer } from './own-servers.ts'
+import { ownServer } from './operator/own-servers.ts'
 
 export const POLL_PATH = '/poll'
 export const REPORT_PATH = '/report'

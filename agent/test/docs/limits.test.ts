@@ -238,7 +238,7 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   'headers given to `explain`': count(numberIn('model/explain.ts', '\\)\\)\\n +\\.max\\(')),
   'characters of a URL or header given to `explain`': count(maximumOf('model/explain.ts', 'url')),
   'what `explain` is told of your own servers': bytes(
-    constantIn('compiler/own-servers.ts', 'BYTES_MAX'),
+    constantIn('compiler/operator/own-servers.ts', 'BYTES_MAX'),
   ),
   'folders in `raft-compiled/certificates`': count(
     constantIn('features/certificates', 'FOLDERS_MAX'),
@@ -273,7 +273,7 @@ const SITES: Readonly<Record<string, string>> = {
   ),
   'names of one site': count(maximumOf(SITE, 'aliases') + 1),
   "bytes of a header's value or a redirect in nginx's syntax, where `$` takes 8": count(
-    constantIn('features/sites/compiled/words.ts', 'WORD_BYTES_MAX'),
+    constantIn('features/sites/render/words.ts', 'WORD_BYTES_MAX'),
   ),
   'paths of one site': count(constantIn(SITE, 'PATHS_MAX')),
   'characters of a path': count(numberIn(SITE, 'such as /api, of at most ')),

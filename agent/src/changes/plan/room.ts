@@ -1,6 +1,6 @@
 /** Whether a change fits into the memory of the smallest gateway. The leader asks before it stores anything. */
 
-import { ROW_BYTES_MAX } from '../../compiler/native-tables.ts'
+import { ROW_BYTES_MAX } from '../../compiler/output/tables.ts'
 import { thousands } from '../../lib/thousands.ts'
 import type { Work } from '../../lib/work.ts'
 import type { CommonFields, RuleRoom } from '../../model/rules/api-types.ts'

@@ -4,7 +4,7 @@ import { type Finding, findingAt } from '../../model/rules/findings.ts'
 import type { HostNginx } from '../../nginx/config/host-nginx.ts'
 import { snippetOf } from '../../nginx/config/includes.ts'
 import { childrenOf, type Directive, named, shown } from '../../nginx/config/syntax.ts'
-import { ACCESS_LOG_FILE, isTraffic } from '../access-logs.ts'
+import { ACCESS_LOG_FILE, isTraffic } from '../operator/access-logs.ts'
 
 const ONLY = '"include snippets/raft-nginx/traffic-only.conf;"'
 const topic = 'traffic'

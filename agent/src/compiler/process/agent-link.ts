@@ -16,7 +16,7 @@ import {
   type Report,
   type RunningPart,
 } from '../protocol.ts'
-import type { RuleFiles } from '../rule-files.ts'
+import type { RuleFiles } from '../rules/rule-files.ts'
 
 /** A whole state of the agent, never one between two pages. */
 export interface Known {

@@ -8,9 +8,9 @@ import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-te
 import { VERSION } from '../../os/package-files.ts'
 import { agentUidOf } from '../../platform/agent-user.ts'
 import type { PartRenderer } from '../generation-part.ts'
-import type { RuleFiles } from '../rule-files.ts'
+import { PLAIN_SURROUNDINGS } from '../operator/surroundings.ts'
+import type { RuleFiles } from '../rules/rule-files.ts'
 import { withSiteLines } from '../site-lines.ts'
-import { PLAIN_SURROUNDINGS } from '../surroundings.ts'
 import type { Known } from './agent-link.ts'
 import { type Configuration, digestOf, reloadFileOf, type Survey } from './configuration.ts'
 import {

@@ -14,8 +14,8 @@ import { type LinkPaths, refusalOf, testInPlace, testMirrored } from '../../ngin
 import { defaultAccessLog, type NginxOutput } from '../../nginx/nginx-binary.ts'
 import { SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
 import { TRAFFIC_LINES } from '../../nginx/traffic-logs.ts'
-import { type RepeatedLogs, repeatedLogs } from '../access-logs.ts'
-import { surroundingsOf } from '../surroundings.ts'
+import { type RepeatedLogs, repeatedLogs } from '../operator/access-logs.ts'
+import { surroundingsOf } from '../operator/surroundings.ts'
 import { MAIN } from './generations.ts'
 import { withoutScripts } from './without-scripts.ts'
 

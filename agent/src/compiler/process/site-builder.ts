@@ -1,4 +1,4 @@
-/** The sites of a generation: looks at the host, renders them (features/sites/compiled), and finds those that nginx refuses. */
+/** The sites of a generation: looks at the host, renders them (features/sites/render), and finds those that nginx refuses. */
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { Config } from '../../config/config.ts'
@@ -7,7 +7,7 @@ import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
 import { SITES_LINE_FILE, SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
-import type { RuleFiles } from '../rule-files.ts'
+import type { RuleFiles } from '../rules/rule-files.ts'
 import { type Configuration, digestOf, type Survey } from './configuration.ts'
 import {
   type Generations,

@@ -1,6 +1,6 @@
 /** Asks the members about the rules on their gateways, and passes on the order to compile. */
 import { z } from 'zod'
-import type { OwnServer } from '../../compiler/own-servers.ts'
+import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import {
   COMPILE_PATH,
   type GatewayReport,

@@ -1,4 +1,4 @@
-/** Who gets into a path of a site: as features/sites/compiled/access-lines.ts has nginx decide. */
+/** Who gets into a path of a site: as features/sites/render/access.ts has nginx decide. */
 import { hash } from 'node:crypto'
 import type { Outcome } from '../../model/explain.ts'
 import { contains, parseNetwork } from '../../model/network.ts'

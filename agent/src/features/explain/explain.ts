@@ -9,7 +9,7 @@
  * What must never happen: an explanation counts a hit, fills a bucket, or reaches a server.
  */
 
-import type { OwnServer } from '../../compiler/own-servers.ts'
+import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { Explanation, Outcome } from '../../model/explain.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import { primaryName } from '../../nginx/config/server-name.ts'

@@ -1,7 +1,7 @@
 /** Which `server` and which `location` nginx chooses. */
 
 import { createContext, Script } from 'node:vm'
-import type { OwnLocation, OwnServer } from '../../compiler/own-servers.ts'
+import type { OwnLocation, OwnServer } from '../../compiler/operator/own-servers.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import {

@@ -1,4 +1,4 @@
-/** What a site does with a request that has passed the rules: as features/sites/compiled/site-text.ts has nginx do it. */
+/** What a site does with a request that has passed the rules: as features/sites/render/server.ts has nginx do it. */
 import type { Outcome } from '../../model/explain.ts'
 import { credentialHeadersOf, hasUnnamedVisitors } from '../../model/sites/credentials.ts'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'

@@ -1,6 +1,6 @@
 /** All that an explanation is made from, and the record that its parts write. */
 
-import type { OwnServer } from '../../compiler/own-servers.ts'
+import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { ExplainStep, Explanation, Outcome } from '../../model/explain.ts'
 import type { ServerStatus } from '../../model/pools/api-types.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'

@@ -1,6 +1,6 @@
 /** Rate limits on the compiled way. Counting needs njs, so nginx only finds out whether a request may meet a limit. */
 
-import { quoted, WORD_BYTES_MAX } from '../../compiler/native-tables.ts'
+import { quoted, WORD_BYTES_MAX } from '../../compiler/output/tables.ts'
 import type { CompiledLimit } from '../../model/njs-types.ts'
 import type { NativePart, Surroundings, Trigger } from '../../model/rules/compiled.ts'
 import { SITE_LIMIT_VARIABLE, SITE_VARIABLE } from '../../model/sites/own-rules.ts'

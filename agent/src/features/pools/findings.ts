@@ -1,13 +1,13 @@
 /** For `rules check`: lines that work with an upstream block, and would do something else with a pool. */
 
-import { hiddenHeaders, hiddenLines } from '../../compiler/pool-headers.ts'
+import { hiddenHeaders, hiddenLines } from '../../compiler/operator/pool-headers.ts'
 import {
   isOurs,
   isTls,
   PASS_VARIABLE,
   type PoolLocation,
   poolLocations,
-} from '../../compiler/pool-locations.ts'
+} from '../../compiler/operator/pool-locations.ts'
 import type { PoolHeaders } from '../../model/rules/compiled.ts'
 import { type Finding, findingAt } from '../../model/rules/findings.ts'
 import type { HostNginx } from '../../nginx/config/host-nginx.ts'

@@ -1,6 +1,6 @@
 /** The headers of pool.conf that depend on the operator's configuration. */
 import { hash } from 'node:crypto'
-import { KeyHash, quoted } from '../../compiler/native-tables.ts'
+import { KeyHash, quoted } from '../../compiler/output/tables.ts'
 import type { NativePart, PoolHeaders, Surroundings } from '../../model/rules/compiled.ts'
 import { variableOf } from '../../model/rules/kind.ts'
 

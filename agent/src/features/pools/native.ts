@@ -1,6 +1,6 @@
 /** Pools on the compiled way: an upstream block for each pool, and one for each server. njs/src/pools/pool.ts has the overview. */
 
-import { KeyHash, placeOf, split } from '../../compiler/native-tables.ts'
+import { KeyHash, placeOf, split } from '../../compiler/output/tables.ts'
 import { poolLinesKey } from '../../compiler/site-lines.ts'
 import type { NativePart } from '../../model/rules/compiled.ts'
 import type { NativeInput } from '../../model/rules/kind.ts'

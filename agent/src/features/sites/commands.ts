@@ -134,13 +134,13 @@ function stateCommands({ pools }: SiteInfo): string[] {
   )
 }
 
-export { type HostFacts, hostFacts, listenersOn } from './compiled/host-facts.ts'
-export { VARIABLES_SIZE } from './compiled/http-lines.ts'
-export { Neighbours } from './compiled/neighbours.ts'
 export {
   folderOf,
   renderSites,
   type ServerBlocks,
   type SiteFiles,
   type SitesInput,
-} from './compiled/site-files.ts'
+} from './render/gateway.ts'
+export { type HostFacts, hostFacts, listenersOn } from './render/host-facts.ts'
+export { VARIABLES_SIZE } from './render/http.ts'
+export { Neighbours } from './render/neighbours.ts'

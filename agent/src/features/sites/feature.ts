@@ -14,8 +14,8 @@ import { SITE_ROUTES } from './routes.ts'
 import { Sites } from './sites.ts'
 
 export { planSite, specOf } from './changes.ts'
-export { bodySizeOf } from './compiled/site-text.ts'
-export { asUrl } from './compiled/words.ts'
+export { bodySizeOf } from './render/server.ts'
+export { asUrl } from './render/words.ts'
 export { SITE }
 
 export interface Needs {
@@ -53,4 +53,4 @@ export const SITES: Feature<Sites, Needs> = {
       ? { ...refuse(400, 'BAD_SITE', error.message), errors: error.errors }
       : null,
 }
-export { isOddSpelling } from './compiled/spellings.ts'
+export { isOddSpelling } from './render/spellings.ts'

@@ -27,8 +27,8 @@ import {
   serverStatuses,
 } from '../pools/feature.ts'
 import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
-import { takeOverText } from './compiled/take-over.ts'
 import { SITE, versionOf } from './kind.ts'
+import { takeOverText } from './render/take-over.ts'
 import { masked } from './rights.ts'
 import { errorProblems, type Goal, gatewaysOf, stateOf } from './status.ts'
 

@@ -1,4 +1,4 @@
-/** What the agent, the compiler and the kinds of rules know of each other. compiler/rule-files.ts has the overview. */
+/** What the agent, the compiler and the kinds of rules know of each other. compiler/rules/rule-files.ts has the overview. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import type { CommonFields } from './api-types.ts'

@@ -1,8 +1,8 @@
 import { readlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import t from 'tap'
+import { PLAIN_SURROUNDINGS } from '../../../src/compiler/operator/surroundings.ts'
 import { Generations, MAIN, NO_PART } from '../../../src/compiler/process/generations.ts'
-import { PLAIN_SURROUNDINGS } from '../../../src/compiler/surroundings.ts'
 import type { LinkPaths } from '../../../src/nginx/mirrored-test.ts'
 
 t.test('`current` follows the link after a crash between the two', async t => {

@@ -1,9 +1,9 @@
 import t from 'tap'
+import { PLAIN_SURROUNDINGS } from '../../../src/compiler/operator/surroundings.ts'
 import { CpuBudget } from '../../../src/compiler/process/cpu-budget.ts'
 import { type Description, NO_PART } from '../../../src/compiler/process/generations.ts'
 import { LackTimes, lackOf } from '../../../src/compiler/process/lacks.ts'
 import { decide, type Lack, type Situation } from '../../../src/compiler/process/reload-policy.ts'
-import { PLAIN_SURROUNDINGS } from '../../../src/compiler/surroundings.ts'
 
 const USUAL: Situation = {
   now: 0,

@@ -2,11 +2,11 @@
 
 import { parse } from 'yaml'
 import { z } from 'zod'
-import { repeatedLogs } from '../../../src/compiler/access-logs.ts'
+import { repeatedLogs } from '../../../src/compiler/operator/access-logs.ts'
+import { surroundingsOf } from '../../../src/compiler/operator/surroundings.ts'
 import { withSites } from '../../../src/compiler/process/builder.ts'
-import { RuleFiles } from '../../../src/compiler/rule-files.ts'
+import { RuleFiles } from '../../../src/compiler/rules/rule-files.ts'
 import { withSiteLines } from '../../../src/compiler/site-lines.ts'
-import { surroundingsOf } from '../../../src/compiler/surroundings.ts'
 import { parseSpec } from '../../../src/features/sites/changes.ts'
 import {
   type HostFacts,

@@ -2,8 +2,8 @@
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
-import { RuleFiles } from '../../../src/compiler/rule-files.ts'
-import { surroundingsOf } from '../../../src/compiler/surroundings.ts'
+import { surroundingsOf } from '../../../src/compiler/operator/surroundings.ts'
+import { RuleFiles } from '../../../src/compiler/rules/rule-files.ts'
 import { poolFindings } from '../../../src/features/pools/findings.ts'
 import { isUniform, serverBlocks } from '../../../src/features/pools/native-servers.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'

@@ -1,7 +1,7 @@
 /** The text of compiled tables. njs/test/compiled shows that nginx reads it as intended. */
 
 import t from 'tap'
-import { literal, placeOf, quoted, rowTable } from '../../../src/compiler/native-tables.ts'
+import { literal, placeOf, quoted, rowTable } from '../../../src/compiler/output/tables.ts'
 import { literalPart } from '../../../src/features/rules/expression.ts'
 import { named, parseDirectives } from '../../../src/nginx/config/syntax.ts'
 

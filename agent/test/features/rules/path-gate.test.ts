@@ -1,7 +1,7 @@
 /** The expression before all lookups of a path. */
 import fc from 'fast-check'
 import t from 'tap'
-import { gateOf } from '../../../src/compiler/path-gate.ts'
+import { gateOf } from '../../../src/compiler/rules/path-gate.ts'
 
 /** As PCRE reads it: byte by byte, and with the case of ASCII letters only. */
 function passes(gate: string, path: string): boolean {

@@ -1,8 +1,8 @@
 /** The text of a generation, for rules and sites at the edge of what nginx does. */
 
 import t from 'tap'
-import { RuleFiles } from '../../../src/compiler/rule-files.ts'
-import { PLAIN_SURROUNDINGS, surroundingsOf } from '../../../src/compiler/surroundings.ts'
+import { PLAIN_SURROUNDINGS, surroundingsOf } from '../../../src/compiler/operator/surroundings.ts'
+import { RuleFiles } from '../../../src/compiler/rules/rule-files.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 

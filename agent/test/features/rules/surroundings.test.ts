@@ -1,7 +1,7 @@
 /** What the compiler reads from the output of `nginx -T`. */
 
 import t from 'tap'
-import { PLAIN_SURROUNDINGS, surroundingsOf } from '../../../src/compiler/surroundings.ts'
+import { PLAIN_SURROUNDINGS, surroundingsOf } from '../../../src/compiler/operator/surroundings.ts'
 import { expandIncludes, filesOfDump } from '../../../src/nginx/config/dump.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { flatten } from '../../../src/nginx/config/syntax.ts'

@@ -2,8 +2,8 @@
 import t from 'tap'
 import { ChangeJournal } from '../../../src/changes/active/change-journal.ts'
 import { KindRows } from '../../../src/changes/active/versions.ts'
-import { RuleFiles } from '../../../src/compiler/rule-files.ts'
-import { PLAIN_SURROUNDINGS } from '../../../src/compiler/surroundings.ts'
+import { PLAIN_SURROUNDINGS } from '../../../src/compiler/operator/surroundings.ts'
+import { RuleFiles } from '../../../src/compiler/rules/rule-files.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 
 type Change<Value> = readonly [name: string, value: Value | null]

@@ -1,5 +1,5 @@
 import t from 'tap'
-import { ownServersOf } from '../../../src/compiler/own-servers.ts'
+import { ownServersOf } from '../../../src/compiler/operator/own-servers.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 import { socketKey } from '../../../src/nginx/config/listen.ts'
 import { serverKeys } from '../../../src/nginx/config/server.ts'

@@ -10,7 +10,7 @@
  */
 import { isIP } from 'node:net'
 import type { PartContext, PartRenderer } from '../../../compiler/generation-part.ts'
-import { rowTable } from '../../../compiler/native-tables.ts'
+import { rowTable } from '../../../compiler/output/tables.ts'
 import { normalName } from '../../../model/host-names.ts'
 import { choiceFor, chooseByHost } from '../choice.ts'
 import { content, type GenerationReport, siteDigest } from './messages.ts'

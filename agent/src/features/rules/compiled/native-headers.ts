@@ -6,7 +6,7 @@
  * their hits, or if the server does not inherit those lines. It also applies all other rules.
  */
 
-import { KeyHash, literal, quoted, WORD_BYTES_MAX } from '../../../compiler/native-tables.ts'
+import { KeyHash, literal, quoted, WORD_BYTES_MAX } from '../../../compiler/output/tables.ts'
 import type { FixedHeaders } from '../../../model/njs-types.ts'
 import type { NativePart, Surroundings } from '../../../model/rules/compiled.ts'
 import type { NativeInput } from '../../../model/rules/kind.ts'

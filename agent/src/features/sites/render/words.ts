@@ -1,5 +1,5 @@
 /** Users' text as words of nginx's configuration. */
-import { quoted } from '../../../compiler/native-tables.ts'
+import { quoted } from '../../../compiler/output/tables.ts'
 
 export type Lines = readonly string[]
 

@@ -1,7 +1,7 @@
 /** What sites must know of the operator's own configuration: its sockets, its names, and what `http {}` hands down. Pure. */
 
-import { quoted } from '../../../compiler/native-tables.ts'
-import { poolLocations, usesOfAll } from '../../../compiler/pool-locations.ts'
+import { poolLocations, usesOfAll } from '../../../compiler/operator/pool-locations.ts'
+import { quoted } from '../../../compiler/output/tables.ts'
 import type { PoolUse } from '../../../model/rules/compiled.ts'
 import type { HostNginx } from '../../../nginx/config/host-nginx.ts'
 import type { Listen } from '../../../nginx/config/listen.ts'

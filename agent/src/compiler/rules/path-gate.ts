@@ -1,5 +1,5 @@
 /** One regular expression that spares most requests all lookups of their path. */
-import { literal } from './native-tables.ts'
+import { literal } from '../output/tables.ts'
 
 /** How many bytes of each path the expression may compare. It takes the most that fit. */
 const DEPTHS = [2, 3, 4, 6, 8, 11, 16, 24, 32, 48]

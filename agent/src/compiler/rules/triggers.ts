@@ -6,8 +6,8 @@
  * expressions. Of many, nginx cuts the key out of the subject and looks it up in a table, which takes the same time at any size.
  * A request whose path begins like none of theirs skips all lookups that need a path (path-gate.ts).
  */
-import type { PathTrigger, Trigger } from '../model/rules/compiled.ts'
-import { KeyHash, literal, quoted, WORD_BYTES_MAX } from './native-tables.ts'
+import type { PathTrigger, Trigger } from '../../model/rules/compiled.ts'
+import { KeyHash, literal, quoted, WORD_BYTES_MAX } from '../output/tables.ts'
 import { gateOf } from './path-gate.ts'
 
 export type KindTrigger = Trigger & { readonly kind: string }

@@ -4,7 +4,7 @@
  *
  *     each kind's `native`   upstream blocks, `geo`, headers; and which requests its rules may concern
  *     triggers.ts            `$raft_native`: the kinds that may concern this request. Empty for most, which then run no njs
- *     native-tables.ts       the rows that njs reads for the other requests, the same as those in nginx's memory
+ *     output/tables.ts       the rows that njs reads for the other requests, the same as those in nginx's memory
  *     versions.ts, ways.ts   whether the generation is still current, for each kind
  *
  * nginx/snippets/raft-nginx/rules-http.conf uses the variables that are defined here, and gives them their defaults.
@@ -12,15 +12,15 @@
  * What must never happen: a request that a rule concerns passes without njs, or users' text becomes nginx's syntax.
  */
 
-import { RuleSet } from '../changes/active/rule-set.ts'
-import { digestOf, markerDirectory } from '../changes/active/versions.ts'
-import { parseId } from '../changes/plan/validation.ts'
-import type { CommonFields, RuleFault } from '../model/rules/api-types.ts'
-import type { NativePart, Surroundings } from '../model/rules/compiled.ts'
-import type { Finding } from '../model/rules/findings.ts'
-import type { RuleKind } from '../model/rules/kind.ts'
-import { findingsOf } from './audit/findings.ts'
-import { computed, rowTable } from './native-tables.ts'
+import { RuleSet } from '../../changes/active/rule-set.ts'
+import { digestOf, markerDirectory } from '../../changes/active/versions.ts'
+import { parseId } from '../../changes/plan/validation.ts'
+import type { CommonFields, RuleFault } from '../../model/rules/api-types.ts'
+import type { NativePart, Surroundings } from '../../model/rules/compiled.ts'
+import type { Finding } from '../../model/rules/findings.ts'
+import type { RuleKind } from '../../model/rules/kind.ts'
+import { findingsOf } from '../audit/findings.ts'
+import { computed, rowTable } from '../output/tables.ts'
 import { compileTriggers } from './triggers.ts'
 
 export interface RenderRequest {

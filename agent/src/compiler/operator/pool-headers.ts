@@ -3,9 +3,9 @@
  * pool.conf includes. No variable names a location, so a header gets one value for each server. Pure.
  */
 
-import type { PoolHeaders } from '../model/rules/compiled.ts'
-import { serverKeys } from '../nginx/config/server.ts'
-import { type Directive, flatten, inherited, named, unescaped } from '../nginx/config/syntax.ts'
+import type { PoolHeaders } from '../../model/rules/compiled.ts'
+import { serverKeys } from '../../nginx/config/server.ts'
+import { type Directive, flatten, inherited, named, unescaped } from '../../nginx/config/syntax.ts'
 import { isOurs, type PoolLocation } from './pool-locations.ts'
 
 /** A hidden line, or what else becomes of a header in a location. */

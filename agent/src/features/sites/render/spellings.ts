@@ -10,7 +10,7 @@
 import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
 import { pathsAround } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
-import { isGuarded } from './access-lines.ts'
+import { isGuarded } from './access.ts'
 import { type Lines, pattern, word } from './words.ts'
 
 /** For the target as it was sent, in any case: a segment `..`, or an escaped slash after a `;`. */

@@ -1,10 +1,10 @@
 /** The operator's locations that pass requests to a pool, and what they need of a generation. Pure. */
 
 import { hash } from 'node:crypto'
-import type { PoolUse } from '../model/rules/compiled.ts'
-import type { ConfigTree } from '../nginx/config/host-nginx.ts'
-import type { Server } from '../nginx/config/server.ts'
-import { childrenOf, type Directive, inherited, named } from '../nginx/config/syntax.ts'
+import type { PoolUse } from '../../model/rules/compiled.ts'
+import type { ConfigTree } from '../../nginx/config/host-nginx.ts'
+import type { Server } from '../../nginx/config/server.ts'
+import { childrenOf, type Directive, inherited, named } from '../../nginx/config/syntax.ts'
 
 export interface PoolLocation {
   /** the line with `$raft_pool_pass` */

@@ -1,13 +1,13 @@
 /** Reads from the operator's configuration what the compiled way must take care of. */
 
-import { digestOf } from '../changes/active/versions.ts'
-import type { OwnRealIp, Surroundings } from '../model/rules/compiled.ts'
-import type { ConfigTree, HostNginx } from '../nginx/config/host-nginx.ts'
-import { allLocations } from '../nginx/config/location.ts'
-import type { Server } from '../nginx/config/server.ts'
-import { isRegexName } from '../nginx/config/server-name.ts'
-import { childrenOf, type Directive, flatten, named } from '../nginx/config/syntax.ts'
-import { challengeServers } from './audit/challenges.ts'
+import { digestOf } from '../../changes/active/versions.ts'
+import type { OwnRealIp, Surroundings } from '../../model/rules/compiled.ts'
+import type { ConfigTree, HostNginx } from '../../nginx/config/host-nginx.ts'
+import { allLocations } from '../../nginx/config/location.ts'
+import type { Server } from '../../nginx/config/server.ts'
+import { isRegexName } from '../../nginx/config/server-name.ts'
+import { childrenOf, type Directive, flatten, named } from '../../nginx/config/syntax.ts'
+import { challengeServers } from '../audit/challenges.ts'
 import { hiddenHeaders } from './pool-headers.ts'
 import { poolLocations, poolUsesOf, readsCapturesLate } from './pool-locations.ts'
 

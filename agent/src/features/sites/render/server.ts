@@ -9,11 +9,11 @@ import {
   SERVICE_COOKIE,
   SIGN_IN_PAGE,
   serviceLocations,
-} from './access-lines.ts'
-import { CACHE_MAPS, cacheLines, NOT_STORED } from './cache-lines.ts'
+} from './access.ts'
+import { CACHE_MAPS, cacheLines, NOT_STORED } from './cache.ts'
 import type { SiteContext } from './context.ts'
-import { directoryLines, maintenanceLocation, redirectLines, typeLines } from './own-targets.ts'
-import * as pools from './pool-lines.ts'
+import { directoryLines, maintenanceLocation, redirectLines, typeLines } from './files.ts'
+import * as pools from './proxy.ts'
 import { spellingLines } from './spellings.ts'
 import { block, DOLLAR, inert, type Lines, when, word } from './words.ts'
 

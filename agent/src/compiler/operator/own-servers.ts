@@ -1,11 +1,11 @@
 /** What `explain` is told about the operator's own servers. The compiler reads it off `nginx -T`. */
 
 import { z } from 'zod'
-import type { HostNginx } from '../nginx/config/host-nginx.ts'
-import { snippetOf, stepOf } from '../nginx/config/includes.ts'
-import type { Location } from '../nginx/config/location.ts'
-import type { Server } from '../nginx/config/server.ts'
-import { childrenOf, type Directive, flatten, named } from '../nginx/config/syntax.ts'
+import type { HostNginx } from '../../nginx/config/host-nginx.ts'
+import { snippetOf, stepOf } from '../../nginx/config/includes.ts'
+import type { Location } from '../../nginx/config/location.ts'
+import type { Server } from '../../nginx/config/server.ts'
+import { childrenOf, type Directive, flatten, named } from '../../nginx/config/syntax.ts'
 
 /** As JSON. A report of the compiler has other things too. */
 const BYTES_MAX = 512 * 1024

@@ -2,7 +2,7 @@
 import { isIP } from 'node:net'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
-import { inheritsBuffers, tlsLines } from './pool-lines.ts'
+import { inheritsBuffers, tlsLines } from './proxy.ts'
 import { asUrl, block, inert, type Lines, when, word } from './words.ts'
 
 type Access = NonNullable<SiteLocation['access']>

@@ -3,11 +3,11 @@
  * It copies their formats and declares their variables, so that nginx still starts after the operator has deleted one. Pure.
  */
 
-import type { HostNginx } from '../nginx/config/host-nginx.ts'
-import { snippetOf } from '../nginx/config/includes.ts'
-import { serverKeys } from '../nginx/config/server.ts'
-import { childrenOf, type Directive, flatten, named, unescaped } from '../nginx/config/syntax.ts'
-import { quoted } from './native-tables.ts'
+import type { HostNginx } from '../../nginx/config/host-nginx.ts'
+import { snippetOf } from '../../nginx/config/includes.ts'
+import { serverKeys } from '../../nginx/config/server.ts'
+import { childrenOf, type Directive, flatten, named, unescaped } from '../../nginx/config/syntax.ts'
+import { quoted } from '../output/tables.ts'
 
 /** traffic.conf includes it. */
 export const ACCESS_LOG_FILE = 'access-log.conf'
