@@ -118,7 +118,7 @@ export function appendTimesMs(
 
 /** USER_HZ is 100 on every Linux that Node runs on. */
 const TICK_US = 10_000
-/** InstallationPaths of the user time in /proc/PID/stat, after the name. The system time follows it. */
+/** Places of the user time in /proc/PID/stat, after the name. The system time follows it. */
 const OWN_FIELD = 11
 const CHILDREN_FIELD = 13
 

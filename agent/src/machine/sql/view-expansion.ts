@@ -148,7 +148,7 @@ class Expansion {
 const NO_PLACES: ReadonlySet<number> = new Set()
 
 /**
- * InstallationPaths of the common table expressions themselves. They expand where they are named, not where
+ * Places of the common table expressions themselves. They expand where they are named, not where
  * they are defined. The definitions of a WINDOW clause look the same but run where they stand, so a
  * text with WINDOW has no such places.
  */
