@@ -9,7 +9,7 @@ import type { Clock } from '../os/clock.ts'
 import { oneAtATime } from '../os/one-at-a-time.ts'
 import { finishInTurns } from '../os/turns.ts'
 import { catchUp, commit, type RecordNode, WriteFailed } from '../platform/records.ts'
-import { firstDoubts, ROUTE_OVERRIDE, strictRefusal } from '../platform/strict.ts'
+import { firstWarnings, ROUTE_OVERRIDE, strictRefusal } from '../platform/strict.ts'
 import type { RuleSet } from './active/rule-set.ts'
 import { commitChange, type PreparedChange } from './history/record.ts'
 import { type Recorded, RuleRecorder } from './history/recording.ts'
@@ -82,7 +82,7 @@ export interface Author extends Recorded {
   readonly staging?: string | undefined
   /** The write commits the staged change, with these further operations. Its rules are complete. */
   readonly commits?: readonly Operation[]
-  /** Whether doubts refuse its write. Missing: they do not. */
+  /** Whether warnings refuse its write. Missing: they do not. */
   isStrict?(): Promise<boolean>
   /** At this moment. Null: all. @throws Forbidden */
   rights(): RuleRights | null
@@ -275,9 +275,9 @@ export class RuleWriter {
       const known = await room(!isUrgent(rules.kinds, plan.writes))
       await finishInTurns(checkRoom(rules, plan.writes, known))
     }
-    if (plan.doubts.length === 0) return { changes, plan, counts, author, term }
-    if (await author.isStrict?.()) throw new BadRule(strictRefusal(plan.doubts, ROUTE_OVERRIDE))
-    const warnings = firstDoubts(plan.doubts)
+    if (plan.warnings.length === 0) return { changes, plan, counts, author, term }
+    if (await author.isStrict?.()) throw new BadRule(strictRefusal(plan.warnings, ROUTE_OVERRIDE))
+    const warnings = firstWarnings(plan.warnings)
     return { changes, plan, counts: { ...counts, warnings }, author, term }
   }
 

@@ -1,5 +1,10 @@
-/** The warnings of one command, and its doubts: see platform/strict.ts. */
-import { firstDoubts, STRICT_PATH, type StrictSetting, strictRefusal } from '../platform/strict.ts'
+/** The warnings of one command: see platform/strict.ts. */
+import {
+  firstWarnings,
+  STRICT_PATH,
+  type StrictSetting,
+  strictRefusal,
+} from '../platform/strict.ts'
 import { answerError, type Client, parseBody } from './client.ts'
 import { failure } from './command-error.ts'
 
@@ -28,7 +33,7 @@ export class Checks {
     this.#isStrict ??= Promise.resolve(false)
   }
 
-  /** Asks the cluster once at most. Call it only when there is a doubt, so that other commands need no request. */
+  /** Asks the cluster once at most. Call it only when there is a warning, so that other commands need no request. */
   isStrict(): Promise<boolean> {
     this.#isStrict ??= this.#isClusterStrict()
     return this.#isStrict
@@ -39,10 +44,10 @@ export class Checks {
    * @param override the flag that accepts the input all the same
    * @throws CommandError
    */
-  async doubt(doubts: readonly string[], override = '--no-strict'): Promise<void> {
-    if (doubts.length === 0) return
-    if (await this.isStrict()) throw failure(strictRefusal(doubts, override))
-    this.warn(firstDoubts(doubts))
+  async warnOrRefuse(warnings: readonly string[], override = '--no-strict'): Promise<void> {
+    if (warnings.length === 0) return
+    if (await this.isStrict()) throw failure(strictRefusal(warnings, override))
+    this.warn(firstWarnings(warnings))
   }
 
   /** Says each warning once, although the command and the leader may both find it, and the command may put a line before it. */
@@ -68,7 +73,7 @@ export class Checks {
     return result
   }
 
-  /** The path of a route that has doubts of its own, with the command's flag. */
+  /** The path of a route that has warnings of its own, with the command's flag. */
   pathOf(path: string): string {
     const { strict } = this.#options
     return strict === undefined ? path : `${path}?strict=${strict}`

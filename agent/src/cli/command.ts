@@ -16,7 +16,7 @@ type Action<Args extends unknown[]> = (context: Context, ...args: Args) => Promi
 export type Access = 'none' | 'read' | 'write'
 
 /** What becomes of an empty value that is no error. */
-type EmptyValue = 'accept' | 'doubt'
+type EmptyValue = 'accept' | 'warn'
 
 /** @param options those of the command and the global ones; `commandName` is such as `redirect import` */
 export type ContextFactory = (options: OptionValues, access: Access, isForHost: boolean) => Context
@@ -32,7 +32,7 @@ export class Command extends Commander {
   #isForHost = false
   /** By `--flag` or `<argument>`. An empty note does no harm, and a ban must not fail for it. */
   readonly #whenEmpty = new Map<string, EmptyValue>([['--reason', 'accept']])
-  readonly #doubts: string[] = []
+  readonly #warnings: string[] = []
 
   constructor(name: string | undefined, contextOf: ContextFactory) {
     super(name)
@@ -102,7 +102,7 @@ export class Command extends Commander {
         this.#isOffline ? 'none' : access,
         isForHost,
       )
-      await context.checks.doubt(this.#doubts)
+      await context.checks.warnOrRefuse(this.#warnings)
       return action(context, ...(args as Args))
     })
   }
@@ -119,7 +119,7 @@ export class Command extends Commander {
       const text = `${what} ${name} is empty; is a variable of your shell not set?`
       const outcome = this.#whenEmpty.get(name)
       if (outcome === undefined) throw usageError(text)
-      if (outcome === 'doubt') this.#doubts.push(text)
+      if (outcome === 'warn') this.#warnings.push(text)
     }
     for (const option of this.options) {
       // Not in the hook: by then the option's parser may have dropped the empty value.

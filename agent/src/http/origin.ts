@@ -1,6 +1,5 @@
 /** Who has sent a write and why, for the history. It stays the same when a follower forwards the request to the leader. */
 
-import type { Asker } from '../changes/history/other-kinds.ts'
 import { parsedOrNull } from '../lib/parsed-or-null.ts'
 import {
   type Author,
@@ -11,9 +10,7 @@ import {
 import { cameThroughGateway, isLocal } from './access.ts'
 import type { IncomingRequest } from './body.ts'
 import type { Api, Exchange } from './exchange.ts'
-import { checkRead, checkWrite } from './permissions.ts'
 import { isRefusal } from './reply.ts'
-import { checkReservedKeys } from './reserved-keys.ts'
 
 /** The author as the forwarding agent has verified it: JSON, percent-encoded. Only voters are believed. */
 const AUTHOR_HEADER = 'X-Raft-Author'
@@ -31,18 +28,6 @@ export function originOf(sender: Sender): Origin {
     ...(message && { message }),
     ...(via && { via }),
     ...(byHand && { byHand: true }),
-  }
-}
-
-/** The client of a request to the history, with its rights on keys. */
-export function askerOf(request: Sender & Pick<Exchange, 'head'>): Asker {
-  return {
-    origin: originOf(request),
-    may(access, key) {
-      const bytes = Buffer.from(key)
-      const denied = access === 'read' ? checkRead(request, bytes) : checkWrite(request, [bytes])
-      return !denied && !checkReservedKeys(request.api, request, [{ kind: 'key', bytes }])
-    },
   }
 }
 

@@ -8,7 +8,7 @@ import { type Refusal, refuse } from './reply.ts'
 
 export const STRICT_SETTING = new Records<StrictSetting>('strict')
 
-/** Spread it into a route that has doubts. A parameter, because a follower of any version passes that on to the leader. */
+/** Spread it into a route that has warnings. A parameter, because a follower of any version passes that on to the leader. */
 export const WITH_STRICT_MODE = {
   parameters: [
     query(

@@ -97,3 +97,8 @@ function bytesOf(address: string): number[] {
     .map(half => half.replace(/(\w+):?/g, (_, group: string) => group.padStart(4, '0')))
   return [...Buffer.from(front + back.padStart(32 - front.length, '0'), 'hex')]
 }
+
+/** Larger than /8, or /16 for IPv6. No `ban:` scope covers it, and its ban is staged like any other change. */
+export function isHuge(id: string): boolean {
+  return Number(id.split('/')[1] ?? 128) < (id.includes(':') ? 16 : 8)
+}

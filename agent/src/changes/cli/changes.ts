@@ -91,7 +91,7 @@ export async function changeRules(
   })
   const planned = plan?.planned ?? []
   if (guardsGroups) refuseWidening(changes, planned)
-  await context.checks.doubt(plan?.doubts ?? [])
+  await context.checks.warnOrRefuse(plan?.warnings ?? [])
   const counts = context.preview && plan ? plan.counts : await sendChanges(context, changes)
   if (unlessRemoved && counts.removed === 0) throw unlessRemoved
   const listed = planned.map(change => {
@@ -154,7 +154,7 @@ export async function storedIds(
     })
     const isMeant = former && !(await exists(id)) && (await exists(former))
     if (isMeant)
-      await context.checks.doubt([
+      await context.checks.warnOrRefuse([
         `there is no ${kind} ${id}, so this is taken to mean ${former}, which applies to HTTP and HTTPS`,
       ])
     stored.push(isMeant ? former : id)
@@ -189,7 +189,7 @@ export async function updateRules(
 interface Plan {
   readonly planned: readonly Planned[]
   readonly counts: RulesChanged
-  readonly doubts: readonly string[]
+  readonly warnings: readonly string[]
 }
 
 /** @throws BadRule if the leader would refuse the changes */
@@ -238,7 +238,7 @@ async function planChanges(
   const dropped = changes
     .filter(isLeftOut)
     .map(({ kind, id }) => ({ kind, id, before: null, after: null, isInvalid: true }))
-  return { planned: [...planned, ...dropped], counts, doubts: plan.doubts }
+  return { planned: [...planned, ...dropped], counts, warnings: plan.warnings }
 }
 
 /** Null: no scopes limit the command's token. */

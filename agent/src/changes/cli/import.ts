@@ -13,8 +13,15 @@ import type {
   RuleFields,
 } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
-import { firstDoubts, strictRefusal } from '../../platform/strict.ts'
-import { badRule, checkTyped, doubtsOf, kindNamed, parseId, parseRule } from '../plan/validation.ts'
+import { firstWarnings, strictRefusal } from '../../platform/strict.ts'
+import {
+  badRule,
+  checkTyped,
+  kindNamed,
+  parseId,
+  parseRule,
+  warningsOf,
+} from '../plan/validation.ts'
 import { changeRules } from './changes.ts'
 import type { Entry } from './input.ts'
 import { type CommonOptions, commonFields, withCommonOptions } from './kind-commands.ts'
@@ -98,17 +105,17 @@ export async function importRules(
   ]
   const made = changes.filter(({ id }) => !kept.has(id))
   const isMeant = options.allowRemoval || (options.allowEmpty && entries.length === 0)
-  const doubt = isMeant ? null : massRemoval(importer, made, existing, options.source)
+  const warning = isMeant ? null : massRemoval(importer, made, existing, options.source)
   const how = { existing, notes, guardsGroups: true }
-  if (doubt !== null && (await context.checks.isStrict())) {
+  if (warning !== null && (await context.checks.isStrict())) {
     await changeRules({ ...context, preview: true }, made, how)
-    throw failure(strictRefusal([doubt], '--allow-removal'))
+    throw failure(strictRefusal([warning], '--allow-removal'))
   }
-  if (doubt !== null) context.checks.warn([doubt])
+  if (warning !== null) context.checks.warn([warning])
   await changeRules(context, made, how)
 }
 
-/** Warns of doubts. In strict mode they are faults. @throws CommandError for a fault, unless `--skip-invalid` is given */
+/** Prints the warnings. In strict mode they are faults. @throws CommandError for a fault, unless `--skip-invalid` is given */
 async function validRules(
   context: Context,
   importer: Importer,
@@ -116,8 +123,8 @@ async function validRules(
   options: ImportOptions,
 ): Promise<Rules> {
   const lenient = checkEntries(context, importer, entries, options)
-  const isStrict = lenient.doubts.length > 0 && (await context.checks.isStrict())
-  const { rules, faults, doubts } = isStrict
+  const isStrict = lenient.warnings.length > 0 && (await context.checks.isStrict())
+  const { rules, faults, warnings } = isStrict
     ? checkEntries(context, importer, entries, { ...options, isStrict })
     : lenient
   if (faults.length > 0) {
@@ -126,7 +133,7 @@ async function validRules(
     if (!options.skipInvalid) throw failure(`${hint}\n${faultLines(faults)}`)
     context.stderr.write(`skipped:\n${faultLines(faults)}\n`)
   }
-  context.checks.warn(firstDoubts(doubts))
+  context.checks.warn(firstWarnings(warnings))
   return rules
 }
 
@@ -195,7 +202,7 @@ function checkEntries(
   const origins = new Map<string, Entry>()
   const refusedRows = new Set<Entry['row']>()
   const faults: string[] = []
-  const doubts: string[] = []
+  const warnings: string[] = []
   for (const entry of entries) {
     try {
       if (entry.fault !== undefined) throw new Error(entry.fault)
@@ -204,9 +211,9 @@ function checkEntries(
       const checked = (fields: RuleFields) => ({ ...parseRule(kind, id, fields) })
       const first = rules.get(id)
       const rule = checked({ ...defaults, ...entry.rule })
-      const own = [...(entry.doubt ? [entry.doubt] : []), ...doubtsOf(kind, id, rule)]
+      const own = [...(entry.warning ? [entry.warning] : []), ...warningsOf(kind, id, rule)]
       if (options.isStrict && own.length > 0) throw new Error(own[0])
-      doubts.push(...own.map(doubt => `${entry.place}: ${doubt}`))
+      warnings.push(...own.map(warning => `${entry.place}: ${warning}`))
       rules.set(id, first === undefined ? rule : checked(importer.combine(first, rule)))
       if (first === undefined) origins.set(id, entry)
     } catch (error) {
@@ -215,5 +222,5 @@ function checkEntries(
     }
   }
   dropRows(rules, origins, refusedRows)
-  return { rules, doubts, faults: [...faults, ...reviewAlone(kind, rules, origins)] }
+  return { rules, warnings, faults: [...faults, ...reviewAlone(kind, rules, origins)] }
 }

@@ -16,7 +16,7 @@ export interface Entry {
   /** why the entry cannot be read */
   readonly fault?: string | undefined
   /** why it looks like a mistake; in strict mode this is a fault */
-  readonly doubt?: string | undefined
+  readonly warning?: string | undefined
   /** Entries with the same row are imported together or not at all. */
   readonly row?: number | undefined
 }

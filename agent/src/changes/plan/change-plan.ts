@@ -23,11 +23,11 @@ import {
   aboutRule,
   badRule,
   checkTyped,
-  doubtsOf,
   kindNamed,
   parseId,
   parseRule,
   splitName,
+  warningsOf,
 } from './validation.ts'
 
 /** A rule may end while a long import is under way. An earlier end is a mistake, or shows a wrong clock. */
@@ -47,7 +47,7 @@ export class ChangePlan implements RuleView {
   /** The unix sockets to which the written rules send visitors. */
   readonly sockets: NamedSocket[] = []
   /** What looks like a mistake: see platform/strict.ts. Complete after `finish`. */
-  readonly doubts: string[] = []
+  readonly warnings: string[] = []
   /** A rule no longer has the `index` that its change names. */
   isOutdated = false
   /** The rules were stored once, and come back as they were. */
@@ -89,20 +89,20 @@ export class ChangePlan implements RuleView {
     const old = (this.writes.has(name) ? this.writes.get(name) : stored?.rule) ?? undefined
     const rule = change.rule && this.#ruleAfter(kind, { ...change, id }, old)
     if (rule) this.#requireNew(this.#rights, kind, id, rule)
-    if (!this.isRestoring) this.#noteDoubts(kind, id, rule, old)
+    if (!this.isRestoring) this.#noteWarnings(kind, id, rule, old)
     this.#put(kind, id, rule, old)
   }
 
   /** What the stored rule already has blocks no write. */
-  #noteDoubts(
+  #noteWarnings(
     kind: RuleKind,
     id: string,
     rule: CommonFields | null,
     old: CommonFields | undefined,
   ): void {
-    const found = doubtsOf(kind, id, rule)
-    const known = found.length > 0 ? doubtsOf(kind, id, old && { ...old, off: false }) : []
-    this.doubts.push(...found.filter(doubt => !known.includes(doubt)))
+    const found = warningsOf(kind, id, rule)
+    const known = found.length > 0 ? warningsOf(kind, id, old && { ...old, off: false }) : []
+    this.warnings.push(...found.filter(warning => !known.includes(warning)))
     const former = rule === null && old === undefined && kind.formerId?.(id)
     // It is not removed instead: a client may repeat a removal whose response was lost.
     if (
@@ -110,7 +110,7 @@ export class ChangePlan implements RuleView {
       this.#rules.stored(kind).has(former) &&
       !this.writes.has(`${kind.name}/${former}`)
     )
-      this.doubts.push(aboutRule(kind, id, `there is no such rule, and ${former} stays`))
+      this.warnings.push(aboutRule(kind, id, `there is no such rule, and ${former} stays`))
   }
 
   /** For a rule that an earlier plan has completed and allowed. @param name `kind/id` */
@@ -246,8 +246,8 @@ export class ChangePlan implements RuleView {
     const byId = new Map(changes.map(({ id, rule }) => [id, rule]))
     const refusal = yield* reviewer.refusal(byId)
     if (refusal) throw badRule(kind, ...refusal)
-    const doubt = reviewer.doubt && !this.isRestoring && (yield* reviewer.doubt(byId))
-    if (doubt) this.doubts.push(aboutRule(kind, ...doubt))
+    const warning = reviewer.warning && !this.isRestoring && (yield* reviewer.warning(byId))
+    if (warning) this.warnings.push(aboutRule(kind, ...warning))
   }
 
   #ruleAfter(kind: RuleKind, change: RuleChange, old: CommonFields | undefined): CommonFields {

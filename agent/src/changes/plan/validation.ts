@@ -61,13 +61,13 @@ export function checkTyped(kind: RuleKind, id: string, fields: object | null): v
 }
 
 /** Each names the rule. */
-export function doubtsOf(
+export function warningsOf(
   kind: RuleKind,
   id: string,
   rule: CommonFields | null | undefined,
 ): string[] {
   if (!rule || rule.off) return []
-  return kind.doubts?.(rule, id).map(doubt => aboutRule(kind, id, doubt)) ?? []
+  return kind.warnings?.(rule, id).map(warning => aboutRule(kind, id, warning)) ?? []
 }
 
 /** The rule with its defaults. @throws BadRule */

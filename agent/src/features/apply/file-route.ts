@@ -1,5 +1,7 @@
 /** `POST /v1/apply`: what the command does with a file, for the web page, which cannot plan by itself. */
+
 import { once } from 'node:events'
+import { writeRules } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
@@ -7,7 +9,6 @@ import { FOR_ADMINS, type Request, type RouteOf, route } from '../../http/route.
 import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import { CHANGES_MAX, type RuleFields } from '../../model/rules/api-types.ts'
 import { startWorkerThread } from '../../os/worker-files.ts'
-import { writeRules } from '../rules/feature.ts'
 import { type FileAnswer, type FileQuestion, fileAnswer, fileQuestion } from './api-types.ts'
 import type { Held } from './declared.ts'
 import { isTransient } from './export.ts'

@@ -25,7 +25,7 @@ const PROBES_AT_ONCE = 16
 const PREVIEW_BYTES_MAX = 1_000_000
 
 /** Why the removals look like those of a file that was cut off, or of the wrong file. Null if they do not. */
-export function doubtOf({ steps, owned }: Plan, text: string): string | null {
+export function suspiciousRemoval({ steps, owned }: Plan, text: string): string | null {
   const { length } = steps.filter(({ action }) => action === 'remove')
   if (length === 0) return null
   if (length === owned || (length > FREE_REMOVALS && 2 * length > owned))
@@ -40,10 +40,10 @@ export async function guardRemovals(
   options: RemovalOptions,
 ): Promise<void> {
   if (options.allowRemoval) return
-  const doubt = doubtOf(plan, text)
-  if (doubt !== null)
+  const suspicion = suspiciousRemoval(plan, text)
+  if (suspicion !== null)
     throw failure(
-      `nothing was changed: ${doubt}. If it is whole and the right one, add --allow-removal${doubt === CUT_OFF ? ', or end its last line' : ''}`,
+      `nothing was changed: ${suspicion}. If it is whole and the right one, add --allow-removal${suspicion === CUT_OFF ? ', or end its last line' : ''}`,
     )
   const gone = plan.steps.filter(({ action }) => action === 'remove')
   const sites = gone.filter(({ section }) => section.kind.name === 'site')

@@ -13,7 +13,7 @@ import { differenceOf, idleNotes } from './difference.ts'
 import { limitedTo, readEntries } from './file/entries.ts'
 import { inOrder } from './file/mistakes.ts'
 import { sectionsOf } from './file/sections.ts'
-import { changedPools, doubtOf, tlsSites } from './guards.ts'
+import { changedPools, suspiciousRemoval, tlsSites } from './guards.ts'
 import { planFile } from './plan.ts'
 import { nameOf } from './wanted.ts'
 
@@ -61,7 +61,10 @@ export async function planInThread(kinds: readonly RuleKind[]): Promise<void> {
       unchanged: plan.steps.length - difference.length,
       adopted: plan.adopted,
       notes: isValid ? [...plan.notes, ...idleNotes(plan)] : [],
-      doubt: entries.length === 0 ? 'the file has no sites, pools or rules' : doubtOf(plan, text),
+      doubt:
+        entries.length === 0
+          ? 'the file has no sites, pools or rules'
+          : suspiciousRemoval(plan, text),
       pools: changedPools(plan),
     },
     changes: plan.changes,

@@ -226,9 +226,12 @@ async function importFiles(
   { passphraseFile }: { readonly passphraseFile?: string },
 ): Promise<void> {
   const { checks } = context
-  const { pair, warnings, doubts, missingIssuer } = await readImportFiles(files, passphraseFile)
+  const { pair, warnings, strictWarnings, missingIssuer } = await readImportFiles(
+    files,
+    passphraseFile,
+  )
   checks.warn(warnings)
-  await checks.doubt(doubts)
+  await checks.warnOrRefuse(strictWarnings)
   const { certificates } = await fetchList(context)
   if (context.preview) {
     if (missingIssuer)

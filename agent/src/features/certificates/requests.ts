@@ -142,8 +142,8 @@ export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedNam
   const { store } = certificates
   const { completed, readImport } = await import('./import/import.ts')
   const given = readImport([{ name: 'pem', bytes: Buffer.from(pem) }], Date.now())
-  if (isStrict && given.doubts.length > 0)
-    throw new Error(strictRefusal(given.doubts, ROUTE_OVERRIDE))
+  if (isStrict && given.strictWarnings.length > 0)
+    throw new Error(strictRefusal(given.strictWarnings, ROUTE_OVERRIDE))
   const { names, fingerprint } = given.pair
   const before = await store.read()
   const name = nameForImport(before, names)
@@ -154,7 +154,7 @@ export const importPair: Action<{ pem: string; isStrict?: boolean }, ImportedNam
   )
   const stored = issuedIn(before).map(({ chain }) => chain)
   const { pair, warnings: found } = completed(given, { stored, replaced }, Date.now())
-  const warnings = [...given.doubts, ...found]
+  const warnings = [...given.strictWarnings, ...found]
   const issued = encryptKeyPair(pair, await sharedKey(certificates, write), 'imported')
   await store.change(write, state => [
     put('certificates', name, { ...emptyCertificate(slot(state, name).name), issued }),

@@ -3,6 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { noteMemberChange } from '../../changes/history/members.ts'
 import { recordAfterwards } from '../../changes/history/record.ts'
+import { writeLabels } from '../../changes/labels.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
 import type { MembershipChange } from '../../node/node-api.ts'
@@ -11,7 +12,6 @@ import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
 import type { NodeId } from '../../raft/types.ts'
 import { type EdgeRegistry, EdgesRefused, type RosterDraft } from '../edges/feature.ts'
 import type { Agent } from '../feature.ts'
-import { writeLabels } from '../rules/feature.ts'
 import {
   type ClusterState,
   listTokens,

@@ -3,7 +3,6 @@ import { z } from 'zod'
 import type { OtherKind } from '../../changes/history/other-kinds.ts'
 import { checkOperator } from '../../http/access.ts'
 import { header, index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
-import { askerOf } from '../../http/origin.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import {
   FOR_ADMINS,
@@ -27,6 +26,7 @@ import {
   undoRequest,
 } from '../../model/history/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
+import { askerOf } from './asker.ts'
 import { differenceOf, diffQuery, flag, listChanges, listQuery, point, whole } from './listing.ts'
 import { History } from './reader.ts'
 import type { Reverter } from './reverter.ts'

@@ -2,10 +2,10 @@
 
 import { mayAccess } from '../../changes/history/restoring.ts'
 import type { RecordedObject } from '../../changes/history/storage.ts'
+import { authorOf } from '../../changes/requests.ts'
 import { checkPermission } from '../../http/permissions.ts'
 import type { Request } from '../../http/route.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
-import { authorOf } from '../rules/feature.ts'
 
 const FOR_ADMINS_ONLY = ['token', 'acl', 'join-token', 'keys', 'key-versions']
 

@@ -72,7 +72,7 @@ export function addPoolCommands(program: Command): void {
   addRegisterCommand(pool)
   command('list', 'show the servers, their health, and who checks them', 'shop')
     .argument('[pool]', 'only this pool')
-    .whenEmpty('doubt', '<pool>')
+    .whenEmpty('warn', '<pool>')
     .reads((context, name?: string) => printPools(context, name || undefined))
   command('show', 'show one pool like "list"', 'shop')
     .argument('<pool>', 'its name')

@@ -1,6 +1,7 @@
 /** `/v1/pools`: the routes that store nothing. server-routes.ts has the others. */
 
 import { z } from 'zod'
+import { authorOf } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { leaderReply } from '../../http/leader-forwarding.ts'
 import { query, THROUGH_GATEWAY } from '../../http/operation.ts'
@@ -18,7 +19,6 @@ import {
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import { GROUP_NAME } from '../../model/rules/kind.ts'
 import type { Tree } from '../../platform/gather/tree.ts'
-import { authorOf } from '../rules/feature.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
 import { POOL } from './kinds.ts'
 import type { RequestWatch } from './open-requests.ts'

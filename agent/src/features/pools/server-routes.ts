@@ -1,5 +1,6 @@
 /** The routes that change single servers: registering, leaving, and draining. All run on the leader. */
 
+import { authorOf, writeRules } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { THROUGH_GATEWAY } from '../../http/operation.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
@@ -20,7 +21,6 @@ import {
 } from '../../model/pools/api-types.ts'
 import { type RuleChange, rulesChanged } from '../../model/rules/api-types.ts'
 import { catchUp } from '../../platform/records.ts'
-import { authorOf, writeRules } from '../rules/feature.ts'
 import { REGISTERED_ADDRESS, spelled } from './addresses.ts'
 import { changesFor, registeredChange } from './edits.ts'
 import { POOL } from './kinds.ts'

@@ -1,17 +1,19 @@
 /** `proxy set`, `show`, `remove`. They change the one rule of the kind in kind.ts. */
+
 import { Option } from 'commander'
+import { readNetworks } from '../../changes/cli/address-files/input.ts'
+import { type ListOptions, withListOptions } from '../../changes/cli/address-files/read.ts'
 import { removeRules, setRules } from '../../changes/cli/changes.ts'
 import { commonFields, GROUP_OPTION, showRule } from '../../changes/cli/kind-commands.ts'
 import { listRules } from '../../changes/cli/list-rules.ts'
 import type { Command } from '../../cli/command.ts'
 import { usageError } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
-import { readNetworks, withListOptions } from '../rules/commands.ts'
 import { FORWARDED_FOR, PROXY_ID, PROXY_PROTOCOL } from './schema.ts'
 
 const kind = 'proxy'
 
-type Options = Parameters<typeof readNetworks>[2] & {
+type Options = ListOptions & {
   readonly file?: readonly string[]
   readonly header?: string
   readonly proxyProtocol?: boolean

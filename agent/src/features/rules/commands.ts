@@ -16,10 +16,10 @@ import {
 } from '../../changes/cli/kind-commands.ts'
 import {
   checkTyped,
-  doubtsOf,
   kindNamed,
   parseId,
   parseRule,
+  warningsOf,
 } from '../../changes/plan/validation.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure, usageError } from '../../cli/command-error.ts'
@@ -31,13 +31,6 @@ import { checkDump, checkStored } from './check/command.ts'
 import { addAddressCommands } from './cli/address-commands.ts'
 import { addGroupCommands } from './cli/group-commands.ts'
 import { addPatternCommands } from './cli/pattern-commands.ts'
-
-// For the commands of kinds that other features have.
-export { withListOptions } from './address-files/read.ts'
-export { readNetworks } from './cli/address-import.ts'
-
-// For the compiler.
-// For the compiler.
 
 type Kinds = readonly RuleKind[]
 
@@ -127,7 +120,7 @@ function addSingleRuleCommands(parent: Command, kinds: readonly string[]): void 
   )
   add(['remove'], 'remove rules', EXAMPLE).argument('<id...>', ID).writes(removeRules)
   add(['list'], 'list rules with their hits', 'redirect --json')
-    .whenEmpty('doubt', '<kind>')
+    .whenEmpty('warn', '<kind>')
     .reads((context, kind?: string) => printRules(context, { kind: kind || undefined }))
   add(['show'], 'show a rule with all its fields', EXAMPLE).argument('<id>', ID).reads(showRule)
   for (const [names, description, fields] of MODES) {
@@ -165,7 +158,7 @@ function addMaintenanceCommands(program: Command): void {
     .argument('<host...>', 'host names, or * for all')
     .option('--except <paths>', 'paths that stay open, such as /health,/status/*', parseList)
     .option('--retry-after <duration>', 'when clients should return (default: 1m)', parseLifetime)
-    .whenEmpty('doubt', '--except')
+    .whenEmpty('warn', '--except')
     .examples('raft-nginx maintenance set shop.example --except /health --for 30m')
     .writes((context, hosts: string[], options: MaintenanceOptions) => {
       const retryAfter = options.retryAfter && Math.round(options.retryAfter / 1000)
@@ -187,8 +180,8 @@ function isCurrent({ kind, rule }: RuleChange): boolean {
 async function checkFile(context: Context, kinds: Kinds, file: string): Promise<void> {
   context.checks.ignoreCluster()
   const changes = await readRules(context, kinds, file)
-  await context.checks.doubt(
-    changes.flatMap(({ kind, id, rule }) => doubtsOf(kindNamed(kinds, kind), id, rule)),
+  await context.checks.warnOrRefuse(
+    changes.flatMap(({ kind, id, rule }) => warningsOf(kindNamed(kinds, kind), id, rule)),
   )
   const total = changes.length
   printResult(context, { total }, `valid rules: ${total}`)
@@ -213,14 +206,14 @@ function ignoredFields({ schema }: RuleKind, entry: object): string[] {
 async function readRules(context: Context, kinds: Kinds, file: string): Promise<RuleChange[]> {
   const json: unknown = await readInput(context, file, JSON.parse)
   const faults: string[] = []
-  const doubts: string[] = []
+  const warnings: string[] = []
   const changes = [json].flat().flatMap((entry: unknown, at) => {
     try {
       const { data } = listedRule.safeParse(entry)
       if (data === undefined) throw new Error('must be an object with "kind", "id" and "rule"')
       const kind = kindNamed(kinds, data.kind)
       for (const name of ignoredFields(kind, entry as object))
-        doubts.push(`entry ${at + 1}: the unknown field ${JSON.stringify(name)} is ignored`)
+        warnings.push(`entry ${at + 1}: the unknown field ${JSON.stringify(name)} is ignored`)
       const id = parseId(kind, data.id)
       checkTyped(kind, id, data.rule)
       return { kind: kind.name, id, rule: data.rule && { ...parseRule(kind, id, data.rule) } }
@@ -230,7 +223,7 @@ async function readRules(context: Context, kinds: Kinds, file: string): Promise<
     }
   })
   if (faults.length > 0) throw failure(faultLines(faults))
-  await context.checks.doubt(doubts)
+  await context.checks.warnOrRefuse(warnings)
   return changes
 }
 

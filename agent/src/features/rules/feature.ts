@@ -11,10 +11,6 @@ import { type Knowledge, RuleFiller } from './filler.ts'
 import { labelFirstNode } from './first-labels.ts'
 import { ruleRoutes } from './routes.ts'
 
-export { writeLabels } from './first-labels.ts'
-export { isHuge } from './kinds/address-lists.ts'
-export { authorOf, changeRules as writeRules, failureOf } from './routes.ts'
-
 /** A node that has not caught up after this time gives an nginx without any rules those from its own disk. */
 const CATCH_UP_MS = 5_000
 const POLL_MS = 25

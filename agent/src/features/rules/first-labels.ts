@@ -1,10 +1,9 @@
 /** The labels that `init --label` and `join --label` give a new node. From then on they are rules like any other. */
 
+import { writeLabels } from '../../changes/labels.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import type { RuleWrite } from '../../changes/rule-writer.ts'
 import { RULES } from '../../changes/store/storage.ts'
-import type { Operation } from '../../machine/kv/transaction.ts'
-import { GATEWAY_KIND, type Labels } from '../../model/rules/groups.ts'
+import { GATEWAY_KIND } from '../../model/rules/groups.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { Records } from '../../platform/records.ts'
 import { restoredIndex } from '../../platform/restored.ts'
@@ -16,16 +15,6 @@ import type { Agent } from '../feature.ts'
  */
 const LABELLED = new Records<number | true>('labelled/')
 const RETRY_MS = 100
-
-/** Replaces the labels of a node. Works on the leader only. */
-export function writeLabels(
-  book: RuleBook,
-  node: string,
-  labels: Labels,
-  guards: readonly Operation[] = [],
-): Promise<RuleWrite> {
-  return book.write([{ kind: GATEWAY_KIND, id: node, rule: { labels } }], guards)
-}
 
 /** `init` may end before the agent runs, so it leaves the labels in a setting. */
 export function labelFirstNode({ config, node, clock }: Agent, book: RuleBook): Cancel {

@@ -93,8 +93,8 @@ function hasSlowExpression(rule: OrderedRule, id: string): boolean {
   return isSlow(programOf(pattern.text, comparisonOf(pattern, rule).ignoreCase))
 }
 
-/** For `RuleKind.doubts`. */
-export function expressionDoubts(rule: OrderedRule, id: string): string[] {
+/** For `RuleKind.warnings`. */
+export function expressionWarnings(rule: OrderedRule, id: string): string[] {
   if (!hasSlowExpression(rule, id)) return []
   return [
     'this regular expression can backtrack heavily, so gateways run it in a slower matcher, which may skip it for very long URLs. To avoid that, begin it with ^, write [^/]+ in place of .*, and leave optional parts out of repeated groups: (/\\w+)+/? in place of (/\\w+/?)+',

@@ -1,6 +1,6 @@
 /**
  * Finds the placeholders and variables of other tools, which visitors would get as text. URLs may have such texts too, so most
- * are only doubts. Only new input is checked: stored rules keep applying.
+ * are only warnings. Only new input is checked: stored rules keep applying.
  */
 
 const VARIABLES = [

@@ -1,14 +1,19 @@
 /** `/v1/rules`: the only way to read and change the rules that all gateways share. */
 
 import { z } from 'zod'
-import { Forbidden, RuleRights } from '../../changes/plan/rights.ts'
+import { Forbidden, type RuleRights } from '../../changes/plan/rights.ts'
 import { BadRule, kindNamed } from '../../changes/plan/validation.ts'
+import {
+  atLevel,
+  authorOf,
+  checkedAuthorOf,
+  failureOf,
+  writeRules,
+} from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
-import type { Author, RuleWrite } from '../../changes/rule-writer.ts'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
-import { originOf } from '../../http/origin.ts'
-import { accessorOf, checkPermission } from '../../http/permissions.ts'
-import { isRefusal, outcomeReply, type Refusal, type Reply, refuse } from '../../http/reply.ts'
+import { checkPermission } from '../../http/permissions.ts'
+import { type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import {
   FOR_ADMINS,
   firstFault,
@@ -17,8 +22,7 @@ import {
   type RouteOf,
   route,
 } from '../../http/route.ts'
-import { isStrict, WITH_STRICT_MODE } from '../../http/strict-mode.ts'
-import { STAGING_HEADER } from '../../model/rollouts/api-types.ts'
+import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import {
   CHANGES_MAX,
   IMPORTS_PATH,
@@ -26,16 +30,14 @@ import {
   type ImportProgress,
   importPart,
   importProgress,
-  type RuleChanges,
   type RuleList,
-  type RulesChanged,
   ruleChange,
   ruleChanges,
   ruleList,
   rulesChanged,
 } from '../../model/rules/api-types.ts'
-import { RULES_12_LEVEL, RULES_13_LEVEL, type RuleKind } from '../../model/rules/kind.ts'
-import { hasLevelSoon, NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../../platform/feature-level.ts'
+import { RULES_12_LEVEL, type RuleKind } from '../../model/rules/kind.ts'
+import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { hitsWithEdges } from './hits.ts'
 import { listRules, ruleQuery } from './listing.ts'
 
@@ -93,7 +95,7 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
       { name: 'deny a network', body: ban('203.0.113.0/24'), status: 200 },
       { name: 'a typing error', body: ban('203.0.113.0/42'), status: 400 },
     ],
-    handle: changeRules,
+    handle: writeRules,
   })
 }
 
@@ -219,49 +221,6 @@ function seenWith(rights: RuleRights, { kinds }: RuleBook, list: RuleList): Rule
   return { ...list, rules, ...(rights.hasScopes && { own }) }
 }
 
-export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>): Author {
-  const { api, caller } = request
-  return {
-    accessor: accessorOf({ caller }),
-    origin: originOf(request),
-    staging: request.incoming.headers[STAGING_HEADER.toLowerCase()]?.toString(),
-    rights() {
-      const rights = caller.rights()
-      if (isRefusal(rights)) throw new Forbidden(rights.detail)
-      if (rights.unrestricted) return null
-      return new RuleRights(rights.scopes, api.node.status().members)
-    },
-  }
-}
-
-type Sender = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
-
-function checkedAuthorOf(request: Sender): Author {
-  return { ...authorOf(request), isStrict: () => isStrict(request.api, request.target) }
-}
-
-export async function changeRules(
-  book: RuleBook,
-  request: Sender & { readonly body: RuleChanges },
-): Promise<RulesChanged | Reply | Refusal> {
-  const { api, body } = request
-  // `api.node` refuses writes while a disk is nearly full.
-  const written = await atLevel(api, () =>
-    book.write(body.changes, [], api.node, checkedAuthorOf(request)),
-  )
-  return written.kind === 'changed' ? written.counts : failureOf(written, api)
-}
-
-/** Tries again if the cluster was about to raise its feature level. */
-async function atLevel(api: Request['api'], write: () => Promise<RuleWrite>): Promise<RuleWrite> {
-  const written = await write()
-  if (written.kind !== 'refused') return written
-  const needs13 = written.why.endsWith(NEEDS_UPGRADE_13)
-  if (!needs13 && !written.why.endsWith(NEEDS_UPGRADE)) return written
-  const level = needs13 ? RULES_13_LEVEL : RULES_12_LEVEL
-  return (await hasLevelSoon(api.node, level)) ? write() : written
-}
-
 async function importRules(
   book: RuleBook,
   request: Request<ImportPart>,
@@ -281,29 +240,5 @@ async function importRules(
       return refuse(503, 'OVERLOADED', progress.why)
     default:
       return failureOf(progress, api)
-  }
-}
-
-export function failureOf(
-  written: Exclude<RuleWrite, { kind: 'changed' }>,
-  api: Request['api'],
-): Reply | Refusal {
-  switch (written.kind) {
-    case 'no-room':
-      return refuse(409, 'NO_ROOM', written.why)
-    case 'rollout-running':
-      return refuse(409, 'ROLLOUT_RUNNING', written.why)
-    case 'forbidden':
-      return refuse(403, 'FORBIDDEN', written.why)
-    case 'refused':
-      return refuse(400, 'BAD_RULE', written.why)
-    case 'conflict':
-      return refuse(
-        409,
-        'CONFLICT',
-        'the rule was changed meanwhile; nothing was written, try again',
-      )
-    default:
-      return outcomeReply(written.outcome, api.node.status())
   }
 }

@@ -1,5 +1,6 @@
 /** The leader's part of PUT and DELETE: checks, writes, and waits for the gateways. */
 
+import { authorOf, failureOf } from '../../changes/requests.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
@@ -17,7 +18,6 @@ import { isPoolNameOf } from '../../model/sites/pool-names.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
-import { authorOf, failureOf } from '../rules/feature.ts'
 import { awaitActivation } from './activation.ts'
 import {
   BadSite,

@@ -56,7 +56,7 @@ export interface RuleKind<Rule extends CommonFields = CommonFields> {
   /** Why fields are refused as a user has typed them; null if they are not. Stored rules are not asked. */
   typedFault?(fields: Readonly<Record<string, unknown>>, id: string): string | null
   /** Why a valid rule looks like a mistake: see platform/strict.ts. */
-  doubts?(rule: Rule, id: string): readonly string[]
+  warnings?(rule: Rule, id: string): readonly string[]
   /** The id under which release 1.1.0 stored a rule that was given this id; null if it is the same. */
   formerId?(id: string): string | null
   /** Why a write is refused, given all rules as they would be after it; null if it is not. `rule` null: a removal. */
@@ -126,7 +126,7 @@ export interface Reviewer<Rule> {
   /** Why these changes are refused, and for which of them; null if they are not. */
   refusal(changes: ReadonlyMap<string, Rule | null>): Work<RuleRefusal | null>
   /** Why these changes look like a mistake. */
-  doubt?(changes: ReadonlyMap<string, Rule | null>): Work<RuleRefusal | null>
+  warning?(changes: ReadonlyMap<string, Rule | null>): Work<RuleRefusal | null>
 }
 
 export type RuleRefusal = readonly [id: string, why: string]

@@ -114,12 +114,12 @@ t.test('what is left out is named', async t => {
   t.equal(read('earlier.pem site.pem issuer.pem site.key').pair.chain, WHOLE, 'one key for both')
 })
 
-t.test('a certificate for a host that is marked as a CA is only doubted', async t => {
+t.test('a certificate for a host that is marked as a CA only gives a warning', async t => {
   make('marked', 'issuer', ['basicConstraints=critical,CA:TRUE', 'subjectAltName=DNS:shop.example'])
-  const { pair, doubts } = read('marked.pem issuer.pem marked.key')
+  const { pair, strictWarnings } = read('marked.pem issuer.pem marked.key')
   t.strictSame(pair.names, ['shop.example'])
-  t.match(doubts, [/CA:TRUE/])
-  t.strictSame(read('site.pem issuer.pem site.key').doubts, [])
+  t.match(strictWarnings, [/CA:TRUE/])
+  t.strictSame(read('site.pem issuer.pem site.key').strictWarnings, [])
 })
 
 t.test('what clients would refuse is refused', async t => {

@@ -1,8 +1,8 @@
 /** Each publisher's format, with addresses for documentation. */
 import t from 'tap'
-import type { List } from '../../../src/features/rules/address-files/meaning.ts'
-import { type ListOptions, readAddresses } from '../../../src/features/rules/address-files/read.ts'
-import { networksOf } from '../../../src/features/rules/address-files/spellings.ts'
+import type { List } from '../../../src/changes/cli/address-files/meaning.ts'
+import { type ListOptions, readAddresses } from '../../../src/changes/cli/address-files/read.ts'
+import { networksOf } from '../../../src/changes/cli/address-files/spellings.ts'
 import { contains, parseNetwork } from '../../../src/model/network.ts'
 import { run } from '../../cli/harness.ts'
 
@@ -275,8 +275,8 @@ t.test('what is not understood is named', async t => {
     t.match(await read(text), new RegExp(`^! .*${message.source}`), text)
   const noted = `ip,Path\n${ONE},/login`
   t.equal(await read(noted), ONE)
-  t.match((await readAddresses(noted, 'deny')).doubts, [/ignored: "Path"/])
-  t.strictSame((await readAddresses(noted, 'deny', { ignoreColumn: ['path'] })).doubts, [])
+  t.match((await readAddresses(noted, 'deny')).warnings, [/ignored: "Path"/])
+  t.strictSame((await readAddresses(noted, 'deny', { ignoreColumn: ['path'] })).warnings, [])
 })
 
 t.test('--where', async t => {

@@ -10,7 +10,7 @@ import { sized } from '../../tier.ts'
 class Leader {
   readonly rules = new RuleSet(RULE_KINDS)
   /** of the last write */
-  doubts: readonly string[] = []
+  warnings: readonly string[] = []
   #serial = 0
 
   /** @param lines `PATTERN TARGET FLAG…`, or a pattern alone to remove it @returns the refusal, or '' */
@@ -26,7 +26,7 @@ class Leader {
       return messageOf(error)
     }
     this.#serial = plan.serial
-    this.doubts = plan.doubts
+    this.warnings = plan.warnings
     for (const [name, rule] of plan.writes)
       this.rules.put(name, rule && { index: 1, json: () => rule })
     return ''
@@ -143,9 +143,9 @@ t.test('expressions that begin alike are counted across writes', async t => {
     '',
   )
   t.equal(leader.write(['~/more$ /n', '~/p0$', '~/p1$ /n', '~^/other/ /n']), '')
-  t.strictSame(leader.doubts, [])
+  t.strictSame(leader.warnings, [])
   t.equal(leader.write(['~/further$ /n']), '')
-  t.match(leader.doubts, ['over 500 expressions'])
+  t.match(leader.warnings, ['over 500 expressions'])
 })
 
 t.test('an expression for the bounded matcher is followed too', async t => {

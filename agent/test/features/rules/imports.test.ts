@@ -14,7 +14,7 @@ async function commandLine(t: Test) {
 }
 
 t.test(
-  'a deny list that covers a gateway needs a flag; other internal addresses are doubts',
+  'a deny list that covers a gateway needs a flag; other internal addresses are warnings',
   async t => {
     const { cli, ids } = await commandLine(t)
     const ssh = { SSH_CONNECTION: '198.51.100.7 50000 192.0.2.1 22' }

@@ -74,40 +74,45 @@ t.test('files of headers', async t => {
   })
 })
 
-t.test('placeholders are refused or doubted in new rules, and stored rules stay valid', async t => {
-  const add = (to: string): string[] => {
-    const plan = new ChangePlan(new RuleSet(RULE_KINDS), 0, 0)
-    plan.add({ kind: 'redirect', id: '/x/*', rule: { to } })
-    return plan.doubts
-  }
-  for (const found of [':splat', '%{HTTP_HOST}', '$host', '\\1', '*'])
-    t.throws(() => add(`/a/${found}`), { message: `${found} in the target is not replaced` })
-  for (const found of [':id', '{R:1}', '[name]', '%1', '*/b']) {
-    t.match(add(`/a/${found}`), [`${found.replace('/b', '')} in the target is not replaced`])
-  }
-  for (const found of [':splat', ':id', '%{HTTP_HOST}', '$host', '[name]', '<front>'])
-    t.throws(() => add(`https://${found}/a`), /not replaced|valid host name/)
-  for (const to of [
-    '/wiki/Special:Search',
-    '/:w:/r',
-    '/?f[a]=1&g[]=2',
-    '/%C3%ABtre%20x',
-    '/a#:~:text=b',
-    'http://[::1]:8080/$1',
-    '/%3Aid',
-    '/?q=a*',
-  ])
-    t.strictSame(add(to), [], to)
-  t.match(parseRule(kindNamed(RULE_KINDS, 'redirect'), '/a', { to: '/:splat' }), { to: '/:splat' })
-  for (const command of ['redirect add /a/:id /b', 'header add /a/{id} X-A:1', 'purge /a/:id'])
-    t.match(
-      await run([...command.split(' '), '--strict']),
-      { code: 1, stderr: /id}? in the pattern/ },
-      command,
-    )
-  const listed = '[{"kind":"purge","id":"/a","rule":{},"disabled":true}]'
-  t.match((await run(['rules', 'check', '-'], { stdin: listed })).stderr, /entry 1: .*"disabled"/)
-})
+t.test(
+  'placeholders are refused or warned of in new rules, and stored rules stay valid',
+  async t => {
+    const add = (to: string): string[] => {
+      const plan = new ChangePlan(new RuleSet(RULE_KINDS), 0, 0)
+      plan.add({ kind: 'redirect', id: '/x/*', rule: { to } })
+      return plan.warnings
+    }
+    for (const found of [':splat', '%{HTTP_HOST}', '$host', '\\1', '*'])
+      t.throws(() => add(`/a/${found}`), { message: `${found} in the target is not replaced` })
+    for (const found of [':id', '{R:1}', '[name]', '%1', '*/b']) {
+      t.match(add(`/a/${found}`), [`${found.replace('/b', '')} in the target is not replaced`])
+    }
+    for (const found of [':splat', ':id', '%{HTTP_HOST}', '$host', '[name]', '<front>'])
+      t.throws(() => add(`https://${found}/a`), /not replaced|valid host name/)
+    for (const to of [
+      '/wiki/Special:Search',
+      '/:w:/r',
+      '/?f[a]=1&g[]=2',
+      '/%C3%ABtre%20x',
+      '/a#:~:text=b',
+      'http://[::1]:8080/$1',
+      '/%3Aid',
+      '/?q=a*',
+    ])
+      t.strictSame(add(to), [], to)
+    t.match(parseRule(kindNamed(RULE_KINDS, 'redirect'), '/a', { to: '/:splat' }), {
+      to: '/:splat',
+    })
+    for (const command of ['redirect add /a/:id /b', 'header add /a/{id} X-A:1', 'purge /a/:id'])
+      t.match(
+        await run([...command.split(' '), '--strict']),
+        { code: 1, stderr: /id}? in the pattern/ },
+        command,
+      )
+    const listed = '[{"kind":"purge","id":"/a","rule":{},"disabled":true}]'
+    t.match((await run(['rules', 'check', '-'], { stdin: listed })).stderr, /entry 1: .*"disabled"/)
+  },
+)
 
 t.test('the bundled command loads its parser of YAML', async t => {
   const command = fileURLToPath(new URL('../../../dist/cli/raft-nginx.js', import.meta.url))

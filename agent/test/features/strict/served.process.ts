@@ -1,4 +1,4 @@
-/** A doubtful rule on a real gateway: served with a warning, and refused in strict mode. */
+/** A rule that looks like a mistake on a real gateway: served with a warning, and refused in strict mode. */
 
 import t from 'tap'
 import { agentUrl } from '../../../../scripts/lib/layout.ts'

@@ -19,7 +19,7 @@ async function post(path: string, body: object): Promise<{ status: number; text:
 const NOTED = JSON.stringify([{ kind: 'deny', id: '203.0.113.9', rule: {}, comment: 'scan' }])
 
 /** A command, its input, its warning, and the flag of 1.2.0 that accepts it. */
-const DOUBTS: readonly (readonly [string, string, string, string?])[] = [
+const WARNINGS: readonly (readonly [string, string, string, string?])[] = [
   ['redirect set ~^/a(/\\w+/?)+$ /new', '', 'slower matcher'],
   ['header set ~^/(\\w|\\d)+$ X-A:1', '', 'slower matcher'],
   ['purge ~^/(a|a)*$', '', 'slower matcher'],
@@ -56,8 +56,8 @@ const DOUBTS: readonly (readonly [string, string, string, string?])[] = [
   ["pool list ''", '', '<pool> is empty'],
 ]
 
-t.test('a doubt warns, and refuses with --strict unless its flag is given', async t => {
-  for (const [line, stdin, text, flag] of DOUBTS) {
+t.test('a likely mistake warns, and is refused with --strict unless its flag is given', async t => {
+  for (const [line, stdin, text, flag] of WARNINGS) {
     t.match(await cli(`${line} --strict`, stdin), { code: 1, stdout: /^$/, stderr: text }, line)
     if (flag) t.match(await cli(`${line} --strict --preview ${flag}`, stdin), { code: 0 }, flag)
     const { code, stderr } = await cli(line, stdin)
@@ -144,7 +144,7 @@ t.test("--json and the API get the warnings, and obey the cluster's setting", as
   t.match(await post('/v1/rules?strict=false', changes('/n')), warned)
   t.match(await cli('redirect set /o /w/*/x --no-strict'), { code: 0, stderr: 'warning: ' })
   for (const line of ['rules off redirect /o', 'rules on redirect /o', 'redirect set /o /w/*/x'])
-    t.match(await cli(line), { code: 0 }, 'a stored doubt blocks no write')
+    t.match(await cli(line), { code: 0 }, 'a stored warning blocks no write')
   t.match(await cli('strict set off'), { code: 0 })
   t.match(await post('/v1/rules', changes('/p')), warned)
 })

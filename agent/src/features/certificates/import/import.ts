@@ -14,7 +14,7 @@ import { keyText } from '../../../os/key-pairs.ts'
 import { certificatesIn, type KeyPair, readKeyPair } from '../pem.ts'
 import { chainFrom, isAnchored, isIssuedBy, isRoot, issuerOf, titleOf } from './chain.ts'
 import { type Contents, contentsOf, GIVEN_MAX, type InputFile } from './contents.ts'
-import { doubtsOf, isValidAt, lapseOf, whyUnfit } from './purpose.ts'
+import { isValidAt, lapseOf, strictWarningsOf, whyUnfit } from './purpose.ts'
 
 export interface Import {
   readonly pair: KeyPair
@@ -23,7 +23,7 @@ export interface Import {
 
 export interface ReadImport extends Import {
   /** See platform/strict.ts. */
-  readonly doubts: readonly string[]
+  readonly strictWarnings: readonly string[]
 }
 
 const NAMED_MAX = 3
@@ -54,7 +54,7 @@ export function readImport(
   if (!/(^|, )DNS:/.test(leaf.subjectAltName ?? '')) {
     warnings.push('the certificate has no subject alternative name, so browsers refuse it')
   }
-  return { pair, warnings, doubts: doubtsOf(leaf) }
+  return { pair, warnings, strictWarnings: strictWarningsOf(leaf) }
 }
 
 /**

@@ -56,7 +56,7 @@ export function whyUnfit(leaf: X509Certificate, now: number): string | null {
 }
 
 /** For a certificate that has passed `whyUnfit`. A self-signed one is a placeholder, which no browser accepts anyway. */
-export function doubtsOf(leaf: X509Certificate): string[] {
+export function strictWarningsOf(leaf: X509Certificate): string[] {
   if (!leaf.ca || isRoot(leaf)) return []
   return [
     `${titleOf(leaf)} is marked as the certificate of a CA (CA:TRUE), which some clients refuse from a server`,

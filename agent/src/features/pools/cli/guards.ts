@@ -36,7 +36,7 @@ export function withGuardOptions(command: Command): Command {
 
 /**
  * Returns when the new servers answer, or at once if no server that answers is replaced. If only some answer in
- * time, the pool still works, so that is a doubt.
+ * time, the pool still works, so that is a warning.
  * @throws CommandError
  */
 export async function awaitAnswers(
@@ -67,8 +67,8 @@ export async function awaitAnswers(
   const stillWorks =
     others.length > 0 && (await probe(context, others, after)).some(({ passed }) => passed)
   if (stillWorks && !options.needsAll) {
-    const doubt = `new servers of the pool ${id} do not answer: ${listOf(silent)}`
-    return context.checks.doubt([doubt], '--force')
+    const warning = `new servers of the pool ${id} do not answer: ${listOf(silent)}`
+    return context.checks.warnOrRefuse([warning], '--force')
   }
   throw failure(
     `nothing was changed: the pool ${id} keeps ${upOf(before).join(', ')}, because new servers do not answer: ${listOf(silent)}. Correct them, wait longer with --wait, or add --force`,

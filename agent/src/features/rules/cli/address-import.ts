@@ -1,23 +1,21 @@
-/** `deny import` and `allow import`, and the same files for other features. */
+/** `deny import` and `allow import`. */
 
+import { readList } from '../../../changes/cli/address-files/input.ts'
+import type { List } from '../../../changes/cli/address-files/meaning.ts'
+import type { ListOptions } from '../../../changes/cli/address-files/read.ts'
 import {
-  faultLines,
   type Importer,
   type ImportOptions,
   importRules,
   type Rules,
 } from '../../../changes/cli/import.ts'
-import { readInput } from '../../../changes/cli/input.ts'
 import { RuleRights } from '../../../changes/plan/rights.ts'
 import { firstLines } from '../../../cli/changes.ts'
-import { failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { ownScopes } from '../../../cli/own-scopes.ts'
-import { parseNetwork, shareOf } from '../../../model/network.ts'
+import { isHuge, parseNetwork, shareOf } from '../../../model/network.ts'
 import type { ListedRule, RuleFields } from '../../../model/rules/api-types.ts'
-import type { List } from '../address-files/meaning.ts'
-import { type AddressFile, type ListOptions, readAddresses } from '../address-files/read.ts'
-import { DENY, isHuge } from '../kinds/address-lists.ts'
+import { DENY } from '../kinds/address-lists.ts'
 import { type InternalOptions, withoutInternal } from './internal-networks.ts'
 
 export type AddressImportOptions = ImportOptions &
@@ -29,34 +27,6 @@ const INTERNET = { IPv4: '0.0.0.0/0', IPv6: '2000::/3' }
 
 /** The ends that two listings give for one ban differ by the time that each took to get here. */
 const DRIFT_MS = { min: 2_000, max: 300_000, ofRemaining: 0.05 }
-
-async function readList(
-  context: Context,
-  file: string,
-  list: List,
-  options: ListOptions,
-): Promise<AddressFile> {
-  const read = await readInput(context, file, text => readAddresses(text, list, options))
-  for (const note of read.notes) context.stderr.write(`${note}\n`)
-  await context.checks.doubt(read.doubts, '--ignore-column')
-  return read
-}
-
-/** The networks of a file, each once and in its one spelling. @throws CommandError unless there are some, and all are valid */
-export async function readNetworks(
-  context: Context,
-  file: string,
-  options: ListOptions = {},
-): Promise<string[]> {
-  const { entries } = await readList(context, file, 'allow', options)
-  const faults = entries.flatMap(({ place, fault, doubt }) => {
-    const mistake = fault ?? doubt
-    return mistake ? `${place}: ${mistake}` : []
-  })
-  if (faults.length > 0) throw failure(`${file} has mistakes\n${faultLines(faults)}`)
-  if (entries.length === 0) throw failure(`${file} has no addresses`)
-  return [...new Set(entries.map(({ id }) => id))]
-}
 
 export async function importList(
   context: Context,
@@ -74,7 +44,7 @@ export async function importList(
     combine: (first, second) => (outlasts(second, first) ? second : first),
     async admit(rules, existing) {
       if (kind === 'allow') {
-        await context.checks.doubt(wideFamilies(rules, options), '--everyone')
+        await context.checks.warnOrRefuse(wideFamilies(rules, options), '--everyone')
         return rules
       }
       const admitted = await withoutInternal(context, rules, existing, options)

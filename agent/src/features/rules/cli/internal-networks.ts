@@ -56,7 +56,7 @@ const LOOKUP_MS = 2_000
 const ANCESTORS_MAX = 8
 
 /**
- * The rules that may be imported. An entry that covers a gateway is refused; other internal networks are doubts. What the list
+ * The rules that may be imported. An entry that covers a gateway is refused; other internal networks give warnings. What the list
  * already denies, and count-only rules, give a warning only.
  * @param existing null: the agent is not asked, so no gateway is known
  */
@@ -90,7 +90,7 @@ export async function withoutInternal(
     const hint = `nothing was imported: the list would lock out a gateway. Add ${OVERRIDES}`
     throw failure([hint, ...linesOf(lockouts.filter(isNew))].join('\n'))
   }
-  await context.checks.doubt(linesOf(grave.filter(isNew)), OVERRIDES)
+  await context.checks.warnOrRefuse(linesOf(grave.filter(isNew)), OVERRIDES)
   context.checks.warn(linesOf(found))
   return rules
 }

@@ -55,7 +55,7 @@ function addPurgeCommands(parent: Command): void {
     .description("make every gateway's cache fetch pages again")
     .argument('[pattern...]', `a host name, or ${PATTERN}`)
     .option('--tag <tags>', 'pages with one of these tags in Cache-Tag or Surrogate-Key', parseList)
-    .whenEmpty('doubt', '--tag')
+    .whenEmpty('warn', '--tag')
     .examples("raft-nginx purge 'shop.example/img/*'", 'raft-nginx purge --tag product-7')
     .writes(purge)
   addRemove(parent, 'purge', 'tag:product-7').description(
@@ -76,7 +76,7 @@ function withPatternOptions(command: Command): Command {
     .option('--host <name>', 'host name for patterns that have none (default: every host)')
     .option('--ignore-case', 'match paths in upper and lower case')
     .option('--first', 'try before all other rules (default: after them)')
-    .whenEmpty('doubt', '--host')
+    .whenEmpty('warn', '--host')
 }
 
 function withIgnoreColumn(command: Command): Command {
@@ -129,7 +129,7 @@ function addHeaderCommands(parent: Command): void {
   const load = withPatternOptions(withIgnoreColumn(addImportCommand(parent)))
     .description('add the headers of a file: CSV (from, name, value) or an nginx map')
     .option('--name <header>', 'the header whose values a map has')
-    .whenEmpty('doubt', '--name')
+    .whenEmpty('warn', '--name')
     .writes(async (context, file: string, options: Options) => {
       const { readHeaders } = await import('./pattern-files.ts')
       const read = await readInput(context, file, text => readHeaders(text, options))
@@ -184,8 +184,8 @@ function withHost(pattern: string, host: string): string {
   return pattern.replace(/(?<=^https?:\/\/)\*(?=[/~:])/i, () => name)
 }
 
-function doubtPlaceholders({ checks }: Context, patterns: readonly string[]): Promise<void> {
-  return checks.doubt(patterns.flatMap(pattern => patternPlaceholder(pattern) ?? []))
+function warnOfPlaceholders({ checks }: Context, patterns: readonly string[]): Promise<void> {
+  return checks.warnOrRefuse(patterns.flatMap(pattern => patternPlaceholder(pattern) ?? []))
 }
 
 async function setRule(
@@ -194,7 +194,7 @@ async function setRule(
   draft: Draft,
   options: Options,
 ): Promise<void> {
-  await doubtPlaceholders(context, [draft.id])
+  await warnOfPlaceholders(context, [draft.id])
   const { id, rule } = withOptions(draft, options)
   const place = options.first && { order: -serialAt(Date.now()) }
   return setRules(context, [{ kind, id, rule: { ...commonFields(options), ...rule, ...place } }])
@@ -203,11 +203,11 @@ async function setRule(
 async function importPatterns(
   context: Context,
   importer: Omit<Importer, 'arrange'>,
-  { entries, disabled, notes, doubts }: PatternFile,
+  { entries, disabled, notes, warnings }: PatternFile,
   options: Options,
 ): Promise<void> {
   for (const note of notes) context.stderr.write(`note: ${note}\n`)
-  await context.checks.doubt(doubts, '--ignore-column')
+  await context.checks.warnOrRefuse(warnings, '--ignore-column')
   const arrange = (rules: Rules, existing: readonly ListedRule[]): Rules => {
     const first = options.first ? -serialAt(Date.now()) - rules.size : firstOrder(rules, existing)
     // As in `withOrder`: the same pattern without scheme and port must not hide a rule.
@@ -264,7 +264,7 @@ async function purge(context: Context, patterns: string[], options: Options): Pr
       `note: "${patterns[0]}" is taken as a host name; "purge PATTERN" purges, and "purge list" shows purges\n`,
     )
   }
-  await doubtPlaceholders(context, patterns)
+  await warnOfPlaceholders(context, patterns)
   const rule = commonFields(options)
   const verb = options.countOnly ? `${did(context, 'count')} requests for` : did(context, 'purge')
   const changes = ids.map(id => ({ kind: 'purge', id, rule }))

@@ -17,7 +17,7 @@ export interface PatternFile {
   readonly disabled: readonly Entry[]
   readonly notes: readonly string[]
   /** about the file as a whole */
-  readonly doubts: readonly string[]
+  readonly warnings: readonly string[]
 }
 
 const PLACES_SHOWN = 10
@@ -71,7 +71,7 @@ function inOrder(lines: readonly Line[], { tool, firstWins }: Reading) {
 
 /** Another tool would have replaced a placeholder. In our own formats it may be text. */
 function placeholderIn({ from, to }: Redirect, tool: string | undefined): Partial<Entry> {
-  if (tool === undefined) return { doubt: patternPlaceholder(from) ?? undefined }
+  if (tool === undefined) return { warning: patternPlaceholder(from) ?? undefined }
   return { fault: patternPlaceholder(from) ?? targetPlaceholder(to) ?? undefined }
 }
 
@@ -95,7 +95,7 @@ function fileOf(reading: Reading, ruleOf: (redirect: Redirect) => Entry['rule'])
   const { applied, hidden } = inOrder(on, reading)
   for (const { place, row, redirect } of applied) {
     const entry = entryOf(place, redirect)
-    entries.push({ ...entry, row, doubt: entry.doubt ?? on[row]?.doubt })
+    entries.push({ ...entry, row, warning: entry.warning ?? on[row]?.warning })
   }
   const notes = [
     ...(tool ? [`read as a file of ${tool}`] : []),
@@ -114,7 +114,7 @@ function fileOf(reading: Reading, ruleOf: (redirect: Redirect) => Entry['rule'])
     entries,
     disabled: disabled.map(entry => ({ ...entry, id: spelling(entry.id) })),
     notes,
-    doubts: reading.doubts ?? [],
+    warnings: reading.warnings ?? [],
   }
 }
 
@@ -149,7 +149,7 @@ export async function readHeaders(
     ...HEADER_COLUMNS,
     ...(sheet.titles && SCOPE_COLUMNS),
   } as typeof HEADER_COLUMNS & typeof SCOPE_COLUMNS
-  const { rowOf, notes, doubts } = bind(sheet, { columns }, ignoreColumn)
+  const { rowOf, notes, warnings } = bind(sheet, { columns }, ignoreColumn)
   const off: string[] = []
   const entries = sheet.rows.flatMap((each): Entry[] => {
     const { place, fault } = each
@@ -162,12 +162,12 @@ export async function readHeaders(
       const { from, ignoreCase, reason } = scopeOf(row)
       const headers = { [row.text('name') || (name ?? '')]: row.text('value') }
       const rule = { headers, ...(ignoreCase && { ignoreCase }), ...reasonField(reason) }
-      return [{ place, id: from, rule, fault, doubt: patternPlaceholder(from) ?? undefined }]
+      return [{ place, id: from, rule, fault, warning: patternPlaceholder(from) ?? undefined }]
     } catch (error) {
       return [{ place, id: '', rule: {}, fault: messageOf(error) }]
     }
   })
-  return { entries, disabled: [], doubts, notes: [...notes, ...placesNote('as disabled', off)] }
+  return { entries, disabled: [], warnings, notes: [...notes, ...placesNote('as disabled', off)] }
 }
 
 function readHeaderMap(text: string, name: string | undefined): PatternFile {

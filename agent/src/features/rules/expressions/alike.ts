@@ -1,4 +1,4 @@
-/** nginx compiles an expression anew for each request that begins like it. So very many of them are a doubt. */
+/** nginx compiles an expression anew for each request that begins like it. So very many of them give a warning. */
 import type { Work } from '../../../lib/work.ts'
 import type { Reviewer, RuleRefusal } from '../../../model/rules/kind.ts'
 import { parsePattern } from '../pattern.ts'
@@ -35,7 +35,7 @@ export class AlikeExpressions<Rule> implements Reviewer<Rule> {
     return this.#next === undefined ? null : yield* this.#next.refusal(changes)
   }
 
-  *doubt(changes: ReadonlyMap<string, Rule | null>): Work<RuleRefusal | null> {
+  *warning(changes: ReadonlyMap<string, Rule | null>): Work<RuleRefusal | null> {
     const growth = new Map<string, { count: number; added: string }>()
     for (const [id, rule] of changes) {
       yield 0.1

@@ -9,10 +9,12 @@
  *
  * So an IPv4 address needs at most four reads, however long the list is, and a change rewrites one row.
  */
+
 import { z } from 'zod'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import {
   formatNetwork,
+  isHuge,
   isOneAddress,
   overlaps,
   parseNetwork,
@@ -121,11 +123,6 @@ function addressList(name: string): Omit<AddressList, 'schema' | 'summary'> {
     native: ({ rules }) => nativeAddresses(name, rules),
     compiler: () => new AddressCompiler(name),
   }
-}
-
-/** No `ban:` scope covers such a network. */
-export function isHuge(id: string): boolean {
-  return Number(id.split('/')[1] ?? 128) < (id.includes(':') ? 16 : 8)
 }
 
 export const DENY: AddressList = {

@@ -7,8 +7,8 @@ import { nativeHeaders } from '../compiled/native-headers.ts'
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { captureFault, PATTERN, parsePattern } from '../pattern.ts'
 import {
-  expressionDoubts,
   expressionFault,
+  expressionWarnings,
   formerPatternId,
   newInExpression,
   newInPattern,
@@ -98,7 +98,10 @@ export const HEADER: RuleKind<HeaderRule> = {
     const pattern = parsePattern(id)
     return expressionFault(pattern, rule) ?? captureFault(pattern, values.join(' '))
   },
-  doubts: (rule, id) => [...expressionDoubts(rule, id), ...[headerPlaceholder(rule) ?? []].flat()],
+  warnings: (rule, id) => [
+    ...expressionWarnings(rule, id),
+    ...[headerPlaceholder(rule) ?? []].flat(),
+  ],
   formerId: formerPatternId,
   reviewer: () => new AlikeExpressions(),
   newIn12: newInPattern,

@@ -16,8 +16,8 @@ import {
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { decodePath, parsePattern, widened } from '../pattern.ts'
 import {
-  expressionDoubts,
   expressionFault,
+  expressionWarnings,
   newInExpression,
   PatternCompiler,
 } from '../pattern-compiler.ts'
@@ -91,7 +91,7 @@ export const PURGE: RuleKind<Purge> = {
     if (off) return 'switching a purge off would bring the purged pages back'
     return id.startsWith(TAG) ? null : expressionFault(parsePattern(id), {})
   },
-  doubts: (_, id) => (id.startsWith(TAG) ? [] : expressionDoubts({}, id)),
+  warnings: (_, id) => (id.startsWith(TAG) ? [] : expressionWarnings({}, id)),
   newIn13: (_, id) => (id.startsWith(TAG) ? null : newInExpression({}, id)),
   reviewer: () => new AlikeExpressions(),
   // A count-only purge leaves an earlier purge as it is: its end would bring purged pages back. So would a smaller group.

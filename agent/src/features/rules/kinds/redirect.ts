@@ -9,8 +9,8 @@ import { patternTrigger } from '../compiled/pattern-triggers.ts'
 import { AlikeExpressions } from '../expressions/alike.ts'
 import { captureFault, escapeUrl, PATTERN, type Pattern, parsePattern } from '../pattern.ts'
 import {
-  expressionDoubts,
   expressionFault,
+  expressionWarnings,
   formerPatternId,
   newInExpression,
   newInPattern,
@@ -68,8 +68,8 @@ export const REDIRECT: RuleKind<Redirect> = {
   summary: (rule, id) => `${rule.status} to ${rule.to}${schemeNote(rule, id)}`,
   complete: withOrder,
   typedFault: ({ to }, id) => foreignCapture(String(to), id),
-  doubts: (rule, id) => [
-    ...expressionDoubts(rule, id),
+  warnings: (rule, id) => [
+    ...expressionWarnings(rule, id),
     ...[targetPlaceholder(rule.to) ?? []].flat(),
   ],
   formerId: formerPatternId,

@@ -123,7 +123,7 @@ function plainFormat(hasTitles: boolean) {
       if (!hasTitles && (NO_NOTE.test(note) || STATES.has(note.toLowerCase()) || codeIn(note)))
         throw row.refusal('reason', 'is not understood without a line of titles')
       if (!hasTitles && /^[\d\s.:/T+-]+Z?$/.test(note))
-        row.doubt = `${quoted(note)} is taken as a note, since the file has no line of titles`
+        row.warning = `${quoted(note)} is taken as a note, since the file has no line of titles`
       const isRegex = row.flag('regex') || MIXED.some(role => /^regexp?$/i.test(row.text(role)))
       const status = statusIn(row)
       const dropQuery = row.flag('dropQuery') || !row.flag('keepQuery', true)

@@ -24,7 +24,7 @@ export interface Line {
   readonly redirects: readonly Redirect[]
   readonly isOff?: boolean
   readonly fault?: string
-  readonly doubt?: string | undefined
+  readonly warning?: string | undefined
 }
 
 export interface Reading {
@@ -36,7 +36,7 @@ export interface Reading {
   /** what the operator should know, such as a setting that the file lacks */
   readonly notes: readonly string[]
   /** about the file as a whole */
-  readonly doubts?: readonly string[]
+  readonly warnings?: readonly string[]
 }
 
 /** nginx's default for the longest request line. It also bounds the work for one row. */

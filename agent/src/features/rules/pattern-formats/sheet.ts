@@ -1,4 +1,4 @@
-/** CSV and JSON as rows with titled columns. A filled column without a role is a doubt, or refuses the file. */
+/** CSV and JSON as rows with titled columns. A filled column without a role gives a warning, or refuses the file. */
 
 import { findTitles, readRecords, titleWord } from '../../../changes/cli/input.ts'
 import { messageOf } from '../../../lib/error-message.ts'
@@ -134,7 +134,7 @@ export class Row<Role extends string> {
   readonly #cells: SheetRow['cells']
   readonly #columns: ReadonlyMap<string, readonly [at: number, title: string]>
   /** Why a cell was ignored. */
-  doubt: string | undefined
+  warning: string | undefined
 
   constructor(cells: SheetRow['cells'], columns: ReadonlyMap<string, readonly [number, string]>) {
     this.#cells = cells
@@ -175,7 +175,7 @@ export class Row<Role extends string> {
   /** Notes that the row is imported without this cell. */
   ignore(role: Role): void {
     const [, title = role] = this.#columns.get(role) ?? []
-    this.doubt ??= `${quoted(this.text(role))} in the column ${quoted(title)} is not understood, and so ignored; ${ignoreAdvice([title])}`
+    this.warning ??= `${quoted(this.text(role))} in the column ${quoted(title)} is not understood, and so ignored; ${ignoreAdvice([title])}`
   }
 
   titleOf(role: Role): string {
@@ -204,14 +204,14 @@ export interface Layout<Role extends string> {
 
 /**
  * Gives each column its role. @param ignored titles, or numbers from 1
- * @returns `notes` name the columns that have no effect, `doubts` those that are not understood
+ * @returns `notes` name the columns that have no effect, `warnings` those that are not understood
  * @throws Error if such a column may decide about a row
  */
 export function bind<Role extends string>(
   { titles, rows, isCsv }: Sheet,
   { columns, bookkeeping }: Layout<Role>,
   ignored: readonly string[],
-): { rowOf(row: SheetRow): Row<Role>; notes: string[]; doubts: string[] } {
+): { rowOf(row: SheetRow): Row<Role>; notes: string[]; warnings: string[] } {
   const roles = Object.keys(columns) as Role[]
   const ignoredWords = new Set(ignored.map(titleWord))
   const bound = new Map<Role, readonly [number, string]>()
@@ -246,6 +246,6 @@ export function bind<Role extends string>(
   }
   const idle = others.flatMap(each => (unknown.includes(each) ? [] : each.title)).join(', ')
   const notes = idle === '' ? [] : [`columns without effect: ${idle}`]
-  const doubts = unknown.map(({ example }) => `${example}, and so ignored`)
-  return { rowOf: ({ cells }) => new Row(cells, bound), notes, doubts }
+  const warnings = unknown.map(({ example }) => `${example}, and so ignored`)
+  return { rowOf: ({ cells }) => new Row(cells, bound), notes, warnings }
 }

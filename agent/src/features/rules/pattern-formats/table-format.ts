@@ -40,7 +40,7 @@ export function tableFormat<Role extends string>(format: Definition<Role>): Tabl
       return format.fits((...wanted) => wanted.every(word => words.has(word)), sheet)
     },
     read(sheet, ignored) {
-      const { rowOf, notes, doubts } = bind(sheet, format, ignored)
+      const { rowOf, notes, warnings } = bind(sheet, format, ignored)
       const { tool, firstWins, note, site } = format
       let onlySite = ''
       const lines = sheet.rows.map(each => {
@@ -63,9 +63,9 @@ export function tableFormat<Role extends string>(format: Definition<Role>): Tabl
           if (row.text(site) !== onlySite)
             throw new Error(`${each.place}: ${row.refusal(site, why).message}`)
         }
-        return { ...line, isOff, doubt: row.doubt }
+        return { ...line, isOff, warning: row.warning }
       })
-      return { lines, tool, firstWins, doubts, notes: note ? [note, ...notes] : notes }
+      return { lines, tool, firstWins, warnings, notes: note ? [note, ...notes] : notes }
     },
   }
 }

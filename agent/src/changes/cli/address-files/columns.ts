@@ -7,7 +7,7 @@ export interface Item {
   /** without empty ones; a column may have several values */
   readonly cells: readonly Cell[]
   readonly fault?: string | undefined
-  readonly doubt?: string | undefined
+  readonly warning?: string | undefined
   /** The program that the file was made for reads `203.0.113.7/24` as `203.0.113.0/24`. */
   readonly dropsHostBits?: boolean
 }

@@ -55,8 +55,8 @@ export function readPlain(line: string, hasCounts: boolean): Found[] {
   const switches = rest.flatMap(switchOf)
   const note = [...rest.filter(cell => switchOf(cell).length === 0), comment.trim()]
   const reason = note.filter(Boolean).join(', ')
-  const doubt = lengthDoubt(address, rest[0] ?? '')
-  return [{ cells: [['address', address], ...switches, ['reason', reason]], doubt }]
+  const warning = lengthWarning(address, rest[0] ?? '')
+  return [{ cells: [['address', address], ...switches, ['reason', reason]], warning }]
 }
 
 /** Whether the address with this length would be a network. That of `192.0.2.2` and 17 would have bits beyond its prefix. */
@@ -66,7 +66,7 @@ export function mayBeLength(address: string, number: string): boolean {
 }
 
 /** For a note such as `24 failed logins`. */
-function lengthDoubt(address: string, note: string): string | undefined {
+function lengthWarning(address: string, note: string): string | undefined {
   const [, number] = /^(\d+) /.exec(note) ?? []
   if (number === undefined || !mayBeLength(address, number)) return undefined
   return `${quoted(note)} behind ${address} is taken as a note; for a network write ${address}/${number}, for a note put # before it`

@@ -1,5 +1,5 @@
 /** Lists with a row of titles. abuse.ch and IPsum write that row as a comment. */
-import { readRecords } from '../../../changes/cli/input.ts'
+import { readRecords } from '../input.ts'
 import { type Cell, type Item, roleOf } from './columns.ts'
 import { startsWithAddress } from './spellings.ts'
 

@@ -6,11 +6,11 @@
  * What must never happen: a cell that could change which addresses are meant is dropped, or taken as a note, without a word.
  */
 import { InvalidArgumentError } from 'commander'
-import type { Entry } from '../../../changes/cli/input.ts'
 import type { Command } from '../../../cli/command.ts'
 import { parseList } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { formatNetwork } from '../../../model/network.ts'
+import type { Entry } from '../input.ts'
 import { type Item, mayDecide, roleOf, wordOf } from './columns.ts'
 import { type JsonList, looksLikeJson, readJson } from './json.ts'
 import { readLines } from './lines.ts'
@@ -38,7 +38,7 @@ export interface AddressFile {
   /** for the operator */
   readonly notes: readonly string[]
   /** about the file as a whole */
-  readonly doubts: readonly string[]
+  readonly warnings: readonly string[]
   /** It has all of CrowdSec's decisions, however few. */
   readonly isAllDecisions: boolean
 }
@@ -80,7 +80,7 @@ export async function readAddresses(
   )
   const hasAddresses = titles.some(title => ['address', 'first'].includes(roleOf(title) ?? ''))
   refuseUnknown(hasAddresses ? unknown.filter(mayDecide) : unknown)
-  const doubts =
+  const warnings =
     unknown.length > 0 ? [`columns that are not understood, and so ignored: ${named(unknown)}`] : []
   const items = all.filter(item => item.fault || conditions.every(({ holds }) => holds(item)))
   const heeded = (item: Item): Item => ({
@@ -97,7 +97,7 @@ export async function readAddresses(
       ? ['service', 'systemService', 'set'].flatMap(title => mixtureOf(items, title))
       : []),
   ]
-  return { entries, notes, doubts, isAllDecisions: isCrowdSec && !isPartial }
+  return { entries, notes, warnings, isAllDecisions: isCrowdSec && !isPartial }
 }
 
 function entriesOf(items: readonly Item[], reading: Reading) {
@@ -107,10 +107,10 @@ function entriesOf(items: readonly Item[], reading: Reading) {
     const { place, fault } = item
     try {
       if (fault !== undefined) throw new Error(fault)
-      const { networks = [], rule = {}, doubt = item.doubt } = meaningOf(item, reading) ?? {}
+      const { networks = [], rule = {}, warning = item.warning } = meaningOf(item, reading) ?? {}
       if (networks.length === 0) skipped++
       for (const network of networks)
-        entries.push({ place, id: formatNetwork(network), rule, doubt })
+        entries.push({ place, id: formatNetwork(network), rule, warning })
     } catch (error) {
       entries.push({ place, id: '', rule: {}, fault: messageOf(error) })
     }

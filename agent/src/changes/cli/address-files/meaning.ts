@@ -1,9 +1,9 @@
 /** Turns the cells of one item into networks and the fields of their rule. */
 
-import { reasonField } from '../../../changes/cli/input.ts'
 import { parseDays } from '../../../lib/duration.ts'
 import type { Network } from '../../../model/network.ts'
 import type { RuleFields } from '../../../model/rules/api-types.ts'
+import { reasonField } from '../input.ts'
 import { type Cell, type Item, type Role, roleOf, WORDS } from './columns.ts'
 import { isNetmask, networksOf, startsWithAddress } from './spellings.ts'
 
@@ -26,13 +26,13 @@ const DATE = /^\d{4}-\d\d-\d\d(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-
 export function meaningOf(
   item: Item,
   reading: Reading,
-): { networks: Network[]; rule: RuleFields; doubt: string | undefined } | null {
+): { networks: Network[]; rule: RuleFields; warning: string | undefined } | null {
   const roles: Roles = {}
-  let doubt: string | undefined
+  let warning: string | undefined
   for (const cell of item.cells) {
     const role = roleOf(cell[0]) ?? 'describes'
     if (isRemark(role, cell))
-      doubt ??= `${quoted(cell[1])} in the column ${quoted(cell[0])} is not understood, and so ignored`
+      warning ??= `${quoted(cell[1])} in the column ${quoted(cell[0])} is not understood, and so ignored`
     else if (role !== 'describes') roles[role] = [...(roles[role] ?? []), cell]
   }
   if (!isMeant(roles, reading)) return null
@@ -53,7 +53,7 @@ export function meaningOf(
       throw new Error(`${quoted(text)}: ${(error as Error).message}`)
     }
   })
-  return { networks, rule, doubt }
+  return { networks, rule, warning }
 }
 
 /** Lists also use these titles for notes, such as the status "confirmed", or the person whom a report is "from". */

@@ -1,0 +1,15 @@
+/** A gateway's labels are a rule, so they take the same path as any other change. */
+import type { Operation } from '../machine/kv/transaction.ts'
+import { GATEWAY_KIND, type Labels } from '../model/rules/groups.ts'
+import type { RuleBook } from './rule-book.ts'
+import type { RuleWrite } from './rule-writer.ts'
+
+/** Replaces the labels of a node. Works on the leader only. */
+export function writeLabels(
+  book: RuleBook,
+  node: string,
+  labels: Labels,
+  guards: readonly Operation[] = [],
+): Promise<RuleWrite> {
+  return book.write([{ kind: GATEWAY_KIND, id: node, rule: { labels } }], guards)
+}

@@ -1,0 +1,83 @@
+/** Between a route and the writer: who writes, and which response each outcome gets. */
+import { originOf } from '../http/origin.ts'
+import { accessorOf } from '../http/permissions.ts'
+import { isRefusal, outcomeReply, type Refusal, type Reply, refuse } from '../http/reply.ts'
+import type { Request } from '../http/route.ts'
+import { isStrict } from '../http/strict-mode.ts'
+import { STAGING_HEADER } from '../model/rollouts/api-types.ts'
+import type { RuleChanges, RulesChanged } from '../model/rules/api-types.ts'
+import { RULES_12_LEVEL, RULES_13_LEVEL } from '../model/rules/kind.ts'
+import { hasLevelSoon, NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../platform/feature-level.ts'
+import { Forbidden, RuleRights } from './plan/rights.ts'
+import type { RuleBook } from './rule-book.ts'
+import type { Author, RuleWrite } from './rule-writer.ts'
+
+export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>): Author {
+  const { api, caller } = request
+  return {
+    accessor: accessorOf({ caller }),
+    origin: originOf(request),
+    staging: request.incoming.headers[STAGING_HEADER.toLowerCase()]?.toString(),
+    rights() {
+      const rights = caller.rights()
+      if (isRefusal(rights)) throw new Forbidden(rights.detail)
+      if (rights.unrestricted) return null
+      return new RuleRights(rights.scopes, api.node.status().members)
+    },
+  }
+}
+
+type Sender = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
+
+export function checkedAuthorOf(request: Sender): Author {
+  return { ...authorOf(request), isStrict: () => isStrict(request.api, request.target) }
+}
+
+export async function writeRules(
+  book: RuleBook,
+  request: Sender & { readonly body: RuleChanges },
+): Promise<RulesChanged | Reply | Refusal> {
+  const { api, body } = request
+  // `api.node` refuses writes while a disk is nearly full.
+  const written = await atLevel(api, () =>
+    book.write(body.changes, [], api.node, checkedAuthorOf(request)),
+  )
+  return written.kind === 'changed' ? written.counts : failureOf(written, api)
+}
+
+/** Tries again if the cluster was about to raise its feature level. */
+export async function atLevel(
+  api: Request['api'],
+  write: () => Promise<RuleWrite>,
+): Promise<RuleWrite> {
+  const written = await write()
+  if (written.kind !== 'refused') return written
+  const needs13 = written.why.endsWith(NEEDS_UPGRADE_13)
+  if (!needs13 && !written.why.endsWith(NEEDS_UPGRADE)) return written
+  const level = needs13 ? RULES_13_LEVEL : RULES_12_LEVEL
+  return (await hasLevelSoon(api.node, level)) ? write() : written
+}
+
+export function failureOf(
+  written: Exclude<RuleWrite, { kind: 'changed' }>,
+  api: Request['api'],
+): Reply | Refusal {
+  switch (written.kind) {
+    case 'no-room':
+      return refuse(409, 'NO_ROOM', written.why)
+    case 'rollout-running':
+      return refuse(409, 'ROLLOUT_RUNNING', written.why)
+    case 'forbidden':
+      return refuse(403, 'FORBIDDEN', written.why)
+    case 'refused':
+      return refuse(400, 'BAD_RULE', written.why)
+    case 'conflict':
+      return refuse(
+        409,
+        'CONFLICT',
+        'the rule was changed meanwhile; nothing was written, try again',
+      )
+    default:
+      return outcomeReply(written.outcome, api.node.status())
+  }
+}
