@@ -3,6 +3,7 @@
  * no response beyond these schemas. Unknown fields are ignored, because an upgrade restarts one before the other.
  */
 import { z } from 'zod'
+import { conditionList } from '../model/gateways/condition-schema.ts'
 import { siteProblem } from '../model/rules/compiled.ts'
 import { FINDINGS_MAX, finding } from '../model/rules/findings.ts'
 import { ownServer } from './operator/own-servers.ts'
@@ -82,6 +83,8 @@ export const report = z.object({
   loadedAt: z.number().nullish(),
   /** whether a reload would put an edit of the operator's into effect */
   hasEdit: z.boolean().optional(),
+  /** missing: the compiler is of version 1.2. Its agent reads only the next two. */
+  conditions: conditionList.optional(),
   waiting: z.string().max(MESSAGE_CHARS_MAX),
   problem: z.string().max(MESSAGE_CHARS_MAX),
   /** the last order that was carried out, or has failed */

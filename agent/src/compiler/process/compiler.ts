@@ -16,7 +16,9 @@
  * What must never happen: the link leads to files that nginx refuses, or to a part of a generation; an agent that knows
  * nothing yet empties the files; a reload that nobody has asked for puts somebody's unfinished edit into effect.
  */
+
 import { messageOf } from '../../lib/error-message.ts'
+import { type Condition, NGINX_STOPPED } from '../../model/gateways/reasons.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { NginxControl } from '../../nginx/nginx-control.ts'
 import { timesOf } from '../../nginx/nginx-processes.ts'
@@ -88,7 +90,7 @@ export class Compiler {
   #filesAt = -NEVER
   #done: string | null = null
   #audit: Report['audit']
-  #waiting = ''
+  #waiting: Condition | null = null
   #isHeld = false
   #logged = ''
   #wake: (() => void) | null = null
@@ -274,7 +276,8 @@ export class Compiler {
     const { state, editedFile, lingering } = this.#nginx
     const { survey, refusal } = this.#configuration
     const lack = state === 'running' ? this.#lack(isOrdered) : null
-    this.#waiting = state === 'stopped' ? say.STOPPED : state === 'upgrading' ? say.UPGRADING : ''
+    this.#waiting =
+      state === 'stopped' ? NGINX_STOPPED : state === 'upgrading' ? say.NGINX_UPGRADING : null
     this.#isHeld = refusal !== null || survey?.includesLink !== true
     if (lack === null) {
       this.#lacks.clear()
@@ -299,7 +302,7 @@ export class Compiler {
     }
     const decision = decide(situation)
     const isGuess = decision.kind === 'held' && this.#isCurrent()
-    this.#waiting = isGuess && decision.by === 'manual' ? '' : say.waitingText(decision, situation)
+    this.#waiting = isGuess && decision.by === 'manual' ? null : say.waitingFor(decision, situation)
     this.#isHeld = decision.kind === 'held'
     return decision.kind === 'reload' ? now : decision.kind === 'later' ? decision.at : NEVER
   }

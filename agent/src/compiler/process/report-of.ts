@@ -1,4 +1,6 @@
 /** What the compiler tells its agent. Pure. */
+import { statusFields } from '../../model/gateways/older-agents.ts'
+import { type Condition, condition } from '../../model/gateways/reasons.ts'
 import type { LinkPaths } from '../../nginx/mirrored-test.ts'
 import { MESSAGE_CHARS_MAX, type Report, type RunningPart } from '../protocol.ts'
 import type { Built } from './builder.ts'
@@ -7,7 +9,9 @@ import type { Generation } from './generations.ts'
 import * as say from './messages.ts'
 import type { RunningNginx } from './running-nginx.ts'
 
-interface Facts extends Pick<Report, 'written' | 'compiled' | 'waiting'> {
+interface Facts extends Pick<Report, 'written' | 'compiled'> {
+  /** why nginx is not reloaded yet */
+  readonly waiting: Condition | null
   readonly built: Built | null
   readonly active: Generation | null
   readonly nginx: RunningNginx
@@ -26,6 +30,7 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
   const isWhole = facts.failure === '' && built?.omissions === ''
   const hasSamePart = built !== null && generation?.part.key === active?.part.key
   const part = hasSamePart ? built.part : generation?.part
+  const status = statusFields(conditionsFrom(facts))
   const report = {
     written,
     compiled,
@@ -37,8 +42,8 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
     workers,
     loadedAt: nginx.loadedAt,
     hasEdit: nginx.editedFile !== null,
-    waiting: facts.waiting.slice(0, MESSAGE_CHARS_MAX),
-    problem: problemsOf(facts).filter(Boolean).join('\n').slice(0, MESSAGE_CHARS_MAX),
+    ...status,
+    problem: status.problem.slice(0, MESSAGE_CHARS_MAX),
   }
   return { report, part: { digest: part?.digest ?? null, report: part?.report } }
 }
@@ -52,13 +57,15 @@ function ofSites(facts: Facts): Pick<Report, 'reloaded' | 'siteProblems'> {
   return { reloaded: reloaded && Math.min(reloaded, lastSites ?? reloaded), siteProblems }
 }
 
-function problemsOf(facts: Facts): (string | false | undefined)[] {
+function conditionsFrom(facts: Facts): Condition[] {
+  const { failure, reloadRefusal, built, waiting, paths } = facts
   const { survey, refusal } = facts.configuration
-  return [
-    facts.failure && say.notWritten(facts.failure),
-    refusal !== null && say.brokenConfiguration(refusal),
-    survey?.includesLink === false && say.unincluded(facts.paths.mainFile),
-    facts.reloadRefusal && say.refusedReload(facts.reloadRefusal),
-    facts.built?.omissions,
-  ]
+  const conditions: Condition[] = []
+  if (failure) conditions.push(say.buildFailed(failure))
+  if (refusal !== null) conditions.push(say.configInvalid(refusal))
+  if (survey?.includesLink === false) conditions.push(say.snippetsMissing(paths.mainFile))
+  if (reloadRefusal) conditions.push(say.reloadFailed(reloadRefusal))
+  if (built?.omissions) conditions.push(condition('build-incomplete', built.omissions))
+  if (waiting !== null) conditions.push(waiting)
+  return conditions
 }

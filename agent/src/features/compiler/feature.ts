@@ -63,7 +63,12 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
       if (!cameThroughGateway(incoming)) return visibleReport(report, caller)
       // These name files of nginx's configuration, and quote them.
       const { siteProblems, labels, groups, ...open } = report
-      return { ...open, waiting: report.waiting && HIDDEN, problem: report.problem && HIDDEN }
+      return {
+        ...open,
+        conditions: report.conditions?.map(each => ({ ...each, subjects: [], message: HIDDEN })),
+        waiting: report.waiting && HIDDEN,
+        problem: report.problem && HIDDEN,
+      }
     },
   },
   metrics: ({ gateways }, into) => registerRules(into, gateways.local.report()),

@@ -1,7 +1,8 @@
 /** The gateway of this node, as operators see and command it. */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
-import { MANUAL_RELOAD, NOT_RELOADED, obstacleOf } from '../../model/gateways/state.ts'
+import { RELOAD_MANUAL } from '../../model/gateways/reasons.ts'
+import { NOT_RELOADED, obstacleOf } from '../../model/gateways/state.ts'
 import type { SiteProblem } from '../../model/rules/compiled.ts'
 import type { Agent } from '../feature.ts'
 import type { LocalGateway } from './gateways.ts'
@@ -52,7 +53,7 @@ export function localGateway(
       if (typeof audit === 'string')
         return { findings: null, failure: audit, lack: lackOf(audit), isReloading: false }
       const isManual = report.reload === 'manual' && report.problem === ''
-      const cause = isManual ? MANUAL_RELOAD : obstacleOf(report) || NOT_RELOADED
+      const cause = isManual ? RELOAD_MANUAL.message : obstacleOf(report) || NOT_RELOADED
       const lack = audit.loaded === 'yes' ? '' : lackOf(cause)
       const isReloading = lack !== '' && audit.loaded === 'soon' && report.problem === ''
       return { findings: audit.findings, failure: '', lack, isReloading }

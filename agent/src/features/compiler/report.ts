@@ -1,15 +1,16 @@
 /** Turns what the compiler and nginx's memory tell into one word for operators. */
 
-import { STOPPED } from '../../compiler/process/messages.ts'
+import { statusFields } from '../../model/gateways/older-agents.ts'
+import { type Condition, condition } from '../../model/gateways/reasons.ts'
 import type { GatewayReport, RulesState } from '../../model/gateways/report.ts'
-import { hasInForce } from '../../model/gateways/state.ts'
-import type { GatewayRules } from '../../model/rules/compiled.ts'
+import { hasInForce, hasReason } from '../../model/gateways/state.ts'
+import type { GatewayState } from './service.ts'
 
 /** A gateway that makes no progress for so long is behind. A change takes up to 2 s by a reload. */
 export const BEHIND_MS = 5_000
 
 export interface Facts {
-  readonly state: GatewayRules
+  readonly state: GatewayState
   readonly hasRules: boolean
   /** whether a site includes a snippet for rules or pools; null: no compiler has looked */
   readonly hasSites: boolean | null
@@ -22,23 +23,22 @@ export interface Facts {
 export class Reporter {
   /** since when the gateway has stood at this index although there are newer rules; monotonic ms */
   #stuck: { readonly inForce: number | null; readonly since: number } | null = null
-  #lastSeen: Pick<GatewayRules, 'compiled' | 'written' | 'reloaded' | 'siteProblems'> = {
+  #lastSeen: Pick<GatewayState, 'compiled' | 'written' | 'reloaded' | 'siteProblems'> = {
     compiled: null,
     written: null,
   }
 
   report(given: Facts, now: number): GatewayReport {
     const facts = { ...given, state: this.#completed(given.state) }
-    const { hasNginx, memoryProblem } = facts
     const state = this.#stateOf(facts, now)
-    const problem = (state === 'behind' && memoryProblem) || (hasNginx ? facts.state.problem : '')
+    const status = statusFields(conditionsFrom(facts, state))
     // An nginx that is stopped has no visitors, and starts with the newest files.
-    const isExpected = !isOnlyStored(facts) && facts.state.waiting !== STOPPED
-    return { ...facts.state, state, hasNginx, isExpected, problem }
+    const isExpected = !isOnlyStored(facts) && !hasReason(status, 'nginx-stopped')
+    return { ...facts.state, ...status, state, hasNginx: facts.hasNginx, isExpected }
   }
 
   /** nginx keeps its files when the compiler stops. */
-  #completed(state: GatewayRules): GatewayRules {
+  #completed(state: GatewayState): GatewayState {
     if (state.compiler === 'running') {
       const { compiled, written, reloaded, siteProblems } = state
       const ofSites = { ...(reloaded && { reloaded }), ...(siteProblems && { siteProblems }) }
@@ -63,6 +63,14 @@ export class Reporter {
     this.#stuck = before?.inForce === inForce ? before : { inForce, since: now }
     return now - this.#stuck.since < BEHIND_MS ? 'changing' : 'behind'
   }
+}
+
+function conditionsFrom(facts: Facts, state: RulesState): readonly Condition[] {
+  const { conditions } = facts.state
+  const others = conditions.filter(({ severity }) => severity !== 'problem')
+  if (state === 'behind' && facts.memoryProblem !== '')
+    return [condition('memory-behind', facts.memoryProblem), ...others]
+  return facts.hasNginx ? conditions : others
 }
 
 /**

@@ -1,4 +1,5 @@
 /** The agent's side: gives the compiler the changes, and knows from its reports what nginx runs. */
+
 import { hash, randomUUID } from 'node:crypto'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { PartSource } from '../../compiler/generation-part.ts'
@@ -10,9 +11,16 @@ import {
   type Report,
   type RunningPart,
 } from '../../compiler/protocol.ts'
+import { conditionsOf } from '../../model/gateways/older-agents.ts'
+import { type Condition, condition, messagesOf } from '../../model/gateways/reasons.ts'
 import type { GatewayRules } from '../../model/rules/compiled.ts'
 import type { NodeApi, NodeStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
+
+/** What the compiler and nginx's memory tell about this gateway. */
+export type GatewayState = Omit<GatewayRules, 'conditions' | 'waiting' | 'problem'> & {
+  readonly conditions: readonly Condition[]
+}
 
 export interface CompilerServiceOptions {
   readonly rules: Pick<
@@ -47,9 +55,11 @@ const PART_MS = 1_000
 
 const ABSENT =
   'no compiler runs on this host, or it hangs, so the files of nginx do not follow the rules: restart raft-nginx-compiler.service, or run "raft-nginx compiler"'
-const LATE =
-  'the compiler does not respond, so the files of nginx do not follow the rules. If that lasts, it hangs: restart raft-nginx-compiler.service'
-const BEHIND = 'the agent has not caught up with its cluster'
+const UNRESPONSIVE = condition(
+  'compiler-unresponsive',
+  'the compiler does not respond, so the files of nginx do not follow the rules. If that lasts, it hangs: restart raft-nginx-compiler.service',
+)
+const BEHIND = condition('agent-behind', 'the agent has not caught up with its cluster')
 
 export class CompilerService {
   readonly #options: CompilerServiceOptions
@@ -72,13 +82,12 @@ export class CompilerService {
     this.#startedAt = options.clock.now()
   }
 
-  state(): GatewayRules {
+  state(): GatewayState {
     const { rules, reload } = this.#options
     const report = this.#freshReport()
     const hasMemory = rules.inNginx().state !== 'off' && report?.hasMemory !== false
     const compiled = report?.compiled ?? null
     const inMemory = hasMemory && report?.isNginxRunning !== false ? rules.inForce() : null
-    const isBehind = report !== null && !this.#isTrusted
     const crowdedLimits = [...rules.crowdedLimits()]
     return {
       inForce: inMemory ?? compiled,
@@ -91,16 +100,20 @@ export class CompilerService {
       ...(crowdedLimits.length > 0 && { crowdedLimits }),
       reload,
       compiler: report === null ? 'absent' : 'running',
-      waiting: isBehind ? BEHIND : (report?.waiting ?? ''),
       ...(typeof report?.loadedAt === 'number' && { loadedAt: report.loadedAt }),
       ...(report?.hasEdit && { hasEdit: true }),
-      problem: this.#problemOf(report),
+      conditions: this.#conditions(report),
     }
   }
 
-  #problemOf(report: Report | null): string {
-    if (report === null) return this.#options.noSocket() ?? ABSENT
-    return this.#isLate() ? LATE : report.problem
+  #conditions(report: Report | null): readonly Condition[] {
+    if (report === null) return [condition('compiler-absent', this.#options.noSocket() ?? ABSENT)]
+    let conditions = conditionsOf(report)
+    if (this.#isLate())
+      conditions = [UNRESPONSIVE, ...conditions.filter(({ severity }) => severity !== 'problem')]
+    if (!this.#isTrusted)
+      conditions = [...conditions.filter(({ severity }) => severity !== 'waiting'), BEHIND]
+    return conditions
   }
 
   /** Whether a site of this nginx includes a snippet for rules or pools. Null: no compiler has said so far. */
@@ -110,19 +123,20 @@ export class CompilerService {
 
   /**
    * Resolves when nginx runs a generation with all that this node has applied up to `index`, when that has failed, or on
-   * the signal. `problem` or `waiting` then say why.
+   * the signal. The conditions then say why.
    */
-  async compileNow(index: number, signal: AbortSignal): Promise<GatewayRules> {
+  async compileNow(index: number, signal: AbortSignal): Promise<GatewayState> {
     const isDone = await this.#give(index, signal, true)
-    return isDone === null ? { ...this.state(), isSettled: false, waiting: BEHIND } : this.state()
+    const state = this.state()
+    return isDone === null ? { ...state, isSettled: false, conditions: [BEHIND] } : state
   }
 
   /** Lets the compiler read nginx's configuration now, with the rules up to `index`. A string says why it has not. */
   async audit(index: number, signal: AbortSignal): Promise<NonNullable<Report['audit']> | string> {
-    if (this.#freshReport() !== null && !this.#isTrusted) return BEHIND
+    if (this.#freshReport() !== null && !this.#isTrusted) return BEHIND.message
     const isDone = await this.#give(index, signal, false)
-    const { problem } = this.state()
-    if (isDone === null) return BEHIND
+    const problem = messagesOf(this.state().conditions, 'problem')
+    if (isDone === null) return BEHIND.message
     return (isDone && this.#report?.audit) || problem || 'the compiler is busy: try again'
   }
 

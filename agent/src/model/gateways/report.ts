@@ -3,6 +3,7 @@ import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import { FITTED } from '../rules/api-types.ts'
 import { gatewayRules } from '../rules/compiled.ts'
+import { reasonCode } from './condition-schema.ts'
 
 export const GATEWAYS_PATH = '/v1/rules/gateways'
 export const WITH_EDGES_PATH = `${GATEWAYS_PATH}?with=edges`
@@ -39,6 +40,7 @@ export const memberRules = z
     node: z.string(),
     rules: gatewayReport.nullable().describe('null: the member gives no report.'),
     failure: z.string().describe('Why it gives none, and the remedy; else empty.'),
+    reason: reasonCode.optional(),
     groups: z
       .array(z.string())
       .optional()

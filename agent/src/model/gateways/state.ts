@@ -1,4 +1,6 @@
-/** What a gateway's report means. Imports types only, so that the page can use it. */
+/** What a gateway's report means. Imports no schema, so that the page can use it. */
+import { conditionsOf, type StatusFields } from './older-agents.ts'
+import { type Condition, isReason, messagesOf, type Reason } from './reasons.ts'
 import type { EdgeRules, FleetRules, GatewayReport } from './report.ts'
 
 /** What differs on an nginx without shared memory. */
@@ -33,10 +35,23 @@ export function hasCompiled(report: GatewayReport, index: number): boolean {
   return compiled !== null && compiled >= index && (isSettled || (latest ?? 0) > compiled)
 }
 
+export function hasReason(report: StatusFields, ...reasons: readonly Reason[]): boolean {
+  return conditionsOf(report).some(each => isReason(each, ...reasons))
+}
+
+/** The condition that best explains why a gateway is behind: its first problem, else why the reload waits. */
+export function mainCondition(report: StatusFields): Condition | undefined {
+  const conditions = conditionsOf(report)
+  return (
+    conditions.find(({ severity }) => severity === 'problem') ??
+    conditions.find(({ severity }) => severity === 'waiting')
+  )
+}
+
 /** Whether the compiler finds nginx's master process. Null: the report does not tell. */
 export function hasMaster(report: GatewayReport | null): boolean | null {
   if (report?.compiler !== 'running') return null
-  if (report.waiting === STOPPED) return false
+  if (hasReason(report, 'nginx-stopped')) return false
   return report.compiled === null ? null : true
 }
 
@@ -46,8 +61,9 @@ export function isWorthShowing(report: GatewayReport | null | undefined): report
 }
 
 /** Why a gateway does not run the newest rules as compiled files; empty if nothing is known. */
-export function obstacleOf({ problem, waiting }: GatewayReport): string {
-  return problem || waiting
+export function obstacleOf(report: StatusFields): string {
+  const conditions = conditionsOf(report)
+  return messagesOf(conditions, 'problem') || messagesOf(conditions, 'waiting')
 }
 
 /** A cluster without rules has no use for a compiler, and no problem with it. */

@@ -1,6 +1,7 @@
 /** What the agent, the compiler and the kinds of rules know of each other. compiler/rules/rule-files.ts has the overview. */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { conditionList, reasonCode, subjectList } from '../gateways/condition-schema.ts'
 import type { CommonFields } from './api-types.ts'
 
 export { COMPILED_LINK } from '../../nginx/config/includes.ts'
@@ -136,6 +137,8 @@ export const siteProblem = z.object({
       'true: a part is missing, or the earlier version stays. false: the site is left out.',
     ),
   problem: z.string().max(2_000).describe('Cause and remedy.'),
+  reason: reasonCode.optional(),
+  subjects: subjectList.optional(),
 })
 
 /** What keeps one gateway from serving these sites as they are stored. */
@@ -170,6 +173,9 @@ export const gatewayRules = z
       .literal(true)
       .optional()
       .describe("A file of nginx's configuration was changed since then."),
+    conditions: conditionList
+      .optional()
+      .describe('`waiting` and `problem` with reason codes. Missing before version 1.3.'),
     waiting: z.string().describe('Why nginx is not reloaded yet; empty if nothing waits.'),
     problem: z.string().describe('Cause and remedy; empty if all is well.'),
   })

@@ -1,6 +1,8 @@
 /** The JSON of `/v1/sites`, for the agent, the command line, the client and the page. */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { reasonCode } from '../gateways/condition-schema.ts'
 import { accountBinding, siteCertificate } from './certificate.ts'
 import { type SiteSpec, siteSpec } from './site.ts'
 
@@ -32,6 +34,7 @@ const lackingGateway = z.strictObject({
       'waiting: for a reload. partial, refused: it leaves a part out, or the site. down: its agent or its nginx.',
     ),
   detail: z.string().describe('Cause and remedy.'),
+  reason: reasonCode.optional(),
   isEdge: z.literal(true).optional(),
   others: count.optional().describe('So many further edges are like this one, and not listed.'),
 })

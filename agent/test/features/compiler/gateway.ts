@@ -1,4 +1,5 @@
 /** A real nginx with our snippets and a real compiler. The agent's side runs in the test, and fills no memory. */
+
 import { mkdirSync, realpathSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Test } from 'tap'
@@ -13,7 +14,9 @@ import { DEFAULT_SHAPE, type NodePlace, placeOf, ROOT } from '../../../../script
 import { endServer, killServer, launch, type Started } from '../../../../scripts/lib/processes.ts'
 import { until } from '../../../../scripts/lib/until.ts'
 import { compilerSocketPath } from '../../../src/compiler/protocol.ts'
+import type { GatewayState } from '../../../src/features/compiler/service.ts'
 import { serveCompiler } from '../../../src/features/compiler/socket.ts'
+import { statusFields } from '../../../src/model/gateways/older-agents.ts'
 import type { GatewayRules } from '../../../src/model/rules/compiled.ts'
 import { runNginx } from '../../../src/nginx/nginx-binary.ts'
 import { NginxControl } from '../../../src/nginx/nginx-control.ts'
@@ -110,10 +113,10 @@ export class Gateway {
   /** @throws Error with the last state */
   async reaches(what: string, check: (state: GatewayRules) => boolean): Promise<GatewayRules> {
     const { service } = this.rules
-    await until(what, () => check(service.state())).catch((cause: Error) => {
+    await until(what, () => check(withTexts(service.state()))).catch((cause: Error) => {
       throw new Error(`${cause.message}: ${JSON.stringify(service.state())}`)
     })
-    return service.state()
+    return withTexts(service.state())
   }
 
   isVerified(): Promise<void> {
@@ -121,9 +124,14 @@ export class Gateway {
     return until('the workers are verified', () => this.workers.length > 0 && isSame())
   }
 
-  compileNow(): Promise<GatewayRules> {
-    return this.rules.service.compileNow(this.rules.index, AbortSignal.timeout(40_000))
+  async compileNow(): Promise<GatewayRules> {
+    const { service, index } = this.rules
+    return withTexts(await service.compileNow(index, AbortSignal.timeout(40_000)))
   }
+}
+
+function withTexts(state: GatewayState): GatewayRules {
+  return { ...state, ...statusFields(state.conditions) }
 }
 
 /** Nothing runs yet. */

@@ -1,10 +1,14 @@
 /** The word for a gateway's rules, its problems, and whom an agent asks. */
 import t, { type Test } from 'tap'
-import { STOPPED } from '../../../src/compiler/process/messages.ts'
 import { EdgeGateways } from '../../../src/features/compiler/edge-gateways.ts'
 import { Gateways } from '../../../src/features/compiler/gateways.ts'
 import { BEHIND_MS, type Facts, Reporter } from '../../../src/features/compiler/report.ts'
 import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
+import {
+  conditionsOf as conditionsOfReport,
+  statusFields,
+} from '../../../src/model/gateways/older-agents.ts'
+import { condition, NGINX_STOPPED } from '../../../src/model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
 import type { GatewayRules } from '../../../src/model/rules/compiled.ts'
 import { NO_TREE } from '../../../src/platform/gather/tree.ts'
@@ -21,7 +25,8 @@ const ABSENT = {
   isSettled: false,
 } as const
 
-function factsOf(state: GatewayRules, rest: Partial<Facts> = {}): Facts {
+function factsOf(rules: GatewayRules, rest: Partial<Facts> = {}): Facts {
+  const state = { ...rules, conditions: conditionsOfReport(rules) }
   return { state, hasRules: true, hasSites: true, hasNginx: true, memoryProblem: '', ...rest }
 }
 
@@ -65,7 +70,10 @@ t.test('a gateway that follows a stream of changes is not behind', async t => {
 })
 
 t.test('commands do not wait for an nginx that is stopped', async t => {
-  t.equal(new Reporter().report(factsOf({ ...LATE, waiting: STOPPED }), 0).isExpected, false)
+  t.equal(
+    new Reporter().report(factsOf({ ...LATE, conditions: [NGINX_STOPPED] }), 0).isExpected,
+    false,
+  )
 })
 
 t.test('the files stay in force when the compiler stops', async t => {
@@ -144,7 +152,11 @@ t.test('a command waits for no member that is known to have shared memory', asyn
 })
 
 t.test('clients of a gateway do not see what nginx says about its configuration', async t => {
-  const report = { ...LATE, problem: 'error in /etc/nginx/secret', waiting: 'secret was edited' }
+  const status = statusFields([
+    condition('config-invalid', 'error in /etc/nginx/secret'),
+    condition('config-edited', 'secret was edited', ['secret']),
+  ])
+  const report = { ...LATE, ...status }
   const { tcp, unix } = await serve(t, { compiler: compilerWith(report) })
   t.strictSame(JSON.parse((await request(tcp, 'GET /status')).body).rules, report)
   t.notMatch((await request(unix, 'GET /status')).body, /\bsecret\b/)

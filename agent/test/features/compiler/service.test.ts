@@ -107,11 +107,18 @@ t.test('a compiler that hangs counts as absent', async t => {
   const known = { waits: false, cursor: null, edition: null, partDigest: null, order: null }
   await service.poll(known, new AbortController().signal)
   clock.advance(4_999)
-  t.equal(service.state().problem, '')
+  t.strictSame(service.state().conditions, [])
   clock.advance(1)
-  t.match(service.state(), { compiler: 'running', problem: /does not respond/ })
+  t.match(service.state(), {
+    compiler: 'running',
+    conditions: [{ reason: 'compiler-unresponsive', message: /does not respond/ }],
+  })
   clock.advance(25_000)
-  t.match(service.state(), { compiler: 'absent', compiled: null, problem: /no compiler runs/ })
+  t.match(service.state(), {
+    compiler: 'absent',
+    compiled: null,
+    conditions: [{ reason: 'compiler-absent', message: /no compiler runs/ }],
+  })
   t.equal(service.hasSites(), true)
 })
 
