@@ -2,6 +2,7 @@
 
 import { createContext, Script } from 'node:vm'
 import type { OwnLocation, OwnServer } from '../../compiler/operator/own-servers.ts'
+import { isAliasRefused } from '../../model/gateways/older-agents.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import {
@@ -57,9 +58,9 @@ function sitesOn(world: World, port: number): Server[] {
     const problems = problemsOf(world, id)
     const isOnPort = port === world.ports.http || (port === world.ports.https && site.tls !== 'off')
     if (site.off || !isOnPort || problems.some(({ isServed }) => !isServed)) return []
-    // The compiler names each alias that it leaves out.
-    const mentioned = new Set(problems.flatMap(({ problem }) => problem.split(' ')))
-    const names = namesOf(id, site).filter(name => name === id || !mentioned.has(name))
+    const names = namesOf(id, site).filter(
+      name => name === id || !problems.some(problem => isAliasRefused(problem, name)),
+    )
     return { kind: 'site' as const, id, site, names }
   })
 }

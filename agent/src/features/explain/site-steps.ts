@@ -1,5 +1,8 @@
 /** What a site does with a request that has passed the rules: as features/sites/render/server.ts has nginx do it. */
+
 import type { Outcome } from '../../model/explain.ts'
+import { siteConditionOf } from '../../model/gateways/older-agents.ts'
+import { isAbout, isReason } from '../../model/gateways/reasons.ts'
 import { credentialHeadersOf, hasUnnamedVisitors } from '../../model/sites/credentials.ts'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
 import { locationFor, pathKey } from '../../model/sites/parts.ts'
@@ -98,8 +101,9 @@ export function withSlash(visit: Visit): Outcome {
 }
 
 function rootFault(world: World, id: string, { directory }: ResolvedLocation): string | undefined {
-  const start = `the directory ${directory} is not below `
-  return problemsOf(world, id).find(({ problem }) => problem.startsWith(start))?.problem
+  return problemsOf(world, id)
+    .map(siteConditionOf)
+    .find(each => isReason(each, 'directory-forbidden') && isAbout(each, directory))?.message
 }
 
 function ownAnswer(

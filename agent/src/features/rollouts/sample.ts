@@ -3,11 +3,12 @@
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
 import type { Json } from '../../lib/json-type.ts'
+import { siteConditionOf } from '../../model/gateways/older-agents.ts'
+import { isReason } from '../../model/gateways/reasons.ts'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
-import { hasInForce, obstacleOf, STOPPED } from '../../model/gateways/state.ts'
+import { hasInForce, hasReason, obstacleOf } from '../../model/gateways/state.ts'
 import { PROBES_MAX, type Rollout } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
-import { KEEPS_EARLIER } from '../../model/rules/compiled.ts'
 import { NGINX_STATES } from '../../model/traffic/problems.ts'
 import { countOf, type FleetTraffic, type Sums, totalOf } from '../traffic/feature.ts'
 import { ALL, type Reading, SUBJECTS_MAX } from './comparison.ts'
@@ -77,8 +78,9 @@ export function isServing({ nginx, rules }: Sample): boolean {
 
 /** What keeps the gateway from serving these sites as they are. */
 export function siteFaults({ rules }: Sample, sites: Rollout['sites']): string[] {
-  return (rules?.siteProblems ?? []).flatMap(({ sites: own, isServed, problem }) => {
-    const isPartial = isServed && !problem.startsWith(KEEPS_EARLIER)
+  return (rules?.siteProblems ?? []).flatMap(each => {
+    const { sites: own, isServed, problem } = each
+    const isPartial = isServed && !isReason(siteConditionOf(each), 'site-outdated')
     return own
       .filter(site => sites?.includes(site) ?? true)
       .map(site => `it ${isPartial ? 'serves only a part of' : 'cannot serve'} ${site}: ${problem}`)
@@ -96,7 +98,7 @@ export function conditionOf(
 ): Condition {
   const { nginx, rules } = own
   if (nginx === 'stuck') return { kind: 'stuck', why: 'nginx hangs' }
-  if (nginx === 'down' || rules === null || rules.waiting === STOPPED)
+  if (nginx === 'down' || rules === null || hasReason(rules, 'nginx-stopped'))
     return { kind: 'stuck', why: 'nginx is not running' }
   const isWritten = (rules.written ?? 0) >= goal.index
   const fault = siteFaults(own, goal.sites).find(each => !known.has(each))

@@ -4,7 +4,14 @@
  * codes from a newer report that it passes on, so every reader comes through here.
  */
 import type { SiteProblem } from '../rules/compiled.ts'
-import { type Condition, condition, isReason, messagesOf, type Reason } from './reasons.ts'
+import {
+  CONDITION_LIMITS,
+  type Condition,
+  condition,
+  isReason,
+  messagesOf,
+  type Reason,
+} from './reasons.ts'
 
 /** The fields by which a compiler or a gateway tells its conditions. */
 export interface StatusFields {
@@ -80,7 +87,7 @@ export function siteProblemFields(
   isServed: boolean,
 ): Omit<SiteProblem, 'sites'> {
   const text = isReason({ reason }, 'site-outdated') ? `${KEEPS_EARLIER}: ${message}` : message
-  return { isServed, problem: condition('unknown', text).message, reason, subjects }
+  return { isServed, problem: text.slice(0, CONDITION_LIMITS.messageChars), reason, subjects }
 }
 
 /** Of an element of `siteProblems` from any version. */

@@ -85,6 +85,10 @@ export function isReason(
   return reasons.some(reason => reason === given?.reason)
 }
 
+export function isAbout({ subjects }: Condition, subject: string | undefined): boolean {
+  return subject !== undefined && subjects.includes(subject.slice(0, CONDITION_LIMITS.subjectChars))
+}
+
 /** The messages of one severity, one in each line. */
 export function messagesOf(conditions: readonly Condition[], severity: Severity): string {
   return conditions

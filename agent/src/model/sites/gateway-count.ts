@@ -1,13 +1,19 @@
 /** How many gateways a site has. Its status lists only the first of the edges that lack it. For commands and the page. */
-import { countLacking, EDGE_IS_OFF, type Lack, namesText } from '../gateways/progress-text.ts'
+import { failureOf } from '../gateways/older-agents.ts'
+import { countLacking, type Lack, namesText } from '../gateways/progress-text.ts'
+import { isReason } from '../gateways/reasons.ts'
 import type { LackingGateway, SiteStatus } from './api-types.ts'
 
 export function gatewayCount({ serving, lacking }: SiteStatus['gateways']): number {
   return serving + countLacking(lacksOf(lacking))
 }
 
-export function isOffEdge({ isEdge, state, detail }: LackingGateway): boolean {
-  return isEdge === true && state === 'down' && detail === EDGE_IS_OFF
+export function isOffEdge({ isEdge, state, detail, reason }: LackingGateway): boolean {
+  return (
+    isEdge === true &&
+    state === 'down' &&
+    isReason(failureOf({ failure: detail, reason }), 'edge-offline')
+  )
 }
 
 export function areAllOff({ serving, lacking }: SiteStatus['gateways']): boolean {

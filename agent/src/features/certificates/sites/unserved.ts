@@ -1,4 +1,6 @@
 /** Finds the sites for which the cluster has a certificate, while the nginx of this host does not. Their TLS handshakes fail. */
+import { siteProblemFields } from '../../../model/gateways/older-agents.ts'
+import { condition } from '../../../model/gateways/reasons.ts'
 import type { SiteProblem } from '../../../model/rules/compiled.ts'
 import type { SiteTls } from '../../../model/sites/certificate.ts'
 import { siteDigest } from '../compiled/messages.ts'
@@ -31,10 +33,13 @@ export class UnservedSites {
     this.#since = new Map([...missing.keys()].map(id => [id, this.#since.get(id) ?? now]))
     const overdue = [...this.#since].filter(([, since]) => now - since >= GRACE_MS)
     const cause = (facts.report.problem ?? NOT_RECEIVED).slice(0, CAUSE_CHARS_MAX)
-    const problem = `nginx does not have the site's certificate, so TLS handshakes fail: ${cause}`
+    const problem = condition(
+      'certificate-missing',
+      `nginx does not have the site's certificate, so TLS handshakes fail: ${cause}`,
+    )
     return [false, true].flatMap(isServed => {
       const sites = overdue.map(([id]) => id).filter(id => missing.get(id)?.isServed === isServed)
-      return sites.length === 0 ? [] : { sites, isServed, problem }
+      return sites.length === 0 ? [] : { sites, ...siteProblemFields(problem, isServed) }
     })
   }
 }

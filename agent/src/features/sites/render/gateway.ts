@@ -16,13 +16,10 @@ import { isIPv4 } from 'node:net'
 import { join } from 'node:path'
 import type { Config } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
+import { siteProblemFields } from '../../../model/gateways/older-agents.ts'
+import { type Condition, condition } from '../../../model/gateways/reasons.ts'
 import { isWildcard, normalName } from '../../../model/host-names.ts'
-import {
-  COMPILED_LINK,
-  KEEPS_EARLIER,
-  type PoolUse,
-  type SiteProblem,
-} from '../../../model/rules/compiled.ts'
+import { COMPILED_LINK, type PoolUse, type SiteProblem } from '../../../model/rules/compiled.ts'
 import { resolveLocations } from '../../../model/sites/locations.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
@@ -79,7 +76,7 @@ interface Served {
   readonly uses: readonly PoolUse[]
   readonly hasCache: boolean
   /** why parts of it are missing */
-  readonly problems: readonly string[]
+  readonly problems: readonly Condition[]
 }
 
 export type ServerBlocks = WeakMap<Site, Served>
@@ -131,7 +128,9 @@ class Renderer {
       cacheZone: CACHE_ZONE,
       addressOf: name => (Object.hasOwn(host.addresses, name) ? host.addresses[name] : undefined),
       refusalOf: directory =>
-        host.directories[directory] === 'outside' ? this.#directoryProblem(directory) : null,
+        host.directories[directory] === 'outside'
+          ? (this.#directoryProblem(directory)?.message ?? null)
+          : null,
     }
   }
 
@@ -195,7 +194,7 @@ class Renderer {
     const stored = sites.get(id)
     const isOther = site && (stored === undefined || versionOf(site) !== versionOf(stored))
     const isKept = isOther && this.#tryToAdd(id, this.#withFreeNames(id, site)) === null
-    this.#note(id, isKept === true, isKept ? `${KEEPS_EARLIER}: ${fault}` : fault)
+    this.#note(id, isKept === true, condition(isKept ? 'site-outdated' : 'site-refused', fault))
   }
 
   /** Another site may have taken a name that the stored version has given up. */
@@ -236,10 +235,17 @@ class Renderer {
       },
     }
     const places = resolveLocations(site)
+    const grpcProblem =
+      places.some(place => moduleOf(place) === 'grpc') && this.#grpcProblem(hasTls)
     const problems = [
-      ...[...faults, http.problem, hasTls && https.problem],
+      ...namesOf(id, site).map(
+        (name, at) => faults[at] && condition('alias-refused', faults[at], [name]),
+      ),
+      ...[http.problem, hasTls && https.problem].map(
+        text => text && condition('port-unavailable', text),
+      ),
       ...places.map(({ directory }) => directory && this.#directoryProblem(directory)),
-      places.some(place => moduleOf(place) === 'grpc') && this.#grpcProblem(hasTls),
+      grpcProblem && condition('grpc-unavailable', grpcProblem),
     ]
     return {
       text: siteText(site, context),
@@ -249,15 +255,16 @@ class Renderer {
       files,
       uses: places.flatMap(place => (place.pool ? useOf(place, context) : [])),
       hasCache: places.some(usesCache),
-      problems: [...new Set(problems)].flatMap(problem => problem || []),
+      problems: problems.flatMap(problem => problem || []),
     }
   }
 
-  #note(id: string, isServed: boolean, text: string): void {
-    const problem = text.slice(0, 2_000)
-    const key = `${isServed} ${problem}`
-    if (!this.#problems.has(key)) this.#problems.set(key, { sites: [], isServed, problem })
-    this.#problems.get(key)?.sites.push(id)
+  #note(id: string, isServed: boolean, cause: Condition): void {
+    const fields = siteProblemFields(cause, isServed)
+    const key = JSON.stringify(fields)
+    const problem = this.#problems.get(key) ?? { sites: [], ...fields }
+    this.#problems.set(key, problem)
+    if (problem.sites.at(-1) !== id) problem.sites.push(id)
   }
 
   #faultOfName(name: string): string | null {
@@ -267,12 +274,19 @@ class Renderer {
     )
   }
 
-  #directoryProblem(directory: string): string | null {
+  #directoryProblem(directory: string): Condition | null {
     const { host, settings } = this.#input
     const fault = host.directories[directory]
-    if (fault === 'missing') return `the directory ${directory} does not exist`
+    if (fault === 'missing')
+      return condition('directory-missing', `the directory ${directory} does not exist`, [
+        directory,
+      ])
     if (fault === undefined) return null
-    return `the directory ${directory} is not below ${settings.roots.join(' or ') || 'any root'}: move it, or change the setting sites.roots`
+    return condition(
+      'directory-forbidden',
+      `the directory ${directory} is not below ${settings.roots.join(' or ') || 'any root'}: move it, or change the setting sites.roots`,
+      [directory],
+    )
   }
 
   #grpcProblem(hasTls: boolean): string | null {

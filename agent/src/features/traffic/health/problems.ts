@@ -1,8 +1,9 @@
 /** Turns what a gateway knows into problems with cause and remedy. Pure. */
 
+import { type SiteCondition, siteConditionOf } from '../../../model/gateways/older-agents.ts'
+import { isReason } from '../../../model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { obstacleOf } from '../../../model/gateways/state.ts'
-import { KEEPS_EARLIER } from '../../../model/rules/compiled.ts'
 import type { ServingProblem } from '../../../model/traffic/problems.ts'
 import type { Catalog, KnownPool, KnownServer } from '../catalog.ts'
 import type { NginxVerdict } from './nginx-watch.ts'
@@ -137,9 +138,10 @@ function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
     const remedy = `Remove that cause; ${node} then serves the site by itself`
     found.set(site, { alert: 'RaftNginxSiteNotServed', site, detail, remedy, waitMs })
   }
-  for (const { sites, isServed, problem } of rules.siteProblems ?? []) {
-    const how = lackWords(isServed, problem)
-    for (const site of sites) add(site, `${node} ${how} site ${site}: ${problem}`, 0)
+  for (const problem of (rules.siteProblems ?? []).map(siteConditionOf)) {
+    const how = howItServes(problem)
+    for (const site of problem.sites)
+      add(site, `${node} ${how} site ${site}: ${problem.message}`, 0)
   }
   const running = rules.reloaded ?? rules.compiled
   const how = running === null ? 'is not known to serve' : NOT_THE_LAST
@@ -149,7 +151,7 @@ function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
   return [...found.values()]
 }
 
-function lackWords(isServed: boolean, problem: string): string {
-  if (!isServed) return 'does not serve'
-  return problem.startsWith(KEEPS_EARLIER) ? NOT_THE_LAST : 'serves only a part of'
+function howItServes(problem: SiteCondition): string {
+  if (!problem.isServed) return 'does not serve'
+  return isReason(problem, 'site-outdated') ? NOT_THE_LAST : 'serves only a part of'
 }
