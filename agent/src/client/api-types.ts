@@ -1125,6 +1125,8 @@ type SiteChangedLacking = {
   readonly state: 'waiting' | 'partial' | 'refused' | 'down'
   /** Cause and remedy. */
   readonly detail: string
+  /** A reason code of docs/compiled-rules.md. Later versions may add codes. */
+  readonly reason?: string | undefined
   readonly isEdge?: true | undefined
   /** So many further edges are like this one, and not listed. */
   readonly others?: number | undefined
