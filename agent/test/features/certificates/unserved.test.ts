@@ -42,8 +42,14 @@ t.test('a certificate that stays missing is a problem, until it arrives', async 
   t.strictSame(unserved.problems(facts, 0), [])
   t.strictSame(unserved.problems(facts, GRACE_MS - 1), [])
   t.strictSame(unserved.problems(facts, GRACE_MS), [
-    { sites: ['missing.test'], isServed: false, problem },
-    { sites: ['half.test'], isServed: true, problem },
+    {
+      sites: ['missing.test'],
+      isServed: false,
+      problem,
+      reason: 'certificate-missing',
+      subjects: [],
+    },
+    { sites: ['half.test'], isServed: true, problem, reason: 'certificate-missing', subjects: [] },
   ])
   t.strictSame(unserved.problems(factsWith([...SITES.keys()]), 2 * GRACE_MS), [])
   t.strictSame(unserved.problems(facts, 3 * GRACE_MS), [], 'the grace period starts again')
