@@ -14,10 +14,11 @@ import { messageOf } from '../lib/error-message.ts'
 import { codeOf } from './files.ts'
 import { trustedRoots } from './trusted-roots.ts'
 
-type Passed = 'host' | 'port' | 'socketPath' | 'method' | 'path' | 'auth' | 'servername'
+type Passed = 'host' | 'port' | 'socketPath' | 'method' | 'path' | 'auth' | 'maxHeaderSize'
+type Trust = 'servername' | 'rejectUnauthorized' | 'ca'
 
 /** Without an `agent`, the request has a connection of its own. */
-export interface HttpRequest extends Pick<RequestOptions, Passed | 'rejectUnauthorized' | 'agent'> {
+export interface HttpRequest extends Pick<RequestOptions, Passed | Trust | 'agent'> {
   readonly tls?: boolean
   readonly headers?: Readonly<Record<string, string | number>>
   readonly body?: string | Uint8Array
@@ -140,7 +141,7 @@ function createRequest(options: HttpRequest): { outgoing: ClientRequest; destroy
   const verifiesServer = tls && !connect && options.rejectUnauthorized !== false
   const outgoing = (tls ? requestOverTls : request)({
     ...(connect ? { createConnection } : { agent: false }),
-    ...(verifiesServer && { secureContext: trustedRoots() }),
+    ...(verifiesServer && options.ca === undefined && { secureContext: trustedRoots() }),
     ...passed,
     headers: {
       ...headers,

@@ -67,7 +67,7 @@ export const POOLS: Feature<Pools, Needs> = {
     untilStopping(
       agent,
       startHealthChecks({ book, rounds, node, clock, logger }),
-      book.onChange(() => rounds.forgetOutdated()),
+      book.onChange(kinds => rounds.forgetOutdated(kinds)),
       registry.start(),
       book.onChange(kinds => requests.note(kinds)),
     )

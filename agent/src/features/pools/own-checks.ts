@@ -13,6 +13,7 @@ import { PoolMonitor } from './pool-monitor.ts'
 import { needsMonitor } from './rounds.ts'
 import type { Health, Pool } from './schema.ts'
 import { withRegistered } from './servers.ts'
+import { SiteRequests } from './site-requests.ts'
 
 const TICK_MS = 1_000
 /** With older data, the edge is without the core. A change of its parent or of the leader takes less. */
@@ -85,7 +86,8 @@ export class OwnChecks {
     watch.checkedAt = Number.POSITIVE_INFINITY
     const known = book.here.all(HEALTH).get(name)
     // The pauses are long, so each check decides by itself.
-    const check = watch.pool.check && { ...watch.pool.check, rise: 1, fall: 1 }
+    const usual = new SiteRequests(book.here).checkOf(name, watch.pool)
+    const check = usual && { ...usual, rise: 1, fall: 1 }
     const pool = withRegistered({ ...watch.pool, check }, book.here.all(REGISTERED).get(name))
     const health: Health = { checker: id, ...(await new PoolMonitor(known).round(pool)) }
     watch.checkedAt = clock.now()

@@ -5,6 +5,7 @@ import type { ProbeResult } from './probe.ts'
 import type { Check, Findings, Health, Pool, Verdict } from './schema.ts'
 import { servingServers } from './servers.ts'
 import { Lookout, type Sighting } from './sighting.ts'
+import { isRedirect } from './site-requests.ts'
 
 export class PoolMonitor {
   readonly #lookout: Lookout
@@ -67,6 +68,10 @@ export class PoolMonitor {
     const streak = verdict?.healthy === passed ? 0 : (this.#streaks.get(address) ?? 0) + 1
     const stands = verdict !== undefined && streak < (passed ? rise : fall)
     this.#streaks.set(address, stands ? streak : 0)
-    return stands ? verdict : { healthy: passed, since: new Date().toISOString(), detail }
+    if (!stands) return { healthy: passed, since: new Date().toISOString(), detail }
+    // A pool's check is lenient while a verdict names a redirect: see probe.ts.
+    const hasLeftRedirect =
+      verdict.healthy && passed && isRedirect(verdict.detail) && !isRedirect(detail)
+    return hasLeftRedirect ? { ...verdict, detail } : verdict
   }
 }

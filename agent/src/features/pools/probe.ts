@@ -1,14 +1,15 @@
 /** Single health checks. */
 
 import { once } from 'node:events'
-import { connect } from 'node:net'
+import { connect, isIP } from 'node:net'
 import { setTimeout as pause } from 'node:timers/promises'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { codeOf } from '../../os/files.ts'
-import { openRequest } from '../../os/http-request.ts'
+import { type HttpRequest, openRequest, RequestFailed } from '../../os/http-request.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
 import { hasHostName, serviceOf, socketPathOf } from './addresses.ts'
 import { addressesOf } from './host-names.ts'
-import { type Check, checkSchema } from './schema.ts'
+import { type Check, checkSchema, type SiteCheck, type SiteRequest } from './schema.ts'
 
 export interface ProbeResult {
   readonly passed: boolean
@@ -22,6 +23,8 @@ export interface ServerProbe extends ProbeResult {
 /** Together they stay below the default `--timeout` of a command. */
 const SINGLE_MS_MAX = 5_000
 const LOOKUP_MS_MAX = 3_000
+/** Of a response. Not less than a site accepts. */
+const HEADER_BYTES_MAX = 65_536
 
 export const UNCHECKED_SOCKET = 'not checked: each gateway has its own socket'
 
@@ -38,18 +41,25 @@ const CAUSES: Readonly<Record<string, string>> = {
  * One health check of one server, on a new connection. Never rejects.
  * @param name the server as the pool names it
  */
-export async function probe(address: string, check: Check, name: string): Promise<ProbeResult> {
+export async function probe(address: string, check: SiteCheck, name: string): Promise<ProbeResult> {
   const server = parseHostPort(address) as HostPort
   const signal = AbortSignal.timeout(check.timeoutMs)
   try {
     return await (check.path === 'tcp'
       ? probeTcp(server, signal)
-      : probeHttp(server, { ...check, host: hostOf(name, check) }, signal))
+      : probeHttp(
+          { server, check: { ...check, host: hostOf(name, check) }, signal },
+          check.request,
+        ))
   } catch (error) {
     if (signal.aborted) return { passed: false, detail: `no response in ${check.timeoutMs} ms` }
-    const code = codeOf(error) ?? 'request failed'
-    return { passed: false, detail: CAUSES[code] ?? code }
+    return { passed: false, detail: causeOf(error) }
   }
+}
+
+function causeOf(error: unknown): string {
+  const code = codeOf(error) ?? 'request failed'
+  return CAUSES[code] ?? code
 }
 
 /** The `Host` header of a check. Node.js takes the name for TLS from it. */
@@ -63,7 +73,7 @@ export function hostOf(name: string, { host, tls }: Check): string {
  * Checks servers once, whether or not a pool has them. A name passes if one of its addresses does. Never rejects.
  * @param given without one, a server passes if it accepts a connection
  */
-export function probeServers(names: readonly string[], given?: Check): Promise<ServerProbe[]> {
+export function probeServers(names: readonly string[], given?: SiteCheck): Promise<ServerProbe[]> {
   const check = given ?? checkSchema.parse({ path: 'tcp' })
   const timeoutMs = Math.min(check.timeoutMs, SINGLE_MS_MAX)
   const probeServer = async (name: string): Promise<ServerProbe> => {
@@ -91,24 +101,101 @@ async function probeTcp(server: HostPort, signal: AbortSignal): Promise<ProbeRes
   return { passed: true, detail: 'connected' }
 }
 
-async function probeHttp(
-  server: HostPort,
-  { path, host, tls, status: expected }: Check,
-  signal: AbortSignal,
-): Promise<ProbeResult> {
-  const headers = { 'User-Agent': 'raft-nginx health check', ...(host && { Host: host }) }
-  // The check sends no secret, and asks whether the server is alive. nginx decides whether to trust it.
-  const trust = { tls: Boolean(tls), rejectUnauthorized: false }
+interface HttpProbe {
+  readonly server: HostPort
+  readonly check: Check
+  readonly signal: AbortSignal
+}
+
+/**
+ * The request of the pool's site decides if it passes, or if the server fails with it. If the server refuses it, the path may be
+ * meant for checks alone, so the plain request is sent too. A redirect then proves nothing, since applications redirect to HTTPS
+ * before they do any work. It only counts for a pool that passes by a redirect now, as it may have since release 1.2.0.
+ */
+async function probeHttp(http: HttpProbe, request: SiteRequest | undefined): Promise<ProbeResult> {
+  const { check } = http
+  if (request === undefined) return resultOf(await sendPlain(http), check)
+  const response = await sendAsVisitor(http, request).catch((error: unknown) => {
+    if (error instanceof RequestFailed && (error.isLate || !error.wasConnected)) throw error
+    return { status: 0, refusal: causeOf(error) }
+  })
+  const first = resultOf(response, check)
+  if (first.passed || (response.status >= 500 && check.status === undefined)) return first
+  const plain = await sendPlain(http)
+  const proves = plain.status < 300 || check.status !== undefined || request.mayRedirect
+  const second = resultOf(plain, check)
+  return second.passed && proves ? second : first
+}
+
+interface CheckResponse {
+  readonly status: number
+  readonly location?: string | undefined
+  /** Why it does not pass, whatever its status. */
+  readonly refusal?: string
+}
+
+function resultOf({ status, refusal }: CheckResponse, check: Check): ProbeResult {
+  if (refusal !== undefined) return { passed: false, detail: refusal }
+  const passed =
+    check.status === undefined ? status >= 200 && status < 400 : status === check.status
+  return { passed, detail: `status ${status}` }
+}
+
+/** It has no secret, and asks whether the server is alive. nginx decides whether to trust it. */
+function sendPlain(http: HttpProbe): Promise<CheckResponse> {
+  const { host, path } = http.check
+  return send(http, { path, headers: host ? { Host: host } : {}, rejectUnauthorized: false })
+}
+
+/** The headers may have secrets, so the server's certificate is verified as nginx does it. */
+async function sendAsVisitor(http: HttpProbe, request: SiteRequest): Promise<CheckResponse> {
+  const { name, ca, verify } = request.serverTls
+  const { path, status } = http.check
+  // Node.js sends one byte for each character.
+  const headers = Object.entries(request.headers).map(([header, value]) => [
+    header,
+    Buffer.from(value).toString('latin1'),
+  ])
+  const options = {
+    headers: Object.fromEntries(headers),
+    servername: isIP(name) ? '' : name,
+    rejectUnauthorized: verify,
+    ca,
+  }
+  const response = await send(http, { ...options, path })
+  if (status !== undefined || response.status < 300 || response.status >= 400) return response
+  const own = urlOf(request, path)
+  const target = parsedOrNull(() => new URL(response.location ?? '#none', own).href)
+  if (target === own) return { ...response, refusal: `redirects to itself (${response.status})` }
+  const withSlash = path.replace(/\?|$/, '/$&')
+  if (target !== urlOf(request, withSlash)) return response
+  // Frameworks add a missing slash before they do any work.
+  const next = await send(http, { ...options, path: withSlash })
+  return next.status < 300 || next.status >= 500 ? next : response
+}
+
+/** As the application sees it. */
+function urlOf({ headers }: SiteRequest, path: string): string {
+  const byName = new Map(
+    Object.entries(headers).map(([name, value]) => [name.toLowerCase(), value]),
+  )
+  return `${byName.get('x-forwarded-proto') ?? 'http'}://${byName.get('host')}${path}`
+}
+
+async function send(
+  { server, check, signal }: HttpProbe,
+  options: Pick<HttpRequest, 'path' | 'headers' | 'servername' | 'rejectUnauthorized' | 'ca'>,
+): Promise<CheckResponse> {
   const response = await openRequest({
     ...server,
-    ...trust,
-    path,
-    headers,
+    ...options,
+    tls: Boolean(check.tls),
+    headers: { 'User-Agent': 'raft-nginx health check', ...options.headers },
+    maxHeaderSize: HEADER_BYTES_MAX,
     signal,
     timeoutMs: null,
   })
   // The signal cuts off a body that does not end.
-  const { statusCode: status = 0 } = response.resume()
-  const passed = expected === undefined ? status >= 200 && status < 400 : status === expected
-  return { passed, detail: `status ${status}` }
+  const { statusCode: status = 0, headers } = response.resume()
+  return { status, location: headers.location }
 }

@@ -5,6 +5,8 @@
  */
 import { z } from 'zod'
 import type { RuleBook } from '../../changes/rule-book.ts'
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
 import type { SendToAgent } from '../../platform/agent-client.ts'
 import { askAgent, MemberFailed } from '../../platform/gather/members.ts'
@@ -32,6 +34,7 @@ import {
   type Sighting,
   sightingSchema,
 } from './sighting.ts'
+import { SiteRequests } from './site-requests.ts'
 
 export const ROUND_PATH = '/v1/pools/round'
 /** Besides the time of the check: for lookups, and for the way. */
@@ -82,9 +85,13 @@ export class Rounds {
   readonly #lookouts = [new Map<string, Lookout>(), new Map<string, Lookout>()] as const
   /** By group: the member that has answered last. */
   readonly #checkers = new Map<string, string>()
+  #siteRequests: SiteRequests
+  #stagedRequests: SiteRequests
 
   constructor(options: RoundsOptions) {
     this.#options = options
+    this.#siteRequests = new SiteRequests(options.book)
+    this.#stagedRequests = new SiteRequests(stagedView(options.book))
   }
 
   /** Looks up and checks the servers once. Null if no gateway of the pool's group answers. */
@@ -157,10 +164,12 @@ export class Rounds {
   }
 
   /** Call it after each change of rules. A monitor goes on only from its own findings. */
-  forgetOutdated(): void {
+  forgetOutdated(kinds: ReadonlySet<string>): void {
     const { book, node } = this.#options
     const { id } = node.status()
     const [stored, staged] = this.#monitors
+    if (kinds.has('site')) this.#siteRequests = new SiteRequests(book)
+    this.#stagedRequests = new SiteRequests(stagedView(book))
     keepOnly([stored], name => (book.all(HEALTH).get(name)?.checker ?? id) === id)
     keepOnly([staged, this.#judges[1], this.#lookouts[1]], name => Boolean(stagedPool(book, name)))
     keepOnly([stored, this.#judges[0], this.#lookouts[0]], name => book.all(POOL).has(name))
@@ -194,7 +203,8 @@ export class Rounds {
     if (pool === undefined) return null
     const health = book.all(HEALTH).get(name)
     const stored = (isStaged && health?.staged) || health
-    return { pool: withRegistered(pool, book.all(REGISTERED).get(name)), stored }
+    const check = (isStaged ? this.#stagedRequests : this.#siteRequests).checkOf(name, pool)
+    return { pool: withRegistered({ ...pool, check }, book.all(REGISTERED).get(name)), stored }
   }
 
   /** Tries the members of the group until one has a result. @param ask gets null for this member */
@@ -230,6 +240,24 @@ export class Rounds {
       .filter(({ id }) => book.groups.isIn(id, group) && !lost.has(id))
       .sort((a, b) => rank(a) - rank(b))
   }
+}
+
+/** The rules as the staged change has them. */
+function stagedView(book: RuleBook): RuleView {
+  const views = new Map<string, ReadonlyMap<string, CommonFields>>()
+  const withStaged = <Rule extends CommonFields>(kind: RuleKind<Rule>) => {
+    if (!views.has(kind.name)) {
+      const rules = new Map<string, CommonFields>(book.all(kind))
+      for (const id of book.staged.idsOf(kind.name)) {
+        const rule = book.staged.writes.get(`${kind.name}/${id}`)
+        if (rule && !rule.off) rules.set(id, rule)
+        else rules.delete(id)
+      }
+      views.set(kind.name, rules)
+    }
+    return views.get(kind.name) as ReadonlyMap<string, Rule>
+  }
+  return { all: withStaged }
 }
 
 function keepOnly(maps: readonly Map<string, unknown>[], isKept: (pool: string) => boolean): void {

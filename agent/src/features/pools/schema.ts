@@ -37,6 +37,21 @@ export const checkSchema = z.strictObject({
   rise: z.int().min(1).max(100).default(2),
 })
 
+const siteRequest = z.strictObject({
+  headers: z.record(LINE.max(46), LINE.max(2_000)),
+  serverTls: z.strictObject({
+    name: LINE.max(253),
+    ca: z.string().max(65_536).optional(),
+    verify: z.boolean(),
+  }),
+  mayRedirect: z.boolean().describe('a server also passes if it redirects the plain request'),
+})
+
+/** Never stored: site-requests.ts derives the request from the site. */
+export const siteCheckSchema = checkSchema.extend({
+  request: siteRequest.optional().describe("what a site adds to its visitors' requests"),
+})
+
 export const poolSchema = z.strictObject({
   ...COMMON_FIELDS,
   servers: z.array(server).max(SERVERS_MAX).describe('besides those that register themselves'),
@@ -90,6 +105,8 @@ export type PoolServer = z.infer<typeof server>
 export type RegisteredServers = z.infer<typeof registeredSchema>
 export type RegisteredServer = RegisteredServers['servers'][number]
 export type Check = z.infer<typeof checkSchema>
+export type SiteCheck = z.infer<typeof siteCheckSchema>
+export type SiteRequest = z.infer<typeof siteRequest>
 export type Canary = z.infer<typeof canarySchema>
 
 const verdict = z.strictObject({

@@ -1,0 +1,91 @@
+/** What a site adds to its visitors' requests, so that a health check of its pool can look like one of them. Pure. */
+import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
+import { merged, type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
+import { poolsOf } from '../../model/sites/parts.ts'
+import type { Site } from '../../model/sites/site.ts'
+import { CANARY, HEALTH } from './kinds.ts'
+import type { Check, Pool, SiteCheck, SiteRequest } from './schema.ts'
+
+/** A view finds the rules of a kind by its name. The kind itself belongs to the feature above this one. */
+const SITE = { name: 'site' } as RuleKind<Site>
+/** Applications want an address, and their lists of allowed ones usually have this one. */
+const VISITOR_ADDRESS = '127.0.0.1'
+
+/** The requests of sites to pools, for one state of the rules. */
+export class SiteRequests {
+  readonly #rules: RuleView
+  /** By pool: the names of the sites that use it. */
+  #users: Map<string, string[]> | null = null
+
+  constructor(rules: RuleView) {
+    this.#rules = rules
+  }
+
+  /** The pool's check, with the request of its site if it has one. */
+  checkOf(
+    name: string,
+    { check, site: owner }: Pick<Pool, 'check' | 'site'>,
+  ): SiteCheck | undefined {
+    if (check === undefined || check.path === 'tcp') return check
+    const pool = this.#sitesOf(name).length > 0 ? name : this.#stablePoolOf(name)
+    const users = this.#sitesOf(pool)
+    // If sites share a pool, one broken site must not take the servers from the others.
+    const id = users.length === 1 ? users[0] : users.find(each => each === owner)
+    const site = this.#rules.all(SITE).get(id ?? '')
+    const location = site && resolveLocations(site).find(each => each.pool === pool)
+    if (id === undefined || !site || !location) return check
+    const request = requestOf({ id, site, location }, check)
+    return { ...check, request: { ...request, mayRedirect: this.#passesByRedirect(pool) } }
+  }
+
+  #sitesOf(pool: string): readonly string[] {
+    if (this.#users === null) {
+      this.#users = new Map()
+      for (const [id, site] of this.#rules.all(SITE))
+        for (const name of poolsOf(site))
+          this.#users.set(name, [...(this.#users.get(name) ?? []), id])
+    }
+    return this.#users.get(pool) ?? []
+  }
+
+  #stablePoolOf(canary: string): string {
+    return [...this.#rules.all(CANARY)].find(([, { to }]) => to === canary)?.[0] ?? canary
+  }
+
+  #passesByRedirect(pool: string): boolean {
+    const verdicts = Object.values(this.#rules.all(HEALTH).get(pool)?.servers ?? {})
+    return verdicts.some(({ healthy, detail }) => healthy && isRedirect(detail))
+  }
+}
+
+/** @param detail of a check's result */
+export function isRedirect(detail: string): boolean {
+  return detail.startsWith('status 3')
+}
+
+interface Use {
+  readonly id: string
+  readonly site: Site
+  readonly location: ResolvedLocation
+}
+
+function requestOf({ id, site, location }: Use, check: Check): Omit<SiteRequest, 'mayRedirect'> {
+  const { serverTls = {}, strip, path, requestHeaders } = location
+  const ownName = id.replace('*.', 'www.')
+  const serverName = serverTls.name ?? ownName
+  // `site set` stores the server's name as the check's host. Any other is the operator's choice.
+  const chosenHost = check.host === serverName ? undefined : check.host
+  const headers = merged(
+    { Host: ownName, 'X-Forwarded-Host': chosenHost ?? ownName },
+    { 'X-Real-IP': VISITOR_ADDRESS, 'X-Forwarded-For': VISITOR_ADDRESS },
+    { 'X-Forwarded-Proto': site.tls === 'off' ? 'http' : 'https' },
+    strip ? { 'X-Forwarded-Prefix': encodeURI(path) } : {},
+    requestHeaders,
+    chosenHost === undefined ? {} : { Host: chosenHost },
+  )
+  const sent = Object.entries(headers).filter(([, value]) => value !== '')
+  return {
+    headers: Object.fromEntries(sent),
+    serverTls: { name: serverName, ca: serverTls.ca, verify: serverTls.verify ?? true },
+  }
+}
