@@ -3,9 +3,10 @@
 import { serialAt } from '../../changes/plan/change-plan.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
-import { BadSite, planSite, scriptWarnings } from '../sites/commands.ts'
+import { BadSite, planSite, scriptWarnings, variableWarnings } from '../sites/commands.ts'
 import type { Server, Stored } from './declared.ts'
 import type { Entry } from './file/entries.ts'
+import { fieldsAmongHeaders } from './file/indentation.ts'
 import type { Mistake } from './file/mistakes.ts'
 import { ordersFor } from './order.ts'
 
@@ -52,6 +53,7 @@ export function wantedOf(
   )
   const wanted = new Map<string, Wanted>()
   for (const entry of entries.filter(({ fields }) => fields)) {
+    checkIndentation(entry, stored, findings)
     const order = orders.get(entry.section)?.get(entry.id)
     for (const each of rulesOf(entry, stored, findings)) {
       const name = `${each.kind}/${each.id}`
@@ -68,6 +70,18 @@ export function wantedOf(
     }
   }
   return wanted
+}
+
+/** A file that has made such an entry before can still be applied. */
+function checkIndentation(entry: Entry, stored: Stored, { mistakes, notes }: Findings): void {
+  const { section, id, fields, misplaced } = entry
+  const line = entry.lineOf('')
+  if (misplaced?.isCertain && !stored(section.kind.name).has(id))
+    mistakes.push({ line, text: misplaced.text })
+  else if (misplaced) notes.push(`line ${line}: ${misplaced.text}`)
+  if (section.kind.name !== 'site') return
+  for (const [path, text] of fieldsAmongHeaders(section, fields ?? {}))
+    notes.push(`line ${entry.lineOf(path)}: ${text}`)
 }
 
 function rulesOf(entry: Entry, stored: Stored, findings: Findings): Omit<Wanted, 'entry'>[] {
@@ -101,12 +115,21 @@ function withStates({ fields, given }: Entry, old: RuleFields | undefined): Rule
 
 function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wanted, 'entry'>[] {
   try {
-    const { changes, site } = planSite(entry.id, withMaintenance(entry, stored, findings), stored)
-    findings.notes.push(...scriptWarnings(site).map(text => `${titleOf(entry)}: ${text}`))
+    const spec = {
+      ...withMaintenance(entry, stored, findings),
+      ...impliedTls(entry, stored, findings),
+    }
+    const { changes, site } = planSite(entry.id, spec, stored)
+    const warnings = [...scriptWarnings(site), ...variableWarnings(site)]
+    findings.notes.push(...warnings.map(text => `${titleOf(entry)}: ${text}`))
     // Which pools go is decided when all changes are known.
     return changes.flatMap(({ kind, id, rule }) => (rule === null ? [] : { kind, id, rule }))
   } catch (error) {
     if (!(error instanceof BadSite)) throw error
+    if (entry.misplaced) {
+      findings.mistakes.push({ line: entry.lineOf(''), text: entry.misplaced.text })
+      return []
+    }
     for (const { field, message } of error.errors)
       findings.mistakes.push({
         line: entry.lineOf(field),
@@ -114,6 +137,16 @@ function siteRules(entry: Entry, stored: Stored, findings: Findings): Omit<Wante
       })
     return []
   }
+}
+
+/** As with `site set`, `http://` before the name means no TLS, but takes none away: browsers remember the redirect to HTTPS. */
+function impliedTls(entry: Entry, stored: Stored, { notes }: Findings): Pick<SiteSpec, 'tls'> {
+  const { tls, acme, keepHttp } = entry.fields as SiteSpec
+  if (!/^http:\/\//i.test(entry.givenId) || (tls ?? acme ?? keepHttp) !== undefined) return {}
+  const old = stored('site').get(entry.id)?.rule as SiteSpec | undefined
+  if (old === undefined || old.tls === 'off') return { tls: 'off' }
+  notes.push(`${titleOf(entry)} keeps its TLS despite http://; to end that, add "tls: off"`)
+  return {}
 }
 
 /** A deployment during an operator's maintenance must not open the site, unless the file says `on: false`. */

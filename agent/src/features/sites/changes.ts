@@ -17,6 +17,7 @@ import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../model/site
 import type { Pool } from '../pools/feature.ts'
 import { poolFor, serverFieldsOf } from './own-pools.ts'
 import { scriptWarnings } from './script-warnings.ts'
+import { variableWarnings } from './variable-warnings.ts'
 
 /** The stored rules of a kind by id, also those that are off. The kinds site, pool, canary and registered are read. */
 export type Stored = (
@@ -131,6 +132,7 @@ export function planSite(
     warnings: [
       ...left.flatMap(({ pool, user }) => (user ? `the pool ${pool} stays: ${user}` : [])),
       ...scriptWarnings(site),
+      ...variableWarnings(site),
     ],
   }
 }

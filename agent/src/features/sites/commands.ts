@@ -26,6 +26,7 @@ export {
   requireInForce,
 } from './cli/report.ts'
 export { scriptWarnings } from './script-warnings.ts'
+export { variableWarnings } from './variable-warnings.ts'
 
 export function addSiteCommands(program: Command): void {
   const site = program.command('site').description('serve host names on all gateways')

@@ -5,6 +5,7 @@
 
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
+import { normalTimestamp } from '../../lib/timestamp.ts'
 import type { Work } from '../../lib/work.ts'
 import type { HostNginx } from '../../nginx/config/host-nginx.ts'
 import type { CommonFields, RuleFields } from './api-types.ts'
@@ -206,6 +207,11 @@ export function wholeCompiler<Rule>(
 /** One line of text. */
 export const LINE = z.string().regex(/^[^\p{Cc}\p{Cs}]*$/u, 'must not contain control characters')
 
+const TIMESTAMP = z
+  .string()
+  .overwrite(normalTimestamp)
+  .check(z.iso.datetime({ offset: true, error: 'must be a time such as 2027-03-01T12:00:00Z' }))
+
 /** An id that the operator chooses. */
 export const RULE_NAME = z
   .string()
@@ -222,7 +228,7 @@ export const GROUP_NAME = RULE_NAME.refine(
 export const COMMON_FIELDS = {
   off: z.boolean().optional(),
   dryRun: z.boolean().optional(),
-  expires: z.iso.datetime({ offset: true }).optional(),
+  expires: TIMESTAMP.optional(),
   reason: LINE.max(200).optional(),
   group: GROUP_NAME.optional().describe('only the gateways of this group apply it'),
   applied: z

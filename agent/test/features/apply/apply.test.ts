@@ -198,3 +198,26 @@ longTest('more changes than one request holds are one transaction too', async t 
   t.equal(new Set((await rules.list({ kind: 'redirect' })).map(({ index }) => index)).size, 1)
   t.match(await apply('many.yaml', file('b')), { code: 0, stdout: /^unchanged/ })
 })
+
+t.test('http:// before a name, and entries that an earlier release has misread', async t => {
+  const tlsOf = async (name: string) =>
+    (await rules.list({ kind: 'site' })).find(({ id }) => id === name)?.rule.tls
+  for (const name of ['secure.example', 'bodysize'])
+    await rules.set('site', name, { redirect: 'https://a.example', tls: 'internal' })
+  const text = `sites:
+  http://plain.example: {redirect: 'https://a.example'}
+  http://secure.example: {redirect: 'https://a.example'}
+  bodySize: 20m
+`
+  const { stdout, stderr } = await apply('schemes.yaml', text, '--preview')
+  t.match(stdout, /\+ site plain.example: .*(?:tls off|no-tls)/)
+  t.notMatch(stdout, /secure.example: .*(?:off|no-tls)/)
+  t.match(stderr, 'site secure.example keeps its TLS')
+  t.match(stderr, 'note: line 4: bodySize is a field of a site')
+  const plain = 'sites: {http://plain.example: {redirect: https://a.example}}\n'
+  await apply('plain.yaml', plain)
+  t.equal(await tlsOf('plain.example'), 'off')
+  const before = await state()
+  await apply('plain.yaml', plain)
+  t.equal(await state(), before)
+})

@@ -155,3 +155,90 @@ t.test('rules keep their places as far as the order of the file allows', async t
   t.strictSame(orders('cab'), [10, 11, 30])
   t.strictSame(orders('xy'), [100, 101])
 })
+
+t.test('a field that is indented like an entry', async t => {
+  const below = (line: string) => check(`sites:\n  a.example:\n    to: 10.0.0.8\n  ${line}\n`)
+  const advice = 'is a field of a site, but is indented like a site of its own'
+  for (const line of [
+    'bodySize: 20m',
+    'bodySize: large',
+    'tls: off',
+    'compress: no',
+    'cache: 10m',
+    'status: 302',
+    'limits: [100/s]',
+    'check: /health',
+    'headers: {X-A: b}',
+    'access: {allow: 10.0.0.0/8}',
+  ]) {
+    const stderr = new RegExp(`has 1 mistake.*\n.*:4: \\w+ ${advice}`)
+    t.match(await below(line), { code: 1, stderr }, line)
+  }
+  for (const line of ['backup: 10.0.0.9', 'aliases: [www.a.example]'])
+    t.match(await below(line), { code: 0, stderr: new RegExp(`line 4: \\w+ ${advice}`) }, line)
+  for (const line of [
+    'cache: 10.0.0.9:80',
+    'status: 3000',
+    'backup: {to: nas}',
+    'headers: {to: a}',
+  ])
+    t.hasStrict(await below(line), { code: 0, stderr: '' }, line)
+  t.match(await check('pools:\n  api:\n    servers: a:80\n  balance: sticky\n'), {
+    code: 1,
+    stderr: ':4: balance is a field of a pool',
+  })
+  t.match(await below('  headers:\n      X-A: b\n      bodySize: 20m'), {
+    code: 0,
+    stderr: 'line 6: headers.bodySize is sent as a header',
+  })
+})
+
+t.test('blocks and times', async t => {
+  const text = `
+sites:
+  a.example:
+    to: 10.0.0.8
+    expires: 2999-03-01 12:00:00+00:00
+    headers:
+      Content-Security-Policy: >
+        default-src 'self';
+          img-src *
+      Permissions-Policy: |
+        camera=(),
+        usb=()
+    maintenance:
+      page: |
+        <pre>
+        soon
+rules:
+  deny:
+    192.0.2.1: {expires: 2999-03-01}
+    192.0.2.2: {expires: 2999-03-01 9:30}
+    192.0.2.3: {expires: 2999-03-01 09:30:15.5 -5}
+`
+  t.same(await fieldsOf(text), {
+    'site a.example': {
+      to: ['10.0.0.8'],
+      expires: '2999-03-01T12:00:00+00:00',
+      headers: {
+        'Content-Security-Policy': "default-src 'self'; img-src *",
+        'Permissions-Policy': 'camera=(), usb=()',
+      },
+      maintenance: { on: false, page: '<pre>\nsoon\n' },
+    },
+    'deny 192.0.2.1': { expires: '2999-03-01T00:00:00Z' },
+    'deny 192.0.2.2': { expires: '2999-03-01T09:30:00Z' },
+    'deny 192.0.2.3': { expires: '2999-03-01T09:30:15.5-05:00' },
+  })
+  for (const field of ['expires: 2999-02-30 12:00', 'expires: 01/02/2999', 'reason: "a\\nb"'])
+    t.match(await check(`rules: {deny: {192.0.2.1: {${field}}}}`), { code: 1 }, field)
+})
+
+t.test("nginx's variables get a note", async t => {
+  const site = (fields: string) => check(`sites: {a.example: {${fields}}}`)
+  t.match(await site('redirect: "https://b.example$request_uri"'), {
+    code: 0,
+    stderr: /the redirect has the text \$request_uri.*no nginx variables; keepPath/,
+  })
+  t.hasStrict(await site('to: a, headers: {X-Price: $5 $hostel}'), { code: 0, stderr: '' })
+})

@@ -7,6 +7,7 @@ import { type SiteSpec, siteSpec } from '../../../model/sites/site.ts'
 import { parseServerWord } from '../../pools/commands.ts'
 import { BadSite, planSite } from '../../sites/commands.ts'
 import { FILE_NAME } from '../api-types.ts'
+import { type MisplacedField, misplacedField } from './indentation.ts'
 import { type Mistake, quoted } from './mistakes.ts'
 import type { Section } from './sections.ts'
 import { type Field, readTrees, type Tree } from './tree.ts'
@@ -16,6 +17,9 @@ export interface Entry {
   readonly section: Section
   /** in its one spelling */
   readonly id: string
+  /** as the file spells it */
+  readonly givenId: string
+  readonly misplaced: MisplacedField | null
   /** checked, and with their defaults; null: the entry has mistakes */
   readonly fields: RuleFields | null
   /** as the file has them, without defaults */
@@ -116,7 +120,14 @@ class FileReader {
     const items = tree.is === 'list' ? tree.items : [tree]
     const fields =
       tree.is === 'map' ? tree.fields : items.flatMap(item => this.#item(section, item))
-    for (const field of fields) this.#entry(section, field)
+    for (const field of fields) {
+      const misplaced = tree.is === 'map' ? misplacedField(section, field) : null
+      const known = this.mistakes.length
+      this.#entry(section, field, misplaced)
+      // Its mistakes as an entry would only mislead.
+      if (misplaced && this.mistakes.length > known)
+        this.mistakes.splice(known, Infinity, { line: field.line, text: misplaced.text })
+    }
   }
 
   /** `- ID`, `- ID: FIELDS`, or fields among which one is the id. */
@@ -136,7 +147,7 @@ class FileReader {
     return this.#refuse(line, `each ${kind.name} in a list needs "${idField}:" with one value`)
   }
 
-  #entry(section: Section, { key, line, value }: Field): void {
+  #entry(section: Section, { key, line, value }: Field, misplaced: MisplacedField | null): void {
     const { kind } = section
     const id = kind.id.safeParse(key)
     const subject = `${kind.name} ${id.data ?? quoted(key)}`
@@ -155,6 +166,8 @@ class FileReader {
       this.entries.set(name, {
         section,
         id: id.data,
+        givenId: key,
+        misplaced,
         fields,
         given,
         lineOf: path => reader.lineOf(path),

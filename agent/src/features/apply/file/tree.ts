@@ -18,7 +18,8 @@ export interface Field {
 /** `size` counts the values below it, with every use of an anchor. */
 export type Tree = { readonly line: number; readonly size: number } & (
   | { readonly is: 'empty' }
-  | { readonly is: 'text'; readonly text: string }
+  /** `isBlock`: written on lines of its own, after `>` or `|` */
+  | { readonly is: 'text'; readonly text: string; readonly isBlock?: boolean }
   | { readonly is: 'list'; readonly items: readonly Tree[] }
   /** A key may occur twice. */
   | { readonly is: 'map'; readonly fields: readonly Field[] }
@@ -139,7 +140,8 @@ class TreeBuilder {
     }
     const text = restored(node.source ?? '')
     const isEmpty = node.type === 'PLAIN' && /^(?:|~|null|Null|NULL)$/.test(text)
-    return isEmpty ? { is: 'empty', line, size: 1 } : { is: 'text', line, text, size: 1 }
+    const isBlock = node.type === 'BLOCK_FOLDED' || node.type === 'BLOCK_LITERAL'
+    return isEmpty ? { is: 'empty', line, size: 1 } : { is: 'text', line, text, isBlock, size: 1 }
   }
 
   #field(pair: Yaml.Pair, near: number, depth: number): Field[] {

@@ -1,11 +1,14 @@
 /** Reads a tree as a JSON Schema demands. It only gives values their types; the zod schemas then check them. */
-import type { z } from 'zod'
+import { z } from 'zod'
 import { meantBy } from '../../../lib/nearest.ts'
+import { LINE } from '../../../model/rules/kind.ts'
 import { type Mistake, quoted } from './mistakes.ts'
 import type { Field, Tree } from './tree.ts'
 
 /** `short` names the field for which a value stands that is given in place of the whole object. */
 export type Shape = z.core.JSONSchema.JSONSchema & { short?: string }
+
+const ONE_LINE = z.toJSONSchema(LINE).pattern
 
 const BOOLEANS = new Map([
   ...['true', 'yes', 'on'].map(word => [word, true] as const),
@@ -89,7 +92,7 @@ export class TypedReader {
       const items = tree.is === 'list' ? tree.items : [tree]
       return items.map((item, at) => this.read(item, shapeOf(shape.items) ?? {}, `${path}.${at}`))
     }
-    if (tree.is === 'text') return this.#scalar(tree.text, shape, path)
+    if (tree.is === 'text') return this.#scalar(textFor(tree, shape), shape, path)
     const advice = tree.is === 'map' ? 'fields; if it contains ": ", put it in quotes' : 'a list'
     return this.refuse(path, `${path} must be one value, but has ${advice}`)
   }
@@ -146,6 +149,13 @@ export class TypedReader {
     if (truth === false && words.includes('off')) return 'off'
     return refuse(`is no value of this field${didYouMean(text, words)}`)
   }
+}
+
+/** A long value for one line, such as a header's, may be written as a block. */
+function textFor({ text, isBlock }: Extract<Tree, { is: 'text' }>, { pattern }: Shape): string {
+  if (!isBlock || pattern !== ONE_LINE || !text.includes('\n')) return text
+  const lines = text.split('\n').map(line => line.trim())
+  return lines.filter(Boolean).join(' ')
 }
 
 function isNumber(text: string): boolean {

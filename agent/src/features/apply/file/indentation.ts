@@ -1,0 +1,63 @@
+/** Finds fields that are indented wrongly, and still give valid YAML with another meaning. */
+import { z } from 'zod'
+import type { RuleFields } from '../../../model/rules/api-types.ts'
+import { locationsOf } from '../../../model/sites/parts.ts'
+import type { Section } from './sections.ts'
+import type { Field } from './tree.ts'
+import { shapeOf, TypedReader } from './typed.ts'
+
+/** An entry that seems to be a field of the entry above it. */
+export interface MisplacedField {
+  /** False if it may well be meant as an entry, like the site `backup: 10.0.0.9`. */
+  readonly isCertain: boolean
+  readonly text: string
+}
+
+/** Null if the entry is not named like a field, or if its value does not fit that field. */
+export function misplacedField(section: Section, field: Field): MisplacedField | null {
+  const { key, line } = field
+  if (!isField(section, key)) return null
+  const isCamelCase = key !== key.toLowerCase()
+  if (field.value.is === 'map' && isValid(section, field.value.fields)) return null
+  if (!isCamelCase && !fits(section, field)) return null
+  const takesAnyName = fits(section, {
+    key,
+    line,
+    value: { is: 'text', text: 'app', line, size: 1 },
+  })
+  const { name } = section.kind
+  const { short = 'name' } = section.shape
+  return {
+    isCertain: !takesAnyName,
+    text: `${key} is a field of a ${name}, but is indented like a ${name} of its own; indent it further. For a ${name} of that name, write "${key}: {${short}: …}"`,
+  }
+}
+
+/** Fields of a site that are indented so far that they have become headers. @returns by path, the warning */
+export function fieldsAmongHeaders(section: Section, site: RuleFields): Map<string, string> {
+  const paths = locationsOf(site).flatMap(([prefix, location]) =>
+    (['headers', 'requestHeaders'] as const).flatMap(list =>
+      Object.keys(location[list] ?? {})
+        .filter(name => isField(section, name) && name !== 'expires')
+        .map(name => `${prefix}${list}.${name}`),
+    ),
+  )
+  return new Map(
+    paths.map(path => [path, `${path} is sent as a header; if you mean the field, indent it less`]),
+  )
+}
+
+function isField({ shape }: Section, name: string): boolean {
+  return Object.hasOwn(shape.properties ?? {}, name)
+}
+
+function isValid(section: Section, fields: readonly Field[]): boolean {
+  return fields.every(field => isField(section, field.key) && fits(section, field))
+}
+
+function fits({ shape, schema }: Section, { key, line, value }: Field): boolean {
+  const reader = new TypedReader('', line, [])
+  const given = reader.read(value, shapeOf(shape.properties?.[key]) ?? {}, key)
+  if (!reader.isValid || !(schema instanceof z.ZodObject)) return false
+  return schema.shape[key].safeParse(given).success
+}
