@@ -9,11 +9,11 @@ import { CommandError, EXIT } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import {
-  countLacking,
+  activeLines,
+  countNodes,
   EDGE_IS_OFF,
-  inForceLines,
-  joinLacks,
-  type Lack,
+  groupByReason,
+  type NodesBehind,
 } from '../../model/gateways/progress-text.ts'
 import {
   type EdgeRules,
@@ -23,7 +23,7 @@ import {
 } from '../../model/gateways/report.ts'
 import {
   allGateways,
-  hasInForce,
+  hasApplied,
   NOT_RELOADED,
   obstacleOf,
   STOPPED,
@@ -42,7 +42,7 @@ export interface Change {
   readonly mode?: Mode | undefined
 }
 
-interface Lag extends Lack {
+interface Lag extends NodesBehind {
   /** It answers, and its nginx runs. */
   readonly isFailure: boolean
   readonly isWorthWaiting: boolean
@@ -57,7 +57,7 @@ export interface Tally {
 interface Count {
   readonly count: number
   readonly of: number
-  readonly lacking: readonly Pick<Lack, 'nodes' | 'why'>[]
+  readonly lacking: readonly Pick<NodesBehind, 'nodes' | 'why'>[]
 }
 
 export interface Counting extends Context {
@@ -107,9 +107,9 @@ export async function confirmEverywhere(
     throw new CommandError(EXIT.unsettled, problem, null)
   }
   const { total, lags } = tally
-  const lines = inForceLines(total, lags)
-  const lacking = joinLacks(lags).map(({ nodes, why }) => ({ nodes, why }))
-  context.onCount?.({ count: total - countLacking(lags), of: total, lacking })
+  const lines = activeLines(total, lags)
+  const lacking = groupByReason(lags).map(({ nodes, why }) => ({ nodes, why }))
+  context.onCount?.({ count: total - countNodes(lags), of: total, lacking })
   if (hasFailed(tally))
     throw new CommandError(EXIT.unsettled, `stored, but only ${lines.join('\n')}`, null)
   await check?.()
@@ -118,8 +118,7 @@ export async function confirmEverywhere(
 
 export function hasFailed({ total, lags }: Tally): boolean {
   // A gateway that only stores rules has done all that it can.
-  const isNowhere =
-    total > 0 && countLacking(lags.filter(({ why }) => why !== ONLY_STORES)) === total
+  const isNowhere = total > 0 && countNodes(lags.filter(({ why }) => why !== ONLY_STORES)) === total
   return isNowhere || lags.some(({ isFailure }) => isFailure)
 }
 
@@ -181,7 +180,7 @@ function lagOf(
     const why = (rules.latest ?? 0) < index ? LOG_IS_LATE : causeOf(rules, waitedMs)
     return { why, isFailure: true, isWorthWaiting: isWorthWaiting(rules, waitedMs) }
   }
-  if (!hasInForce(rules, index) && rules.fitted === undefined) return excused(STOPPED)
+  if (!hasApplied(rules, index) && rules.fitted === undefined) return excused(STOPPED)
   if (!needsReload || (rules.reloaded ?? 0) >= index) return null
   const why = obstacleOf(rules) || NOT_RELOADED
   return { why, isFailure: true, isWorthWaiting: waitedMs < PROBLEM_MS || isCompiling(rules) }

@@ -13,7 +13,7 @@ import {
   type GatewayReport,
   type MemberRules,
 } from '../../model/gateways/report.ts'
-import { hasInForce, MANUAL_RELOAD, obstacleOf } from '../../model/gateways/state.ts'
+import { hasApplied, MANUAL_RELOAD, obstacleOf } from '../../model/gateways/state.ts'
 import type { RuleList } from '../../model/rules/api-types.ts'
 import { membersFor, type RuleVersion } from '../../model/rules/groups.ts'
 
@@ -134,7 +134,7 @@ async function readGateways(
 export function isLate(rules: GatewayReport, index: number, mode?: Mode): boolean {
   if (mode === 'written' && rules.fitted !== undefined && rules.fitted >= index) return false
   const isServing = !rules.hasMemory || rules.inForce !== null || rules.fitted !== undefined
-  return rules.isExpected && isServing && !hasInForce(rules, index)
+  return rules.isExpected && isServing && !hasApplied(rules, index)
 }
 
 export function isWorthWaiting(rules: GatewayReport, waitedMs: number): boolean {

@@ -25,7 +25,7 @@ export function mistakesOf(
       .filter(entry => !wanted.has(nameOf(entry)) || !after(entry.section.kind.name).has(entry.id))
       .map(nameOf),
   )
-  const lackOf = (pool: string): string | null => {
+  const poolProblem = (pool: string): string | null => {
     if (after('pool').has(pool)) return `the pool ${pool} is off`
     if (isOffline || inFile.has(`pool/${pool}`) || inFile.has(`site/${pool}`)) return null
     const meant = didYouMean(pool, [...after('pool').keys()])
@@ -40,10 +40,10 @@ export function mistakesOf(
       }
     const [, pool] = /^there is no pool (\S+);/.exec(fault) ?? []
     if (pool === undefined) return { line: entry.lineOf(''), text: `${titleOf(entry)}: ${fault}` }
-    const lack = lackOf(pool)
-    return lack === null
+    const problem = poolProblem(pool)
+    return problem === null
       ? []
-      : { line: lineOfPool(entry, pool), text: `${titleOf(entry)}: ${lack}` }
+      : { line: lineOfPool(entry, pool), text: `${titleOf(entry)}: ${problem}` }
   })
 }
 

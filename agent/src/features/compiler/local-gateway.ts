@@ -49,12 +49,12 @@ export function localGateway(
       if (!hasNginx) return { findings: [], failure: '', lack: '', isReloading: false }
       const audit = await service.audit(index, signal)
       const report = local.report()
-      const lackOf = (cause: string): string => (report.isExpected ? cause : '')
+      const ifExpected = (cause: string): string => (report.isExpected ? cause : '')
       if (typeof audit === 'string')
-        return { findings: null, failure: audit, lack: lackOf(audit), isReloading: false }
+        return { findings: null, failure: audit, lack: ifExpected(audit), isReloading: false }
       const isManual = report.reload === 'manual' && report.problem === ''
       const cause = isManual ? RELOAD_MANUAL.message : obstacleOf(report) || NOT_RELOADED
-      const lack = audit.loaded === 'yes' ? '' : lackOf(cause)
+      const lack = audit.loaded === 'yes' ? '' : ifExpected(cause)
       const isReloading = lack !== '' && audit.loaded === 'soon' && report.problem === ''
       return { findings: audit.findings, failure: '', lack, isReloading }
     },

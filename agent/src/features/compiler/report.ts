@@ -3,7 +3,7 @@
 import { statusFields } from '../../model/gateways/older-agents.ts'
 import { type Condition, condition } from '../../model/gateways/reasons.ts'
 import type { GatewayReport, RulesState } from '../../model/gateways/report.ts'
-import { hasInForce, hasReason } from '../../model/gateways/state.ts'
+import { hasApplied, hasReason } from '../../model/gateways/state.ts'
 import type { GatewayState } from './service.ts'
 
 /** A gateway that makes no progress for so long is behind. A change takes up to 2 s by a reload. */
@@ -56,7 +56,7 @@ export class Reporter {
     if (isOnlyStored(facts)) return facts.hasRules ? 'stored' : 'none'
     // Without memory, the files may lack an expiry or a certificate although their index is the newest.
     const lacksFiles = !hasMemory && !isSettled && compiler === 'running'
-    const isCurrent = hasInForce(facts.state, latest ?? 0) && !lacksFiles
+    const isCurrent = hasApplied(facts.state, latest ?? 0) && !lacksFiles
     // The last rule is gone only when nginx no longer applies it.
     if (!facts.hasRules && (isCurrent || !inForce)) return 'none'
     if (isCurrent) return isSettled || !hasMemory ? 'compiled' : 'live'

@@ -4,7 +4,7 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
-import { hasInForce, obstacleOf } from '../../model/gateways/state.ts'
+import { hasApplied, obstacleOf } from '../../model/gateways/state.ts'
 import {
   type GatewayRequests,
   type OpenRequests,
@@ -120,7 +120,7 @@ export class RequestWatch {
       return blocked(
         isStopped ? '' : 'its agent sees neither the processes nor the network of nginx',
       )
-    if (report.isExpected && !hasInForce(report, index))
+    if (report.isExpected && !hasApplied(report, index))
       return { open, obstacle: `it lacks the change: ${obstacleOf(report) || 'it is on its way'}` }
     return { open, obstacle: sent === undefined ? '' : `${sent} is up in the pool` }
   }

@@ -1,7 +1,7 @@
 /** Which edges suit a stage. Each edge works out its own score, and equal scores fold in the tree. */
 import { createHash } from 'node:crypto'
 import { z } from 'zod'
-import { EDGE_IS_OFF, type Lack } from '../../model/gateways/progress-text.ts'
+import { EDGE_IS_OFF, type NodesBehind } from '../../model/gateways/progress-text.ts'
 import { type Folded, folded } from '../../platform/gather/fold.ts'
 import type { Gather, Tree } from '../../platform/gather/tree.ts'
 import type { Span } from './sample.ts'
@@ -15,7 +15,7 @@ export type Standing = z.output<typeof standing>
 
 export interface EdgeRanking {
   readonly scored: readonly Scored[]
-  readonly unfit: readonly Lack[]
+  readonly unfit: readonly NodesBehind[]
   /** how many have an nginx, or may have */
   readonly gateways: number
 }

@@ -6,7 +6,7 @@ import type { Json } from '../../lib/json-type.ts'
 import { siteConditionOf } from '../../model/gateways/older-agents.ts'
 import { isReason } from '../../model/gateways/reasons.ts'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
-import { hasInForce, hasReason, obstacleOf } from '../../model/gateways/state.ts'
+import { hasApplied, hasReason, obstacleOf } from '../../model/gateways/state.ts'
 import { PROBES_MAX, type Rollout } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
 import { NGINX_STATES } from '../../model/traffic/problems.ts'
@@ -104,7 +104,7 @@ export function conditionOf(
   const fault = siteFaults(own, goal.sites).find(each => !known.has(each))
   if (goal.needsReload && isWritten && fault) return { kind: 'failed', why: fault }
   const isLoaded = !goal.needsReload || (rules.reloaded ?? rules.compiled ?? 0) >= goal.index
-  if (isLoaded && hasInForce(rules, goal.index)) return { kind: 'running', ageMs: 0 }
+  if (isLoaded && hasApplied(rules, goal.index)) return { kind: 'running', ageMs: 0 }
   const kind = rules.problem !== '' || rules.fitted !== undefined ? 'stuck' : 'loading'
   const cause = rules.fitted === undefined ? obstacleOf(rules) : "nginx's memory is full"
   return { kind, why: `it has not loaded the change${cause && `: ${cause}`}` }

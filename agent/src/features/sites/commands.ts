@@ -4,7 +4,7 @@ import { did, reportChange } from '../../cli/changes.ts'
 import type { Command } from '../../cli/command.ts'
 import { failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
-import { inForceLines } from '../../model/gateways/progress-text.ts'
+import { activeLines } from '../../model/gateways/progress-text.ts'
 import {
   SITES_PATH,
   type SiteChanged,
@@ -114,7 +114,7 @@ async function removeSite(
   if (!context.json && !isWarnedFirst) printWarnings(context, changed)
   reportChange(context, { summary: lines, json: changed })
   const gateways = await awaitLacking(context, changed)
-  const count = inForceLines(gatewayCount(gateways), lacksOf(gateways.lacking))
+  const count = activeLines(gatewayCount(gateways), lacksOf(gateways.lacking))
   if (gateways.hasEdges && !context.json) context.stdout.write(`${count.join('\n')}\n`)
 }
 

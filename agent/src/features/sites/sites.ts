@@ -12,7 +12,7 @@
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
-import { hasInForce } from '../../model/gateways/state.ts'
+import { hasApplied } from '../../model/gateways/state.ts'
 import { membersFor } from '../../model/rules/groups.ts'
 import type { SiteInfo, SiteStatus } from '../../model/sites/api-types.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
@@ -113,7 +113,7 @@ export class Sites {
         rules.reload === 'manual' &&
         rules.compiler === 'running' &&
         !rules.hasEdit &&
-        !hasInForce(rules, order.index),
+        !hasApplied(rules, order.index),
     )
     await Promise.all(held.map(({ node }) => this.#gateways.compile(node, order)))
   }

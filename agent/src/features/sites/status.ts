@@ -1,7 +1,7 @@
 /** How a site is doing: its servers, its certificate and its gateways in one word. Pure. */
-import { joinLacks, type Lack, namesText } from '../../model/gateways/progress-text.ts'
+import { groupByReason, type NodesBehind, namesText } from '../../model/gateways/progress-text.ts'
 import type { EdgeRules, GatewayReport, MemberRules } from '../../model/gateways/report.ts'
-import { hasInForce, RELOAD_FOLLOWS, STOPPED } from '../../model/gateways/state.ts'
+import { hasApplied, RELOAD_FOLLOWS, STOPPED } from '../../model/gateways/state.ts'
 import type { LackingGateway, SiteStatus } from '../../model/sites/api-types.ts'
 import { faultyOf, lackingNames } from '../../model/sites/gateway-count.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -58,9 +58,9 @@ export function gatewaysOf(
   }
 }
 
-function listed(state: LackingGateway['state'], lacks: readonly Lack[]): LackingGateway[] {
+function listed(state: LackingGateway['state'], lacks: readonly NodesBehind[]): LackingGateway[] {
   // Commands wait while one is on its way, so that cause is never left out.
-  const causes = joinLacks(lacks).sort(
+  const causes = groupByReason(lacks).sort(
     (a, b) => Number(b.why === ON_ITS_WAY) - Number(a.why === ON_ITS_WAY),
   )
   const rest = causes.splice(EDGES_LISTED).flatMap(({ nodes }) => nodes)
@@ -91,7 +91,7 @@ function lackOf(
   if (own.some(({ isServed }) => !isServed)) return ['refused', problems]
   if (rules.waiting === STOPPED) return ['down', rules.waiting]
   const lacksFiles = (rules.reloaded ?? compiled ?? 0) < goal.reloaded
-  const lacksRules = !hasInForce(rules, goal.inForce)
+  const lacksRules = !hasApplied(rules, goal.inForce)
   if (lacksFiles || (lacksRules && !rules.hasMemory))
     return ['waiting', delayOf(rules, lacksFiles ? goal.reloaded : goal.inForce)]
   if (lacksRules) return ['waiting', rules.fitted === undefined ? ON_ITS_WAY : MEMORY_FULL]

@@ -4,7 +4,7 @@
  */
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
-import { joinLacks } from '../../model/gateways/progress-text.ts'
+import { groupByReason } from '../../model/gateways/progress-text.ts'
 import { BREAKDOWNS, DIMENSIONS, RANGES } from '../../model/traffic/api-types.ts'
 import { edgeProblems, edgeProblemsOf, mergeEdgeProblems } from '../../model/traffic/problems.ts'
 import type { Topic } from '../../platform/gather/tree.ts'
@@ -192,7 +192,7 @@ function mergeEdgeParts(parts: readonly EdgePart[], { by }: Query): EdgePart | n
     ].slice(0, FAILING_MAX),
     down: parts.flatMap(part => part.down),
     degraded: parts.flatMap(part => part.degraded),
-    lacks: joinLacks(parts.flatMap(part => part.lacks))
+    lacks: groupByReason(parts.flatMap(part => part.lacks))
       .slice(0, REASONS_MAX)
       .map(({ nodes, others = 0, why }) => ({
         nodes: nodes.toSorted().slice(0, NAMES_MAX),

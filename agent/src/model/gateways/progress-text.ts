@@ -7,8 +7,8 @@
  */
 import { thousands } from '../../lib/thousands.ts'
 
-/** Gateways that lack a change for the same reason. */
-export interface Lack {
+/** Gateways that are behind for the same reason. */
+export interface NodesBehind {
   readonly nodes: readonly string[]
   /** Further ones, whose names are not known here. */
   readonly others?: number | undefined
@@ -30,14 +30,14 @@ export function namesText(names: readonly string[], others = 0, max = NAMES_MAX)
   return names.slice(0, max).join(', ') + (more > 0 ? ` and ${thousands(more)} more` : '')
 }
 
-export function countLacking(lacks: readonly Lack[]): number {
-  return lacks.reduce((sum, { nodes, others = 0 }) => sum + nodes.length + others, 0)
+export function countNodes(groups: readonly NodesBehind[]): number {
+  return groups.reduce((sum, { nodes, others = 0 }) => sum + nodes.length + others, 0)
 }
 
 /** One for each reason, in the order of their first appearance. */
-export function joinLacks(lacks: readonly Lack[]): Lack[] {
+export function groupByReason(groups: readonly NodesBehind[]): NodesBehind[] {
   const byReason = new Map<string, { nodes: string[]; others: number; why: string }>()
-  for (const { nodes, others = 0, why } of lacks) {
+  for (const { nodes, others = 0, why } of groups) {
     const same = byReason.get(why) ?? { nodes: [], others: 0, why }
     byReason.set(why, same)
     same.nodes.push(...nodes)
@@ -47,9 +47,9 @@ export function joinLacks(lacks: readonly Lack[]): Lack[] {
 }
 
 /** A line for each reason, up to a limit. A reason may come from an edge, so it loses its control characters. */
-export function reasonLines(lacks: readonly Lack[]): string[] {
-  const joined = joinLacks(lacks)
-  const rest = countLacking(joined.slice(REASONS_MAX))
+export function reasonLines(groups: readonly NodesBehind[]): string[] {
+  const joined = groupByReason(groups)
+  const rest = countNodes(joined.slice(REASONS_MAX))
   const lines = joined
     .slice(0, REASONS_MAX)
     .map(({ nodes, others, why }) =>
@@ -59,7 +59,7 @@ export function reasonLines(lacks: readonly Lack[]): string[] {
 }
 
 /** @param total the gateways that the change concerns, members and edges */
-export function inForceLines(total: number, lacks: readonly Lack[]): string[] {
-  const title = `in force on ${thousands(total - countLacking(lacks))} of ${thousands(total)}`
-  return [title, ...reasonLines(lacks).map(line => `  ${line}`)]
+export function activeLines(total: number, groups: readonly NodesBehind[]): string[] {
+  const title = `in force on ${thousands(total - countNodes(groups))} of ${thousands(total)}`
+  return [title, ...reasonLines(groups).map(line => `  ${line}`)]
 }

@@ -24,8 +24,8 @@ export function allGateways({
   return [...gateways.map(({ node, ...rest }) => ({ nodes: [node], ...rest })), ...edges]
 }
 
-/** Whether the rules of this log index, or newer ones, are in force. */
-export function hasInForce({ inForce }: Pick<GatewayReport, 'inForce'>, index: number): boolean {
+/** Whether the rules of this log index, or newer ones, are active. */
+export function hasApplied({ inForce }: Pick<GatewayReport, 'inForce'>, index: number): boolean {
   return (inForce ?? 0) >= index
 }
 

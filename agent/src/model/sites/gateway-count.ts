@@ -1,11 +1,11 @@
 /** How many gateways a site has. Its status lists only the first of the edges that lack it. For commands and the page. */
 import { failureOf } from '../gateways/older-agents.ts'
-import { countLacking, type Lack, namesText } from '../gateways/progress-text.ts'
+import { countNodes, type NodesBehind, namesText } from '../gateways/progress-text.ts'
 import { isReason } from '../gateways/reasons.ts'
 import type { LackingGateway, SiteStatus } from './api-types.ts'
 
 export function gatewayCount({ serving, lacking }: SiteStatus['gateways']): number {
-  return serving + countLacking(lacksOf(lacking))
+  return serving + countNodes(lacksOf(lacking))
 }
 
 export function isOffEdge({ isEdge, state, detail, reason }: LackingGateway): boolean {
@@ -25,12 +25,12 @@ export function faultyOf(gateways: SiteStatus['gateways']): readonly LackingGate
   return areAllOff(gateways) ? gateways.lacking : gateways.lacking.filter(each => !isOffEdge(each))
 }
 
-export function lacksOf(lacking: readonly LackingGateway[]): Lack[] {
+export function lacksOf(lacking: readonly LackingGateway[]): NodesBehind[] {
   return lacking.map(({ node, others, detail }) => ({ nodes: [node], others, why: detail }))
 }
 
 /** Such as `node1, edge-7 and 30 more`. */
 export function lackingNames(lacking: readonly LackingGateway[]): string {
   const nodes = lacking.map(({ node }) => node)
-  return namesText(nodes, countLacking(lacksOf(lacking)) - nodes.length, nodes.length)
+  return namesText(nodes, countNodes(lacksOf(lacking)) - nodes.length, nodes.length)
 }

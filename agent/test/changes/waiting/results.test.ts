@@ -29,6 +29,7 @@ const COMMANDS = {
   'rollout-promote': 'rollout promote --all',
   'rollout-abort': 'rollout abort',
 }
+const { RECORD } = process.env
 const APPLIED_FILE =
   'sites:\n  shop.example:\n    redirect: https://b.example\n    tls: off\n    group: eu\n'
 
@@ -67,7 +68,7 @@ async function check(
   const blocks = [...statesByResult].map(([result, states]) => [...states, result].join('\n'))
   const text = `${[`$ raft-nginx ${command}`, ...blocks].join('\n\n')}\n`
   const file = join(import.meta.dirname, 'results', `${name}.txt`)
-  if (process.env['RECORD']) writeFileSync(file, text)
+  if (RECORD) writeFileSync(file, text)
   t.equal(text, readFileSync(file, 'utf8'), command)
 }
 

@@ -7,7 +7,7 @@ import { Attendance } from '../../../src/features/rollouts/attendance.ts'
 import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
 import { requireInForce } from '../../../src/features/sites/cli/report.ts'
 import { gatewaysOf, lackLines, stateOf } from '../../../src/features/sites/status.ts'
-import { EDGE_IS_OFF, inForceLines } from '../../../src/model/gateways/progress-text.ts'
+import { activeLines, EDGE_IS_OFF } from '../../../src/model/gateways/progress-text.ts'
 import { STOPPED } from '../../../src/model/gateways/state.ts'
 import type { SiteStatus } from '../../../src/model/sites/api-types.ts'
 import { gatewayCount } from '../../../src/model/sites/gateway-count.ts'
@@ -44,7 +44,7 @@ t.test(
     const said = (change: Change) => {
       const { total, lags } = tallyOf(fleet, change, 0)
       return {
-        lines: inForceLines(total, lags),
+        lines: activeLines(total, lags),
         waits: lags.some(lag => lag.isWorthWaiting),
         fails: hasFailed({ total, lags }),
       }
@@ -75,7 +75,7 @@ t.test(
 t.test(
   'lists stay short, however many edges lack a change and for however many reasons',
   async t => {
-    const lines = inForceLines(
+    const lines = activeLines(
       1_000,
       NAMES.map((name, at) => ({ nodes: [name], why: `${at % 100}` })),
     )

@@ -1,7 +1,11 @@
 /** What the edges serve. Each says only what it lacks, so that 1,000 edges give one short answer. */
 import { z } from 'zod'
 import type { Roster } from '../../../edges/roster/roster.ts'
-import { EDGE_IS_OFF, joinLacks, type Lack } from '../../../model/gateways/progress-text.ts'
+import {
+  EDGE_IS_OFF,
+  groupByReason,
+  type NodesBehind,
+} from '../../../model/gateways/progress-text.ts'
 import { type Folded, folded } from '../../../platform/gather/fold.ts'
 import type { Gather, Tree } from '../../../platform/gather/tree.ts'
 import { type CertificateList, type EdgesServing, neededReload } from '../api-types.ts'
@@ -170,7 +174,7 @@ function lacksOf(
   silent: readonly string[],
 ): Omit<EdgesServing, 'of' | 'hasSite'> {
   const concerned = reports.filter(({ names }) => names.length > 0)
-  const all: Lack[] = joinLacks([
+  const all: NodesBehind[] = groupByReason([
     ...(silent.length > 0 ? [{ nodes: silent, why: EDGE_IS_OFF }] : []),
     ...concerned.map(({ value, names }) => ({ nodes: names, why: value.problem ?? NOT_YET })),
   ])

@@ -4,9 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
 import {
-  countLacking,
+  activeLines,
+  countNodes,
   EDGE_IS_OFF,
-  inForceLines,
   namesText,
 } from '../../../model/gateways/progress-text.ts'
 import { configSyncText } from '../../cluster/commands.ts'
@@ -180,7 +180,7 @@ export async function reportResults(
   printStatus(
     context,
     { members, edges },
-    { lines: edges.length > 0 ? inForceLines(total, lacks) : [] },
+    { lines: edges.length > 0 ? activeLines(total, lacks) : [] },
   )
   const [rejecting, stopped, waiting] = ['rejected', 'stopped', 'waiting'].map(wanted => {
     const names = all.flatMap(({ nodes, result }) => (result === wanted ? nodes : []))
@@ -198,7 +198,7 @@ export async function reportResults(
     const message = `not all nodes run ${configuration} after ${timeoutMs / 1000} s: ${waiting}`
     throw new CommandError(EXIT.unsettled, message, null)
   }
-  if (total > 0 && countLacking(lacks) === total)
+  if (total > 0 && countNodes(lacks) === total)
     throw new CommandError(
       EXIT.unsettled,
       `no nginx runs ${configuration}: all edges are off`,

@@ -6,7 +6,7 @@ import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { reasonLines } from '../../../model/gateways/progress-text.ts'
 import { type FleetRules, GATEWAYS_PATH, type MemberRules } from '../../../model/gateways/report.ts'
-import { hasInForce, obstacleOf } from '../../../model/gateways/state.ts'
+import { hasApplied, obstacleOf } from '../../../model/gateways/state.ts'
 import {
   isUnderWay,
   ROLLOUTS_PATH,
@@ -123,7 +123,7 @@ function lackOf(
 ): string[] {
   if (rules === null) return [`${node}: ${cause}`]
   const isReloaded = rules.compiler !== 'running' || (rules.reloaded ?? reloaded) >= reloaded
-  if (!rules.isExpected || (isReloaded && hasInForce(rules, inForce))) return []
+  if (!rules.isExpected || (isReloaded && hasApplied(rules, inForce))) return []
   return [`${node}: ${obstacleOf(rules) || 'nginx has not got the change yet'}`]
 }
 

@@ -5,7 +5,7 @@ import { firstLines } from '../../../cli/changes.ts'
 import { CommandError, EXIT } from '../../../cli/command-error.ts'
 import { type Context, formatTable } from '../../../cli/context.ts'
 import { thousands } from '../../../lib/thousands.ts'
-import { inForceLines } from '../../../model/gateways/progress-text.ts'
+import { activeLines } from '../../../model/gateways/progress-text.ts'
 import { type FleetRules, WITH_EDGES_PATH } from '../../../model/gateways/report.ts'
 import { KEEPS_EARLIER } from '../../../model/rules/compiled.ts'
 import { membersFor } from '../../../model/rules/groups.ts'
@@ -93,7 +93,7 @@ function holdsOrder({ isEdge, state }: LackingGateway): boolean {
 function gatewayLines(gateways: SiteStatus['gateways']): string[] {
   const { lacking, hasEdges } = gateways
   if (faultyOf(gateways).length === 0) return []
-  return hasEdges ? inForceLines(gatewayCount(gateways), lacksOf(lacking)) : lackLines(lacking)
+  return hasEdges ? activeLines(gatewayCount(gateways), lacksOf(lacking)) : lackLines(lacking)
 }
 
 /** @throws CommandError unless all gateways serve these sites as they are stored, with their certificates */
