@@ -19,6 +19,7 @@ import type { Clock } from '../os/clock.ts'
 import type { TcpTransport } from '../peers/tcp-transport.ts'
 import type { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
 import type { SendToAgent } from '../platform/agent-client.ts'
+import type { Gather } from '../platform/gather/gather.ts'
 import type { Tree } from '../platform/gather/tree.ts'
 import type { Ledger } from '../platform/ledger.ts'
 import type { Metrics } from '../platform/metrics.ts'
@@ -53,7 +54,9 @@ export interface Agent {
   readonly acknowledged: AcknowledgedWrites | null
   /** Missing on an edge. */
   readonly takeover?: Takeover
-  /** The edges. */
+  /** Asks the gateways, members and edges alike. */
+  readonly gather: Gather
+  /** The links to edges, for what `gather` does not do. */
   readonly tree: Tree
   /** Null on a member. `key` is the private key whose public half the roster has. */
   readonly edge: { readonly key: KeyObject } | null

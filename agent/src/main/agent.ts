@@ -14,6 +14,8 @@ import { type Leadership, Signs } from '../nginx/signs.ts'
 import { operatorsFileOf } from '../os/operators-file.ts'
 import { notedFilePath } from '../os/sockets.ts'
 import { AcknowledgedWrites } from '../platform/acknowledged-writes.ts'
+import { sendToOperatorPort } from '../platform/agent-client.ts'
+import { Gather } from '../platform/gather/gather.ts'
 import { catchUp, hasRelay } from './catch-up.ts'
 import { startAsEdge } from './edge.ts'
 import { mountFeatures, startFeatures } from './features.ts'
@@ -40,8 +42,15 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
   setMaxListeners(0, stopping.signal)
   const acknowledged = acknowledgedWritesOf(config, core)
   forwarder?.noteWritesIn(acknowledged)
+  const gather = new Gather({
+    self: config.nodeId,
+    node: core.node,
+    send: core.peers.send ?? sendToOperatorPort,
+    tree: core.tree,
+  })
   const agent: Agent = {
     ...core,
+    gather,
     acknowledged,
     config,
     version,

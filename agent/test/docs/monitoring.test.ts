@@ -9,7 +9,7 @@ import { type Config, loadConfig } from '../../src/config/config.ts'
 import type { Scheduler } from '../../src/features/backup/schedule/scheduler.ts'
 import { ConfigSyncTracker } from '../../src/features/config-sync/status.ts'
 import type { EdgeCacheStatus } from '../../src/features/edge-reads/status.ts'
-import { registerEdges, registerOwnPlace } from '../../src/features/fleet/edge-metrics.ts'
+import { registerEdgeStatus, registerEdges } from '../../src/features/fleet/edge-metrics.ts'
 import { Crowding } from '../../src/features/limits/crowding.ts'
 import { FleetBuckets } from '../../src/features/limits/fleet-buckets.ts'
 import { HitCounts } from '../../src/features/limits/hit-counts.ts'
@@ -110,7 +110,7 @@ async function registerTree(): Promise<void> {
   await view.fleet.get(0)
   const into = new Metrics(register)
   registerEdges(into, view)
-  registerOwnPlace(into, { parent: null, depth: 0, children: 0, problem: null })
+  registerEdgeStatus(into, { parent: null, depth: 0, children: 0, problem: null })
 }
 
 async function configWithCertificates(directory: string): Promise<Config> {

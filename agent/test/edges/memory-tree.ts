@@ -1,9 +1,14 @@
 /** A tree without sockets, for tests of features. Questions and answers pass through JSON and `parse`, as on the wire. */
-import type { NoticeListener, Place, Topic, Tree } from '../../src/platform/gather/tree.ts'
+import type {
+  NoticeListener,
+  Tree,
+  TreePosition,
+  TreeTopic,
+} from '../../src/platform/gather/tree.ts'
 
 interface Host {
   readonly parent: string | null
-  readonly topics: Map<string, Topic<unknown, unknown>>
+  readonly topics: Map<string, TreeTopic<unknown, unknown>>
   readonly listeners: Map<string, NoticeListener>
 }
 
@@ -21,13 +26,18 @@ export class MemoryTree {
     return {
       isEdge: parent !== null,
       hasEdges: () => this.#edges().length > 0,
+      edgeNames: () => this.#edges(),
+      inRoster: other => (this.#hosts.get(other)?.parent ?? null) !== null,
       parent: () => (this.off.has(name) ? null : parent),
       children: () => this.#childrenOf(name),
       topic: topic => {
         host.topics.set(topic.name, topic)
         return (question, timeoutMs) => this.#gather(topic, question, timeoutMs)
       },
-      places: async () => this.#places(),
+      positions: async () => {
+        const positions = this.#positions()
+        return parent === null || positions.has(name) ? positions : null
+      },
       onApplicant: () => {},
       send: () => Promise.reject(new Error('a tree in memory has no tunnels')),
       notices: (channel, listener) => {
@@ -50,7 +60,11 @@ export class MemoryTree {
     }
   }
 
-  async #gather<Question, Answer>(topic: Topic<Question, Answer>, question: Question, ms: number) {
+  async #gather<Question, Answer>(
+    topic: TreeTopic<Question, Answer>,
+    question: Question,
+    ms: number,
+  ) {
     const answers = new Map<string, Answer>()
     const ask = async (name: string): Promise<void> => {
       const there = this.#hosts.get(name)?.topics.get(topic.name)
@@ -58,7 +72,7 @@ export class MemoryTree {
       const answer = await there.own(there.question(overWire(question)), ms)
       answers.set(name, topic.parse(overWire(answer), [name]))
     }
-    await Promise.allSettled([...this.#places().keys()].map(ask))
+    await Promise.allSettled([...this.#positions().keys()].map(ask))
     const all = [...answers.values()]
     return {
       value: all.length > 1 ? topic.merge(all, question) : (all[0] ?? null),
@@ -67,16 +81,16 @@ export class MemoryTree {
     }
   }
 
-  #places(): Map<string, Place> {
-    const places = new Map<string, Place>()
+  #positions(): Map<string, TreePosition> {
+    const positions = new Map<string, TreePosition>()
     const descend = (parent: string, root: string, depth: number): void => {
       for (const child of this.#childrenOf(parent)) {
-        places.set(child, { parent, root, depth, roundTripMs: 0 })
+        positions.set(child, { parent, root, depth, roundTripMs: 0 })
         descend(child, root, depth + 1)
       }
     }
     for (const [name, { parent }] of this.#hosts) if (parent === null) descend(name, name, 1)
-    return places
+    return positions
   }
 
   #edges(): string[] {

@@ -18,8 +18,10 @@ import { type HttpServer, startHttp } from '../../src/http/server.ts'
 import { mountFeatures, type Services } from '../../src/main/features.ts'
 import { RULE_KINDS } from '../../src/main/rule-kinds.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../src/platform/agent-client.ts'
-import type { Members } from '../../src/platform/gather/members.ts'
+import { NO_TREE, type Tree } from '../../src/platform/gather/tree.ts'
+import type { Gather } from '../../src/platform/gather/gather.ts'
 import { idleCertificates } from '../features/certificates/fixtures.ts'
+import { gatherOf } from '../platform/gather-fixture.ts'
 import { SimulatedNode } from './simulated-node.ts'
 
 export interface Harness {
@@ -44,7 +46,7 @@ interface Settings {
   readonly limits?: Partial<HttpLimits>
   readonly backup?: BackupSource
   readonly edgeCache?: () => EdgeCacheStatus
-  readonly edges?: Pick<FleetOptions, 'tree' | 'groups'>
+  readonly edges?: Pick<FleetOptions, 'tree' | 'groups'> & { readonly tree: { readonly tree: Tree } }
   readonly counts?: Services['limits']
   readonly compiler?: Services['compiler']
   readonly secure?: Services['secure']
@@ -52,7 +54,7 @@ interface Settings {
   readonly rotation?: Services['rotation']
   readonly twoHosts?: Services['twoHosts']
   readonly backups?: Services['backups']
-  readonly traffic?: { service(members: Members): NonNullable<Services['traffic']> }
+  readonly traffic?: { service(gather: Gather): NonNullable<Services['traffic']> }
   readonly forwardsWrites?: boolean
   readonly configSync?: ConfigSyncTracker
   readonly reservedPrefix?: Uint8Array
@@ -86,6 +88,7 @@ export async function serve(
     RULE_KINDS,
   )
   const send = sendToAgent ?? sendToOperatorPort
+  const gather = gatherOf({ node, send, tree: settings.edges?.tree.tree ?? NO_TREE })
   const idle = async (): Promise<void> => {}
   const edgeReads = edgeCache && {
     status: edgeCache,
@@ -103,7 +106,7 @@ export async function serve(
     machine: 'kv',
     node,
     version: '1.2.3',
-    send,
+    gather,
   })
   const watches = new Watches(feed)
   fleet.recorder.start({})
@@ -120,7 +123,7 @@ export async function serve(
     rollouts,
     backups,
     twoHosts,
-    ...(settings.traffic && { traffic: settings.traffic.service({ node, send }) }),
+    ...(settings.traffic && { traffic: settings.traffic.service(gather) }),
     certificates: {
       certificates,
       sites: new SiteFollower(certificates, {
@@ -138,7 +141,7 @@ export async function serve(
         tracker: configSync,
         revisions: new Revisions(configSync.prefix, {
           node,
-          send,
+          gather,
           ownReport: () => configSync.status(),
         }),
       },

@@ -16,6 +16,7 @@ import { Ledger } from '../../src/platform/ledger.ts'
 import { asNodeId } from '../../src/raft/types.ts'
 import { uncompacted } from '../node/uncompacted.ts'
 import { MemoryNetwork } from '../peers/memory-transport.ts'
+import { gatherOf } from '../platform/gather-fixture.ts'
 
 const silent = { info: () => {}, warn: () => {}, error: () => {} }
 
@@ -82,6 +83,7 @@ export async function realAgent(
       roster: new Roster({ machine, ledger }),
       peers: { send: null, reloadCredentials() {}, notify: () => false, onNotice() {} },
       acknowledged: null,
+      gather: gatherOf({ node }),
       tree: NO_TREE,
       edge: null,
       quarantine: new AbortController().signal,

@@ -16,7 +16,7 @@ else {
   states.set('e600', { status: { nginx: 'down' } })
   for (const name of NAMES.slice(980)) states.set(name, { version: '1.2.0' })
   const { http } = await serve(t, {
-    edges: { tree: { self: 'node0', tree: member.tree, roster }, groups },
+    edges: { tree: { tree: member.tree, roster }, groups },
     sendToAgent: () => Promise.reject(new Error('gone')),
   })
   t.teardown(() => tab.page.goto('about:blank'))

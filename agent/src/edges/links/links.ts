@@ -24,7 +24,7 @@ import type { ReadOutcome } from '../../node/node-api.ts'
 import { type HostPort, misdirect } from '../../os/sockets.ts'
 import type { PeerStream } from '../../peers/stream.ts'
 import { type SendToAgent, sendOnConnection } from '../../platform/agent-client.ts'
-import type { Gather, NoticeListener, Topic, Tree } from '../../platform/gather/tree.ts'
+import type { AskTree, NoticeListener, Tree, TreeTopic } from '../../platform/gather/tree.ts'
 import { asNodeId, type LogIndex, type NodeId } from '../../raft/types.ts'
 import { Admissions } from './admissions.ts'
 import { throttled } from './allowance.ts'
@@ -261,17 +261,19 @@ export class Links implements FeedLinks {
       isEdge,
       send: this.send,
       hasEdges: () => isEdge || (parsedOrNull(() => directory.edgeNames())?.length ?? 0) > 0,
+      edgeNames: () => directory.edgeNames(),
+      inRoster: name => directory.edge(name) !== null,
       parent: () => neighbours.parent?.peer ?? null,
       children: () => [...neighbours.children.keys()],
-      places: timeoutMs => this.#shape.places(timeoutMs),
+      positions: timeoutMs => this.#shape.positions(timeoutMs),
       onApplicant: listener => {
         if (!isEdge) neighbours.onApplicant = listener
       },
-      topic: <Question, Answer>(topic: Topic<Question, Answer>) => {
+      topic: <Question, Answer>(topic: TreeTopic<Question, Answer>) => {
         this.#questions.add(topic)
-        const gather: Gather<Question, unknown> = (question, timeoutMs) =>
+        const gather: AskTree<Question, unknown> = (question, timeoutMs) =>
           this.#questions.gather(topic.name, question, timeoutMs)
-        return gather as Gather<Question, Answer>
+        return gather as AskTree<Question, Answer>
       },
       notices: (channel, listener) => {
         this.#channels.set(channel, listener)

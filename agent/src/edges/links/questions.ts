@@ -6,7 +6,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import { type Gathered, NOTHING_GATHERED, type Topic } from '../../platform/gather/tree.ts'
+import { NO_RESULT, type TreeResult, type TreeTopic } from '../../platform/gather/tree.ts'
 import { Allowance } from './allowance.ts'
 import type { Context } from './context.ts'
 import { QUESTIONS_FROM_EDGES } from './limits.ts'
@@ -46,7 +46,7 @@ export interface Ways {
 export class Questions {
   readonly #context: Context
   readonly #ways: Ways
-  readonly #topics = new Map<string, Topic<unknown, unknown>>()
+  readonly #topics = new Map<string, TreeTopic<unknown, unknown>>()
   readonly #seen = new Set<string>()
   /** what edges have asked of this voter, by JSON, until it is answered */
   readonly #forEdges = new Map<string, Promise<Part[]>>()
@@ -58,15 +58,15 @@ export class Questions {
     this.#allowance = new Allowance(QUESTIONS_FROM_EDGES, context.clock)
   }
 
-  add(topic: Topic<unknown, unknown>): void {
+  add(topic: TreeTopic<unknown, unknown>): void {
     this.#topics.set(topic.name, topic)
   }
 
   /** Never rejects. */
-  async gather(topic: string, question: unknown, timeoutMs: number): Promise<Gathered<unknown>> {
+  async gather(topic: string, question: unknown, timeoutMs: number): Promise<TreeResult<unknown>> {
     const { isEdge, directory } = this.#context
     const roster = parsedOrNull(() => directory.edgeNames()) ?? []
-    if (roster.length === 0) return NOTHING_GATHERED
+    if (roster.length === 0) return NO_RESULT
     const withinMs = Math.min(timeoutMs, REQUEST_MS_MAX)
     const asked = { id: randomUUID(), topic, question }
     const parts = isEdge ? this.#askThroughVoter(asked, withinMs) : this.#askFleet(asked, withinMs)

@@ -1,6 +1,6 @@
 /** Who hangs below whom. Nobody keeps that up to date: whoever needs it asks the voters, and they ask the feeders. */
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import type { Place } from '../../platform/gather/tree.ts'
+import type { TreePosition } from '../../platform/gather/tree.ts'
 import type { Context } from './context.ts'
 import { DEPTH_MAX } from './limits.ts'
 import { askVoters } from './members.ts'
@@ -36,17 +36,17 @@ export class Shape {
     this.#ways = ways
   }
 
-  /** Never rejects. */
-  async places(withinMs: number): Promise<ReadonlyMap<string, Place>> {
-    const places = new Map<string, Place>()
+  /** Never rejects. Null: this host is an edge that does not find itself in the tree. */
+  async positions(withinMs: number): Promise<ReadonlyMap<string, TreePosition> | null> {
+    const positions = new Map<string, TreePosition>()
     for (const [name, [found]] of await this.#search(withinMs)) {
       if (found === undefined) continue
       const { path, roundTripMs } = found
       const root = path[0] ?? ''
       const parent = path.at(-2) ?? ''
-      places.set(name, { parent, root, depth: path.length - 1, roundTripMs })
+      positions.set(name, { parent, root, depth: path.length - 1, roundTripMs })
     }
-    return places
+    return this.#context.isEdge && !positions.has(this.#context.name) ? null : positions
   }
 
   /** The ways to an edge that are worth a try: those of the last search, then those of a new one. */

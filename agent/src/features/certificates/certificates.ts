@@ -17,15 +17,29 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { ChangeFeed } from '../../machine/kv/change-feed.ts'
 import type { Cancel } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
-import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { type JobLease, startClusterJob } from '../../platform/cluster-job.ts'
-import { askAll, type MemberFailed } from '../../platform/gather/members.ts'
+import type { Gather } from '../../platform/gather/gather.ts'
+import {
+  byRole,
+  type Gathered,
+  type Query,
+  type Scope,
+  type Silence,
+} from '../../platform/gather/topic.ts'
 import { followChanges } from '../../platform/records.ts'
+import { asLogIndex } from '../../raft/types.ts'
 import type { CertificateInfo, CertificateList } from './api-types.ts'
+import { edgesLosingCertificate, type Placement } from './edges/audiences.ts'
 import { OpenedCertificates } from './edges/opener.ts'
-import type { EdgeReports } from './edges/reports.ts'
+import {
+  type EdgeReport,
+  type ReportQuestion,
+  reportsOfEdges,
+  SITES_MAX,
+  summaryOf,
+} from './edges/reports.ts'
 import { LocalGateway, type LocalOptions, type LocalStore } from './local-gateway.ts'
-import { GATEWAY_PATH, gatewayReport, type MemberReport } from './messages.ts'
+import { GATEWAY_PATH, type GatewayReport, gatewayReport, type MemberReport } from './messages.ts'
 import { type KeyTrust, NameLists } from './name-lists.ts'
 import type { Orderer } from './order-context.ts'
 import { OWN_WORK, recordingWrite } from './recording.ts'
@@ -39,26 +53,36 @@ const REPORT_MS = 3_000
 const CUT_OFF_MS = 1_700
 const DAY_MS = 86_400_000
 
+export interface CertificatesOptions extends LocalOptions {
+  readonly gather: Gather
+  /** Which gateways serve which sites. */
+  readonly placement: () => Promise<Placement>
+}
+
+type Reports = Gathered<GatewayReport, EdgeReport>
+
+const NO_REPORTS: Reports = { responses: [], isCutOff: false }
+
 export class Certificates {
-  readonly options: LocalOptions
+  readonly options: CertificatesOptions
   readonly store: CertificateStore
   /** What the nginx of this host gets. */
   readonly local: LocalStore
   readonly gateway: LocalGateway
-  edges: EdgeReports | null = null
   readonly trust: KeyTrust
   readonly #feed: ChangeFeed
   readonly #lists: NameLists
+  readonly #query: Query<ReportQuestion, GatewayReport, EdgeReport>
   readonly #stops: Cancel[] = []
   /** The thumbprint from which the connected edges are known to compute responses. */
   #accountOnEdges: string | null = null
 
-  constructor(options: LocalOptions, feed: ChangeFeed, trust: KeyTrust) {
+  constructor(options: CertificatesOptions, feed: ChangeFeed, trust: KeyTrust) {
     this.trust = trust
     this.options = options
     this.#feed = feed
     this.store = new CertificateStore(options.node, feed)
-    const { node, settings, edgeKey: privateKey } = options
+    const { node, gather, placement, settings, edgeKey: privateKey } = options
     this.local = privateKey
       ? new OpenedCertificates({
           name: node.status().id,
@@ -71,6 +95,23 @@ export class Certificates {
       : this.store
     this.gateway = new LocalGateway(options, this.local)
     this.#lists = new NameLists(this.store, trust)
+    this.#query = gather.topic<ReportQuestion, GatewayReport, EdgeReport>({
+      own: ({ index }) => this.gateway.reportAt(index),
+      members: {
+        request: ({ index }) => ({
+          path: `${GATEWAY_PATH}?index=${index}`,
+          timeoutMs: REPORT_MS,
+          parse: gatewayReport.parse,
+        }),
+      },
+      edges: reportsOfEdges({
+        self: gather.self,
+        store: this.store,
+        gateway: this.gateway,
+        placement,
+        waitApplied: (index, timeoutMs) => node.waitApplied(asLogIndex(index), timeoutMs),
+      }),
+    })
   }
 
   start(): void {
@@ -95,31 +136,37 @@ export class Certificates {
     return [...this.store.state.lists.keys()].some(key => this.trust.isOpen(key))
   }
 
-  /** Asks the gateways what their nginx has, once it has the latest change. @param among other members to ask */
-  async reports(among?: Parameters<typeof askAll>[2]): Promise<MemberReport[]> {
-    const { node, sendToPeer } = this.options
-    const { version } = await this.store.read()
-    const reports = await askAll(
-      { node, send: sendToPeer ?? sendToOperatorPort },
-      {
-        path: `${GATEWAY_PATH}?index=${version}`,
-        timeoutMs: REPORT_MS,
-        parse: gatewayReport.parse,
-        own: () => this.gateway.reportAt(version),
-        failed: failure => ({ hasKey: false, served: [], problem: problemOf(failure) }),
-      },
-      among,
-    )
-    return reports.map(({ member, value }) => ({ ...value, member }))
+  /**
+   * Asks the gateways what their nginx has, once it has the latest change.
+   * @param sites digests of the sites that wait for an order
+   */
+  async reports(scope: Scope = {}, sites: readonly string[] = []): Promise<Reports> {
+    const { version: index } = await this.store.read()
+    return this.#query({ index, sites: sites.slice(0, SITES_MAX) }, scope)
+  }
+
+  /** @param members default: those that are gateways */
+  async memberReports(members?: Scope['members']): Promise<MemberReport[]> {
+    return memberReportsIn(await this.reports({ withEdges: false, ...(members && { members }) }))
+  }
+
+  /** The edges, also those that are off, that would lose a certificate if this site were removed. */
+  async edgesDependingOn(id: string): Promise<string[]> {
+    const { gather, placement } = this.options
+    const edges = gather.names('edge').sort()
+    if (edges.length === 0) return []
+    const state = await this.store.read()
+    return edgesLosingCertificate(await placement(), state, { id, edges, now: Date.now() })
   }
 
   async list(): Promise<CertificateList> {
     const state = await this.store.read()
     await this.#lists.refresh(state)
-    const [all, edges] = await Promise.all([
-      state.version === 0 ? [] : this.reports(),
-      this.edges?.summary(state),
-    ])
+    const gathered = state.version === 0 ? NO_REPORTS : await this.reports()
+    const ofEdges = byRole(gathered).edges
+    const edges =
+      ofEdges.length > 0 ? summaryOf(state, await this.options.placement(), ofEdges) : null
+    const all = memberReportsIn(gathered)
     const reports = all.filter(({ reload }) => reload !== undefined || state.certificates.size > 0)
     const revocations = [...state.revocations.values()].map(({ name, serial, state, retry }) => ({
       name,
@@ -133,8 +180,8 @@ export class Certificates {
         return { ...describe(each, state, reports), ...(serving && { edges: serving }) }
       }),
       gateways: [
-        ...reports.map(({ member, problem, reload }) => ({
-          node: member.id,
+        ...reports.map(({ node, problem, reload }) => ({
+          node,
           problem,
           ...(reload && { reload }),
         })),
@@ -167,8 +214,11 @@ export class Certificates {
       change: plan => inTurn(() => this.store.change(write, plan)),
       storeKey: () => this.gateway.storeKey(),
       publish: () => this.#publish(),
-      reports: () => this.reports(),
-      edgeReports: async () => (await this.edges?.ask()) ?? [],
+      reports: () => this.memberReports(),
+      edgeReports: async () => {
+        const { edges } = byRole(await this.reports({ withMembers: false }))
+        return edges.flatMap(({ value }) => value ?? [])
+      },
     }
     // In turn too, so that no tasks start while the store cannot keep up.
     const refresh = () => inTurn(() => this.#refresh())
@@ -180,7 +230,7 @@ export class Certificates {
     const started = performance.now()
     const account = accountOf(await this.store.read())
     const isNew = account !== this.#accountOnEdges
-    const [reports] = await Promise.all([this.reports(), isNew && this.edges?.ask()])
+    const reports = memberReportsIn(await this.reports({ withEdges: isNew }))
     this.#accountOnEdges = account
     if (reports.every(({ hasKey }) => hasKey)) return
     await sleep(Math.max(0, started + CUT_OFF_MS - performance.now()))
@@ -197,9 +247,17 @@ export class Certificates {
   }
 }
 
-function problemOf({ status, message }: MemberFailed): string {
-  if (status === null) return `its agent does not answer: ${message}`
-  return status === 404 ? 'its agent is too old: upgrade it' : message
+function memberReportsIn(reports: Reports): MemberReport[] {
+  return byRole(reports).members.map(({ nodes: [node], value, silence }) =>
+    silence === null
+      ? { ...value, node }
+      : { hasKey: false, served: [], problem: problemOf(silence), node },
+  )
+}
+
+function problemOf({ reason, detail }: Silence): string {
+  if (reason === 'agent-too-old') return 'its agent is too old: upgrade it'
+  return reason === 'agent-error' ? detail : `its agent does not answer: ${detail}`
 }
 
 function describe(
@@ -225,6 +283,6 @@ function describe(
     error: errorOf(certificate, state, now),
     servedBy: reports
       .filter(({ served }) => issued !== null && served.includes(issued.fingerprint))
-      .map(({ member }) => member.id),
+      .map(({ node }) => node),
   }
 }

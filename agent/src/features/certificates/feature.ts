@@ -3,15 +3,11 @@
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Tokens } from '../../http/permissions.ts'
 import { refuse } from '../../http/reply.ts'
-import type { Cancel } from '../../os/clock.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import { isClosed } from '../../platform/openings.ts'
-import type { RecordFeed } from '../../platform/records.ts'
-import { asLogIndex } from '../../raft/types.ts'
-import { type Agent, type Feature, untilStopping } from '../feature.ts'
+import { type Feature, untilStopping } from '../feature.ts'
 import { Certificates } from './certificates.ts'
 import { placementIn } from './edges/placement.ts'
-import { EdgeReports } from './edges/reports.ts'
 import { KeySharer } from './edges/sharer.ts'
 import { CertificateFiller } from './filler.ts'
 import { CERTIFICATE_ROUTES, type CertificateService } from './routes.ts'
@@ -30,14 +26,15 @@ export interface Needs {
 export const CERTIFICATES: Feature<CertificateService, Needs> = {
   routes: CERTIFICATE_ROUTES,
   start(agent, { tokens, rules }) {
-    const { config, machine, node, peers, clock, logger } = agent
+    const { config, machine, node, peers, gather, roster, clock, logger } = agent
     if (machine.kind !== 'keys' || rules === null) return null
     const { certificates: settings, edge, structure } = config
     const filler = edge.socket === null ? null : new CertificateFiller(edge.socket, clock)
     const fill = filler?.fill.bind(filler) ?? null
     const edgeKey = agent.edge?.key
+    const placement = placementIn(rules)
     const certificates = new Certificates(
-      { settings, node, sendToPeer: peers.send, fill, edgeKey, clock, logger },
+      { settings, node, gather, placement, sendToPeer: peers.send, fill, edgeKey, clock, logger },
       machine.changes,
       {
         isOpen(key) {
@@ -56,35 +53,18 @@ export const CERTIFICATES: Feature<CertificateService, Needs> = {
     untilStopping(
       agent,
       sites.start(),
-      serveEdges(agent, certificates, rules, machine.changes),
       () => certificates.stop(),
       () => filler?.stop(),
     )
+    // Only members have the key file, with which the keys of sites are sealed for each edge.
+    if (edgeKey === undefined) {
+      const sharer = new KeySharer({ certificates, roster, placement, feed: machine.changes })
+      untilStopping(agent, sharer.start())
+    }
     return { certificates, sites, configPrefix: structure.enabled ? structure.prefix : null }
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no certificates'),
   metrics: ({ certificates }, into) => addMetrics(into, certificates),
-}
-
-function serveEdges(
-  { config, node, tree, roster }: Agent,
-  certificates: Certificates,
-  rules: RuleBook,
-  feed: RecordFeed,
-): Cancel {
-  const { store, gateway } = certificates
-  const placement = placementIn(rules)
-  certificates.edges = new EdgeReports({
-    self: config.nodeId,
-    tree,
-    roster,
-    store,
-    gateway,
-    placement,
-    waitApplied: (index, timeoutMs) => node.waitApplied(asLogIndex(index), timeoutMs),
-  })
-  if (tree.isEdge) return () => {}
-  return new KeySharer({ certificates, roster, placement, feed }).start()
 }
 
 function addMetrics(into: Metrics, { store, local, gateway, options }: Certificates): void {

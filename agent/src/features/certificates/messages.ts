@@ -2,7 +2,6 @@
 import { z } from 'zod'
 import { hostName, hostNames } from '../../model/host-names.ts'
 import { accountBinding } from '../../model/sites/certificate.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
 import { neededReload } from './api-types.ts'
 
 export const CERTIFICATES_PATH = '/v1/certificates'
@@ -72,7 +71,7 @@ export const gatewayReport = z.object({
 })
 export type GatewayReport = z.infer<typeof gatewayReport>
 
-export type MemberReport = GatewayReport & { readonly member: MemberStatus }
+export type MemberReport = GatewayReport & { readonly node: string }
 
 export const filesRequest = z.strictObject({
   known: z.string().describe('The digest of the last response.'),

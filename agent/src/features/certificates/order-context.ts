@@ -3,7 +3,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
-import type { Folded } from '../../platform/gather/fold.ts'
 import type { AccountContext } from './accounts.ts'
 import type { Acme } from './acme.ts'
 import { AcmeProblem, retryAfterMs } from './acme-problem.ts'
@@ -80,8 +79,10 @@ export interface OrderContext {
 export interface Orderer
   extends AccountContext,
     Pick<OrderContext, 'dnsHook' | 'lockLost' | 'logger' | 'publish'> {
+  /** Apart from those of the edges, because only members may hold up a revocation. */
   reports(): Promise<MemberReport[]>
-  edgeReports(): Promise<Folded<EdgeReport>>
+  /** The distinct reports of those that are connected. */
+  edgeReports(): Promise<EdgeReport[]>
 }
 
 export type PlacedOrder = OpenOrder & { readonly url: string }

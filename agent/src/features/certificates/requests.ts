@@ -306,10 +306,10 @@ export async function sharedKey(certificates: Certificates, write: Write): Promi
   if ((await store.read()).certificates.size > 0) return gateway.storeKey()
   const own = await gateway.reportAt(0)
   if (!own.hasKey) await createSecrets(certificates, write)
-  const voters = await certificates.reports(all => all.filter(({ role }) => role === 'voter'))
+  const voters = await certificates.memberReports(({ role }) => role === 'voter')
   const lacking = voters.filter(({ hasKey }) => !hasKey)
   if (2 * lacking.length < voters.length) return gateway.storeKey()
-  const reasons = lacking.map(({ member, problem }) => `${member.id}: ${problem}`)
+  const reasons = lacking.map(({ node, problem }) => `${node}: ${problem}`)
   throw new Error(`too few members have the key file. ${reasons.join('. ')}`)
 }
 

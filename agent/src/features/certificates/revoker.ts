@@ -54,7 +54,7 @@ async function awaitReplacement(
     )
     if (behind === undefined) return awaitEdges(orderer, name)
     if (behind.reload === 'manual' || performance.now() > end) {
-      throw new Error(`${behind.member.id} still serves it: ${behind.problem ?? 'it is behind'}`)
+      throw new Error(`${behind.node} still serves it: ${behind.problem ?? 'it is behind'}`)
     }
   }
 }
@@ -62,7 +62,7 @@ async function awaitReplacement(
 /** Only for a moment, and whatever they say: the key may be revoked because an edge was stolen. */
 async function awaitEdges({ edgeReports, signal }: Orderer, name: string): Promise<void> {
   for (const end = performance.now() + EDGES_MS; performance.now() < end; ) {
-    const reports = (await edgeReports()).map(({ value }) => value)
+    const reports = await edgeReports()
     if (!reports.some(each => isComing(each) && each.lacking?.includes(name))) return
     await sleep(POLL_MS, undefined, { signal })
   }

@@ -9,9 +9,7 @@ import { visibleReport } from '../../http/visible-report.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { gatewayReport } from '../../model/gateways/report.ts'
 import type { SiteProblem } from '../../model/rules/compiled.ts'
-import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
-import { EdgeGateways } from './edge-gateways.ts'
 import { Gateways } from './gateways.ts'
 import { localGateway } from './local-gateway.ts'
 import { registerRules } from './metrics.ts'
@@ -19,8 +17,7 @@ import { COMPILER_ROUTES } from './routes.ts'
 import { CompilerService } from './service.ts'
 import { serveCompiler } from './socket.ts'
 
-export type { EdgeSites } from './edge-gateways.ts'
-export type { LocalGateway, MemberSites } from './gateways.ts'
+export type { EdgeSites, LocalGateway, MemberSites } from './gateways.ts'
 export type { Gateways }
 
 export interface Needs {
@@ -36,23 +33,11 @@ export const COMPILER: Feature<{ readonly gateways: Gateways }, Needs> = {
   routes: COMPILER_ROUTES,
   async start(agent, { rules, certificates, certificateProblems }) {
     if (rules === null) return null
-    const { config, node, clock, peers, tree, roster } = agent
+    const { node, clock, gather } = agent
     const service = await startService(agent, rules, certificates)
     const local = localGateway(agent, rules, service, certificateProblems)
     const groupsOf = (id: string) => rules.groups.groupsOf(id)
-    const edges = new EdgeGateways({ self: config.nodeId, tree, report: local.report, groupsOf })
-    return {
-      gateways: new Gateways({
-        node,
-        clock,
-        local,
-        send: peers.send ?? sendToOperatorPort,
-        groupsOf,
-        edges,
-        sendToEdge: tree.send,
-        isEdge: name => roster.get(name) !== null,
-      }),
-    }
+    return { gateways: new Gateways({ gather, node, clock, local, groupsOf }) }
   },
   off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
   status: {

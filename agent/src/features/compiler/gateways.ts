@@ -1,26 +1,25 @@
-/** Asks the members about the rules on their gateways, and passes on the order to compile. */
-import { z } from 'zod'
+/** Asks the gateways about their rules, and passes on the order to compile. */
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import {
   COMPILE_PATH,
+  type EdgeRules,
   type GatewayReport,
-  gatewayReport,
   type MemberRules,
   memberRules,
 } from '../../model/gateways/report.ts'
 import { FINDINGS_PATH, type MemberFindings, memberFindings } from '../../model/rules/findings.ts'
-import { serving } from '../../model/traffic/problems.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
+import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
-import type { AgentAddress, SendToAgent } from '../../platform/agent-client.ts'
+import { type Gather, isGateway } from '../../platform/gather/gather.ts'
 import {
-  askOne,
-  type MemberFailed,
-  type Members,
-  type Survey,
-} from '../../platform/gather/members.ts'
-import { edgeAddress } from '../../platform/gather/tree.ts'
-import type { EdgeGateways } from './edge-gateways.ts'
+  byRole,
+  type Outcome,
+  type Query,
+  type Scope,
+  type Silence,
+  silent,
+} from '../../platform/gather/topic.ts'
+import { REPORT_MS, RULES_REQUEST, type RulesReport, rulesTopic } from './rules-topic.ts'
 
 export interface LocalGateway {
   report(): GatewayReport
@@ -36,16 +35,12 @@ export interface LocalGateway {
   ownServers(signal: AbortSignal): Promise<readonly OwnServer[] | string>
 }
 
-/** An edge cannot tell a member that is down from a broken way to it. */
-const NOT_REACHED = 'not known here, because this edge does not reach it'
-
-export interface GatewaysOptions extends Members {
+export interface GatewaysOptions {
+  readonly gather: Gather
+  readonly node: Pick<NodeApi<never, unknown>, 'status'>
   readonly local: LocalGateway
   readonly clock: Pick<Clock, 'now'>
-  readonly edges: EdgeGateways
-  groupsOf?(node: string): string[]
-  isEdge?(node: string): boolean
-  readonly sendToEdge?: SendToAgent
+  groupsOf(node: string): string[]
 }
 
 export interface Order {
@@ -55,60 +50,60 @@ export interface Order {
   readonly signal: AbortSignal
 }
 
-export type MemberSites = MemberRules & { readonly sitesWithErrors?: readonly string[] | undefined }
+export type MemberSites = MemberRules & Pick<RulesReport, 'sitesWithErrors'>
+export type EdgeSites = EdgeRules & Pick<RulesReport, 'sitesWithErrors'>
 
-type Result = Omit<MemberRules, 'node'>
+/** In the released form of `/v1/rules/gateways`. Edges with the same report and the same groups share an element. */
+export interface Reports {
+  readonly members: MemberSites[]
+  readonly edges: EdgeSites[]
+}
 
-const REPORT_MS = 1_500
+type Result = Omit<MemberSites, 'node' | 'groups'>
+
 const LOST_MS = 300
 /** A member that was left out is asked again after this time, while nobody waits for it. */
 const RECHECK_MS = 2_000
 
-const TOO_OLD: Result = { rules: null, failure: 'it runs a version before 1.2: upgrade it' }
-const servingOfMember = z.object({ serving: serving.pick({ sitesWithErrors: true }).nullish() })
-const statusOfMember = z.object({ rules: gatewayReport.nullish() })
+const TOO_OLD = 'it runs a version before 1.2: upgrade it'
+const NOT_REACHED = 'not known here, because this edge does not reach it'
 
 /** `token` is a client's. Only agents that do not authenticate each other ask for it. */
 export class Gateways {
   readonly local: LocalGateway
-  readonly edges: EdgeGateways
+  /** The sites that answer errors on this gateway. The feature that knows them sets this. */
+  ownErrors: () => readonly string[] = () => []
   readonly #options: GatewaysOptions
+  readonly #query: Query<null, RulesReport>
   /** By member: whether a change reaches its nginx by a reload only. */
   readonly #known = new Map<string, { readonly needsReload: boolean; readonly at: number }>()
 
   constructor(options: GatewaysOptions) {
     this.#options = options
     this.local = options.local
-    this.edges = options.edges
+    this.#query = options.gather.topic(
+      rulesTopic(() => ({ rules: this.local.report(), sitesWithErrors: this.ownErrors() })),
+    )
   }
 
-  async all(token: string | null): Promise<MemberRules[]> {
-    const survey = this.#survey(token)
-    const results = this.#reachable().map(async member => ({
-      ...this.#named(member.id),
-      ...(await askOne(this.#options, member, survey)),
-    }))
-    return Promise.all(results)
+  get hasEdges(): boolean {
+    return this.#options.gather.hasEdges
   }
 
-  /**
-   * As `all`, but a member to which this one has lost its link gets little time.
-   * @param ownErrors the sites that answer errors on this gateway
-   */
-  async promptly(token: string | null, ownErrors: readonly string[]): Promise<MemberSites[]> {
-    const { links } = this.#options.node.status()
-    const ofRules = this.#survey(token)
-    const survey: Survey<Omit<MemberSites, 'node'>> = {
-      ...ofRules,
-      parse: json => ({ ...ofRules.parse(json), ...servingOfMember.parse(json).serving }),
-      own: () => ({ rules: this.local.report(), failure: '', sitesWithErrors: ownErrors }),
+  async all(
+    scope: Pick<Scope, 'token' | 'withMembers' | 'withEdges' | 'lostLinkMs'>,
+  ): Promise<Reports> {
+    const members = (member: MemberStatus) => this.#isListed(member)
+    const found = byRole(await this.#query(null, { ...scope, members }))
+    return {
+      members: found.members.map(each => ({ ...this.#named(each.nodes[0]), ...resultOf(each) })),
+      edges: found.edges.flatMap(each => this.#byGroups(each.nodes, resultOf(each))),
     }
-    const results = this.#reachable().map(async member => {
-      const isLost = links.some(({ peer, lastError }) => peer === member.id && lastError !== null)
-      const question = isLost ? { ...survey, timeoutMs: LOST_MS } : survey
-      return { ...this.#named(member.id), ...(await askOne(this.#options, member, question)) }
-    })
-    return Promise.all(results)
+  }
+
+  /** As `all`, but a member to which this one has lost its link gets little time. */
+  promptly(token: string | null): Promise<Reports> {
+    return this.all({ token, lostLinkMs: LOST_MS })
   }
 
   /**
@@ -118,25 +113,24 @@ export class Gateways {
   async withoutMemory(token: string | null): Promise<MemberRules[]> {
     const { id, members, links } = this.#options.node.status()
     const own = () => ({ ...this.#named(id), rules: this.local.report(), failure: '' })
-    if (this.#options.isEdge?.(id)) return [own()]
+    if (this.#options.gather.roleOf(id) === 'edge') return [own()]
     for (const name of this.#known.keys()) {
       if (!members.some(member => member.id === name)) this.#known.delete(name)
     }
-    const results = this.#reachable().map(async member => {
+    const listed = members.filter(member => this.#isListed(member))
+    const results = listed.map(async member => {
       if (member.id === id) return own()
       const link = links.find(({ peer }) => peer === member.id)
-      const result = await this.#ifWithoutMemory(member, link?.lastError ?? null, token)
+      const result = await this.#ifWithoutMemory(member.id, link?.lastError ?? null, token)
       return result === null ? [] : { ...this.#named(member.id), ...result }
     })
     return (await Promise.all(results)).flat()
   }
 
-  /** Null if there is no such member or edge. */
+  /** Null if there is no such gateway. */
   async compile(node: string, order: Order): Promise<MemberRules | null> {
     const { index, timeoutMs, token, signal } = order
-    const member = this.#find(node)
-    if (member === undefined) return null
-    const result = await askOne<Result>(member.way, member.to, {
+    const outcome = await this.#options.gather.ask<Result>(node, {
       method: 'POST',
       path: COMPILE_PATH,
       body: { index, timeoutMs },
@@ -147,107 +141,112 @@ export class Gateways {
         await this.local.compile(index, signal)
         return { rules: this.local.report(), failure: '' }
       },
-      failed: failure => (failure.status === 404 ? TOO_OLD : failed(failure)),
     })
-    return { ...result, node }
+    if (outcome === null) return null
+    return { ...(outcome.silence === null ? outcome.value : resultOf(outcome)), node }
   }
 
-  /** Null if there is no such member or edge. */
+  /** Null if there is no such gateway. */
   async findings(node: string, order: Order): Promise<MemberFindings | null> {
     const { index, timeoutMs, token, signal } = order
-    const member = this.#find(node)
-    if (member === undefined) return null
-    const result = await askOne<Omit<MemberFindings, 'node'>>(member.way, member.to, {
+    const outcome = await this.#options.gather.ask<Omit<MemberFindings, 'node'>>(node, {
       path: `${FINDINGS_PATH}?index=${index}`,
       token,
       timeoutMs: timeoutMs + REPORT_MS,
       parse: memberFindings.parse,
       own: () => this.local.findings(index, signal),
-      failed(error) {
-        const { failure } = error.status === 404 ? TOO_OLD : failed(error)
-        return { findings: null, failure, lack: failure, isReloading: false }
-      },
     })
-    return { ...result, node }
+    if (outcome === null) return null
+    if (outcome.silence === null) return { ...outcome.value, node }
+    const failure = failureOf(outcome.silence)
+    return { findings: null, failure, lack: failure, isReloading: false, node }
   }
 
-  /** This node, and the members that are gateways. An edge reaches no read replica. */
-  #reachable(): readonly MemberStatus[] {
-    const { id, members } = this.#options.node.status()
-    const asked = members.filter(member => member.id === id || !member.withoutNginx)
-    return this.#options.isEdge?.(id) ? asked.filter(({ role }) => role !== 'edge') : asked
-  }
-
-  #find(name: string): { way: Members; to: AgentAddress & { id: string } } | undefined {
-    const { node, isEdge, sendToEdge: send } = this.#options
-    const member = node.status().members.find(({ id }) => id === name)
-    if (member !== undefined) return { way: this.#options, to: member }
-    return send && isEdge?.(name) ? { way: { node, send }, to: edgeAddress(name) } : undefined
+  /** This node, and the gateways that it has a route to. */
+  #isListed(member: MemberStatus): boolean {
+    const { gather } = this.#options
+    return member.id === gather.self || (isGateway(member) && gather.reaches(member))
   }
 
   #named(node: string): Pick<MemberRules, 'node' | 'groups'> {
-    const groups = this.#options.groupsOf?.(node) ?? []
+    const groups = this.#options.groupsOf(node)
     return groups.length === 0 ? { node } : { node, groups }
   }
 
+  #byGroups(names: readonly string[], result: Result): EdgeSites[] {
+    const found = new Map<string, Result & { nodes: string[] }>()
+    for (const name of names) {
+      const { node, ...membership } = this.#named(name)
+      const key = membership.groups?.join() ?? ''
+      const same = found.get(key) ?? { nodes: [], ...membership, ...result }
+      found.set(key, same)
+      same.nodes.push(node)
+    }
+    return [...found.values()]
+  }
+
   async #ifWithoutMemory(
-    member: MemberStatus,
+    id: string,
     linkError: string | null,
     token: string | null,
   ): Promise<Result | null> {
-    const known = this.#known.get(member.id)
+    const known = this.#known.get(id)
     if (linkError !== null) {
       // It may come back with other settings.
-      if (!known?.needsReload) this.#known.delete(member.id)
-      return known?.needsReload ? failed({ message: linkError, status: null }) : null
+      if (!known?.needsReload) this.#known.delete(id)
+      return known?.needsReload ? resultOf(silent('agent-down', linkError)) : null
     }
     if (known?.needsReload === false) {
       if (this.#options.clock.now() - known.at < RECHECK_MS) return null
-      this.#note(member.id, false)
-      void this.#learn(member, token)
+      this.#note(id, false)
+      void this.#learn(id, token)
       return null
     }
-    const result = await this.#learn(member, token)
-    return this.#known.get(member.id)?.needsReload ? result : null
+    const result = await this.#learn(id, token)
+    return this.#known.get(id)?.needsReload ? result : null
   }
 
-  async #learn(member: MemberStatus, token: string | null): Promise<Result> {
-    const askedAt = this.#options.clock.now()
-    const result = await askOne(this.#options, member, this.#survey(token))
-    const { rules } = result
-    const hangs = this.#options.clock.now() - askedAt > REPORT_MS / 2
-    if (rules !== null) this.#note(member.id, rules.hasNginx && !rules.hasMemory)
-    else if (result === TOO_OLD || (hangs && !this.#known.has(member.id)))
-      this.#note(member.id, false)
-    return result
+  /** Null if it is no member any more. */
+  async #learn(id: string, token: string | null): Promise<Result | null> {
+    const { gather, clock } = this.#options
+    const askedAt = clock.now()
+    const outcome = await gather.ask(id, { ...RULES_REQUEST, token })
+    if (outcome === null) return null
+    const rules = outcome.value?.rules
+    const hangs = clock.now() - askedAt > REPORT_MS / 2
+    if (rules) this.#note(id, rules.hasNginx && !rules.hasMemory)
+    else if (outcome.silence === null || (hangs && !this.#known.has(id))) this.#note(id, false)
+    return withoutSites(resultOf(outcome))
   }
 
   #note(id: string, needsReload: boolean): void {
     this.#known.set(id, { needsReload, at: this.#options.clock.now() })
   }
-
-  #survey(token: string | null): Survey<Result> {
-    return {
-      path: '/status',
-      token,
-      timeoutMs: REPORT_MS,
-      parse(json) {
-        const { rules } = statusOfMember.parse(json)
-        return rules ? { rules, failure: '' } : TOO_OLD
-      },
-      own: () => ({ rules: this.local.report(), failure: '' }),
-      failed: error =>
-        error.status === null && this.#options.node.status().edge
-          ? { rules: null, failure: NOT_REACHED }
-          : failed(error),
-    }
-  }
 }
 
-function failed({ status, message }: Pick<MemberFailed, 'status' | 'message'>): Result {
-  const failure =
-    status === null
-      ? `its agent is down (${message}): start it`
-      : `its agent responds with ${status}: ${message}`
-  return { rules: null, failure }
+/** Routes must not show which sites of others answer errors. */
+export function withoutSites<Each extends Result>(report: Each): Omit<Each, 'sitesWithErrors'> {
+  const { sitesWithErrors: _, ...rest } = report
+  return rest
+}
+
+function resultOf({ value, silence }: Outcome<RulesReport>): Result {
+  if (silence !== null) return { rules: null, failure: failureOf(silence) }
+  return { ...value, failure: value.rules === null ? TOO_OLD : '' }
+}
+
+function failureOf({ reason, status, detail }: Silence): string {
+  switch (reason) {
+    case 'agent-down':
+      return `its agent is down (${detail}): start it`
+    case 'agent-too-old':
+      return TOO_OLD
+    case 'agent-error':
+      return status === null ? detail : `its agent responds with ${status}: ${detail}`
+    case 'not-reachable':
+      return NOT_REACHED
+    case 'edge-offline':
+    case 'cut-off':
+      return detail
+  }
 }

@@ -4,10 +4,8 @@ import type { OtherKind } from '../../changes/history/other-kinds.ts'
 import type { Config } from '../../config/config.ts'
 import { cameThroughGateway } from '../../http/access.ts'
 import { refuse } from '../../http/reply.ts'
-import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
-import { edgeReports } from './revisions/edge-reports.ts'
 import { ConfigSyncRefusal } from './revisions/requests.ts'
 import { Revisions } from './revisions/revisions.ts'
 import { RevisionUpkeep } from './revisions/upkeep.ts'
@@ -28,18 +26,11 @@ const HIDDEN = "shown on the agent's own port only"
 /** Off without the setting `structure.enabled`. */
 export const CONFIG_SYNC: Feature<ConfigSyncService, Pick<ConfigSyncService, 'tokens'>> = {
   routes: CONFIG_SYNC_ROUTES,
-  start({ config, machine, clientNode: node, peers, tree, logger: log, stopping }, { tokens }) {
+  start({ config, machine, clientNode: node, gather, tree, logger: log, stopping }, { tokens }) {
     const { enabled, prefix } = config.structure
     if (!enabled) return null
     const tracker = new ConfigSyncTracker(prefix)
-    const send = peers.send ?? sendToOperatorPort
-    const ownReport = () => tracker.status()
-    const revisions = new Revisions(prefix, {
-      node,
-      send,
-      ownReport,
-      edges: { send: tree.send, reports: edgeReports(tree, config.nodeId, ownReport) },
-    })
+    const revisions = new Revisions(prefix, { node, gather, ownReport: () => tracker.status() })
     if (machine.kind === 'keys')
       new RevisionUpkeep({ revisions, node, feed: machine.changes, log }).run(stopping)
     if (!tree.isEdge) return { tracker, revisions, tokens, withoutNginx: config.withoutNginx }

@@ -44,7 +44,7 @@ const newEdges = z.strictObject({
 })
 type NewEdge = z.output<typeof newEdges>['edges'][number]
 
-const PLACES_MS = 2_000
+const POSITIONS_MS = 2_000
 const CHANGE = {
   ...FOR_ADMINS,
   on: 'leader',
@@ -101,12 +101,10 @@ export const EDGE_ROUTES: readonly RouteOf<Edges>[] = [
 ]
 
 async function list(
-  { registry, tree, node }: Edges,
+  { registry, tree }: Edges,
   asked: ReadonlyMap<string, string>,
 ): Promise<EdgeList> {
-  const seen = asked.has('parents') ? await tree.places(PLACES_MS) : null
-  const isCutOff = tree.isEdge && !seen?.has(node.status().id)
-  const places = isCutOff ? null : seen
+  const positions = asked.has('parents') ? await tree.positions(POSITIONS_MS) : null
   await registry.readLabels()
   const only = asked.get('name')
   const { roster } = registry
@@ -118,7 +116,7 @@ async function list(
     labels: registry.labelsOf(name),
     token: token || null,
     joined: new Date(joinedAt).toISOString(),
-    ...(places && { parent: places.get(name)?.parent ?? null }),
+    ...(positions && { parent: positions.get(name)?.parent ?? null }),
   }))
   return { edges: edges.sort((a, b) => (a.name < b.name ? -1 : 1)) }
 }

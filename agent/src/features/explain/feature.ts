@@ -6,8 +6,7 @@ import { FOR_ADMINS, route } from '../../http/route.ts'
 import { EXPLAIN_PATH, type Explanation, explainRequest, explanation } from '../../model/explain.ts'
 import { obstacleOf } from '../../model/gateways/state.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
-import { edgeAddress } from '../../platform/gather/tree.ts'
+import type { Gather } from '../../platform/gather/gather.ts'
 import type { SiteFollower } from '../certificates/feature.ts'
 import type { LocalGateway } from '../compiler/feature.ts'
 import type { Agent, Feature } from '../feature.ts'
@@ -56,7 +55,7 @@ export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | nu
         ],
         async handle(service: Service, { api, body: { gateway, ...body } }) {
           if (gateway !== undefined && gateway !== service.agent.config.nodeId)
-            return askEdge(service.agent, gateway, body)
+            return askEdge(service.agent.gather, gateway, body)
           try {
             const visit = visitOf(body)
             await api.node.readBarrier(BARRIER_MS)
@@ -76,16 +75,23 @@ export const EXPLAIN: Feature<Service, { [Name in keyof Needs]: Needs[Name] | nu
     off: refuse(501, 'NO_KEYS', 'this agent stores no rules'),
   }
 
-async function askEdge(agent: Agent, name: string, body: object): Promise<Explanation | Refusal> {
-  if (agent.roster.get(name) === null)
+/** Members do not serve this route to each other. */
+async function askEdge(gather: Gather, name: string, body: object): Promise<Explanation | Refusal> {
+  const request = {
+    method: 'POST',
+    path: EXPLAIN_PATH,
+    body,
+    timeoutMs: EDGE_MS,
+    parse: explanation.parse,
+  } as const
+  const outcome = gather.roleOf(name) === 'edge' ? await gather.ask(name, request) : null
+  if (outcome === null)
     return refuse(409, 'CONFLICT', `there is no edge ${name}; to ask a member, use --endpoint`)
-  const question = { method: 'POST', path: EXPLAIN_PATH, body, parse: explanation.parse } as const
-  return askAgent(agent.tree.send, edgeAddress(name), { ...question, timeoutMs: EDGE_MS }).catch(
-    ({ status, message }: MemberFailed) =>
-      status === 400
-        ? refuse(400, 'BAD_REQUEST', message)
-        : refuse(409, 'MEMBER_SILENT', `${name} does not answer: ${message}`),
-  )
+  if (outcome.silence === null) return outcome.value
+  const { status, detail } = outcome.silence
+  return status === 400
+    ? refuse(400, 'BAD_REQUEST', detail)
+    : refuse(409, 'MEMBER_SILENT', `${name} does not answer: ${detail}`)
 }
 
 async function worldOf({ agent, rules, gateway, certificates, buckets }: Service): Promise<World> {

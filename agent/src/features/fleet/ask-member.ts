@@ -1,7 +1,5 @@
 import { z } from 'zod'
-import type { MemberStatus } from '../../node/node-api.ts'
-import type { SendToAgent } from '../../platform/agent-client.ts'
-import { askAgent, type MemberFailed } from '../../platform/gather/members.ts'
+import type { GatewayRequest } from '../../platform/gather/topic.ts'
 import { conditionsOf } from './conditions.ts'
 import { sharedState } from './fleet-types.ts'
 import { parseSentReport, type Report } from './report.ts'
@@ -18,38 +16,18 @@ const oldStatus = z.looseObject({
   check: z.object({ verdict: z.string() }).nullable().default(null),
 })
 
-export interface Question {
-  readonly send: SendToAgent
-  /** the operator's, for agents that do not authenticate each other */
-  readonly token: string | null
-  /** the member's last report; only newer steps are asked for */
-  readonly before: Report | null
-}
-
 /** `isOld`: it runs version 1.0, and the report is made of its `/status`. */
 export type MemberAnswer = Report & { readonly isOld: boolean }
 
-/** @throws Error with the reason why the member gives no report */
-export async function askMember(
-  member: MemberStatus,
-  { send, token, before }: Question,
-): Promise<MemberAnswer> {
-  const ask = (path: string, parse: (json: unknown) => MemberAnswer) =>
-    askAgent(send, member, { path, token, timeoutMs: REPORT_MS, parse })
-  const after = before?.steps.at(-1)?.at ?? 0
-  const found = await ask(`${SELF_PATH}?after=${after}`, json => ({
-    ...parseSentReport(json),
-    isOld: false,
-  }))
-    .catch((failure: MemberFailed) => {
-      if (failure.status !== 404) throw failure
-      return ask('/status', json => ({ ...reportOfStatus(json, before), isOld: true }))
-    })
-    .catch(({ status, message }: MemberFailed) => {
-      throw new Error(status === null ? message : `it answers ${status}: ${message}`)
-    })
-  if (found.node !== member.id) throw new Error(`${found.node} answers at its address`)
-  return found
+/** @param before the member's last report; only newer steps are asked for */
+export function reportRequest(before: Report | null): GatewayRequest<MemberAnswer> {
+  return {
+    path: `${SELF_PATH}?after=${before?.steps.at(-1)?.at ?? 0}`,
+    timeoutMs: REPORT_MS,
+    parse: json => ({ ...parseSentReport(json), isOld: false }),
+    older: { path: '/status', parse: json => ({ ...reportOfStatus(json, before), isOld: true }) },
+    senderOf: ({ node }) => node,
+  }
 }
 
 function reportOfStatus(json: unknown, before: Report | null): Report {

@@ -35,7 +35,7 @@ export function registerEdges(into: Metrics, edges: EdgesView): void {
 }
 
 /** On an edge. It does not ask the tree: 1,000 scrapes would ask 1,000 edges each. */
-export function registerOwnPlace(into: Metrics, { problem, depth, children }: EdgeStatus): void {
+export function registerEdgeStatus(into: Metrics, { problem, depth, children }: EdgeStatus): void {
   into.gauge('tree_following', '1 while this edge follows the log.', Number(problem === null))
   into.gauge('tree_depth', '1 if a voter feeds this edge, 2 below it; 0: nobody does.', depth)
   into.gauge('tree_children', 'Edges that this edge feeds.', children)

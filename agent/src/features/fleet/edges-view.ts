@@ -17,15 +17,11 @@ import {
   reportOfEdges,
   type ServingProblem,
 } from '../../model/traffic/problems.ts'
-import { type Folded, folded } from '../../platform/gather/fold.ts'
+import { type Folded, mergeFolded, parseFolded } from '../../platform/gather/fold.ts'
+import type { Gather } from '../../platform/gather/gather.ts'
 import { SharedResult } from '../../platform/gather/shared-result.ts'
-import {
-  type Gather,
-  NOTHING_GATHERED,
-  type Place,
-  type Topic,
-  type Tree,
-} from '../../platform/gather/tree.ts'
+import { type MergedEdges, type Query, silentNames } from '../../platform/gather/topic.ts'
+import type { Tree, TreePosition } from '../../platform/gather/tree.ts'
 import { type EdgeDetail, type EdgeFleet, finding } from './edge-types.ts'
 import { TROUBLE_NAMES } from './edge-words.ts'
 import type { FleetProblem } from './fleet-types.ts'
@@ -41,10 +37,9 @@ import {
 import { report } from './report.ts'
 
 export interface EdgesViewOptions {
-  /** the name of this host */
-  readonly self: string
+  readonly gather: Gather
   readonly version: string
-  readonly tree: Tree
+  readonly tree: Pick<Tree, 'positions'>
   readonly roster: Pick<Roster, 'get' | 'size'>
   readonly groups: { groupsOf(node: string): string[]; labelsOf(node: string): Labels } | null
   members(): readonly string[]
@@ -74,28 +69,47 @@ const edgeState = z.object({
 })
 const ownState = report.pick({ status: true, conditions: true }).nullable()
 
+const STATES: MergedEdges<null, Answer, Answer> = {
+  name: 'fleet',
+  timeoutMs: GATHER_MS,
+  question: () => null,
+  parse: (json, names) => ({
+    states: parseFolded((json as Answer).states, names, value => edgeState.parse(value)),
+    serving: edgeProblems.parse((json as Answer).serving),
+  }),
+  merge: answers => ({
+    states: mergeFolded(answers.map(each => each.states)),
+    serving: mergeEdgeProblems(answers.map(each => each.serving)),
+  }),
+  unpack: (value, names) => [{ value, names }],
+}
+
 export class EdgesView {
   readonly fleet = new SharedResult(() => this.#survey())
   readonly #options: EdgesViewOptions
-  readonly #gather: Gather<null, Answer>
-  readonly #gatherOne: Gather<string, Folded<OwnState | null>>
+  readonly #askAll: Query<null, Answer>
+  readonly #askOne: Query<string, OwnState | null>
   /** when each edge last answered, Unix ms */
   #seenAt = new Map<string, number>()
   #problems: readonly (FleetProblem & { readonly trouble: string })[] = []
 
   constructor(options: EdgesViewOptions) {
-    const { self, tree, own } = options
+    const { gather, own } = options
     this.#options = options
-    this.#gather = tree.topic(stateTopic(options))
+    this.#askAll = gather.topic<null, Answer>({
+      own: async () => answerOf(gather.self, await own()),
+      edges: STATES,
+    })
     // Not a request to that edge: only a voter can send one.
-    this.#gatherOne = tree.topic(
-      folded<string, OwnState | null>(self, {
+    this.#askOne = gather.topic<string, OwnState | null>({
+      own: name => (name === gather.self ? own() : null),
+      edges: {
         name: 'fleet-edge',
-        question: z.string().parse,
-        own: async name => (name === self ? ownState.parse(await own()) : null),
-        value: ownState.parse,
-      }),
-    )
+        timeoutMs: GATHER_MS,
+        question: json => z.string().parse(json),
+        value: json => ownState.parse(json),
+      },
+    })
   }
 
   get total(): number {
@@ -111,19 +125,13 @@ export class EdgesView {
 
   /** Null if there is no such edge. */
   async detail(name: string): Promise<EdgeDetail | null> {
-    const { self, tree, roster, groups, version, own } = this.#options
+    const { tree, roster, groups, version } = this.#options
     const edge = roster.get(name)
     if (edge === null) return null
-    const answerOf = async () =>
-      (await this.#gatherOne(name, GATHER_MS)).value?.find(({ names }) => names.includes(name))
-        ?.value
-    const [state, places] = await Promise.all([
-      name === self ? own() : answerOf(),
-      tree.places(GATHER_MS),
-    ])
+    const [state, found] = await Promise.all([this.#stateOf(name), tree.positions(GATHER_MS)])
     if (state) this.#seenAt.set(name, Date.now())
-    const isCutOff = tree.isEdge && !places.has(self)
-    const why = isCutOff ? CUT_OFF : places.has(name) ? HANGS : EDGE_IS_OFF
+    const positions = found ?? new Map<string, TreePosition>()
+    const why = found === null ? CUT_OFF : positions.has(name) ? HANGS : EDGE_IS_OFF
     const off = { trouble: 'off', detail: why } as const
     return {
       name,
@@ -132,20 +140,31 @@ export class EdgesView {
       labels: groups?.labelsOf(name) ?? {},
       groups: groups?.groupsOf(name) ?? [],
       seenAt: this.#seenAt.get(name) ?? null,
-      path: pathTo(name, places),
-      roundTripMs: places.get(name)?.roundTripMs ?? null,
-      children: [...places].flatMap(([child, { parent }]) => (parent === name ? child : [])).sort(),
+      path: pathTo(name, positions),
+      roundTripMs: positions.get(name)?.roundTripMs ?? null,
+      children: [...positions]
+        .flatMap(([child, { parent }]) => (parent === name ? child : []))
+        .sort(),
       status: state?.status ?? null,
       findings: state ? findingsOf(edgeStateOf(state), version) : [off],
       conditions: state?.conditions ?? [],
     }
   }
 
+  async #stateOf(name: string): Promise<OwnState | null> {
+    const { gather, own } = this.#options
+    if (name === gather.self) return own()
+    const { responses } = await this.#askOne(name, { among: other => other === name })
+    return responses[0]?.value ?? null
+  }
+
   async #survey(): Promise<EdgeFleet> {
-    const { self, tree, groups, members, version } = this.#options
-    const { value, answered, silent } =
-      this.total === 0 ? NOTHING_GATHERED : await this.#gather(null, GATHER_MS)
-    const isCutOff = tree.isEdge && !answered.includes(self)
+    const { groups, members, version } = this.#options
+    const { responses, isCutOff } = await this.#askAll(null)
+    const silent = silentNames(responses)
+    // The figures of one edge would pass for those of the fleet.
+    const merged = isCutOff ? undefined : responses.find(({ silence }) => silence === null)
+    const value = merged?.value
     const summary = summaryOf({
       states: value?.states ?? [],
       silent: isCutOff ? [] : silent,
@@ -160,7 +179,7 @@ export class EdgesView {
       failure: isCutOff ? CUT_OFF : '',
       serving: serving.map(reportOfEdges),
     }
-    this.#note(fleet, answered, silent)
+    this.#note(fleet, merged?.nodes ?? [], silent)
     return fleet
   }
 
@@ -177,46 +196,21 @@ export class EdgesView {
   }
 }
 
-function stateTopic({ self, own }: EdgesViewOptions): Topic<null, Answer> {
-  const name = 'fleet'
-  const states = folded<OwnState | null, EdgeState>(self, {
-    name,
-    question: () => null,
-    value: edgeState.parse,
-    own: async state => edgeStateOf(state ?? (await own())),
-  })
+function answerOf(self: string, state: OwnState): Answer {
+  const ofSites = state.conditions.filter(({ alert }) => OF_SITES.includes(alert))
   return {
-    name,
-    question: () => null,
-    async own(_, withinMs) {
-      const state = await own()
-      const ofSites = state.conditions.filter(({ alert }) => OF_SITES.includes(alert))
-      return {
-        states: await states.own(state, withinMs),
-        serving: edgeProblemsOf(self, ofSites as ServingProblem[]),
-      }
-    },
-    parse: (json, names) => ({
-      states: states.parse((json as Answer).states, names),
-      serving: edgeProblems.parse((json as Answer).serving),
-    }),
-    merge: answers => ({
-      states: states.merge(
-        answers.map(each => each.states),
-        null,
-      ),
-      serving: mergeEdgeProblems(answers.map(each => each.serving)),
-    }),
+    states: [{ value: edgeStateOf(state), names: [self] }],
+    serving: edgeProblemsOf(self, ofSites as ServingProblem[]),
   }
 }
 
-/** Feeders report the places, so they may form a circle. */
-function pathTo(name: string, places: ReadonlyMap<string, Place>): string[] {
+/** Feeders report the positions, so they may form a circle. */
+function pathTo(name: string, positions: ReadonlyMap<string, TreePosition>): string[] {
   const path: string[] = []
-  let parent = places.get(name)?.parent
+  let parent = positions.get(name)?.parent
   while (parent !== undefined && !path.includes(parent)) {
     path.unshift(parent)
-    parent = places.get(parent)?.parent
+    parent = positions.get(parent)?.parent
   }
   return path
 }

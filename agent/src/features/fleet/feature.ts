@@ -1,10 +1,9 @@
 /** The whole fleet and its last hour, and the files of the web page. `fleet-view.ts` has the overview. */
 import type { Config } from '../../config/config.ts'
-import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import type { Feature } from '../feature.ts'
 import type { Tally } from './client-requests.ts'
-import { registerEdges, registerOwnPlace } from './edge-metrics.ts'
+import { registerEdgeStatus, registerEdges } from './edge-metrics.ts'
 import { treeStatus } from './edge-types.ts'
 import { type FleetOptions, FleetView } from './fleet-view.ts'
 import { FLEET_ROUTES } from './routes.ts'
@@ -12,14 +11,13 @@ import { FLEET_ROUTES } from './routes.ts'
 export const FLEET = {
   routes: FLEET_ROUTES,
   start(agent, parts): FleetView {
-    const { config, machine, node, version, peers } = agent
-    const tree = { self: config.nodeId, tree: agent.tree, roster: agent.roster }
+    const { config, machine, node, version, gather } = agent
+    const tree = { tree: agent.tree, roster: agent.roster }
     const names = {
       cluster: config.clusterName,
       machine: machine.kind === 'keys' ? 'kv' : machine.name,
     }
-    const send = peers.send ?? sendToOperatorPort
-    const fleet = new FleetView({ ...names, ...parts, node, version, send, tree })
+    const fleet = new FleetView({ ...names, ...parts, node, version, gather, tree })
     fleet.recorder.start({ hourFile: hourFileOf(config) })
     return fleet
   },
@@ -27,10 +25,10 @@ export const FLEET = {
   status: {
     field: 'tree',
     schema: treeStatus,
-    of: ({ edges, ownPlace }) => ({ edges: edges.total, ...ownPlace }),
+    of: ({ edges, edgeStatus }) => ({ edges: edges.total, ...edgeStatus }),
   },
-  metrics({ recorder: { requests }, edges, ownPlace }, into) {
-    if (ownPlace) registerOwnPlace(into, ownPlace)
+  metrics({ recorder: { requests }, edges, edgeStatus }, into) {
+    if (edgeStatus) registerEdgeStatus(into, edgeStatus)
     else if (edges.total > 0) registerEdges(into, edges)
     registerRequests(into, 'gateway', requests.gateways.byName)
     registerRequests(into, 'host', requests.hosts.byName)

@@ -16,9 +16,9 @@ import { messageOf } from '../../lib/error-message.ts'
 import { joinProblems } from '../../model/traffic/problems.ts'
 import type { EdgeStatus, MemberStatus } from '../../node/node-api.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import type { SendToAgent } from '../../platform/agent-client.ts'
+import type { Gather } from '../../platform/gather/gather.ts'
 import { NO_TREE } from '../../platform/gather/tree.ts'
-import { askMember, type MemberAnswer } from './ask-member.ts'
+import { type MemberAnswer, reportRequest } from './ask-member.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
 import type { AlertName, Fleet, FleetHistory, FleetMember, FleetProblem } from './fleet-types.ts'
 import { historyOf, marksOf } from './history.ts'
@@ -26,9 +26,9 @@ import { Recorder, type RecorderOptions } from './recorder.ts'
 import { type Condition, HOUR_MS, ofLastHour, STEP_MS } from './report.ts'
 
 export interface FleetOptions extends RecorderOptions, Pick<Fleet, 'cluster' | 'machine'> {
-  readonly send: SendToAgent
+  readonly gather: Gather
   /** Missing: the cluster cannot have edges. */
-  readonly tree?: Pick<EdgesViewOptions, 'self' | 'tree' | 'roster'>
+  readonly tree?: Pick<EdgesViewOptions, 'tree' | 'roster'>
   readonly groups?:
     | (EdgesViewOptions['groups'] & {
         membershipOf(node: string): Pick<FleetMember, 'labels' | 'groups'>
@@ -72,7 +72,7 @@ function subjectOf({ alert, detail, site, pool }: FleetProblem): string {
   return `${alert} ${site} ${pool}`
 }
 
-const WITHOUT_EDGES = { self: '', tree: NO_TREE, roster: { size: 0, get: () => null } }
+const WITHOUT_EDGES = { tree: NO_TREE, roster: { size: 0, get: () => null } }
 
 export class FleetView {
   readonly recorder: Recorder
@@ -88,9 +88,10 @@ export class FleetView {
   constructor(options: FleetOptions) {
     this.#options = options
     this.recorder = new Recorder(options)
-    const { node, version, groups = null, tree = WITHOUT_EDGES } = options
+    const { node, gather, version, groups = null, tree = WITHOUT_EDGES } = options
     this.edges = new EdgesView({
       ...tree,
+      gather,
       version,
       groups,
       members: () => node.status().members.map(({ id }) => id),
@@ -99,8 +100,8 @@ export class FleetView {
   }
 
   /** Undefined on a member. */
-  get ownPlace(): EdgeStatus | undefined {
-    return this.#options.tree?.tree.isEdge ? this.#options.node.status().edge : undefined
+  get edgeStatus(): EdgeStatus | undefined {
+    return this.#options.node.status().edge
   }
 
   /** Asks all members, and the edges. Resolves when each has answered or failed. */
@@ -124,19 +125,15 @@ export class FleetView {
       return known.asking
     })
     const edges = this.edges.total > 0 && this.edges.fleet.get(EDGES_REUSE_MS)
-    const own = this.ownPlace && this.recorder.report(Infinity)
+    const own = this.edgeStatus && this.recorder.report(Infinity)
     await Promise.all([...answers, edges])
     this.#ownConditions = (await own)?.conditions ?? []
   }
 
   async #ask(member: MemberStatus, known: Known, token: string | null): Promise<void> {
-    const { node, send } = this.#options
     const before = known.last
     try {
-      const answer =
-        member.id === node.status().id
-          ? { ...(await this.recorder.report(before?.steps.at(-1)?.at ?? 0)), isOld: false }
-          : await askMember(member, { send, token, before })
+      const answer = await this.#answerOf(member.id, before, token)
       const skewMs = Date.now() - answer.now
       const steps = ofLastHour([...(before?.steps ?? []), ...answer.steps], answer.now)
       known.last = { ...answer, steps, offsetMs: Math.abs(skewMs) < SKEW_MS_MIN ? 0 : skewMs }
@@ -148,19 +145,36 @@ export class FleetView {
     known.asking = null
   }
 
+  /** @throws Error with the reason why the member gives no report */
+  async #answerOf(
+    id: string,
+    before: Received | null,
+    token: string | null,
+  ): Promise<MemberAnswer> {
+    const own = async (): Promise<MemberAnswer> => {
+      const report = await this.recorder.report(before?.steps.at(-1)?.at ?? 0)
+      return { ...report, isOld: false }
+    }
+    const outcome = await this.#options.gather.ask(id, { ...reportRequest(before), token, own })
+    if (outcome === null) throw new Error('it is no member')
+    if (outcome.silence === null) return outcome.value
+    const { status, detail } = outcome.silence
+    throw new Error(status === null ? detail : `it answers ${status}: ${detail}`)
+  }
+
   /** As of the last answers. */
   fleet(): Fleet {
-    const { node, cluster, machine } = this.#options
+    const { node, gather, cluster, machine } = this.#options
     const { id, members } = node.status()
     const now = Date.now()
     const leader = this.#leader(members, now)
     const { total: edges } = this.edges
-    const isEdge = this.ownPlace !== undefined
+    const isEdge = this.edgeStatus !== undefined
     // An edge that reaches no member cannot tell what is wrong with them.
     const isCutOff = isEdge && members.every(member => this.#current(member.id) === null)
     const problems = isCutOff
       ? this.#ownConditions.map(condition => ({ ...condition, node: id as string | null }))
-      : this.#problems(isEdge ? members.filter(({ role }) => role !== 'edge') : members)
+      : this.#problems(members.filter(member => gather.reaches(member)))
     if (leader === null && !isCutOff) {
       const voters = members.filter(({ role }) => role === 'voter')
       const answering = voters.filter(voter => this.#current(voter.id) !== null)

@@ -1,17 +1,14 @@
 /** The hits of rules on edges. They are gathered when somebody lists rules, so they cost nothing until then. */
 import { z } from 'zod'
 import type { Count } from '../../model/njs-types.ts'
-import type { Clock } from '../../os/clock.ts'
-import type { Gather, Tree } from '../../platform/gather/tree.ts'
+import type { Gather } from '../../platform/gather/gather.ts'
+import type { MergedEdges } from '../../platform/gather/topic.ts'
 
 /** Of each kind, the rules with the most hits. */
 const RULES_PER_KIND = 1_000
 /** Longer ids do not count, so that a response stays within its limit. */
 const KEY_CHARS_MAX = 300
 const ANSWER_CHARS_MAX = 400_000
-const GATHER_MS = 2_000
-/** Listings share a result for so long. */
-const REUSE_MS = 1_000
 
 const answer = z.array(
   z.tuple([
@@ -23,35 +20,29 @@ const answer = z.array(
   ]),
 )
 
-export class EdgeHits {
-  readonly #tree: Pick<Tree, 'hasEdges'>
-  readonly #clock: Pick<Clock, 'after'>
-  readonly #gather: Gather<null, readonly Count[]>
-  #known: Promise<ReadonlyMap<string, number>> | null = null
+const HITS: MergedEdges<null, readonly Count[], readonly Count[]> = {
+  name: 'rule-hits',
+  timeoutMs: 2_000,
+  reuseMs: 1_000,
+  question: () => null,
+  parse: json => busiest(answer.parse(json)),
+  merge: answers => busiest(answers.flat()),
+  unpack: (value, names) => [{ value, names }],
+}
 
-  /** @param own this host's hits by `KIND ID` */
-  constructor(tree: Tree, clock: Pick<Clock, 'after'>, own: () => Iterable<Count>) {
-    this.#tree = tree
-    this.#clock = clock
-    this.#gather = tree.topic<null, readonly Count[]>({
-      name: 'rule-hits',
-      question: () => null,
-      own: () => busiest(own()),
-      parse: json => busiest(answer.parse(json)),
-      merge: answers => busiest(answers.flat()),
-    })
-  }
-
-  /** By `KIND ID`, of the edges that answer. */
-  async all(): Promise<ReadonlyMap<string, number>> {
-    if (!this.#tree.hasEdges()) return new Map()
-    this.#known ??= this.#gather(null, GATHER_MS).then(({ value }) => {
-      this.#clock.after(REUSE_MS, () => {
-        this.#known = null
-      })
-      return new Map(value)
-    })
-    return this.#known
+/**
+ * Members are not asked: they tell each other their hits along with their counts.
+ * @param own this host's hits by `KIND ID`
+ * @returns asks for those of the edges that answer
+ */
+export function edgeHitsOf(
+  gather: Gather,
+  own: () => Iterable<Count>,
+): () => Promise<ReadonlyMap<string, number>> {
+  const query = gather.topic<null, readonly Count[]>({ own: () => busiest(own()), edges: HITS })
+  return async () => {
+    const { responses } = await query(null)
+    return new Map(responses.flatMap(({ value }) => value ?? []))
   }
 }
 

@@ -2,7 +2,7 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Metrics } from '../../platform/metrics.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { Counts, NginxCounters } from './counts.ts'
-import { EdgeHits } from './edge-hits.ts'
+import { edgeHitsOf } from './edge-hits.ts'
 import { bucketsOf, type KnownLimit, LIMIT, type Limit } from './limit.ts'
 
 type Counted = Pick<Counts, 'hits' | 'buckets' | 'crowding' | 'silentMembers'>
@@ -35,9 +35,9 @@ export const LIMITS: Feature<Counted, RuleBook | null> = {
       logger,
     })
     peers.onNotice((from, notice) => counts.onNotice(from, notice))
-    const edgeHits = new EdgeHits(tree, clock, () => counts.hits.own)
+    const edgeHits = edgeHitsOf(agent.gather, () => counts.hits.own)
     rules.hitsOf = (kind, id) => counts.hits.ofFleet(kind, id)
-    rules.hitsOfEdges = () => edgeHits.all()
+    rules.hitsOfEdges = edgeHits
     rules.silentMembers = () => counts.silentMembers
     rules.crowdedLimits = () => counts.crowding.limits
     let staged: unknown = null

@@ -8,7 +8,7 @@ import type { Roster } from '../../edges/roster/roster.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import type { Logger } from '../../lib/logger.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
-import { askAgent, type Question } from '../../platform/gather/members.ts'
+import { type AgentQuestion, askAgent } from '../../platform/gather/members.ts'
 import { edgeAddress, type Tree } from '../../platform/gather/tree.ts'
 
 const CHECKERS = 3
@@ -47,7 +47,7 @@ export class EdgeCheckers {
   }
 
   /** Up to three responses. @param question its `parse` throws for a response that does not count */
-  ask<Answer>(group: string, question: Question<Answer>): Promise<Answer[]> {
+  ask<Answer>(group: string, question: AgentQuestion<Answer>): Promise<Answer[]> {
     const { clock } = this.#options
     const edges = this.#candidatesOf(group)
     const names = this.#due(edges, ATTEMPTS_MAX)
@@ -73,7 +73,7 @@ export class EdgeCheckers {
   async #askOne<Answer>(
     name: string,
     edges: Candidates['edges'],
-    question: Question<Answer>,
+    question: AgentQuestion<Answer>,
   ): Promise<{ readonly value: Answer } | null> {
     const { tree, clock, logger } = this.#options
     try {

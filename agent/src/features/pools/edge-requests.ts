@@ -7,7 +7,7 @@ import {
   requestsQuestion,
 } from '../../model/pools/api-types.ts'
 import { LINE } from '../../model/rules/kind.ts'
-import type { Topic } from '../../platform/gather/tree.ts'
+import type { MergedEdges } from '../../platform/gather/topic.ts'
 import { SERVER_ADDRESS } from './addresses.ts'
 
 const NAMED_MAX = 10
@@ -25,20 +25,22 @@ const busyEdges = z.object({
   others: z.int().min(0),
 })
 
-export interface BusyEdges {
+interface BusyEdges {
   readonly named: readonly GatewayRequests[]
   readonly others: number
 }
 
 /** @param own null: this edge has no such requests, or is not concerned */
-export function requestsTopic(
+export function requestsOfEdges(
+  timeoutMs: number,
   own: (question: RequestsQuestion) => Promise<GatewayRequests | null>,
-): Topic<RequestsQuestion, BusyEdges> {
+): MergedEdges<RequestsQuestion, readonly GatewayRequests[], BusyEdges> {
   const question = requestsQuestion.extend({
     servers: requestsQuestion.shape.servers.pipe(z.array(SERVER_ADDRESS)),
   })
   return {
     name: 'pool-requests',
+    timeoutMs,
     question: json => question.parse(json),
     async own(asked) {
       const found = await own(asked)
@@ -60,10 +62,11 @@ export function requestsTopic(
         others: others + Math.max(0, all.length - NAMED_MAX),
       }
     },
+    unpack: (busy, names) => [{ value: rowsOf(busy), names }],
   }
 }
 
-export function rowsOfEdges({ named, others }: BusyEdges): GatewayRequests[] {
+function rowsOf({ named, others }: BusyEdges): GatewayRequests[] {
   const rest = { node: `${thousands(others)} more edges`, open: {}, obstacle: 'not finished' }
   return others === 0 ? [...named] : [...named, rest]
 }

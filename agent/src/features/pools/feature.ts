@@ -50,18 +50,17 @@ export const POOLS: Feature<Pools, Needs> = {
   routes: [...POOL_ROUTES, ...SERVER_ROUTES],
   start(agent, { book, gateway }) {
     if (book === null || gateway === null) return null
-    const { config, node, peers, tree, roster, clock, logger } = agent
+    const { config, node, peers, gather, tree, roster, clock, logger } = agent
     const fillSocket = config.edge.socket
     const registry = new Registry({ book, node, clock, logger })
     const send = peers.send ?? sendToOperatorPort
     const requests = new RequestWatch({
       book,
-      node,
-      send,
-      tree,
+      gather,
       fillSocket,
       report: () => gateway.report(),
     })
+    // The verdicts of edges are not trusted: a member judges what a few of them see. Only an edge without the core judges for itself.
     const edges = tree.isEdge ? null : new EdgeCheckers({ book, roster, tree, clock, logger })
     const rounds = new Rounds({ book, node, send, edges })
     untilStopping(
@@ -71,7 +70,7 @@ export const POOLS: Feature<Pools, Needs> = {
       registry.start(),
       book.onChange(kinds => requests.note(kinds)),
     )
-    if (tree.isEdge) {
+    if (edges === null) {
       const stalenessMs = () => node.status().stalenessMs ?? node.status().uptimeMs
       untilStopping(
         agent,

@@ -12,20 +12,20 @@ import {
   REQUESTS_PATH,
   type RequestsQuestion,
 } from '../../model/pools/api-types.ts'
-import { askAll, type Members } from '../../platform/gather/members.ts'
-import { type Gather, NOTHING_GATHERED, type Tree } from '../../platform/gather/tree.ts'
+import type { Gather } from '../../platform/gather/gather.ts'
+import type { GatewayResponse, Query } from '../../platform/gather/topic.ts'
 import { hasHostName } from './addresses.ts'
 import { connectionsOfNginx } from './connections.ts'
-import { type BusyEdges, requestsTopic, rowsOfEdges } from './edge-requests.ts'
+import { requestsOfEdges } from './edge-requests.ts'
 import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { lookUp } from './probe.ts'
 import { usableServers, withRegistered } from './servers.ts'
 
 const ANSWER_MS = 5_000
 
-export interface OpenRequestsOptions extends Members {
+export interface OpenRequestsOptions {
   readonly book: RuleBook
-  readonly tree: Pick<Tree, 'isEdge' | 'hasEdges' | 'topic'>
+  readonly gather: Gather
   readonly report: () => GatewayReport
   readonly fillSocket: string | null
 }
@@ -36,11 +36,24 @@ export class RequestWatch {
   readonly #options: OpenRequestsOptions
   /** Log index of the last change of any pool's servers. A stream of bans must not keep a gateway behind it. */
   #changedAt = 0
-  readonly #gather: Gather<RequestsQuestion, BusyEdges>
+  readonly #query: Query<RequestsQuestion, readonly GatewayRequests[]>
 
   constructor(options: OpenRequestsOptions) {
     this.#options = options
-    this.#gather = options.tree.topic(requestsTopic(question => this.#ofEdge(question)))
+    this.#query = options.gather.topic<RequestsQuestion, readonly GatewayRequests[]>({
+      isForMembers: true,
+      own: async question => [await this.#own(question)],
+      members: {
+        request: (body, { id }) => ({
+          method: 'POST',
+          path: REQUESTS_PATH,
+          body,
+          timeoutMs: ANSWER_MS,
+          parse: json => [{ ...(openRequests.parse(json).gateways[0] as Own), node: id }],
+        }),
+      },
+      edges: requestsOfEdges(ANSWER_MS, question => this.#ifBusy(question)),
+    })
   }
 
   /** Call it after each change of rules. */
@@ -50,55 +63,39 @@ export class RequestWatch {
   }
 
   async ask(question: RequestsQuestion, token: string | null): Promise<OpenRequests> {
-    const { book, node, tree } = this.#options
+    const { book, gather } = this.#options
     await book.current()
-    const body = { ...question, index: question.index ?? this.#changedAt }
-    const own = (): Promise<Own> => this.#own(body)
-    if (question.index !== undefined) return summed([{ node: node.status().id, ...(await own()) }])
-    if (tree.isEdge)
-      return summed([
-        { node: node.status().id, ...blocked('it does not reach the other gateways') },
-      ])
-    const gathering = tree.hasEdges() ? this.#gather(body, ANSWER_MS) : NOTHING_GATHERED
-    const answers = await askAll<Own>(this.#options, {
-      method: 'POST',
-      path: REQUESTS_PATH,
-      body,
-      token,
-      timeoutMs: ANSWER_MS,
-      parse: json => openRequests.parse(json).gateways[0] as Own,
-      own,
-      failed: ({ status, message }) =>
-        blocked(
-          status === 404
-            ? 'it runs a version before 1.2'
-            : `its agent does not answer (${message}), and its nginx may still send requests`,
-        ),
-    })
-    const group = book.all(POOL).get(question.pool)?.group
-    const concerned = answers.filter(({ member }) => book.groups.isIn(member.id, group))
-    const edges = await gathering
-    const silent = edges.silent.filter(name => book.groups.isIn(name, group))
-    const gateways = [
-      ...concerned.map(({ member, value }) => ({ ...value, node: member.id })),
-      ...(edges.value === null ? [] : rowsOfEdges(edges.value)),
-    ]
-    return { ...summed(gateways), ...(silent.length > 0 && { silentEdges: namesText(silent) }) }
+    if (question.index !== undefined) return summed([await this.#own(question)])
+    const { responses, isCutOff } = await this.#query(
+      { ...question, index: this.#changedAt },
+      { token, among: name => this.#serves(name, question.pool) },
+    )
+    if (isCutOff)
+      return summed([{ node: gather.self, ...blocked('it does not reach the other gateways') }])
+    // An edge may be off for days, so a drain names it and does not wait for it.
+    const offline = responses.find(({ silence }) => silence?.reason === 'edge-offline')
+    const gateways = responses.filter(each => each !== offline).flatMap(rowsOf)
+    return { ...summed(gateways), ...(offline && { silentEdges: namesText(offline.nodes) }) }
   }
 
-  async #ofEdge(question: RequestsQuestion): Promise<GatewayRequests | null> {
-    const { book, node } = this.#options
-    const { id } = node.status()
+  #serves(gateway: string, pool: string): boolean {
+    const { book } = this.#options
+    return book.groups.isIn(gateway, book.all(POOL).get(pool)?.group)
+  }
+
+  async #ifBusy(question: RequestsQuestion): Promise<GatewayRequests | null> {
+    const { book, gather } = this.#options
     await book.current()
-    if (!book.groups.isIn(id, book.all(POOL).get(question.pool)?.group)) return null
+    if (!this.#serves(gather.self, question.pool)) return null
     const own = await this.#own(question)
-    return isIdle(own) ? null : { ...own, node: id }
+    return isIdle(own) ? null : own
   }
 
-  #own(question: RequestsQuestion): Promise<Own> {
-    return this.#count(question).catch(error =>
+  async #own(question: RequestsQuestion): Promise<GatewayRequests> {
+    const own = await this.#count(question).catch(error =>
       blocked(`cannot count its connections: ${messageOf(error)}`),
     )
+    return { node: this.#options.gather.self, ...own }
   }
 
   async #count({ pool, servers, index = 0 }: RequestsQuestion): Promise<Own> {
@@ -132,6 +129,16 @@ export class RequestWatch {
     const whole = withRegistered(pool, here.all(REGISTERED).get(name))
     return usableServers(whole, here.all(HEALTH).get(name)).map(({ address }) => address)
   }
+}
+
+function rowsOf(response: GatewayResponse<readonly GatewayRequests[]>): readonly GatewayRequests[] {
+  const { nodes, value, silence } = response
+  if (silence === null) return value
+  const obstacle =
+    silence.reason === 'agent-too-old'
+      ? 'it runs a version before 1.2'
+      : `its agent does not answer (${silence.detail}), and its nginx may still send requests`
+  return nodes.map(node => ({ node, ...blocked(obstacle) }))
 }
 
 function blocked(obstacle: string): Own {

@@ -1,17 +1,20 @@
 /** The leader's questions to the gateways during a rollout. */
-import { messageOf } from '../../lib/error-message.ts'
 import { reasonLines } from '../../model/gateways/progress-text.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
+import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { parseHostPort } from '../../os/sockets.ts'
-import type { SendToAgent } from '../../platform/agent-client.ts'
-import { askOne, type Members } from '../../platform/gather/members.ts'
-import { edgeAddress } from '../../platform/gather/tree.ts'
+import type { Gather } from '../../platform/gather/gather.ts'
+import {
+  byRole,
+  type GatewayRequest,
+  type Outcome,
+  type Query,
+} from '../../platform/gather/topic.ts'
 import { SETTLE_SECONDS } from '../traffic/feature.ts'
 import { Attendance } from './attendance.ts'
 import { Comparison, type Reading } from './comparison.ts'
-import type { EdgeRanks } from './edge-ranks.ts'
+import { type RankQuestion, rankingOf, type Standing, standingOfEdges } from './edge-ranks.ts'
 import { STEP_SECONDS } from './pace.ts'
 import { type Probed, probeAll, probedAt } from './probes.ts'
 import { isServing, SAMPLE_PATH, type Sample, type Span, sample, siteFaults } from './sample.ts'
@@ -19,19 +22,18 @@ import { StageWatch, type Verdict } from './stage-watch.ts'
 import { type Candidate, ranked } from './stages.ts'
 import type { StoredRollout } from './store.ts'
 
-export interface ObserverOptions extends Members {
+export interface ObserverOptions {
+  readonly gather: Gather
+  readonly node: Pick<NodeApi<never, unknown>, 'status'>
   readonly clock: Pick<Clock, 'now' | 'wallMs'>
-  own(rollout: StoredRollout, spans: readonly Span[], askedAt: number): Promise<Sample>
+  /** @param id of a rollout */
+  own(id: number, spans: readonly Span[], askedAt: number): Promise<Sample>
+  ownStanding(question: RankQuestion): Promise<Standing>
   /** for agents that do not authenticate each other */
   token(): string | null
-  readonly edges: {
-    readonly ranks: Pick<EdgeRanks, 'of'>
-    readonly send: SendToAgent
-    has(node: string): boolean
-  }
 }
 
-/** A text says why a member has given none. */
+/** A text says why a gateway has given none. */
 export type Samples = ReadonlyMap<string, Sample | string>
 
 /** Whether a changed gateway runs the change. @param known faults of sites that unchanged gateways have too */
@@ -62,9 +64,15 @@ const AFTERMATH_SECONDS = 3
 
 export class Observer {
   readonly #options: ObserverOptions
+  readonly #askRanks: Query<RankQuestion, Sample, Standing>
 
   constructor(options: ObserverOptions) {
     this.#options = options
+    this.#askRanks = options.gather.topic<RankQuestion, Sample, Standing>({
+      own: ({ id, span, now }) => options.own(id, [span], now),
+      members: { request: ({ id, span, now }) => sampleRequest(id, [span], now) },
+      edges: standingOfEdges(options.ownStanding),
+    })
   }
 
   /** The first second that the gateways have not counted to its end. */
@@ -78,27 +86,16 @@ export class Observer {
     spans: readonly Span[],
     withProbes = false,
   ): Promise<Samples> {
-    const { clock, own, token, edges } = this.#options
+    const { gather, clock, own, token } = this.#options
     const now = Math.round(clock.wallMs())
-    const query = `id=${rollout.id}&spans=${spans.map(span => span.join('-')).join()}&now=${now}`
-    const survey = {
-      path: `${SAMPLE_PATH}?${query}${withProbes ? '&probe=1' : ''}`,
+    const request = {
+      ...sampleRequest(rollout.id, spans, now, withProbes),
       token: token(),
-      timeoutMs: withProbes ? ASK_TO_PROBE_MS : ASK_MS,
-      parse: (json: unknown): Sample | string => sample.parse(json),
-      own: () => own(rollout, spans, now),
-      failed: (failure: Error) => `its agent does not answer: ${messageOf(failure)}`,
-    }
-    const askNode = async (node: string): Promise<Sample | string> => {
-      const member = this.#member(node)
-      if (member !== undefined) return askOne(this.#options, member, survey)
-      const toEdge = { ...this.#options, send: edges.send }
-      return edges.has(node) ? askOne(toEdge, edgeAddress(node), survey) : 'it is no member'
+      own: () => own(rollout.id, spans, now),
     }
     const answers = nodes.map(async node => {
-      const answer = await askNode(node)
-      const isOther = typeof answer !== 'string' && answer.node !== node
-      return [node, isOther ? `${answer.node} answers at its address` : answer] as const
+      const outcome = await gather.ask(node, request)
+      return [node, outcome === null ? 'it is no member' : sampleOrReason(outcome)] as const
     })
     return new Map(await Promise.all(answers))
   }
@@ -108,23 +105,21 @@ export class Observer {
     rollout: StoredRollout,
     nodes: readonly string[],
   ): Promise<{ readonly serving: string[]; readonly unfit: string[]; readonly gateways: number }> {
-    const { id: leader } = this.#options.node.status()
+    const { gather, clock, token } = this.#options
     const end = this.settled
-    const span: Span = [end - RECENT_SECONDS, end]
-    const { edges, clock } = this.#options
-    const isMember = (node: string): boolean => this.#member(node) !== undefined
-    const [ofMembers, ofEdges] = await Promise.all([
-      this.ask(rollout, nodes.filter(isMember), [span]),
-      edges.ranks.of(
-        nodes.filter(node => !isMember(node)),
-        rollout.id,
-        span,
-        Math.round(clock.wallMs()),
+    const wanted = new Set(nodes)
+    const { members, edges } = byRole(
+      await this.#askRanks(
+        { id: rollout.id, span: [end - RECENT_SECONDS, end], now: Math.round(clock.wallMs()) },
+        { token: token(), among: node => wanted.has(node) },
       ),
-    ])
-    const samples = [...ofMembers]
+    )
+    const ofEdges = rankingOf(edges, rollout.id)
+    const samples = members.map(each => [each.nodes[0], sampleOrReason(each)] as const)
     const candidates = samples.flatMap(([node, own]) =>
-      typeof own === 'string' || !isServing(own) ? [] : candidateOf(own, rollout, node === leader),
+      typeof own === 'string' || !isServing(own)
+        ? []
+        : candidateOf(own, rollout, node === gather.self),
     )
     const serving = ranked(candidates, rollout, ofEdges.scored)
     const unfit = samples
@@ -149,7 +144,7 @@ export class Observer {
     earlier: readonly StoredRollout[],
     goal: Goal,
   ): Promise<Watch> {
-    const attendance = new Attendance(rollout, this.#options.edges.has)
+    const attendance = new Attendance(rollout, node => this.#options.gather.roleOf(node) === 'edge')
     const from = this.settled + SETTLE_SECONDS
     const controls =
       others.length > CONTROLS_MAX
@@ -279,6 +274,29 @@ export class Watch {
     const compares = control && of === 'rules' && !expect.includes('redirects')
     return probeAll(probes, changed, (compares && (await probed(control.node))) || null)
   }
+}
+
+function sampleRequest(
+  id: number,
+  spans: readonly Span[],
+  now: number,
+  withProbes = false,
+): GatewayRequest<Sample> {
+  const query = `id=${id}&spans=${spans.map(span => span.join('-')).join()}&now=${now}`
+  return {
+    path: `${SAMPLE_PATH}?${query}${withProbes ? '&probe=1' : ''}`,
+    timeoutMs: withProbes ? ASK_TO_PROBE_MS : ASK_MS,
+    parse: json => sample.parse(json),
+    senderOf: ({ node }) => node,
+  }
+}
+
+function sampleOrReason({ value, silence }: Outcome<Sample>): Sample | string {
+  if (silence === null) return value
+  const { reason, status, detail } = silence
+  return reason === 'agent-error' && status === null
+    ? detail
+    : `its agent does not answer: ${detail}`
 }
 
 /** @param own with the traffic of the last `RECENT_SECONDS` */

@@ -23,13 +23,11 @@ import { isUnderWay, type PromoteRequest } from '../../model/rollouts/api-types.
 import type { Trial, Trials } from '../../model/rollouts/trials.ts'
 import { onBeat } from '../../os/beat.ts'
 import type { Cancel } from '../../os/clock.ts'
-import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { startClusterJob } from '../../platform/cluster-job.ts'
-import { gatewaysAmong } from '../../platform/gather/members.ts'
 import { cachedUntilChange, catchUp, type RecordFeed } from '../../platform/records.ts'
 import type { Agent } from '../feature.ts'
 import { Driver } from './driver.ts'
-import { EdgeRanks, type Standing } from './edge-ranks.ts'
+import type { RankQuestion, Standing } from './edge-ranks.ts'
 import { Moves } from './moves.ts'
 import { candidateOf, Observer } from './observer.ts'
 import { probedAt } from './probes.ts'
@@ -80,11 +78,9 @@ export class Rollouts {
   readonly #read: () => Promise<{ all: readonly StoredRollout[]; trial: Trial | null }>
 
   constructor(agent: Agent, { book, trials, feed, ...own }: RolloutsOptions) {
-    const { config, node, peers, clock, logger, tree, roster } = agent
+    const { config, node, peers, clock, logger, gather } = agent
     const gatewaysIn = (group: string | null): string[] =>
-      [...gatewaysAmong(node.status().members).map(({ id }) => id), ...roster.all().keys()].filter(
-        name => book.groups.isIn(name, group),
-      )
+      gather.names().filter(name => book.groups.isIn(name, group))
     this.#agent = agent
     this.#own = { ...own, config }
     this.#read = cachedUntilChange(feed, async () => {
@@ -96,14 +92,10 @@ export class Rollouts {
     const observer = new Observer({
       node,
       clock,
-      send: peers.send ?? sendToOperatorPort,
-      own: (rollout, spans, askedAt) => ownSample(this.#own, rollout, spans, askedAt),
+      gather,
+      own: (id, spans, askedAt) => this.sample(id, spans, askedAt),
+      ownStanding: question => this.#standing(question),
       token: () => (peers.send === null ? this.token : null),
-      edges: {
-        ranks: new EdgeRanks(config.nodeId, tree, (...question) => this.#standing(...question)),
-        send: tree.send,
-        has: name => roster.get(name) !== null,
-      },
     })
     this.#moves = moves
     this.driver = new Driver({
@@ -168,7 +160,7 @@ export class Rollouts {
   }
 
   /** Unlike `sample` it asks nothing of the leader, because all edges do this at once. */
-  async #standing(id: number, span: Span, askedAt: number): Promise<Standing> {
+  async #standing({ id, span, now: askedAt }: RankQuestion): Promise<Standing> {
     const find = async () => (await this.all()).find(each => each.id === id)
     const rollout = (await find()) ?? (await pause(RECORD_MS).then(find))
     const { stalenessMs } = this.#agent.node.status()

@@ -2,7 +2,6 @@
 import { cameThroughGateway } from '../../http/access.ts'
 import { refuse } from '../../http/reply.ts'
 import { messageOf } from '../../lib/error-message.ts'
-import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import { LedgerRefused } from '../../platform/ledger.ts'
 import { type Circumstances, OPENING_NAMES, SECURED } from '../../platform/openings.ts'
 import { type Agent, type Feature, untilStopping } from '../feature.ts'
@@ -15,10 +14,9 @@ const STORE_MS = 250
 export const SECURE = {
   routes: OPENING_ROUTES,
   start(agent, circumstances): Openings {
-    const { config, node, ledger, machine, peers } = agent
-    const send = peers.send ?? sendToOperatorPort
+    const { config, gather, ledger, machine } = agent
     const hasKeys = machine.kind === 'keys'
-    const openings = new Openings({ config, node, ledger, send, hasKeys, circumstances })
+    const openings = new Openings({ config, gather, ledger, hasKeys, circumstances })
     if (ledger.startsSecure) storeSettingAsLeader(agent, openings)
     return openings
   },

@@ -9,7 +9,8 @@
  */
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
-import { askAll, type Members } from '../../platform/gather/members.ts'
+import type { Gather } from '../../platform/gather/gather.ts'
+import type { Query } from '../../platform/gather/topic.ts'
 import type { Ledger } from '../../platform/ledger.ts'
 import {
   type Circumstances,
@@ -30,7 +31,8 @@ import {
   ownOpenings,
 } from './api-types.ts'
 
-interface OpeningsOptions extends Members {
+interface OpeningsOptions {
+  readonly gather: Gather
   readonly config: Config
   readonly ledger: Ledger
   readonly hasKeys: boolean
@@ -49,9 +51,16 @@ const PEER_INSECURE: OpeningProblem = {
 
 export class Openings {
   readonly #options: OpeningsOptions
+  readonly #query: Query<null, Omit<MemberOpenings, 'id'>, never>
 
   constructor(options: OpeningsOptions) {
     this.#options = options
+    this.#query = options.gather.topic({
+      own: () => ({ openings: this.own(), failure: null }),
+      members: {
+        request: () => ({ path: '/status', timeoutMs: STATUS_MS, parse: openingsInStatus }),
+      },
+    })
   }
 
   /** What is open, and matters on this node. */
@@ -118,18 +127,10 @@ export class Openings {
   }
 
   async #askMembers(token: string | null): Promise<MemberOpenings[]> {
-    const answers = await askAll<Omit<MemberOpenings, 'id'>>(this.#options, {
-      path: '/status',
-      token,
-      timeoutMs: STATUS_MS,
-      parse(json) {
-        const { version, openings = null } = memberStatus.parse(json)
-        return { openings, failure: openings === null ? `it runs ${version}` : null }
-      },
-      own: () => ({ openings: this.own(), failure: null }),
-      failed: ({ message }) => ({ openings: null, failure: message }),
-    })
-    return answers.map(({ member, value }) => ({ id: member.id, ...value }))
+    const { responses } = await this.#query(null, { token })
+    return responses.map(({ nodes: [id = ''], value, silence }) =>
+      silence === null ? { id, ...value } : { id, openings: null, failure: silence.detail },
+    )
   }
 
   #obstacle(members: readonly MemberOpenings[]): string | null {
@@ -162,4 +163,9 @@ export class Openings {
 
 function editsOf(names: readonly OpeningName[], closed: boolean) {
   return names.map(name => ({ name: CLOSED_PREFIX + name, value: closed ? '' : null }))
+}
+
+function openingsInStatus(json: unknown): Omit<MemberOpenings, 'id'> {
+  const { version, openings = null } = memberStatus.parse(json)
+  return { openings, failure: openings === null ? `it runs ${version}` : null }
 }

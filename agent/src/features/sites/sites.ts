@@ -45,7 +45,7 @@ type Order = Parameters<Gateways['compile']>[1]
 
 interface SitesOptions {
   readonly book: RuleBook
-  readonly gateways: Pick<Gateways, 'promptly' | 'compile' | 'edges'>
+  readonly gateways: Pick<Gateways, 'promptly' | 'compile' | 'ownErrors'>
   readonly certificates: SiteCertificates
   readonly prober: Prober
   readonly settings: Config['sites']
@@ -58,14 +58,12 @@ export class Sites {
   readonly certificates: SiteCertificates
   readonly prober: Prober
   readonly #gateways: SitesOptions['gateways']
-  readonly #ownErrors: SitesOptions['ownErrors']
   readonly settings: Config['sites']
   /** By site: since which log index it has needed no reload, as far as this agent has seen. */
   readonly #reloads = new Map<string, { site: Site; version: string; index: number }>()
 
   constructor({ book, gateways, certificates, prober, settings, ownErrors }: SitesOptions) {
-    this.#ownErrors = ownErrors
-    gateways.edges.ownErrors = ownErrors
+    gateways.ownErrors = ownErrors
     this.prober = prober
     this.book = book
     this.#gateways = gateways
@@ -94,9 +92,8 @@ export class Sites {
 
   /** @param token a client's: see `Gateways` */
   async survey(token: string | null): Promise<Survey> {
-    const [members, edges] = await Promise.all([
-      this.#gateways.promptly(token, this.#ownErrors()),
-      this.#gateways.edges.all(),
+    const [{ members, edges }] = await Promise.all([
+      this.#gateways.promptly(token),
       this.certificates.refresh(),
     ])
     return { stored: await this.stored(), members, edges }

@@ -7,7 +7,7 @@ import type { Json } from '../../lib/json-type.ts'
 import { groupByReason } from '../../model/gateways/progress-text.ts'
 import { BREAKDOWNS, DIMENSIONS, RANGES } from '../../model/traffic/api-types.ts'
 import { edgeProblems, edgeProblemsOf, mergeEdgeProblems } from '../../model/traffic/problems.ts'
-import type { Topic } from '../../platform/gather/tree.ts'
+import type { MergedEdges } from '../../platform/gather/topic.ts'
 import { gatewayVerdict } from './health/gateway-health.ts'
 import { NoteSum } from './history/notes.ts'
 import { keyOf, OTHER, type Row } from './history/types.ts'
@@ -86,14 +86,16 @@ const question = z.object({
   now: z.number(),
 })
 
-export type EdgeQuestion = Query & { readonly now: number }
+/** `now`: Unix ms by the clock of the member that asks. */
+export type TimedQuery = Query & { readonly now: number }
 
 /** @param own null: the question is not about this edge */
-export function trafficTopic(
-  own: (question: EdgeQuestion) => Promise<EdgePart | null>,
-): Topic<EdgeQuestion, EdgePart | null> {
+export function trafficOfEdges(
+  own: (question: TimedQuery) => Promise<EdgePart | null>,
+): MergedEdges<TimedQuery, EdgePart, EdgePart | null> {
   return {
     name: 'traffic',
+    timeoutMs: 3_000,
     question: json => question.parse(json),
     own,
     parse: (json, names) => (json === null ? null : parseEdgePart(json, new Set(names))),
@@ -102,6 +104,7 @@ export function trafficTopic(
         answers.flatMap(answer => answer ?? []),
         query,
       ),
+    unpack: (value, names) => (value === null ? [] : [{ value, names }]),
   }
 }
 

@@ -7,7 +7,6 @@ import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { GatewayReport } from '../../model/gateways/report.ts'
 import { hasMaster } from '../../model/gateways/state.ts'
 import { serving } from '../../model/traffic/problems.ts'
-import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { Agent, Feature } from '../feature.ts'
 import { probeServers } from '../pools/feature.ts'
 import { type Catalog, catalogOf } from './catalog.ts'
@@ -34,7 +33,7 @@ export interface Needs {
 export const TRAFFIC: Feature<FleetTraffic, Needs> = {
   routes: TRAFFIC_ROUTES,
   start(agent, needs) {
-    const { config, node, peers, tree, roster, clock, logger } = agent
+    const { config, gather, tree, clock, logger } = agent
     const gateway = config.nodes.find(({ id }) => id === config.nodeId)?.gateway ?? null
     const catalog = catalogOf(needs.rules, tree.isEdge)
     const file = config.inMemory ? null : join(config.raftDir, 'traffic/history.sqlite')
@@ -51,10 +50,7 @@ export const TRAFFIC: Feature<FleetTraffic, Needs> = {
     const { directory } = config.traffic
     return new FleetTraffic({
       ...shared,
-      node,
-      tree,
-      isEdge: name => roster.get(name) !== null,
-      send: peers.send ?? sendToOperatorPort,
+      gather,
       hasNginx: (gateway ?? config.edge.socket ?? directory) !== null,
       intake: new Intake({ ...shared, directory, logger }),
     })

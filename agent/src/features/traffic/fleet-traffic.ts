@@ -13,23 +13,15 @@
  * What must never happen: a silent gateway looks like one without requests; a limited token learns of somebody else's traffic;
  * memory or disk grow with what visitors send; the agent's event loop waits for the history.
  */
-import { setTimeout as pause } from 'node:timers/promises'
-import { messageOf } from '../../lib/error-message.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
 import type { Range } from '../../model/traffic/api-types.ts'
 import type { ServingProblem } from '../../model/traffic/problems.ts'
-import type { MemberStatus } from '../../node/node-api.ts'
 import type { Clock } from '../../os/clock.ts'
 import { finishInTurns } from '../../os/turns.ts'
-import {
-  askAgent,
-  gatewaysAmong,
-  MemberFailed,
-  type Members,
-} from '../../platform/gather/members.ts'
-import { type Gather, NOTHING_GATHERED, type Tree } from '../../platform/gather/tree.ts'
+import type { Gather } from '../../platform/gather/gather.ts'
+import { type Query as AskGateways, byRole, type Silence } from '../../platform/gather/topic.ts'
 import { type Catalog, groupsOf, withCanaries } from './catalog.ts'
-import { type EdgePart, type EdgeQuestion, edgePartOf, trafficTopic } from './edge-part.ts'
+import { type EdgePart, edgePartOf, type TimedQuery, trafficOfEdges } from './edge-part.ts'
 import type { Monitor } from './health/monitor.ts'
 import type { History } from './history/history.ts'
 import type { Reading } from './history/types.ts'
@@ -40,11 +32,9 @@ import type { Totals } from './totals.ts'
 import { type Query, View } from './view.ts'
 import { spanWindow, windowOf } from './window.ts'
 
-export interface TrafficOptions extends Members {
+export interface TrafficOptions {
   readonly clock: Pick<Clock, 'wallMs'>
-  readonly tree: Pick<Tree, 'isEdge' | 'hasEdges' | 'topic'>
-  /** whether the roster has this name */
-  isEdge(name: string): boolean
+  readonly gather: Gather
   readonly hasNginx: boolean
   readonly history: Pick<History, 'read'>
   readonly monitor: Monitor
@@ -67,7 +57,6 @@ const REUSE_MS_MAX = 4_000
 /** Different questions that are being answered, or were just now. */
 export const QUESTIONS_MAX = 64
 const PART_MS = 4_000
-const EDGES_MS = 3_000
 /** A member that gave no response the last time is waited for so long. Its question goes on, and shows when it is back. */
 const PATIENCE_MS = 300
 /** A smaller difference between two clocks cannot be told from the time that a question takes. */
@@ -79,15 +68,27 @@ export class FleetTraffic {
   readonly intake: TrafficOptions['intake']
   readonly #options: TrafficOptions
   readonly #replies = new Map<string, Promise<string>>()
-  readonly #silent = new Set<string>()
-  readonly #gather: Gather<EdgeQuestion, EdgePart | null>
+  readonly #ask: AskGateways<TimedQuery, Part, EdgePart>
 
   constructor(options: TrafficOptions) {
     this.#options = options
     this.monitor = options.monitor
     this.totals = options.totals
     this.intake = options.intake
-    this.#gather = options.tree.topic(trafficTopic(question => this.#ownEdgePart(question)))
+    this.#ask = options.gather.topic<TimedQuery, Part, EdgePart>({
+      isForMembers: true,
+      own: ({ now, ...query }) => this.ownPart(query, now),
+      members: {
+        request: ({ now, ...query }) => ({
+          path: `${PART_PATH}?${parametersOf(query)}&now=${now}`,
+          timeoutMs: 2 * PART_MS,
+          parse: part.parse,
+          senderOf: ({ node }) => node,
+        }),
+        patience: { firstMs: PART_MS, againMs: PATIENCE_MS },
+      },
+      edges: trafficOfEdges(question => this.#ownEdgePart(question)),
+    })
   }
 
   async viewOf(scopes: Query['scopes']): Promise<View> {
@@ -96,13 +97,11 @@ export class FleetTraffic {
 
   /** Null unless the query names a gateway or a group that does not exist. */
   async faultOf({ gateway, group }: Query): Promise<string | null> {
-    const { node, isEdge, catalog } = this.#options
+    const { gather, catalog } = this.#options
     if (group !== undefined && !(await catalog()).groups?.names.includes(group))
       return 'group: must name a group; see "raft-nginx group list"'
-    if (gateway === undefined || node.status().members.some(({ id }) => id === gateway)) return null
-    return isEdge(gateway)
-      ? null
-      : 'gateway: must name a member or an edge; see "raft-nginx gateway list"'
+    if (gateway === undefined || gather.roleOf(gateway) !== null) return null
+    return 'gateway: must name a member or an edge; see "raft-nginx gateway list"'
   }
 
   /**
@@ -129,14 +128,14 @@ export class FleetTraffic {
 
   /** @param askedAt Unix ms by the clock of the member that asks */
   async ownPart(query: Query, askedAt: number): Promise<Part> {
-    const { node, clock, history, monitor, totals, intake } = this.#options
+    const { gather, clock, history, monitor, totals, intake } = this.#options
     const hasNginx = this.#options.hasNginx || monitor.nginx !== 'unknown'
     const now = Math.abs(clock.wallMs() - askedAt) < SKEW_MS_MIN ? askedAt : clock.wallMs()
     const view = await this.viewOf(query.scopes)
     const window = windowOf(query.range, now, query.by === undefined)
     return {
       ...(await history.read({ ...view.selectionOf(query, totals.siteNames()), window })),
-      node: node.status().id,
+      node: gather.self,
       nginx: monitor.nginx,
       hasNginx,
       uncounted: hasNginx ? intake.problem : null,
@@ -181,67 +180,28 @@ export class FleetTraffic {
   }
 
   async #survey(query: Query, token: string | null): Promise<Survey> {
-    const { node, tree, clock } = this.#options
-    const now = clock.wallMs()
+    const now = this.#options.clock.wallMs()
     const catalog = await this.#options.catalog()
-    const isAsked = (id: string): boolean => isAmong(query, id, catalog)
-    if (tree.isEdge) {
-      const parts = isAsked(node.status().id) ? [await this.ownPart(query, now)] : []
-      const silent = [{ node: 'all other gateways', reason: 'this edge does not reach a leader' }]
-      return { query, now, catalog, parts, silent, edges: null }
-    }
-    const members = gatewaysAmong(node.status().members).filter(({ id }) => isAsked(id))
-    const isOfMember = query.gateway !== undefined && !this.#options.isEdge(query.gateway)
-    const [gathered, ...answers] = await Promise.all([
-      tree.hasEdges() && !isOfMember ? this.#gather({ ...query, now }, EDGES_MS) : NOTHING_GATHERED,
-      ...members.map(member =>
-        this.#partOf(member, query, { now, token }).catch((error: unknown) => ({
-          node: member.id,
-          reason: reasonOf(error),
-        })),
-      ),
-    ])
-    const parts = answers.flatMap(answer => ('reason' in answer ? [] : answer))
-    const silent: Survey['silent'][number][] = answers.flatMap(answer =>
-      'reason' in answer ? answer : [],
+    const among = (id: string): boolean => isAmong(query, id, catalog)
+    const gathered = await this.#ask({ ...query, now }, { token, among })
+    const silent = gathered.responses.flatMap(({ nodes, silence }) =>
+      silence === null ? [] : { node: namesText(nodes), reason: reasonOf(silence) },
     )
-    const off = gathered.silent.filter(isAsked)
-    if (off.length > 0)
-      silent.push({ node: namesText(off), reason: 'off, cut off from the core, or too slow' })
-    const edges = gathered.value && { ...gathered.value, names: gathered.answered.filter(isAsked) }
-    return { query, now, catalog, parts, silent, edges }
+    if (gathered.isCutOff)
+      silent.push({ node: 'all other gateways', reason: 'this edge does not reach a leader' })
+    const { members, edges } = byRole(gathered)
+    const parts = members.flatMap(({ value }) => value ?? [])
+    const [sum = null] = edges.flatMap(({ value, nodes }) =>
+      value ? { ...value, names: nodes } : [],
+    )
+    return { query, now, catalog, parts, silent, edges: sum }
   }
 
-  async #ownEdgePart({ now, ...query }: EdgeQuestion): Promise<EdgePart | null> {
-    const { id } = this.#options.node.status()
+  async #ownEdgePart({ now, ...query }: TimedQuery): Promise<EdgePart | null> {
+    const { self: id } = this.#options.gather
     const catalog = await this.#options.catalog()
     if (!isAmong(query, id, catalog)) return null
     return edgePartOf(await this.ownPart(query, now), groupsOf(catalog, id), query)
-  }
-
-  async #partOf(
-    member: MemberStatus,
-    query: Query,
-    { now, token }: { readonly now: number; readonly token: string | null },
-  ): Promise<Part> {
-    const { node, send } = this.#options
-    const path = `${PART_PATH}?${parametersOf(query)}&now=${now}`
-    const asked =
-      member.id === node.status().id
-        ? this.ownPart(query, now)
-        : askAgent(send, member, { path, token, timeoutMs: 2 * PART_MS, parse: part.parse })
-    const waitMs = this.#silent.has(member.id) ? PATIENCE_MS : PART_MS
-    asked.then(
-      () => this.#silent.delete(member.id),
-      () => {},
-    )
-    const answered = new AbortController()
-    const late = pause(waitMs, null, { signal: answered.signal })
-    const found = await Promise.race([asked, late]).finally(() => answered.abort())
-    if (found === null) this.#silent.add(member.id)
-    if (found === null) throw new MemberFailed('no response in time')
-    if (found.node !== member.id) throw new Error(`${found.node} answers at its address`)
-    return found
   }
 }
 
@@ -265,9 +225,9 @@ function parametersOf({ scopes, ...rest }: Query): string {
     .join('&')
 }
 
-function reasonOf(error: unknown): string {
-  if (!(error instanceof MemberFailed)) return messageOf(error)
-  if (error.status === null) return `its agent does not answer: ${error.message}`
-  if (error.status === 404) return 'it runs a version before 1.2, which counts no traffic'
-  return `it answers ${error.status}: ${error.message}`
+function reasonOf({ reason, status, detail }: Silence): string {
+  if (reason === 'edge-offline') return 'off, cut off from the core, or too slow'
+  if (reason === 'agent-too-old') return 'it runs a version before 1.2, which counts no traffic'
+  if (reason !== 'agent-error') return `its agent does not answer: ${detail}`
+  return status === null ? detail : `it answers ${status}: ${detail}`
 }

@@ -3,7 +3,8 @@ import { z } from 'zod'
 import type { MemberStatus } from '../../node/node-api.ts'
 import { NOTICE } from '../../node/notices.ts'
 import { sendToOperatorPort } from '../../platform/agent-client.ts'
-import { askAgent, gatewaysAmong } from '../../platform/gather/members.ts'
+import { isGateway } from '../../platform/gather/gather.ts'
+import { askAgent } from '../../platform/gather/members.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import { type LedgerEdit, WITHOUT_NGINX } from '../../raft/ledger.ts'
 import type { NodeId } from '../../raft/types.ts'
@@ -118,6 +119,6 @@ export class HandBack {
       const linked = status.links.filter(({ connected }) => connected).map(({ peer }) => peer)
       return reached.every(({ id }) => id === gateway.id || linked.includes(id)) ? [gateway.id] : []
     }
-    return (await Promise.all(gatewaysAmong(reached).map(ifFit))).flat()
+    return (await Promise.all(reached.filter(isGateway).map(ifFit))).flat()
   }
 }

@@ -1,6 +1,5 @@
-/** Asks the agents of the members for something that is not in the log, such as the state of their nginx. */
+/** One HTTP request to one agent. For a question to gateways, use gather.ts. */
 import { messageOf } from '../../lib/error-message.ts'
-import type { MemberStatus, NodeApi } from '../../node/node-api.ts'
 import { codeOf } from '../../os/files.ts'
 import {
   type AgentAddress,
@@ -9,12 +8,7 @@ import {
   sendToOperatorPort,
 } from '../agent-client.ts'
 
-export interface Members {
-  readonly node: Pick<NodeApi<never, unknown>, 'status'>
-  readonly send: SendToAgent
-}
-
-export interface Question<Value> {
+export interface AgentQuestion<Value> {
   /** Default: GET. */
   readonly method?: 'GET' | 'POST'
   readonly path: string
@@ -24,14 +18,6 @@ export interface Question<Value> {
   readonly timeoutMs: number
   /** Checks the JSON of a response with status 200. */
   parse(json: unknown): Value
-}
-
-/** A question to which every member has a result. */
-export interface Survey<Value> extends Question<Value> {
-  /** The result of this node, which needs no request. */
-  own(): Value | Promise<Value>
-  /** The result of a member that has given none. */
-  failed(failure: MemberFailed): Value
 }
 
 /** The message says why, for an operator. */
@@ -46,45 +32,11 @@ export class MemberFailed extends Error {
   }
 }
 
-/** The members that are gateways, or may be: all but those with the setting `without_nginx`. */
-export function gatewaysAmong<Member extends Pick<MemberStatus, 'withoutNginx'>>(
-  members: readonly Member[],
-): Member[] {
-  return members.filter(({ withoutNginx }) => !withoutNginx)
-}
-
-/**
- * Asks all members at the same time, so a silent one delays the result by `timeoutMs` at most.
- * @param among chooses the members. Default: the gateways
- */
-export function askAll<Value>(
-  members: Members,
-  survey: Survey<Value>,
-  among: (all: readonly MemberStatus[]) => readonly MemberStatus[] = gatewaysAmong,
-): Promise<{ readonly member: MemberStatus; readonly value: Value }[]> {
-  return Promise.all(
-    among(members.node.status().members).map(async member => ({
-      member,
-      value: await askOne(members, member, survey),
-    })),
-  )
-}
-
-/** Like `askAll`, for one member or edge, which may be this node. */
-export async function askOne<Value>(
-  { node, send }: Members,
-  member: AgentAddress & { readonly id: string },
-  survey: Survey<Value>,
-): Promise<Value> {
-  if (member.id === node.status().id) return survey.own()
-  return askAgent(send, member, survey).catch(survey.failed)
-}
-
 /** @throws MemberFailed */
 export async function askAgent<Value>(
   send: SendToAgent,
   to: AgentAddress,
-  question: Question<Value>,
+  question: AgentQuestion<Value>,
 ): Promise<Value> {
   const { method = 'GET', path, token, timeoutMs } = question
   if (to.address === '') throw new MemberFailed('it has not connected to the cluster yet')

@@ -1,13 +1,10 @@
 /**
- * The tree of edges, as features see it (`Agent.tree`). No feature sends a request to each edge: it sends one question down
- * the tree, and each tier merges the responses.
- *
- *     const gather = tree.topic({ name: 'load', question, own, parse, merge })          // at start, on every host
- *     const { value, silent } = await gather({ minutes: 5 }, 2_000)                     // on a member or on an edge
+ * The tree of edges, as features see it (`Agent.tree`); `edges/` implements it. No feature sends a request to each edge:
+ * gather.ts sends one question down the tree, and each tier merges the responses.
  *
  * Feeders see questions, responses and notices, and a stolen feeder can invent them. So a question must change nothing, a response
  * must hold no secret, and `parse` must bound what it accepts. For anything else a voter sends a request to one edge with
- * `askAgent(tree.send, edgeAddress(NAME), …)`, which is encrypted from end to end.
+ * `Gather.ask`, which is encrypted from end to end.
  */
 import type { TLSSocket } from 'node:tls'
 import type { SendToAgent } from '../agent-client.ts'
@@ -16,7 +13,7 @@ import type { SendToAgent } from '../agent-client.ts'
 export const JOIN_PROTOCOL = 'raft-nginx-join'
 
 /** A kind of question. Questions and responses travel as JSON. */
-export interface Topic<Question, Answer> {
+export interface TreeTopic<Question, Answer> {
   /** On the wire: never change it. */
   readonly name: string
   /** Checks a question that has arrived. @throws if it is malformed */
@@ -35,7 +32,7 @@ export interface Topic<Question, Answer> {
   merge(answers: readonly Answer[], question: Question): Answer
 }
 
-export interface Gathered<Answer> {
+export interface TreeResult<Answer> {
   /** Null if no edge has answered. */
   readonly value: Answer | null
   /** The edges whose responses are in `value`, in order. */
@@ -48,13 +45,13 @@ export interface Gathered<Answer> {
  * Asks all edges. Resolves when all that are connected have answered, at the latest after `timeoutMs` (at most 30 s), and never
  * rejects. Each tier keeps a round trip and 100 ms of that time for itself, so give it 2 s or more.
  */
-export type Gather<Question, Answer> = (
+export type AskTree<Question, Answer> = (
   question: Question,
   timeoutMs: number,
-) => Promise<Gathered<Answer>>
+) => Promise<TreeResult<Answer>>
 
 /** Where an edge hangs in the tree. */
-export interface Place {
+export interface TreePosition {
   readonly parent: string
   /** The voter at the top of its branch. */
   readonly root: string
@@ -90,16 +87,19 @@ export interface Tree {
   readonly isEdge: boolean
   /** Whether the roster has an edge. */
   hasEdges(): boolean
+  /** Those of the roster, connected or not. @throws while a snapshot replaces the data */
+  edgeNames(): readonly string[]
+  inRoster(name: string): boolean
   /** Null on a member, and on an edge that is not connected. */
   parent(): string | null
   /** The edges that this host feeds now. */
   children(): readonly string[]
-  /** Lets this host answer and merge questions of a topic. A feeder that lacks the topic passes responses on unmerged. */
-  topic<Question, Answer>(topic: Topic<Question, Answer>): Gather<Question, Answer>
+  /** For gather.ts. Lets this host answer and merge questions of a topic. A feeder that lacks the topic passes responses on unmerged. */
+  topic<Question, Answer>(topic: TreeTopic<Question, Answer>): AskTree<Question, Answer>
   /** Sends a request through a tunnel: from a voter to one edge, or from an edge to a voter. */
   readonly send: SendToAgent
-  /** The edges that are connected now, by name. Only feeders are asked. */
-  places(timeoutMs: number): Promise<ReadonlyMap<string, Place>>
+  /** The edges that are connected now, by name. Only feeders are asked. Null: this edge is cut off, and cannot tell. */
+  positions(timeoutMs: number): Promise<ReadonlyMap<string, TreePosition> | null>
   /** @param channel on the wire: never change it. One listener for each */
   notices(channel: string, listener: NoticeListener): Notices
   /**
@@ -114,16 +114,18 @@ export function edgeAddress(name: string): { readonly id: string; readonly addre
   return { id: name, address: name }
 }
 
-export const NOTHING_GATHERED: Gathered<never> = { value: null, answered: [], silent: [] }
+export const NO_RESULT: TreeResult<never> = { value: null, answered: [], silent: [] }
 
 /** The tree of a cluster that cannot have edges. */
 export const NO_TREE: Tree = {
   isEdge: false,
   hasEdges: () => false,
+  edgeNames: () => [],
+  inRoster: () => false,
   parent: () => null,
   children: () => [],
-  topic: () => async () => NOTHING_GATHERED,
-  places: async () => new Map(),
+  topic: () => async () => NO_RESULT,
+  positions: async () => new Map(),
   onApplicant: () => {},
   send: () => Promise.reject(new Error('the cluster has no edges')),
   notices: () => ({ toParent: () => {}, toChild: () => {}, toChildren: () => {} }),

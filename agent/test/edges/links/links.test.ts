@@ -122,7 +122,7 @@ t.test('tunnels, questions and notices in a tree of two tiers', async t => {
     t.same((await fromVoter(null, LONG_MS)).silent, ['b', 'near'], 'b cannot answer for another')
 
     for (const { links } of [v2, b]) {
-      const places = await links.tree.places(LONG_MS)
+      const places = (await links.tree.positions(LONG_MS)) ?? new Map()
       t.equal(places.size, 5)
       t.has(places.get('a'), { parent: 'feeder', root: 'v1', depth: 2 })
       t.has(places.get('far'), { parent: 'v2', root: 'v2', depth: 1 })

@@ -3,6 +3,8 @@ import { Certificates } from '../../../src/features/certificates/certificates.ts
 import type { LocalOptions } from '../../../src/features/certificates/local-gateway.ts'
 import type { ChangeFeed } from '../../../src/machine/kv/change-feed.ts'
 import { SystemClock } from '../../../src/os/clock.ts'
+import { sendToOperatorPort } from '../../../src/platform/agent-client.ts'
+import { gatherOf } from '../../platform/gather-fixture.ts'
 
 /** For an HTTP server in a test: it orders nothing, and has no nginx. */
 export function idleCertificates(
@@ -13,7 +15,10 @@ export function idleCertificates(
   const settings = { keyFile: join(directory, 'certificates.key'), dnsHook: null, files: false }
   const logger = { info: () => {}, warn: () => {}, error: () => {} }
   const clock = new SystemClock()
-  return new Certificates({ settings, node, sendToPeer: null, fill: null, clock, logger }, feed, {
+  const gather = gatherOf({ node, send: sendToOperatorPort })
+  const placement = () => Promise.reject(new Error('it has no edges'))
+  const options = { settings, node, gather, placement, sendToPeer: null, fill: null, clock, logger }
+  return new Certificates(options, feed, {
     isOpen: () => true,
     followsOpenKeys: () => true,
   })

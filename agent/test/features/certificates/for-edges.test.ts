@@ -1,4 +1,5 @@
 /** Which private keys an edge can open, after each write of the leader. No process. */
+
 import type { KeyObject } from 'node:crypto'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
@@ -20,6 +21,7 @@ import { CertificateStore, issuedIn, put } from '../../../src/features/certifica
 import { parsedOrNull } from '../../../src/lib/parsed-or-null.ts'
 import type { Operation } from '../../../src/machine/kv/transaction.ts'
 import type { Labels } from '../../../src/model/rules/groups.ts'
+import { silent } from '../../../src/platform/gather/topic.ts'
 import { readKeyFile, StoreKey } from '../../../src/platform/key-file.ts'
 import { commit, Records } from '../../../src/platform/records.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
@@ -286,11 +288,12 @@ longTest(
   'the list counts the edges that a certificate is for, and names those that lack it',
   async t => {
     const { store, placement } = await withSites(t)
-    const reports = [
-      { names: ['eu1'], value: { lacking: [], problem: null } },
-      { names: ['eu2'], value: { lacking: ['eu.test'], problem: 'its\nzone is full' } },
-    ]
-    const { serving } = summaryOf(store.state, placement, reports, ['us1'])
+    const edge = { role: 'edge', silence: null } as const
+    const { serving } = summaryOf(store.state, placement, [
+      { ...edge, nodes: ['eu1'], value: { lacking: [], problem: null } },
+      { ...edge, nodes: ['eu2'], value: { lacking: ['eu.test'], problem: 'its\nzone is full' } },
+      { role: 'edge', nodes: ['us1'], ...silent('edge-offline', '') },
+    ])
     const blank = {
       state: 'issued',
       ordering: false,

@@ -1,7 +1,7 @@
 /** The word for a gateway's rules, its problems, and whom an agent asks. */
+
 import t, { type Test } from 'tap'
-import { EdgeGateways } from '../../../src/features/compiler/edge-gateways.ts'
-import { Gateways } from '../../../src/features/compiler/gateways.ts'
+import { Gateways, withoutSites } from '../../../src/features/compiler/gateways.ts'
 import { BEHIND_MS, type Facts, Reporter } from '../../../src/features/compiler/report.ts'
 import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
 import {
@@ -11,10 +11,11 @@ import {
 import { condition, NGINX_STOPPED } from '../../../src/model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
 import type { GatewayRules } from '../../../src/model/rules/compiled.ts'
-import { NO_TREE } from '../../../src/platform/gather/tree.ts'
+import type { SendToAgent } from '../../../src/platform/agent-client.ts'
 import { serve } from '../../http/harness.ts'
 import { request } from '../../http/raw-client.ts'
 import { MEMBERS, SimulatedNode } from '../../http/simulated-node.ts'
+import { gatherOf } from '../../platform/gather-fixture.ts'
 import { compilerWith, LATE, SETTLED } from './reports.ts'
 
 const ABSENT = {
@@ -91,15 +92,20 @@ function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
   t.teardown(() => node.machine.close())
   const asked = [] as string[]
   const time = { now: 0 }
+  const send: SendToAgent = async ({ address }, { method, headers }) => {
+    const id = MEMBERS.find(member => member.address === address)?.id ?? ''
+    asked.push(`${id} ${headers?.['X-Consul-Token']}`)
+    const rules = members.get(id)
+    if (rules === undefined) throw new Error('gone')
+    const status = rules === null && method === 'POST' ? 404 : 200
+    const body = rules === null ? {} : { node: id, rules: { ...rules, newer: 1 }, failure: '' }
+    return { status, headers: {}, body: JSON.stringify(body) }
+  }
   const gateways = new Gateways({
     node,
     clock: { now: () => time.now },
-    edges: new EdgeGateways({
-      self: 'node0',
-      tree: NO_TREE,
-      report: () => SETTLED,
-      groupsOf: () => [],
-    }),
+    gather: gatherOf({ node, send }),
+    groupsOf: () => [],
     local: {
       report: () => SETTLED,
       ownServers: async () => [],
@@ -107,22 +113,13 @@ function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
       latestIndex: async () => 7,
       compile: async () => {},
     },
-    async send({ address }, { method, headers }) {
-      const id = MEMBERS.find(member => member.address === address)?.id ?? ''
-      asked.push(`${id} ${headers?.['X-Consul-Token']}`)
-      const rules = members.get(id)
-      if (rules === undefined) throw new Error('gone')
-      const status = rules === null && method === 'POST' ? 404 : 200
-      const body = rules === null ? {} : { node: id, rules: { ...rules, newer: 1 }, failure: '' }
-      return { status, headers: {}, body: JSON.stringify(body) }
-    },
   })
   return { gateways, asked, time }
 }
 
 t.test('members that are old or down are named with the remedy', async t => {
   const { gateways } = fleetOf(t, new Map([['node1', null]]))
-  const all = await gateways.all(null)
+  const all = (await gateways.all({})).members.map(withoutSites)
   t.strictSame(
     all.map(({ failure }) => failure),
     ['', 'it runs a version before 1.2: upgrade it', 'its agent is down (gone): start it'],

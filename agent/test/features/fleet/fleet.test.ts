@@ -13,6 +13,7 @@ import type { SendToAgent } from '../../../src/platform/agent-client.ts'
 import { temporaryDirectory } from '../../cluster/harness.ts'
 import { serve } from '../../http/harness.ts'
 import { MEMBERS, SimulatedNode } from '../../http/simulated-node.ts'
+import { gatherOf } from '../../platform/gather-fixture.ts'
 import { bootstrap, create, send } from '../tokens/acl-requests.ts'
 
 const NOW = 1_800_000_005_000
@@ -23,7 +24,7 @@ function viewOf(t: Test, send: SendToAgent): FleetView {
   t.teardown(() => node.machine.close())
   return new FleetView({
     node,
-    send,
+    gather: gatherOf({ node, send }),
     cluster: 'c',
     machine: 'kv',
     version: '1',

@@ -1,9 +1,15 @@
 /** Edges without nginx and features that answer what `status`, the page and the commands that wait ask. */
-import { EdgeGateways } from '../../../src/features/compiler/edge-gateways.ts'
+
+import {
+  Gateways,
+  type GatewaysOptions,
+  type LocalGateway,
+} from '../../../src/features/compiler/gateways.ts'
 import { EdgesView, type EdgesViewOptions } from '../../../src/features/fleet/edges-view.ts'
 import type { OwnState } from '../../../src/features/fleet/outliers.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
 import type { Tree } from '../../../src/platform/gather/tree.ts'
+import { gatherOf } from '../../platform/gather-fixture.ts'
 import { SETTLED } from '../compiler/reports.ts'
 
 export interface LightState {
@@ -21,7 +27,7 @@ export function answerAsGateway(
   tree: Tree,
   state: () => LightState,
   parts: Partial<EdgesViewOptions> = {},
-): { readonly gateways: EdgeGateways; readonly view: EdgesView } {
+): { readonly gateways: Gateways; readonly view: EdgesView } {
   const report = (): GatewayReport => {
     const { index, rules } = state()
     const indexes = { latest: index, inForce: index, compiled: index, written: index }
@@ -53,10 +59,12 @@ export function answerAsGateway(
   }
   const groupsOf = (node: string): string[] => parts.groups?.groupsOf(node) ?? []
   const roster = { size: 0, get: () => null }
+  const gather = gatherOf({ self, tree })
+  const local = { report } as LocalGateway
   return {
-    gateways: new EdgeGateways({ self, tree, report, groupsOf }),
+    gateways: new Gateways({ gather, local, groupsOf } as GatewaysOptions),
     view: new EdgesView({
-      self,
+      gather,
       tree,
       own,
       roster,

@@ -1,8 +1,11 @@
 /** Rate limits and hits with edges, on simulated time. On real nginx: `scripts/bench rules --only error`. */
+
 import t from 'tap'
 import { ChildCaps } from '../../../src/features/limits/child-caps.ts'
-import { EdgeHits } from '../../../src/features/limits/edge-hits.ts'
+import { edgeHitsOf } from '../../../src/features/limits/edge-hits.ts'
+import type { Count } from '../../../src/model/njs-types.ts'
 import { MemoryTree } from '../../edges/memory-tree.ts'
+import { gatherOf } from '../../platform/gather-fixture.ts'
 import { type FleetShape, SimulatedFleet, VOTERS } from './simulated-fleet.ts'
 
 async function started(shape: FleetShape): Promise<SimulatedFleet> {
@@ -94,13 +97,11 @@ t.test('an edge is believed no more than its nginx can have counted', async t =>
 
 t.test('the hits of edges are summed', async t => {
   const tree = new MemoryTree()
-  const clock = { after: () => () => {} }
-  const hits = new EdgeHits(tree.add('node0'), clock, () => [['deny a', 100]])
-  new EdgeHits(tree.add('a', 'node0'), clock, () => [['deny a', 1]])
-  new EdgeHits(tree.add('b', 'a'), clock, () => [
-    ['deny a', 2],
-    ['limit b', 4],
-  ])
-  new EdgeHits(tree.add('liar', 'a'), clock, () => [['deny a', -7]])
-  t.strictSame(Object.fromEntries(await hits.all()), { 'deny a': 3, 'limit b': 4 })
+  const join = (self: string, parent: string | null, ...counts: Count[]) =>
+    edgeHitsOf(gatherOf({ self, tree: tree.add(self, parent) }), () => counts)
+  const hits = join('node0', null, ['deny a', 100])
+  join('a', 'node0', ['deny a', 1])
+  join('b', 'a', ['deny a', 2], ['limit b', 4])
+  join('liar', 'a', ['deny a', -7])
+  t.strictSame(Object.fromEntries(await hits()), { 'deny a': 3, 'limit b': 4 })
 })

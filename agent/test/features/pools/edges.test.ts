@@ -1,15 +1,17 @@
 /** Checks and drains with edges, without nginx. On real ones: test/features/edges/counts.process.ts. */
+
 import { pino } from 'pino'
 import t from 'tap'
 import {
   EdgeCheckers,
   type EdgeCheckersOptions,
 } from '../../../src/features/pools/edge-checkers.ts'
-import { requestsTopic, rowsOfEdges } from '../../../src/features/pools/edge-requests.ts'
+import { requestsOfEdges } from '../../../src/features/pools/edge-requests.ts'
 import { OwnChecks, type OwnChecksOptions } from '../../../src/features/pools/own-checks.ts'
 import { poolSchema } from '../../../src/features/pools/schema.ts'
 import { agreedSighting, type Sighting } from '../../../src/features/pools/sighting.ts'
 import { MemoryTree } from '../../edges/memory-tree.ts'
+import { gatherOf } from '../../platform/gather-fixture.ts'
 
 const logger = pino({ level: 'silent' })
 const A = '192.0.2.1:80'
@@ -112,12 +114,14 @@ t.test('without the core, an edge checks a pool whose requests fail', async t =>
 
 t.test('a drain names a few busy edges, and counts the others', async t => {
   const tree = new MemoryTree()
-  const gather = tree.add('node0').topic(requestsTopic(async () => null))
-  for (let at = 10; at < 40; at++) {
-    const busy = { node: `edge${at}`, open: { [A]: 1 }, obstacle: '' }
-    tree.add(busy.node, 'node0').topic(requestsTopic(async () => (at % 2 ? busy : null)))
+  const join = (self: string, parent: string | null, isBusy: boolean) => {
+    const own = isBusy ? { node: self, open: { [A]: 1 }, obstacle: '' } : null
+    const edges = requestsOfEdges(1_000, async () => own)
+    return gatherOf({ self, tree: tree.add(self, parent) }).topic({ own: () => [], edges })
   }
-  const { value } = await gather({ pool: 'shop', servers: [A], index: 1 }, 1_000)
-  const nodes = value ? rowsOfEdges(value).map(({ node }) => node) : []
+  const query = join('node0', null, false)
+  for (let at = 10; at < 40; at++) join(`edge${at}`, 'node0', at % 2 === 1)
+  const { responses } = await query({ pool: 'shop', servers: [A], index: 1 })
+  const nodes = responses.flatMap(({ value }) => value?.map(({ node }) => node) ?? [])
   t.strictSame([nodes.length, nodes[0], nodes.at(-1)], [11, 'edge11', '5 more edges'])
 })

@@ -2,15 +2,15 @@ import type { Config } from '../../../src/config/config.ts'
 import { Openings } from '../../../src/features/secure/openings.ts'
 import { Ledger } from '../../../src/platform/ledger.ts'
 import { SimulatedNode } from '../../http/simulated-node.ts'
+import { gatherOf } from '../../platform/gather-fixture.ts'
 
 /** Those of a node with this configuration, in a cluster without tokens whose ledger is empty. */
 export function openingsOf(config: Config): Openings {
   const node = new SimulatedNode()
   return new Openings({
     config,
-    node,
+    gather: gatherOf({ node }),
     ledger: new Ledger(node, undefined, config.secure),
-    send: () => Promise.reject(new Error('the other members do not exist')),
     hasKeys: true,
     circumstances: () => ({
       hasTokens: false,

@@ -1,12 +1,13 @@
 /** The traffic of edges, over a tree in memory. */
+
 import t from 'tap'
-import { trafficTopic } from '../../../src/features/traffic/edge-part.ts'
+import { trafficOfEdges } from '../../../src/features/traffic/edge-part.ts'
 import type { FleetTraffic } from '../../../src/features/traffic/fleet-traffic.ts'
 import type { Query } from '../../../src/features/traffic/view.ts'
 import { trafficDetail, trafficOverview } from '../../../src/model/traffic/api-types.ts'
 import type { NodeStatus } from '../../../src/node/node-api.ts'
-import { NO_TREE } from '../../../src/platform/gather/tree.ts'
 import { MemoryTree } from '../../edges/memory-tree.ts'
+import { gatherOf } from '../../platform/gather-fixture.ts'
 import { catalogWith, countsOf, FakeGateway } from './fixtures.ts'
 
 const EDGES = Array.from({ length: 56 }, (_, at) => `edge${at + 10}`)
@@ -26,10 +27,9 @@ async function fleet() {
     if (id > 'edge57' && id !== 'node0') gateway.count(countsOf(6, 500), { site: 'blog.example' })
     if (id === 'edge10') gateway.nginx = { state: 'down', cause: 'its master is gone' }
     await gateway.after(4)
-    const status = () => ({ id, members: [{ id: 'node0' }] }) as unknown as NodeStatus
+    const status = () => ({ id, members: [{ id: 'node0' }], links: [] }) as unknown as NodeStatus
     const own = tree.add(id, id === 'node0' ? null : 'node0')
-    const isEdge = (name: string) => EDGES.includes(name)
-    services.set(id, gateway.service({ node: { status }, send: NO_TREE.send, tree: own, isEdge }))
+    services.set(id, gateway.service(gatherOf({ node: { status }, tree: own })))
   }
   tree.off.add('edge11').add('edge20')
   const ask = async (query: Partial<Query>, on = 'node0'): Promise<unknown> =>
@@ -73,11 +73,12 @@ t.test('edges count in every figure, with a bounded number of rows', async t => 
   t.notMatch(JSON.stringify(await ask({ scopes: ['site:shop.example'] })), 'blog')
   t.match(await ask({}, 'edge33'), { total: { requests: 33 }, missing: [{ node: 'all other' }] })
 
-  const sound = await tree.add('node1').topic(trafficTopic(async () => null))(
+  const edges = trafficOfEdges(async () => null)
+  const sound = await tree.add('node1').topic({ ...edges, own: () => null })(
     { range: '1m', scopes: null, gateway: 'edge10', now: 0 },
     1,
   )
-  const { parse } = trafficTopic(async () => null)
+  const { parse } = edges
   t.ok(parse(sound.value, ['edge10']))
   t.throws(() => parse(sound.value, ['edge12']), { message: /other edges/ })
   t.throws(() => parse({ ...sound.value, curve: [[-1]] }, ['edge10']), { message: /curve/ })

@@ -7,14 +7,14 @@ import type {
 } from '../../../src/features/traffic/catalog.ts'
 import { bucketOf } from '../../../src/features/traffic/collect/latency.ts'
 import { type Counts, noCounts, type Tally } from '../../../src/features/traffic/collect/tally.ts'
-import { FleetTraffic, type TrafficOptions } from '../../../src/features/traffic/fleet-traffic.ts'
+import { FleetTraffic } from '../../../src/features/traffic/fleet-traffic.ts'
 import { Monitor } from '../../../src/features/traffic/health/monitor.ts'
 import type { NginxVerdict } from '../../../src/features/traffic/health/nginx-watch.ts'
 import { Store } from '../../../src/features/traffic/history/store.ts'
 import { entriesOf, notesOf } from '../../../src/features/traffic/intake.ts'
 import { Totals } from '../../../src/features/traffic/totals.ts'
 import type { GatewayReport } from '../../../src/model/gateways/report.ts'
-import { NO_TREE } from '../../../src/platform/gather/tree.ts'
+import type { Gather } from '../../../src/platform/gather/gather.ts'
 
 export const A = '127.0.0.1:81'
 export const B = '127.0.0.1:82'
@@ -127,11 +127,9 @@ export class FakeGateway {
     return this.monitor.serving().problems.map(({ alert, detail }) => `${alert}: ${detail}`)
   }
 
-  service(members: Pick<TrafficOptions, 'node' | 'send'> & Partial<TrafficOptions>): FleetTraffic {
+  service(gather: Gather): FleetTraffic {
     return new FleetTraffic({
-      tree: NO_TREE,
-      isEdge: () => false,
-      ...members,
+      gather,
       clock: this.#clock,
       hasNginx: true,
       history: { read: async question => this.store.read(question) },

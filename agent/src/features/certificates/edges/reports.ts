@@ -1,27 +1,20 @@
 /** What the edges serve. Each says only what it lacks, so that 1,000 edges give one short answer. */
 import { z } from 'zod'
-import type { Roster } from '../../../edges/roster/roster.ts'
-import {
-  EDGE_IS_OFF,
-  groupByReason,
-  type NodesBehind,
-} from '../../../model/gateways/progress-text.ts'
-import { type Folded, folded } from '../../../platform/gather/fold.ts'
-import type { Gather, Tree } from '../../../platform/gather/tree.ts'
+import { EDGE_IS_OFF, groupByReason, type NodesBehind } from '../../../model/gateways/progress-text.ts'
+import type { Folded } from '../../../platform/gather/fold.ts'
+import { type EdgeResponse, type FoldedEdges, silentNames } from '../../../platform/gather/topic.ts'
 import { type CertificateList, type EdgesServing, neededReload } from '../api-types.ts'
 import type { LocalGateway } from '../local-gateway.ts'
 import { CERTIFICATES_MAX, type CertificateStore, type State } from '../store.ts'
 import {
   audiencesOfCertificates,
   audiencesOfEdge,
-  edgesLosingCertificate,
   type Placement,
   WITHOUT_SITE,
 } from './audiences.ts'
 
-const GATHER_MS = 3_000
 const PROBLEM_CHARS_MAX = 300
-const SITES_MAX = 2_000
+export const SITES_MAX = 2_000
 /** For each certificate. */
 const NAMES_SHOWN = 5
 const REASONS_SHOWN = 8
@@ -39,13 +32,12 @@ const edgeReport = z.object({
   /** Those of the question whose challenges it answers. Missing: it has no compiler. */
   sites: digests.optional(),
 })
-type Question = z.infer<typeof question>
+/** `sites`: digests of those that wait for an order. */
+export type ReportQuestion = z.infer<typeof question>
 export type EdgeReport = z.infer<typeof edgeReport>
 
 export interface EdgeReportsOptions {
   readonly self: string
-  readonly tree: Tree
-  readonly roster: Pick<Roster, 'all'>
   readonly store: Pick<CertificateStore, 'read'>
   readonly gateway: Pick<LocalGateway, 'reportAt'>
   readonly placement: () => Promise<Placement>
@@ -59,83 +51,50 @@ export interface EdgesSummary {
   readonly reloads: CertificateList['gateways']
 }
 
-export class EdgeReports {
-  readonly #options: EdgeReportsOptions
-  readonly #gather: Gather<Question, Folded<EdgeReport>>
-
-  constructor(options: EdgeReportsOptions) {
-    this.#options = options
-    this.#gather = options.tree.topic(
-      folded(options.self, {
-        name: 'certificates',
-        question: json => question.parse(json),
-        value: json => edgeReport.parse(json),
-        own: (asked, withinMs) => this.#own(asked, withinMs),
-      }),
-    )
+export function reportsOfEdges(
+  options: EdgeReportsOptions,
+): FoldedEdges<ReportQuestion, EdgeReport> {
+  return {
+    name: 'certificates',
+    timeoutMs: 3_000,
+    question: json => question.parse(json),
+    value: json => edgeReport.parse(json),
+    own: (asked, withinMs) => ownReport(options, asked, withinMs),
   }
+}
 
-  get hasEdges(): boolean {
-    return this.#options.tree.hasEdges()
-  }
-
-  /** Edges that are off are left out, and not waited for. @param sites digests of sites that wait for an order */
-  async ask(sites: readonly string[] = []): Promise<Folded<EdgeReport>> {
-    if (!this.hasEdges) return []
-    const { version: index } = await this.#options.store.read()
-    return (await this.#gather({ index, sites: sites.slice(0, SITES_MAX) }, GATHER_MS)).value ?? []
-  }
-
-  /** Null: the cluster has no edges, or has never had a certificate. */
-  async summary(state: State): Promise<EdgesSummary | null> {
-    if (!this.hasEdges || state.version === 0) return null
-    const { self, placement } = this.#options
-    const asked = { index: state.version, sites: [] }
-    const { value, silent } = await this.#gather(asked, GATHER_MS)
-    // An edge that is cut off still knows what it serves itself.
-    const own = silent.includes(self) ? [{ value: await this.#own(asked, 0), names: [self] }] : []
-    const others = silent.filter(name => name !== self)
-    return summaryOf(state, await placement(), [...(value ?? []), ...own], others)
-  }
-
-  /** The edges, also those that are off, that would lose a certificate if this site were removed. */
-  async dependingOn(id: string): Promise<string[]> {
-    const { roster, store, placement } = this.#options
-    const edges = [...roster.all().keys()].sort()
-    if (edges.length === 0) return []
-    const state = await store.read()
-    return edgesLosingCertificate(await placement(), state, { id, edges, now: Date.now() })
-  }
-
-  async #own({ index, sites }: Question, withinMs: number): Promise<EdgeReport> {
-    const { self, store, gateway, placement, waitApplied } = this.#options
-    if (!(await waitApplied(index, withinMs / 2))) return { lacking: null, problem: BEHIND }
-    const report = await gateway.reportAt(0)
-    const state = await store.read()
-    const rules = await placement()
-    const own = audiencesOfEdge(rules, self)
-    const served = new Set(report.served)
-    const lacking = [...audiencesOfCertificates(rules, state, Date.now())].flatMap(([name, of]) => {
-      const { fingerprint = '' } = state.certificates.get(name)?.issued ?? {}
-      return of.some(each => own.includes(each)) && !served.has(fingerprint) ? name : []
-    })
-    const matters = lacking.length > 0 || report.reload !== undefined
-    const answered = report.sites && new Set(report.sites)
-    return {
-      lacking,
-      problem: matters ? (report.problem?.slice(0, PROBLEM_CHARS_MAX) ?? null) : null,
-      ...(report.reload && { reload: report.reload }),
-      ...(answered && { sites: sites.filter(each => answered.has(each)) }),
-    }
+async function ownReport(
+  { self, store, gateway, placement, waitApplied }: EdgeReportsOptions,
+  { index, sites }: ReportQuestion,
+  withinMs: number,
+): Promise<EdgeReport> {
+  if (!(await waitApplied(index, withinMs / 2))) return { lacking: null, problem: BEHIND }
+  const report = await gateway.reportAt(0)
+  const state = await store.read()
+  const rules = await placement()
+  const own = audiencesOfEdge(rules, self)
+  const served = new Set(report.served)
+  const lacking = [...audiencesOfCertificates(rules, state, Date.now())].flatMap(([name, of]) => {
+    const { fingerprint = '' } = state.certificates.get(name)?.issued ?? {}
+    return of.some(each => own.includes(each)) && !served.has(fingerprint) ? name : []
+  })
+  const matters = lacking.length > 0 || report.reload !== undefined
+  const answered = report.sites && new Set(report.sites)
+  return {
+    lacking,
+    problem: matters ? (report.problem?.slice(0, PROBLEM_CHARS_MAX) ?? null) : null,
+    ...(report.reload && { reload: report.reload }),
+    ...(answered && { sites: sites.filter(each => answered.has(each)) }),
   }
 }
 
 export function summaryOf(
   state: State,
   placement: Placement,
-  reports: Folded<EdgeReport>,
-  silent: readonly string[],
+  responses: readonly EdgeResponse<EdgeReport>[],
 ): EdgesSummary {
+  const reports = responses.flatMap(({ value, nodes }) => (value ? { value, names: nodes } : []))
+  const silent = silentNames(responses)
   const edges = [...reports.flatMap(({ names }) => names), ...silent]
   const audiences = new Map(edges.map(name => [name, audiencesOfEdge(placement, name)]))
   const lacking = reports.map(({ value }) => value.lacking && new Set(value.lacking))

@@ -8,12 +8,10 @@ const LAGGARD_MS = 20_000
 /** What the gateways have said counts this long. */
 const FRESH_MS = 2_000
 
+export type ServedSites = Pick<GatewayReport, 'sites'> & { readonly node?: string }
+
 /** @param digests all that the gate looks for in the reports */
-type Reports = (
-  digests: readonly string[],
-) => Promise<
-  readonly (Pick<GatewayReport, 'sites'> & { readonly member?: { readonly id: string } })[]
->
+type Reports = (digests: readonly string[]) => Promise<readonly ServedSites[]>
 /** Whether a gateway is meant to serve the site with this id. */
 type IsFor = (node: string, site: string) => boolean
 
@@ -50,8 +48,8 @@ export class Gate {
   /** A gateway that is down, or has no compiler, is not counted. */
   async #learn(waiting: readonly (readonly string[])[]): Promise<void> {
     const digests = new Set(waiting.flatMap(names => [names.slice(0, 1), names].map(siteDigest)))
-    const gateways = (await this.#reports([...digests])).flatMap(({ sites, member }) =>
-      sites ? { id: member?.id ?? '', sites: new Set(sites) } : [],
+    const gateways = (await this.#reports([...digests])).flatMap(({ sites, node = '' }) =>
+      sites ? { id: node, sites: new Set(sites) } : [],
     )
     const now = this.#clock.now()
     const since = new Map<string, number>()

@@ -25,7 +25,7 @@ import { OWN_WORK, recordingWrite } from '../recording.ts'
 import { register, sharedKey } from '../requests.ts'
 import { dueNow } from '../schedule.ts'
 import { OWN_CA, put, type State, type Wanted, type Write } from '../store.ts'
-import { Gate } from './gate.ts'
+import { Gate, type ServedSites } from './gate.ts'
 import { namesOf, needOf, Stock } from './needs.ts'
 import { type CaContext, dueAtOwnCa, issueDue, usableRoot } from './own-ca.ts'
 import { type Plan, planFor } from './plan.ts'
@@ -185,21 +185,21 @@ export class SiteFollower implements SiteCertificates {
     })
   }
 
-  async edgesDependingOn(id: string): Promise<string[]> {
-    return (await this.#certificates.edges?.dependingOn(id)) ?? []
+  edgesDependingOn(id: string): Promise<string[]> {
+    return this.#certificates.edgesDependingOn(id)
   }
 
-  /** Of the members, and of the edges that are connected. */
-  async #gatewayReports(digests: readonly string[]) {
-    const { edges, options } = this.#certificates
-    if (!edges?.hasEdges) return this.#certificates.reports()
-    await sleep(Math.max(0, this.#edgesAskedAt + EDGES_PAUSE_MS - options.clock.now()))
-    this.#edgesAskedAt = options.clock.now()
-    const [members, folded] = await Promise.all([this.#certificates.reports(), edges.ask(digests)])
-    const ofEdges = folded.flatMap(({ value: { sites }, names }) =>
-      names.map(id => ({ sites, member: { id } })),
+  /** Of the gateways that answer. */
+  async #gatewayReports(digests: readonly string[]): Promise<ServedSites[]> {
+    const { clock, gather } = this.#certificates.options
+    if (gather.hasEdges) {
+      await sleep(Math.max(0, this.#edgesAskedAt + EDGES_PAUSE_MS - clock.now()))
+      this.#edgesAskedAt = clock.now()
+    }
+    const { responses } = await this.#certificates.reports({}, digests)
+    return responses.flatMap(({ nodes, value }) =>
+      nodes.map(node => ({ node, sites: value?.sites })),
     )
-    return [...members, ...ofEdges]
   }
 
   /** Only for a CA that the site names, so that a mistake shows at once. The default CA may be down for now. */

@@ -73,7 +73,7 @@ export class Revisions {
   #hasSeenKeys = false
   #lastWrite = { index: 0, at: 0 }
 
-  constructor(prefix: string, options: GatewaysOptions) {
+  constructor(prefix: string, options: GatewaysOptions & { readonly node: RevisionNode }) {
     this.prefix = prefix
     this.#node = options.node
     this.store = new RevisionStore(options.node, prefix)
@@ -81,10 +81,7 @@ export class Revisions {
   }
 
   async status(secret: string | null, withEdges = false): Promise<FleetStatus> {
-    const [reports, ofEdges] = await Promise.all([
-      this.gateways.reports(secret),
-      withEdges ? this.gateways.ofEdges() : [],
-    ])
+    const reports = await this.gateways.reports(secret, withEdges)
     await this.#untilRecorded()
     const { head } = await this.store.head()
     const revisions = await this.log()
@@ -95,17 +92,26 @@ export class Revisions {
         return null
       return revisions.find(each => each.index <= index)?.number ?? null
     }
-    const gateways = reports.map(({ id, state, index, error }) => ({
-      id,
-      state,
-      index,
-      error,
-      revision: revisionOf(id, index),
-    }))
-    const edges = ofEdges.map(each => ({
-      ...each,
-      revision: revisionOf(each.nodes[0], each.index),
-    }))
+    const gateways = reports
+      .filter(({ role }) => role === 'member')
+      .map(({ nodes: [id = ''], state, index, error }) => ({
+        id,
+        state,
+        index,
+        error,
+        revision: revisionOf(id, index),
+      }))
+    const edges = reports
+      .filter(({ role }) => role === 'edge')
+      .map(({ nodes, state, index, tried, error, runsCanaries = false }) => ({
+        state,
+        index,
+        tried,
+        error,
+        runsCanaries,
+        nodes,
+        revision: revisionOf(nodes[0], index),
+      }))
     return {
       prefix: this.prefix,
       history: head.history,

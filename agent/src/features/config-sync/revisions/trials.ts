@@ -1,6 +1,6 @@
 /** Trial pushes, as features/rollouts drives them. */
 import type { Condition, Trials } from '../../../model/rollouts/trials.ts'
-import type { GatewayReport } from './gateways.ts'
+import type { GatewayReport } from './gateway-report.ts'
 import type { Revisions } from './revisions.ts'
 
 export function trialsOf(revisions: Revisions): Trials {
