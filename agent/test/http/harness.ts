@@ -18,8 +18,8 @@ import { type HttpServer, startHttp } from '../../src/http/server.ts'
 import { mountFeatures, type Services } from '../../src/main/features.ts'
 import { RULE_KINDS } from '../../src/main/rule-kinds.ts'
 import { type SendToAgent, sendToOperatorPort } from '../../src/platform/agent-client.ts'
-import { NO_TREE, type Tree } from '../../src/platform/gather/tree.ts'
 import type { Gather } from '../../src/platform/gather/gather.ts'
+import type { Tree } from '../../src/platform/gather/tree.ts'
 import { idleCertificates } from '../features/certificates/fixtures.ts'
 import { gatherOf } from '../platform/gather-fixture.ts'
 import { SimulatedNode } from './simulated-node.ts'
@@ -46,7 +46,9 @@ interface Settings {
   readonly limits?: Partial<HttpLimits>
   readonly backup?: BackupSource
   readonly edgeCache?: () => EdgeCacheStatus
-  readonly edges?: Pick<FleetOptions, 'tree' | 'groups'> & { readonly tree: { readonly tree: Tree } }
+  readonly edges?: Pick<FleetOptions, 'tree' | 'groups'> & {
+    readonly tree: { readonly tree: Tree }
+  }
   readonly counts?: Services['limits']
   readonly compiler?: Services['compiler']
   readonly secure?: Services['secure']
@@ -88,7 +90,7 @@ export async function serve(
     RULE_KINDS,
   )
   const send = sendToAgent ?? sendToOperatorPort
-  const gather = gatherOf({ node, send, tree: settings.edges?.tree.tree ?? NO_TREE })
+  const gather = gatherOf({ node, send, ...settings.edges?.tree })
   const idle = async (): Promise<void> => {}
   const edgeReads = edgeCache && {
     status: edgeCache,

@@ -1,5 +1,7 @@
 /** Asks the gateways about their rules, and passes on the order to compile. */
 import type { OwnServer } from '../../compiler/operator/own-servers.ts'
+import { failureFields } from '../../model/gateways/older-agents.ts'
+import { condition } from '../../model/gateways/reasons.ts'
 import {
   COMPILE_PATH,
   type EdgeRules,
@@ -158,7 +160,7 @@ export class Gateways {
     })
     if (outcome === null) return null
     if (outcome.silence === null) return { ...outcome.value, node }
-    const failure = failureOf(outcome.silence)
+    const failure = failureText(outcome.silence)
     return { findings: null, failure, lack: failure, isReloading: false, node }
   }
 
@@ -231,11 +233,13 @@ export function withoutSites<Each extends Result>(report: Each): Omit<Each, 'sit
 }
 
 function resultOf({ value, silence }: Outcome<RulesReport>): Result {
-  if (silence !== null) return { rules: null, failure: failureOf(silence) }
-  return { ...value, failure: value.rules === null ? TOO_OLD : '' }
+  if (silence !== null) {
+    return { rules: null, ...failureFields(condition(silence.reason, failureText(silence))) }
+  }
+  return value.rules === null ? resultOf(silent('agent-too-old', '')) : { ...value, failure: '' }
 }
 
-function failureOf({ reason, status, detail }: Silence): string {
+function failureText({ reason, status, detail }: Silence): string {
   switch (reason) {
     case 'agent-down':
       return `its agent is down (${detail}): start it`

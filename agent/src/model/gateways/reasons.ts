@@ -36,8 +36,11 @@ export const REASONS = {
   // Of a gateway that gives no report.
   'agent-down': 'problem',
   'agent-too-old': 'problem',
+  'agent-error': 'problem',
   'edge-offline': 'problem',
+  // Only an edge says these: of a gateway that it does not reach, and of the other edges while it lacks the core.
   'not-reachable': 'problem',
+  'cut-off': 'problem',
   // An older agent has sent only a sentence.
   unknown: 'problem',
 } as const satisfies Record<string, Severity>

@@ -1,6 +1,7 @@
 /** The edges' half of a topic: it registers the topic with the tree, and turns the tree's result into responses. */
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import { CUT_OFF, EDGE_IS_OFF } from '../../model/gateways/progress-text.ts'
+import { CUT_OFF } from '../../model/gateways/progress-text.ts'
+import { EDGE_OFFLINE } from '../../model/gateways/reasons.ts'
 import { type Folded, folded } from './fold.ts'
 import { SharedResult } from './shared-result.ts'
 import {
@@ -88,7 +89,9 @@ export class EdgeQuery<Question, Value> {
     )
     const nodes = own.length > 0 ? found.silent.filter(name => name !== self) : found.silent
     if (nodes.length > 0) {
-      const why = isCutOff ? silent('cut-off', CUT_OFF) : silent('edge-offline', EDGE_IS_OFF)
+      const why = isCutOff
+        ? silent('cut-off', CUT_OFF)
+        : silent('edge-offline', EDGE_OFFLINE.message)
       responses.push({ role: 'edge', nodes, ...why })
     }
     return { responses, isCutOff }

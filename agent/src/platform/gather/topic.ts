@@ -1,4 +1,5 @@
 /** What a feature declares for `Gather`, and what it gets back. `gather.ts` has the overview. */
+import type { Reason } from '../../model/gateways/reasons.ts'
 import type { MemberStatus } from '../../node/node-api.ts'
 import type { Folded } from './fold.ts'
 import type { AgentQuestion } from './members.ts'
@@ -112,14 +113,10 @@ interface Silent {
 
 /** Why a gateway has given no value. */
 export interface Silence {
-  readonly reason:
-    | 'agent-down'
-    | 'agent-too-old'
-    | 'agent-error'
-    | 'edge-offline'
-    // These two only on an edge: of a member that it does not reach, and of the other edges while it lacks the core.
-    | 'not-reachable'
-    | 'cut-off'
+  readonly reason: Extract<
+    Reason,
+    'agent-down' | 'agent-too-old' | 'agent-error' | 'edge-offline' | 'not-reachable' | 'cut-off'
+  >
   /** For an operator, such as `connection refused`. */
   readonly detail: string
   /** Of its HTTP response; null if there was none. */

@@ -124,6 +124,10 @@ t.test('members that are old or down are named with the remedy', async t => {
     all.map(({ failure }) => failure),
     ['', 'it runs a version before 1.2: upgrade it', 'its agent is down (gone): start it'],
   )
+  t.strictSame(
+    all.map(({ reason }) => reason),
+    [undefined, 'agent-too-old', 'agent-down'],
+  )
   const order = { index: 7, timeoutMs: 1_000, token: null, signal: new AbortController().signal }
   for (const member of all) t.strictSame(await gateways.compile(member.node, order), member)
   t.equal(await gateways.compile('node9', order), null)

@@ -1,6 +1,10 @@
 /** What the edges serve. Each says only what it lacks, so that 1,000 edges give one short answer. */
 import { z } from 'zod'
-import { EDGE_IS_OFF, groupByReason, type NodesBehind } from '../../../model/gateways/progress-text.ts'
+import {
+  EDGE_IS_OFF,
+  groupByReason,
+  type NodesBehind,
+} from '../../../model/gateways/progress-text.ts'
 import type { Folded } from '../../../platform/gather/fold.ts'
 import { type EdgeResponse, type FoldedEdges, silentNames } from '../../../platform/gather/topic.ts'
 import { type CertificateList, type EdgesServing, neededReload } from '../api-types.ts'
