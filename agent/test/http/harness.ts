@@ -56,6 +56,8 @@ interface Settings {
   readonly rotation?: Services['rotation']
   readonly twoHosts?: Services['twoHosts']
   readonly backups?: Services['backups']
+  /** Default: node0. */
+  readonly gather?: { readonly self: string }
   readonly traffic?: { service(gather: Gather): NonNullable<Services['traffic']> }
   readonly forwardsWrites?: boolean
   readonly configSync?: ConfigSyncTracker
@@ -90,7 +92,7 @@ export async function serve(
     RULE_KINDS,
   )
   const send = sendToAgent ?? sendToOperatorPort
-  const gather = gatherOf({ node, send, ...settings.edges?.tree })
+  const gather = gatherOf({ node, send, ...settings.gather, ...settings.edges?.tree })
   const idle = async (): Promise<void> => {}
   const edgeReads = edgeCache && {
     status: edgeCache,

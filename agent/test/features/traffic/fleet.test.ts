@@ -28,9 +28,7 @@ async function fleet(t: Test) {
   other.count(countsOf(7, 500), { site: 'blog.example', path: '/secret' })
   own.count(countsOf(6, 500), { site: 'blog.example', path: '/secret' })
   await Promise.all([own.after(3), other.after(3)])
-  const second = await serve(t, { traffic: other })
-  const status = second.node.status.bind(second.node)
-  second.node.status = () => ({ ...status(), id: status().members[1]?.id ?? status().id })
+  const second = await serve(t, { traffic: other, gather: { self: 'node1' } })
   const sendToAgent: SendToAgent = async ({ id }, { path }) => {
     if (id !== 'node1') return { status: 404, headers: {}, body: '' }
     return { ...(await send(second.tcp, null, { line: `GET ${path}` })), headers: {} }
