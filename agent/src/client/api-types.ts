@@ -514,56 +514,62 @@ type ProxyRule = {
 
 /** Host names that all gateways serve. /v1/sites writes a site with its pools. */
 type SiteRule = {
+  /** Keep the site, but do not serve it. */
   readonly off?: boolean | undefined
   readonly dryRun?: boolean | undefined
+  /** Remove the site at this time, as ISO 8601. */
   readonly expires?: string | undefined
+  /** A note for operators. */
   readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
+  /** Only the gateways of this group serve it. */
   readonly group?: string | undefined
   /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
   readonly applied?: AllowRuleApplied | undefined
   /** Further names, wildcards too. */
   readonly aliases?: ReadonlyArray<string> | undefined
-  /** Default: auto. */
+  /** Where the certificate comes from. off: only HTTP. Default: auto. */
   readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
   readonly acme?: SiteRuleAcme | undefined
   /** Serve HTTP too, in place of the redirect to HTTPS. */
   readonly keepHttp?: boolean | undefined
+  /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
   readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
   readonly serverTls?: SiteRuleServerTls | undefined
-  /** A URL or a path. */
+  /** Redirect to this URL or path. */
   readonly redirect?: string | undefined
-  /** Of the redirect. Default: 301. */
+  /** The status of the redirect. Default: 301. */
   readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
   /** Append the rest of the path to the redirect. */
   readonly keepPath?: boolean | undefined
-  /** On each gateway. */
+  /** Serve the files of this directory, which each gateway must have. */
   readonly directory?: string | undefined
-  /** File of the directory for paths without one, such as /index.html. */
+  /** The file of the directory for paths without one, such as /index.html. */
   readonly fallback?: string | undefined
+  /** A directory also serves the source of scripts, such as .php files. Default: off. */
+  readonly serveScripts?: boolean | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteRuleAccess | undefined
   /** For responses. They replace the servers'; empty removes. */
   readonly headers?: Readonly<Record<string, string>> | undefined
   /** For the servers; empty removes. */
   readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-  /** Largest body of a request. */
+  /** Largest body of a request; 0: any. Default: 100m. */
   readonly bodySize?: string | undefined
-  /** How long a server may be silent. */
+  /** How long a server may be silent. Default: 1h. */
   readonly timeout?: string | undefined
+  /** How long a connection may take. Default: 2s. */
   readonly connectTimeout?: string | undefined
-  /** gzip for text. Default: true. */
+  /** Compress text with gzip. Default: on. */
   readonly compress?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
   readonly credentialHeaders?: ReadonlyArray<string> | undefined
-  /** true: all visitors share the cache, whatever their cookies and credentials. */
+  /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
   readonly cacheShared?: boolean | undefined
-  /** true: a directory also serves the source of scripts, such as .php files. */
-  readonly serveScripts?: boolean | undefined
+  /** Rate limits of the site or of a path, counted over all gateways. */
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
   readonly paths?: ReadonlyArray<{
@@ -573,41 +579,43 @@ type SiteRule = {
     readonly exact?: boolean | undefined
     /** The servers get the rest of the path. */
     readonly strip?: boolean | undefined
+    /** A pool that exists. */
     readonly pool?: string | undefined
     /** Of the servers. Default: http. */
     readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
     readonly serverTls?: SiteRuleServerTls | undefined
-    /** A URL or a path. */
+    /** Redirect to this URL or path. */
     readonly redirect?: string | undefined
-    /** Of the redirect. Default: 301. */
+    /** The status of the redirect. Default: 301. */
     readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
     /** Append the rest of the path to the redirect. */
     readonly keepPath?: boolean | undefined
-    /** On each gateway. */
+    /** Serve the files of this directory, which each gateway must have. */
     readonly directory?: string | undefined
-    /** File of the directory for paths without one, such as /index.html. */
+    /** The file of the directory for paths without one, such as /index.html. */
     readonly fallback?: string | undefined
+    /** A directory also serves the source of scripts, such as .php files. Default: off. */
+    readonly serveScripts?: boolean | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteRuleAccess | undefined
     /** For responses. They replace the servers'; empty removes. */
     readonly headers?: Readonly<Record<string, string>> | undefined
     /** For the servers; empty removes. */
     readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-    /** Largest body of a request. */
+    /** Largest body of a request; 0: any. Default: 100m. */
     readonly bodySize?: string | undefined
-    /** How long a server may be silent. */
+    /** How long a server may be silent. Default: 1h. */
     readonly timeout?: string | undefined
+    /** How long a connection may take. Default: 2s. */
     readonly connectTimeout?: string | undefined
-    /** gzip for text. Default: true. */
+    /** Compress text with gzip. Default: on. */
     readonly compress?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
     readonly credentialHeaders?: ReadonlyArray<string> | undefined
-    /** true: all visitors share the cache, whatever their cookies and credentials. */
+    /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
     readonly cacheShared?: boolean | undefined
-    /** true: a directory also serves the source of scripts, such as .php files. */
-    readonly serveScripts?: boolean | undefined
   }> | undefined
 }
 
@@ -952,53 +960,59 @@ type CertificatesIssue = {
 }
 
 type SiteSpecInput = {
+  /** Keep the site, but do not serve it. */
   readonly off?: boolean | undefined
+  /** Remove the site at this time, as ISO 8601. */
   readonly expires?: string | undefined
+  /** A note for operators. */
   readonly reason?: string | undefined
-  /** only the gateways of this group apply it */
+  /** Only the gateways of this group serve it. */
   readonly group?: string | undefined
   /** Further names, wildcards too. */
   readonly aliases?: ReadonlyArray<string> | undefined
-  /** Default: auto. */
+  /** Where the certificate comes from. off: only HTTP. Default: auto. */
   readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
   readonly acme?: SiteRuleAcme | undefined
   /** Serve HTTP too, in place of the redirect to HTTPS. */
   readonly keepHttp?: boolean | undefined
+  /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
   readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
   readonly serverTls?: SiteRuleServerTls | undefined
-  /** A URL or a path. */
+  /** Redirect to this URL or path. */
   readonly redirect?: string | undefined
-  /** Of the redirect. Default: 301. */
+  /** The status of the redirect. Default: 301. */
   readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
   /** Append the rest of the path to the redirect. */
   readonly keepPath?: boolean | undefined
-  /** On each gateway. */
+  /** Serve the files of this directory, which each gateway must have. */
   readonly directory?: string | undefined
-  /** File of the directory for paths without one, such as /index.html. */
+  /** The file of the directory for paths without one, such as /index.html. */
   readonly fallback?: string | undefined
+  /** A directory also serves the source of scripts, such as .php files. Default: off. */
+  readonly serveScripts?: boolean | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteSpecInputAccess | undefined
   /** For responses. They replace the servers'; empty removes. */
   readonly headers?: Readonly<Record<string, string>> | undefined
   /** For the servers; empty removes. */
   readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-  /** Largest body of a request. */
+  /** Largest body of a request; 0: any. Default: 100m. */
   readonly bodySize?: string | undefined
-  /** How long a server may be silent. */
+  /** How long a server may be silent. Default: 1h. */
   readonly timeout?: string | undefined
+  /** How long a connection may take. Default: 2s. */
   readonly connectTimeout?: string | undefined
-  /** gzip for text. Default: true. */
+  /** Compress text with gzip. Default: on. */
   readonly compress?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
   readonly credentialHeaders?: ReadonlyArray<string> | undefined
-  /** true: all visitors share the cache, whatever their cookies and credentials. */
+  /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
   readonly cacheShared?: boolean | undefined
-  /** true: a directory also serves the source of scripts, such as .php files. */
-  readonly serveScripts?: boolean | undefined
+  /** Rate limits of the site or of a path, counted over all gateways. */
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
   /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
@@ -1018,41 +1032,43 @@ type SiteSpecInput = {
     readonly exact?: boolean | undefined
     /** The servers get the rest of the path. */
     readonly strip?: boolean | undefined
+    /** A pool that exists. */
     readonly pool?: string | undefined
     /** Of the servers. Default: http. */
     readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
     readonly serverTls?: SiteRuleServerTls | undefined
-    /** A URL or a path. */
+    /** Redirect to this URL or path. */
     readonly redirect?: string | undefined
-    /** Of the redirect. Default: 301. */
+    /** The status of the redirect. Default: 301. */
     readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
     /** Append the rest of the path to the redirect. */
     readonly keepPath?: boolean | undefined
-    /** On each gateway. */
+    /** Serve the files of this directory, which each gateway must have. */
     readonly directory?: string | undefined
-    /** File of the directory for paths without one, such as /index.html. */
+    /** The file of the directory for paths without one, such as /index.html. */
     readonly fallback?: string | undefined
+    /** A directory also serves the source of scripts, such as .php files. Default: off. */
+    readonly serveScripts?: boolean | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteSpecInputAccess | undefined
     /** For responses. They replace the servers'; empty removes. */
     readonly headers?: Readonly<Record<string, string>> | undefined
     /** For the servers; empty removes. */
     readonly requestHeaders?: Readonly<Record<string, string>> | undefined
-    /** Largest body of a request. */
+    /** Largest body of a request; 0: any. Default: 100m. */
     readonly bodySize?: string | undefined
-    /** How long a server may be silent. */
+    /** How long a server may be silent. Default: 1h. */
     readonly timeout?: string | undefined
+    /** How long a connection may take. Default: 2s. */
     readonly connectTimeout?: string | undefined
-    /** gzip for text. Default: true. */
+    /** Compress text with gzip. Default: on. */
     readonly compress?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
     readonly credentialHeaders?: ReadonlyArray<string> | undefined
-    /** true: all visitors share the cache, whatever their cookies and credentials. */
+    /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
     readonly cacheShared?: boolean | undefined
-    /** true: a directory also serves the source of scripts, such as .php files. */
-    readonly serveScripts?: boolean | undefined
     /** In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves. */
     readonly to?: ReadonlyArray<string> | undefined
     /** Path of their health check, or tcp. false: none. Default: a connection every 5 s. */
@@ -1155,26 +1171,29 @@ type AllowRuleApplied = {
 }
 
 type SiteRuleAcme = {
+  /** The ACME directory of the CA. Default: the cluster's, or Let's Encrypt. */
   readonly directory?: string | undefined
-  /** Roots of the directory's own certificate, as PEM. */
+  /** Roots of that directory's own certificate, as PEM. */
   readonly ca?: string | undefined
+  /** Contact for the CA. */
   readonly email?: string | undefined
+  /** Prove the names by DNS, as wildcards always do. */
   readonly dns?: boolean | undefined
 }
 
 type SiteRuleServerTls = {
-  /** In the servers' certificates. */
+  /** The name in the servers' certificates. Default: their host name, or the site's. */
   readonly name?: string | undefined
-  /** Roots, as PEM. Default: the host's. */
+  /** Roots of the servers' certificates, as PEM. Default: the host's. */
   readonly ca?: string | undefined
-  /** Default: true. */
+  /** Verify the servers' certificates. Default: on. */
   readonly verify?: boolean | undefined
 }
 
 type SiteRuleAccess = {
   /** Only these addresses and networks get in. */
   readonly allow?: ReadonlyArray<string> | undefined
-  /** These do not. */
+  /** These addresses and networks do not get in. */
   readonly deny?: ReadonlyArray<string> | undefined
   /** Basic authentication: the hash of each password, as in a htpasswd file. */
   readonly users?: Readonly<Record<string, string>> | undefined
@@ -1192,9 +1211,11 @@ type SiteRuleLimits = {
 }
 
 type SiteRuleMaintenance = {
+  /** Answer 503. */
   readonly on: boolean
   /** HTML, sent with status 503. */
   readonly page?: string | undefined
+  /** Paths that stay open. */
   readonly except?: ReadonlyArray<string> | undefined
 }
 
@@ -1215,7 +1236,7 @@ type PoolRuleInputServers = {
 }
 
 type SiteSpecInputAccess = SiteRuleAccess & {
-  /** Further users, each with a password. Only its hash is stored. */
+  /** Further users, each with a password; only its hash is stored. */
   readonly passwords?: Readonly<Record<string, string>> | undefined
 }
 
@@ -1275,8 +1296,8 @@ type SiteInfoGateways = {
 type SiteRuleAccessService = {
   /** It answers 2xx to let a request in, else 401 or 403. */
   readonly url: string
-  /** Passed from its response to the servers. */
+  /** Headers of its response that the servers get. */
   readonly headers?: ReadonlyArray<string> | undefined
-  /** Visitors who get a 401 are sent to this URL. */
+  /** Visitors whom it answers 401 are sent to this URL. */
   readonly signIn?: string | undefined
 }

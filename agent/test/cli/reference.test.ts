@@ -3,7 +3,12 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { REFERENCE_FILE, referencePage } from '../../../scripts/packaging/reference.ts'
+import {
+  REFERENCE_FILE,
+  referencePage,
+  SITE_OPTIONS_FILE,
+  siteOptionsPage,
+} from '../../../scripts/packaging/reference.ts'
 import { run } from './harness.ts'
 
 /** typed → offered */
@@ -20,6 +25,11 @@ const COMPLETED = {
 t.test('commands.md is current', async t => {
   const page = readFileSync(REFERENCE_FILE, 'utf8')
   t.ok(page === referencePage(), 'if not: npm run reference')
+})
+
+t.test('site-options.md is current', async t => {
+  const page = readFileSync(SITE_OPTIONS_FILE, 'utf8')
+  t.ok(page === siteOptionsPage(), 'if not: npm run reference')
 })
 
 t.test('bash completes commands, aliases, kinds and options', async t => {

@@ -9,7 +9,7 @@ export interface Server {
   readonly backup?: boolean
 }
 
-export const BALANCE_HINT = 'least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME'
+const BALANCE_HINT = 'least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME'
 
 export function serversOf({ servers = [] }: Values): readonly Server[] {
   return servers as Server[]

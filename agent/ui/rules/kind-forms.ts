@@ -1,4 +1,6 @@
 /** The form of each kind of rule. Those of pools and canaries are in pools/forms.ts. */
+import { VISITOR_HINT } from '../../src/model/sites/options/limits.ts'
+import { REDIRECT_STATUSES } from '../../src/model/sites/options/redirects.ts'
 import { type FieldSpec, pairLines } from '../forms/fields.ts'
 import type { KindForm } from './rule-draft.ts'
 
@@ -15,16 +17,6 @@ const ORDERED: readonly FieldSpec[] = [
   { path: 'ignoreCase', label: 'Ignore case', input: 'check', flag: '--ignore-case' },
   { path: 'first', label: 'Try before all others', input: 'check', flag: '--first', isLocal: true },
 ]
-
-export const REDIRECT_STATUSES = [
-  [301, '301 Moved permanently'],
-  [302, '302 Found'],
-  [303, '303 See other'],
-  [307, '307 Temporary, keeps the method'],
-  [308, '308 Permanent, keeps the method'],
-] as const
-
-export const VISITOR_HINT = 'ip, key, account, all, header:NAME, cookie:NAME or query:NAME'
 
 function addressList(kind: string, about: string): KindForm {
   return {

@@ -1,6 +1,12 @@
 /** The form of a site, and the way from its values to a spec and to a command. */
 import type { SiteInfo } from '../../src/model/sites/api-types.ts'
 import { commandWords } from '../../src/model/sites/command-words.ts'
+import { ACCESS } from '../../src/model/sites/options/access.ts'
+import { BACKENDS } from '../../src/model/sites/options/backends.ts'
+import type { OptionGroup } from '../../src/model/sites/options/option.ts'
+import { GROUPS, targetsOf } from '../../src/model/sites/options/table.ts'
+import { namesAcmeDirectory, TLS } from '../../src/model/sites/options/tls.ts'
+import { readValues } from '../../src/model/sites/options/values.ts'
 import type { SiteSpec } from '../../src/model/sites/site.ts'
 import {
   type FieldSpec,
@@ -11,157 +17,85 @@ import {
   valueAt,
 } from '../forms/fields.ts'
 import { shellWord } from '../lib/format.ts'
-import { VISITOR_HINT } from '../rules/kind-forms.ts'
-import { GROUP, REASON } from '../rules/rule-draft.ts'
-import { access, PATH, REQUESTS, SERVERS, TARGETS, target } from './place-fields.ts'
+import { groupFields, mainFields, targetChoice } from './option-fields.ts'
 
-const usesAcme = ({ tls = 'auto' }: Values): boolean => tls === 'auto' || tls === 'acme'
+const NAME: FieldSpec = {
+  path: 'name',
+  label: 'Name',
+  placeholder: 'shop.example',
+  isRequired: true,
+  isLocal: true,
+  isHalf: true,
+}
 
-const HTTPS: Section = {
-  title: 'Further names and HTTPS',
+/** It is sent beside the spec. */
+const BINDING: readonly FieldSpec[] = [
+  { path: 'binding.kid', label: 'Account binding: key id' },
+  { path: 'binding.hmacKey', label: 'Account binding: HMAC key' },
+].map(field => ({ ...field, isHalf: true, isLocal: true, when: namesAcmeDirectory }))
+
+const IS_OPEN: FieldSpec = {
+  path: 'isOpen',
+  label: 'Let everybody in, whatever the site demands',
+  input: 'check',
+  isLocal: true,
+}
+
+function pathSection(group: OptionGroup): Section {
+  const fields = groupFields(group, 'path')
+  return { title: group.title, fields: group === ACCESS ? [IS_OPEN, ...fields] : fields }
+}
+
+function siteSection(group: OptionGroup): Section {
+  const fields = groupFields(group, 'site')
+  return { title: group.title, fields: group === TLS ? [...fields, ...BINDING] : fields }
+}
+
+function hasFields({ fields }: Section): boolean {
+  return fields.length > 0
+}
+
+const PATH: readonly Section[] = [
+  {
+    fields: [
+      { path: 'path', label: 'Path', placeholder: '/api', isRequired: true, isHalf: true },
+      targetChoice("Where the site's requests go"),
+      ...mainFields('path'),
+      { path: 'exact', label: 'Only this very path', input: 'check', isHalf: true },
+    ],
+  },
+  ...GROUPS.map(pathSection).filter(hasFields),
+]
+
+const PATHS: Section = {
+  title: 'Paths',
   fields: [
     {
-      path: 'aliases',
-      label: 'Further names',
-      input: 'words',
-      placeholder: 'www.shop.example',
-      hint: 'Wildcards too.',
-    },
-    {
-      path: 'tls',
-      label: 'Certificate',
-      input: 'choice',
-      options: [
-        [undefined, "Automatic: ACME, or the cluster's CA for internal names"],
-        ['acme', 'ACME'],
-        ['internal', "The cluster's CA"],
-        ['imported', 'An imported certificate'],
-        ['off', 'None: only HTTP'],
-      ],
-    },
-    {
-      path: 'keepHttp',
-      label: 'Serve HTTP too, in place of the redirect to HTTPS',
-      input: 'check',
-      when: ({ tls }) => tls !== 'off',
-    },
-    { path: 'acme.email', label: 'E-mail for the CA', isHalf: true, when: usesAcme },
-    {
-      path: 'acme.directory',
-      label: 'ACME directory',
-      placeholder: "Let's Encrypt",
-      isHalf: true,
-      when: usesAcme,
-    },
-    ...(
-      [
-        {
-          path: 'acme.ca',
-          label: 'Root certificate of that URL',
-          input: 'area',
-          hint: 'PEM, for a private CA.',
-        },
-        { path: 'binding.kid', label: 'Account binding: key id', isHalf: true, isLocal: true },
-        {
-          path: 'binding.hmacKey',
-          label: 'Account binding: HMAC key',
-          isHalf: true,
-          isLocal: true,
-        },
-      ] as const
-    ).map(field => ({
-      ...field,
-      when: (values: Values) => usesAcme(values) && valueAt(values, 'acme.directory') !== undefined,
-    })),
-    {
-      path: 'acme.dns',
-      label: 'Prove the names by DNS, as for wildcards',
-      input: 'check',
-      when: usesAcme,
+      path: 'paths',
+      label: 'Path',
+      input: 'rows',
+      hint: '/api covers /api and all below it; the longest wins. A path has the settings of the path or site around it, unless it has its own.',
+      row: { noun: 'path', sections: PATH, fresh: { target: 'to' } },
     },
   ],
 }
 
-const LIMIT: readonly FieldSpec[] = [
-  { path: 'rate', label: 'Rate', placeholder: '100/s', isRequired: true, isHalf: true },
-  { path: 'burst', label: 'Burst', input: 'number', isHalf: true },
-  { path: 'path', label: 'Only this path', placeholder: '/login', isHalf: true },
-  { path: 'by', label: 'Count by', placeholder: 'ip', hint: VISITOR_HINT, isHalf: true },
-]
+const FOLDED: readonly Section[] = GROUPS.flatMap(group =>
+  group === BACKENDS ? [siteSection(group), PATHS] : siteSection(group),
+).filter(hasFields)
+
+const MAIN: readonly FieldSpec[] = [targetChoice('Only its paths'), ...mainFields('site')]
 
 export function siteSections(isNew: boolean): Section[] {
-  const name: FieldSpec = {
-    path: 'name',
-    label: 'Name',
-    placeholder: 'shop.example',
-    isRequired: true,
-    isLocal: true,
-    isHalf: true,
-  }
-  return [
-    { fields: [...(isNew ? [name] : []), ...target('Only its paths')] },
-    HTTPS,
-    SERVERS,
-    {
-      title: 'Paths',
-      fields: [
-        {
-          path: 'paths',
-          label: 'Path',
-          input: 'rows',
-          hint: '/api covers /api and all below it; the longest wins. A path has the settings of the path or site around it, unless it has its own.',
-          row: { noun: 'path', sections: PATH, fresh: { target: 'to' } },
-        },
-      ],
-    },
-    {
-      title: 'Rate limits',
-      fields: [
-        {
-          path: 'limits',
-          label: 'Limit',
-          input: 'rows',
-          hint: 'They count over all gateways.',
-          row: { noun: 'limit', sections: [{ fields: LIMIT }] },
-        },
-      ],
-    },
-    { title: 'Access', fields: access(() => true) },
-    ...REQUESTS,
-    {
-      title: 'Maintenance and note',
-      fields: [
-        {
-          path: 'maintenance.on',
-          label: 'Closed for maintenance, with status 503',
-          input: 'check',
-        },
-        {
-          path: 'maintenance.except',
-          label: 'Paths that stay open',
-          input: 'lines',
-          placeholder: '/health',
-        },
-        { path: 'maintenance.page', label: 'Maintenance page', input: 'area', hint: 'HTML.' },
-        { path: 'off', label: 'Off: kept, but not served', input: 'check' },
-        {
-          path: 'expires',
-          label: 'Ends at',
-          hint: 'ISO 8601, such as 2030-01-31T12:00:00Z. Empty: never.',
-        },
-        REASON,
-      ],
-    },
-    { title: 'Gateways', fields: [GROUP] },
-  ]
+  return [{ fields: isNew ? [NAME, ...MAIN] : MAIN }, ...FOLDED]
 }
 
 /** An empty `to` and an empty `access` mean something, so each has a field of its own. */
-function withLocals(place: Values): Values {
-  const { to, access, path } = place
-  const [target = 'none'] = TARGETS.find(([name]) => place[name] !== undefined) ?? []
+function withLocals(location: Values): Values {
+  const { to, access, path } = location
+  const [target = 'none'] = targetsOf(location)
   return {
-    ...place,
+    ...location,
     ...(JSON.stringify(to) === '[]' ? { target: 'registered', to: undefined } : { target }),
     ...(path !== undefined && JSON.stringify(access) === '{}' && { isOpen: true }),
   }
@@ -176,7 +110,7 @@ export function valuesOf(spec: SiteSpec): Values {
 }
 
 export function specOf(values: Values): SiteSpec {
-  const { maintenance, paths, ...spec } = toSend(siteSections(true), values) as SiteSpec
+  const { maintenance, paths, ...spec } = readValues(toSend(siteSections(true), values)) as SiteSpec
   const typed = rowsAt(values, 'paths')
   return {
     ...spec,

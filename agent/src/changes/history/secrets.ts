@@ -8,7 +8,7 @@
  *     \0rules-former-secrets/DIGEST    ["$6$…","Bearer …"]    for 7 days after a change has replaced them
  */
 import { hash } from 'node:crypto'
-import { HIDDEN, SECRET_HEADER } from '../../model/sites/site.ts'
+import { HIDDEN, SECRET_HEADER } from '../../model/sites/secrets.ts'
 import { Records } from '../../platform/records.ts'
 
 export const FORMER_SECRETS = new Records<readonly string[]>('rules-former-secrets/')

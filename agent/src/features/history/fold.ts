@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Entry, RecordedObject } from '../../changes/history/storage.ts'
 import type { Change, ChangedObject, Difference } from '../../model/history/api-types.ts'
 import { countsOf } from '../../model/history/words.ts'
-import { HIDDEN } from '../../model/sites/site.ts'
+import { HIDDEN } from '../../model/sites/secrets.ts'
 import type { History } from './reader.ts'
 
 export interface Folded extends RecordedObject {

@@ -1,6 +1,7 @@
 /** What a site adds to its visitors' requests, so that a health check of its pool can look like one of them. Pure. */
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
-import { merged, type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
+import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
+import { merged } from '../../model/sites/options/headers.ts'
 import { poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { CANARY, HEALTH } from './kinds.ts'

@@ -4,6 +4,7 @@ import { meantBy } from '../../lib/nearest.ts'
 import type { CommonFields, RuleChange } from '../../model/rules/api-types.ts'
 import type { FieldError } from '../../model/sites/api-types.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
+import { OPTIONS } from '../../model/sites/options/table.ts'
 import {
   locationsOf,
   pathKey,
@@ -45,7 +46,9 @@ export class BadSite extends Error {
 }
 
 const ERRORS_MAX = 20
-const FIELD_NAMES = [...Object.keys(siteSpec.shape), 'path', 'exact', 'strip']
+const FIELD_NAMES = [
+  ...new Set([...Object.keys(siteSpec.shape), ...OPTIONS.keys(), 'path', 'exact']),
+]
 
 /** @throws BadSite */
 export function parseSpec(fields: unknown): SiteSpec {
@@ -140,14 +143,17 @@ export function planSite(
 /** @param pools gets the site's own @throws BadSite */
 function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string, Pool>): Site {
   const errors: FieldError[] = []
-  const oldPlaces = locationsOf(storedSite(name, stored) ?? {}).map(([, location]) => location)
+  const oldLocations = locationsOf(storedSite(name, stored) ?? {}).map(([, location]) => location)
   const [own, ...paths] = locationsOf(spec).map(([prefix, location]): SpecLocation => {
-    const { to, backup, check, balance, slowStart, ...rest } = location
     const key = pathKey(location)
-    const before = oldPlaces.find(each => pathKey(each) === key) ?? {}
+    const before = oldLocations.find(each => pathKey(each) === key) ?? {}
     const path = location.exact ? location.path : key
-    const fields = { ...rest, ...(path && { path }), access: accessOf(location, before) }
-    if (to === undefined) return fields
+    const fields = {
+      ...storedFieldsOf(location),
+      ...(path && { path }),
+      access: accessOf(location, before),
+    }
+    if (location.to === undefined) return fields
     const id = poolNameOf(name, key)
     const old = storedPool(id, stored)
     const result =
@@ -169,6 +175,11 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
   errors.push(...faultsOf(spec, name))
   if (errors.length > 0) throw new BadSite(errors.slice(0, ERRORS_MAX))
   return siteSchema.parse(withoutGaps({ ...own, paths: paths.length > 0 ? paths : undefined }))
+}
+
+function storedFieldsOf(location: SpecLocation): SpecLocation {
+  const fields = Object.entries(location)
+  return Object.fromEntries(fields.filter(([name]) => OPTIONS.get(name)?.isStored !== false))
 }
 
 /** A password that is already stored keeps its hash, so the same spec changes nothing. */

@@ -2,13 +2,14 @@
 import { hash } from 'node:crypto'
 import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
+import { fieldsSetIn } from '../../model/sites/options/table.ts'
+import { maskSecrets } from '../../model/sites/options/values.ts'
 import { ownRules } from '../../model/sites/own-rules.ts'
 import { locationsOf, namesOf, poolsOf, type SiteLocation } from '../../model/sites/parts.ts'
 import { type Site, type SiteSpec, siteName, siteSchema } from '../../model/sites/site.ts'
-import { masked, needsOf, servicesOf } from './rights.ts'
+import { needsOf, servicesOf } from './rights.ts'
 
 const PATHS_SHOWN = 3
-const FIELDS_OF_13 = ['credentialHeaders', 'cacheShared', 'serveScripts'] as const
 
 export const SITE: RuleKind<Site> = {
   name: 'site',
@@ -40,7 +41,7 @@ export const SITE: RuleKind<Site> = {
   scope: { kind: 'site', names: id => [id] },
   needs: needsOf,
   servers: servicesOf,
-  masked,
+  masked: maskSecrets,
   requires: site => poolsOf(site).map(pool => ['pool', pool]),
   derive: ownRules,
   compiler: versionCompiler,
@@ -49,9 +50,13 @@ export const SITE: RuleKind<Site> = {
 }
 
 export function newIn13(site: SiteSpec): string | null {
-  const places = locationsOf(site).map(([, location]) => location)
-  const field = FIELDS_OF_13.find(name => places.some(location => location[name] !== undefined))
-  return field === undefined ? null : `the setting ${field}`
+  for (const [, location] of locationsOf(site)) {
+    for (const { path, option, value } of fieldsSetIn(location)) {
+      if (option.since === '1.3') return `the setting ${path}`
+      if ('type' in option && option.sinceOf?.(value) === '1.3') return `this value of ${path}`
+    }
+  }
+  return null
 }
 
 function targetOf({ pool, redirect, directory }: SiteLocation): string {

@@ -16,6 +16,7 @@ import { hasApplied } from '../../model/gateways/state.ts'
 import { membersFor } from '../../model/rules/groups.ts'
 import type { SiteInfo, SiteStatus } from '../../model/sites/api-types.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
+import { maskSecrets } from '../../model/sites/options/values.ts'
 import { locationsOf, namesOf, pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import type { EdgeSites, Gateways, MemberSites } from '../compiler/feature.ts'
@@ -29,7 +30,6 @@ import {
 import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
 import { SITE, versionOf } from './kind.ts'
 import { takeOverText } from './render/take-over.ts'
-import { masked } from './rights.ts'
 import { errorProblems, type Goal, gatewaysOf, stateOf } from './status.ts'
 
 /** What is known at one moment. */
@@ -157,7 +157,7 @@ export class Sites {
   infoOf(name: string, survey: Survey, mayChange: boolean, asNginx = false): SiteInfo | null {
     const site = storedSite(name, survey.stored)
     if (site === undefined) return null
-    const shown = mayChange ? site : masked(site)
+    const shown = mayChange ? site : maskSecrets(site)
     const info = {
       ...this.statusOf(name, site, survey),
       spec: specOf(name, shown, survey.stored),

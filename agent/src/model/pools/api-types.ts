@@ -2,6 +2,7 @@
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import { RULE_NAME } from '../rules/kind.ts'
+import { BALANCE_WORDS } from './balance.ts'
 
 export const POOLS_PATH = '/v1/pools'
 export const REGISTER_PATH = '/v1/pools/register'
@@ -11,9 +12,6 @@ export const REQUESTS_PATH = '/v1/pools/requests'
 
 export const SERVERS_MAX = 256
 export const TTL_MS_DEFAULT = 10_000
-export const BALANCE_WORDS =
-  'round-robin, least-conn, sticky, ip, path, header:NAME, cookie:NAME or query:NAME'
-
 export const BALANCE = z
   .string()
   .regex(

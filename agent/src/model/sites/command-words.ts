@@ -1,85 +1,11 @@
 /** A site as the options of `site set`. Imports neither Node nor zod, so that the page can show the equal command. */
+import { valueAt } from './options/option.ts'
+import { FLAGS, isOffUnlessSet, type ValueField } from './options/table.ts'
 import { locationsOf, pathKey, type SpecLocation } from './parts.ts'
 import type { SiteSpec } from './site.ts'
 
-/** By option, without its dashes: the field that it sets. After `--path`, these concern that path. */
-export const PLACE_OPTIONS = {
-  to: 'to',
-  backup: 'backup',
-  check: 'check',
-  balance: 'balance',
-  'slow-start': 'slowStart',
-  pool: 'pool',
-  protocol: 'protocol',
-  'server-name': 'serverTls.name',
-  'server-ca': 'serverTls.ca',
-  verify: 'serverTls.verify',
-  strip: 'strip',
-  redirect: 'redirect',
-  status: 'status',
-  'keep-path': 'keepPath',
-  directory: 'directory',
-  fallback: 'fallback',
-  allow: 'access.allow',
-  deny: 'access.deny',
-  user: 'access.users',
-  'auth-url': 'access.service.url',
-  'auth-header': 'access.service.headers',
-  'sign-in': 'access.service.signIn',
-  header: 'headers',
-  'request-header': 'requestHeaders',
-  'body-size': 'bodySize',
-  'server-timeout': 'timeout',
-  'connect-timeout': 'connectTimeout',
-  compress: 'compress',
-  cache: 'cache',
-  'credential-header': 'credentialHeaders',
-  'cache-shared': 'cacheShared',
-  'serve-scripts': 'serveScripts',
-} as const
-
-/** These always concern the whole site. */
-export const SITE_OPTIONS = {
-  tls: 'tls',
-  'keep-http': 'keepHttp',
-  'acme-directory': 'acme.directory',
-  'acme-ca': 'acme.ca',
-  email: 'acme.email',
-  dns: 'acme.dns',
-  maintenance: 'maintenance.on',
-  'maintenance-page': 'maintenance.page',
-  'maintenance-except': 'maintenance.except',
-  off: 'off',
-  until: 'expires',
-  reason: 'reason',
-  group: 'group',
-} as const
-
-/** Switches whose default is off. */
-export const OFF_BY_DEFAULT: readonly string[] = [
-  'strip',
-  'keep-path',
-  'keep-http',
-  'dns',
-  'maintenance',
-  'off',
-]
-
-/** Where a missing option does not mean none. */
-const DEFAULTS: Readonly<Record<string, string>> = {
-  tls: 'auto',
-  group: 'all',
-  check: 'default',
-  protocol: 'http',
-  status: '301',
-  verify: 'on',
-  compress: 'default',
-  'cache-shared': 'default',
-  'serve-scripts': 'default',
-  'body-size': 'default',
-  'server-timeout': 'default',
-  'connect-timeout': 'default',
-}
+const LOCATION_FLAGS = [...FLAGS].filter(([, { top }]) => top.scope !== 'site')
+const SITE_FLAGS = [...FLAGS].filter(([, { top }]) => top.scope === 'site')
 
 const SHOWN_CHARS_MAX = 80
 
@@ -150,8 +76,17 @@ export function changeLines(before: SiteSpec, after: SiteSpec): string[] {
 function changeText(name: string, from: Setting | undefined, to: Setting | undefined): string {
   if (name === 'off') return to ? 'switched off' : 'switched on'
   if (from?.text === to?.text) return `${name} is replaced`
-  const none = OFF_BY_DEFAULT.includes(name) ? 'off' : (DEFAULTS[name] ?? 'none')
+  const none = absentText(FLAGS.get(name))
   return `${name} ${from?.text ?? none} → ${to?.text ?? none}`
+}
+
+/** A missing option does not always mean none. */
+function absentText(field: ValueField | undefined): string {
+  if (field === undefined) return 'none'
+  if (isOffUnlessSet(field)) return 'off'
+  const { default: text = field.option.unsetBy?.[0] } = field.option
+  if (text === undefined) return 'none'
+  return field.top.scope === 'inherited' || text.includes(' ') ? 'default' : text
 }
 
 function hasPath({ paths = [] }: SiteSpec, key: string): boolean {
@@ -182,11 +117,13 @@ function changedWords(
 }
 
 function settingsOf(spec: SiteSpec): Settings {
-  const all = new Map(locationsOf(spec).map(([, place]) => [pathKey(place), ofPlace(place)]))
+  const all = new Map(
+    locationsOf(spec).map(([, location]) => [pathKey(location), ofLocation(location)]),
+  )
   const { aliases = [], limits = [] } = spec
   const names =
     aliases.length === 0 ? [] : [['aliases', { words: aliases, text: aliases.join(' ') }] as const]
-  all.set('', new Map([...names, ...(all.get('') ?? []), ...ofOptions(SITE_OPTIONS, spec)]))
+  all.set('', new Map([...names, ...(all.get('') ?? []), ...ofFlags(SITE_FLAGS, spec)]))
   for (const { rate, burst, by, path = '/' } of limits) {
     const key = path === '/' ? '' : pathKey({ path })
     const settings = all.get(key) ?? new Map<string, Setting>()
@@ -206,9 +143,9 @@ function settingsOf(spec: SiteSpec): Settings {
   return all
 }
 
-function ofPlace(place: SpecLocation): Map<string, Setting> {
-  const settings = new Map(ofOptions(PLACE_OPTIONS, place))
-  const { access, path } = place
+function ofLocation(location: SpecLocation): Map<string, Setting> {
+  const settings = new Map(ofFlags(LOCATION_FLAGS, location))
+  const { access, path } = location
   for (const user of Object.keys(access?.passwords ?? {}))
     settings.set(`user:${user}`, { words: ['--user', user], text: 'with a password' })
   if (path !== undefined && access !== undefined && Object.keys(access).length === 0)
@@ -216,33 +153,30 @@ function ofPlace(place: SpecLocation): Map<string, Setting> {
   return settings
 }
 
-export function valueAt(object: object, field: string): unknown {
-  return field.split('.').reduce<unknown>((value, name) => Reflect.get(value ?? {}, name), object)
-}
-
-function ofOptions(options: Readonly<Record<string, string>>, place: object): [string, Setting][] {
-  return Object.entries(options).flatMap(([name, field]): [string, Setting][] => {
-    const value = valueAt(place, field)
-    if (value === undefined || (value === false && OFF_BY_DEFAULT.includes(name))) return []
-    if (Array.isArray(value) && value.length === 0 && name !== 'to') return []
-    if (typeof value !== 'object' || Array.isArray(value)) return [[name, settingOf(name, value)]]
+function ofFlags(flags: readonly [string, ValueField][], location: object): [string, Setting][] {
+  return flags.flatMap(([name, field]): [string, Setting][] => {
+    const { kind, emptyWord } = field.option.type
+    const value = valueAt(location, field.path)
+    if (value === undefined || (value === false && isOffUnlessSet(field))) return []
+    if (Array.isArray(value) && value.length === 0 && emptyWord === undefined) return []
+    if (kind !== 'map') return [[name, settingOf(name, field, value)]]
     return Object.entries(value ?? {}).map(([key, text]) => [
       `${name}:${key}`,
       name === 'user'
         ? { words: ['--user', `${key}:${text}`], text: 'with a password' }
-        : { words: [`--${name}`, `${key}: ${text}`.trim()], text: shown(text) },
+        : { words: [`--${name}`, `${key}: ${text}`.trim()], text: shown(String(text)) },
     ])
   })
 }
 
-function settingOf(name: string, value: unknown): Setting {
+function settingOf(name: string, { option }: ValueField, value: unknown): Setting {
   if (value === true) return { words: [`--${name}`], text: 'on' }
-  if (value === false || (name === 'tls' && value === 'off'))
+  if (value === false || (value === 'off' && option.negation !== undefined))
     return { words: [`--no-${name}`], text: 'off' }
   const values = [value].flat().map(String)
   if (Array.isArray(value))
     return {
-      words: [`--${name}`, ...(values.length > 0 ? values : ['none'])],
+      words: [`--${name}`, ...(values.length > 0 ? values : [option.type.emptyWord ?? ''])],
       text: values.join(' ') || '(empty)',
     }
   const [text = ''] = values

@@ -2,6 +2,9 @@
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { RUNS_RULES } from '../rules/limit-fields.ts'
 import type { FieldError } from './api-types.ts'
+import { USERS_MAX } from './options/access.ts'
+import type { Fields, Option } from './options/option.ts'
+import { fieldsSetIn, targetsOf } from './options/table.ts'
 import {
   locationFor,
   locationsOf,
@@ -13,23 +16,8 @@ import {
 } from './parts.ts'
 import type { SiteSpec } from './site.ts'
 
-const TARGETS = ['to', 'pool', 'redirect', 'directory'] as const
-const ENTRIES_MAX = { headers: 64, requestHeaders: 64, users: 1000 } as const
 /** nginx must write these itself. */
 const FRAMING = /^(?:content-length|transfer-encoding|connection|upgrade)$/i
-
-/** Fields that mean something only beside one of these. */
-const BESIDE: readonly (readonly [keyof SpecLocation, ...(keyof SpecLocation)[]])[] = [
-  ['check', 'to'],
-  ['backup', 'to'],
-  ['balance', 'to'],
-  ['slowStart', 'to'],
-  ['protocol', 'to', 'pool'],
-  ['serverTls', 'to', 'pool'],
-  ['status', 'redirect'],
-  ['keepPath', 'redirect'],
-  ['fallback', 'directory'],
-]
 
 /** A field, and its mistake if it has one. */
 type Candidate = readonly [field: string, message: string | false | undefined]
@@ -39,9 +27,13 @@ export function faultsOf(site: SiteSpec, name: string): FieldError[] {
   const all = [
     ...ofSite(site, name),
     ...locationsOf(site).flatMap(([prefix, location]) =>
-      [...ofTarget(location), ...ofHeaders(location), ofCircle(site, name, location)].map(
-        ([field, message]): Candidate => [prefix + field, message],
-      ),
+      [
+        ...ofTarget(location),
+        ...ofOptions(location),
+        ...ofHeaders(location),
+        ofUsers(location),
+        ofCircle(site, name, location),
+      ].map(([field, message]): Candidate => [prefix + field, message]),
     ),
     ...(site.paths ?? []).map(
       (path, at, paths): Candidate => [`paths.${at}.path`, ofPath(site, path, paths.slice(0, at))],
@@ -54,16 +46,11 @@ export function errorText(errors: readonly FieldError[]): string {
   return errors.map(({ field, message }) => `${field || 'the site'}: ${message}`).join('; ')
 }
 
-function targetsOf(location: SpecLocation): string[] {
-  return TARGETS.filter(field => location[field] !== undefined)
-}
-
 function ofSite(site: SiteSpec, name: string): Candidate[] {
-  const { aliases = [], tls = 'auto', limits = [] } = site
+  const { aliases = [], limits = [] } = site
   const isEmpty = locationsOf(site).every(([, location]) => targetsOf(location).length === 0)
   return [
     ['to', isEmpty && 'a site needs servers, a pool, a redirect or a directory'],
-    ['acme', site.acme && tls !== 'auto' && tls !== 'acme' && `has no use with tls ${tls}`],
     ...aliases.map(
       (alias, at): Candidate => [
         `aliases.${at}`,
@@ -81,31 +68,36 @@ function ofSite(site: SiteSpec, name: string): Candidate[] {
 
 function ofTarget(location: SpecLocation): Candidate[] {
   const [first, second = ''] = targetsOf(location)
-  const { redirect, directory, check } = location
+  const { check } = location
   const protocol = protocolOf(location) ?? 'http'
   return [
     [second, second && `requests go to one place, and ${first} is given too`],
-    ...BESIDE.map(
-      ([field, ...needed]): Candidate => [
-        field,
-        location[field] !== undefined &&
-          needed.every(other => location[other] === undefined) &&
-          `has no use without ${needed.join(' or ')}`,
-      ],
-    ),
     [
       'serverTls',
       location.serverTls && !protocol.endsWith('s') && 'needs the protocol https or grpcs',
     ],
     ['check', protocol.startsWith('grpc') && check && check !== 'tcp' && 'must be tcp for gRPC'],
-    [
-      'redirect',
-      redirect &&
-        !/^(?:\/|https?:\/\/[^\s/])\S*$/.test(redirect) &&
-        'must begin with https://, http:// or /, and have no space',
-    ],
-    ['directory', directory && /\/\.\.?(?:\/|$)/.test(directory) && 'must have no . or .. in it'],
   ]
+}
+
+/** What the table of options declares. */
+function ofOptions(location: Fields): Candidate[] {
+  return fieldsSetIn(location).flatMap(({ path, option, value }): Candidate[] => [
+    [path, ofMissingTarget(option, location)],
+    [path, ofEntries(option, value)],
+    [path, option.fault?.(value as Fields, location)],
+  ])
+}
+
+function ofMissingTarget({ scope, targets }: Option, location: Fields): string | false {
+  if (scope !== 'target' || targets === undefined) return false
+  const isMissing = targets.every(target => location[target] === undefined)
+  return isMissing && `has no use without ${targets.join(' or ')}`
+}
+
+function ofEntries(option: Option, value: unknown): string | false {
+  const max = 'type' in option ? option.type.entriesMax : undefined
+  return max !== undefined && Object.keys(value as Fields).length > max && `the limit is ${max}`
 }
 
 function ofCircle(site: SiteSpec, name: string, location: SpecLocation): Candidate {
@@ -124,22 +116,22 @@ function ofCircle(site: SiteSpec, name: string, location: SpecLocation): Candida
 
 function ofHeaders(location: SpecLocation): Candidate[] {
   const { headers = {}, requestHeaders = {} } = location
-  const users = { ...location.access?.users, ...location.access?.passwords }
-  const many = (field: keyof typeof ENTRIES_MAX, entries: object) =>
-    Object.keys(entries).length > ENTRIES_MAX[field] && `the limit is ${ENTRIES_MAX[field]}`
-  const named = Object.entries({ headers, requestHeaders }).flatMap(([field, values]) =>
+  return Object.entries({ headers, requestHeaders }).flatMap(([field, values]) =>
     Object.keys(values).map((name, at, names): Candidate => {
       const isTwice = names.findIndex(other => other.toLowerCase() === name.toLowerCase()) < at
       const mistake = isTwice ? 'is named twice' : FRAMING.test(name) && 'nginx sets it itself'
       return [`${field}.${name}`, mistake]
     }),
   )
-  return [
-    ['headers', many('headers', headers)],
-    ['requestHeaders', many('requestHeaders', requestHeaders)],
-    ['access.users', many('users', users)],
-    ...named,
-  ]
+}
+
+/** Each of the two lists has its limit too. */
+function ofUsers({ access = {} }: SpecLocation): Candidate {
+  const { users = {}, passwords = {} } = access
+  const isTooMany =
+    Object.keys(users).length <= USERS_MAX &&
+    Object.keys({ ...users, ...passwords }).length > USERS_MAX
+  return ['access.users', isTooMany && `the limit is ${USERS_MAX}`]
 }
 
 function ofPath(site: SiteSpec, path: SpecPath, earlier: readonly SpecPath[]): string | false {

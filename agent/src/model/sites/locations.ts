@@ -1,4 +1,6 @@
 /** The settings that each part of a site has in the end. */
+import type { Fields } from './options/option.ts'
+import { OPTIONS, targetsOf } from './options/table.ts'
 import { pathKey, pathsAround, type SiteLocation } from './parts.ts'
 import { fallbackOf } from './scripts.ts'
 import type { Site } from './site.ts'
@@ -11,45 +13,37 @@ export interface ResolvedLocation extends SiteLocation {
   readonly base: string
 }
 
+const INHERITED = [...OPTIONS].filter(([, { scope }]) => scope === 'inherited')
+const OF_TARGET = [...OPTIONS].filter(([, { scope, isStored }]) => scope === 'target' && isStored)
+
 /** The site itself, then its paths. */
 export function resolveLocations(site: Site): [ResolvedLocation, ...ResolvedLocation[]] {
-  const { pool, protocol, serverTls, redirect, status, keepPath, directory, fallback } = site
-  const target = { pool, protocol, serverTls, redirect, status, keepPath, directory, fallback }
+  const target = targetFieldsOf(site)
   // A path that serves scripts must not reveal a fallback that the site hides.
   const inheritedTarget = { ...target, fallback: fallbackOf(site) }
-  const complete = (own: SiteLocation & { readonly path: string }): ResolvedLocation => {
-    const hasTarget = (own.pool ?? own.redirect ?? own.directory) !== undefined
-    const levels = [site, ...pathsAround(site.paths ?? [], own), own]
-    const nearest = <Field extends keyof SiteLocation & keyof Site>(field: Field) =>
-      levels.findLast(level => level[field] !== undefined)?.[field]
-    const settings = {
-      access: nearest('access'),
-      bodySize: nearest('bodySize'),
-      cache: nearest('cache'),
-      timeout: nearest('timeout'),
-      connectTimeout: nearest('connectTimeout'),
-      compress: nearest('compress'),
-      cacheShared: nearest('cacheShared'),
-      serveScripts: nearest('serveScripts'),
-    }
+  const resolve = (own: SiteLocation & { readonly path: string }): ResolvedLocation => {
+    const hasTarget = targetsOf(own).length > 0
     return {
-      ...settings,
       ...(hasTarget ? {} : inheritedTarget),
       ...own,
+      ...inheritedFrom([site, ...pathsAround(site.paths ?? [], own), own]),
       path: own.exact ? own.path : pathKey(own),
       base: hasTarget || own.strip ? own.path.replace(/\/$/, '') : '',
-      credentialHeaders: levels.flatMap(({ credentialHeaders = [] }) => credentialHeaders),
-      headers: merged(...levels.map(({ headers }) => headers)),
-      requestHeaders: merged(...levels.map(({ requestHeaders }) => requestHeaders)),
     }
   }
-  return [complete({ ...target, path: '/' }), ...(site.paths ?? []).map(complete)]
+  return [resolve({ ...target, path: '/' }), ...(site.paths ?? []).map(resolve)]
 }
 
-/** The last value of each name wins, in whichever case it is written. */
-export function merged(
-  ...lists: readonly (Readonly<Record<string, string>> | undefined)[]
-): Record<string, string> {
-  const pairs = lists.flatMap(list => Object.entries(list ?? {}))
-  return Object.fromEntries(new Map(pairs.map(pair => [pair[0].toLowerCase(), pair])).values())
+function targetFieldsOf(site: Fields): SiteLocation {
+  return Object.fromEntries(OF_TARGET.map(([name]) => [name, site[name]]))
+}
+
+/** @param levels the outermost first */
+function inheritedFrom(levels: readonly Fields[]): SiteLocation {
+  return Object.fromEntries(
+    INHERITED.map(([name, option]) => {
+      const values = levels.map(level => level[name]).filter(value => value !== undefined)
+      return [name, option.merge ? option.merge(values as Fields[]) : values.at(-1)]
+    }),
+  )
 }

@@ -2,6 +2,7 @@
 import type { z } from 'zod'
 import type { RuleFields } from '../../../model/rules/api-types.ts'
 import { ALL_GATEWAYS, isMembershipKind } from '../../../model/rules/groups.ts'
+import { readValues } from '../../../model/sites/options/values.ts'
 import { locationsOf } from '../../../model/sites/parts.ts'
 import { type SiteSpec, siteSpec } from '../../../model/sites/site.ts'
 import { parseServerWord } from '../../pools/commands.ts'
@@ -196,7 +197,7 @@ function checked(
     if (!reader.hasRefused(path)) reader.refuse(path, issueText(path, issue))
   }
   // Those of a valid site are found when it is planned.
-  if (kind.name === 'site' && !reader.isValid) checkServers(id, given, reader)
+  if (kind.name === 'site' && !reader.isValid) checkServers(id, whole, reader)
   const fault = reader.isValid ? kind.typedFault?.(whole, id) : null
   if (fault) reader.refuse('', fault)
   return reader.isValid ? (data as RuleFields) : null
@@ -221,11 +222,13 @@ function checkServers(id: string, site: SiteSpec, reader: TypedReader): void {
   }
 }
 
-/** What a file may spell more briefly than the schema. */
+/** What a file may spell otherwise than the schema. */
 function completed(kind: string, given: RuleFields): RuleFields {
   const { servers, maintenance } = given
-  if (kind === 'site' && maintenance)
-    return { ...given, maintenance: { on: false, ...maintenance } }
+  if (kind === 'site')
+    return readValues(
+      maintenance ? { ...given, maintenance: { on: false, ...maintenance } } : given,
+    )
   if (kind !== 'pool' || !Array.isArray(servers)) return given
   const withWeight = (server?: { readonly address?: string; readonly weight?: number }) => {
     const word = server?.address === undefined ? null : parseServerWord(server.address)

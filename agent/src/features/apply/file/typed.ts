@@ -2,6 +2,7 @@
 import { z } from 'zod'
 import { meantBy } from '../../../lib/nearest.ts'
 import { LINE } from '../../../model/rules/kind.ts'
+import { truthOf } from '../../../model/sites/options/value-types.ts'
 import { type Mistake, quoted } from './mistakes.ts'
 import type { Field, Tree } from './tree.ts'
 
@@ -9,11 +10,6 @@ import type { Field, Tree } from './tree.ts'
 export type Shape = z.core.JSONSchema.JSONSchema & { short?: string }
 
 const ONE_LINE = z.toJSONSchema(LINE).pattern
-
-const BOOLEANS = new Map([
-  ...['true', 'yes', 'on'].map(word => [word, true] as const),
-  ...['false', 'no', 'off'].map(word => [word, false] as const),
-])
 
 /** Names from other products and from our command line, and the fields that are meant by them. */
 const SYNONYMS: readonly (readonly [RegExp, readonly string[]])[] = [
@@ -137,7 +133,7 @@ export class TypedReader {
 
   #scalar(text: string, shape: Shape, path: string): unknown {
     const refuse = (why: string) => this.refuse(path, `${path} ${quoted(text)}: ${why}`)
-    const truth = BOOLEANS.get(text.toLowerCase())
+    const truth = truthOf(text)
     if (shape.type === 'boolean') return truth ?? refuse('must be true or false')
     if (shape.type === 'integer' || shape.type === 'number') {
       if (/^-?0\d/.test(text)) return refuse('write it without the leading 0, which may mean octal')
@@ -145,6 +141,7 @@ export class TypedReader {
     }
     const words = shape.enum?.map(String)
     if (words === undefined || words.includes(text)) return text
+    if (words.includes(text.toLowerCase())) return text.toLowerCase()
     // Tools for YAML 1.1 write `off` back as `false`.
     if (truth === false && words.includes('off')) return 'off'
     return refuse(`is no value of this field${didYouMean(text, words)}`)
@@ -170,6 +167,6 @@ function choiceFor(tree: Tree, choices: readonly Shape[]): Shape {
 
 function fits(tree: Tree, { type }: Shape): boolean {
   if (tree.is !== 'text') return type === (tree.is === 'map' ? 'object' : 'array')
-  if (type === 'boolean') return BOOLEANS.has(tree.text.toLowerCase())
+  if (type === 'boolean') return truthOf(tree.text) !== undefined
   return type === 'integer' || type === 'number' ? isNumber(tree.text) : type === 'string'
 }

@@ -2,13 +2,16 @@
 
 import { usageError } from '../../../cli/command-error.ts'
 import { meantBy } from '../../../lib/nearest.ts'
-import { ALL_GATEWAYS } from '../../../model/rules/groups.ts'
+import { readRate } from '../../../model/sites/options/limits.ts'
+import { type Scope, valueAt } from '../../../model/sites/options/option.ts'
 import {
-  OFF_BY_DEFAULT,
-  PLACE_OPTIONS,
-  SITE_OPTIONS,
-  valueAt,
-} from '../../../model/sites/command-words.ts'
+  FLAGS,
+  isOffUnlessSet,
+  OPTIONS,
+  TARGETS,
+  targetsOf,
+  type ValueField,
+} from '../../../model/sites/options/table.ts'
 import { pathKey, schemeOf } from '../../../model/sites/parts.ts'
 import { PATH, type SiteSpec } from '../../../model/sites/site.ts'
 import type { Step } from './options.ts'
@@ -18,14 +21,14 @@ type Path = Fields & { path: string; exact?: boolean }
 type Limit = Fields & { path?: string }
 type Draft = Fields & { paths?: Path[]; limits?: Limit[] }
 
-const FIELDS: Readonly<Record<string, string>> = { ...PLACE_OPTIONS, ...SITE_OPTIONS }
-/** What `--unset` takes besides the options. */
-const GROUPS: Readonly<Record<string, string>> = {
-  aliases: 'aliases',
-  access: 'access',
-  public: 'access',
-  acme: 'acme',
-}
+/** What `--unset` takes besides the flags, with the field that it removes. */
+const WHOLE_FIELDS: ReadonlyMap<string, string> = new Map([
+  ['aliases', 'aliases'],
+  ['public', 'access'],
+  ...[...OPTIONS].flatMap(([name, option]) =>
+    'fields' in option ? [[name.replace(/[A-Z]/g, '-$&').toLowerCase(), name] as const] : [],
+  ),
+])
 const SYNONYMS = new Map(
   Object.entries({
     for: 'until',
@@ -35,25 +38,11 @@ const SYNONYMS = new Map(
     limits: 'limit',
   }),
 )
-const LISTS = [
-  'to',
-  'backup',
-  'allow',
-  'deny',
-  'auth-header',
-  'credential-header',
-  'maintenance-except',
+/** The fields that have no use without a target, each with the targets that it belongs to. A target belongs to itself. */
+const TARGET_FIELDS: readonly (readonly [field: string, targets: readonly string[]])[] = [
+  ...TARGETS.map(name => [name, [name]] as const),
+  ...[...OPTIONS].flatMap(([name, { targets }]) => (targets ? [[name, targets] as const] : [])),
 ]
-const SWITCHES = [...OFF_BY_DEFAULT, 'verify', 'compress', 'cache-shared', 'serve-scripts']
-const SERVER_FIELDS = ['to', 'backup', 'check', 'balance', 'slowStart']
-const TRANSPORT_FIELDS = ['protocol', 'serverTls', 'strip']
-/** Each target with the fields that have no use without it. */
-const TARGETS: Readonly<Record<string, readonly string[]>> = {
-  to: [...SERVER_FIELDS, ...TRANSPORT_FIELDS],
-  pool: ['pool', ...TRANSPORT_FIELDS],
-  redirect: ['redirect', 'status', 'keepPath'],
-  directory: ['directory', 'fallback', 'strip'],
-}
 
 /** @param steps with the contents of files and the hashes of passwords: see inputs.ts @throws CommandError */
 export function editSpec(
@@ -72,7 +61,7 @@ class Edit {
   #scope: Path | null = null
   /** how often each option was given, by path */
   readonly #given = new Map<string, number>()
-  /** places whose target was unset */
+  /** locations whose target was unset */
   readonly #emptied = new Set<Fields>()
 
   constructor(site: Draft) {
@@ -85,25 +74,26 @@ class Edit {
       'exact-path': () => this.#enter(value, true),
       'remove-path': () => this.#removePath(value),
       unset: () => this.#unset(value),
-      public: () => put(this.#place(), 'access', this.#scope ? {} : undefined),
+      public: () => put(this.#location(), 'access', this.#scope ? {} : undefined),
       on: () => put(this.#site, 'off', undefined),
       limit: () => this.#setLimit(value),
       burst: () => put(this.#lastLimit(name), name, numberOf(value)),
       by: () => put(this.#lastLimit(name), name, value),
-      header: () => this.#setHeader(name, value),
-      'request-header': () => this.#setHeader(name, value),
       user: () => this.#setUser('users', value),
       password: () => this.#setUser('passwords', value),
     }
+    const field = FLAGS.get(name)
     if (special[name]) special[name]()
-    else this.#set(name, value)
+    else if (field) this.#set(name, field, value)
+    else throw new Error(`nothing handles the option --${name}`)
   }
 
   finish(): Draft {
     const site = this.#site
-    for (const place of this.#emptied) {
-      if (Object.keys(TARGETS).some(target => target in place)) continue
-      for (const field of TRANSPORT_FIELDS) put(place, field, undefined)
+    for (const location of this.#emptied) {
+      if (targetsOf(location).length > 0) continue
+      for (const [field] of TARGET_FIELDS.filter(([, targets]) => targets.length > 1))
+        put(location, field, undefined)
     }
     // `--path /login --limit 5/m` needs no path of its own.
     const paths = site.paths?.filter(path =>
@@ -118,18 +108,16 @@ class Edit {
     return site
   }
 
-  #place(): Fields {
+  #location(): Fields {
     return this.#scope ?? this.#site
   }
 
-  #holderOf(name: string): Fields {
-    return name in SITE_OPTIONS || name === 'aliases' || name === 'acme'
-      ? this.#site
-      : this.#place()
+  #holderOf(scope: Scope | undefined): Fields {
+    return scope === 'site' ? this.#site : this.#location()
   }
 
   #keyOf(name: string): string {
-    return name in SITE_OPTIONS ? name : `${pathKey(this.#scope ?? {})} ${name}`
+    return FLAGS.get(name)?.top.scope === 'site' ? name : `${pathKey(this.#scope ?? {})} ${name}`
   }
 
   #timesOf(name: string): number {
@@ -161,28 +149,28 @@ class Edit {
     this.#site.paths = paths.filter(each => pathKey(each) !== key)
   }
 
-  #set(name: string, text: string): void {
-    const holder = this.#holderOf(name)
-    const field = FIELDS[name] ?? name
-    if (name === 'strip' && this.#scope === null)
-      throw usageError('--strip needs a --path before it')
+  #set(name: string, field: ValueField, text: string): void {
+    const { path, option, top } = field
+    if (top.scope === 'path' && this.#scope === null)
+      throw usageError(`--${name} needs a --path before it`)
+    const holder = this.#holderOf(top.scope)
     const isFirst = this.#note(name) === 0
-    if (name in TARGETS) this.#retarget(name)
+    if (option.target !== undefined) this.#retarget(path)
     if (name === 'to') this.#follow(text)
-    if (name === 'tls' && !['auto', 'acme', 'on'].includes(text)) put(holder, 'acme', undefined)
-    if (name === 'protocol' && !text.endsWith('s')) put(holder, 'serverTls', undefined)
-    const earlier = isFirst ? undefined : valueAt(holder, field)
-    put(holder, field, LISTS.includes(name) ? listOf(name, text, earlier) : readValue(name, text))
+    const value = valueAfter(name, field, text, { earlier: valueAt(holder, path), isFirst })
+    const cleared = value === undefined ? [] : (option.clears?.(value) ?? [])
+    for (const other of cleared) put(holder, other, undefined)
+    put(holder, path, value)
   }
 
   /** Drops what has belonged to the former target. What this command names stays, so that the check names the mistake. */
   #retarget(target: string): void {
-    const kept = TARGETS[target] ?? []
-    const named = Object.entries(PLACE_OPTIONS).flatMap(([name, field]) =>
-      this.#timesOf(name) > 0 ? field.split('.', 1) : [],
+    const named = [...FLAGS].flatMap(([name, { path }]) =>
+      this.#timesOf(name) > 0 ? path.split('.', 1) : [],
     )
-    for (const field of Object.values(TARGETS).flat()) {
-      if (!kept.includes(field) && !named.includes(field)) put(this.#place(), field, undefined)
+    for (const [field, targets] of TARGET_FIELDS) {
+      if (!targets.includes(target) && !named.includes(field))
+        put(this.#location(), field, undefined)
     }
   }
 
@@ -190,8 +178,8 @@ class Edit {
   #follow(server: string): void {
     const scheme = schemeOf(server)
     if (scheme === undefined || this.#timesOf('protocol') > 0) return
-    put(this.#place(), 'protocol', undefined)
-    if (!scheme.endsWith('s')) put(this.#place(), 'serverTls', undefined)
+    put(this.#location(), 'protocol', undefined)
+    if (!scheme.endsWith('s')) put(this.#location(), 'serverTls', undefined)
   }
 
   #unset(text: string): void {
@@ -203,41 +191,33 @@ class Edit {
   }
 
   #unsetField(name: string, key: string | undefined): void {
-    const field = FIELDS[name] ?? GROUPS[name]
-    if (typeof field !== 'string') {
-      const meant = meantBy(name, [...Object.keys({ ...FIELDS, ...GROUPS }), 'limit'])
+    const field = FLAGS.get(name)
+    const path = field ? removedWith(field) : WHOLE_FIELDS.get(name)
+    if (path === undefined) {
+      const meant = meantBy(name, [...FLAGS.keys(), ...WHOLE_FIELDS.keys(), 'limit'])
       throw usageError(
         `--unset: ${name} is no option of a site${meant ? `; did you mean ${meant}?` : ''}`,
       )
     }
-    const holder = this.#holderOf(name)
-    if (holder[name] !== undefined && name in TARGETS) {
-      const own = TARGETS[name]?.filter(each => !TRANSPORT_FIELDS.includes(each)) ?? []
-      for (const each of own) put(holder, each, undefined)
+    const holder = this.#holderOf((field?.top ?? OPTIONS.get(path))?.scope)
+    if (key !== undefined) {
+      if (field?.option.type.kind !== 'map') throw takesNoName(name, key)
+      put(holder, field.path, entriesWithout(valueAt(holder, field.path), field, key))
+      return
+    }
+    if (TARGETS.includes(path) && holder[path] !== undefined) {
+      // What several targets share stays if this command gives another.
+      const own = TARGET_FIELDS.filter(([, targets]) => targets.every(each => each === path))
+      for (const [each] of own) put(holder, each, undefined)
       this.#emptied.add(holder)
     }
-    const rest = key === undefined ? undefined : entriesWithout(holder, name, key)
-    put(holder, name === 'auth-url' ? 'access.service' : field, rest)
-  }
-
-  #setHeader(name: string, line: string): void {
-    const [, key, value] = /^([^:=]+?)\s*[:=]\s*(.*?)\s*$/s.exec(line) ?? []
-    if (key === undefined)
-      throw usageError(`--${name} ${line}: write it as "NAME: VALUE", in quotes`)
-    const holder = this.#place()
-    const field = FIELDS[name] ?? name
-    // A header that is set again keeps its place.
-    const isKnown = Object.hasOwn(valueAt(holder, field) ?? {}, key)
-    put(holder, field, {
-      ...(isKnown ? (valueAt(holder, field) as object) : entriesWithout(holder, name, key)),
-      [key]: value,
-    })
+    put(holder, path, undefined)
   }
 
   #setUser(list: 'users' | 'passwords', line: string): void {
     const [user = '', ...secret] = line.split(':')
-    const known = valueAt(this.#place(), `access.${list}`) as object | undefined
-    put(this.#place(), `access.${list}`, { ...known, [user]: secret.join(':') })
+    const known = valueAt(this.#location(), `access.${list}`) as object | undefined
+    put(this.#location(), `access.${list}`, { ...known, [user]: secret.join(':') })
   }
 
   #limits(): Limit[] {
@@ -255,9 +235,7 @@ class Edit {
       this.#site.limits = all.filter(limit => !own.includes(limit))
       return
     }
-    const rate = text
-      .toLowerCase()
-      .replace(/^(\d+)r?\/(?:([smhd])(?:ec|econd|in|inute|our|ay)?)$/, '$1/$2')
+    const rate = readRate(text)
     const known = own[this.#note('limit')]
     if (known) put(known, 'rate', rate)
     else this.#site.limits = [...all, { rate, ...(this.#scope && { path: this.#scope.path }) }]
@@ -280,52 +258,57 @@ function numberOf(text: string): number | string {
   return /^\d{1,15}$/.test(text) ? Number(text) : text
 }
 
-function listOf(name: string, text: string, earlier: unknown = []): unknown[] {
-  const words = name === 'maintenance-except' ? [text] : text.split(/[\s,]+/).filter(Boolean)
-  return [earlier, name === 'to' && text === 'none' ? [] : words].flat()
+/** The field's value after this argument of its flag. Undefined: the default. */
+function valueAfter(
+  name: string,
+  field: ValueField,
+  text: string,
+  { earlier, isFirst }: { readonly earlier: unknown; readonly isFirst: boolean },
+): unknown {
+  const { type, unsetBy = [] } = field.option
+  switch (type.kind) {
+    case 'map':
+      return withEntry(name, field, text, earlier)
+    case 'list':
+      return [isFirst ? [] : earlier, type.read([text])].flat()
+    case 'switch': {
+      const isOn = type.read(text)
+      if (typeof isOn !== 'boolean') throw usageError(`--${name} takes on or off, not ${text}`)
+      return !isOn && isOffUnlessSet(field) ? undefined : isOn
+    }
+    case 'scalar': {
+      const value = type.read(text)
+      return unsetBy.some(word => word === value) ? undefined : value
+    }
+  }
 }
 
-function readSwitch(name: string, word: string): boolean | undefined {
-  if (word !== 'on' && word !== 'off') throw usageError(`--${name} takes on or off, not ${word}`)
-  return word === 'off' && OFF_BY_DEFAULT.includes(name) ? undefined : word === 'on'
-}
-
-/** Reads what people type, such as `20MB` and `90`. Undefined: the default. */
-function readValue(name: string, text: string): unknown {
-  const word = text.toLowerCase()
-  if (SWITCHES.includes(name)) return readSwitch(name, word)
-  switch (name) {
-    case 'status':
-      return numberOf(text)
-    case 'tls':
-      return word === 'auto' || word === 'on' ? undefined : word
-    case 'group':
-      return text === ALL_GATEWAYS ? undefined : text
-    case 'check':
-      return word !== 'off' && text
-    case 'cache':
-      return word === 'on' || (word !== 'off' && word.replace(/^\d+$/, '$&s'))
-    case 'body-size':
-      return word.replace(/^(\d+) ?([kmg])i?b$/, '$1$2')
-    case 'slow-start':
-    case 'server-timeout':
-    case 'connect-timeout':
-      return word.replace(/^\d+$/, '$&s')
-    case 'redirect':
-      return /^[\w-]+(?:\.[\w-]+)+(?:[/:]|$)/.test(text) ? `https://${text}` : text
-    default:
-      return text
+function withEntry(name: string, field: ValueField, line: string, entries: unknown): Fields {
+  const [, key, value] = /^([^:=]+?)\s*[:=]\s*(.*?)\s*$/s.exec(line) ?? []
+  if (key === undefined) throw usageError(`--${name} ${line}: write it as "NAME: VALUE", in quotes`)
+  // An entry that is set again keeps its position.
+  const isKnown = Object.hasOwn(entries ?? {}, key)
+  return {
+    ...(isKnown ? (entries as Fields) : entriesWithout(entries, field, key)),
+    ...(field.option.type.read({ [key]: value }) as Fields),
   }
 }
 
 /** Undefined if none is left. */
-function entriesWithout(holder: Fields, name: string, key: string): Fields | undefined {
-  if (!['header', 'request-header', 'user'].includes(name))
-    throw usageError(`--unset ${name}:${key}: only header, request-header and user take a name`)
-  const isOther = ([own]: [string, unknown]): boolean =>
-    name === 'user' ? own !== key : own.toLowerCase() !== key.toLowerCase()
-  const rest = Object.entries(valueAt(holder, FIELDS[name] ?? name) ?? {}).filter(isOther)
+function entriesWithout(entries: unknown, { option }: ValueField, key: string): Fields | undefined {
+  const spelled = (name: string): string => (option.type.ignoresCase ? name.toLowerCase() : name)
+  const rest = Object.entries(entries ?? {}).filter(([own]) => spelled(own) !== spelled(key))
   return rest.length > 0 ? Object.fromEntries(rest) : undefined
+}
+
+function takesNoName(name: string, key: string): Error {
+  const maps = [...FLAGS].flatMap(([flag, { option }]) => (option.type.kind === 'map' ? flag : []))
+  return usageError(`--unset ${name}:${key}: only these take a name: ${maps.join(', ')}`)
+}
+
+/** An object goes with a field that it cannot be without. A required switch is just off. */
+function removedWith({ path, option }: ValueField): string {
+  return option.isRequired && option.type.kind !== 'switch' ? path.replace(/\.\w+$/, '') : path
 }
 
 /** Undefined removes the field, and each object around it that this leaves empty. @param field with dots */

@@ -5,10 +5,8 @@ import { readInput } from '../../../changes/cli/input.ts'
 import { parseLifetime } from '../../../changes/cli/kind-commands.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
+import { FLAGS } from '../../../model/sites/options/table.ts'
 import type { Step } from './options.ts'
-
-/** A page that is given as text has a space or a tag. */
-const FILE_NAME = /^(?:-|[^\s<]*\/[^\s<]*|[^<]+\.(?:html?|txt))$/i
 
 /** A password becomes the step `password`, with `NAME:PASSWORD`. */
 export async function readInputs(context: Context, steps: readonly Step[]): Promise<Step[]> {
@@ -27,14 +25,9 @@ async function stepsOf(
   passwords: ReadonlyMap<string, string>,
 ): Promise<Step[]> {
   const [name, value] = step
-  const fromFile = (): Promise<Step[]> =>
-    readInput(context, value, (text): Step[] => [[name, text]])
+  if (FLAGS.get(name)?.option.type.namesFile?.(value))
+    return readInput(context, value, (text): Step[] => [[name, text]])
   switch (name) {
-    case 'server-ca':
-    case 'acme-ca':
-      return value.includes('-----BEGIN') ? [step] : fromFile()
-    case 'maintenance-page':
-      return FILE_NAME.test(value) ? fromFile() : [step]
     case 'for':
       return [['until', new Date(Date.now() + lifetimeOf(value)).toISOString()]]
     case 'htpasswd':

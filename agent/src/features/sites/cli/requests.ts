@@ -8,12 +8,17 @@ import {
   type SiteChanged,
   type SiteInfo,
 } from '../../../model/sites/api-types.ts'
-import { PLACE_OPTIONS, SITE_OPTIONS, valueAt } from '../../../model/sites/command-words.ts'
+import { valueAt } from '../../../model/sites/options/option.ts'
+import { FLAGS, VALUE_FIELDS } from '../../../model/sites/options/table.ts'
 import { siteName } from '../../../model/sites/site.ts'
 
 /** The leader asks servers and waits for the gateways before it responds. */
 const WRITE_MS = 10_000
-const OPTIONS = Object.entries({ ...PLACE_OPTIONS, ...SITE_OPTIONS, 'user ': 'access.passwords' })
+const OPTIONS = [
+  ...[...FLAGS].map(([name, { path }]) => [name, path] as const),
+  ['user', 'access.passwords'] as const,
+]
+const MAPS = VALUE_FIELDS.flatMap(({ path, option }) => (option.type.kind === 'map' ? path : []))
 
 export function parseName(text: string): string {
   const { data, error } = siteName.safeParse(text)
@@ -74,14 +79,12 @@ function optionOf(whole: string, spec: object): string {
     OPTIONS.find(([, own]) => `${field}.`.startsWith(`${own}.`) || own.startsWith(`${field}.`)) ??
     []
   const value = valueAt(spec, whole)
-  const isShown =
-    typeof value === 'string' &&
-    value.length <= 80 &&
-    !/^(?:to|backup|access\.(?:users|passwords))/.test(field)
-  const key = /^(?:access\.(?:users|passwords)|\w*[hH]eaders)\.(.+)/.exec(field)?.[1]
+  const isShown = typeof value === 'string' && value.length <= 80 && !/^(?:to|backup)\b/.test(field)
+  const map = MAPS.find(own => field.startsWith(`${own}.`))
+  const key = map === undefined ? undefined : field.slice(map.length + 1)
   const words = [
     path && `--path ${path}`,
-    option !== 'path' && `--${option.trim()}`,
+    option !== 'path' && `--${option}`,
     key ?? (isShown && option !== 'path' && value),
   ]
   return `${words.filter(Boolean).join(' ')}: `

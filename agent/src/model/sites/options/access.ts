@@ -1,0 +1,123 @@
+import { hideValues } from '../secrets.ts'
+import { type Fields, type OptionGroup, objectOption, option, valueAt } from './option.ts'
+import { HEADER_NAME, list, map, NETWORK, scalar } from './value-types.ts'
+
+/** Those with a hash and those with a password together. */
+export const USERS_MAX = 1000
+
+function asksService(values: Fields): boolean {
+  return valueAt(values, 'access.service.url') !== undefined
+}
+
+const service = objectOption({
+  since: '1.2',
+  fields: {
+    url: option({
+      since: '1.2',
+      isRequired: true,
+      type: scalar(({ WEB_URL }) => WEB_URL),
+      flag: '--auth-url <url>',
+      help: 'a service that decides on each request, as with auth_request',
+      description: 'It answers 2xx to let a request in, else 401 or 403.',
+      form: {
+        label: 'Ask this service',
+        placeholder: 'http://10.0.0.5:9091/verify',
+        hint: 'It answers 2xx to let a request in, else 401 or 403.',
+      },
+      example: 'http://10.0.0.5:9091/verify',
+    }),
+    headers: option({
+      since: '1.2',
+      type: list(HEADER_NAME, { max: 16 }),
+      flag: '--auth-header <name...>',
+      help: 'headers of its response that the servers get',
+      form: {
+        label: 'Headers to pass to the servers',
+        placeholder: 'Remote-User',
+        isHalf: true,
+        when: asksService,
+      },
+      example: ['Remote-User', 'Remote-Groups'],
+    }),
+    signIn: option({
+      since: '1.2',
+      type: scalar(({ LINE }) => LINE.max(500)),
+      flag: '--sign-in <url>',
+      help: 'visitors whom it answers 401 are sent to this URL',
+      form: { label: 'Page for signing in', isHalf: true, when: asksService },
+      example: 'https://login.example/',
+    }),
+  },
+})
+
+export const ACCESS = {
+  title: 'Access',
+  options: {
+    access: objectOption({
+      scope: 'inherited',
+      since: '1.2',
+      description: 'On a path, {} lets everybody in.',
+      otherFlags: [['--public', "after --path: everybody gets in, whatever the site's access"]],
+      // The form's own field for an empty object.
+      when: ({ isOpen }) => !isOpen,
+      fields: {
+        allow: option({
+          since: '1.2',
+          type: list(NETWORK, {
+            max: 1000,
+            ifEmpty: 'must not be empty; leave it out to let everybody in',
+          }),
+          flag: '--allow <network...>',
+          help: 'only these addresses and networks get in',
+          form: { label: 'Only these addresses', placeholder: '10.0.0.0/8', isHalf: true },
+          example: ['10.0.0.0/8', '192.168.0.0/16'],
+        }),
+        deny: option({
+          since: '1.2',
+          type: list(NETWORK, { max: 1000 }),
+          flag: '--deny <network...>',
+          help: 'these addresses and networks do not get in',
+          form: { label: 'Not these addresses', isHalf: true },
+          example: ['10.1.0.0/16', '10.2.0.0/16'],
+        }),
+        passwords: option({
+          since: '1.2',
+          isStored: false,
+          type: map(
+            ({ USER }) => USER,
+            scalar(({ LINE }) => LINE.min(1).max(200)),
+            { entriesMax: USERS_MAX },
+          ),
+          // `--user NAME` asks for the password.
+          flag: null,
+          help: 'further users, each with a password; only its hash is stored',
+          form: {
+            label: 'New users',
+            placeholder: 'NAME: PASSWORD',
+            hint: 'Basic authentication, one a line. Only a hash is stored.',
+          },
+          example: { ann: 'secret' },
+        }),
+        users: option({
+          since: '1.2',
+          type: map(
+            ({ USER }) => USER,
+            scalar(({ PASSWORD_HASH }) => PASSWORD_HASH),
+            { entriesMax: USERS_MAX },
+          ),
+          flag: '--user <name...>',
+          help: 'basic authentication; asks for the password, or reads a line of standard input. Also NAME:HASH',
+          description: 'Basic authentication: the hash of each password, as in a htpasswd file.',
+          otherFlags: [['--htpasswd <file>', 'replace the users by those of this file']],
+          masked: users => hideValues(users, /^/),
+          form: {
+            label: 'Users with a hash',
+            hint: 'Lines of a htpasswd file. Delete a line to remove its user.',
+          },
+          example: { ann: '$apr1$abcdefgh$h9FWgUz3n9YxylKLlR5SQ/' },
+        }),
+        service,
+      },
+    }),
+  },
+} satisfies OptionGroup

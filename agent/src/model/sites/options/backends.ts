@@ -1,0 +1,182 @@
+import { BALANCE_WORDS } from '../../pools/balance.ts'
+import { type Fields, type OptionGroup, objectOption, option } from './option.ts'
+import {
+  CERTIFICATES,
+  choice,
+  DURATION,
+  EXAMPLE_CERTIFICATE,
+  list,
+  orOff,
+  SWITCH,
+  scalar,
+} from './value-types.ts'
+
+const SERVER = scalar(({ LINE }) => LINE.max(300))
+
+function speaksTls({ protocol, to }: Fields): boolean {
+  return [protocol, to].flat().some(text => /^(?:https|grpcs)(?:$|:\/)/.test(String(text)))
+}
+
+/** Those that are not stored become the site's own pool: see `features/sites/own-pools.ts`. */
+export const BACKENDS = {
+  title: 'Health check, balancing and protocol',
+  heading: 'Servers',
+  options: {
+    to: option({
+      scope: 'target',
+      since: '1.2',
+      target: 'Servers',
+      isStored: false,
+      type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX, emptyWord: 'none' }),
+      flag: '--to <server...>',
+      help: 'HOST:PORT, :PORT, a URL or unix:/PATH, each perhaps with *WEIGHT; "none" if servers register themselves',
+      description:
+        'In place of a pool: servers as HOST:PORT or as a URL, perhaps with *WEIGHT. Empty: they register themselves.',
+      form: {
+        label: 'Servers',
+        placeholder: '10.0.0.8:80 10.0.0.9:80',
+        hint: 'HOST:PORT or a URL; *3 gives a weight.',
+      },
+      example: ['10.0.0.8:80', '10.0.0.9:80*3'],
+    }),
+    check: option({
+      scope: 'target',
+      since: '1.2',
+      targets: ['to'],
+      isStored: false,
+      type: orOff(scalar(({ LINE }) => LINE.max(1001))),
+      flag: '--check <path>',
+      help: 'check each server by GET of this path, or "tcp"',
+      description: 'Path of their health check, or tcp. false: none.',
+      default: 'a connection every 5 s',
+      negation: 'do not check them',
+      form: {
+        label: 'Health check',
+        placeholder: '/health',
+        hint: 'A path, tcp or off. Default: a connection every 5 s.',
+      },
+      example: '/health',
+    }),
+    backup: option({
+      scope: 'target',
+      since: '1.2',
+      targets: ['to'],
+      isStored: false,
+      type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX }),
+      flag: '--backup <server...>',
+      help: 'servers that get requests only while the others cannot',
+      form: { label: 'Backup servers', isHalf: true },
+      example: ['10.0.1.8:80', '10.0.1.9:80'],
+    }),
+    balance: option({
+      scope: 'target',
+      since: '1.2',
+      targets: ['to'],
+      isStored: false,
+      type: scalar(({ BALANCE }) => BALANCE),
+      flag: '--balance <method>',
+      help: `how a server is chosen: ${BALANCE_WORDS}`,
+      default: 'round-robin',
+      form: { label: 'Balance', placeholder: 'round-robin', hint: BALANCE_WORDS },
+      example: 'least-conn',
+    }),
+    slowStart: option({
+      scope: 'target',
+      since: '1.2',
+      targets: ['to'],
+      isStored: false,
+      type: DURATION,
+      flag: '--slow-start <duration>',
+      help: 'a server that is new or back reaches its weight in this time',
+      form: { label: 'Slow start', placeholder: '30s', isHalf: true },
+      example: '30s',
+    }),
+    pool: option({
+      scope: 'target',
+      since: '1.2',
+      target: 'An existing pool',
+      type: scalar(({ RULE_NAME }) => RULE_NAME),
+      flag: '--pool <name>',
+      help: 'a pool that exists, in place of --to',
+      description: 'A pool that exists.',
+      form: { label: 'Pool' },
+      example: 'web',
+    }),
+    protocol: option({
+      scope: 'target',
+      since: '1.2',
+      targets: ['to', 'pool'],
+      type: choice('http', 'https', 'grpc', 'grpcs'),
+      flag: '--protocol <name>',
+      help: 'http, https, grpc or grpcs, unless the URLs of the servers name it',
+      description: 'Of the servers.',
+      default: 'http',
+      clears: protocol => (protocol.endsWith('s') ? [] : ['serverTls']),
+      form: {
+        label: 'Protocol of the servers',
+        options: [
+          [undefined, 'HTTP'],
+          ['https', 'HTTPS'],
+          ['grpc', 'gRPC'],
+          ['grpcs', 'gRPC with TLS'],
+        ],
+        isHalf: true,
+      },
+      example: 'https',
+    }),
+    serverTls: objectOption({
+      scope: 'target',
+      since: '1.2',
+      targets: ['to', 'pool'],
+      when: speaksTls,
+      exampleWith: { protocol: 'https' },
+      fields: {
+        name: option({
+          since: '1.2',
+          type: scalar(({ hostName }) => hostName),
+          flag: '--server-name <name>',
+          help: "the name in the servers' certificates",
+          default: "their host name, or the site's",
+          form: { label: 'Name in their certificates', isHalf: true },
+          example: 'app.internal',
+        }),
+        ca: option({
+          since: '1.2',
+          type: CERTIFICATES,
+          flag: '--server-ca <file>',
+          help: "roots of the servers' certificates, as PEM",
+          default: "the host's",
+          form: { label: 'Their root certificates', hint: "PEM. Default: the host's." },
+          example: EXAMPLE_CERTIFICATE,
+        }),
+        verify: option({
+          since: '1.2',
+          type: SWITCH,
+          flag: '--verify [on|off]',
+          help: "verify the servers' certificates",
+          default: 'on',
+          form: {
+            label: 'Their certificates',
+            options: [
+              [undefined, 'Verify'],
+              [false, 'Do not verify'],
+            ],
+            isHalf: true,
+          },
+          example: false,
+        }),
+      },
+    }),
+    strip: option({
+      scope: 'path',
+      since: '1.2',
+      targets: ['to', 'pool', 'directory'],
+      type: SWITCH,
+      flag: '--strip [on|off]',
+      help: 'after --path: the servers get only the rest of the path',
+      description: 'The servers get the rest of the path.',
+      form: { label: 'Strip the path', isHalf: true, isMain: true },
+      example: true,
+    }),
+  },
+} satisfies OptionGroup

@@ -1,0 +1,58 @@
+import { type OptionGroup, option } from './option.ts'
+import { DURATION, HEADER_NAME, list, orSwitch, SWITCH } from './value-types.ts'
+
+export const CACHE = {
+  title: 'Cache',
+  options: {
+    cache: option({
+      scope: 'inherited',
+      since: '1.2',
+      type: orSwitch(DURATION),
+      flag: '--cache [duration]',
+      help: 'cache what the servers allow; with a time, also where they say nothing',
+      description: 'true: as the servers allow. A time: also that long where they say nothing.',
+      negation: 'do not cache',
+      form: {
+        label: 'Cache',
+        hint: 'on: as the servers allow. A time such as 10m: also that long where they say nothing. Or off.',
+      },
+      example: '10m',
+    }),
+    credentialHeaders: option({
+      scope: 'inherited',
+      since: '1.3',
+      merge: lists => lists.flat(),
+      type: list(HEADER_NAME, { max: 16 }),
+      flag: '--credential-header <name...>',
+      help: 'request headers that identify a visitor, besides the common ones; responses to them are cached only if public',
+      description:
+        'Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it.',
+      form: {
+        label: 'Further credential headers',
+        placeholder: 'X-Customer-Key',
+        hint: 'Responses to requests with one of these are cached only if they are public.',
+      },
+      example: ['X-Customer-Key', 'X-Tenant'],
+      exampleWith: { cache: true },
+    }),
+    cacheShared: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: SWITCH,
+      flag: '--cache-shared [on|off]',
+      help: 'all visitors share the cache, whatever their cookies and credentials',
+      default: 'off',
+      form: {
+        label: 'Visitors with cookies or credentials',
+        options: [
+          [undefined, 'Default'],
+          [false, 'Share only public responses'],
+          [true, 'Share the whole cache'],
+        ],
+        isHalf: true,
+      },
+      example: true,
+      exampleWith: { cache: true },
+    }),
+  },
+} satisfies OptionGroup

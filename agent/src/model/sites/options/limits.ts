@@ -1,0 +1,105 @@
+import type { Schemas } from '../schemas.ts'
+import { type OptionGroup, option } from './option.ts'
+import { isRecord, type ValueType } from './value-types.ts'
+
+export const VISITOR_HINT = 'ip, key, account, all, header:NAME, cookie:NAME or query:NAME'
+
+type Limit = {
+  rate: string
+  burst?: number | undefined
+  by?: string | undefined
+  path?: string | undefined
+}
+
+/** Also reads `10r/min`. */
+export function readRate(text: string): string {
+  return text.toLowerCase().replace(/^(\d+)r?\/(?:([smhd])(?:ec|econd|in|inute|our|ay)?)$/, '$1/$2')
+}
+
+function readLimit(given: unknown): unknown {
+  if (!isRecord(given)) return given
+  const { rate } = given
+  // The schema takes `10r/m`, and stored sites keep that spelling.
+  const isRead = typeof rate === 'string' && !/^\d+r\/[smhd]$/.test(rate)
+  return isRead ? { ...given, rate: readRate(rate) } : given
+}
+
+const LIMIT_LIST: ValueType<Limit[]> = {
+  kind: 'list',
+  input: 'rows',
+  schema: ({ z, LIMIT_FIELDS, PATH }: Schemas) =>
+    z
+      .array(
+        z.strictObject({
+          rate: LIMIT_FIELDS.rate.describe('Such as 100/s or 10/m, over all gateways.'),
+          burst: LIMIT_FIELDS.burst
+            .optional()
+            .describe(
+              'Further requests at once. Default: so that the whole number of the rate may come at once.',
+            ),
+          by: LIMIT_FIELDS.by.optional().describe('As for a rate limit. Default: ip.'),
+          path: PATH.optional(),
+        }),
+      )
+      .max(16),
+  read: given => (Array.isArray(given) ? given.map(readLimit) : given),
+}
+
+export const LIMITS = {
+  title: 'Rate limits',
+  options: {
+    limits: option({
+      scope: 'site',
+      since: '1.2',
+      type: LIMIT_LIST,
+      // One limit takes several flags, and its path is that of `--path`.
+      flag: null,
+      help: 'rate limits of the site or of a path, counted over all gateways',
+      otherFlags: [
+        [
+          '--limit <rate>',
+          'such as 100/s or 10/m, for each address and over all gateways; repeat it for several',
+        ],
+        [
+          '--burst <count>',
+          "further requests at once (default: the rate's number may come at once)",
+        ],
+        ['--by <field>', 'count by ip, all, header:NAME, cookie:NAME or query:NAME (default: ip)'],
+        ['--no-limit', 'remove the limits'],
+      ],
+      // Variables may hold what a site must not read.
+      admin: limits =>
+        limits.flatMap(({ by }) => (by?.startsWith('var:') ? `a limit by ${by}` : [])),
+      form: {
+        label: 'Limit',
+        hint: 'They count over all gateways.',
+        row: {
+          noun: 'limit',
+          sections: [
+            {
+              fields: [
+                {
+                  path: 'rate',
+                  label: 'Rate',
+                  placeholder: '100/s',
+                  isRequired: true,
+                  isHalf: true,
+                },
+                { path: 'burst', label: 'Burst', input: 'number', isHalf: true },
+                { path: 'path', label: 'Only this path', placeholder: '/login', isHalf: true },
+                {
+                  path: 'by',
+                  label: 'Count by',
+                  placeholder: 'ip',
+                  hint: VISITOR_HINT,
+                  isHalf: true,
+                },
+              ],
+            },
+          ],
+        },
+      },
+      example: [{ rate: '100/s' }, { rate: '5/m', burst: 2, by: 'all', path: '/login' }],
+    }),
+  },
+} satisfies OptionGroup

@@ -1,0 +1,111 @@
+/** All options of a site, and the views of them that schema, command line, form and inheritance need. */
+import { ACCESS } from './access.ts'
+import { BACKENDS } from './backends.ts'
+import { CACHE } from './cache.ts'
+import { FILES } from './files.ts'
+import { HEADER_OPTIONS } from './headers.ts'
+import { GATEWAYS, LIFECYCLE } from './lifecycle.ts'
+import { LIMITS } from './limits.ts'
+import {
+  type Fields,
+  type ObjectOption,
+  type Option,
+  type OptionGroup,
+  type TopOption,
+  type ValueOption,
+  valueAt,
+} from './option.ts'
+import { PROXYING } from './proxying.ts'
+import { REDIRECTS } from './redirects.ts'
+import { TLS } from './tls.ts'
+
+/** A new group may stand anywhere. Released options keep their order, because it is that of the stored JSON. */
+const GROUP_LIST = [
+  TLS,
+  BACKENDS,
+  REDIRECTS,
+  FILES,
+  ACCESS,
+  HEADER_OPTIONS,
+  PROXYING,
+  CACHE,
+  LIMITS,
+  LIFECYCLE,
+  GATEWAYS,
+] as const
+
+type Joined<Groups> = Groups extends readonly [{ readonly options: infer First }, ...infer Rest]
+  ? First & Joined<Rest>
+  : unknown
+
+export type SiteOptions = Joined<typeof GROUP_LIST>
+
+export const GROUPS: readonly OptionGroup[] = GROUP_LIST
+
+/** By the name of their field. */
+export const OPTIONS: ReadonlyMap<string, TopOption> = new Map(
+  GROUPS.flatMap(({ options }) => Object.entries(options)),
+)
+
+/** An option at any depth. */
+export interface Field<Own extends Option = Option> {
+  /** in a site or a path, such as `access.service.url` */
+  readonly path: string
+  readonly option: Own
+  /** the outermost option of this path, which has the scope */
+  readonly top: TopOption
+  /** the objects around it, the outermost first */
+  readonly parents: readonly ObjectOption[]
+  readonly group: OptionGroup
+}
+
+export type ValueField = Field<ValueOption>
+
+function withInner(field: Field): Field[] {
+  const { path, option, parents } = field
+  if (!('fields' in option)) return [field]
+  const inner = Object.entries(option.fields).flatMap(([name, each]) =>
+    withInner({ ...field, path: `${path}.${name}`, option: each, parents: [...parents, option] }),
+  )
+  return [field, ...inner]
+}
+
+export const FIELDS: readonly Field[] = GROUPS.flatMap(group =>
+  Object.entries(group.options).flatMap(([path, top]) =>
+    withInner({ path, option: top, top, parents: [], group }),
+  ),
+)
+
+export const VALUE_FIELDS: readonly ValueField[] = FIELDS.filter(
+  (field): field is ValueField => 'type' in field.option,
+)
+
+/** By the name of their flag, without dashes. */
+export const FLAGS: ReadonlyMap<string, ValueField> = new Map(
+  VALUE_FIELDS.flatMap(field => {
+    const name = field.option.flag?.match(/^--([\w-]+)/)?.[1]
+    return name === undefined ? [] : [[name, field] as const]
+  }),
+)
+
+/** The fields that say where requests go. */
+export const TARGETS: readonly string[] = VALUE_FIELDS.flatMap(({ path, option }) =>
+  option.target === undefined ? [] : path,
+)
+
+export function targetsOf(location: Fields): string[] {
+  return TARGETS.filter(name => location[name] !== undefined)
+}
+
+/** The options that a site or a path sets, with their values. */
+export function fieldsSetIn(location: object): (Field & { readonly value: unknown })[] {
+  return FIELDS.flatMap(field => {
+    const value = valueAt(location, field.path)
+    return value === undefined ? [] : { ...field, value }
+  })
+}
+
+/** A switch for which `off` is the same as no value. An inherited one must be able to say `off` below `on`. */
+export function isOffUnlessSet({ option, top }: ValueField): boolean {
+  return option.type.kind === 'switch' && option.default !== 'on' && top.scope !== 'inherited'
+}

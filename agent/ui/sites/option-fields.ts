@@ -1,0 +1,78 @@
+/** The form's fields for the table of site options. */
+import type { OptionGroup } from '../../src/model/sites/options/option.ts'
+import {
+  isOffUnlessSet,
+  VALUE_FIELDS,
+  type ValueField,
+} from '../../src/model/sites/options/table.ts'
+import type { FieldSpec, Values } from '../forms/fields.ts'
+
+type Level = 'site' | 'path'
+
+const DEFAULT_ON_OFF = [
+  [undefined, 'Default'],
+  [true, 'On'],
+  [false, 'Off'],
+] as const
+
+/** @param without what it means to have no target */
+export function targetChoice(without: string): FieldSpec {
+  const targets = VALUE_FIELDS.flatMap(({ path, option }) =>
+    option.target === undefined ? [] : [[path, option.target] as const],
+  )
+  return {
+    path: 'target',
+    label: 'Requests go to',
+    input: 'choice',
+    options: [...targets, ['registered', 'Servers that register themselves'], ['none', without]],
+    isLocal: true,
+    isHalf: true,
+  }
+}
+
+/** Those that are not folded away. */
+export function mainFields(level: Level): FieldSpec[] {
+  return fieldsAt(level).filter(isMain).map(fieldSpecOf)
+}
+
+export function groupFields(group: OptionGroup, level: Level): FieldSpec[] {
+  return fieldsAt(level)
+    .filter(field => field.group === group && !isMain(field))
+    .map(fieldSpecOf)
+}
+
+function fieldsAt(level: Level): ValueField[] {
+  const other = level === 'site' ? 'path' : 'site'
+  return VALUE_FIELDS.filter(({ top }) => top.scope !== other)
+}
+
+function isMain({ option }: ValueField): boolean {
+  return option.target !== undefined || option.form.isMain === true
+}
+
+function fieldSpecOf(field: ValueField): FieldSpec {
+  const { path, option, parents } = field
+  const conditions = [option.form.when, ...parents.map(({ when }) => when)]
+  return {
+    path,
+    ...inputOf(field),
+    isRequired: option.target !== undefined,
+    ...option.form,
+    when: values => fitsTarget(field, values) && conditions.every(when => when?.(values) ?? true),
+  }
+}
+
+function inputOf(field: ValueField): Pick<FieldSpec, 'input' | 'options'> {
+  const { kind, input, values } = field.option.type
+  if (kind === 'switch' && !isOffUnlessSet(field))
+    return { input: 'choice', options: DEFAULT_ON_OFF }
+  if (values === undefined) return { input }
+  const named = values.map(value => [value, String(value)] as const)
+  return { input, options: [[undefined, 'Default'], ...named] }
+}
+
+function fitsTarget({ path, option, top }: ValueField, { target }: Values): boolean {
+  if (option.target !== undefined) return target === path
+  if (top.scope !== 'target' || top.targets === undefined) return true
+  return top.targets.includes(target === 'registered' ? 'to' : String(target))
+}
