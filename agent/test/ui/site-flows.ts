@@ -115,7 +115,7 @@ export async function edits(
 ): Promise<void> {
   await open(`sites?site=${SHOP}`)
   await tab.button('Edit').press('Enter')
-  await unfold(tab, 'Cache')
+  await unfold(tab, 'Sizes')
   await tab.field('Largest body of a request').fill('5m')
   await tab.sees('body-size default → 5m')
   await shell(`raft-nginx site set ${SHOP} --reason theirs`)
