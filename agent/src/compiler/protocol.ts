@@ -81,7 +81,7 @@ export const report = z.object({
   }),
   /** when nginx has loaded its configuration, ms since boot; null: unknown */
   loadedAt: z.number().nullish(),
-  /** whether a reload would put an edit of the operator's into effect */
+  /** whether a file of the operator's has changed since then */
   hasEdit: z.boolean().optional(),
   /** missing: the compiler is of version 1.2. Its agent reads only the next two. */
   conditions: conditionList.optional(),

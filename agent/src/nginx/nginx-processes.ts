@@ -29,6 +29,19 @@ export function isBusy(master: number): boolean {
   return /^SigBlk:\s*[0-9a-f]*[13579bdf]$/m.test(readOrEmpty(`/proc/${master}/status`))
 }
 
+/** Whether the master has finished all reloads, and has started no workers but these. A new one still has the master's title. */
+export function isAtRest(master: number, known: readonly Worker[]): boolean {
+  const isNewWorker = (child: number) =>
+    !known.some(({ pid }) => pid === child) &&
+    /nginx: (?:master|worker) process/.test(commandLineOf(child))
+  return !isBusy(master) && !childrenOf(master).some(isNewWorker)
+}
+
+/** Without those of its children. The master reads nothing but its configuration. 0: unknown. */
+export function bytesReadBy(pid: number): number {
+  return Number(/^rchar: (\d+)/m.exec(readOrEmpty(`/proc/${pid}/task/${pid}/io`))?.[1] ?? 0)
+}
+
 /** How many generations of old workers still have clients. */
 export function lingeringGenerations(workers: readonly Worker[]): number {
   const starts = workers
@@ -114,6 +127,11 @@ function statOf(pid: number): ((number: number) => number) | null {
 /** ms since the host has booted */
 export function uptimeMs(): number {
   return Math.round(Number.parseFloat(readOrEmpty('/proc/uptime')) * 1000)
+}
+
+/** Unix time in ms at which the host has booted. A pause between the two readings would make it too early. */
+export function bootTimeMs(): number {
+  return Math.max(...[1, 2, 3].map(() => Date.now() - uptimeMs()))
 }
 
 /** Differs after each boot. */

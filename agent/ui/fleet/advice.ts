@@ -64,7 +64,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'The newest rules are not in force on …',
     tone: 'bad',
     remedy:
-      'Visitors of this gateway meet older rules, or none. Remove the cause, then run `raft-nginx rules compile`.',
+      'Visitors of this gateway meet older rules, or none. Correct what the message names on that host, then run `raft-nginx rules compile`.',
     manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
   },
   RaftNginxNotReady: { ...NOT_READY, remedy: 'Wait. Gateways of the other nodes still work.' },
@@ -98,7 +98,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'Rules cannot be compiled on …',
     tone: 'warn',
     remedy:
-      'The files of nginx do not follow changes, so it would start with older rules while its agent is down. Remove the cause, then run `raft-nginx rules compile`.',
+      'nginx does not get or does not load the newest files, so sites and certificates may be out of date. Correct what the message names on that host, then run `raft-nginx rules compile`.',
     manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
   },
   RaftNginxOpening: {
@@ -186,7 +186,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'A site is not served on …',
     tone: 'bad',
     remedy:
-      'Remove the cause that `raft-nginx site show SITE` names. The gateway then serves the site by itself.',
+      '`raft-nginx site show SITE` says what keeps this gateway from serving the site. Correct that on its host, or change the site. The gateway then tries again by itself.',
     manual: ['Monitoring', 'Alerts'],
   },
 }

@@ -8,7 +8,8 @@
  *     cpu-budget.ts        spaces that out under a stream of changes
  *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (lacks.ts)
  *     running-nginx.ts     finds out what the workers run, whoever has started them
- *     configuration.ts     knows the operator's own files
+ *     blocked.ts           reports a reload that stays held
+ *     configuration.ts     knows the operator's own files, and edits.ts compares them
  *     traffic-keeper.ts    brings deleted traffic logs back
  *
  * One loop does one thing at a time. Neither nginx nor the agent needs it to serve.
@@ -27,6 +28,7 @@ import { ownServersOf } from '../operator/own-servers.ts'
 import { compilerSocketPath, ONLY_LOOK, type Report } from '../protocol.ts'
 import { RuleFiles } from '../rules/rule-files.ts'
 import { AgentLink, type Known } from './agent-link.ts'
+import { BlockedReload } from './blocked.ts'
 import { Builder, type BuilderOptions, type Built } from './builder.ts'
 import { Configuration } from './configuration.ts'
 import { CpuBudget } from './cpu-budget.ts'
@@ -78,6 +80,7 @@ export class Compiler {
   readonly #reloader: Reloader
   readonly #traffic: TrafficKeeper
   readonly #budget = new CpuBudget()
+  readonly #blocked = new BlockedReload()
   readonly #lacks = new LackTimes()
   #built: Built | null = null
   /** Since when the files lack a change; null: they do not. */
@@ -308,14 +311,14 @@ export class Compiler {
   }
 
   #lack(isOrdered: boolean): Lack | null {
-    const { generation, isSure, workers, editedFile } = this.#nginx
+    const { generation, isSure, workers, changedFile } = this.#nginx
     const { active } = this.#generations
     if (active === null) return null
     // An order also loads an edit, which would otherwise hold up the next change.
     const isDoubtful =
       !isSure ||
       this.#traffic.isMissedBy(this.#nginx.loadedAt) ||
-      (isOrdered && (workers.verified.length === 0 || editedFile !== null))
+      (isOrdered && (workers.verified.length === 0 || changedFile !== null))
     return lackOf(generation, active) ?? (isDoubtful ? 'urgent' : null)
   }
 
@@ -367,6 +370,12 @@ export class Compiler {
     const { active } = this.#generations
     const built = active === null ? null : this.#built
     const written = built?.known.index ?? active?.index ?? null
+    const held = {
+      waiting: this.#waiting,
+      running: this.#nginx.generation,
+      newest: active,
+      hasLiveWay: this.#hasLiveWay(),
+    }
     const { report, part } = reportOf({
       built,
       active,
@@ -376,6 +385,7 @@ export class Compiler {
       configuration: this.#configuration,
       paths: this.#options.paths,
       waiting: this.#waiting,
+      blocked: this.#blocked.problem(held, performance.now()),
       failure: this.#build.failure,
       reloadRefusal: this.#reload.refusal,
     })

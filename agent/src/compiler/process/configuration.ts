@@ -16,6 +16,7 @@ import { SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
 import { TRAFFIC_LINES } from '../../nginx/traffic-logs.ts'
 import { type RepeatedLogs, repeatedLogs } from '../operator/access-logs.ts'
 import { surroundingsOf } from '../operator/surroundings.ts'
+import { type Digests, meaningOf } from './edits.ts'
 import { MAIN } from './generations.ts'
 import { withoutScripts } from './without-scripts.ts'
 
@@ -26,7 +27,9 @@ export interface Survey {
   /** of the whole dump */
   readonly digest: string
   /** by path */
-  readonly digests: Readonly<Record<string, string>>
+  readonly digests: Digests
+  /** the same without comments and layout, and without files that have nothing else */
+  readonly meanings: Digests
   /** of the patterns in `include` lines */
   readonly folders: readonly string[]
   /** Files that are included as `NAME.conf*`. Their folder may be a busy one, such as /run, so it does not count. */
@@ -96,12 +99,17 @@ export class Configuration {
     this.#signature = this.changedAfter(beginWall - TICK_MS) === null ? signature : null
   }
 
-  /** A file or folder that was written after this Unix time in ms. A time in the future comes from a wrong clock. */
+  /** A file or folder that was written after this Unix time in ms. */
   changedAfter(wallMs: number): string | null {
+    return this.allChangedAfter(wallMs)[0] ?? null
+  }
+
+  /** A time in the future comes from a wrong clock. */
+  allChangedAfter(wallMs: number): string[] {
     // The link lives in the main file's folder.
     const folders = this.survey?.folders.filter(path => path !== dirname(this.#paths.mainFile))
     const isLater = (time: number) => time > wallMs && time <= Date.now() + TICK_MS
-    return [...this.#files(), ...(folders ?? [])].find(path => timesOf(path).some(isLater)) ?? null
+    return [...this.#files(), ...(folders ?? [])].filter(path => timesOf(path).some(isLater))
   }
 
   /** With an empty generation: the real one may be large, and may be what nginx refuses. */
@@ -134,12 +142,6 @@ export class Configuration {
   }
 }
 
-/** The first file that only one of them has, or that differs. */
-export function differingFile(one: Survey['digests'], other: Survey['digests']): string | null {
-  const paths = [...Object.keys(one), ...Object.keys(other)]
-  return paths.find(path => one[path] !== other[path]) ?? null
-}
-
 export function digestOf(text: string): string {
   return createHash('sha256').update(text).digest('base64url').slice(0, 22)
 }
@@ -169,6 +171,7 @@ function surveyOf(output: NginxOutput, paths: LinkPaths, last: Survey | null): S
     nginx,
     digest,
     digests: Object.fromEntries(edited.map(([path, text]) => [path, digestOf(text)])),
+    meanings: meaningsOf(edited),
     folders: [...new Set(wide.map(glob => dirname(glob.replace(/[*?[].*/, '*'))))],
     optional: globs.filter(glob => OPTIONAL_FILE.test(glob)).map(glob => glob.slice(0, -1)),
     surroundings: surroundingsOf(nginx),
@@ -182,6 +185,13 @@ function surveyOf(output: NginxOutput, paths: LinkPaths, last: Survey | null): S
       !hasAtHttpLevel(nginx, VARIABLES_SIZE.name),
     quickFiles: withoutScripts(paths.mainFile, dump),
   }
+}
+
+function meaningsOf(files: readonly (readonly [path: string, text: string])[]): Digests {
+  const meanings = files.map(([path, text]) => ({ path, meaning: meaningOf(text) }))
+  return Object.fromEntries(
+    meanings.flatMap(({ path, meaning }) => (meaning === '' ? [] : [[path, digestOf(meaning)]])),
+  )
 }
 
 function hasAtHttpLevel({ http }: HostNginx, name: string): boolean {

@@ -6,7 +6,7 @@ import type { Decision, Situation } from './reload-policy.ts'
 
 export const NGINX_UPGRADING = condition(
   'nginx-upgrading',
-  'a binary upgrade of nginx is under way',
+  'a binary upgrade of nginx is under way: finish it by sending QUIT to the old master process',
 )
 
 export function snippetsMissing(mainFile: string): Condition {
@@ -38,6 +38,19 @@ export function reloadFailed(message: string): Condition {
   )
 }
 
+/** @param missing what visitors do not get meanwhile; empty: nothing is known */
+export function reloadBlocked(cause: Condition, missing: readonly string[]): Condition {
+  const effect =
+    missing.length > 0
+      ? `visitors do not get the newest ${missing.join(' and ')}`
+      : 'changes of sites and certificates cannot reach visitors'
+  return condition(
+    'reload-blocked',
+    `${effect}, because a reload of nginx has been held for over a minute: ${cause.message}`,
+    cause.subjects,
+  )
+}
+
 function configEdited(file: string): Condition {
   return condition(
     'config-edited',
@@ -52,15 +65,18 @@ export function waitingFor(decision: Decision, situation: Situation): Condition 
     return situation.lack === 'addresses' && situation.hasLiveWay
       ? condition(
           'reload-deferred',
-          'only address lists have changed, which cause a reload at most every 5 minutes',
+          'only address lists have changed: they are active already, and the compiler reloads nginx for them within about 5 minutes',
         )
-      : condition('reload-pending', 'a reload follows shortly')
+      : condition(
+          'reload-pending',
+          'the compiler is about to reload nginx with the newest files; you need not act',
+        )
   }
   if (decision.by === 'edit') return configEdited(situation.editedFile ?? '')
   return decision.by === 'manual'
     ? RELOAD_MANUAL
     : condition(
         'old-workers',
-        `${situation.lingering} generations of old workers still have clients`,
+        `${situation.lingering} generations of old workers still have clients, such as WebSockets or downloads: wait until one has ended, or reload nginx yourself`,
       )
 }

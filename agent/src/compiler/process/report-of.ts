@@ -12,6 +12,8 @@ import type { RunningNginx } from './running-nginx.ts'
 interface Facts extends Pick<Report, 'written' | 'compiled'> {
   /** why nginx is not reloaded yet */
   readonly waiting: Condition | null
+  /** if that has lasted too long */
+  readonly blocked: Condition | null
   readonly built: Built | null
   readonly active: Generation | null
   readonly nginx: RunningNginx
@@ -41,7 +43,7 @@ export function reportOf(facts: Facts): { report: Omit<Report, 'done'>; part: Ru
     hasSites: survey === null ? null : survey.hasSites || active?.sites !== undefined,
     workers,
     loadedAt: nginx.loadedAt,
-    hasEdit: nginx.editedFile !== null,
+    hasEdit: nginx.changedFile !== null,
     ...status,
     problem: status.problem.slice(0, MESSAGE_CHARS_MAX),
   }
@@ -58,7 +60,7 @@ function ofSites(facts: Facts): Pick<Report, 'reloaded' | 'siteProblems'> {
 }
 
 function conditionsFrom(facts: Facts): Condition[] {
-  const { failure, reloadRefusal, built, waiting, paths } = facts
+  const { failure, reloadRefusal, built, blocked, waiting, paths } = facts
   const { survey, refusal } = facts.configuration
   const conditions: Condition[] = []
   if (failure) conditions.push(say.buildFailed(failure))
@@ -66,6 +68,7 @@ function conditionsFrom(facts: Facts): Condition[] {
   if (survey?.includesLink === false) conditions.push(say.snippetsMissing(paths.mainFile))
   if (reloadRefusal) conditions.push(say.reloadFailed(reloadRefusal))
   if (built?.omissions) conditions.push(condition('build-incomplete', built.omissions))
+  if (blocked !== null) conditions.push(blocked)
   if (waiting !== null) conditions.push(waiting)
   return conditions
 }

@@ -10,6 +10,9 @@ import type { Workers } from '../../model/rules/compiled.ts'
 import type { NginxControl } from '../../nginx/nginx-control.ts'
 import {
   bootId,
+  bootTimeMs,
+  bytesReadBy,
+  isAtRest,
   lingeringGenerations,
   openFilesOf,
   parentOf,
@@ -19,7 +22,8 @@ import {
   workersOf,
 } from '../../nginx/nginx-processes.ts'
 import { sendRequest } from '../../os/http-request.ts'
-import { type Configuration, differingFile, type Survey } from './configuration.ts'
+import type { Configuration } from './configuration.ts'
+import { type Digests, differingFile, presumedLoaded } from './edits.ts'
 import type { Generation, Generations } from './generations.ts'
 
 /** One reading of the configuration by nginx's master. */
@@ -34,9 +38,31 @@ interface Load {
   /** the most likely one first; null: no generation, or one that is gone */
   readonly candidates: readonly (string | null)[]
   /** null: the files have changed before they could be read */
-  readonly files: { readonly digests: Survey['digests']; readonly surroundings: string } | null
+  readonly files: { readonly digests: Digests; readonly surroundings: string } | null
   /** the file that has changed then */
   readonly changed: string | null
+  /** Of the files that count as loaded. Missing: unknown, or version 1.2 has met this load. */
+  readonly meanings?: Digests | undefined
+}
+
+type LoadedFiles = Pick<Load, 'files' | 'changed' | 'meanings'>
+
+/** What a load changes in the master, and the replacement of a dead worker does not. */
+interface MasterTrace {
+  /** Its log files. Each load opens them under other descriptors, but the next one gets the first ones again. */
+  readonly logs: string
+  /** Also grows with a reload that nginx refuses. */
+  readonly bytesRead: number
+}
+
+/** What is known about new workers. */
+interface Evidence {
+  /** the compiler itself has just made nginx load this */
+  readonly loaded: Generation | undefined
+  /** they may be of this load, or of a later one */
+  readonly perhaps: Load | null
+  /** the master has read its configuration since that load */
+  readonly hasRead: boolean
 }
 
 export interface RunningNginxOptions {
@@ -53,7 +79,7 @@ const ROUNDING_MS = 20
 /** How fast nginx reads a generation, roughly, and how much longer a load may take on a busy host. */
 const BYTES_PER_MS = 10_000
 const SLACK_MS = 2_000
-const LOOKS_PER_LOGS = 20
+const LOOKS_PER_TRACE = 20
 const ASK_MS = 1_000
 
 export class RunningNginx {
@@ -64,11 +90,13 @@ export class RunningNginx {
   #load: Load | null
   #master: { readonly pid: number; readonly name: string } | null = null
   #workers: readonly Worker[] = []
-  /** The master's log files. Each load opens them anew, under other descriptors. Empty: unknown, or there are none. */
-  #logs = ''
+  /** As of `#load`; null: unknown. */
+  #trace: MasterTrace | null = null
   #looks = 0
   /** `startedAt` of the last load, also if its master is gone. The next load has read the link after that. */
   #lastStart = Number.NEGATIVE_INFINITY
+  /** `meanings` of the last load that had them, also if its master is gone. */
+  #lastMeanings: Digests | undefined
   /** A load by somebody else that begins before this time may lack a part of its generation. */
   #partialUntil = Number.NEGATIVE_INFINITY
 
@@ -76,6 +104,7 @@ export class RunningNginx {
     this.#options = options
     this.#file = join(options.directory, 'running.json')
     this.#load = readLoad(this.#file)
+    this.#lastMeanings = this.#load?.meanings
     if (this.#load?.master?.startsWith(bootId())) this.#lastStart = this.#load.startedAt
   }
 
@@ -114,8 +143,15 @@ export class RunningNginx {
     }
   }
 
-  /** A file of the operator's that a reload would put into effect; null: none. */
+  /** A file of the operator's whose directives a reload would change; null: none. */
   get editedFile(): string | null {
+    const { survey } = this.#options.configuration
+    const meanings = this.#load?.meanings
+    return meanings && survey ? differingFile(meanings, survey.meanings) : this.changedFile
+  }
+
+  /** The same for any change, also of a comment. */
+  get changedFile(): string | null {
     const { survey } = this.#options.configuration
     if (this.#load === null || survey === null) return null
     const { files, changed } = this.#load
@@ -149,7 +185,8 @@ export class RunningNginx {
     const fresh = accepting.filter(each => !load?.pids.includes(each))
     if (load !== null && fresh.length === 0) {
       this.state = 'running'
-      if (this.#looks++ % LOOKS_PER_LOGS === 0) this.#logs = logsOf(pid)
+      const isDue = this.#looks++ % LOOKS_PER_TRACE === 0
+      if (isDue || this.#trace?.bytesRead !== bytesReadBy(pid)) this.#takeTrace(pid)
       await this.#completeFiles(load)
     } else if (load === null && pidsOf(workersOf(parentOf(pid))).length > 0) {
       this.state = 'upgrading'
@@ -181,39 +218,58 @@ export class RunningNginx {
   ): Promise<'changing' | 'running'> {
     const last = this.#load
     const starts = fresh.map(pid => timesOf(pid)?.startedAt ?? Number.POSITIVE_INFINITY)
-    const isYoung = Math.max(...starts) > uptimeMs() - OVERLAP_MS
+    // On a busy host, old workers need a while to stop accepting connections.
+    const hasSurplus = last !== null && accepting.length > last.pids.length
+    const isYoung = Math.max(...starts) > uptimeMs() - (hasSurplus ? SLACK_MS : OVERLAP_MS)
     if (fresh.length === 0 || (isYoung && !loaded)) return 'changing'
-    const logs = logsOf(master.pid)
-    const survivors = accepting.filter(pid => !fresh.includes(pid))
+    const hasSurvivors = accepting.length > fresh.length
+    const { mayBeSameLoad = hasSurvivors, hasRead } = this.#compareTrace(master.pid)
+    const perhaps = mayBeSameLoad && !loaded ? last : null
     // The master replaces a worker that has died without reading anything.
-    const isSameLoad = this.#logs === '' ? survivors.length > 0 : logs === this.#logs
-    const perhaps = isSameLoad && !loaded ? last : null
-    const load =
-      perhaps !== null && survivors.length > 0
-        ? { ...perhaps, pids: accepting }
-        : await this.#examine(
-            master.name,
-            { pids: fresh, startedAt: Math.min(...starts) },
-            loaded,
-            perhaps,
-          )
+    const isReplacement = perhaps !== null && hasSurvivors && !(hasRead && hasSurplus)
+    const load = isReplacement
+      ? { ...perhaps, pids: accepting }
+      : await this.#examine(
+          { master: master.name, pids: fresh, startedAt: Math.min(...starts) },
+          { loaded, perhaps, hasRead },
+        )
     const now = pidsOf(workersOf(master.pid)).filter(pid => !load.ignored.includes(pid))
     if (now.join() !== load.pids.join()) return 'changing'
-    this.#logs = logs
+    this.#trace = null
+    this.#takeTrace(master.pid)
     this.#keep(load)
     return 'running'
   }
 
-  /** For a load that was met while nginx refused the configuration on disk. */
+  /** `mayBeSameLoad` is missing if the trace does not tell. */
+  #compareTrace(master: number): { readonly mayBeSameLoad?: boolean; readonly hasRead: boolean } {
+    const before = this.#trace
+    if (before === null) return { hasRead: false }
+    const { logs, bytesRead } = traceOf(master)
+    const hasRead = bytesRead !== before.bytesRead
+    return before.logs === '' ? { hasRead } : { mayBeSameLoad: logs === before.logs, hasRead }
+  }
+
+  /** Not during a reload: its workers would then pass for replacements of dead ones, and the reload would be missed. */
+  #takeTrace(master: number): void {
+    const trace = traceOf(master)
+    if (isAtRest(master, this.#workers)) this.#trace = trace
+  }
+
+  /** For a load that was met while nginx refused the configuration on disk, or by version 1.2. */
   async #completeFiles(load: Load): Promise<void> {
     const { survey, refusal } = this.#options.configuration
-    if (load.files !== null || load.changed !== null || survey === null || refusal !== null) return
-    this.#keep({ ...load, ...(await this.#filesAt(load.startedAt, null)) })
+    if (survey === null || refusal !== null || load.meanings || this.changedFile !== null) return
+    const files = load.files
+      ? { meanings: survey.meanings }
+      : await this.#filesAt(load.startedAt, null)
+    this.#keep({ ...load, ...files })
   }
 
   #keep(load: Load): void {
     this.#load = load
     this.#lastStart = load.startedAt
+    this.#lastMeanings = load.meanings ?? this.#lastMeanings
     try {
       writeFileSync(this.#file, JSON.stringify(load), { mode: 0o600 })
     } catch {
@@ -221,32 +277,36 @@ export class RunningNginx {
     }
   }
 
-  /** @param perhaps the workers may be of this load, or of a later one */
   async #examine(
-    master: string,
-    { pids, startedAt }: Pick<Load, 'pids' | 'startedAt'>,
-    loaded: Generation | undefined,
-    perhaps: Load | null,
+    workers: Pick<Load, 'master' | 'pids' | 'startedAt'>,
+    { loaded, perhaps, hasRead }: Evidence,
   ): Promise<Load> {
+    const { pids, startedAt } = workers
     const ignored = pidsOf(this.#workers).filter(pid => !pids.includes(pid))
-    const files = await this.#filesAt(startedAt, perhaps)
+    // Whoever has made nginx read an edit has finished it.
+    const files = await this.#filesAt(startedAt, hasRead ? null : perhaps)
     const candidates = loaded ? [loaded.name] : await this.#identify(startedAt, perhaps)
-    return { master, startedAt, pids, ignored, candidates, ...files }
+    return { ...workers, ignored, candidates, ...files }
   }
 
-  async #filesAt(
-    startedAt: number,
-    perhaps: Load | null,
-  ): Promise<Pick<Load, 'files' | 'changed'>> {
+  /** @param perhaps the workers may be of this load, or of a later one */
+  async #filesAt(startedAt: number, perhaps: Load | null): Promise<LoadedFiles> {
     const { configuration } = this.#options
     await configuration.refresh(true)
     const { survey, refusal } = configuration
-    const since = Date.now() - uptimeMs() + startedAt + ROUNDING_MS
-    const unsure = perhaps === null ? null : this.editedFile
-    const changed = unsure ?? configuration.changedAfter(since)
-    if (changed !== null || survey === null || refusal !== null) return { files: null, changed }
-    const surroundings = JSON.stringify(survey.surroundings)
-    return { files: { digests: survey.digests, surroundings }, changed }
+    const edited = perhaps && this.editedFile
+    if (edited) return { files: null, changed: edited, meanings: perhaps?.meanings }
+    const written = configuration.allChangedAfter(bootTimeMs() + startedAt + ROUNDING_MS)
+    const [changed] = written
+    if (changed !== undefined) {
+      const earlier = this.#lastMeanings
+      const meanings =
+        earlier && survey ? presumedLoaded(survey.meanings, earlier, written) : undefined
+      return { files: null, changed, meanings }
+    }
+    if (survey === null || refusal !== null) return { files: null, changed: null }
+    const files = { digests: survey.digests, surroundings: JSON.stringify(survey.surroundings) }
+    return { files, changed: null, meanings: survey.meanings }
   }
 
   async #identify(startedAt: number, perhaps: Load | null): Promise<Load['candidates']> {
@@ -277,8 +337,9 @@ function pidsOf(workers: readonly Worker[]): number[] {
   return workers.filter(({ isDraining }) => !isDraining).map(({ pid }) => pid)
 }
 
-function logsOf(master: number): string {
-  return [...openFilesOf(master).keys()].filter(fd => Number(fd) > 2).join()
+function traceOf(master: number): MasterTrace {
+  const logs = [...openFilesOf(master).keys()].filter(fd => Number(fd) > 2).join()
+  return { logs, bytesRead: bytesReadBy(master) }
 }
 
 /** Empty: nginx runs no generation. Null: it has no fill socket, or does not respond. */

@@ -59,7 +59,10 @@ const UNRESPONSIVE = condition(
   'compiler-unresponsive',
   'the compiler does not respond, so the files of nginx do not follow the rules. If that lasts, it hangs: restart raft-nginx-compiler.service',
 )
-const BEHIND = condition('agent-behind', 'the agent has not caught up with its cluster')
+const BEHIND = condition(
+  'agent-behind',
+  'the agent has not caught up with its cluster; if that lasts, check that it reaches the leader',
+)
 
 export class CompilerService {
   readonly #options: CompilerServiceOptions

@@ -23,6 +23,7 @@ export const REASONS = {
   'build-failed': 'problem',
   'build-incomplete': 'problem',
   'reload-failed': 'problem',
+  'reload-blocked': 'problem',
   'memory-behind': 'problem',
   // In `siteProblems` of a report.
   'site-refused': 'problem',

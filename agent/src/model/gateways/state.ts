@@ -57,7 +57,7 @@ export function hasMaster(report: GatewayReport | null): boolean | null {
 
 /** Whether there is anything to tell about this gateway's rules. */
 export function isWorthShowing(report: GatewayReport | null | undefined): report is GatewayReport {
-  return report !== null && report !== undefined && report.state !== 'none'
+  return report !== null && report !== undefined && (report.state !== 'none' || hasProblem(report))
 }
 
 /** Why a gateway does not run the newest rules as compiled files; empty if nothing is known. */
@@ -66,22 +66,29 @@ export function obstacleOf(report: StatusFields): string {
   return messagesOf(conditions, 'problem') || messagesOf(conditions, 'waiting')
 }
 
-/** A cluster without rules has no use for a compiler, and no problem with it. */
-export function hasProblem({ state, problem }: Pick<GatewayReport, 'state' | 'problem'>): boolean {
-  return state !== 'none' && problem !== ''
+/** A cluster without rules has no use for a compiler, and no problem with it, unless a certificate waits. */
+export function hasProblem(report: GatewayReport): boolean {
+  return report.state === 'none' ? hasReason(report, 'reload-blocked') : report.problem !== ''
 }
 
 /** What the indexes do not tell, for `status` and the page. */
 export function notesOf(report: GatewayReport): string[] {
-  const { hasNginx, hasMemory, state, problem, waiting, crowdedLimits } = report
+  const { hasNginx, hasMemory, state, problem, crowdedLimits } = report
   if (!hasNginx) return ['no nginx: the rules are only stored']
   return [
     hasProblem(report) ? `problem: ${problem}` : '',
-    waiting === '' ? '' : `the reload waits: ${waiting}`,
+    waitingNote(report),
     state === 'stored' ? 'no site is known to use rules: they are only stored' : '',
     hasMemory ? '' : WITHOUT_MEMORY,
     crowdedLimits
       ? `too many visitors for the memory of rate limits: some new ones are refused by ${crowdedLimits.join(', ')}`
       : '',
   ].filter(note => note !== '')
+}
+
+function waitingNote(report: GatewayReport): string {
+  const cause = messagesOf(conditionsOf(report), 'waiting')
+  // The problem of a blocked reload includes its cause.
+  if (cause === '' || hasReason(report, 'reload-blocked')) return ''
+  return hasReason(report, 'nginx-stopped') ? cause : `nginx is not reloaded yet: ${cause}`
 }

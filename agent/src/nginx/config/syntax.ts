@@ -17,6 +17,11 @@ export interface Directive {
  */
 const TOKEN = /#[^\n]*|"((?:\\.|[^"\\])*)"|'((?:\\.|[^'\\])*)'|[;{}]|(?:\\.|\$\{|[^ \t\r\n;{])+/gs
 
+/** The words and the punctuation as they are written, without comments. */
+export function tokensOf(text: string): string[] {
+  return (text.match(TOKEN) ?? []).filter(token => !token.startsWith('#'))
+}
+
 export function parseDirectives(text: string, file = ''): Directive[] {
   const top: Directive[] = []
   const open: Directive[][] = []

@@ -119,7 +119,7 @@ t.test('status shows the rules of a gateway, and nothing if there are none', asy
     'gateway  rules     newest  in-force  compiled  reload',
     'n0       changing  7       5         5         auto',
     'n0: problem: disk full',
-    'n0: the reload waits: soon',
+    'n0: nginx is not reloaded yet: soon',
     'n0: no shared memory: changes need a reload, limits count for each gateway, and hits are not counted',
     '',
   ])

@@ -16,6 +16,7 @@ t.setTimeout(300_000)
 
 const BAN = { 'deny/127.0.0.1': {} }
 const NO_BAN = { 'deny/127.0.0.1': null }
+const DRAFT = 'map $host $draft { default 1; }\n'
 const POOL = { 'pool/shop': { servers: [{ address: '127.0.0.1:9' }] } }
 
 async function settledGateway(t: Test, reload: 'auto' | 'manual') {
@@ -54,10 +55,16 @@ t.test('changes reach nginx, and an unfinished edit does not', async t => {
   await gateway.reaches('the index follows', ({ compiled }) => compiled === rules.index)
   t.strictSame(gateway.workers, workers, 'equal files need no reload')
 
-  writeFileSync(gateway.path('sites/draft.conf'), '# to be continued\n')
+  appendFileSync(gateway.path('nginx.conf'), '\n  # a note\n')
+  writeFileSync(gateway.path('sites/notes.conf'), '# nothing yet\n')
+  rules.write({ 'deny/10.0.0.1': {} })
+  await gateway.reaches('comments hold nothing back', ({ isSettled }) => isSettled)
+
+  writeFileSync(gateway.path('sites/draft.conf'), DRAFT)
   rules.write(NO_BAN)
   const held = await gateway.reaches('it waits', ({ waiting }) => waiting.includes('draft.conf'))
-  t.match(held, { written: rules.index, isSettled: false })
+  const conditions = [{ reason: 'config-edited', subjects: [gateway.path('sites/draft.conf')] }]
+  t.match(held, { written: rules.index, isSettled: false, conditions })
   t.equal(await gateway.visit(), 403)
   t.match(await gateway.compileNow(), { compiled: rules.index, isSettled: true, waiting: '' })
   t.equal(await gateway.visit(), 204)
@@ -71,7 +78,7 @@ t.test('changes reach nginx, and an unfinished edit does not', async t => {
   rules.write({ ...BAN, 'pool/next': POOL['pool/shop'], 'redirect//old': { to: '/new' } })
   const broken = await gateway.compileNow()
   t.match(broken, { written: rules.index, isSettled: false, problem: /its own.*draft\.conf/s })
-  writeFileSync(gateway.path('sites/draft.conf'), '# to be continued\n')
+  writeFileSync(gateway.path('sites/draft.conf'), DRAFT)
   await gateway.reaches('the edit is undone', ({ isSettled }) => isSettled)
   t.equal(await gateway.visit(), 403)
 })
@@ -105,7 +112,11 @@ t.test('with reload=manual it writes files, and follows what others do to nginx'
   await gateway.startAgent({ reload: 'auto' }, false)
   gateway.startCompiler()
   await gateway.isVerified()
-  t.match(gateway.rules.service.state(), { written: 1, compiled: 1, waiting: /not caught up/ })
+  t.match(gateway.rules.service.state(), {
+    written: 1,
+    compiled: 1,
+    conditions: [{ reason: 'agent-behind' }],
+  })
   t.equal(gateway.generation, generation, 'an agent that knows nothing changes nothing')
 
   gateway.rules.isTrusted = true
@@ -122,7 +133,7 @@ longTest('a new worker is no reload, also after a restart of the compiler', asyn
   }
   await killWorkers()
   await gateway.isVerified()
-  gateway.writeSite('# half done\n')
+  gateway.writeSite('client_max_body_size 2m;')
   await compiler.end()
   gateway.startCompiler()
   rules.write(BAN)

@@ -68,7 +68,8 @@ async function manualReloads(t: Test): Promise<void> {
   const unsettled = { code: 3, stderr: /node0: rules.reload is "manual".*node1.*node2/s }
   t.match(changed, HAS_MEMORY ? { code: 0 } : unsettled)
   t.equal((await cli('rules check')).code, HAS_MEMORY ? 0 : 1)
-  const waiting = /node2 +(?:live|changing|behind) .* manual\n.*node2: the reload waits: .*manual/s
+  const waiting =
+    /node2 +(?:live|changing|behind) .* manual\n.*node2: nginx is not reloaded yet: .*manual/s
   await until('status says why', async () => waiting.test((await cli('status')).stdout))
   t.match(await cli('rules compile --preview'), { code: 0, stdout: 'node2: would compile' })
   t.match(await cli('rules compile'), { code: 0, stdout: /^(?:node\d: compiled: .*\n){3}$/ })

@@ -132,23 +132,38 @@ function siteErrors(facts: Facts, poolsDown: readonly Suspicion[]): Suspicion[] 
 function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
   if (!rules?.hasNginx || nginx.state !== 'up') return []
   const found = new Map<string, Suspicion>()
-  const add = (site: string, detail: string, waitMs: number): void => {
+  const add = (site: string, detail: string, remedy: string, waitMs: number): void => {
     const known = catalog.sites.get(site)
     if (known?.isOff !== false || known.isFor?.(node) === false || found.has(site)) return
-    const remedy = `Remove that cause; ${node} then serves the site by itself`
     found.set(site, { alert: 'RaftNginxSiteNotServed', site, detail, remedy, waitMs })
   }
   for (const problem of (rules.siteProblems ?? []).map(siteConditionOf)) {
     const how = howItServes(problem)
     for (const site of problem.sites)
-      add(site, `${node} ${how} site ${site}: ${problem.message}`, 0)
+      add(
+        site,
+        `${node} ${how} site ${site}: ${problem.message}`,
+        siteRemedy(problem, node, site),
+        0,
+      )
   }
   const running = rules.reloaded ?? rules.compiled
   const how = running === null ? 'is not known to serve' : NOT_THE_LAST
   const cause = obstacleOf(rules) || 'nginx is not reloaded yet'
+  const remedy = `Reload nginx on ${node}, or run "raft-nginx rules compile", which says why a reload fails`
   for (const [site, { index }] of catalog.sites)
-    if (index > (running ?? 0)) add(site, `${node} ${how} site ${site}: ${cause}`, RELOAD_MS)
+    if (index > (running ?? 0))
+      add(site, `${node} ${how} site ${site}: ${cause}`, remedy, RELOAD_MS)
   return [...found.values()]
+}
+
+function siteRemedy(problem: SiteCondition, node: string, site: string): string {
+  const [subject] = problem.subjects
+  if (isReason(problem, 'directory-missing'))
+    return `Create ${subject} on ${node}; no command is needed after that`
+  if (isReason(problem, 'certificate-missing'))
+    return `Run "raft-nginx cert list" to see why ${node} does not have the certificate`
+  return `Correct that on ${node}, or change the site with "raft-nginx site set ${site}"; ${node} then tries again by itself`
 }
 
 function howItServes(problem: SiteCondition): string {

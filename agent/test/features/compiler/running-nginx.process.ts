@@ -1,0 +1,130 @@
+/** The compiler notices each reload of the operator's, whenever it looks. The test decides when that is. */
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import t, { type Test } from 'tap'
+import { until } from '../../../../scripts/lib/until.ts'
+import { Configuration } from '../../../src/compiler/process/configuration.ts'
+import { Generations } from '../../../src/compiler/process/generations.ts'
+import { RunningNginx } from '../../../src/compiler/process/running-nginx.ts'
+import { childrenOf } from '../../../src/nginx/nginx-processes.ts'
+import { signalProcess } from '../../cluster/harness.ts'
+import { NGINX } from '../../nginx-program.ts'
+import { renderedGateway } from './gateway.ts'
+
+/** Longer than the rounding of start times. */
+const TICK_MS = 50
+
+async function watchedNginx(t: Test) {
+  const gateway = await renderedGateway(t)
+  const { control, directory } = gateway
+  const paths = {
+    binary: NGINX,
+    mainFile: gateway.path('nginx.conf'),
+    prefix: gateway.node.prefix,
+    pidFile: null,
+    linkName: 'raft-compiled',
+    workDirectory: directory,
+  }
+  mkdirSync(directory, { recursive: true })
+  await gateway.startNginx()
+  const configuration = new Configuration(paths)
+  const generations = new Generations(paths, () => {})
+  const watch = () => new RunningNginx({ control, configuration, generations, directory })
+  const editedFileOf = async (nginx: RunningNginx): Promise<string | null> => {
+    await until('the workers are known', async () => {
+      await nginx.look()
+      return nginx.state === 'running'
+    })
+    await configuration.refresh()
+    return nginx.editedFile
+  }
+  let size = 1
+  const edit = async (): Promise<void> => {
+    gateway.writeSite(`client_max_body_size ${++size}m;`)
+    await sleep(TICK_MS)
+  }
+  return { gateway, watch, editedFileOf, edit }
+}
+
+t.test('a reload ends the wait for an edit', async t => {
+  const { gateway, watch, editedFileOf, edit } = await watchedNginx(t)
+  const { control } = gateway
+  const site = gateway.path('sites/shop.conf')
+  const master = control.masterPid() ?? 0
+  let nginx = watch()
+  t.equal(await editedFileOf(nginx), null)
+
+  await edit()
+  t.equal(await editedFileOf(nginx), site)
+  await control.reload()
+  t.equal(await editedFileOf(nginx), null)
+
+  await edit()
+  await control.reload()
+  await control.reload()
+  t.equal(await editedFileOf(nginx), null, 'two reloads between two looks')
+
+  await edit()
+  const { workers } = gateway
+  const deadline = performance.now() + 20_000
+  control.signalReload()
+  // As often as possible, so that one look falls between the reading of the files and the new workers.
+  while (gateway.workers.every(pid => workers.includes(pid)) && performance.now() < deadline)
+    await nginx.look()
+  t.equal(await editedFileOf(nginx), null, 'looks during the reload')
+
+  await edit()
+  await control.reload()
+  await sleep(TICK_MS)
+  appendFileSync(gateway.path('nginx.conf'), '# a note\n')
+  writeFileSync(gateway.path('sites/.shop.conf.swp'), '')
+  t.equal(await editedFileOf(nginx), null, 'writes without meaning before the first look')
+
+  await control.reload()
+  await sleep(TICK_MS)
+  await edit()
+  t.equal(await editedFileOf(nginx), site, 'an edit before the first look')
+  await control.reload()
+  t.equal(await editedFileOf(nginx), null)
+
+  await edit()
+  const slow = gateway.workers
+  const children = childrenOf(master).length
+  nginx = watch()
+  for (const pid of slow) signalProcess(pid, 'SIGSTOP')
+  try {
+    control.signalReload()
+    await until('there are new workers', () => childrenOf(master).length > children)
+    await sleep(10 * TICK_MS)
+    await nginx.look()
+  } finally {
+    for (const pid of slow) signalProcess(pid, 'SIGCONT')
+  }
+  await until('the old workers have ended', () => !gateway.workers.some(pid => slow.includes(pid)))
+  t.equal(await editedFileOf(nginx), null, 'a new compiler, and old workers that are slow to stop')
+
+  const loaded = readFileSync(site)
+  await edit()
+  const killed = gateway.workers
+  for (const pid of killed) signalProcess(pid, 'SIGKILL')
+  await until('they are replaced', () => gateway.workers.some(pid => !killed.includes(pid)))
+  t.equal(await editedFileOf(nginx), site, 'new workers without a reload')
+  writeFileSync(site, loaded)
+  t.equal(await editedFileOf(nginx), null, 'that edit is undone')
+})
+
+t.test('it goes on from what version 1.2 has noted', async t => {
+  const { gateway, watch, editedFileOf, edit } = await watchedNginx(t)
+  await editedFileOf(watch())
+  const file = join(gateway.directory, 'running.json')
+  const { meanings, ...older } = JSON.parse(readFileSync(file, 'utf8'))
+  t.ok(meanings)
+  writeFileSync(file, JSON.stringify(older))
+  const nginx = watch()
+  t.equal(await editedFileOf(nginx), null)
+  appendFileSync(gateway.path('nginx.conf'), '# a note\n')
+  t.equal(await editedFileOf(nginx), null)
+  await edit()
+  t.equal(await editedFileOf(nginx), gateway.path('sites/shop.conf'))
+})
