@@ -2,7 +2,7 @@
 
 import { type KeyObject, randomBytes } from 'node:crypto'
 import type { Config } from '../config/config.ts'
-import { type EdgeOptions, startEdge } from '../edges/node/edge.ts'
+import { type EdgeOptions, startEdge } from '../edges/edge.ts'
 import { publicKeyText, readTreeKey } from '../edges/roster/keys.ts'
 import { withoutKeyQueries } from '../http/exchange.ts'
 import { systemDisk } from '../log/disk.ts'

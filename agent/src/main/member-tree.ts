@@ -74,7 +74,7 @@ export function startMemberTree(
       }
     }
   }
-  // It fails while a snapshot replaces the data, or if the key cannot be read. `features/edges/feed-keys.ts` logs why.
+  // It fails while a snapshot replaces the data, or if the key cannot be read. `edges/roster/feed-keys.ts` logs why.
   const check = repeatedUntilDone(adjust, clock)
   const stopWatching = roster.onChange(() => void check())
   void check()

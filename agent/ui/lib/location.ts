@@ -1,7 +1,7 @@
 /** What the page shows is in the URL's fragment, such as `#/keys?key=a`: links work, and no server logs it. */
 import { Store } from './store.ts'
 
-export interface Place {
+export interface PageLocation {
   readonly view: string
   readonly query: URLSearchParams
 }
@@ -17,10 +17,10 @@ export const MOVED_KINDS: ReadonlyMap<string, string> = new Map([
   ['group', 'fleet'],
 ])
 
-export const place = new Store<Place>(readPlace())
-addEventListener('hashchange', () => place.set(readPlace()))
+export const place = new Store<PageLocation>(readLocation())
+addEventListener('hashchange', () => place.set(readLocation()))
 
-function readPlace(): Place {
+function readLocation(): PageLocation {
   const [, view = '', query = ''] = /^#\/([^?]*)\??(.*)$/.exec(location.hash) ?? []
   const parameters = new URLSearchParams(query)
   const moved = view === 'rules' && MOVED_KINDS.get(parameters.get('kind') ?? '')
@@ -36,5 +36,5 @@ export function linkTo(view: string, parameters: Readonly<Record<string, string>
 /** Goes to a link without a new entry in the browser's history. */
 export function replacePlace(link: string): void {
   history.replaceState(null, '', link)
-  place.set(readPlace())
+  place.set(readLocation())
 }

@@ -17,7 +17,7 @@
  * - An edge delays Raft, compaction or another edge, or writes to the log when it connects.
  * - The tree has a loop: see `#adopt`.
  *
- * Clock, chance, links and storage are given, so agent/test/tree/simulation runs this code with 1,000 edges.
+ * Clock, chance, links and storage are given, so agent/test/edges/simulation runs this code with 1,000 edges.
  */
 import { randomBytes } from 'node:crypto'
 import { Prng } from '../../lib/prng.ts'
@@ -137,9 +137,9 @@ export class EdgeFeed implements EdgeFeedApi {
   }
 
   leader(): string | null {
-    const place = this.#uplink?.place
-    if (!place?.isFresh) return null
-    return this.#intake.voters.some(({ name }) => name === place.leader) ? place.leader : null
+    const advert = this.#uplink?.advert
+    if (!advert?.isFresh) return null
+    return this.#intake.voters.some(({ name }) => name === advert.leader) ? advert.leader : null
   }
 
   voters(): readonly TreeHost[] {
@@ -175,7 +175,7 @@ export class EdgeFeed implements EdgeFeedApi {
     if (childrenMax === 0 || this.#path.length >= DEPTH_MAX) return 'it feeds nobody'
     if (this.#isRemoved) return 'it was removed from the cluster'
     if (this.#setbacks.stuck !== null) return 'it cannot follow the log itself'
-    const above = this.#uplink?.place
+    const above = this.#uplink?.advert
     return {
       path: [...this.#path, name],
       isFresh: above?.isFresh === true && (this.stalenessMs() ?? FRESH_MS) < FRESH_MS,
@@ -198,7 +198,7 @@ export class EdgeFeed implements EdgeFeedApi {
       offer.decline()
       throw new LinkFailed({ code: 'stopping', message: 'the edge stops' })
     }
-    const { path } = offer.place
+    const { path } = offer.advert
     if (path.length > this.#path.length) {
       this.#feeder.shed({ code: 'moved', message: 'it has moved down the tree' })
     }
@@ -218,7 +218,7 @@ export class EdgeFeed implements EdgeFeedApi {
   }
 
   #follow(uplink: Uplink): void {
-    const plan = this.#setbacks.plan(this.#feeder.head, uplink.place.index)
+    const plan = this.#setbacks.plan(this.#feeder.head, uplink.advert.index)
     if (plan !== null) uplink.follow(plan.snapshotAt)
   }
 
@@ -251,8 +251,8 @@ export class EdgeFeed implements EdgeFeedApi {
         this.#feeder.onSnapshot()
       },
       onClock: answer => this.#probes.onAnswer(answer),
-      onPlace: () => {
-        this.#path = this.#uplink?.place.path ?? this.#path
+      onAdvert: () => {
+        this.#path = this.#uplink?.advert.path ?? this.#path
         this.#keeper.check()
         this.#onChange()
       },
@@ -358,8 +358,8 @@ export class EdgeFeed implements EdgeFeedApi {
       return { kind: 'no-parent', message: `it has no parent${why}` }
     }
     if (!this.#keeper.isOld) return null
-    const { host, place } = this.#uplink
-    const why = place.isFresh ? 'sends nothing new' : 'has no contact with a leader'
+    const { host, advert } = this.#uplink
+    const why = advert.isFresh ? 'sends nothing new' : 'has no contact with a leader'
     return {
       kind: 'old',
       message: `its parent ${host.name} ${why}, and it has found no better one`,

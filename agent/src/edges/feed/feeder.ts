@@ -1,4 +1,4 @@
-/** The parent's side of the feed, on a voter and on an edge: it admits children, tells them its place, and sends them the log. */
+/** The parent's side of the feed, on a voter and on an edge: it admits children, tells them its position, and sends them the log. */
 import { DecodeError } from '../../lib/bytes.ts'
 import type { Prng } from '../../lib/prng.ts'
 import type { Clock } from '../../os/clock.ts'
@@ -8,7 +8,7 @@ import { type Archive, ChildFeed, type Stream } from './child-feed.ts'
 import type { CoreFacts } from './core-facts.ts'
 import type { FeedDirectory, SignedBatch } from './feed-api.ts'
 import { MemoryBatches } from './memory-batches.ts'
-import { decodeUp, HANDOVERS_MAX, OTHERS_MAX, type Place, type Up } from './messages.ts'
+import { type Advertisement, decodeUp, HANDOVERS_MAX, OTHERS_MAX, type Up } from './messages.ts'
 import { sharedLabels, shuffled } from './parent-ranking.ts'
 import type { Asker, Probes } from './probes.ts'
 
@@ -24,7 +24,7 @@ const TURN_CHILDREN = 128
 const CATCH_UP_BYTES_PER_MS = 32 * 1024
 
 /** How this host stands in the tree. */
-export interface Standing extends Pick<Place, 'path' | 'isFresh' | 'index' | 'leader'> {
+export interface Standing extends Pick<Advertisement, 'path' | 'isFresh' | 'index' | 'leader'> {
   /** It leads, and a follower can feed. */
   readonly defers: boolean
 }
@@ -156,9 +156,12 @@ export class Feeder {
       },
       onClose: () => this.#forget(child),
     })
-    const place = this.#placeFor(child, own)
-    const isWelcome = place.stance === 'open' && place.isFresh
-    feed.send({ kind: 'place', place: { ...place, others: isWelcome ? [] : this.#others(child) } })
+    const advert = this.#advertFor(child, own)
+    const isWelcome = advert.stance === 'open' && advert.isFresh
+    feed.send({
+      kind: 'advert',
+      advert: { ...advert, others: isWelcome ? [] : this.#others(child) },
+    })
   }
 
   /** Call it every `TICK_MS`. */
@@ -184,9 +187,9 @@ export class Feeder {
     for (const child of this.#children()) {
       child.deadline = own.defers && !child.isTolerated ? (child.deadline ?? shedAt) : null
       if (child.feed.isBlocked) continue
-      const place = this.#placeFor(child, own)
-      if (child.told !== summaryOf(place)) child.feed.send({ kind: 'place', place })
-      child.told = summaryOf(place)
+      const advert = this.#advertFor(child, own)
+      if (child.told !== summaryOf(advert)) child.feed.send({ kind: 'advert', advert })
+      child.told = summaryOf(advert)
     }
   }
 
@@ -218,7 +221,7 @@ export class Feeder {
       this.#close(child, { code: 'unable', message: own })
       return
     }
-    const place = this.#placeFor(child, own)
+    const advert = this.#advertFor(child, own)
     // A full parent refuses nobody: the edge has looked elsewhere, or will when it hears that the parent has filled up.
     if (own.defers && !insists) {
       this.#close(child, LEADS)
@@ -228,14 +231,14 @@ export class Feeder {
     this.#kindOf(child).add(child)
     child.deadline = null
     child.isTolerated = own.defers
-    child.told = summaryOf(place)
+    child.told = summaryOf(advert)
     const ahead = facts().handovers.filter(handover => handover.index > index)
     const handovers = ahead.slice(0, HANDOVERS_MAX).map(({ bytes }) => bytes)
-    child.feed.send({ kind: 'accepted', place, handovers })
+    child.feed.send({ kind: 'accepted', advert, handovers })
     onRoom?.()
   }
 
-  #placeFor(child: Child, { defers, ...own }: Standing): Place {
+  #advertFor(child: Child, { defers, ...own }: Standing): Advertisement {
     const kind = this.#kindOf(child)
     const isFull = kind.size - Number(kind.has(child)) >= this.#options.childrenMax
     const stance = defers ? 'leader' : isFull ? 'full' : 'open'
@@ -307,6 +310,6 @@ const LEADS: CloseReason = { code: 'leader', message: 'it leads, and a follower 
 const NOT_JOINED: CloseReason = { code: 'unused', message: 'the edge did not join in time' }
 
 /** A child is told of a change in these. */
-function summaryOf({ path, stance, isFresh, leader }: Place): string {
+function summaryOf({ path, stance, isFresh, leader }: Advertisement): string {
   return `${path} ${stance} ${isFresh} ${leader}`
 }

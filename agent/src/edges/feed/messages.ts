@@ -3,7 +3,7 @@
  * kinds that it does not know, and bytes after the fields that it knows.
  *
  *     parent                            child
- *       place ──────────────────────────▶        on each new link; the child may compare it with others and close
+ *       advert ─────────────────────────▶        on each new link; the child may compare it with others and close
  *             ◀────────────────────────── join
  *       accepted ───────────────────────▶
  *             ◀────────────────────────── from
@@ -20,7 +20,7 @@ import { SIGNED } from './signatures.ts'
 
 /** A voter has depth 0. An edge at this depth feeds nobody. */
 export const DEPTH_MAX = 4
-/** Other parents that a place names. */
+/** Other parents that an advertisement names. */
 export const OTHERS_MAX = 6
 export const HANDOVERS_MAX = 16
 export const NONCE_BYTES = 16
@@ -32,7 +32,7 @@ export const NONCE_BYTES = 16
 const STANCES = ['open', 'full', 'leader'] as const
 
 /** What a parent says of itself. None of it is proven: it only helps to choose. */
-export interface Place {
+export interface Advertisement {
   /** From the voter down to the parent. Its length is the depth of the child. */
   readonly path: readonly string[]
   readonly stance: (typeof STANCES)[number]
@@ -54,8 +54,12 @@ export interface ClockAnswer {
 
 export type Down =
   | { readonly kind: 'batch' | 'snapshot'; readonly bytes: Uint8Array }
-  | { readonly kind: 'place'; readonly place: Place }
-  | { readonly kind: 'accepted'; readonly place: Place; readonly handovers: readonly Uint8Array[] }
+  | { readonly kind: 'advert'; readonly advert: Advertisement }
+  | {
+      readonly kind: 'accepted'
+      readonly advert: Advertisement
+      readonly handovers: readonly Uint8Array[]
+    }
   | { readonly kind: 'gap' | 'wait' }
   | { readonly kind: 'chunk'; readonly bytes: Uint8Array }
   | ({ readonly kind: 'clock' } & ClockAnswer)
@@ -71,7 +75,7 @@ export type Up =
   | { readonly kind: 'room'; readonly hasRoom: boolean }
   | { readonly kind: 'probe'; readonly nonce: Uint8Array }
 
-const DOWN = { place: 16, accepted: 17, gap: 18, wait: 19, chunk: 20, clock: 21 } as const
+const DOWN = { advert: 16, accepted: 17, gap: 18, wait: 19, chunk: 20, clock: 21 } as const
 const UP = { join: 1, from: 2, 'want-snapshot': 3, read: 4, halt: 5, room: 6, probe: 7 } as const
 
 export function encodeDown(message: Down): Uint8Array {
@@ -80,10 +84,10 @@ export function encodeDown(message: Down): Uint8Array {
     case 'batch':
     case 'snapshot':
       return message.bytes
-    case 'place':
-      return begin('place').bytes(encodePlace(message.place)).view()
+    case 'advert':
+      return begin('advert').bytes(encodeAdvert(message.advert)).view()
     case 'accepted':
-      return writeList(begin('accepted').bytes(encodePlace(message.place)), message.handovers)
+      return writeList(begin('accepted').bytes(encodeAdvert(message.advert)), message.handovers)
     case 'chunk':
       return begin('chunk', message.bytes.length + 5)
         .bytes(message.bytes)
@@ -103,11 +107,11 @@ export function decodeDown(bytes: Uint8Array): Down | null {
       return { kind: 'batch', bytes }
     case SIGNED.snapshot:
       return { kind: 'snapshot', bytes }
-    case DOWN.place:
-      return { kind: 'place', place: decodePlace(reader.bytes()) }
+    case DOWN.advert:
+      return { kind: 'advert', advert: decodeAdvert(reader.bytes()) }
     case DOWN.accepted: {
-      const place = decodePlace(reader.bytes())
-      return { kind: 'accepted', place, handovers: readList(reader, HANDOVERS_MAX, bytesOf) }
+      const advert = decodeAdvert(reader.bytes())
+      return { kind: 'accepted', advert, handovers: readList(reader, HANDOVERS_MAX, bytesOf) }
     }
     case DOWN.gap:
       return { kind: 'gap' }
@@ -157,12 +161,12 @@ export function decodeUp(bytes: Uint8Array): Up | null {
   }
 }
 
-function encodePlace(place: Place): Uint8Array {
-  const writer = new ByteWriter().u8(STANCES.indexOf(place.stance)).u8(Number(place.isFresh))
-  writer.f64(place.index).u32(place.children).ascii(place.leader).u8(place.path.length)
-  for (const name of place.path) writer.ascii(name)
-  writer.u8(place.others.length)
-  for (const { name, key, address } of place.others) {
+function encodeAdvert(advert: Advertisement): Uint8Array {
+  const writer = new ByteWriter().u8(STANCES.indexOf(advert.stance)).u8(Number(advert.isFresh))
+  writer.f64(advert.index).u32(advert.children).ascii(advert.leader).u8(advert.path.length)
+  for (const name of advert.path) writer.ascii(name)
+  writer.u8(advert.others.length)
+  for (const { name, key, address } of advert.others) {
     writer
       .ascii(name)
       .ascii(key)
@@ -171,9 +175,9 @@ function encodePlace(place: Place): Uint8Array {
   return writer.view()
 }
 
-function decodePlace(bytes: Uint8Array): Place {
+function decodeAdvert(bytes: Uint8Array): Advertisement {
   const reader = new ByteReader(bytes)
-  const place = {
+  const advert = {
     stance: STANCES[reader.u8()] ?? 'full',
     isFresh: reader.u8() === 1,
     index: reader.f64(),
@@ -186,8 +190,8 @@ function decodePlace(bytes: Uint8Array): Place {
       address: reader.ascii(),
     })),
   }
-  if (place.path.length === 0) throw new DecodeError('the path of a parent is empty')
-  return place
+  if (advert.path.length === 0) throw new DecodeError('the path of a parent is empty')
+  return advert
 }
 
 function writeList(writer: ByteWriter, items: readonly Uint8Array[]): Uint8Array {

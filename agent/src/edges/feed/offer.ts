@@ -8,7 +8,7 @@ import {
   LinkFailed,
   type TreeHost,
 } from '../links/link-api.ts'
-import { type Down, decodeDown, encodeUp, type Place } from './messages.ts'
+import { type Advertisement, type Down, decodeDown, encodeUp } from './messages.ts'
 
 const ANSWER_MS = 5_000
 
@@ -17,13 +17,13 @@ interface Listener {
   onClose(reason: CloseReason): void
 }
 
-/** A link to a possible parent, which has told its place. */
+/** A link to a possible parent, which has sent its advertisement. */
 export class Offer {
   readonly host: TreeHost
   readonly link: Link
   readonly #clock: Clock
   /** The last that the parent has told before `listen`. */
-  place!: Place
+  advert!: Advertisement
   #listener: Listener | null = null
   #closed: CloseReason | null = null
 
@@ -35,13 +35,13 @@ export class Offer {
         : new LinkFailed({ code: 'lost', message: messageOf(error) })
     })
     const offer = new Offer(host, link, clock)
-    const first = offer.#expect('place')
+    const first = offer.#expect('advert')
     link.listen({
       onMessage: bytes => {
         const message = decodeDown(bytes)
         if (message === null) return
         if (offer.#listener !== null) offer.#listener.onMessage(message, bytes.length)
-        else if (message.kind === 'place') offer.place = message.place
+        else if (message.kind === 'advert') offer.advert = message.advert
       },
       onClose: reason => {
         offer.#closed = reason
@@ -65,7 +65,7 @@ export class Offer {
   /** Asks to become its child. Call `listen` next. @returns its handovers @throws LinkFailed */
   join(index: number): Promise<readonly Uint8Array[]> {
     const accepted = this.#expect('accepted')
-    this.link.send(encodeUp({ kind: 'join', index, insists: this.place.stance === 'leader' }))
+    this.link.send(encodeUp({ kind: 'join', index, insists: this.advert.stance === 'leader' }))
     return accepted
   }
 
@@ -79,7 +79,7 @@ export class Offer {
     this.link.close({ code: 'unused', message: 'the edge has chosen another parent' })
   }
 
-  #expect(kind: 'place' | 'accepted'): Promise<readonly Uint8Array[]> {
+  #expect(kind: 'advert' | 'accepted'): Promise<readonly Uint8Array[]> {
     return new Promise((resolve, reject) => {
       const silent = { code: 'lost', message: `no response within ${ANSWER_MS / 1000} s` }
       const cancel = this.#clock.after(ANSWER_MS, () => this.link.close(silent))
@@ -88,7 +88,7 @@ export class Offer {
           if (message.kind !== kind) throw new DecodeError(`${message.kind} instead of ${kind}`)
           cancel()
           this.#listener = null
-          this.place = message.place
+          this.advert = message.advert
           resolve(message.kind === 'accepted' ? message.handovers : [])
         },
         onClose: reason => {

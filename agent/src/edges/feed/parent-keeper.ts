@@ -75,7 +75,7 @@ export class ParentKeeper {
   }
 
   /** @param hasLied it has sent what no honest parent sends */
-  onParentGone({ host, place }: Uplink, hasLied: boolean): void {
+  onParentGone({ host, advert }: Uplink, hasLied: boolean): void {
     const { chance, clock, search } = this.#options
     const { least, perChild, most } = SPREAD_MS
     // A parent that accepts this edge and drops it again must not keep it busy.
@@ -85,11 +85,11 @@ export class ParentKeeper {
     this.#enter('orphan')
     this.#shortLived = isShortLived ? this.#shortLived + 1 : 0
     this.#searches = this.#shortLived
-    const spreadMs = chance.between(0, Math.min(most, least + place.children * perChild))
+    const spreadMs = chance.between(0, Math.min(most, least + advert.children * perChild))
     this.#searchAfter(spreadMs + (isShortLived ? this.#pauseMs() : 0))
   }
 
-  /** Call it every second, and when the parent's place has changed. */
+  /** Call it every second, and when the parent's advert has changed. */
   check(): void {
     const uplink = this.#options.uplink()
     if (uplink === null) return
@@ -111,7 +111,7 @@ export class ParentKeeper {
 
   #moodWith(uplink: Uplink): Mood {
     const { isOccupied, clock, search } = this.#options
-    const { place, host } = uplink
+    const { advert, host } = uplink
     const now = clock.now()
     const isFresh = this.#isFresh
     if (isFresh) {
@@ -120,9 +120,9 @@ export class ParentKeeper {
       if (now - this.#adoptedAt > PATIENCE_MS.whole) search.forgive(host)
     }
     if (isFresh || !this.#isOverdue(uplink, now) || (isOccupied() && !this.isOld)) {
-      return place.stance === 'leader' ? 'at-leader' : 'content'
+      return advert.stance === 'leader' ? 'at-leader' : 'content'
     }
-    return place.isFresh || place.path.length === 1 ? 'old' : 'cut-off'
+    return advert.isFresh || advert.path.length === 1 ? 'old' : 'cut-off'
   }
 
   #isOverdue({ progressAt, snapshotBytes }: Uplink, now: number): boolean {

@@ -7,13 +7,13 @@
  */
 import type { Prng } from '../../lib/prng.ts'
 import type { Labels } from '../../model/rules/groups.ts'
-import type { Place } from './messages.ts'
+import type { Advertisement } from './messages.ts'
 
 /** In milliseconds of round trip. */
 const COST = { voter: 50, tier: 10, child: 0.25, label: -1e4, feederTier: 1e6 }
 const STANCE_COST = { open: 0, full: 1e7, leader: 1e8 }
 
-export interface Prospect extends Pick<Place, 'stance' | 'children'> {
+export interface Prospect extends Pick<Advertisement, 'stance' | 'children'> {
   /** That the child would have. */
   readonly depth: number
   readonly sharedLabels: number
@@ -24,8 +24,8 @@ export interface Prospect extends Pick<Place, 'stance' | 'children'> {
 export function costOf(prospect: Prospect, feeds: boolean): number {
   const { depth, stance, children, roundTripMs } = prospect
   const leafCost = depth === 1 ? COST.voter : (depth - 2) * COST.tier
-  const place = STANCE_COST[stance] + (feeds ? depth * COST.feederTier : leafCost)
-  return place + prospect.sharedLabels * COST.label + roundTripMs + children * COST.child
+  const position = STANCE_COST[stance] + (feeds ? depth * COST.feederTier : leafCost)
+  return position + prospect.sharedLabels * COST.label + roundTripMs + children * COST.child
 }
 
 /** By how much another parent must be cheaper, so that chance does not move an edge to and fro. */

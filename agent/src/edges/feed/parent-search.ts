@@ -11,7 +11,7 @@ import type { Prng } from '../../lib/prng.ts'
 import type { Labels } from '../../model/rules/groups.ts'
 import type { CloseReason, LinkFailed, TreeHost } from '../links/link-api.ts'
 import type { EdgeFeedOptions } from './feed-api.ts'
-import type { Place } from './messages.ts'
+import type { Advertisement } from './messages.ts'
 import { Offer } from './offer.ts'
 import { costOf, marginOf, type Prospect, sharedLabels, shuffled } from './parent-ranking.ts'
 
@@ -28,7 +28,7 @@ const NOTES_MAX = 512
 /** The parent that an edge has. */
 export interface Current {
   readonly host: TreeHost
-  readonly place: Place
+  readonly advert: Advertisement
   readonly roundTripMs: number
 }
 
@@ -91,7 +91,7 @@ export class ParentSearch {
     await this.#dialInWaves(round, current)
     const fresh = round.offers.filter(offer => this.#isFresh(offer))
     this.#hasFailed = fresh.length === 0
-    const followers = fresh.filter(({ place }) => place.stance !== 'leader')
+    const followers = fresh.filter(({ advert }) => advert.stance !== 'leader')
     const isOnlyLeader = followers.length === 0 && fresh.length > 0 && !round.isBusy
     const now = this.#options.clock.now()
     this.#onlyLeaderSince = isOnlyLeader ? (this.#onlyLeaderSince ?? now) : null
@@ -174,7 +174,7 @@ export class ParentSearch {
   #begin(current: Current | null): Round {
     // A second link to the parent would replace the first.
     const asked = new Set([this.#options.name, current?.host.name ?? ''])
-    this.#leader = current?.place.leader || this.#leader
+    this.#leader = current?.advert.leader || this.#leader
     return { asked, offers: [], dials: new Set(), isBusy: false, isOver: false }
   }
 
@@ -192,7 +192,7 @@ export class ParentSearch {
   #lastResorts({ offers }: Round, current: Current | null): Offer[] {
     const applied = this.#options.appliedIndex()
     const isLeaf = this.#options.childrenMax === 0
-    return offers.filter(({ place: { index, path, stance } }) => {
+    return offers.filter(({ advert: { index, path, stance } }) => {
       const links = current === null && index === applied && (isLeaf || path.length === 1)
       return stance !== 'leader' && (index > applied || links)
     })
@@ -234,7 +234,7 @@ export class ParentSearch {
    * would throw the handshake away that it has queued for, and queue again.
    */
   async #firstOffer({ offers, dials }: Round): Promise<void> {
-    const isFollower = ({ place }: Offer): boolean => place.stance !== 'leader'
+    const isFollower = ({ advert }: Offer): boolean => advert.stance !== 'leader'
     while (dials.size > 0 && !offers.some(isFollower)) await Promise.race(dials)
   }
 
@@ -243,13 +243,13 @@ export class ParentSearch {
     round.asked.add(idOf(host))
     try {
       const offer = await Offer.dial(host, links, clock)
-      const { place } = offer
+      const { advert } = offer
       this.#keptNote(host).roundTripMs = offer.link.roundTripMs
-      this.#leader = place.leader || this.#leader
+      this.#leader = advert.leader || this.#leader
       round.asked.add(host.name)
-      if (round.isOver || place.path.includes(name)) return offer.decline()
+      if (round.isOver || advert.path.includes(name)) return offer.decline()
       round.offers.push(offer)
-      if (!this.#isWelcoming(offer)) this.refusals.set(host.name, whyNot(place))
+      if (!this.#isWelcoming(offer)) this.refusals.set(host.name, refusalOf(advert))
     } catch (error) {
       const { code, message } = error as LinkFailed
       this.refusals.set(host.name, { code, message })
@@ -258,12 +258,12 @@ export class ParentSearch {
     }
   }
 
-  #isFresh({ host, place }: Offer): boolean {
-    return place.isFresh && this.#noteOf(host).suspect.until <= this.#options.clock.now()
+  #isFresh({ host, advert }: Offer): boolean {
+    return advert.isFresh && this.#noteOf(host).suspect.until <= this.#options.clock.now()
   }
 
   #isWelcoming(offer: Offer): boolean {
-    return offer.place.stance === 'open' && this.#isFresh(offer)
+    return offer.advert.stance === 'open' && this.#isFresh(offer)
   }
 
   #known(): TreeHost[] {
@@ -273,7 +273,7 @@ export class ParentSearch {
   /** What this edge's own roster says of a name comes before what a parent says. */
   #named({ offers }: Round): TreeHost[] {
     const voters = this.#options.voters()
-    const named = offers.flatMap(({ place }) => place.others)
+    const named = offers.flatMap(({ advert }) => advert.others)
     const hosts = named.map(
       host =>
         this.#options.directory.edge(host.name) ??
@@ -305,12 +305,12 @@ export class ParentSearch {
     return this.#cost({ ...prospect, stance: 'open', children: 0 })
   }
 
-  #offered({ host, place, link }: Offer): Prospect {
-    return this.#prospect({ host, place, roundTripMs: link.roundTripMs })
+  #offered({ host, advert, link }: Offer): Prospect {
+    return this.#prospect({ host, advert, roundTripMs: link.roundTripMs })
   }
 
-  #prospect({ host, place, roundTripMs }: Current): Prospect {
-    const { stance, children, path } = place
+  #prospect({ host, advert, roundTripMs }: Current): Prospect {
+    const { stance, children, path } = advert
     return { stance, children, depth: path.length, sharedLabels: this.#shared(host), roundTripMs }
   }
 
@@ -344,10 +344,10 @@ export class ParentSearch {
 }
 
 function isTroubleAtTop({ offers }: Round): boolean {
-  return offers.length > 0 && offers.every(({ place }) => !place.isFresh)
+  return offers.length > 0 && offers.every(({ advert }) => !advert.isFresh)
 }
 
-function whyNot({ isFresh, stance }: Place): CloseReason {
+function refusalOf({ isFresh, stance }: Advertisement): CloseReason {
   if (!isFresh) return { code: 'old', message: 'its own data are old' }
   const messages = { open: 'it has failed before', full: 'it is full', leader: 'it leads' }
   return { code: stance, message: messages[stance] }

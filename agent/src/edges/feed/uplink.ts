@@ -8,7 +8,7 @@ import { Download } from './download.ts'
 import type { FeedSink, SignedBatch } from './feed-api.ts'
 import { decodeHandovers, type SignedHandover } from './handovers.ts'
 import { type Intake, Rejected, Stuck } from './intake.ts'
-import { type ClockAnswer, type Down, encodeUp, type Place, type Up } from './messages.ts'
+import { type Advertisement, type ClockAnswer, type Down, encodeUp, type Up } from './messages.ts'
 import type { Offer } from './offer.ts'
 
 /** With more waiting, the link is not read, and the parent stops sending. */
@@ -28,7 +28,7 @@ export interface UplinkOptions {
   /** @param isInstalled false: it was fetched for a child */
   onSnapshot(isInstalled: boolean): void
   onClock(answer: ClockAnswer): void
-  onPlace(): void
+  onAdvert(): void
   /** The uplink takes no more batches until the next `follow`. */
   onStuck(stuck: Stuck): void
   /** @param rejected the parent has sent this, and the edge has left */
@@ -38,7 +38,7 @@ export interface UplinkOptions {
 export class Uplink {
   readonly host: TreeHost
   readonly handovers: readonly SignedHandover[]
-  place: Place
+  advert: Advertisement
   /** When the parent last brought this edge nearer to the end of the log, or said that it prepares a snapshot. */
   progressAt: number
   /** Received for the edge's own state. */
@@ -56,7 +56,7 @@ export class Uplink {
 
   constructor(offer: Offer, handovers: readonly Uint8Array[], options: UplinkOptions) {
     this.host = offer.host
-    this.place = offer.place
+    this.advert = offer.advert
     this.handovers = decodeHandovers(handovers)
     this.progressAt = options.clock.now()
     this.#offer = offer
@@ -97,13 +97,13 @@ export class Uplink {
 
   #onMessage(message: Down, bytes: number): void {
     if (this.#isClosed) return
-    if (message.kind === 'place') {
+    if (message.kind === 'advert') {
       // See `EdgeFeed.#adopt`.
-      if (message.place.path.length > this.place.path.length) {
+      if (message.advert.path.length > this.advert.path.length) {
         throw new DecodeError('the parent has moved down the tree with its children')
       }
-      this.place = message.place
-      this.#options.onPlace()
+      this.advert = message.advert
+      this.#options.onAdvert()
     } else this.#enqueue(bytes, () => this.#handle(message))
   }
 

@@ -7,7 +7,7 @@ import { MessageStream } from './message-stream.ts'
 /** The label of its stream. On the wire. */
 export const FEED_STREAM = 'feed'
 
-/** The part of a connection between child and parent that belongs to `tree/feed/`. */
+/** The part of a connection between child and parent that belongs to `edges/feed/`. */
 export class FeedLink implements Link {
   readonly connection: Connection
   readonly #messages: MessageStream

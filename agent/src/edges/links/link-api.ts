@@ -1,4 +1,4 @@
-/** What `tree/feed/` and `tree/node/` see of the connections of the tree. `links.ts` has the overview. */
+/** What `edges/feed/` and `edges/node/` see of the connections of the tree. `links.ts` has the overview. */
 import type { KeyObject } from 'node:crypto'
 import type { Logger } from '../../lib/logger.ts'
 import type { Cancel, Clock } from '../../os/clock.ts'
@@ -25,7 +25,7 @@ export interface Directory {
 /** Why a link has ended. The other end gets it too, and cannot tell whether it is true. */
 export interface CloseReason {
   /**
-   * For programs. `tree/feed/` may add its own to these:
+   * For programs. `edges/feed/` may add its own to these:
    * - `lost`: the connection failed or fell silent
    * - `busy`: too many edges connect at once; try again later, or elsewhere
    * - `unknown`: the roster of the other end lacks this name and key. It may lag behind

@@ -2,7 +2,7 @@
  * The connections of the tree, for one host. An edge opens one *link* to its parent, and all else travels inside that.
  *
  *     edge ══ link ══► feeder ══ link ══► voter ── Raft port ──► the other voters
- *       feed:       the messages of `tree/feed/`, and its snapshots            feed-link.ts
+ *       feed:       the messages of `edges/feed/`, and its snapshots            feed-link.ts
  *       requests:   questions down, merged responses up; notices both ways       questions.ts, shape.ts
  *       tunnels:    edge ◄────────── TLS from end to end ──────────► voter     tunnels.ts
  *                   with HTTP, forwarded writes and the read barrier inside

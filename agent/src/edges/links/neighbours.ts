@@ -143,7 +143,7 @@ export class Neighbours {
     })
   }
 
-  /** The parent may lie, so this edge only says so, and `tree/feed/` goes on trying. */
+  /** The parent may lie, so this edge only says so, and `edges/feed/` goes on trying. */
   #onRemoved(parent: string): void {
     const { name, logger } = this.#context
     logger.error(

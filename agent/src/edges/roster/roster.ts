@@ -1,6 +1,6 @@
 /**
  * The roster: who is an edge. It has the name and the public key of each edge, and the address of each that may feed others.
- * It changes when an edge joins or is removed (`features/edges/`), and never when one connects. Every member and every edge
+ * It changes when an edge joins or is removed (`registry.ts`), and never when one connects. Every member and every edge
  * reads it from its own state machine.
  *
  *     const roster = new Roster({ machine, ledger })

@@ -5,6 +5,7 @@ import { condition } from '../../model/gateways/reasons.ts'
 import {
   COMPILE_PATH,
   type EdgeRules,
+  type FleetRules,
   type GatewayReport,
   type MemberRules,
   memberRules,
@@ -56,7 +57,7 @@ export type MemberSites = MemberRules & Pick<RulesReport, 'sitesWithErrors'>
 export type EdgeSites = EdgeRules & Pick<RulesReport, 'sitesWithErrors'>
 
 /** In the released form of `/v1/rules/gateways`. Edges with the same report and the same groups share an element. */
-export interface Reports {
+interface Reports {
   readonly members: MemberSites[]
   readonly edges: EdgeSites[]
 }
@@ -88,13 +89,28 @@ export class Gateways {
     )
   }
 
-  get hasEdges(): boolean {
-    return this.#options.gather.hasEdges
+  /** The gateways of `/v1/rules/gateways`. @param onlyWithoutMemory see `#withoutMemory` */
+  async listing(
+    token: string | null,
+    { onlyWithoutMemory = false, withEdges = false } = {},
+  ): Promise<Pick<FleetRules, 'gateways' | 'hasEdges' | 'edges'>> {
+    const [some, { members, edges }] = await Promise.all([
+      onlyWithoutMemory ? this.#withoutMemory(token) : null,
+      this.#reports({ token, withEdges, withMembers: !onlyWithoutMemory }),
+    ])
+    return {
+      gateways: (some ?? members).map(withoutSites),
+      ...(this.#options.gather.hasEdges && { hasEdges: true }),
+      ...(edges.length > 0 && { edges: edges.map(withoutSites) }),
+    }
   }
 
-  async all(
-    scope: Pick<Scope, 'token' | 'withMembers' | 'withEdges' | 'lostLinkMs'>,
-  ): Promise<Reports> {
+  /** With the sites that answer errors. A member to which this one has lost its link gets little time. */
+  promptly(token: string | null): Promise<Reports> {
+    return this.#reports({ token, lostLinkMs: LOST_MS })
+  }
+
+  async #reports(scope: Scope): Promise<Reports> {
     const members = (member: MemberStatus) => this.#isListed(member)
     const found = byRole(await this.#query(null, { ...scope, members }))
     return {
@@ -103,16 +119,11 @@ export class Gateways {
     }
   }
 
-  /** As `all`, but a member to which this one has lost its link gets little time. */
-  promptly(token: string | null): Promise<Reports> {
-    return this.all({ token, lostLinkMs: LOST_MS })
-  }
-
   /**
    * This member, and the others whose nginx has no shared memory. Every command that changes rules asks this, so it does not
    * wait for members that are known to have memory, or to be down.
    */
-  async withoutMemory(token: string | null): Promise<MemberRules[]> {
+  async #withoutMemory(token: string | null): Promise<MemberSites[]> {
     const { id, members, links } = this.#options.node.status()
     const own = () => ({ ...this.#named(id), rules: this.local.report(), failure: '' })
     if (this.#options.gather.roleOf(id) === 'edge') return [own()]
@@ -218,7 +229,7 @@ export class Gateways {
     const hangs = clock.now() - askedAt > REPORT_MS / 2
     if (rules) this.#note(id, rules.hasNginx && !rules.hasMemory)
     else if (outcome.silence === null || (hangs && !this.#known.has(id))) this.#note(id, false)
-    return withoutSites(resultOf(outcome))
+    return resultOf(outcome)
   }
 
   #note(id: string, needsReload: boolean): void {
@@ -227,7 +238,7 @@ export class Gateways {
 }
 
 /** Routes must not show which sites of others answer errors. */
-export function withoutSites<Each extends Result>(report: Each): Omit<Each, 'sitesWithErrors'> {
+function withoutSites<Each extends Result>(report: Each): Omit<Each, 'sitesWithErrors'> {
   const { sitesWithErrors: _, ...rest } = report
   return rest
 }

@@ -16,7 +16,7 @@ import {
 } from '../../model/gateways/report.ts'
 import { FINDINGS_MS, FINDINGS_PATH, memberFindings } from '../../model/rules/findings.ts'
 import { NODE_ID } from '../../raft/types.ts'
-import { type Gateways, withoutSites } from './gateways.ts'
+import type { Gateways } from './gateways.ts'
 
 /** Without a leader, a node goes by the rules that it has. */
 const LEADER_WAIT_MS = 1_000
@@ -85,12 +85,10 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
       if (more !== undefined && more !== 'edges')
         return refuse(400, 'BAD_QUERY', 'with must be edges')
       const index = await newestIndex(gateways, request)
-      const { token } = head
-      const withEdges = more !== undefined
-      const [some, all] = await Promise.all([
-        only ? gateways.withoutMemory(token) : null,
-        gateways.all({ token, withEdges, withMembers: !only }),
-      ])
+      const listing = await gateways.listing(head.token, {
+        onlyWithoutMemory: only !== undefined,
+        withEdges: more !== undefined,
+      })
       const rollout = gateways.local.rollout?.()
       const visible = <Each extends Pick<MemberRules, 'rules'>>(each: Each): Each => ({
         ...each,
@@ -99,9 +97,9 @@ export const COMPILER_ROUTES: readonly RouteOf<{ readonly gateways: Gateways }>[
       return {
         node: api.node.status().id,
         index,
-        gateways: (some ?? all.members.map(withoutSites)).map(visible),
-        ...(gateways.hasEdges && { hasEdges: true as const }),
-        ...(all.edges.length > 0 && { edges: all.edges.map(withoutSites).map(visible) }),
+        ...listing,
+        gateways: listing.gateways.map(visible),
+        ...(listing.edges && { edges: listing.edges.map(visible) }),
         ...(rollout !== undefined && { rollout }),
       }
     },

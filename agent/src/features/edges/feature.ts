@@ -1,22 +1,23 @@
-/** Who is an edge. `registry.ts` has the overview; `edges/` is how edges get their data. */
+/** The routes and commands that say who is an edge. `edges/edge.ts` has the overview. */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { FOLLOWS } from '../../edges/roster/api-types.ts'
+import { EdgesRefused } from '../../edges/roster/draft.ts'
+import { recordFeedKeys } from '../../edges/roster/feed-keys.ts'
+import { EdgeRegistry } from '../../edges/roster/registry.ts'
 import { refuse } from '../../http/reply.ts'
 import { type Feature, untilStopping } from '../feature.ts'
-import { EdgesRefused } from './draft.ts'
-import { recordFeedKeys } from './feed-keys.ts'
-import { EdgeRegistry } from './registry.ts'
+import { labelStoreOf } from './labels.ts'
 import { EDGE_ROUTES, type Edges } from './routes.ts'
-
-export { EdgesRefused, type RosterDraft } from './draft.ts'
-export { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from './registry.ts'
 
 export const EDGES = {
   routes: EDGE_ROUTES,
   start(agent, rules): Edges {
-    const registry = new EdgeRegistry({ ...agent, rules })
-    if (!agent.tree.isEdge) untilStopping(agent, recordFeedKeys(agent, registry.roster))
+    const registry = new EdgeRegistry({
+      ...agent,
+      labels: rules && labelStoreOf(rules, agent.node),
+    })
+    untilStopping(agent, recordFeedKeys(agent))
     return { registry, tree: agent.tree, node: agent.node }
   },
   // An edge without a parent serves what it has, so this line never fails.

@@ -13,6 +13,8 @@ import {
   type RemovedEdge,
   removedEdge,
 } from '../../edges/roster/api-types.ts'
+import type { RosterDraft } from '../../edges/roster/draft.ts'
+import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from '../../edges/roster/registry.ts'
 import { inPath, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { originOf } from '../../http/origin.ts'
 import { FOR_ADMINS, FOR_MONITORS, type Request, type RouteOf, route } from '../../http/route.ts'
@@ -20,8 +22,6 @@ import type { Tree } from '../../platform/gather/tree.ts'
 import { joinRecords } from '../../platform/join-records.ts'
 import { catchUp } from '../../platform/records.ts'
 import type { Agent } from '../feature.ts'
-import type { RosterDraft } from './draft.ts'
-import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from './registry.ts'
 
 export interface Edges {
   readonly registry: EdgeRegistry

@@ -4,9 +4,10 @@
  * The token's line in the ledger lists no edges, so it does not grow. With the key-value machine it does not even change: a
  * hidden key counts the uses, in the log entry that adds the edge, and thousands of joins leave Raft's configuration alone.
  */
+
+import { EdgesRefused, type RosterDraft } from '../../edges/roster/draft.ts'
 import type { JoinRecord } from '../../platform/join-records.ts'
 import { type RecordReader, Records } from '../../platform/records.ts'
-import { EdgesRefused, type RosterDraft } from '../edges/feature.ts'
 import { type ClusterState, recordEdit, tokenRefusal, validRecord } from './admission.ts'
 import type { Admitted, Applicant, EdgeAdmissions, Verdict } from './edge-messages.ts'
 import { TOKEN_TTL_MS_MAX } from './join-token.ts'

@@ -10,9 +10,9 @@
  * An edge gets no certificate and no secret. The CA only signs the response, so that the edge can believe the voters' keys in it.
  */
 import { connect } from 'node:net'
+import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from '../../edges/roster/registry.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { JOIN_TOKEN_PREFIX } from '../../platform/join-records.ts'
-import { EDGES_PER_ENTRY_MAX, type EdgeRegistry } from '../edges/feature.ts'
 import { NOT_LISTED, tokenRefusal } from './admission.ts'
 import { type Ca, readCertificates } from './ca.ts'
 import {

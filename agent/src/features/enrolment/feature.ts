@@ -1,10 +1,10 @@
 /** Certificates for new hosts and for members. Each body carries its own proof, which the `Registrar` checks. */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
+import type { EdgeRegistry } from '../../edges/roster/registry.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { route } from '../../http/route.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
-import type { EdgeRegistry } from '../edges/feature.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { serveApplicant } from './applicant-port.ts'
 import { EdgeReception, edgeApplicationIn } from './edge-reception.ts'

@@ -19,6 +19,7 @@ import { finishInTurns } from '../../os/turns.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
 import { NO_TREE } from '../../platform/gather/tree.ts'
 import { type MemberAnswer, reportRequest } from './ask-member.ts'
+import { isCutOff } from './edge-words.ts'
 import { EdgesView, type EdgesViewOptions } from './edges-view.ts'
 import type { AlertName, Fleet, FleetHistory, FleetMember, FleetProblem } from './fleet-types.ts'
 import { historyOf, marksOf } from './history.ts'
@@ -169,13 +170,16 @@ export class FleetView {
     const now = Date.now()
     const leader = this.#leader(members, now)
     const { total: edges } = this.edges
-    const isEdge = this.edgeStatus !== undefined
+    const lines = {
+      members: members.map(member => this.#line(member, leader)),
+      ...(this.edgeStatus && { isEdge: true as const }),
+    }
     // An edge that reaches no member cannot tell what is wrong with them.
-    const isCutOff = isEdge && members.every(member => this.#current(member.id) === null)
-    const problems = isCutOff
+    const isAlone = isCutOff(lines)
+    const problems = isAlone
       ? this.#ownConditions.map(condition => ({ ...condition, node: id as string | null }))
       : this.#problems(members.filter(member => gather.reaches(member)))
-    if (leader === null && !isCutOff) {
+    if (leader === null && !isAlone) {
       const voters = members.filter(({ role }) => role === 'voter')
       const answering = voters.filter(voter => this.#current(voter.id) !== null)
       const detail = `${answering.length} of ${voters.length} voters answer`
@@ -192,9 +196,8 @@ export class FleetView {
       machine,
       node: id,
       leader,
-      members: members.map(member => this.#line(member, leader)),
+      ...lines,
       ...(edges > 0 && { edges }),
-      ...(isEdge && { isEdge }),
       problems,
     }
   }

@@ -57,10 +57,10 @@ export const LIES = {
       withhold(bytes, send)
       if (isWavering || decodeDown(bytes)?.kind !== 'batch') return
       isWavering = true
-      const place = { stance: 'open', index: 0, children: 0, leader: '' } as const
+      const advert = { stance: 'open', index: 0, children: 0, leader: '' } as const
       for (let turn = 0; turn < 100; turn++) {
-        const told = { ...place, path: ['?', '?'], others: [], isFresh: turn % 2 === 0 }
-        time.after(turn * 300, () => send(encodeDown({ kind: 'place', place: told })))
+        const told = { ...advert, path: ['?', '?'], others: [], isFresh: turn % 2 === 0 }
+        time.after(turn * 300, () => send(encodeDown({ kind: 'advert', advert: told })))
       }
     }
   },

@@ -1,7 +1,7 @@
 /** The word for a gateway's rules, its problems, and whom an agent asks. */
 
 import t, { type Test } from 'tap'
-import { Gateways, withoutSites } from '../../../src/features/compiler/gateways.ts'
+import { Gateways } from '../../../src/features/compiler/gateways.ts'
 import { BEHIND_MS, type Facts, Reporter } from '../../../src/features/compiler/report.ts'
 import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
 import {
@@ -119,7 +119,7 @@ function fleetOf(t: Test, members: Map<string, GatewayReport | null>) {
 
 t.test('members that are old or down are named with the remedy', async t => {
   const { gateways } = fleetOf(t, new Map([['node1', null]]))
-  const all = (await gateways.all({})).members.map(withoutSites)
+  const { gateways: all } = await gateways.listing(null)
   t.strictSame(
     all.map(({ failure }) => failure),
     ['', 'it runs a version before 1.2: upgrade it', 'its agent is down (gone): start it'],
@@ -139,13 +139,15 @@ t.test('a command waits for no member that is known to have shared memory', asyn
     ['node2', LATE],
   ])
   const { gateways, asked, time } = fleetOf(t, members)
-  const names = async () => (await gateways.withoutMemory('secret')).map(({ node }) => node)
+  const withoutMemory = async (token: string | null) =>
+    (await gateways.listing(token, { onlyWithoutMemory: true })).gateways
+  const names = async () => (await withoutMemory('secret')).map(({ node }) => node)
   t.strictSame([await names(), await names()], Array(2).fill(['node0', 'node2']))
   t.strictSame(asked, ['node1 secret', 'node2 secret', 'node2 secret'])
   members.set('node1', LATE).delete('node2')
   time.now += 60_000
   await names()
-  t.match(await gateways.withoutMemory(null), [
+  t.match(await withoutMemory(null), [
     { node: 'node0' },
     { node: 'node1', rules: LATE },
     { node: 'node2', failure: /down/ },

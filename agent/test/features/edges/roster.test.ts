@@ -1,9 +1,9 @@
 /** The roster, and the rules of tokens for edges, with hidden keys and with the ledger. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import t from 'tap'
+import { RosterDraft } from '../../../src/edges/roster/draft.ts'
 import { Roster } from '../../../src/edges/roster/roster.ts'
 import { voterFeedEdit, voterFeedsIn } from '../../../src/edges/roster/voter-feeds.ts'
-import { RosterDraft } from '../../../src/features/edges/draft.ts'
 import { planEdges } from '../../../src/features/enrolment/edge-admission.ts'
 import type { Applicant } from '../../../src/features/enrolment/edge-messages.ts'
 import { assert } from '../../../src/lib/assert.ts'

@@ -35,7 +35,7 @@ states.set('e602', {
 })
 for (const name of NAMES.slice(900))
   states.set(name, problem('RaftNginxRulesNotCompiled', `cannot write ${name}`))
-const { edges } = await member.gateways.all({})
+const { edges } = await member.gateways.promptly(null)
 
 t.test(
   'a command counts the gateways that its change concerns, and names those that lack it',

@@ -1,6 +1,6 @@
 /**
  * Buckets for an nginx without shared memory, in a file that all its workers use. The file is a hash table: a key has a
- * set of 16 places, each with six bytes of its hash and its time. Half of each set is the reserve.
+ * set of 16 slots, each with six bytes of its hash and its time. Half of each set is the reserve.
  *
  * Nothing locks the file. Two workers that charge one bucket within microseconds count as one.
  */
@@ -18,34 +18,34 @@ declare const njsFs: {
 }
 
 const SETS = 16384
-const PLACES = 16
-/** A place is two numbers. */
-const SET_BYTES = 16 * PLACES
+const SLOTS = 16
+/** A slot is two numbers. */
+const SET_BYTES = 16 * SLOTS
 
 export default function (r: NginxHTTPRequest, now: number): Buckets {
   const file = r.variables.raft_counts as string
   // A request asks about one key several times in a row.
-  let last: Place | undefined
-  const placeOf = (key: string): Place => {
+  let last: Slot | undefined
+  const slotOf = (key: string): Slot => {
     if (last === undefined || last.key !== key) last = find(file, key, now)
     return last
   }
   const put = (key: string, time: number): number => {
-    const place = placeOf(key)
+    const slot = slotOf(key)
     last = undefined
-    if (place.position >= 0) write(file, place, time)
+    if (slot.position >= 0) write(file, slot, time)
     return time
   }
   return {
-    get: key => placeOf(key).time,
-    add: (key, value) => placeOf(key).time === undefined && put(key, value) === value,
+    get: key => slotOf(key).time,
+    add: (key, value) => slotOf(key).time === undefined && put(key, value) === value,
     set: put,
-    incr: (key, delta, initial) => put(key, (placeOf(key).time ?? initial) + delta),
-    freeSpace: key => (placeOf(key).free * 2 * RESERVE_BYTES) / PLACES,
+    incr: (key, delta, initial) => put(key, (slotOf(key).time ?? initial) + delta),
+    freeSpace: key => (slotOf(key).free * 2 * RESERVE_BYTES) / SLOTS,
   }
 }
 
-interface Place {
+interface Slot {
   readonly key: string
   readonly name: number
   /** of the key's bucket, else of an empty one; -1: the set is full */
@@ -55,33 +55,33 @@ interface Place {
   free: number
 }
 
-function find(file: string, key: string, now: number): Place {
+function find(file: string, key: string, now: number): Slot {
   const hash = njsCrypto.createHash('md5').update(key).digest()
   const name = hash.readUIntLE(0, 6)
   const start = (hash.readUInt32LE(8) % SETS) * SET_BYTES
-  const set = new Float64Array(2 * PLACES)
+  const set = new Float64Array(2 * SLOTS)
   const fd = open(file)
   try {
     njsFs.readSync(fd, Buffer.from(set.buffer), 0, SET_BYTES, start)
   } finally {
     njsFs.closeSync(fd)
   }
-  const place: Place = { key, name, position: -1, time: undefined, free: 0 }
-  // Each key tries the places in an order of its own, so that two workers seldom take the same one.
-  for (let step = 0; step < PLACES; step++) {
-    const at = 2 * ((name + step) % PLACES)
+  const slot: Slot = { key, name, position: -1, time: undefined, free: 0 }
+  // Each key tries the slots in an order of its own, so that two workers seldom take the same one.
+  for (let step = 0; step < SLOTS; step++) {
+    const at = 2 * ((name + step) % SLOTS)
     const time = set[at + 1] as number
     if (set[at] === name) return { key, name, position: start + 8 * at, time, free: 0 }
-    if (!(time >= now) && place.free++ === 0) place.position = start + 8 * at
+    if (!(time >= now) && slot.free++ === 0) slot.position = start + 8 * at
   }
-  return place
+  return slot
 }
 
-function write(file: string, place: Place, time: number): void {
-  const bytes = Buffer.from(new Float64Array([place.name, time]).buffer)
+function write(file: string, slot: Slot, time: number): void {
+  const bytes = Buffer.from(new Float64Array([slot.name, time]).buffer)
   const fd = open(file)
   try {
-    njsFs.writeSync(fd, bytes, 0, 16, place.position)
+    njsFs.writeSync(fd, bytes, 0, 16, slot.position)
   } finally {
     njsFs.closeSync(fd)
   }

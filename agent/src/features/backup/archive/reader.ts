@@ -16,10 +16,10 @@ import type { Entry } from '../../../raft/types.ts'
 import { openStorage } from '../storage/open.ts'
 import {
   type Access,
-  type Place,
   placeText,
   type Storage,
   StorageError,
+  type StorageLocation,
   type StorageOptions,
 } from '../storage/storage.ts'
 import { type Label, unpack, WrongKey } from './archive.ts'
@@ -44,7 +44,7 @@ export type LogPart =
 
 interface Source {
   readonly storage: Storage
-  readonly place: Place
+  readonly place: StorageLocation
   readonly secrets: readonly string[]
 }
 
@@ -196,7 +196,7 @@ async function seriesIn(source: Source): Promise<Series[]> {
   return found
 }
 
-function parentOf(place: Place): Place {
+function parentOf(place: StorageLocation): StorageLocation {
   if (place.kind === 'directory') return { ...place, path: dirname(place.path) }
   return { ...place, prefix: place.prefix.split('/').slice(0, -1).join('/') }
 }

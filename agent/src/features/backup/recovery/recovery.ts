@@ -29,7 +29,7 @@ import { SKIP_INDEXES } from '../restore-target.ts'
 import { SCHEDULE_LINE, scheduleIn } from '../schedule/stored.ts'
 import { adoptNetworkVariables } from '../storage/network-variables.ts'
 import { accessOf } from '../storage/place-options.ts'
-import { type Place, placeText, StorageError } from '../storage/storage.ts'
+import { placeText, StorageError, type StorageLocation } from '../storage/storage.ts'
 import { type Contents, contentsOf, countsText, listLine } from './contents.ts'
 import { readCertificatesKey, readRecoveryKeys } from './key-input.ts'
 import { sortSettings } from './old-settings.ts'
@@ -216,7 +216,7 @@ async function describe(
   }
 }
 
-function scheduleNotes(place: Place | undefined): string[] {
+function scheduleNotes(place: StorageLocation | undefined): string[] {
   if (place === undefined) return []
   const access =
     place.kind === 'directory'

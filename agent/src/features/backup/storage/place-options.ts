@@ -6,7 +6,7 @@ import { failure, usageError } from '../../../cli/command-error.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import { decodeText } from '../../../os/files.ts'
-import { type Access, type Credentials, type Place, S3_NAMES } from './storage.ts'
+import { type Access, type Credentials, S3_NAMES, type StorageLocation } from './storage.ts'
 
 export interface PlaceOptions {
   readonly s3Endpoint?: string
@@ -50,7 +50,7 @@ export function accessOf(text: string, options: PlaceOptions, env: Environment):
   return { place: { kind: 'directory', path: resolve(text) }, credentials: null }
 }
 
-function bucketOf(text: string, options: PlaceOptions, env: Environment): Place {
+function bucketOf(text: string, options: PlaceOptions, env: Environment): StorageLocation {
   const [bucket = '', ...folders] = text.slice('s3://'.length).split('/')
   const prefix = folders.filter(folder => folder !== '').join('/')
   if (!S3_NAMES.bucket.test(bucket)) {

@@ -1,7 +1,7 @@
 /** Where backups are kept: a directory, or a bucket of S3-compatible storage. */
 
 /** Stored in the ledger. */
-export type Place =
+export type StorageLocation =
   | { readonly kind: 'directory'; readonly path: string }
   | {
       readonly kind: 's3'
@@ -13,7 +13,7 @@ export type Place =
       readonly prefix: string
     }
 
-export type Bucket = Extract<Place, { kind: 's3' }>
+export type Bucket = Extract<StorageLocation, { kind: 's3' }>
 
 export interface Credentials {
   readonly accessKeyId: string
@@ -22,7 +22,7 @@ export interface Credentials {
 
 /** All that it takes to use a place. */
 export interface Access {
-  readonly place: Place
+  readonly place: StorageLocation
   /** null for a directory */
   readonly credentials: Credentials | null
 }
@@ -80,7 +80,7 @@ export interface Storage {
 }
 
 /** As an operator types it. @param path of a file or folder in the place */
-export function placeText(place: Place, path = ''): string {
+export function placeText(place: StorageLocation, path = ''): string {
   const parts = place.kind === 's3' ? [`s3://${place.bucket}`, place.prefix] : [place.path]
   return [...parts, path.replace(/\/$/, '')].filter(part => part !== '').join('/')
 }

@@ -91,18 +91,19 @@ function placeOf(issue: z.core.$ZodIssue, value: unknown): string {
   return place === '' ? '' : `; ${place} is ${JSON.stringify(found) ?? 'missing'}`
 }
 
-interface Place {
+interface IssuePath {
   readonly path: readonly PropertyKey[]
   readonly unknown?: string | undefined
 }
 
-/** The deepest place: in a union, that of the variant which fits best. */
-function innermost(issue: z.core.$ZodIssue): Place {
+/** The deepest path: in a union, that of the variant which fits best. */
+function innermost(issue: z.core.$ZodIssue): IssuePath {
   const { path, code } = issue
   if (code === 'unrecognized_keys') return { path, unknown: issue.keys[0] }
   if (code !== 'invalid_union') return { path }
   const places = issue.errors.flat().map(innermost)
-  const depth = ({ path: inner, unknown }: Place) => inner.length + (unknown === undefined ? 0 : 1)
+  const depth = ({ path: inner, unknown }: IssuePath) =>
+    inner.length + (unknown === undefined ? 0 : 1)
   const [best] = places.sort((one, other) => depth(other) - depth(one))
   return { path: [...path, ...(best?.path ?? [])], unknown: best?.unknown }
 }

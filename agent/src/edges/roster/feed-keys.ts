@@ -3,33 +3,54 @@
  * A voter repeats a notice to the leader until it finds its line.
  */
 import { z } from 'zod'
-import { edgeKey, feedAddress } from '../../edges/roster/api-types.ts'
-import { feedKeyOf, publicKeyText } from '../../edges/roster/keys.ts'
-import type { Roster } from '../../edges/roster/roster.ts'
-import { VOTER_FEED_PREFIX, voterFeedEdit } from '../../edges/roster/voter-feeds.ts'
 import { messageOf } from '../../lib/error-message.ts'
+import type { Logger } from '../../lib/logger.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { ConfiguredMachine } from '../../machine/registry.ts'
+import type { NodeApi } from '../../node/node-api.ts'
 import { NOTICE } from '../../node/notices.ts'
-import type { Cancel } from '../../os/clock.ts'
+import type { Cancel, Clock } from '../../os/clock.ts'
+import type { TcpTransport } from '../../peers/tcp-transport.ts'
+import type { Ledger } from '../../platform/ledger.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { NodeId } from '../../raft/types.ts'
-import type { Agent } from '../feature.ts'
+import { edgeKey, feedAddress } from './api-types.ts'
+import { feedKeyOf, publicKeyText } from './keys.ts'
+import type { Roster } from './roster.ts'
+import { VOTER_FEED_PREFIX, voterFeedEdit } from './voter-feeds.ts'
 
 const RETRY_MS = 500
 const announcement = z.object({ key: edgeKey, address: feedAddress })
 
-export function recordFeedKeys(agent: Agent, roster: Roster): Cancel {
-  const { config, node, peers, clock, logger } = agent
+export interface FeedKeyOptions {
+  /** `feed` is null if this host feeds nobody. */
+  readonly config: {
+    readonly raftDir: string
+    readonly tree: { readonly feed: { readonly address: string } | null }
+  }
+  readonly node: Pick<NodeApi<never, unknown>, 'status'>
+  readonly machine: ConfiguredMachine
+  readonly ledger: Ledger
+  readonly roster: Roster
+  readonly peers: Pick<TcpTransport, 'notify' | 'onNotice'>
+  readonly clock: Pick<Clock, 'after'>
+  readonly logger: Logger
+  readonly stopping: AbortSignal
+}
+
+/** Does nothing while this host does not vote. */
+export function recordFeedKeys(options: FeedKeyOptions): Cancel {
+  const { config, node, peers, roster, clock, logger } = options
   let cancelRetry: Cancel | null = null
   let lastProblem = ''
   const check = async (): Promise<void> => {
-    const isDone = await announce(agent, roster).catch(error => {
+    const isDone = await announce(options).catch(error => {
       const problem = messageOf(error)
       if (problem !== lastProblem) logger.warn({ problem }, 'this voter cannot feed edges yet')
       lastProblem = problem
       return false
     })
-    if (isDone || cancelRetry !== null || agent.stopping.aborted) return
+    if (isDone || cancelRetry !== null || options.stopping.aborted) return
     cancelRetry = clock.after(RETRY_MS, () => {
       cancelRetry = null
       void check()
@@ -40,7 +61,7 @@ export function recordFeedKeys(agent: Agent, roster: Roster): Cancel {
     const text = Buffer.from(notice.subarray(1)).toString()
     const own = parsedOrNull(() => announcement.parse(JSON.parse(text)))
     // The voter asks again.
-    if (own !== null) record(agent, from, own).catch(() => {})
+    if (own !== null) record(options, from, own).catch(() => {})
   })
   const stop = config.tree.feed === null ? null : roster.onChange(() => void check())
   void check()
@@ -51,8 +72,8 @@ export function recordFeedKeys(agent: Agent, roster: Roster): Cancel {
 }
 
 /** @returns whether nothing is left to do */
-async function announce(agent: Agent, roster: Roster): Promise<boolean> {
-  const { config, node, peers } = agent
+async function announce(options: FeedKeyOptions): Promise<boolean> {
+  const { config, node, peers, roster } = options
   const { id, leader, members } = node.status()
   const votes = members.some(member => member.id === id && member.role === 'voter')
   if (!votes || config.tree.feed === null || !roster.isInUse) return true
@@ -60,14 +81,14 @@ async function announce(agent: Agent, roster: Roster): Promise<boolean> {
   const recorded = roster.voters().find(({ name }) => name === id)
   if (recorded?.key === own.key && recorded.address === own.address) return true
   const notice = Buffer.concat([Buffer.of(NOTICE.feedKey), Buffer.from(JSON.stringify(own))])
-  if (leader === id) await record(agent, id, own)
+  if (leader === id) await record(options, id, own)
   else if (leader !== null) peers.notify(leader, notice)
   return false
 }
 
 /** Also deletes the lines of former members. */
 async function record(
-  { machine, ledger }: Agent,
+  { machine, ledger }: FeedKeyOptions,
   name: NodeId,
   own: z.infer<typeof announcement>,
 ): Promise<void> {

@@ -1,9 +1,9 @@
 /** Changes of the roster that are planned for one log entry. It shows the roster as it will be after them. */
 
-import type { Edge, Roster } from '../../edges/roster/roster.ts'
 import type { Operation } from '../../machine/kv/transaction.ts'
 import type { Labels } from '../../model/rules/groups.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
+import type { Edge, Roster } from './roster.ts'
 
 /** Nothing was changed. The message is for the operator. */
 export class EdgesRefused extends Error {

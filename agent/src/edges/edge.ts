@@ -1,24 +1,40 @@
 /**
- * Puts an edge together from its data, its node, its links and its feed. That is all of an edge but the HTTP server and the
- * features, which `main/edge.ts` adds. It keeps no state outside its parts, so one process can run many.
+ * An edge is a gateway outside Raft. It has a copy of the data, which comes down a tree, and the voters do not trust it.
+ *
+ *     voters ══ link ══► feeders ══ link ══► edges          down: signed batches of the log, and questions
+ *                                                           up:   merged responses; writes, through a tunnel to the leader
+ *
+ *     roster/   who is an edge: names, keys and addresses, as stored in the log           roster.ts, registry.ts
+ *     links/    the connections: handshakes, questions, notices and tunnels               links.ts
+ *     feed/     the log on its way down, and how an edge chooses its parent               edge-feed.ts
+ *     node/     an edge's data on disk, behind the same interface as a member's node      edge-node.ts
+ *
+ * A voter runs `links/` and the sending half of `feed/` (`main/member-tree.ts`). This file puts a whole edge together, and
+ * `main/edge.ts` adds the HTTP server and the features. It keeps no state outside its parts, so one process can run many.
+ *
+ * Features run on an edge as on a member, and ask all gateways through `platform/gather`. They tell the two apart where trust
+ * differs: an edge gets neither a client's token nor the cluster's key file, and what it reports is bounded.
+ *
+ * What must never happen: an edge applies what no voter has signed; an edge delays Raft, or writes to the log when it connects;
+ * a stolen feeder reads or changes what passes through a tunnel.
  */
 import type { KeyObject } from 'node:crypto'
-import type { Logger } from '../../lib/logger.ts'
-import type { ConfiguredMachine } from '../../machine/registry.ts'
-import type { StateMachine } from '../../machine/state-machine.ts'
-import type { Clock } from '../../os/clock.ts'
-import { Ledger } from '../../platform/ledger.ts'
-import type { Identity, NodeId } from '../../raft/types.ts'
-import { entriesOf } from '../feed/batch.ts'
-import { EdgeFeed } from '../feed/edge-feed.ts'
-import type { IsSignedBy } from '../feed/signatures.ts'
-import type { TreeHost } from '../links/link-api.ts'
-import { Links } from '../links/links.ts'
-import { Roster } from '../roster/roster.ts'
-import { directoryOf } from './directory.ts'
-import { EdgeNode, isCurrent, type Upstream } from './edge-node.ts'
-import { EdgeStore, type EdgeStoreOptions } from './edge-store.ts'
-import { openFeedPort } from './feed-port.ts'
+import type { Logger } from '../lib/logger.ts'
+import type { ConfiguredMachine } from '../machine/registry.ts'
+import type { StateMachine } from '../machine/state-machine.ts'
+import type { Clock } from '../os/clock.ts'
+import { Ledger } from '../platform/ledger.ts'
+import type { Identity, NodeId } from '../raft/types.ts'
+import { entriesOf } from './feed/batch.ts'
+import { EdgeFeed } from './feed/edge-feed.ts'
+import type { IsSignedBy } from './feed/signatures.ts'
+import type { TreeHost } from './links/link-api.ts'
+import { Links } from './links/links.ts'
+import { directoryOf } from './node/directory.ts'
+import { EdgeNode, isCurrent, type Upstream } from './node/edge-node.ts'
+import { EdgeStore, type EdgeStoreOptions } from './node/edge-store.ts'
+import { openFeedPort } from './node/feed-port.ts'
+import { Roster } from './roster/roster.ts'
 
 type OfStore =
   'directory' | 'inMemory' | 'onFatal' | 'skippedEntries' | 'failedEntry' | 'whyNoRoom' | 'reach'

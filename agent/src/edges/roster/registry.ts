@@ -1,31 +1,26 @@
 /**
- * The leader's writes of the roster (`edges/roster/roster.ts`).
+ * The leader's writes of the roster (`roster.ts`).
  *
- *     raft-nginx join     ─► features/enrolment/edge-admission.ts ─┐
- *     POST /v1/edges      ─► routes.ts ────────────────────────────┼─► change ─► one log entry: roster, labels, history
- *     raft-nginx remove   ─► routes.ts ────────────────────────────┘
+ *     raft-nginx join         ─► features/enrolment/edge-admission.ts ─┬─► change ─► one log entry: roster, labels, history
+ *     POST, DELETE /v1/edges  ─► features/edges/routes.ts ─────────────┘
  *
  * What must never happen: an edge exists without its labels, or gets those of an earlier holder of its name; a name passes to
  * another key without a removal.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { RuleBook } from '../../changes/rule-book.ts'
-import { type KnownVoters, NEEDS_UPGRADE } from '../../edges/roster/api-types.ts'
-import {
-  EDGES_IN_LEDGER_MAX,
-  EDGES_MAX,
-  type Edge,
-  type Roster,
-} from '../../edges/roster/roster.ts'
+import type { Operation } from '../../machine/kv/transaction.ts'
 import type { ChangedObject, Origin } from '../../model/history/api-types.ts'
-import { GATEWAY_KIND, type Labels } from '../../model/rules/groups.ts'
+import type { Labels } from '../../model/rules/groups.ts'
+import type { NodeApi } from '../../node/node-api.ts'
+import type { Clock } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
-import { LedgerRefused } from '../../platform/ledger.ts'
-import { catchUp, WriteFailed } from '../../platform/records.ts'
+import { type Ledger, LedgerRefused } from '../../platform/ledger.ts'
+import { catchUp, type RecordNode, WriteFailed } from '../../platform/records.ts'
 import { LEDGER_LEVEL } from '../../raft/ledger.ts'
-import type { Agent } from '../feature.ts'
+import { type KnownVoters, NEEDS_UPGRADE } from './api-types.ts'
 import { EdgesRefused, RosterDraft } from './draft.ts'
+import { EDGES_IN_LEDGER_MAX, EDGES_MAX, type Edge, type Roster } from './roster.ts'
 
 /** More labels in one write would wait for an import of rules. */
 export const EDGES_PER_ENTRY_MAX = 50
@@ -35,9 +30,32 @@ const ATTEMPTS = 5
 const FEED_KEYS_MS = 3_000
 const POLL_MS = 50
 
-type Options = Pick<Agent, 'node' | 'ledger' | 'roster' | 'clock'> & {
+export interface LabelStore {
+  of(name: string): Labels
+  /** Resolves when `of` shows what this node has applied. */
+  refresh(): Promise<void>
+  /**
+   * Writes one log entry.
+   * @returns false if another change has come first
+   * @throws EdgesRefused | WriteFailed
+   */
+  write(change: {
+    /** by name; undefined removes them */
+    readonly labels: ReadonlyMap<string, Labels | undefined>
+    readonly operations: readonly Operation[]
+    readonly origin: Origin
+    /** what the history shows */
+    readonly recordedAs: readonly ChangedObject[]
+  }): Promise<boolean>
+}
+
+interface Options {
+  readonly node: RecordNode & Pick<NodeApi<never, unknown>, 'status'>
+  readonly ledger: Ledger
+  readonly roster: Roster
+  readonly clock: Pick<Clock, 'now'>
   /** Null: the state machine stores no rules. */
-  readonly rules: RuleBook | null
+  readonly labels: LabelStore | null
 }
 
 export class EdgeRegistry {
@@ -51,12 +69,12 @@ export class EdgeRegistry {
   }
 
   labelsOf(name: string): Labels {
-    return this.#options.rules?.groups.labelsOf(name) ?? {}
+    return this.#options.labels?.of(name) ?? {}
   }
 
   /** Resolves when `labelsOf` shows what this node has applied. */
   async readLabels(): Promise<void> {
-    await this.#options.rules?.current()
+    await this.#options.labels?.refresh()
   }
 
   /**
@@ -82,13 +100,13 @@ export class EdgeRegistry {
 
   /** From what this node has applied. Only a draft of `change` is written. */
   draft(): RosterDraft {
-    const { node, rules } = this.#options
+    const { node, labels } = this.#options
     const { members } = node.status()
     return new RosterDraft({
       roster: this.roster,
       isMember: name => members.some(({ id }) => id === name),
-      edgesMax: rules === null ? EDGES_IN_LEDGER_MAX : EDGES_MAX,
-      takesLabels: rules !== null,
+      edgesMax: labels === null ? EDGES_IN_LEDGER_MAX : EDGES_MAX,
+      takesLabels: labels !== null,
     })
   }
 
@@ -109,25 +127,20 @@ export class EdgeRegistry {
 
   /** @returns false if another change has come first */
   async #write(draft: RosterDraft, origin: Origin): Promise<boolean> {
-    const { node, ledger, rules } = this.#options
-    if (rules === null) {
+    const { ledger, labels } = this.#options
+    if (labels === null) {
       return ledger.change([...this.roster.editsFor(draft.edges), ...draft.edits]).catch(error => {
         throw error instanceof LedgerRefused ? new EdgesRefused(error.message) : error
       })
     }
     const names = [...draft.edges.keys()]
-    const changes = names.map(id => {
-      const labels = draft.labels.get(id)
-      return { kind: GATEWAY_KIND, id, rule: labels ? { labels } : null }
+    return labels.write({
+      labels: new Map(names.map(name => [name, draft.labels.get(name)])),
+      operations: [...this.roster.operationsFor(draft.edges), ...draft.operations],
+      origin,
+      // As changes of rules, a rollback would take the labels from every edge that has joined since.
+      recordedAs: names.map(name => this.#objectOf(draft, name)),
     })
-    const operations = [...this.roster.operationsFor(draft.edges), ...draft.operations]
-    // As changes of rules, a rollback would take the labels from every edge that has joined since.
-    const recordedAs = names.map(name => this.#objectOf(draft, name))
-    const author = { accessor: null, origin, rights: () => null, recordedAs }
-    const written = await rules.write(changes, operations, node, author)
-    if (written.kind === 'failed') throw new WriteFailed(written.outcome)
-    if ('why' in written) throw new EdgesRefused(`the labels cannot be stored: ${written.why}`)
-    return written.kind === 'changed'
   }
 
   #objectOf(draft: RosterDraft, name: string): ChangedObject {
