@@ -52,3 +52,8 @@ export interface PartFiles {
  * @throws Error with a message for the operator; the part's previous files stay
  */
 export type PartRenderer = (json: unknown, context: PartContext) => PartFiles
+
+/** The name of a site's folder in `certificates/`. */
+export function certificateFolderOf(siteId: string): string {
+  return siteId.replace('*', '_')
+}

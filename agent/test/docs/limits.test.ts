@@ -273,7 +273,7 @@ const SITES: Readonly<Record<string, string>> = {
   ),
   'names of one site': count(maximumOf(SITE, 'aliases') + 1),
   "bytes of a header's value or a redirect in nginx's syntax, where `$` takes 8": count(
-    constantIn('features/sites/render/words.ts', 'WORD_BYTES_MAX'),
+    constantIn('compiler/output/print.ts', 'WORD_BYTES_MAX'),
   ),
   'paths of one site': count(constantIn(SITE, 'PATHS_MAX')),
   'characters of a path': count(numberIn(SITE, 'such as /api, of at most ')),

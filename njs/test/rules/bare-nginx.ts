@@ -10,6 +10,7 @@ import { fileURLToPath } from 'node:url'
 import type { Test } from 'tap'
 import { RuleSet } from '../../../agent/src/changes/active/rule-set.ts'
 import { kindNamed, parseId } from '../../../agent/src/changes/plan/validation.ts'
+import { print } from '../../../agent/src/compiler/output/print.ts'
 import { rowTable } from '../../../agent/src/compiler/output/tables.ts'
 import { finish } from '../../../agent/src/lib/work.ts'
 import { RULE_KINDS } from '../../../agent/src/main/rule-kinds.ts'
@@ -30,11 +31,8 @@ function tableOf(given: readonly BareRule[]): string {
   }
   finish(rules.compile())
   if (rules.faults.size > 0) throw new Error(JSON.stringify([...rules.faults.values()]))
-  return rowTable(
-    'raft_row',
-    'rn_r',
-    RULE_KINDS.flatMap(kind => [...rules.rowsOf(kind).rows]),
-  )
+  const rows = RULE_KINDS.flatMap(kind => [...rules.rowsOf(kind).rows])
+  return print(rowTable('raft_row', 'rn_r', rows))
 }
 
 function configuration(root: string, rules: readonly BareRule[]): string {

@@ -1,9 +1,9 @@
 /** Whether a change fits into the memory of the smallest gateway. The leader asks before it stores anything. */
 
-import { ROW_BYTES_MAX } from '../../compiler/output/tables.ts'
 import { thousands } from '../../lib/thousands.ts'
 import type { Work } from '../../lib/work.ts'
 import type { CommonFields, RuleRoom } from '../../model/rules/api-types.ts'
+import { ROW_BYTES_MAX } from '../../model/rules/compiled.ts'
 import type { RowChanges, RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { rowBytes, slabBytes } from '../active/versions.ts'
 import { BadRule } from './validation.ts'

@@ -7,7 +7,18 @@ import type { HostNginx } from '../../nginx/config/host-nginx.ts'
 import { snippetOf } from '../../nginx/config/includes.ts'
 import { serverKeys } from '../../nginx/config/server.ts'
 import { childrenOf, type Directive, flatten, named, unescaped } from '../../nginx/config/syntax.ts'
-import { quoted } from '../output/tables.ts'
+import {
+  directive,
+  entry,
+  ifBlock,
+  jsVar,
+  map,
+  type Statements,
+  set,
+  when,
+} from '../output/directives.ts'
+import { print } from '../output/print.ts'
+import { verbatim } from '../output/values.ts'
 
 /** traffic.conf includes it. */
 export const ACCESS_LOG_FILE = 'access-log.conf'
@@ -34,28 +45,31 @@ export function repeatedLogs(nginx: HostNginx, defaultLog: () => string | null):
   if (logs.length === 0) return { files: [], needsSite: false }
   const all = flatten(nginx.http.block)
   const variables = ownVariables(logs, all)
-  const others = expressionsOf(serversWithOwnLogs(nginx)).map(each => `${quoted(each)} 0;`)
+  const others = expressionsOf(serversWithOwnLogs(nginx)).map(each => entry(each, 0))
   const conditions = logs.map(({ condition }, at) =>
-    others.length === 0
-      ? ''
-      : `map $server_name:$server_port $rn_tl${at} { ${others.join('\n')} default ${quoted(condition ?? '1')}; }\n`,
+    map('$server_name:$server_port', `rn_tl${at}`, [
+      ...others,
+      entry('default', verbatim(condition ?? '1')),
+    ]),
   )
   // Lines for the same file share its buffer, whose options must not differ.
   const lines = logs.map(({ target, format, condition }, at) => {
     const test = others.length === 0 ? condition : `$rn_tl${at}`
     const words = [target, format ? `raft_log${at}` : 'combined', ...(test ? [`if=${test}`] : [])]
-    return `access_log ${words.map(quoted).join(' ')};\n`
+    return directive('access_log', ...words.map(verbatim))
   })
-  const sets = variables.map(name => `set $${name} "";`).join(' ')
-  const declares = sets !== '' && !childrenOf(nginx.http).some(isTraffic)
+  const sets = variables.map(name => set(name, ''))
+  const declares = sets.length > 0 && !childrenOf(nginx.http).some(isTraffic)
+  const definitions = [
+    ...formatLines(logs, 'raft_log'),
+    ...when(others.length > 0, ...conditions),
+    ...when(declares, jsVar('rn_tl')),
+  ]
   const files: RepeatedLogs['files'] = [
-    [ACCESS_LOG_FILE, `${lines.join('')}${declares ? `if ($rn_tl) { ${sets} }\n` : ''}`],
-    [
-      'log-formats.conf',
-      `${formatLines(logs, 'raft_log')}${conditions.join('')}${declares ? 'js_var $rn_tl;\n' : ''}`,
-    ],
+    [ACCESS_LOG_FILE, print([...lines, ...when(declares, ifBlock(['$rn_tl'], sets))])],
+    ['log-formats.conf', print(definitions)],
     // See traffic-early.conf.
-    ['early-log-formats.conf', formatLines(logs, 'RAFT_LOG')],
+    ['early-log-formats.conf', print(formatLines(logs, 'RAFT_LOG'))],
   ]
   return { files, needsSite: declares && !all.some(isTraffic) }
 }
@@ -79,12 +93,10 @@ function logsOf(http: readonly Directive[], defaultLog: () => string | null): Ac
   )
 }
 
-function formatLines(logs: readonly AccessLog[], name: string): string {
-  return logs
-    .map(({ format }, at) =>
-      format ? `log_format ${name}${at} ${format.map(quoted).join(' ')};\n` : '',
-    )
-    .join('')
+function formatLines(logs: readonly AccessLog[], name: string): Statements {
+  return logs.flatMap(({ format }, at) =>
+    format ? directive('log_format', ...[`${name}${at}`, ...format].map(verbatim)) : [],
+  )
 }
 
 /** Those of the logs' variables that the operator defines. */

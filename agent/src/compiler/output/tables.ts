@@ -8,19 +8,24 @@
  * Different keys may have the same address. Each user of a table says what it does about that.
  */
 
-/** nginx refuses a word of 4,096 bytes. Quoting may double each byte. */
-export const WORD_BYTES_MAX = 2_000
+import { ROW_BYTES_MAX, WORD_BYTES_MAX } from '../../model/rules/compiled.ts'
+import {
+  block,
+  type Directive,
+  directive,
+  jsVar,
+  map,
+  rows,
+  type Statements,
+  VOLATILE,
+} from './directives.ts'
+import { type Value, variable, verbatim } from './values.ts'
+
 /** Hashes with more places take longer, because nginx searches them from the first. */
 const PLACES_MAX = 256
 const ROW_PLACES = 64
-const PARTS_MAX = 256
-export const ROW_BYTES_MAX = PARTS_MAX * WORD_BYTES_MAX
-const ESCAPES: Readonly<Record<string, string>> = { '\t': 't', '\r': 'r', '\n': 'n' }
-
-/** One word of nginx's configuration. `$` keeps its meaning where nginx expands variables. */
-export function quoted(text: string): string {
-  return `"${text.replace(/[\\"\t\r\n]/g, mark => `\\${ESCAPES[mark] ?? mark}`)}"`
-}
+const PARTS_MAX = ROW_BYTES_MAX / WORD_BYTES_MAX
+const SHARES_PER_LINE = 16
 
 /** A regular expression for exactly the bytes of this text. */
 export function literal(text: string | Buffer): string {
@@ -31,22 +36,24 @@ export function literal(text: string | Buffer): string {
 }
 
 /** Makes nginx compute a variable at each use, whichever directive defines it afterwards. */
-export function uncached(variable: string): string {
-  return `map "" $${variable} { volatile; }`
+function uncached(name: string): Directive {
+  return map('', name, [VOLATILE])
 }
 
-/** Defines a variable as a text with variables, computed at each use. `js_var` does that faster than a `map`. */
-export function computed(variable: string, text: string): string {
-  return `${uncached(variable)}\njs_var $${variable} "${text}";`
+/** Defines a variable that is computed at each use. `js_var` does that faster than a `map`. */
+export function computed(name: string, value: Value): Statements {
+  return [uncached(name), jsVar(name, value)]
 }
 
-/** Defines `variable` as one of the values, by the hash of `subject`. */
-export function split(subject: string, variable: string, values: readonly string[]): string {
+/** Defines the variable `name` as one of the values, by the hash of `subject`. */
+export function split(subject: Value, name: string, values: readonly string[]): Statements {
   const percent = (Math.floor(10_000 / values.length) / 100).toFixed(2)
-  const lines = values.map(
-    (value, at) => `${at < values.length - 1 ? `${percent}%` : '*'} ${value};`,
-  )
-  return `${uncached(variable)}\nsplit_clients "${subject}" $${variable} { ${lines.join(' ')} }`
+  const shares = () =>
+    values.map((value, at) => [at < values.length - 1 ? `${percent}%` : '*', value] as const)
+  return [
+    uncached(name),
+    block('split_clients', [subject, variable(name)], [rows(shares, SHARES_PER_LINE)]),
+  ]
 }
 
 /** Which of its values `split` gives for a subject of these two parts. */
@@ -82,40 +89,47 @@ export class KeyHash {
   }
 
   /**
-   * Defines `variable` as the value for the key, or as empty.
+   * Defines the variable `result` as the value for the key, or as empty.
    * @param values by whole address
    * @param last the last byte of the address, which may be a variable
    */
-  table(variable: string, values: Iterable<readonly [string, string]>, last = '0'): string {
+  table(
+    result: string,
+    values: ReadonlyMap<string, string> | readonly (readonly [string, string])[],
+    last = '0',
+  ): Statements {
     const name = this.#name
     const places = Array.from({ length: this.#places }, (_, at) => String(at))
-    const hashes = this.#salts.map((salt, at) => split(salt + this.#key, `${name}${at}`, places))
-    const lines = Array.from(values, ([at, value]) => `${at}-${at} ${quoted(value)};`)
+    function* ranges(): Iterable<readonly [string, string]> {
+      for (const [address, value] of values) yield [`${address}-${address}`, value]
+    }
     return [
-      ...hashes,
-      computed(name, `$${name}0.$${name}1.$${name}2.${last}`),
-      uncached(variable),
-      `geo $${name} $${variable} {\nranges;\n${lines.join('\n')}\n}\n`,
-    ].join('\n')
+      ...this.#salts.flatMap((salt, at) =>
+        split(verbatim(salt + this.#key), `${name}${at}`, places),
+      ),
+      ...computed(name, verbatim(`$${name}0.$${name}1.$${name}2.${last}`)),
+      uncached(result),
+      block('geo', [variable(name), variable(result)], [directive('ranges'), rows(ranges)]),
+    ]
   }
 }
 
 /**
  * Rows that njs reads by their names (njs/src/rules/table.ts). The rows of one address are one text, `\rNAME\tTEXT…`, in
  * parts that are numbered by the last byte of the address. A part begins with `+` if another follows, else with `.`.
- * @param variable the table, without `$`
+ * @param result the table's variable, without `$`
  * @param name see `KeyHash`
- * @param rows without `\r` and `\t`
+ * @param given without `\r` and `\t`
  * @throws Error if a row is too long
  */
 export function rowTable(
-  variable: string,
+  result: string,
   name: string,
-  rows: Iterable<readonly [name: string, text: string]>,
-): string {
+  given: Iterable<readonly [name: string, text: string]>,
+): Statements {
   const hash = new KeyHash(name, ROW_PLACES ** 3)
   const texts = new Map<string, string>()
-  for (const [row, text] of rows) {
+  for (const [row, text] of given) {
     if (/[\r\t\0]/.test(row + text)) throw new Error(`the row ${row} has a control character`)
     const address = hash.addressOf(row)
     texts.set(address, `${texts.get(address) ?? ''}\r${row}\t${text}`)
@@ -130,7 +144,7 @@ export function rowTable(
       (part, at) => [`${address}.${at}`, (at < parts.length - 1 ? '+' : '.') + part] as const,
     )
   })
-  return hash.table(variable, values, '$raft_part')
+  return hash.table(result, values, '$raft_part')
 }
 
 function partsOf(text: string): string[] {

@@ -1,6 +1,5 @@
 /** Makes a generation: renders it, writes it, lets nginx test it, and switches the link. */
 import { basename } from 'node:path'
-import { VARIABLES_SIZE } from '../../features/sites/commands.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import type { SiteProblem, Surroundings } from '../../model/rules/compiled.ts'
 import type { Finding } from '../../model/rules/findings.ts'
@@ -9,8 +8,10 @@ import { VERSION } from '../../os/package-files.ts'
 import { agentUidOf } from '../../platform/agent-user.ts'
 import type { PartRenderer } from '../generation-part.ts'
 import { PLAIN_SURROUNDINGS } from '../operator/surroundings.ts'
+import { directive, include, when } from '../output/directives.ts'
+import { gatewayText, type PrintedGateway, VARIABLES_SIZE } from '../output/gateway-config.ts'
+import { print, type SlotContents } from '../output/print.ts'
 import type { RuleFiles } from '../rules/rule-files.ts'
-import { withSiteLines } from '../site-lines.ts'
 import type { Known } from './agent-link.ts'
 import { type Configuration, digestOf, reloadFileOf, type Survey } from './configuration.ts'
 import {
@@ -21,12 +22,13 @@ import {
   MAIN,
   NO_PART,
   type Part,
+  PRINTED_SITES,
   SERVED_SITES,
   SITES,
   type SitesPart,
 } from './generations.ts'
 import { minimalMain } from './minimal-main.ts'
-import type { RenderedSites, SiteBuilder } from './site-builder.ts'
+import type { GenerationSites, SiteBuilder } from './site-builder.ts'
 import { TestedSites } from './tested-sites.ts'
 
 export interface BuilderOptions {
@@ -54,6 +56,16 @@ export interface Built {
 interface RenderedPart extends Part {
   /** missing: they are on disk */
   readonly files?: Files
+}
+
+/** A generation that is not on disk yet. */
+interface Draft {
+  readonly description: Description
+  readonly files: Files
+  /** missing: they are on disk */
+  readonly partFiles: Files | undefined
+  readonly gateway: PrintedGateway | null
+  readonly slots: SlotContents
 }
 
 /** Files that nginx has refused are not tested again before this time. */
@@ -90,7 +102,7 @@ export class Builder {
       if (typeof part === 'string') throw new Refused(part)
       return this.#buildWith(current(), part, sites.render(part), [])
     }
-    const withPrevious = (what: string, fault: Refused, own: RenderedSites | null) => {
+    const withPrevious = (what: string, fault: Refused, own: GenerationSites | null) => {
       const omission = `the files of the ${what} stay as they were: ${fault.message}`
       return this.#buildWith(current(), this.#activePart(), own, [omission])
     }
@@ -129,10 +141,10 @@ export class Builder {
   async #buildWith(
     known: Known,
     part: RenderedPart,
-    newSites: RenderedSites | null,
+    newSites: GenerationSites | null,
     omissions: string[],
   ): Promise<Built> {
-    const { part: sites, text: sitesText, served } = newSites ?? this.#options.sites.previous()
+    const { part: sites, gateway, printed, served } = newSites ?? this.#options.sites.previous()
     const { rules, generations, configuration, agentSocket, paths } = this.#options
     const { active, activeFiles } = generations
     const { index } = known
@@ -141,10 +153,10 @@ export class Builder {
       configuration.survey?.surroundings ?? active?.surroundings ?? PLAIN_SURROUNDINGS
     const logs = configuration.survey?.accessLogs ?? { files: [], needsSite: false }
     const reloaded = sites?.key ?? ''
-    const sizes = variablesLine(configuration.survey, sitesText)
+    const sizes = variablesLine(configuration.survey, gateway)
     const {
       files: own,
-      siteLines,
+      slots,
       ...rendered
     } = rules.render({
       index,
@@ -155,11 +167,10 @@ export class Builder {
     })
     const { files: partFiles, ...partDescription } = part
     const optional = reloadFileOf(paths).replace(/\.conf$/, '*.conf')
-    const main = `${own.get(MAIN)}${sizes}${part.http}\ninclude ${optional};\n`
-    const hasLogs = !logs.needsSite || sitesText !== ''
+    const main = `${own.get(MAIN)}${sizes}${part.http}${print([include(optional)])}`
+    const hasLogs = !logs.needsSite || gateway !== null
     const files = new Map([...own, ...(hasLogs ? logs.files : []), [MAIN, main]])
-    if (sitesText !== '')
-      files.set(SITES, withSiteLines(sitesText, siteLines)).set(SERVED_SITES, served)
+    if (gateway !== null) files.set(SITES, gatewayText(gateway, slots)).set(SERVED_SITES, served)
     const { length: count, 0: first } = rules.faults
     if (first)
       omissions.push(`${count} rules are left out: ${first.kind} ${first.id}: ${first.fault}`)
@@ -169,7 +180,8 @@ export class Builder {
     if (!isSame) {
       const bytes = [...files.values()].reduce((sum, text) => sum + text.length, 0)
       const description = { ...rendered, index, surroundings, part: partDescription, sites, bytes }
-      await this.#install(description, files, partFiles)
+      if (gateway !== null) files.set(PRINTED_SITES, printed)
+      await this.#install({ description, files, partFiles, gateway, slots })
     }
     const siteProblems = sites?.problems ?? []
     const sitesIndex = this.#sitesIndex(index, changes, newSites !== null)
@@ -187,7 +199,8 @@ export class Builder {
     return this.#sites.index
   }
 
-  async #install(description: Description, files: Files, partFiles?: Files): Promise<void> {
+  async #install(draft: Draft): Promise<void> {
+    const { description, files, partFiles } = draft
     const { generations, configuration } = this.#options
     const key = `${description.testKey} ${configuration.survey?.digest} ${configuration.refusal}`
     for (const [each, { at }] of this.#refusals) {
@@ -198,7 +211,7 @@ export class Builder {
     if (partFiles) generations.writePart(description.part, partFiles)
     const name = generations.write(description, files)
     try {
-      if (key !== this.#passedKey) await this.#test(name, files, description.part, key)
+      if (key !== this.#passedKey) await this.#test(name, draft, key)
       generations.link(name, description, files)
     } catch (error) {
       generations.discard(name)
@@ -207,7 +220,9 @@ export class Builder {
   }
 
   /** @throws Refused */
-  async #test(name: string, files: Files, part: Part, key: string): Promise<void> {
+  async #test(name: string, draft: Draft, key: string): Promise<void> {
+    const { description, files, gateway, slots } = draft
+    const { part } = description
     const { paths, generations, configuration } = this.#options
     const { survey, refusal } = configuration
     const directory = generations.pathOf(name)
@@ -216,10 +231,10 @@ export class Builder {
       testMirrored(paths, { directory, flag: '-t', replaced })
     const minimal = () =>
       new Map([[basename(paths.mainFile), minimalMain(paths, files, survey?.dump ?? '')]])
-    const text = files.get(SITES) ?? ''
     const output = isUsable
-      ? await this.#tested.test({ directory, text, part, survey: survey.digest }, abridged =>
-          run(abridged, survey.quickFiles),
+      ? await this.#tested.test(
+          { directory, gateway, slots, part, survey: survey.digest },
+          abridged => run(abridged, survey.quickFiles),
         )
       : await run(directory, minimal())
     if (output.ok) {
@@ -261,11 +276,9 @@ export class Builder {
 }
 
 /** A second such line would stop nginx, and the sites may have one. */
-function variablesLine(survey: Survey | null, sitesText: string): string {
+function variablesLine(survey: Survey | null, gateway: PrintedGateway | null): string {
   const { name, value } = VARIABLES_SIZE
-  return survey?.isShortOfVariables && !sitesText.includes(`\n${name} `)
-    ? `${name} ${value};\n`
-    : ''
+  return print(when(survey?.isShortOfVariables && !gateway?.sizesVariables, directive(name, value)))
 }
 
 /** Sites change nothing else for the operator's servers. A generation's description has the operator's surroundings alone. */

@@ -4,7 +4,6 @@ import { createHash } from 'node:crypto'
 import { lstatSync, mkdirSync, readdirSync, statSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { VARIABLES_SIZE } from '../../features/sites/commands.ts'
 import type { Surroundings } from '../../model/rules/compiled.ts'
 import { filesOfDump } from '../../nginx/config/dump.ts'
 import { HostNginx } from '../../nginx/config/host-nginx.ts'
@@ -16,10 +15,10 @@ import { SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
 import { TRAFFIC_LINES } from '../../nginx/traffic-logs.ts'
 import { type RepeatedLogs, repeatedLogs } from '../operator/access-logs.ts'
 import { surroundingsOf } from '../operator/surroundings.ts'
+import { VARIABLES_SIZE } from '../output/gateway-config.ts'
 import { type Digests, meaningOf } from './edits.ts'
 import { MAIN } from './generations.ts'
 import { withoutScripts } from './without-scripts.ts'
-
 /** A configuration that nginx accepts, without the files of any generation. */
 export interface Survey {
   readonly dump: string

@@ -4,6 +4,7 @@
  *   /etc/nginx/raft-compiled -> /var/lib/raft-nginx-compiled/generations/17-<id>/
  *                                 http.conf         includes the other files
  *                                 sites.conf        nginx reads it after the operator's own servers
+ *                                 printed.json      the same with open slots, in case the next generation must keep it
  *                                 sites.json        the versions of the sites in it, in case later ones are faulty
  *                                 generation.json   what it was made from
  *                                 certificates -> ../../parts/<key>/certificates
@@ -35,9 +36,9 @@ export interface Part {
   readonly folders?: Readonly<Record<string, string>>
 }
 
-/** See `SiteFiles`. */
+/** See `RenderedSites`. */
 export interface SitesPart {
-  /** digest of `sites.conf`; empty: there is none */
+  /** digest of `sites.conf` with open slots; empty: there is none */
   readonly key: string
   readonly names: readonly (readonly string[])[]
   readonly sockets: readonly { readonly address: string; readonly port: number }[]
@@ -80,6 +81,7 @@ export type Files = ReadonlyMap<string, string>
 
 export const MAIN = 'http.conf'
 export const SITES = 'sites.conf'
+export const PRINTED_SITES = 'printed.json'
 export const SERVED_SITES = 'sites.json'
 const DESCRIPTION = 'generation.json'
 const NAME = /^[0-9]+-[\w-]+$/

@@ -2,9 +2,10 @@
 import { join } from 'node:path'
 import type { LinkPaths } from '../../nginx/mirrored-test.ts'
 import { findJsModule, runNginx } from '../../nginx/nginx-binary.ts'
-import { type Files, MAIN, SERVED_SITES, SITES } from './generations.ts'
+import { type Files, MAIN, PRINTED_SITES, SERVED_SITES, SITES } from './generations.ts'
 
 const OUR_VARIABLES = /(?<=\$\{?)(?:raft|rn)_\w+/g
+const SITE_FILES = [SITES, PRINTED_SITES, SERVED_SITES]
 const TEMP_PATHS = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi']
 
 /**
@@ -20,8 +21,7 @@ export function minimalMain(paths: LinkPaths, files: Files, dump: string): strin
   // The snippets define some of these. nginx lets the generation define the others again.
   const variables = new Set(
     [...files].flatMap(
-      ([name, text]) =>
-        (name !== SITES && name !== SERVED_SITES && text.match(OUR_VARIABLES)) || [],
+      ([name, text]) => (!SITE_FILES.includes(name) && text.match(OUR_VARIABLES)) || [],
     ),
   )
   return [

@@ -1,42 +1,54 @@
-/** The sites of a generation: looks at the host, renders them (features/sites/render), and finds those that nginx refuses. */
+/** The sites of a generation: looks at the host, has them rendered, and finds those that nginx refuses. */
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { Config } from '../../config/config.ts'
-import * as compiled from '../../features/sites/commands.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
 import { SITES_LINE_FILE, SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
+import { certificateFolderOf } from '../generation-part.ts'
+import { Neighbours } from '../operator/neighbours.ts'
+import { gatewayText, type PrintedGateway, printGateway } from '../output/gateway-config.ts'
 import type { RuleFiles } from '../rules/rule-files.ts'
+import type { HostFacts, RenderedSites, SiteRenderer, SiteSelection } from '../site-renderer.ts'
 import { type Configuration, digestOf, type Survey } from './configuration.ts'
 import {
   type Generations,
   MAIN,
   type Part,
+  PRINTED_SITES,
   SERVED_SITES,
   SITES,
   type SitesPart,
 } from './generations.ts'
+import { hostFacts, listenersOn } from './host-facts.ts'
 import { Http2Keeper } from './http2-keeper.ts'
+import { readReleasedSites } from './released-sites.ts'
 import { WorkerFiles } from './worker-files.ts'
 
 export interface SiteBuilderOptions {
   readonly paths: LinkPaths
   readonly sites: Config['sites']
+  readonly siteRenderer: SiteRenderer
   readonly rules: RuleFiles
   readonly generations: Generations
   readonly configuration: Configuration
 }
 
-export interface RenderedSites {
+export interface GenerationSites {
   /** undefined: there are no sites */
   readonly part: SitesPart | undefined
-  readonly text: string
+  /** null: none is served */
+  readonly gateway: PrintedGateway | null
+  /** `printed.json` */
+  readonly printed: string
   /** `sites.json` */
   readonly served: string
 }
 
-type NginxFacts = Pick<compiled.HostFacts, 'http2' | 'listeners'>
+const NO_SITES: GenerationSites = { part: undefined, gateway: null, printed: '', served: '[]' }
+
+type NginxFacts = Pick<HostFacts, 'http2' | 'listeners'>
 
 const KIND = 'site'
 /** An nginx that starts has its ports before it has a pid file. */
@@ -49,15 +61,19 @@ export class SiteBuilder {
   readonly #files: WorkerFiles
   readonly #http2: Http2Keeper
   #nginx: NginxFacts | null = null
-  #host: compiled.HostFacts | null = null
+  #host: HostFacts | null = null
   #master: number | null = null
   #strangerAt: number | null = null
-  #neighbours: { readonly digest: string; readonly value: compiled.Neighbours } | null = null
-  #last: { readonly from: string; readonly files: compiled.SiteFiles } | null = null
+  #neighbours: { readonly digest: string; readonly value: Neighbours } | null = null
+  #last: { readonly from: string; readonly rendered: RenderedSites } | null = null
   /** What nginx has said of a site, while neither it nor the operator's configuration has changed. */
   #verdicts = new WeakMap<Site, string>()
-  /** The `server` blocks of the last rendering, while the host and the operator's configuration are as they were. */
-  #blocks: { readonly from: string; readonly value: compiled.ServerBlocks } | null = null
+  /** It remembers the servers that it has rendered, while the host and the operator's configuration are as they were. */
+  #renderer: {
+    readonly from: string
+    readonly render: (selection: SiteSelection) => RenderedSites
+  } | null = null
+  readonly #printed = new WeakMap<RenderedSites, GenerationSites>()
   /** The sites of the active generation. */
   #served: { readonly text: string; readonly sites: ReadonlyMap<string, Site> } | null = null
   #lookedAt = -1
@@ -88,7 +104,7 @@ export class SiteBuilder {
   }
 
   get #earlier(): ReadonlyMap<string, Site> {
-    const text = this.previous().served
+    const text = this.#options.generations.activeFiles.get(SERVED_SITES) ?? '[]'
     if (this.#served?.text !== text)
       this.#served = { text, sites: new Map(parsedOrNull(() => JSON.parse(text)) ?? []) }
     return this.#served.sites
@@ -113,9 +129,12 @@ export class SiteBuilder {
   }
 
   #lookAtFiles(nginx: NginxFacts): void {
-    const { paths, sites: settings } = this.#options
-    const sites = [...this.#sites.values(), ...this.#earlier.values()]
-    this.#host = { ...compiled.hostFacts(sites, settings, dirname(paths.mainFile)), ...nginx }
+    const { paths, sites: settings, siteRenderer } = this.#options
+    const questions = siteRenderer.hostQuestions([
+      ...this.#sites.values(),
+      ...this.#earlier.values(),
+    ])
+    this.#host = { ...hostFacts(questions, settings, dirname(paths.mainFile)), ...nginx }
     this.hostKey = digestOf(JSON.stringify(this.#host))
     this.#lookedAt = this.changes
   }
@@ -123,7 +142,7 @@ export class SiteBuilder {
   /** The sockets of the newest generation count as nginx's own while it is stopped or starts. */
   async #listeners(): Promise<NginxFacts['listeners']> {
     const { sites: settings, generations } = this.#options
-    const found = await compiled.listenersOn([settings.http, settings.https], this.#master)
+    const found = await listenersOn([settings.http, settings.https], this.#master)
     const used = generations.active?.sites?.sockets ?? []
     const isUsed = ({ port }: { port: number }) => used.some(each => each.port === port)
     const hasStranger = found.some(each => !each.isOfNginx && isUsed(each))
@@ -153,32 +172,38 @@ export class SiteBuilder {
   }
 
   /** Those of the active generation. */
-  previous(): RenderedSites {
+  previous(): GenerationSites {
     const { active, activeFiles } = this.#options.generations
-    const text = activeFiles.get(SITES) ?? ''
+    const text = activeFiles.get(SITES)
+    if (text === undefined) return { ...NO_SITES, part: active?.sites }
+    const stored: PrintedGateway | null = parsedOrNull(() =>
+      JSON.parse(activeFiles.get(PRINTED_SITES) ?? ''),
+    )
+    const gateway = stored ?? readReleasedSites(text)
     const served = activeFiles.get(SERVED_SITES) ?? '[]'
-    return { part: active?.sites, text, served }
+    return { part: active?.sites, gateway, printed: JSON.stringify(gateway), served }
   }
 
   /**
    * Null while they cannot be tested in the operator's configuration.
    * @param certificates missing: each site has its folder
    */
-  render(certificates?: Part): RenderedSites | null {
+  render(certificates?: Part): GenerationSites | null {
     const { survey, refusal } = this.#options.configuration
-    if (this.#isEmpty) return { part: undefined, text: '', served: '[]' }
+    if (this.#isEmpty) return NO_SITES
     if (survey?.includesLink !== true || refusal !== null || this.#nginx === null) return null
     if (this.#lookedAt !== this.changes) this.#lookAtFiles(this.#nginx)
     const from = `${this.changes} ${survey.digest} ${this.hostKey} ${this.#siftings}`
-    if (this.#last?.from !== from) this.#last = { from, files: this.#render(survey, {}) }
+    if (this.#last?.from !== from) this.#last = { from, rendered: this.#render(survey, {}) }
     const present = certificates && new Set(Object.keys(certificates.folders ?? {}))
-    const lacks = ([id = '']: readonly string[]) => present?.has(compiled.folderOf(id)) === false
-    const { text, files, served, ...rest } = this.#last.files.names.some(lacks)
+    const lacks = ([id = '']: readonly string[]) => present?.has(certificateFolderOf(id)) === false
+    const rendered = this.#last.rendered.names.some(lacks)
       ? this.#render(survey, { certificates: present })
-      : this.#last.files
-    if (text !== '') this.#files.write(files)
-    const part = { ...rest, key: text && digestOf(text), files: [...files.keys()] }
-    return { text, part, served: JSON.stringify([...served]) }
+      : this.#last.rendered
+    if (rendered.config !== null) this.#files.write(rendered.files)
+    const sites = this.#printed.get(rendered) ?? printSites(rendered)
+    this.#printed.set(rendered, sites)
+    return sites
   }
 
   /** After nginx has refused a generation. @returns whether it has found further versions of sites that nginx refuses */
@@ -188,7 +213,7 @@ export class SiteBuilder {
     if (survey === null || refusal !== null || last === null || this.#sifted === last.from)
       return false
     this.#sifted = last.from
-    const sites = [...last.files.served]
+    const sites = [...last.rendered.served]
     const before = this.#siftings
     const common = await this.#test(survey, [['plain.invalid', { tls: 'off', pool: 'any' }]])
     if (common === null) await this.#search(survey, sites)
@@ -225,7 +250,8 @@ export class SiteBuilder {
     const refused = this.#refused()
     for (const [id] of sites) refused.delete(id)
     const own = { sites: new Map(sites), refused, earlier: new Map() }
-    const { text } = this.#render(survey, { ...own, certificates: new Set() })
+    const { config } = this.#render(survey, { ...own, certificates: new Set() })
+    const text = config === null ? '' : gatewayText(printGateway(config), new Map())
     try {
       mkdirSync(directory, { recursive: true, mode: 0o700 })
       writeFileSync(join(directory, MAIN), '')
@@ -245,23 +271,22 @@ export class SiteBuilder {
     }
   }
 
-  #render(survey: Survey, own: Partial<compiled.SitesInput>): compiled.SiteFiles {
-    const { sites: settings, paths } = this.#options
+  #render(survey: Survey, own: Partial<SiteSelection>): RenderedSites {
+    const { sites: settings, siteRenderer } = this.#options
     const neighbours = this.#neighboursOf(survey)
-    const cache = join(paths.workDirectory, 'cache')
+    const host = this.#host
+    if (host === null) throw new Error('the compiler has not looked at its host')
     const from = `${survey.digest} ${this.hostKey}`
-    if (this.#blocks?.from !== from) this.#blocks = { from, value: new WeakMap() }
-    const input = {
-      sites: this.#sites,
-      refused: this.#refused(),
-      settings,
-      neighbours,
-      earlier: new Map([...this.#earlier].filter(([, site]) => !this.#verdicts.has(site))),
-      paths: { files: this.#files.folder, cache, http2: this.#http2.file },
-      blocks: this.#blocks.value,
+    if (this.#renderer?.from !== from) {
+      const cache = join(this.#options.paths.workDirectory, 'cache')
+      const paths = { files: this.#files.folder, cache, http2: this.#http2.file }
+      this.#renderer = {
+        from,
+        render: siteRenderer.forGateway({ settings, neighbours, host, paths }),
+      }
     }
-    if (this.#host === null) throw new Error('the compiler has not looked at its host')
-    return compiled.renderSites({ ...input, host: this.#host, ...own })
+    const earlier = new Map([...this.#earlier].filter(([, site]) => !this.#verdicts.has(site)))
+    return this.#renderer.render({ sites: this.#sites, refused: this.#refused(), earlier, ...own })
   }
 
   #refused(): Map<string, string> {
@@ -273,10 +298,17 @@ export class SiteBuilder {
     return new Map([...invalid.map(({ id, fault }) => [id, fault] as const), ...tested])
   }
 
-  #neighboursOf({ digest, nginx }: Survey): compiled.Neighbours {
+  #neighboursOf({ digest, nginx }: Survey): Neighbours {
     if (this.#neighbours?.digest === digest) return this.#neighbours.value
-    this.#neighbours = { digest, value: new compiled.Neighbours(nginx) }
+    this.#neighbours = { digest, value: new Neighbours(nginx) }
     this.#verdicts = new WeakMap()
     return this.#neighbours.value
   }
+}
+
+function printSites({ config, files, served, ...rest }: RenderedSites): GenerationSites {
+  const gateway = config && printGateway(config)
+  const printed = gateway === null ? '' : JSON.stringify(gateway)
+  const part = { ...rest, key: printed && digestOf(printed), files: [...files.keys()] }
+  return { part, gateway, printed, served: JSON.stringify([...served]) }
 }

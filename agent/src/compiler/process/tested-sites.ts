@@ -2,20 +2,22 @@
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { mirrorDirectory, type NginxOutput } from '../../nginx/nginx-binary.ts'
+import { gatewayText, type PrintedGateway } from '../output/gateway-config.ts'
+import { fill, type SlotContents } from '../output/print.ts'
 import { digestOf } from './configuration.ts'
 import { type Part, SITES } from './generations.ts'
 
 interface Subject {
   /** of the generation */
   readonly directory: string
-  /** its `sites.conf` */
-  readonly text: string
+  /** its `sites.conf`; null: it has none */
+  readonly gateway: PrintedGateway | null
+  readonly slots: SlotContents
   readonly part: Part
   /** digest of the operator's configuration */
   readonly survey: string
 }
 
-const FOLDER = /^ +include \S+\/certificates\/([^/]+)\//m
 /** The default server, and one site for the files that all of them include. */
 const ALWAYS_TESTED = 2
 
@@ -28,17 +30,22 @@ export class TestedSites {
   }
 
   async test(
-    { directory, text, part, survey }: Subject,
+    { directory, gateway, slots, part, survey }: Subject,
     run: (directory: string) => Promise<NginxOutput>,
   ): Promise<NginxOutput> {
-    const [head = '', ...servers] = text.split(/^(?=server \{)/m)
-    const keys = servers.map(server =>
-      digestOf(`${survey} ${head} ${part.folders?.[FOLDER.exec(server)?.[1] ?? '']} ${server}`),
+    const { http = [], servers = [] } = gateway ?? {}
+    const shared = digestOf(`${survey} ${fill(http, slots)}`)
+    const keys = servers.map(({ text, certificates = '' }) =>
+      digestOf(`${shared} ${part.folders?.[certificates]} ${fill(text, slots)}`),
     )
     const due = servers.filter((_, at) => at < ALWAYS_TESTED || !this.#passed.has(keys[at] ?? ''))
     try {
-      const isWhole = due.length === servers.length
-      const output = await run(isWhole ? directory : this.#copy(directory, head + due.join('')))
+      const isWhole = gateway === null || due.length === servers.length
+      const output = await run(
+        isWhole
+          ? directory
+          : this.#copy(directory, gatewayText({ ...gateway, servers: due }, slots)),
+      )
       if (output.ok) this.#passed = new Set(keys)
       return { ...output, stderr: output.stderr.replaceAll(this.#scratch, directory) }
     } finally {

@@ -20,7 +20,21 @@ import type { NativePart, Surroundings } from '../../model/rules/compiled.ts'
 import type { Finding } from '../../model/rules/findings.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { findingsOf } from '../audit/findings.ts'
+import {
+  comment,
+  definitionsOf,
+  directive,
+  entry,
+  include,
+  jsVar,
+  map,
+  statementsOf,
+  VOLATILE,
+  when,
+} from '../output/directives.ts'
+import { print, type SlotContents } from '../output/print.ts'
 import { computed, rowTable } from '../output/tables.ts'
+import { verbatim } from '../output/values.ts'
 import { compileTriggers } from './triggers.ts'
 
 export interface RenderRequest {
@@ -49,21 +63,30 @@ export interface RenderedRules {
   /** see `NativePart` */
   readonly grpcServers: readonly string[]
   /** see `NativePart` */
-  readonly siteLines: ReadonlyMap<string, string>
+  readonly slots: SlotContents
+}
+
+/** Kept until the kind's rules change. A large table takes less memory as text. */
+interface PrintedPart extends Omit<NativePart, 'http' | 'files'> {
+  readonly text: string
+  readonly files: readonly (readonly [name: string, text: string])[]
 }
 
 /** Only these characters become part of a path in nginx's configuration. */
 const PLAIN_PATH = /^\/[\w./@+,=-]+$/
 
 /** The snippets for single kinds search `$raft_filter` by a regular expression, unless it is empty or `?`. */
-const FILTER_WITHOUT_EXPRESSIONS =
-  'map $raft_behind$raft_weight$raft_native $raft_filter { volatile; 0 ""; default ?; }'
+const FILTER_WITHOUT_EXPRESSIONS = map('$raft_behind$raft_weight$raft_native', 'raft_filter', [
+  VOLATILE,
+  entry('0', ''),
+  entry('default', '?'),
+])
 
 /**
  * rules-base.conf includes these. Compiling scripts leaves thousands of small gaps in a worker's heap, which make each
  * `malloc` of nginx's default of 4 kB slow. One larger block for a request saves about 5 % of its time.
  */
-const SERVER_LINES = 'request_pool_size 12k;\n'
+const SERVER_LINES = print([directive('request_pool_size', '12k')])
 
 export class RuleFiles {
   #rules: RuleSet
@@ -118,17 +141,22 @@ export class RuleFiles {
     const around = digestOf(JSON.stringify(surroundings))
     const parts = rules.kinds.map(kind => {
       const from = `${rules.rowsOf(kind).version} ${around}`
-      return { kind, from, ...this.#once(kind.name, from, () => this.#partOf(kind, surroundings)) }
+      return {
+        kind,
+        from,
+        ...this.#once(kind.name, from, () => printPart(this.#partOf(kind, surroundings))),
+      }
     })
     const tabled = parts.filter(({ isOnlyAddresses }) => !isOnlyAddresses)
     const from = tabled.map(part => part.from).join()
-    const triggers = this.#once('triggers', from, () =>
-      compileTriggers(
+    const triggers = this.#once('triggers', from, () => {
+      const { http, look } = compileTriggers(
         parts.flatMap(({ kind, triggers: own = [] }) =>
           own.map(trigger => ({ ...(surroundings.needsCaptures ? {} : trigger), kind: kind.name })),
         ),
-      ),
-    )
+      )
+      return { text: print(http), look }
+    })
     const rows = () => [
       ...tabled.flatMap(part => part.rows ?? [...rules.rowsOf(part.kind).rows]),
       ...(surroundings.challenges ?? []).map(server => [`#acme ${server}`, '1'] as const),
@@ -136,7 +164,7 @@ export class RuleFiles {
     const files = new Map([
       ...parts.flatMap(({ kind, text }) => (text ? [[`${kind.name}.conf`, text] as const] : [])),
       ['triggers.conf', triggers.text],
-      ['rows.conf', this.#once('rows', from, () => rowTable('raft_row', 'rn_r', rows()))],
+      ['rows.conf', this.#once('rows', from, () => print(rowTable('raft_row', 'rn_r', rows())))],
     ])
     const { versions } = rules
     const id = digestOf(`${versions} ${around} ${agentSocket} ${extra}`)
@@ -144,29 +172,32 @@ export class RuleFiles {
     const hasMarkers = PLAIN_PATH.test(agentSocket ?? '') && !surroundings.cachesFiles
     const markers = markerDirectory(agentSocket ?? '', versions)
     const marker = hasMarkers ? `${markers}/$pid.$raft_sample` : ''
+    const lookOfMost = parts.map(part => part.lookOfMost ?? part.look ?? '').join('')
     const main = [
-      `# The rules of raft-nginx at index ${Math.trunc(index)}. Do not edit: change the rules instead.`,
-      `js_var $raft_compiled "${id} ${Math.trunc(index)}";`,
-      `js_var $raft_built "${versions}";`,
-      `js_var $raft_marker "${marker}";`,
-      computed('raft_native', look),
-      `js_var $rn_n0 "${parts.map(part => part.lookOfMost ?? part.look ?? '').join('')}${triggers.look}";`,
-      ...(surroundings.needsCaptures ? [FILTER_WITHOUT_EXPRESSIONS] : []),
-      ...[...files.keys()].map(name => `include {{dir}}/${name};`),
+      comment(
+        `The rules of raft-nginx at index ${Math.trunc(index)}. Do not edit: change the rules instead.`,
+      ),
+      jsVar('raft_compiled', verbatim(`${id} ${Math.trunc(index)}`)),
+      jsVar('raft_built', verbatim(versions)),
+      jsVar('raft_marker', verbatim(marker)),
+      ...computed('raft_native', verbatim(look)),
+      jsVar('rn_n0', verbatim(lookOfMost + triggers.look)),
+      ...when(surroundings.needsCaptures, FILTER_WITHOUT_EXPRESSIONS),
+      ...[...files.keys()].map(name => include(`{{dir}}/${name}`)),
     ]
     const reloaded = [
       request.reloaded ?? '',
       ...parts.map(({ kind, text }) => (kind.needsReload && text) || ''),
       ...[surroundings.poolHeaders, surroundings.poolUses].map(each => JSON.stringify(each) ?? ''),
     ].join('')
-    for (const [name, text] of parts.flatMap(part => part.files ?? [])) files.set(name, text)
+    for (const [name, text] of parts.flatMap(part => part.files)) files.set(name, text)
     if (!surroundings.sizesRequestPools) files.set('server.conf', SERVER_LINES)
     return {
       id,
       ...(reloaded !== '' && { reloadKey: digestOf(reloaded) }),
-      files: files.set('http.conf', `${main.join('\n')}\n`),
+      files: files.set('http.conf', print(main)),
       testKey: digestOf(`${from} ${extra}`),
-      siteLines: new Map(parts.flatMap(({ siteLines = [] }) => siteLines)),
+      slots: new Map(parts.flatMap(({ slots = [] }) => slots)),
       servers: parts.flatMap(({ servers = [] }) => servers),
       grpcServers: parts.flatMap(({ grpcServers = [] }) => grpcServers),
     }
@@ -187,5 +218,15 @@ export class RuleFiles {
   #once<Value>(step: string, from: string, make: () => Value): Value {
     if (this.#results.get(step)?.from !== from) this.#results.set(step, { from, value: make() })
     return this.#results.get(step)?.value as Value
+  }
+}
+
+function printPart({ http = [], files = [], ...rest }: NativePart): PrintedPart {
+  const elsewhere = [...files, ...(rest.slots ?? [])].flatMap(([, statements]) => statements)
+  const definitions = statementsOf(definitionsOf([...http, ...elsewhere]))
+  return {
+    ...rest,
+    text: print([...definitions, ...http]),
+    files: files.map(([name, statements]) => [name, print(statements)]),
   }
 }

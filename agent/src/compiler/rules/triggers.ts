@@ -1,13 +1,22 @@
 /**
- * nginx text that finds out which kinds of rules may concern a request. Only then does the request run njs, which decides.
+ * Directives that find out which kinds of rules may concern a request. Only then does the request run njs, which decides.
  * So the result may name a kind in vain, but never leaves one out.
  *
  * The subject is the host, further variables and the path, with a line break between them. A few triggers become regular
  * expressions. Of many, nginx cuts the key out of the subject and looks it up in a table, which takes the same time at any size.
  * A request whose path begins like none of theirs skips all lookups that need a path (path-gate.ts).
  */
-import type { PathTrigger, Trigger } from '../../model/rules/compiled.ts'
-import { KeyHash, literal, quoted, WORD_BYTES_MAX } from '../output/tables.ts'
+import { type PathTrigger, type Trigger, WORD_BYTES_MAX } from '../../model/rules/compiled.ts'
+import {
+  type Directive,
+  entry,
+  map,
+  type Statements,
+  VOLATILE,
+  when,
+} from '../output/directives.ts'
+import { KeyHash, literal } from '../output/tables.ts'
+import { verbatim } from '../output/values.ts'
 import { gateOf } from './path-gate.ts'
 
 export type KindTrigger = Trigger & { readonly kind: string }
@@ -39,7 +48,7 @@ interface Lookup {
 }
 
 /** @returns directives, and a text whose value contains the names of the kinds */
-export function compileTriggers(given: readonly KindTrigger[]): { text: string; look: string } {
+export function compileTriggers(given: readonly KindTrigger[]): { http: Statements; look: string } {
   const triggers = given.map(simplified)
   const always = new Set(triggers.filter(isForAll).map(({ kind }) => kind))
   const open = triggers.filter(({ kind }) => !always.has(kind))
@@ -67,7 +76,9 @@ export function compileTriggers(given: readonly KindTrigger[]): { text: string; 
   const keyed = lookups.filter(({ keys }) => keys !== undefined)
   // The only lookup in the table needs no expression if its key is its whole subject.
   const direct = keyed.length === 1 && keyed[0]?.isWhole ? keyed[0] : null
-  const maps = lookups.map((lookup, at) => (lookup === direct ? '' : mapOf(lookup, `rn_l${at}`)))
+  const maps = lookups.flatMap((lookup, at) =>
+    lookup === direct ? [] : mapOf(lookup, `rn_l${at}`),
+  )
   const variableOf = (lookup: Lookup): string =>
     lookup === direct ? `\${rn_t}` : `\${rn_l${lookups.indexOf(lookup)}}`
   const gated = lookups.filter(needsPath)
@@ -75,8 +86,8 @@ export function compileTriggers(given: readonly KindTrigger[]): { text: string; 
   const ungated = lookups.filter(lookup => !needsPath(lookup)).map(variableOf)
   const keys = keyed.flatMap(lookup => lookup.keys ?? [])
   return {
-    text: [...maps, gate, tableOf(keys, direct?.subject.replaceAll('\n', '\\n'))].join('\n'),
-    look: [...always, ...ungated, gate && `\${rn_g}`].join(''),
+    http: [...maps, ...gate, ...tableOf(keys, direct?.subject)],
+    look: [...always, ...ungated, ...when(gated.length > 0, `\${rn_g}`)].join(''),
   }
 }
 
@@ -85,19 +96,21 @@ function needsPath({ triggers }: Lookup): boolean {
 }
 
 /** `$rn_g`: `look`, for the paths that these lookups may find. */
-function gateMap(gated: readonly Lookup[], unusual: readonly Line[], look: string): string {
-  if (gated.length === 0) return ''
+function gateMap(gated: readonly Lookup[], unusual: readonly Line[], look: string): Statements {
+  if (gated.length === 0) return []
   const paths = gated.flatMap(({ triggers }) => triggers.map(({ path }) => path?.text ?? ''))
   const either = [...unusual.map(([expression]) => expression), gateOf(paths, LIST_BYTES_MAX)]
-  return `map $uri $rn_g {\nvolatile;\n${quoted(`~${either.join('|')}`)} "${look}";\n}`
+  return [map('$uri', 'rn_g', [VOLATILE, entry(`~${either.join('|')}`, verbatim(look))])]
 }
 
-function mapOf({ subject, lines, triggers }: Lookup, variable: string): string {
-  const texts = lines.map(([expression, value]) => `${quoted(`~(?s)${expression}`)} ${value};`)
+function mapOf({ subject, lines, triggers }: Lookup, name: string): Directive {
   const ofEmpty = kindsOf(triggers.filter(hasEmptySubject))
-  // nginx tries no expression on an empty text.
-  if (ofEmpty !== '') texts.push(`"" ${ofEmpty};`)
-  return `map ${quoted(subject)} $${variable} {\nvolatile;\n${texts.join('\n')}\n}`
+  return map(verbatim(subject), name, [
+    VOLATILE,
+    ...lines.map(([expression, value]) => entry(`~(?s)${expression}`, verbatim(value))),
+    // nginx tries no expression on an empty text.
+    ...when(ofEmpty !== '', entry('', verbatim(ofEmpty))),
+  ])
 }
 
 function isForAll({ host, fields = [], path }: Trigger): boolean {
@@ -229,8 +242,8 @@ function lowerCase(text: string): string {
   return text.toLowerCase()
 }
 
-function tableOf(keys: NonNullable<Lookup['keys']>, subject: string | undefined): string {
-  if (keys.length === 0) return ''
+function tableOf(keys: NonNullable<Lookup['keys']>, subject: string | undefined): Statements {
+  if (keys.length === 0) return []
   const hash = new KeyHash('rn_h', keys.length * ADDRESSES_PER_KEY, 0, subject)
   const kinds = new Map<string, string>()
   for (const [key, kind] of keys) {

@@ -34,7 +34,6 @@ import { isStaging } from './staging.ts'
 // For the commands of sites.
 export { awaitAllServed } from './cli/cluster.ts'
 // For the compiler.
-export { renderCertificateFiles } from './compiled/files.ts'
 // For the companion of config sync.
 export { FILES_PATH, type FilesReply } from './messages.ts'
 export { storedCertificates } from './store.ts'

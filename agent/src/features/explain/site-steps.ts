@@ -1,4 +1,4 @@
-/** What a site does with a request that has passed the rules: as features/sites/render/server.ts has nginx do it. */
+/** What a site does with a request that has passed the rules: as features/sites/render/ has nginx do it. */
 
 import type { Outcome } from '../../model/explain.ts'
 import { siteConditionOf } from '../../model/gateways/older-agents.ts'

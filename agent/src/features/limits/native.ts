@@ -1,8 +1,21 @@
 /** Rate limits on the compiled way. Counting needs njs, so nginx only finds out whether a request may meet a limit. */
 
-import { quoted, WORD_BYTES_MAX } from '../../compiler/output/tables.ts'
+import {
+  entry,
+  jsVar,
+  map,
+  type Statements,
+  set,
+  VOLATILE,
+} from '../../compiler/output/directives.ts'
+import { template, type Value, verbatim } from '../../compiler/output/values.ts'
 import type { CompiledLimit } from '../../model/njs-types.ts'
-import type { NativePart, Surroundings, Trigger } from '../../model/rules/compiled.ts'
+import {
+  type NativePart,
+  type Surroundings,
+  type Trigger,
+  WORD_BYTES_MAX,
+} from '../../model/rules/compiled.ts'
 import { SITE_LIMIT_VARIABLE, SITE_VARIABLE } from '../../model/sites/own-rules.ts'
 import { conditionsOf, PLACES_MAX } from './rows.ts'
 
@@ -40,22 +53,23 @@ export function nativeLimits(
   const spellings = needsCaptures ? [] : otherRequests(fields, [...rare].sort())
   if (spellings === null) return { rows, triggers: [{}] }
   const [mark, ...definitions] = markOf(only, ofSites.size > 0)
-  const text = [
+  const http = [
     ...definitions,
-    ...spellings.map(
-      ([subject, expression], at) =>
-        `map ${quoted(subject)} $rn_q${at} { volatile; ${quoted(`~*${expression}`)} limit; }`,
+    ...spellings.map(([subject, expression], at) =>
+      map(verbatim(subject), `rn_q${at}`, [VOLATILE, entry(`~*${expression}`, 'limit')]),
     ),
-  ].join('\n')
+  ]
   const look = mark + spellings.map((_, at) => `\${rn_q${at}}`).join('')
-  const siteLines = [...ofSites].map(([site, limit]) => [site, siteLineOf(limit)] as const)
-  return { rows, triggers, text, look, siteLines }
+  const slots = [...ofSites].map(
+    ([site, limit]) => [`site ${site}`, siteDirectives(limit)] as const,
+  )
+  return { rows, triggers, http, look, slots }
 }
 
 /** What tells that a request has one known limit, and the directives for that. */
-function markOf(only: CompiledLimit | null, hasSites: boolean): [mark: string, ...string[]] {
+function markOf(only: CompiledLimit | null, hasSites: boolean): [mark: string, ...Statements] {
   if (only !== null) return [MARK, ...variablesOf(only)]
-  return hasSites ? [`\${${SITE_LIMIT_VARIABLE}}`, `js_var $${SITE_LIMIT_VARIABLE};`] : ['']
+  return hasSites ? [`\${${SITE_LIMIT_VARIABLE}}`, jsVar(SITE_LIMIT_VARIABLE)] : ['']
 }
 
 /** By site: its one limit for all its requests. The site's server names it, so other sites need no lookup. */
@@ -74,9 +88,12 @@ function onlyLimitsOfSites(limits: readonly CompiledLimit[]): Map<string, Compil
   )
 }
 
-function siteLineOf(limit: CompiledLimit): string {
-  const bucket = `set $raft_bucket "${limit[2]}$remote_addr"; set $raft_rate ${rateOf(limit)};`
-  return `${bucket} set $${SITE_LIMIT_VARIABLE} ${MARK};`
+function siteDirectives(limit: CompiledLimit): Statements {
+  return [
+    set('raft_bucket', bucketOf(limit)),
+    set('raft_rate', rateOf(limit)),
+    set(SITE_LIMIT_VARIABLE, MARK),
+  ]
 }
 
 /** Whether njs/src/limits/only-limit.ts can charge it. */
@@ -89,8 +106,12 @@ function rateOf([costMs, capacityMs]: CompiledLimit): number {
   return costMs * 2 ** 31 + Math.round(capacityMs / costMs)
 }
 
-function variablesOf(limit: CompiledLimit): string[] {
-  return [`js_var $raft_bucket "${limit[2]}$remote_addr";`, `js_var $raft_rate ${rateOf(limit)};`]
+function bucketOf(limit: CompiledLimit): Value {
+  return template`${limit[2]}$remote_addr`
+}
+
+function variablesOf(limit: CompiledLimit): Statements {
+  return [jsVar('raft_bucket', bucketOf(limit)), jsVar('raft_rate', rateOf(limit))]
 }
 
 /** The variables that triggers compare: those which most limits ask for. */

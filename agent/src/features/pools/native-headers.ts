@@ -1,6 +1,16 @@
 /** The headers of pool.conf that depend on the operator's configuration. */
 import { hash } from 'node:crypto'
-import { KeyHash, quoted } from '../../compiler/output/tables.ts'
+import {
+  directive,
+  entry,
+  jsVar,
+  map,
+  rows,
+  type Statements,
+  VOLATILE,
+} from '../../compiler/output/directives.ts'
+import { KeyHash } from '../../compiler/output/tables.ts'
+import { variable, verbatim } from '../../compiler/output/values.ts'
 import type { NativePart, PoolHeaders, Surroundings } from '../../model/rules/compiled.ts'
 import { variableOf } from '../../model/rules/kind.ts'
 
@@ -12,32 +22,50 @@ const ATTEMPTS_MAX = 100
 /** A Host header that ends in one of these has no port. A hash finds that out faster than an expression, which other names need. */
 const DOMAINS =
   'ai app at au be biz br ca ch cloud cn co com cz de dev dk edu es eu example fi fr gov id in info internal io ir it jp kr local me mx net nl no org pl ru se shop test tr tv tw ua uk us vn xyz za'
+const DOMAINS_PER_LINE = 10
 /** Takes the numbers 1 to 9. A `$1` that grew while nginx writes the headers would overrun their buffer. */
 const NO_GROUPS = `(?:${'()'.repeat(9)}){0}`
 /**
  * The same as pool-host.ts in njs/src/pools/handlers. It also fills the variables for WebSockets, so that most requests need
  * one `map` for three headers.
  */
-const HOST = String.raw`map $http_host$http_upgrade $raft_pool_host { hostnames; volatile;
-${DOMAINS.replace(/\w+/g, domain => `*.${domain} $host;`)} default $rn_pw$rn_pq; }
-map upgrade$http_upgrade $rn_pw { "~*^${NO_GROUPS}(?<rn_wc>upgrade)(?<rn_wu>websocket)$" ""; }
-map $http_host/$upstream_cache_status/$server_port $rn_pq { volatile;
-"~${NO_GROUPS}(?<rn_wp>:(\d{1,5}))/(?:/|\w+/\g{-1}$)" $host$rn_wp; default $host; }`
+const HOST: Statements = [
+  map('$http_host$http_upgrade', 'raft_pool_host', [
+    directive('hostnames'),
+    VOLATILE,
+    rows(() => DOMAINS.split(' ').map(domain => [`*.${domain}`, '$host']), DOMAINS_PER_LINE),
+    entry('default', '$rn_pw$rn_pq'),
+  ]),
+  map('upgrade$http_upgrade', 'rn_pw', [
+    entry(`~*^${NO_GROUPS}(?<rn_wc>upgrade)(?<rn_wu>websocket)$`, ''),
+  ]),
+  map('$http_host/$upstream_cache_status/$server_port', 'rn_pq', [
+    VOLATILE,
+    entry(String.raw`~${NO_GROUPS}(?<rn_wp>:(\d{1,5}))/(?:/|\w+/\g{-1}$)`, '$host$rn_wp'),
+    entry('default', '$host'),
+  ]),
+]
 /** A match would overwrite the captures of a location. */
-const HOST_WITHOUT_EXPRESSIONS =
-  'map $server_port $raft_pool_host { volatile; 80 $host; 443 $host; default $rn_jh; }'
+const HOST_WITHOUT_EXPRESSIONS: Statements = [
+  map('$server_port', 'raft_pool_host', [
+    VOLATILE,
+    entry('80', '$host'),
+    entry('443', '$host'),
+    entry('default', '$rn_jh'),
+  ]),
+]
 
 export function nativeHeaders(
   surroundings: Surroundings,
-): Required<Pick<NativePart, 'text' | 'files'>> {
+): Required<Pick<NativePart, 'http' | 'files'>> {
   const host = surroundings.poolsNeedCaptures ? HOST_WITHOUT_EXPRESSIONS : HOST
-  if (surroundings.poolHeaders === undefined) return { text: host, files: [] }
+  if (surroundings.poolHeaders === undefined) return { http: host, files: [] }
   const { http, location } = repeated(surroundings.poolHeaders)
-  return { text: `${host}\n${http}`, files: [[HEADERS_FILE, location]] }
+  return { http: [...host, ...http], files: [[HEADERS_FILE, location]] }
 }
 
 /** Servers with the same values share a number. One that the generation does not know gets none of these headers. */
-function repeated({ values, variables }: PoolHeaders): { http: string; location: string } {
+function repeated({ values, variables }: PoolHeaders): { http: Statements; location: Statements } {
   const headers = Object.entries(values)
   const numbers = new Map<string, number>()
   const servers = Object.keys(headers[0]?.[1] ?? {}).map(server => {
@@ -47,15 +75,16 @@ function repeated({ values, variables }: PoolHeaders): { http: string; location:
   })
   const examples = new Map(servers.map(([server, number]) => [number, server]))
   const maps = headers.map(([name, byServer]) => {
-    const lines = [...examples].map(
-      ([number, server]) =>
-        `${number} ${quoted(byServer[server] ?? `$${variableOf(`header:${name}`)}`)};`,
+    const entries = [...examples].map(([number, server]) =>
+      entry(`${number}`, verbatim(byServer[server] ?? `$${variableOf(`header:${name}`)}`)),
     )
-    return `map $rn_ps $${valueName(name)} { volatile; ${lines.join(' ')} }`
+    return map('$rn_ps', valueName(name), [VOLATILE, ...entries])
   })
   return {
-    http: [...variables.map(name => `js_var $${name};`), serverTable(servers), ...maps].join('\n'),
-    location: headers.map(([name]) => `proxy_set_header ${name} $${valueName(name)};\n`).join(''),
+    http: [...variables.map(name => jsVar(name)), ...serverTable(servers), ...maps],
+    location: headers.map(([name]) =>
+      directive('proxy_set_header', verbatim(name), variable(valueName(name))),
+    ),
   }
 }
 
@@ -63,7 +92,7 @@ function valueName(header: string): string {
   return `rn_y${hash('sha256', header.toLowerCase()).slice(0, 8)}`
 }
 
-function serverTable(servers: readonly (readonly [server: string, number: number])[]): string {
+function serverTable(servers: readonly (readonly [server: string, number: number])[]): Statements {
   for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
     const size = Math.max(ADDRESSES_MIN, servers.length ** 2)
     const keyHash = new KeyHash('rn_y', size, attempt, '$server_name:$server_port')

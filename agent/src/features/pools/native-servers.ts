@@ -5,21 +5,38 @@
  * verified the server, and whichever protocol it speaks. So only locations that agree in both may get the same block.
  */
 import { hash } from 'node:crypto'
+import {
+  type Directive,
+  directive,
+  type Statements,
+  when,
+} from '../../compiler/output/directives.ts'
+import { verbatim } from '../../compiler/output/values.ts'
 import type { PoolRow, ServerGroup } from '../../model/njs-types.ts'
 import { blockKey } from '../../model/pools/block-key.ts'
 import type { PoolUse } from '../../model/rules/compiled.ts'
 
 /** Nothing tells an idle connection from a busy one, so `pool drain --wait` needs the idle ones to close soon. */
-export const KEEPALIVE = 'keepalive 64; keepalive_requests 100000; keepalive_timeout 4s;'
-export const LEAST = 'least_conn;'
+export const KEEPALIVE: Statements = [
+  directive('keepalive', 64),
+  directive('keepalive_requests', 100_000),
+  directive('keepalive_timeout', '4s'),
+]
 /** As `AVOID_MS` in njs/src/pools/balancer.ts. */
-const AVOID = 'max_fails=1 fail_timeout=5s'
+const AVOID = ['max_fails=1', 'fail_timeout=5s']
+
+/** An `upstream` block without its name and its zone. */
+export interface Upstream {
+  readonly servers: readonly Directive[]
+  /** whether it has `least_conn` */
+  readonly countsConnections: boolean
+}
 
 export type Pools = readonly (readonly [name: string, pool: PoolRow])[]
 
 interface ServerBlocks {
-  /** by name: what is between the braces */
-  readonly blocks: Map<string, string>
+  /** by name */
+  readonly blocks: Map<string, Upstream>
   readonly rows: [name: string, text: string][]
   /** each as `POOL ADDRESS` */
   readonly grpcServers: string[]
@@ -43,18 +60,21 @@ export function serversOf({ servers, idle = [] }: PoolRow): string[] {
   return [...servers, ...idle]
 }
 
-/** The text of a block with all servers of a pool. @param home the pool of which it is the canary */
-export function wholeText(pool: PoolRow, home: PoolRow = pool): string {
-  const linesOf = ({ servers, weights }: ServerGroup, flag: string): string[] =>
-    servers.map((server, at) => `${serverLine(server)} weight=${weights[at]}${flag} ${AVOID};`)
+export function upstreamDirectives({ servers, countsConnections }: Upstream): Statements {
+  return [...when(countsConnections, directive('least_conn')), ...servers, ...KEEPALIVE]
+}
+
+/** A block with all servers of a pool. @param home the pool of which it is the canary */
+export function wholeUpstream(pool: PoolRow, home: PoolRow = pool): Upstream {
+  const linesOf = ({ servers, weights }: ServerGroup, ...flags: string[]): Directive[] =>
+    servers.map((server, at) => serverLine(server, `weight=${weights[at]}`, ...flags, ...AVOID))
   const stable = home.servers.filter(server => !pool.servers.includes(server))
-  return [
-    ...(pool.balance?.least ? [LEAST] : []),
-    ...linesOf(pool, ''),
-    ...(pool.backups?.slice(0, 1) ?? []).flatMap(group => linesOf(group, ' backup')),
-    ...stable.map(server => `${serverLine(server)} backup ${AVOID};`),
-    KEEPALIVE,
-  ].join(' ')
+  const servers = [
+    ...linesOf(pool),
+    ...(pool.backups?.slice(0, 1) ?? []).flatMap(group => linesOf(group, 'backup')),
+    ...stable.map(server => serverLine(server, 'backup', ...AVOID)),
+  ]
+  return { servers, countsConnections: isLeast(pool) }
 }
 
 /** Whether all locations with this pool may share connections. */
@@ -120,7 +140,7 @@ function mannerOf(uses: readonly PoolUse[]): string | null {
 
 function addServer({ blocks }: ServerBlocks, server: string, owner: string): string {
   const block = blockOf(owner + server)
-  blocks.set(block, `${serverLine(server)}; ${KEEPALIVE}`)
+  blocks.set(block, { servers: [serverLine(server)], countsConnections: false })
   return block
 }
 
@@ -141,7 +161,7 @@ function addWholes(
     // Each block counts its own connections, so both ways use the same one.
     const shared = isLeast(pool) ? home.block : undefined
     const block = shared ?? blockOf(row)
-    if (shared === undefined) blocks.set(block, wholeText(pool, home.pool))
+    if (shared === undefined) blocks.set(block, wholeUpstream(pool, home.pool))
     const text = blockKey(pool, home.pool) + block
     rows.push([row, text])
     if (isLeast(pool)) leastKeys.push(text)
@@ -149,8 +169,9 @@ function addWholes(
 }
 
 /** nginx refuses an IPv6 address in which `::` stands for the last group alone. */
-function serverLine(server: string): string {
-  return `server ${server.replace(/(?<=^\[(?:\w+:){7}):\]/, '0]')}`
+function serverLine(server: string, ...parameters: readonly string[]): Directive {
+  const address = server.replace(/(?<=^\[(?:\w+:){7}):\]/, '0]')
+  return directive('server', ...[address, ...parameters].map(verbatim))
 }
 
 function blockOf(key: string): string {

@@ -1,17 +1,31 @@
 /** Pools on the compiled way: an upstream block for each pool, and one for each server. njs/src/pools/pool.ts has the overview. */
 
+import {
+  block,
+  type Directive,
+  directive,
+  entry,
+  ifBlock,
+  jsVar,
+  map,
+  type Statements,
+  set,
+  VOLATILE,
+  when,
+} from '../../compiler/output/directives.ts'
 import { KeyHash, placeOf, split } from '../../compiler/output/tables.ts'
-import { poolLinesKey } from '../../compiler/site-lines.ts'
+import { template, text, variable, verbatim } from '../../compiler/output/values.ts'
 import type { NativePart } from '../../model/rules/compiled.ts'
 import type { NativeInput } from '../../model/rules/kind.ts'
 import { nativeHeaders } from './native-headers.ts'
 import {
   isUniform,
-  LEAST,
   type Pools,
   serverBlocks,
   serversOf,
-  wholeText,
+  type Upstream,
+  upstreamDirectives,
+  wholeUpstream,
 } from './native-servers.ts'
 
 const ZONE_KB_MIN = 1024
@@ -41,22 +55,26 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
   const upstream = `${isFew ? '' : '$rn_u.'}$raft_chosen.raft`
   const lines = [
     ...upstreams(
-      plain.map(([name, pool]) => [poolBlocks.get(name) as string, wholeText(pool)]),
+      plain.map(([name, pool]) => [poolBlocks.get(name) as string, wholeUpstream(pool)]),
       [...scripted.blocks],
     ),
-    ...(poolUses ? ['js_var $rn_pb own;'] : []),
-    isFew ? '' : split('$raft_chosen', 'rn_u', LABELS),
-    isFew && !surroundings.poolsNeedCaptures ? listOf(names) : lookupOf(pools, plain),
-    isFew && !surroundings.poolsInAnyCase ? choiceOf(names) : '',
-    `map $raft_chosen $raft_pool_pass { volatile; "" $rn_jt; default ${upstream}; }`,
+    ...when(poolUses, jsVar('rn_pb', 'own')),
+    ...(isFew ? [] : split(variable('raft_chosen'), 'rn_u', LABELS)),
+    ...(isFew && !surroundings.poolsNeedCaptures ? listOf(names) : lookupOf(pools, plain)),
+    ...(isFew && !surroundings.poolsInAnyCase ? [choiceOf(names)] : []),
+    map('$raft_chosen', 'raft_pool_pass', [
+      VOLATILE,
+      entry('', '$rn_jt'),
+      entry('default', verbatim(upstream)),
+    ]),
   ]
   return {
-    text: [headers.text, ...(pools.length === 0 ? [] : lines)].join('\n'),
+    http: [...headers.http, ...(pools.length === 0 ? [] : lines)],
     files: headers.files,
     rows: [...rows, ...scripted.rows],
     grpcServers: scripted.grpcServers,
     servers: [...servers, ...scripted.leastKeys],
-    siteLines: [...poolBlocks].map(([name, block]) => [poolLinesKey(name), directWay(name, block)]),
+    slots: [...poolBlocks].map(([name, target]) => [`pool ${name}`, firstAttempt(name, target)]),
   }
 }
 
@@ -64,9 +82,20 @@ export function nativePools({ rows, surroundings }: NativeInput<unknown>): Nativ
  * For a location of a site: the first attempt of most requests, without the lookups of pool-choice.conf. With a variable in
  * `proxy_pass`, nginx would also search the upstream blocks of all sites for each request.
  */
-function directWay(name: string, block: string): string {
-  const notes = `set $raft_stage :; set $raft_chosen ${name}; set $raft_pool_name ${name};`
-  return `set $raft_key $raft_stage$raft_weight; if ($raft_key = 0) { ${notes} proxy_pass http://${block}; break; }`
+function firstAttempt(name: string, upstream: string): Statements {
+  return [
+    set('raft_key', '$raft_stage$raft_weight'),
+    ifBlock(
+      ['$raft_key', '=', 0],
+      [
+        set('raft_stage', ':'),
+        set('raft_chosen', text(name)),
+        set('raft_pool_name', text(name)),
+        directive('proxy_pass', template`http://${upstream}`),
+        directive('break'),
+      ],
+    ),
+  ]
 }
 
 /** Those whose server nginx can choose by itself. It compares the names of upstream blocks without case. */
@@ -80,19 +109,23 @@ function plainPools(pools: Pools): Pools {
   )
 }
 
-type Block = readonly [name: string, text: string]
+type Block = readonly [name: string, upstream: Upstream]
 
 /** The zone makes all workers share the turns, the failures and the numbers of connections. */
-function upstreams(ofPools: readonly Block[], others: readonly Block[]): string[] {
-  const isCounting = ([, text]: Block): boolean => text.startsWith(LEAST)
+function upstreams(ofPools: readonly Block[], others: readonly Block[]): Statements {
+  const isCounting = ([, upstream]: Block): boolean => upstream.countsConnections
   const shared = [...ofPools, ...others.filter(isCounting)]
-  const peers = shared.reduce((sum, [, text]) => sum + text.split('server ').length - 1, 0)
-  const zone = `zone raft_upstreams ${ZONE_KB_MIN + ZONE_KB_PER_SERVER * peers}k;`
+  const peers = shared.reduce((sum, [, { servers }]) => sum + servers.length, 0)
+  const zone = directive(
+    'zone',
+    'raft_upstreams',
+    verbatim(`${ZONE_KB_MIN + ZONE_KB_PER_SERVER * peers}k`),
+  )
+  const blockOf = ([name, upstream]: Block, first: Statements): Directive =>
+    block('upstream', [verbatim(name)], [...first, ...upstreamDirectives(upstream)])
   return [
-    ...shared.map(([name, text]) => `upstream ${name} { ${zone} ${text} }`),
-    ...others
-      .filter(block => !isCounting(block))
-      .map(([name, text]) => `upstream ${name} { ${text} }`),
+    ...shared.map(each => blockOf(each, [zone])),
+    ...others.filter(each => !isCounting(each)).map(each => blockOf(each, [])),
   ]
 }
 
@@ -104,37 +137,47 @@ function labelled(name: string): string {
  * The choice of rules-pools-http.conf, with a line for each pool that spares most requests all further lookups. A `map`
  * ignores case, so this needs a configuration whose `$raft_pool` is always in lower case.
  */
-function choiceOf(names: readonly string[]): string {
+function choiceOf(names: readonly string[]): Directive {
   const fitting = names.filter(name => name.length <= KEY_BYTES_MAX && name === name.toLowerCase())
-  const lines = fitting.map(name => `0:${name} ${name};`).join(' ')
-  return `map $raft_stage$raft_weight:$raft_key $raft_choice { volatile; ${lines} default $rn_ch; }`
+  return map('$raft_stage$raft_weight:$raft_key', 'raft_choice', [
+    VOLATILE,
+    ...fitting.map(name => entry(`0:${name}`, text(name))),
+    entry('default', '$rn_ch'),
+  ])
 }
 
 /** The expression matches only the other names, so a location with one of these pools keeps its captures. */
-function listOf(names: readonly string[]): string {
-  if (names.length === 0) return ''
+function listOf(names: readonly string[]): Statements {
+  if (names.length === 0) return []
   const others = `~^(?!(?:${names.join('|').replaceAll('.', '\\.')})\\z)`
   return [
-    `map $raft_key $raft_found { "${others}" ""; default $raft_key; }`,
-    `map $raft_key $rn_pf { "" $rn_jc; "${others}" $rn_jc; default $raft_key; }`,
-  ].join('\n')
+    map('$raft_key', 'raft_found', [entry(others, ''), entry('default', '$raft_key')]),
+    map('$raft_key', 'rn_pf', [
+      entry('', '$rn_jc'),
+      entry(others, '$rn_jc'),
+      entry('default', '$raft_key'),
+    ]),
+  ]
 }
 
 /**
  * A table gives the pool at the address of a name. The expression matches only if that is another pool, so every location
  * keeps its captures. That is why each pool gets an address of its own, also one with a canary.
  */
-function lookupOf(all: Pools, plain: Pools): string {
+function lookupOf(all: Pools, plain: Pools): Statements {
   for (let attempt = 0; ; attempt++) {
     const keyHash = new KeyHash('rn_p', Math.max(ADDRESSES_MIN, all.length ** 2), attempt)
     const byAddress = (pools: Pools) =>
       new Map(pools.map(([name]) => [`${keyHash.addressOf(name)}.0`, name]))
     if (byAddress(all).size < all.length && attempt < ATTEMPTS_MAX) continue
     return [
-      keyHash.table('rn_pl', byAddress(plain)),
-      'js_var $raft_found $rn_pl;',
-      'map "$raft_found $raft_key" $rn_pc { "~^(?!([^ ]+) \\1\\z)" $rn_jc; default $raft_found; }',
-      'map $raft_found $rn_pf { "" $rn_jc; default $rn_pc; }',
-    ].join('\n')
+      ...keyHash.table('rn_pl', byAddress(plain)),
+      jsVar('raft_found', '$rn_pl'),
+      map('$raft_found $raft_key', 'rn_pc', [
+        entry('~^(?!([^ ]+) \\1\\z)', '$rn_jc'),
+        entry('default', '$raft_found'),
+      ]),
+      map('$raft_found', 'rn_pf', [entry('', '$rn_jc'), entry('default', '$rn_pc')]),
+    ]
   }
 }

@@ -5,6 +5,19 @@
  *
  *     $rn_via    1: one of the fleet's proxies has sent the request. own: one that the operator's own lines trust
  */
+import {
+  block,
+  comment,
+  type Directive,
+  directive,
+  entry,
+  jsVar,
+  map,
+  rows,
+  type Statements,
+  when,
+} from '../../compiler/output/directives.ts'
+import { text, type Value, variable, verbatim } from '../../compiler/output/values.ts'
 import type { NativePart, OwnRealIp } from '../../model/rules/compiled.ts'
 import { variableOf } from '../../model/rules/kind.ts'
 import { type ProxyRule, schemeOf } from './schema.ts'
@@ -13,68 +26,88 @@ export function nativeProxies(given: ProxyRule | undefined, own: OwnRealIp = {})
   // Our proxies with the operator's header would let clients choose their address. audit.ts names the line.
   const rule = own.header === undefined || isSameHeader(own.header, given) ? given : undefined
   if (rule === undefined && !own.hasNetworks) return { rows: [] }
-  const schemes = `${rule ? '1 $rn_fs; ' : ''}${own.hasNetworks ? 'own $rn_os; ' : ''}`
-  const lines = [
+  const http = [
     ...(own.hasNetworks ? ownLines(rule ? 'rn_own' : 'rn_via') : []),
     ...(rule ? fleetLines(rule, own) : []),
-    `map $rn_via $raft_scheme { ${schemes}default $scheme; }`,
-    'map $rn_via $raft_origin { "" ""; default $raft_scheme://$raft_authority; }',
+    map('$rn_via', 'raft_scheme', [
+      ...when(rule, entry('1', '$rn_fs')),
+      ...when(own.hasNetworks, entry('own', '$rn_os')),
+      entry('default', '$scheme'),
+    ]),
+    map('$rn_via', 'raft_origin', [
+      entry('', ''),
+      entry('default', '$raft_scheme://$raft_authority'),
+    ]),
   ]
-  return { text: `${lines.join('\n')}\n`, rows: [] }
+  return { http, rows: [] }
 }
 
 export function isSameHeader(header: string, rule: ProxyRule | undefined): boolean {
   return header.toLowerCase() === rule?.header.toLowerCase()
 }
 
-function headerValue(name: string): string {
-  return `$${variableOf(`header:${name}`)}`
+function headerValue(name: string): Value {
+  return variable(variableOf(`header:${name}`) ?? '')
 }
 
 /** Of a list, only the last item is from the nearest proxy. */
-function schemeIn(header: string, variable: string, otherwise: string): string {
-  const words = 'https https; http http; on https; off http; wss https; ws http;'
-  const lists = '"~*,\\s*https$" https; "~*,\\s*http$" http;'
-  // Cloudflare's header is JSON.
-  const json = /^cf-visitor$/i.test(header) ? ' ~.https. https; ~.http. http;' : ''
-  return `map ${headerValue(header)} $${variable} { ${words} ${lists}${json} default ${otherwise}; }`
+function schemeIn(header: string, name: string, otherwise: '' | '$scheme'): Directive {
+  return map(headerValue(header), name, [
+    entry('https', 'https'),
+    entry('http', 'http'),
+    entry('on', 'https'),
+    entry('off', 'http'),
+    entry('wss', 'https'),
+    entry('ws', 'http'),
+    entry('~*,\\s*https$', 'https'),
+    entry('~*,\\s*http$', 'http'),
+    // Cloudflare's header is JSON.
+    ...when(/^cf-visitor$/i.test(header), entry('~.https.', 'https'), entry('~.http.', 'http')),
+    entry('default', otherwise),
+  ])
 }
 
 /**
  * An address that realip has taken from a header has no port. Nor has the client of a unix socket. With the PROXY protocol,
  * all headers are the client's own.
  */
-function ownLines(variable: string): string[] {
+function ownLines(name: string): Statements {
   return [
-    schemeIn('X-Forwarded-Proto', 'rn_os', '""'),
-    'map $remote_addr $rn_ip { unix: ""; default own; }',
-    `map $rn_os$proxy_protocol_addr$remote_port $${variable} { http $rn_ip; https $rn_ip; }`,
+    schemeIn('X-Forwarded-Proto', 'rn_os', ''),
+    map('$remote_addr', 'rn_ip', [entry('unix:', ''), entry('default', 'own')]),
+    map('$rn_os$proxy_protocol_addr$remote_port', name, [
+      entry('http', '$rn_ip'),
+      entry('https', '$rn_ip'),
+    ]),
   ]
 }
 
-function fleetLines(rule: ProxyRule, own: OwnRealIp): string[] {
+function fleetLines(rule: ProxyRule, own: OwnRealIp): Statements {
   const from = [...new Set(rule.from)]
-  const trusted = from.map(network => `${network} 1;\n`).join('')
+  const trusted = rows(() => from.map(network => [network, '1']))
   // njs/src/rules/handlers/host-and-port.ts reads these.
   const headers = Object.entries({ rn_fh: rule.hostHeader, rn_fp: rule.portHeader })
   return [
-    `# Beside the lines of the servers: ${own.digest ?? 'none'}`,
-    ...from.map(network => `set_real_ip_from ${network};`),
+    comment(`Beside the lines of the servers: ${own.digest ?? 'none'}`),
+    ...from.map(network => directive('set_real_ip_from', verbatim(network))),
     // A second one of these at http level would stop nginx.
-    ...(own.header === undefined ? [`real_ip_header ${rule.header};`] : []),
-    ...(own.hasRecursive ? [] : ['real_ip_recursive on;']),
-    `geo $realip_remote_addr $${own.hasNetworks ? 'rn_ft' : 'rn_via'} {\n${trusted}}`,
-    ...(own.hasNetworks ? ['map $rn_ft $rn_via { 1 1; default $rn_own; }'] : []),
+    ...when(own.header === undefined, directive('real_ip_header', verbatim(rule.header))),
+    ...when(!own.hasRecursive, directive('real_ip_recursive', 'on')),
+    block('geo', ['$realip_remote_addr', own.hasNetworks ? '$rn_ft' : '$rn_via'], [trusted]),
+    ...when(own.hasNetworks, map('$rn_ft', 'rn_via', [entry('1', 1), entry('default', '$rn_own')])),
     schemeLine(schemeOf(rule)),
-    ...headers.flatMap(([variable, name]) =>
-      name ? `map $rn_via $${variable} { 1 ${headerValue(name)}; }` : [],
+    ...headers.flatMap(([name, header]) =>
+      header ? map('$rn_via', name, [entry('1', headerValue(header))]) : [],
     ),
   ]
 }
 
-function schemeLine(scheme: string): string {
+function schemeLine(scheme: string): Directive {
   if (scheme === 'port')
-    return 'map $proxy_protocol_server_port $rn_fs { 443 https; default $scheme; }'
+    return map('$proxy_protocol_server_port', 'rn_fs', [
+      entry('443', 'https'),
+      entry('default', '$scheme'),
+    ])
   if (scheme.includes('-')) return schemeIn(scheme, 'rn_fs', '$scheme')
-  return `js_var $rn_fs ${scheme === 'own' ? '$scheme' : scheme};`
+  return jsVar('rn_fs', scheme === 'own' ? variable('scheme') : text(scheme))
 }

@@ -134,14 +134,3 @@ function stateCommands({ pools }: SiteInfo): string[] {
     }),
   )
 }
-
-export {
-  folderOf,
-  renderSites,
-  type ServerBlocks,
-  type SiteFiles,
-  type SitesInput,
-} from './render/gateway.ts'
-export { type HostFacts, hostFacts, listenersOn } from './render/host-facts.ts'
-export { VARIABLES_SIZE } from './render/http.ts'
-export { Neighbours } from './render/neighbours.ts'

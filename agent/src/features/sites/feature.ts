@@ -14,8 +14,8 @@ import { SITE_ROUTES } from './routes.ts'
 import { Sites } from './sites.ts'
 
 export { planSite, specOf } from './changes.ts'
-export { bodySizeOf } from './render/server.ts'
-export { asUrl } from './render/words.ts'
+export { asUrl } from './render/escapes.ts'
+export { bodySizeOf } from './render/settings.ts'
 export { SITE }
 
 export interface Needs {

@@ -8,6 +8,7 @@ import {
   addVerifyCommand,
 } from '../../features/backup/commands.ts'
 import { addCertCommands } from '../../features/certificates/commands.ts'
+import { renderCertificateFiles } from '../../features/certificates/compiled/files.ts'
 import { addClusterCommands } from '../../features/cluster/commands.ts'
 import { addCompileCommand, addCompilerCommand } from '../../features/compiler/commands.ts'
 import { addConfigSyncCommands } from '../../features/config-sync/commands.ts'
@@ -25,6 +26,7 @@ import { addRotateCommands } from '../../features/rotation/commands.ts'
 import { addRuleCommands } from '../../features/rules/commands.ts'
 import { addSecureCommands } from '../../features/secure/commands.ts'
 import { addSiteCommands } from '../../features/sites/commands.ts'
+import { SITE_RENDERER } from '../../features/sites/render/gateway.ts'
 import { addStrictCommands } from '../../features/strict/commands.ts'
 import { addAclCommands } from '../../features/tokens/commands.ts'
 import { addTopCommand } from '../../features/traffic/commands.ts'
@@ -81,7 +83,7 @@ export function addCommands(program: Command, services: Services): void {
   addNginxCommands(program)
   addCertCommands(program)
   addConfigSyncCommands(program)
-  addCompilerCommand(program)
+  addCompilerCommand(program, { siteRenderer: SITE_RENDERER, renderPart: renderCertificateFiles })
   program.commandsGroup('Agents:')
   addHostCommands(program)
   addAgentCommands(program, services)

@@ -3,8 +3,14 @@ import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
 import { conditionList, reasonCode, subjectList } from '../gateways/condition-schema.ts'
 import type { CommonFields } from './api-types.ts'
+import type { SlotKey, Statements } from './directives.ts'
 
 export { COMPILED_LINK } from '../../nginx/config/includes.ts'
+
+/** Of a text in one word of nginx's configuration. nginx refuses a word of 4,096 bytes, and quoting may double each byte. */
+export const WORD_BYTES_MAX = 2_000
+/** A compiled row has at most 256 words: see compiler/output/tables.ts. */
+export const ROW_BYTES_MAX = 256 * WORD_BYTES_MAX
 
 /** One page of the changes that bring the compiler's rules up to those of the agent. */
 export interface RulesSince {
@@ -109,19 +115,19 @@ export interface NativePart {
   /** The same for a request that counts no hits, if that is cheaper. */
   readonly lookOfMost?: string
   /** directives at http level */
-  readonly text?: string
+  readonly http?: Statements
   /** The rows that njs can read. Default: those of the kind. */
   readonly rows?: readonly (readonly [name: string, text: string])[]
-  /** `text` is a list of checked addresses, which nginx always accepts, and the kind has neither triggers nor rows. */
+  /** `http` is a list of checked addresses, which nginx always accepts, and the kind has neither triggers nor rows. */
   readonly isOnlyAddresses?: boolean
-  /** addresses for which `text` has upstream blocks */
+  /** addresses for which `http` has upstream blocks */
   readonly servers?: readonly string[]
   /** The same for pools with gRPC, each with the name of its pool. */
   readonly grpcServers?: readonly string[]
-  /** Directives for the servers of sites, in one line each: see compiler/site-lines.ts. */
-  readonly siteLines?: readonly (readonly [key: string, directives: string])[]
+  /** Directives for the servers of sites. A change of them is no change of the site, and no reason for a reload. */
+  readonly slots?: readonly (readonly [key: SlotKey, directives: Statements])[]
   /** Further files of the generation, which snippets include. */
-  readonly files?: readonly (readonly [name: string, text: string])[]
+  readonly files?: readonly (readonly [name: string, directives: Statements])[]
 }
 
 const index = z.int().min(0).nullable()

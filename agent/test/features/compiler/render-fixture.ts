@@ -3,18 +3,14 @@
 import { parse } from 'yaml'
 import { z } from 'zod'
 import { repeatedLogs } from '../../../src/compiler/operator/access-logs.ts'
+import { Neighbours } from '../../../src/compiler/operator/neighbours.ts'
 import { surroundingsOf } from '../../../src/compiler/operator/surroundings.ts'
+import { gatewayText, printGateway } from '../../../src/compiler/output/gateway-config.ts'
 import { withSites } from '../../../src/compiler/process/builder.ts'
 import { RuleFiles } from '../../../src/compiler/rules/rule-files.ts'
-import { withSiteLines } from '../../../src/compiler/site-lines.ts'
-import { parseSpec } from '../../../src/features/sites/changes.ts'
-import {
-  type HostFacts,
-  Neighbours,
-  planSite,
-  renderSites,
-  type SitesInput,
-} from '../../../src/features/sites/commands.ts'
+import type { Gateway, HostFacts } from '../../../src/compiler/site-renderer.ts'
+import { parseSpec, planSite } from '../../../src/features/sites/changes.ts'
+import { SITE_RENDERER } from '../../../src/features/sites/render/gateway.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
@@ -41,7 +37,7 @@ const PATHS = {
   cache: '/var/lib/raft-nginx/cache',
   http2: '/var/lib/raft-nginx/http2.conf',
 }
-const SETTINGS: SitesInput['settings'] = {
+const SETTINGS: Gateway['settings'] = {
   http: 80,
   https: 443,
   address: null,
@@ -65,7 +61,7 @@ const SHARED_MEMORY = {
   staleMaxMs: 1_000,
 }
 /** Their values are digests of all rules. */
-const VERSION_LINES = /^(js_var \$raft_(?:compiled|built|marker)) ".+";$/gm
+const VERSION_LINES = /^(js_var \$raft_(?:compiled|built|marker)) (?!"").+;$/gm
 
 const WITHOUT_RULES = generate(fixtureSchema.parse({}))
 
@@ -82,16 +78,15 @@ export function renderFixture(yaml: string): string {
 function generate(fixture: Fixture): Map<string, string> {
   const nginx = new HostNginx(dumpOf(fixture))
   const rules = storedRules(fixture)
-  const sites = renderSites({
-    sites: rules.all<Site>('site'),
-    refused: new Map(),
+  const renderSites = SITE_RENDERER.forGateway({
     settings: { ...SETTINGS, ...fixture.settings },
     neighbours: new Neighbours(nginx),
     host: { ...HOST, ...fixture.host },
     paths: PATHS,
   })
+  const sites = renderSites({ sites: rules.all<Site>('site'), refused: new Map() })
   const surroundings = withSites(surroundingsOf(nginx), sites)
-  const { files, siteLines } = rules.render({ index: 1, agentSocket: AGENT_SOCKET, surroundings })
+  const { files, slots } = rules.render({ index: 1, agentSocket: AGENT_SOCKET, surroundings })
   const logs = repeatedLogs(nginx, () => null)
   const problems = sites.problems.map(
     ({ sites, isServed, problem }) =>
@@ -99,7 +94,7 @@ function generate(fixture: Fixture): Map<string, string> {
   )
   return new Map([
     ['problems', problems.join('\n')],
-    ['sites.conf', withSiteLines(sites.text, siteLines)],
+    ['sites.conf', sites.config ? gatewayText(printGateway(sites.config), slots) : ''],
     ...[...sites.files].map(([name, text]) => [`${PATHS.files}/${name}`, text] as const),
     ...[...files].map(([name, text]) => [name, text.replace(VERSION_LINES, '$1 "…";')] as const),
     ...logs.files,

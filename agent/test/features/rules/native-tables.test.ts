@@ -1,23 +1,17 @@
 /** The text of compiled tables. njs/test/compiled shows that nginx reads it as intended. */
 
 import t from 'tap'
-import { literal, placeOf, quoted, rowTable } from '../../../src/compiler/output/tables.ts'
+import { print } from '../../../src/compiler/output/print.ts'
+import { literal, placeOf, rowTable } from '../../../src/compiler/output/tables.ts'
 import { literalPart } from '../../../src/features/rules/expression.ts'
-import { named, parseDirectives } from '../../../src/nginx/config/syntax.ts'
-
-const ODD = `a"; } # \\ ' $uri {{dir}} ä\\`
-
-/** nginx resolves the escapes of `quoted` as JSON does. */
-const unescaped = (word: string): string => JSON.parse(`"${word}"`)
+import { named, parseDirectives, unescaped } from '../../../src/nginx/config/syntax.ts'
 
 function valuesOf(...rows: [string, string][]): string[] {
-  const [geo] = named(parseDirectives(rowTable('table', 'rn_r', rows)), 'geo')
+  const [geo] = named(parseDirectives(print(rowTable('table', 'rn_r', rows))), 'geo')
   return (geo?.block ?? []).flatMap(({ args }) => args.map(unescaped))
 }
 
-t.test('text stays one word, or matches only itself', async t => {
-  t.strictSame(parseDirectives(`a ${quoted(ODD)};`)[0]?.args.map(unescaped), [ODD])
-  t.equal(quoted('\t\r\n'), '"\\t\\r\\n"')
+t.test('a literal matches only itself', async t => {
   t.equal(literal('/a-b.c$ä'), '/a-b\\x2ec\\x24\\xc3\\xa4')
 })
 
@@ -33,7 +27,7 @@ t.test('a long row is divided between characters, into words that nginx accepts'
   const text = '€"'.repeat(2000)
   const parts = valuesOf(['row', text])
   t.match(parts.map(part => part[0]).join(''), /^\++\.$/)
-  t.ok(parts.every(part => Buffer.byteLength(quoted(part)) < 4096))
+  t.ok(parts.every(part => Buffer.byteLength(JSON.stringify(part)) < 4096))
   t.ok(
     parts
       .map(part => part.slice(1))

@@ -17,7 +17,7 @@ const poolOf = (address: string) => ({ servers: [{ address }] })
 
 t.test('a limit for an empty value has a line that is no expression', async t => {
   const limit = (match: string[]) => textOf({ 'limit/a': { rate: '1/s', match } })
-  t.match(limit(['header:User-Agent=']), '\n"" limit;')
+  t.match(limit(['header:User-Agent=']), '\n    "" limit;')
   t.notMatch(limit(['header:User-Agent=a']), '"" limit;')
 })
 

@@ -1,12 +1,10 @@
 /** Where sites listen and which names they get, beside configurations as operators have them. */
 
 import t from 'tap'
-import {
-  type HostFacts,
-  Neighbours,
-  renderSites,
-  type SitesInput,
-} from '../../../src/features/sites/commands.ts'
+import { Neighbours } from '../../../src/compiler/operator/neighbours.ts'
+import { gatewayText, printGateway } from '../../../src/compiler/output/gateway-config.ts'
+import type { Gateway, HostFacts } from '../../../src/compiler/site-renderer.ts'
+import { SITE_RENDERER } from '../../../src/features/sites/render/gateway.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { HostNginx } from '../../../src/nginx/config/host-nginx.ts'
 
@@ -27,7 +25,7 @@ interface Case {
   readonly name?: string
   readonly site?: Site
   readonly host?: Partial<HostFacts>
-  readonly settings?: Partial<SitesInput['settings']>
+  readonly settings?: Partial<Gateway['settings']>
   /** lines after those of the sites */
   readonly after?: string
   readonly top?: string
@@ -42,15 +40,18 @@ function neighboursOf(http: string, top = ''): Neighbours {
 
 function render(http: string, given: Case = {}) {
   const { name = 'shop.example', site = { pool: 'shop' }, after = '' } = given
-  const { text, problems } = renderSites({
-    sites: new Map([[name, site]]),
-    refused: new Map(),
-    earlier: given.earlier ?? new Map(),
+  const renderSites = SITE_RENDERER.forGateway({
     settings: { ...SETTINGS, ...given.settings },
     host: { ...HOST, ...given.host },
     neighbours: neighboursOf(`${http}\n${OURS} ${after}`, given.top),
     paths: { files: '/files', cache: '/cache', http2: '/http2.conf' },
   })
+  const { config, problems } = renderSites({
+    sites: new Map([[name, site]]),
+    refused: new Map(),
+    earlier: given.earlier ?? new Map(),
+  })
+  const text = config ? gatewayText(printGateway(config), new Map()) : ''
   const listens = [...new Set(text.match(/(?<=listen )[^;]+/g))].join(', ')
   const problem = problems.map(each => `${each.isServed ? 'partly' : 'left out'}: ${each.problem}`)
   return { text, listens, problem: problem.join('\n') }
@@ -126,7 +127,7 @@ t.test("the operator's http block", async t => {
   const { text } = render(lines, { site: { pool: 'shop', headers: { c: 'own' } } })
   t.strictSame(text.match(/add_header.*/g), [
     'add_header c own always;',
-    String.raw`add_header "A" "x \"y\"" "always";`,
+    String.raw`add_header A "x \"y\"" always;`,
   ])
   const includes = 'include conf.d/*.conf; include /etc/nginx/sites-enabled/*; include last.conf;'
   t.equal(neighboursOf(includes).lastFolder, '/etc/nginx/sites-enabled')
@@ -134,7 +135,7 @@ t.test("the operator's http block", async t => {
 
 t.test('behind forwarded ports, the redirect names a port only if the visitor has', async t => {
   const { text } = render('', { settings: { http: 8180, https: 8143 } })
-  t.match(text, 'map $http_host $rn_sp { "~:[0-9]+$" :8143; }')
+  t.match(text, 'map $http_host $rn_sp {\n    ~:[0-9]+$ :8143;\n}')
   t.match(text, 'return 308 https://$host$rn_sp$request_uri;')
 })
 

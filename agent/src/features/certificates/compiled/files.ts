@@ -9,8 +9,15 @@
  * nginx's master reads them when it loads its configuration, so workers need no access.
  */
 import { isIP } from 'node:net'
-import type { PartContext, PartRenderer } from '../../../compiler/generation-part.ts'
+import {
+  certificateFolderOf,
+  type PartContext,
+  type PartRenderer,
+} from '../../../compiler/generation-part.ts'
+import { type Directive, directive, include } from '../../../compiler/output/directives.ts'
+import { print } from '../../../compiler/output/print.ts'
 import { rowTable } from '../../../compiler/output/tables.ts'
+import { verbatim } from '../../../compiler/output/values.ts'
 import { normalName } from '../../../model/host-names.ts'
 import { choiceFor, chooseByHost } from '../choice.ts'
 import { content, type GenerationReport, siteDigest } from './messages.ts'
@@ -33,21 +40,21 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
     ...(wanted.account === null ? [] : [['account', wanted.account] as const]),
   ])
   const files = new Map<string, string>()
-  const http: string[] = []
+  const http: Directive[] = []
   if (rows.size > 0) {
-    files.set(TABLE, rowTable('rn_certs', 'rn_x', rows))
-    http.push(`include {{dir}}/${TABLE};\n`)
+    files.set(TABLE, print(rowTable('rn_certs', 'rn_x', rows)))
+    http.push(include(`{{dir}}/${TABLE}`))
   }
   if (pairs.length > 0) {
     files.set(KEYS, keysScript(pairs)).set(PAIRS, JSON.stringify(pairs))
-    http.push(`js_import raft_keys from {{dir}}/${KEYS};\n`)
+    http.push(directive('js_import', 'raft_keys', 'from', verbatim(`{{dir}}/${KEYS}`)))
   }
   const { sites = [] } = context
   const folders = new Map([
     ...foldersIn(context.dump).map(
       ([folder, host]) => [folder, [host] as readonly string[]] as const,
     ),
-    ...sites.map(names => [(names[0] ?? '').replace('*', '_'), names] as const),
+    ...sites.map(names => [certificateFolderOf(names[0] ?? ''), names] as const),
   ])
   // Where nothing reloads nginx, only its memory brings a renewal to the visitors.
   const mayFix = context.reload === 'auto' || !context.dump.includes('zone=raft_certificates:')
@@ -66,7 +73,7 @@ export const renderCertificateFiles: PartRenderer = (json, context) => {
     problem: problemOf(faults),
     ...(sites.length > 0 && { sites: [...new Set(sites.flatMap(digestsOf))] }),
   }
-  return { files, http: http.join(''), report }
+  return { files, http: print(http), report }
 }
 
 /** Undefined if the names of a site have different certificates, or wait for one: nginx then chooses by the name that the client sends. */
@@ -112,10 +119,13 @@ function foldersIn(dump: string): (readonly [folder: string, host: string])[] {
 
 /** Without a pair, the server gets the snippet: nginx starts, and serves a certificate as soon as its memory has one. */
 function filesOfFolder(folder: string, pair: Pair | undefined): [name: string, text: string][] {
-  if (pair === undefined) return [[`${folder}/tls.conf`, `include ${SNIPPET};\n`]]
-  const pem = `raft-compiled/${folder}/tls.pem`
+  if (pair === undefined) return [[`${folder}/tls.conf`, print([include(SNIPPET)])]]
+  const pem = verbatim(`raft-compiled/${folder}/tls.pem`)
   return [
-    [`${folder}/tls.conf`, `ssl_certificate ${pem};\nssl_certificate_key ${pem};\n`],
+    [
+      `${folder}/tls.conf`,
+      print([directive('ssl_certificate', pem), directive('ssl_certificate_key', pem)]),
+    ],
     [`${folder}/tls.pem`, pair.chain + pair.key],
   ]
 }

@@ -3,7 +3,10 @@ import { dirname, join, resolve } from 'node:path'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
-import { Compiler } from '../../../compiler/process/compiler.ts'
+import {
+  Compiler,
+  type CompilerOptions as ProcessOptions,
+} from '../../../compiler/process/compiler.ts'
 import { CRASH_POINTS } from '../../../compiler/process/generations.ts'
 import { readConfig } from '../../../config/config.ts'
 import { messageOf } from '../../../lib/error-message.ts'
@@ -14,7 +17,9 @@ import { runNginx } from '../../../nginx/nginx-binary.ts'
 import { type FileLock, lockFile } from '../../../os/file-lock.ts'
 import { withPriority } from '../../../os/journal.ts'
 import { plannedCrash } from '../../../os/planned-crash.ts'
-import { renderCertificateFiles as renderPart } from '../../certificates/commands.ts'
+
+/** What features add to a generation, besides the kinds of rules. */
+type Renderers = Pick<ProcessOptions, 'siteRenderer' | 'renderPart'>
 
 interface CompilerOptions {
   readonly config: string
@@ -36,7 +41,7 @@ Example:
   raft-nginx compiler --config /etc/raft-nginx/agent.json`
 
 /** `compiler` */
-export function addCompilerCommand(program: Command): void {
+export function addCompilerCommand(program: Command, renderers: Renderers): void {
   program
     .command('compiler')
     .description('keep the rules in the files of the nginx on this host, until Ctrl-C')
@@ -52,10 +57,14 @@ export function addCompilerCommand(program: Command): void {
     .option('--pid <file>', "nginx's pid file (default: as in its configuration)")
     .addHelpText('after', EPILOGUE)
     .offline()
-    .runs(runCompiler)
+    .runs((context: Context, options: CompilerOptions) => runCompiler(context, options, renderers))
 }
 
-async function runCompiler(context: Context, options: CompilerOptions): Promise<void> {
+async function runCompiler(
+  context: Context,
+  options: CompilerOptions,
+  renderers: Renderers,
+): Promise<void> {
   const { RAFT_NGINX_FAIL: crashPlan = '', ...env } = context.env
   const onCrashPoint = plannedCrash(crashPlan, 'compiler', CRASH_POINTS)
   if (typeof onCrashPoint === 'string') throw usageError(onCrashPoint)
@@ -71,10 +80,10 @@ async function runCompiler(context: Context, options: CompilerOptions): Promise<
   const lock = lockDirectory(paths.workDirectory)
   try {
     const compiler = new Compiler({
+      ...renderers,
       paths,
       raftDir,
       sites,
-      renderPart,
       onCrashPoint,
       agentSocket: server.socket,
       trafficDirectory: traffic.directory,

@@ -1,16 +1,30 @@
 /** What `raft-nginx pool upstreams` prints. Compiled rules have such blocks of their own, so nobody needs the file any more. */
+import {
+  block,
+  comment,
+  directive,
+  entry,
+  map,
+  VOLATILE,
+} from '../../../compiler/output/directives.ts'
+import { print } from '../../../compiler/output/print.ts'
+import { verbatim } from '../../../compiler/output/values.ts'
 import { KEEPALIVE } from '../native-servers.ts'
 
 /** Configuration by which nginx keeps its connections to these servers. */
 export function declaredUpstreams(addresses: readonly string[]): string {
-  return [
-    '# From "raft-nginx pool upstreams", for the http level. Pools may change without this file.',
-    ...addresses.map(
-      (address, at) => `upstream raft_server_${at} { server ${address}; ${KEEPALIVE} }`,
+  const nameOf = (at: number) => verbatim(`raft_server_${at}`)
+  const statements = [
+    comment(
+      'From "raft-nginx pool upstreams", for the http level. Pools may change without this file.',
     ),
-    'map $raft_pool_addr $raft_declared {',
-    '    volatile;',
-    ...addresses.map((address, at) => `    ${address} raft_server_${at};`),
-    '}',
-  ].join('\n')
+    ...addresses.map((address, at) =>
+      block('upstream', [nameOf(at)], [directive('server', verbatim(address)), ...KEEPALIVE]),
+    ),
+    map('$raft_pool_addr', 'raft_declared', [
+      VOLATILE,
+      ...addresses.map((address, at) => entry(address, nameOf(at))),
+    ]),
+  ]
+  return print(statements).trimEnd()
 }

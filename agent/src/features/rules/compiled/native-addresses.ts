@@ -1,5 +1,7 @@
 /** An address list on the compiled way: a `geo`. njs/src/rules/addresses.ts reads its value. */
 
+import { block, rows } from '../../../compiler/output/directives.ts'
+import { variable } from '../../../compiler/output/values.ts'
 import { formatNetwork, type Network, parseNetwork, widen } from '../../../model/network.ts'
 import type { CommonFields } from '../../../model/rules/api-types.ts'
 import type { NativePart } from '../../../model/rules/compiled.ts'
@@ -24,9 +26,12 @@ export function nativeAddresses(
     const hits = hitsIn(parseNetwork(id), rules, lengths)
     return `${word}${rules.get(hits.at(-1) ?? '')?.dryRun ? '' : '!'} ${hits.join(' ')}`
   }
-  const lines = [...rules.keys()].flatMap(id => (id === NO_ADDRESS ? [] : `${id} "${textOf(id)}";`))
+  function* networks(): Iterable<readonly [string, string]> {
+    yield [NO_ADDRESS, '']
+    for (const id of rules.keys()) if (id !== NO_ADDRESS) yield [id, textOf(id)]
+  }
   return {
-    text: `geo $raft_in_${kind} {\n${NO_ADDRESS} "";\n${lines.join('\n')}\n}\n`,
+    http: [block('geo', [variable(`raft_in_${kind}`)], [rows(networks)])],
     look: kind === 'deny' ? `\${raft_in_deny}` : '',
     isOnlyAddresses: true,
   }

@@ -6,9 +6,23 @@
  * their hits, or if the server does not inherit those lines. It also applies all other rules.
  */
 
-import { KeyHash, literal, quoted, WORD_BYTES_MAX } from '../../../compiler/output/tables.ts'
+import {
+  type Directive,
+  directive,
+  entry,
+  jsVar,
+  map,
+  type Statements,
+  VOLATILE,
+} from '../../../compiler/output/directives.ts'
+import { KeyHash, literal } from '../../../compiler/output/tables.ts'
+import { text as plainText, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { FixedHeaders } from '../../../model/njs-types.ts'
-import type { NativePart, Surroundings } from '../../../model/rules/compiled.ts'
+import {
+  type NativePart,
+  type Surroundings,
+  WORD_BYTES_MAX,
+} from '../../../model/rules/compiled.ts'
 import type { NativeInput } from '../../../model/rules/kind.ts'
 import { type Pattern, parsePattern } from '../pattern.ts'
 import type { OrderedRule } from '../pattern-compiler.ts'
@@ -40,31 +54,37 @@ export function nativeHeaders({ rules, surroundings }: NativeInput<Rule>): Nativ
   if (plain.length === 0) return { triggers }
   const cells = cellsOf(plain)
   const fixed = cells.map(cell => fixedOf(plain, cell))
-  const byCell = (values: readonly (string | undefined)[]): string =>
-    values.map((value, at) => (value ? `${at + 1} ${quoted(value)};` : '')).join(' ')
+  const byCell = (values: readonly (string | undefined)[]): Statements => [
+    VOLATILE,
+    ...values.flatMap((value, at) => (value ? entry(`${at + 1}`, plainText(value)) : [])),
+  ]
   const valueIn = ([pairs]: FixedHeaders, name: string): string | undefined =>
     pairs.find((_, at) => at % 2 === 1 && pairs[at - 1]?.toLowerCase() === name.toLowerCase())
-  const added = namesOf(plain)
-    .map((name, at) => `add_header ${name} $rn_v${at} always;\n`)
-    .join('')
-  const lines = [
+  const added = namesOf(plain).map((name, at) =>
+    directive('add_header', verbatim(name), variable(`rn_v${at}`), 'always'),
+  )
+  const http = [
     cellMap(cells),
-    `js_var $raft_cell ${isForAll(cells) ? 1 : '$rn_c'};`,
-    `map $rn_c $raft_fixed { volatile; ${byCell(fixed.map(each => JSON.stringify(each)))} }`,
-    ...namesOf(plain).map((name, at) => {
-      const values = byCell(fixed.map(each => valueIn(each, name)))
-      return `map $raft_headers $rn_v${at} { volatile; ${values} }`
-    }),
-    added,
-    ownServers(surroundings.serversWithHeaders),
-    'map $raft_weight $rn_cv { volatile; 0 $rn_co; default HEADER; }',
-    'map $rn_c $rn_cl { volatile; "" ""; 0 header; default $rn_cv; }',
+    jsVar('raft_cell', isForAll(cells) ? '1' : '$rn_c'),
+    map('$rn_c', 'raft_fixed', byCell(fixed.map(each => JSON.stringify(each)))),
+    ...namesOf(plain).map((name, at) =>
+      map('$raft_headers', `rn_v${at}`, byCell(fixed.map(each => valueIn(each, name)))),
+    ),
+    ...added,
+    ...ownServers(surroundings.serversWithHeaders),
+    map('$raft_weight', 'rn_cv', [VOLATILE, entry('0', '$rn_co'), entry('default', 'HEADER')]),
+    map('$rn_c', 'rn_cl', [
+      VOLATILE,
+      entry('', ''),
+      entry('0', 'header'),
+      entry('default', '$rn_cv'),
+    ]),
   ]
   const hasOwn = surroundings.serversWithHeaders.length > 0
   const [look, lookOfMost] = isForAll(cells)
     ? [`\${rn_cv}`, hasOwn ? `\${rn_co}` : '']
     : [`\${rn_cl}`, `\${rn_cl}`]
-  return { triggers, text: lines.join('\n'), look, lookOfMost, files: [[FOR_SITES, added]] }
+  return { triggers, http, look, lookOfMost, files: [[FOR_SITES, added]] }
 }
 
 /** The rules with the widest patterns, as many as fit. */
@@ -134,20 +154,20 @@ function isForAll(cells: readonly Cell[]): boolean {
 }
 
 /** `$rn_c`: the cell; empty: none; 0: the path has `//`, which njs merges. */
-function cellMap(cells: readonly Cell[]): string {
-  const lines = cells.map(({ host, type, text }, at) => {
-    if (host === '' && type === 'prefix' && text === '/') return `default ${at + 1};`
+function cellMap(cells: readonly Cell[]): Directive {
+  if (isForAll(cells)) return jsVar('rn_c', 1)
+  const entries = cells.map(({ host, type, text }, at) => {
+    if (host === '' && type === 'prefix' && text === '/') return entry('default', at + 1)
     const path = literal(decodeURIComponent(text)) + (type === 'exact' ? '\\z' : '')
-    return `${quoted(`~^${host === '' ? '[^/]*' : literal(host)}${path}`)} ${at + 1};`
+    return entry(`~^${host === '' ? '[^/]*' : literal(host)}${path}`, at + 1)
   })
-  if (isForAll(cells)) return 'js_var $rn_c 1;'
-  return `map $host$uri $rn_c {\nvolatile;\n~// 0;\n${lines.join('\n')}\n}`
+  return map('$host$uri', 'rn_c', [VOLATILE, entry('~//', 0), ...entries])
 }
 
 /** `$rn_co`: `HEADER` in a server that may have `add_header` lines of its own. */
-function ownServers(names: readonly string[]): string {
+function ownServers(names: readonly string[]): Statements {
   if (names.length === 0 || names.includes('*')) {
-    return `js_var $rn_co "${names.length === 0 ? '' : 'HEADER'}";`
+    return [jsVar('rn_co', names.length === 0 ? '' : 'HEADER')]
   }
   const keyHash = new KeyHash('rn_o', names.length * ADDRESSES_PER_SERVER, 0, '$server_name')
   const values = new Map(names.map(name => [`${keyHash.addressOf(name)}.0`, 'HEADER']))

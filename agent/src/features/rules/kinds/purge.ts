@@ -6,6 +6,7 @@
  *     purge                 the head of the patterns, then the newest generation of any tag
  */
 import { z } from 'zod'
+import { jsVar } from '../../../compiler/output/directives.ts'
 import {
   COMMON_FIELDS,
   type Compiler,
@@ -100,6 +101,6 @@ export const PURGE: RuleKind<Purge> = {
     if (!rule.dryRun) return { ...(old && old.group !== group ? forAll : rule), generation: serial }
     return old?.generation ? old : { ...rule, generation: 0 }
   },
-  native: ({ rows }) => (rows.size === 0 ? { text: 'js_var $rn_pg 0.0;' } : {}),
+  native: ({ rows }) => (rows.size === 0 ? { http: [jsVar('rn_pg', '0.0')] } : {}),
   compiler: () => new PurgeCompiler(),
 }

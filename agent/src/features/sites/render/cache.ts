@@ -9,70 +9,117 @@
  */
 import { hash } from 'node:crypto'
 import {
+  type Directive,
+  directive,
+  entry,
+  map,
+  type Statements,
+  set,
+  VOLATILE,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { concat, template, variable, verbatim } from '../../../compiler/output/values.ts'
+import {
   credentialHeadersOf,
   defaultCacheTime,
   hasUnnamedVisitors,
 } from '../../../model/sites/credentials.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
-import { type Lines, when, word } from './words.ts'
+import { hindersStreams } from './proxy.ts'
+import { identityVariable } from './request-headers.ts'
 
 /** The values of all credential headers. */
-const CREDENTIALS = '$rn_cw'
+const CREDENTIALS = 'rn_cw'
 /** 1 or empty. */
-const HAS_CREDENTIALS = '$rn_cp'
-export const NOT_STORED = '$rn_cn'
+const HAS_CREDENTIALS = variable('rn_cp')
 
-const RESPONSE = '$upstream_http_cache_control|$upstream_http_expires|$upstream_http_content_type'
+const RESPONSE = template`$upstream_http_cache_control|$upstream_http_expires|$upstream_http_content_type`
 const NOT_PUBLIC = '~*^1[|](?!(?:[^|]*,)? *(?:public *[,|]|s-maxage=))'
 /** It would be stored for the default time, and never ends. */
 const BARE_EVENT_STREAM = '~^[|][|][|]text/event-stream'
 /** The response headers that say whether a response may be stored, and for whom. */
 const DECIDING_HEADERS = /^(?:Set-Cookie|Cache-Control|Expires|Vary)$/i
 
-/** For the http level. Files from `site show --nginx` define these variables too, so a new meaning needs a new name. */
-export const CACHE_MAPS: Lines = [
+/** Files from `site show --nginx` define these variables too, so a new meaning needs a new name. */
+const NOT_STORED = variable('rn_cn', [
   // The compiler may test these lines without the sites that set the variable.
-  `map "" ${CREDENTIALS} { }`,
-  `map ${CREDENTIALS} ${HAS_CREDENTIALS} { volatile; "" ""; default 1; }`,
-  `map "${HAS_CREDENTIALS}|${RESPONSE}" ${NOT_STORED} { volatile; "${NOT_PUBLIC}" 1; "${BARE_EVENT_STREAM}" 1; }`,
-]
+  map('', CREDENTIALS, []),
+  map(variable(CREDENTIALS), 'rn_cp', [VOLATILE, entry('', ''), entry('default', 1)]),
+  map(template`${HAS_CREDENTIALS}|${RESPONSE}`, 'rn_cn', [
+    VOLATILE,
+    entry(NOT_PUBLIC, 1),
+    entry(BARE_EVENT_STREAM, 1),
+  ]),
+])
 
-export function cacheLines(place: SiteLocation, { cacheZone, inherited }: SiteContext): Lines {
-  const { access, cacheShared } = place
-  const time = defaultCacheTime(place)
-  const credentials = hasUnnamedVisitors(place) ? '1' : variablesOf(credentialHeadersOf(place))
+export function usesCache(location: SiteLocation): boolean {
+  return hindersStreams(location) && Boolean(location.cache)
+}
+
+/** For the http level. */
+export function cachePath(directory: string, zone: string, sizeMb: number): Directive {
+  const keysMb = Math.min(256, Math.ceil(sizeMb / 100))
+  return directive(
+    'proxy_cache_path',
+    verbatim(directory),
+    'levels=1:2',
+    verbatim(`keys_zone=${zone}:${keysMb}m`),
+    verbatim(`max_size=${sizeMb}m`),
+    'min_free=256m',
+    'inactive=1d',
+    'use_temp_path=off',
+  )
+}
+
+export function cacheDirectives(
+  location: SiteLocation,
+  { cacheZone, inherited }: SiteContext,
+): Statements {
+  if (!usesCache(location)) return []
+  const { access, cacheShared } = location
+  const time = defaultCacheTime(location)
+  const credentials = hasUnnamedVisitors(location)
+    ? '1'
+    : variablesOf(credentialHeadersOf(location))
   const identityHeaders = cacheShared ? [] : (access?.service?.headers ?? [])
-  const identity = identityHeaders.map((_, at) => ` $rn_a${at}`).join('')
+  const identity = concat(identityHeaders.map((_, at) => template` ${identityVariable(at)}`))
   // What was stored under another definition of credentials, also by an earlier release, may be personal. It is never found again.
   const policy = hash('sha256', [credentials, ...identityHeaders].join()).slice(0, 8)
-  // The servers may build links from the port in `Host`, which `$host` does not have.
-  const url = '$raft_scheme://$host$request_uri $http_host'
-  const never = cacheShared ? '' : '$http_authorization '
+  // The backends may build links from the port in `Host`, which `$host` does not have.
+  const url = template`$raft_scheme://$host$request_uri $http_host`
+  const key = template`${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}`
+  const never = when(!cacheShared, variable('http_authorization'))
   return [
-    `set ${CREDENTIALS} "${credentials}";`,
-    'proxy_buffering on;',
-    `proxy_cache ${cacheZone};`,
-    `proxy_cache_key "${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}";`,
-    ...when(time, `proxy_cache_valid ${time};`),
-    ...overridingLines(inherited, time !== null),
-    'proxy_cache_revalidate on;',
-    ...when(!cacheShared, 'proxy_cache_bypass $http_authorization;'),
-    `proxy_no_cache ${never}${NOT_STORED} $raft_cache_tags;`,
+    set(CREDENTIALS, verbatim(credentials)),
+    directive('proxy_buffering', 'on'),
+    directive('proxy_cache', verbatim(cacheZone)),
+    directive('proxy_cache_key', key),
+    ...(time === null ? [] : [directive('proxy_cache_valid', verbatim(time))]),
+    ...overrides(inherited, time !== null),
+    directive('proxy_cache_revalidate', 'on'),
+    ...when(!cacheShared, directive('proxy_cache_bypass', '$http_authorization')),
+    directive('proxy_no_cache', ...never, NOT_STORED, '$raft_cache_tags'),
   ]
 }
 
 /** Overrides the lines of the operator's `http {}` that would store a personal response, or store it under the wrong key. */
-function overridingLines(inherited: SiteContext['inherited'], hasTime: boolean): Lines {
+function overrides(inherited: SiteContext['inherited'], hasTime: boolean): Statements {
   const ignored = inherited.get('proxy_ignore_headers') ?? []
   const stillIgnored = ignored.filter(name => !DECIDING_HEADERS.test(name))
   // The directive needs an argument. This one does not affect the cache.
-  const names = stillIgnored.map(word).join(' ') || 'X-Accel-Charset'
+  const names = stillIgnored.length > 0 ? stillIgnored : ['X-Accel-Charset']
   return [
-    ...when(!hasTime && inherited.has('proxy_cache_valid'), 'proxy_cache_valid any 0;'),
-    ...when(stillIgnored.length < ignored.length, `proxy_ignore_headers ${names};`),
-    ...when(inherited.has('proxy_cache_methods'), 'proxy_cache_methods GET HEAD;'),
-    ...when(inherited.has('proxy_cache_convert_head'), 'proxy_cache_convert_head on;'),
+    ...when(
+      !hasTime && inherited.has('proxy_cache_valid'),
+      directive('proxy_cache_valid', 'any', 0),
+    ),
+    ...when(
+      stillIgnored.length < ignored.length,
+      directive('proxy_ignore_headers', ...names.map(verbatim)),
+    ),
+    ...when(inherited.has('proxy_cache_methods'), directive('proxy_cache_methods', 'GET', 'HEAD')),
+    ...when(inherited.has('proxy_cache_convert_head'), directive('proxy_cache_convert_head', 'on')),
   ]
 }
 

@@ -1,22 +1,23 @@
-/** What a site's text depends on besides the site. */
-import type { Lines } from './words.ts'
+/** What a site's server depends on besides the site. */
+import { type Directive, include, type Statements } from '../../../compiler/output/directives.ts'
+import type { Value } from '../../../compiler/output/values.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import type { Site } from '../../../model/sites/site.ts'
 
 export interface SiteContext {
   /** those that the gateway leaves to it; the first one is its id */
   readonly names: readonly string[]
   /** `listen`, and what belongs to it */
-  readonly listen: Lines
-  /** what follows the host in the redirect from HTTP; null: there is none */
-  readonly httpsPort: string | null
+  readonly listen: Statements
+  /** what follows the host in the redirect from HTTP; null: there is no redirect */
+  readonly httpsPort: Value | null
   /** The directives in the operator's `http {}`: by name, the arguments of all lines. */
   readonly inherited: ReadonlyMap<string, readonly string[]>
   /** By name: the `add_header` lines that a block with its own would hide. */
-  readonly hiddenHeaders: ReadonlyMap<string, string>
+  readonly hiddenHeaders: ReadonlyMap<string, Statements>
   /** whether nginx may leave `//` in a path */
   readonly keepsSlashes: boolean
   readonly hasTraffic: boolean
-  /** false: the operator takes the text over, so no generation adds to it */
-  readonly isCompiled: boolean
   readonly cacheZone: string
   /** file with the host's trusted roots */
   readonly roots: string
@@ -24,8 +25,20 @@ export interface SiteContext {
   readonly resolvers: readonly string[]
   /** The address of a name in /etc/hosts, which nginx's resolver does not read. */
   addressOf(name: string): string | undefined
-  /** Why the gateway does not serve this directory; null: it does. */
-  refusalOf(directory: string): string | null
+  /** Whether the gateway's settings let it serve this directory. */
+  mayServe(directory: string): boolean
   /** Gives the path of a file with this text, which nginx's workers can read. */
   file(extension: string, text: string): string
+}
+
+/** One site with its context: what each part of the renderer gets. */
+export interface SiteScope extends SiteContext {
+  readonly site: Site
+  /** the site itself, then its paths */
+  readonly locations: readonly [ResolvedLocation, ...ResolvedLocation[]]
+}
+
+/** Includes one of our snippets. */
+export function snippet(name: string): Directive {
+  return include(`snippets/raft-nginx/${name}.conf`)
 }

@@ -1,77 +1,101 @@
-/** What nginx answers itself: redirects, files, and the maintenance page. */
+/** Serving the files of a directory. */
 import { posix } from 'node:path'
+import {
+  block,
+  directive,
+  ifBlock,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { template, text, verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { fallbackOf, isHiddenScript, SCRIPT_PATH } from '../../../model/sites/scripts.ts'
-import type { SiteContext } from './context.ts'
-import { asUrl, block, inert, type Lines, pattern, when, word } from './words.ts'
+import type { SiteScope } from './context.ts'
+import { asUrl } from './escapes.ts'
 
 /** For an nginx without mime.types. */
-const TYPES = [
-  'text/html html htm; text/css css; text/plain txt; text/xml xml; text/csv csv; text/markdown md;',
-  'text/javascript js mjs; application/json json map; application/manifest+json webmanifest;',
-  'application/wasm wasm; application/pdf pdf; application/zip zip; application/rss+xml rss;',
-  'image/png png; image/jpeg jpg jpeg; image/gif gif; image/svg+xml svg; image/webp webp;',
-  'image/avif avif; image/x-icon ico; font/woff woff; font/woff2 woff2; font/ttf ttf; font/otf otf;',
-  'audio/mpeg mp3; audio/ogg ogg; video/mp4 mp4; video/webm webm;',
-]
+const TYPES = block(
+  'types',
+  [],
+  [
+    directive('text/html', 'html', 'htm'),
+    directive('text/css', 'css'),
+    directive('text/plain', 'txt'),
+    directive('text/xml', 'xml'),
+    directive('text/csv', 'csv'),
+    directive('text/markdown', 'md'),
+    directive('text/javascript', 'js', 'mjs'),
+    directive('application/json', 'json', 'map'),
+    directive('application/manifest+json', 'webmanifest'),
+    directive('application/wasm', 'wasm'),
+    directive('application/pdf', 'pdf'),
+    directive('application/zip', 'zip'),
+    directive('application/rss+xml', 'rss'),
+    directive('image/png', 'png'),
+    directive('image/jpeg', 'jpg', 'jpeg'),
+    directive('image/gif', 'gif'),
+    directive('image/svg+xml', 'svg'),
+    directive('image/webp', 'webp'),
+    directive('image/avif', 'avif'),
+    directive('image/x-icon', 'ico'),
+    directive('font/woff', 'woff'),
+    directive('font/woff2', 'woff2'),
+    directive('font/ttf', 'ttf'),
+    directive('font/otf', 'otf'),
+    directive('audio/mpeg', 'mp3'),
+    directive('audio/ogg', 'ogg'),
+    directive('video/mp4', 'mp4'),
+    directive('video/webm', 'webm'),
+  ],
+)
 /** An upload must not lead out of the directory. */
-const OWN_LINKS = 'disable_symlinks if_not_owner from=$document_root;'
-/** Quoting makes a character up to 8 bytes. */
-const PAGE_PART = /.{1,480}/gsu
+const OWN_LINKS = directive('disable_symlinks', 'if_not_owner', 'from=$document_root')
+const NOT_FOUND = directive('return', 404)
 
-export function typeLines({ inherited }: SiteContext): Lines {
-  return inherited.has('types') ? [] : block('types', TYPES)
+/** For the whole site. */
+export function fileTypes({ locations, inherited }: SiteScope): Statements {
+  return when(!inherited.has('types') && locations.some(({ directory }) => directory), TYPES)
 }
 
-/** The visitor's query is passed on, unless the target has its own. */
-export function redirectLines({
-  redirect = '',
-  status = 301,
-  keepPath,
-  base,
-}: ResolvedLocation): Lines {
-  const [, target = '', query, fragment = ''] =
-    /^([^?#]*)(\?[^#]*)?(#.*)?$/.exec(inert(asUrl(redirect))) ?? []
-  const answer = (path: string) =>
-    `return ${status} ${word(`${path}${query ?? '$is_args$args'}${fragment}`)};`
-  // As the client has sent it. A second slash after a target of `/` would name another host.
-  const rest = word(`^${pattern(asUrl(base))}/[/\\\\]*([^?]*)`)
-  const below = `if ($request_uri ~* ${rest}) { ${answer(`${target.replace(/\/$/, '')}/$1`)} }`
-  return [...when(keepPath, below), answer(target)]
+/** @param isFolder the block is for a prefix that ends with a slash */
+export function directoryDirectives(location: ResolvedLocation, isFolder: boolean): Statements {
+  const { base, path, exact } = location
+  if (exact) return oneFile(location)
+  if (isFolder || base === '') return wholeFolder(location)
+  return [directive('return', 301, template`${asUrl(path)}/$is_args$args`)]
 }
 
-/** @param isFolder the location ends with a slash, and is not exact */
-export function directoryLines(place: ResolvedLocation, isFolder: boolean): Lines {
-  const { directory = '', base, path, exact, serveScripts } = place
-  const fallback = fallbackOf(place)
-  const folder = inert(posix.join(directory, '/'))
-  const last = fallback === undefined ? '=404' : `${word(inert(fallback))} =404`
-  if (!isFolder && !exact && base !== '')
-    return [`return 301 ${word(`${inert(asUrl(path))}/$is_args$args`)};`]
+function oneFile(location: ResolvedLocation): Statements {
+  const { directory = '', base, path } = location
   const name = base === '' ? path : path.slice(path.lastIndexOf('/'))
-  const file = word(inert(name.replace(/\/$/, '/index.html')))
-  if (exact && isHiddenScript(name, place)) return ['return 404;']
-  if (exact) return [`root ${word(folder)};`, OWN_LINKS, `try_files ${file} ${last};`]
+  if (isHiddenScript(name, location)) return [NOT_FOUND]
+  const files = [name.replace(/\/$/, '/index.html'), ...fallbacksOf(location)]
   return [
-    String.raw`if ($uri ~ "/\.(?!well-known/)") { return 404; }`,
-    // With a final slash, the name matches no file. A folder with that name, or the fallback, still responds.
-    ...when(!serveScripts, `rewrite ${word(`(?i)${SCRIPT_PATH}`)} $uri/ last;`),
-    `${base === '' ? 'root' : 'alias'} ${word(folder)};`,
+    directive('root', text(posix.join(directory, '/'))),
     OWN_LINKS,
-    `index index.html${fallback === undefined ? '' : ` ${word(inert(base + fallback))}`};`,
-    ...when(fallback, `try_files $uri $uri/ ${last};`),
+    directive('try_files', ...files.map(text), '=404'),
   ]
 }
 
-/** The page is part of the configuration, so it needs no file, and answers every method. */
-export function maintenanceLocation(page: string): Lines {
-  const parts = page.replaceAll('\0', '').match(PAGE_PART) ?? []
-  return block('location @maintenance', [
-    'if ($raft_rule != maintenance) { return 503; }',
-    'types { }',
-    'default_type "text/html; charset=utf-8";',
-    'set $raft_key "";',
-    ...parts.map(part => `set $raft_key ${word(`\${raft_key}${inert(part)}`)};`),
-    'return 503 $raft_key;',
-  ])
+function wholeFolder(location: ResolvedLocation): Statements {
+  const { directory = '', base, serveScripts } = location
+  const fallbacks = fallbacksOf(location)
+  return [
+    ifBlock(['$uri', '~', '/\\.(?!well-known/)'], [NOT_FOUND]),
+    // With a final slash, the name matches no file. A folder with that name, or the fallback, still responds.
+    ...when(!serveScripts, directive('rewrite', verbatim(`(?i)${SCRIPT_PATH}`), '$uri/', 'last')),
+    directive(base === '' ? 'root' : 'alias', text(posix.join(directory, '/'))),
+    OWN_LINKS,
+    directive('index', 'index.html', ...fallbacks.map(file => text(base + file))),
+    ...when(
+      fallbacks.length > 0,
+      directive('try_files', '$uri', '$uri/', ...fallbacks.map(text), '=404'),
+    ),
+  ]
+}
+
+/** None or one. */
+function fallbacksOf(location: ResolvedLocation): string[] {
+  const fallback = fallbackOf(location)
+  return fallback === undefined ? [] : [fallback]
 }

@@ -6,15 +6,9 @@
  */
 
 import { isIPv6 } from 'node:net'
+import type { Neighbours, OperatorListen } from '../../../compiler/operator/neighbours.ts'
+import type { Listener } from '../../../compiler/site-renderer.ts'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../nginx/config/listen.ts'
-import type { Neighbours, OperatorListen } from './neighbours.ts'
-
-/** A socket that listens on this host now. */
-export interface Listener {
-  readonly address: string
-  readonly port: number
-  readonly isOfNginx: boolean
-}
 
 export interface Socket {
   readonly address: string

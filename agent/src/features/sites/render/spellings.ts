@@ -7,11 +7,14 @@
  * nginx and `explain` use the same expressions. No input makes them backtrack far.
  */
 
+import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
+import { verbatim } from '../../../compiler/output/values.ts'
 import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
 import { pathsAround } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { isGuarded } from './access.ts'
-import { type Lines, pattern, word } from './words.ts'
+import type { SiteScope } from './context.ts'
+import { escapeRegex } from './escapes.ts'
 
 /** For the target as it was sent, in any case: a segment `..`, or an escaped slash after a `;`. */
 const ODD_TARGET = String.raw`^[^?]*(?:(?:[/\\]|%2f|%5c)(?:\.|%2e){2}(?:[/\\;?#]|%2f|%5c|%3b|$)|;[^/?;]*%2f)`
@@ -25,12 +28,17 @@ interface Spelling {
   readonly strict: string
 }
 
-export function spellingLines(site: Site): Lines {
-  if (!isAtRisk(site)) return []
+export function spellingGuards({ site, keepsSlashes }: SiteScope): Statements {
+  const refuse = [directive('return', 400)]
+  const hasOwnAccess = site.paths?.some(({ access }) => access)
+  // The backends may read //admin as /admin.
+  const slashes = when(keepsSlashes && hasOwnAccess, ifBlock(['$uri', '~', '//'], refuse))
+  if (!isAtRisk(site)) return slashes
   return [
-    `if ($request_uri ~* ${word(ODD_TARGET)}) { return 400; }`,
-    ...spellingsOf(site).map(
-      ({ loose, strict }) => `if ($uri ~ ${word(`^(?!${strict})(?i)${loose}`)}) { return 400; }`,
+    ...slashes,
+    ifBlock(['$request_uri', '~*', verbatim(ODD_TARGET)], refuse),
+    ...spellingsOf(site).map(({ loose, strict }) =>
+      ifBlock(['$uri', '~', verbatim(`^(?!${strict})(?i)${loose}`)], refuse),
     ),
   ]
 }
@@ -47,29 +55,29 @@ function isAtRisk(site: Site): boolean {
 }
 
 function spellingsOf(site: Site): Spelling[] {
-  const [whole, ...places] = resolveLocations(site)
-  const guarded = places.filter(
+  const [whole, ...locations] = resolveLocations(site)
+  const guarded = locations.filter(
     ({ pool, access }) => pool !== undefined && access !== whole.access && isGuarded(access),
   )
-  const isCovered = (place: ResolvedLocation) =>
-    pathsAround(guarded, place).at(-1)?.access === place.access
+  const isCovered = (location: ResolvedLocation) =>
+    pathsAround(guarded, location).at(-1)?.access === location.access
   return guarded
-    .filter(place => !isCovered(place))
-    .map(place => {
-      const loose = looseOf(place)
-      const own = strictOf(place)
-      const twins = places.filter(({ path }) => begins(path, loose, 'i') && !begins(path, own))
+    .filter(location => !isCovered(location))
+    .map(location => {
+      const loose = looseOf(location)
+      const own = strictOf(location)
+      const twins = locations.filter(({ path }) => begins(path, loose, 'i') && !begins(path, own))
       return { loose, strict: [own, ...twins.map(strictOf)].join('|') }
     })
 }
 
 function strictOf({ path, exact }: ResolvedLocation): string {
-  return `${pattern(path)}${exact ? '$' : '(?:/|$)'}`
+  return `${escapeRegex(path)}${exact ? '$' : '(?:/|$)'}`
 }
 
 function looseOf({ path, exact }: ResolvedLocation): string {
   const segments = path.split('/').filter(Boolean)
-  const start = segments.map(each => String.raw`${SLASHES}[/\\]${pattern(each)}${PARAMETERS}`)
+  const start = segments.map(each => String.raw`${SLASHES}[/\\]${escapeRegex(each)}${PARAMETERS}`)
   return `${start.join('')}${exact ? `${SLASHES}$` : String.raw`(?:[/\\]|$)`}`
 }
 

@@ -1,35 +1,45 @@
 /** A site as a file for the operator's own configuration. Pure. */
 
-import { withSiteLines } from '../../../compiler/site-lines.ts'
+import { certificateFolderOf } from '../../../compiler/generation-part.ts'
+import {
+  BLANK_LINE,
+  block,
+  comment,
+  contains,
+  definitionsOf,
+  type Statements,
+  set,
+  statementsOf,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { print } from '../../../compiler/output/print.ts'
 import type { Config } from '../../../config/config.ts'
-import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
 import { resolveLocations } from '../../../model/sites/locations.ts'
 import { SITE_LIMIT_VARIABLE } from '../../../model/sites/own-rules.ts'
 import { namesOf, poolsOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { ROOT_FILES } from '../../../os/trusted-roots.ts'
+import { cachePath, usesCache } from './cache.ts'
 import type { SiteContext } from './context.ts'
-import { folderOf } from './gateway.ts'
-import { cacheLine, NAME_CHARS_USUAL } from './http.ts'
-import { usesCache } from './proxy.ts'
-import { definitionsFor, httpsPortText, siteText } from './server.ts'
-import { listenText } from './sockets.ts'
-import { type Lines, when } from './words.ts'
+import { NAME_CHARS_USUAL } from './hash-sizes.ts'
+import { listen } from './listeners.ts'
+import { serverDirectives } from './server.ts'
+import { certificateDirective, httpsPortOf } from './tls.ts'
 
-const CERTIFICATE_NOTE: Lines = [
+const CERTIFICATE_NOTE: readonly string[] = [
   "It needs the site's certificate. Before you remove the site, give each edge that has this file",
   'the label for that: raft-nginx gateway label EDGE certificates=without-site',
 ]
 
 /** @throws Error if nginx cannot hold the site */
 export function takeOverText(id: string, site: Site, settings: Config['sites']): string {
-  const name = folderOf(id)
+  const name = certificateFolderOf(id)
   const hasTls = site.tls !== 'off'
   const files = new Map<string, string>()
   const context: SiteContext = {
     names: namesOf(id, site),
-    listen: listenLines(id, hasTls, settings),
-    httpsPort: hasTls && !site.keepHttp ? httpsPortText(settings) : null,
+    listen: listenDirectives(id, hasTls, settings),
+    httpsPort: hasTls && !site.keepHttp ? httpsPortOf(settings) : null,
     inherited: new Map(),
     hiddenHeaders: new Map(),
     keepsSlashes: false,
@@ -38,24 +48,22 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     roots: ROOT_FILES[0],
     resolvers: ['127.0.0.53'],
     addressOf: host => (host === 'localhost' ? '127.0.0.1' : undefined),
-    isCompiled: false,
-    refusalOf: () => null,
+    mayServe: () => true,
     file(extension, text) {
       const number = files.size === 0 ? '' : `-${files.size + 1}`
       if (!files.has(text)) files.set(text, `${name}${number}.${extension}`)
       return files.get(text) ?? ''
     },
   }
-  const limits = new Map(site.limits?.length ? [[id, `set $${SITE_LIMIT_VARIABLE} limit;`]] : [])
-  const server = withSiteLines(siteText(site, context), limits)
-  const cache = cacheLine(`cache-${name}`, name, settings.cacheMb)
+  const server = [block('server', [], serverDirectives(site, context))]
+  const hasCache = resolveLocations(site).some(usesCache)
   const http = [
-    ...definitionsFor(server, settings),
-    ...when(resolveLocations(site).some(usesCache), cache),
+    ...statementsOf(definitionsOf(server)),
+    ...when(hasCache, cachePath(`cache-${name}`, name, settings.cacheMb)),
   ]
   const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
-  if (server.includes(' resolver ')) notes.push('', 'Give the line "resolver" your name server.')
-  if (http.includes(cache))
+  if (contains(server, 'resolver')) notes.push('', 'Give the line "resolver" your name server.')
+  if (hasCache)
     notes.push(
       '',
       "Give the cache a directory; this one is in nginx's prefix.",
@@ -66,10 +74,14 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     notes.push('', 'A name this long needs "server_names_hash_bucket_size 512;" in http {}.')
   if (hasTls)
     notes.push('', 'From nginx 1.25.1, write "http2 on;" in place of the word in "listen".')
-  return [...notes.map(note => `# ${note}`.trim()), ...http, '', server].join('\n')
+  const limits = when(site.limits?.length, set(SITE_LIMIT_VARIABLE, 'limit'))
+  return print(
+    [comment(...notes), ...http, BLANK_LINE, ...server],
+    new Map([[`site ${id}`, limits] as const]),
+  )
 }
 
-function steps(id: string, site: Site): Lines {
+function steps(id: string, site: Site): readonly string[] {
   const pools = poolsOf(site)
   return [
     `The site ${id} as your own configuration. On each gateway, save it where your servers are,`,
@@ -81,18 +93,14 @@ function steps(id: string, site: Site): Lines {
   ]
 }
 
-function fileNote([text, name]: readonly [string, string]): Lines {
+function fileNote([text, name]: readonly [string, string]): readonly string[] {
   const lines = text.trimEnd().split('\n')
   return ['', `Save these lines as ${name} beside nginx.conf:`, ...lines.map(line => `  ${line}`)]
 }
 
-function listenLines(id: string, hasTls: boolean, settings: Config['sites']): Lines {
+function listenDirectives(id: string, hasTls: boolean, settings: Config['sites']): Statements {
   const addresses = settings.address === null ? ['0.0.0.0', '::'] : [settings.address]
-  const on = (port: number, options: string) =>
-    addresses.map(address => `listen ${listenText({ address, port })}${options};`)
-  const certificate = `include ${COMPILED_LINK}/certificates/${folderOf(id)}/*.conf;`
-  return [
-    ...on(settings.http, ''),
-    ...when(hasTls, ...on(settings.https, ' ssl http2'), certificate),
-  ]
+  const plain = addresses.map(address => listen({ address, port: settings.http }))
+  const secure = addresses.map(address => listen({ address, port: settings.https }, 'ssl', 'http2'))
+  return [...plain, ...when(hasTls, ...secure, certificateDirective(certificateFolderOf(id)))]
 }

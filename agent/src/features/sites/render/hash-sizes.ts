@@ -1,9 +1,10 @@
-/** Lines at http level that all sites share. */
-import { named } from '../../../nginx/config/syntax.ts'
-import type { Neighbours } from './neighbours.ts'
-import { type Lines, when } from './words.ts'
+/** The sizes of nginx's hash tables, which all sites share. */
 
-export const VARIABLES_SIZE = { name: 'variables_hash_max_size', value: 4_096 } as const
+import type { Neighbours } from '../../../compiler/operator/neighbours.ts'
+import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
+import { VARIABLES_SIZE } from '../../../compiler/output/gateway-config.ts'
+import { named } from '../../../nginx/config/syntax.ts'
+
 const BUCKET_SIZE = 'server_names_hash_bucket_size'
 /** nginx's usual bucket, what a name takes of it beside its letters, and a bucket for any name. */
 const BUCKET_BYTES = { usual: 64, overhead: 18, ours: 512 }
@@ -12,14 +13,14 @@ export const NAME_CHARS_USUAL = BUCKET_BYTES.usual - BUCKET_BYTES.overhead
 const NAMES_MAX = { bucket: 40, hash: 200 }
 
 /** A second line of these would stop nginx, and the operator may write one. So they are there only if they are needed. */
-export function hashLines(
+export function hashSizes(
   ours: readonly string[],
   hasVariables: boolean,
   neighbours: Neighbours,
-): Lines {
+): Statements {
   const names = [...ours, ...neighbours.names]
   const line = (isNeeded: boolean, name: string, value: number) =>
-    when(isNeeded && named(neighbours.http, name).length === 0, `${name} ${value};`)
+    when(isNeeded && named(neighbours.http, name).length === 0, directive(name, value))
   const { length } = names
   const isCrowded = length > NAMES_MAX.bucket || names.some(name => keyOf(name) > NAME_CHARS_USUAL)
   return [
@@ -42,9 +43,4 @@ export function lengthFault(name: string, neighbours: Neighbours): string | null
 function keyOf(name: string): number {
   if (name.startsWith('~')) return 0
   return /^[*.]/.test(name) ? Math.max(...name.split('.').map(each => each.length)) : name.length
-}
-
-export function cacheLine(directory: string, zone: string, sizeMb: number): string {
-  const keysMb = Math.min(256, Math.ceil(sizeMb / 100))
-  return `proxy_cache_path ${directory} levels=1:2 keys_zone=${zone}:${keysMb}m max_size=${sizeMb}m min_free=256m inactive=1d use_temp_path=off;`
 }

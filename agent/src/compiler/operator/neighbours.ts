@@ -1,25 +1,20 @@
 /** What sites must know of the operator's own configuration: its sockets, its names, and what `http {}` hands down. Pure. */
 
-import { poolLocations, usesOfAll } from '../../../compiler/operator/pool-locations.ts'
-import { quoted } from '../../../compiler/output/tables.ts'
-import type { PoolUse } from '../../../model/rules/compiled.ts'
-import type { HostNginx } from '../../../nginx/config/host-nginx.ts'
-import type { Listen } from '../../../nginx/config/listen.ts'
+import type { PoolUse } from '../../model/rules/compiled.ts'
+import type { HostNginx } from '../../nginx/config/host-nginx.ts'
+import type { Listen } from '../../nginx/config/listen.ts'
 import {
   expandName,
   isRegexName,
   matchesHost,
   regexOfName,
   type ServerName,
-} from '../../../nginx/config/server-name.ts'
-import {
-  childrenOf,
-  type Directive,
-  flatten,
-  named,
-  unescaped,
-} from '../../../nginx/config/syntax.ts'
-import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
+} from '../../nginx/config/server-name.ts'
+import { childrenOf, type Directive, flatten, named, unescaped } from '../../nginx/config/syntax.ts'
+import { SITES_INCLUDE } from '../../nginx/sites-line.ts'
+import { directive, type Statements } from '../output/directives.ts'
+import { verbatim } from '../output/values.ts'
+import { poolLocations, usesOfAll } from './pool-locations.ts'
 
 /** One of the operator's TCP sockets. */
 export interface OperatorListen extends Listen {
@@ -76,13 +71,13 @@ export class Neighbours {
   }
 
   /** By name in lower case. Only lines without variables: the operator may delete one, and nginx would no longer start. */
-  get plainHeaders(): Map<string, string> {
+  get plainHeaders(): Map<string, Statements> {
     const plain = named(this.http, 'add_header').filter(({ args }) => !`${args}`.includes('$'))
-    const lines = new Map<string, string>()
+    const lines = new Map<string, Statements>()
     for (const { args } of plain) {
       const name = args[0]?.toLowerCase() ?? ''
-      const line = `add_header ${args.map(unescaped).map(quoted).join(' ')};`
-      lines.set(name, (lines.get(name) ?? '') + line)
+      const line = directive('add_header', ...args.map(unescaped).map(verbatim))
+      lines.set(name, [...(lines.get(name) ?? []), line])
     }
     return lines
   }

@@ -4,51 +4,29 @@ import { closeSync, existsSync, openSync, readFileSync, readSync, realpathSync }
 import { isIP, isIPv6 } from 'node:net'
 import { endianness } from 'node:os'
 import { basename, dirname, join } from 'node:path'
-import type { Config } from '../../../config/config.ts'
-import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
-import type { Site } from '../../../model/sites/site.ts'
-import { normalAddress } from '../../../nginx/config/listen.ts'
-import type { Http2Way } from '../../../nginx/http2-file.ts'
-import { socketsOf } from '../../../nginx/nginx-processes.ts'
-import { ROOT_FILES } from '../../../os/trusted-roots.ts'
-import type { Listener } from './sockets.ts'
-
-/** Equal if their JSON is. */
-export interface HostFacts {
-  /** on the ports of sites */
-  readonly listeners: readonly Listener[]
-  readonly hasIpv6: boolean
-  readonly http2: Http2Way
-  readonly hasTraffic: boolean
-  readonly roots: string
-  readonly resolvers: readonly string[]
-  /** by the names of access services */
-  readonly addresses: Readonly<Record<string, string>>
-  /** by the directories of sites; only those with a problem */
-  readonly directories: Readonly<Record<string, 'outside' | 'missing'>>
-}
+import type { Config } from '../../config/config.ts'
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import { normalAddress } from '../../nginx/config/listen.ts'
+import { socketsOf } from '../../nginx/nginx-processes.ts'
+import { ROOT_FILES } from '../../os/trusted-roots.ts'
+import type { HostFacts, HostQuestions, Listener } from '../site-renderer.ts'
 
 const LISTEN_STATE = '0A'
 const CHUNK_BYTES = 16_384
 
 /** @param folder of nginx's main file */
 export function hostFacts(
-  sites: readonly Site[],
+  { directories, hostNames }: HostQuestions,
   { roots }: Config['sites'],
   folder: string,
 ): Omit<HostFacts, 'listeners' | 'http2'> {
-  const places = sites.flatMap(site => [site, ...(site.paths ?? [])])
-  const urls = places.flatMap(({ access }) => access?.service?.url ?? [])
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),
     hasTraffic: existsSync(join(folder, 'snippets/raft-nginx/traffic.conf')),
     roots: ROOT_FILES.find(existsSync) ?? ROOT_FILES[0],
     resolvers: resolvers(),
-    addresses: addressesOf([...new Set(urls)].map(url => new URL(url).hostname)),
-    directories: directoryFaults(
-      places.flatMap(({ directory }) => directory ?? []),
-      roots,
-    ),
+    addresses: addressesOf(hostNames),
+    directories: directoryFaults(directories, roots),
   }
 }
 

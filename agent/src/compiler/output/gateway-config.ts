@@ -1,0 +1,43 @@
+/** `sites.conf` before it is a file. nginx reads it after the operator's own servers. */
+import { block, contains, type Statements } from './directives.ts'
+import { fill, type Printed, printWithSlots, type SlotContents } from './print.ts'
+
+/** A second such line would stop nginx. */
+export const VARIABLES_SIZE = { name: 'variables_hash_max_size', value: 4_096 } as const
+
+export interface GatewayConfig {
+  /** sizes, caches, maps and upstream blocks */
+  readonly http: Statements
+  /** The default server is the first. */
+  readonly servers: readonly PrintedServer[]
+}
+
+/** A server is printed when its site changes, and then kept as text: a gateway may have thousands. */
+export interface PrintedServer {
+  readonly text: Printed
+  /** the folder in the generation's `certificates/` that it includes */
+  readonly certificates?: string | undefined
+}
+
+/** It is JSON, and each generation stores it: the next one may need the same sites with other contents of their slots. */
+export interface PrintedGateway {
+  readonly http: Printed
+  readonly servers: readonly PrintedServer[]
+  /** whether it has the line of `VARIABLES_SIZE` */
+  readonly sizesVariables: boolean
+}
+
+/** @throws Error if a word is too long for nginx */
+export function printServer(statements: Statements, certificates?: string): PrintedServer {
+  return { text: printWithSlots([block('server', [], statements)]), certificates }
+}
+
+export function printGateway({ http, servers }: GatewayConfig): PrintedGateway {
+  const sizesVariables = contains(http, VARIABLES_SIZE.name)
+  return { http: printWithSlots(http), servers, sizesVariables }
+}
+
+/** The text of `sites.conf`. */
+export function gatewayText({ http, servers }: PrintedGateway, slots: SlotContents): string {
+  return [fill(http, slots), ...servers.map(({ text }) => fill(text, slots))].join('\n')
+}

@@ -1,0 +1,19 @@
+/**
+ * A generation of 1.2.0 has its sites only as text. After an upgrade they must stay until the compiler can render them anew,
+ * which it cannot while nginx refuses the operator's configuration. So this finds their slots again.
+ */
+import { type PrintedGateway, VARIABLES_SIZE } from '../output/gateway-config.ts'
+import type { Printed } from '../output/print.ts'
+
+/** 1.2.0 had the contents of a slot in the rest of such a line. */
+const SLOT_LINE = /^( *)(?:set \$rn_site (\S+);.*|set \$raft_pool (\S+);.* # direct)$/
+
+export function readReleasedSites(text: string): PrintedGateway {
+  const http = text.split('\n').flatMap((line): Printed => {
+    const [, indent = '', site, pool] = SLOT_LINE.exec(line) ?? []
+    if (site) return [`${indent}set $rn_site ${site};\n`, { key: `site ${site}`, indent }]
+    if (pool) return [`${indent}set $raft_pool ${pool};\n`, { key: `pool ${pool}`, indent }]
+    return [`${line}\n`]
+  })
+  return { http, servers: [], sizesVariables: text.includes(`\n${VARIABLES_SIZE.name} `) }
+}

@@ -1,0 +1,77 @@
+/** How the compiler gets the configuration of sites. features/sites/render has the renderer, and main/ hands it over. */
+import type { Config } from '../config/config.ts'
+import type { PoolUse, SiteProblem } from '../model/rules/compiled.ts'
+import type { Site } from '../model/sites/site.ts'
+import type { Http2Way } from '../nginx/http2-file.ts'
+import type { Neighbours } from './operator/neighbours.ts'
+import type { GatewayConfig } from './output/gateway-config.ts'
+
+/** Pure. It runs as root. */
+export interface SiteRenderer {
+  hostQuestions(sites: readonly Site[]): HostQuestions
+  /** The result saves the work for sites that have not changed, so keep it as long as the gateway stays the same. */
+  forGateway(gateway: Gateway): (selection: SiteSelection) => RenderedSites
+}
+
+/** What the compiler is to look up on its host. */
+export interface HostQuestions {
+  readonly directories: readonly string[]
+  readonly hostNames: readonly string[]
+}
+
+/** A socket that listens on this host now. */
+export interface Listener {
+  readonly address: string
+  readonly port: number
+  readonly isOfNginx: boolean
+}
+
+/** Equal if their JSON is. */
+export interface HostFacts {
+  /** on the ports of sites */
+  readonly listeners: readonly Listener[]
+  readonly hasIpv6: boolean
+  readonly http2: Http2Way
+  readonly hasTraffic: boolean
+  /** file with the host's trusted roots */
+  readonly roots: string
+  readonly resolvers: readonly string[]
+  /** of the `hostNames` that /etc/hosts has */
+  readonly addresses: Readonly<Record<string, string>>
+  /** of the `directories` that have a problem */
+  readonly directories: Readonly<Record<string, 'outside' | 'missing'>>
+}
+
+/** All that the configuration of a site depends on besides the site. */
+export interface Gateway {
+  readonly settings: Config['sites']
+  readonly neighbours: Neighbours
+  readonly host: HostFacts
+  /** the directories for files that nginx's workers read and for their cache, and the file of nginx/http2-file.ts */
+  readonly paths: { readonly files: string; readonly cache: string; readonly http2: string }
+}
+
+export interface SiteSelection {
+  readonly sites: ReadonlyMap<string, Site>
+  /** By id: why the stored version of a site cannot be served. */
+  readonly refused: ReadonlyMap<string, string>
+  /** By id: the version that the gateway has served so far. It stays if the stored one is faulty. */
+  readonly earlier?: ReadonlyMap<string, Site>
+  /** the folders in `certificates/` of the generation; missing: each site has one */
+  readonly certificates?: ReadonlySet<string> | undefined
+}
+
+export interface RenderedSites {
+  /** null: no site is served */
+  readonly config: GatewayConfig | null
+  /** by name in `paths.files` */
+  readonly files: ReadonlyMap<string, string>
+  /** by id, the version that `config` has */
+  readonly served: ReadonlyMap<string, Site>
+  readonly problems: readonly SiteProblem[]
+  /** of each served site with TLS */
+  readonly names: readonly (readonly string[])[]
+  readonly sockets: readonly { readonly address: string; readonly port: number }[]
+  /** those of the operator too */
+  readonly poolUses: readonly PoolUse[]
+}

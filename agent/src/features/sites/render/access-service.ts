@@ -1,0 +1,111 @@
+/** Asking another service whether a request gets in. */
+import { isIP } from 'node:net'
+import {
+  directive,
+  ifBlock,
+  location,
+  type Statements,
+  set,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { template, text, variable, verbatim } from '../../../compiler/output/values.ts'
+import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { tlsDirectives } from './backend-tls.ts'
+import type { SiteContext, SiteScope } from './context.ts'
+import { asUrl } from './escapes.ts'
+import { responseBuffers } from './proxy.ts'
+import { type Header, identityVariable, REMOVED, setHeaders } from './request-headers.ts'
+
+type Service = NonNullable<NonNullable<SiteLocation['access']>['service']>
+
+export const SERVICE_COOKIE = directive('add_header', 'Set-Cookie', '$rn_ac', 'always')
+
+const SIGN_IN = '@sign-in'
+const SIGN_IN_LOCATION = location({ named: SIGN_IN }, [
+  ifBlock(['$rn_al', '=', ''], [directive('return', 401)]),
+  set('raft_rule', 'auth'),
+  directive('allow', 'all'),
+  directive('auth_basic', 'off'),
+  directive('auth_request', 'off'),
+  directive('js_content', 'raft_site.more.variables.signIn'),
+])
+
+const ORIGINAL_URL = template`$raft_scheme://$raft_pool_host$request_uri`
+/** Those that Authelia, Authentik and oauth2-proxy read. */
+const SERVICE_HEADERS: readonly Header[] = [
+  ['Content-Length', REMOVED],
+  ['Connection', text('close')],
+  ['X-Real-IP', variable('remote_addr')],
+  ['X-Forwarded-For', variable('remote_addr')],
+  ['X-Forwarded-Method', variable('request_method')],
+  ['X-Original-Method', variable('request_method')],
+  ['X-Forwarded-Proto', variable('raft_scheme')],
+  ['X-Forwarded-Host', variable('raft_pool_host')],
+  ['X-Forwarded-Uri', variable('request_uri')],
+  ['X-Original-URI', variable('request_uri')],
+  ['X-Original-URL', ORIGINAL_URL],
+  ['X-Auth-Request-Redirect', ORIGINAL_URL],
+]
+
+export function askService(service: Service, scope: SiteScope): Statements {
+  const { headers = [], signIn } = service
+  const responseHeader = (name: string) =>
+    variable(`upstream_http_${name.toLowerCase().replaceAll('-', '_')}`)
+  // After a `+`, the script appends the URL to which the visitor returns.
+  const target = signIn ? template`+${asUrl(signIn)}` : responseHeader('Location')
+  return [
+    directive('auth_request', verbatim(pathOf(service, servicesOf(scope)))),
+    directive('auth_request_set', '$rn_al', target),
+    directive('auth_request_set', '$rn_ac', responseHeader('Set-Cookie')),
+    ...headers.map((name, at) =>
+      directive('auth_request_set', identityVariable(at), responseHeader(name)),
+    ),
+  ]
+}
+
+export function signInErrorPage({ access }: SiteLocation): Statements {
+  return when(access?.service, directive('error_page', 401, '=', SIGN_IN))
+}
+
+export function serviceLocations(scope: SiteScope): Statements {
+  const services = servicesOf(scope)
+  if (services.length === 0) return []
+  const urls = new Map(services.map(service => [pathOf(service, services), service.url]))
+  const blocks = [...urls].map(([exact, url]) =>
+    location({ exact }, subrequest(new URL(url), scope)),
+  )
+  return [...blocks, SIGN_IN_LOCATION]
+}
+
+function servicesOf({ locations }: SiteScope): Service[] {
+  return locations.flatMap(({ access }) => access?.service ?? [])
+}
+
+/** No client can send this path, because it lacks the slash. */
+function pathOf(service: Service, services: readonly Service[]): string {
+  return `raft-access-${services.findIndex(({ url }) => url === service.url) + 1}`
+}
+
+function subrequest(url: URL, context: SiteContext): Statements {
+  const { protocol, host, hostname, port, pathname, search } = url
+  const address = context.addressOf(hostname) ?? hostname
+  const isKnown = isIP(address.replace(/[[\]]/g, '')) !== 0
+  // nginx does not start if it cannot resolve a name, unless a variable makes it wait for a request. This one is empty.
+  const late = isKnown ? '' : variable('is_args')
+  const path = `${pathname}${search}`.replaceAll('$', '%24')
+  const resolver = directive('resolver', ...context.resolvers.map(verbatim), 'valid=10s')
+  return [
+    directive('internal'),
+    ...when(!isKnown && !context.inherited.has('resolver'), resolver),
+    ...(protocol === 'https:' ? tlsDirectives('proxy', { name: hostname }, context) : []),
+    directive('proxy_pass_request_body', 'off'),
+    directive('client_max_body_size', 0),
+    directive('proxy_http_version', '1.1'),
+    directive('proxy_connect_timeout', '2s'),
+    directive('proxy_read_timeout', '30s'),
+    // Authentik responds with a whole token in a header.
+    ...responseBuffers('32k', context),
+    ...setHeaders('proxy', [['Host', text(host)], ...SERVICE_HEADERS]),
+    directive('proxy_pass', template`${protocol}//${address}${port && `:${port}`}${path}${late}`),
+  ]
+}

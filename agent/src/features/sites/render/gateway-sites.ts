@@ -1,0 +1,175 @@
+/** One site on one gateway: whether it can be served there, what it lacks, and its printed server. */
+import { hash } from 'node:crypto'
+import { join } from 'node:path'
+import type { Neighbours } from '../../../compiler/operator/neighbours.ts'
+import { contains, definitionsOf, include, when } from '../../../compiler/output/directives.ts'
+import { type PrintedServer, printServer } from '../../../compiler/output/gateway-config.ts'
+import type { Gateway } from '../../../compiler/site-renderer.ts'
+import { type Condition, condition } from '../../../model/gateways/reasons.ts'
+import { COMPILED_LINK, type PoolUse } from '../../../model/rules/compiled.ts'
+import type { Definition } from '../../../model/rules/directives.ts'
+import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
+import { namesOf } from '../../../model/sites/parts.ts'
+import type { Site } from '../../../model/sites/site.ts'
+import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
+import { usesCache } from './cache.ts'
+import type { SiteContext } from './context.ts'
+import { lengthFault } from './hash-sizes.ts'
+import { Listeners } from './listeners.ts'
+import { moduleOf } from './protocols.ts'
+import { poolUseOf } from './proxy.ts'
+import { serverDirectives } from './server.ts'
+import { certificateDirective, httpsPortOf } from './tls.ts'
+
+export interface ServedSite {
+  readonly site: Site
+  /** those that the gateway leaves to it; the first one is its id */
+  readonly names: readonly string[]
+  readonly server: PrintedServer
+  /** what it needs at http level */
+  readonly definitions: readonly Definition[]
+  readonly files: ReadonlyMap<string, string>
+  readonly poolUses: readonly PoolUse[]
+  readonly hasCache: boolean
+  readonly hasOwnVariables: boolean
+  /** why parts of it are missing */
+  readonly problems: readonly Condition[]
+}
+
+export const CACHE_ZONE = 'raft_sites'
+/** The fleet's header rules: see features/rules/compiled/native-headers.ts. */
+const FLEET_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
+
+export class GatewaySites {
+  readonly gateway: Gateway
+  readonly listeners: Listeners
+  readonly #shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'file'>
+  readonly #rendered = new WeakMap<Site, ServedSite>()
+
+  constructor(gateway: Gateway) {
+    const { neighbours, host } = gateway
+    const inherited = argumentsByName(neighbours.http)
+    this.gateway = gateway
+    this.listeners = new Listeners(gateway, inherited)
+    this.#shared = {
+      inherited,
+      hasTraffic: host.hasTraffic,
+      roots: host.roots,
+      resolvers: host.resolvers,
+      hiddenHeaders: neighbours.plainHeaders.set('', FLEET_HEADERS),
+      keepsSlashes: neighbours.keepsSlashes,
+      cacheZone: CACHE_ZONE,
+      addressOf: name => (Object.hasOwn(host.addresses, name) ? host.addresses[name] : undefined),
+      mayServe: directory => host.directories[directory] !== 'outside',
+    }
+  }
+
+  /**
+   * Takes time only for a site that has changed.
+   * @param certificates see `certificateDirective`
+   * @throws Error if the site cannot be served
+   */
+  serve(id: string, site: Site, certificates: string | undefined): ServedSite {
+    const known = this.#rendered.get(site)
+    if (known?.names[0] === id && known.server.certificates === certificates) return known
+    const served = this.#render(id, site, certificates)
+    this.#rendered.set(site, served)
+    return served
+  }
+
+  /** Why no site can have this name here; null: it can. */
+  faultOfName(name: string): string | null {
+    const { neighbours, settings } = this.gateway
+    return (
+      lengthFault(name, neighbours) ?? neighbours.claimOn(name, [settings.http, settings.https])
+    )
+  }
+
+  #render(id: string, site: Site, certificates: string | undefined): ServedSite {
+    const { settings, paths } = this.gateway
+    const hasTls = site.tls !== 'off'
+    const redirects = hasTls && !site.keepHttp
+    this.#requireSockets(hasTls, redirects)
+    const faults = namesOf(id, site).map(name => this.faultOfName(name))
+    if (faults[0]) throw new Error(faults[0])
+    const names = namesOf(id, site).filter((_, at) => !faults[at])
+    const files = new Map<string, string>()
+    const context: SiteContext = {
+      ...this.#shared,
+      names,
+      listen: [
+        ...this.listeners.directives(hasTls),
+        ...when(hasTls, certificateDirective(certificates)),
+      ],
+      httpsPort: redirects ? httpsPortOf(settings) : null,
+      file(extension, text) {
+        const name = `${hash('sha256', text).slice(0, 32)}.${extension}`
+        files.set(name, text)
+        return join(paths.files, name)
+      },
+    }
+    const locations = resolveLocations(site)
+    const statements = serverDirectives(site, context)
+    const definitions = [...definitionsOf(statements).values()]
+    const refusedAliases = namesOf(id, site).flatMap((name, at) => {
+      const fault = faults[at]
+      return fault ? condition('alias-refused', fault, [name]) : []
+    })
+    return {
+      site,
+      names,
+      server: printServer(statements, certificates),
+      definitions,
+      files,
+      poolUses: locations.flatMap(each => (each.pool ? poolUseOf(each, context) : [])),
+      hasCache: locations.some(usesCache),
+      hasOwnVariables: definitions.length > 0 || contains(statements, 'auth_request'),
+      problems: [...refusedAliases, ...this.#problemsOf(locations, hasTls)],
+    }
+  }
+
+  /** @throws Error if no visitor could reach the site */
+  #requireSockets(hasTls: boolean, redirects: boolean): void {
+    const { http, https } = this.listeners
+    if (!this.gateway.neighbours.includesSites)
+      throw new Error(`add "include ${SITES_INCLUDE};" at the end of nginx's http block`)
+    const usable = [...when(hasTls, https), ...when(!redirects, http)]
+    if (usable.every(({ sockets }) => sockets.length === 0)) throw new Error(usable[0]?.problem)
+  }
+
+  /** What the host lacks for a site that is served all the same. */
+  #problemsOf(locations: readonly ResolvedLocation[], hasTls: boolean): Condition[] {
+    const { listeners } = this
+    const ports = [listeners.http, ...when(hasTls, listeners.https)]
+    const grpc = locations.some(each => moduleOf(each) === 'grpc') && listeners.grpcProblem(hasTls)
+    const problems = [
+      ...ports.map(({ problem }) => problem && condition('port-unavailable', problem)),
+      ...locations.map(({ directory }) => directory && this.#directoryProblem(directory)),
+      grpc && condition('grpc-unavailable', grpc),
+    ]
+    return problems.flatMap(problem => problem || [])
+  }
+
+  #directoryProblem(directory: string): Condition | null {
+    const { host, settings } = this.gateway
+    const fault = host.directories[directory]
+    if (fault === undefined) return null
+    if (fault === 'missing')
+      return condition('directory-missing', `the directory ${directory} does not exist`, [
+        directory,
+      ])
+    const roots = settings.roots.join(' or ') || 'any root'
+    const message = `the directory ${directory} is not below ${roots}: move it, or change the setting sites.roots`
+    return condition('directory-forbidden', message, [directory])
+  }
+}
+
+function argumentsByName(directives: Neighbours['http']): Map<string, string[]> {
+  const byName = new Map<string, string[]>()
+  for (const { name, args } of directives) {
+    const all = byName.get(name) ?? []
+    for (const argument of args) all.push(argument)
+    byName.set(name, all)
+  }
+  return byName
+}

@@ -1,0 +1,71 @@
+/** The headers that the backends get. */
+import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
+import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import type { SiteLocation } from '../../../model/sites/parts.ts'
+import type { SiteScope } from './context.ts'
+import { type Module, moduleOf } from './protocols.ts'
+
+export type Header = readonly [name: string, value: Value]
+
+/** nginx sends no header with an empty value. */
+export const REMOVED = verbatim('')
+
+/** Frameworks build links from these, so one visitor could put false links into a stored page. */
+const NOT_IN_CACHE_KEY = ['Forwarded', 'X-Forwarded-Port', 'X-Forwarded-Prefix']
+
+/** The last value of each name wins, in whichever case it is written. */
+export function setHeaders(module: Module, headers: readonly Header[]): Statements {
+  const byName = new Map(headers.map(header => [header[0].toLowerCase(), header]))
+  return [...byName.values()].map(([name, value]) =>
+    directive(`${module}_set_header`, verbatim(name), value),
+  )
+}
+
+export function requestHeaders(location: SiteLocation, scope: SiteScope): Statements {
+  const { strip, path = '', cache } = location
+  const module = moduleOf(location)
+  const own = Object.entries(location.requestHeaders ?? {})
+  const hasOwnHost = own.some(([name]) => name.toLowerCase() === 'host')
+  return setHeaders(module, [
+    ['Host', variable('raft_pool_host')],
+    ['X-Forwarded-Host', variable('raft_pool_host')],
+    ...when(module === 'proxy', ...upgradeHeaders(hasOwnHost)),
+    ['X-Real-IP', variable('remote_addr')],
+    ['X-Forwarded-For', variable('proxy_add_x_forwarded_for')],
+    ['X-Forwarded-Proto', variable('raft_scheme')],
+    ...when(cache, ...NOT_IN_CACHE_KEY).map((name): Header => [name, REMOVED]),
+    ...when<Header>(strip && path, ['X-Forwarded-Prefix', text(encodeURI(path))]),
+    ...identityHeaders(location, scope),
+    ...own.map(([name, value]): Header => [name, text(value)]),
+  ])
+}
+
+/** As in pool.conf, reading `$raft_pool_host` sets the faster variables. */
+function upgradeHeaders(hasOwnHost: boolean): Header[] {
+  return [
+    ['Connection', variable(hasOwnHost ? 'raft_pool_conn' : 'rn_wc')],
+    ['Upgrade', variable(hasOwnHost ? 'raft_upgrade' : 'rn_wu')],
+  ]
+}
+
+/** A header from the response of the access service, by its position in `service.headers`. */
+export function identityVariable(at: number): Value {
+  return variable(`rn_a${at}`)
+}
+
+/** Who the visitor is. A path that asks no service must not let the visitor send these headers either. */
+function identityHeaders({ access }: SiteLocation, { locations }: SiteScope): Header[] {
+  const ofSite = locations.flatMap(each => [
+    ...(each.access?.service?.headers ?? []),
+    ...when(each.access?.users, 'X-Forwarded-User'),
+  ])
+  return [
+    ...ofSite.filter(name => !/^authorization$/i.test(name)).map((name): Header => [name, REMOVED]),
+    ...when<Header>(
+      access?.users,
+      ['Authorization', REMOVED],
+      ['X-Forwarded-User', variable('remote_user')],
+    ),
+    ...(access?.service?.headers ?? []).map((name, at): Header => [name, identityVariable(at)]),
+  ]
+}

@@ -1,0 +1,82 @@
+/** The directives that a location inherits from its server. A location repeats a group of them only if its own differ. */
+import { isDeepStrictEqual } from 'node:util'
+import { directive, type Statements } from '../../../compiler/output/directives.ts'
+import { verbatim } from '../../../compiler/output/values.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { accessDirectives } from './access.ts'
+import { signInErrorPage } from './access-service.ts'
+import { backendTls } from './backend-tls.ts'
+import { compression } from './compression.ts'
+import type { SiteScope } from './context.ts'
+import { moduleOf } from './protocols.ts'
+import { timeouts } from './proxy.ts'
+import { requestHeaders } from './request-headers.ts'
+import { hiddenResponseHeaders, responseHeaders } from './response-headers.ts'
+
+/** A location for which `render` gives nothing inherits the server's directives. So a default must be written out. */
+interface Group {
+  readonly render: (location: ResolvedLocation, scope: SiteScope) => Statements
+  /** Only locations with a pool get it. */
+  readonly needsPool?: true
+  /** Each location that reads these has its own complete group, so the server can have that of any. Default: of the site itself. */
+  readonly isShared?: true
+}
+
+const GROUPS: readonly Group[] = [
+  { render: bodySize },
+  { render: compression },
+  { render: timeouts, needsPool: true, isShared: true },
+  { render: requestHeaders, needsPool: true, isShared: true },
+  { render: backendTls, needsPool: true, isShared: true },
+  { render: hiddenResponseHeaders, needsPool: true },
+  { render: responseHeaders },
+]
+
+export class Settings {
+  readonly #scope: SiteScope
+  /** in the order of `GROUPS` */
+  readonly #inherited: readonly Statements[]
+
+  constructor(scope: SiteScope) {
+    this.#scope = scope
+    this.#inherited = GROUPS.map(group => this.#forServer(group))
+  }
+
+  get ofServer(): Statements {
+    return this.#inherited.flat()
+  }
+
+  of(location: ResolvedLocation): Statements {
+    const outer = this.#scope.locations[0].access
+    const differing = GROUPS.flatMap((group, at) => {
+      const own = this.#render(group, location)
+      return isDeepStrictEqual(own, this.#inherited[at]) ? [] : own
+    })
+    return [
+      ...(location.access === outer ? [] : accessDirectives(location.access, outer, this.#scope)),
+      ...signInErrorPage(location),
+      ...differing,
+    ]
+  }
+
+  #forServer(group: Group): Statements {
+    const { locations } = this.#scope
+    for (const location of group.isShared ? locations : [locations[0]]) {
+      const statements = this.#render(group, location)
+      if (statements.length > 0) return statements
+    }
+    return []
+  }
+
+  #render({ render, needsPool }: Group, location: ResolvedLocation): Statements {
+    return needsPool && location.pool === undefined ? [] : render(location, this.#scope)
+  }
+}
+
+export function bodySizeOf(location: ResolvedLocation): string {
+  return location.bodySize ?? (moduleOf(location) === 'grpc' ? '0' : '100m')
+}
+
+function bodySize(location: ResolvedLocation): Statements {
+  return [directive('client_max_body_size', verbatim(bodySizeOf(location)))]
+}

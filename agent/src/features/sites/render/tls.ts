@@ -1,0 +1,48 @@
+/** TLS between visitors and a site. */
+import {
+  type Directive,
+  directive,
+  entry,
+  ifBlock,
+  include,
+  map,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { template, text, type Value, variable } from '../../../compiler/output/values.ts'
+import { COMPILED_LINK } from '../../../model/rules/compiled.ts'
+import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
+import { type SiteContext, snippet } from './context.ts'
+
+export const REJECT_HANDSHAKE = directive('ssl_reject_handshake', 'on')
+
+/** @param folder in the generation's `certificates/`; missing: nginx chooses by the name that the client sends */
+export function certificateDirective(folder: string | undefined): Directive {
+  if (folder === undefined) return snippet('certificates')
+  return include(`${COMPILED_LINK}/certificates/${folder}/*.conf`)
+}
+
+export function tlsVersions(inherited: SiteContext['inherited']): Statements {
+  return when(!inherited.has('ssl_protocols'), directive('ssl_protocols', 'TLSv1.2', 'TLSv1.3'))
+}
+
+/** What follows the host in a URL. Behind forwarded ports, it names a port only if the visitor has. */
+export function httpsPortOf(ports: Ports): Value {
+  const port = text(`:${ports.https}`)
+  if (isForwarded(ports))
+    return variable('rn_sp', [map('$http_host', 'rn_sp', [entry('~:[0-9]+$', port)])])
+  return ports.https === 443 ? text('') : port
+}
+
+export function httpsRedirect({ httpsPort }: SiteContext): Statements {
+  if (httpsPort === null) return []
+  return [
+    ifBlock(
+      ['$raft_scheme', '=', 'http'],
+      [
+        directive('rewrite', '^(/\\.well-known/acme-challenge/.*)', '$1', 'last'),
+        directive('return', 308, template`https://$host${httpsPort}$request_uri`),
+      ],
+    ),
+  ]
+}

@@ -1,0 +1,45 @@
+/** Generated nginx configuration as data. compiler/output has the functions that build it, and the printer. */
+
+export type Statement = Directive | Rows | Comment | Slot
+export type Statements = readonly Statement[]
+
+export interface Directive {
+  readonly type: 'directive'
+  /** In a `map` or a `geo`, the key. */
+  readonly name: string
+  /** as nginx is to read them: without quotes or escapes */
+  readonly args: readonly string[]
+  /** missing: it ends with `;` */
+  readonly block?: Statements
+  /** what its arguments need */
+  readonly definitions?: readonly Definition[]
+}
+
+/** The body of a table. It may be huge, so a row is no object of its own. */
+export interface Rows {
+  readonly type: 'rows'
+  /** Called each time the table is printed. */
+  readonly pairs: () => Iterable<readonly [key: string, value: string]>
+  readonly perLine: number
+}
+
+export interface Comment {
+  readonly type: 'comment'
+  /** none: an empty line */
+  readonly lines: readonly string[]
+}
+
+/** Where other kinds of rule may add directives to a site. They change with each generation, and the site does not. */
+export interface Slot {
+  readonly type: 'slot'
+  readonly key: SlotKey
+}
+
+/** `site NAME`: in the site's server, before the rules run. `pool NAME`: in a location that may skip pool-choice.conf. */
+export type SlotKey = `${'site' | 'pool'} ${string}`
+
+/** Directives at http level, such as a `map`. They are printed once, and only if an argument uses them. */
+export interface Definition {
+  readonly name: string
+  readonly statements: Statements
+}
