@@ -2,7 +2,7 @@
 import { thousands } from '../../src/lib/thousands.ts'
 import type { SiteStatus } from '../../src/model/sites/api-types.ts'
 import type { SiteCertificate } from '../../src/model/sites/certificate.ts'
-import { faultyOf, gatewayCount } from '../../src/model/sites/gateway-count.ts'
+import { siteVerdict } from '../../src/model/sites/gateways.ts'
 import type { TrafficRow } from '../../src/model/traffic/api-types.ts'
 import { type Condition, type Tone, worstOf } from '../lib/condition.ts'
 import { plural } from '../lib/format.ts'
@@ -52,8 +52,9 @@ export function certificateCondition({
 
 export function gatewaysCondition(gateways: SiteStatus['gateways']): Condition {
   const { serving } = gateways
-  const tone = serving === 0 ? 'bad' : faultyOf(gateways).length > 0 ? 'warn' : 'good'
-  return { tone, text: `${thousands(serving)} of ${thousands(gatewayCount(gateways))} serve it` }
+  const { result, total } = siteVerdict(gateways)
+  const tone = serving === 0 ? 'bad' : result === 'active' ? 'good' : 'warn'
+  return { tone, text: `${thousands(serving)} of ${thousands(total)} serve it` }
 }
 
 /** Counts the servers of all the site's pools together. It is red if any one pool has no healthy server, however good the sum looks. */

@@ -2,7 +2,7 @@
 
 import type { JSX } from 'preact'
 import type { SiteChanged, SiteInfo, SitePut } from '../../src/model/sites/api-types.ts'
-import { lackingNames } from '../../src/model/sites/gateway-count.ts'
+import { behindOf, namesBehind } from '../../src/model/sites/gateways.ts'
 import { Slip } from '../forms/faults.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
@@ -30,7 +30,7 @@ export function putSite(name: string, json: SitePut, signal?: AbortSignal): Prom
 export function outcomeOf(done: string, { lacking }: SiteChanged): string {
   const [first] = lacking
   if (first === undefined) return done
-  return `${done}, but not yet on ${lackingNames(lacking)}: ${first.detail}`
+  return `${done}, but not yet on ${namesBehind(lacking.map(behindOf))}: ${first.detail}`
 }
 
 export function newSite(): void {

@@ -22,10 +22,10 @@ import { checkRoom, NoRoom, URGENT_CHANGES_MAX } from '../plan/room.ts'
 import { BadRule, kindNamed, parseId } from '../plan/validation.ts'
 import { actionOf, type Planned, summaryOf, type Wording } from './change-text.ts'
 import { confirmChanges } from './confirm.ts'
-import { reportAndConfirm } from './everywhere.ts'
 import { groupWarnings, refuseWidening } from './group-guards.ts'
 import { listRules, type Query, rulePage } from './list-rules.ts'
 import { sendChanges } from './send.ts'
+import { reportAndConfirm } from './verdict-text.ts'
 
 /** For more changes, all rules of their kind are read. */
 const SINGLE_READS_MAX = 20

@@ -1,19 +1,33 @@
 /** After a change of rules, a command waits until the change is active on the gateways. */
 
 import type { Context } from '../../cli/context.ts'
-import type { RuleChange } from '../../model/rules/api-types.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { IMPORT_MS, POLICIES, type Policy, withTimeout } from '../../model/gateways/policies.ts'
+import type { FleetRules } from '../../model/gateways/report.ts'
+import type { RuleChange, RuleList } from '../../model/rules/api-types.ts'
 import {
   GATEWAY_KIND,
+  GROUP_KIND,
   isMembershipKind,
   type Labels,
   type RuleVersion,
   selects,
 } from '../../model/rules/groups.ts'
-import { type Counting, confirmEverywhere } from './everywhere.ts'
-import { confirmRegrouped, confirmReloaded } from './gateways.ts'
-import { awaitReloads, lackOf, type Mode, notInForce, unknownArrival } from './in-force.ts'
+import { confirmFiles } from './findings.ts'
 import { listRules, rulePage } from './list-rules.ts'
+import { ownProblem, ownReport } from './own-gateway.ts'
 import { STEP_CHANGES_MAX } from './send.ts'
+import {
+  type Counting,
+  gatewayLines,
+  NOT_EVERYWHERE,
+  NOT_ON_EVERY_GATEWAY,
+  printWarnings,
+  reportCount,
+  unreachableWarnings,
+  unsettled,
+} from './verdict-text.ts'
+import { awaitVerdict, type Change, memberReports, type Outcome, QUICK_MS } from './wait.ts'
 
 /** Waits until the gateways run the changes, and fails if they do not. @param versions of their rules, before and after */
 export async function confirmChanges(
@@ -22,23 +36,108 @@ export async function confirmChanges(
   hasWritten: boolean,
   versions: readonly RuleVersion[],
 ): Promise<void> {
-  const mode = changes.length > STEP_CHANGES_MAX ? 'import' : hasWritten ? 'written' : undefined
-  const hasEdges = await confirm(context, hasWritten, mode, versions)
+  const isImport = changes.length > STEP_CHANGES_MAX
+  const inFiles = changes.filter(({ kind }) =>
+    context.ruleKinds.some(({ name, needsReload }) => needsReload && name === kind),
+  )
+  const change = { versions, isLastWriteOnly: hasWritten && !isImport }
+  const { hasEdges } = await confirmOnMembers(context, change, { hasWritten, isImport })
+  const checkFiles = () => confirmFiles(context, inFiles, versions)
   const regroups = async () =>
     changes.some(({ kind }) => isMembershipKind(kind)) && hasLimitedFiles(context)
-  const checkMembers = () => confirmReloaded(context, changes, versions)
   if (!hasEdges) {
-    await checkMembers()
+    await checkFiles()
     if (await regroups()) await confirmRegrouped(context, changes)
     return
   }
-  const changesFiles = context.ruleKinds.some(
-    ({ name, needsReload }) => needsReload && changes.some(({ kind }) => kind === name),
-  )
-  const needsReload = changesFiles || (await regroups())
+  const needsReload = inFiles.length > 0 || (await regroups())
   const nodes = await regroupedBy(context, changes, versions)
-  const needs = changesFiles ? 'members' : undefined
-  await confirmEverywhere(context, { versions, nodes, mode, needsReload, needs }, checkMembers)
+  const policy = withTimeout(
+    inFiles.length > 0 ? POLICIES.rulesInFiles : POLICIES.rules,
+    isImport ? IMPORT_MS : 0,
+  )
+  await confirmWithEdges(context, { ...change, nodes, needsReload }, policy, checkFiles)
+}
+
+/** Prints the warnings. In a cluster without edges it also waits for the members, and fails if one stays behind. */
+async function confirmOnMembers(
+  context: Context,
+  change: Change,
+  { hasWritten, isImport }: { readonly hasWritten: boolean; readonly isImport: boolean },
+): Promise<{ readonly hasEdges: boolean }> {
+  const warnings: string[] = []
+  const warnOfError = (error: unknown): null => {
+    warnings.push(`stored, but the gateways cannot be asked: ${messageOf(error)}`)
+    return null
+  }
+  // The rules are stored, so the command has succeeded whatever these requests do.
+  const [reports, list] = await Promise.all([
+    memberReports(context, isImport ? context.client.timeoutMs : QUICK_MS).catch(warnOfError),
+    hasWritten && !context.json ? rulePage(context, { limit: '0' }).catch(() => null) : null,
+  ])
+  const hasEdges = reports?.first.hasEdges === true
+  const policy = withTimeout(POLICIES.rules, isImport ? IMPORT_MS : 0)
+  const outcome = reports && !hasEdges ? await awaitVerdict(context, change, policy, reports) : null
+  const fleet = outcome?.fleet ?? reports?.first
+  if (list !== null && !outcome?.failures.length)
+    warnings.unshift(...ownWarnings(fleet, change.versions ?? [], list))
+  if (outcome !== null) warnings.push(...unreachableWarnings(outcome))
+  if (!hasWritten && !isImport) warnings.push(...rolloutWarnings(fleet))
+  if (!context.json) printWarnings(context, warnings)
+  if (outcome !== null) requireMembers(outcome)
+  return { hasEdges }
+}
+
+/** For a cluster without edges. @throws CommandError unless the verdict is `active` */
+export function requireMembers({ failures, fleet }: Outcome): void {
+  if (failures.length === 0) return
+  const failing = new Set(failures.flatMap(({ nodes }) => nodes))
+  const hasMemory = fleet.gateways.some(({ node, rules }) => failing.has(node) && rules?.hasMemory)
+  const title = hasMemory
+    ? NOT_EVERYWHERE
+    : 'stored, but not in force where nginx has no shared memory:'
+  throw unsettled(title, ...gatewayLines(failures))
+}
+
+/** Waits for members and edges, and prints their count. @param check a last one, before it says that all is well */
+export async function confirmWithEdges(
+  context: Counting,
+  change: Change,
+  policy: Policy,
+  check?: () => Promise<void>,
+): Promise<void> {
+  const outcome = await awaitVerdict(context, change, policy).catch((error: unknown) => {
+    throw unsettled(`stored, but the edges cannot be asked: ${messageOf(error)}`)
+  })
+  await reportCount(context, outcome, check)
+}
+
+function ownWarnings(
+  fleet: FleetRules | undefined,
+  versions: readonly RuleVersion[],
+  { nginx }: RuleList,
+): string[] {
+  const own = ownReport(fleet, versions)
+  const isElsewhere = own === null ? versions.some(rule => rule?.group) : own.withoutNginx
+  const problem = isElsewhere ? '' : ownProblem(own, nginx)
+  return problem === '' ? [] : [`stored, but this agent's nginx lacks rules: ${problem}`]
+}
+
+/** Whoever applies an earlier file again, and reads "unchanged", must not think that this has ended the rollout. */
+function rolloutWarnings(fleet: FleetRules | undefined): string[] {
+  if (fleet?.rollout === undefined) return []
+  return [
+    `rollout ${fleet.rollout} goes on with its staged change; "raft-nginx rollout abort" ends it`,
+  ]
+}
+
+/** Fails unless the members have reloaded for the sites that they have gained or lost. */
+async function confirmRegrouped(context: Context, changes: readonly RuleChange[]): Promise<void> {
+  const labelled = changes.flatMap(({ kind, id }) => (kind === GATEWAY_KIND ? id : []))
+  const nodes = changes.some(({ kind }) => kind === GROUP_KIND) ? undefined : new Set(labelled)
+  const change = { nodes, needsReload: true, isLastWriteOnly: true }
+  const { failures } = await awaitVerdict(context, change, POLICIES.regrouping)
+  if (failures.length > 0) throw unsettled(NOT_ON_EVERY_GATEWAY, ...gatewayLines(failures))
 }
 
 /** The gateways that a change of labels and groups concerns. Undefined: it changes other rules too. */
@@ -64,27 +163,4 @@ async function hasLimitedFiles(context: Context): Promise<boolean> {
   const kinds = context.ruleKinds.filter(({ needsReload }) => needsReload)
   const rules = await Promise.all(kinds.map(({ name }) => listRules(context, { kind: name })))
   return rules.flat().some(({ rule }) => rule.group !== undefined)
-}
-
-/** Fails unless the gateways run the stored rules. Warns if the agent's nginx cannot apply them. @returns `Arrival.hasEdges` */
-async function confirm(
-  context: Context,
-  hasWritten: boolean,
-  mode: Mode | undefined,
-  versions: readonly RuleVersion[],
-): Promise<boolean> {
-  const warns = hasWritten && !context.json
-  // The rules are stored, so the command has succeeded whatever these requests do.
-  const [arrival, list] = await Promise.all([
-    awaitReloads(context, mode, versions).catch(unknownArrival),
-    warns ? rulePage(context, { limit: '0' }).catch(() => null) : null,
-  ])
-  const { own, lacking, warnings } = arrival
-  const isElsewhere = own === null ? versions.some(rule => rule?.group) : own.withoutNginx
-  const lack = list === null || lacking.length > 0 || isElsewhere ? '' : lackOf(own, list.nginx)
-  const lines =
-    lack === '' ? warnings : [`stored, but this agent's nginx lacks rules: ${lack}`, ...warnings]
-  if (!context.json) for (const line of lines) context.stderr.write(`warning: ${line}\n`)
-  if (lacking.length > 0) throw notInForce(lacking)
-  return arrival.hasEdges === true
 }

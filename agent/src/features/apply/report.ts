@@ -1,11 +1,11 @@
 /** After the write: waits for the gateways, and says what was done and how the sites are doing. */
 
 import { confirmChanges } from '../../changes/cli/confirm.ts'
-import { reportAndConfirm } from '../../changes/cli/everywhere.ts'
+import { reportAndConfirm } from '../../changes/cli/verdict-text.ts'
 import { countOf, did, firstLines, LINES_MAX, reportChange } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'
 import type { SiteStatus } from '../../model/sites/api-types.ts'
-import { areAllOff, lackingNames } from '../../model/sites/gateway-count.ts'
+import { areAllOff, namesBehind, siteVerdict } from '../../model/sites/gateways.ts'
 import { poolsOf } from '../../model/sites/parts.ts'
 import { probe } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
@@ -14,7 +14,7 @@ import {
   awaitSites,
   deadPoolWarnings,
   partLines,
-  requireInForce,
+  requireActive,
 } from '../sites/commands.ts'
 import type { Difference } from './difference.ts'
 import type { Section } from './file/sections.ts'
@@ -85,7 +85,7 @@ export async function report(
   }
   if (context.preview) return reportChange(context, { summary, json })
   await reportAndConfirm(context, { summary, json }, async counting => {
-    requireInForce(sites.filter(site => !excused.includes(site)))
+    requireActive(sites.filter(site => !excused.includes(site)))
     await confirmRest(counting, outcome)
   })
 }
@@ -100,7 +100,7 @@ export function excusedSites(
 }
 
 function offWarning({ name, gateways }: SiteStatus): string {
-  return `all edges of the site ${name} are off: ${lackingNames(gateways.lacking)}`
+  return `all edges of the site ${name} are off: ${namesBehind(siteVerdict(gateways).behind)}`
 }
 
 /** Removed sites, and all that is no site. */

@@ -1,6 +1,7 @@
 /** Has a CA revoke a certificate (RFC 8555, 7.6), and stores the result. */
 import { X509Certificate } from 'node:crypto'
-import { setTimeout as sleep } from 'node:timers/promises'
+import { POLICIES } from '../../model/gateways/policies.ts'
+import { waitFor } from '../../platform/wait.ts'
 import { openAccount } from './accounts.ts'
 import { Acme } from './acme.ts'
 import { AcmeProblem } from './acme-problem.ts'
@@ -10,7 +11,6 @@ import { accountAt, REASON_CODES } from './replacing.ts'
 import { nextRetry } from './schedule.ts'
 import { type CaAddress, put, type Revocation } from './store.ts'
 
-const RELOAD_MS = 30_000
 const EDGES_MS = 5_000
 const POLL_MS = 500
 
@@ -46,26 +46,37 @@ async function awaitReplacement(
   { name, fingerprint }: Revocation,
 ): Promise<void> {
   const { store, signal } = orderer
-  for (const end = performance.now() + RELOAD_MS; ; await sleep(POLL_MS, undefined, { signal })) {
+  const read = async () => {
     const next = (await store.read()).certificates.get(name)?.issued?.fingerprint ?? ''
-    if (next === fingerprint) return
+    if (next === fingerprint) return { isReplaced: false, behind: undefined }
     const behind = (await orderer.reports()).find(
       ({ served, reload }) => served.includes(fingerprint) || (reload && !served.includes(next)),
     )
-    if (behind === undefined) return awaitEdges(orderer, name)
-    if (behind.reload === 'manual' || performance.now() > end) {
-      throw new Error(`${behind.node} still serves it: ${behind.problem ?? 'it is behind'}`)
-    }
+    return { isReplaced: true, behind }
   }
+  const { isReplaced, behind } = await waitFor({
+    first: await read(),
+    read,
+    waitMs: state =>
+      state.behind && state.behind.reload !== 'manual' ? POLICIES.certificates.timeoutMs : 0,
+    pollMs: POLL_MS,
+    signal,
+  })
+  if (behind !== undefined)
+    throw new Error(`${behind.node} still serves it: ${behind.problem ?? 'it is behind'}`)
+  if (isReplaced) await awaitEdges(orderer, name)
 }
 
 /** Only for a moment, and whatever they say: the key may be revoked because an edge was stolen. */
 async function awaitEdges({ edgeReports, signal }: Orderer, name: string): Promise<void> {
-  for (const end = performance.now() + EDGES_MS; performance.now() < end; ) {
-    const reports = await edgeReports()
-    if (!reports.some(each => isComing(each) && each.lacking?.includes(name))) return
-    await sleep(POLL_MS, undefined, { signal })
-  }
+  await waitFor({
+    first: await edgeReports(),
+    read: edgeReports,
+    waitMs: reports =>
+      reports.some(each => isComing(each) && each.lacking?.includes(name)) ? EDGES_MS : 0,
+    pollMs: POLL_MS,
+    signal,
+  })
 }
 
 /** @throws the first error, if no CA has revoked it */

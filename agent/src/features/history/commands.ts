@@ -1,7 +1,7 @@
 /** `raft-nginx log`, `diff`, `undo` and `rollback`. */
 import { InvalidArgumentError } from 'commander'
 import { confirmChanges } from '../../changes/cli/confirm.ts'
-import { reportAndConfirm } from '../../changes/cli/everywhere.ts'
+import { reportAndConfirm } from '../../changes/cli/verdict-text.ts'
 import { reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'

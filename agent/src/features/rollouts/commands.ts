@@ -1,7 +1,12 @@
 /** `raft-nginx rollout` */
 
 import { Argument } from 'commander'
-import { confirmEverywhere } from '../../changes/cli/everywhere.ts'
+import {
+  gatewayLines,
+  NOT_EVERYWHERE,
+  reportCount,
+  unsettled,
+} from '../../changes/cli/verdict-text.ts'
 import { reportChange } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
@@ -13,6 +18,7 @@ import {
   parseSeconds,
   printResult,
 } from '../../cli/context.ts'
+import { POLICIES } from '../../model/gateways/policies.ts'
 import {
   ABORT_PATH,
   DEFAULT_PATH,
@@ -22,7 +28,7 @@ import {
   STAGE_SECONDS,
 } from '../../model/rollouts/api-types.ts'
 import { defaultText } from '../../model/rollouts/words.ts'
-import { awaitGateways, follow, readRollouts, requireGone, unsettled } from './cli/follow.ts'
+import { awaitCompleted, follow, NO_AGENT, readRollouts, requireGone } from './cli/follow.ts'
 import { detailText, type Listed, stateText } from './cli/text.ts'
 
 export { addStagingOptions, stagedWrites } from './cli/staging.ts'
@@ -107,15 +113,14 @@ async function promote(context: Context, wanted: number | undefined, { all }: { 
     return reportChange(context, { summary: [`would take rollout ${id} to ${goal} gateways`] })
   }
   const rollout = await post(context, PROMOTE_PATH, { id, stage, all })
-  const isEverywhere = rollout.state === 'completed' && rollout.of === 'rules'
-  const lacking = isEverywhere
-    ? await awaitGateways(context, rollout, ({ rules }) => rules !== null)
-    : []
-  reportChange(context, { json: rollout, summary: [`rollout ${id}: ${stateText(rollout)}`] })
-  if (lacking === null)
-    await confirmEverywhere(context, { versions: [rollout], needsReload: rollout.needsReload })
-  else if (lacking.length > 0)
-    throw unsettled(['stored, but not in force everywhere:', ...lacking].join('\n'))
+  const report = { json: rollout, summary: [`rollout ${id}: ${stateText(rollout)}`] }
+  if (rollout.state !== 'completed' || rollout.of !== 'rules') return reportChange(context, report)
+  const outcome = await awaitCompleted(context, rollout, POLICIES.promotion)
+  reportChange(context, report)
+  if (outcome === null) throw unsettled(NOT_EVERYWHERE, NO_AGENT)
+  if (outcome.fleet.hasEdges) return reportCount(context, outcome)
+  if (outcome.result !== 'active')
+    throw unsettled(NOT_EVERYWHERE, ...gatewayLines(outcome.failures))
 }
 
 async function abort(context: Context, wanted: number | undefined): Promise<void> {

@@ -3,7 +3,7 @@
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
 import type { Json } from '../../lib/json-type.ts'
-import { siteConditionOf } from '../../model/gateways/older-agents.ts'
+import { reloadedIndex, siteConditionOf } from '../../model/gateways/older-agents.ts'
 import { isReason } from '../../model/gateways/reasons.ts'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
 import { hasApplied, hasReason, obstacleOf } from '../../model/gateways/state.ts'
@@ -103,7 +103,7 @@ export function conditionOf(
   const isWritten = (rules.written ?? 0) >= goal.index
   const fault = siteFaults(own, goal.sites).find(each => !known.has(each))
   if (goal.needsReload && isWritten && fault) return { kind: 'failed', why: fault }
-  const isLoaded = !goal.needsReload || (rules.reloaded ?? rules.compiled ?? 0) >= goal.index
+  const isLoaded = !goal.needsReload || (reloadedIndex(rules) ?? 0) >= goal.index
   if (isLoaded && hasApplied(rules, goal.index)) return { kind: 'running', ageMs: 0 }
   const kind = rules.problem !== '' || rules.fitted !== undefined ? 'stuck' : 'loading'
   const cause = rules.fitted === undefined ? obstacleOf(rules) : "nginx's memory is full"

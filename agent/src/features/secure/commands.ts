@@ -1,11 +1,12 @@
 /** `secure`, `secure list`, `secure close`, `secure open` */
-import { setTimeout as sleep } from 'node:timers/promises'
+
 import { did, reportChange } from '../../cli/changes.ts'
 import { jsonRequest } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
 import { CommandError, EXIT, failure } from '../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../cli/context.ts'
 import { OPENING_NAMES } from '../../platform/openings.ts'
+import { waitFor } from '../../platform/wait.ts'
 import {
   type ClusterOpenings,
   type MemberOpenings,
@@ -144,12 +145,13 @@ async function awaitMembers(
   context: Context,
   lags: (member: MemberOpenings) => boolean,
 ): Promise<ClusterOpenings> {
-  const deadline = performance.now() + context.client.timeoutMs
-  for (;;) {
-    const state = await fetchOpenings(context)
-    if (!state.members.some(lags) || performance.now() >= deadline) return state
-    await sleep(POLL_MS)
-  }
+  const read = () => fetchOpenings(context)
+  return waitFor({
+    first: await read(),
+    read,
+    waitMs: ({ members }) => (members.some(lags) ? context.client.timeoutMs : 0),
+    pollMs: POLL_MS,
+  })
 }
 
 /** The problems that only a change of settings solves. */

@@ -1,13 +1,13 @@
 /** After the leader has written a site, it waits a few seconds for the gateways before it responds. */
 
-import { setTimeout as pause } from 'node:timers/promises'
 import type { Request } from '../../http/route.ts'
-import { membersFor } from '../../model/rules/groups.ts'
+import { POLICIES } from '../../model/gateways/policies.ts'
 import type { SiteChanged, SiteInfo } from '../../model/sites/api-types.ts'
+import { siteGateways, siteVerdict } from '../../model/sites/gateways.ts'
 import type { Site, SiteSpec } from '../../model/sites/site.ts'
+import { waitFor } from '../../platform/wait.ts'
 import { serversOfPool } from '../pools/feature.ts'
 import type { Sites, Survey } from './sites.ts'
-import { gatewaysOf, patienceFor } from './status.ts'
 
 interface Written {
   readonly name: string
@@ -17,7 +17,6 @@ interface Written {
   readonly wait?: boolean | undefined
 }
 
-const WAIT_MS = 5_000
 const LOOKUP_MS = 2_000
 const POLL_MS = 75
 
@@ -29,33 +28,44 @@ export async function awaitActivation(
   probing: Promise<NonNullable<Survey['probes']>>,
 ): Promise<Pick<SiteChanged, 'site' | 'lacking' | 'hasEdges'>> {
   const startedAt = performance.now()
-  const waitedMs = (): number =>
-    wait && !api.closing.aborted ? performance.now() - startedAt : Infinity
-  const { index } = sites.book
+  const policy = POLICIES.siteWrite
+  const ifWaiting = (ms: number): number => (wait && !api.closing.aborted ? ms : 0)
+  const { index: writeIndex } = sites.book
   const { token } = head
   const probes = await probing
   // Gateways have no server for a host name until the checker has stored its addresses.
-  while (awaitsLookup(sites, probes) && waitedMs() < LOOKUP_MS) await pause(POLL_MS)
-  const inForce = sites.book.index
-  let survey: Survey = await sites.survey(token)
-  const order = { index: inForce, timeoutMs: WAIT_MS, token, signal: AbortSignal.timeout(WAIT_MS) }
+  await waitFor({
+    first: awaitsLookup(sites, probes),
+    read: async () => awaitsLookup(sites, probes),
+    waitMs: isAwaited => ifWaiting(isAwaited ? LOOKUP_MS : 0),
+    pollMs: POLL_MS,
+    startedAt,
+  })
+  const { index } = sites.book
+  const first = await sites.survey(token)
+  const { timeoutMs } = policy
+  const order = { index, timeoutMs, token, signal: AbortSignal.timeout(timeoutMs) }
   // The reports below tell how it has gone.
-  sites.orderReloads(survey, order).catch(() => {})
-  for (;;) {
+  sites.orderReloads(first, order).catch(() => {})
+
+  const progressIn = (survey: Survey) => {
     const site = spec && sites.infoOf(name, { ...survey, probes }, true)
-    const reloaded = site ? sites.goalOf(name, survey.stored).reloaded : index
-    const { lacking } = gatewaysOf(
-      name,
-      { reloaded, inForce },
-      membersFor(survey.members, [old, spec]),
-      membersFor(survey.edges, [old, spec]),
-    )
-    const isIssuing = site?.certificate.source === 'internal' && isPending(site)
-    if (waitedMs() >= (isIssuing ? WAIT_MS : patienceFor(lacking, WAIT_MS)))
-      return { site, lacking, ...(survey.edges.length > 0 && { hasEdges: true }) }
-    await pause(POLL_MS)
-    survey = await sites.survey(token)
+    const reloadIndex = site ? sites.targetOf(name, survey.stored).reloadIndex : writeIndex
+    const receipt = { site: name, index, reloadIndex, versions: [old, spec] }
+    const statuses = { gateways: survey.members, edges: survey.edges }
+    return { site, gateways: siteGateways(receipt, statuses) }
   }
+  const { site, gateways } = await waitFor({
+    first: progressIn(first),
+    read: () => sites.survey(token).then(progressIn),
+    waitMs(progress) {
+      const isIssuing = progress.site?.certificate.source === 'internal' && isPending(progress.site)
+      return ifWaiting(isIssuing ? timeoutMs : siteVerdict(progress.gateways, policy).waitMs)
+    },
+    pollMs: POLL_MS,
+    startedAt,
+  })
+  return { site, lacking: gateways.lacking, ...(gateways.hasEdges && { hasEdges: true }) }
 }
 
 /** Errors of the version before do not end the wait for the certificate. */

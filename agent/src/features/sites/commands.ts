@@ -12,19 +12,15 @@ import {
   type SiteList,
 } from '../../model/sites/api-types.ts'
 import { commandLine, settingLines } from '../../model/sites/command-words.ts'
-import { gatewayCount, lacksOf } from '../../model/sites/gateway-count.ts'
-import { awaitLacking, partLines, siteTable } from './cli/report.ts'
+import { siteVerdict } from '../../model/sites/gateways.ts'
+import { partLines, siteTable } from './cli/report.ts'
 import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'
+import { awaitGateways } from './cli/wait.ts'
 
 export { BadSite, planSite } from './changes.ts'
-export {
-  awaitRemoval,
-  awaitSites,
-  deadPoolWarnings,
-  partLines,
-  requireInForce,
-} from './cli/report.ts'
+export { deadPoolWarnings, partLines } from './cli/report.ts'
+export { awaitRemoval, awaitSites, requireActive } from './cli/wait.ts'
 export { scriptWarnings } from './script-warnings.ts'
 export { variableWarnings } from './variable-warnings.ts'
 
@@ -113,8 +109,9 @@ async function removeSite(
   ]
   if (!context.json && !isWarnedFirst) printWarnings(context, changed)
   reportChange(context, { summary: lines, json: changed })
-  const gateways = await awaitLacking(context, changed)
-  const count = activeLines(gatewayCount(gateways), lacksOf(gateways.lacking))
+  const gateways = await awaitGateways(context, changed)
+  const { total, behind } = siteVerdict(gateways)
+  const count = activeLines(total, behind)
   if (gateways.hasEdges && !context.json) context.stdout.write(`${count.join('\n')}\n`)
 }
 

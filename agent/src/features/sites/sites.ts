@@ -6,16 +6,17 @@
  *     GET /v1/sites ─► this file asks the gateways once for all sites ─► status.ts
  *
  * What must never happen: two sites have one name; a site loses a pool that it uses; a site's limit or maintenance meets a request
- * of another; a write is reported as in force while a gateway lacks it.
+ * of another; a write is reported as active while a gateway is behind.
  */
 
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
+import type { Target } from '../../model/gateways/progress.ts'
 import { hasApplied } from '../../model/gateways/state.ts'
-import { membersFor } from '../../model/rules/groups.ts'
 import type { SiteInfo, SiteStatus } from '../../model/sites/api-types.ts'
 import type { SiteCertificates } from '../../model/sites/certificate.ts'
+import { siteGateways } from '../../model/sites/gateways.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
 import { locationsOf, namesOf, pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
@@ -30,7 +31,7 @@ import {
 import { BadSite, indexOf, type Stored, specOf, storedPool, storedSite } from './changes.ts'
 import { SITE, versionOf } from './kind.ts'
 import { takeOverText } from './render/take-over.ts'
-import { errorProblems, type Goal, gatewaysOf, stateOf } from './status.ts'
+import { errorProblems, stateOf } from './status.ts'
 
 /** What is known at one moment. */
 export interface Survey {
@@ -115,19 +116,20 @@ export class Sites {
     await Promise.all(held.map(({ node }) => this.#gateways.compile(node, order)))
   }
 
-  goalOf(name: string, stored: Stored): Goal {
+  /** What a gateway must have reached to serve the site as it is stored. */
+  targetOf(name: string, stored: Stored): Target {
     const { rule, index = 0 } = stored('site').get(name) ?? {}
     const known = this.#reloads.get(name)
     return {
-      reloaded: known && known.site === rule ? known.index : index,
-      inForce: indexOf(name, stored),
+      site: name,
+      reloadIndex: known && known.site === rule ? known.index : index,
+      index: indexOf(name, stored),
     }
   }
 
   statusOf(name: string, site: Site, survey: Survey): SiteStatus {
     const { stored, members, edges } = survey
-    const ownMembers = membersFor(members, [site])
-    const ownEdges = membersFor(edges, [site])
+    const receipt = { ...this.targetOf(name, stored), versions: [site] }
     const parts = {
       pools: poolsOf(site).map(pool => ({
         name: pool,
@@ -139,8 +141,7 @@ export class Sites {
       })),
       certificate: this.certificates.stateOf(name, site),
       gateways: {
-        ...gatewaysOf(name, this.goalOf(name, stored), ownMembers, ownEdges),
-        ...(edges.length > 0 && { hasEdges: true as const }),
+        ...siteGateways(receipt, { gateways: members, edges }),
         ...(site.group && { group: site.group }),
       },
     }

@@ -3,7 +3,7 @@
  * translates in both directions, and is the only one that may look into a message. An older member or relay also drops the
  * codes from a newer report that it passes on, so every reader comes through here.
  */
-import type { SiteProblem } from '../rules/compiled.ts'
+import type { GatewayRules, SiteProblem } from '../rules/compiled.ts'
 import {
   CONDITION_LIMITS,
   type Condition,
@@ -32,6 +32,7 @@ export type SiteCondition = Condition & Pick<SiteProblem, 'sites' | 'isServed'>
 const SENTENCES: ReadonlyMap<Reason, string> = new Map([
   ['nginx-stopped', 'nginx is not running; it gets the newest files when it starts'],
   ['reload-pending', 'a reload follows shortly'],
+  ['change-pending', 'the change is on its way'],
   ['edge-offline', 'off, or cut off from the core; catches up when it is back'],
 ])
 /** The same for the beginning of a site's problem. */
@@ -67,6 +68,17 @@ export function conditionsOf({ conditions, waiting, problem }: StatusFields): re
     ...(problem ? [condition('unknown', problem)] : []),
     ...(waiting ? [waitingCondition(waiting)] : []),
   ]
+}
+
+/**
+ * The log index up to which nginx runs the sites, and all else that needs a reload. Null: not known, which never counts as reloaded.
+ * A report has no `reloaded` if its compiler is absent or does not tell it. The files that nginx runs are then the best evidence.
+ */
+export function reloadedIndex({
+  reloaded,
+  compiled,
+}: Pick<GatewayRules, 'reloaded' | 'compiled'>): number | null {
+  return reloaded ?? compiled
 }
 
 /** To send, for a gateway that gives no report. */

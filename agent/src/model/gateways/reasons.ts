@@ -34,6 +34,10 @@ export const REASONS = {
   'port-unavailable': 'problem',
   'grpc-unavailable': 'problem',
   'certificate-missing': 'problem',
+  // Concluded from the indexes of a report, by progress.ts.
+  'change-pending': 'waiting',
+  'memory-full': 'problem',
+  'stores-only': 'problem',
   // Of a gateway that gives no report.
   'agent-down': 'problem',
   'agent-too-old': 'problem',
@@ -112,6 +116,8 @@ export const RELOAD_MANUAL = condition(
   'reload-manual',
   'rules.reload is "manual": reload nginx, or run "raft-nginx rules compile"',
 )
+
+export const CHANGE_PENDING = condition('change-pending', 'the change is on its way')
 
 /** An edge that is not in the tree, or does not answer in time. */
 export const EDGE_OFFLINE = condition(

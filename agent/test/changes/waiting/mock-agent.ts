@@ -1,16 +1,16 @@
 /** An agent that accepts every write, and reports its gateways as a `State` says. For sites it uses the leader's own code. */
 import { awaitActivation } from '../../../src/features/sites/activation.ts'
 import type { Sites, Survey } from '../../../src/features/sites/sites.ts'
-import { gatewaysOf, stateOf } from '../../../src/features/sites/status.ts'
-import { membersFor } from '../../../src/model/rules/groups.ts'
+import { stateOf } from '../../../src/features/sites/status.ts'
 import type { SiteInfo } from '../../../src/model/sites/api-types.ts'
+import { siteGateways } from '../../../src/model/sites/gateways.ts'
 import type { Site, SiteSpec } from '../../../src/model/sites/site.ts'
 import type { Seen } from '../../cli/harness.ts'
 import { type Gateway, INDEX, type State } from './states.ts'
 
 const SITE = 'shop.example'
 const STORED_SITE = { redirect: 'https://a.example', tls: 'off', group: 'eu' } as SiteSpec
-const GOAL = { reloaded: INDEX, inForce: INDEX }
+const TARGET = { site: SITE, index: INDEX, reloadIndex: INDEX }
 const GROUP = { kind: 'group', id: 'eu', rule: { select: { region: 'eu' } }, index: 1 }
 
 export class MockAgent {
@@ -131,13 +131,12 @@ export class MockAgent {
 
   #site(): SiteInfo {
     const { members, edges } = this.#survey()
-    const versions = [STORED_SITE]
+    const receipt = { ...TARGET, versions: [STORED_SITE] }
     const parts = {
       pools: [],
       certificate: { state: 'off', source: 'off', summary: 'none' },
       gateways: {
-        ...gatewaysOf(SITE, GOAL, membersFor(members, versions), membersFor(edges, versions)),
-        ...(edges.length > 0 && { hasEdges: true }),
+        ...siteGateways(receipt, { gateways: members, edges }),
         group: 'eu',
       },
     } as unknown as SiteInfo
@@ -151,7 +150,7 @@ export class MockAgent {
       survey: async () => this.#survey(),
       orderReloads: async () => {},
       infoOf: () => this.#site(),
-      goalOf: () => GOAL,
+      targetOf: () => TARGET,
     } as unknown as Sites
     const request = { api: { closing: { aborted: false } }, head: { token: null } } as never
     const written = { name: SITE, spec, old: STORED_SITE as Site }

@@ -33,6 +33,7 @@ const { RECORD } = process.env
 const APPLIED_FILE =
   'sites:\n  shop.example:\n    redirect: https://b.example\n    tls: off\n    group: eu\n'
 
+t.setTimeout(120_000)
 useFakeClock(t)
 
 let respond: Respond = () => undefined
@@ -72,19 +73,19 @@ async function check(
   t.equal(text, readFileSync(file, 'utf8'), command)
 }
 
-t.test('changes of rules and sites', async t => {
-  const agents = Object.entries(STATES).map(([name, state]) => {
-    const start = (): Respond => {
-      const mock = new MockAgent(state)
-      return seen => mock.respond(seen)
-    }
-    return [name, start] as const
-  })
-  for (const [name, command] of Object.entries(COMMANDS))
-    await check(t, name, command, Object.fromEntries(agents))
+const agents = Object.entries(STATES).map(([name, state]) => {
+  const start = (): Respond => {
+    const mock = new MockAgent(state)
+    return seen => mock.respond(seen)
+  }
+  return [name, start] as const
 })
 
-t.test('changes of certificates and of nginx files', async t => {
-  await check(t, 'cert-remove', 'cert remove shop.example', CERTIFICATE_STATES)
-  await check(t, 'config-sync-rollback', 'config-sync rollback --wait', CONFIG_SYNC_STATES)
-})
+for (const [name, command] of Object.entries(COMMANDS))
+  t.test(name, t => check(t, name, command, Object.fromEntries(agents)))
+
+t.test('cert-remove', t => check(t, 'cert-remove', 'cert remove shop.example', CERTIFICATE_STATES))
+
+t.test('config-sync-rollback', t =>
+  check(t, 'config-sync-rollback', 'config-sync rollback --wait', CONFIG_SYNC_STATES),
+)

@@ -117,6 +117,11 @@ export const STATES: Readonly<Record<string, State>> = {
   'the agent is 1.1.0': () => [],
   'edge active': () => [N1, edge('n2', ACTIVE)],
   'edge off': () => [N1, edge('n2', OFF)],
+  'edge off after it had the change, another slow': seconds => [
+    N1,
+    edge('n2', seconds < 1 ? ACTIVE : OFF),
+    edge('n3', seconds < 2 ? BEHIND : ACTIVE),
+  ],
   'all edges off': () => [member('n1', NO_NGINX), edge('n2', OFF)],
   'edge behind': () => [N1, edge('n2', BEHIND)],
   'edge with compiler missing': () => [N1, edge('n2', NO_COMPILER)],

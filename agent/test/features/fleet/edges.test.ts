@@ -1,20 +1,22 @@
 /** What operators see of 1,000 edges. */
 import t from 'tap'
-import { type Change, hasFailed, tallyOf } from '../../../src/changes/cli/everywhere.ts'
 import { excusedSites } from '../../../src/features/apply/report.ts'
 import { detailLines, edgeLines } from '../../../src/features/fleet/cli/edges-text.ts'
 import { Attendance } from '../../../src/features/rollouts/attendance.ts'
 import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
-import { requireInForce } from '../../../src/features/sites/cli/report.ts'
-import { gatewaysOf, lackLines, stateOf } from '../../../src/features/sites/status.ts'
+import { requireActive } from '../../../src/features/sites/cli/wait.ts'
+import { stateOf } from '../../../src/features/sites/status.ts'
+import { POLICIES, type Policy } from '../../../src/model/gateways/policies.ts'
 import { activeLines, EDGE_IS_OFF } from '../../../src/model/gateways/progress-text.ts'
 import { STOPPED } from '../../../src/model/gateways/state.ts'
+import { type Receipt, verdict } from '../../../src/model/gateways/verdict.ts'
 import type { SiteStatus } from '../../../src/model/sites/api-types.ts'
-import { gatewayCount } from '../../../src/model/sites/gateway-count.ts'
+import { causeLines, siteGateways, siteVerdict } from '../../../src/model/sites/gateways.ts'
 import type { Site } from '../../../src/model/sites/site.ts'
 import { NAMES, thousandEdges } from './thousand.ts'
 
 const { off, states, member } = thousandEdges()
+const SHOP = { site: 'shop.example', index: 7, reloadIndex: 7 }
 const NGINX_DOWN = {
   status: { nginx: 'down' },
   rules: { isExpected: false, waiting: STOPPED },
@@ -41,19 +43,27 @@ t.test(
   'a command counts the gateways that its change concerns, and names those that lack it',
   async t => {
     const fleet = { node: 'node0', index: 7, gateways: [], edges }
-    const said = (change: Change) => {
-      const { total, lags } = tallyOf(fleet, change, 0)
+    const said = (change: Partial<Receipt>, policy: Policy = POLICIES.rules) => {
+      const patient = { ...policy, timeoutMs: 10_000 }
+      const { result, total, behind, failures, waitMs } = verdict(
+        { index: 7, ...change },
+        fleet,
+        patient,
+      )
       return {
-        lines: activeLines(total, lags),
-        waits: lags.some(lag => lag.isWorthWaiting),
-        fails: hasFailed({ total, lags }),
+        lines: activeLines(total, [...new Set([...failures, ...behind])]),
+        waits: waitMs > 0,
+        fails: result !== 'active',
       }
     }
     t.equal(edges.length, 5, 'equal reports are one')
     const lines = ['in force on 498 of 500', `  e017, e204: ${EDGE_IS_OFF}`]
     t.strictSame(said({ versions: [{ group: 'eu' }] }), { lines, waits: false, fails: false })
-    t.match(said({ versions: [{ group: 'eu' }], needs: 'all' }), { waits: false, fails: true })
-    t.match(said({ versions: [{ group: 'eu' }], needs: 'members' }), { fails: false })
+    t.match(said({ versions: [{ group: 'eu' }] }, POLICIES.withdrawal), {
+      waits: false,
+      fails: true,
+    })
+    t.match(said({ versions: [{ group: 'eu' }] }, POLICIES.rulesInFiles), { fails: false })
     t.match(said({ versions: [], nodes: new Set(['e017', 'e204']) }), {
       lines: ['in force on 0 of 2'],
       fails: true,
@@ -64,11 +74,6 @@ t.test(
       fails: true,
     })
     t.strictSame(said({ versions: [], nodes: new Set(['e001']) }).lines, ['in force on 1 of 1'])
-    const arrived = new Set<string>()
-    tallyOf(fleet, { versions: [] }, 0, arrived)
-    const silent = { ...fleet, edges: [{ nodes: NAMES, rules: null, failure: 'off' }] }
-    const [lag] = tallyOf(silent, { versions: [] }, 0, arrived).lags
-    t.equal(lag?.nodes.length, 4, 'an edge that had the change still counts when it is silent')
   },
 )
 
@@ -85,10 +90,12 @@ t.test(
       9: 'and 920 more',
     })
     const gone = [{ nodes: NAMES, rules: null, failure: 'off' }]
-    const gateways = gatewaysOf('shop.example', { reloaded: 7, inForce: 7 }, [], gone)
-    t.strictSame([gateways.lacking.length, gatewayCount(gateways)], [5, 1_000])
-    t.strictSame(lackLines(gateways.lacking), ['e000, e001, e002, e003, e004 and 995 more: off'])
-    t.equal(gatewaysOf('shop.example', { reloaded: 7, inForce: 7 }, [], edges).serving, 996)
+    const gateways = siteGateways(SHOP, { gateways: [], edges: gone })
+    t.strictSame([gateways.lacking.length, siteVerdict(gateways).total], [5, 1_000])
+    t.strictSame(causeLines(siteVerdict(gateways).behind), [
+      'e000, e001, e002, e003, e004 and 995 more: off',
+    ])
+    t.equal(siteGateways(SHOP, { gateways: [], edges }).serving, 996)
   },
 )
 
@@ -98,10 +105,7 @@ t.test('edges that are off count against a site only if no gateway serves it', a
       ...each,
       nodes: each.nodes.filter(node => names.includes(node)),
     }))
-    const gateways = {
-      ...gatewaysOf('a.example', { reloaded: 7, inForce: 7 }, [], own),
-      hasEdges: true,
-    }
+    const gateways = siteGateways(SHOP, { gateways: [], edges: own })
     const parts = { pools: [], certificate: { state: 'off' }, gateways } as unknown as SiteStatus
     return { ...parts, name: names.join(), ...stateOf({} as Site, parts) }
   }
@@ -113,9 +117,9 @@ t.test('edges that are off count against a site only if no gateway serves it', a
   t.strictSame(excusedSites(sites, new Set()), [sites[1]], 'apply has not changed it')
   t.strictSame(excusedSites(sites, new Set(['e017'])), [])
   t.strictSame(excusedSites(sites.slice(1, 2), new Set()), [], 'the file is in force nowhere')
-  t.doesNotThrow(() => requireInForce(sites.slice(0, 1)))
-  t.throws(() => requireInForce(sites.slice(1, 2)), /in force on 0 of 1/)
-  t.throws(() => requireInForce(sites.slice(2)), /in force on 1 of 3/)
+  t.doesNotThrow(() => requireActive(sites.slice(0, 1)))
+  t.throws(() => requireActive(sites.slice(1, 2)), /in force on 0 of 1/)
+  t.throws(() => requireActive(sites.slice(2)), /in force on 1 of 3/)
 })
 
 t.test('status shows groups and outliers', async t => {

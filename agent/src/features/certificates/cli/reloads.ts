@@ -1,41 +1,54 @@
 /** Gateways that serve certificates from files have a change only after a reload, and edges a moment after the members. */
-import { setTimeout as sleep } from 'node:timers/promises'
-import { CommandError, EXIT } from '../../../cli/command-error.ts'
-import { reasonLines } from '../../../model/gateways/progress-text.ts'
+import { gatewayLines, unsettled } from '../../../changes/cli/verdict-text.ts'
+import { POLICIES } from '../../../model/gateways/policies.ts'
+import { countNodes, reasonLines } from '../../../model/gateways/progress-text.ts'
+import { type Behind, type Verdict, verdictOn } from '../../../model/gateways/verdict.ts'
+import { waitFor } from '../../../platform/wait.ts'
 import type { CertificateList } from '../api-types.ts'
 
 const POLL_MS = 300
-const RELOAD_MS = 30_000
 
 /** Waits for those that reload by themselves. @param fetchAgain null: no node can answer now */
-export async function awaitReloads(
+export function awaitReloads(
   stored: CertificateList,
   fetchAgain: () => Promise<CertificateList | null>,
 ): Promise<CertificateList> {
-  const deadline = performance.now() + RELOAD_MS
-  let list = stored
-  while (isComing(list) && performance.now() < deadline) {
-    await sleep(POLL_MS)
-    list = (await fetchAgain()) ?? list
-  }
-  return list
+  return waitFor({
+    first: stored,
+    read: fetchAgain,
+    waitMs: list => certificateVerdict(list).waitMs,
+    pollMs: POLL_MS,
+  })
 }
 
-function isComing({ gateways, certificates }: CertificateList): boolean {
-  return (
-    gateways.some(({ reload }) => reload === 'due') ||
-    certificates.some(({ edges }) => edges?.isComing)
-  )
+/** @throws CommandError that names the gateways which still need a reload, or else the edges that are behind */
+export function checkReloaded(list: CertificateList): void {
+  const { result, failures } = certificateVerdict(list)
+  if (result === 'active') return
+  const reloads = failures.filter(({ reason }) => reason !== 'change-pending')
+  const lines = reloads.length > 0 ? gatewayLines(reloads) : reasonLines(failures)
+  throw unsettled('the change is stored, but not in force on every gateway', ...lines)
 }
 
-/** @throws CommandError that names the gateways which still need a reload, or else the edges that lag */
-export function checkReloaded({ gateways, certificates }: CertificateList): void {
-  const reloads = gateways.flatMap(({ node, problem, reload }) =>
-    reload ? `${node}: ${problem}` : [],
-  )
+/** Only of the gateways that need a reload, or are about to get a certificate. */
+function certificateVerdict({ gateways, certificates }: CertificateList): Verdict {
+  const reloads = gateways.flatMap(({ node, problem, reload }): Behind[] => {
+    if (reload === undefined) return []
+    const obstacle = reload === 'due' ? 'pending' : 'manual'
+    return [
+      {
+        nodes: [node],
+        isEdge: false,
+        obstacle,
+        reason: reload === 'due' ? 'reload-pending' : 'reload-manual',
+        why: `${problem}`,
+      },
+    ]
+  })
   const { lacks = [] } = certificates.find(({ edges }) => edges?.isComing)?.edges ?? {}
-  const lines = reloads.length > 0 ? reloads : reasonLines(lacks)
-  if (lines.length === 0) return
-  const message = ['the change is stored, but not in force on every gateway', ...lines].join('\n')
-  throw new CommandError(EXIT.unsettled, message, null)
+  const edges = lacks.map(
+    (group): Behind => ({ ...group, isEdge: true, obstacle: 'pending', reason: 'change-pending' }),
+  )
+  const behind = [...reloads, ...edges]
+  return verdictOn({ total: countNodes(behind), behind, hasEdges: false }, POLICIES.certificates)
 }

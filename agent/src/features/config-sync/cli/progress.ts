@@ -1,14 +1,13 @@
 /** `config-sync status`, and waiting for the gateways. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import { type Context, formatTable, printResult } from '../../../cli/context.ts'
-import {
-  activeLines,
-  countNodes,
-  EDGE_IS_OFF,
-  namesText,
-} from '../../../model/gateways/progress-text.ts'
+import { POLICIES } from '../../../model/gateways/policies.ts'
+import { type Finding, finding, type Obstacle } from '../../../model/gateways/progress.ts'
+import { activeLines, namesText } from '../../../model/gateways/progress-text.ts'
+import { condition, EDGE_OFFLINE } from '../../../model/gateways/reasons.ts'
+import { type Verdict, verdictOn } from '../../../model/gateways/verdict.ts'
+import { waitFor } from '../../../platform/wait.ts'
 import { configSyncText } from '../../cluster/commands.ts'
 import type { EdgesState, FleetStatus, TrialPush } from '../api-types.ts'
 import { printable } from '../revisions/files.ts'
@@ -19,17 +18,13 @@ const POLL_MS = 200
 const EDGE_POLL_MS = 500
 const EDGE_ROWS_MAX = 20
 const EDGE_NAMES_MAX = 5
-const WHY_NOT = {
-  rejected: 'nginx cannot run it',
-  stopped: 'nginx is stopped',
-  waiting: 'not tried yet',
-  off: EDGE_IS_OFF,
-}
+const REJECTED = finding('refused', condition('config-invalid', 'nginx cannot run it'))
+const STOPPED = finding('stopped', condition('nginx-stopped', 'nginx is stopped'))
+const NOT_TRIED = finding('pending', condition('change-pending', 'not tried yet'))
+const UNREACHABLE = finding('unreachable', condition('agent-down', NOT_TRIED.why))
+const OFFLINE = finding('offline', EDGE_OFFLINE)
 /** After one gateway has rejected a change, the others get this long for their own result. */
 const AFTER_REJECTION_MS = 3_000
-
-/** `off`: an edge that does not answer. It is named, but nothing waits for it. */
-type Result = 'running' | 'rejected' | 'stopped' | 'waiting' | 'off'
 
 interface Results {
   readonly members: readonly MemberStatus[]
@@ -98,18 +93,22 @@ export function trialText({ node, state, author, reason, healthyForMs }: TrialPu
 /** Returns the state after its promotion. @throws CommandError if it is withdrawn */
 export async function followTrial(context: Context, started: TrialPush): Promise<FleetStatus> {
   context.stderr.write(`${trialText(started)}. It goes on if this command ends\n`)
-  for (;;) {
-    const status = await requireRevisions<FleetStatus>(context, 'status')
-    const { canary } = status
-    if (canary?.id !== started.id) {
-      const message =
-        'the trial push has ended, and another change has followed; see "config-sync log"'
-      throw new CommandError(EXIT.unsettled, message, null)
-    }
-    if (canary.state === 'withdrawn') throw failure(trialText(canary))
-    if (canary.state === 'promoted') return status
-    await sleep(2 * POLL_MS)
+  const read = () => requireRevisions<FleetStatus>(context, 'status')
+  const last = await waitFor({
+    first: await read(),
+    read,
+    waitMs: ({ canary }) =>
+      canary?.id === started.id && canary.state === 'running' ? Infinity : 0,
+    pollMs: 2 * POLL_MS,
+  })
+  const { canary } = last
+  if (canary?.id !== started.id) {
+    const message =
+      'the trial push has ended, and another change has followed; see "config-sync log"'
+    throw new CommandError(EXIT.unsettled, message, null)
   }
+  if (canary.state === 'withdrawn') throw failure(trialText(canary))
+  return last
 }
 
 interface Wait {
@@ -125,35 +124,42 @@ interface Wait {
 
 /** Returns the members when each has a result for the index, or the time is over. */
 export async function awaitResults(context: Context, wait: Wait): Promise<readonly MemberStatus[]> {
-  const begun = performance.now()
-  let deadline = begun + wait.timeoutMs
-  for (;;) {
-    const members = await fetchMembers(context)
-    const now = performance.now()
-    const awaited = wait.skipsAbsent ? members.filter(isPresent) : members
-    const results = awaited.map(member => resultOf(member, wait))
-    const isOld = ({ status }: MemberStatus) => (status?.structure?.toldMs ?? 0) > now - begun
-    const isComplete =
-      !results.includes('waiting') && !(wait.needsNewReports && members.some(isOld))
-    if (isComplete || now > deadline) return members
-    if (results.includes('rejected')) deadline = Math.min(deadline, now + AFTER_REJECTION_MS)
-    await sleep(POLL_MS)
-  }
+  const startedAt = performance.now()
+  const read = () => fetchMembers(context)
+  const shorten = afterRejection()
+  return waitFor({
+    first: await read(),
+    read,
+    waitMs(members, waitedMs) {
+      const awaited = wait.skipsAbsent ? members.filter(isPresent) : members
+      const found = configVerdict({ members: awaited, edges: [] }, wait)
+      const isOld = ({ status }: MemberStatus) => (status?.structure?.toldMs ?? 0) > waitedMs
+      const waitMs = wait.needsNewReports && members.some(isOld) ? wait.timeoutMs : found.waitMs
+      return shorten({ ...found, waitMs }, waitedMs)
+    },
+    pollMs: POLL_MS,
+    startedAt,
+  })
 }
 
 /** Like `awaitResults`, for the edges that answer. */
-async function awaitEdges(
-  context: Context,
-  wait: Wait,
-  untilMs: number,
-): Promise<readonly EdgesState[]> {
-  let deadline = untilMs
-  for (; ; await sleep(EDGE_POLL_MS)) {
-    const edges = (await fetchFleetStatus(context, true))?.edges ?? []
-    const results = edges.map(each => edgeResultOf(each, wait))
-    const now = performance.now()
-    if (!results.includes('waiting') || now > deadline) return edges
-    if (results.includes('rejected')) deadline = Math.min(deadline, now + AFTER_REJECTION_MS)
+async function awaitEdges(context: Context, wait: Wait): Promise<readonly EdgesState[]> {
+  const read = async () => (await fetchFleetStatus(context, true))?.edges ?? []
+  const shorten = afterRejection()
+  return waitFor({
+    first: await read(),
+    read,
+    waitMs: (edges, waitedMs) => shorten(configVerdict({ members: [], edges }, wait), waitedMs),
+    pollMs: EDGE_POLL_MS,
+  })
+}
+
+/** Gives the time of a verdict, but no more than `AFTER_REJECTION_MS` beyond the first rejection. */
+function afterRejection(): (verdict: Verdict, waitedMs: number) => number {
+  let limitMs = Infinity
+  return (verdict, waitedMs) => {
+    if (isRejected(verdict)) limitMs = Math.min(limitMs, waitedMs + AFTER_REJECTION_MS)
+    return Math.min(limitMs, verdict.waitMs)
   }
 }
 
@@ -167,66 +173,75 @@ export async function reportResults(
   wait: Wait & { readonly begunAt: number },
 ): Promise<void> {
   const { index, timeoutMs, begunAt } = wait
-  const isRejected = members.some(member => resultOf(member, wait) === 'rejected')
-  const edges = await awaitEdges(context, wait, isRejected ? 0 : begunAt + timeoutMs)
-  const all = [
-    ...members.map(member => ({ nodes: [member.id], result: resultOf(member, wait) })),
-    ...edges.map(each => ({ nodes: each.nodes, result: edgeResultOf(each, wait) })),
-  ]
-  const total = all.reduce((sum, { nodes, result }) => sum + (result ? nodes.length : 0), 0)
-  const lacks = all.flatMap(({ nodes, result }) =>
-    result === null || result === 'running' ? [] : { nodes, why: WHY_NOT[result] },
-  )
-  printStatus(
-    context,
-    { members, edges },
-    { lines: edges.length > 0 ? activeLines(total, lacks) : [] },
-  )
-  const [rejecting, stopped, waiting] = ['rejected', 'stopped', 'waiting'].map(wanted => {
-    const names = all.flatMap(({ nodes, result }) => (result === wanted ? nodes : []))
+  const leftMs = isRejected(configVerdict({ members, edges: [] }, wait))
+    ? 0
+    : begunAt + timeoutMs - performance.now()
+  const edges = await awaitEdges(context, { ...wait, timeoutMs: leftMs })
+  const { result, total, behind, failures } = configVerdict({ members, edges }, wait)
+  const lines = edges.length > 0 ? activeLines(total, behind) : []
+  printStatus(context, { members, edges }, { lines })
+  if (result === 'active') return
+
+  const namesWith = (...obstacles: readonly Obstacle[]): string => {
+    const names = failures.flatMap(({ nodes, obstacle }) =>
+      obstacles.includes(obstacle) ? nodes : [],
+    )
     return namesText(names, 0, members.length + EDGE_NAMES_MAX)
-  })
+  }
+  const error = (message: string) => new CommandError(EXIT[result], message, null)
   const configuration = `the configuration of index ${index}`
+  const rejecting = namesWith('refused')
   if (rejecting) {
-    throw failure(
+    throw error(
       `${rejecting}: nginx cannot run ${configuration}. Push a correction, or undo it with "config-sync rollback"`,
     )
   }
+  const stopped = namesWith('stopped')
   if (stopped)
-    throw failure(`${stopped}: nginx is stopped; it will run ${configuration} when it is started`)
-  if (waiting) {
-    const message = `not all nodes run ${configuration} after ${timeoutMs / 1000} s: ${waiting}`
-    throw new CommandError(EXIT.unsettled, message, null)
-  }
-  if (total > 0 && countNodes(lacks) === total)
-    throw new CommandError(
-      EXIT.unsettled,
-      `no nginx runs ${configuration}: all edges are off`,
-      null,
-    )
+    throw error(`${stopped}: nginx is stopped; it will run ${configuration} when it is started`)
+  const waiting = namesWith('pending', 'unreachable')
+  if (waiting)
+    throw error(`not all nodes run ${configuration} after ${timeoutMs / 1000} s: ${waiting}`)
+  throw error(`no nginx runs ${configuration}: all edges are off`)
 }
 
 function isPresent({ status }: MemberStatus): boolean {
   return !['none', 'lost', 'blocked'].includes(status?.structure?.state ?? 'none')
 }
 
-/** Null if config sync is off on this member. */
-function resultOf({ id, status }: MemberStatus, wait: Wait): Result | null {
-  if (status === null) return 'waiting'
-  return status.structure ? resultAt([id], status.structure, wait) : null
+function isRejected({ failures }: Verdict): boolean {
+  return failures.some(({ obstacle }) => obstacle === 'refused')
 }
 
-function edgeResultOf(edges: EdgesState, wait: Wait): Result {
-  return edges.state === 'silent' ? 'off' : resultAt(edges.nodes, edges, wait)
+/** Members on which config sync is off do not count. */
+function configVerdict({ members, edges }: Results, wait: Wait): Verdict {
+  const all = [
+    ...members.flatMap(({ id, status }) => {
+      if (status !== null && !status.structure) return []
+      const found = status?.structure ? findingAt([id], status.structure, wait) : UNREACHABLE
+      return { nodes: [id], isEdge: false, found }
+    }),
+    ...edges.map(each => ({
+      nodes: each.nodes,
+      isEdge: true,
+      found: each.state === 'silent' ? OFFLINE : findingAt(each.nodes, each, wait),
+    })),
+  ]
+  const behind = all.flatMap(({ found, ...gateways }) => (found ? { ...gateways, ...found } : []))
+  const total = all.reduce((sum, { nodes }) => sum + nodes.length, 0)
+  const policy = { ...POLICIES.configSync, timeoutMs: wait.timeoutMs }
+  return verdictOn({ total, behind, hasEdges: edges.length > 0 }, policy)
 }
 
-function resultAt(
+/** Null: it runs the configuration. */
+function findingAt(
   nodes: readonly string[],
   { state, tried }: Pick<EdgesState, 'state' | 'tried'>,
   { index, canary }: Wait,
-): Result {
+): Finding | null {
   const ownIndex = canary && nodes.includes(canary.node) ? canary.index : 0
-  if ((tried ?? -1) < Math.max(index, ownIndex)) return 'waiting'
-  if (state === 'rejected' || state === 'blocked') return 'rejected'
-  return state === 'ok' ? 'running' : state === 'stopped' ? state : 'waiting'
+  if ((tried ?? -1) < Math.max(index, ownIndex)) return NOT_TRIED
+  if (state === 'rejected' || state === 'blocked') return REJECTED
+  if (state === 'stopped') return STOPPED
+  return state === 'ok' ? null : NOT_TRIED
 }

@@ -2,14 +2,16 @@
 import { spawn } from 'node:child_process'
 import { InvalidArgumentError, Option } from 'commander'
 import { readRule } from '../../../changes/cli/changes.ts'
-import { confirmEverywhere, reportAndConfirm } from '../../../changes/cli/everywhere.ts'
-import { awaitReloads, notInForce } from '../../../changes/cli/in-force.ts'
+import { confirmWithEdges, requireMembers } from '../../../changes/cli/confirm.ts'
+import { reportAndConfirm } from '../../../changes/cli/verdict-text.ts'
+import { awaitVerdict, memberReports, QUICK_MS } from '../../../changes/cli/wait.ts'
 import { did, reportChange } from '../../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { parseDuration } from '../../../lib/duration.ts'
+import { POLICIES } from '../../../model/gateways/policies.ts'
 import {
   REGISTER_PATH,
   type Registered,
@@ -103,11 +105,12 @@ async function registerOnce(context: Context, wish: Wish): Promise<void> {
 }
 
 async function confirmPool(context: Context, pool: string): Promise<void> {
-  const { lacking, hasEdges } = await awaitReloads(context)
-  if (lacking.length > 0) throw notInForce(lacking)
-  if (!hasEdges) return
+  const reports = await memberReports(context, QUICK_MS)
+  if (reports === null) return
+  if (!reports.first.hasEdges)
+    return requireMembers(await awaitVerdict(context, {}, POLICIES.rules, reports))
   const { rule } = await readRule<RuleVersion>(context, 'pool', pool)
-  await confirmEverywhere(context, { versions: [rule] })
+  await confirmWithEdges(context, { versions: [rule] }, POLICIES.rules)
 }
 
 function startServer({ stdin, env }: Context, [program = '', ...args]: readonly string[]) {

@@ -1,18 +1,23 @@
 /** Waiting for the end of a rollout, and the exit status of each of its states. */
-import { setTimeout as pause } from 'node:timers/promises'
-import { awaitTally } from '../../../changes/cli/everywhere.ts'
+import {
+  gatewayLines,
+  printWarnings,
+  unreachableWarnings,
+  unsettled,
+} from '../../../changes/cli/verdict-text.ts'
+import { awaitVerdict, type Outcome } from '../../../changes/cli/wait.ts'
 import { CommandError, EXIT, failure } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import { messageOf } from '../../../lib/error-message.ts'
+import { POLICIES, type Policy } from '../../../model/gateways/policies.ts'
 import { reasonLines } from '../../../model/gateways/progress-text.ts'
-import { type FleetRules, GATEWAYS_PATH, type MemberRules } from '../../../model/gateways/report.ts'
-import { hasApplied, obstacleOf } from '../../../model/gateways/state.ts'
 import {
   isUnderWay,
   ROLLOUTS_PATH,
   type Rollout,
   type RolloutList,
 } from '../../../model/rollouts/api-types.ts'
+import { waitFor } from '../../../platform/wait.ts'
 import { type Listed, stageText, stateText } from './text.ts'
 
 export type Follower = Pick<Context, 'client' | 'stderr' | 'json'>
@@ -21,7 +26,7 @@ const POLL_MS = 400
 /** Without a response for so long, a command gives up. The rollout goes on. */
 const SILENCE_MS = 30_000
 const REPEAT_MS = 15_000
-const ARRIVAL_MS = 15_000
+export const NO_AGENT = 'no agent answers'
 
 export async function readRollouts({ client }: Follower): Promise<RolloutList> {
   return client.get<RolloutList>(ROLLOUTS_PATH).catch((error: unknown) => {
@@ -33,31 +38,41 @@ export async function readRollouts({ client }: Follower): Promise<RolloutList> {
 /** Returns when the rollout has ended, or waits for a person. @throws CommandError */
 export async function follow(follower: Follower, id: number): Promise<Listed> {
   let told = { stage: '', at: 0 }
-  for (; ; await pause(POLL_MS)) {
+  const read = async (): Promise<Listed> => {
     const rollout = await readPatiently(follower, id)
-    if (rollout.state !== 'running') return rollout
     const now = { stage: stageText(rollout), at: performance.now() }
     const isNews = now.stage !== told.stage || now.at > told.at + REPEAT_MS
-    if (!isNews || follower.json || rollout.gateways.length === 0) continue
-    told = now
-    follower.stderr.write(`rollout ${id}: ${stateText(rollout)}\n`)
+    if (rollout.state === 'running' && isNews && !follower.json && rollout.gateways.length > 0) {
+      told = now
+      follower.stderr.write(`rollout ${id}: ${stateText(rollout)}\n`)
+    }
+    return rollout
   }
+  return waitFor({
+    first: await read(),
+    read,
+    waitMs: ({ state }) => (state === 'running' ? Infinity : 0),
+    pollMs: POLL_MS,
+  })
 }
 
 /** The leader may be changing. @throws CommandError */
 async function readPatiently(follower: Follower, id: number): Promise<Listed> {
-  const deadline = performance.now() + SILENCE_MS
-  for (; ; await pause(POLL_MS)) {
-    const found = await readRollouts(follower).then(
+  const startedAt = performance.now()
+  const read = (): Promise<Listed | string> =>
+    readRollouts(follower).then(
       ({ rollouts }) => rollouts.find(each => each.id === id) ?? 'the agent does not know it',
       messageOf,
     )
-    if (typeof found !== 'string') return found
-    if (performance.now() > deadline)
-      throw unsettled(
-        `cannot follow rollout ${id}: ${found}\nSee "raft-nginx rollout status ${id}"`,
-      )
-  }
+  const found = await waitFor({
+    first: await read(),
+    read,
+    waitMs: result => (typeof result === 'string' ? SILENCE_MS : 0),
+    pollMs: POLL_MS,
+    startedAt,
+  })
+  if (typeof found !== 'string') return found
+  throw unsettled(`cannot follow rollout ${id}: ${found}\nSee "raft-nginx rollout status ${id}"`)
 }
 
 /** @throws CommandError unless it is completed: with the status 1 if it is withdrawn, else 3 */
@@ -80,53 +95,24 @@ export async function requireGone(
   text: string,
 ): Promise<void> {
   if (rollout.of === 'files') return
-  const { gateways, needsReload } = rollout
-  const change = { versions: [], nodes: new Set(gateways), needsReload, needs: 'all' as const }
-  const lacking =
-    (await awaitGateways(follower, rollout, ({ node }) => gateways.includes(node))) ??
-    reasonLines((await awaitTally(follower, change)).lags.filter(({ isFailure }) => isFailure))
-  if (lacking.length > 0)
-    throw unsettled([text, 'These gateways may still apply it:', ...lacking].join('\n'))
+  const change = { nodes: new Set(rollout.gateways), needsReload: rollout.needsReload }
+  const lines = await awaitVerdict(follower, change, POLICIES.withdrawal).then(
+    ({ fleet, failures }) => (fleet.hasEdges ? reasonLines(failures) : gatewayLines(failures)),
+    () => [NO_AGENT],
+  )
+  if (lines.length > 0) throw unsettled(text, 'These gateways may still apply it:', ...lines)
 }
 
-/**
- * Waits until these gateways run their newest rules and sites. After a completed rollout it warns of members that do not answer.
- * @returns a line for each awaited gateway that does not run them. Null: the cluster has edges, so the caller must wait for all
- */
-export async function awaitGateways(
-  { client, stderr }: Follower,
-  { needsReload, state }: Rollout,
-  isAwaited: (member: MemberRules) => boolean,
-): Promise<string[] | null> {
-  const deadline = performance.now() + ARRIVAL_MS
-  let index: number | undefined
-  for (; ; await pause(POLL_MS / 4)) {
-    const fleet = await client.get<FleetRules>(GATEWAYS_PATH).catch(() => null)
-    if (fleet?.hasEdges) return null
-    index ??= fleet?.index
-    const goal = { inForce: index ?? 0, reloaded: needsReload ? (index ?? 0) : 0 }
-    const late = fleet?.gateways.filter(isAwaited).flatMap(member => lackOf(member, goal))
-    if (late?.length !== 0 && performance.now() <= deadline) continue
-    if (fleet && state === 'completed') warnOfSilent(stderr, fleet)
-    return late ?? ['no agent answers']
-  }
-}
-
-function warnOfSilent(stderr: Follower['stderr'], { gateways }: FleetRules): void {
-  for (const { node, failure: cause } of gateways.filter(({ rules }) => !rules))
-    stderr.write(`warning: ${node} does not get the change yet: ${cause}\n`)
-}
-
-function lackOf(
-  { node, rules, failure: cause }: MemberRules,
-  { inForce, reloaded }: { readonly inForce: number; readonly reloaded: number },
-): string[] {
-  if (rules === null) return [`${node}: ${cause}`]
-  const isReloaded = rules.compiler !== 'running' || (rules.reloaded ?? reloaded) >= reloaded
-  if (!rules.isExpected || (isReloaded && hasApplied(rules, inForce))) return []
-  return [`${node}: ${obstacleOf(rules) || 'nginx has not got the change yet'}`]
-}
-
-export function unsettled(message: string): CommandError {
-  return new CommandError(EXIT.unsettled, message, null)
+/** Waits until the gateways run a completed rollout. Null: no agent answers. */
+export async function awaitCompleted(
+  follower: Follower,
+  rollout: Rollout,
+  policy: Policy,
+): Promise<Outcome | null> {
+  const change = { versions: [rollout], needsReload: rollout.needsReload }
+  const outcome = await awaitVerdict(follower, change, policy).catch(() => null)
+  // With edges, the count names them.
+  if (outcome !== null && !outcome.fleet.hasEdges)
+    printWarnings(follower, unreachableWarnings(outcome))
+  return outcome
 }

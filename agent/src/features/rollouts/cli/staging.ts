@@ -8,6 +8,7 @@ import type { Command } from '../../../cli/command.ts'
 import { usageError } from '../../../cli/command-error.ts'
 import { type Context, parseList, parseSeconds } from '../../../cli/context.ts'
 import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
+import { POLICIES } from '../../../model/gateways/policies.ts'
 import {
   probeUrl,
   SIGNALS,
@@ -15,7 +16,7 @@ import {
   STAGING_HEADER,
   type Staging,
 } from '../../../model/rollouts/api-types.ts'
-import { awaitGateways, follow, readRollouts, requireCompleted } from './follow.ts'
+import { awaitCompleted, follow, readRollouts, requireCompleted } from './follow.ts'
 import { stateText } from './text.ts'
 
 /** Commands among the sites and rules whose writes are never staged. */
@@ -104,7 +105,7 @@ export function stagedWrites(
     say('the change goes out in stages, also if this command ends')
     const ended = await follow(follower, id)
     await requireCompleted(follower, ended)
-    await awaitGateways(follower, ended, ({ rules }) => rules !== null && rules.problem === '')
+    await awaitCompleted(follower, ended, POLICIES.stagedWrite)
     say(stateText(ended))
     return answer
   }

@@ -1,13 +1,16 @@
 /** `rules check`, for the agent's gateway or for a saved output of `nginx -T`. */
 
-import { settledFindings } from '../../../changes/cli/gateways.ts'
+import { settledFindings } from '../../../changes/cli/findings.ts'
 import { faultLines } from '../../../changes/cli/import.ts'
-import { awaitReloads, lackOf } from '../../../changes/cli/in-force.ts'
 import { readInput } from '../../../changes/cli/input.ts'
 import { rulePage } from '../../../changes/cli/list-rules.ts'
+import { ownProblem, ownReport } from '../../../changes/cli/own-gateway.ts'
+import { gatewayLines } from '../../../changes/cli/verdict-text.ts'
+import { awaitVerdict, type Outcome, readWithoutMemory } from '../../../changes/cli/wait.ts'
 import { CommandError, failure } from '../../../cli/command-error.ts'
 import { type Context, printResult } from '../../../cli/context.ts'
 import { findingsOf } from '../../../compiler/audit/findings.ts'
+import { POLICIES } from '../../../model/gateways/policies.ts'
 import { type Finding, findingText } from '../../../model/rules/findings.ts'
 import { filesOfDump } from '../../../nginx/config/dump.ts'
 
@@ -20,15 +23,17 @@ export async function checkStored(context: Context): Promise<void> {
     if (error instanceof CommandError && error.status === 404) return null
     throw error
   })
-  const { own, lacking } = await awaitReloads(context, 'own')
+  const outcome = await awaitOwnGateway(context)
+  const own = ownReport(outcome?.fleet)
   const { total, counts, faults, nginx } = await rulePage(context, { limit: '0' })
   const problems = faults.map(({ kind, id, fault }) => `left out: ${kind} ${id} (${fault})`)
   // A compiler also knows whether nginx has loaded what it repeats of the operator's lines.
   const needsReload =
     Array.isArray(site?.findings) ||
     context.ruleKinds.some(kind => kind.needsReload && counts[kind.name])
-  const lack = (lacking[0] ?? lackOf(own, nginx)) || (needsReload && site?.lack)
-  if (lack) problems.unshift(`this agent's nginx lacks rules: ${lack}`)
+  const [behind] = gatewayLines(outcome?.failures ?? [])
+  const cause = (behind ?? ownProblem(own, nginx)) || (needsReload && site?.lack)
+  if (cause) problems.unshift(`this agent's nginx lacks rules: ${cause}`)
   const findings = site?.findings ?? []
   // The other findings concern lines that release 1.1.0 asked for or accepted.
   const defeatsRules = ({ topic }: Finding): boolean =>
@@ -50,6 +55,17 @@ export async function checkStored(context: Context): Promise<void> {
     { total, counts, nginx, gateway: own, findings: site?.findings ?? null },
     `valid rules: ${total}; this agent's nginx ${state} them`,
   )
+}
+
+/** Null: the agent is older than version 1.2. */
+async function awaitOwnGateway(context: Context): Promise<Outcome | null> {
+  const read = () => readWithoutMemory(context)
+  const first = await read()
+  if (first === null) return null
+  return awaitVerdict(context, { nodes: new Set([first.node]) }, POLICIES.ownGateway, {
+    first,
+    read,
+  })
 }
 
 export async function checkDump(context: Context, file: string): Promise<void> {

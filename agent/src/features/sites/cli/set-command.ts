@@ -15,8 +15,9 @@ import type { SiteSpec } from '../../../model/sites/site.ts'
 import { editSpec } from './edit.ts'
 import { readInputs } from './inputs.ts'
 import { type Step, withSiteOptions } from './options.ts'
-import { awaitLacking, awaitSites, deadPoolWarnings, partLines, requireInForce } from './report.ts'
+import { deadPoolWarnings, partLines } from './report.ts'
 import { parseName, readSite, writeSite } from './requests.ts'
+import { awaitGateways, awaitSites, requireActive } from './wait.ts'
 
 interface Options extends YesOption {
   readonly force?: boolean
@@ -177,9 +178,9 @@ async function conclude(context: Context, changed: SiteChanged, { wait }: Option
     json: { ...changed, site, warnings, lacking: preview ? [] : site.gateways.lacking },
   })
   if (preview) return
-  requireInForce([site])
+  requireActive([site])
   // They may lack only the addresses of a host name.
-  if (status === changed.site) await awaitLacking(context, changed)
+  if (status === changed.site) await awaitGateways(context, changed)
 }
 
 function headOf(context: Context, { name, result, changes }: SiteChanged): string[] {

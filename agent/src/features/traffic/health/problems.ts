@@ -1,6 +1,10 @@
 /** Turns what a gateway knows into problems with cause and remedy. Pure. */
 
-import { type SiteCondition, siteConditionOf } from '../../../model/gateways/older-agents.ts'
+import {
+  reloadedIndex,
+  type SiteCondition,
+  siteConditionOf,
+} from '../../../model/gateways/older-agents.ts'
 import { isReason } from '../../../model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { obstacleOf } from '../../../model/gateways/state.ts'
@@ -147,7 +151,7 @@ function notServed({ node, nginx, rules, catalog }: Facts): Suspicion[] {
         0,
       )
   }
-  const running = rules.reloaded ?? rules.compiled
+  const running = reloadedIndex(rules)
   const how = running === null ? 'is not known to serve' : NOT_THE_LAST
   const cause = obstacleOf(rules) || 'nginx is not reloaded yet'
   const remedy = `Reload nginx on ${node}, or run "raft-nginx rules compile", which says why a reload fails`

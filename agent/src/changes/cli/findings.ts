@@ -1,0 +1,61 @@
+/** Asks compilers whether nginx has loaded the files of a change, and whether one of the operator's lines defeats it. */
+
+import type { Context } from '../../cli/context.ts'
+import { messageOf } from '../../lib/error-message.ts'
+import { RELOAD_MS } from '../../model/gateways/policies.ts'
+import { type FleetRules, GATEWAYS_PATH } from '../../model/gateways/report.ts'
+import type { RuleChange } from '../../model/rules/api-types.ts'
+import {
+  FINDINGS_MS,
+  FINDINGS_PATH,
+  findingText,
+  type MemberFindings,
+} from '../../model/rules/findings.ts'
+import { membersFor, type RuleVersion } from '../../model/rules/groups.ts'
+import { waitFor } from '../../platform/wait.ts'
+import { NOT_ON_EVERY_GATEWAY, unsettled } from './verdict-text.ts'
+
+const POLL_MS = 400
+
+/** When the gateway's compiler has no reload to come. @param query without `?` */
+export async function settledFindings({ client }: Context, query = ''): Promise<MemberFindings> {
+  const patient = client.with({ timeoutMs: client.timeoutMs + FINDINGS_MS })
+  const read = () => patient.get<MemberFindings>(FINDINGS_PATH + (query && `?${query}`))
+  return waitFor({
+    first: await read(),
+    read,
+    waitMs: ({ isReloading }) => (isReloading ? RELOAD_MS : 0),
+    pollMs: POLL_MS,
+  })
+}
+
+/** Fails unless all members run these changes, and none of the operator's lines is in their way. @param changes of kinds that need a reload */
+export async function confirmFiles(
+  context: Context,
+  changes: readonly RuleChange[],
+  versions: readonly RuleVersion[],
+): Promise<void> {
+  if (changes.length === 0) return
+  const topics = changes.flatMap(({ kind, rule }) => (rule === null || rule.off ? [] : kind))
+  const lines = await findingLines(context, topics, versions).catch((error: unknown) => [
+    `the gateways cannot be asked: ${messageOf(error)}`,
+  ])
+  if (lines.length > 0) throw unsettled(NOT_ON_EVERY_GATEWAY, ...lines)
+}
+
+async function findingLines(
+  context: Context,
+  topics: readonly string[],
+  versions: readonly RuleVersion[],
+): Promise<string[]> {
+  const { index, gateways } = await context.client.get<FleetRules>(GATEWAYS_PATH)
+  const results = await Promise.all(
+    membersFor(gateways, versions).map(({ node }) =>
+      settledFindings(context, `node=${node}&index=${index}`),
+    ),
+  )
+  return results.flatMap(({ node, lack, findings }) => {
+    const inTheWay = findings?.filter(({ topic }) => topics.includes(topic)) ?? []
+    return [lack, ...inTheWay.map(findingText)].filter(Boolean).map(text => `${node}: ${text}`)
+  })
+}

@@ -1,0 +1,88 @@
+/** What a command says about a verdict. In a cluster with edges it ends with a count, such as "in force on 998 of 1,000". */
+
+import { type Report, reportChange } from '../../cli/changes.ts'
+import { CommandError, EXIT } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import {
+  activeLines,
+  countNodes,
+  groupByReason,
+  type NodesBehind,
+} from '../../model/gateways/progress-text.ts'
+import type { Verdict } from '../../model/gateways/verdict.ts'
+
+/** The field `inForce` of `--json`. */
+interface Count {
+  readonly count: number
+  readonly of: number
+  readonly lacking: readonly Pick<NodesBehind, 'nodes' | 'why'>[]
+}
+
+export interface Counting extends Context {
+  readonly onCount?: (count: Count) => void
+}
+
+export const NOT_EVERYWHERE = 'stored, but not in force everywhere:'
+export const NOT_ON_EVERY_GATEWAY = 'stored, but not in force on every gateway:'
+
+/** Reports a change, and then confirms it. `--json` prints one object, so that waits for the count, also if the command fails. */
+export async function reportAndConfirm(
+  context: Context,
+  report: Report,
+  confirm: (context: Counting) => Promise<void>,
+): Promise<void> {
+  if (!context.json) {
+    reportChange(context, report)
+    return confirm(context)
+  }
+  let { json } = report
+  const onCount = (count: Count): void => {
+    json = { ...json, inForce: count }
+  }
+  try {
+    await confirm({ ...context, onCount })
+  } finally {
+    reportChange(context, { ...report, ...(json && { json }) })
+  }
+}
+
+/** An error with exit status 3. */
+export function unsettled(...lines: readonly string[]): CommandError {
+  return new CommandError(EXIT.unsettled, lines.join('\n'), null)
+}
+
+/** One for each gateway. */
+export function gatewayLines(behind: readonly NodesBehind[]): string[] {
+  return behind.flatMap(({ nodes, why }) => nodes.map(node => `${node}: ${why}`))
+}
+
+/** For members that do not answer, and do not fail the command. */
+export function unreachableWarnings({ behind }: Verdict): string[] {
+  return behind
+    .filter(({ obstacle }) => obstacle === 'unreachable')
+    .flatMap(({ nodes, why }) => nodes.map(node => `${node} does not get the change yet: ${why}`))
+}
+
+export function printWarnings({ stderr }: Pick<Context, 'stderr'>, lines: readonly string[]): void {
+  for (const line of lines) stderr.write(`warning: ${line}\n`)
+}
+
+/**
+ * For a cluster with edges: says on how many gateways the change is active.
+ * @param check a last one, before it says that all is well
+ * @throws CommandError unless the verdict is `active`
+ */
+export async function reportCount(
+  context: Counting,
+  { result, total, behind, failures }: Verdict,
+  check?: () => Promise<void>,
+): Promise<void> {
+  const failing = new Set(failures.map(({ nodes }) => nodes))
+  const sorted = [...failures, ...behind.filter(({ nodes }) => !failing.has(nodes))]
+  const lacking = groupByReason(sorted).map(({ nodes, why }) => ({ nodes, why }))
+  context.onCount?.({ count: total - countNodes(behind), of: total, lacking })
+  const text = activeLines(total, sorted).join('\n')
+  if (result !== 'active') throw unsettled(`stored, but only ${text}`)
+  await check?.()
+  if (!context.json && total > 0) context.stdout.write(`${text}\n`)
+}

@@ -1,0 +1,128 @@
+/** A command asks the gateways until their verdict on its change is final. */
+
+import { CommandError } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import { type Policy, RELOAD_MS, withTimeout } from '../../model/gateways/policies.ts'
+import { isReason } from '../../model/gateways/reasons.ts'
+import { type FleetRules, GATEWAYS_PATH, WITH_EDGES_PATH } from '../../model/gateways/report.ts'
+import { allGateways } from '../../model/gateways/state.ts'
+import { type Behind, type Receipt, type Verdict, verdict } from '../../model/gateways/verdict.ts'
+import { waitFor } from '../../platform/wait.ts'
+
+type Asker = Pick<Context, 'client'>
+
+/** A receipt without its indexes: the first report after the write gives them, so later writes of others do not count. */
+export interface Change extends Pick<Receipt, 'versions' | 'nodes' | 'isLastWriteOnly'> {
+  readonly needsReload?: boolean | undefined
+}
+
+export interface Outcome extends Verdict {
+  /** The last report. */
+  readonly fleet: FleetRules
+}
+
+export interface Reports {
+  readonly first: FleetRules
+  read(): Promise<FleetRules | null>
+}
+
+const POLL_MS = 50
+const EDGES_POLL_MS = 150
+/** Edges that take so long have used up their time, so they may be busy and not off. */
+const SLOW_MS = 1_000
+/** A member that hangs delays each command by this time. */
+export const QUICK_MS = 400
+
+/**
+ * Waits for the policy's timeout or the client's, whichever is longer.
+ * @param reports default: those of all members and edges
+ * @throws CommandError if the gateways cannot be asked at all
+ */
+export async function awaitVerdict(
+  { client }: Asker,
+  change: Change,
+  policy: Policy,
+  reports?: Reports,
+): Promise<Outcome> {
+  const startedAt = performance.now()
+  const readAll = () => client.get<FleetRules>(WITH_EDGES_PATH)
+  const { first, read } = reports ?? { first: await readAll(), read: readAll }
+  const { index, hasEdges } = first
+  const confirmed = new Set<string>()
+  const receipt = { ...change, index, reloadIndex: change.needsReload ? index : 0, confirmed }
+  const reloadMs = hasEdges && change.needsReload ? RELOAD_MS : 0
+  const patient = withTimeout(policy, client.timeoutMs, reloadMs)
+  const wasSlow = hasEdges && performance.now() - startedAt > SLOW_MS
+
+  const outcomeOf = (fleet: FleetRules): Outcome => {
+    const found = verdict(receipt, fleet, patient)
+    const behind = new Set(found.behind.flatMap(({ nodes }) => nodes))
+    for (const node of allGateways(fleet).flatMap(({ nodes }) => nodes))
+      if (!behind.has(node)) confirmed.add(node)
+    return { ...found, fleet }
+  }
+  let looks = 1
+  const outcome = await waitFor({
+    first: outcomeOf(first),
+    read() {
+      looks += 1
+      // The change is stored, so a request that fails now must not make the command say otherwise.
+      return read().then(
+        fleet => fleet && outcomeOf(fleet),
+        () => null,
+      )
+    },
+    waitMs: ({ behind, waitMs }) =>
+      wasSlow && looks === 1 && behind.length > 0 ? patient.timeoutMs : waitMs,
+    pollMs: hasEdges ? EDGES_POLL_MS : POLL_MS,
+    startedAt,
+  })
+  const explain = (each: Behind) => withDuration(each, performance.now() - startedAt)
+  return {
+    ...outcome,
+    behind: outcome.behind.map(explain),
+    failures: outcome.failures.map(explain),
+  }
+}
+
+/** For a change that is still on its way, and no gateway says why. */
+function withDuration(behind: Behind, waitedMs: number): Behind {
+  if (behind.obstacle !== 'pending') return behind
+  const rest = `${Math.round(waitedMs / 1000)} s; see "raft-nginx status"`
+  if (isReason(behind, 'change-pending')) return { ...behind, why: `not reloaded in ${rest}` }
+  if (isReason(behind, 'memory-behind')) return { ...behind, why: `${behind.why} after ${rest}` }
+  return behind
+}
+
+/**
+ * The reports for a change of rules, which must not take long because one member hangs. They include the agent that is asked
+ * and every member without shared memory. Null: the agent is older than version 1.2.
+ * @param firstMs the members with shared memory are left out of the first report unless all answer in this time
+ */
+export async function memberReports({ client }: Asker, firstMs: number): Promise<Reports | null> {
+  const read = async (timeoutMs: number): Promise<FleetRules | null> => {
+    const [fleet, all] = await Promise.all([
+      readWithoutMemory({ client }),
+      client
+        .with({ timeoutMs })
+        .get<FleetRules>(GATEWAYS_PATH)
+        .catch(() => null),
+    ])
+    if (fleet === null) return null
+    const known = new Set(fleet.gateways.map(({ node }) => node))
+    const others = (all?.gateways ?? []).filter(
+      ({ node, rules }) => rules?.hasMemory && !known.has(node),
+    )
+    return { ...fleet, gateways: [...fleet.gateways, ...others] }
+  }
+  const first = await read(firstMs)
+  return first && { first, read: () => read(client.timeoutMs) }
+}
+
+/** The agent that is asked, and the members without shared memory. Null: the agent is older than version 1.2. */
+export function readWithoutMemory({ client }: Asker): Promise<FleetRules | null> {
+  return client.get<FleetRules>(`${GATEWAYS_PATH}?only=without-memory`).catch((error: unknown) => {
+    if (error instanceof CommandError && error.status === 404) return null
+    throw error
+  })
+}

@@ -1,0 +1,155 @@
+/** How commands wait until sites are active on their gateways. */
+
+import { unsettled } from '../../../changes/cli/verdict-text.ts'
+import { firstLines } from '../../../cli/changes.ts'
+import type { CommandError } from '../../../cli/command-error.ts'
+import type { Context } from '../../../cli/context.ts'
+import { activeLines } from '../../../model/gateways/progress-text.ts'
+import { CHANGE_PENDING } from '../../../model/gateways/reasons.ts'
+import { type FleetRules, WITH_EDGES_PATH } from '../../../model/gateways/report.ts'
+import { GRACE_MS } from '../../../model/gateways/verdict.ts'
+import {
+  type LackingGateway,
+  SITES_PATH,
+  type SiteChanged,
+  type SiteList,
+  type SiteStatus,
+} from '../../../model/sites/api-types.ts'
+import {
+  causeLines,
+  type SiteGateways,
+  siteGateways,
+  siteVerdict,
+} from '../../../model/sites/gateways.ts'
+import { waitFor } from '../../../platform/wait.ts'
+import { awaitAllServed } from '../../certificates/commands.ts'
+import { noGatewayText } from '../status.ts'
+
+const WAIT_MS = 120_000
+const POLL_MS = 100
+
+/**
+ * Waits while a change or a certificate of these sites is on its way.
+ * @param known their state, if a write has waited for it already
+ */
+export async function awaitSites(
+  context: Context,
+  names: readonly string[],
+  timeoutMs = WAIT_MS,
+  known?: readonly SiteStatus[],
+): Promise<readonly SiteStatus[]> {
+  const startedAt = performance.now() - (known ? GRACE_MS : 0)
+  const wanted = new Set(names)
+  const search = names.length === 1 ? `?search=${encodeURIComponent(names[0] ?? '')}` : ''
+  const read = async (): Promise<readonly SiteStatus[]> => {
+    const list = await context.client.get<SiteList>(SITES_PATH + search)
+    return list.sites.filter(({ name }) => wanted.has(name))
+  }
+  const waitMsFor = (site: SiteStatus): number => Math.min(timeoutMs, waitMsOf(site))
+  let hasOrdered = false
+  let hasTold = context.json
+  const last = await waitFor({
+    first: known ?? (await read()),
+    // The sites are stored, so a request that fails now must not make the command say otherwise.
+    read: () => read().catch(() => null),
+    waitMs(sites, waitedMs) {
+      const late = sites.find(site => waitedMs < waitMsFor(site))
+      if (late === undefined) return 0
+      hasOrdered ||= sites.some(({ certificate }) =>
+        ['waiting', 'ordering'].includes(certificate.state),
+      )
+      const { name, certificate, gateways } = late
+      if (!hasTold && certificate.source === 'acme' && !gateways.lacking.some(holdsOrder)) {
+        context.stderr.write(`waiting for the certificate of ${name}: ${certificate.summary}\n`)
+        hasTold = true
+      }
+      return waitMsFor(late)
+    },
+    pollMs: POLL_MS + names.length,
+    startedAt,
+  })
+  if (hasOrdered) await awaitAllServed(context)
+  return last
+}
+
+function waitMsOf({ certificate, gateways }: SiteStatus): number {
+  // The order waits for gateways that do not serve the site yet.
+  const isOrdered =
+    certificate.state === 'ordering' ||
+    (certificate.state === 'waiting' && gateways.serving > 0 && !gateways.lacking.some(holdsOrder))
+  return isOrdered ? Infinity : siteVerdict(gateways).waitMs
+}
+
+function holdsOrder({ isEdge, state }: LackingGateway): boolean {
+  return !isEdge || state === 'waiting'
+}
+
+/** @throws CommandError unless all gateways serve these sites as they are stored, with their certificates */
+export function requireActive(sites: readonly SiteStatus[]): void {
+  const lines = sites.flatMap(({ name, state, certificate, gateways }) => {
+    const { serving, lacking } = gateways
+    const isReady = state === 'off' || certificate.state === 'valid' || certificate.state === 'off'
+    return [
+      ...(serving + lacking.length === 0 ? [noGatewayText(gateways)] : failureLines(gateways)),
+      ...(isReady ? [] : [`certificate: ${certificate.summary}`]),
+    ].map(line => (sites.length > 1 ? `${name}: ${line}` : line))
+  })
+  if (lines.length > 0) throw notActive(lines)
+}
+
+/**
+ * Waits for the gateways that were still behind when the leader responded to a write.
+ * @throws CommandError if some stay behind
+ */
+export async function awaitGateways(
+  { client }: Context,
+  changed: Pick<SiteChanged, 'name' | 'site' | 'before' | 'lacking' | 'hasEdges'>,
+): Promise<SiteGateways> {
+  const { name, site, before, lacking, hasEdges } = changed
+  const startedAt = performance.now() - GRACE_MS
+  const versions = [before, site?.spec]
+  let index: number | undefined
+  const read = async (): Promise<SiteGateways | null> => {
+    const fleet = await client.get<FleetRules>(WITH_EDGES_PATH).catch(() => null)
+    if (fleet === null) return null
+    index ??= fleet.index
+    const reloadIndex = site === null ? index : 0
+    return siteGateways({ site: name, index, reloadIndex, versions }, fleet)
+  }
+  // The response to the write does not say how many gateways have the change.
+  const needsCount = hasEdges && (site === null || lacking.length > 0)
+  const counted = needsCount ? await read() : null
+  const gateways = await waitFor({
+    first: counted ?? { serving: 0, lacking },
+    read,
+    waitMs: each => siteVerdict(each).waitMs,
+    pollMs: POLL_MS,
+    startedAt,
+  })
+  const lines = failureLines(gateways)
+  if (lines.length > 0) throw notActive(lines)
+  return gateways
+}
+
+/** For a site that was removed as a rule, so that no gateway has been asked yet. @throws CommandError */
+export async function awaitRemoval(
+  context: Context,
+  name: string,
+  before: SiteChanged['before'],
+): Promise<void> {
+  const { reason, message: detail } = CHANGE_PENDING
+  const lacking = [{ node: 'the gateways', state: 'waiting', reason, detail }] as const
+  await awaitGateways(context, { name, site: null, before, lacking })
+}
+
+/** Nothing if the verdict is `active`. */
+function failureLines(gateways: SiteGateways): string[] {
+  const { result, total, behind } = siteVerdict(gateways)
+  if (result === 'active') return []
+  return gateways.hasEdges ? activeLines(total, behind) : causeLines(behind)
+}
+
+function notActive(lines: readonly string[]): CommandError {
+  const title = 'stored, but not in force everywhere; the cluster keeps trying:'
+  return unsettled(title, ...firstLines(lines))
+}
