@@ -4,7 +4,7 @@ import type { RuleBook } from '../../changes/rule-book.ts'
 import { type Refusal, refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, route } from '../../http/route.ts'
 import { EXPLAIN_PATH, type Explanation, explainRequest, explanation } from '../../model/explain.ts'
-import { reloadedIndex } from '../../model/gateways/older-agents.ts'
+import { hasReached } from '../../model/gateways/progress.ts'
 import { obstacleOf } from '../../model/gateways/state.ts'
 import type { Site } from '../../model/sites/site.ts'
 import type { Gather } from '../../platform/gather/gather.ts'
@@ -112,7 +112,7 @@ async function worldOf({ agent, rules, gateway, certificates, buckets }: Service
     .flatMap(({ name, step }) => (step ? { name, order: step.order } : []))
     .sort((a, b) => a.order - b.order)
     .map(({ name }) => name)
-  const isBehind = Math.min(report.inForce ?? 0, reloadedIndex(report) ?? 0) < rules.index
+  const isBehind = !hasReached(report, { index: rules.index, reloadIndex: rules.index })
   const cause = obstacleOf(report) || 'they are on their way'
   return {
     gateway: nodeId,

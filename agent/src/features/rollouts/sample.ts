@@ -3,10 +3,11 @@
 import { z } from 'zod'
 import type { Config } from '../../config/config.ts'
 import type { Json } from '../../lib/json-type.ts'
-import { reloadedIndex, siteConditionOf } from '../../model/gateways/older-agents.ts'
+import { siteConditionOf } from '../../model/gateways/older-agents.ts'
+import { hasReached } from '../../model/gateways/progress.ts'
 import { isReason } from '../../model/gateways/reasons.ts'
 import { type GatewayReport, gatewayReport } from '../../model/gateways/report.ts'
-import { hasApplied, hasReason, obstacleOf } from '../../model/gateways/state.ts'
+import { hasReason, obstacleOf } from '../../model/gateways/state.ts'
 import { PROBES_MAX, type Rollout } from '../../model/rollouts/api-types.ts'
 import type { Condition } from '../../model/rollouts/trials.ts'
 import { NGINX_STATES } from '../../model/traffic/problems.ts'
@@ -103,8 +104,8 @@ export function conditionOf(
   const isWritten = (rules.written ?? 0) >= goal.index
   const fault = siteFaults(own, goal.sites).find(each => !known.has(each))
   if (goal.needsReload && isWritten && fault) return { kind: 'failed', why: fault }
-  const isLoaded = !goal.needsReload || (reloadedIndex(rules) ?? 0) >= goal.index
-  if (isLoaded && hasApplied(rules, goal.index)) return { kind: 'running', ageMs: 0 }
+  const target = { index: goal.index, reloadIndex: goal.needsReload ? goal.index : 0 }
+  if (hasReached(rules, target)) return { kind: 'running', ageMs: 0 }
   const kind = rules.problem !== '' || rules.fitted !== undefined ? 'stuck' : 'loading'
   const cause = rules.fitted === undefined ? obstacleOf(rules) : "nginx's memory is full"
   return { kind, why: `it has not loaded the change${cause && `: ${cause}`}` }

@@ -93,6 +93,11 @@ export function findingsOf(status: GatewayStatus, target: Target): Finding[] {
   ]
 }
 
+/** Whether nginx runs the rules and the files of the target. The problems of a site do not count here. */
+export function hasReached(report: GatewayReport, target: Target): boolean {
+  return indexFindings(report, target).length === 0
+}
+
 function siteFinding(report: GatewayReport, { site, reloadIndex = 0 }: Target): Finding | null {
   // Until the compiler has written the change, its problems are those of an earlier version.
   if (site === undefined || (report.written ?? 0) < reloadIndex) return null

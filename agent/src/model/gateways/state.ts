@@ -7,14 +7,7 @@ import type { EdgeRules, FleetRules, GatewayReport } from './report.ts'
 const WITHOUT_MEMORY =
   'no shared memory: changes need a reload, limits count for each gateway, and hits are not counted'
 
-export const STOPPED = 'nginx is not running; it gets the newest files when it starts'
-
-export const RELOAD_FOLLOWS = 'a reload follows shortly'
-
 export const NOT_RELOADED = 'nginx is not reloaded yet'
-
-export const MANUAL_RELOAD =
-  'rules.reload is "manual": reload nginx, or run "raft-nginx rules compile"'
 
 /** Members and edges in one form. */
 export function allGateways({

@@ -132,9 +132,6 @@ export interface NativePart {
 
 const index = z.int().min(0).nullable()
 
-/** The beginning of a `problem`, before the fault of the stored version. */
-export const KEEPS_EARLIER = 'the earlier version stays, because the new one is faulty'
-
 export const siteProblem = z.object({
   sites: z.array(z.string()).readonly(),
   isServed: z

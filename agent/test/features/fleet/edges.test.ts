@@ -8,7 +8,7 @@ import { requireActive } from '../../../src/features/sites/cli/wait.ts'
 import { stateOf } from '../../../src/features/sites/status.ts'
 import { POLICIES, type Policy } from '../../../src/model/gateways/policies.ts'
 import { activeLines, EDGE_IS_OFF } from '../../../src/model/gateways/progress-text.ts'
-import { STOPPED } from '../../../src/model/gateways/state.ts'
+import { NGINX_STOPPED } from '../../../src/model/gateways/reasons.ts'
 import { type Receipt, verdict } from '../../../src/model/gateways/verdict.ts'
 import type { SiteStatus } from '../../../src/model/sites/api-types.ts'
 import { causeLines, siteGateways, siteVerdict } from '../../../src/model/sites/gateways.ts'
@@ -16,6 +16,7 @@ import type { Site } from '../../../src/model/sites/site.ts'
 import { NAMES, thousandEdges } from './thousand.ts'
 
 const { off, states, member } = thousandEdges()
+const STOPPED = NGINX_STOPPED.message
 const SHOP = { site: 'shop.example', index: 7, reloadIndex: 7 }
 const NGINX_DOWN = {
   status: { nginx: 'down' },
