@@ -3,8 +3,12 @@
 import type { Outcome } from '../../model/explain.ts'
 import { siteConditionOf } from '../../model/gateways/older-agents.ts'
 import { isAbout, isReason } from '../../model/gateways/reasons.ts'
+import { optionLines } from '../../model/sites/command-words.ts'
 import { credentialHeadersOf, hasUnnamedVisitors } from '../../model/sites/credentials.ts'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
+import { GATEWAYS, LIFECYCLE } from '../../model/sites/options/lifecycle.ts'
+import { OPTIONS, TARGETS } from '../../model/sites/options/table.ts'
+import { maskSecrets } from '../../model/sites/options/values.ts'
 import { locationFor, pathKey } from '../../model/sites/parts.ts'
 import { isForwarded } from '../../model/sites/ports.ts'
 import { fallbackOf, isHiddenScript } from '../../model/sites/scripts.ts'
@@ -35,6 +39,21 @@ const ODD_SPELLING: Outcome = refused(
 const NO_SOURCE = 'the source of scripts is not served without --serve-scripts'
 const SCRIPT_SOURCE: Outcome = refused('no-path', 404, NO_SOURCE)
 
+/** Other steps show what these options do, or they do not concern a request. */
+const UNLISTED: ReadonlySet<string> = new Set([
+  ...TARGETS,
+  ...Object.keys({ ...LIFECYCLE.options, ...GATEWAYS.options }),
+  'tls',
+  'acme',
+  'keepHttp',
+  'strip',
+  'status',
+  'keepPath',
+  'fallback',
+  'access',
+  'cache',
+])
+
 export interface Arrival {
   readonly world: World
   readonly scene: Scene
@@ -55,6 +74,8 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   const place = places.find((_, at) => site.paths?.[at] === covering) ?? whole
   trail.facts.path = pathKey(place)
   trail.note('path', `${pathKey(place)} ${targetOf(place)}`)
+  const options = listedOptions(site, place)
+  if (options.length > 0) trail.note('options', options.join(', '))
   const early = beforeAccess(arrival, id, place)
   if (early !== null) return trail.end('path', early)
   const choice = place.pool === undefined ? null : choosePool(scene, place.pool)
@@ -63,6 +84,13 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   if (choice === null) return ownAnswer(arrival, id, place)
   if (place.cache) noteCache(arrival, place)
   return explainPool(world, choice, trail)
+}
+
+/** Those that hold for this location, also by inheritance. */
+export function listedOptions(site: Site, location: ResolvedLocation): string[] {
+  const ofSite = Object.entries(site).filter(([name]) => OPTIONS.get(name)?.scope === 'site')
+  const listed = [...ofSite, ...Object.entries(location)].filter(([name]) => !UNLISTED.has(name))
+  return optionLines(maskSecrets(Object.fromEntries(listed)))
 }
 
 function toHttps({ ports }: World, visit: Visit): Outcome {

@@ -58,6 +58,11 @@ export function settingLines(spec: SiteSpec): string[] {
   )
 }
 
+/** Such as `body-size 20m`, for the options that have a flag. @param fields of a site or of a path */
+export function optionLines(fields: object): string[] {
+  return ofFlags([...FLAGS], fields).map(([name, { text }]) => `${name} ${text}`)
+}
+
 /** Such as `limit 100/s → 200/s` and `/api: cache none → on`. */
 export function changeLines(before: SiteSpec, after: SiteSpec): string[] {
   const old = settingsOf(before)

@@ -6,6 +6,7 @@ import { z } from 'zod'
 import { Command } from '../../../src/cli/command.ts'
 import { readEntries } from '../../../src/features/apply/file/entries.ts'
 import { sectionsOf } from '../../../src/features/apply/file/sections.ts'
+import { listedOptions } from '../../../src/features/explain/site-steps.ts'
 import { parseSpec, planSite } from '../../../src/features/sites/changes.ts'
 import { editSpec } from '../../../src/features/sites/cli/edit.ts'
 import { withSiteOptions } from '../../../src/features/sites/cli/options.ts'
@@ -154,6 +155,23 @@ t.test('exactly the fields of 1.2.0 pass as such, and keep their order', async t
   t.equal(namesIn(valueAt(json, 'properties.paths.items'), ''), path)
   for (const [name, fields] of Object.entries(objects))
     t.equal(namesIn(valueAt(json, name.replace(/\w+/g, 'properties.$&')), `${name}.`), fields, name)
+})
+
+t.test('explain lists the options of a location, without secrets', async t => {
+  const site: Site = {
+    pool: 'web',
+    tls: 'off',
+    bodySize: '20m',
+    requestHeaders: { 'X-Api-Key': 'secret' },
+    paths: [{ path: '/a', bodySize: '1g', compress: false }],
+  }
+  t.strictSame(
+    resolveLocations(site).map(location => listedOptions(site, location).join(', ')),
+    [
+      'request-header:X-Api-Key (hidden), body-size 20m',
+      'request-header:X-Api-Key (hidden), body-size 1g, compress off',
+    ],
+  )
 })
 
 t.test('flags, files and the form read what people type alike', async t => {
