@@ -33,6 +33,8 @@ export async function buildUi(): Promise<BuiltUi> {
     logLevel: 'warning',
   })
   const inputs = Object.keys(metafile.inputs)
+  if (inputs.some(path => path.includes('node_modules/zod/')))
+    throw new Error('the page must not load zod: import only types from the files that use it')
   const contents = Buffer.from(licencesOf(packagesOfFiles(inputs)))
   return { outputFiles: [...outputFiles, { path: join(FOLDER, 'licences.txt'), contents }], inputs }
 }
