@@ -9,7 +9,7 @@ export function writeLabels(
   book: RuleBook,
   node: string,
   labels: Labels,
-  guards: readonly Operation[] = [],
+  conditions: readonly Operation[] = [],
 ): Promise<RuleWrite> {
-  return book.write([{ kind: GATEWAY_KIND, id: node, rule: { labels } }], guards)
+  return book.write([{ kind: GATEWAY_KIND, id: node, rule: { labels } }], conditions)
 }

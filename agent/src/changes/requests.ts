@@ -1,4 +1,5 @@
 /** Between a route and the writer: who writes, and which response each outcome gets. */
+
 import { originOf } from '../http/origin.ts'
 import { accessorOf } from '../http/permissions.ts'
 import { isRefusal, outcomeReply, type Refusal, type Reply, refuse } from '../http/reply.ts'
@@ -6,6 +7,12 @@ import type { Request } from '../http/route.ts'
 import { isStrict } from '../http/strict-mode.ts'
 import { STAGING_HEADER } from '../model/rollouts/api-types.ts'
 import type { RuleChanges, RulesChanged } from '../model/rules/api-types.ts'
+import {
+  type Finding,
+  GUARD_REFUSED,
+  type GuardRequest,
+  messagesOf,
+} from '../model/rules/guards.ts'
 import { RULES_12_LEVEL, RULES_13_LEVEL } from '../model/rules/kind.ts'
 import { hasLevelSoon, NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../platform/feature-level.ts'
 import { Forbidden, RuleRights } from './plan/rights.ts'
@@ -29,27 +36,30 @@ export function authorOf(request: Pick<Request, 'api' | 'caller' | 'incoming'>):
 
 type Sender = Pick<Request, 'api' | 'caller' | 'incoming' | 'target'>
 
-export function checkedAuthorOf(request: Sender): Author {
-  return { ...authorOf(request), isStrict: () => isStrict(request.api, request.target) }
+/** For a route with strict mode. @param guards missing: none runs */
+export function checkedAuthorOf(request: Sender, guards?: GuardRequest): Author {
+  return { ...authorOf(request), guards, isStrict: () => isStrict(request.api, request.target) }
 }
 
+/** Makes the changes of a request, or previews them. */
 export async function writeRules(
   book: RuleBook,
   request: Sender & { readonly body: RuleChanges },
+  { preview = false }: { readonly preview?: boolean | undefined } = {},
 ): Promise<RulesChanged | Reply | Refusal> {
   const { api, body } = request
+  const author = checkedAuthorOf(request, body.guards)
   // `api.node` refuses writes while a disk is nearly full.
   const written = await atLevel(api, () =>
-    book.write(body.changes, [], api.node, checkedAuthorOf(request)),
+    preview
+      ? book.preview(body.changes, api.node, author)
+      : book.write(body.changes, [], api.node, author),
   )
   return written.kind === 'changed' ? written.counts : failureOf(written, api)
 }
 
 /** Tries again if the cluster was about to raise its feature level. */
-export async function atLevel(
-  api: Request['api'],
-  write: () => Promise<RuleWrite>,
-): Promise<RuleWrite> {
+async function atLevel(api: Request['api'], write: () => Promise<RuleWrite>): Promise<RuleWrite> {
   const written = await write()
   if (written.kind !== 'refused') return written
   const needs13 = written.why.endsWith(NEEDS_UPGRADE_13)
@@ -63,6 +73,8 @@ export function failureOf(
   api: Request['api'],
 ): Reply | Refusal {
   switch (written.kind) {
+    case 'guarded':
+      return guardRefusal(written.findings)
     case 'no-room':
       return refuse(409, 'NO_ROOM', written.why)
     case 'rollout-running':
@@ -80,4 +92,9 @@ export function failureOf(
     default:
       return outcomeReply(written.outcome, api.node.status())
   }
+}
+
+function guardRefusal(findings: readonly Finding[]): Refusal {
+  const causes = messagesOf(findings.filter(({ refuses }) => refuses))
+  return { ...refuse(409, GUARD_REFUSED, `nothing was changed: ${causes.join('; ')}`), findings }
 }

@@ -1,11 +1,19 @@
 /**
- * The rules that all gateways share: address lists, limits, pools, redirects and so on. A kind of rule is data
- * (model/rules/kind.ts), and main/rule-kinds.ts lists the kinds.
+ * The engine for the rules that all gateways share: sites, pools, address lists, limits, redirects and so on. A kind of rule is
+ * data (model/rules/kind.ts), and main/rule-kinds.ts lists the kinds. Every change takes this path:
  *
- *     POST /v1/rules ─► leader: rule-writer.ts, with the checks of change-plan.ts and room.ts ─► Raft log ─► storage.ts
- *     each agent: rule-reader.ts ─► rule-set.ts parses ─► gateway-view.ts chooses and compiles ─► filler.ts ─► nginx's memory
- *     each compiler: compiled/rule-files.ts ─► nginx's own configuration
- *     a request that a rule may concern: njs/src/rules/steps.ts ─► rules-answer.conf returns its status
+ *     cli/          a command sends its changes in one call (submit.ts), reports the result, and waits for the gateways
+ *     requests.ts   the route tells who writes
+ *
+ *   on the leader, in rule-writer.ts; a preview ends before anything is stored
+ *     plan/         completes each rule, and refuses what is invalid, forbidden or too large
+ *     guards/       judge whether a valid change is safe, and warn or refuse
+ *     staging/      holds it for some gateways first, if a rollout is wanted
+ *     store/        or else commits it to the Raft log, in one transaction with its entry in history/
+ *
+ *   on each host
+ *     active/       reads the stored rules, picks those of this gateway, and compiles them into rows
+ *                   features/rules fills nginx's memory with the rows; the compiler writes nginx's configuration
  *
  * The agent does the expensive work, once for each change. nginx reads a few rows for such a request.
  *
@@ -40,6 +48,8 @@ import { ChangeJournal } from './active/change-journal.ts'
 import { Groups } from './active/groups.ts'
 import { RuleReader } from './active/rule-reader.ts'
 import { RuleSet } from './active/rule-set.ts'
+import type { Guard } from './guards/guard.ts'
+import { REACH_GUARDS } from './guards/reach.ts'
 import { URGENT_CHANGES_MAX } from './plan/room.ts'
 import type { ZoneSizes } from './plan/zone-sizes.ts'
 import { type Author, type RuleWrite, RuleWriter, THE_CLUSTER } from './rule-writer.ts'
@@ -53,6 +63,8 @@ export interface RuleBookOptions {
   readonly node: WritingNode
   /** This member's id. Missing: it applies the rules of all groups. */
   readonly gateway?: string
+  /** The names of all members and edges. */
+  readonly gateways?: () => readonly string[]
   readonly feed: RecordFeed
   readonly zones: Pick<ZoneSizes, 'ask' | 'smallest'>
   /** Paths of the sockets of this agent and its nginx. No rule may send visitors there. */
@@ -104,6 +116,7 @@ export class RuleBook implements RuleView {
   readonly #journal = new ChangeJournal()
   readonly #options: RuleBookOptions
   readonly #rules: RuleSet
+  readonly #guards: Guard[] = [...REACH_GUARDS]
   readonly #listeners = new Set<Listener>()
   #compiled = { index: 0, versions: '' }
   readonly #reading = oneAtATime()
@@ -135,6 +148,8 @@ export class RuleBook implements RuleView {
       },
       clock,
       stages: () => this.staged,
+      guards: this.#guards,
+      gateways: options.gateways ?? (() => []),
     })
     this.staged = new StagedWriter({
       node,
@@ -144,7 +159,7 @@ export class RuleBook implements RuleView {
       import: (id, changes, author) => this.#writer.import(id, changes, node, author),
     })
     this.#slowLane = new SlowLane(
-      (changes, guards) => this.#writer.write(changes, guards, node, THE_CLUSTER),
+      (changes, conditions) => this.#writer.write(changes, conditions, node, THE_CLUSTER),
       clock,
     )
     this.#uploads = new ImportUploads(clock)
@@ -229,6 +244,11 @@ export class RuleBook implements RuleView {
     return this.#rules.all(kind)
   }
 
+  /** For the `start` of a feature. */
+  addGuards(guards: readonly Guard[]): void {
+    this.#guards.push(...guards)
+  }
+
   onChange(listener: Listener): Cancel {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
@@ -247,15 +267,15 @@ export class RuleBook implements RuleView {
     return { rules: sum(kind => this.all(kind).size), used, ...zones.smallest() }
   }
 
-  /** Makes all changes or none. Works on the leader only. @param guards further operations of the transaction */
+  /** Makes all changes or none. Works on the leader only. @param conditions further operations of the transaction */
   write(
     changes: readonly RuleChange[],
-    guards: readonly Operation[] = [],
+    conditions: readonly Operation[] = [],
     node: RecordNode = this.#options.node,
     author: Author = THE_CLUSTER,
   ): Promise<RuleWrite> {
     this.#slowLane.giveWay()
-    return this.#writer.write(changes, guards, node, author)
+    return this.#writer.write(changes, conditions, node, author)
   }
 
   /** Like `write`, for any number of changes. */
@@ -271,8 +291,8 @@ export class RuleBook implements RuleView {
   }
 
   /** Like `write`, for the cluster's own changes, of which hundreds may come at once. */
-  writeBehind(change: RuleChange, guard: Operation): Promise<RuleWrite> {
-    return this.#slowLane.add(change, guard)
+  writeBehind(change: RuleChange, condition: Operation): Promise<RuleWrite> {
+    return this.#slowLane.add(change, condition)
   }
 
   /** Takes one part of any number of changes, and after the last makes all or none. Works on the leader only. */
@@ -282,7 +302,9 @@ export class RuleBook implements RuleView {
     author: Author = THE_CLUSTER,
   ): Promise<Progress> {
     const store = (changes: readonly RuleChange[]) =>
-      this.#writer.import(part.id, changes, node, author)
+      part.preview
+        ? this.#writer.preview(changes, node, author)
+        : this.#writer.import(part.id, changes, node, author)
     // Nobody adds parts to the import of another token.
     const id = `${author.accessor}/${part.id}`
     const progress = await this.#uploads.add({ ...part, id }, store)

@@ -1,8 +1,18 @@
-/** The leader's writes of rules. They run one at a time, but neither an import nor health verdicts hold up a ban. */
+/**
+ * The leader's writes of rules: plan, guards, then stage or commit. A preview takes the same steps and stores nothing.
+ * Writes run one at a time, but no import, slow guard or health verdict holds up a ban.
+ */
+
 import type { Work } from '../lib/work.ts'
 import type { Operation } from '../machine/kv/transaction.ts'
 import { BY_THE_CLUSTER } from '../model/history/api-types.ts'
-import type { RuleChange, RuleRoom, RulesChanged } from '../model/rules/api-types.ts'
+import {
+  CHANGES_MAX,
+  type RuleChange,
+  type RuleRoom,
+  type RulesChanged,
+} from '../model/rules/api-types.ts'
+import type { Finding, GuardRequest } from '../model/rules/guards.ts'
 import { RULES_12_LEVEL } from '../model/rules/kind.ts'
 import type { WriteOutcome } from '../node/node-api.ts'
 import type { Clock } from '../os/clock.ts'
@@ -11,6 +21,8 @@ import { finishInTurns } from '../os/turns.ts'
 import { catchUp, commit, type RecordNode, WriteFailed } from '../platform/records.ts'
 import { firstWarnings, ROUTE_OVERRIDE, strictRefusal } from '../platform/strict.ts'
 import type { RuleSet } from './active/rule-set.ts'
+import type { Guard } from './guards/guard.ts'
+import { GuardRun } from './guards/guard-run.ts'
 import { commitChange, type PreparedChange } from './history/record.ts'
 import { type Recorded, RuleRecorder } from './history/recording.ts'
 import { ChangePlan } from './plan/change-plan.ts'
@@ -32,6 +44,9 @@ export interface RuleWriterOptions {
   readonly room: (mayWait: boolean) => Promise<RuleRoom>
   readonly clock: Clock
   readonly stages: () => Stages
+  readonly guards: readonly Guard[]
+  /** The names of all members and edges. */
+  readonly gateways: () => readonly string[]
 }
 
 export type InTurn = <Result>(step: () => Promise<Result>) => Promise<Result>
@@ -54,7 +69,7 @@ export interface Stages {
   divert(
     write: CheckedWrite,
     node: RecordNode,
-    guards: readonly Operation[],
+    conditions: readonly Operation[],
     lastStep: InTurn | null,
   ): Promise<RuleWrite | null>
   /** For a write that takes effect at once: what its transaction must do to the staged change. @throws RolloutRunning */
@@ -66,11 +81,13 @@ export interface Stages {
 export type RuleWrite =
   /** `change`: the number of an undo or rollback in the history */
   | { readonly kind: 'changed'; readonly counts: RulesChanged; readonly change?: number }
+  /** Some of the findings refuse it. */
+  | { readonly kind: 'guarded'; readonly findings: readonly Finding[] }
   | { readonly kind: 'refused'; readonly why: string }
   | { readonly kind: 'forbidden'; readonly why: string }
   | { readonly kind: 'no-room'; readonly why: string }
   | { readonly kind: 'rollout-running'; readonly why: string }
-  /** A guard or an `index` did not hold; nothing was changed. */
+  /** A condition or an `index` did not hold; nothing was changed. */
   | { readonly kind: 'conflict' }
   | { readonly kind: 'failed'; readonly outcome: WriteOutcome }
 
@@ -82,6 +99,8 @@ export interface Author extends Recorded {
   readonly staging?: string | undefined
   /** The write commits the staged change, with these further operations. Its rules are complete. */
   readonly commits?: readonly Operation[]
+  /** Missing: no guard runs. */
+  readonly guards?: GuardRequest | undefined
   /** Whether warnings refuse its write. Missing: they do not. */
   isStrict?(): Promise<boolean>
   /** At this moment. Null: all. @throws Forbidden */
@@ -99,6 +118,23 @@ interface Ready extends Planned {
   /** null: no change for the history */
   readonly entry: PreparedChange | null
 }
+
+/** Slow guards have begun. The write gives up its turn, and is planned again when they have ended. */
+const GUARDS_RUNNING = { kind: 'guards-running' } as const
+
+type Attempt = RuleWrite | typeof GUARDS_RUNNING
+
+/** One request, through all its attempts. */
+interface Submission {
+  readonly changes: readonly RuleChange[]
+  readonly node: RecordNode
+  readonly author: Author
+  /** Null: the request has not asked for guards. */
+  readonly guards: GuardRun | null
+}
+
+/** The first starts the slow guards. Each further one is needed only if a rule that they judge has changed meanwhile. */
+const ATTEMPTS_MAX = 3
 
 export const CONFLICT: RuleWrite = { kind: 'conflict' }
 /** Members read an import faster from its parts than from the records, so they get time for that. */
@@ -124,36 +160,42 @@ export class RuleWriter {
     this.#store = new ImportStore(options.node, () => this.#nowMs())
   }
 
-  /** Makes all changes or none, in one log entry. @param guards further operations of the transaction */
-  async write(
+  /** Makes all changes or none, in one log entry. @param conditions further operations of the transaction */
+  write(
     changes: readonly RuleChange[],
-    guards: readonly Operation[],
+    conditions: readonly Operation[],
     node: RecordNode,
     author: Author,
   ): Promise<RuleWrite> {
     const isLarge = changes.length > URGENT_CHANGES_MAX
-    while (this.#running && (isLarge || changes.some(({ kind }) => this.#running?.kinds.has(kind))))
-      await this.#running.ended
-    return this.#writing(async () => {
-      const planned = await this.#plan(changes, node, author)
-      if (planned === null) return CONFLICT
-      const staged = await this.#options.stages().divert(planned, node, guards, step => {
+    const store = async (planned: Planned): Promise<RuleWrite> => {
+      const staged = await this.#options.stages().divert(planned, node, conditions, step => {
         this.#checkTerm(planned.term)
         return step()
       })
-      return staged ?? this.#commit(await this.#record(planned, node), guards, node)
-    }).catch(outcomeOf)
+      return staged ?? this.#commit(await this.#record(planned, node), conditions, node)
+    }
+    return this.#submit(changes, node, author, async submission => {
+      while (
+        this.#running &&
+        (isLarge || changes.some(({ kind }) => this.#running?.kinds.has(kind)))
+      )
+        await this.#running.ended
+      return this.#writing(() => this.#attempt(submission, store))
+    })
   }
 
-  /** What `write` would answer. Nothing is written. */
+  /** What `write` or `import` would answer. Nothing is written. */
   preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
-    return this.#writing(async (): Promise<RuleWrite> => {
-      const planned = await this.#plan(changes, node, author)
-      if (planned === null) return CONFLICT
+    const inTurn = changes.length > CHANGES_MAX ? this.#importing : this.#writing
+    const foresee = async (planned: Planned): Promise<RuleWrite> => {
       const staged = await this.#options.stages().divert(planned, node, [], null)
       if (staged === null) await this.#options.stages().makeWay(planned)
       return staged ?? { kind: 'changed', counts: planned.counts }
-    }).catch(outcomeOf)
+    }
+    return this.#submit(changes, node, author, submission =>
+      inTurn(() => this.#attempt(submission, foresee)),
+    )
   }
 
   /** Makes any number of changes, all or none. */
@@ -163,15 +205,22 @@ export class RuleWriter {
     node: RecordNode,
     author: Author,
   ): Promise<RuleWrite> {
-    return this.#importing(async () => {
-      if (!(await this.#store.tidy(this.#writing))) return CONFLICT
-      const result = this.#import(id, changes, node, author).finally(() => {
-        this.#running = null
-        this.expectParts()
-      })
-      this.#running = { kinds: this.#heldKinds(changes), ended: result.catch(() => {}) }
-      return result
-    }).catch(outcomeOf)
+    const attempt = async (submission: Submission): Promise<Attempt> => {
+      // Writes that are under way have not seen `#running`.
+      await this.#writing(async () => {})
+      return this.#attempt(submission, planned => this.#storeImport(id, planned, node))
+    }
+    return this.#submit(changes, node, author, submission =>
+      this.#importing(async () => {
+        if (!(await this.#store.tidy(this.#writing))) return CONFLICT
+        const result = attempt(submission).finally(() => {
+          this.#running = null
+          this.expectParts()
+        })
+        this.#running = { kinds: this.#heldKinds(changes), ended: result.catch(() => {}) }
+        return result
+      }),
+    )
   }
 
   /** The counts of this import, if it was the last one that was committed. @throws WriteFailed */
@@ -201,17 +250,48 @@ export class RuleWriter {
       .then(isDone => isDone || this.expectParts())
   }
 
-  async #import(
-    id: string,
+  /** Waits for slow guards between the attempts, so that they hold up no other write. */
+  async #submit(
     changes: readonly RuleChange[],
     node: RecordNode,
     author: Author,
+    attempt: (submission: Submission) => Promise<Attempt>,
   ): Promise<RuleWrite> {
-    // Writes that are under way have not seen `#running`.
-    await this.#writing(async () => {})
+    const guards = this.#guardsFor(author)
+    for (let attempts = 1; ; attempts++) {
+      const outcome = await attempt({ changes, node, author, guards }).catch(outcomeOf)
+      if (outcome.kind !== 'guards-running') return outcome
+      if (attempts === ATTEMPTS_MAX) return CONFLICT
+      await guards?.settled()
+    }
+  }
+
+  #guardsFor(author: Author): GuardRun | null {
+    if (author.guards === undefined) return null
+    const { guards, gateways, clock } = this.#options
+    const isStrict = async () => (await author.isStrict?.()) === true
+    return new GuardRun({ guards, request: author.guards, gateways, clock, isStrict })
+  }
+
+  /** The pipeline: plan, guards, and `store`, which stages or commits. @throws BadRule */
+  async #attempt(
+    { changes, node, author, guards }: Submission,
+    store: (planned: Planned) => Promise<RuleWrite>,
+  ): Promise<Attempt> {
     const planned = await this.#plan(changes, node, author)
     if (planned === null) return CONFLICT
-    const { plan, counts, term } = planned
+    if (guards === null) return store(planned)
+    const findings = await guards.check(planned.plan)
+    if (findings === null) return GUARDS_RUNNING
+    if (findings.some(({ refuses }) => refuses)) return { kind: 'guarded', findings }
+    const described = changes.length <= CHANGES_MAX && { changes: planned.plan.describe(changes) }
+    const written = await store(planned)
+    if (written.kind !== 'changed') return written
+    return { ...written, counts: { ...written.counts, findings, ...described } }
+  }
+
+  async #storeImport(id: string, planned: Planned, node: RecordNode): Promise<RuleWrite> {
+    const { plan, counts, term, author } = planned
     const staged = await this.#options.stages().divert(planned, node, [], step =>
       this.#writing(async () => {
         await finishInTurns(plan.confirm(author.rights()))
@@ -283,7 +363,7 @@ export class RuleWriter {
 
   async #commit(
     planned: Ready,
-    guards: readonly Operation[],
+    conditions: readonly Operation[],
     node: RecordNode,
   ): Promise<RuleWrite> {
     const { read } = this.#options
@@ -296,7 +376,7 @@ export class RuleWriter {
     this.#checkTerm(term)
     const serial = Math.max(head.serial, plan.serial)
     const operations = [
-      ...guards,
+      ...conditions,
       ...forStages,
       ...headOperations({ ...head, serial }, { names: [...plan.writes.keys()] }),
       ...ruleOperations(plan.writes, this.#nowMs()),

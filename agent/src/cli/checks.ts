@@ -76,7 +76,8 @@ export class Checks {
   /** The path of a route that has warnings of its own, with the command's flag. */
   pathOf(path: string): string {
     const { strict } = this.#options
-    return strict === undefined ? path : `${path}?strict=${strict}`
+    if (strict === undefined) return path
+    return `${path}${path.includes('?') ? '&' : '?'}strict=${strict}`
   }
 
   #print(text: string): void {

@@ -163,6 +163,7 @@ export type Bodies = {
       /** See `raft-nginx rules schema`. null removes the rule. */
       readonly rule: Readonly<Record<string, unknown>> | null
     })>
+    readonly guards?: GuardRequestInput | undefined
   }
   readonly 'POST /v1/rules/preview': {
     readonly changes: ReadonlyArray<{
@@ -175,6 +176,7 @@ export type Bodies = {
       /** The index that the rule must have; 0: none exists. */
       readonly index?: number | undefined
     }>
+    readonly guards?: GuardRequestInput | undefined
   }
   readonly 'POST /v1/pools/requests': {
     readonly pool: string
@@ -283,6 +285,17 @@ type Rules = {
   readonly rollout?: number | undefined
   /** What looks like a mistake. */
   readonly warnings?: ReadonlyArray<string> | undefined
+  /** With `guards`: what they have found. */
+  readonly findings?: ReadonlyArray<GuardFinding> | undefined
+  /** With `guards`, for up to 1,000 changes: what happens to each rule. */
+  readonly changes?: ReadonlyArray<{
+    readonly kind: string
+    readonly id: string
+    readonly action: 'add' | 'change' | 'remove' | 'none'
+    /** Null: there is no such rule, or none that can be read. */
+    readonly before: Readonly<Record<string, unknown>> | null
+    readonly after: Readonly<Record<string, unknown>> | null
+  }> | undefined
 }
 
 type RuleList = {
@@ -944,6 +957,14 @@ type RedirectRuleInput = {
   readonly httpOnly?: boolean | undefined
 }
 
+/** Runs the guards. Without it, none runs. */
+type GuardRequestInput = {
+  /** By reason, in place of its default. Unknown reasons are ignored. */
+  readonly severities?: Readonly<Record<string, 'refuse' | 'warn' | 'confirm' | 'inform' | 'off'>> | undefined
+  /** The client can ask a person, and then try again. */
+  readonly confirm?: boolean | undefined
+}
+
 type CertificatesIssue = {
   readonly names?: ReadonlyArray<string> | undefined
   /** In place of names: a key whose value lists them. */
@@ -1085,6 +1106,20 @@ type SiteSpecInput = {
 type CertificatesIssueBinding = {
   readonly kid: string
   readonly hmacKey: string
+}
+
+type GuardFinding = {
+  /** For programs, such as BACKENDS_DOWN. */
+  readonly reason: string
+  /** KIND/ID of the rules that it is about. */
+  readonly subjects: ReadonlyArray<string>
+  readonly message: string
+  /** refuse: always. warn: refuses in strict mode. confirm: refuses a request with `confirm`. inform: never refuses. off: not checked. */
+  readonly severity: 'refuse' | 'warn' | 'confirm' | 'inform' | 'off'
+  /** Nothing was changed because of it. */
+  readonly refuses: boolean
+  /** The option of a command that accepts it. */
+  readonly override?: string | undefined
 }
 
 type PoolsRoundFindingsServers = {

@@ -1,5 +1,7 @@
 /** The pieces of which the OpenAPI document consists. Each `route()` has the fields of an `OperationDoc`. */
+
 import { z } from 'zod'
+import { finding } from '../model/rules/guard-schema.ts'
 import { IDEMPOTENCY_KEY_PATTERN } from './head.ts'
 
 /** The documentation of one endpoint. */
@@ -79,6 +81,10 @@ export const problem = z
       .array(z.strictObject({ field: z.string(), message: z.string() }))
       .optional()
       .describe('For a site: the mistakes by field.'),
+    findings: z
+      .array(finding)
+      .optional()
+      .describe('With GUARD_REFUSED: what the guards have found.'),
     leader: z.strictObject({ id: z.string(), address: z.string() }).nullable(),
     retryable: z.boolean().describe('Nothing was changed, so the same request can be sent again.'),
   })

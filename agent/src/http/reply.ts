@@ -1,6 +1,8 @@
 /** Everything that becomes an HTTP response: refused requests, problems, outcomes of writes, and content. */
+
 import { STATUS_CODES } from 'node:http'
 import { unreachable } from '../lib/assert.ts'
+import type { Finding } from '../model/rules/guards.ts'
 import type { NodeStatus, WriteOutcome } from '../node/node-api.ts'
 
 /** An invalid or forbidden request. It is answered here and never reaches the node. */
@@ -13,6 +15,7 @@ export interface Refusal {
   readonly detail: string
   /** The same mistakes by field, for forms. */
   readonly errors?: Problem['errors']
+  readonly findings?: Problem['findings']
   /** For a 405: the methods of the route, for the header `Allow`. */
   readonly allow?: string
   /** For a 401: adds `WWW-Authenticate: Bearer`. */
@@ -89,6 +92,8 @@ export interface Problem {
   readonly code: string
   readonly detail: string
   readonly errors?: readonly { readonly field: string; readonly message: string }[] | undefined
+  /** Why guards refuse a change of rules. */
+  readonly findings?: readonly Finding[] | undefined
   /** Nothing was changed, so the client may send the same request again. */
   readonly retryable: boolean
 }
@@ -207,7 +212,7 @@ export function noLeaderDetail(detail: string, edge: NodeStatus['edge']): string
 
 /** @param node null if its status cannot be read, as before it has started */
 export function problemReply(problem: Problem, node: NodeStatus | null): TextReply {
-  const { status, code, errors, retryable } = problem
+  const { status, code, errors, findings, retryable } = problem
   const detail = code === 'NO_LEADER' ? noLeaderDetail(problem.detail, node?.edge) : problem.detail
   const leader = node?.members.find(member => member.id === node.leader)
   const body = {
@@ -217,6 +222,7 @@ export function problemReply(problem: Problem, node: NodeStatus | null): TextRep
     code,
     detail,
     errors,
+    findings,
     leader: leader === undefined ? null : { id: leader.id, address: leader.address },
     retryable,
   }

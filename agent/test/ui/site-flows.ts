@@ -167,7 +167,7 @@ export async function canaries(
   await tab.confirm('Added pool next')
   await tab.button('Edit pool next').press('Enter')
   await tab.field('Servers').fill('127.0.0.1:1')
-  await tab.confirm('new ones do not answer')
+  await tab.confirm('new servers do not answer')
   await tab.button('Save anyway').waitFor()
   t.match(await tab.command(), / --force$/)
   await tab.button('Cancel').press('Enter')

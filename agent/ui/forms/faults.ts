@@ -43,4 +43,4 @@ function plain(text: string, { value }: PlacedField): string {
 }
 
 /** A valid change that looks like a mistake. The form offers to make it anyway. */
-export class Slip extends Error {}
+export class Overridable extends Error {}

@@ -6,7 +6,7 @@ import type { Intent } from '../lib/intent.ts'
 import { type Done, useAction, useDialog } from '../parts/actions.tsx'
 import { Button, Notice, type Parent } from '../parts/basics.tsx'
 import { IntentFields, type Takes } from '../parts/intent-fields.tsx'
-import { type Faults, faultsOf, Slip } from './faults.ts'
+import { type Faults, faultsOf, Overridable } from './faults.ts'
 import { placedFields, type Section, type Values } from './fields.ts'
 import { Sections } from './inputs.tsx'
 
@@ -46,21 +46,21 @@ export function Form(props: FormProps): JSX.Element {
   const [checked, setChecked] = useState<Checked>({})
   const [intent, setIntent] = useState<Intent>({})
   const [isLeaving, setLeaving] = useState(false)
-  /** The values of the last attempt to save, and whether they may be saved despite a `Slip`. */
-  const tried = useRef({ values: {}, isSlip: false })
-  const isForced = tried.current.values === values && tried.current.isSlip
+  /** The values of the last attempt to save, and whether they may be saved despite an `Overridable`. */
+  const tried = useRef({ values: {}, isOverridable: false })
+  const isForced = tried.current.values === values && tried.current.isOverridable
   const isUnseen = firstVerb !== undefined && checked.values !== values && !isForced
   const verb = isUnseen ? firstVerb : props.verb
   const isSaving = save !== undefined && !isUnseen
   const isInFoot = save !== undefined && firstVerb === undefined
   const run = async (): Promise<Done | null> => {
-    tried.current = { values, isSlip: isForced }
+    tried.current = { values, isOverridable: isForced }
     try {
       if (isSaving) return await save(values, isForced)
       setChecked({ outcome: await preview?.(values), values })
       return null
     } catch (error) {
-      tried.current.isSlip ||= error instanceof Slip
+      tried.current.isOverridable ||= error instanceof Overridable
       setChecked({ error, isFinal: true })
       throw error
     }

@@ -1,10 +1,12 @@
 /** Undo and rollback. Each shows first what it would do, or why it is refused. */
+
 import type { JSX } from 'preact'
 import { useRef } from 'preact/hooks'
 import { withQuery } from '../../src/client/encoding.ts'
 import { parsedOrNull } from '../../src/lib/parsed-or-null.ts'
 import type { Change, Reverted, RollbackRequest } from '../../src/model/history/api-types.ts'
 import { parseMoment } from '../../src/model/moment.ts'
+import { messagesOf } from '../../src/model/rules/guards.ts'
 import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { client, describeError, statusOf, writeJson } from '../lib/api.ts'
@@ -18,11 +20,14 @@ import { Objects } from './objects.tsx'
 const TIMEOUT_MS = 120_000
 
 function Effect(reverted: Reverted): JSX.Element {
-  const { objects, total, left } = reverted
+  const { objects, total, left, findings } = reverted
   return (
     <div class="field">
       <Objects {...reverted} />
       {total > objects.length && <small>And {formatNumber(total - objects.length)} more.</small>}
+      {messagesOf(findings).map(message => (
+        <Notice key={message} tone="warn" title={capitalize(message)} />
+      ))}
       {left.length > 0 && (
         <Notice tone="warn" title="This stays as it is">
           {left.map(line => (
@@ -34,8 +39,12 @@ function Effect(reverted: Reverted): JSX.Element {
   )
 }
 
+/** The dialog shows the guards' findings, and the operator decides. @param path with a query */
 function previewOf(path: string, signal?: AbortSignal): Promise<Reverted> {
-  return client().request('GET', path, { signal, timeoutMs: TIMEOUT_MS })
+  return client().request('GET', `${path}&guards=true&strict=false`, {
+    signal,
+    timeoutMs: TIMEOUT_MS,
+  })
 }
 
 /** Shows the new change. */

@@ -7,13 +7,9 @@ import { ask, attempt, Confirm, type Done } from '../parts/actions.tsx'
 import { Button, Notice } from '../parts/basics.tsx'
 import { ReloadNote } from '../rules/gateways.tsx'
 import { askToRemove, askToSwitch } from '../rules/rule-actions.tsx'
-import type { KindForm } from '../rules/rule-draft.ts'
 import { editRule, readRule } from '../rules/rule-form.tsx'
 import { CANARY_FORM, POOL_FORM } from './forms.ts'
-import { guardServers } from './guard.ts'
 import { askToPromote } from './promotion.tsx'
-
-export const GUARDED_POOL_FORM: KindForm = { ...POOL_FORM, guard: guardServers }
 
 const STATES = {
   drain: [
@@ -124,7 +120,7 @@ export function PoolActions({ pool, mayChangeCanary, mayRemove }: PoolActionsPro
       <Button
         kind="quiet"
         label={`Edit pool ${name}`}
-        onClick={() => attempt(editRule(GUARDED_POOL_FORM, name))}
+        onClick={() => attempt(editRule(POOL_FORM, name))}
       >
         Edit
       </Button>

@@ -8,8 +8,8 @@ import { useRights } from '../lib/rights.ts'
 import { Button, Empty, Heading, Progress } from '../parts/basics.tsx'
 import { usePages } from '../parts/pages.tsx'
 import { newRule } from '../rules/rule-form.tsx'
+import { POOL_FORM } from './forms.ts'
 import { poolCondition } from './health.ts'
-import { GUARDED_POOL_FORM } from './pool-actions.tsx'
 import { PoolCard } from './pool-card.tsx'
 
 const PAGE_SIZE = 20
@@ -36,7 +36,7 @@ export function PoolsView(): JSX.Element {
     <>
       <Heading title="Pools" summary={all.length > 0 && summary.filter(Boolean).join(' · ')}>
         {useRights().mayCreate('pool') && (
-          <Button kind="primary" onClick={() => newRule(GUARDED_POOL_FORM)}>
+          <Button kind="primary" onClick={() => newRule(POOL_FORM)}>
             New pool
           </Button>
         )}

@@ -1,21 +1,21 @@
 /** Gives a pool the servers of its canary, as `canary remove --promote` does. */
 import type { JSX } from 'preact'
 import type { ListedRule } from '../../src/model/rules/api-types.ts'
-import { Slip } from '../forms/faults.ts'
-import { statusOf } from '../lib/api.ts'
-import { commandLine } from '../lib/format.ts'
+import { Overridable } from '../forms/faults.ts'
+import { askJson, statusOf } from '../lib/api.ts'
+import { capitalize, commandLine } from '../lib/format.ts'
 import { ask, Confirm, type Done } from '../parts/actions.tsx'
 import { Notice } from '../parts/basics.tsx'
 import { ReloadNote } from '../rules/gateways.tsx'
+import { withGuards } from '../rules/guards.ts'
 import { readRule, writeRules } from '../rules/rule-form.tsx'
 import { serversOf } from './forms.ts'
-import { guardServers } from './guard.ts'
 
 interface Sides {
   readonly canary: ListedRule
   readonly stable: ListedRule
   readonly next: ListedRule
-  /** Why it looks like a slip. */
+  /** What the guards have against it. */
   readonly warning: string | null
 }
 
@@ -42,11 +42,14 @@ export async function askToPromote(name: string): Promise<void> {
     )
   if (!serversOf(next.rule).some(({ state }) => state === 'up'))
     throw new Error(`no server of ${next.id} is up`)
-  const warning = await guardServers({ ...stable.rule, ...promotedFields(next) }, stable.rule).then(
+  const changes = [{ kind: 'pool', id: name, merge: true, rule: promotedFields(next) }]
+  const warning = await withGuards({ isForced: false, changesBackends: true }, fields =>
+    askJson('/v1/rules/preview', { changes, ...fields }),
+  ).then(
     () => null,
     (error: unknown) => {
-      if (!(error instanceof Slip)) throw error
-      return error.message.replace('servers: w', 'W')
+      if (!(error instanceof Overridable)) throw error
+      return capitalize(error.message.replace('nothing was changed: ', ''))
     },
   )
   ask(<Promotion canary={canary} stable={stable} next={next} warning={warning} />)

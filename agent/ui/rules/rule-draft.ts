@@ -40,8 +40,6 @@ export interface KindForm {
   toRule?(values: Values, stored: Values): Values
   /** For valid values that may do harm. */
   warning?(values: Values): string | null
-  /** Runs before the write. @throws if the change looks like a slip */
-  guard?(rule: Values, stored: Values): Promise<void>
 }
 
 export type Stored = Pick<ListedRule, 'id' | 'rule' | 'index'>
@@ -98,10 +96,6 @@ export class RuleDraft {
     // A purge is repeated by writing it again.
     const guard = kind !== 'purge' && { index: this.#stored?.index ?? 0 }
     return { kind, id: String(id), rule, ...guard }
-  }
-
-  async guard(values: Values): Promise<void> {
-    if (this.#stored) await this.form.guard?.(this.#rule(values), this.#before)
   }
 
   /** The command of the kind if that can say it all, else `rules set`. */

@@ -1,4 +1,5 @@
 /** Creates and edits a rule of any kind. */
+
 import type { JSX } from 'preact'
 import { withQuery } from '../../src/client/encoding.ts'
 import type {
@@ -7,12 +8,14 @@ import type {
   RuleList,
   RulesChanged,
 } from '../../src/model/rules/api-types.ts'
+import { messagesOf } from '../../src/model/rules/guards.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { askJson, codeOf, getJson, isOutdated, messageOf, postJson, statusOf } from '../lib/api.ts'
 import { ask, attempt, type Done, useDialog } from '../parts/actions.tsx'
 import { Button, Notice } from '../parts/basics.tsx'
 import { ReloadNote } from './gateways.tsx'
+import { withGuards } from './guards.ts'
 import { type KindForm, RuleDraft, type Stored } from './rule-draft.ts'
 
 export function writeRules(...changes: readonly RuleChange[]): Promise<RulesChanged> {
@@ -75,10 +78,12 @@ function RuleForm({ draft, title, stored, given, reopen }: RuleFormProps): JSX.E
   const save = async (values: Values, isForced: boolean): Promise<Done> => {
     const change = draft.change(values)
     await preview(change).catch(error => blameId(error, change))
-    if (!isForced) await draft.guard(values)
-    const { warnings = [] } = await writeRules(change)
+    const changesBackends = kind === 'pool' && stored !== null
+    const { warnings = [], findings } = await withGuards({ isForced, changesBackends }, fields =>
+      postJson<RulesChanged>('/v1/rules', { changes: [change], ...fields }),
+    )
     const verb = kind === 'purge' ? 'Purged' : `${stored ? 'Saved' : 'Added'} ${kind}`
-    return { message: [`${verb} ${change.id}`, ...warnings].join('; ') }
+    return { message: [`${verb} ${change.id}`, ...warnings, ...messagesOf(findings)].join('; ') }
   }
   return (
     <Form

@@ -1,7 +1,9 @@
 /** Applies a file: its mistakes or its difference come first. */
+
 import type { JSX } from 'preact'
 import { useRef } from 'preact/hooks'
 import type { FileAnswer } from '../../src/features/apply/api-types.ts'
+import { messagesOf } from '../../src/model/rules/guards.ts'
 import { fieldsOf, optionsOf, type Section, type Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { askJson, postJson } from '../lib/api.ts'
@@ -9,7 +11,7 @@ import { capitalize, commandWith, formatNumber, plural } from '../lib/format.ts'
 import type { Done } from '../parts/actions.tsx'
 import { Notice } from '../parts/basics.tsx'
 import { DifferenceLines } from '../parts/difference.tsx'
-import { guardServers } from '../pools/guard.ts'
+import { withGuards } from '../rules/guards.ts'
 import { GROUP } from '../rules/rule-draft.ts'
 
 const MISTAKES_SHOWN = 100
@@ -70,11 +72,16 @@ export function ApplyForm(): JSX.Element {
   }
   const save = async (values: Values, isForced: boolean): Promise<Done> => {
     const { digest, pools = [] } = shown.current ?? {}
-    if (!isForced) await Promise.all(pools.map(({ before, after }) => guardServers(after, before)))
-    const answer = await postJson<FileAnswer>('/v1/apply', { ...values, digest })
+    const answer = await withGuards({ isForced, changesBackends: pools.length > 0 }, fields =>
+      postJson<FileAnswer>('/v1/apply', { ...values, digest, ...fields }),
+    )
     const [first] = answer.mistakes
     if (first) throw new Error(`nothing was changed: line ${first.line}: ${first.text}`)
-    const lines = [`Applied the file: ${totalsOf(answer)}`, ...(answer.warnings ?? [])]
+    const lines = [
+      `Applied the file: ${totalsOf(answer)}`,
+      ...(answer.warnings ?? []),
+      ...messagesOf(answer.findings),
+    ]
     return { message: lines.join('; ') }
   }
   return (

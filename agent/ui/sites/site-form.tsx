@@ -3,7 +3,7 @@
 import type { JSX } from 'preact'
 import type { SiteChanged, SiteInfo, SitePut } from '../../src/model/sites/api-types.ts'
 import { behindOf, namesBehind } from '../../src/model/sites/gateways.ts'
-import { Slip } from '../forms/faults.ts'
+import { Overridable } from '../forms/faults.ts'
 import type { Values } from '../forms/fields.ts'
 import { Form } from '../forms/form.tsx'
 import { client, codeOf, getJson, isOutdated, messageOf, writeJson } from '../lib/api.ts'
@@ -57,7 +57,7 @@ function SiteForm({ stored, file }: SiteFormProps): JSX.Element {
     const { name = stored?.name, binding } = values
     const json = { spec: specOf(values), index: stored?.index ?? 0, binding, ...options } as SitePut
     return putSite(String(name), json, signal).catch((error: unknown) => {
-      if (codeOf(error) === 'SERVERS_SILENT') throw new Slip(messageOf(error))
+      if (codeOf(error) === 'SERVERS_SILENT') throw new Overridable(messageOf(error))
       if (isOutdated(error) && !stored) throw new Error('name: this site exists; edit it there')
       throw error
     })

@@ -1,26 +1,14 @@
 /** Says in words what changes of rules do. */
 import { countOf, did, differences, firstLines, LINES_MAX } from '../../cli/changes.ts'
 import type { Context } from '../../cli/context.ts'
-import type { CommonFields, RulesChanged } from '../../model/rules/api-types.ts'
+import type { CommonFields, PlannedChange, RulesChanged } from '../../model/rules/api-types.ts'
 import { kindNamed } from '../plan/validation.ts'
 
-export interface Planned {
-  readonly kind: string
-  readonly id: string
-  /** null: there is no such rule */
-  readonly before: CommonFields | null
-  /** the same object as `before` if the rule stays as it is */
-  readonly after: CommonFields | null
-  /** the removal of a stored rule that gateways leave out */
-  readonly isInvalid?: boolean
-}
-
 /** A command's own line for a rule that changes. Null: the usual line. Empty: none. */
-export type Wording = (change: Planned) => string | null
+export type Wording = (change: PlannedChange) => string | null
 
 interface Outcome {
-  readonly planned: readonly Planned[]
-  /** as the leader has counted; in a preview, as planned */
+  readonly planned: readonly PlannedChange[]
   readonly counts: RulesChanged
   readonly notes: readonly string[]
   readonly wording: Wording | undefined
@@ -28,12 +16,6 @@ interface Outcome {
 
 /** The agent keeps these fields for itself. */
 const UNSHOWN = ['serial', 'previous', 'salt', 'off', 'dryRun', 'applied']
-
-export function actionOf(change: Planned): 'add' | 'change' | 'remove' | 'none' {
-  const { before, after, isInvalid } = change
-  if (before === after) return isInvalid ? 'remove' : 'none'
-  return before === null ? 'add' : after === null ? 'remove' : 'change'
-}
 
 export function modeOf({ off, dryRun }: CommonFields): string {
   return off ? 'off' : dryRun ? 'count-only' : 'on'
@@ -44,11 +26,11 @@ export function summaryOf(
   context: Context,
   { planned, counts, notes, wording }: Outcome,
 ): string[] {
-  const changed = planned.filter(change => actionOf(change) !== 'none')
+  const changed = planned.filter(change => change.action !== 'none')
   const isLong = planned.length > LINES_MAX
-  const lineOf = (change: Planned): string => {
+  const lineOf = (change: PlannedChange): string => {
     const own = wording?.(change) ?? null
-    const isUsual = own === null || (own !== '' && actionOf(change) === 'none')
+    const isUsual = own === null || (own !== '' && change.action === 'none')
     return isUsual ? usualLine(context, change) : own
   }
   const shown = isLong ? changed.slice(0, LINES_MAX) : planned
@@ -59,15 +41,15 @@ export function summaryOf(
     ...firstLines(notes),
   ]
   const { written, removed, unchanged } = counts
-  // Another client has written since the plan, or this version cannot plan the change.
+  // The command has planned by itself, and another client has written since; or a staged rule was removed.
   if (written + removed !== changed.length) {
     lines.push(`the leader counts ${written} written, ${removed} removed, ${unchanged} unchanged`)
   }
   return lines.length > 0 ? lines : ['unchanged: no rule needs a change']
 }
 
-function totalsOf(context: Context, planned: readonly Planned[]): string {
-  const count = (action: string): number => planned.filter(each => actionOf(each) === action).length
+function totalsOf(context: Context, planned: readonly PlannedChange[]): string {
+  const count = (action: string): number => planned.filter(each => each.action === action).length
   const parts = (['add', 'change', 'remove'] as const)
     .filter(action => count(action) > 0)
     .map(action => `${did(context, action)} ${countOf(count(action), 'rule')}`)
@@ -75,9 +57,8 @@ function totalsOf(context: Context, planned: readonly Planned[]): string {
   return `${parts.join(', ')}${count('none') > 0 ? `; ${count('none')} unchanged` : ''}`
 }
 
-export function usualLine(context: Context, change: Planned): string {
-  const { kind, id, before, after } = change
-  const action = actionOf(change)
+export function usualLine(context: Context, change: PlannedChange): string {
+  const { kind, id, action, before, after } = change
   const rule = after ?? before
   if (action === 'none') return `unchanged: ${rule ? '' : 'there is no '}${kind} ${id}`
   const start = `${did(context, action)} ${kind} ${id}`

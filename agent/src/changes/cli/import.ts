@@ -22,7 +22,7 @@ import {
   parseRule,
   warningsOf,
 } from '../plan/validation.ts'
-import { changeRules } from './changes.ts'
+import { changeRules, keepingGroups } from './changes.ts'
 import type { Entry } from './input.ts'
 import { type CommonOptions, commonFields, withCommonOptions } from './kind-commands.ts'
 import { listRules } from './list-rules.ts'
@@ -106,7 +106,7 @@ export async function importRules(
   const made = changes.filter(({ id }) => !kept.has(id))
   const isMeant = options.allowRemoval || (options.allowEmpty && entries.length === 0)
   const warning = isMeant ? null : massRemoval(importer, made, existing, options.source)
-  const how = { existing, notes, guardsGroups: true }
+  const how = { existing, notes, guards: { severities: keepingGroups(made) } }
   if (warning !== null && (await context.checks.isStrict())) {
     await changeRules({ ...context, preview: true }, made, how)
     throw failure(strictRefusal([warning], '--allow-removal'))

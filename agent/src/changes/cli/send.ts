@@ -1,15 +1,18 @@
 /** Sends changes to the leader, which makes all of them or none. */
+
 import { randomUUID } from 'node:crypto'
-import { jsonRequest, parseBody } from '../../cli/client.ts'
+import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import { CommandError, EXIT } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
 import {
   CHANGES_MAX,
   IMPORTS_PATH,
   type ImportProgress,
+  type PlannedChange,
   type RuleChange,
   type RulesChanged,
 } from '../../model/rules/api-types.ts'
+import { type Finding, GUARD_REFUSED, type GuardRequest } from '../../model/rules/guards.ts'
 
 /** An agent does nothing else while it applies one log entry, so more changes are an import. */
 export const STEP_CHANGES_MAX = 250
@@ -18,46 +21,102 @@ const BATCH_BYTES_MAX = 512 * 1024
 /** A new leader lacks the parts that the previous one had received. */
 const IMPORT_ATTEMPTS = 4
 
+/** The leader's answer. */
+export interface Outcome {
+  /** Missing: a finding refuses the changes. */
+  readonly counts?: RulesChanged
+  readonly findings?: readonly Finding[] | undefined
+  readonly planned?: readonly PlannedChange[] | undefined
+}
+
+/** Whether they are too many for one request. */
+export function isImport(changes: readonly RuleChange[]): boolean {
+  const [first = []] = batchesOf(changes, STEP_CHANGES_MAX)
+  return first.length < changes.length
+}
+
+/** In a preview the leader only checks them. @param guards missing: none runs, and agents of all versions understand it */
 export async function sendChanges(
   context: Context,
   changes: readonly RuleChange[],
-): Promise<RulesChanged> {
-  const [first = []] = batchesOf(changes, STEP_CHANGES_MAX)
-  if (first.length === changes.length) return sendInSteps(context, changes)
-  const batches = [...batchesOf(changes, CHANGES_MAX)]
-  for (let attempt = 1; ; attempt++) {
-    try {
-      return await sendImport(context, batches)
-    } catch (error) {
-      if (!(error instanceof CommandError)) throw error
-      if (error.status === 404) break
-      if (error.code !== 'IMPORT_LOST' || attempt === IMPORT_ATTEMPTS) throw error
-    }
+  guards?: GuardRequest,
+): Promise<Outcome> {
+  if (!isImport(changes)) return sendStep(context, changes, guards)
+  try {
+    return await importWithRetries(context, changes, guards)
+  } catch (error) {
+    const hasNoImports = error instanceof CommandError && error.status === 404
+    if (!hasNoImports || guards !== undefined) throw error
   }
   const note = 'an agent runs a version before 1.2, so the changes take effect in several steps'
   if (!context.json) context.stderr.write(`warning: ${note}\n`)
   return sendInSteps(context, changes)
 }
 
+/** The body of the response; of a guard's refusal only the findings. */
 async function post<Reply>(
-  { client, checks }: Context,
+  { client, checks, preview }: Context,
   path: string,
   body: object,
-): Promise<Reply> {
+): Promise<Reply | { readonly refusal: readonly Finding[] }> {
   const request = jsonRequest('POST', checks.pathOf(path), body)
-  return parseBody(await client.expect({ ...request, repeatable: true }))
+  const sender = preview ? client.with({ mayWrite: true }) : client
+  const answer = await sender.send({ ...request, repeatable: true })
+  if (answer.status === 200) return parseBody<Reply>(answer)
+  const error = answerError(answer)
+  if (error.code !== GUARD_REFUSED) throw error
+  return { refusal: parseBody<{ findings: Finding[] }>(answer).findings }
+}
+
+function outcomeOf({ checks }: Context, { findings, changes, ...counts }: RulesChanged): Outcome {
+  checks.warn(counts.warnings)
+  return { counts, findings, planned: changes }
+}
+
+async function sendStep(
+  context: Context,
+  changes: readonly RuleChange[],
+  guards?: GuardRequest,
+): Promise<Outcome> {
+  const path = context.preview ? '/v1/rules/preview' : '/v1/rules'
+  const reply = await post<RulesChanged>(context, path, { changes, guards })
+  if ('refusal' in reply) return { findings: reply.refusal }
+  const { written, removed, unchanged } = reply
+  return { ...outcomeOf(context, reply), counts: { written, removed, unchanged } }
+}
+
+async function importWithRetries(
+  context: Context,
+  changes: readonly RuleChange[],
+  guards: GuardRequest | undefined,
+): Promise<Outcome> {
+  const batches = [...batchesOf(changes, CHANGES_MAX)]
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return await sendImport(context, batches, guards)
+    } catch (error) {
+      const isLost = error instanceof CommandError && error.code === 'IMPORT_LOST'
+      if (!isLost || attempt === IMPORT_ATTEMPTS) throw error
+    }
+  }
 }
 
 async function sendImport(
   context: Context,
   batches: readonly (readonly RuleChange[])[],
-): Promise<RulesChanged> {
-  const id = randomUUID()
+  guards: GuardRequest | undefined,
+): Promise<Outcome> {
+  const common = { id: randomUUID(), guards, ...(context.preview && { preview: true }) }
   for (let part = 0; ; part++) {
     const isLast = part >= batches.length - 1
     // After the last part, an empty one asks for the result.
-    const body = { id, part: Math.min(part, batches.length), changes: batches[part] ?? [], isLast }
-    const { counts } = await post<ImportProgress>(context, IMPORTS_PATH, body).catch(error => {
+    const body = {
+      ...common,
+      part: Math.min(part, batches.length),
+      changes: batches[part] ?? [],
+      isLast,
+    }
+    const reply = await post<ImportProgress>(context, IMPORTS_PATH, body).catch(error => {
       if (!(error instanceof CommandError) || error.exitCode !== EXIT.unsettled) throw error
       const rest = isLast ? 'Either all changes were made, or none.' : 'Nothing was changed.'
       throw new CommandError(
@@ -66,31 +125,25 @@ async function sendImport(
         null,
       )
     })
-    if (counts === undefined) continue
-    context.checks.warn(counts.warnings)
-    return counts
+    if ('refusal' in reply) return { findings: reply.refusal }
+    if (reply.counts !== undefined) return outcomeOf(context, reply.counts)
   }
 }
 
-async function sendInSteps(
-  context: Context,
-  changes: readonly RuleChange[],
-): Promise<RulesChanged> {
+async function sendInSteps(context: Context, changes: readonly RuleChange[]): Promise<Outcome> {
   const sum = { written: 0, removed: 0, unchanged: 0 }
   let done = 0
   for (const batch of batchesOf(changes, STEP_CHANGES_MAX)) {
-    const counts = await post<RulesChanged>(context, '/v1/rules', { changes: batch }).catch(
-      error => {
-        if (done === 0 || !(error instanceof CommandError)) throw error
-        const rest = `${done} of ${changes.length} changes were made. Run the command again for the rest.`
-        throw new CommandError(EXIT.unsettled, `${error.message}\n${rest}`, null)
-      },
-    )
-    for (const name of ['written', 'removed', 'unchanged'] as const) sum[name] += counts[name]
-    context.checks.warn(counts.warnings)
+    const { counts } = await sendStep(context, batch).catch(error => {
+      if (done === 0 || !(error instanceof CommandError)) throw error
+      const rest = `${done} of ${changes.length} changes were made. Run the command again for the rest.`
+      throw new CommandError(EXIT.unsettled, `${error.message}\n${rest}`, null)
+    })
+    for (const name of ['written', 'removed', 'unchanged'] as const)
+      sum[name] += counts?.[name] ?? 0
     done += batch.length
   }
-  return sum
+  return { counts: sum }
 }
 
 function* batchesOf(changes: readonly RuleChange[], countMax: number): Generator<RuleChange[]> {

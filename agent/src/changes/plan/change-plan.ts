@@ -4,6 +4,7 @@ import type { Work } from '../../lib/work.ts'
 import {
   CHANGES_MAX,
   type CommonFields,
+  type PlannedChange,
   type RuleChange,
   type RuleFields,
   type RulesChanged,
@@ -38,7 +39,7 @@ export function serialAt(unixMs: number): number {
   return unixMs * CHANGES_MAX
 }
 
-/** The command line plans too, with the rules that it has read. */
+/** Without an agent's `RuleSet`, `snapshotOf` makes them of a list. */
 export type StoredRules = Pick<RuleSet, 'kinds' | 'faults' | 'stored' | 'all' | 'reviewerOf'>
 
 export class ChangePlan implements RuleView {
@@ -173,6 +174,33 @@ export class ChangePlan implements RuleView {
     }
   }
 
+  /** The stored rule, also if it is off. */
+  before(kindName: string, id: string): CommonFields | undefined {
+    const kind = this.#rules.kinds.find(({ name }) => name === kindName)
+    return kind && this.#rules.stored(kind).get(id)?.rule
+  }
+
+  /** The same, once the plan is written. */
+  after(kindName: string, id: string): CommonFields | undefined {
+    const written = this.writes.get(`${kindName}/${id}`)
+    return written === undefined ? this.before(kindName, id) : (written ?? undefined)
+  }
+
+  /** What happens to each rule that these changes name. @param changes that were added */
+  describe(changes: readonly RuleChange[]): PlannedChange[] {
+    const described = new Map<string, PlannedChange>()
+    for (const { kind, id: given, rule } of changes) {
+      const isUnreadable = rule === null && this.#rules.faults.has(`${kind}/${given}`)
+      const id = isUnreadable ? given : parseId(kindNamed(this.#rules.kinds, kind), given)
+      const name = `${kind}/${id}`
+      const before = (this.before(kind, id) ?? null) as RuleFields | null
+      const after = (this.after(kind, id) ?? null) as RuleFields | null
+      const action = this.writes.has(name) ? actionOf(before, after) : 'none'
+      described.set(name, { kind, id, action, before, after })
+    }
+    return [...described.values()]
+  }
+
   all<Rule extends CommonFields>(kind: RuleKind<Rule>): ReadonlyMap<string, Rule> {
     const known = this.#after.get(kind.name)
     if (known) return known as ReadonlyMap<string, Rule>
@@ -271,6 +299,11 @@ export class ChangePlan implements RuleView {
     const recorded = { site, httpOnly }
     return { ...whole, ...recorded }
   }
+}
+
+function actionOf(before: object | null, after: object | null): PlannedChange['action'] {
+  if (after === null) return 'remove'
+  return before === null ? 'add' : 'change'
 }
 
 /** By `kind/id`: a rule that requires it. */

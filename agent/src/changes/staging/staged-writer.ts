@@ -124,7 +124,7 @@ export class StagedWriter implements Stages {
   async divert(
     write: CheckedWrite,
     node: RecordNode,
-    guards: readonly Operation[],
+    conditions: readonly Operation[],
     lastStep: InTurn | null,
   ): Promise<RuleWrite | null> {
     const { plan, counts, changes, author } = write
@@ -144,7 +144,7 @@ export class StagedWriter implements Stages {
       throw new RolloutRunning(running?.id, 'is under way, and changes go out one at a time')
     if (lastStep === null) return { kind: 'changed', counts }
     this.#isStarting = true
-    const first = { ...start, operations: [...guards, ...start.operations] }
+    const first = { ...start, operations: [...conditions, ...start.operations] }
     return this.#start(write, first, { group, digest }, [node, lastStep]).finally(() => {
       this.#isStarting = false
     })

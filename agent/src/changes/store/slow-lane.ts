@@ -6,11 +6,14 @@ import type { RuleWrite } from '../rule-writer.ts'
 
 interface Waiting {
   readonly change: RuleChange
-  readonly guard: Operation
+  readonly condition: Operation
   readonly settle: (result: Promise<RuleWrite>) => void
 }
 
-type Write = (changes: readonly RuleChange[], guards: readonly Operation[]) => Promise<RuleWrite>
+type Write = (
+  changes: readonly RuleChange[],
+  conditions: readonly Operation[],
+) => Promise<RuleWrite>
 
 /** An operator's write waits for one batch at most. */
 const BATCH_MAX = 10
@@ -30,9 +33,9 @@ export class SlowLane {
     this.#clock = clock
   }
 
-  add(change: RuleChange, guard: Operation): Promise<RuleWrite> {
+  add(change: RuleChange, condition: Operation): Promise<RuleWrite> {
     return new Promise(settle => {
-      this.#waiting.push({ change, guard, settle })
+      this.#waiting.push({ change, condition, settle })
       if (!this.#isRunning) void this.#run()
     })
   }
@@ -45,12 +48,12 @@ export class SlowLane {
   async #run(): Promise<void> {
     this.#isRunning = true
     for (let [first] = this.#waiting; first !== undefined; [first] = this.#waiting) {
-      const { guard } = first
-      const batch = this.#waiting.filter(each => each.guard === guard).slice(0, BATCH_MAX)
+      const { condition } = first
+      const batch = this.#waiting.filter(each => each.condition === condition).slice(0, BATCH_MAX)
       this.#waiting = this.#waiting.filter(each => !batch.includes(each))
       const changes = batch.map(({ change }) => change)
       this.#wasPassed = false
-      const result = this.#write(changes, [guard])
+      const result = this.#write(changes, [condition])
       for (const { settle } of batch) settle(result)
       await result.catch(() => {})
       await this.#pause(PAUSE_MS)

@@ -1,6 +1,8 @@
 /** The JSON of `/v1/apply`, `/v1/apply/tls` and `/v1/export`. */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { finding, guardRequest } from '../../model/rules/guard-schema.ts'
 import { LINE } from '../../model/rules/kind.ts'
 import { siteName, siteSchema } from '../../model/sites/site.ts'
 
@@ -33,9 +35,10 @@ export const fileQuestion = z.strictObject({
   name: FILE_NAME.optional().describe('By which the file owns its entries. Default: its "name:".'),
   group: z.string().optional().describe('For the entries that name no group.'),
   takeOver: z.boolean().optional().describe('Also change the entries of another file.'),
-  allowRemoval: z.boolean().optional().describe('Write despite a doubt.'),
+  allowRemoval: z.boolean().optional().describe('Write although the file may be cut off.'),
   preview: z.boolean().optional().describe('Write nothing.'),
   digest: z.string().optional().describe('Of a preview: write only if its difference still holds.'),
+  guards: guardRequest.optional(),
 })
 
 const pool = z.looseObject({})
@@ -52,10 +55,11 @@ export const fileAnswer = z.strictObject({
   rollout: z.int().optional().describe('The change is staged, and goes out with this rollout.'),
   notes: z.array(z.string()),
   warnings: z.array(z.string()).optional().describe('Written rules that look like mistakes.'),
+  findings: z.array(finding).optional().describe('With `guards`: what they have found.'),
   doubt: z.string().nullable().describe('Why the file may be cut off, or the wrong one.'),
   pools: z
     .array(z.strictObject({ id: z.string(), before: pool, after: pool }))
-    .describe('The pools that change. This route does not ask their servers.'),
+    .describe('The pools that change. Only `guards` has their servers asked.'),
 })
 
 export type FileQuestion = z.output<typeof fileQuestion>

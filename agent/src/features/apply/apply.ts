@@ -2,7 +2,7 @@
 
 import { readInput } from '../../changes/cli/input.ts'
 import { listRules } from '../../changes/cli/list-rules.ts'
-import { sendChanges } from '../../changes/cli/send.ts'
+import { type GuardChoice, submitChanges } from '../../changes/cli/submit.ts'
 import { countOf, firstLines } from '../../cli/changes.ts'
 import { CommandError, failure } from '../../cli/command-error.ts'
 import { type Context, printResult } from '../../cli/context.ts'
@@ -15,7 +15,7 @@ import { FILE_MIB_MAX } from './file/tree.ts'
 import {
   guardLeader,
   guardRemovals,
-  guardServers,
+  guardsOfFile,
   type RemovalOptions,
   tlsMistakes,
 } from './guards.ts'
@@ -87,11 +87,9 @@ export async function applyFile(
   ]
   printNotes(context, notes)
   await guardRemovals(context, plan, source.text, options)
-  await guardServers(context, plan, options)
-  if (!context.preview) {
+  if (!context.preview)
     refuseMistakes(context, source, await tlsMistakes(context, plan, entries, false))
-    await write(context, source, plan)
-  }
+  await write(context, source, plan, guardsOfFile(context, options))
   await report(context, { name: source.owner.name, plan, difference, notes }, options.wait)
 }
 
@@ -143,14 +141,19 @@ function refuseMistakes(
 }
 
 /** A write that leaves the difference as it was shown, such as a drain, only costs another attempt. */
-async function write(context: Context, source: Source, first: Plan): Promise<void> {
+async function write(
+  context: Context,
+  source: Source,
+  first: Plan,
+  guards: GuardChoice,
+): Promise<void> {
   const textOf = (plan: Plan): string =>
     differenceOf(plan)
       .map(({ line }) => line)
       .join('\n')
   for (let plan = first, attempt = 1; plan.changes.length > 0; attempt++) {
     try {
-      await sendChanges(context, plan.changes)
+      await submitChanges(context, plan.changes, guards)
       return
     } catch (error) {
       if (!(error instanceof CommandError && error.code === 'CONFLICT')) throw error

@@ -42,7 +42,10 @@ export const FILE_ROUTE: RouteOf<Service> = route('POST /v1/apply', {
   responses: {
     400: { description: 'The leader refuses a rule.' },
     ...THROUGH_GATEWAY,
-    409: { description: 'The difference is not that of the preview, or there is a doubt.' },
+    409: {
+      description:
+        'The difference is not that of the preview, the file may be cut off, or a guard refuses.',
+    },
     413: { description: 'There are too many rules; use the command.' },
     503: { description: 'There is no leader, or other files are being planned.' },
   },
@@ -73,7 +76,7 @@ async function applyFile(
   if (answer.mistakes.length > 0) return answer
   const changes = withinLimit(planned)
   if (changes === null) return tooMany(`the file would write more than ${CHANGES_MAX} rules`)
-  const refusal = whyNot(body, answer)
+  const refusal = refusalOfWrite(body, answer)
   if (refusal !== null) return refusal
   const tls = await checkTls(service, { caller, body: { sites, preview: body.preview } })
   if (isRefusal(tls)) return tls
@@ -81,13 +84,16 @@ async function applyFile(
     line: lines.get(name) ?? 1,
     text: `site ${name}: ${fault}`,
   }))
-  if (mistakes.length > 0 || body.preview || changes.length === 0) return { ...answer, mistakes }
-  const written = await writeRules(book, { ...request, body: { changes } })
+  const { preview, guards } = body
+  const isDone = changes.length === 0 || (preview && guards === undefined)
+  if (mistakes.length > 0 || isDone) return { ...answer, mistakes }
+  const written = await writeRules(book, { ...request, body: { changes, guards } }, { preview })
   if (!('written' in written)) return written
-  return { ...answer, rollout: written.rollout, warnings: written.warnings }
+  const { rollout, warnings, findings } = written
+  return { ...answer, rollout, warnings, findings }
 }
 
-function whyNot(body: FileQuestion, { digest, doubt }: FileAnswer): Refusal | null {
+function refusalOfWrite(body: FileQuestion, { digest, doubt }: FileAnswer): Refusal | null {
   if (body.preview) return null
   if ((body.digest ?? digest) !== digest) return OUTDATED
   if (doubt === null || body.allowRemoval) return null

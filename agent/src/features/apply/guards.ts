@@ -1,12 +1,15 @@
 /** What must hold before a plan is written. Each guard throws a CommandError, and nothing is changed then. */
+
+import type { GuardChoice } from '../../changes/cli/submit.ts'
 import { askTerminal } from '../../cli/ask.ts'
 import { countOf } from '../../cli/changes.ts'
 import { jsonRequest, parseBody } from '../../cli/client.ts'
 import { failure } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
+import { SOME_BACKENDS_DOWN } from '../../model/pools/reasons.ts'
 import { CHANGES_MAX, type RulesChanged } from '../../model/rules/api-types.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { awaitAnswers, type GuardOptions } from '../pools/commands.ts'
+import { type GuardOptions, whenReplacing } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
 import { TLS_PATH, TLS_SITES_MAX, type TlsFaults, type TlsQuestion } from './api-types.ts'
 import type { Entry } from './file/entries.ts'
@@ -21,7 +24,6 @@ export interface RemovalOptions extends GuardOptions {
 const FREE_REMOVALS = 2
 const CUT_OFF =
   'the file would remove entries, and ends in the middle of a line, as if it were cut off'
-const PROBES_AT_ONCE = 16
 const PREVIEW_BYTES_MAX = 1_000_000
 
 /** Why the removals look like those of a file that was cut off, or of the wrong file. Null if they do not. */
@@ -51,7 +53,7 @@ export async function guardRemovals(
     await askTerminal(context, `Remove ${countOf(sites.length, 'site')}?`, options)
 }
 
-/** The leader knows the token's rights, the members' versions and the room. It judges a larger plan as it arrives. */
+/** Before the difference is shown: the leader knows the token's rights, the members' versions and the room. It judges a larger plan as it arrives. */
 export async function guardLeader({ client, checks }: Context, plan: Plan): Promise<void> {
   const changes = plan.changes.filter(
     ({ merge, rule }) => !merge || Object.keys(rule ?? {}).length > 0,
@@ -78,19 +80,9 @@ export function changedPools(plan: Plan): { id: string; before: Pool; after: Poo
   })
 }
 
-/** As `pool set`: working servers stay until their successors answer. */
-export async function guardServers(
-  context: Context,
-  plan: Plan,
-  options: GuardOptions,
-): Promise<void> {
-  const pools = changedPools(plan)
-  for (let at = 0; at < pools.length; at += PROBES_AT_ONCE) {
-    const some = pools.slice(at, at + PROBES_AT_ONCE)
-    await Promise.all(
-      some.map(pool => awaitAnswers(context, pool, { ...options, yes: true, needsAll: true })),
-    )
-  }
+/** As `pool set`, but every new backend must answer. */
+export function guardsOfFile(context: Context, options: GuardOptions): GuardChoice {
+  return whenReplacing(context, { ...options, yes: true }, { [SOME_BACKENDS_DOWN]: 'refuse' })
 }
 
 /** The sites with TLS that change. */

@@ -8,7 +8,7 @@
  * unasked; a second run writes anything.
  */
 
-import { reviewChanges } from '../../changes/cli/review.ts'
+import { reviewChanges } from '../../changes/plan/review.ts'
 import type { RuleChange, RuleFields } from '../../model/rules/api-types.ts'
 import type { RuleKind } from '../../model/rules/kind.ts'
 import { canonical, overlay, type Stored } from './declared.ts'

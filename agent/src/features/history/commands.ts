@@ -1,12 +1,14 @@
 /** `raft-nginx log`, `diff`, `undo` and `rollback`. */
+
 import { InvalidArgumentError } from 'commander'
 import { confirmChanges } from '../../changes/cli/confirm.ts'
 import { reportAndConfirm } from '../../changes/cli/verdict-text.ts'
 import { reportChange } from '../../cli/changes.ts'
-import { jsonRequest, parseBody } from '../../cli/client.ts'
+import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
-import { usageError } from '../../cli/command-error.ts'
+import { type CommandError, failure, usageError } from '../../cli/command-error.ts'
 import { type Context, parseCount, printResult } from '../../cli/context.ts'
+import type { Answer } from '../../cli/endpoint.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { meantBy } from '../../lib/nearest.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
@@ -22,6 +24,8 @@ import {
 } from '../../model/history/api-types.ts'
 import { totalOf } from '../../model/history/words.ts'
 import { MOMENT_EXAMPLES, parseMoment } from '../../model/moment.ts'
+import { type Finding, GUARD_REFUSED, messagesOf } from '../../model/rules/guards.ts'
+import { strictRefusal } from '../../platform/strict.ts'
 import type { Point } from './reader.ts'
 import { differenceText, logText, pointText, revertedLines } from './text.ts'
 
@@ -211,14 +215,30 @@ async function revert(context: Context, { path, body, what, involved }: Reversal
   const size = changes.reduce((sum, { counts }) => sum + totalOf(counts), 0)
   const timeoutMs = context.client.timeoutMs + Math.floor(size * MS_PER_OBJECT)
   const client = context.client.with({ timeoutMs })
-  const result: Reverted = context.preview
-    ? await client.get(pathWith(path, body))
-    : parseBody(await client.expect({ ...jsonRequest('POST', path, body), repeatable: true }))
+  const { checks, preview } = context
+  const target = checks.pathOf(pathWith(path, { ...(preview && body), guards: true }))
+  const request = preview
+    ? ({ method: 'GET', path: target } as const)
+    : jsonRequest('POST', target, body)
+  const answer = await client.send({ ...request, repeatable: true })
+  if (answer.status !== 200) throw revertError(answer)
+  const { findings, ...result } = parseBody<Reverted>(answer)
+  checks.warn(messagesOf(findings))
   const report = { summary: revertedLines(context, result, what), json: result }
   if (context.preview) return reportChange(context, report)
   const written = result.objects.map(({ kind, id, after }) => ({ kind, id, rule: after }))
   const versions = result.objects.flatMap(({ before, after }) => [before, after])
   await reportAndConfirm(context, report, counting =>
     confirmChanges(counting, written, result.total > 0, versions),
+  )
+}
+
+/** Guards refuse an undo in strict mode only. */
+function revertError(answer: Answer): CommandError {
+  const error = answerError(answer)
+  if (error.code !== GUARD_REFUSED) return error
+  const { findings } = parseBody<{ findings: Finding[] }>(answer)
+  return failure(
+    strictRefusal(messagesOf(findings.filter(({ refuses }) => refuses)), '--no-strict'),
   )
 }

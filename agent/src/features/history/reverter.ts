@@ -6,7 +6,7 @@
 import type { OtherKind, WayBack } from '../../changes/history/other-kinds.ts'
 import { mayAccess, RuleRestorer } from '../../changes/history/restoring.ts'
 import type { RecordedObject } from '../../changes/history/storage.ts'
-import { authorOf, failureOf } from '../../changes/requests.ts'
+import { authorOf, checkedAuthorOf, failureOf } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import type { RuleWrite } from '../../changes/rule-writer.ts'
 import { type Refusal, type Reply, refuse } from '../../http/reply.ts'
@@ -17,7 +17,6 @@ import type {
   RollbackRequest,
   UndoRequest,
 } from '../../model/history/api-types.ts'
-import { CHANGES_MAX } from '../../model/rules/api-types.ts'
 import type { Clock } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { catchUp } from '../../platform/records.ts'
@@ -132,11 +131,10 @@ export class Reverter {
     const plan = await restorer.plan(aim.rules, aim.mayHaveSecrets ? node : null)
     if (typeof plan === 'string') throw new CannotRevert(plan)
     const { left, ...others } = await this.#waysBack(sender, aim.others)
-    const author = { ...authorOf(sender), reverts: { marks: aim.marks, ...others } }
-    // The check of so many would hold up other writes.
-    const checked = plan.changes.length > CHANGES_MAX ? [] : plan.changes
+    const guards = sender.target.query.get('guards') === 'true' ? {} : undefined
+    const author = { ...checkedAuthorOf(sender, guards), reverts: { marks: aim.marks, ...others } }
     const written = isPreview
-      ? await this.#book.preview(checked, node, author)
+      ? await this.#book.preview(plan.changes, node, author)
       : await this.#book.writeAll(plan.changes, node, author)
     const notes = [...this.#rolloutNote(aim, isPreview), ...left, ...aim.left]
     const more = notes.length - LEFT_MAX
@@ -145,6 +143,7 @@ export class Reverter {
       ...pageOf([...plan.objects, ...others.objects], FIRST_PAGE),
       left: [...notes.slice(0, LEFT_MAX), ...(more > 0 ? [`and ${more} more stay`] : [])],
       newest: await newestIn(history),
+      ...(written.kind === 'changed' && { findings: written.counts.findings }),
     }
     return { written, report }
   }

@@ -1,4 +1,5 @@
 /** `/v1/changes`: who has changed what, the differences, undo and rollback. */
+
 import { z } from 'zod'
 import type { OtherKind } from '../../changes/history/other-kinds.ts'
 import { checkOperator } from '../../http/access.ts'
@@ -12,6 +13,7 @@ import {
   type RouteOf,
   route,
 } from '../../http/route.ts'
+import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import {
   CHANGES_PATH,
   type ChangedObject,
@@ -57,17 +59,28 @@ const REVERTING = {
     504: { description: 'Not committed in time. Send it again.' },
   },
 } as const
+/** A parameter, which an older agent ignores: it has no guard here that could be missed. */
+const GUARDS = [
+  query(
+    'guards',
+    '`true`: runs the guards, which warn, or in strict mode refuse.',
+    z.literal('true'),
+  ),
+  ...WITH_STRICT_MODE.parameters,
+]
 const PREVIEW = {
   ...REVERTING,
   // The leader takes a forwarded request for an operator's, and shows it nginx's files.
   guard: (_service: unknown, request: Request) =>
-    checkOperator(request.api, request, 'the preview of an undo or rollback'),
+    checkOperator(request.api, request, 'the preview of an undo or rollback') ??
+    WITH_STRICT_MODE.guard(null, request),
   reply: { description: 'What would change: the first 1,000 objects.', schema: reverted },
   responses: { ...REVERTING.responses, ...BAD_QUERY },
 } as const
 const WRITING = {
   ...REVERTING,
-  parameters: [header(NOTE_HEADERS.message, 'The reason, percent-encoded.')],
+  ...WITH_STRICT_MODE,
+  parameters: [header(NOTE_HEADERS.message, 'The reason, percent-encoded.'), ...GUARDS],
   reply: { description: 'What has changed: the first 1,000 objects.', schema: reverted },
 } as const
 
@@ -125,7 +138,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     name: 'changes-undo',
     permission: 'scoped',
     summary: 'Say what an undo would change, and write nothing.',
-    parameters: [query('change', 'The number of the change.', index)],
+    parameters: [query('change', 'The number of the change.', index), ...GUARDS],
     examples: [{ name: 'no such change', target: `${UNDO_PATH}?change=999999`, status: 404 }],
     handle: withQuery(z.object({ change: whole }), async (service, request, asked) =>
       revealed(service, request, await service.reverter.undo(request, asked, true)),
@@ -138,7 +151,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     summary: 'Take one change back by a new change, unless later ones build on it.',
     body: { schema: undoRequest },
     examples: [{ name: 'no such change', body: { change: 999_999 }, status: 404 }],
-    handle: async (service, request) =>
+    handle: async (service: Service, request) =>
       revealed(service, request, await service.reverter.undo(request, request.body, false)),
   }),
   route(`GET ${ROLLBACK_PATH}`, {
@@ -148,6 +161,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
     parameters: [
       query('to', `To the state after ${POINT}.`),
       query('withBans', '1: also takes back the bans of programs.'),
+      ...GUARDS,
     ],
     examples: [{ name: 'no such change', target: `${ROLLBACK_PATH}?to=999999`, status: 404 }],
     handle: withQuery(z.object({ to: point, withBans: flag }), async (service, request, asked) =>
@@ -161,7 +175,7 @@ export const HISTORY_ROUTES: readonly RouteOf<Service>[] = [
       'Bring sites, pools, rules and nginx files back to an earlier state, by one new change.',
     body: { schema: rollbackRequest },
     examples: [{ name: 'no such change', body: { to: 999_999 }, status: 404 }],
-    handle: async (service, request) =>
+    handle: async (service: Service, request) =>
       revealed(service, request, await service.reverter.rollBack(request, request.body, false)),
   }),
 ]

@@ -16,7 +16,8 @@ import { setPool, withPoolOptions } from './cli/set-command.ts'
 import { BACKUP_OPTION, parseServer } from './cli/stored-pool.ts'
 
 export { parseServerWord } from './addresses.ts'
-export { awaitAnswers, type GuardOptions, probe } from './cli/guards.ts'
+export { type GuardOptions, whenReplacing } from './cli/guards.ts'
+export { probe } from './cli/probe.ts'
 
 const STATES = [
   ['drain', 'drain', 'send servers no new requests; running ones finish, and checks go on'],

@@ -16,6 +16,7 @@ import { sendToOperatorPort } from '../../platform/agent-client.ts'
 import type { Tree } from '../../platform/gather/tree.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { EdgeCheckers } from './edge-checkers.ts'
+import { poolGuards } from './guards.ts'
 import { startHealthChecks } from './health-checker.ts'
 import { withdrawTunnels } from './old-tunnels.ts'
 import { RequestWatch } from './open-requests.ts'
@@ -26,12 +27,11 @@ import { POOL_ROUTES } from './routes.ts'
 import { SERVER_ROUTES } from './server-routes.ts'
 
 export { parseServerWord } from './addresses.ts'
+export { failingBackends, type Prober, upOf } from './backend-guard.ts'
 export { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
 export { probeServers, type ServerProbe } from './probe.ts'
 export type { Pool, PoolServer } from './schema.ts'
 export { serverStatuses, serversOfPool } from './status.ts'
-
-export type Prober = Pick<Rounds, 'probe'>
 
 export interface Pools {
   readonly book: RuleBook
@@ -63,6 +63,7 @@ export const POOLS: Feature<Pools, Needs> = {
     // The verdicts of edges are not trusted: a member judges what a few of them see. Only an edge without the core judges for itself.
     const edges = tree.isEdge ? null : new EdgeCheckers({ book, roster, tree, clock, logger })
     const rounds = new Rounds({ book, node, send, edges })
+    book.addGuards(poolGuards(rounds))
     untilStopping(
       agent,
       startHealthChecks({ book, rounds, node, clock, logger }),

@@ -1,4 +1,4 @@
-/** Rules that all gateways share. `rule-book.ts` has the overview. */
+/** Rules that all gateways share. `changes/rule-book.ts` has the overview. */
 
 import { ZoneSizes } from '../../changes/plan/zone-sizes.ts'
 import { RuleBook } from '../../changes/rule-book.ts'
@@ -38,6 +38,10 @@ export function rulesFeature(kinds: readonly RuleKind[]): Feature<RuleBook> {
         kinds,
         node,
         gateway: config.nodeId,
+        gateways: () => [
+          ...node.status().members.map(({ id }) => id),
+          ...agent.roster.all().keys(),
+        ],
         feed,
         zones,
         ownSockets,

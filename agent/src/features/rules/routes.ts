@@ -3,13 +3,7 @@
 import { z } from 'zod'
 import { Forbidden, type RuleRights } from '../../changes/plan/rights.ts'
 import { BadRule, kindNamed } from '../../changes/plan/validation.ts'
-import {
-  atLevel,
-  authorOf,
-  checkedAuthorOf,
-  failureOf,
-  writeRules,
-} from '../../changes/requests.ts'
+import { authorOf, checkedAuthorOf, failureOf, writeRules } from '../../changes/requests.ts'
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
@@ -61,7 +55,7 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
     ruleChange.extend({ kind: z.literal(name), rule: schema }),
   )
   const other = ruleChange.describe('A removal, a merge, or a kind that only a newer leader knows.')
-  const documented = z.strictObject({
+  const documented = ruleChanges.extend({
     changes: z.array(z.union([...ofKinds, other])).max(CHANGES_MAX),
   })
   return route('POST /v1/rules', {
@@ -87,7 +81,7 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
     responses: {
       400: { description: 'A rule does not match the schema of its kind.' },
       ...THROUGH_GATEWAY,
-      409: { description: `A rule does not have the given index, or ${NO_ROOM}.` },
+      409: { description: `A rule does not have the given index, a guard refuses, or ${NO_ROOM}.` },
       503: { description: 'There is no leader; nothing was changed.' },
       504: { description: 'Not committed in time; the changes may still take effect.' },
     },
@@ -95,7 +89,7 @@ function changeRoute(kinds: readonly RuleKind[]): RouteOf<RuleBook> {
       { name: 'deny a network', body: ban('203.0.113.0/24'), status: 200 },
       { name: 'a typing error', body: ban('203.0.113.0/42'), status: 400 },
     ],
-    handle: writeRules,
+    handle: (book: RuleBook, request) => writeRules(book, request),
   })
 }
 
@@ -114,20 +108,14 @@ const PREVIEW_ROUTE: RouteOf<RuleBook> = route('POST /v1/rules/preview', {
   responses: {
     400: { description: 'A rule does not match the schema of its kind.' },
     ...THROUGH_GATEWAY,
-    409: { description: `A rule does not have the given index, or ${NO_ROOM}.` },
+    409: { description: `A rule does not have the given index, a guard refuses, or ${NO_ROOM}.` },
     503: { description: 'There is no leader.' },
   },
   examples: [
     { name: 'deny a network', body: ban('192.0.2.0/24'), status: 200 },
     { name: 'a typing error', body: ban('192.0.2.0/42'), status: 400 },
   ],
-  async handle(book: RuleBook, request) {
-    const { api, body } = request
-    const planned = await atLevel(api, () =>
-      book.preview(body.changes, api.node, checkedAuthorOf(request)),
-    )
-    return planned.kind === 'changed' ? planned.counts : failureOf(planned, api)
-  },
+  handle: (book: RuleBook, request) => writeRules(book, request, { preview: true }),
 })
 
 const IMPORT_ROUTE: RouteOf<RuleBook> = route(`POST ${IMPORTS_PATH}`, {
@@ -144,7 +132,9 @@ const IMPORT_ROUTE: RouteOf<RuleBook> = route(`POST ${IMPORTS_PATH}`, {
   responses: {
     400: { description: 'A rule does not match the schema of its kind.' },
     ...THROUGH_GATEWAY,
-    409: { description: `Nothing was changed: the leader lacks an earlier part, or ${NO_ROOM}.` },
+    409: {
+      description: `Nothing was changed: the leader lacks an earlier part, a guard refuses, or ${NO_ROOM}.`,
+    },
     503: { description: 'There is no leader, or too many imports are under way.' },
     504: { description: 'Not committed in time; send the last part again.' },
   },
@@ -227,7 +217,7 @@ async function importRules(
 ): Promise<ImportProgress | Reply | Refusal> {
   const { api, body } = request
   if (body.part === 0) await hasLevelSoon(api.node, RULES_12_LEVEL)
-  const progress = await book.import(body, api.node, checkedAuthorOf(request))
+  const progress = await book.import(body, api.node, checkedAuthorOf(request, body.guards))
   switch (progress.kind) {
     case 'receiving':
     case 'storing':

@@ -9,6 +9,7 @@ import { type Feature, untilStopping } from '../feature.ts'
 import { POOL, type Prober } from '../pools/feature.ts'
 import type { Acl } from '../tokens/feature.ts'
 import { BadSite } from './changes.ts'
+import { movedLocationGuard } from './guard.ts'
 import { SITE } from './kind.ts'
 import { SITE_ROUTES } from './routes.ts'
 import { Sites } from './sites.ts'
@@ -39,6 +40,7 @@ export const SITES: Feature<Sites, Needs> = {
       settings: agent.config.sites,
       ownErrors: () => traffic?.serving().sitesWithErrors ?? [],
     })
+    rules.addGuards([movedLocationGuard(prober)])
     tokens.siteOfPool = name => rules.all(POOL).get(name)?.site
     // So that it sees each change that needs a reload. The rule book logs why it cannot read.
     const follow = (kinds: ReadonlySet<string>): void => {

@@ -2,12 +2,13 @@
  * Tells of a gRPC server that was given without `grpc://`. It passes the check by connection, and each visitor gets an error.
  * Most such servers greet a new connection with their HTTP/2 settings, so this only listens, and sends nothing.
  */
+
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { locationsOf } from '../../model/sites/parts.ts'
 import { parseHostPort } from '../../os/sockets.ts'
+import { upOf } from '../pools/feature.ts'
 import { type SitePlan, type Stored, storedPool } from './changes.ts'
-import { upOf } from './guard.ts'
 
 /** A server of HTTP/1 stays silent for all of this time. A reload takes longer. */
 const GREETING_MS = 200

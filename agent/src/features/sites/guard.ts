@@ -1,78 +1,79 @@
-/** Asks the servers of a site once, and keeps a slip from replacing working ones. As the guard of `pool set` does. */
+/** The guards of pools see backends change within one pool. This one sees a location move to a new pool of the site's own. */
+import {
+  type Guard,
+  type GuardContext,
+  type Observation,
+  type RuleDiff,
+  subjectOf,
+} from '../../changes/guards/guard.ts'
+import {
+  NEW_BACKENDS_DOWN,
+  NO_BACKEND_UP,
+  REMAINING_BACKENDS_DOWN,
+  SITE_BACKENDS_DOWN,
+} from '../../model/pools/reasons.ts'
+import { type GuardRequest, severitiesOf } from '../../model/rules/guards.ts'
 import { locationsOf, pathKey } from '../../model/sites/parts.ts'
-import type { Pool, Prober, ServerProbe } from '../pools/feature.ts'
-import { type SitePlan, type Stored, storedPool, storedSite } from './changes.ts'
+import type { Site } from '../../model/sites/site.ts'
+import { failingBackends, POOL, type Prober, upOf } from '../pools/feature.ts'
+import { SITE } from './kind.ts'
 
-/** A server that drops packets must not hold up the command. */
-export const PROBE_MS_MAX = 1_500
+/** `PUT /v1/sites/{name}` refuses these, unless it has `force`. */
+export const BACKEND_REASONS: readonly string[] = [
+  ...NEW_BACKENDS_DOWN,
+  REMAINING_BACKENDS_DOWN,
+  SITE_BACKENDS_DOWN,
+]
 
-export function upOf(pool: Pool | undefined): string[] {
-  return (pool?.servers ?? []).filter(({ state }) => state === 'up').map(({ address }) => address)
+/** @param checksBackends false: working backends may leave for some that do not answer */
+export function siteGuardRequest(checksBackends: boolean): GuardRequest {
+  const ofBackends = severitiesOf(BACKEND_REASONS, checksBackends ? 'refuse' : 'off')
+  // The response has the state of each pool.
+  return { severities: { ...ofBackends, [NO_BACKEND_UP]: 'off' } }
 }
 
-function probe(
-  prober: Prober,
-  servers: readonly string[],
-  { check, group }: Pick<Pool, 'check' | 'group'>,
-): Promise<ServerProbe[]> {
-  const { path = 'tcp', timeoutMs = PROBE_MS_MAX } = check ?? {}
-  const usual = { intervalMs: 1_000, fall: 1, rise: 1 }
-  return prober.probe(
-    servers,
-    {
-      ...usual,
-      ...check,
-      path,
-      timeoutMs: Math.min(timeoutMs, PROBE_MS_MAX),
+interface Move {
+  readonly site: string
+  readonly path: string
+  readonly from: string
+  readonly to: string
+}
+
+export function movedLocationGuard(prober: Prober): Guard {
+  const observe = async (move: Move, context: GuardContext): Promise<Observation[]> => {
+    const { site, path, from, to } = move
+    const before = context.before(POOL, from)
+    const after = context.after(POOL, to)
+    // Only the backends of its own pools are the author's to check.
+    if (before === undefined || after?.site !== site) return []
+    const failing = await failingBackends(prober, { before, after })
+    if (failing === null) return []
+    return [
+      {
+        reason: SITE_BACKENDS_DOWN,
+        subjects: [subjectOf({ kind: SITE.name, id: site })],
+        message: `new servers of ${site}${path} do not answer: ${failing.list}`,
+        ifRefused: `${site}${path} keeps ${upOf(before).join(', ')}, because these servers do not answer: ${failing.list}`,
+        override: '--force',
+      },
+    ]
+  }
+  return {
+    reasons: { [SITE_BACKENDS_DOWN]: 'warn' },
+    concerns: change => movesOf(change).length > 0,
+    async check(changes, context) {
+      const found = await Promise.all(changes.flatMap(movesOf).map(move => observe(move, context)))
+      return found.flat()
     },
-    group,
-  )
+  }
 }
 
-/** By pool, for the own pools whose servers or check change. Never rejects. */
-export function probeChanged(
-  prober: Prober,
-  { pools }: SitePlan,
-  stored: Stored,
-): Promise<Map<string, ServerProbe[]>> {
-  const results = [...pools].flatMap(([name, pool]) => {
-    const old = storedPool(name, stored)
-    const isSame =
-      JSON.stringify([upOf(old), old?.check, old?.group]) ===
-      JSON.stringify([upOf(pool), pool.check, pool.group])
-    // Each gateway has its own socket.
-    const asked = upOf(pool).filter(address => !address.startsWith('unix:/'))
-    return isSame ? [] : probe(prober, asked, pool).then(probes => [name, probes] as const)
+function movesOf({ kind, id, before, after }: RuleDiff): Move[] {
+  if (kind !== SITE.name || before === null || before.off || after === null) return []
+  const pools = new Map(locationsOf(before as Site).map(([, old]) => [pathKey(old), old.pool]))
+  return locationsOf(after as Site).flatMap(([, location]) => {
+    const from = pools.get(pathKey(location))
+    const { pool: to, path = '' } = location
+    return from === undefined || to === undefined || from === to ? [] : { site: id, path, from, to }
   })
-  return Promise.all(results).then(entries => new Map(entries))
-}
-
-/** Why the plan is refused: a working server would leave for a new one that does not answer. Null if it is not. */
-export async function whySilent(
-  prober: Prober,
-  name: string,
-  { plan, stored }: { readonly plan: SitePlan; readonly stored: Stored },
-  probes: Promise<ReadonlyMap<string, readonly ServerProbe[]>>,
-): Promise<string | null> {
-  const old = storedSite(name, stored)
-  if (old === undefined || old.off || plan.site === null) return null
-  const reasons = locationsOf(plan.site).map(async ([, place]) => {
-    const [, was] = locationsOf(old).find(([, each]) => pathKey(each) === pathKey(place)) ?? []
-    const before = storedPool(was?.pool ?? '', stored)
-    const after = plan.pools.get(place.pool ?? '')
-    const leaving = upOf(before).filter(address => !upOf(after).includes(address))
-    if (after === undefined || leaving.length === 0) return null
-    // If all fail their check, all get requests. So one that accepts a connection may be working.
-    const [results, left] = await Promise.all([
-      probes,
-      probe(prober, leaving, { group: before?.group }),
-    ])
-    const all = results.get(place.pool ?? '') ?? []
-    const silent = all.filter(({ address, passed }) => !passed && !upOf(before).includes(address))
-    const failing = silent.length === 0 && all.every(({ passed }) => !passed) ? all : silent
-    if (failing.length === 0 || left.every(({ passed }) => !passed)) return null
-    const list = failing.map(({ address, detail }) => `${address} (${detail})`).join(', ')
-    return `${name}${place.path ?? ''} keeps ${upOf(before).join(', ')}, because these servers do not answer: ${list}`
-  })
-  return (await Promise.all(reasons)).find(Boolean) ?? null
 }

@@ -1,4 +1,5 @@
 /** `/v1/sites`: sites with their own pools, and how they are doing. */
+
 import { z } from 'zod'
 import { index, query, THROUGH_GATEWAY } from '../../http/operation.ts'
 import { checkPermission } from '../../http/permissions.ts'
@@ -11,6 +12,7 @@ import {
   type RouteOf,
   route,
 } from '../../http/route.ts'
+import { WITH_STRICT_MODE } from '../../http/strict-mode.ts'
 import {
   SITES_PATH,
   type SiteInfo,
@@ -44,7 +46,9 @@ const WRITE = {
   ...ONE,
   permission: 'scoped',
   on: 'leader',
-  guard: checkScope,
+  parameters: [...ONE.parameters, ...WITH_STRICT_MODE.parameters],
+  guard: (sites: Sites | null, request: Request) =>
+    checkScope(sites, request) ?? WITH_STRICT_MODE.guard(sites, request),
   ifLeaderIsOlder: refuse(
     409,
     'CONFLICT',

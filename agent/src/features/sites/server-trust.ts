@@ -1,4 +1,5 @@
 /** Tells of servers whose certificate nginx will refuse. They pass every check, and each visitor gets a 502. */
+
 import { once } from 'node:events'
 import { existsSync, readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
@@ -9,8 +10,9 @@ import { locationsOf, type SpecLocation } from '../../model/sites/parts.ts'
 import { codeOf } from '../../os/files.ts'
 import { parseHostPort } from '../../os/sockets.ts'
 import { ROOT_FILES } from '../../os/trusted-roots.ts'
+import { upOf } from '../pools/feature.ts'
 import type { SitePlan } from './changes.ts'
-import { PROBE_MS_MAX, upOf } from './guard.ts'
+import { PROBE_MS_MAX } from './first-probes.ts'
 
 const ASKED_MAX = 3
 const NO_TLS = /^ERR_SSL_(?:WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG)$/

@@ -1,7 +1,7 @@
 /**
  * Sites: host names that all gateways serve. A site is a rule (kind.ts), and the servers that it names are ordinary pools.
  *
- *     PUT /v1/sites/{name} ─► leader: writer.ts ─► changes.ts makes the rules, guard.ts asks new servers ─► one log entry
+ *     PUT /v1/sites/{name} ─► leader: writer.ts ─► changes.ts makes the rules, guards ask new backends ─► one log entry
  *     each compiler ─► compiled/ ─► `server` blocks ─► a reload       the leader ─► features/certificates/sites/
  *     GET /v1/sites ─► this file asks the gateways once for all sites ─► status.ts
  *

@@ -1,9 +1,11 @@
 /** The leader's part of PUT and DELETE: checks, writes, and waits for the gateways. */
 
-import { authorOf, failureOf } from '../../changes/requests.ts'
+import { authorOf, checkedAuthorOf, failureOf } from '../../changes/requests.ts'
+import type { RuleWrite } from '../../changes/rule-writer.ts'
 import { isRefusal, type Refusal, type Reply, refuse } from '../../http/reply.ts'
 import type { Request } from '../../http/route.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
+import { messagesOf } from '../../model/rules/guards.ts'
 import { RULES_12_LEVEL, RULES_13_LEVEL } from '../../model/rules/kind.ts'
 import type { SiteChanged, SitePut, SiteRemoval } from '../../model/sites/api-types.ts'
 import { changeLines, settingLines } from '../../model/sites/command-words.ts'
@@ -15,7 +17,7 @@ import {
   type SpecLocation,
 } from '../../model/sites/parts.ts'
 import { isPoolNameOf } from '../../model/sites/pool-names.ts'
-import type { SiteSpec } from '../../model/sites/site.ts'
+import type { Site, SiteSpec } from '../../model/sites/site.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { catchUp } from '../../platform/records.ts'
 import { awaitActivation } from './activation.ts'
@@ -28,8 +30,9 @@ import {
   specOf,
   storedSite,
 } from './changes.ts'
+import { probeChanged } from './first-probes.ts'
 import { grpcWarnings } from './grpc-hint.ts'
-import { probeChanged, whySilent } from './guard.ts'
+import { BACKEND_REASONS, siteGuardRequest } from './guard.ts'
 import { newIn13 } from './kind.ts'
 import { indexWarnings } from './script-warnings.ts'
 import { trustWarnings } from './server-trust.ts'
@@ -42,7 +45,7 @@ export type SiteWrite = Omit<SitePut, 'spec'> &
     readonly spec: SiteSpec | null
   }
 
-type Asker = Pick<Request, 'api' | 'caller' | 'incoming' | 'head'>
+type Asker = Pick<Request, 'api' | 'caller' | 'incoming' | 'head' | 'target'>
 
 const CHANGED_MEANWHILE = refuse(
   409,
@@ -86,8 +89,8 @@ export async function writeSite(
     grpcWarnings(name, plan, stored),
     indexWarnings(plan.site),
   ])
-  const refusal = await checkOutside(sites, asker, { write, plan, stored, probes })
-  if (refusal !== null) return refusal
+  const checked = await checkOutside(sites, asker, { write, plan, old })
+  if (!('warnings' in checked)) return checked
   const after = withPlan(stored, plan)
   const now = plan.site && specOf(name, plan.site, after)
   const report = {
@@ -96,6 +99,7 @@ export async function writeSite(
     changes: before && now ? changeLines(before, now) : settingLines(now ?? {}),
     warnings: [
       ...plan.warnings,
+      ...checked.warnings,
       ...accessWarnings(before, now),
       ...circleWarnings(now, sites.settings),
       ...(await keepWarnings(sites, write)),
@@ -156,29 +160,38 @@ function checkUse(name: string, spec: SiteSpec | null, stored: Stored): void {
 interface Attempt {
   readonly write: SiteWrite
   readonly plan: SitePlan
-  readonly stored: Stored
-  readonly probes: ReturnType<typeof probeChanged>
+  readonly old: Site | undefined
 }
 
-/** The checks that ask servers or a CA. They come after those of the caller's rights. @throws BadSite */
+/**
+ * The guards, and the checks of certificates. The guards run as a preview, so that a refused site opens no account at a CA.
+ * @throws BadSite
+ */
 async function checkOutside(
-  { certificates, prober }: Sites,
-  { caller }: Asker,
-  { write, plan, stored, probes }: Attempt,
-): Promise<Refusal | null> {
+  { certificates, book }: Sites,
+  asker: Asker,
+  { write, plan, old }: Attempt,
+): Promise<{ readonly warnings: readonly string[] } | Reply | Refusal> {
   const { name, force, preview, binding } = write
   const { site } = plan
-  if (site === null && write.keep && !preview) await certificates.keep(name)
-  if (site === null) return null
-  const rights = caller.rights()
+  const rights = asker.caller.rights()
   if (isRefusal(rights)) return rights
-  const fault = certificates.fault(name, site, !rights.unrestricted)
+  const fault = site && certificates.fault(name, site, !rights.unrestricted)
   if (fault !== null) throw badTls(fault)
-  const silent = force ? null : await whySilent(prober, name, { plan, stored }, probes)
-  if (silent !== null) return refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent}`)
-  const failure = preview ? null : await certificates.prepare(name, site, binding)
+  const author = checkedAuthorOf(asker, siteGuardRequest(!force && !old?.off))
+  const judged = await book.preview(plan.changes, asker.api.node, author)
+  if (judged.kind !== 'changed') return silenceOf(judged) ?? failureOf(judged, asker.api)
+  if (site === null && write.keep && !preview) await certificates.keep(name)
+  const failure = preview || site === null ? null : await certificates.prepare(name, site, binding)
   if (failure !== null) throw badTls(failure)
-  return null
+  return { warnings: messagesOf(judged.counts.findings) }
+}
+
+/** Backends that do not answer have their own code here, by which clients know that they may wait. */
+function silenceOf(written: RuleWrite): Refusal | null {
+  const findings = written.kind === 'guarded' ? written.findings : []
+  const silent = findings.find(({ reason }) => BACKEND_REASONS.includes(reason))
+  return silent ? refuse(409, 'SERVERS_SILENT', `nothing was changed: ${silent.message}`) : null
 }
 
 /** @param text may begin with its field */

@@ -1,6 +1,8 @@
 /** The JSON of `/v1/changes`, for the agent, the command line and the page. `/v1/history/{key}` is another thing: see features/keys. */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { finding } from '../rules/guard-schema.ts'
 
 export const CHANGES_PATH = '/v1/changes'
 export const DIFF_PATH = '/v1/changes/diff'
@@ -105,6 +107,7 @@ export const reverted = z.strictObject({
   ...difference.pick({ counts: true, objects: true, total: true }).shape,
   left: z.array(z.string()).describe('What stays as it is, and why; one sentence each.'),
   newest: count.describe('The last change before this one that is not automatic.'),
+  findings: z.array(finding).optional().describe('With `guards`: what they have found.'),
 })
 
 export type Author = Json<typeof author>

@@ -1,6 +1,8 @@
 /** The JSON of `/v1/rules`, for the agent, the command line and the page. */
+
 import { z } from 'zod'
 import type { Json } from '../../lib/json-type.ts'
+import { finding, guardRequest } from './guard-schema.ts'
 
 /** One log entry is applied without a pause, so it must be short. */
 export const CHANGES_MAX = 1000
@@ -38,7 +40,17 @@ export const ruleChange = z.strictObject({
   index: count.optional().describe('The index that the rule must have; 0: none exists.'),
 })
 
-export const ruleChanges = z.strictObject({ changes: z.array(ruleChange).max(CHANGES_MAX) })
+export const ruleChanges = z.strictObject({
+  changes: z.array(ruleChange).max(CHANGES_MAX),
+  guards: guardRequest.optional(),
+})
+
+const plannedChange = z.strictObject({
+  ...named,
+  action: z.enum(['add', 'change', 'remove', 'none']),
+  before: fields.nullable().describe('Null: there is no such rule, or none that can be read.'),
+  after: fields.nullable(),
+})
 
 export const rulesChanged = z.strictObject({
   written: count,
@@ -46,6 +58,11 @@ export const rulesChanged = z.strictObject({
   unchanged: count.describe('Rules that were already as requested.'),
   rollout: count.optional().describe('The changes are staged, and go out with this rollout.'),
   warnings: z.array(z.string()).optional().describe('What looks like a mistake.'),
+  findings: z.array(finding).optional().describe('With `guards`: what they have found.'),
+  changes: z
+    .array(plannedChange)
+    .optional()
+    .describe('With `guards`, for up to 1,000 changes: what happens to each rule.'),
 })
 
 export const importPart = z.strictObject({
@@ -56,6 +73,8 @@ export const importPart = z.strictObject({
   part: count.describe('0, 1, 2 and so on. A part that is sent again changes nothing.'),
   changes: ruleChanges.shape.changes,
   isLast: z.boolean().optional().describe('Makes the changes of all parts.'),
+  guards: ruleChanges.shape.guards,
+  preview: z.boolean().optional().describe('With `isLast`: only check, and write nothing.'),
 })
 
 export const importProgress = z.strictObject({
@@ -114,6 +133,7 @@ export const ruleList = z
 
 export type RuleChange = Json<typeof ruleChange>
 export type RuleChanges = Json<typeof ruleChanges>
+export type PlannedChange = Json<typeof plannedChange>
 export type RulesChanged = Json<typeof rulesChanged>
 export type ImportPart = Json<typeof importPart>
 export type ImportProgress = Json<typeof importProgress>

@@ -1,7 +1,8 @@
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import t from 'tap'
-import { refuseUnknownNames } from '../../../src/features/pools/cli/set-command.ts'
+import type { GuardContext } from '../../../src/changes/guards/guard.ts'
+import { nameGuard } from '../../../src/features/pools/guards.ts'
 import { PoolMonitor } from '../../../src/features/pools/pool-monitor.ts'
 import { hostOf } from '../../../src/features/pools/probe.ts'
 import {
@@ -87,11 +88,16 @@ t.test('old servers serve until a new host name is looked up', async t => {
 })
 
 t.test('the servers of a pool are not all replaced by unknown names', async t => {
-  const servers = (...addresses: string[]) => addresses.map(address => ({ address }))
-  const lookUp = async (name: string) => name === 'green:80' || Promise.reject(new Error('unknown'))
-  const old = servers('blue:80')
-  await t.rejects(refuseUnknownNames(old, servers('gren:80'), lookUp), /gren:80.*--force/)
-  await t.resolves(refuseUnknownNames([], servers('gren:80'), lookUp), 'a new pool')
+  const guard = nameGuard(async name => name === 'green:80' || Promise.reject(new Error('unknown')))
+  const found = async (before: string[], after: string[]): Promise<string[]> => {
+    const change = { kind: 'pool', id: 'shop', before: poolOf(before), after: poolOf(after) }
+    const all = guard.concerns(change) ? await guard.check([change], {} as GuardContext) : []
+    return all.map(({ message, override }) => `${message} ${override}`)
+  }
+  t.strictSame(await found(['blue:80'], ['gren:80']), [
+    'cannot look up gren:80, so the pool would have no server --force',
+  ])
+  t.strictSame(await found([], ['gren:80']), [], 'an empty pool')
   for (const other of ['green:80', 'blue:80', '127.0.0.1:80'])
-    await t.resolves(refuseUnknownNames(old, servers('gren:80', other), lookUp), other)
+    t.strictSame(await found(['blue:80'], ['gren:80', other]), [], other)
 })

@@ -14,7 +14,7 @@ import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import type { Context } from '../../../cli/context.ts'
 import type { Canary, Health, Pool } from '../schema.ts'
-import { awaitAnswers, type GuardOptions, withGuardOptions } from './guards.ts'
+import { type GuardOptions, whenReplacing, withGuardOptions } from './guards.ts'
 import { readRegistered } from './stored-pool.ts'
 import { withUndo } from './undo.ts'
 
@@ -102,11 +102,10 @@ function endCanary(
         throw failure(`no server of ${canary.to} is up; see "raft-nginx pool list ${canary.to}"`)
       }
       const rule = { servers: next.servers, ...(next.check && { check: next.check }) }
-      const { rule: before } = await existingRule<Pool>(context, 'pool', id)
-      await awaitAnswers(context, { id, before, after: { ...before, ...rule } }, options)
       const { rule: health } = await readRule<Health>(context, 'health', canary.to)
       return [end, { kind: 'pool', id, merge: true, rule }, { kind: 'health', id, rule: health }]
     },
     wording,
+    whenReplacing(context, options),
   )
 }

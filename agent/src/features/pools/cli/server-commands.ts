@@ -1,5 +1,6 @@
 /** `raft-nginx pool add`, `drain`, `down`, `up` and `remove` */
 
+import type { Wording } from '../../../changes/cli/change-text.ts'
 import { changeRules, noSuchRule, readRule, updateRules } from '../../../changes/cli/changes.ts'
 import { askIfStrict, type YesOption } from '../../../cli/ask.ts'
 import { countOf, did } from '../../../cli/changes.ts'
@@ -10,7 +11,7 @@ import { SERVER_WORDS } from '../addresses.ts'
 import { changesFor, isRegistered } from '../edits.ts'
 import type { Health, Pool, PoolServer } from '../schema.ts'
 import { resolvedServers, servingServers, withRegistered } from '../servers.ts'
-import { guardRest } from './guards.ts'
+import { whenEditing } from './guards.ts'
 import { existingPool, parseServer, parseServers, readRegistered } from './stored-pool.ts'
 import { undoLines, withUndo } from './undo.ts'
 
@@ -143,15 +144,14 @@ async function editServers(
         `a pool needs a server; "raft-nginx pool remove ${id}" removes the pool, and "raft-nginx pool set ${id} --empty" empties it`,
       )
     }
-    await guardRest(context, { id, before: old, after: pool }, { yes })
     before = old.servers
     after = pool.servers
     count = servingCount(pool, health ?? undefined)
     return changesFor(stored, pool.servers)
   }
   let isSaid = false
-  await updateRules(context, changesNow, change => {
-    if (change.before === change.after) return null
+  const wording: Wording = change => {
+    if (change.action === 'none') return null
     const take = context.preview ? 'would take' : count === 1 ? 'takes' : 'take'
     const share = `${count} of ${countOf(after.length, 'server')} ${take} requests`
     const hasLeft = ({ address }: PoolServer) => !after.some(other => other.address === address)
@@ -162,7 +162,8 @@ async function editServers(
     ]
     isSaid = true
     return lines.join('\n')
-  })
+  }
+  await updateRules(context, changesNow, wording, whenEditing(context, { yes }))
 }
 
 function servingCount(pool: Pool, health: Health | undefined): number {

@@ -3,20 +3,17 @@
 import { InvalidArgumentError } from 'commander'
 import { readRule, updateRules } from '../../../changes/cli/changes.ts'
 import { type CommonOptions, commonFields } from '../../../changes/cli/kind-commands.ts'
-import { askIfStrict } from '../../../cli/ask.ts'
 import type { Command } from '../../../cli/command.ts'
 import { failure, usageError } from '../../../cli/command-error.ts'
 import { type Context, parseCount } from '../../../cli/context.ts'
 import { parseDuration } from '../../../lib/duration.ts'
 import { BALANCE, SLOW_START_MS } from '../../../model/pools/api-types.ts'
 import { BALANCE_WORDS } from '../../../model/pools/balance.ts'
-import { ALL_GATEWAYS } from '../../../model/rules/groups.ts'
-import { hasHostName, SERVER_ADDRESS, SERVER_WORDS } from '../addresses.ts'
-import { addressesOf } from '../host-names.ts'
-import { type Pool, type PoolServer, poolSchema } from '../schema.ts'
-import { withRegistered } from '../servers.ts'
-import { awaitAnswers, type GuardOptions } from './guards.ts'
-import { BACKUP_OPTION, parseServers, readRegistered } from './stored-pool.ts'
+import { BACKENDS_UNRESOLVED, POOL_EXPIRES } from '../../../model/pools/reasons.ts'
+import { SERVER_WORDS } from '../addresses.ts'
+import type { Pool, PoolServer } from '../schema.ts'
+import { type GuardOptions, whenReplacing } from './guards.ts'
+import { BACKUP_OPTION, parseServers } from './stored-pool.ts'
 import { withUndo } from './undo.ts'
 
 interface SetOptions extends CommonOptions, GuardOptions {
@@ -94,9 +91,7 @@ export function setPool(
           `the pool ${id} is in use, and a count-only pool serves nothing; choose another name`,
         )
       }
-      const known = old?.servers ?? []
       const servers = serversOf(id, words, options, old)
-      if (!options.force && !isLimited(options, old)) await refuseUnknownNames(known, servers)
       const balance = options.balance ?? old?.balance
       const kept = {
         check: checkOf(options, old),
@@ -107,16 +102,14 @@ export function setPool(
         group: old?.group,
       }
       const rule = { servers, ...kept, ...commonFields(options) }
-      if (old !== null) await guardSet(context, { id, before: old, rule }, options)
       return [{ kind: 'pool', id, index, rule }]
     },
     withUndo(context),
+    whenReplacing(context, options, {
+      [POOL_EXPIRES]: 'confirm',
+      [BACKENDS_UNRESOLVED]: options.force ? 'off' : 'refuse',
+    }),
   )
-}
-
-/** Then only the gateways of its group may know the names of its servers. */
-function isLimited({ group }: SetOptions, old: Pool | null): boolean {
-  return (group ?? old?.group ?? ALL_GATEWAYS) !== ALL_GATEWAYS
 }
 
 /** Without any, the pool keeps its servers. With only backups, it keeps the others. */
@@ -140,26 +133,6 @@ function serversOf(
   )
 }
 
-async function guardSet(
-  context: Context,
-  { id, before, rule }: { readonly id: string; readonly before: Pool; readonly rule: object },
-  options: GuardOptions,
-): Promise<void> {
-  const { data: after } = poolSchema.safeParse(rule)
-  // The agent names the mistake in a malformed pool.
-  if (after === undefined) return
-  if (after.expires && !before.expires) {
-    context.checks.warn([`the whole pool ${id} will end at ${after.expires}`])
-    await askIfStrict(context, 'Go on?', options)
-  }
-  const { rule: registered } = await readRegistered(context, id)
-  const change = {
-    before: withRegistered(before, registered),
-    after: withRegistered(after, registered),
-  }
-  await awaitAnswers(context, { id, ...change }, options)
-}
-
 /** `--check` begins with the defaults; without it, the options change the pool's check. */
 function checkOf(options: SetOptions, old: Pool | null): object | undefined {
   const given = Object.entries({
@@ -176,22 +149,4 @@ function checkOf(options: SetOptions, old: Pool | null): object | undefined {
   if (base) return { ...base, ...Object.fromEntries(given) }
   if (given.length > 0) throw usageError('the options of a check need --check PATH')
   return undefined
-}
-
-/** Fails if all `old` servers are replaced by names that this host cannot look up: a typing error would empty the pool. */
-export async function refuseUnknownNames(
-  old: readonly Pick<PoolServer, 'address'>[],
-  servers: readonly Pick<PoolServer, 'address'>[],
-  lookUp: (name: string) => Promise<unknown> = addressesOf,
-): Promise<void> {
-  const names = servers.map(({ address }) => address)
-  if (old.length === 0 || names.length === 0 || old.some(({ address }) => names.includes(address)))
-    return
-  // The agent names the mistake in a malformed address.
-  if (!names.every(name => SERVER_ADDRESS.safeParse(name).success && hasHostName(name))) return
-  await Promise.any(names.map(lookUp)).catch(() => {
-    throw failure(
-      `cannot look up ${names.join(', ')}, so the pool would have no server; add --force if only the agents know these names`,
-    )
-  })
 }

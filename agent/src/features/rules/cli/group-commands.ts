@@ -1,6 +1,5 @@
 /** `raft-nginx gateway` and `raft-nginx group`: see model/rules/groups.ts. */
 
-import type { Planned } from '../../../changes/cli/change-text.ts'
 import { readRule, removeRules, updateRules } from '../../../changes/cli/changes.ts'
 import { listRules } from '../../../changes/cli/list-rules.ts'
 import { did, firstLines } from '../../../cli/changes.ts'
@@ -11,7 +10,7 @@ import { parseLabels } from '../../../config/labels.ts'
 import { messageOf } from '../../../lib/error-message.ts'
 import { meantBy } from '../../../lib/nearest.ts'
 import { namesText } from '../../../model/gateways/progress-text.ts'
-import type { CommonFields } from '../../../model/rules/api-types.ts'
+import type { CommonFields, PlannedChange } from '../../../model/rules/api-types.ts'
 import {
   GATEWAY_KIND,
   GROUP_KIND,
@@ -150,7 +149,7 @@ async function label(
       `there is no member ${fleet.edges.size > 0 ? 'or edge ' : ''}${id}${meant ? `; did you mean ${meant}?` : '.'} Add --force if it joins later`,
     )
   }
-  const wording = ({ before, after }: Planned): string => {
+  const wording = ({ before, after }: PlannedChange): string => {
     const [old, now] = [before, after].map(rule => (rule as Gateway | null)?.labels)
     const groups = movesText(groupsWith(fleet, old), groupsWith(fleet, now))
     return `${did(context, 'set')} the labels of ${id}: ${labelText(now ?? {}) || 'none'}; groups: ${groups}`
@@ -169,7 +168,7 @@ async function label(
 async function setGroup(context: Context, id: string, words: string[]): Promise<void> {
   const select = labelsIn(words)
   const fleet = await readFleet(context)
-  const wording = ({ before }: Planned): string => {
+  const wording = ({ before }: PlannedChange): string => {
     const old = gatewaysWith(fleet, (before as Group | null)?.select)
     return `${did(context, before ? 'change' : 'add')} group ${id}: ${labelText(select)}; gateways: ${movesText(old, gatewaysWith(fleet, select))}`
   }

@@ -52,7 +52,10 @@ export async function writeSite(
   body: { readonly spec?: object; readonly [field: string]: unknown },
 ): Promise<SiteChanged> {
   const { client, preview } = context
-  const request = jsonRequest(body.spec ? 'PUT' : 'DELETE', pathOf(name), { ...body, preview })
+  const request = jsonRequest(body.spec ? 'PUT' : 'DELETE', context.checks.pathOf(pathOf(name)), {
+    ...body,
+    preview,
+  })
   // The leader makes the preview, with the checks of the write.
   const patient = client.with({ mayWrite: true, timeoutMs: client.timeoutMs + WRITE_MS })
   const answer = await patient.send({ ...request, repeatable: true })

@@ -137,7 +137,7 @@ async function awaitServers(
   if (isOver) throw new CommandError(EXIT.failed, `${message}. ${remedy}`, { status: 409, code })
   if (isFirst && !context.json)
     context.stderr.write(
-      `waiting up to ${waitMs / 1000} s for ${message.replace(/.*do not answer: /s, '')}\n`,
+      `waiting up to ${waitMs / 1000} s: ${message.replace('nothing was changed: ', '')}\n`,
     )
   await pause(PAUSE_MS)
 }

@@ -1,10 +1,12 @@
-/** Judges changes as the leader will, but goes on after a refusal, so that all mistakes of a file are named at once. */
+/** Plans the changes of a file and goes on after a refusal, so that all its mistakes are named at once. Needs no agent. */
+
 import { finish } from '../../lib/work.ts'
 import type { CommonFields, RuleChange, RuleFault } from '../../model/rules/api-types.ts'
-import { introduce, type Reviewer, type RuleKind } from '../../model/rules/kind.ts'
+import type { Reviewer, RuleKind } from '../../model/rules/kind.ts'
 import type { StoredRule } from '../active/rule-set.ts'
-import { ChangePlan, type StoredRules } from '../plan/change-plan.ts'
-import { BadRule, badRule, kindNamed } from '../plan/validation.ts'
+import { ChangePlan } from './change-plan.ts'
+import { snapshotOf } from './snapshot.ts'
+import { BadRule, badRule, kindNamed } from './validation.ts'
 
 export interface Review {
   /** The rules that would be written, as they would be stored. */
@@ -22,16 +24,8 @@ export function reviewChanges(
   stored: (kind: string) => ReadonlyMap<string, StoredRule>,
   nowMs: number,
 ): Review {
-  const all = <Rule extends CommonFields>({ name }: RuleKind<Rule>): Map<string, Rule> =>
-    new Map([...stored(name)].flatMap(([id, { rule }]) => (rule.off ? [] : [[id, rule as Rule]])))
-  function* reviewerOf(kind: RuleKind): ReturnType<StoredRules['reviewerOf']> {
-    return kind.reviewer && (yield* introduce(kind.reviewer(), all(kind)))
-  }
-  const plan = new ChangePlan(
-    { kinds, faults: new Map(), stored: ({ name }) => stored(name), all, reviewerOf },
-    0,
-    nowMs,
-  )
+  const rules = snapshotOf(kinds, stored)
+  const plan = new ChangePlan(rules, 0, nowMs)
   const faults = changes.flatMap(change => refusalOf(plan, kindNamed(kinds, change.kind), change))
   const after = changes.flatMap(({ kind, id }) => {
     const rule = plan.writes.get(`${kind}/${id}`)
@@ -44,7 +38,7 @@ export function reviewChanges(
       const fault = plan.conflictOf(kind, id, rule)
       if (fault !== null) faults.push({ kind: kind.name, id, fault })
     }
-    const reviewer = active.size > 0 && finish(reviewerOf(kind))
+    const reviewer = active.size > 0 && finish(rules.reviewerOf(kind))
     if (reviewer) faults.push(...reviewed(kind, reviewer, active))
   }
   return { after, faults }

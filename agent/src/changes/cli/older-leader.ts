@@ -1,0 +1,56 @@
+/**
+ * Agents before 1.3 run no guards, and reject a request that asks for them. The command then plans and runs the same guards
+ * itself. So it does for a preview that cannot reach the leader, or whose token may only read.
+ */
+import { CommandError, EXIT } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import type { RuleChange } from '../../model/rules/api-types.ts'
+import type { GuardRequest } from '../../model/rules/guards.ts'
+import { SystemClock } from '../../os/clock.ts'
+import { GATEWAY } from '../active/group-kinds.ts'
+import type { Guard } from '../guards/guard.ts'
+import { GuardRun } from '../guards/guard-run.ts'
+import { REACH_GUARDS } from '../guards/reach.ts'
+import type { LocalPlan } from './local-plan.ts'
+import { type Outcome, sendChanges } from './send.ts'
+
+/** Whether the leader has not judged the request, and has changed nothing. */
+export function isUnjudged({ preview }: Context, error: unknown): boolean {
+  if (!(error instanceof CommandError)) return false
+  if (error.code === 'BAD_BODY' || error.status === 404) return true
+  return preview && (error.status === 403 || error.exitCode === EXIT.unsettled)
+}
+
+interface Judgement {
+  readonly request: GuardRequest
+  /** Besides those of the engine. */
+  readonly guards: readonly Guard[]
+  /** Null: the leader will name the mistake. */
+  readonly local: LocalPlan | null
+}
+
+export async function judgeAndSend(
+  context: Context,
+  changes: readonly RuleChange[],
+  { request, guards, local }: Judgement,
+): Promise<Outcome> {
+  if (local === null) return sendChanges(context, changes)
+  const { plan, counts } = local
+  await context.checks.warnOrRefuse(plan.warnings)
+  const run = new GuardRun({
+    guards: [...REACH_GUARDS, ...guards],
+    request,
+    clock: new SystemClock(),
+    isStrict: () => context.checks.isStrict(),
+    // Only a gateway with labels can be in a group.
+    gateways: () => [...plan.all(GATEWAY).keys()],
+  })
+  let findings = await run.check(plan)
+  while (findings === null) {
+    await run.settled()
+    findings = await run.check(plan)
+  }
+  if (findings.some(({ refuses }) => refuses)) return { findings }
+  const sent = context.preview ? { counts } : await sendChanges(context, changes)
+  return { ...sent, findings, planned: plan.describe(changes) }
+}

@@ -1,0 +1,147 @@
+/** A command's call to the leader, and what it does with the findings: print them, wait, ask, or fail. */
+import { setTimeout as pause } from 'node:timers/promises'
+import { askTerminal, mayAsk, type YesOption } from '../../cli/ask.ts'
+import { CommandError, EXIT } from '../../cli/command-error.ts'
+import type { Context } from '../../cli/context.ts'
+import type { PlannedChange, RuleChange, RulesChanged } from '../../model/rules/api-types.ts'
+import {
+  type Finding,
+  GUARD_REFUSED,
+  type GuardRequest,
+  messagesOf,
+  type Severities,
+  severitiesOf,
+} from '../../model/rules/guards.ts'
+import { strictRefusal } from '../../platform/strict.ts'
+import type { Guard } from '../guards/guard.ts'
+import { type LocalPlan, planLocally } from './local-plan.ts'
+import { isUnjudged, judgeAndSend } from './older-leader.ts'
+import { type Outcome, sendChanges } from './send.ts'
+
+const PAUSE_MS = 250
+
+/** What a command wants of the guards. Without it they only warn, and refuse in strict mode. */
+export interface GuardChoice {
+  /** By reason. Naming one also says that the command has the option which overrides it. */
+  readonly severities?: Severities
+  /** Tries again for this time while there are findings with these reasons. */
+  readonly wait?: { readonly reasons: readonly string[]; readonly ms: number }
+  /** In strict mode, a terminal is asked about findings of the severity `confirm`. */
+  readonly ask?: YesOption
+  /** The features' guards that the command has run itself in version 1.2: see older-leader.ts. */
+  readonly forOlderLeader?: readonly Guard[]
+}
+
+export interface Receipt {
+  readonly counts: RulesChanged
+  /** Missing for an import. */
+  readonly planned?: readonly PlannedChange[] | undefined
+}
+
+/**
+ * Makes the changes, or in a preview checks them.
+ * @param local the command's own plan, if it has made one
+ * @throws CommandError
+ */
+export async function submitChanges(
+  context: Context,
+  changes: readonly RuleChange[],
+  choice: GuardChoice = {},
+  local?: LocalPlan | null,
+): Promise<Receipt> {
+  const { checks } = context
+  const { severities, ask = { yes: true }, forOlderLeader = [] } = choice
+  const send = senderFor(context, changes, forOlderLeader, local)
+  const patience = new Patience(context, choice.wait)
+  let confirm = mayAsk(context, ask) && (await checks.isStrict())
+  for (;;) {
+    const awaited = patience.reasons
+    const request = { severities: { ...severities, ...severitiesOf(awaited, 'refuse') }, confirm }
+    const { counts, planned, findings = [] } = await send(request)
+    if (counts !== undefined) {
+      checks.warn(messagesOf(findings))
+      return { counts, planned }
+    }
+    const refusing = findings.filter(({ refuses }) => refuses)
+    const lasting = refusing.filter(({ reason }) => !awaited.includes(reason))
+    const final = lasting.filter(({ severity }) => severity !== 'confirm')
+    if (final.length > 0) throw refusalOf(final, choice)
+    if (lasting.length === 0) {
+      await patience.pause(refusing)
+      continue
+    }
+    checks.warn(messagesOf(lasting))
+    await askTerminal(context, 'Go on?', ask)
+    confirm = false
+  }
+}
+
+/** The time for which a command waits until findings go away. */
+class Patience {
+  /** Those that the command still waits for. */
+  reasons: readonly string[]
+  readonly #context: Context
+  readonly #ms: number
+  readonly #end: number
+  #hasWaited = false
+
+  constructor(context: Context, wait: GuardChoice['wait']) {
+    this.#context = context
+    this.#ms = context.preview ? 0 : (wait?.ms ?? 0)
+    this.#end = performance.now() + this.#ms
+    this.reasons = wait && this.#ms > 0 ? wait.reasons : []
+  }
+
+  async pause(findings: readonly Finding[]): Promise<void> {
+    const { json, stderr } = this.#context
+    if (!this.#hasWaited && !json)
+      stderr.write(`waiting up to ${this.#ms / 1000} s: ${messagesOf(findings).join('; ')}\n`)
+    this.#hasWaited = true
+    await pause(PAUSE_MS)
+    if (performance.now() >= this.#end) this.reasons = []
+  }
+}
+
+/** Asks the leader, unless that has turned out to be impossible. */
+function senderFor(
+  context: Context,
+  changes: readonly RuleChange[],
+  guards: readonly Guard[],
+  given: LocalPlan | null | undefined,
+): (request: GuardRequest) => Promise<Outcome> {
+  let local = given
+  let asksLeader = true
+  return async request => {
+    try {
+      if (asksLeader) return await sendChanges(context, changes, request)
+    } catch (error) {
+      if (!isUnjudged(context, error)) throw error
+      asksLeader = false
+    }
+    if (local === undefined) local = await planLocally(context, changes)
+    return judgeAndSend(context, changes, { request, guards, local })
+  }
+}
+
+function refusalOf(
+  findings: readonly Finding[],
+  { severities = {}, wait }: GuardChoice,
+): CommandError {
+  const firm = findings.filter(({ severity }) => severity === 'refuse')
+  const [first] = firm.length > 0 ? firm : findings
+  const reason = first?.reason ?? ''
+  const override = reason in severities ? first?.override : undefined
+  const answer = { status: 409, code: GUARD_REFUSED }
+  if (firm.length === 0)
+    return new CommandError(
+      EXIT.failed,
+      strictRefusal(messagesOf(findings), override ?? '--no-strict'),
+      answer,
+    )
+  const causes = messagesOf(firm.filter(each => each.reason === reason)).join('\n')
+  const verb = wait?.reasons.includes(reason)
+    ? 'Correct them, wait longer with --wait, or add'
+    : 'Add'
+  const remedy = override === undefined ? '' : `. ${verb} ${override}`
+  return new CommandError(EXIT.failed, `nothing was changed: ${causes}${remedy}`, answer)
+}

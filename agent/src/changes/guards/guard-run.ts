@@ -1,0 +1,146 @@
+/** Runs the guards for one request, and decides which of their findings refuse it. */
+import type { Work } from '../../lib/work.ts'
+import type { Finding, GuardRequest, Severity } from '../../model/rules/guards.ts'
+import type { Clock } from '../../os/clock.ts'
+import { finishInTurns } from '../../os/turns.ts'
+import type { ChangePlan } from '../plan/change-plan.ts'
+import { splitName } from '../plan/validation.ts'
+import {
+  type Guard,
+  type GuardContext,
+  type Observation,
+  type RuleDiff,
+  subjectOf,
+} from './guard.ts'
+
+/** Less than a command waits for a response by default. */
+export const SLOW_GUARD_MS = 9_000
+/** Of each reason. */
+const FINDINGS_MAX = 20
+
+export interface GuardRunOptions {
+  readonly guards: readonly Guard[]
+  readonly request: GuardRequest
+  readonly clock: Pick<Clock, 'after'>
+  isStrict(): Promise<boolean>
+  gateways(): readonly string[]
+}
+
+interface SlowCheck {
+  /** The stored rules that it has judged. */
+  readonly basis: string
+  readonly result: Promise<Observation[]>
+  /** Null while it runs. */
+  found: Observation[] | null
+}
+
+export class GuardRun {
+  readonly #options: GuardRunOptions
+  readonly #guards: readonly Guard[]
+  readonly #slowChecks = new Map<Guard, SlowCheck>()
+
+  constructor(options: GuardRunOptions) {
+    this.#options = options
+    this.#guards = options.guards.filter(guard => this.#reasonsOf(guard).length > 0)
+  }
+
+  /** Waits for no I/O of a guard. Null: slow guards have begun; after `settled`, call it with a new plan. */
+  async check(plan: ChangePlan): Promise<Finding[] | null> {
+    const concerned = await finishInTurns(changesByGuard(this.#guards, plan))
+    const findings: Finding[] = []
+    let isComplete = true
+    for (const [guard, changes] of concerned) {
+      const found = changes.length > 0 ? this.#observe(guard, changes, plan) : []
+      if (found === null) isComplete = false
+      else findings.push(...(await this.#judge(guard, found)))
+    }
+    return isComplete ? findings : null
+  }
+
+  /** Resolves when the slow guards have ended. */
+  async settled(): Promise<void> {
+    for (const check of this.#slowChecks.values()) check.found = await check.result
+  }
+
+  #observe(guard: Guard, changes: readonly RuleDiff[], plan: ChangePlan): Observation[] | null {
+    const earlier = this.#slowChecks.get(guard)
+    if (earlier && earlier.basis === basisOf(changes)) return earlier.found
+    const deadline = new AbortController()
+    const found = guard.check(changes, this.#contextOf(plan, deadline.signal))
+    if (Array.isArray(found)) return found
+    const late: Observation = {
+      reason: this.#reasonsOf(guard)[0] ?? '',
+      subjects: changes.slice(0, FINDINGS_MAX).map(subjectOf),
+      message: `the check of this change has not ended in ${SLOW_GUARD_MS / 1000} s`,
+    }
+    const result = new Promise<Observation[]>((resolve, reject) => {
+      const cancel = this.#options.clock.after(SLOW_GUARD_MS, () => {
+        deadline.abort()
+        resolve([late])
+      })
+      found.then(resolve, reject).finally(cancel)
+    })
+    // `settled` reports the error, but may be called after it has come.
+    result.catch(() => {})
+    this.#slowChecks.set(guard, { basis: basisOf(changes), result, found: null })
+    return null
+  }
+
+  #contextOf(plan: ChangePlan, signal: AbortSignal): GuardContext {
+    return {
+      before: (kind, id) => plan.before(kind.name, id) as never,
+      after: (kind, id) => plan.after(kind.name, id) as never,
+      rules: plan,
+      gateways: this.#options.gateways,
+      signal,
+    }
+  }
+
+  async #judge(guard: Guard, found: readonly Observation[]): Promise<Finding[]> {
+    const findings: Finding[] = []
+    for (const reason of this.#reasonsOf(guard)) {
+      const own = found.filter(each => each.reason === reason)
+      if (own.length === 0) continue
+      const severity = this.#severityOf(guard, reason)
+      const refuses = await this.#refuses(severity)
+      for (const { ifRefused, ...observation } of own.slice(0, FINDINGS_MAX)) {
+        const message = (refuses && ifRefused) || observation.message
+        findings.push({ ...observation, message, severity, refuses })
+      }
+      const more = own.length - FINDINGS_MAX
+      if (more > 0)
+        findings.push({ reason, subjects: [], message: `and ${more} more`, severity, refuses })
+    }
+    return findings
+  }
+
+  async #refuses(severity: Severity): Promise<boolean> {
+    if (severity === 'warn') return this.#options.isStrict()
+    if (severity === 'confirm') return this.#options.request.confirm === true
+    return severity === 'refuse'
+  }
+
+  /** Those that are not off. */
+  #reasonsOf(guard: Guard): string[] {
+    return Object.keys(guard.reasons).filter(reason => this.#severityOf(guard, reason) !== 'off')
+  }
+
+  #severityOf(guard: Guard, reason: string): Severity {
+    return this.#options.request.severities?.[reason] ?? guard.reasons[reason] ?? 'off'
+  }
+}
+
+function basisOf(changes: readonly RuleDiff[]): string {
+  return JSON.stringify(changes.map(change => [subjectOf(change), change.before]))
+}
+
+function* changesByGuard(guards: readonly Guard[], plan: ChangePlan): Work<Map<Guard, RuleDiff[]>> {
+  const concerned = new Map<Guard, RuleDiff[]>(guards.map(guard => [guard, []]))
+  for (const [name, after] of plan.writes) {
+    const [kind, id] = splitName(name)
+    const change = { kind, id, before: plan.before(kind, id) ?? null, after }
+    for (const [guard, changes] of concerned) if (guard.concerns(change)) changes.push(change)
+    yield 0.1
+  }
+  return concerned
+}

@@ -1,0 +1,63 @@
+/**
+ * Guards judge whether a valid change is safe. The leader runs them between the plan and the write, for a request that has
+ * `guards`. A feature adds its own with `RuleBook.addGuards`.
+ *
+ *     plan ─► each guard gets the changes that concern it ─► findings ─► refused with 409, or written and returned with them
+ *
+ * A guard sees only changes that their author may make. So it may contact the backends that they name, but nothing else.
+ *
+ * What must never happen: a write waits for the slow guard of another; a change is stored on findings about older rules.
+ */
+import type { CommonFields } from '../../model/rules/api-types.ts'
+import type { Severity } from '../../model/rules/guards.ts'
+import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
+
+/** A rule that the request adds, changes or removes. Null: it does not exist. */
+export interface RuleDiff {
+  readonly kind: string
+  readonly id: string
+  readonly before: CommonFields | null
+  readonly after: CommonFields | null
+}
+
+/** The rules around a change. */
+export interface GuardContext {
+  /** The stored rule, also if it is off. */
+  before<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string): Rule | undefined
+  /** The same, after the whole request. */
+  after<Rule extends CommonFields>(kind: RuleKind<Rule>, id: string): Rule | undefined
+  /** The rules that will be active. */
+  readonly rules: RuleView
+  /** The names of all members and edges. */
+  gateways(): readonly string[]
+  /** Aborted when a slow guard has had its time. */
+  readonly signal: AbortSignal
+}
+
+/** A finding as a guard reports it. The request decides whether it refuses. */
+export interface Observation {
+  readonly reason: string
+  /** `kind/id` */
+  readonly subjects: readonly string[]
+  readonly message: string
+  /** In place of `message` if the change is refused. */
+  readonly ifRefused?: string
+  /** The option of a command that accepts it, such as `--force`. */
+  readonly override?: string
+}
+
+export interface Guard {
+  /** Its reason codes with their default severities. None is `refuse`: a released command must ask for that. */
+  readonly reasons: Readonly<Record<string, Exclude<Severity, 'refuse'>>>
+  /** Called for every rule of an import, so it must be quick. */
+  concerns(change: RuleDiff): boolean
+  /**
+   * A guard that does I/O returns a promise. Other writes go on meanwhile.
+   * @param changes those that concern it; at least one
+   */
+  check(changes: readonly RuleDiff[], context: GuardContext): Observation[] | Promise<Observation[]>
+}
+
+export function subjectOf({ kind, id }: Pick<RuleDiff, 'kind' | 'id'>): string {
+  return `${kind}/${id}`
+}

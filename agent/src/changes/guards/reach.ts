@@ -1,0 +1,74 @@
+/** One id has one rule, whatever its group or mode. These guards notice a change that alters where and whether it applies. */
+import { ALL_GATEWAYS } from '../../model/rules/groups.ts'
+import { Groups } from '../active/groups.ts'
+import { type Guard, type RuleDiff, subjectOf } from './guard.ts'
+
+/** Off by default, since `rules count-only` does just that. */
+const COUNT_ONLY_GUARD: Guard = {
+  reasons: { REPLACED_BY_COUNT_ONLY: 'off' },
+  concerns: ({ before, after }) =>
+    Boolean(after?.dryRun && before && !before.dryRun && !before.off),
+  check: changes =>
+    changes.map(({ kind, id }) => ({
+      reason: 'REPLACED_BY_COUNT_ONLY',
+      subjects: [subjectOf({ kind, id })],
+      message: `the ${kind} rule ${id} is in force, and a count-only rule would replace it; if you mean that, first run "raft-nginx rules count-only ${kind} '${id}'"`,
+    })),
+}
+
+/** Off by default: only a command knows whether `--group` was left out. A ban must not fail, so it is exempt. */
+const WIDENING_GUARD: Guard = {
+  reasons: { GROUP_WIDENED: 'off' },
+  concerns: ({ kind, before, after }) =>
+    kind !== 'deny' && before?.group !== undefined && after !== null && after.group === undefined,
+  check: changes =>
+    changes.map(({ kind, id, before }) => ({
+      reason: 'GROUP_WIDENED',
+      subjects: [subjectOf({ kind, id })],
+      message: `the ${kind} ${id} is limited to the group ${before?.group}`,
+      override: `--group ${before?.group} to keep that, or --group ${ALL_GATEWAYS}`,
+    })),
+}
+
+const NARROWING_GUARD: Guard = {
+  reasons: { GROUP_NARROWED: 'inform' },
+  concerns: change =>
+    isLimited(change) && change.before !== null && change.before.group !== change.after?.group,
+  check: changes =>
+    changes.map(({ kind, id, before, after }) => {
+      const was = before?.group ? `the group ${before.group}` : 'all gateways'
+      return {
+        reason: 'GROUP_NARROWED',
+        subjects: [subjectOf({ kind, id })],
+        message: `the ${kind} ${id} was for ${was}; those outside ${after?.group} lose it`,
+      }
+    }),
+}
+
+const EMPTY_GROUP_GUARD: Guard = {
+  reasons: { GROUP_EMPTY: 'inform' },
+  concerns: isLimited,
+  check(changes, { rules, gateways }) {
+    const groups = new Groups(rules)
+    const named = new Set(changes.flatMap(({ after }) => after?.group ?? []))
+    return [...named]
+      .filter(group => !gateways().some(gateway => groups.isIn(gateway, group)))
+      .map(group => ({
+        reason: 'GROUP_EMPTY',
+        subjects: [subjectOf({ kind: 'group', id: group })],
+        message: `no gateway is in the group ${group}; see "raft-nginx group list"`,
+      }))
+  },
+}
+
+/** A site's own pools follow their site, so one finding is enough. */
+function isLimited({ after }: RuleDiff): boolean {
+  return after?.group !== undefined && !('site' in after && after.site)
+}
+
+export const REACH_GUARDS: readonly Guard[] = [
+  COUNT_ONLY_GUARD,
+  WIDENING_GUARD,
+  NARROWING_GUARD,
+  EMPTY_GROUP_GUARD,
+]

@@ -1,0 +1,157 @@
+/** Keeps a change from replacing working backends by some that do not answer. */
+import {
+  type Guard,
+  type GuardContext,
+  type Observation,
+  type RuleDiff,
+  subjectOf,
+} from '../../changes/guards/guard.ts'
+import {
+  BACKENDS_DOWN,
+  REMAINING_BACKENDS_DOWN,
+  SOME_BACKENDS_DOWN,
+} from '../../model/pools/reasons.ts'
+import { POOL, REGISTERED } from './kinds.ts'
+import type { ServerProbe } from './probe.ts'
+import type { Check, Pool } from './schema.ts'
+import { withRegistered } from './servers.ts'
+
+export interface Prober {
+  /** Checks servers once. @param group a gateway of this group asks them */
+  probe(servers: readonly string[], check?: Check, group?: string): Promise<readonly ServerProbe[]>
+}
+
+/** With its registered servers. */
+export interface PoolChange {
+  readonly id: string
+  readonly before: Pool
+  readonly after: Pool
+}
+
+export interface FailingBackends {
+  readonly reason: string
+  /** Each with the cause, for a message. */
+  readonly list: string
+}
+
+const POOLS_AT_ONCE = 64
+const LISTED_MAX = 20
+/** The old backends are asked after the new ones, and both must fit into the time of a guard. */
+const OLD_BACKEND_MS_MAX = 1_500
+const CONNECT: Check = {
+  path: 'tcp',
+  timeoutMs: OLD_BACKEND_MS_MAX,
+  intervalMs: 1_000,
+  fall: 1,
+  rise: 1,
+}
+
+export function backendGuard(prober: Prober): Guard {
+  const observe = async (change: PoolChange): Promise<Observation[]> => {
+    const failing = await failingBackends(prober, change)
+    return failing === null ? [] : [observationOf(change, failing)]
+  }
+  return {
+    reasons: {
+      [BACKENDS_DOWN]: 'warn',
+      [SOME_BACKENDS_DOWN]: 'warn',
+      [REMAINING_BACKENDS_DOWN]: 'confirm',
+    },
+    concerns: changesBackends,
+    async check(changes, context) {
+      const pools = poolChanges(changes, context)
+      const found: Observation[] = []
+      for (let at = 0; at < pools.length && !context.signal.aborted; at += POOLS_AT_ONCE) {
+        const some = await Promise.all(pools.slice(at, at + POOLS_AT_ONCE).map(observe))
+        found.push(...some.flat())
+      }
+      return found
+    },
+  }
+}
+
+function observationOf({ id, before }: PoolChange, { reason, list }: FailingBackends): Observation {
+  const subjects = [subjectOf({ kind: POOL.name, id })]
+  if (reason === REMAINING_BACKENDS_DOWN)
+    return {
+      reason,
+      subjects,
+      message: `no server that stays in ${id} answers: ${list}`,
+      override: '--yes',
+    }
+  const message = `new servers of the pool ${id} do not answer: ${list}`
+  if (reason === SOME_BACKENDS_DOWN) return { reason, subjects, message, override: '--force' }
+  const ifRefused = `the pool ${id} keeps ${listOf(upOf(before))}, because new servers do not answer: ${list}`
+  return { reason, subjects, message, ifRefused, override: '--force' }
+}
+
+/** Null if the backends that take over answer, or if none that works leaves. */
+export async function failingBackends(
+  prober: Prober,
+  { before, after }: Pick<PoolChange, 'before' | 'after'>,
+): Promise<FailingBackends | null> {
+  const leaving = upOnlyIn(before, after)
+  const coming = upOnlyIn(after, before)
+  if (!isServing(before) || leaving.length === 0 || upOf(after).length === 0) return null
+  const results = await prober.probe(upOf(after), after.check, after.group)
+  const failed = results.filter(({ passed }) => !passed)
+  const isAnyLeft = failed.length < results.length
+  const failing =
+    coming.length > 0 ? failed.filter(({ address }) => coming.includes(address)) : failed
+  if (failing.length === 0 || (coming.length === 0 && isAnyLeft)) return null
+  if (!(await worksAny(prober, leaving, before))) return null
+  const list = listOf(failing.map(({ address, detail }) => `${address} (${detail})`))
+  if (coming.length === 0) return { reason: REMAINING_BACKENDS_DOWN, list }
+  return { reason: isAnyLeft ? SOME_BACKENDS_DOWN : BACKENDS_DOWN, list }
+}
+
+/** If all backends fail their checks, all get requests. So one that accepts a connection may still be working. */
+async function worksAny(prober: Prober, servers: readonly string[], pool: Pool): Promise<boolean> {
+  const { check, group } = pool
+  const brief = check && { ...check, timeoutMs: Math.min(check.timeoutMs, OLD_BACKEND_MS_MAX) }
+  const [checked, connected] = await Promise.all([
+    brief ? prober.probe(upOf(pool), brief, group) : [],
+    prober.probe(servers, CONNECT, group),
+  ])
+  const healthy = checked.filter(({ passed }) => passed)
+  if (healthy.length > 0) return healthy.some(({ address }) => servers.includes(address))
+  return connected.some(({ passed }) => passed)
+}
+
+/** Whether the listed or the registered servers of an existing pool change. */
+export function changesBackends({ kind, before, after }: RuleDiff): boolean {
+  if (kind === REGISTERED.name) return before !== null
+  if (kind !== POOL.name || before === null || after === null) return false
+  return JSON.stringify((before as Pool).servers) !== JSON.stringify((after as Pool).servers)
+}
+
+export function poolChanges(changes: readonly RuleDiff[], context: GuardContext): PoolChange[] {
+  return [...new Set(changes.map(({ id }) => id))].flatMap(id => {
+    const before = context.before(POOL, id)
+    const after = context.after(POOL, id)
+    if (before === undefined || after === undefined) return []
+    return {
+      id,
+      before: withRegistered(before, context.before(REGISTERED, id)),
+      after: withRegistered(after, context.after(REGISTERED, id)),
+    }
+  })
+}
+
+export function isServing({ off, dryRun }: Pool): boolean {
+  return !off && !dryRun
+}
+
+export function upOf(pool: Pool | undefined): string[] {
+  return (pool?.servers ?? []).filter(({ state }) => state === 'up').map(({ address }) => address)
+}
+
+function upOnlyIn(pool: Pool, other: Pool): string[] {
+  const others = new Set(upOf(other))
+  return upOf(pool).filter(address => !others.has(address))
+}
+
+function listOf(items: readonly string[]): string {
+  const more = items.length - LISTED_MAX
+  return [...items.slice(0, LISTED_MAX), ...(more > 0 ? [`and ${more} more`] : [])].join(', ')
+}

@@ -1,0 +1,23 @@
+/** Checks backends once, for a command. */
+import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
+import type { Context } from '../../../cli/context.ts'
+import { probeServers, type ServerProbe } from '../probe.ts'
+import { type Pool, PROBE_PATH } from '../schema.ts'
+
+/**
+ * This host asks if the agent is of 1.1.0, if the token is no admin's, and in a preview, unless only a group reaches the servers.
+ */
+export async function probe(
+  context: Context,
+  servers: readonly string[],
+  { check, group }: Pick<Pool, 'check' | 'group'>,
+): Promise<readonly ServerProbe[]> {
+  if (context.preview && group === undefined) return probeServers(servers, check)
+  const request = jsonRequest('POST', PROBE_PATH, { servers, check, group })
+  const answer = await context.client
+    .with({ mayWrite: true })
+    .send({ ...request, repeatable: true })
+  if (answer.status === 404 || answer.status === 403) return probeServers(servers, check)
+  if (answer.status !== 200) throw answerError(answer)
+  return parseBody<{ servers: ServerProbe[] }>(answer).servers
+}

@@ -1,0 +1,89 @@
+/** The guards of pools. model/pools/reasons.ts says what each finds. */
+import {
+  type Guard,
+  type Observation,
+  type RuleDiff,
+  subjectOf,
+} from '../../changes/guards/guard.ts'
+import { BACKENDS_UNRESOLVED, NO_BACKEND_UP, POOL_EXPIRES } from '../../model/pools/reasons.ts'
+import { hasHostName } from './addresses.ts'
+import {
+  backendGuard,
+  changesBackends,
+  isServing,
+  type Prober,
+  poolChanges,
+  upOf,
+} from './backend-guard.ts'
+import { addressesOf } from './host-names.ts'
+import { POOL } from './kinds.ts'
+import type { Pool } from './schema.ts'
+
+export function poolGuards(prober: Prober): Guard[] {
+  return [nameGuard(addressesOf), backendGuard(prober), EMPTY_POOL_GUARD, EXPIRY_GUARD]
+}
+
+const EMPTY_POOL_GUARD: Guard = {
+  reasons: { [NO_BACKEND_UP]: 'confirm' },
+  concerns: changesBackends,
+  check: (changes, context) =>
+    poolChanges(changes, context)
+      .filter(({ after }) => isServing(after) && upOf(after).length === 0)
+      .map(({ id }) => ({
+        reason: NO_BACKEND_UP,
+        subjects: [subjectOf({ kind: POOL.name, id })],
+        message: `no server of ${id} is up, so gateways answer 503`,
+        override: '--yes',
+      })),
+}
+
+/** Off by default. `pool set --for` asks for it, since that option may be taken for the lifetime of a server. */
+const EXPIRY_GUARD: Guard = {
+  reasons: { [POOL_EXPIRES]: 'off' },
+  concerns: ({ kind, before, after }) =>
+    kind === POOL.name && before !== null && !before.expires && after?.expires !== undefined,
+  check: changes =>
+    changes.map(change => ({
+      reason: POOL_EXPIRES,
+      subjects: [subjectOf(change)],
+      message: `the whole pool ${change.id} will end at ${change.after?.expires}`,
+      override: '--yes',
+    })),
+}
+
+/** Notices a typing error also if the old backends do not work. @param lookUp rejects for an unknown name */
+export function nameGuard(lookUp: (name: string) => Promise<unknown>): Guard {
+  const observe = async (change: RuleDiff): Promise<Observation[]> => {
+    const names = addressesIn(change.after)
+    const isKnown = await Promise.any(names.map(lookUp)).then(
+      () => true,
+      () => false,
+    )
+    if (isKnown) return []
+    const message = `cannot look up ${names.join(', ')}, so the pool would have no server`
+    return [
+      { reason: BACKENDS_UNRESOLVED, subjects: [subjectOf(change)], message, override: '--force' },
+    ]
+  }
+  return {
+    reasons: { [BACKENDS_UNRESOLVED]: 'off' },
+    concerns: replacesAllByNames,
+    check: async changes => (await Promise.all(changes.map(observe))).flat(),
+  }
+}
+
+/** Except in a pool of one group: only its gateways may know the names. */
+function replacesAllByNames({ kind, before, after }: RuleDiff): boolean {
+  if (kind !== POOL.name || after?.group !== undefined) return false
+  const old = addressesIn(before)
+  const names = addressesIn(after)
+  return (
+    old.length > 0 &&
+    names.length > 0 &&
+    names.every(name => hasHostName(name) && !old.includes(name))
+  )
+}
+
+function addressesIn(pool: RuleDiff['after']): string[] {
+  return (pool as Pool | null)?.servers.map(({ address }) => address) ?? []
+}

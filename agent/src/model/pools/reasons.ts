@@ -1,0 +1,18 @@
+/** The reason codes of the guards of pools. Their clients choose which of them refuse. */
+
+/** Working backends would leave, and no backend of the pool would answer. */
+export const BACKENDS_DOWN = 'BACKENDS_DOWN'
+/** Working backends would leave, and some of the new ones do not answer. */
+export const SOME_BACKENDS_DOWN = 'SOME_BACKENDS_DOWN'
+/** Working backends would leave, no new ones come, and those that stay do not answer. */
+export const REMAINING_BACKENDS_DOWN = 'REMAINING_BACKENDS_DOWN'
+/** A location of a site would move from a working pool to a new one whose backends do not answer. */
+export const SITE_BACKENDS_DOWN = 'SITE_BACKENDS_DOWN'
+/** No backend would be in the state `up`. */
+export const NO_BACKEND_UP = 'NO_BACKEND_UP'
+/** All backends would be replaced by names that have no address. */
+export const BACKENDS_UNRESOLVED = 'BACKENDS_UNRESOLVED'
+/** A lasting pool would get an end. */
+export const POOL_EXPIRES = 'POOL_EXPIRES'
+
+export const NEW_BACKENDS_DOWN: readonly string[] = [BACKENDS_DOWN, SOME_BACKENDS_DOWN]

@@ -1,0 +1,36 @@
+/** What the page wants of the leader's guards, and what it does with their findings. */
+import { NEW_BACKENDS_DOWN } from '../../src/model/pools/reasons.ts'
+import { GUARD_REFUSED, type GuardRequest, severitiesOf } from '../../src/model/rules/guards.ts'
+import { Overridable } from '../forms/faults.ts'
+import { codeOf, messageOf } from '../lib/api.ts'
+
+const GUARDS: GuardRequest = {
+  severities: severitiesOf(NEW_BACKENDS_DOWN, 'refuse'),
+  confirm: true,
+}
+
+interface Guarding {
+  /** The operator has seen the refusal, and wants the change anyway. */
+  readonly isForced: boolean
+  /** The operator must then be told if the leader cannot check it. */
+  readonly changesBackends: boolean
+}
+
+/** @param send makes the request, with these further fields @throws Overridable */
+export async function withGuards<Result>(
+  { isForced, changesBackends }: Guarding,
+  send: (fields: { guards?: GuardRequest }) => Promise<Result>,
+): Promise<Result> {
+  if (isForced) return send({})
+  try {
+    return await send({ guards: GUARDS })
+  } catch (error) {
+    if (codeOf(error) === GUARD_REFUSED) throw new Overridable(messageOf(error))
+    // An agent before 1.3 rejects the field.
+    if (codeOf(error) !== 'BAD_BODY') throw error
+    if (!changesBackends) return send({})
+    throw new Overridable(
+      'the leader runs a version before 1.3, and cannot tell whether the new servers answer. The command below checks that',
+    )
+  }
+}
