@@ -36,7 +36,7 @@ export function block<const List extends Arguments>(
   args: CheckedList<List>,
   statements: Statements,
 ): Directive {
-  return { ...build(name, args), block: statements }
+  return build(name, args, statements)
 }
 
 export function location(match: LocationMatch, statements: Statements): Directive {
@@ -70,7 +70,7 @@ export function map<const Given extends Argument>(
   name: string,
   entries: Statements,
 ): Directive {
-  return { ...build('map', [subject, `$${name}`]), block: entries }
+  return build('map', [subject, `$${name}`], entries)
 }
 
 /** A line of a `map`. nginx expands variables in its value. */
@@ -116,21 +116,25 @@ export function definitionsOf(
 ): Map<string, Definition> {
   for (const statement of statements) {
     if (statement.type !== 'directive') continue
-    for (const definition of statement.definitions ?? []) {
-      if (found.has(definition.name)) continue
-      definitionsOf(definition.statements, found)
-      found.set(definition.name, definition)
-    }
+    if (statement.definitions) addDefinitions(statement.definitions, found)
     if (statement.block) definitionsOf(statement.block, found)
   }
   return found
+}
+
+function addDefinitions(definitions: readonly Definition[], found: Map<string, Definition>): void {
+  for (const definition of definitions) {
+    if (found.has(definition.name)) continue
+    definitionsOf(definition.statements, found)
+    found.set(definition.name, definition)
+  }
 }
 
 export function statementsOf(definitions: ReadonlyMap<string, Definition>): Statements {
   return [...definitions.values()].flatMap(({ statements }) => statements)
 }
 
-function build(name: string, given: Arguments): Directive {
+function build(name: string, given: Arguments, block?: Statements): Directive {
   const args: string[] = []
   let definitions: Definition[] | undefined
   for (const each of given) {
@@ -138,9 +142,7 @@ function build(name: string, given: Arguments): Directive {
     if (typeof each === 'object' && each.definitions?.length)
       definitions = [...(definitions ?? []), ...each.definitions]
   }
-  return definitions
-    ? { type: 'directive', name, args, definitions }
-    : { type: 'directive', name, args }
+  return { type: 'directive', name, args, block, definitions }
 }
 
 function wordsOf(match: LocationMatch): string[] {

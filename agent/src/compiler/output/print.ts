@@ -22,6 +22,7 @@ interface OpenSlot {
 const WORD_BYTES_MAX = 4_095
 const INDENT = '    '
 const BARE = /^[\w/.:*=@+,$%!?~^[\]-]+$/
+const MAY_NEED_ESCAPES = /["\\\t\r\n]/
 /** nginx keeps a backslash before any other character, so a regular expression stays as it is. */
 const ESCAPED = /["\t\r\n]|\\(?=["'\\trn\t\r\n]|$)/g
 const ESCAPES: Readonly<Record<string, string>> = { '\t': 't', '\r': 'r', '\n': 'n' }
@@ -51,13 +52,17 @@ export function fill(printed: Printed, slots: SlotContents): string {
 
 /** One word of nginx's configuration. `$` keeps its meaning where nginx expands variables. */
 function word(text: string): string {
-  const result = BARE.test(text)
-    ? text
-    : `"${text.replace(ESCAPED, mark => `\\${ESCAPES[mark] ?? mark}`)}"`
+  const result = BARE.test(text) ? text : `"${escaped(text)}"`
   // A UTF-16 unit takes at most three bytes.
   if (3 * result.length <= WORD_BYTES_MAX || Buffer.byteLength(result) <= WORD_BYTES_MAX)
     return result
   throw new Error(`"${text.slice(0, 40)}…" is too long for nginx`)
+}
+
+function escaped(text: string): string {
+  return MAY_NEED_ESCAPES.test(text)
+    ? text.replace(ESCAPED, mark => `\\${ESCAPES[mark] ?? mark}`)
+    : text
 }
 
 class Printer {
@@ -82,9 +87,9 @@ class Printer {
   }
 
   #addDirective({ name, args, block }: Directive, indent: string): void {
-    const words = args.map(word).join(' ')
-    const isCondition = name === 'if' && block !== undefined
-    const head = `${indent}${word(name)}${isCondition ? ` (${words})` : words && ` ${words}`}`
+    let head = indent + word(name)
+    if (name === 'if' && block !== undefined) head += ` (${args.map(word).join(' ')})`
+    else for (const argument of args) head += ` ${word(argument)}`
     if (block === undefined) this.#lines.push(`${head};`)
     else if (block.length === 0) this.#lines.push(`${head} { }`)
     else {

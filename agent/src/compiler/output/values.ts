@@ -57,19 +57,21 @@ export function variable(name: string, definition?: Statements): Value {
 }
 
 export function template(own: TemplateStringsArray, ...inserted: readonly Argument[]): Value {
-  const parts = own.flatMap((source, at) => {
-    const next = inserted[at] ?? ''
-    return [verbatim(source), typeof next === 'object' ? next : text(String(next))]
-  })
+  const parts = [verbatim(own[0] ?? '')]
+  for (const [at, each] of inserted.entries())
+    parts.push(typeof each === 'object' ? each : text(String(each)), verbatim(own[at + 1] ?? ''))
   return concat(parts)
 }
 
 /** One argument. A variable at the end of a part does not run into the next part. */
 export function concat(parts: readonly Value[]): Value {
   let source = ''
+  const definitions: Definition[] = []
   for (const part of parts) {
-    if (/^\w/.test(part.source)) source = source.replace(FINAL_VARIABLE, (_, name) => `\${${name}}`)
+    if (source.includes('$') && /^\w/.test(part.source))
+      source = source.replace(FINAL_VARIABLE, (_, name) => `\${${name}}`)
     source += part.source
+    if (part.definitions) definitions.push(...part.definitions)
   }
-  return { source, definitions: parts.flatMap(({ definitions = [] }) => definitions) }
+  return { source, definitions }
 }

@@ -19,6 +19,7 @@ import { VARIABLES_SIZE } from '../output/gateway-config.ts'
 import { type Digests, meaningOf } from './edits.ts'
 import { MAIN } from './generations.ts'
 import { withoutScripts } from './without-scripts.ts'
+
 /** A configuration that nginx accepts, without the files of any generation. */
 export interface Survey {
   readonly dump: string

@@ -10,9 +10,9 @@ export interface Directive {
   /** as nginx is to read them: without quotes or escapes */
   readonly args: readonly string[]
   /** missing: it ends with `;` */
-  readonly block?: Statements
+  readonly block?: Statements | undefined
   /** what its arguments need */
-  readonly definitions?: readonly Definition[]
+  readonly definitions?: readonly Definition[] | undefined
 }
 
 /** The body of a table. It may be huge, so a row is no object of its own. */
