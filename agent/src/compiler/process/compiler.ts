@@ -6,7 +6,7 @@
  *     builder.ts           renders a generation, lets nginx test it, and links it (generations.ts)
  *     site-builder.ts      its sites
  *     cpu-budget.ts        spaces that out under a stream of changes
- *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (lacks.ts)
+ *     reload-policy.ts     decides when nginx is reloaded (reloader.ts), by what its workers lack (reload-causes.ts)
  *     running-nginx.ts     finds out what the workers run, whoever has started them
  *     blocked.ts           reports a reload that stays held
  *     configuration.ts     knows the operator's own files, and edits.ts compares them
@@ -33,9 +33,9 @@ import { Builder, type BuilderOptions, type Built } from './builder.ts'
 import { Configuration } from './configuration.ts'
 import { CpuBudget } from './cpu-budget.ts'
 import { type CrashPoint, Generations } from './generations.ts'
-import { LackTimes, lackOf } from './lacks.ts'
 import * as say from './messages.ts'
-import { decide, type Lack, type Situation } from './reload-policy.ts'
+import { ReloadCauseTimes, reloadCauseOf } from './reload-causes.ts'
+import { decide, type ReloadCause, type Situation } from './reload-policy.ts'
 import { Reloader } from './reloader.ts'
 import { reportOf } from './report-of.ts'
 import { RunningNginx } from './running-nginx.ts'
@@ -82,7 +82,7 @@ export class Compiler {
   readonly #traffic: TrafficKeeper
   readonly #budget = new CpuBudget()
   readonly #blocked = new BlockedReload()
-  readonly #lacks = new LackTimes()
+  readonly #lacks = new ReloadCauseTimes()
   #built: Built | null = null
   /** Since when the files lack a change; null: they do not. */
   #dirtyAt: number | null = null
@@ -248,7 +248,7 @@ export class Compiler {
       this.#build.failure = messageOf(error)
       if (codeOf(error) === 'ENOSPC') generations.prune(this.#nginx.candidates, RETRY_MS)
     }
-    const change = generations.active && lackOf(before, generations.active)
+    const change = generations.active && reloadCauseOf(before, generations.active)
     if (change) this.#lacks.note(change, changedAt)
     if (!isFree) this.#budget.spend(cpuMs() - cpuBefore, performance.now())
   }
@@ -311,7 +311,7 @@ export class Compiler {
     return decision.kind === 'reload' ? now : decision.kind === 'later' ? decision.at : NEVER
   }
 
-  #lack(isOrdered: boolean): Lack | null {
+  #lack(isOrdered: boolean): ReloadCause | null {
     const { generation, isSure, workers, changedFile } = this.#nginx
     const { active } = this.#generations
     if (active === null) return null
@@ -320,7 +320,7 @@ export class Compiler {
       !isSure ||
       this.#traffic.isMissedBy(this.#nginx.loadedAt) ||
       (isOrdered && (workers.verified.length === 0 || changedFile !== null))
-    return lackOf(generation, active) ?? (isDoubtful ? 'urgent' : null)
+    return reloadCauseOf(generation, active) ?? (isDoubtful ? 'urgent' : null)
   }
 
   async #reloadNow(): Promise<number> {

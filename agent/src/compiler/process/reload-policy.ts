@@ -2,7 +2,7 @@
 import { LINGERING_MAX } from '../../nginx/nginx-control.ts'
 
 /** What the running generation lacks, by how much that costs until the next reload. */
-export type Lack =
+export type ReloadCause =
   /** the live way is cheap for these */
   | 'addresses'
   | 'rules'
@@ -15,7 +15,7 @@ export type Lack =
 
 export interface Situation {
   readonly now: number
-  readonly lack: Lack
+  readonly lack: ReloadCause
   /** since when it lacks that */
   readonly since: number
   /** when the last change of that sort has arrived */
@@ -56,7 +56,7 @@ interface Pace {
   readonly lingeringMax: number
 }
 
-const PACES: Readonly<Record<Lack | 'ordered' | 'onlyWay', Pace>> = {
+const PACES: Readonly<Record<ReloadCause | 'ordered' | 'onlyWay', Pace>> = {
   addresses: { quiet: 30_000, longest: 300_000, gap: 300_000, spread: 30_000, lingeringMax: 2 },
   rules: { quiet: 5_000, longest: 60_000, gap: 30_000, spread: 6_000, lingeringMax: 3 },
   urgent: { quiet: 1_000, longest: 5_000, gap: 10_000, spread: 3_000, lingeringMax: LINGERING_MAX },

@@ -11,7 +11,7 @@ import type { MergedEdges } from '../../platform/gather/topic.ts'
 import { gatewayVerdict } from './health/gateway-health.ts'
 import { NoteSum } from './history/notes.ts'
 import { keyOf, OTHER, type Row } from './history/types.ts'
-import { gatewayRowOf, lackOf, type Part } from './part.ts'
+import { gatewayRowOf, missingDataReason, type Part } from './part.ts'
 import { byRequests, RowSum } from './row-sum.ts'
 import { addSums, type Sums } from './sums.ts'
 import type { Query } from './view.ts'
@@ -140,7 +140,7 @@ export function edgePartOf(part: Part, groups: readonly string[], query: Query):
   const own = gatewayRowOf(part)
   const { health, cause } = gatewayVerdict(part)
   // Without the number, edges that lack some seconds have the same reason.
-  const why = lackOf(part)
+  const why = missingDataReason(part)
     ?.replace(/of \d+ s$/, 'of some seconds')
     .slice(0, TEXT_MAX)
   const single: EdgePart = {

@@ -51,7 +51,7 @@ export function gatewayRowOf({ node, curve, uncounted, age }: Part): Row | null 
 }
 
 /** Why requests of the gateway may be missing; null if none are. */
-export function lackOf({ uncounted, lostSeconds }: Part): string | null {
+export function missingDataReason({ uncounted, lostSeconds }: Part): string | null {
   if (uncounted !== null) return `it counts no requests: ${uncounted}`
   return lostSeconds > 0 ? `it may lack requests of ${lostSeconds} s` : null
 }

@@ -13,7 +13,7 @@ import type { Ranking } from './collect/tally.ts'
 import { type Edges, RowHealth } from './health/row-health.ts'
 import { NoteSum } from './history/notes.ts'
 import type { Row, Selector, Series } from './history/types.ts'
-import { gatewayRowOf, lackOf, type Part } from './part.ts'
+import { gatewayRowOf, missingDataReason, type Part } from './part.ts'
 import { byRequests, type GivenRow, RowSum } from './row-sum.ts'
 import {
   type AT,
@@ -141,7 +141,7 @@ class FleetSum {
   frame(total: Sums): Omit<TrafficOverview, 'by' | 'rows'> {
     const { query, now, parts, edges, silent } = this.#survey
     const lost = parts.flatMap(part => {
-      const reason = lackOf(part)
+      const reason = missingDataReason(part)
       return reason === null ? [] : { node: part.node, reason }
     })
     for (const { nodes, others, why } of edges?.lacks ?? [])

@@ -2,8 +2,12 @@ import t from 'tap'
 import { PLAIN_SURROUNDINGS } from '../../../src/compiler/operator/surroundings.ts'
 import { CpuBudget } from '../../../src/compiler/process/cpu-budget.ts'
 import { type Description, NO_PART } from '../../../src/compiler/process/generations.ts'
-import { LackTimes, lackOf } from '../../../src/compiler/process/lacks.ts'
-import { decide, type Lack, type Situation } from '../../../src/compiler/process/reload-policy.ts'
+import { ReloadCauseTimes, reloadCauseOf } from '../../../src/compiler/process/reload-causes.ts'
+import {
+  decide,
+  type ReloadCause,
+  type Situation,
+} from '../../../src/compiler/process/reload-policy.ts'
 
 const USUAL: Situation = {
   now: 0,
@@ -19,18 +23,18 @@ const USUAL: Situation = {
   lingering: 0,
   editedFile: null,
 }
-const URGENCY: readonly Lack[] = ['addresses', 'rules', 'urgent']
+const URGENCY: readonly ReloadCause[] = ['addresses', 'rules', 'urgent']
 const TICK_MS = 50
 
 /** The seconds at which nginx is reloaded. @param changeAt the change that arrives at a time, in ms */
 function reloads(
   seconds: number,
-  changeAt: (now: number) => Lack | false,
+  changeAt: (now: number) => ReloadCause | false,
   situation: Partial<Situation> = {},
 ): number[] {
-  const times = new LackTimes()
+  const times = new ReloadCauseTimes()
   const found: number[] = []
-  let lack: Lack | null = null
+  let lack: ReloadCause | null = null
   for (let now = 0, { reloadedAt } = USUAL; now <= seconds * 1000; now += TICK_MS) {
     const change = changeAt(now)
     if (change) times.note(change, now)
@@ -53,8 +57,8 @@ function reloads(
   return found
 }
 
-const once = (lack: Lack) => (now: number) => now === 0 && lack
-const eachSecond = (lack: Lack) => (now: number) => now % 1000 === 0 && lack
+const once = (lack: ReloadCause) => (now: number) => now === 0 && lack
+const eachSecond = (lack: ReloadCause) => (now: number) => now % 1000 === 0 && lack
 
 t.test('a single change is loaded after a quiet period', async t => {
   t.strictSame(
@@ -129,9 +133,9 @@ t.test('what the workers lack', async t => {
     part: NO_PART,
   }
   const after = (changed: Partial<Description>) =>
-    lackOf(running, { ...running, id: 'b', testKey: 'other', ...changed })
-  t.equal(lackOf(running, { ...running, index: 2 }), null)
-  t.equal(lackOf(null, running), 'urgent')
+    reloadCauseOf(running, { ...running, id: 'b', testKey: 'other', ...changed })
+  t.equal(reloadCauseOf(running, { ...running, index: 2 }), null)
+  t.equal(reloadCauseOf(null, running), 'urgent')
   t.equal(after({ testKey: 'k' }), 'addresses')
   t.equal(after({ servers: [] }), 'rules')
   t.equal(after({ servers: ['10.0.0.2:80'] }), 'urgent')

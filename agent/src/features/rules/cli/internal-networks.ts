@@ -72,7 +72,7 @@ export async function withoutInternal(
       ? [[], []]
       : await Promise.all([memberAddresses(context), listRules(context, { kind: 'allow' })])
   // An exemption that ends leaves the ban.
-  const exempt = allowed.filter(listed => isInForce(listed) && listed.rule.expires === undefined)
+  const exempt = allowed.filter(listed => isActive(listed) && listed.rule.expires === undefined)
   const found = coverings(rules.keys(), [...members, ...ownAddresses(context, members)], exempt)
   const grave = found.filter(({ isGrave }) => isGrave)
   const lockouts = grave.filter(({ locksOutGateway }) => locksOutGateway)
@@ -84,7 +84,7 @@ export async function withoutInternal(
     context.checks.warn(linesOf(found.filter(({ id }) => !left.has(id))))
     return new Map([...rules].filter(([id]) => !left.has(id)))
   }
-  const denied = new Set(existing?.filter(isInForce).map(({ id }) => id))
+  const denied = new Set(existing?.filter(isActive).map(({ id }) => id))
   const isNew = ({ id }: Covering): boolean => !denied.has(id) && !rules.get(id)?.dryRun
   if (lockouts.some(isNew)) {
     const hint = `nothing was imported: the list would lock out a gateway. Add ${OVERRIDES}`
@@ -106,7 +106,7 @@ function linesOf(found: readonly Covering[]): string[] {
   return firstLines(found.map(({ line }) => line))
 }
 
-function isInForce({ rule }: ListedRule): boolean {
+function isActive({ rule }: ListedRule): boolean {
   return !rule.off && !rule.dryRun
 }
 

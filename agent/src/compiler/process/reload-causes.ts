@@ -1,11 +1,14 @@
 /** What nginx's workers lack of the newest generation, and since when. Pure; all times are in ms. */
 import type { Description } from './generations.ts'
-import type { Lack, Situation } from './reload-policy.ts'
+import type { ReloadCause, Situation } from './reload-policy.ts'
 
-const BY_URGENCY: readonly Lack[] = ['addresses', 'rules', 'urgent', 'grpc', 'sites']
+const BY_URGENCY: readonly ReloadCause[] = ['addresses', 'rules', 'urgent', 'grpc', 'sites']
 
 /** Null: nothing. @param running null: no generation, or an unknown one */
-export function lackOf(running: Description | null, newest: Description): Lack | null {
+export function reloadCauseOf(
+  running: Description | null,
+  newest: Description,
+): ReloadCause | null {
   if ((running?.sites?.key ?? '') !== (newest.sites?.key ?? '')) return 'sites'
   const known = new Set(running?.grpcServers)
   if (newest.grpcServers?.some(server => !known.has(server))) return 'grpc'
@@ -22,18 +25,18 @@ export function lackOf(running: Description | null, newest: Description): Lack |
 }
 
 /** A stream of bans must not prolong the quiet period of a more urgent change, so each sort has its own times. */
-export class LackTimes {
-  readonly #times = new Map<Lack, Pick<Situation, 'since' | 'changedAt'>>()
+export class ReloadCauseTimes {
+  readonly #times = new Map<ReloadCause, Pick<Situation, 'since' | 'changedAt'>>()
 
   /** A generation differs from the one before it by this, because of changes that have arrived from `at` on. */
-  note(change: Lack, at: number): void {
+  note(change: ReloadCause, at: number): void {
     for (const lack of BY_URGENCY.slice(0, BY_URGENCY.indexOf(change) + 1)) {
       this.#times.set(lack, { since: this.#times.get(lack)?.since ?? at, changedAt: at })
     }
   }
 
   /** A lack without a change, as after a restart, begins now. */
-  of(lack: Lack, now: number): Pick<Situation, 'since' | 'changedAt'> {
+  of(lack: ReloadCause, now: number): Pick<Situation, 'since' | 'changedAt'> {
     const times = this.#times.get(lack) ?? { since: now, changedAt: now }
     this.#times.set(lack, times)
     return times
