@@ -22,7 +22,10 @@ const ports = [
 /** Commands, queries and their results; never what carries them out. */
 const kvInterface = 'machine/kv/(?:command|transaction|query|row|change|change-feed)\\.ts$'
 
-const belowPlatform = [
+/** `platform/` and what it sees. The layers above it see the same. */
+const platformAndBelow = [
+  'platform/',
+  'model/',
   'nginx/config/',
   'node/',
   kvInterface,
@@ -62,36 +65,30 @@ module.exports = {
       'lib/',
       'os/',
     ),
-    {
-      ...layer('platform', ...belowPlatform),
-      from: { path: '^agent/src/platform/', pathNot: '^agent/src/platform/edges/' },
-    },
-    // An edge reads from the configuration in the log whom it believes.
-    layer('platform/edges', 'platform/', 'raft/(?:configuration|codec)\\.ts$', ...belowPlatform),
-    layer(
-      'http',
-      'platform/',
-      'node/',
-      kvInterface,
-      'machine/plugin/api\\.ts$',
-      'machine/state-machine\\.ts$',
-      'raft/types\\.ts$',
-      'lib/',
-      'os/',
-    ),
-    layer('repair', 'platform/', 'config/', 'node/', 'log/', 'machine/', 'raft/', 'lib/', 'os/'),
-    layer('tree', 'platform/', 'node/', 'log/', 'peers/', 'machine/', 'raft/', 'lib/', 'os/'),
-    layer('nginx', 'platform/', 'node/', 'raft/types\\.ts$', 'lib/', 'os/'),
     layer('nginx/config', 'lib/'),
-    layer('host', 'cli/', 'nginx/', 'config/', 'lib/', 'os/'),
+    layer('model', 'nginx/config/', 'lib/'),
     {
-      name: 'the core imports no feature',
+      name: 'the model does no I/O',
       severity: 'error',
-      from: {
-        path: '^agent/src/',
-        pathNot: '^agent/src/(?:features/|main[/.]|cli/commands\\.ts$)',
-      },
-      to: { path: '^agent/src/features/' },
+      from: { path: '^agent/src/model/' },
+      // For hashes, and for parsing addresses and host names.
+      to: { dependencyTypes: ['core'], pathNot: '^(?:crypto|net|url)$' },
+    },
+    layer('platform', ...platformAndBelow),
+    layer('http', 'machine/plugin/api\\.ts$', 'machine/state-machine\\.ts$', ...platformAndBelow),
+    layer('nginx', ...platformAndBelow),
+    layer('repair', 'config/', 'log/', 'machine/', 'raft/', ...platformAndBelow),
+    layer('edges', 'log/', 'peers/', 'machine/', 'raft/', ...platformAndBelow),
+    layer('cli', 'client/', 'config/', 'nginx/', 'peers/', ...platformAndBelow),
+    layer('host', 'cli/', 'nginx/', 'config/', 'lib/', 'os/'),
+    layer('changes', 'cli/', 'http/', 'config/', ...platformAndBelow),
+    layer('compiler', 'changes/', 'nginx/', 'config/', ...platformAndBelow),
+    {
+      name: 'no cycle between features',
+      severity: 'error',
+      scope: 'folder',
+      from: { path: '^agent/src/features/[^/]+$' },
+      to: { path: '^agent/src/features/[^/]+$', circular: true },
     },
     {
       name: 'a feature imports another only through feature.ts or commands.ts',
@@ -109,7 +106,7 @@ module.exports = {
       name: 'features do not know who starts them',
       severity: 'error',
       from: { path: '^agent/src/features/' },
-      to: { path: '^agent/src/(?:main[/.]|cli/(?:commands|program)\\.ts$)' },
+      to: { path: '^agent/src/main[/.]' },
     },
   ],
   options: {

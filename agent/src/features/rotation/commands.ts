@@ -15,9 +15,7 @@ import {
   ROTATION_PATH,
   type RotationRequest,
   type RotationStatus,
-} from './api-types.ts'
-
-export type { SecretsProblem } from './api-types.ts'
+} from '../../model/rotation/api-types.ts'
 
 const POLL_MS = 400
 const WITHIN_MS = 60_000

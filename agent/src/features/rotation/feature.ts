@@ -4,8 +4,6 @@ import { query } from '../../http/operation.ts'
 import { refuse } from '../../http/reply.ts'
 import { FOR_ADMINS, firstFault, route } from '../../http/route.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import { LedgerRefused } from '../../platform/ledger.ts'
-import { type Feature, untilStopping } from '../feature.ts'
 import {
   confirmation,
   MEMBER_PATH,
@@ -14,7 +12,9 @@ import {
   ROTATION_PATH,
   rotationRequest,
   rotationStatus,
-} from './api-types.ts'
+} from '../../model/rotation/api-types.ts'
+import { LedgerRefused } from '../../platform/ledger.ts'
+import { type Feature, untilStopping } from '../feature.ts'
 import type { Needs } from './left-overs.ts'
 import { PROBLEM_NAMES } from './problems.ts'
 import { OLD_MEMBER, Rotator } from './rotator.ts'

@@ -1,11 +1,11 @@
 /** What a host could know, and the cluster cannot replace. Each item goes once an operator has replaced it, if that can be seen, or has confirmed that. */
 import type { Config } from '../../config/config.ts'
+import { type Item, type Kind, PARTS, type Part } from '../../model/rotation/api-types.ts'
 import { bufferOf } from '../../os/buffers.ts'
 import { query } from '../../platform/records.ts'
 import type { SiteSecrets } from '../certificates/feature.ts'
 import type { Agent } from '../feature.ts'
 import type { Acl } from '../tokens/feature.ts'
-import { type Item, type Kind, PARTS, type Part } from './api-types.ts'
 import { nodeFilesOf } from './member.ts'
 import { isBefore, type Rotation } from './plan.ts'
 

@@ -2,10 +2,10 @@
 import { existsSync } from 'node:fs'
 import type { Config } from '../../config/config.ts'
 import { messageOf } from '../../lib/error-message.ts'
+import type { MemberReport } from '../../model/rotation/api-types.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import type { SiteSecrets } from '../certificates/feature.ts'
 import type { Agent } from '../feature.ts'
-import type { MemberReport } from './api-types.ts'
 import { newCaIn, nextCertificateIn, rotationIn } from './ledger-lines.ts'
 import {
   hasCaKey,

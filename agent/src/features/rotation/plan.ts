@@ -7,7 +7,7 @@ import {
   PARTS,
   type Part,
   type RotationRequest,
-} from './api-types.ts'
+} from '../../model/rotation/api-types.ts'
 
 /** Each step with its part, in order. `issue` waits for the ACME CAs and the gateways. The names are stored data. */
 const PART_OF = {

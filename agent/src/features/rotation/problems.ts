@@ -1,7 +1,8 @@
 /** What `status`, the page and the alert say about secrets. Only the leader tells it: no other member knows what a step waits for. */
+
+import type { Item, SecretsProblem } from '../../model/rotation/api-types.ts'
 import { everyKeyOf, type FormerVoter, formerVotersIn } from '../../peers/member-keys.ts'
 import type { Member } from '../../raft/configuration.ts'
-import type { Item, SecretsProblem } from './api-types.ts'
 import { type Lines, rotationIn } from './ledger-lines.ts'
 import { isRunning, partOf, type Rotation } from './plan.ts'
 

@@ -21,15 +21,6 @@ import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { messageOf } from '../../lib/error-message.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import type { Cancel } from '../../os/clock.ts'
-import { fingerprintOf } from '../../peers/member-keys.ts'
-import { sendToOperatorPort } from '../../platform/agent-client.ts'
-import { askAgent } from '../../platform/gather/members.ts'
-import { LedgerRefused } from '../../platform/ledger.ts'
-import { SECURED } from '../../platform/openings.ts'
-import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
-import { readCertificates } from '../enrolment/feature.ts'
-import type { Agent } from '../feature.ts'
 import {
   type Item,
   type Kind,
@@ -39,7 +30,16 @@ import {
   type RotationRequest,
   type RotationStatus,
   type SecretsProblem,
-} from './api-types.ts'
+} from '../../model/rotation/api-types.ts'
+import type { Cancel } from '../../os/clock.ts'
+import { fingerprintOf } from '../../peers/member-keys.ts'
+import { sendToOperatorPort } from '../../platform/agent-client.ts'
+import { askAgent } from '../../platform/gather/members.ts'
+import { LedgerRefused } from '../../platform/ledger.ts'
+import { SECURED } from '../../platform/openings.ts'
+import { LEDGER_CONFLICT, type LedgerEdit } from '../../raft/ledger.ts'
+import { readCertificates } from '../enrolment/feature.ts'
+import type { Agent } from '../feature.ts'
 import { rotationIn, stateEdits } from './ledger-lines.ts'
 import { foreignCredentials, leftOvers, type Needs, possibleParts } from './left-overs.ts'
 import { Member } from './member.ts'

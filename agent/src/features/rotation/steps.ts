@@ -1,12 +1,12 @@
 /** What the leader does in each step. It can be repeated by any later leader. */
 import { createPublicKey, X509Certificate } from 'node:crypto'
+import type { Item } from '../../model/rotation/api-types.ts'
 import { replaceDurably } from '../../os/files.ts'
 import { isP256, keyText } from '../../os/key-pairs.ts'
 import { nextFile } from '../../peers/credentials.ts'
 import type { LedgerEdit } from '../../raft/ledger.ts'
 import type { SiteSecrets } from '../certificates/feature.ts'
 import { certify, newCa, subjectOf } from '../enrolment/feature.ts'
-import type { Item } from './api-types.ts'
 import { certificateEdits, closingEdits } from './ledger-lines.ts'
 import { type MemberAgent, nodeFilesOf } from './member.ts'
 import {

@@ -4,7 +4,6 @@ import { readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { certify, newCa } from '../../../src/features/enrolment/ca.ts'
-import { PARTS, type RotationRequest } from '../../../src/features/rotation/api-types.ts'
 import {
   hasCaKey,
   type NodeFiles,
@@ -24,6 +23,7 @@ import {
   type Step,
   withMembers,
 } from '../../../src/features/rotation/plan.ts'
+import { PARTS, type RotationRequest } from '../../../src/model/rotation/api-types.ts'
 import { keyText } from '../../../src/os/key-pairs.ts'
 import { readCredentials } from '../../../src/peers/credentials.ts'
 import { addToKeyFile, keyFromFile, StoreKey } from '../../../src/platform/key-file.ts'

@@ -3,12 +3,12 @@ import { fetchAnswer, parseEndpoint } from '../../../cli/endpoint.ts'
 import { localAddress, sendAsNode } from '../../../cli/local-agent.ts'
 import type { Config } from '../../../config/config.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
+import type { SecretsProblem } from '../../../model/rotation/api-types.ts'
 import type { Serving } from '../../../model/traffic/problems.ts'
 import type { AgentResponse } from '../../../platform/agent-client.ts'
 import type { TreeStatus } from '../../fleet/commands.ts'
 import type { RefusedCaller } from '../../operators/feature.ts'
 import type { RolloutProblem } from '../../rollouts/commands.ts'
-import type { SecretsProblem } from '../../rotation/commands.ts'
 import type { OwnOpenings } from '../../secure/commands.ts'
 
 export interface Member {
