@@ -49,7 +49,7 @@ type LoadedFiles = Pick<Load, 'files' | 'changed' | 'meanings'>
 
 /** What a load changes in the master, and the replacement of a dead worker does not. */
 interface MasterTrace {
-  /** Its log files. Each load opens them under other descriptors, but the next one gets the first ones again. */
+  /** Its log files. Each load opens them under other descriptors, but a later one gets the same ones again. */
   readonly logs: string
   /** Also grows with a reload that nginx refuses. */
   readonly bytesRead: number

@@ -7,7 +7,7 @@ import { until } from '../../../../scripts/lib/until.ts'
 import { Configuration } from '../../../src/compiler/process/configuration.ts'
 import { Generations } from '../../../src/compiler/process/generations.ts'
 import { RunningNginx } from '../../../src/compiler/process/running-nginx.ts'
-import { childrenOf } from '../../../src/nginx/nginx-processes.ts'
+import { childrenOf, openFilesOf } from '../../../src/nginx/nginx-processes.ts'
 import { signalProcess } from '../../cluster/harness.ts'
 import { NGINX } from '../../nginx-program.ts'
 import { renderedGateway } from './gateway.ts'
@@ -52,18 +52,26 @@ t.test('a reload ends the wait for an edit', async t => {
   const { control } = gateway
   const site = gateway.path('sites/shop.conf')
   const master = control.masterPid() ?? 0
+  const reload = async (): Promise<void> => {
+    await control.reload()
+    await until('the old workers are gone', () => control.drainingWorkers() === 0)
+  }
   let nginx = watch()
   t.equal(await editedFileOf(nginx), null)
 
   await edit()
   t.equal(await editedFileOf(nginx), site)
-  await control.reload()
+  for (let count = 0; count < 3; count++) await reload()
   t.equal(await editedFileOf(nginx), null)
 
   await edit()
-  await control.reload()
-  await control.reload()
-  t.equal(await editedFileOf(nginx), null, 'two reloads between two looks')
+  const descriptors = () => [...openFilesOf(master).keys()].join()
+  const before = descriptors()
+  await until('the logs have the same descriptors again', async () => {
+    await reload()
+    return descriptors() === before
+  })
+  t.equal(await editedFileOf(nginx), null, 'several reloads between two looks')
 
   await edit()
   const { workers } = gateway
