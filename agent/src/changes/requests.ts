@@ -13,8 +13,7 @@ import {
   type GuardRequest,
   messagesOf,
 } from '../model/rules/guards.ts'
-import { RULES_12_LEVEL, RULES_13_LEVEL } from '../model/rules/kind.ts'
-import { hasLevelSoon, NEEDS_UPGRADE, NEEDS_UPGRADE_13 } from '../platform/feature-level.ts'
+import { hasLevelSoon } from '../platform/feature-level.ts'
 import { Forbidden, RuleRights } from './plan/rights.ts'
 import type { RuleBook } from './rule-book.ts'
 import type { Author, RuleWrite } from './rule-writer.ts'
@@ -61,11 +60,8 @@ export async function writeRules(
 /** Tries again if the cluster was about to raise its feature level. */
 async function atLevel(api: Request['api'], write: () => Promise<RuleWrite>): Promise<RuleWrite> {
   const written = await write()
-  if (written.kind !== 'refused') return written
-  const needs13 = written.why.endsWith(NEEDS_UPGRADE_13)
-  if (!needs13 && !written.why.endsWith(NEEDS_UPGRADE)) return written
-  const level = needs13 ? RULES_13_LEVEL : RULES_12_LEVEL
-  return (await hasLevelSoon(api.node, level)) ? write() : written
+  if (written.kind !== 'refused' || written.needsLevel === undefined) return written
+  return (await hasLevelSoon(api.node, written.needsLevel)) ? write() : written
 }
 
 export function failureOf(

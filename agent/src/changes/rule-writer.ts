@@ -29,7 +29,7 @@ import { ChangePlan } from './plan/change-plan.ts'
 import { refuseOwnSockets } from './plan/own-sockets.ts'
 import { Forbidden, type RuleRights } from './plan/rights.ts'
 import { checkRoom, isUrgent, NoRoom, URGENT_CHANGES_MAX } from './plan/room.ts'
-import { BadRule, RolloutRunning } from './plan/validation.ts'
+import { BadRule, NeedsLevel, RolloutRunning } from './plan/validation.ts'
 import { ImportStore, type WritingNode } from './store/import-store.ts'
 import { type Head, headOperations, ruleOperations } from './store/storage.ts'
 import { IMPORT, partsOf, type RuleWrites } from './store/stored-import.ts'
@@ -83,7 +83,8 @@ export type RuleWrite =
   | { readonly kind: 'changed'; readonly counts: RulesChanged; readonly change?: number }
   /** Some of the findings refuse it. */
   | { readonly kind: 'guarded'; readonly findings: readonly Finding[] }
-  | { readonly kind: 'refused'; readonly why: string }
+  /** `needsLevel`: only because the cluster does not have that feature level */
+  | { readonly kind: 'refused'; readonly why: string; readonly needsLevel?: number }
   | { readonly kind: 'forbidden'; readonly why: string }
   | { readonly kind: 'no-room'; readonly why: string }
   | { readonly kind: 'rollout-running'; readonly why: string }
@@ -445,6 +446,8 @@ export function outcomeOf(error: unknown): RuleWrite {
   if (error instanceof WriteFailed) return { kind: 'failed', outcome: error.outcome }
   if (!(error instanceof BadRule)) throw error
   if (error instanceof RolloutRunning) return { kind: 'rollout-running', why: error.message }
+  if (error instanceof NeedsLevel)
+    return { kind: 'refused', why: error.message, needsLevel: error.level }
   if (error instanceof Forbidden) return { kind: 'forbidden', why: error.message }
   return { kind: error instanceof NoRoom ? 'no-room' : 'refused', why: error.message }
 }

@@ -25,6 +25,7 @@ import {
   badRule,
   checkTyped,
   kindNamed,
+  NeedsLevel,
   parseId,
   parseRule,
   splitName,
@@ -142,9 +143,11 @@ export class ChangePlan implements RuleView {
     yield* this.#requirePlaces(this.#rights)
     for (const { kind, id, rule } of this.#planned) {
       const news = featureLevel < RULES_12_LEVEL && this.#newIn12(kind, id, rule)
-      if (news) throw badRule(kind, id, `${news} ${NEEDS_UPGRADE}`)
+      if (news)
+        throw new NeedsLevel(RULES_12_LEVEL, aboutRule(kind, id, `${news} ${NEEDS_UPGRADE}`))
       const newer = featureLevel < RULES_13_LEVEL && this.#newIn13(kind, id)
-      if (newer) throw badRule(kind, id, `${newer} ${NEEDS_UPGRADE_13}`)
+      if (newer)
+        throw new NeedsLevel(RULES_13_LEVEL, aboutRule(kind, id, `${newer} ${NEEDS_UPGRADE_13}`))
       const conflict = this.conflictOf(kind, id, rule)
       if (conflict !== null) throw badRule(kind, id, conflict)
       yield 0.1

@@ -9,6 +9,16 @@ export class BadRule extends Error {
   override readonly name = 'BadRule'
 }
 
+/** A write needs a feature level that the cluster does not have. */
+export class NeedsLevel extends BadRule {
+  readonly level: number
+
+  constructor(level: number, message: string) {
+    super(message)
+    this.level = level
+  }
+}
+
 /** A write is refused because of the staged change. */
 export class RolloutRunning extends BadRule {
   constructor(id: number | undefined, why: string) {

@@ -21,7 +21,14 @@ import { catchUp, commit, type RecordNode } from '../../platform/records.ts'
 import type { RuleSet } from '../active/rule-set.ts'
 import { storedRule } from '../history/recording.ts'
 import { ChangePlan } from '../plan/change-plan.ts'
-import { BadRule, kindNamed, parseId, RolloutRunning, splitName } from '../plan/validation.ts'
+import {
+  BadRule,
+  kindNamed,
+  NeedsLevel,
+  parseId,
+  RolloutRunning,
+  splitName,
+} from '../plan/validation.ts'
 import {
   type Author,
   type CheckedWrite,
@@ -135,7 +142,7 @@ export class StagedWriter implements Stages {
     const start = await this.stager.begin({ writes: plan.writes, before, group, author })
     if (start === null) return null
     if (this.#options.node.status().featureLevel < RULES_12_LEVEL)
-      throw new BadRule(`a staged change ${NEEDS_UPGRADE}`)
+      throw new NeedsLevel(RULES_12_LEVEL, `a staged change ${NEEDS_UPGRADE}`)
     const digest = await finishInTurns(digestOf(changes))
     const running = rules.staged?.change
     if (running?.digest === digest)

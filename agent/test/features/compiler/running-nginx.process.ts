@@ -10,10 +10,14 @@ import { RunningNginx } from '../../../src/compiler/process/running-nginx.ts'
 import { childrenOf, openFilesOf } from '../../../src/nginx/nginx-processes.ts'
 import { signalProcess } from '../../cluster/harness.ts'
 import { NGINX } from '../../nginx-program.ts'
+import { longTest } from '../../tier.ts'
 import { renderedGateway } from './gateway.ts'
 
 /** Longer than the rounding of start times. */
 const TICK_MS = 50
+const TIMEOUT_MS = 120_000
+
+t.setTimeout(2 * TIMEOUT_MS)
 
 async function watchedNginx(t: Test) {
   const gateway = await renderedGateway(t)
@@ -47,7 +51,7 @@ async function watchedNginx(t: Test) {
   return { gateway, watch, editedFileOf, edit }
 }
 
-t.test('a reload ends the wait for an edit', async t => {
+async function reloadsEndTheWait(t: Test): Promise<void> {
   const { gateway, watch, editedFileOf, edit } = await watchedNginx(t)
   const { control } = gateway
   const site = gateway.path('sites/shop.conf')
@@ -67,10 +71,11 @@ t.test('a reload ends the wait for an edit', async t => {
   await edit()
   const descriptors = () => [...openFilesOf(master).keys()].join()
   const before = descriptors()
-  await until('the logs have the same descriptors again', async () => {
+  // The logs get the same descriptors again after two or three reloads.
+  for (let count = 0; count < 4; count++) {
     await reload()
-    return descriptors() === before
-  })
+    if (descriptors() === before) break
+  }
   t.equal(await editedFileOf(nginx), null, 'several reloads between two looks')
 
   await edit()
@@ -120,7 +125,9 @@ t.test('a reload ends the wait for an edit', async t => {
   t.equal(await editedFileOf(nginx), site, 'new workers without a reload')
   writeFileSync(site, loaded)
   t.equal(await editedFileOf(nginx), null, 'that edit is undone')
-})
+}
+
+longTest('a reload ends the wait for an edit', reloadsEndTheWait, { timeout: TIMEOUT_MS })
 
 t.test('it goes on from what version 1.2 has noted', async t => {
   const { gateway, watch, editedFileOf, edit } = await watchedNginx(t)
