@@ -21,14 +21,27 @@ const SERVERS = { to: ['10.0.3.8:80', '10.0.3.9:80'] }
 
 export function examplesOf(field: ValueField): Example[] {
   const { path, option, top } = field
+  if (TARGETS.includes(path)) return examplesOfTarget(field)
   const without = surroundingsOf(field)
-  // A target takes the place of the servers.
-  const own = withValue(TARGETS.includes(path) ? {} : without, path, option.example)
-  const onPath = (fields: Fields): Fields => ({ ...SERVERS, paths: [{ path: '/app', ...fields }] })
+  const own = withValue(without, path, option.example)
   const ofSite: Example = { level: 'site', spec: own, without }
   const ofPath: Example = { level: 'path', spec: onPath(own), without: onPath(without) }
   if (top.scope === 'site') return [ofSite]
   return top.scope === 'path' ? [ofPath] : [ofSite, ofPath]
+}
+
+function onPath(fields: Fields): Fields {
+  return { ...SERVERS, paths: [{ path: '/app', ...fields }] }
+}
+
+/** The site is compared with one that has no target, which is how a renderer treats a target that it does not know. */
+function examplesOfTarget({ path, option }: ValueField): Example[] {
+  const own = { ...option.exampleWith, [path]: option.example }
+  const onlyPaths: Fields = { paths: [{ path: '/app', ...SERVERS }] }
+  return [
+    { level: 'site', spec: { ...onlyPaths, ...own }, without: onlyPaths },
+    { level: 'path', spec: onPath(own), without: onPath(SERVERS) },
+  ]
 }
 
 /** What the option needs beside it: a target, the required fields of its object, and its `exampleWith`. */

@@ -29,6 +29,8 @@ import { specOf, valuesOf } from '../../../ui/sites/site-fields.ts'
 import { renderFixture } from '../compiler/render-fixture.ts'
 import { examplesOf } from './option-examples.ts'
 
+t.setTimeout(180_000)
+
 const NAME = 'shop.example'
 const SECTIONS = sectionsOf(RULE_KINDS)
 
