@@ -182,7 +182,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('features/limits', 'PLACES_MAX'),
   ),
   'visitors who are counted [without shared memory](rate-limits.md#without-shared-memory)': count(
-    constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'PLACES'),
+    constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'SLOTS'),
   ),
   'rate, in requests a second': count(constantIn('model/rules', 'PER_SECOND_MAX')),
   burst: count(constantIn('model/rules', 'BURST_MAX')),
