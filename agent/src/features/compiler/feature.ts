@@ -17,7 +17,7 @@ import { COMPILER_ROUTES } from './routes.ts'
 import { CompilerService } from './service.ts'
 import { serveCompiler } from './socket.ts'
 
-export type { EdgeSites, LocalGateway, MemberSites } from './gateways.ts'
+export type { LocalGateway, Reports } from './gateways.ts'
 export type { Gateways }
 
 export interface Needs {

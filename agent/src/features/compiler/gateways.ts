@@ -53,12 +53,12 @@ export interface Order {
   readonly signal: AbortSignal
 }
 
-export type MemberSites = MemberRules & Pick<RulesReport, 'sitesWithErrors'>
-export type EdgeSites = EdgeRules & Pick<RulesReport, 'sitesWithErrors'>
+type MemberSites = MemberRules & Pick<RulesReport, 'sitesWithErrors'>
+type EdgeSites = EdgeRules & Pick<RulesReport, 'sitesWithErrors'>
 
 /** In the released form of `/v1/rules/gateways`. Edges with the same report and the same groups share an element. */
-interface Reports {
-  readonly members: MemberSites[]
+export interface Reports {
+  readonly gateways: MemberSites[]
   readonly edges: EdgeSites[]
 }
 
@@ -94,12 +94,12 @@ export class Gateways {
     token: string | null,
     { onlyWithoutMemory = false, withEdges = false } = {},
   ): Promise<Pick<FleetRules, 'gateways' | 'hasEdges' | 'edges'>> {
-    const [some, { members, edges }] = await Promise.all([
+    const [some, { gateways, edges }] = await Promise.all([
       onlyWithoutMemory ? this.#withoutMemory(token) : null,
       this.#reports({ token, withEdges, withMembers: !onlyWithoutMemory }),
     ])
     return {
-      gateways: (some ?? members).map(withoutSites),
+      gateways: (some ?? gateways).map(withoutSites),
       ...(this.#options.gather.hasEdges && { hasEdges: true }),
       ...(edges.length > 0 && { edges: edges.map(withoutSites) }),
     }
@@ -114,7 +114,7 @@ export class Gateways {
     const members = (member: MemberStatus) => this.#isListed(member)
     const found = byRole(await this.#query(null, { ...scope, members }))
     return {
-      members: found.members.map(each => ({ ...this.#named(each.nodes[0]), ...resultOf(each) })),
+      gateways: found.members.map(each => ({ ...this.#named(each.nodes[0]), ...resultOf(each) })),
       edges: found.edges.flatMap(each => this.#byGroups(each.nodes, resultOf(each))),
     }
   }

@@ -52,8 +52,7 @@ export async function awaitActivation(
     const site = spec && sites.infoOf(name, { ...survey, probes }, true)
     const reloadIndex = site ? sites.targetOf(name, survey.stored).reloadIndex : writeIndex
     const receipt = { site: name, index, reloadIndex, versions: [old, spec] }
-    const statuses = { gateways: survey.members, edges: survey.edges }
-    return { site, gateways: siteGateways(receipt, statuses) }
+    return { site, gateways: siteGateways(receipt, survey.reports) }
   }
   const { site, gateways } = await waitFor({
     first: progressIn(first),

@@ -20,7 +20,7 @@ import { siteGateways } from '../../model/sites/gateways.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
 import { locationsOf, namesOf, pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
-import type { EdgeSites, Gateways, MemberSites } from '../compiler/feature.ts'
+import type { Gateways, Reports } from '../compiler/feature.ts'
 import {
   HEALTH,
   type Prober,
@@ -36,8 +36,7 @@ import { errorProblems, stateOf } from './status.ts'
 /** What is known at one moment. */
 export interface Survey {
   readonly stored: Stored
-  readonly members: readonly MemberSites[]
-  readonly edges: readonly EdgeSites[]
+  readonly reports: Reports
   /** By pool. They stand in for verdicts that the checker has not stored yet. */
   readonly probes?: ReadonlyMap<string, readonly ServerProbe[]>
 }
@@ -93,19 +92,19 @@ export class Sites {
 
   /** @param token a client's: see `Gateways` */
   async survey(token: string | null): Promise<Survey> {
-    const [{ members, edges }] = await Promise.all([
+    const [reports] = await Promise.all([
       this.#gateways.promptly(token),
       this.certificates.refresh(),
     ])
-    return { stored: await this.stored(), members, edges }
+    return { stored: await this.stored(), reports }
   }
 
   /**
    * Compilers reload for a site by themselves. But without shared memory its pools and limits need a reload too, which
    * `rules.reload` may leave to the operator. An order would also load an unfinished edit, so such a gateway gets none.
    */
-  async orderReloads({ members }: Survey, order: Order): Promise<void> {
-    const held = members.filter(
+  async orderReloads({ reports }: Survey, order: Order): Promise<void> {
+    const held = reports.gateways.filter(
       ({ rules }) =>
         rules?.hasMemory === false &&
         rules.reload === 'manual' &&
@@ -128,7 +127,7 @@ export class Sites {
   }
 
   statusOf(name: string, site: Site, survey: Survey): SiteStatus {
-    const { stored, members, edges } = survey
+    const { stored, reports } = survey
     const receipt = { ...this.targetOf(name, stored), versions: [site] }
     const parts = {
       pools: poolsOf(site).map(pool => ({
@@ -141,16 +140,13 @@ export class Sites {
       })),
       certificate: this.certificates.stateOf(name, site),
       gateways: {
-        ...siteGateways(receipt, { gateways: members, edges }),
+        ...siteGateways(receipt, reports),
         ...(site.group && { group: site.group }),
       },
     }
     const names = namesOf(name, site)
     const summary = SITE.summary(site, name)
-    const hasErrors = ({ sitesWithErrors }: MemberSites | EdgeSites) =>
-      sitesWithErrors?.includes(name)
-    const errors = errorProblems(name, members.filter(hasErrors), edges.filter(hasErrors))
-    const state = stateOf(site, parts, errors)
+    const state = stateOf(site, parts, errorProblems(name, reports))
     return { name, names, summary, index: indexOf(name, stored), ...state, ...parts }
   }
 

@@ -1,10 +1,10 @@
 /** How a site is doing: its servers, its certificate and its gateways in one word. Pure. */
 import type { Obstacle } from '../../model/gateways/progress.ts'
 import { namesText } from '../../model/gateways/progress-text.ts'
-import type { EdgeRules, MemberRules } from '../../model/gateways/report.ts'
 import type { SiteStatus } from '../../model/sites/api-types.ts'
 import { causeLines, EDGES_LISTED, siteVerdict } from '../../model/sites/gateways.ts'
 import type { Site } from '../../model/sites/site.ts'
+import type { Reports } from '../compiler/feature.ts'
 
 export type Parts = Pick<SiteStatus, 'pools' | 'certificate' | 'gateways'>
 type State = SiteStatus['state']
@@ -20,12 +20,12 @@ export function noGatewayText({ group }: Parts['gateways']): string {
 }
 
 /** For the gateways on which the site answers errors. */
-export function errorProblems(
-  name: string,
-  members: readonly MemberRules[],
-  edges: readonly EdgeRules[] = [],
-): string[] {
-  const names = [...members.map(({ node }) => node), ...edges.flatMap(each => each.nodes)]
+export function errorProblems(name: string, { gateways, edges }: Reports): string[] {
+  const hasErrors = ({ sitesWithErrors }: Reports['gateways' | 'edges'][number]) =>
+    sitesWithErrors?.includes(name)
+  // Members are few, so all are named.
+  const members = gateways.filter(hasErrors).map(({ node }) => node)
+  const names = [...members, ...edges.filter(hasErrors).flatMap(({ nodes }) => nodes)]
   const nodes = namesText(names, 0, members.length + EDGES_LISTED)
   return nodes === '' ? [] : [`${nodes}: it answers errors; "raft-nginx top ${name}" shows which`]
 }

@@ -73,10 +73,10 @@ export class MockAgent {
     return this.#state((performance.now() - this.#startedAt) / 1000)
   }
 
-  #survey(): Pick<Survey, 'members' | 'edges'> {
+  #survey(): Survey['reports'] {
     const all = this.#gateways()
     return {
-      members: all.filter(({ isEdge }) => !isEdge),
+      gateways: all.filter(({ isEdge }) => !isEdge),
       edges: all.flatMap(({ node, isEdge, ...rest }) => (isEdge ? { nodes: [node], ...rest } : [])),
     }
   }
@@ -93,7 +93,7 @@ export class MockAgent {
   }
 
   #fleet(query: URLSearchParams): object {
-    const { members, edges } = this.#survey()
+    const { gateways: members, edges } = this.#survey()
     const gateways = members.filter(
       ({ node, rules }) => !query.has('only') || node === 'n1' || !rules?.hasMemory,
     )
@@ -130,13 +130,12 @@ export class MockAgent {
   }
 
   #site(): SiteInfo {
-    const { members, edges } = this.#survey()
     const receipt = { ...TARGET, versions: [STORED_SITE] }
     const parts = {
       pools: [],
       certificate: { state: 'off', source: 'off', summary: 'none' },
       gateways: {
-        ...siteGateways(receipt, { gateways: members, edges }),
+        ...siteGateways(receipt, this.#survey()),
         group: 'eu',
       },
     } as unknown as SiteInfo
@@ -147,7 +146,7 @@ export class MockAgent {
   async #writeSite(spec: SiteSpec | null): Promise<object> {
     const sites = {
       book: { index: INDEX },
-      survey: async () => this.#survey(),
+      survey: async () => ({ reports: this.#survey() }),
       orderReloads: async () => {},
       infoOf: () => this.#site(),
       targetOf: () => TARGET,
