@@ -2,7 +2,7 @@
 
 import type { RuleBook } from '../../changes/rule-book.ts'
 import { RELOAD_MANUAL } from '../../model/gateways/reasons.ts'
-import { NOT_RELOADED, obstacleOf } from '../../model/gateways/state.ts'
+import { obstacleOf } from '../../model/gateways/state.ts'
 import type { SiteProblem } from '../../model/rules/compiled.ts'
 import type { Agent } from '../feature.ts'
 import type { LocalGateway } from './gateways.ts'
@@ -53,7 +53,9 @@ export function localGateway(
       if (typeof audit === 'string')
         return { findings: null, failure: audit, lack: ifExpected(audit), isReloading: false }
       const isManual = report.reload === 'manual' && report.problem === ''
-      const cause = isManual ? RELOAD_MANUAL.message : obstacleOf(report) || NOT_RELOADED
+      const cause = isManual
+        ? RELOAD_MANUAL.message
+        : obstacleOf(report) || 'nginx is not reloaded yet'
       const lack = audit.loaded === 'yes' ? '' : ifExpected(cause)
       const isReloading = lack !== '' && audit.loaded === 'soon' && report.problem === ''
       return { findings: audit.findings, failure: '', lack, isReloading }

@@ -5,9 +5,11 @@
  *
  * The tree is asked only while somebody looks, and all who look share the result.
  */
+
 import { z } from 'zod'
 import type { Roster } from '../../edges/roster/roster.ts'
-import { CUT_OFF, EDGE_IS_OFF } from '../../model/gateways/progress-text.ts'
+import { CUT_OFF } from '../../model/gateways/progress-text.ts'
+import { EDGE_OFFLINE } from '../../model/gateways/reasons.ts'
 import type { Labels } from '../../model/rules/groups.ts'
 import {
   type EdgeProblem,
@@ -131,7 +133,7 @@ export class EdgesView {
     const [state, found] = await Promise.all([this.#stateOf(name), tree.positions(GATHER_MS)])
     if (state) this.#seenAt.set(name, Date.now())
     const positions = found ?? new Map<string, TreePosition>()
-    const why = found === null ? CUT_OFF : positions.has(name) ? HANGS : EDGE_IS_OFF
+    const why = found === null ? CUT_OFF : positions.has(name) ? HANGS : EDGE_OFFLINE.message
     const off = { trouble: 'off', detail: why } as const
     return {
       name,

@@ -1,7 +1,8 @@
 /** What makes an edge an outlier, and the summary of all edges. Pure. */
 
 import { thousands } from '../../lib/thousands.ts'
-import { EDGE_IS_OFF, namesText } from '../../model/gateways/progress-text.ts'
+import { namesText } from '../../model/gateways/progress-text.ts'
+import { EDGE_OFFLINE } from '../../model/gateways/reasons.ts'
 import type { Folded } from '../../platform/gather/fold.ts'
 import type { EdgeFleet, EdgeGroup, Finding } from './edge-types.ts'
 import { TROUBLE_NAMES, TROUBLES, type Trouble } from './edge-words.ts'
@@ -79,7 +80,7 @@ export function summaryOf(census: Census): Omit<EdgeFleet, 'failure' | 'serving'
   )
   const troubled = new Set(found.flatMap(({ nodes }) => nodes))
   const edges = [...states.flatMap(({ names }) => names), ...silent].sort()
-  const all = [{ trouble: 'off', detail: EDGE_IS_OFF, nodes: silent }, ...found]
+  const all = [{ trouble: 'off', detail: EDGE_OFFLINE.message, nodes: silent }, ...found]
   const outliers = TROUBLE_NAMES.flatMap(trouble => {
     const causes = all.filter(each => each.trouble === trouble)
     const joined = commonest(

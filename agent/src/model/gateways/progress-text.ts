@@ -15,9 +15,6 @@ export interface NodesBehind {
   readonly why: string
 }
 
-/** The reason for an edge that is not in the tree, or does not answer in time. */
-export const EDGE_IS_OFF = 'off, or cut off from the core; catches up when it is back'
-
 /** What an edge without the core says about the other edges. */
 export const CUT_OFF = 'not known here, because this edge is cut off from the core'
 

@@ -7,8 +7,6 @@ import type { EdgeRules, FleetRules, GatewayReport } from './report.ts'
 const WITHOUT_MEMORY =
   'no shared memory: changes need a reload, limits count for each gateway, and hits are not counted'
 
-export const NOT_RELOADED = 'nginx is not reloaded yet'
-
 /** Members and edges in one form. */
 export function allGateways({
   gateways,

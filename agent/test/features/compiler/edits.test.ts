@@ -1,4 +1,5 @@
 /** Which edits hold a reload, and when that becomes a problem. running-nginx.process.ts has a real nginx. */
+
 import t from 'tap'
 import {
   BLOCKED_MS,
@@ -7,6 +8,7 @@ import {
 } from '../../../src/compiler/process/blocked.ts'
 import { differingFile, meaningOf, presumedLoaded } from '../../../src/compiler/process/edits.ts'
 import { NO_PART } from '../../../src/compiler/process/generations.ts'
+import { blockedReloads } from '../../../src/features/cluster/cli/rules-text.ts'
 import { conditionsOf } from '../../../src/features/fleet/conditions.ts'
 import { statusFields } from '../../../src/model/gateways/older-agents.ts'
 import { condition, type Reason } from '../../../src/model/gateways/reasons.ts'
@@ -97,4 +99,11 @@ t.test('status shows it once, also in a cluster with certificates but no rules',
     { alert: 'RaftNginxRulesNotCompiled', since: 0, detail: 'held: edit' },
   ])
   t.strictSame(notesOf(rules), ['problem: held: edit'])
+  const members = [
+    { id: 'n0', status: { rules: SETTLED } },
+    { id: 'n1', status: { rules } },
+  ]
+  t.strictSame(blockedReloads(members), [
+    { name: 'RaftNginxRulesNotCompiled', risk: 'n1 does not reload nginx', remedy: 'held: edit' },
+  ])
 })

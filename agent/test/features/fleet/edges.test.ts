@@ -7,8 +7,8 @@ import { ranked, stagesFor } from '../../../src/features/rollouts/stages.ts'
 import { requireActive } from '../../../src/features/sites/cli/wait.ts'
 import { stateOf } from '../../../src/features/sites/status.ts'
 import { POLICIES, type Policy } from '../../../src/model/gateways/policies.ts'
-import { activeLines, EDGE_IS_OFF } from '../../../src/model/gateways/progress-text.ts'
-import { NGINX_STOPPED } from '../../../src/model/gateways/reasons.ts'
+import { activeLines } from '../../../src/model/gateways/progress-text.ts'
+import { EDGE_OFFLINE, NGINX_STOPPED } from '../../../src/model/gateways/reasons.ts'
 import { type Receipt, verdict } from '../../../src/model/gateways/verdict.ts'
 import type { SiteStatus } from '../../../src/model/sites/api-types.ts'
 import { causeLines, siteGateways, siteVerdict } from '../../../src/model/sites/gateways.ts'
@@ -58,7 +58,7 @@ t.test(
       }
     }
     t.equal(edges.length, 5, 'equal reports are one')
-    const lines = ['in force on 498 of 500', `  e017, e204: ${EDGE_IS_OFF}`]
+    const lines = ['in force on 498 of 500', `  e017, e204: ${EDGE_OFFLINE.message}`]
     t.strictSame(said({ versions: [{ group: 'eu' }] }), { lines, waits: false, fails: false })
     t.match(said({ versions: [{ group: 'eu' }] }, POLICIES.withdrawal), {
       waits: false,

@@ -1,10 +1,8 @@
 /** What the edges serve. Each says only what it lacks, so that 1,000 edges give one short answer. */
+
 import { z } from 'zod'
-import {
-  EDGE_IS_OFF,
-  groupByReason,
-  type NodesBehind,
-} from '../../../model/gateways/progress-text.ts'
+import { groupByReason, type NodesBehind } from '../../../model/gateways/progress-text.ts'
+import { EDGE_OFFLINE } from '../../../model/gateways/reasons.ts'
 import type { Folded } from '../../../platform/gather/fold.ts'
 import { type EdgeResponse, type FoldedEdges, silentNames } from '../../../platform/gather/topic.ts'
 import { type CertificateList, type EdgesServing, neededReload } from '../api-types.ts'
@@ -138,7 +136,7 @@ function lacksOf(
 ): Omit<EdgesServing, 'of' | 'hasSite'> {
   const concerned = reports.filter(({ names }) => names.length > 0)
   const all: NodesBehind[] = groupByReason([
-    ...(silent.length > 0 ? [{ nodes: silent, why: EDGE_IS_OFF }] : []),
+    ...(silent.length > 0 ? [{ nodes: silent, why: EDGE_OFFLINE.message }] : []),
     ...concerned.map(({ value, names }) => ({ nodes: names, why: value.problem ?? NOT_YET })),
   ])
   return {

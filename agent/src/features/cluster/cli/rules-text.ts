@@ -1,6 +1,8 @@
 /** The part of `status` about rules. A cluster without rules has none. */
 
 import { formatTable } from '../../../cli/context.ts'
+import { conditionsOf } from '../../../model/gateways/older-agents.ts'
+import { isReason } from '../../../model/gateways/reasons.ts'
 import type { GatewayReport } from '../../../model/gateways/report.ts'
 import { isWorthShowing, notesOf } from '../../../model/gateways/state.ts'
 import { labelText } from '../../../model/rules/groups.ts'
@@ -19,6 +21,21 @@ export function rulesText(members: readonly Member[]): string[] {
   if (!hasLabels && !members.some(({ status }) => isWorthShowing(status?.rules))) return []
   const header = hasLabels ? [...HEADER, 'groups', 'labels'] : HEADER
   return ['', formatTable([header, ...members.map(rowOf)]), ...noteLines(members)]
+}
+
+/** For `problems` of `--json`. The text shows them as notes. */
+export function blockedReloads(
+  members: readonly Member[],
+): Record<'name' | 'risk' | 'remedy', string>[] {
+  return members.flatMap(({ id, status }) =>
+    (status?.rules ? conditionsOf(status.rules) : [])
+      .filter(each => isReason(each, 'reload-blocked'))
+      .map(({ message }) => ({
+        name: 'RaftNginxRulesNotCompiled',
+        risk: `${id} does not reload nginx`,
+        remedy: message,
+      })),
+  )
 }
 
 /** Each note once, after the members that have it. */

@@ -22,7 +22,7 @@ import {
   type MemberStatus,
   type Status,
 } from './member-statuses.ts'
-import { rulesText } from './rules-text.ts'
+import { blockedReloads, rulesText } from './rules-text.ts'
 
 export async function status(
   context: Context,
@@ -103,6 +103,7 @@ function printStatus(
     ...secrets,
     ...callers,
     ...serving,
+    ...blockedReloads(nodes),
     ...problemsOfEdges(first, edges),
   ]
   const lines = [
