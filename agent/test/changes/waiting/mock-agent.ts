@@ -1,4 +1,4 @@
-/** An agent that accepts every write, and reports its gateways as a `State` says. For sites it uses the leader's own code. */
+/** An agent of release 1.2.0 that accepts every write, and reports its gateways as a `State` says. For sites it uses today's leader. */
 import { awaitActivation } from '../../../src/features/sites/activation.ts'
 import type { Sites, Survey } from '../../../src/features/sites/sites.ts'
 import { stateOf } from '../../../src/features/sites/status.ts'
@@ -12,6 +12,10 @@ const SITE = 'shop.example'
 const STORED_SITE = { redirect: 'https://a.example', tls: 'off', group: 'eu' } as SiteSpec
 const TARGET = { site: SITE, index: INDEX, reloadIndex: INDEX }
 const GROUP = { kind: 'group', id: 'eu', rule: { select: { region: 'eu' } }, index: 1 }
+const LABELS = { kind: 'gateway', id: 'n1', rule: { labels: { region: 'eu' } }, index: 1 }
+
+/** The response to a request with a field that release 1.2.0 does not know. */
+export const BAD_BODY = { code: 'BAD_BODY', detail: 'unknown field' }
 
 export class MockAgent {
   readonly #state: State
@@ -27,6 +31,7 @@ export class MockAgent {
     const [method, target = ''] = line.split(' ')
     const { pathname, searchParams: query } = new URL(target, 'http://agent')
     const route = `${method} ${pathname}`
+    if (pathname.startsWith('/v1/rules') && body.includes('"guards"')) return BAD_BODY
     if (route === 'GET /v1/rules') return this.#rules(query.get('kind'))
     if (route === 'POST /v1/rules') {
       const isStaged = 'x-raft-staging' in headers
@@ -83,7 +88,7 @@ export class MockAgent {
 
   #rules(kind: string | null): object {
     const site = { kind: 'site', id: SITE, rule: STORED_SITE, index: 1 }
-    const stored = this.#isBefore12() ? [] : [GROUP, site]
+    const stored = this.#isBefore12() ? [] : [GROUP, LABELS, site]
     const rules = stored.filter(rule => kind === null || rule.kind === kind)
     const isStopped = this.#gateways()[0]?.rules?.isExpected === false
     const nginx = isStopped

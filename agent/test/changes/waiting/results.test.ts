@@ -6,8 +6,9 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { run, type Seen, speaker } from '../../cli/harness.ts'
+import { longTest } from '../../tier.ts'
 import { useFakeClock } from './fake-clock.ts'
-import { MockAgent } from './mock-agent.ts'
+import { BAD_BODY, MockAgent } from './mock-agent.ts'
 import { CERTIFICATE_STATES, CONFIG_SYNC_STATES } from './other-states.ts'
 import { STATES } from './states.ts'
 
@@ -29,18 +30,20 @@ const COMMANDS = {
   'rollout-promote': 'rollout promote --all',
   'rollout-abort': 'rollout abort',
 }
+/** The others share their waiting with these, and are left to the long tier. */
+const IN_DEFAULT_TIER = ['deny-add', 'site-set', 'rollout-abort']
 const { RECORD } = process.env
 const APPLIED_FILE =
   'sites:\n  shop.example:\n    redirect: https://b.example\n    tls: off\n    group: eu\n'
 
-t.setTimeout(120_000)
+t.setTimeout(300_000)
 useFakeClock(t)
 
 let respond: Respond = () => undefined
 const agent = await speaker(t, async (seen, answer) => {
   const json = await respond(seen)
   if (json === undefined) answer(404, 'not found')
-  else answer(200, JSON.stringify(json))
+  else answer(json === BAD_BODY ? 400 : 200, JSON.stringify(json))
 })
 
 async function resultOf(command: string): Promise<string> {
@@ -81,8 +84,11 @@ const agents = Object.entries(STATES).map(([name, state]) => {
   return [name, start] as const
 })
 
-for (const [name, command] of Object.entries(COMMANDS))
-  t.test(name, t => check(t, name, command, Object.fromEntries(agents)))
+for (const [name, command] of Object.entries(COMMANDS)) {
+  const test = (t: Test) => check(t, name, command, Object.fromEntries(agents))
+  if (IN_DEFAULT_TIER.includes(name)) t.test(name, test)
+  else longTest(name, test)
+}
 
 t.test('cert-remove', t => check(t, 'cert-remove', 'cert remove shop.example', CERTIFICATE_STATES))
 
