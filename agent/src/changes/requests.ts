@@ -14,6 +14,7 @@ import {
   messagesOf,
 } from '../model/rules/guards.ts'
 import { hasLevelSoon } from '../platform/feature-level.ts'
+import { ROUTE_OVERRIDE, strictRefusal } from '../platform/strict.ts'
 import { Forbidden, RuleRights } from './plan/rights.ts'
 import type { RuleBook } from './rule-book.ts'
 import type { Author, RuleWrite } from './rule-writer.ts'
@@ -91,6 +92,10 @@ export function failureOf(
 }
 
 function guardRefusal(findings: readonly Finding[]): Refusal {
-  const causes = messagesOf(findings.filter(({ refuses }) => refuses))
-  return { ...refuse(409, GUARD_REFUSED, `nothing was changed: ${causes.join('; ')}`), findings }
+  const refusing = findings.filter(({ refuses }) => refuses)
+  const causes = messagesOf(refusing)
+  const detail = refusing.every(({ severity }) => severity === 'warn')
+    ? strictRefusal(causes, ROUTE_OVERRIDE)
+    : `nothing was changed: ${causes.join('; ')}`
+  return { ...refuse(409, GUARD_REFUSED, detail), findings }
 }

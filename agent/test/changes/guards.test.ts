@@ -163,3 +163,13 @@ t.test(
     t.equal(requests, 0)
   },
 )
+
+t.test('a token that may only read still gets a preview, with its guards', async t => {
+  const { secret } = JSON.parse((await cli('acl add --role monitor --json')).stdout)
+  const admin = JSON.parse((await cli('acl bootstrap --json')).stdout).secret
+  const preview = (line: string) => cli(`${line} --preview --token ${secret}`)
+  t.match(await preview('deny add 192.0.2.9'), { code: 0, stdout: 'would add deny 192.0.2.9' })
+  t.match(await preview(`pool set api ${DEAD}`), { code: 1, stderr: `keeps ${working}` })
+  t.match(await cli(`deny add 192.0.2.9 --token ${secret}`), { code: 1 })
+  t.match(await cli(`acl disable --token ${admin}`), { code: 0 })
+})

@@ -4,11 +4,10 @@ import { InvalidArgumentError } from 'commander'
 import { confirmChanges } from '../../changes/cli/confirm.ts'
 import { reportAndConfirm } from '../../changes/cli/verdict-text.ts'
 import { reportChange } from '../../cli/changes.ts'
-import { answerError, jsonRequest, parseBody } from '../../cli/client.ts'
+import { jsonRequest, parseBody } from '../../cli/client.ts'
 import type { Command } from '../../cli/command.ts'
-import { type CommandError, failure, usageError } from '../../cli/command-error.ts'
+import { usageError } from '../../cli/command-error.ts'
 import { type Context, parseCount, printResult } from '../../cli/context.ts'
-import type { Answer } from '../../cli/endpoint.ts'
 import { messageOf } from '../../lib/error-message.ts'
 import { meantBy } from '../../lib/nearest.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
@@ -24,8 +23,7 @@ import {
 } from '../../model/history/api-types.ts'
 import { totalOf } from '../../model/history/words.ts'
 import { MOMENT_EXAMPLES, parseMoment } from '../../model/moment.ts'
-import { type Finding, GUARD_REFUSED, messagesOf } from '../../model/rules/guards.ts'
-import { strictRefusal } from '../../platform/strict.ts'
+import { messagesOf } from '../../model/rules/guards.ts'
 import type { Point } from './reader.ts'
 import { differenceText, logText, pointText, revertedLines } from './text.ts'
 
@@ -220,8 +218,7 @@ async function revert(context: Context, { path, body, what, involved }: Reversal
   const request = preview
     ? ({ method: 'GET', path: target } as const)
     : jsonRequest('POST', target, body)
-  const answer = await client.send({ ...request, repeatable: true })
-  if (answer.status !== 200) throw revertError(answer)
+  const answer = await client.expect({ ...request, repeatable: true })
   const { findings, ...result } = parseBody<Reverted>(answer)
   checks.warn(messagesOf(findings))
   const report = { summary: revertedLines(context, result, what), json: result }
@@ -230,15 +227,5 @@ async function revert(context: Context, { path, body, what, involved }: Reversal
   const versions = result.objects.flatMap(({ before, after }) => [before, after])
   await reportAndConfirm(context, report, counting =>
     confirmChanges(counting, written, result.total > 0, versions),
-  )
-}
-
-/** Guards refuse an undo in strict mode only. */
-function revertError(answer: Answer): CommandError {
-  const error = answerError(answer)
-  if (error.code !== GUARD_REFUSED) return error
-  const { findings } = parseBody<{ findings: Finding[] }>(answer)
-  return failure(
-    strictRefusal(messagesOf(findings.filter(({ refuses }) => refuses)), '--no-strict'),
   )
 }

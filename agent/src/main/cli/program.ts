@@ -53,7 +53,7 @@ const EPILOGUE = `
 Changes:
   The verbs are set, add, remove, list and show. A command that writes says what
   it has changed: on stderr if scripts read its stdout, as with keys and tokens.
-  With --preview it only reads, and prints what would change. So a preview does
+  With --preview it writes nothing, and prints what would change. A preview does
   not prove that a token may write. With --json the lines are in "summary".
   With -m TEXT it gives the reason, which "raft-nginx log" shows.
 
