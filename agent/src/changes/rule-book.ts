@@ -285,7 +285,7 @@ export class RuleBook implements RuleView {
       : this.write(changes, [], node, author)
   }
 
-  /** What `write` would answer. Nothing is written. */
+  /** What `write` would return. Nothing is written. */
   preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
     return this.#writer.preview(changes, node, author)
   }

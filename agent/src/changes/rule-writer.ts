@@ -186,7 +186,7 @@ export class RuleWriter {
     })
   }
 
-  /** What `write` or `import` would answer. Nothing is written. */
+  /** What `write` or `import` would return. Nothing is written. */
   preview(changes: readonly RuleChange[], node: RecordNode, author: Author): Promise<RuleWrite> {
     const inTurn = changes.length > CHANGES_MAX ? this.#importing : this.#writing
     const foresee = async (planned: Planned): Promise<RuleWrite> => {

@@ -21,7 +21,7 @@ const BATCH_BYTES_MAX = 512 * 1024
 /** A new leader lacks the parts that the previous one had received. */
 const IMPORT_ATTEMPTS = 4
 
-/** The leader's answer. */
+/** The leader's response. */
 export interface Outcome {
   /** Missing: a finding refuses the changes. */
   readonly counts?: RulesChanged
