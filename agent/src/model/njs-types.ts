@@ -108,7 +108,7 @@ export type ExpressionProgram = readonly [
   places: readonly CapturePlace[],
 ]
 
-/** See features/rules/expressions/cost.ts. `forks` empty: every character. */
+/** See model/expressions/cost.ts. `forks` empty: every character. */
 export type ExpressionCost = readonly [fixed: number, each: number, degree: number, forks: string]
 
 /**

@@ -11,6 +11,7 @@
 
 import { z } from 'zod'
 import { messageOf } from '../../lib/error-message.ts'
+import { isSlow, literalStart, programOf } from '../../model/expressions/expression.ts'
 import type { PatternEntry, PatternFlags } from '../../model/njs-types.ts'
 import type { CommonFields } from '../../model/rules/api-types.ts'
 import {
@@ -21,7 +22,6 @@ import {
   SOURCE,
   Tally,
 } from '../../model/rules/kind.ts'
-import { isSlow, literalStart, programOf } from './expression.ts'
 import { DOTLESS, type Pattern, parsePattern, queryKey, widened } from './pattern.ts'
 
 export const ORDERED_FIELDS = {

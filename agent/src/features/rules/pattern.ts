@@ -8,8 +8,8 @@
  */
 import { posix } from 'node:path'
 import { domainToASCII } from 'node:url'
+import { checkExpression } from '../../model/expressions/expression.ts'
 import { parsedBy } from '../../model/rules/kind.ts'
-import { checkExpression } from './expression.ts'
 
 export interface Pattern {
   /** empty: both */

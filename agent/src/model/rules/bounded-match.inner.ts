@@ -3,7 +3,7 @@
  * they do, but never tries a branch twice at one position. So its work grows only with the length of the expression times the
  * length of the text, however ambiguous the expression is.
  *
- * A step is far slower than a step of those engines. It therefore runs only where features/rules/expressions/cost.ts cannot
+ * A step is far slower than a step of those engines. It therefore runs only where model/expressions/cost.ts cannot
  * show that they will finish in time.
  *
  * The agent and nginx's scripts share this file, so it uses only the syntax that njs has.
@@ -29,7 +29,7 @@ interface Budget {
   steps: number
 }
 
-/** Of the form that features/rules/expressions/portable.ts writes. A token is an atom, an opening, `|`, `)` or a quantifier. */
+/** Of the form that model/expressions/portable.ts writes. A token is an atom, an opening, `|`, `)` or a quantifier. */
 const TOKEN = /\[[^\]]*\]|\\x..|\\.|\((?:\?.)?|(?:[*+?]|\{[\d,]+\})\??|[\s\S]/g
 /** Compiling an instruction, or asking the engine about a character, takes about as long as this many steps. */
 const SLOW_STEPS = 6

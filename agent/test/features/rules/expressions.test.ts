@@ -2,14 +2,14 @@
 import fc from 'fast-check'
 import t from 'tap'
 import { RuleSet } from '../../../src/changes/active/rule-set.ts'
+import { finish } from '../../../src/lib/work.ts'
+import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import {
   BOUNDED_STEPS_MAX,
   checkExpression,
   isSlow,
   programOf,
-} from '../../../src/features/rules/expression.ts'
-import { finish } from '../../../src/lib/work.ts'
-import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+} from '../../../src/model/expressions/expression.ts'
 import boundedMatch from '../../../src/model/rules/bounded-match.inner.ts'
 import { sized } from '../../tier.ts'
 

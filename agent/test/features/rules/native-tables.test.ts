@@ -3,7 +3,7 @@
 import t from 'tap'
 import { print } from '../../../src/compiler/output/print.ts'
 import { literal, placeOf, rowTable } from '../../../src/compiler/output/tables.ts'
-import { literalPart } from '../../../src/features/rules/expression.ts'
+import { literalPart } from '../../../src/model/expressions/expression.ts'
 import { named, parseDirectives, unescaped } from '../../../src/nginx/config/syntax.ts'
 
 function valuesOf(...rows: [string, string][]): string[] {

@@ -2,9 +2,9 @@ import { readdirSync, readFileSync } from 'node:fs'
 import t from 'tap'
 import { RuleSet } from '../../../src/changes/active/rule-set.ts'
 import { kindNamed, parseId, parseRule } from '../../../src/changes/plan/validation.ts'
-import { literalStart } from '../../../src/features/rules/expression.ts'
 import { finish } from '../../../src/lib/work.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
+import { literalStart } from '../../../src/model/expressions/expression.ts'
 import { Stored } from '../../../src/platform/records.ts'
 
 const recordOf = (json: string) =>

@@ -41,7 +41,7 @@ export default function ration(
   return verdicts
 }
 
-/** As in agent/src/features/rules/expressions/cost.ts, which explains it. */
+/** As in agent/src/model/expressions/cost.ts, which explains it. */
 function stepsOf(cost: ExpressionCost, census: Census): number {
   const degree = cost[2]
   const length = census.subject.length

@@ -7,7 +7,7 @@ import sentText from './sent-text.inner.ts'
 const IGNORE_CASE: PatternFlags['ignoreCase'] = 4
 const QUERY: PatternFlags['query'] = 8
 const ENCODED: PatternFlags['encoded'] = 16
-/** For all expressions of one kind. As in agent/src/features/rules/expression.ts. */
+/** For all expressions of one kind. As in agent/src/model/expressions/expression.ts. */
 const STEPS_MAX = 1_000_000
 /** Each expression adds this, so that many plain ones all fit. */
 const STEPS_EACH = 1_000

@@ -1,10 +1,10 @@
 /** Follows redirects as a visitor's browser would. It answers as njs/src/rules/handlers/redirect-to.inner.ts does. */
 import { posix } from 'node:path'
 import type { Work } from '../../../lib/work.ts'
+import { stepsOf } from '../../../model/expressions/cost.ts'
+import { BOUNDED_STEPS_MAX, programOf, STEPS_MAX } from '../../../model/expressions/expression.ts'
 import type { ExpressionProgram } from '../../../model/njs-types.ts'
 import boundedMatch from '../../../model/rules/bounded-match.inner.ts'
-import { BOUNDED_STEPS_MAX, programOf, STEPS_MAX } from '../expression.ts'
-import { stepsOf } from '../expressions/cost.ts'
 import { decodePath, encodePath, queryKey } from '../pattern.ts'
 import { comparisonOf, exactKey } from '../pattern-compiler.ts'
 import type { Entry, RedirectIndex } from './redirect-index.ts'

@@ -6,8 +6,8 @@
  * lie below a target with captures: `/a/*` to `/b/$1` forms a circle with `/b/page` to `/a/page`.
  */
 import type { Work } from '../../../lib/work.ts'
+import { examplesOf } from '../../../model/expressions/expression.ts'
 import type { Reviewer, RuleRefusal } from '../../../model/rules/kind.ts'
-import { examplesOf } from '../expression.ts'
 import { encodePath } from '../pattern.ts'
 import { comparisonOf, exactKey } from '../pattern-compiler.ts'
 import {

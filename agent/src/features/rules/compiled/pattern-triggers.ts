@@ -1,6 +1,7 @@
 /** The requests that a redirect or header may match. */
+
+import { literalPart, literalStart } from '../../../model/expressions/expression.ts'
 import type { PathTrigger, Trigger } from '../../../model/rules/compiled.ts'
-import { literalPart, literalStart } from '../expression.ts'
 import type { Pattern } from '../pattern.ts'
 import { comparisonOf, type OrderedRule, patternOf } from '../pattern-compiler.ts'
 

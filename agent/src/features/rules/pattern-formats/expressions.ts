@@ -1,7 +1,7 @@
 /** Turns the regular expressions of other tools into ours. */
 
 import type { TranslatedRegex } from '../../../lib/pcre.ts'
-import { tokensOf } from '../expression.ts'
+import { tokensOf } from '../../../model/expressions/expression.ts'
 import { isUrl, type Redirect, rooted, withEitherSlash } from './redirect.ts'
 
 /** @throws Error */

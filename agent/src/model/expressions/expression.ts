@@ -3,17 +3,11 @@
  * each one written anew (expressions/portable.ts), with a bound for its work (expressions/cost.ts). Where that bound is too
  * high for a request, the slower model/rules/bounded-match.inner.ts runs in their place.
  */
-import type { ExpressionProgram } from '../../model/njs-types.ts'
-import { exampleOf } from './expressions/character-sets.ts'
-import { costOf, stepsOf, UNBOUNDED } from './expressions/cost.ts'
-import { fitsPcre, portable } from './expressions/portable.ts'
-import {
-  isAnyText,
-  isLookahead,
-  type Node,
-  parseExpression,
-  tokensOf,
-} from './expressions/syntax.ts'
+import type { ExpressionProgram } from '../njs-types.ts'
+import { exampleOf } from './character-sets.ts'
+import { costOf, stepsOf, UNBOUNDED } from './cost.ts'
+import { fitsPcre, portable } from './portable.ts'
+import { isAnyText, isLookahead, type Node, parseExpression, tokensOf } from './syntax.ts'
 
 export { tokensOf }
 

@@ -2,7 +2,7 @@
  * Writes an expression anew, in the few forms that PCRE, PCRE2 and QuickJS all compile and read alike. nginx never gets the
  * operator's own text.
  */
-import type { CapturePlace } from '../../../model/njs-types.ts'
+import type { CapturePlace } from '../njs-types.ts'
 import {
   type Characters,
   type Group,

@@ -6,7 +6,7 @@
  * each slash. With `degree` such repetitions before a last one, the engine tries every choice of `degree` forks, and reads
  * the rest of the path for each. A fork within a repeated group may make the work exponential, which has no bound.
  */
-import type { ExpressionCost } from '../../../model/njs-types.ts'
+import type { ExpressionCost } from '../njs-types.ts'
 import { ANY, END, listOf, NEWLINE, setOf } from './character-sets.ts'
 import { type Group, isLookahead, type Node, type Repeat } from './syntax.ts'
 
