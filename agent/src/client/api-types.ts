@@ -592,6 +592,8 @@ type SiteRule = {
     readonly exact?: boolean | undefined
     /** The servers get the rest of the path. */
     readonly strip?: boolean | undefined
+    /** With strip: the path is not put before the servers' redirects and cookie paths. */
+    readonly keepRedirects?: boolean | undefined
     /** A pool that exists. */
     readonly pool?: string | undefined
     /** Of the servers. Default: http. */
@@ -1053,6 +1055,8 @@ type SiteSpecInput = {
     readonly exact?: boolean | undefined
     /** The servers get the rest of the path. */
     readonly strip?: boolean | undefined
+    /** With strip: the path is not put before the servers' redirects and cookie paths. */
+    readonly keepRedirects?: boolean | undefined
     /** A pool that exists. */
     readonly pool?: string | undefined
     /** Of the servers. Default: http. */

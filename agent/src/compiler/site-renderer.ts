@@ -33,6 +33,8 @@ export interface HostFacts {
   readonly hasIpv6: boolean
   readonly http2: Http2Way
   readonly hasTraffic: boolean
+  /** false: the snippets are still those of 1.2.0 or earlier */
+  readonly hasSiteSnippets: boolean
   /** file with the host's trusted roots */
   readonly roots: string
   readonly resolvers: readonly string[]

@@ -63,6 +63,11 @@ export function challenge(r: NginxHTTPRequest): void {
   const isCutOff = Math.abs(Date.now() - Number(liveRow('#current'))) > cutOffMs
   const account = isCutOff && /^[\w-]{1,128}$/.test(token) && row(r, 'account')
   const answer = liveRow(`token ${token}`) || (account && `${token}.${account}`)
+  // Only a status without a body reaches the error_page of acme-site.conf.
+  if (!answer && r.variables.rn_site && r.variables.rn_ax === '') {
+    r.return(404)
+    return
+  }
   r.headersOut['Content-Type'] = 'text/plain'
   r.headersOut['Cache-Control'] = 'no-store'
   r.return(answer ? 200 : 404, answer || 'there is no such challenge\n')

@@ -209,7 +209,7 @@ export class ChangePlan implements RuleView {
     if (known) return known as ReadonlyMap<string, Rule>
     const after = new Map(this.#rules.all(kind))
     this.#after.set(kind.name, after)
-    for (const { id, rule } of this.#planned.filter(each => each.kind === kind)) {
+    for (const { id, rule } of this.#planned.filter(each => each.kind.name === kind.name)) {
       if (rule === null) after.delete(id)
       else after.set(id, rule as Rule)
     }

@@ -53,7 +53,7 @@ function keepsFromApplication(http: Directive, server: Server): boolean {
   )
   if (isMoved) return false
   if (named(lines, 'return').length > 0) return true
-  if (lines.some(line => snippetOf(line) === 'acme-challenge')) return true
+  if (lines.some(line => snippetOf(line)?.startsWith('acme-'))) return true
   // The store's own server has locations that only its snippet shows.
   if (lines.some(line => snippetOf(line) === 'server')) return false
   return paths.every(path => staysInNginx(http, server, path, 0))

@@ -82,6 +82,27 @@ export class Neighbours {
     return lines
   }
 
+  /** By extension, the media types of `http {}`. */
+  get types(): Map<string, string> {
+    const lines = named(this.http, 'types').flatMap(childrenOf)
+    return new Map(
+      lines.flatMap(({ name, args }) =>
+        args.map(extension => [unescaped(extension).toLowerCase(), unescaped(name)] as const),
+      ),
+    )
+  }
+
+  /** Whether a server on this port sends its backends a header with a dash, which they may trust. */
+  setsHeadersOn(port: number): boolean {
+    const isSetting = ({ name, args }: Directive) =>
+      name === 'proxy_set_header' && args[0]?.includes('-')
+    return this.#nginx.expanded.servers.some(
+      server =>
+        server.listens.some(listen => listen.port === port) &&
+        [...this.http, ...flatten(childrenOf(server))].some(isSetting),
+    )
+  }
+
   /** Why a site cannot have this name on these ports; null: it can. */
   claimOn(name: string, ports: readonly number[]): string | null {
     const isNear = (each: Name) => each.ports.some(port => ports.includes(port))

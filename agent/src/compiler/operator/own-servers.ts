@@ -65,7 +65,7 @@ function describeServer(nginx: HostNginx, server: Server): OwnServer {
     listens: listens.map(({ port, isTls, isDefault }) => ({ port, isTls, isDefault })),
     names: server.names.map(({ text }) => text),
     steps: lines.flatMap(line => stepOf(line) ?? []),
-    answersChallenges: lines.some(line => snippetOf(line) === 'acme-challenge'),
+    answersChallenges: lines.some(line => snippetOf(line)?.startsWith('acme-')),
     certificateFile: file === undefined || /\$raft_|raft-compiled\//.test(file) ? null : file,
     rejectsHandshakes: named(lines, 'ssl_reject_handshake')[0]?.args[0] === 'on',
     hasFallback: lastSet(flatten(server.block), '$raft_pool_fallback') !== undefined,

@@ -13,6 +13,8 @@ export type Printed = readonly (string | OpenSlot)[]
 /** What other kinds of rule add to sites. */
 export type SlotContents = ReadonlyMap<SlotKey, Statements>
 
+export class WordTooLong extends Error {}
+
 interface OpenSlot {
   readonly key: SlotKey
   readonly indent: string
@@ -56,7 +58,7 @@ function word(text: string): string {
   // A UTF-16 unit takes at most three bytes.
   if (3 * result.length <= WORD_BYTES_MAX || Buffer.byteLength(result) <= WORD_BYTES_MAX)
     return result
-  throw new Error(`"${text.slice(0, 40)}…" is too long for nginx`)
+  throw new WordTooLong(`"${text.slice(0, 40)}…" is too long for nginx`)
 }
 
 function escaped(text: string): string {

@@ -23,6 +23,7 @@ export function hostFacts(
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),
     hasTraffic: existsSync(join(folder, 'snippets/raft-nginx/traffic.conf')),
+    hasSiteSnippets: existsSync(join(folder, 'snippets/raft-nginx/acme-site.conf')),
     roots: ROOT_FILES.find(existsSync) ?? ROOT_FILES[0],
     resolvers: resolvers(),
     addresses: addressesOf(hostNames),

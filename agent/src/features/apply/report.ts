@@ -7,7 +7,7 @@ import type { Context } from '../../cli/context.ts'
 import type { SiteStatus } from '../../model/sites/api-types.ts'
 import { areAllOff, namesBehind, siteVerdict } from '../../model/sites/gateways.ts'
 import { poolsOf } from '../../model/sites/parts.ts'
-import { probe } from '../pools/commands.ts'
+import { probe, SiteRequests } from '../pools/commands.ts'
 import type { Pool } from '../pools/feature.ts'
 import {
   awaitRemoval,
@@ -15,6 +15,7 @@ import {
   deadPoolWarnings,
   partLines,
   requireActive,
+  viewOf,
 } from '../sites/commands.ts'
 import type { Difference } from './difference.ts'
 import type { Section } from './file/sections.ts'
@@ -136,8 +137,10 @@ async function siteStatuses(
     .sort()
     .slice(0, LINES_MAX)
   const pools = new Set(shown.flatMap(name => poolsOf(after('site').get(name)?.rule ?? {})))
+  const requests = new SiteRequests(viewOf(after))
   const asked = [...pools].map(async name => {
-    const { servers = [], check, group } = (after('pool').get(name)?.rule ?? {}) as Partial<Pool>
+    const pool = (after('pool').get(name)?.rule ?? { servers: [] }) as Pool
+    const { servers, check, group } = requests.addedTo(name, pool)
     // Each gateway has its own socket.
     const up = servers.flatMap(({ address, state }) =>
       state === 'up' && !address.startsWith('unix:') ? address : [],

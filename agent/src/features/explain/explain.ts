@@ -166,7 +166,7 @@ function sceneOf({ world, visit, port, visitor }: Request, server: Server): Scen
   const { row, debtOf } = world
   const answersChallenges = server.kind === 'site' || server.answersChallenges
   const scene = {
-    visit,
+    visit: { ...visit, keepsUnderscores: server.kind === 'site' },
     address: visitor.address ?? ANY_ADDRESS,
     variables: {
       server_port: `${port.number}`,

@@ -4,7 +4,11 @@ import type { Outcome } from '../../model/explain.ts'
 import { siteConditionOf } from '../../model/gateways/older-agents.ts'
 import { isAbout, isReason } from '../../model/gateways/reasons.ts'
 import { optionLines } from '../../model/sites/command-words.ts'
-import { credentialHeadersOf, hasUnnamedVisitors } from '../../model/sites/credentials.ts'
+import {
+  credentialHeadersOf,
+  hasUnnamedVisitors,
+  UNCACHED_HEADERS,
+} from '../../model/sites/credentials.ts'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
 import { GATEWAYS, LIFECYCLE } from '../../model/sites/options/lifecycle.ts'
 import { OPTIONS, TARGETS } from '../../model/sites/options/table.ts'
@@ -13,7 +17,7 @@ import { locationFor, pathKey } from '../../model/sites/parts.ts'
 import { isForwarded } from '../../model/sites/ports.ts'
 import { fallbackOf, isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { asUrl, bodySizeOf, isOddSpelling } from '../sites/feature.ts'
+import { asUrl, bodySizeOf, isOddSpelling, needsFinalSlash } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import type { Visitor } from './proxy.ts'
@@ -29,6 +33,9 @@ export const CHALLENGE: Outcome = refused(
   404,
   'nginx answers ACME challenges itself, and knows only the tokens of running orders',
 )
+
+/** As in acme-site.conf. */
+const TOKEN_PATH = /^\/\.well-known\/acme-challenge\/[\w-]+$/
 
 const ODD_SPELLING: Outcome = refused(
   'bad-request',
@@ -65,10 +72,16 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   const { world, scene, visitor, trail } = arrival
   const { visit } = scene
   const path = String(visit.path)
-  const isSentOn = visitor.scheme === 'http' && site.tls !== 'off' && !site.keepHttp
-  if (!isSentOn && isOddSpelling(site, visit.target, path)) return trail.end('path', ODD_SPELLING)
-  if (path.startsWith(CHALLENGES)) return trail.end('path', CHALLENGE)
-  if (isSentOn) return trail.end('site', toHttps(world, visit))
+  if (TOKEN_PATH.test(path)) {
+    if (isExempt(scene, world.steps)) return trail.end('path', CHALLENGE)
+    trail.note('path', 'nginx answers if this is the ACME challenge of a running order', {
+      effect: 'may-answer',
+    })
+  } else if (visitor.scheme === 'http' && site.tls !== 'off' && !site.keepHttp) {
+    return trail.end('site', toHttps(world, visit))
+  } else if (isOddSpelling(site, visit.target, path)) {
+    return trail.end('path', ODD_SPELLING)
+  }
   const [whole, ...places] = resolveLocations(site)
   const covering = locationFor(site, path)
   const place = places.find((_, at) => site.paths?.[at] === covering) ?? whole
@@ -93,6 +106,13 @@ export function listedOptions(site: Site, location: ResolvedLocation): string[] 
   return optionLines(maskSecrets(Object.fromEntries(listed)))
 }
 
+/** Whether a rule lets the request pass only because it may be a challenge. */
+function isExempt(scene: Scene, kinds: readonly string[]): boolean {
+  const marked = { ...scene, variables: { ...scene.variables, rn_ax: '' } }
+  const effects = kinds.map(kind => runScript(marked, ({ steps }) => steps.only[kind]))
+  return effects.some(({ variables: { rn_ax: mark } }) => mark)
+}
+
 function toHttps({ ports }: World, visit: Visit): Outcome {
   const isUsual = ports.https === 443 || (isForwarded(ports) && visit.port === null)
   const location = `https://${visit.host}${isUsual ? '' : `:${ports.https}`}${visit.target}`
@@ -115,6 +135,8 @@ function beforeAccess(
   const bytes = Number.parseInt(size, 10) * 1024 ** ('kmg'.indexOf(size.slice(-1)) + 1)
   if (bytes > 0 && Number(headerValue(visit, 'content-length')) > bytes)
     return refused('bad-request', 413, `the body may have at most ${size}`)
+  const isPage = ['GET', 'HEAD'].includes(visit.method) && !headerValue(visit, 'upgrade')
+  if (isPage && needsFinalSlash(place) && String(visit.path) === place.path) return withSlash(visit)
   if (place.directory === undefined || rootFault(world, id, place)) return null
   const path = String(visit.path)
   if (place.exact) return isHiddenScript(fileOf(place, path), place) ? SCRIPT_SOURCE : null
@@ -180,8 +202,9 @@ function credentialOf(visit: Visit, place: ResolvedLocation): string | null {
 }
 
 function noteCache({ world, scene, trail }: Arrival, place: ResolvedLocation): void {
-  if (!place.cacheShared && headerValue(scene.visit, 'authorization')) {
-    trail.note('cache', 'bypassed: the request has the header Authorization')
+  const header = UNCACHED_HEADERS.find(name => headerValue(scene.visit, name))
+  if (!place.cacheShared && header !== undefined) {
+    trail.note('cache', `bypassed: the request has the header ${header}`)
     return
   }
   const credential = credentialOf(scene.visit, place)

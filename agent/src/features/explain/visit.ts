@@ -7,6 +7,8 @@ import { formatNetwork, parseNetwork } from '../../model/network.ts'
 export class BadQuestion extends Error {}
 
 export interface Visit {
+  /** Whether its server accepts underscores in the names of headers, as a site does. */
+  readonly keepsUnderscores?: boolean
   readonly method: string
   readonly scheme: 'http' | 'https'
   /** null: the URL names none */
@@ -101,15 +103,16 @@ function normalPath(written: string): Buffer | null {
 }
 
 /** nginx ignores a header whose name has other characters. */
-export function acceptedHeaders({ headers }: Visit): Visit['headers'] {
-  return headers.filter(([name]) => /^[a-z\d-]+$/i.test(name))
+export function acceptedHeaders({ headers, keepsUnderscores }: Visit): Visit['headers'] {
+  const accepted = keepsUnderscores ? /^[\w-]+$/ : /^[a-z\d-]+$/i
+  return headers.filter(([name]) => accepted.test(name))
 }
 
 /** `$http_NAME`; undefined if the request has none. */
 export function headerValue(visit: Visit, name: string): string | undefined {
   const wanted = name.toLowerCase().replaceAll('_', '-')
   const values = acceptedHeaders(visit).flatMap(([each, value]) =>
-    each.toLowerCase() === wanted ? value : [],
+    each.toLowerCase().replaceAll('_', '-') === wanted ? value : [],
   )
   return values.length === 0 ? undefined : values.join(wanted === 'cookie' ? '; ' : ', ')
 }

@@ -13,12 +13,17 @@ import {
 } from '../../model/pools/reasons.ts'
 import { POOL, REGISTERED } from './kinds.ts'
 import type { ServerProbe } from './probe.ts'
-import type { Check, Pool } from './schema.ts'
+import type { Check, Pool, SiteCheck } from './schema.ts'
 import { withRegistered } from './servers.ts'
+import { SiteRequests } from './site-requests.ts'
 
 export interface Prober {
   /** Checks servers once. @param group a gateway of this group asks them */
-  probe(servers: readonly string[], check?: Check, group?: string): Promise<readonly ServerProbe[]>
+  probe(
+    servers: readonly string[],
+    check?: SiteCheck,
+    group?: string,
+  ): Promise<readonly ServerProbe[]>
 }
 
 /** With its registered servers. */
@@ -59,7 +64,12 @@ export function backendGuard(prober: Prober): Guard {
     },
     concerns: changesBackends,
     async check(changes, context) {
-      const pools = poolChanges(changes, context)
+      const requests = new SiteRequests(context.rules)
+      const pools = poolChanges(changes, context).map(({ id, before, after }) => ({
+        id,
+        before: requests.addedTo(id, before),
+        after: requests.addedTo(id, after),
+      }))
       const found: Observation[] = []
       for (let at = 0; at < pools.length && !context.signal.aborted; at += POOLS_AT_ONCE) {
         const some = await Promise.all(pools.slice(at, at + POOLS_AT_ONCE).map(observe))

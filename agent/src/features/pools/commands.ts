@@ -18,6 +18,7 @@ import { BACKUP_OPTION, parseServer } from './cli/stored-pool.ts'
 export { parseServerWord } from './addresses.ts'
 export { type GuardOptions, whenReplacing } from './cli/guards.ts'
 export { probe } from './cli/probe.ts'
+export { SiteRequests } from './site-requests.ts'
 
 const STATES = [
   ['drain', 'drain', 'send servers no new requests; running ones finish, and checks go on'],

@@ -31,6 +31,7 @@ export { failingBackends, type Prober, upOf } from './backend-guard.ts'
 export { CANARY, HEALTH, POOL, REGISTERED } from './kinds.ts'
 export { probeServers, type ServerProbe } from './probe.ts'
 export type { Pool, PoolServer } from './schema.ts'
+export { SiteRequests } from './site-requests.ts'
 export { serverStatuses, serversOfPool } from './status.ts'
 
 export interface Pools {

@@ -17,13 +17,14 @@ import { HEALTH, POOL, REGISTERED } from './kinds.ts'
 import { PoolMonitor } from './pool-monitor.ts'
 import { probeServers, type ServerProbe } from './probe.ts'
 import {
-  type Check,
   type Findings,
   findingsSchema,
   type Pool,
   PROBE_PATH,
   probeAnswer,
   type RegisteredServers,
+  type SiteCheck,
+  withoutRequest,
 } from './schema.ts'
 import { withRegistered } from './servers.ts'
 import {
@@ -136,11 +137,16 @@ export class Rounds {
   }
 
   /** As `probeServers`. If no gateway of the group answers, this member asks, unless the group has edges. */
-  async probe(servers: readonly string[], check?: Check, group?: string): Promise<ServerProbe[]> {
+  async probe(
+    servers: readonly string[],
+    check?: SiteCheck,
+    group?: string,
+  ): Promise<ServerProbe[]> {
     const question = {
       method: 'POST',
       path: PROBE_PATH,
       body: { servers, check },
+      olderBody: check?.request && { servers, check: withoutRequest(check) },
       timeoutMs: Math.min(check?.timeoutMs ?? SPARE_MS, SPARE_MS) + SPARE_MS,
       parse: (json: unknown) => probeAnswer.parse(json).servers,
     } as const
@@ -203,8 +209,9 @@ export class Rounds {
     if (pool === undefined) return null
     const health = book.all(HEALTH).get(name)
     const stored = (isStaged && health?.staged) || health
-    const check = (isStaged ? this.#stagedRequests : this.#siteRequests).checkOf(name, pool)
-    return { pool: withRegistered({ ...pool, check }, book.all(REGISTERED).get(name)), stored }
+    const requests = isStaged ? this.#stagedRequests : this.#siteRequests
+    const registered = book.all(REGISTERED).get(name)
+    return { pool: withRegistered(requests.addedTo(name, pool), registered), stored }
   }
 
   /** Tries the members of the group until one has a result. @param ask gets null for this member */

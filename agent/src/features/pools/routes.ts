@@ -23,7 +23,7 @@ import { SERVER_ADDRESS } from './addresses.ts'
 import { POOL } from './kinds.ts'
 import type { RequestWatch } from './open-requests.ts'
 import { ROUND_PATH, type Rounds, roundAnswer, roundQuestion } from './rounds.ts'
-import { checkSchema, PROBE_PATH, probeAnswer } from './schema.ts'
+import { PROBE_PATH, probeAnswer, siteCheckSchema } from './schema.ts'
 import { poolStatus } from './status.ts'
 
 /** Without a leader, a node goes by the rules that it has. */
@@ -31,7 +31,9 @@ const LEADER_WAIT_MS = 1_000
 
 const question = z.strictObject({
   servers: z.array(SERVER_ADDRESS).max(SERVERS_MAX),
-  check: checkSchema.optional().describe('Without it, a server passes if it accepts a connection.'),
+  check: siteCheckSchema
+    .optional()
+    .describe('Without it, a server passes if it accepts a connection.'),
   group: GROUP_NAME.optional().describe('A gateway of this group asks, if one answers.'),
 })
 

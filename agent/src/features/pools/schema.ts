@@ -145,3 +145,8 @@ export const probeAnswer = z.strictObject({
 export type Findings = z.infer<typeof findingsSchema>
 export type Verdict = z.infer<typeof verdict>
 export type Health = z.infer<typeof healthSchema>
+
+/** For an agent of 1.2.0, which refuses the field `request`. */
+export function withoutRequest({ request, ...check }: SiteCheck): Check {
+  return check
+}

@@ -39,6 +39,11 @@ export class SiteRequests {
     return { ...check, request: { ...request, mayRedirect: this.#passesByRedirect(pool) } }
   }
 
+  /** For checking its servers, never for storing it. */
+  addedTo(name: string, pool: Pool): Pool {
+    return { ...pool, check: this.checkOf(name, pool) }
+  }
+
   #sitesOf(pool: string): readonly string[] {
     if (this.#users === null) {
       this.#users = new Map()

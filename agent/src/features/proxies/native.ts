@@ -38,8 +38,34 @@ export function nativeProxies(given: ProxyRule | undefined, own: OwnRealIp = {})
       entry('', ''),
       entry('default', '$raft_scheme://$raft_authority'),
     ]),
+    ...forwardedFor(),
+    ...forwardedHost(rule),
   ]
   return { http, rows: [] }
+}
+
+/**
+ * For the backends of sites, the list ends with the visitor. A trusted proxy has usually put that address into it already.
+ * Only sites read this variable, so the expression may have groups.
+ */
+function forwardedFor(): Statements {
+  return [
+    map('$remote_addr $http_x_forwarded_for', 'rn_fl', [
+      entry(String.raw`~^(\S+) ((?:.*, *)?)\[?\1\]?(?::\d+)?(?:,|$)`, '$2$remote_addr'),
+      entry('default', '$proxy_add_x_forwarded_for'),
+    ]),
+    map('$rn_via', 'rn_ff', [entry('', '$proxy_add_x_forwarded_for'), entry('default', '$rn_fl')]),
+  ]
+}
+
+/** For the backends of sites: the host and port that a trusted proxy has named. */
+function forwardedHost(rule: ProxyRule | undefined): Statements {
+  const told = [...when(rule?.hostHeader, '$rn_fh'), ...when(rule?.portHeader, '$rn_fp')]
+  return when(
+    told.length > 0,
+    map(verbatim(told.join('')), 'rn_fa', [entry('', ''), entry('default', '$raft_authority')]),
+    map('$rn_fa', 'rn_fw', [entry('', '$raft_pool_host'), entry('default', '$rn_fa')]),
+  )
 }
 
 export function isSameHeader(header: string, rule: ProxyRule | undefined): boolean {
@@ -97,7 +123,9 @@ function fleetLines(rule: ProxyRule, own: OwnRealIp): Statements {
     ...when(own.hasNetworks, map('$rn_ft', 'rn_via', [entry('1', 1), entry('default', '$rn_own')])),
     schemeLine(schemeOf(rule)),
     ...headers.flatMap(([name, header]) =>
-      header ? map('$rn_via', name, [entry('1', headerValue(header))]) : [],
+      header
+        ? [map('$rn_via', name, [entry('1', headerValue(header))]), jsVar(`${name}n`, text(header))]
+        : [],
     ),
   ]
 }

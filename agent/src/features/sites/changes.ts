@@ -2,6 +2,7 @@
 import type { z } from 'zod'
 import { meantBy } from '../../lib/nearest.ts'
 import type { CommonFields, RuleChange } from '../../model/rules/api-types.ts'
+import type { RuleView } from '../../model/rules/kind.ts'
 import type { FieldError } from '../../model/sites/api-types.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
 import { OPTIONS } from '../../model/sites/options/table.ts'
@@ -17,6 +18,7 @@ import { poolNameOf } from '../../model/sites/pool-names.ts'
 import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../model/sites/site.ts'
 import type { Pool } from '../pools/feature.ts'
 import { poolFor, serverFieldsOf } from './own-pools.ts'
+import { renderingFault } from './render/take-over.ts'
 import { scriptWarnings } from './script-warnings.ts'
 import { variableWarnings } from './variable-warnings.ts'
 
@@ -69,6 +71,13 @@ function errorOf(issue: z.core.$ZodIssue): FieldError {
   }
   const [inner] = issue.code === 'invalid_key' ? issue.issues : []
   return { field: issue.path.join('.'), message: (inner ?? issue).message }
+}
+
+/** The rules that are not switched off. */
+export function viewOf(stored: Stored): RuleView {
+  const all = ({ name }: { readonly name: string }) =>
+    new Map([...stored(name)].flatMap(([id, { rule }]) => (rule.off ? [] : [[id, rule] as const])))
+  return { all } as RuleView
 }
 
 export function storedSite(name: string, stored: Stored): Site | undefined {
@@ -174,7 +183,12 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
   })
   errors.push(...faultsOf(spec, name))
   if (errors.length > 0) throw new BadSite(errors.slice(0, ERRORS_MAX))
-  return siteSchema.parse(withoutGaps({ ...own, paths: paths.length > 0 ? paths : undefined }))
+  const site = siteSchema.parse(
+    withoutGaps({ ...own, paths: paths.length > 0 ? paths : undefined }),
+  )
+  const fault = renderingFault(name, site)
+  if (fault !== null) throw new BadSite([{ field: '', message: fault }])
+  return site
 }
 
 function storedFieldsOf(location: SpecLocation): SpecLocation {

@@ -131,3 +131,5 @@ function stateCommands({ pools }: SiteInfo): string[] {
     }),
   )
 }
+
+export { viewOf } from './changes.ts'

@@ -56,3 +56,4 @@ export const SITES: Feature<Sites, Needs> = {
       : null,
 }
 export { isOddSpelling } from './render/spellings.ts'
+export { needsFinalSlash } from './render/strip.ts'

@@ -15,7 +15,7 @@ import {
 import { type GuardRequest, severitiesOf } from '../../model/rules/guards.ts'
 import { locationsOf, pathKey } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { failingBackends, POOL, type Prober, upOf } from '../pools/feature.ts'
+import { failingBackends, POOL, type Prober, SiteRequests, upOf } from '../pools/feature.ts'
 import { SITE } from './kind.ts'
 
 /** `PUT /v1/sites/{name}` refuses these, unless it has `force`. */
@@ -40,13 +40,17 @@ interface Move {
 }
 
 export function movedLocationGuard(prober: Prober): Guard {
-  const observe = async (move: Move, context: GuardContext): Promise<Observation[]> => {
+  const observe = async (
+    move: Move,
+    context: GuardContext,
+    requests: SiteRequests,
+  ): Promise<Observation[]> => {
     const { site, path, from, to } = move
     const before = context.before(POOL, from)
     const after = context.after(POOL, to)
     // Only the backends of its own pools are the author's to check.
     if (before === undefined || after?.site !== site) return []
-    const failing = await failingBackends(prober, { before, after })
+    const failing = await failingBackends(prober, { before, after: requests.addedTo(to, after) })
     if (failing === null) return []
     return [
       {
@@ -62,7 +66,9 @@ export function movedLocationGuard(prober: Prober): Guard {
     reasons: { [SITE_BACKENDS_DOWN]: 'warn' },
     concerns: change => movesOf(change).length > 0,
     async check(changes, context) {
-      const found = await Promise.all(changes.flatMap(movesOf).map(move => observe(move, context)))
+      const requests = new SiteRequests(context.rules)
+      const moves = changes.flatMap(movesOf)
+      const found = await Promise.all(moves.map(move => observe(move, context, requests)))
       return found.flat()
     },
   }

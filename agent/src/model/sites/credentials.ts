@@ -51,3 +51,10 @@ export function credentialHeadersOf(location: SiteLocation): string[] {
   const cookie = defaultCacheTime(location) === null ? [] : ['Cookie']
   return [...CREDENTIAL_HEADERS, ...cookie, ...(location.credentialHeaders ?? [])]
 }
+
+/** A request with one of these goes past the cache: a signature covers the whole request, and preconditions are for the backend (RFC 9111, 4.3.2). */
+export const UNCACHED_HEADERS: readonly string[] = [
+  'Authorization',
+  'If-Match',
+  'If-Unmodified-Since',
+]

@@ -6,7 +6,7 @@ export const COMPILED_LINK = 'raft-compiled'
 
 /** The snippets for servers and locations. The others lead to the compiled files. */
 const SNIPPET =
-  /(?:^|\/)snippets\/raft-nginx\/(rules(?!-http|-pools)[\w-]*|pool[\w-]*|acme-challenge|server|traffic(?:-only)?)\.conf$/
+  /(?:^|\/)snippets\/raft-nginx\/(rules(?!-http|-pools)[\w-]*|pool[\w-]*|acme-(?:challenge|site)|server|traffic(?:-only)?)\.conf$/
 const NO_STEPS = ['base', 'agent', 'answer']
 
 export function isSnippetPattern(pattern: string): boolean {

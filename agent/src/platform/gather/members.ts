@@ -12,7 +12,9 @@ export interface AgentQuestion<Value> {
   /** Default: GET. */
   readonly method?: 'GET' | 'POST'
   readonly path: string
-  readonly body?: object
+  readonly body?: unknown
+  /** For an agent of an earlier release, which refuses `body` with 400. */
+  readonly olderBody?: unknown
   /** of the client that wants to know; only agents that do not authenticate each other need it */
   readonly token?: string | null
   readonly timeoutMs: number
@@ -51,6 +53,8 @@ export async function askAgent<Value>(
       codeOf(error) === 'ECONNREFUSED' ? 'connection refused' : messageOf(error),
     )
   })
+  if (status === 400 && question.olderBody !== undefined)
+    return askAgent(send, to, { ...question, body: question.olderBody, olderBody: undefined })
   if (status !== 200) throw new MemberFailed(problemDetail(body), status)
   try {
     return question.parse(JSON.parse(body))

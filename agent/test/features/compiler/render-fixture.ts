@@ -49,6 +49,7 @@ const HOST: HostFacts = {
   hasIpv6: true,
   http2: 'server',
   hasTraffic: true,
+  hasSiteSnippets: true,
   roots: '/etc/ssl/certs/ca-certificates.crt',
   resolvers: ['10.0.0.53'],
   addresses: {},

@@ -4,8 +4,10 @@ import https from 'node:https'
 import type { AddressInfo, Server } from 'node:net'
 import t from 'tap'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
+import type { GuardContext } from '../../../src/changes/guards/guard.ts'
+import { backendGuard } from '../../../src/features/pools/backend-guard.ts'
 import { PoolMonitor } from '../../../src/features/pools/pool-monitor.ts'
-import { probe } from '../../../src/features/pools/probe.ts'
+import { probe, probeServers } from '../../../src/features/pools/probe.ts'
 import { checkSchema, poolSchema, type SiteCheck } from '../../../src/features/pools/schema.ts'
 import { SiteRequests } from '../../../src/features/pools/site-requests.ts'
 import type { RuleView } from '../../../src/model/rules/kind.ts'
@@ -17,10 +19,13 @@ type Application = (request: http.IncomingMessage) => readonly [status: number, 
 const SHOP = { site: { 'shop.example': { pool: 'shop' } } }
 const TO_HTTPS = [301, 'https://shop.example/up'] as const
 
+function viewOf(rules: Rules): RuleView {
+  return { all: ({ name }) => new Map(Object.entries(rules[name] ?? {})) } as RuleView
+}
+
 function checkOf(rules: Rules, fields: object = {}, pool = 'shop'): SiteCheck {
-  const view = { all: ({ name }) => new Map(Object.entries(rules[name] ?? {})) } as RuleView
   const check = checkSchema.parse({ path: '/up', timeoutMs: 20_000, ...fields })
-  return new SiteRequests(view).checkOf(pool, { check }) as SiteCheck
+  return new SiteRequests(viewOf(rules)).checkOf(pool, { check }) as SiteCheck
 }
 
 let application: Application = () => [200]
@@ -113,4 +118,32 @@ t.test("a server that the site does not trust gets none of the site's headers", 
   t.strictSame(await secretsFor({ verify: false }), ['s'])
   t.strictSame(await secretsFor({ name: 'other.internal', ca }), [undefined])
   t.strictSame(await secretsFor({ name: 'app.internal' }), [undefined])
+})
+
+t.test('the guard asks new servers with the request of the site', async t => {
+  const broken = await start(
+    http.createServer((request, response) => {
+      const [status, location = ''] = forcingHttps(500)(request)
+      response.writeHead(status, { location }).end()
+    }),
+  )
+  application = forcingHttps(200)
+  const [before, after] = [address, broken].map(server =>
+    poolSchema.parse({ servers: [{ address: server }], check: { path: '/up', timeoutMs: 20_000 } }),
+  )
+  const ofPools = (pool: unknown) => (kind: { name: string }) =>
+    kind.name === 'pool' ? pool : undefined
+  const context = {
+    before: ofPools(before),
+    after: ofPools(after),
+    rules: viewOf(SHOP),
+    gateways: (): readonly string[] => [],
+    signal: new AbortController().signal,
+  } as GuardContext
+  const change = { kind: 'pool', id: 'shop', before: before ?? null, after: after ?? null }
+  const found = await backendGuard({ probe: probeServers }).check([change], context)
+  t.strictSame(
+    found.map(({ message }) => message),
+    [`new servers of the pool shop do not answer: ${broken} (status 500)`],
+  )
 })

@@ -235,7 +235,8 @@ t.test("paths, and users' text stays text", async t => {
     [asBytes, '1', 'all', undefined],
   )
   t.match(JSON.parse(body), { url: '/c%20d?e', headers: { 'x-odd': asBytes } })
-  t.equal((await gateway.seen(at('/a%20$b%22'))).url, '/')
+  t.equal(await gateway.redirect(at('/a%20$b%22')), '301 /a%20$b%22/')
+  t.equal((await gateway.seen(at('/a%20$b%22'), { method: 'POST' })).url, '/')
   t.equal((await gateway.seen(at('/older'))).url, '/older')
   t.equal(await gateway.redirect(at('/old//evil.example/a?b')), '307 /evil.example/a?b')
   t.equal(await gateway.redirect(at('/once?b')), '301 https://x.example/$1?a=%C3%A9#top')

@@ -15,6 +15,7 @@ const HOST: HostFacts = {
   hasIpv6: true,
   http2: 'server',
   hasTraffic: true,
+  hasSiteSnippets: true,
   roots: '/roots.pem',
   resolvers: ['10.0.0.53'],
   addresses: {},

@@ -12,7 +12,8 @@ export default function isChallenge(r: NginxHTTPRequest, passedBefore?: boolean)
   if (!/^\/\.well-known\/acme-challenge\/[\w-]{1,128}$/.test(target) || r.uri !== target)
     return false
   if (r.method !== 'GET' && r.method !== 'HEAD') return false
-  // Every site answers challenges itself.
+  // A site passes unknown challenges on to its backends, but not those with this mark: see acme-site.conf.
+  if (variables.rn_ax !== undefined) variables.rn_ax = 'exempt'
   if (variables.rn_site) return true
   const behind = variables.raft_behind
   if (behind === undefined && passedBefore) return true

@@ -2,7 +2,7 @@
 import { answerError, jsonRequest, parseBody } from '../../../cli/client.ts'
 import type { Context } from '../../../cli/context.ts'
 import { probeServers, type ServerProbe } from '../probe.ts'
-import { type Pool, PROBE_PATH } from '../schema.ts'
+import { PROBE_PATH, type SiteCheck, withoutRequest } from '../schema.ts'
 
 /**
  * This host asks if the agent is of 1.1.0, if the token is no admin's, and in a preview, unless only a group reaches the servers.
@@ -10,7 +10,7 @@ import { type Pool, PROBE_PATH } from '../schema.ts'
 export async function probe(
   context: Context,
   servers: readonly string[],
-  { check, group }: Pick<Pool, 'check' | 'group'>,
+  { check, group }: { readonly check?: SiteCheck | undefined; readonly group?: string | undefined },
 ): Promise<readonly ServerProbe[]> {
   if (context.preview && group === undefined) return probeServers(servers, check)
   const request = jsonRequest('POST', PROBE_PATH, { servers, check, group })
@@ -18,6 +18,8 @@ export async function probe(
     .with({ mayWrite: true })
     .send({ ...request, repeatable: true })
   if (answer.status === 404 || answer.status === 403) return probeServers(servers, check)
+  if (answer.status === 400 && check?.request)
+    return probe(context, servers, { check: withoutRequest(check), group })
   if (answer.status !== 200) throw answerError(answer)
   return parseBody<{ servers: ServerProbe[] }>(answer).servers
 }

@@ -11,9 +11,9 @@ import {
 import { template, text, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { tlsDirectives } from './backend-tls.ts'
+import { responseBuffers } from './buffers.ts'
 import type { SiteContext, SiteScope } from './context.ts'
 import { asUrl } from './escapes.ts'
-import { responseBuffers } from './proxy.ts'
 import { type Header, identityVariable, REMOVED, setHeaders } from './request-headers.ts'
 
 type Service = NonNullable<NonNullable<SiteLocation['access']>['service']>
@@ -103,8 +103,7 @@ function subrequest(url: URL, context: SiteContext): Statements {
     directive('proxy_http_version', '1.1'),
     directive('proxy_connect_timeout', '2s'),
     directive('proxy_read_timeout', '30s'),
-    // Authentik responds with a whole token in a header.
-    ...responseBuffers('32k', context),
+    ...responseBuffers('proxy', context),
     ...setHeaders('proxy', [['Host', text(host)], ...SERVICE_HEADERS]),
     directive('proxy_pass', template`${protocol}//${address}${port && `:${port}`}${path}${late}`),
   ]

@@ -18,11 +18,18 @@ import {
   VOLATILE,
   when,
 } from '../../../compiler/output/directives.ts'
-import { concat, template, variable, verbatim } from '../../../compiler/output/values.ts'
+import {
+  concat,
+  template,
+  type Value,
+  variable,
+  verbatim,
+} from '../../../compiler/output/values.ts'
 import {
   credentialHeadersOf,
   defaultCacheTime,
   hasUnnamedVisitors,
+  UNCACHED_HEADERS,
 } from '../../../model/sites/credentials.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
@@ -53,6 +60,18 @@ const NOT_STORED = variable('rn_cn', [
   ]),
 ])
 
+const OWN_ZONE = 'rn_cq'
+const ZONE = variable('rn_cz', [
+  map('', OWN_ZONE, []),
+  map(verbatim(variablesOf(UNCACHED_HEADERS)), 'rn_cz', [
+    entry('', variable(OWN_ZONE)),
+    entry('default', 'off'),
+  ]),
+])
+const STATUS = variable('rn_cs', [
+  map(ZONE, 'rn_cs', [entry('off', 'BYPASS'), entry('default', '$upstream_cache_status')]),
+])
+
 export function usesCache(location: SiteLocation): boolean {
   return hindersStreams(location) && Boolean(location.cache)
 }
@@ -74,7 +93,7 @@ export function cachePath(directory: string, zone: string, sizeMb: number): Dire
 
 export function cacheDirectives(
   location: SiteLocation,
-  { cacheZone, inherited }: SiteContext,
+  { cacheZone, inherited, hasSiteSnippets }: SiteContext,
 ): Statements {
   if (!usesCache(location)) return []
   const { access, cacheShared } = location
@@ -86,20 +105,46 @@ export function cacheDirectives(
   const identity = concat(identityHeaders.map((_, at) => template` ${identityVariable(at)}`))
   // What was stored under another definition of credentials, also by an earlier release, may be personal. It is never found again.
   const policy = hash('sha256', [credentials, ...identityHeaders].join()).slice(0, 8)
-  // The backends may build links from the port in `Host`, which `$host` does not have.
-  const url = template`$raft_scheme://$host$request_uri $http_host`
+  // The backends may build links from the port in `Host`, which `$host` does not have, or from the host that a trusted proxy has named.
+  const told = hasSiteSnippets ? template` $rn_fa` : ''
+  const url = template`$raft_scheme://$host$request_uri $http_host${told}`
   const key = template`${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}`
   const never = when(!cacheShared, variable('http_authorization'))
   return [
     set(CREDENTIALS, verbatim(credentials)),
     directive('proxy_buffering', 'on'),
-    directive('proxy_cache', verbatim(cacheZone)),
+    ...(cacheShared ? [directive('proxy_cache', verbatim(cacheZone))] : zoneByRequest(cacheZone)),
     directive('proxy_cache_key', key),
     ...(time === null ? [] : [directive('proxy_cache_valid', verbatim(time))]),
     ...overrides(inherited, time !== null),
-    directive('proxy_cache_revalidate', 'on'),
-    ...when(!cacheShared, directive('proxy_cache_bypass', '$http_authorization')),
+    ...ageDirectives(inherited),
     directive('proxy_no_cache', ...never, NOT_STORED, '$raft_cache_tags'),
+  ]
+}
+
+/** The value of the header X-Cache. */
+export function cacheStatus({ cacheShared }: SiteLocation): Value {
+  return cacheShared ? variable('upstream_cache_status') : STATUS
+}
+
+/** To fill its cache, nginx turns HEAD into GET, and removes conditions and ranges. Where they matter, it must not try. */
+function zoneByRequest(zone: string): Statements {
+  return [
+    set(OWN_ZONE, verbatim(zone)),
+    directive('proxy_cache', ZONE),
+    directive('proxy_cache_max_range_offset', 0),
+  ]
+}
+
+/**
+ * nginx sends no Age, so clients learn the age of a response from the backend's Date (RFC 9111, 4.2.3). After a 304, nginx would
+ * keep the old headers, with that Date.
+ */
+function ageDirectives(inherited: SiteContext['inherited']): Statements {
+  const passed = new Set(['Date', ...(inherited.get('proxy_pass_header') ?? [])])
+  return [
+    ...[...passed].map(name => directive('proxy_pass_header', verbatim(name))),
+    ...when(inherited.has('proxy_cache_revalidate'), directive('proxy_cache_revalidate', 'off')),
   ]
 }
 

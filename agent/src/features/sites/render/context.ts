@@ -17,7 +17,13 @@ export interface SiteContext {
   readonly hiddenHeaders: ReadonlyMap<string, Statements>
   /** whether nginx may leave `//` in a path */
   readonly keepsSlashes: boolean
+  /** whether a server of the operator's on the port for HTTPS sets headers for its backends */
+  readonly sharesTlsWithProxy: boolean
+  /** by extension, the media types in the operator's `http {}` */
+  readonly operatorTypes: ReadonlyMap<string, string>
   readonly hasTraffic: boolean
+  /** false: the host still has the snippets of 1.2.0 or earlier */
+  readonly hasSiteSnippets: boolean
   readonly cacheZone: string
   /** file with the host's trusted roots */
   readonly roots: string

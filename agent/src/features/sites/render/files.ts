@@ -1,61 +1,14 @@
 /** Serving the files of a directory. */
 import { posix } from 'node:path'
-import {
-  block,
-  directive,
-  ifBlock,
-  type Statements,
-  when,
-} from '../../../compiler/output/directives.ts'
+import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
 import { template, text, verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { fallbackOf, isHiddenScript, SCRIPT_PATH } from '../../../model/sites/scripts.ts'
-import type { SiteScope } from './context.ts'
 import { asUrl } from './escapes.ts'
 
-/** For an nginx without mime.types. */
-const TYPES = block(
-  'types',
-  [],
-  [
-    directive('text/html', 'html', 'htm'),
-    directive('text/css', 'css'),
-    directive('text/plain', 'txt'),
-    directive('text/xml', 'xml'),
-    directive('text/csv', 'csv'),
-    directive('text/markdown', 'md'),
-    directive('text/javascript', 'js', 'mjs'),
-    directive('application/json', 'json', 'map'),
-    directive('application/manifest+json', 'webmanifest'),
-    directive('application/wasm', 'wasm'),
-    directive('application/pdf', 'pdf'),
-    directive('application/zip', 'zip'),
-    directive('application/rss+xml', 'rss'),
-    directive('image/png', 'png'),
-    directive('image/jpeg', 'jpg', 'jpeg'),
-    directive('image/gif', 'gif'),
-    directive('image/svg+xml', 'svg'),
-    directive('image/webp', 'webp'),
-    directive('image/avif', 'avif'),
-    directive('image/x-icon', 'ico'),
-    directive('font/woff', 'woff'),
-    directive('font/woff2', 'woff2'),
-    directive('font/ttf', 'ttf'),
-    directive('font/otf', 'otf'),
-    directive('audio/mpeg', 'mp3'),
-    directive('audio/ogg', 'ogg'),
-    directive('video/mp4', 'mp4'),
-    directive('video/webm', 'webm'),
-  ],
-)
 /** An upload must not lead out of the directory. */
 const OWN_LINKS = directive('disable_symlinks', 'if_not_owner', 'from=$document_root')
 const NOT_FOUND = directive('return', 404)
-
-/** For the whole site. */
-export function fileTypes({ locations, inherited }: SiteScope): Statements {
-  return when(!inherited.has('types') && locations.some(({ directory }) => directory), TYPES)
-}
 
 /** @param isFolder the block is for a prefix that ends with a slash */
 export function directoryDirectives(location: ResolvedLocation, isFolder: boolean): Statements {

@@ -43,7 +43,7 @@ const FLEET_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
 export class GatewaySites {
   readonly gateway: Gateway
   readonly listeners: Listeners
-  readonly #shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'file'>
+  readonly shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'file'>
   readonly #rendered = new WeakMap<Site, ServedSite>()
 
   constructor(gateway: Gateway) {
@@ -51,9 +51,12 @@ export class GatewaySites {
     const inherited = argumentsByName(neighbours.http)
     this.gateway = gateway
     this.listeners = new Listeners(gateway, inherited)
-    this.#shared = {
+    this.shared = {
       inherited,
       hasTraffic: host.hasTraffic,
+      hasSiteSnippets: host.hasSiteSnippets,
+      sharesTlsWithProxy: neighbours.setsHeadersOn(gateway.settings.https),
+      operatorTypes: neighbours.types,
       roots: host.roots,
       resolvers: host.resolvers,
       hiddenHeaders: neighbours.plainHeaders.set('', FLEET_HEADERS),
@@ -95,7 +98,7 @@ export class GatewaySites {
     const names = namesOf(id, site).filter((_, at) => !faults[at])
     const files = new Map<string, string>()
     const context: SiteContext = {
-      ...this.#shared,
+      ...this.shared,
       names,
       listen: [
         ...this.listeners.directives(hasTls),

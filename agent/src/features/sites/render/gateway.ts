@@ -103,7 +103,7 @@ class Rendering {
         ...statementsOf(new Map(definitions.map(each => [each.name, each]))),
       ],
       servers: [
-        defaultServer(this.#sites.listeners, secure),
+        defaultServer(this.#sites, secure),
         ...served.map(({ server }) => server),
         ...reserved.servers,
       ],

@@ -17,6 +17,7 @@ import { directoryDirectives } from './files.ts'
 import { hindersStreams, passToPool } from './proxy.ts'
 import { redirectDirectives } from './redirect.ts'
 import type { Settings } from './settings.ts'
+import { finalSlashRedirect } from './strip.ts'
 
 export function locationBlocks(scope: SiteScope, settings: Settings): Statements {
   return new Locations(scope, settings).all()
@@ -55,7 +56,8 @@ class Locations {
 
   #target(location: ResolvedLocation, match: LocationMatch): Statements {
     const { pool, directory, redirect } = location
-    if (pool !== undefined) return this.#pool(location)
+    if (pool !== undefined)
+      return [...when('exact' in match, ...finalSlashRedirect(location)), ...this.#pool(location)]
     if (directory !== undefined && this.#scope.mayServe(directory))
       return directoryDirectives(location, 'prefix' in match)
     if (redirect !== undefined) return this.#afterAccess(location, redirectDirectives(location))

@@ -5,9 +5,10 @@ import type { PoolUse } from '../../../model/rules/compiled.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { backendTls } from './backend-tls.ts'
+import { grpcBuffer, responseBuffers } from './buffers.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
-import { escapeRegex } from './escapes.ts'
 import { moduleOf } from './protocols.ts'
+import { stripDirectives, strippedTarget } from './strip.ts'
 
 /** WebSockets, event streams and gRPC calls may be idle for so long. */
 const IDLE = '1h'
@@ -18,20 +19,15 @@ export function proxyDefaults(scope: SiteScope): Statements {
   return [
     directive('proxy_http_version', '1.1'),
     directive('proxy_buffering', 'off'),
-    ...responseBuffers('16k', scope),
+    ...responseBuffers('proxy', scope),
+    ...when(
+      scope.locations.some(each => moduleOf(each) === 'grpc'),
+      ...grpcBuffer(scope),
+    ),
     ...['proxy_cache', 'proxy_intercept_errors'].flatMap(name =>
       when(scope.inherited.has(name), directive(name, 'off')),
     ),
   ]
-}
-
-/** None if the operator has sized any: nginx refuses sizes that do not fit each other. */
-export function responseBuffers(forHeaders: '16k' | '32k', { inherited }: SiteContext): Statements {
-  const isSized = [...inherited.keys()].some(name =>
-    /^proxy_(?:bu(?:ffer(?:s|_)|sy)|.*temp_file)/.test(name),
-  )
-  if (isSized) return []
-  return [directive('proxy_buffer_size', forHeaders), directive('proxy_buffers', 8, '16k')]
 }
 
 export function timeouts(location: SiteLocation): Statements {
@@ -45,17 +41,16 @@ export function timeouts(location: SiteLocation): Statements {
 }
 
 export function passToPool(location: ResolvedLocation, context: SiteContext): Statements {
-  const { pool = '', protocol = 'http', strip, base, timeout = IDLE } = location
+  const { pool = '', protocol = 'http', timeout = IDLE } = location
   const module = moduleOf(location)
-  const belowBase = verbatim(`(?s)^${escapeRegex(base)}/?(.*)`)
   return [
     set('raft_pool', verbatim(pool)),
     ...when(maySkipChoice(location, context), slot(`pool ${pool}`)),
     snippet('pool-choice'),
-    ...when(strip && base, directive('rewrite', belowBase, '/$1', 'break')),
+    ...stripDirectives(location, context),
     // A call may be a stream of requests.
     ...when(module === 'grpc', directive('client_body_timeout', verbatim(timeout))),
-    directive(`${module}_pass`, template`${protocol}://$raft_pool_pass`),
+    directive(`${module}_pass`, template`${protocol}://$raft_pool_pass${strippedTarget(location)}`),
   ]
 }
 

@@ -3,6 +3,7 @@ import { directive, type Statements, when } from '../../../compiler/output/direc
 import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteScope } from './context.ts'
+import { otherSpellings } from './header-names.ts'
 import { type Module, moduleOf } from './protocols.ts'
 
 export type Header = readonly [name: string, value: Value]
@@ -13,12 +14,28 @@ export const REMOVED = verbatim('')
 /** Frameworks build links from these, so one visitor could put false links into a stored page. */
 const NOT_IN_CACHE_KEY = ['Forwarded', 'X-Forwarded-Port', 'X-Forwarded-Prefix']
 
-/** The last value of each name wins, in whichever case it is written. */
+/** The last value of each name wins, in whichever case it is written. header-names.ts explains the other spellings. */
 export function setHeaders(module: Module, headers: readonly Header[]): Statements {
-  const byName = new Map(headers.map(header => [header[0].toLowerCase(), header]))
-  return [...byName.values()].map(([name, value]) =>
-    directive(`${module}_set_header`, verbatim(name), value),
-  )
+  const own = byName(headers)
+  const spellings = when(module === 'proxy', ...own.keys()).flatMap(otherSpellings)
+  const removed = spellings.filter(name => !own.has(name)).map((name): Header => [name, REMOVED])
+  const all = [...own.values(), ...byName(removed).values()]
+  return [
+    // With the usual size, a bucket holds one name.
+    ...when(
+      module === 'proxy',
+      directive('proxy_headers_hash_bucket_size', bucketBytes(all.length)),
+    ),
+    ...all.map(([name, value]) => directive(`${module}_set_header`, verbatim(name), value)),
+  ]
+}
+
+function byName(headers: readonly Header[]): Map<string, Header> {
+  return new Map(headers.map(header => [header[0].toLowerCase(), header]))
+}
+
+function bucketBytes(names: number): number {
+  return names > 100 ? 1_024 : 256
 }
 
 export function requestHeaders(location: SiteLocation, scope: SiteScope): Statements {
@@ -28,10 +45,10 @@ export function requestHeaders(location: SiteLocation, scope: SiteScope): Statem
   const hasOwnHost = own.some(([name]) => name.toLowerCase() === 'host')
   return setHeaders(module, [
     ['Host', variable('raft_pool_host')],
-    ['X-Forwarded-Host', variable('raft_pool_host')],
+    ['X-Forwarded-Host', variable(scope.hasSiteSnippets ? 'rn_fw' : 'raft_pool_host')],
     ...when(module === 'proxy', ...upgradeHeaders(hasOwnHost)),
     ['X-Real-IP', variable('remote_addr')],
-    ['X-Forwarded-For', variable('proxy_add_x_forwarded_for')],
+    ['X-Forwarded-For', variable(scope.hasSiteSnippets ? 'rn_ff' : 'proxy_add_x_forwarded_for')],
     ['X-Forwarded-Proto', variable('raft_scheme')],
     ...when(cache, ...NOT_IN_CACHE_KEY).map((name): Header => [name, REMOVED]),
     ...when<Header>(strip && path, ['X-Forwarded-Prefix', text(encodeURI(path))]),

@@ -3,7 +3,7 @@ import { directive, type Statements, when } from '../../../compiler/output/direc
 import { text, verbatim } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { SERVICE_COOKIE } from './access-service.ts'
-import { usesCache } from './cache.ts'
+import { cacheStatus, usesCache } from './cache.ts'
 import type { SiteContext } from './context.ts'
 import { moduleOf } from './protocols.ts'
 
@@ -24,7 +24,7 @@ export function responseHeaders(location: SiteLocation, context: SiteContext): S
     ...when(location.access?.service, SERVICE_COOKIE),
     ...when(
       usesCache(location) && !names.has('x-cache'),
-      directive('add_header', 'X-Cache', '$upstream_cache_status'),
+      directive('add_header', 'X-Cache', cacheStatus(location)),
     ),
   ]
   const hidden = [...context.hiddenHeaders].flatMap(([name, lines]) =>

@@ -14,7 +14,8 @@ import type { Site } from '../../../model/sites/site.ts'
 import { accessDirectives } from './access.ts'
 import { serviceLocations } from './access-service.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
-import { fileTypes } from './files.ts'
+import { fileTypes } from './file-types.ts'
+import { acceptedHeaders, longNameGuards } from './header-names.ts'
 import { locationBlocks } from './locations.ts'
 import { maintenanceErrorPage, maintenanceLocation } from './maintenance.ts'
 import { proxyDefaults } from './proxy.ts'
@@ -33,6 +34,7 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
     ...beforeLocations(scope),
     BLANK_LINE,
     directive('absolute_redirect', 'off'),
+    ...acceptedHeaders(scope, site.tls !== 'off'),
     ...maintenanceErrorPage(scope),
     ...accessDirectives(scope.locations[0].access, undefined, scope),
     ...fileTypes(scope),
@@ -52,7 +54,8 @@ function beforeLocations(scope: SiteScope): Statements {
     slot(`site ${id}`),
     snippet('rules'),
     ...when(scope.hasTraffic, snippet('traffic')),
-    snippet('acme-challenge'),
+    ...longNameGuards(scope),
+    snippet(scope.hasSiteSnippets ? 'acme-site' : 'acme-challenge'),
     ...httpsRedirect(scope),
     ...spellingGuards(scope),
   ]

@@ -12,7 +12,7 @@ import {
   statementsOf,
   when,
 } from '../../../compiler/output/directives.ts'
-import { print } from '../../../compiler/output/print.ts'
+import { print, WordTooLong } from '../../../compiler/output/print.ts'
 import type { Config } from '../../../config/config.ts'
 import { resolveLocations } from '../../../model/sites/locations.ts'
 import { SITE_LIMIT_VARIABLE } from '../../../model/sites/own-rules.ts'
@@ -31,6 +31,22 @@ const CERTIFICATE_NOTE: readonly string[] = [
   'the label for that: raft-nginx gateway label EDGE certificates=without-site',
 ]
 
+/** Escapes make a text up to nine times as long, so no word of a shorter site can be too long for nginx. */
+const SAFE_CHARS_MAX = 400
+const ANY_SETTINGS: Config['sites'] = { http: 80, https: 443, address: null, roots: [], cacheMb: 1 }
+
+/** Null unless a text of the site is too long for nginx once it is escaped. */
+export function renderingFault(id: string, site: Site): string | null {
+  if (JSON.stringify(site).length < SAFE_CHARS_MAX) return null
+  try {
+    takeOverText(id, site, ANY_SETTINGS)
+    return null
+  } catch (error) {
+    // The gateways report all other causes.
+    return error instanceof WordTooLong ? error.message : null
+  }
+}
+
 /** @throws Error if nginx cannot hold the site */
 export function takeOverText(id: string, site: Site, settings: Config['sites']): string {
   const name = certificateFolderOf(id)
@@ -43,7 +59,10 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     inherited: new Map(),
     hiddenHeaders: new Map(),
     keepsSlashes: false,
+    sharesTlsWithProxy: false,
+    operatorTypes: new Map(),
     hasTraffic: true,
+    hasSiteSnippets: true,
     cacheZone: name,
     roots: ROOT_FILES[0],
     resolvers: ['127.0.0.53'],

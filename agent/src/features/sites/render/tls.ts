@@ -34,13 +34,16 @@ export function httpsPortOf(ports: Ports): Value {
   return ports.https === 443 ? text('') : port
 }
 
-export function httpsRedirect({ httpsPort }: SiteContext): Statements {
+export function httpsRedirect({ httpsPort, hasSiteSnippets }: SiteContext): Statements {
   if (httpsPort === null) return []
   return [
     ifBlock(
       ['$raft_scheme', '=', 'http'],
       [
-        directive('rewrite', '^(/\\.well-known/acme-challenge/.*)', '$1', 'last'),
+        ...when(
+          !hasSiteSnippets,
+          directive('rewrite', '^(/\\.well-known/acme-challenge/.*)', '$1', 'last'),
+        ),
         directive('return', 308, template`https://$host${httpsPort}$request_uri`),
       ],
     ),

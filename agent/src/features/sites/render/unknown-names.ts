@@ -6,7 +6,7 @@ import { verbatim } from '../../../compiler/output/values.ts'
 import { isWildcard, normalName } from '../../../model/host-names.ts'
 import { snippet } from './context.ts'
 import type { GatewaySites, ServedSite } from './gateway-sites.ts'
-import type { Listeners } from './listeners.ts'
+import { acceptedHeaders } from './header-names.ts'
 import { certificateDirective, REJECT_HANDSHAKE } from './tls.ts'
 
 interface ReservedNames {
@@ -18,13 +18,15 @@ interface ReservedNames {
  * The first of ours, so it gets the unknown names on a socket that has no server of the operator's.
  * @param secure the served sites with TLS
  */
-export function defaultServer(listeners: Listeners, secure: readonly ServedSite[]): PrintedServer {
+export function defaultServer(sites: GatewaySites, secure: readonly ServedSite[]): PrintedServer {
   // Clients name no address in their handshake.
   const byAddress = secure.find(({ names }) => names.some(isIPv4))
   const certificates = byAddress?.server.certificates
   const statements = [
-    ...listeners.directives(secure.length > 0),
+    ...sites.listeners.directives(secure.length > 0),
     directive('server_name', 'no-site.invalid'),
+    // For the headers of a site's requests that come before Host.
+    ...acceptedHeaders(sites.shared, secure.length > 0),
     byAddress ? certificateDirective(certificates) : REJECT_HANDSHAKE,
     snippet('acme-challenge'),
     location({ prefix: '/' }, [directive('return', 404)]),

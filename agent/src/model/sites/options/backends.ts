@@ -178,5 +178,18 @@ export const BACKENDS = {
       form: { label: 'Strip the path', isHalf: true, isMain: true },
       example: true,
     }),
+    keepRedirects: option({
+      scope: 'path',
+      since: '1.3',
+      targets: ['to', 'pool'],
+      type: SWITCH,
+      flag: '--keep-redirects [on|off]',
+      help: "with --strip: do not put the path before the servers' redirects and cookie paths",
+      description:
+        "With strip: the path is not put before the servers' redirects and cookie paths.",
+      form: { label: 'Leave redirects as they are', isHalf: true },
+      exampleWith: { strip: true },
+      example: true,
+    }),
   },
 } satisfies OptionGroup

@@ -1,0 +1,37 @@
+/** The buffers for a backend's response. Its headers must fit into the first one. */
+import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
+import type { SiteContext } from './context.ts'
+
+/** Logins set several large cookies, and Authentik responds with a whole token in a header. */
+const HEADERS_KB = 32
+
+/** nginx refuses sizes that do not fit each other, so those that the operator has set are overridden too. Larger ones stay. */
+export function responseBuffers(
+  module: 'proxy' | 'fastcgi' | 'uwsgi',
+  { inherited }: SiteContext,
+): Statements {
+  const kilobytes = (name: string): number => kilobytesOf(inherited.get(`${module}_${name}`)?.[0])
+  if (kilobytes('buffer_size') >= HEADERS_KB) return []
+  const fileKb = kilobytes('max_temp_file_size')
+  return [
+    directive(`${module}_buffer_size`, `${HEADERS_KB}k`),
+    directive(`${module}_buffers`, 8, '16k'),
+    ...['busy_buffers_size', 'temp_file_write_size'].flatMap(name =>
+      when(kilobytes(name) > 0, directive(`${module}_${name}`, '64k')),
+    ),
+    ...when(
+      fileKb > 0 && fileKb < HEADERS_KB,
+      directive(`${module}_max_temp_file_size`, `${HEADERS_KB}k`),
+    ),
+  ]
+}
+
+/** gRPC has one buffer. */
+export function grpcBuffer({ inherited }: SiteContext): Statements {
+  const isSmall = kilobytesOf(inherited.get('grpc_buffer_size')?.[0]) < HEADERS_KB
+  return when(isSmall, directive('grpc_buffer_size', `${HEADERS_KB}k`))
+}
+
+function kilobytesOf(size = '0'): number {
+  return Number.parseInt(size, 10) * 1024 ** 'kmg'.indexOf(size.slice(-1).toLowerCase())
+}

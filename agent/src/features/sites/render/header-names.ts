@@ -1,0 +1,61 @@
+/**
+ * Request headers with underscores, which nginx drops by default. Applications in the manner of CGI read `X_Forwarded_For` as
+ * `X-Forwarded-For`, so every such spelling of a header that a site sets or removes is removed too.
+ *
+ * That must not depend on a site's own `underscores_in_headers`: until nginx has read `Host`, it follows the server that the
+ * client has named in its TLS handshake, or the default server.
+ */
+import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
+import { variable } from '../../../compiler/output/values.ts'
+import { variableOf } from '../../../model/rules/kind.ts'
+import type { SiteContext, SiteScope } from './context.ts'
+
+/** Each doubles the number of spellings. */
+const SEPARATORS_MAX = 4
+const SEPARATOR = /[-_]/
+/** nginx allows 8k. Cookies, tokens and Kerberos tickets may need more. */
+const HEADER_LINE_MAX = '32k'
+
+/** For a server. What the operator has chosen stays. */
+export function acceptedHeaders(
+  { inherited, sharesTlsWithProxy }: Pick<SiteContext, 'inherited' | 'sharesTlsWithProxy'>,
+  hasTls: boolean,
+): Statements {
+  const [, size = '8k'] = inherited.get('large_client_header_buffers') ?? []
+  // A client could name the site in its handshake, and then send such headers to the operator's server.
+  const isSafe = !(hasTls && sharesTlsWithProxy)
+  return [
+    ...when(
+      isSafe && !inherited.has('underscores_in_headers'),
+      directive('underscores_in_headers', 'on'),
+    ),
+    ...when(size === '8k', directive('large_client_header_buffers', 4, HEADER_LINE_MAX)),
+  ]
+}
+
+/** With each mixture of `-` and `_`, but for the name itself. None if they are too many: see `longNameGuards`. */
+export function otherSpellings(name: string): string[] {
+  const [first = '', ...words] = name.split(SEPARATOR)
+  if (hasTooManySpellings(name)) return []
+  const spellings = words.reduce(
+    (starts, word) => starts.flatMap(start => [`${start}-${word}`, `${start}_${word}`]),
+    [first],
+  )
+  return spellings.filter(spelling => spelling !== name)
+}
+
+/** Refuses a request that has one of the site's headers with too many spellings. nginx's variable for a header has them all. */
+export function longNameGuards({ locations }: SiteScope): Statements {
+  const names = locations.flatMap(({ requestHeaders = {}, access }) => [
+    ...Object.keys(requestHeaders),
+    ...(access?.service?.headers ?? []),
+  ])
+  const variables = names.filter(hasTooManySpellings).map(name => variableOf(`header:${name}`))
+  return [...new Set(variables)].map(name =>
+    ifBlock([variable(name), '!=', ''], [directive('return', 400)]),
+  )
+}
+
+function hasTooManySpellings(name: string): boolean {
+  return name.split(SEPARATOR).length > SEPARATORS_MAX + 1
+}
