@@ -124,7 +124,7 @@ const RULES: Readonly<Record<string, string>> = {
   'size of these imports, as JSON': bytes(constantIn(UPLOADS, 'BYTES_MAX')),
   'pause between two parts of an import': time(constantIn(UPLOADS, 'IDLE_MS')),
   'all rules': count(constantIn('changes/plan/room.ts', 'RULES_MAX')),
-  'a file of rules': `${constantIn('features/rules/cli', 'INPUT_MIB_MAX')} MiB`,
+  'a file of rules': `${constantIn('changes/cli', 'INPUT_MIB_MAX')} MiB`,
   'columns in a file of redirects or headers': count(
     constantIn('features/rules/pattern-formats', 'COLUMNS_MAX'),
   ),
@@ -139,7 +139,7 @@ const RULES: Readonly<Record<string, string>> = {
   'expressions of one kind that begin with the same text': count(
     constantIn('features/rules', 'ALIKE_EXPRESSIONS_MAX'),
   ),
-  'rules of its source that an import removes': `half of them, or ${constantIn('features/rules', 'FREE_REMOVALS')} unless none would be left`,
+  'rules of its source that an import removes': `half of them, or ${constantIn('changes/cli', 'FREE_REMOVALS')} unless none would be left`,
   'networks in one [file of addresses](address-lists.md), after ranges are split': count(
     constantIn('features/rules/address-files', 'NETWORKS_MAX'),
   ),
