@@ -141,10 +141,10 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'rules of its source that an import removes': `half of them, or ${constantIn('changes/cli', 'FREE_REMOVALS')} unless none would be left`,
   'networks in one [file of addresses](address-lists.md), after ranges are split': count(
-    constantIn('features/rules/address-files', 'NETWORKS_MAX'),
+    constantIn('changes/cli/address-files', 'NETWORKS_MAX'),
   ),
   'characters of a line in that file, unless it is JSON or has titles': count(
-    constantIn('features/rules/address-files', 'LINE_CHARS_MAX'),
+    constantIn('changes/cli/address-files', 'LINE_CHARS_MAX'),
   ),
   'headers of one rule': count(constantIn('features/rules', 'HEADERS_MAX')),
   'exceptions of one maintenance rule': count(
@@ -158,7 +158,7 @@ const RULES: Readonly<Record<string, string>> = {
   ),
   'findings that `rules check` names': count(constantIn('model/rules', 'FINDINGS_MAX')),
   'rules of one kind with a metric series each': count(constantIn('features', 'SERIES_PER_KIND')),
-  '`rules compile` waits for one gateway': time(constantIn('model/rules', 'COMPILE_MS_MAX')),
+  '`rules compile` waits for one gateway': time(constantIn('model/gateways', 'COMPILE_MS_MAX')),
   'time for which the [compiled files](compiled-rules.md#files) lag under a stream of changes':
     time(constantIn('features/compiler', 'PAUSE_MS_MAX')),
   "generations of old workers that the compiler's reloads leave": count(
