@@ -160,7 +160,7 @@ const RULES: Readonly<Record<string, string>> = {
   'rules of one kind with a metric series each': count(constantIn('features', 'SERIES_PER_KIND')),
   '`rules compile` waits for one gateway': time(constantIn('model/gateways', 'COMPILE_MS_MAX')),
   'time for which the [compiled files](compiled-rules.md#files) lag under a stream of changes':
-    time(constantIn('features/compiler', 'PAUSE_MS_MAX')),
+    time(constantIn('compiler/process', 'PAUSE_MS_MAX')),
   "generations of old workers that the compiler's reloads leave": count(
     numberIn('nginx', 'export const LINGERING_MAX = '),
   ),
@@ -170,7 +170,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('features/rules/compiled', 'CELLS_MAX'),
   ),
   'compiled lookups, one for each form of host, path and conditions': count(
-    constantIn('features/rules/compiled', 'LOOKUPS_MAX'),
+    constantIn('compiler/rules', 'LOOKUPS_MAX'),
   ),
   'expressions that are found by a text in the middle of the path': count(
     constantIn('features/rules/compiled', 'PARTS_MAX'),
@@ -214,7 +214,7 @@ const RULES: Readonly<Record<string, string>> = {
   "path of a server's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
   'weight of a server': count(WEIGHT.maxValue ?? 0),
   'names of [headers that the compiler repeats](pools.md#the-servers-own-headers)': count(
-    constantIn('model/rules', 'POOL_HEADERS_MAX'),
+    constantIn('compiler/operator', 'POOL_HEADERS_MAX'),
   ),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
 }
@@ -303,7 +303,7 @@ const CHANGES: Readonly<Record<string, string>> = {
     constantIn('features/backup', 'KEY_FILE_BYTES_MAX'),
   ),
   'automatic changes': bound(BOUNDS.programs),
-  'replaced secrets': `${constantIn('features/rules', 'FORMER_SECRETS_DAYS')} days`,
+  'replaced secrets': `${constantIn('changes/history', 'FORMER_SECRETS_DAYS')} days`,
   'characters of a message, or of a claimed author': count(
     constantIn('model/history', 'NOTE_LENGTH_MAX'),
   ),
