@@ -173,10 +173,10 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('compiler/rules', 'LOOKUPS_MAX'),
   ),
   'expressions that are found by a text in the middle of the path': count(
-    constantIn('features/rules/compiled', 'PARTS_MAX'),
+    constantIn('compiler/rules', 'PARTS_MAX'),
   ),
   'bytes of one compiled row, such as all limits for one host and path': count(
-    constantIn('model/rules', 'PARTS_MAX') * constantIn('model/rules', 'WORD_BYTES_MAX'),
+    constantIn('compiler/output', 'PARTS_MAX') * constantIn('model/rules', 'WORD_BYTES_MAX'),
   ),
   'combinations of values by which one limit is indexed': count(
     constantIn('features/limits', 'PLACES_MAX'),
