@@ -176,7 +176,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('compiler/rules', 'PARTS_MAX'),
   ),
   'bytes of one compiled row, such as all limits for one host and path': count(
-    constantIn('model/rules', 'ROW_BYTES_MAX'),
+    constantIn('model/rules', 'ROW_BYTES_MAX') * constantIn('model/rules', 'WORD_BYTES_MAX'),
   ),
   'combinations of values by which one limit is indexed': count(
     constantIn('features/limits', 'PLACES_MAX'),
