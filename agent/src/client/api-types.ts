@@ -576,6 +576,8 @@ type SiteRule = {
   readonly connectTimeout?: string | undefined
   /** Compress text with gzip. Default: on. */
   readonly compress?: boolean | undefined
+  /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
+  readonly bufferRequests?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -625,6 +627,8 @@ type SiteRule = {
     readonly connectTimeout?: string | undefined
     /** Compress text with gzip. Default: on. */
     readonly compress?: boolean | undefined
+    /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
+    readonly bufferRequests?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -1029,6 +1033,8 @@ type SiteSpecInput = {
   readonly connectTimeout?: string | undefined
   /** Compress text with gzip. Default: on. */
   readonly compress?: boolean | undefined
+  /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
+  readonly bufferRequests?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -1088,6 +1094,8 @@ type SiteSpecInput = {
     readonly connectTimeout?: string | undefined
     /** Compress text with gzip. Default: on. */
     readonly compress?: boolean | undefined
+    /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
+    readonly bufferRequests?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */

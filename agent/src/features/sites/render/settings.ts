@@ -6,6 +6,7 @@ import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { accessDirectives } from './access.ts'
 import { signInErrorPage } from './access-service.ts'
 import { backendTls } from './backend-tls.ts'
+import { requestBuffering } from './buffering.ts'
 import { compression } from './compression.ts'
 import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
@@ -26,6 +27,7 @@ const GROUPS: readonly Group[] = [
   { render: bodySize },
   { render: compression },
   { render: timeouts, needsPool: true, isShared: true },
+  { render: requestBuffering, needsPool: true, isShared: true },
   { render: requestHeaders, needsPool: true, isShared: true },
   { render: backendTls, needsPool: true, isShared: true },
   { render: hiddenResponseHeaders, needsPool: true },

@@ -44,5 +44,15 @@ export const PROXYING = {
       form: { label: 'Compression', isHalf: true },
       example: false,
     }),
+    bufferRequests: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: SWITCH,
+      flag: '--buffer-requests [on|off]',
+      help: 'read the whole body before asking a backend; off: pass it on as it comes, never to disk',
+      default: 'on',
+      form: { label: 'Buffer requests', isHalf: true },
+      example: false,
+    }),
   },
 } satisfies OptionGroup
