@@ -127,7 +127,7 @@ export type Bodies = {
       readonly rule: ProxyRuleInput
     } | {
       readonly kind: 'site'
-      readonly rule: SiteRule
+      readonly rule: SiteRuleInput
     } | {
       readonly kind: 'pool'
       readonly rule: PoolRuleInput
@@ -263,7 +263,7 @@ export type RuleInputs = {
   readonly group: GroupRule
   readonly maintenance: MaintenanceRuleInput
   readonly proxy: ProxyRuleInput
-  readonly site: SiteRule
+  readonly site: SiteRuleInput
   readonly pool: PoolRuleInput
   readonly canary: CanaryRule
   readonly health: HealthRule
@@ -556,12 +556,25 @@ type SiteRule = {
   readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
   /** Append the rest of the path to the redirect. */
   readonly keepPath?: boolean | undefined
-  /** Serve the files of this directory, which each gateway must have. */
+  /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
   readonly directory?: string | undefined
   /** The file of the directory for paths without one, such as /index.html. */
   readonly fallback?: string | undefined
   /** A directory also serves the source of scripts, such as .php files. Default: off. */
   readonly serveScripts?: boolean | undefined
+  /** With html, /about finds about.html. */
+  readonly extensions?: ReadonlyArray<string> | undefined
+  /** A folder without index.html shows the names of its files. Default: off. */
+  readonly listing?: boolean | undefined
+  /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
+  readonly precompressed?: boolean | undefined
+  readonly respond?: SiteRuleRespond | undefined
+  /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
+  readonly methods?: ReadonlyArray<string> | undefined
+  /** By status: the path of the site that is sent as its page. */
+  readonly errorPages?: Readonly<Record<string, string>> | undefined
+  /** The error pages also replace the servers' own responses. Default: off. */
+  readonly interceptErrors?: boolean | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteRuleAccess | undefined
   /** For responses. They replace the servers'; empty removes. */
@@ -588,14 +601,24 @@ type SiteRule = {
   readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
   readonly maintenance?: SiteRuleMaintenance | undefined
   readonly paths?: ReadonlyArray<{
-    /** /api covers /api and /api/…. The longest wins. */
+    /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
     readonly path: string
     /** Only this very path. */
     readonly exact?: boolean | undefined
+    /** Only paths that end with one of these. The first entry that matches wins. */
+    readonly suffixes?: ReadonlyArray<string> | undefined
+    /** Only paths in which this regular expression matches. The first entry that matches wins. */
+    readonly pattern?: string | undefined
     /** The servers get the rest of the path. */
     readonly strip?: boolean | undefined
     /** With strip: the path is not put before the servers' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
+    /** Serve this path in its place; $1 is the pattern's first group, or the rest of the path. */
+    readonly rewrite?: string | undefined
+    /** The suffixes or the pattern ignore case. */
+    readonly ignoreCase?: boolean | undefined
+    /** Only X-Accel-Redirect, rewrites and error pages reach this path and those below it. */
+    readonly internal?: boolean | undefined
     /** A pool that exists. */
     readonly pool?: string | undefined
     /** Of the servers. Default: http. */
@@ -607,12 +630,25 @@ type SiteRule = {
     readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
     /** Append the rest of the path to the redirect. */
     readonly keepPath?: boolean | undefined
-    /** Serve the files of this directory, which each gateway must have. */
+    /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
     readonly directory?: string | undefined
     /** The file of the directory for paths without one, such as /index.html. */
     readonly fallback?: string | undefined
     /** A directory also serves the source of scripts, such as .php files. Default: off. */
     readonly serveScripts?: boolean | undefined
+    /** With html, /about finds about.html. */
+    readonly extensions?: ReadonlyArray<string> | undefined
+    /** A folder without index.html shows the names of its files. Default: off. */
+    readonly listing?: boolean | undefined
+    /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
+    readonly precompressed?: boolean | undefined
+    readonly respond?: SiteRuleRespond | undefined
+    /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
+    readonly methods?: ReadonlyArray<string> | undefined
+    /** By status: the path of the site that is sent as its page. */
+    readonly errorPages?: Readonly<Record<string, string>> | undefined
+    /** The error pages also replace the servers' own responses. Default: off. */
+    readonly interceptErrors?: boolean | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteRuleAccess | undefined
     /** For responses. They replace the servers'; empty removes. */
@@ -855,6 +891,151 @@ type ProxyRuleInput = {
   readonly portHeader?: string | undefined
 }
 
+/** Host names that all gateways serve. /v1/sites writes a site with its pools. */
+type SiteRuleInput = {
+  /** Keep the site, but do not serve it. */
+  readonly off?: boolean | undefined
+  readonly dryRun?: boolean | undefined
+  /** Remove the site at this time, as ISO 8601. */
+  readonly expires?: string | undefined
+  /** A note for operators. */
+  readonly reason?: string | undefined
+  /** Only the gateways of this group serve it. */
+  readonly group?: string | undefined
+  /** set by "raft-nginx apply": the file that owns the rule. Other writes keep it */
+  readonly applied?: AllowRuleApplied | undefined
+  /** Further names, wildcards too. */
+  readonly aliases?: ReadonlyArray<string> | undefined
+  /** Where the certificate comes from. off: only HTTP. Default: auto. */
+  readonly tls?: 'auto' | 'acme' | 'imported' | 'internal' | 'off' | undefined
+  readonly acme?: SiteRuleAcme | undefined
+  /** Serve HTTP too, in place of the redirect to HTTPS. */
+  readonly keepHttp?: boolean | undefined
+  /** A pool that exists. */
+  readonly pool?: string | undefined
+  /** Of the servers. Default: http. */
+  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+  readonly serverTls?: SiteRuleServerTls | undefined
+  /** Redirect to this URL or path. */
+  readonly redirect?: string | undefined
+  /** The status of the redirect. Default: 301. */
+  readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
+  /** Append the rest of the path to the redirect. */
+  readonly keepPath?: boolean | undefined
+  /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
+  readonly directory?: string | undefined
+  /** The file of the directory for paths without one, such as /index.html. */
+  readonly fallback?: string | undefined
+  /** A directory also serves the source of scripts, such as .php files. Default: off. */
+  readonly serveScripts?: boolean | undefined
+  /** With html, /about finds about.html. */
+  readonly extensions?: ReadonlyArray<string> | undefined
+  /** A folder without index.html shows the names of its files. Default: off. */
+  readonly listing?: boolean | undefined
+  /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
+  readonly precompressed?: boolean | undefined
+  readonly respond?: SiteRuleRespond | undefined
+  /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
+  readonly methods?: ReadonlyArray<string> | undefined
+  /** By status: the path of the site that is sent as its page. */
+  readonly errorPages?: Readonly<Record<string, string>> | undefined
+  /** The error pages also replace the servers' own responses. Default: off. */
+  readonly interceptErrors?: boolean | undefined
+  /** On a path, {} lets everybody in. */
+  readonly access?: SiteRuleAccess | undefined
+  /** For responses. They replace the servers'; empty removes. */
+  readonly headers?: Readonly<Record<string, string>> | undefined
+  /** For the servers; empty removes. */
+  readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+  /** Largest body of a request; 0: any. Default: 100m. */
+  readonly bodySize?: string | undefined
+  /** How long a server may be silent. Default: 1h. */
+  readonly timeout?: string | undefined
+  /** How long a connection may take. Default: 2s. */
+  readonly connectTimeout?: string | undefined
+  /** Compress text with gzip. Default: on. */
+  readonly compress?: boolean | undefined
+  /** true: as the servers allow. A time: also that long where they say nothing. */
+  readonly cache?: boolean | string | undefined
+  /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
+  readonly credentialHeaders?: ReadonlyArray<string> | undefined
+  /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
+  readonly cacheShared?: boolean | undefined
+  /** Rate limits of the site or of a path, counted over all gateways. */
+  readonly limits?: ReadonlyArray<SiteRuleLimits> | undefined
+  readonly maintenance?: SiteRuleMaintenance | undefined
+  readonly paths?: ReadonlyArray<{
+    /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
+    readonly path?: string | undefined
+    /** Only this very path. */
+    readonly exact?: boolean | undefined
+    /** Only paths that end with one of these. The first entry that matches wins. */
+    readonly suffixes?: ReadonlyArray<string> | undefined
+    /** Only paths in which this regular expression matches. The first entry that matches wins. */
+    readonly pattern?: string | undefined
+    /** The servers get the rest of the path. */
+    readonly strip?: boolean | undefined
+    /** With strip: the path is not put before the servers' redirects and cookie paths. */
+    readonly keepRedirects?: boolean | undefined
+    /** Serve this path in its place; $1 is the pattern's first group, or the rest of the path. */
+    readonly rewrite?: string | undefined
+    /** The suffixes or the pattern ignore case. */
+    readonly ignoreCase?: boolean | undefined
+    /** Only X-Accel-Redirect, rewrites and error pages reach this path and those below it. */
+    readonly internal?: boolean | undefined
+    /** A pool that exists. */
+    readonly pool?: string | undefined
+    /** Of the servers. Default: http. */
+    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+    readonly serverTls?: SiteRuleServerTls | undefined
+    /** Redirect to this URL or path. */
+    readonly redirect?: string | undefined
+    /** The status of the redirect. Default: 301. */
+    readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
+    /** Append the rest of the path to the redirect. */
+    readonly keepPath?: boolean | undefined
+    /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
+    readonly directory?: string | undefined
+    /** The file of the directory for paths without one, such as /index.html. */
+    readonly fallback?: string | undefined
+    /** A directory also serves the source of scripts, such as .php files. Default: off. */
+    readonly serveScripts?: boolean | undefined
+    /** With html, /about finds about.html. */
+    readonly extensions?: ReadonlyArray<string> | undefined
+    /** A folder without index.html shows the names of its files. Default: off. */
+    readonly listing?: boolean | undefined
+    /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
+    readonly precompressed?: boolean | undefined
+    readonly respond?: SiteRuleRespond | undefined
+    /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
+    readonly methods?: ReadonlyArray<string> | undefined
+    /** By status: the path of the site that is sent as its page. */
+    readonly errorPages?: Readonly<Record<string, string>> | undefined
+    /** The error pages also replace the servers' own responses. Default: off. */
+    readonly interceptErrors?: boolean | undefined
+    /** On a path, {} lets everybody in. */
+    readonly access?: SiteRuleAccess | undefined
+    /** For responses. They replace the servers'; empty removes. */
+    readonly headers?: Readonly<Record<string, string>> | undefined
+    /** For the servers; empty removes. */
+    readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+    /** Largest body of a request; 0: any. Default: 100m. */
+    readonly bodySize?: string | undefined
+    /** How long a server may be silent. Default: 1h. */
+    readonly timeout?: string | undefined
+    /** How long a connection may take. Default: 2s. */
+    readonly connectTimeout?: string | undefined
+    /** Compress text with gzip. Default: on. */
+    readonly compress?: boolean | undefined
+    /** true: as the servers allow. A time: also that long where they say nothing. */
+    readonly cache?: boolean | string | undefined
+    /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
+    readonly credentialHeaders?: ReadonlyArray<string> | undefined
+    /** All visitors share the cache, whatever their cookies and credentials. Default: off. */
+    readonly cacheShared?: boolean | undefined
+  }> | undefined
+}
+
 /** The servers to which a location passes its requests. */
 type PoolRuleInput = {
   readonly off?: boolean | undefined
@@ -1013,12 +1194,25 @@ type SiteSpecInput = {
   readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
   /** Append the rest of the path to the redirect. */
   readonly keepPath?: boolean | undefined
-  /** Serve the files of this directory, which each gateway must have. */
+  /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
   readonly directory?: string | undefined
   /** The file of the directory for paths without one, such as /index.html. */
   readonly fallback?: string | undefined
   /** A directory also serves the source of scripts, such as .php files. Default: off. */
   readonly serveScripts?: boolean | undefined
+  /** With html, /about finds about.html. */
+  readonly extensions?: ReadonlyArray<string> | undefined
+  /** A folder without index.html shows the names of its files. Default: off. */
+  readonly listing?: boolean | undefined
+  /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
+  readonly precompressed?: boolean | undefined
+  readonly respond?: SiteRuleRespond | undefined
+  /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
+  readonly methods?: ReadonlyArray<string> | undefined
+  /** By status: the path of the site that is sent as its page. */
+  readonly errorPages?: Readonly<Record<string, string>> | undefined
+  /** The error pages also replace the servers' own responses. Default: off. */
+  readonly interceptErrors?: boolean | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteSpecInputAccess | undefined
   /** For responses. They replace the servers'; empty removes. */
@@ -1055,14 +1249,24 @@ type SiteSpecInput = {
   /** A server that is new or back reaches its weight in this time. */
   readonly slowStart?: string | undefined
   readonly paths?: ReadonlyArray<{
-    /** /api covers /api and /api/…. The longest wins. */
-    readonly path: string
+    /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
+    readonly path?: string | undefined
     /** Only this very path. */
     readonly exact?: boolean | undefined
+    /** Only paths that end with one of these. The first entry that matches wins. */
+    readonly suffixes?: ReadonlyArray<string> | undefined
+    /** Only paths in which this regular expression matches. The first entry that matches wins. */
+    readonly pattern?: string | undefined
     /** The servers get the rest of the path. */
     readonly strip?: boolean | undefined
     /** With strip: the path is not put before the servers' redirects and cookie paths. */
     readonly keepRedirects?: boolean | undefined
+    /** Serve this path in its place; $1 is the pattern's first group, or the rest of the path. */
+    readonly rewrite?: string | undefined
+    /** The suffixes or the pattern ignore case. */
+    readonly ignoreCase?: boolean | undefined
+    /** Only X-Accel-Redirect, rewrites and error pages reach this path and those below it. */
+    readonly internal?: boolean | undefined
     /** A pool that exists. */
     readonly pool?: string | undefined
     /** Of the servers. Default: http. */
@@ -1074,12 +1278,25 @@ type SiteSpecInput = {
     readonly status?: 301 | 302 | 303 | 307 | 308 | undefined
     /** Append the rest of the path to the redirect. */
     readonly keepPath?: boolean | undefined
-    /** Serve the files of this directory, which each gateway must have. */
+    /** Serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests. */
     readonly directory?: string | undefined
     /** The file of the directory for paths without one, such as /index.html. */
     readonly fallback?: string | undefined
     /** A directory also serves the source of scripts, such as .php files. Default: off. */
     readonly serveScripts?: boolean | undefined
+    /** With html, /about finds about.html. */
+    readonly extensions?: ReadonlyArray<string> | undefined
+    /** A folder without index.html shows the names of its files. Default: off. */
+    readonly listing?: boolean | undefined
+    /** Send app.js.gz for app.js, if it exists and the visitor accepts gzip. Default: off. */
+    readonly precompressed?: boolean | undefined
+    readonly respond?: SiteRuleRespond | undefined
+    /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
+    readonly methods?: ReadonlyArray<string> | undefined
+    /** By status: the path of the site that is sent as its page. */
+    readonly errorPages?: Readonly<Record<string, string>> | undefined
+    /** The error pages also replace the servers' own responses. Default: off. */
+    readonly interceptErrors?: boolean | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteSpecInputAccess | undefined
     /** For responses. They replace the servers'; empty removes. */
@@ -1235,6 +1452,15 @@ type SiteRuleServerTls = {
   readonly ca?: string | undefined
   /** Verify the servers' certificates. Default: on. */
   readonly verify?: boolean | undefined
+}
+
+type SiteRuleRespond = {
+  /** Respond with this status. */
+  readonly status: number
+  /** The body of that response. Default: the error page, or none. */
+  readonly body?: string | undefined
+  /** The media type of that body. Default: text/plain; charset=utf-8. */
+  readonly type?: string | undefined
 }
 
 type SiteRuleAccess = {

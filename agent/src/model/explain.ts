@@ -43,7 +43,9 @@ const step = z.strictObject({
 const outcome = z.strictObject({
   kind: z
     .enum(['pool', 'directory', 'redirect', 'refused', 'own-server'])
-    .describe('own-server: one of your own server blocks responds.'),
+    .describe(
+      'directory: also a fixed response that is no error. own-server: one of your own server blocks responds.',
+    ),
   status: z.int().nullable().describe("Null: not nginx's choice, or there is no response."),
   location: textOrNull.describe('Of a redirect.'),
   reason: z

@@ -1,7 +1,10 @@
 /** The form's fields for the table of site options. */
 import type { OptionGroup } from '../../src/model/sites/options/option.ts'
 import {
+  AFTER_FILES,
   isOffUnlessSet,
+  TARGETS,
+  topNameOf,
   VALUE_FIELDS,
   type ValueField,
 } from '../../src/model/sites/options/table.ts'
@@ -16,15 +19,21 @@ const DEFAULT_ON_OFF = [
 ] as const
 
 /** @param without what it means to have no target */
-export function targetChoice(without: string): FieldSpec {
-  const targets = VALUE_FIELDS.flatMap(({ path, option }) =>
-    option.target === undefined ? [] : [[path, option.target] as const],
+export function targetChoice(level: Level, without: string): FieldSpec {
+  const targets = fieldsAt(level).flatMap(field =>
+    field.option.target === undefined ? [] : [[topNameOf(field), field.option.target] as const],
   )
+  const all = [...targets, ['registered', 'Servers that register themselves'] as const]
+  const afterFiles = all
+    .filter(([name]) => AFTER_FILES.includes(fieldOf(name)))
+    .map(
+      ([name, label]) => [`${name}+directory`, `A directory, then ${label.toLowerCase()}`] as const,
+    )
   return {
     path: 'target',
     label: 'Requests go to',
     input: 'choice',
-    options: [...targets, ['registered', 'Servers that register themselves'], ['none', without]],
+    options: [...all, ...afterFiles, ['none', without]],
     isLocal: true,
     isHalf: true,
   }
@@ -71,8 +80,15 @@ function inputOf(field: ValueField): Pick<FieldSpec, 'input' | 'options'> {
   return { input, options: [[undefined, 'Default'], ...named] }
 }
 
-function fitsTarget({ path, option, top }: ValueField, { target }: Values): boolean {
-  if (option.target !== undefined) return target === path
-  if (top.scope !== 'target' || top.targets === undefined) return true
-  return top.targets.includes(target === 'registered' ? 'to' : String(target))
+function fitsTarget(field: ValueField, { target }: Values): boolean {
+  const chosen = String(target).split('+')
+  const { scope, targets } = field.top
+  if (TARGETS.includes(topNameOf(field))) return chosen.includes(topNameOf(field))
+  if (scope !== 'target' || targets === undefined) return true
+  return chosen.some(name => targets.includes(fieldOf(name)))
+}
+
+/** @param choice of a target */
+function fieldOf(choice: string): string {
+  return choice === 'registered' ? 'to' : choice
 }

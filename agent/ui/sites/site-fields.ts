@@ -59,9 +59,23 @@ const PATH: readonly Section[] = [
   {
     fields: [
       { path: 'path', label: 'Path', placeholder: '/api', isRequired: true, isHalf: true },
-      targetChoice("Where the site's requests go"),
+      targetChoice('path', "Where the site's requests go"),
       ...mainFields('path'),
       { path: 'exact', label: 'Only this very path', input: 'check', isHalf: true },
+      {
+        path: 'suffixes',
+        label: 'Only these suffixes',
+        placeholder: '.js .css',
+        input: 'words',
+        isHalf: true,
+      },
+      {
+        path: 'pattern',
+        label: 'Only this pattern',
+        placeholder: '^/v[0-9]+/',
+        hint: 'A regular expression.',
+        isHalf: true,
+      },
     ],
   },
   ...GROUPS.map(pathSection).filter(hasFields),
@@ -84,7 +98,7 @@ const FOLDED: readonly Section[] = GROUPS.flatMap(group =>
   group === BACKENDS ? [siteSection(group), PATHS] : siteSection(group),
 ).filter(hasFields)
 
-const MAIN: readonly FieldSpec[] = [targetChoice('Only its paths'), ...mainFields('site')]
+const MAIN: readonly FieldSpec[] = [targetChoice('site', 'Only its paths'), ...mainFields('site')]
 
 export function siteSections(isNew: boolean): Section[] {
   return [{ fields: isNew ? [NAME, ...MAIN] : MAIN }, ...FOLDED]
@@ -93,16 +107,21 @@ export function siteSections(isNew: boolean): Section[] {
 /** An empty `to` and an empty `access` mean something, so each has a field of its own. */
 function withLocals(location: Values): Values {
   const { to, access, path } = location
-  const [target = 'none'] = targetsOf(location)
+  const target = targetsOf(location).join('+') || 'none'
   return {
     ...location,
-    ...(JSON.stringify(to) === '[]' ? { target: 'registered', to: undefined } : { target }),
+    ...(JSON.stringify(to) === '[]'
+      ? { target: target.replace('to', 'registered'), to: undefined }
+      : { target }),
     ...(path !== undefined && JSON.stringify(access) === '{}' && { isOpen: true }),
   }
 }
 
 function fromLocals({ target, isOpen }: Values = {}): Partial<SiteSpec> {
-  return { ...(target === 'registered' && { to: [] }), ...(isOpen === true && { access: {} }) }
+  return {
+    ...(String(target).startsWith('registered') && { to: [] }),
+    ...(isOpen === true && { access: {} }),
+  }
 }
 
 export function valuesOf(spec: SiteSpec): Values {

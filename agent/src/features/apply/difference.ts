@@ -1,6 +1,7 @@
 /** A plan in words: one line for each entry that is added, changed or removed. */
 import { countOf } from '../../cli/changes.ts'
 import type { RuleFields } from '../../model/rules/api-types.ts'
+import { matcherKeys } from '../../model/sites/command-words.ts'
 import { pathKey, poolsOf } from '../../model/sites/parts.ts'
 import type { SiteSpec } from '../../model/sites/site.ts'
 import { declaredOf, type Server, type Stored } from './declared.ts'
@@ -77,9 +78,18 @@ function settingsOf({ section, id }: Step, stored: Stored): Settings {
   const held = stored(section.kind.name).get(id)
   if (held === undefined) return new Map()
   const { paths = [], ...fields } = declaredOf(section, held, stored) as SiteSpec
-  const byPath = paths.map(({ path, exact, ...rest }) => [pathKey({ path, exact }), rest])
+  const byPath = paths.map(({ path, exact, suffixes, pattern, ...rest }) => [
+    pathKey({ path, exact, suffixes, pattern }),
+    rest,
+  ])
+  const order = matcherKeys({ paths })
   const idle = section.kind.name === 'pool' ? idleOf(held.rule) : []
-  const all = { ...fields, ...Object.fromEntries(byPath), ...(idle.length > 0 && { states: idle }) }
+  const all = {
+    ...fields,
+    ...Object.fromEntries(byPath),
+    ...(order.length > 1 && { order }),
+    ...(idle.length > 0 && { states: idle }),
+  }
   return new Map(Object.entries(all).flatMap(textsOf))
 }
 

@@ -9,18 +9,31 @@ import {
   hasUnnamedVisitors,
   UNCACHED_HEADERS,
 } from '../../model/sites/credentials.ts'
-import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
+import {
+  locationFor,
+  type ResolvedLocation,
+  resolveLocations,
+} from '../../model/sites/locations.ts'
 import { GATEWAYS, LIFECYCLE } from '../../model/sites/options/lifecycle.ts'
 import { OPTIONS, TARGETS } from '../../model/sites/options/table.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
-import { locationFor, pathKey } from '../../model/sites/parts.ts'
+import { pathKey } from '../../model/sites/parts.ts'
 import { isForwarded } from '../../model/sites/ports.ts'
-import { fallbackOf, isHiddenScript } from '../../model/sites/scripts.ts'
+import { rewrittenPath } from '../../model/sites/rewrites.ts'
+import { fallbackOf, isHiddenName, isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { asUrl, bodySizeOf, isOddSpelling, needsFinalSlash } from '../sites/feature.ts'
+import { asUrl, bodySizeOf, isOddSpelling, needsFinalSlash, needsLookup } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import type { Visitor } from './proxy.ts'
+import {
+  fixedOutcome,
+  internalRefusal,
+  lengthRefusal,
+  methodRefusal,
+  noteErrorPage,
+  rewriteRefusal,
+} from './routing-steps.ts'
 import { noteHit } from './rule-steps.ts'
 import { runScript, type Scene } from './script.ts'
 import { problemsOf } from './servers.ts'
@@ -44,6 +57,7 @@ const ODD_SPELLING: Outcome = refused(
 )
 
 const NO_SOURCE = 'the source of scripts is not served without --serve-scripts'
+const DOT_NAME: Outcome = refused('no-path', 404, 'names that begin with a dot are not served')
 const SCRIPT_SOURCE: Outcome = refused('no-path', 404, NO_SOURCE)
 
 /** Other steps show what these options do, or they do not concern a request. */
@@ -82,20 +96,51 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   } else if (isOddSpelling(site, visit.target, path)) {
     return trail.end('path', ODD_SPELLING)
   }
-  const [whole, ...places] = resolveLocations(site)
-  const covering = locationFor(site, path)
-  const place = places.find((_, at) => site.paths?.[at] === covering) ?? whole
-  trail.facts.path = pathKey(place)
-  trail.note('path', `${pathKey(place)} ${targetOf(place)}`)
-  const options = listedOptions(site, place)
+  return explainPath(arrival, id, site, false)
+}
+
+function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: boolean): Outcome {
+  const { scene, trail } = arrival
+  const path = scene.visit.path ?? Buffer.alloc(0)
+  const locations = resolveLocations(site)
+  const tooLong = lengthRefusal(locations, path)
+  if (tooLong !== null) return trail.end('path', tooLong)
+  const location = locationFor(locations, path)
+  trail.facts.path = pathKey(location)
+  trail.note('path', `${pathKey(location)} ${targetOf(location)}`)
+  const options = listedOptions(site, location)
   if (options.length > 0) trail.note('options', options.join(', '))
-  const early = beforeAccess(arrival, id, place)
+  const internal = isRewritten ? null : internalRefusal(location)
+  if (internal !== null) return trail.end('path', internal)
+  const outcome = explainLocation(arrival, id, location)
+  if (outcome !== null) {
+    noteErrorPage(location, outcome, trail)
+    return outcome
+  }
+  if (isRewritten)
+    return trail.end('path', refused('no-path', 404, 'a request is rewritten only once'))
+  const next = rewrittenPath(location.owner ?? location, path)
+  trail.note('path', `the new path is ${next}`)
+  const refusal = rewriteRefusal(locations, location.rewrite ?? '', next)
+  if (refusal !== null) return trail.end('path', refusal)
+  if (isOddSpelling(site, '', String(next))) return trail.end('path', ODD_SPELLING)
+  const visit = { ...scene.visit, path: next }
+  return explainPath({ ...arrival, scene: { ...scene, visit } }, id, site, true)
+}
+
+/** Null: the request gets in, and is rewritten. */
+function explainLocation(arrival: Arrival, id: string, location: ResolvedLocation): Outcome | null {
+  const { world, scene, visitor, trail } = arrival
+  const { pool, directory, rewrite, access = {} } = location
+  const early = beforeAccess(arrival, id, location)
   if (early !== null) return trail.end('path', early)
-  const choice = place.pool === undefined ? null : choosePool(scene, place.pool)
-  const refusal = checkAccess(place.access ?? {}, visit, visitor.address, trail)
-  if (refusal !== null) return refusal
-  if (choice === null) return ownAnswer(arrival, id, place)
-  if (place.cache) noteCache(arrival, place)
+  const hasPool = pool !== undefined && !(directory && rootFault(world, id, location))
+  const choice = hasPool ? choosePool(scene, pool) : null
+  const refusal = checkAccess(access, scene.visit, visitor.address, trail)
+  if (refusal !== null || rewrite !== undefined) return refusal
+  if (choice === null) return ownAnswer(arrival, id, location)
+  if (directory !== undefined) noteFile(arrival, location)
+  if (location.cache) noteCache(arrival, location)
   return explainPool(world, choice, trail)
 }
 
@@ -119,8 +164,13 @@ function toHttps({ ports }: World, visit: Visit): Outcome {
   return redirected(308, location, 'the site sends HTTP to HTTPS')
 }
 
-function targetOf({ pool, redirect, directory, strip }: ResolvedLocation): string {
-  if (pool !== undefined) return `goes to the pool ${pool}${strip ? ', without this prefix' : ''}`
+function targetOf(location: ResolvedLocation): string {
+  const { pool, redirect, directory, strip, respond, rewrite } = location
+  const files = directory === undefined ? '' : `is served from ${directory}, or else `
+  if (pool !== undefined)
+    return `${files}goes to the pool ${pool}${strip ? ', without this prefix' : ''}`
+  if (respond !== undefined) return `responds with ${respond.status}`
+  if (rewrite !== undefined) return `is rewritten to ${rewrite}`
   if (redirect !== undefined) return `redirects to ${redirect}`
   return directory === undefined ? 'leads nowhere' : `is served from ${directory}`
 }
@@ -135,14 +185,17 @@ function beforeAccess(
   const bytes = Number.parseInt(size, 10) * 1024 ** ('kmg'.indexOf(size.slice(-1)) + 1)
   if (bytes > 0 && Number(headerValue(visit, 'content-length')) > bytes)
     return refused('bad-request', 413, `the body may have at most ${size}`)
+  const refusal = methodRefusal(place, visit.method)
+  if (refusal !== null) return refusal
   const isPage = ['GET', 'HEAD'].includes(visit.method) && !headerValue(visit, 'upgrade')
-  if (isPage && needsFinalSlash(place) && String(visit.path) === place.path) return withSlash(visit)
-  if (place.directory === undefined || rootFault(world, id, place)) return null
+  if (isPage && needsFinalSlash(place) && String(visit.path) === place.base) return withSlash(visit)
+  if (place.directory === undefined || place.pool !== undefined || rootFault(world, id, place))
+    return null
   const path = String(visit.path)
+  if (!place.exact && path === place.base) return withSlash(visit)
+  if (needsLookup(place)) return null
   if (place.exact) return isHiddenScript(fileOf(place, path), place) ? SCRIPT_SOURCE : null
-  if (path === place.path && path !== '/') return withSlash(visit)
-  const isHidden = /\/\.(?!well-known\/)/.test(path)
-  return isHidden ? refused('no-path', 404, 'names that begin with a dot are not served') : null
+  return isHiddenName(path) ? DOT_NAME : null
 }
 
 export function withSlash(visit: Visit): Outcome {
@@ -161,19 +214,40 @@ function ownAnswer(
   id: string,
   place: ResolvedLocation,
 ): Outcome {
-  const { redirect, directory, status = 301 } = place
+  const { redirect, directory, respond, status = 301 } = place
+  if (respond !== undefined) return trail.end('path', fixedOutcome(place, respond.status))
   if (redirect !== undefined)
     return redirected(status, locationOf(place, visit), `the site redirects ${pathKey(place)}`)
   if (directory === undefined) return refused('no-path', 404, 'no path of the site covers it')
   const fault = rootFault(world, id, place)
   if (fault !== undefined) return trail.end('path', refused('no-path', 503, fault))
-  const file = `${directory.replace(/\/$/, '')}${fileOf(place, String(visit.path))}`
+  if (needsLookup(place) && isHiddenName(String(visit.path))) return trail.end('path', DOT_NAME)
+  const file = filesFor(place, String(visit.path))
   const fallback = fallbackOf(place)
   if (!isHiddenScript(String(visit.path), place))
-    return served('directory', `the file ${file}, or else ${fallback ?? '404'}`)
+    return served(
+      'directory',
+      `the file ${file}, or else ${place.listing ? "a folder's listing or " : ''}${fallback ?? '404'}`,
+    )
   const why = `unless ${file} is a folder: ${NO_SOURCE}`
   if (fallback !== undefined) return served('directory', `the fallback ${fallback}, ${why}`)
   return trail.end('path', refused('no-path', 404, why))
+}
+
+/** Those that nginx looks for. */
+function filesFor(location: ResolvedLocation, path: string): string {
+  const { directory = '', extensions = [] } = location
+  const file = `${directory.replace(/\/$/, '')}${fileOf(location, path)}`
+  const isPage = !path.endsWith('/') && !isHiddenScript(path, location)
+  return [file, ...(isPage ? extensions.map(each => `${file}.${each}`) : [])].join(' or ')
+}
+
+/** Before the backends. */
+function noteFile({ scene: { visit }, trail }: Arrival, location: ResolvedLocation): void {
+  const path = String(visit.path)
+  const isRead = visit.method === 'GET' || visit.method === 'HEAD'
+  if (!isRead || isHiddenName(path) || isHiddenScript(path, location)) return
+  trail.note('path', `the file ${filesFor(location, path)}, if it exists`, { effect: 'may-answer' })
 }
 
 function fileOf({ exact, base }: ResolvedLocation, path: string): string {

@@ -7,6 +7,7 @@ import type { FieldError } from '../../model/sites/api-types.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
 import { OPTIONS } from '../../model/sites/options/table.ts'
 import {
+  barePath,
   locationsOf,
   pathKey,
   poolsOf,
@@ -156,7 +157,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
   const [own, ...paths] = locationsOf(spec).map(([prefix, location]): SpecLocation => {
     const key = pathKey(location)
     const before = oldLocations.find(each => pathKey(each) === key) ?? {}
-    const path = location.exact ? location.path : key
+    const path = barePath(location)
     const fields = {
       ...storedFieldsOf(location),
       ...(path && { path }),

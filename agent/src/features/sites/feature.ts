@@ -55,5 +55,6 @@ export const SITES: Feature<Sites, Needs> = {
       ? { ...refuse(400, 'BAD_SITE', error.message), errors: error.errors }
       : null,
 }
+export { needsLookup } from './render/file-lookup.ts'
 export { isOddSpelling } from './render/spellings.ts'
 export { needsFinalSlash } from './render/strip.ts'

@@ -2,10 +2,17 @@
 import { hash } from 'node:crypto'
 import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
-import { fieldsSetIn } from '../../model/sites/options/table.ts'
+import { fieldsSetIn, targetsOf } from '../../model/sites/options/table.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
 import { ownRules } from '../../model/sites/own-rules.ts'
-import { locationsOf, namesOf, poolsOf, type SiteLocation } from '../../model/sites/parts.ts'
+import {
+  hasMatcher,
+  locationsOf,
+  namesOf,
+  pathKey,
+  poolsOf,
+  type SiteLocation,
+} from '../../model/sites/parts.ts'
 import { type Site, type SiteSpec, siteName, siteSchema } from '../../model/sites/site.ts'
 import { needsOf, servicesOf } from './rights.ts'
 
@@ -23,7 +30,9 @@ export const SITE: RuleKind<Site> = {
   newIn13,
   summary(site) {
     const { paths = [] } = site
-    const own = paths.flatMap(path => (targetOf(path) ? `${path.path} ${targetOf(path)}` : []))
+    const own = paths.flatMap(path =>
+      targetOf(path) ? `${hasMatcher(path) ? pathKey(path) : path.path} ${targetOf(path)}` : [],
+    )
     const more = own.length > PATHS_SHOWN ? `${own.length - PATHS_SHOWN} more paths` : ''
     return [targetOf(site), ...own.slice(0, PATHS_SHOWN), more].filter(Boolean).join(', ')
   },
@@ -51,6 +60,8 @@ export const SITE: RuleKind<Site> = {
 
 export function newIn13(site: SiteSpec): string | null {
   for (const [, location] of locationsOf(site)) {
+    if (hasMatcher(location)) return 'a path by suffix or pattern'
+    if (targetsOf(location).length > 1) return 'a directory together with servers'
     for (const { path, option, value } of fieldsSetIn(location)) {
       if (option.since === '1.3') return `the setting ${path}`
       if ('type' in option && option.sinceOf?.(value) === '1.3') return `this value of ${path}`
@@ -59,8 +70,10 @@ export function newIn13(site: SiteSpec): string | null {
   return null
 }
 
-function targetOf({ pool, redirect, directory }: SiteLocation): string {
-  if (pool !== undefined) return `to pool ${pool}`
+function targetOf({ pool, redirect, directory, respond, rewrite }: SiteLocation): string {
+  if (pool !== undefined) return `${directory ? `from ${directory} or ` : ''}to pool ${pool}`
+  if (respond !== undefined) return `responds with ${respond.status}`
+  if (rewrite !== undefined) return `is rewritten to ${rewrite}`
   if (redirect !== undefined) return `redirects to ${redirect}`
   return directory === undefined ? '' : `from ${directory}`
 }

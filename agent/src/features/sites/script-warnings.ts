@@ -38,7 +38,9 @@ export async function indexWarnings(site: Site | null): Promise<string[]> {
 }
 
 function directoriesOf(site: Site | null): ResolvedLocation[] {
-  return resolveLocations(site ?? {}).filter(({ directory }) => directory !== undefined)
+  return resolveLocations(site ?? {}).filter(
+    ({ directory, pool }) => directory !== undefined && pool === undefined,
+  )
 }
 
 function exists(file: string): Promise<boolean> {

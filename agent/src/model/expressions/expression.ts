@@ -1,6 +1,6 @@
 /**
  * Regular expressions of rules. nginx runs them with PCRE or with QuickJS, and neither can be stopped in a match. So it gets
- * each one written anew (expressions/portable.ts), with a bound for its work (expressions/cost.ts). Where that bound is too
+ * each one written anew (portable.ts), with a bound for its work (cost.ts). Where that bound is too
  * high for a request, the slower model/rules/bounded-match.inner.ts runs in their place.
  */
 import type { ExpressionProgram } from '../njs-types.ts'
@@ -49,11 +49,7 @@ function compile(given: string, ignoreCase: boolean): ExpressionProgram {
   const tree = parseExpression(given)
   const { source, places } = portable(tree)
   // If `.*…` matches within a line, it also matches from the line's beginning.
-  const starts = beginsWith(tree, isStart)
-    ? 'text'
-    : beginsWith(tree, isAnyText)
-      ? 'line'
-      : 'anywhere'
+  const starts = isAnchored(tree) ? 'text' : beginsWith(tree, isAnyText) ? 'line' : 'anywhere'
   const cost = fitsPcre(tree) ? costOf(tree, ignoreCase, starts) : UNBOUNDED
   if (cost === UNBOUNDED && repeatsRepetition(tokensOf(given)))
     throw new Error('repeats a repetition, as (a+)+ does; one request could stall nginx')
@@ -93,6 +89,10 @@ function repeatsRepetition(tokens: readonly string[]): boolean {
 function beginsWith(node: Node | undefined, isIt: (node: Node) => boolean): boolean {
   if (node?.type !== 'group') return node !== undefined && isIt(node)
   return !isLookahead(node) && node.branches.every(([first]) => beginsWith(first, isIt))
+}
+
+export function isAnchored(tree: Node): boolean {
+  return beginsWith(tree, isStart)
 }
 
 function isStart(node: Node): boolean {

@@ -73,6 +73,17 @@ export function portable(tree: Group): { source: string; places: CapturePlace[] 
   return { source: branchesOf(tree, [0], false), places }
 }
 
+/** The same forms with only the expression's own groups, so that `$1` keeps its meaning. Its `$` does not match before a final newline. */
+export function plainSource({ branches }: Group): string {
+  const textOf = (node: Node): string => {
+    if (node.type === 'anchor') return node.text === '$' ? String.raw`(?![\s\S])` : node.text
+    if (node.type === 'characters') return charactersText(node)
+    if (node.type === 'repeat') return textOf(node.body) + node.text.replace(/\b0+(?=\d)/g, '')
+    return `${node.opening === '(' && !isCapture(node) ? '(?:' : node.opening}${plainSource(node)})`
+  }
+  return branches.map(nodes => nodes.map(textOf).join('')).join('|')
+}
+
 export function fitsPcre(tree: Group): boolean {
   return compiledBytes(tree) <= COMPILED_BYTES_MAX
 }

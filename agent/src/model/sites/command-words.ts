@@ -1,7 +1,14 @@
 /** A site as the options of `site set`. Imports neither Node nor zod, so that the page can show the equal command. */
 import { valueAt } from './options/option.ts'
-import { FLAGS, isOffUnlessSet, type ValueField } from './options/table.ts'
-import { locationsOf, pathKey, type SpecLocation } from './parts.ts'
+import { FLAGS, isOffUnlessSet, targetsOf, type ValueField } from './options/table.ts'
+import {
+  barePath,
+  hasMatcher,
+  locationsOf,
+  pathKey,
+  type Selector,
+  type SpecLocation,
+} from './parts.ts'
 import type { SiteSpec } from './site.ts'
 
 const LOCATION_FLAGS = [...FLAGS].filter(([, { top }]) => top.scope !== 'site')
@@ -27,18 +34,49 @@ type Settings = ReadonlyMap<string, ReadonlyMap<string, Setting>>
 export function commandWords(name: string, spec: SiteSpec, before?: SiteSpec | null): string[] {
   const old = settingsOf(before ?? {})
   const all = settingsOf(spec)
-  const gone = (before?.paths ?? []).map(pathKey).filter(key => !hasPath(spec, key))
+  const moved = before && isReordered(before, spec) ? matcherKeys(before) : []
+  const gone = (before?.paths ?? [])
+    .map(pathKey)
+    .filter(key => !hasPath(spec, key) || moved.includes(key))
   const keys = new Set([...all.keys(), ...old.keys()])
+  const locations = new Map(locationsOf(spec).map(([, location]) => [pathKey(location), location]))
+  let isInPath = false
   const words = [...keys].flatMap(key => {
-    const own = changedWords(
+    const location = locations.get(key)
+    const changed = changedWords(
       gone.includes(key) ? limitsIn(old.get(key)) : old.get(key),
       all.get(key),
+      location && targetsOf(location).length > 1 ? targetsOf(location) : [],
     )
-    if (key === '') return [...own, ...gone.flatMap(each => ['--remove-path', each])]
-    const scope = key.startsWith('=') ? ['--exact-path', key.slice(1)] : ['--path', key]
-    return own.length === 0 ? [] : [...scope, ...own]
+    if (key === '') return [...changed, ...gone.flatMap(each => ['--remove-path', each])]
+    if (changed.length === 0) return []
+    const scope = scopeWords(location ?? { path: key }, isInPath)
+    isInPath ||= scope[0] === '--path' || scope[0] === '--exact-path'
+    return [...scope, ...changed]
   })
   return ['site', 'set', name, ...words]
+}
+
+/** @param isInPath whether an earlier word has left the site itself */
+function scopeWords(entry: Selector, isInPath: boolean): string[] {
+  const { exact, suffixes, pattern = '' } = entry
+  const path = barePath(entry)
+  const own = [exact ? '--exact-path' : '--path', path]
+  if (!hasMatcher(entry)) return own
+  const matcher = suffixes ? ['--suffix', ...suffixes] : ['--pattern', pattern]
+  return path === '/' && !isInPath ? matcher : [...own, ...matcher]
+}
+
+/** In the order in which they are tried. */
+export function matcherKeys({ paths = [] }: SiteSpec): string[] {
+  return paths.filter(hasMatcher).map(pathKey)
+}
+
+/** Whether it takes more than removing entries and appending new ones. */
+function isReordered(before: SiteSpec, after: SiteSpec): boolean {
+  const wanted = matcherKeys(after)
+  const kept = matcherKeys(before).filter(key => wanted.includes(key))
+  return kept.some((key, at) => key !== wanted[at])
 }
 
 /** As `commandWords`, for a shell. */
@@ -67,7 +105,7 @@ export function optionLines(fields: object): string[] {
 export function changeLines(before: SiteSpec, after: SiteSpec): string[] {
   const old = settingsOf(before)
   const all = settingsOf(after)
-  return [...new Set([...all.keys(), ...old.keys()])].flatMap(key => {
+  const lines = [...new Set([...all.keys(), ...old.keys()])].flatMap(key => {
     const names = new Set([...(all.get(key)?.keys() ?? []), ...(old.get(key)?.keys() ?? [])])
     return [...names].flatMap(name => {
       const from = old.get(key)?.get(name)
@@ -76,6 +114,8 @@ export function changeLines(before: SiteSpec, after: SiteSpec): string[] {
       return `${key && `${key}: `}${changeText(name, from, to)}`
     })
   })
+  if (!isReordered(before, after)) return lines
+  return [...lines, `order of suffixes and patterns → ${matcherKeys(after).join(', ')}`]
 }
 
 function changeText(name: string, from: Setting | undefined, to: Setting | undefined): string {
@@ -107,11 +147,16 @@ function isSame(one: Setting | undefined, other: Setting | undefined): boolean {
   return JSON.stringify(one?.words) === JSON.stringify(other?.words)
 }
 
+/** @param combined several targets. One that is named alone would replace the other. */
 function changedWords(
   old: ReadonlyMap<string, Setting> = new Map(),
   all: ReadonlyMap<string, Setting> = new Map(),
+  combined: readonly string[] = [],
 ): string[] {
-  const changed = [...all].filter(([name, setting]) => !isSame(old.get(name), setting))
+  const named = combined.some(name => !old.has(name)) ? combined : []
+  const changed = [...all].filter(
+    ([name, setting]) => named.includes(name) || !isSame(old.get(name), setting),
+  )
   const isReset = (name: string): boolean =>
     name === 'limit' && !isSame(old.get(name), all.get(name))
   const unset = [...old.keys()].filter(name => !all.has(name) || isReset(name))

@@ -2,11 +2,12 @@
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { RUNS_RULES } from '../rules/limit-fields.ts'
 import type { FieldError } from './api-types.ts'
+import { locationFor, pathLimitOf, resolveLocations } from './locations.ts'
 import { USERS_MAX } from './options/access.ts'
 import type { Fields, Option } from './options/option.ts'
-import { fieldsSetIn, targetsOf } from './options/table.ts'
+import { canCombine, fieldsSetIn, targetsOf } from './options/table.ts'
 import {
-  locationFor,
+  hasMatcher,
   locationsOf,
   namesOf,
   pathKey,
@@ -14,6 +15,7 @@ import {
   type SpecLocation,
   type SpecPath,
 } from './parts.ts'
+import { entryFaults, patternFaults } from './routing-faults.ts'
 import type { SiteSpec } from './site.ts'
 
 /** nginx must write these itself. */
@@ -24,6 +26,8 @@ type Candidate = readonly [field: string, message: string | false | undefined]
 
 /** For a spec and for a stored site. */
 export function faultsOf(site: SiteSpec, name: string): FieldError[] {
+  const ofPatterns = patternFaults(site)
+  if (ofPatterns.length > 0) return ofPatterns
   const all = [
     ...ofSite(site, name),
     ...locationsOf(site).flatMap(([prefix, location]) =>
@@ -37,6 +41,11 @@ export function faultsOf(site: SiteSpec, name: string): FieldError[] {
     ),
     ...(site.paths ?? []).map(
       (path, at, paths): Candidate => [`paths.${at}.path`, ofPath(site, path, paths.slice(0, at))],
+    ),
+    ...(site.paths ?? []).flatMap((path, at) =>
+      entryFaults(site, path).map(
+        ([field, message]): Candidate => [`paths.${at}.${field}`, message],
+      ),
     ),
   ]
   return all.flatMap(([field, message]) => (message ? { field, message } : []))
@@ -67,7 +76,8 @@ function ofSite(site: SiteSpec, name: string): Candidate[] {
 }
 
 function ofTarget(location: SpecLocation): Candidate[] {
-  const [first, second = ''] = targetsOf(location)
+  const [first = '', ...others] = targetsOf(location)
+  const second = others.find(other => !canCombine(first, other)) ?? ''
   const { check } = location
   const protocol = protocolOf(location) ?? 'http'
   return [
@@ -107,11 +117,18 @@ function ofCircle(site: SiteSpec, name: string, location: SpecLocation): Candida
   const { hostname, port, pathname } = new URL(redirect, base)
   const isOwn = !redirect.includes('//') || (port === '' && namesOf(name, site).includes(hostname))
   const path = parsedOrNull(() => decodeURIComponent(pathname)) ?? pathname
-  const isCircle = isOwn && locationFor(site, path) === location
+  const isCircle = isOwn && leadsTo(site, Buffer.from(path), location)
   return [
     'redirect',
     isCircle && `leads back to itself; a redirect between two names needs two sites`,
   ]
+}
+
+function leadsTo(site: SiteSpec, path: Buffer, location: SpecLocation): boolean {
+  const locations = resolveLocations(site)
+  if (path.length > (pathLimitOf(locations) ?? path.length)) return false
+  const found = locationFor(locations, path)
+  return location === site ? found === locations[0] : found.owner === location
 }
 
 function ofHeaders(location: SpecLocation): Candidate[] {
@@ -137,8 +154,9 @@ function ofUsers({ access = {} }: SpecLocation): Candidate {
 function ofPath(site: SiteSpec, path: SpecPath, earlier: readonly SpecPath[]): string | false {
   const key = pathKey(path)
   if (key === '/') return 'the site itself serves /: leave the path out, or make it exact'
-  if (earlier.some(other => pathKey(other) === key)) return `${path.path} is named twice`
-  if (targetsOf(path).length > 0) return false
+  if (earlier.some(other => pathKey(other) === key))
+    return `${hasMatcher(path) ? key : path.path} is named twice`
+  if (targetsOf(path).length > 0 || hasMatcher(path)) return false
   const outer = site.paths?.find(
     other => targetsOf(other).length > 0 && `${path.path}/`.startsWith(`${pathKey(other)}/`),
   )

@@ -1,7 +1,15 @@
-/** The settings that each part of a site has in the end. */
+/** The settings that each part of a site has in the end, and which part gets a request. */
 import type { Fields } from './options/option.ts'
 import { OPTIONS, targetsOf } from './options/table.ts'
-import { pathKey, pathsAround, type SiteLocation } from './parts.ts'
+import {
+  barePath,
+  covers,
+  hasMatcher,
+  pathsAround,
+  type SiteLocation,
+  type SitePath,
+} from './parts.ts'
+import { matchOf, mayMatchIn, pathLimitFor } from './patterns.ts'
 import { fallbackOf } from './scripts.ts'
 import type { Site } from './site.ts'
 
@@ -11,27 +19,77 @@ export interface ResolvedLocation extends SiteLocation {
   readonly path: string
   /** The beginning of a request's path that `strip`, `keepPath` and `directory` leave out. No final slash. */
   readonly base: string
+  /** The entry of `paths` whose target it has. Undefined: the site's. */
+  readonly owner?: SitePath | undefined
 }
 
 const INHERITED = [...OPTIONS].filter(([, { scope }]) => scope === 'inherited')
 const OF_TARGET = [...OPTIONS].filter(([, { scope, isStored }]) => scope === 'target' && isStored)
 
-/** The site itself, then its paths. */
+/**
+ * The site itself, then its paths, then the entries with suffixes or a pattern in the order in which they are tried. Such an entry
+ * appears once for each path that it may meet, with that path's settings and access.
+ */
 export function resolveLocations(site: Site): [ResolvedLocation, ...ResolvedLocation[]] {
+  const { paths: entries = [] } = site
   const target = targetFieldsOf(site)
   // A path that serves scripts must not reveal a fallback that the site hides.
-  const inheritedTarget = { ...target, fallback: fallbackOf(site) }
-  const resolve = (own: SiteLocation & { readonly path: string }): ResolvedLocation => {
+  const inheritedTarget = { ...target, fallback: fallbackOf(site), base: '' }
+  const resolve = (
+    own: SitePath,
+    outer: Omit<ResolvedLocation, 'path'>,
+    path = barePath(own),
+  ): ResolvedLocation => {
     const hasTarget = targetsOf(own).length > 0
+    const around = pathsAround(entries, hasMatcher(own) ? { path } : own)
+    const levels = [...around, own]
     return {
-      ...(hasTarget ? {} : inheritedTarget),
+      ...(hasTarget ? { owner: own } : outer),
       ...own,
-      ...inheritedFrom([site, ...pathsAround(site.paths ?? [], own), own]),
-      path: own.exact ? own.path : pathKey(own),
-      base: hasTarget || own.strip ? own.path.replace(/\/$/, '') : '',
+      ...inheritedFrom([site, ...levels]),
+      internal: levels.some(({ internal }) => internal) || undefined,
+      path,
+      base: hasTarget || own.strip ? own.path.replace(/\/$/, '') : outer.base,
     }
   }
-  return [resolve({ ...target, path: '/' }), ...(site.paths ?? []).map(resolve)]
+  const whole = { ...resolve({ ...target, path: '/' }, inheritedTarget), owner: undefined }
+  const paths = entries.filter(own => !hasMatcher(own)).map(own => resolve(own, inheritedTarget))
+  const variantsOf = (entry: SitePath): ResolvedLocation[] =>
+    prefixesFor(entry, paths).map(path =>
+      resolve(entry, pathsAround(paths, { path }).at(-1) ?? inheritedTarget, path),
+    )
+  return [whole, ...paths, ...entries.filter(hasMatcher).flatMap(variantsOf)]
+}
+
+/** The entry's own, and the paths below it. The longest first. */
+function prefixesFor(entry: SitePath, paths: readonly ResolvedLocation[]): string[] {
+  const below = paths
+    .filter(({ path, exact }) => !exact && covers(entry, path) && mayMatchIn(entry, path))
+    .map(({ path }) => path)
+  return [...new Set([barePath(entry), ...below])].sort((a, b) => b.length - a.length)
+}
+
+/** The exact path, else the first entry whose suffixes or pattern match, else the longest path, else the site. @param path decoded */
+export function locationFor(
+  [whole, ...others]: readonly [ResolvedLocation, ...ResolvedLocation[]],
+  path: Buffer,
+): ResolvedLocation {
+  const covering = others.filter(each => covers(each, String(path)))
+  return (
+    covering.find(({ exact }) => exact) ??
+    covering.find(each => hasMatcher(each) && matchOf(each, path) !== null) ??
+    pathsAround(covering, { path: String(path) }).at(-1) ??
+    whole
+  )
+}
+
+/** The bytes that a request's path may have, so that the patterns stay fast. Null: any. 0: they are too slow for any limit. */
+export function pathLimitOf(locations: readonly ResolvedLocation[]): number | null {
+  const variants = locations.filter(({ pattern }) => pattern !== undefined)
+  if (variants.length === 0) return null
+  const prefixes = [...new Set(variants.map(({ path }) => path))]
+  const tried = prefixes.map(path => variants.filter(each => covers(each, path)))
+  return Math.min(...tried.map(pathLimitFor))
 }
 
 function targetFieldsOf(site: Fields): SiteLocation {

@@ -34,25 +34,41 @@ export function protocolOf({
   return protocol ?? [...to, ...backup].map(schemeOf).find(Boolean)
 }
 
-/** As the command line names a path: `/api`, or `=/api` if it is exact. Empty for the site itself. */
-export function pathKey({ path = '', exact }: Pick<SiteLocation, 'path' | 'exact'>): string {
-  return exact ? `=${path}` : path.replace(/(.)\/$/, '$1')
+/** Undefined: all are allowed. */
+export function methodsOf({ methods }: SiteLocation): string[] | undefined {
+  return methods && [...new Set(methods.flatMap(each => (each === 'GET' ? [each, 'HEAD'] : each)))]
 }
 
-/** The exact path, else the longest that covers this one, else the site itself. @param path decoded */
-export function locationFor(site: SiteSpec, path: string): SpecLocation {
-  const covering = (site.paths ?? []).filter(each =>
-    each.exact ? each.path === path : `${path}/`.startsWith(`${pathKey(each)}/`),
-  )
-  return covering.sort((a, b) => pathKey(b).length - pathKey(a).length)[0] ?? site
+/** The fields that say which requests an entry of `paths` gets. */
+export type Selector = Pick<SiteLocation, 'path' | 'exact' | 'suffixes' | 'pattern'>
+
+export function hasMatcher({ suffixes, pattern }: Selector): boolean {
+  return (suffixes ?? pattern) !== undefined
+}
+
+/** A final slash counts only in an exact path. Empty for the site itself. */
+export function barePath({ path = '', exact }: Selector): string {
+  return exact ? path : path.replace(/(.)\/$/, '$1')
+}
+
+/** As the command line names an entry: `/api`, `=/api` if it is exact, `*.js,*.css`, `~^/v\d+ in /api`. Empty for the site itself. */
+export function pathKey(entry: Selector): string {
+  const { exact, suffixes, pattern } = entry
+  const path = barePath(entry)
+  if (!hasMatcher(entry)) return exact ? `=${path}` : path
+  const matcher = suffixes?.map(suffix => `*${suffix}`).join(',') ?? `~${pattern}`
+  return path === '/' ? matcher : `${matcher} in ${path}`
+}
+
+/** Whether a path is the entry's or lies below it, whatever its suffixes or pattern say. */
+export function covers({ path: own = '', exact }: Selector, path: string): boolean {
+  return exact ? own === path : `${path}/`.startsWith(own.replace(/\/?$/, '/'))
 }
 
 /** The other paths that cover this one, the longest last. */
-export function pathsAround<T extends Pick<SiteLocation, 'path' | 'exact'>>(
-  paths: readonly T[],
-  own: Pick<SiteLocation, 'path' | 'exact'>,
-): T[] {
+export function pathsAround<T extends Selector>(paths: readonly T[], own: Selector): T[] {
   return paths
-    .filter(each => each !== own && !each.exact && `${own.path}/`.startsWith(`${pathKey(each)}/`))
+    .filter(each => each !== own && !each.exact && !hasMatcher(each))
+    .filter(each => covers(each, own.path ?? ''))
     .sort((a, b) => pathKey(a).length - pathKey(b).length)
 }

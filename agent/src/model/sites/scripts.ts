@@ -1,5 +1,10 @@
 /** Which file names are the source of server-side scripts. nginx and `explain` use the same regular expression. */
-import type { SiteLocation } from './parts.ts'
+
+/** Of a site or a path. The table of options imports this file, so it cannot use the types that derive from that table. */
+interface Settings {
+  readonly serveScripts?: boolean | undefined
+  readonly fallback?: string | undefined
+}
 
 /** Also with any further suffix, as in `config.php.bak`, `config.php~` and `config.php-dist`. */
 const SERVER_PAGES = String.raw`php\w{0,16}|phtml?|pht|phar|inc|aspx?|as[acmh]x|(?:cs|vb)html|jsp[xf]?|cf[mc]|erb|f?cgi|wsgi|psgi`
@@ -19,15 +24,22 @@ export const SCRIPT_PATH = [
   String.raw`\.(?:${PROGRAMS})${BACKUP}$`,
 ].join('|')
 
+/** A name that begins with a dot. */
+export const HIDDEN_NAME = String.raw`/\.(?!well-known/)`
+
 const SCRIPT = new RegExp(SCRIPT_PATH, 'i')
 
+export function isHiddenName(path: string): boolean {
+  return new RegExp(HIDDEN_NAME).test(path)
+}
+
 /** Whether a directory with this setting treats a file with this path as missing. */
-export function isHiddenScript(path: string, { serveScripts }: SiteLocation): boolean {
+export function isHiddenScript(path: string, { serveScripts }: Settings): boolean {
   return !serveScripts && SCRIPT.test(path)
 }
 
 /** A fallback that is a script is not used: every unknown path would show its source. */
-export function fallbackOf(location: SiteLocation): string | undefined {
+export function fallbackOf(location: Settings): string | undefined {
   const { fallback } = location
   return fallback !== undefined && isHiddenScript(fallback, location) ? undefined : fallback
 }

@@ -73,8 +73,25 @@ function pathShape<In extends Form>(form: In): ShapeOf<SiteOptions, In, { scope:
 }
 
 const PATH_FIELDS = {
-  path: PATH.describe('/api covers /api and /api/…. The longest wins.'),
+  path: PATH.default('/').describe(
+    '/api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply.',
+  ),
   exact: z.boolean().optional().describe('Only this very path.'),
+  suffixes: z
+    .array(
+      z.string().regex(/^\.[\w.~-]{1,15}$/, 'must be a dot and 1 to 15 characters, such as .js'),
+    )
+    .min(1)
+    .max(32)
+    .optional()
+    .describe('Only paths that end with one of these. The first entry that matches wins.'),
+  pattern: z
+    .string()
+    .regex(/^[!-~]{1,300}$/, 'must be 1 to 300 ASCII characters; write \\s for a space')
+    .optional()
+    .describe(
+      'Only paths in which this regular expression matches. The first entry that matches wins.',
+    ),
 }
 
 export const siteSchema = z.strictObject({

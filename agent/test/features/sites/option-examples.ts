@@ -1,11 +1,6 @@
 /** Small sites that are built from the `example` of each option in the table. */
 import type { Fields } from '../../../src/model/sites/options/option.ts'
-import {
-  TARGETS,
-  targetsOf,
-  VALUE_FIELDS,
-  type ValueField,
-} from '../../../src/model/sites/options/table.ts'
+import { targetsOf, VALUE_FIELDS, type ValueField } from '../../../src/model/sites/options/table.ts'
 import type { SiteSpec } from '../../../src/model/sites/site.ts'
 import { withValue } from '../../../ui/forms/fields.ts'
 
@@ -21,7 +16,7 @@ const SERVERS = { to: ['10.0.3.8:80', '10.0.3.9:80'] }
 
 export function examplesOf(field: ValueField): Example[] {
   const { path, option, top } = field
-  if (TARGETS.includes(path)) return examplesOfTarget(field)
+  if (option.target !== undefined) return examplesOfTarget(field)
   const without = surroundingsOf(field)
   const own = withValue(without, path, option.example)
   const ofSite: Example = { level: 'site', spec: own, without }
@@ -35,13 +30,12 @@ function onPath(fields: Fields): Fields {
 }
 
 /** The site is compared with one that has no target, which is how a renderer treats a target that it does not know. */
-function examplesOfTarget({ path, option }: ValueField): Example[] {
-  const own = { ...option.exampleWith, [path]: option.example }
+function examplesOfTarget({ path, option, top }: ValueField): Example[] {
+  const own = withValue(option.exampleWith ?? {}, path, option.example)
   const onlyPaths: Fields = { paths: [{ path: '/app', ...SERVERS }] }
-  return [
-    { level: 'site', spec: { ...onlyPaths, ...own }, without: onlyPaths },
-    { level: 'path', spec: onPath(own), without: onPath(SERVERS) },
-  ]
+  const ofSite: Example = { level: 'site', spec: { ...onlyPaths, ...own }, without: onlyPaths }
+  const ofPath: Example = { level: 'path', spec: onPath(own), without: onPath(SERVERS) }
+  return top.scope === 'path' ? [ofPath] : [ofSite, ofPath]
 }
 
 /** What the option needs beside it: a target, the required fields of its object, and its `exampleWith`. */

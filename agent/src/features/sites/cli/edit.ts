@@ -5,19 +5,21 @@ import { meantBy } from '../../../lib/nearest.ts'
 import { readRate } from '../../../model/sites/options/limits.ts'
 import { type Scope, valueAt } from '../../../model/sites/options/option.ts'
 import {
+  canCombine,
   FLAGS,
   isOffUnlessSet,
   OPTIONS,
   TARGETS,
   targetsOf,
+  topNameOf,
   type ValueField,
 } from '../../../model/sites/options/table.ts'
-import { pathKey, schemeOf } from '../../../model/sites/parts.ts'
+import { hasMatcher, pathKey, schemeOf } from '../../../model/sites/parts.ts'
 import { PATH, type SiteSpec } from '../../../model/sites/site.ts'
 import type { Step } from './options.ts'
 
 type Fields = Record<string, unknown>
-type Path = Fields & { path: string; exact?: boolean }
+type Path = Fields & { path: string; exact?: boolean; suffixes?: string[]; pattern?: string }
 type Limit = Fields & { path?: string }
 type Draft = Fields & { paths?: Path[]; limits?: Limit[] }
 
@@ -29,6 +31,7 @@ const WHOLE_FIELDS: ReadonlyMap<string, string> = new Map([
     'fields' in option ? [[name.replace(/[A-Z]/g, '-$&').toLowerCase(), name] as const] : [],
   ),
 ])
+const SELECTORS = ['path', 'exact', 'suffixes', 'pattern']
 const SYNONYMS = new Map(
   Object.entries({
     for: 'until',
@@ -51,8 +54,18 @@ export function editSpec(
   steps: readonly Step[],
 ): object {
   const edit = new Edit(structuredClone(before) as Draft)
-  for (const [name, value] of steps) edit.apply(name, value)
+  for (const [name, value] of withJoinedSuffixes(steps)) edit.apply(name, value)
   return { ...edit.finish(), ...(aliases.length > 0 && { aliases }) }
+}
+
+/** The values of `--suffix` start one entry. */
+function withJoinedSuffixes(steps: readonly Step[]): Step[] {
+  const joined: Step[] = []
+  for (const [name, value] of steps) {
+    const earlier = name === 'suffix' && joined.at(-1)?.[0] === name ? joined.pop() : undefined
+    joined.push([name, earlier ? `${earlier[1]},${value}` : value])
+  }
+  return joined
 }
 
 class Edit {
@@ -63,6 +76,8 @@ class Edit {
   readonly #given = new Map<string, number>()
   /** locations whose target was unset */
   readonly #emptied = new Set<Fields>()
+  /** locations as they were before this command gave them a target */
+  readonly #former = new Map<Fields, Fields>()
 
   constructor(site: Draft) {
     this.#site = site
@@ -72,6 +87,8 @@ class Edit {
     const special: Readonly<Record<string, () => void>> = {
       path: () => this.#enter(value, false),
       'exact-path': () => this.#enter(value, true),
+      suffix: () => this.#enterMatcher({ suffixes: value.match(/[^\s,*]+/g) ?? [value] }),
+      pattern: () => this.#enterMatcher({ pattern: value }),
       'remove-path': () => this.#removePath(value),
       unset: () => this.#unset(value),
       public: () => put(this.#location(), 'access', this.#scope ? {} : undefined),
@@ -97,7 +114,7 @@ class Edit {
     }
     // `--path /login --limit 5/m` needs no path of its own.
     const paths = site.paths?.filter(path =>
-      Object.keys(path).some(key => key !== 'path' && key !== 'exact'),
+      Object.keys(path).some(key => !SELECTORS.includes(key)),
     )
     put(site, 'paths', paths?.length ? paths : undefined)
     put(site, 'limits', site.limits?.length ? site.limits : undefined)
@@ -134,6 +151,18 @@ class Edit {
   #enter(text: string, exact: boolean): void {
     const path = { path: pathOf(text), ...(exact && { exact }) }
     if (!exact) path.path = pathKey(path)
+    this.#select(path)
+  }
+
+  #enterMatcher(matcher: Pick<Path, 'suffixes' | 'pattern'>): void {
+    if (this.#scope?.exact)
+      throw usageError(
+        '--suffix and --pattern apply within the last --path, and not within an --exact-path: put --path / before them',
+      )
+    this.#select({ path: this.#scope?.path ?? '/', ...matcher })
+  }
+
+  #select(path: Path): void {
     const paths = this.#site.paths ?? []
     this.#scope =
       pathKey(path) === '/' ? null : (paths.find(each => pathKey(each) === pathKey(path)) ?? path)
@@ -142,9 +171,7 @@ class Edit {
 
   #removePath(text: string): void {
     const { paths = [] } = this.#site
-    const path = pathOf(text.replace(/^=/, ''))
-    const keys = [...(text.startsWith('=') ? [] : [pathKey({ path })]), `=${path}`]
-    const key = keys.find(each => paths.some(other => pathKey(other) === each))
+    const key = keysNamedBy(text).find(each => paths.some(other => pathKey(other) === each))
     // As with `--unset`, a second run changes nothing.
     this.#site.paths = paths.filter(each => pathKey(each) !== key)
   }
@@ -155,7 +182,7 @@ class Edit {
       throw usageError(`--${name} needs a --path before it`)
     const holder = this.#holderOf(top.scope)
     const isFirst = this.#note(name) === 0
-    if (option.target !== undefined) this.#retarget(path)
+    if (option.target !== undefined) this.#retarget(topNameOf(field))
     if (name === 'to') this.#follow(text)
     const value = valueAfter(name, field, text, { earlier: valueAt(holder, path), isFirst })
     const cleared = value === undefined ? [] : (option.clears?.(value) ?? [])
@@ -168,9 +195,16 @@ class Edit {
     const named = [...FLAGS].flatMap(([name, { path }]) =>
       this.#timesOf(name) > 0 ? path.split('.', 1) : [],
     )
-    for (const [field, targets] of TARGET_FIELDS) {
-      if (!targets.includes(target) && !named.includes(field))
-        put(this.#location(), field, undefined)
+    const location = this.#location()
+    const former = this.#former.get(location) ?? { ...location }
+    this.#former.set(location, former)
+    // A directory and servers stay together if this command names both, or if they were together.
+    const together = targetsOf(former).length > 1 ? targetsOf(former) : []
+    const partners = [...named, ...together].filter(other => canCombine(target, other))
+    for (const [field, targets] of TARGET_FIELDS.filter(([field]) => !named.includes(field))) {
+      const stays = [target, ...partners].some(each => targets.includes(each))
+      if (!stays) put(location, field, undefined)
+      else if (partners.length > 0) put(location, field, location[field] ?? former[field])
     }
   }
 
@@ -212,6 +246,7 @@ class Edit {
       this.#emptied.add(holder)
     }
     put(holder, path, undefined)
+    put(this.#former.get(holder) ?? {}, path, undefined)
   }
 
   #setUser(list: 'users' | 'passwords', line: string): void {
@@ -222,6 +257,10 @@ class Edit {
 
   #limits(): Limit[] {
     const key = pathKey(this.#scope ?? { path: '/' })
+    if (hasMatcher(this.#scope ?? {}))
+      throw usageError(
+        'a limit covers a path and all below it: give it before --suffix or --pattern',
+      )
     if (key.startsWith('='))
       throw usageError('a limit covers a path and all below it: use --path, not --exact-path')
     return (this.#site.limits ?? []).filter(({ path = '/' }) => pathKey({ path }) === key)
@@ -246,6 +285,13 @@ class Edit {
     if (limit === undefined) throw usageError(`--${option} needs a --limit before it`)
     return limit
   }
+}
+
+/** `/api` also names the exact path, if there is no other. */
+function keysNamedBy(text: string): string[] {
+  if (/^[*~]/.test(text)) return [text]
+  const path = pathOf(text.replace(/^=/, ''))
+  return [...(text.startsWith('=') ? [] : [pathKey({ path })]), `=${path}`]
 }
 
 function pathOf(text: string): string {

@@ -14,7 +14,12 @@ const SWITCH = '[on|off]'
 const STRUCTURE: readonly Flag[] = [
   ['--path <path>', 'the options after it concern this path and all below it; / is the site again'],
   ['--exact-path <path>', 'the same for only this very path'],
-  ['--remove-path <path...>', 'remove paths'],
+  [
+    '--suffix <suffix...>',
+    'the options after it concern what ends like this, such as .js, within the last --path',
+  ],
+  ['--pattern <regex>', 'the same for what matches this regular expression'],
+  ['--remove-path <path...>', 'remove paths, also such as "*.js,*.css" or "~REGEX in /api"'],
   [
     '--unset <option...>',
     'back to the default, such as: cache limit aliases header:NAME user:NAME',

@@ -3,7 +3,12 @@ import { posix } from 'node:path'
 import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
 import { template, text, verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
-import { fallbackOf, isHiddenScript, SCRIPT_PATH } from '../../../model/sites/scripts.ts'
+import {
+  fallbackOf,
+  HIDDEN_NAME,
+  isHiddenScript,
+  SCRIPT_PATH,
+} from '../../../model/sites/scripts.ts'
 import { asUrl } from './escapes.ts'
 
 /** An upload must not lead out of the directory. */
@@ -19,27 +24,37 @@ export function directoryDirectives(location: ResolvedLocation, isFolder: boolea
 }
 
 function oneFile(location: ResolvedLocation): Statements {
-  const { directory = '', base, path } = location
+  const { base, path, extensions = [] } = location
   const name = base === '' ? path : path.slice(path.lastIndexOf('/'))
   if (isHiddenScript(name, location)) return [NOT_FOUND]
-  const files = [name.replace(/\/$/, '/index.html'), ...fallbacksOf(location)]
+  const names = name.endsWith('/')
+    ? [`${name}index.html`]
+    : [name, ...extensions.map(extension => `${name}.${extension}`)]
+  const files = [...names, ...fallbacksOf(location)]
+  return [...rootDirectives(location), directive('try_files', ...files.map(text), '=404')]
+}
+
+export function rootDirectives(location: ResolvedLocation): Statements {
+  const { directory = '', precompressed, compress } = location
   return [
     directive('root', text(posix.join(directory, '/'))),
     OWN_LINKS,
-    directive('try_files', ...files.map(text), '=404'),
+    ...when(precompressed, directive('gzip_static', 'on')),
+    ...when(precompressed && compress === false, directive('gzip_vary', 'on')),
   ]
 }
 
 function wholeFolder(location: ResolvedLocation): Statements {
-  const { directory = '', base, serveScripts } = location
+  const { directory = '', base, serveScripts, listing } = location
   const fallbacks = fallbacksOf(location)
   return [
-    ifBlock(['$uri', '~', '/\\.(?!well-known/)'], [NOT_FOUND]),
+    ifBlock(['$uri', '~', verbatim(HIDDEN_NAME)], [NOT_FOUND]),
     // With a final slash, the name matches no file. A folder with that name, or the fallback, still responds.
     ...when(!serveScripts, directive('rewrite', verbatim(`(?i)${SCRIPT_PATH}`), '$uri/', 'last')),
     directive(base === '' ? 'root' : 'alias', text(posix.join(directory, '/'))),
     OWN_LINKS,
-    directive('index', 'index.html', ...fallbacks.map(file => text(base + file))),
+    directive('index', 'index.html', ...(listing ? [] : fallbacks.map(file => text(base + file)))),
+    ...when(listing, directive('autoindex', 'on')),
     ...when(
       fallbacks.length > 0,
       directive('try_files', '$uri', '$uri/', ...fallbacks.map(text), '=404'),

@@ -9,13 +9,18 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { type Value, verbatim } from '../../../compiler/output/values.ts'
-import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
+import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
 import { isGuarded } from './access.ts'
 import { cacheDirectives } from './cache.ts'
 import type { SiteScope } from './context.ts'
+import { needsLookup, otherFiles, tryFile, withoutFile } from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
+import { fixedResponse } from './fixed-response.ts'
+import { regexOf } from './matchers.ts'
 import { hindersStreams, passToPool } from './proxy.ts'
 import { redirectDirectives } from './redirect.ts'
+import { rewriteDirectives } from './rewrites.ts'
 import type { Settings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
 
@@ -41,7 +46,9 @@ class Locations {
   }
 
   /** `/api` covers `/api` and `/api/…`, but not `/apis`. That takes two blocks. */
-  #matchesOf({ path, exact }: ResolvedLocation): LocationMatch[] {
+  #matchesOf(location: ResolvedLocation): LocationMatch[] {
+    const { path, exact } = location
+    if (hasMatcher(location)) return [{ regex: regexOf(location) }]
     if (exact) return [{ exact: path }]
     const isShadowed = this.#scope.locations.some(other => other.exact && other.path === path)
     return [
@@ -50,18 +57,42 @@ class Locations {
     ]
   }
 
-  #content(location: ResolvedLocation, match: LocationMatch): Statements {
-    return [...this.#settings.of(location), ...this.#target(location, match)]
+  #content(own: ResolvedLocation, match: LocationMatch): Statements {
+    // nginx tries no regular expression after an exact block, so the block of `/api` itself may belong to a pattern.
+    const location =
+      'exact' in match ? locationFor(this.#scope.locations, Buffer.from(match.exact)) : own
+    return [
+      ...when(location.internal, directive('internal')),
+      ...this.#settings.of(location),
+      ...methodGuard(location),
+      ...when('exact' in match && match.exact === location.base, ...finalSlashRedirect(location)),
+      ...this.#target(location, match),
+    ]
   }
 
   #target(location: ResolvedLocation, match: LocationMatch): Statements {
-    const { pool, directory, redirect } = location
-    if (pool !== undefined)
-      return [...when('exact' in match, ...finalSlashRedirect(location)), ...this.#pool(location)]
+    const { pool, directory, redirect, respond, rewrite } = location
     if (directory !== undefined && this.#scope.mayServe(directory))
-      return directoryDirectives(location, 'prefix' in match)
+      return this.#directory(location, match)
+    if (pool !== undefined && directory === undefined) return this.#pool(location)
     if (redirect !== undefined) return this.#afterAccess(location, redirectDirectives(location))
-    return this.#afterAccess(location, [directive('return', directory === undefined ? 404 : 503)])
+    if (rewrite !== undefined)
+      return this.#afterAccess(location, rewriteDirectives(location, this.#scope))
+    const status = directory === undefined ? 404 : 503
+    return this.#afterAccess(location, fixedResponse(respond ?? { status }))
+  }
+
+  #directory(location: ResolvedLocation, match: LocationMatch): Statements {
+    const { pool, base, exact } = location
+    const lacksSlash = 'exact' in match && !exact && match.exact === base && pool === undefined
+    if (lacksSlash || !needsLookup(location))
+      return directoryDirectives(location, 'prefix' in match)
+    const missing = this.#addNamed(location, 'missing', [
+      ...this.#settings.of(location, true),
+      ...otherFiles(location),
+      ...(pool === undefined ? withoutFile(location) : this.#pool(location)),
+    ])
+    return tryFile(location, missing)
   }
 
   /** WebSockets and event streams go to a location without the cache and the timeout. */
@@ -69,7 +100,12 @@ class Locations {
     const pass = passToPool(location, this.#scope)
     if (!hindersStreams(location)) return pass
     const plain = this.#settings.of({ ...location, cache: false, timeout: undefined })
-    const stream = this.#addNamed(location, 'stream', [...plain, ...pass])
+    // A backend's own 418 is intercepted too, and must not send the request a second time.
+    const once = when(
+      location.interceptErrors,
+      ifBlock(['$upstream_status', '~', '418$'], [directive('return', 418)]),
+    )
+    const stream = this.#addNamed(location, 'stream', [...plain, ...once, ...pass])
     return [
       directive('error_page', 418, '=', stream),
       ifBlock(['$http_upgrade', '~*', 'websocket'], [directive('return', 418)]),
@@ -92,4 +128,18 @@ class Locations {
     this.#named.set(named, locationBlock({ named }, statements))
     return verbatim(named)
   }
+}
+
+function methodGuard(location: ResolvedLocation): Statements {
+  const methods = methodsOf(location)
+  if (methods === undefined) return []
+  return [
+    ifBlock(
+      ['$request_method', '!~', verbatim(`^(?:${methods.join('|')})$`)],
+      [
+        directive('add_header', 'Allow', verbatim(methods.join(', ')), 'always'),
+        directive('return', 405),
+      ],
+    ),
+  ]
 }

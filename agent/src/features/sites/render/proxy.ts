@@ -40,7 +40,7 @@ export function timeouts(location: SiteLocation): Statements {
   ]
 }
 
-export function passToPool(location: ResolvedLocation, context: SiteContext): Statements {
+export function passToPool(location: ResolvedLocation, context: SiteScope): Statements {
   const { pool = '', protocol = 'http', timeout = IDLE } = location
   const module = moduleOf(location)
   return [

@@ -14,10 +14,12 @@ import type { Site } from '../../../model/sites/site.ts'
 import { accessDirectives } from './access.ts'
 import { serviceLocations } from './access-service.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
+import { errorLocations, serverErrorPages } from './error-pages.ts'
 import { fileTypes } from './file-types.ts'
 import { acceptedHeaders, longNameGuards } from './header-names.ts'
 import { locationBlocks } from './locations.ts'
-import { maintenanceErrorPage, maintenanceLocation } from './maintenance.ts'
+import { maintenanceLocation } from './maintenance.ts'
+import { pathLengthGuard } from './matchers.ts'
 import { proxyDefaults } from './proxy.ts'
 import { Settings } from './settings.ts'
 import { spellingGuards } from './spellings.ts'
@@ -35,13 +37,14 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
     BLANK_LINE,
     directive('absolute_redirect', 'off'),
     ...acceptedHeaders(scope, site.tls !== 'off'),
-    ...maintenanceErrorPage(scope),
+    ...serverErrorPages(scope),
     ...accessDirectives(scope.locations[0].access, undefined, scope),
     ...fileTypes(scope),
     ...proxyDefaults(scope),
     ...settings.ofServer,
     ...locationBlocks(scope, settings),
     ...serviceLocations(scope),
+    ...errorLocations(scope),
     ...maintenanceLocation(scope),
   ]
 }
@@ -57,6 +60,7 @@ function beforeLocations(scope: SiteScope): Statements {
     ...longNameGuards(scope),
     snippet(scope.hasSiteSnippets ? 'acme-site' : 'acme-challenge'),
     ...httpsRedirect(scope),
+    ...pathLengthGuard(scope),
     ...spellingGuards(scope),
   ]
 }

@@ -9,6 +9,7 @@ import { backendTls } from './backend-tls.ts'
 import { requestBuffering } from './buffering.ts'
 import { compression } from './compression.ts'
 import type { SiteScope } from './context.ts'
+import { locationErrorPages } from './error-pages.ts'
 import { moduleOf } from './protocols.ts'
 import { timeouts } from './proxy.ts'
 import { requestHeaders } from './request-headers.ts'
@@ -48,15 +49,18 @@ export class Settings {
     return this.#inherited.flat()
   }
 
-  of(location: ResolvedLocation): Statements {
+  /** @param hasPassed the request has passed the access rules in another location */
+  of(location: ResolvedLocation, hasPassed = false): Statements {
     const outer = this.#scope.locations[0].access
+    const access = hasPassed ? undefined : location.access
     const differing = GROUPS.flatMap((group, at) => {
       const own = this.#render(group, location)
       return isDeepStrictEqual(own, this.#inherited[at]) ? [] : own
     })
     return [
-      ...(location.access === outer ? [] : accessDirectives(location.access, outer, this.#scope)),
-      ...signInErrorPage(location),
+      ...(access === outer ? [] : accessDirectives(access, outer, this.#scope)),
+      ...(hasPassed ? [] : signInErrorPage(location)),
+      ...locationErrorPages(location, this.#scope),
       ...differing,
     ]
   }

@@ -10,7 +10,7 @@
 import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import { type ResolvedLocation, resolveLocations } from '../../../model/sites/locations.ts'
-import { pathsAround } from '../../../model/sites/parts.ts'
+import { hasMatcher, pathsAround, type SitePath } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { isGuarded } from './access.ts'
 import type { SiteScope } from './context.ts'
@@ -30,17 +30,22 @@ interface Spelling {
 
 export function spellingGuards({ site, keepsSlashes }: SiteScope): Statements {
   const refuse = [directive('return', 400)]
-  const hasOwnAccess = site.paths?.some(({ access }) => access)
+  const hasOwnAccess = site.paths?.some(hasOwnProtection)
   // The backends may read //admin as /admin.
   const slashes = when(keepsSlashes && hasOwnAccess, ifBlock(['$uri', '~', '//'], refuse))
   if (!isAtRisk(site)) return slashes
   return [
     ...slashes,
     ifBlock(['$request_uri', '~*', verbatim(ODD_TARGET)], refuse),
-    ...spellingsOf(site).map(({ loose, strict }) =>
-      ifBlock(['$uri', '~', verbatim(`^(?!${strict})(?i)${loose}`)], refuse),
-    ),
+    ...pathSpellingGuards(site),
   ]
+}
+
+/** Those that also apply to a rewritten path. */
+export function pathSpellingGuards(site: Site): Statements {
+  return (isAtRisk(site) ? spellingsOf(site) : []).map(({ loose, strict }) =>
+    ifBlock(['$uri', '~', verbatim(`^(?!${strict})(?i)${loose}`)], [directive('return', 400)]),
+  )
 }
 
 /** Whether those lines refuse a request. @param path as nginx has normalised it */
@@ -51,27 +56,41 @@ export function isOddSpelling(site: Site, target: string, path: string): boolean
 
 function isAtRisk(site: Site): boolean {
   const { paths = [] } = site
-  return paths.some(({ access }) => access) && resolveLocations(site).some(({ pool }) => pool)
+  return paths.some(hasOwnProtection) && resolveLocations(site).some(({ pool }) => pool)
+}
+
+function hasOwnProtection(entry: SitePath): boolean {
+  return entry.access !== undefined || (!hasMatcher(entry) && isClosed(entry))
+}
+
+/** No visitor is to reach the backends by this path. */
+function isClosed({ internal, respond }: Pick<SitePath, 'internal' | 'respond'>): boolean {
+  return internal === true || (respond?.status ?? 0) >= 400
 }
 
 function spellingsOf(site: Site): Spelling[] {
-  const [whole, ...locations] = resolveLocations(site)
+  const [whole, ...all] = resolveLocations(site)
+  const locations = all.filter(location => !hasMatcher(location))
+  // By a suffix or a pattern, also a path without backends of its own may lead to some.
+  const mayProxy = ({ pool, path }: ResolvedLocation) =>
+    pool !== undefined || all.some(each => each.pool && hasMatcher(each) && each.path === path)
   const guarded = locations.filter(
-    ({ pool, access }) => pool !== undefined && access !== whole.access && isGuarded(access),
+    each => mayProxy(each) && each.access !== whole.access && isGuarded(each.access),
   )
+  const closed = locations.filter(isClosed)
   const isCovered = (location: ResolvedLocation) =>
     pathsAround(guarded, location).at(-1)?.access === location.access
-  return guarded
-    .filter(location => !isCovered(location))
-    .map(location => {
+  return [...new Set([...guarded.filter(location => !isCovered(location)), ...closed])].map(
+    location => {
       const loose = looseOf(location)
       const own = strictOf(location)
       const twins = locations.filter(({ path }) => begins(path, loose, 'i') && !begins(path, own))
       return { loose, strict: [own, ...twins.map(strictOf)].join('|') }
-    })
+    },
+  )
 }
 
-function strictOf({ path, exact }: ResolvedLocation): string {
+export function strictOf({ path, exact }: ResolvedLocation): string {
   return `${escapeRegex(path)}${exact ? '$' : '(?:/|$)'}`
 }
 

@@ -12,9 +12,10 @@ import {
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { isWildcard } from '../../../model/host-names.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
-import type { SiteContext } from './context.ts'
+import type { SiteScope } from './context.ts'
 import { asUrl, escapeRegex } from './escapes.ts'
 import { moduleOf } from './protocols.ts'
+import { rewriteCause } from './rewrites.ts'
 
 /** The path to strip, as in a URL. */
 const BASE = 'rn_sb'
@@ -53,14 +54,15 @@ export function finalSlashRedirect(location: ResolvedLocation): Statements {
 }
 
 /** It ends the rewrite directives of its location. */
-export function stripDirectives(location: ResolvedLocation, context: SiteContext): Statements {
+export function stripDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
   if (!isStripped(location)) return []
   const { base, keepRedirects } = location
+  // After a rewrite or a backend's X-Accel-Redirect, the visitor's target is no longer the path, and must not match.
+  const start = template`${rewriteCause(scope)}${asUrl(base)}$upstream_http_x_accel_redirect`
   return [
-    // After a backend's X-Accel-Redirect, the visitor's target is no longer the path, and must not match.
-    ...when(isHttp(location), set(BASE, template`${asUrl(base)}$upstream_http_x_accel_redirect`)),
+    ...when(isHttp(location), set(BASE, start)),
     directive('rewrite', verbatim(`(?s)^${escapeRegex(base)}/?(.*)`), '/$1', 'break'),
-    ...(isHttp(location) && !keepRedirects ? responsesBelow(asUrl(base), context.names) : []),
+    ...(isHttp(location) && !keepRedirects ? responsesBelow(asUrl(base), scope.names) : []),
   ]
 }
 

@@ -1,5 +1,11 @@
+import { isHiddenScript } from '../scripts.ts'
 import { type OptionGroup, option } from './option.ts'
-import { PATH, SWITCH, scalar } from './value-types.ts'
+import { list, PATH, SWITCH, scalar } from './value-types.ts'
+
+const EXTENSION = scalar(
+  ({ z }) => z.string().regex(/^[A-Za-z0-9]{1,16}$/, 'must be letters and digits, such as html'),
+  text => text.replace(/^\./, ''),
+)
 
 export const FILES = {
   title: 'Files',
@@ -12,7 +18,7 @@ export const FILES = {
         LINE.max(500).startsWith('/', 'must be a full path, such as /var/www/shop'),
       ),
       flag: '--directory <path>',
-      help: 'serve the files of this directory, which each gateway must have',
+      help: 'serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests',
       fault: directory => /\/\.\.?(?:\/|$)/.test(directory) && 'must have no . or .. in it',
       admin: directory => `the directory ${directory}`,
       form: {
@@ -29,6 +35,8 @@ export const FILES = {
       targets: ['directory'],
       type: PATH,
       flag: '--fallback <path>',
+      fault: (_, { to, pool }) =>
+        (to ?? pool) !== undefined && 'has no use: the servers get the requests without a file',
       help: 'the file of the directory for paths without one, such as /index.html',
       form: {
         label: 'File for unknown paths',
@@ -54,6 +62,44 @@ export const FILES = {
         ],
         isHalf: true,
       },
+      example: true,
+      exampleWith: { directory: '/var/www/shop' },
+    }),
+    extensions: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: list(EXTENSION, { max: 4, emptyWord: 'none' }),
+      flag: '--extensions <extension...>',
+      help: 'with html, /about finds about.html; "none" ends that for a path',
+      description: 'With html, /about finds about.html.',
+      fault(extensions) {
+        const script = extensions.find(each => isHiddenScript(`.${each}`, {}))
+        return script !== undefined && `${script} is the extension of scripts`
+      },
+      form: { label: 'Extensions to try', placeholder: 'html', isHalf: true },
+      example: ['html'],
+      exampleWith: { directory: '/var/www/shop' },
+    }),
+    listing: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: SWITCH,
+      flag: '--listing [on|off]',
+      help: 'a folder without index.html shows the names of its files',
+      default: 'off',
+      admin: isOn => isOn && 'listing folders',
+      form: { label: 'List folders', isHalf: true },
+      example: true,
+      exampleWith: { directory: '/var/www/shop' },
+    }),
+    precompressed: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: SWITCH,
+      flag: '--precompressed [on|off]',
+      help: 'send app.js.gz for app.js, if it exists and the visitor accepts gzip',
+      default: 'off',
+      form: { label: 'Precompressed files', isHalf: true },
       example: true,
       exampleWith: { directory: '/var/www/shop' },
     }),

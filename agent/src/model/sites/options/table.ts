@@ -17,6 +17,7 @@ import {
 } from './option.ts'
 import { PROXYING } from './proxying.ts'
 import { REDIRECTS } from './redirects.ts'
+import { ROUTING } from './routing.ts'
 import { TLS } from './tls.ts'
 
 /** A new group may stand anywhere. Released options keep their order, because it is that of the stored JSON. */
@@ -25,6 +26,7 @@ const GROUP_LIST = [
   BACKENDS,
   REDIRECTS,
   FILES,
+  ROUTING,
   ACCESS,
   HEADER_OPTIONS,
   PROXYING,
@@ -89,9 +91,22 @@ export const FLAGS: ReadonlyMap<string, ValueField> = new Map(
 )
 
 /** The fields that say where requests go. */
-export const TARGETS: readonly string[] = VALUE_FIELDS.flatMap(({ path, option }) =>
-  option.target === undefined ? [] : path,
+export const TARGETS: readonly string[] = VALUE_FIELDS.flatMap(field =>
+  field.option.target === undefined ? [] : topNameOf(field),
 )
+
+/** The targets that may stand beside `directory`. They get the requests for which it has no file. */
+export const AFTER_FILES: readonly string[] = ['to', 'pool']
+
+export function canCombine(one: string, other: string): boolean {
+  const pair = [one, other]
+  return pair.includes('directory') && pair.some(name => AFTER_FILES.includes(name))
+}
+
+/** `access` for `access.service.url`. */
+export function topNameOf({ path }: Field): string {
+  return path.replace(/\..*/, '')
+}
 
 export function targetsOf(location: Fields): string[] {
   return TARGETS.filter(name => location[name] !== undefined)

@@ -1,0 +1,57 @@
+/** Rewrites, methods, fixed responses and error pages of a site: as features/sites/render/ has nginx do it. */
+import type { Outcome } from '../../model/explain.ts'
+import { pathLimitOf, type ResolvedLocation } from '../../model/sites/locations.ts'
+import { covers, methodsOf, pathKey } from '../../model/sites/parts.ts'
+import { closedPaths, UNSAFE_PATH } from '../../model/sites/rewrites.ts'
+import { refused, served, type Trail } from './world.ts'
+
+const INTERNAL = refused(
+  'no-path',
+  404,
+  'this path is internal: only X-Accel-Redirect, error pages and rewrites that name it reach it',
+)
+
+export function lengthRefusal(
+  locations: readonly ResolvedLocation[],
+  path: Buffer,
+): Outcome | null {
+  const limit = pathLimitOf(locations)
+  if (limit === null || path.length <= limit) return null
+  return refused('bad-request', 414, `the site's patterns allow paths of up to ${limit} bytes`)
+}
+
+export function internalRefusal({ internal }: ResolvedLocation): Outcome | null {
+  return internal ? INTERNAL : null
+}
+
+export function methodRefusal(location: ResolvedLocation, method: string): Outcome | null {
+  const methods = methodsOf(location)
+  if (methods === undefined || methods.includes(method)) return null
+  return refused('bad-request', 405, `only ${methods.join(', ')} are allowed here`)
+}
+
+/** @param path what the rewrite gives */
+export function rewriteRefusal(
+  locations: readonly ResolvedLocation[],
+  rewrite: string,
+  path: Buffer,
+): Outcome | null {
+  if (new RegExp(UNSAFE_PATH).test(path.toString('latin1')))
+    return refused('bad-request', 400, 'the new path has //, a dot segment or a control character')
+  const isClosed = closedPaths(rewrite, locations).some(each => covers(each, String(path)))
+  return lengthRefusal(locations, path) ?? (isClosed ? INTERNAL : null)
+}
+
+/** A success has the kind `directory`, since agents of 1.2.0 know no other for what nginx serves itself. */
+export function fixedOutcome(location: ResolvedLocation, status: number): Outcome {
+  const text = `the site has a fixed response for ${pathKey(location)}`
+  if (status >= 400) return refused('no-path', status, text)
+  return { ...served('directory', `${text}, with the status ${status}`), status }
+}
+
+export function noteErrorPage(location: ResolvedLocation, outcome: Outcome, trail: Trail): void {
+  const { errorPages = {}, respond } = location
+  const page = errorPages[String(outcome.status)]
+  const hasOwnBody = respond?.body !== undefined && respond.status === outcome.status
+  if (page !== undefined && !hasOwnBody) trail.note('path', `the error page is ${page}`)
+}

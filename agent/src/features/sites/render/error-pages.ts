@@ -1,0 +1,98 @@
+/**
+ * A site's error pages. Each status goes to a named location, which chooses the page of the location that had the request. So a
+ * path's page also applies where the server's `error_page` does, as after a pool's last attempt. And it ends the recursion that
+ * pools need, so a page that fails gives nginx's own.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import {
+  directive,
+  ifBlock,
+  location as locationBlock,
+  map,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { text, variable, verbatim } from '../../../compiler/output/values.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import type { SiteScope } from './context.ts'
+import { maintenanceErrorPage } from './maintenance.ts'
+import { moduleOf } from './protocols.ts'
+import { markRewritten } from './rewrites.ts'
+
+type Pages = Readonly<Record<string, string>>
+
+/** The position in `pageSetsOf`. Empty before a location has the request. */
+const PAGE_SET = variable('rn_ep', [map('', 'rn_ep', [])])
+/** pool-choice.conf takes these for another attempt. */
+const RETRIED = ['502', '504']
+
+export function serverErrorPages(scope: SiteScope): Statements {
+  const statuses = statusesOf(scope)
+  if (statuses.length === 0) return maintenanceErrorPage(scope)
+  return [directive('recursive_error_pages', 'on'), ...statuses.map(errorPage)]
+}
+
+/** A location with any `error_page` inherits none. */
+export function locationErrorPages(location: ResolvedLocation, scope: SiteScope): Statements {
+  const { pool, access, errorPages = {}, interceptErrors } = location
+  const sets = pageSetsOf(scope)
+  const position = sets.findIndex(pages => isDeepStrictEqual(pages, errorPages))
+  const statuses = Object.keys(errorPages)
+  const own = statuses.filter(status => pool === undefined || !RETRIED.includes(status))
+  return [
+    ...when(sets.length > 1, directive('set', PAGE_SET, position)),
+    ...(pool !== undefined || access?.service ? own.map(errorPage) : []),
+    ...when(
+      pool !== undefined && interceptErrors && statuses.length > 0,
+      directive(`${moduleOf(location)}_intercept_errors`, 'on'),
+    ),
+  ]
+}
+
+export function errorLocations(scope: SiteScope): Statements {
+  const [ofSite = {}, ...others] = pageSetsOf(scope)
+  return statusesOf(scope).map(status => {
+    const fail = directive('return', Number(status))
+    const maintenance = status === '503' ? maintenanceErrorPage(scope) : []
+    // Without a page, the inherited `error_page` leads here once more, and then nginx sends its own.
+    const sendPage = (page: string | undefined): Statements => [
+      directive('error_page', Number(status), page ? text(page) : verbatim(nameOf(status))),
+      fail,
+    ]
+    return locationBlock({ named: nameOf(status) }, [
+      directive('recursive_error_pages', 'off'),
+      ...markRewritten('error', scope),
+      ...when(
+        maintenance.length > 0,
+        ifBlock(['$raft_rule', '=', 'maintenance'], [...maintenance, fail]),
+      ),
+      ...others.flatMap((pages, at) =>
+        when(
+          pages[status] !== ofSite[status],
+          ifBlock([PAGE_SET, '=', at + 1], sendPage(pages[status])),
+        ),
+      ),
+      ...sendPage(ofSite[status]),
+    ])
+  })
+}
+
+/** The different ones; that of the site itself first. */
+function pageSetsOf({ locations }: SiteScope): Pages[] {
+  const all = locations.map(({ errorPages = {} }) => errorPages)
+  return [...new Map(all.map(pages => [JSON.stringify(pages), pages])).values()]
+}
+
+function statusesOf(scope: SiteScope): string[] {
+  const own = pageSetsOf(scope).flatMap(Object.keys)
+  const all = [...own, ...when(own.length > 0 && scope.site.maintenance?.page, '503')]
+  return [...new Set(all)].sort()
+}
+
+function errorPage(status: string): Statements[number] {
+  return directive('error_page', Number(status), verbatim(nameOf(status)))
+}
+
+function nameOf(status: string): string {
+  return `@error-${status}`
+}

@@ -1,0 +1,26 @@
+/** A response that is part of the configuration, so it needs no file, and responds to every method. */
+import { block, directive, type Statements, set } from '../../../compiler/output/directives.ts'
+import { template, verbatim } from '../../../compiler/output/values.ts'
+
+/** Each must fit into one word, and escaping makes a character up to 8 bytes. */
+const BODY_PART = /.{1,480}/gsu
+
+export interface FixedResponse {
+  readonly status: number
+  /** Without one, an error gets its error page. */
+  readonly body?: string | undefined
+  readonly type?: string | undefined
+}
+
+export function fixedResponse(response: FixedResponse): Statements {
+  const { status, body, type = 'text/plain; charset=utf-8' } = response
+  if (body === undefined) return [directive('return', status)]
+  const parts = body.replaceAll('\0', '').match(BODY_PART) ?? []
+  return [
+    block('types', [], []),
+    directive('default_type', verbatim(type)),
+    set('raft_key', ''),
+    ...parts.map(part => set('raft_key', template`\${raft_key}${part}`)),
+    directive('return', status, '$raft_key'),
+  ]
+}

@@ -1,0 +1,45 @@
+/** Internal rewrites. nginx chooses a location for the new path, but runs none of the server's checks again. */
+import {
+  directive,
+  ifBlock,
+  map,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { closedPaths, UNSAFE_PATH } from '../../../model/sites/rewrites.ts'
+import type { SiteScope } from './context.ts'
+import { pathLengthGuard, regexOf } from './matchers.ts'
+import { pathSpellingGuards, strictOf } from './spellings.ts'
+
+const CAUSE = variable('rn_rw', [map('', 'rn_rw', [])])
+
+/** Not empty once the path is no longer the one that the visitor has sent. */
+export function rewriteCause({ locations }: SiteScope): Value {
+  const mayChange = locations.some(
+    ({ rewrite, errorPages = {} }) => rewrite !== undefined || Object.keys(errorPages).length > 0,
+  )
+  return mayChange ? CAUSE : text('')
+}
+
+export function markRewritten(cause: 'rewrite' | 'error', scope: SiteScope): Statements {
+  return when(rewriteCause(scope) === CAUSE, directive('set', CAUSE, cause))
+}
+
+export function rewriteDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
+  const { rewrite = '', owner = location } = location
+  const notFound = [directive('return', 404)]
+  return [
+    ifBlock([CAUSE, '=', 'rewrite'], notFound),
+    ...markRewritten('rewrite', scope),
+    // The schema allows `$` only before the digit of a capture.
+    directive('rewrite', verbatim(regexOf(owner)), verbatim(rewrite)),
+    ifBlock(['$uri', '~', verbatim(UNSAFE_PATH)], [directive('return', 400)]),
+    ...pathLengthGuard(scope),
+    ...pathSpellingGuards(scope.site),
+    ...closedPaths(rewrite, scope.locations).map(closed =>
+      ifBlock(['$uri', '~', verbatim(`^${strictOf(closed)}`)], notFound),
+    ),
+  ]
+}
