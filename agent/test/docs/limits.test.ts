@@ -261,7 +261,11 @@ const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   ),
 }
 
-const SITE = 'model/sites/site.ts'
+const SCHEMAS = 'model/sites/schemas.ts'
+
+/** The first number after `before` in the declaration of a site's option. */
+const inOption = (file: string, name: string, before: string): number =>
+  numberIn(`model/sites/options/${file}`, `\\b${name}: option\\([^]*?${before}`)
 
 const SITES: Readonly<Record<string, string>> = {
   'labels of one gateway, or of one group': count(constantIn('config/labels.ts', 'LABELS_MAX')),
@@ -271,25 +275,27 @@ const SITES: Readonly<Record<string, string>> = {
   'rules of a staged change that later bans and purges may replace': count(
     constantIn('changes/staging/staged-writer.ts', 'SKIPPED_MAX'),
   ),
-  'names of one site': count(maximumOf(SITE, 'aliases') + 1),
+  'names of one site': count(inOption('tls.ts', 'aliases', 'max: ') + 1),
   "bytes of a header's value or a redirect in nginx's syntax, where `$` takes 8": count(
     constantIn('compiler/output/print.ts', 'WORD_BYTES_MAX'),
   ),
-  'paths of one site': count(constantIn(SITE, 'PATHS_MAX')),
-  'characters of a path': count(numberIn(SITE, 'such as /api, of at most ')),
-  'limits of one site': count(maximumOf(SITE, 'limits')),
-  'paths that stay open during its maintenance': count(maximumOf(SITE, 'except')),
+  'paths of one site': count(constantIn('model/sites/site.ts', 'PATHS_MAX')),
+  'characters of a path': count(numberIn(SCHEMAS, 'such as /api, of at most ')),
+  'limits of one site': count(numberIn('model/sites/options/limits.ts', '\\.max\\(')),
+  'paths that stay open during its maintenance': count(inOption('lifecycle.ts', 'except', 'max: ')),
   'headers of a site or path, in each direction': count(
-    numberIn('model/sites', 'MAX = { headers: '),
+    numberIn('model/sites/options/value-types.ts', 'const HEADERS\\b[^]*?entriesMax: '),
   ),
-  "characters of such a header's name": count(numberIn(SITE, 'header, of at most ')),
-  'characters of its value': count(numberIn(SITE, 'HEADER_NAME,\\s+LINE\\.max\\(')),
+  "characters of such a header's name": count(numberIn(SCHEMAS, 'header, of at most ')),
+  'characters of its value': count(numberIn(SCHEMAS, 'HEADER_VALUE = LINE\\.max\\(')),
   'users, and networks of each address list, of a site or path': count(
-    numberIn('model/sites', 'MAX = {.* users: '),
+    constantIn('model/sites', 'USERS_MAX'),
   ),
-  'characters of a password': count(numberIn(SITE, 'USER, LINE.*max\\(')),
+  'characters of a password': count(inOption('access.ts', 'passwords', '\\.max\\(')),
   'cost of a bcrypt hash': count(constantIn('model/sites', 'BCRYPT_COST_MAX')),
-  'characters of a maintenance page, or of a file of roots': count(maximumOf(SITE, 'page')),
+  'characters of a maintenance page, or of a file of roots': count(
+    numberIn('model/sites/options/value-types.ts', 'const HTML\\b[^]*?\\.max\\('),
+  ),
   'sites in one `GET /v1/sites`': count(constantIn('features/sites', 'PAGE_SITES_MAX')),
 }
 

@@ -1,5 +1,5 @@
 /**
- * Is a change active everywhere? Commands, the leader and the page all get the answer here. Pure.
+ * Is a change active everywhere? Commands, the leader and the page all decide that here. Pure.
  *
  *     a gateway's report ─► progress.ts: its obstacle ─► policies.ts: awaited, tolerated or a failure ─► Verdict
  *
