@@ -63,7 +63,7 @@ interface Common<Value> {
   admin?(value: Value, digest: (text: string) => string): string | false | readonly string[]
 }
 
-interface ValueDeclaration<Value> extends Common<Value> {
+export interface ValueDeclaration<Value> extends Common<Value> {
   readonly type: ValueType<Value>
   /** As commander takes it: `--body-size <size>`, `--allow <network...>` for a list or a map, `--strip [on|off]`. Null: it has none. */
   readonly flag: string | null
@@ -87,14 +87,14 @@ interface ValueDeclaration<Value> extends Common<Value> {
   clears?(value: Value): readonly string[]
 }
 
-interface ObjectDeclaration<Own extends Options> extends Common<Fields> {
+export interface ObjectDeclaration<Own extends Options> extends Common<Fields> {
   readonly fields: Own
   /** False: the form neither shows nor sends its fields. */
   readonly when?: (values: Fields) => boolean
 }
 
 /** The types of `Site` and `SiteSpec` are computed from these. */
-interface Marks<Own, IsStored, IsRequired> {
+export interface Marks<Own, IsStored, IsRequired> {
   /** Required, except for the fields of an object. */
   readonly scope: Own
   /** False: only a spec has it, and `planSite` turns it into something else, such as a pool. */
