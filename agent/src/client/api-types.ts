@@ -548,7 +548,7 @@ type SiteRule = {
   /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
-  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
   readonly serverTls?: SiteRuleServerTls | undefined
   /** Redirect to this URL or path. */
   readonly redirect?: string | undefined
@@ -575,6 +575,14 @@ type SiteRule = {
   readonly errorPages?: Readonly<Record<string, string>> | undefined
   /** The error pages also replace the servers' own responses. Default: off. */
   readonly interceptErrors?: boolean | undefined
+  /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
+  readonly scripts?: ReadonlyArray<string> | undefined
+  /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+  readonly frontController?: string | false | undefined
+  /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
+  readonly phpRoot?: string | undefined
+  /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
+  readonly params?: Readonly<Record<string, string>> | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteRuleAccess | undefined
   /** For responses. They replace the servers'; empty removes. */
@@ -622,7 +630,7 @@ type SiteRule = {
     /** A pool that exists. */
     readonly pool?: string | undefined
     /** Of the servers. Default: http. */
-    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
     readonly serverTls?: SiteRuleServerTls | undefined
     /** Redirect to this URL or path. */
     readonly redirect?: string | undefined
@@ -649,6 +657,14 @@ type SiteRule = {
     readonly errorPages?: Readonly<Record<string, string>> | undefined
     /** The error pages also replace the servers' own responses. Default: off. */
     readonly interceptErrors?: boolean | undefined
+    /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
+    readonly scripts?: ReadonlyArray<string> | undefined
+    /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+    readonly frontController?: string | false | undefined
+    /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
+    readonly phpRoot?: string | undefined
+    /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
+    readonly params?: Readonly<Record<string, string>> | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteRuleAccess | undefined
     /** For responses. They replace the servers'; empty removes. */
@@ -914,7 +930,7 @@ type SiteRuleInput = {
   /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
-  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
   readonly serverTls?: SiteRuleServerTls | undefined
   /** Redirect to this URL or path. */
   readonly redirect?: string | undefined
@@ -941,6 +957,14 @@ type SiteRuleInput = {
   readonly errorPages?: Readonly<Record<string, string>> | undefined
   /** The error pages also replace the servers' own responses. Default: off. */
   readonly interceptErrors?: boolean | undefined
+  /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
+  readonly scripts?: ReadonlyArray<string> | undefined
+  /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+  readonly frontController?: string | false | undefined
+  /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
+  readonly phpRoot?: string | undefined
+  /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
+  readonly params?: Readonly<Record<string, string>> | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteRuleAccess | undefined
   /** For responses. They replace the servers'; empty removes. */
@@ -955,6 +979,8 @@ type SiteRuleInput = {
   readonly connectTimeout?: string | undefined
   /** Compress text with gzip. Default: on. */
   readonly compress?: boolean | undefined
+  /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
+  readonly bufferRequests?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -986,7 +1012,7 @@ type SiteRuleInput = {
     /** A pool that exists. */
     readonly pool?: string | undefined
     /** Of the servers. Default: http. */
-    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
     readonly serverTls?: SiteRuleServerTls | undefined
     /** Redirect to this URL or path. */
     readonly redirect?: string | undefined
@@ -1013,6 +1039,14 @@ type SiteRuleInput = {
     readonly errorPages?: Readonly<Record<string, string>> | undefined
     /** The error pages also replace the servers' own responses. Default: off. */
     readonly interceptErrors?: boolean | undefined
+    /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
+    readonly scripts?: ReadonlyArray<string> | undefined
+    /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+    readonly frontController?: string | false | undefined
+    /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
+    readonly phpRoot?: string | undefined
+    /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
+    readonly params?: Readonly<Record<string, string>> | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteRuleAccess | undefined
     /** For responses. They replace the servers'; empty removes. */
@@ -1027,6 +1061,8 @@ type SiteRuleInput = {
     readonly connectTimeout?: string | undefined
     /** Compress text with gzip. Default: on. */
     readonly compress?: boolean | undefined
+    /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
+    readonly bufferRequests?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -1186,7 +1222,7 @@ type SiteSpecInput = {
   /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
-  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+  readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
   readonly serverTls?: SiteRuleServerTls | undefined
   /** Redirect to this URL or path. */
   readonly redirect?: string | undefined
@@ -1213,6 +1249,14 @@ type SiteSpecInput = {
   readonly errorPages?: Readonly<Record<string, string>> | undefined
   /** The error pages also replace the servers' own responses. Default: off. */
   readonly interceptErrors?: boolean | undefined
+  /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
+  readonly scripts?: ReadonlyArray<string> | undefined
+  /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+  readonly frontController?: string | false | undefined
+  /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
+  readonly phpRoot?: string | undefined
+  /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
+  readonly params?: Readonly<Record<string, string>> | undefined
   /** On a path, {} lets everybody in. */
   readonly access?: SiteSpecInputAccess | undefined
   /** For responses. They replace the servers'; empty removes. */
@@ -1248,6 +1292,8 @@ type SiteSpecInput = {
   readonly balance?: string | undefined
   /** A server that is new or back reaches its weight in this time. */
   readonly slowStart?: string | undefined
+  /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each perhaps with *WEIGHT. */
+  readonly php?: ReadonlyArray<string> | undefined
   readonly paths?: ReadonlyArray<{
     /** /api covers /api and /api/…. The longest wins. With suffixes or a pattern: where they apply. */
     readonly path?: string | undefined
@@ -1270,7 +1316,7 @@ type SiteSpecInput = {
     /** A pool that exists. */
     readonly pool?: string | undefined
     /** Of the servers. Default: http. */
-    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | undefined
+    readonly protocol?: 'http' | 'https' | 'grpc' | 'grpcs' | 'fastcgi' | 'uwsgi' | undefined
     readonly serverTls?: SiteRuleServerTls | undefined
     /** Redirect to this URL or path. */
     readonly redirect?: string | undefined
@@ -1297,6 +1343,14 @@ type SiteSpecInput = {
     readonly errorPages?: Readonly<Record<string, string>> | undefined
     /** The error pages also replace the servers' own responses. Default: off. */
     readonly interceptErrors?: boolean | undefined
+    /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
+    readonly scripts?: ReadonlyArray<string> | undefined
+    /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+    readonly frontController?: string | false | undefined
+    /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
+    readonly phpRoot?: string | undefined
+    /** Further FastCGI or uwsgi parameters; empty removes a standard one. */
+    readonly params?: Readonly<Record<string, string>> | undefined
     /** On a path, {} lets everybody in. */
     readonly access?: SiteSpecInputAccess | undefined
     /** For responses. They replace the servers'; empty removes. */
@@ -1329,6 +1383,8 @@ type SiteSpecInput = {
     readonly balance?: string | undefined
     /** A server that is new or back reaches its weight in this time. */
     readonly slowStart?: string | undefined
+    /** Php-fpm for the directory's scripts: unix:/PATH or HOST:PORT, each perhaps with *WEIGHT. */
+    readonly php?: ReadonlyArray<string> | undefined
   }> | undefined
 }
 

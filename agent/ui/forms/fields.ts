@@ -123,12 +123,12 @@ function linesOf(text: string): string[] {
   return text.split('\n').flatMap(line => line.trim() || [])
 }
 
-/** The values of a name that is given twice are joined, as HTTP joins them. */
-function parsePairs(text: string): Values | undefined {
+/** The values of a name that is given twice are joined, by default as HTTP joins them. */
+function parsePairs(text: string, separator = ', '): Values | undefined {
   const pairs = new Map<string, string>()
   for (const line of linesOf(text)) {
     const [, name = line, value = ''] = /^(.*?)\s*:\s*(.*)$/.exec(line) ?? []
-    pairs.set(name, [pairs.get(name), value].filter(Boolean).join(', '))
+    pairs.set(name, [pairs.get(name), value].filter(Boolean).join(separator))
   }
   return orNothing(Object.fromEntries(pairs))
 }
@@ -153,13 +153,25 @@ export const CODECS = {
     format: (words: string[]) => words.join(' '),
   },
   lines: { parse: text => orNothing(linesOf(text)), format: (lines: string[]) => lines.join('\n') },
-  pairs: { parse: parsePairs, format: (pairs: Values) => pairLines(pairs).join('\n') },
+  pairs: {
+    parse: text => parsePairs(text),
+    format: (pairs: Values) => pairLines(pairs).join('\n'),
+  },
+  /** A value with several lines repeats its name. */
+  texts: {
+    parse: text => parsePairs(text, '\n'),
+    format: (pairs: Values) => pairLines(pairs).join('\n'),
+  },
 } as const satisfies Record<string, Codec>
 
 export type TextInput = keyof typeof CODECS
 
 export function pairLines(pairs: unknown): string[] {
-  return Object.entries(pairs ?? {}).map(([name, value]) => `${name}: ${value}`)
+  return Object.entries(pairs ?? {}).flatMap(([name, value]) =>
+    String(value)
+      .split('\n')
+      .map(line => `${name}: ${line}`),
+  )
 }
 
 /** The options of a command for the fields that have a `flag` and a value. For a list the option is repeated. */

@@ -7,6 +7,7 @@ import {
   topNameOf,
   VALUE_FIELDS,
   type ValueField,
+  withOwnFields,
 } from '../../src/model/sites/options/table.ts'
 import type { FieldSpec, Values } from '../forms/fields.ts'
 
@@ -80,12 +81,15 @@ function inputOf(field: ValueField): Pick<FieldSpec, 'input' | 'options'> {
   return { input, options: [[undefined, 'Default'], ...named] }
 }
 
-function fitsTarget(field: ValueField, { target }: Values): boolean {
+function fitsTarget(field: ValueField, values: Values): boolean {
+  const { target } = values
   const chosen = String(target).split('+')
   const { scope, targets } = field.top
   if (TARGETS.includes(topNameOf(field))) return chosen.includes(topNameOf(field))
   if (scope !== 'target' || targets === undefined) return true
-  return chosen.some(name => targets.includes(fieldOf(name)))
+  return chosen
+    .flatMap(name => withOwnFields(fieldOf(name), values))
+    .some(name => targets.includes(name))
 }
 
 /** @param choice of a target */

@@ -106,13 +106,14 @@ export function siteSections(isNew: boolean): Section[] {
 
 /** An empty `to` and an empty `access` mean something, so each has a field of its own. */
 function withLocals(location: Values): Values {
-  const { to, access, path } = location
+  const { to, php, access, path } = location
   const target = targetsOf(location).join('+') || 'none'
   return {
     ...location,
     ...(JSON.stringify(to) === '[]'
       ? { target: target.replace('to', 'registered'), to: undefined }
       : { target }),
+    ...(JSON.stringify(php) === '[]' && { php: ['none'] }),
     ...(path !== undefined && JSON.stringify(access) === '{}' && { isOpen: true }),
   }
 }

@@ -59,7 +59,7 @@ function withSecrets(fields: Fields, field: string, replace: (secret: string) =>
 /** The open beginning of a text whose rest is a secret, or `HIDDEN` in its place. Null: it has no secret. */
 function beforeSecret(outer: string, name: string, text: string): string | null {
   if (outer === 'users') return ''
-  if (outer === 'headers' || outer === 'requestHeaders')
+  if (outer === 'headers' || outer === 'requestHeaders' || outer === 'params')
     return text !== '' && SECRET_HEADER.test(name) ? '' : null
   if (name === 'url') return text === HIDDEN || /[@?]/.test(text) ? '' : null
   if (outer === 'check' ? name === 'path' : name === 'check')

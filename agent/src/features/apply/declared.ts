@@ -24,7 +24,7 @@ export function declaredOf(section: Section, { id, rule }: Held, stored: Stored)
 }
 
 /** What a reader of a site looks for. */
-const FIRST_FIELDS = ['aliases', 'to', 'backup', 'check', 'pool', 'redirect', 'directory']
+const FIRST_FIELDS = ['aliases', 'to', 'backup', 'check', 'pool', 'redirect', 'directory', 'php']
 
 /** Only the fields that a file may have. */
 export function formOf({ kind, shape }: Section, rule: RuleFields): RuleFields {

@@ -18,12 +18,14 @@ import { GATEWAYS, LIFECYCLE } from '../../model/sites/options/lifecycle.ts'
 import { OPTIONS, TARGETS } from '../../model/sites/options/table.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
 import { pathKey } from '../../model/sites/parts.ts'
+import { directoryBaseOf, runsPhp } from '../../model/sites/php.ts'
 import { isForwarded } from '../../model/sites/ports.ts'
 import { rewrittenPath } from '../../model/sites/rewrites.ts'
 import { fallbackOf, isHiddenName, isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { asUrl, bodySizeOf, isOddSpelling, needsFinalSlash, needsLookup } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
+import { notePhp, type PhpRoute, phpRouteOf, withoutScript } from './php-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import type { Visitor } from './proxy.ts'
 import {
@@ -112,7 +114,9 @@ function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: bool
   if (options.length > 0) trail.note('options', options.join(', '))
   const internal = isRewritten ? null : internalRefusal(location)
   if (internal !== null) return trail.end('path', internal)
-  const outcome = explainLocation(arrival, id, location)
+  const runsScripts = runsPhp(location) && !rootFault(arrival.world, id, location)
+  const php = runsScripts ? phpRouteOf(location, locations, String(path)) : null
+  const outcome = explainLocation(arrival, id, location, php)
   if (outcome !== null) {
     noteErrorPage(location, outcome, trail)
     return outcome
@@ -129,17 +133,23 @@ function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: bool
 }
 
 /** Null: the request gets in, and is rewritten. */
-function explainLocation(arrival: Arrival, id: string, location: ResolvedLocation): Outcome | null {
+function explainLocation(
+  arrival: Arrival,
+  id: string,
+  location: ResolvedLocation,
+  php: PhpRoute | null,
+): Outcome | null {
   const { world, scene, visitor, trail } = arrival
   const { pool, directory, rewrite, access = {} } = location
   const early = beforeAccess(arrival, id, location)
   if (early !== null) return trail.end('path', early)
   const hasPool = pool !== undefined && !(directory && rootFault(world, id, location))
-  const choice = hasPool ? choosePool(scene, pool) : null
+  const choice = hasPool && php?.mayRunScript !== false ? choosePool(scene, pool) : null
   const refusal = checkAccess(access, scene.visit, visitor.address, trail)
   if (refusal !== null || rewrite !== undefined) return refusal
-  if (choice === null) return ownAnswer(arrival, id, location)
-  if (directory !== undefined) noteFile(arrival, location)
+  if (choice === null) return php ? withoutScript(php, trail) : ownAnswer(arrival, id, location)
+  if (php) notePhp(php, trail)
+  else if (directory !== undefined) noteFile(arrival, location)
   if (location.cache) noteCache(arrival, location)
   return explainPool(world, choice, trail)
 }
@@ -166,6 +176,7 @@ function toHttps({ ports }: World, visit: Visit): Outcome {
 
 function targetOf(location: ResolvedLocation): string {
   const { pool, redirect, directory, strip, respond, rewrite } = location
+  if (runsPhp(location)) return `is served from ${directory}, with PHP in the pool ${pool}`
   const files = directory === undefined ? '' : `is served from ${directory}, or else `
   if (pool !== undefined)
     return `${files}goes to the pool ${pool}${strip ? ', without this prefix' : ''}`
@@ -189,9 +200,14 @@ function beforeAccess(
   if (refusal !== null) return refusal
   const isPage = ['GET', 'HEAD'].includes(visit.method) && !headerValue(visit, 'upgrade')
   if (isPage && needsFinalSlash(place) && String(visit.path) === place.base) return withSlash(visit)
-  if (place.directory === undefined || place.pool !== undefined || rootFault(world, id, place))
-    return null
+  if (place.directory === undefined || rootFault(world, id, place)) return null
+  return beforeFiles(place, visit)
+}
+
+function beforeFiles(place: ResolvedLocation, visit: Visit): Outcome | null {
   const path = String(visit.path)
+  if (runsPhp(place) && path === directoryBaseOf(place)) return withSlash(visit)
+  if (place.pool !== undefined) return null
   if (!place.exact && path === place.base) return withSlash(visit)
   if (needsLookup(place)) return null
   if (place.exact) return isHiddenScript(fileOf(place, path), place) ? SCRIPT_SOURCE : null

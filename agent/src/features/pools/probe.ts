@@ -8,6 +8,8 @@ import { codeOf } from '../../os/files.ts'
 import { type HttpRequest, openRequest, RequestFailed } from '../../os/http-request.ts'
 import { type HostPort, parseHostPort } from '../../os/sockets.ts'
 import { hasHostName, serviceOf, socketPathOf } from './addresses.ts'
+import { checkParams } from './cgi-check.ts'
+import { CgiFailure, sendCgi } from './cgi-request.ts'
 import { addressesOf } from './host-names.ts'
 import { type Check, checkSchema, type SiteCheck, type SiteRequest } from './schema.ts'
 
@@ -25,6 +27,8 @@ const SINGLE_MS_MAX = 5_000
 const LOOKUP_MS_MAX = 3_000
 /** Of a response. Not less than a site accepts. */
 const HEADER_BYTES_MAX = 65_536
+
+const USER_AGENT = 'raft-nginx health check'
 
 export const UNCHECKED_SOCKET = 'not checked: each gateway has its own socket'
 
@@ -58,6 +62,7 @@ export async function probe(address: string, check: SiteCheck, name: string): Pr
 }
 
 function causeOf(error: unknown): string {
+  if (error instanceof CgiFailure) return error.message
   const code = codeOf(error) ?? 'request failed'
   return CAUSES[code] ?? code
 }
@@ -115,6 +120,7 @@ interface HttpProbe {
 async function probeHttp(http: HttpProbe, request: SiteRequest | undefined): Promise<ProbeResult> {
   const { check } = http
   if (request === undefined) return resultOf(await sendPlain(http), check)
+  if (request.cgi) return resultOf(await sendAsVisitor(http, request), check)
   const response = await sendAsVisitor(http, request).catch((error: unknown) => {
     if (error instanceof RequestFailed && (error.isLate || !error.wasConnected)) throw error
     return { status: 0, refusal: causeOf(error) }
@@ -148,21 +154,30 @@ function sendPlain(http: HttpProbe): Promise<CheckResponse> {
 }
 
 /** The headers may have secrets, so the server's certificate is verified as nginx does it. */
-async function sendAsVisitor(http: HttpProbe, request: SiteRequest): Promise<CheckResponse> {
-  const { name, ca, verify } = request.serverTls
-  const { path, status } = http.check
+function sendOnce(http: HttpProbe, request: SiteRequest, path: string): Promise<CheckResponse> {
+  const { cgi, serverTls } = request
+  if (cgi) {
+    const params = checkParams(cgi, { 'User-Agent': USER_AGENT, ...request.headers }, path)
+    return sendCgi({ ...http, protocol: cgi.protocol, params, headBytesMax: HEADER_BYTES_MAX })
+  }
+  const { name, ca, verify } = serverTls
   // Node.js sends one byte for each character.
   const headers = Object.entries(request.headers).map(([header, value]) => [
     header,
     Buffer.from(value).toString('latin1'),
   ])
-  const options = {
+  return send(http, {
+    path,
     headers: Object.fromEntries(headers),
     servername: isIP(name) ? '' : name,
     rejectUnauthorized: verify,
     ca,
-  }
-  const response = await send(http, { ...options, path })
+  })
+}
+
+async function sendAsVisitor(http: HttpProbe, request: SiteRequest): Promise<CheckResponse> {
+  const { path, status } = http.check
+  const response = await sendOnce(http, request, path)
   if (status !== undefined || response.status < 300 || response.status >= 400) return response
   const own = urlOf(request, path)
   const target = parsedOrNull(() => new URL(response.location ?? '#none', own).href)
@@ -170,16 +185,16 @@ async function sendAsVisitor(http: HttpProbe, request: SiteRequest): Promise<Che
   const withSlash = path.replace(/\?|$/, '/$&')
   if (target !== urlOf(request, withSlash)) return response
   // Frameworks add a missing slash before they do any work.
-  const next = await send(http, { ...options, path: withSlash })
+  const next = await sendOnce(http, request, withSlash)
   return next.status < 300 || next.status >= 500 ? next : response
 }
 
 /** As the application sees it. */
-function urlOf({ headers }: SiteRequest, path: string): string {
+function urlOf({ headers, cgi }: SiteRequest, path: string): string {
   const byName = new Map(
     Object.entries(headers).map(([name, value]) => [name.toLowerCase(), value]),
   )
-  return `${byName.get('x-forwarded-proto') ?? 'http'}://${byName.get('host')}${path}`
+  return `${byName.get('x-forwarded-proto') ?? 'http'}://${byName.get('host')}${encodeURI(cgi?.base ?? '')}${path}`
 }
 
 async function send(
@@ -190,7 +205,7 @@ async function send(
     ...server,
     ...options,
     tls: Boolean(check.tls),
-    headers: { 'User-Agent': 'raft-nginx health check', ...options.headers },
+    headers: { 'User-Agent': USER_AGENT, ...options.headers },
     maxHeaderSize: HEADER_BYTES_MAX,
     signal,
     timeoutMs: null,

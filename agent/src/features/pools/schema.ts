@@ -44,6 +44,15 @@ const siteRequest = z.strictObject({
     ca: z.string().max(65_536).optional(),
     verify: z.boolean(),
   }),
+  cgi: z
+    .strictObject({
+      protocol: z.enum(['fastcgi', 'uwsgi']),
+      base: LINE.max(200).describe("what precedes the check's path in a visitor's URL"),
+      php: z.strictObject({ root: LINE.max(500), script: LINE.max(1_020) }).optional(),
+      params: z.record(LINE.max(50), z.string().max(1_000)),
+    })
+    .optional()
+    .describe('without it, the request is in HTTP'),
   mayRedirect: z.boolean().describe('a server also passes if it redirects the plain request'),
 })
 

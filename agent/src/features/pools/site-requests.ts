@@ -2,8 +2,10 @@
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
 import { merged } from '../../model/sites/options/headers.ts'
-import { poolsOf } from '../../model/sites/parts.ts'
+import { locationsOf, poolsOf } from '../../model/sites/parts.ts'
+import { usesCgi } from '../../model/sites/php.ts'
 import type { Site } from '../../model/sites/site.ts'
+import { cgiOf } from './cgi-check.ts'
 import { CANARY, HEALTH } from './kinds.ts'
 import type { Check, Pool, SiteCheck, SiteRequest } from './schema.ts'
 
@@ -34,8 +36,12 @@ export class SiteRequests {
     const id = users.length === 1 ? users[0] : users.find(each => each === owner)
     const site = this.#rules.all(SITE).get(id ?? '')
     const location = site && resolveLocations(site).find(each => each.pool === pool)
-    if (id === undefined || !site || !location) return check
-    const request = requestOf({ id, site, location }, check)
+    // Without a site's script and name, only a connection can be checked.
+    const connection = { ...check, path: 'tcp' }
+    if (id === undefined || !site || !location) return this.#usesCgi(pool) ? connection : check
+    const cgi = usesCgi(location) ? cgiOf(location, check.path) : undefined
+    if (cgi === null) return connection
+    const request = { ...requestOf({ id, site, location }, check), ...(cgi && { cgi }) }
     return { ...check, request: { ...request, mayRedirect: this.#passesByRedirect(pool) } }
   }
 
@@ -52,6 +58,11 @@ export class SiteRequests {
           this.#users.set(name, [...(this.#users.get(name) ?? []), id])
     }
     return this.#users.get(pool) ?? []
+  }
+
+  #usesCgi(pool: string): boolean {
+    const sites = this.#sitesOf(pool).map(id => this.#rules.all(SITE).get(id) ?? {})
+    return sites.flatMap(locationsOf).some(([, each]) => each.pool === pool && usesCgi(each))
   }
 
   #stablePoolOf(canary: string): string {
@@ -85,7 +96,7 @@ function requestOf({ id, site, location }: Use, check: Check): Omit<SiteRequest,
     { Host: ownName, 'X-Forwarded-Host': chosenHost ?? ownName },
     { 'X-Real-IP': VISITOR_ADDRESS, 'X-Forwarded-For': VISITOR_ADDRESS },
     { 'X-Forwarded-Proto': site.tls === 'off' ? 'http' : 'https' },
-    strip ? { 'X-Forwarded-Prefix': encodeURI(path) } : {},
+    strip && !usesCgi(location) ? { 'X-Forwarded-Prefix': encodeURI(path) } : {},
     requestHeaders,
     chosenHost === undefined ? {} : { Host: chosenHost },
   )

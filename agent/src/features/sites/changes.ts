@@ -7,6 +7,7 @@ import type { FieldError } from '../../model/sites/api-types.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
 import { OPTIONS } from '../../model/sites/options/table.ts'
 import {
+  backendsOf,
   barePath,
   locationsOf,
   pathKey,
@@ -20,7 +21,7 @@ import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../model/site
 import type { Pool } from '../pools/feature.ts'
 import { poolFor, serverFieldsOf } from './own-pools.ts'
 import { renderingFault } from './render/take-over.ts'
-import { scriptWarnings } from './script-warnings.ts'
+import { protocolWarnings, scriptWarnings } from './script-warnings.ts'
 import { variableWarnings } from './variable-warnings.ts'
 
 /** The stored rules of a kind by id, also those that are off. The kinds site, pool, canary and registered are read. */
@@ -145,6 +146,7 @@ export function planSite(
     warnings: [
       ...left.flatMap(({ pool, user }) => (user ? `the pool ${pool} stays: ${user}` : [])),
       ...scriptWarnings(site),
+      ...protocolWarnings(spec),
       ...variableWarnings(site),
     ],
   }
@@ -163,7 +165,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
       ...(path && { path }),
       access: accessOf(location, before),
     }
-    if (location.to === undefined) return fields
+    if (backendsOf(location) === undefined) return fields
     const id = poolNameOf(name, key)
     const old = storedPool(id, stored)
     const result =
@@ -171,7 +173,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
         ? poolFor(location, { site: name, old, oldTransport: before })
         : [
             {
-              field: 'to',
+              field: location.php ? 'php' : 'to',
               message: `the pool ${id} exists, and is not this site's own: name it as the site's pool, or remove it first`,
             },
           ]

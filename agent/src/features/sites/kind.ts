@@ -70,7 +70,8 @@ export function newIn13(site: SiteSpec): string | null {
   return null
 }
 
-function targetOf({ pool, redirect, directory, respond, rewrite }: SiteLocation): string {
+function targetOf({ pool, protocol, redirect, directory, respond, rewrite }: SiteLocation): string {
+  if (protocol === 'fastcgi') return `PHP in ${directory} by pool ${pool}`
   if (pool !== undefined) return `${directory ? `from ${directory} or ` : ''}to pool ${pool}`
   if (respond !== undefined) return `responds with ${respond.status}`
   if (rewrite !== undefined) return `is rewritten to ${rewrite}`

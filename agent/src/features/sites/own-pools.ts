@@ -7,12 +7,21 @@ import { POOL, type Pool, type PoolServer, parseServerWord } from '../pools/feat
 type Check = NonNullable<Pool['check']>
 type Protocol = NonNullable<SpecLocation['protocol']>
 type Transport = Pick<SpecLocation, 'protocol' | 'serverTls'>
-export type ServerFields = Pick<SpecLocation, 'to' | 'backup' | 'check' | 'balance' | 'slowStart'>
+export type ServerFields = Pick<
+  SpecLocation,
+  'to' | 'php' | 'backup' | 'check' | 'balance' | 'slowStart'
+>
 
 /** Without a check, nobody would learn of a dead server. This one asks nothing of the application. */
 const DEFAULT_CHECK = { path: 'tcp', intervalMs: 5_000, fall: 2, rise: 1 } as const
 const UNITS_MS = { d: 86_400_000, h: 3_600_000, m: 60_000, s: 1_000 } as const
-const URL_WORD = /^(?:(https?|grpcs?):\/\/)?(.*?)\/?(\*\d+)?$/is
+/** A pool takes 80. */
+const DEFAULT_PORTS: Partial<Record<Protocol, string>> = {
+  https: ':443',
+  grpcs: ':443',
+  fastcgi: ':9000',
+}
+const URL_WORD = /^(?:(https?|grpcs?|fastcgi|uwsgi):\/\/)?(.*?)\/?(\*\d+)?$/is
 
 interface Context {
   readonly site: string
@@ -21,12 +30,12 @@ interface Context {
   readonly oldTransport: Transport
 }
 
-/** @param place with `to`. The fields of the errors are those of the place */
+/** @param place with `to` or `php`. The fields of the errors are those of the place */
 export function poolFor(
   place: SpecLocation,
   context: Context,
 ): { readonly pool: Pool; readonly transport: Transport } | FieldError[] {
-  const words = (['to', 'backup'] as const).flatMap(list =>
+  const words = (['to', 'php', 'backup'] as const).flatMap(list =>
     (place[list] ?? []).map((word, at) => ({ word, field: `${list}.${at}`, list })),
   )
   const protocol = protocolOf(place)
@@ -62,7 +71,10 @@ export function poolFor(
 }
 
 /** The fields of a spec that give this pool. */
-export function serverFieldsOf(pool: Pool, { serverTls }: Transport): ServerFields & Transport {
+export function serverFieldsOf(
+  pool: Pool,
+  { protocol, serverTls }: Transport,
+): ServerFields & Transport {
   const wordsOf = (isBackup: boolean): string[] =>
     pool.servers
       .filter(({ backup = false }) => backup === isBackup)
@@ -71,7 +83,9 @@ export function serverFieldsOf(pool: Pool, { serverTls }: Transport): ServerFiel
   const { name, ...rest } = serverTls ?? {}
   const isImplied = name !== undefined && name === commonName(pool.servers)
   return {
-    to: wordsOf(false),
+    ...(protocol === 'fastcgi'
+      ? { php: wordsOf(false), protocol: undefined }
+      : { to: wordsOf(false) }),
     backup: backup.length > 0 ? backup : undefined,
     check: checkWordOf(pool.check),
     balance: pool.balance,
@@ -86,14 +100,15 @@ function readServer(
   protocol: Protocol,
   earlier: readonly PoolServer[],
 ): PoolServer | string {
-  const [, , given = '', weight = ''] = URL_WORD.exec(word.trim()) ?? []
+  const full = protocol === 'fastcgi' ? word.trim().replace(/^\//, 'unix:/') : word.trim()
+  const [, , given = '', weight = ''] = URL_WORD.exec(full) ?? []
   const shown = JSON.stringify(word)
   if ((schemeOf(word) ?? protocol) !== protocol)
     return `${shown} does not use ${protocol}, and all servers of one path need the same protocol`
   if (!given.startsWith('unix:') && /[/?@]/.test(given))
     return `${shown} must be only a server, such as 10.0.0.8:80 or http://app:3000, without a path or a user`
   const host = given.replace(/^:?(?=\d+$)/, 'localhost:').replace(/^localhost(?=:|$)/i, '127.0.0.1')
-  const port = /:[^\]]*$/.test(host) || !protocol.endsWith('s') ? '' : ':443'
+  const port = /:[^\]]*$/.test(host) ? '' : (DEFAULT_PORTS[protocol] ?? '')
   const server = parseServerWord(host + port + weight)
   if (server === null) return `${shown} is not HOST:PORT, such as 10.0.0.8:80`
   if (earlier.some(({ address }) => address === server.address))

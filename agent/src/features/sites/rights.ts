@@ -3,7 +3,8 @@ import { hash } from 'node:crypto'
 import type { Need } from '../../model/rules/kind.ts'
 import type { Fields } from '../../model/sites/options/option.ts'
 import { fieldsSetIn } from '../../model/sites/options/table.ts'
-import { locationsOf, poolsOf } from '../../model/sites/parts.ts'
+import { locationsOf, poolsOf, type SiteLocation } from '../../model/sites/parts.ts'
+import { runsPhp, scriptsOf } from '../../model/sites/php.ts'
 import type { Site } from '../../model/sites/site.ts'
 
 export function needsOf(site: Site): Need[] {
@@ -16,8 +17,18 @@ export function needsOf(site: Site): Need[] {
     ...poolsOf(site).map(
       (pool): Need => ({ what: `the pool ${pool}`, scope: ['pool', pool], ifStored: true }),
     ),
-    ...forAdmins.map(what => ({ what })),
+    ...[...forAdmins, ...locationsOf(site).flatMap(([, each]) => phpNeed(each))].map(what => ({
+      what,
+    })),
   ]
+}
+
+/** One text for all that decides which code runs, so that a token can neither change nor remove a part of it. */
+function phpNeed(location: SiteLocation): string[] {
+  if (!runsPhp(location)) return []
+  const { directory, phpRoot, params } = location
+  const settings = digest(JSON.stringify([scriptsOf(location), phpRoot, params]))
+  return [`running PHP in ${directory} with these scripts and parameters (${settings})`]
 }
 
 /** `HOST:PORT` of the services that decide on access. */

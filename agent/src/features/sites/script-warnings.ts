@@ -1,13 +1,13 @@
-/** Warns of a directory that seems to hold an application: sites run no scripts, and do not serve their source. */
+/** Warns of a directory that seems to hold an application: without PHP it runs no scripts, and does not serve their source. */
 import { access } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
-import { pathKey } from '../../model/sites/parts.ts'
+import { locationsOf, pathKey, protocolOf } from '../../model/sites/parts.ts'
 import { isHiddenScript } from '../../model/sites/scripts.ts'
-import type { Site } from '../../model/sites/site.ts'
+import type { Site, SiteSpec } from '../../model/sites/site.ts'
 
 const REMEDY =
-  'A directory does not run scripts, and does not serve their source. Put the application behind an HTTP server and use --to; to publish the source, use --serve-scripts'
+  'A directory does not run scripts, and does not serve their source. To run PHP, add --php with the address of php-fpm; put other applications behind a server and use --to; to publish the source, use --serve-scripts'
 const INDEX_SCRIPTS = ['index.php', 'index.phtml', 'index.cgi', 'index.jsp']
 /** The directory may be on a share that hangs. */
 const LOOK_MS = 500
@@ -21,6 +21,19 @@ export function scriptWarnings(site: Site | null): string[] {
     return `the fallback ${fallback} is a script, so it is not used. ${REMEDY}`
   })
   return [...new Set(warnings)]
+}
+
+/** For sockets whose names show that they speak no HTTP. */
+export function protocolWarnings(spec: SiteSpec | null): string[] {
+  return locationsOf(spec ?? {})
+    .flatMap(([, location]) =>
+      (protocolOf(location) ?? 'http') === 'http' ? (location.to ?? []) : [],
+    )
+    .filter(backend => /^unix:.*(?:fpm|fcgi|fastcgi)[^/]*$/.test(backend))
+    .map(
+      backend =>
+        `${backend} seems to speak FastCGI, but gets HTTP. For PHP, use --directory with --php in place of --to`,
+    )
 }
 
 /** For directories whose only index file is a script, as far as this host can see them. */

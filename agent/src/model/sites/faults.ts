@@ -15,6 +15,7 @@ import {
   type SpecLocation,
   type SpecPath,
 } from './parts.ts'
+import { phpFaults } from './php-faults.ts'
 import { entryFaults, patternFaults } from './routing-faults.ts'
 import type { SiteSpec } from './site.ts'
 
@@ -48,7 +49,8 @@ export function faultsOf(site: SiteSpec, name: string): FieldError[] {
       ),
     ),
   ]
-  return all.flatMap(([field, message]) => (message ? { field, message } : []))
+  const own = all.flatMap(([field, message]) => (message ? { field, message } : []))
+  return [...own, ...phpFaults(site)]
 }
 
 export function errorText(errors: readonly FieldError[]): string {

@@ -22,16 +22,25 @@ export function poolsOf(site: Site): string[] {
 
 /** What a server that is given as a URL says of its protocol. */
 export function schemeOf(server: string): SpecLocation['protocol'] {
-  return /^(https?|grpcs?):\/\//i.exec(server)?.[1]?.toLowerCase() as SpecLocation['protocol']
+  return /^(https?|grpcs?|fastcgi|uwsgi):\/\//i
+    .exec(server)?.[1]
+    ?.toLowerCase() as SpecLocation['protocol']
 }
 
 /** The one that is named, or else that of the servers' URLs. */
 export function protocolOf({
   protocol,
+  php,
   to = [],
   backup = [],
 }: SpecLocation): SpecLocation['protocol'] {
+  if (php !== undefined) return 'fastcgi'
   return protocol ?? [...to, ...backup].map(schemeOf).find(Boolean)
+}
+
+/** The backends of the location's own pool. Undefined: it has none. */
+export function backendsOf({ to, php }: SpecLocation): string[] | undefined {
+  return to ?? php
 }
 
 /** Undefined: all are allowed. */

@@ -137,7 +137,7 @@ t.test('the declarations fit together', async t => {
     if (targets === undefined) continue
     t.ok(scope === 'target' || scope === 'path', `${path} has targets`)
     t.strictSame(
-      targets.filter(name => !TARGETS.includes(name)),
+      targets.filter(name => !TARGETS.includes(name) && name !== 'php'),
       [],
       `${path}: its targets exist`,
     )

@@ -13,6 +13,7 @@ import {
   targetsOf,
   topNameOf,
   type ValueField,
+  withOwnFields,
 } from '../../../model/sites/options/table.ts'
 import { hasMatcher, pathKey, schemeOf } from '../../../model/sites/parts.ts'
 import { PATH, type SiteSpec } from '../../../model/sites/site.ts'
@@ -108,9 +109,9 @@ class Edit {
   finish(): Draft {
     const site = this.#site
     for (const location of this.#emptied) {
-      if (targetsOf(location).length > 0) continue
-      for (const [field] of TARGET_FIELDS.filter(([, targets]) => targets.length > 1))
-        put(location, field, undefined)
+      const isOrphan = ([, targets]: (typeof TARGET_FIELDS)[number]): boolean =>
+        targets.every(each => location[each] === undefined)
+      for (const [field] of TARGET_FIELDS.filter(isOrphan)) put(location, field, undefined)
     }
     // `--path /login --limit 5/m` needs no path of its own.
     const paths = site.paths?.filter(path =>
@@ -202,7 +203,9 @@ class Edit {
     const together = targetsOf(former).length > 1 ? targetsOf(former) : []
     const partners = [...named, ...together].filter(other => canCombine(target, other))
     for (const [field, targets] of TARGET_FIELDS.filter(([field]) => !named.includes(field))) {
-      const stays = [target, ...partners].some(each => targets.includes(each))
+      const stays = [...withOwnFields(target, location), ...partners].some(each =>
+        targets.includes(each),
+      )
       if (!stays) put(location, field, undefined)
       else if (partners.length > 0) put(location, field, location[field] ?? former[field])
     }
@@ -239,7 +242,7 @@ class Edit {
       put(holder, field.path, entriesWithout(valueAt(holder, field.path), field, key))
       return
     }
-    if (TARGETS.includes(path) && holder[path] !== undefined) {
+    if (holder[path] !== undefined && TARGET_FIELDS.some(([, targets]) => targets.includes(path))) {
       // What several targets share stays if this command gives another.
       const own = TARGET_FIELDS.filter(([, targets]) => targets.every(each => each === path))
       for (const [each] of own) put(holder, each, undefined)

@@ -192,8 +192,8 @@ function headOf(context: Context, { name, result, changes }: SiteChanged): strin
 
 function losesServers(before: SiteSpec, after: SiteSpec): boolean {
   const serversOf = (spec: SiteSpec): string[] =>
-    locationsOf(spec).flatMap(([, { to = [], backup = [] }]) =>
-      [...to, ...backup].map(word => word.replace(/\*\d+$/, '')),
+    locationsOf(spec).flatMap(([, { to = [], php = [], backup = [] }]) =>
+      [...to, ...php, ...backup].map(word => word.replace(/\*\d+$/, '')),
     )
   const kept = serversOf(after)
   return serversOf(before).some(server => !kept.includes(server))

@@ -33,6 +33,7 @@ import {
 } from '../../../model/sites/credentials.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import type { SiteContext } from './context.ts'
+import { type Module, moduleOf } from './protocols.ts'
 import { hindersStreams } from './proxy.ts'
 import { identityVariable } from './request-headers.ts'
 
@@ -76,19 +77,36 @@ export function usesCache(location: SiteLocation): boolean {
   return hindersStreams(location) && Boolean(location.cache)
 }
 
-/** For the http level. */
-export function cachePath(directory: string, zone: string, sizeMb: number): Directive {
+/** The modules whose cache these locations use. */
+export function cachingModules(locations: readonly SiteLocation[]): Module[] {
+  return [...new Set(locations.filter(usesCache).map(moduleOf))]
+}
+
+/** For the http level. nginx's modules cannot share a cache, so they share its size. */
+export function cachePaths(
+  modules: readonly Module[],
+  directory: string,
+  zone: string,
+  sizeMb: number,
+): Directive[] {
   const keysMb = Math.min(256, Math.ceil(sizeMb / 100))
-  return directive(
-    'proxy_cache_path',
-    verbatim(directory),
-    'levels=1:2',
-    verbatim(`keys_zone=${zone}:${keysMb}m`),
-    verbatim(`max_size=${sizeMb}m`),
-    'min_free=256m',
-    'inactive=1d',
-    'use_temp_path=off',
+  const used = [...new Set(modules)].sort()
+  return used.map(module =>
+    directive(
+      `${module}_cache_path`,
+      verbatim(nameFor(module, directory)),
+      'levels=1:2',
+      verbatim(`keys_zone=${nameFor(module, zone)}:${keysMb}m`),
+      verbatim(`max_size=${Math.ceil(sizeMb / used.length)}m`),
+      'min_free=256m',
+      'inactive=1d',
+      'use_temp_path=off',
+    ),
   )
+}
+
+function nameFor(module: Module, name: string): string {
+  return module === 'proxy' ? name : `${name}-${module}`
 }
 
 export function cacheDirectives(
@@ -97,6 +115,8 @@ export function cacheDirectives(
 ): Statements {
   if (!usesCache(location)) return []
   const { access, cacheShared } = location
+  const module = moduleOf(location)
+  const zone = nameFor(module, cacheZone)
   const time = defaultCacheTime(location)
   const credentials = hasUnnamedVisitors(location)
     ? '1'
@@ -108,17 +128,19 @@ export function cacheDirectives(
   // The backends may build links from the port in `Host`, which `$host` does not have, or from the host that a trusted proxy has named.
   const told = hasSiteSnippets ? template` $rn_fa` : ''
   const url = template`$raft_scheme://$host$request_uri $http_host${told}`
-  const key = template`${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}`
+  // Only proxy_pass turns HEAD into GET. The others would store its empty body for both.
+  const method = module === 'proxy' ? '' : template` $request_method`
+  const key = template`${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
   const never = when(!cacheShared, variable('http_authorization'))
   return [
     set(CREDENTIALS, verbatim(credentials)),
-    directive('proxy_buffering', 'on'),
-    ...(cacheShared ? [directive('proxy_cache', verbatim(cacheZone))] : zoneByRequest(cacheZone)),
-    directive('proxy_cache_key', key),
-    ...(time === null ? [] : [directive('proxy_cache_valid', verbatim(time))]),
-    ...overrides(inherited, time !== null),
-    ...ageDirectives(inherited),
-    directive('proxy_no_cache', ...never, NOT_STORED, '$raft_cache_tags'),
+    directive(`${module}_buffering`, 'on'),
+    ...(cacheShared ? [directive(`${module}_cache`, verbatim(zone))] : zoneByRequest(module, zone)),
+    directive(`${module}_cache_key`, key),
+    ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
+    ...overrides(module, inherited, time !== null),
+    ...ageDirectives(module, inherited),
+    directive(`${module}_no_cache`, ...never, NOT_STORED, '$raft_cache_tags'),
   ]
 }
 
@@ -128,11 +150,11 @@ export function cacheStatus({ cacheShared }: SiteLocation): Value {
 }
 
 /** To fill its cache, nginx turns HEAD into GET, and removes conditions and ranges. Where they matter, it must not try. */
-function zoneByRequest(zone: string): Statements {
+function zoneByRequest(module: Module, zone: string): Statements {
   return [
     set(OWN_ZONE, verbatim(zone)),
-    directive('proxy_cache', ZONE),
-    directive('proxy_cache_max_range_offset', 0),
+    directive(`${module}_cache`, ZONE),
+    directive(`${module}_cache_max_range_offset`, 0),
   ]
 }
 
@@ -140,31 +162,44 @@ function zoneByRequest(zone: string): Statements {
  * nginx sends no Age, so clients learn the age of a response from the backend's Date (RFC 9111, 4.2.3). After a 304, nginx would
  * keep the old headers, with that Date.
  */
-function ageDirectives(inherited: SiteContext['inherited']): Statements {
-  const passed = new Set(['Date', ...(inherited.get('proxy_pass_header') ?? [])])
+function ageDirectives(module: Module, inherited: SiteContext['inherited']): Statements {
+  const passed = new Set(['Date', ...(inherited.get(`${module}_pass_header`) ?? [])])
   return [
-    ...[...passed].map(name => directive('proxy_pass_header', verbatim(name))),
-    ...when(inherited.has('proxy_cache_revalidate'), directive('proxy_cache_revalidate', 'off')),
+    ...[...passed].map(name => directive(`${module}_pass_header`, verbatim(name))),
+    ...when(
+      inherited.has(`${module}_cache_revalidate`),
+      directive(`${module}_cache_revalidate`, 'off'),
+    ),
   ]
 }
 
 /** Overrides the lines of the operator's `http {}` that would store a personal response, or store it under the wrong key. */
-function overrides(inherited: SiteContext['inherited'], hasTime: boolean): Statements {
-  const ignored = inherited.get('proxy_ignore_headers') ?? []
+function overrides(
+  module: Module,
+  inherited: SiteContext['inherited'],
+  hasTime: boolean,
+): Statements {
+  const ignored = inherited.get(`${module}_ignore_headers`) ?? []
   const stillIgnored = ignored.filter(name => !DECIDING_HEADERS.test(name))
   // The directive needs an argument. This one does not affect the cache.
   const names = stillIgnored.length > 0 ? stillIgnored : ['X-Accel-Charset']
   return [
     ...when(
-      !hasTime && inherited.has('proxy_cache_valid'),
-      directive('proxy_cache_valid', 'any', 0),
+      !hasTime && inherited.has(`${module}_cache_valid`),
+      directive(`${module}_cache_valid`, 'any', 0),
     ),
     ...when(
       stillIgnored.length < ignored.length,
-      directive('proxy_ignore_headers', ...names.map(verbatim)),
+      directive(`${module}_ignore_headers`, ...names.map(verbatim)),
     ),
-    ...when(inherited.has('proxy_cache_methods'), directive('proxy_cache_methods', 'GET', 'HEAD')),
-    ...when(inherited.has('proxy_cache_convert_head'), directive('proxy_cache_convert_head', 'on')),
+    ...when(
+      inherited.has(`${module}_cache_methods`),
+      directive(`${module}_cache_methods`, 'GET', 'HEAD'),
+    ),
+    ...when(
+      inherited.has(`${module}_cache_convert_head`),
+      directive(`${module}_cache_convert_head`, 'on'),
+    ),
   ]
 }
 

@@ -12,11 +12,11 @@ import { type ResolvedLocation, resolveLocations } from '../../../model/sites/lo
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
-import { usesCache } from './cache.ts'
+import { cachingModules } from './cache.ts'
 import type { SiteContext } from './context.ts'
 import { lengthFault } from './hash-sizes.ts'
 import { Listeners } from './listeners.ts'
-import { moduleOf } from './protocols.ts'
+import { type Module, moduleOf } from './protocols.ts'
 import { poolUseOf } from './proxy.ts'
 import { serverDirectives } from './server.ts'
 import { certificateDirective, httpsPortOf } from './tls.ts'
@@ -30,7 +30,7 @@ export interface ServedSite {
   readonly definitions: readonly Definition[]
   readonly files: ReadonlyMap<string, string>
   readonly poolUses: readonly PoolUse[]
-  readonly hasCache: boolean
+  readonly cachingModules: readonly Module[]
   readonly hasOwnVariables: boolean
   /** why parts of it are missing */
   readonly problems: readonly Condition[]
@@ -125,7 +125,7 @@ export class GatewaySites {
       definitions,
       files,
       poolUses: locations.flatMap(each => (each.pool ? poolUseOf(each, context) : [])),
-      hasCache: locations.some(usesCache),
+      cachingModules: cachingModules(locations),
       hasOwnVariables: definitions.length > 0 || contains(statements, 'auth_request'),
       problems: [...refusedAliases, ...this.#problemsOf(locations, hasTls)],
     }

@@ -4,7 +4,7 @@
  *     gateway.ts          which version of each site is served, and what they share at http level
  *     gateway-sites.ts    one site on this gateway: its names, its problems (listeners.ts, sockets.ts)
  *     server.ts           its `server` block (tls.ts, spellings.ts, maintenance.ts)
- *     locations.ts        its `location` blocks, and their targets (proxy.ts, cache.ts, files.ts, redirect.ts)
+ *     locations.ts        its `location` blocks, and their targets (proxy.ts, cgi.ts, cache.ts, files.ts, php.ts, redirect.ts)
  *     settings.ts         what they inherit (access.ts, compression.ts, request-headers.ts, response-headers.ts, backend-tls.ts)
  *
  * What must never happen: a site takes a name or the default from the operator's servers; a request for an unknown name
@@ -27,7 +27,7 @@ import type { SiteProblem } from '../../../model/rules/compiled.ts'
 import { namesOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { versionOf } from '../kind.ts'
-import { cachePath } from './cache.ts'
+import { cachePaths } from './cache.ts'
 import { CACHE_ZONE, GatewaySites, type ServedSite } from './gateway-sites.ts'
 import { hashSizes } from './hash-sizes.ts'
 import { defaultServer, reserveNames } from './unknown-names.ts'
@@ -94,12 +94,12 @@ class Rendering {
     const names = [...served.flatMap(each => each.names), ...reserved.names]
     const definitions = served.flatMap(each => each.definitions)
     const hasVariables = served.some(each => each.hasOwnVariables)
-    const hasCache = served.some(each => each.hasCache)
+    const caching = served.flatMap(each => each.cachingModules)
     return {
       http: [
         comment('The sites of raft-nginx. Do not edit: change them with "raft-nginx site set".'),
         ...hashSizes(names, hasVariables, neighbours),
-        ...when(hasCache, cachePath(paths.cache, CACHE_ZONE, settings.cacheMb)),
+        ...cachePaths(caching, paths.cache, CACHE_ZONE, settings.cacheMb),
         ...statementsOf(new Map(definitions.map(each => [each.name, each]))),
       ],
       servers: [

@@ -11,6 +11,7 @@ import {
 import { type Value, verbatim } from '../../../compiler/output/values.ts'
 import { locationFor, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
+import { runsPhp } from '../../../model/sites/php.ts'
 import { isGuarded } from './access.ts'
 import { cacheDirectives } from './cache.ts'
 import type { SiteScope } from './context.ts'
@@ -18,6 +19,7 @@ import { needsLookup, otherFiles, tryFile, withoutFile } from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
 import { regexOf } from './matchers.ts'
+import { phpDirectives } from './php.ts'
 import { hindersStreams, passToPool } from './proxy.ts'
 import { redirectDirectives } from './redirect.ts'
 import { rewriteDirectives } from './rewrites.ts'
@@ -83,6 +85,7 @@ class Locations {
   }
 
   #directory(location: ResolvedLocation, match: LocationMatch): Statements {
+    if (runsPhp(location)) return [...phpDirectives(location, this.#scope), ...this.#pool(location)]
     const { pool, base, exact } = location
     const lacksSlash = 'exact' in match && !exact && match.exact === base && pool === undefined
     if (lacksSlash || !needsLookup(location))

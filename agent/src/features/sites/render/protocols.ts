@@ -2,8 +2,9 @@
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 
 /** The prefix of its directives. */
-export type Module = 'proxy' | 'grpc'
+export type Module = 'proxy' | 'grpc' | 'fastcgi' | 'uwsgi'
 
 export function moduleOf({ protocol }: SiteLocation): Module {
+  if (protocol === 'fastcgi' || protocol === 'uwsgi') return protocol
   return protocol?.startsWith('grpc') ? 'grpc' : 'proxy'
 }

@@ -4,8 +4,10 @@ import { template, verbatim } from '../../../compiler/output/values.ts'
 import type { PoolUse } from '../../../model/rules/compiled.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { runsPhp, usesCgi } from '../../../model/sites/php.ts'
 import { backendTls } from './backend-tls.ts'
 import { grpcBuffer, responseBuffers } from './buffers.ts'
+import { cgiDefaults, cgiPass } from './cgi.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
 import { moduleOf } from './protocols.ts'
 import { stripDirectives, strippedTarget } from './strip.ts'
@@ -27,6 +29,7 @@ export function proxyDefaults(scope: SiteScope): Statements {
     ...['proxy_cache', 'proxy_intercept_errors'].flatMap(name =>
       when(scope.inherited.has(name), directive(name, 'off')),
     ),
+    ...cgiDefaults(scope),
   ]
 }
 
@@ -43,14 +46,15 @@ export function timeouts(location: SiteLocation): Statements {
 export function passToPool(location: ResolvedLocation, context: SiteScope): Statements {
   const { pool = '', protocol = 'http', timeout = IDLE } = location
   const module = moduleOf(location)
+  const target = template`${protocol}://$raft_pool_pass${strippedTarget(location)}`
   return [
     set('raft_pool', verbatim(pool)),
     ...when(maySkipChoice(location, context), slot(`pool ${pool}`)),
     snippet('pool-choice'),
-    ...stripDirectives(location, context),
+    ...(runsPhp(location) ? [] : stripDirectives(location, context)),
     // A call may be a stream of requests.
     ...when(module === 'grpc', directive('client_body_timeout', verbatim(timeout))),
-    directive(`${module}_pass`, template`${protocol}://$raft_pool_pass${strippedTarget(location)}`),
+    ...(usesCgi(location) ? cgiPass(location) : [directive(`${module}_pass`, target)]),
   ]
 }
 
@@ -63,14 +67,14 @@ function maySkipChoice(location: ResolvedLocation, { inherited }: SiteContext): 
 
 /** Whether WebSockets and event streams need a location of their own. */
 export function hindersStreams(location: SiteLocation): boolean {
-  const isProxy = location.pool !== undefined && moduleOf(location) === 'proxy'
-  return isProxy && (Boolean(location.cache) || location.timeout !== undefined)
+  const isPassed = location.pool !== undefined && moduleOf(location) !== 'grpc'
+  return isPassed && (Boolean(location.cache) || location.timeout !== undefined)
 }
 
 /** Tells the pool which locations may share connections. */
 export function poolUseOf(location: SiteLocation, context: SiteContext): PoolUse {
   const words = backendTls(location, context).flatMap(({ name, args }) => [name, ...args])
   const tls = words.some(word => word.includes('$')) ? '?' : words.join(' ')
-  const isGrpc = moduleOf(location) === 'grpc'
-  return { pool: location.pool ?? '', isProxy: !isGrpc, isGrpc, tls }
+  const module = moduleOf(location)
+  return { pool: location.pool ?? '', isProxy: module === 'proxy', isGrpc: module === 'grpc', tls }
 }

@@ -1,7 +1,10 @@
 /** The headers that the backends get. */
 import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
 import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { usesCgi } from '../../../model/sites/php.ts'
+import { cgiParams } from './cgi-params.ts'
 import type { SiteScope } from './context.ts'
 import { otherSpellings } from './header-names.ts'
 import { type Module, moduleOf } from './protocols.ts'
@@ -38,12 +41,17 @@ function bucketBytes(names: number): number {
   return names > 100 ? 1_024 : 256
 }
 
-export function requestHeaders(location: SiteLocation, scope: SiteScope): Statements {
+export function requestHeaders(location: ResolvedLocation, scope: SiteScope): Statements {
+  const headers = headersOf(location, scope)
+  return usesCgi(location) ? cgiParams(location, headers) : setHeaders(moduleOf(location), headers)
+}
+
+function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
   const { strip, path = '', cache } = location
   const module = moduleOf(location)
   const own = Object.entries(location.requestHeaders ?? {})
   const hasOwnHost = own.some(([name]) => name.toLowerCase() === 'host')
-  return setHeaders(module, [
+  return [
     ['Host', variable('raft_pool_host')],
     ['X-Forwarded-Host', variable(scope.hasSiteSnippets ? 'rn_fw' : 'raft_pool_host')],
     ...when(module === 'proxy', ...upgradeHeaders(hasOwnHost)),
@@ -51,10 +59,13 @@ export function requestHeaders(location: SiteLocation, scope: SiteScope): Statem
     ['X-Forwarded-For', variable(scope.hasSiteSnippets ? 'rn_ff' : 'proxy_add_x_forwarded_for')],
     ['X-Forwarded-Proto', variable('raft_scheme')],
     ...when(cache, ...NOT_IN_CACHE_KEY).map((name): Header => [name, REMOVED]),
-    ...when<Header>(strip && path, ['X-Forwarded-Prefix', text(encodeURI(path))]),
+    ...when<Header>(strip && path && !usesCgi(location), [
+      'X-Forwarded-Prefix',
+      text(encodeURI(path)),
+    ]),
     ...identityHeaders(location, scope),
     ...own.map(([name, value]): Header => [name, text(value)]),
-  ])
+  ]
 }
 
 /** As in pool.conf, reading `$raft_pool_host` sets the faster variables. */

@@ -19,7 +19,7 @@ import { SITE_LIMIT_VARIABLE } from '../../../model/sites/own-rules.ts'
 import { namesOf, poolsOf } from '../../../model/sites/parts.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { ROOT_FILES } from '../../../os/trusted-roots.ts'
-import { cachePath, usesCache } from './cache.ts'
+import { cachePaths, cachingModules } from './cache.ts'
 import type { SiteContext } from './context.ts'
 import { NAME_CHARS_USUAL } from './hash-sizes.ts'
 import { listen } from './listeners.ts'
@@ -75,14 +75,14 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     },
   }
   const server = [block('server', [], serverDirectives(site, context))]
-  const hasCache = resolveLocations(site).some(usesCache)
+  const caching = cachingModules(resolveLocations(site))
   const http = [
     ...statementsOf(definitionsOf(server)),
-    ...when(hasCache, cachePath(`cache-${name}`, name, settings.cacheMb)),
+    ...cachePaths(caching, `cache-${name}`, name, settings.cacheMb),
   ]
   const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
   if (contains(server, 'resolver')) notes.push('', 'Give the line "resolver" your name server.')
-  if (hasCache)
+  if (caching.length > 0)
     notes.push(
       '',
       "Give the cache a directory; this one is in nginx's prefix.",

@@ -11,7 +11,7 @@ import {
   scalar,
 } from './value-types.ts'
 
-const SERVER = scalar(({ LINE }) => LINE.max(300))
+export const SERVER = scalar(({ LINE }) => LINE.max(300))
 
 function speaksTls({ protocol, to }: Fields): boolean {
   return [protocol, to].flat().some(text => /^(?:https|grpcs)(?:$|:\/)/.test(String(text)))
@@ -28,6 +28,7 @@ export const BACKENDS = {
       target: 'Servers',
       isStored: false,
       type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX, emptyWord: 'none' }),
+      sinceOf: servers => (servers.some(each => /^uwsgi:\/\//i.test(each)) ? '1.3' : '1.2'),
       flag: '--to <server...>',
       help: 'HOST:PORT, :PORT, a URL or unix:/PATH, each perhaps with *WEIGHT; "none" if servers register themselves',
       description:
@@ -42,7 +43,7 @@ export const BACKENDS = {
     check: option({
       scope: 'target',
       since: '1.2',
-      targets: ['to'],
+      targets: ['to', 'php'],
       isStored: false,
       type: orOff(scalar(({ LINE }) => LINE.max(1001))),
       flag: '--check <path>',
@@ -60,7 +61,7 @@ export const BACKENDS = {
     backup: option({
       scope: 'target',
       since: '1.2',
-      targets: ['to'],
+      targets: ['to', 'php'],
       isStored: false,
       type: list(SERVER, { max: ({ SERVERS_MAX }) => SERVERS_MAX }),
       flag: '--backup <server...>',
@@ -71,7 +72,7 @@ export const BACKENDS = {
     balance: option({
       scope: 'target',
       since: '1.2',
-      targets: ['to'],
+      targets: ['to', 'php'],
       isStored: false,
       type: scalar(({ BALANCE }) => BALANCE),
       flag: '--balance <method>',
@@ -83,7 +84,7 @@ export const BACKENDS = {
     slowStart: option({
       scope: 'target',
       since: '1.2',
-      targets: ['to'],
+      targets: ['to', 'php'],
       isStored: false,
       type: DURATION,
       flag: '--slow-start <duration>',
@@ -106,9 +107,10 @@ export const BACKENDS = {
       scope: 'target',
       since: '1.2',
       targets: ['to', 'pool'],
-      type: choice('http', 'https', 'grpc', 'grpcs'),
+      type: choice('http', 'https', 'grpc', 'grpcs', 'fastcgi', 'uwsgi'),
+      sinceOf: protocol => (protocol === 'fastcgi' || protocol === 'uwsgi' ? '1.3' : '1.2'),
       flag: '--protocol <name>',
-      help: 'http, https, grpc or grpcs, unless the URLs of the servers name it',
+      help: 'http, https, grpc, grpcs, uwsgi, or fastcgi with --directory, unless the URLs of the servers name it',
       description: 'Of the servers.',
       default: 'http',
       clears: protocol => (protocol.endsWith('s') ? [] : ['serverTls']),
@@ -119,6 +121,8 @@ export const BACKENDS = {
           ['https', 'HTTPS'],
           ['grpc', 'gRPC'],
           ['grpcs', 'gRPC with TLS'],
+          ['uwsgi', 'uwsgi'],
+          ['fastcgi', 'FastCGI (PHP)'],
         ],
         isHalf: true,
       },

@@ -7,6 +7,10 @@ const EXTENSION = scalar(
   text => text.replace(/^\./, ''),
 )
 
+export const DIRECTORY = scalar(({ LINE }) =>
+  LINE.max(500).startsWith('/', 'must be a full path, such as /var/www/shop'),
+)
+
 export const FILES = {
   title: 'Files',
   options: {
@@ -14,9 +18,7 @@ export const FILES = {
       scope: 'target',
       since: '1.2',
       target: 'A directory',
-      type: scalar(({ LINE }) =>
-        LINE.max(500).startsWith('/', 'must be a full path, such as /var/www/shop'),
-      ),
+      type: DIRECTORY,
       flag: '--directory <path>',
       help: 'serve the files of this directory, which each gateway must have; together with --to or --pool, those get all other requests',
       fault: directory => /\/\.\.?(?:\/|$)/.test(directory) && 'must have no . or .. in it',
@@ -53,6 +55,7 @@ export const FILES = {
       flag: '--serve-scripts [on|off]',
       help: 'a directory also serves the source of scripts, such as .php files',
       default: 'off',
+      admin: isOn => isOn && 'serving the source of scripts',
       form: {
         label: 'Script source in a directory',
         options: [

@@ -46,7 +46,7 @@ interface Common<Value> {
   readonly since: Release
   /** For the JSON Schema, OpenAPI and the client's types. Default: the help. */
   readonly description?: string
-  /** For the scopes `target` and `path`: it has a use only beside one of these targets, and `site set` drops it with them. */
+  /** For the scopes `target` and `path`: it has a use only beside one of these targets (or `php`), and `site set` drops it with them. */
   readonly targets?: readonly string[]
   /** Further fields that its example needs. The tests add the first of `targets` and required siblings by themselves. */
   readonly exampleWith?: Fields

@@ -15,6 +15,7 @@ import {
   type ValueOption,
   valueAt,
 } from './option.ts'
+import { PHP } from './php.ts'
 import { PROXYING } from './proxying.ts'
 import { REDIRECTS } from './redirects.ts'
 import { ROUTING } from './routing.ts'
@@ -27,6 +28,7 @@ const GROUP_LIST = [
   REDIRECTS,
   FILES,
   ROUTING,
+  PHP,
   ACCESS,
   HEADER_OPTIONS,
   PROXYING,
@@ -110,6 +112,14 @@ export function topNameOf({ path }: Field): string {
 
 export function targetsOf(location: Fields): string[] {
   return TARGETS.filter(name => location[name] !== undefined)
+}
+
+/** The target, and the location's fields that go with it. An option may name one of these among its `targets`, such as `php`. */
+export function withOwnFields(target: string, location: Fields): string[] {
+  const isOwn = ([name, { targets }]: [string, TopOption]): boolean =>
+    location[name] !== undefined && targets?.includes(target) === true
+  const own = [...OPTIONS].filter(isOwn).map(([name]) => name)
+  return [target, ...own]
 }
 
 /** The options that a site or a path sets, with their values. */

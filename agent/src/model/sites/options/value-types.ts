@@ -3,7 +3,17 @@ import type { z } from 'zod'
 import type { Schemas } from '../schemas.ts'
 
 export type FormInput =
-  'text' | 'area' | 'number' | 'switch' | 'words' | 'lines' | 'pairs' | 'check' | 'choice' | 'rows'
+  | 'text'
+  | 'area'
+  | 'number'
+  | 'switch'
+  | 'words'
+  | 'lines'
+  | 'pairs'
+  | 'texts'
+  | 'check'
+  | 'choice'
+  | 'rows'
 
 type SchemaMaker<Value> = (schemas: Schemas) => z.ZodType<Value>
 

@@ -1,0 +1,125 @@
+/** One request in FastCGI or uwsgi, of whose response only the head is read. */
+import { connect } from 'node:net'
+import type { HostPort } from '../../os/sockets.ts'
+
+export interface CgiRequest {
+  readonly server: HostPort
+  readonly protocol: 'fastcgi' | 'uwsgi'
+  readonly params: Readonly<Record<string, string>>
+  readonly headBytesMax: number
+  /** It also cuts off a body that does not end. */
+  readonly signal: AbortSignal
+}
+
+export interface CgiResponse {
+  readonly status: number
+  readonly location: string | undefined
+}
+
+/** The backend was reached, or could not have been asked. The message is for the operator. */
+export class CgiFailure extends Error {}
+
+interface Codec {
+  readonly name: string
+  encode(params: readonly (readonly [name: Buffer, value: Buffer])[]): Buffer
+  /** The response so far. Null: the bytes are of another protocol. */
+  decode(received: Buffer): string | null
+}
+
+/** Both protocols have lengths of 16 bits. */
+const PACKET_BYTES_MAX = 0xffff
+const FASTCGI = { version: 1, begin: 1, params: 4, stdin: 5, stdout: 6, headBytes: 8 } as const
+const AS_RESPONDER = Buffer.from([0, 1, 0, 0, 0, 0, 0, 0])
+const EMPTY = Buffer.alloc(0)
+
+const CODECS: Readonly<Record<CgiRequest['protocol'], Codec>> = {
+  fastcgi: {
+    name: 'FastCGI',
+    // php-fpm needs each parameter within one record.
+    encode: params =>
+      Buffer.concat([
+        record(FASTCGI.begin, AS_RESPONDER),
+        ...params.map(pair =>
+          record(FASTCGI.params, Buffer.concat([...pair.map(fastcgiLength), ...pair])),
+        ),
+        record(FASTCGI.params, EMPTY),
+        record(FASTCGI.stdin, EMPTY),
+      ]),
+    decode: standardOutput,
+  },
+  uwsgi: {
+    name: 'uwsgi',
+    encode(params) {
+      const body = Buffer.concat(params.flat().flatMap(each => [uwsgiLength(each), each]))
+      return Buffer.concat([Buffer.of(0), uwsgiLength(body), Buffer.of(0), body])
+    },
+    decode: received => received.toString('latin1'),
+  },
+}
+
+/** @throws CgiFailure, or the error of the socket */
+export function sendCgi(request: CgiRequest): Promise<CgiResponse> {
+  const { server, protocol, params, headBytesMax, signal } = request
+  const { name, encode, decode } = CODECS[protocol]
+  return new Promise((resolve, reject) => {
+    const pairs = Object.entries(params).map(
+      ([key, value]) => [Buffer.from(key), Buffer.from(value)] as const,
+    )
+    const packet = encode(pairs)
+    const socket = connect({ ...server, signal })
+    const fail = (message: string): void => void socket.destroy(new CgiFailure(message))
+    let received = EMPTY
+    const read = (chunk: Buffer): void => {
+      received = Buffer.concat([received, chunk])
+      const text = decode(received)
+      const head = text?.match(/^(.*?)\r?\n\r?\n/s)?.[1]
+      if (text === null) fail(`the response is not ${name}`)
+      else if (head !== undefined) {
+        socket.off('data', read)
+        resolve(responseOf(head))
+      } else if (received.length > headBytesMax) fail('the headers of the response are too long')
+    }
+    socket.on('data', read).on('error', reject)
+    socket.on('end', () => fail(`connection closed without a response in ${name}`))
+    socket.write(packet)
+  })
+}
+
+/** As nginx reads it: a status line, or else CGI's header `Status`. */
+function responseOf(head: string): CgiResponse {
+  const location = /^location:[ \t]*(.*)/im.exec(head)?.[1]
+  const status = (/^HTTP\/\S+ (\d{3})/.exec(head) ?? /^status:[ \t]*(\d{3})/im.exec(head))?.[1]
+  return { status: Number(status ?? (location === undefined ? 200 : 302)), location }
+}
+
+function record(type: number, content: Buffer): Buffer {
+  const head = Buffer.from([FASTCGI.version, type, 0, 1, 0, 0, 0, 0])
+  head.writeUInt16BE(content.length, 4)
+  return Buffer.concat([head, content])
+}
+
+function fastcgiLength({ length }: Buffer): Buffer {
+  if (length < 0x80) return Buffer.of(length)
+  const bytes = Buffer.alloc(4)
+  bytes.writeUInt32BE(0x8000_0000 + length)
+  return bytes
+}
+
+function standardOutput(received: Buffer): string | null {
+  let text = ''
+  for (let at = 0; at + FASTCGI.headBytes <= received.length; ) {
+    if (received[at] !== FASTCGI.version) return null
+    const start = at + FASTCGI.headBytes
+    const end = start + received.readUInt16BE(at + 4)
+    if (received[at + 1] === FASTCGI.stdout) text += received.toString('latin1', start, end)
+    at = end + received.readUInt8(at + 6)
+  }
+  return text
+}
+
+function uwsgiLength({ length }: Buffer): Buffer {
+  if (length > PACKET_BYTES_MAX) throw new CgiFailure('the request is too large for uwsgi')
+  const bytes = Buffer.alloc(2)
+  bytes.writeUInt16LE(length)
+  return bytes
+}

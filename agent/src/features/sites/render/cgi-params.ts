@@ -1,0 +1,110 @@
+/**
+ * The variables that a FastCGI or uwsgi backend gets. The list is complete, so no file or line of the operator's has a part in it.
+ * A visitor's headers arrive only with the prefix `HTTP_`, and nginx drops those that have the name of a parameter, whether they
+ * are spelled with `-` or `_`.
+ */
+import {
+  directive,
+  entry,
+  map,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { directoryBaseOf, headerParam, runsPhp } from '../../../model/sites/php.ts'
+import { moduleOf } from './protocols.ts'
+
+type Param = readonly [name: string, value: Value]
+
+/** php.ts sets these variables. */
+export const SCRIPT = 'rn_ys'
+export const PATH_INFO = 'rn_yi'
+export const QUERY = 'rn_yq'
+export const REAL_ROOT = 'rn_yr'
+
+const NONE = text('')
+/** Applications expect these even if they are empty. */
+const ALWAYS_SENT = ['QUERY_STRING', 'CONTENT_TYPE', 'CONTENT_LENGTH']
+
+const HTTPS = variable('rn_yh', [map('$raft_scheme', 'rn_yh', [entry('https', 'on')])])
+/** The one that the visitor has used. Behind a proxy or in a container, nginx listens on another. */
+const PORT = variable('rn_yo', [
+  map('$raft_scheme:$http_host', 'rn_yo', [
+    entry(String.raw`~:.*:(\d{1,5})$`, '$1'),
+    entry('~^https:', 443),
+    entry('default', 80),
+  ]),
+])
+
+/** @param headers those that the site sets or removes */
+export function cgiParams(location: ResolvedLocation, headers: readonly Param[]): Statements {
+  const params = new Map<string, Value>([
+    ...headers.map(([name, value]): Param => [headerParam(name), value]),
+    // Libraries take HTTP_PROXY for the proxy of their own requests (httpoxy).
+    ['HTTP_PROXY', NONE],
+    // nginx has decoded the body.
+    ['HTTP_TRANSFER_ENCODING', NONE],
+    ...requestParams(location),
+    ...(runsPhp(location) ? scriptParams(location) : uwsgiParams(location)),
+    ...Object.entries(location.params ?? {}).map(([name, value]): Param => [name, text(value)]),
+  ])
+  return [...params].map(([name, value]) =>
+    directive(
+      `${moduleOf(location)}_param`,
+      verbatim(name),
+      value,
+      ...when(mayBeLeftOut(name, value), verbatim('if_not_empty')),
+    ),
+  )
+}
+
+function mayBeLeftOut(name: string, { source }: Value): boolean {
+  return source === '' || (source.startsWith('$') && !ALWAYS_SENT.includes(name))
+}
+
+function requestParams({ access }: ResolvedLocation): Param[] {
+  return [
+    ['REQUEST_METHOD', variable('request_method')],
+    ['REQUEST_URI', variable('request_uri')],
+    ['REQUEST_SCHEME', variable('raft_scheme')],
+    ['HTTPS', HTTPS],
+    ['CONTENT_TYPE', variable('content_type')],
+    ['CONTENT_LENGTH', variable('content_length')],
+    ['SERVER_PROTOCOL', variable('server_protocol')],
+    ['SERVER_NAME', variable('host')],
+    ['SERVER_PORT', PORT],
+    ['REMOTE_ADDR', variable('remote_addr')],
+    ['REMOTE_PORT', variable('remote_port')],
+    // Without a check of the password, nginx has whatever name the visitor has sent.
+    ...when<Param>(access?.users, ['REMOTE_USER', variable('remote_user')]),
+  ]
+}
+
+function scriptParams(location: ResolvedLocation): Param[] {
+  const { phpRoot } = location
+  const root = phpRoot === undefined ? variable(REAL_ROOT) : text(phpRoot.replace(/\/+$/, ''))
+  const name = template`${directoryBaseOf(location)}${variable(SCRIPT)}`
+  return [
+    ['GATEWAY_INTERFACE', text('CGI/1.1')],
+    // WordPress offers permalinks without index.php only to servers that it knows.
+    ['SERVER_SOFTWARE', template`nginx/$nginx_version`],
+    ['SERVER_ADDR', variable('server_addr')],
+    ['REDIRECT_STATUS', text('200')],
+    ['DOCUMENT_ROOT', root],
+    ['DOCUMENT_URI', template`${name}${variable(PATH_INFO)}`],
+    ['SCRIPT_FILENAME', template`${root}${variable(SCRIPT)}`],
+    ['SCRIPT_NAME', name],
+    ['PATH_INFO', variable(PATH_INFO)],
+    ['QUERY_STRING', variable(QUERY)],
+  ]
+}
+
+/** After `strip`, `$uri` is the rest of the path. */
+function uwsgiParams({ strip, base }: ResolvedLocation): Param[] {
+  return [
+    ...when<Param>(strip && base, ['SCRIPT_NAME', text(base)]),
+    ['PATH_INFO', variable('uri')],
+    ['QUERY_STRING', variable('args')],
+  ]
+}

@@ -1,0 +1,40 @@
+/** Passing requests to FastCGI and uwsgi backends. */
+import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
+import { variable } from '../../../compiler/output/values.ts'
+import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { runsPhp } from '../../../model/sites/php.ts'
+import { responseBuffers } from './buffers.ts'
+import { SCRIPT } from './cgi-params.ts'
+import type { SiteScope } from './context.ts'
+import { moduleOf } from './protocols.ts'
+
+const MODULES = ['fastcgi', 'uwsgi'] as const
+/** With the values that a site needs, whatever the operator's `http {}` has. An idle connection would hold a worker of php-fpm. */
+const OVERRIDDEN = [
+  ['cache', 'off'],
+  ['store', 'off'],
+  ['intercept_errors', 'off'],
+  ['keep_conn', 'off'],
+  ['pass_request_headers', 'on'],
+  ['pass_request_body', 'on'],
+] as const
+
+/** For the whole site. */
+export function cgiDefaults(scope: SiteScope): Statements {
+  const used = MODULES.filter(module => scope.locations.some(each => moduleOf(each) === module))
+  return used.flatMap(module => [
+    directive(`${module}_buffering`, 'off'),
+    // The pool decides on a further attempt. nginx would send PUT and DELETE a second time.
+    directive(`${module}_next_upstream`, 'off'),
+    ...responseBuffers(module, scope),
+    ...OVERRIDDEN.flatMap(([name, value]) =>
+      when(scope.inherited.has(`${module}_${name}`), directive(`${module}_${name}`, value)),
+    ),
+  ])
+}
+
+/** A location with PHP serves files too, which `fastcgi_pass` outside an `if` would prevent. */
+export function cgiPass(location: SiteLocation): Statements {
+  const pass = [directive(`${moduleOf(location)}_pass`, '$raft_pool_pass')]
+  return runsPhp(location) ? [ifBlock([variable(SCRIPT)], pass)] : pass
+}

@@ -1,0 +1,149 @@
+/**
+ * A directory whose scripts php-fpm runs. For the request's path in the directory, the first of these applies:
+ *
+ *     a listed script that exists    runs, with the rest of the path as PATH_INFO; for a folder, its index.php
+ *     a file, but no script source   is served; for a folder, its index.html
+ *     a name with a dot, or .php     404
+ *     all else                       goes to the front controller
+ *
+ * All happens in one location and leaves `$uri` as it is, so the access is checked once, and a retry finds the location again.
+ *
+ * What must never happen: php-fpm gets a name that is not listed, or is not a file, since it then searches the path for one.
+ */
+import {
+  directive,
+  entry,
+  ifBlock,
+  map,
+  type Statements,
+  set,
+  VOLATILE,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import {
+  directoryBaseOf,
+  frontControllerOf,
+  INDEX_SCRIPT,
+  listedScripts,
+  REFUSED_PATH,
+  SCRIPT_AND_PATH_INFO,
+  separateScripts,
+} from '../../../model/sites/php.ts'
+import { HIDDEN_NAME, SCRIPT_PATH } from '../../../model/sites/scripts.ts'
+import { PATH_INFO, QUERY, REAL_ROOT, SCRIPT } from './cgi-params.ts'
+import type { SiteScope } from './context.ts'
+import { escapeRegex } from './escapes.ts'
+import { rootDirectives } from './files.ts'
+
+/** The request's path in the directory. Empty once a script has got the request. */
+const PATH = 'rn_yp'
+const FOLDER = String.raw`~/\z`
+
+/** As `namedScript`. */
+const NAMED_SCRIPT = variable('rn_yc', [
+  // The compiler may test these lines without the sites that set the variable.
+  map('', PATH, []),
+  map(variable(PATH), 'rn_yc', [
+    VOLATILE,
+    entry(`~${SCRIPT_AND_PATH_INFO}`, '$1'),
+    entry(FOLDER, template`${variable(PATH)}index.php`),
+    entry('default', template`${variable(PATH)}${INDEX_SCRIPT}`),
+  ]),
+])
+const NAMED_PATH_INFO = variable('rn_yj', [
+  map(variable(PATH), 'rn_yj', [VOLATILE, entry(`~${SCRIPT_AND_PATH_INFO}`, '$2')]),
+])
+/** Empty if no file with that path may be served. */
+const FILE = variable('rn_yf', [
+  map(variable(PATH), 'rn_yf', [
+    VOLATILE,
+    entry(`~${HIDDEN_NAME}`, ''),
+    entry(`~*${SCRIPT_PATH}`, ''),
+    entry('default', variable(PATH)),
+  ]),
+])
+const INDEX_PAGE = variable('rn_yx', [
+  map(FILE, 'rn_yx', [VOLATILE, entry('', ''), entry('default', template`${FILE}/index.html`)]),
+])
+
+/** Unlike `return`, it responds after the access was checked, so that strangers do not learn which files exist. */
+const NOT_FOUND = [directive('root', '/dev/null'), directive('break')]
+
+/** They come before the directives of the pool, and end the rewrite phase unless a script gets the request. */
+export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
+  const { phpRoot } = location
+  const base = directoryBaseOf(location)
+  return [
+    ...rootDirectives(location),
+    ifBlock(['!-d', '$document_root'], NOT_FOUND),
+    ...pathIn(base),
+    ...findScript(location, scope),
+    ...findFile(base),
+    ifBlock([variable(PATH), '~*', verbatim(REFUSED_PATH)], NOT_FOUND),
+    ifBlock([variable(PATH)], frontController(location)),
+    // After a link such as `current` was switched, PHP's caches would still have the old release.
+    ...when(phpRoot === undefined, set(REAL_ROOT, '$realpath_root')),
+  ]
+}
+
+function pathIn(base: string): Statements {
+  if (base === '') return [set(PATH, '$uri')]
+  return [
+    set(PATH, '/'),
+    ifBlock(['$uri', '=', text(base)], addSlash(base)),
+    ifBlock(['$uri', '~', verbatim(`(?s)^${escapeRegex(base)}(/.*)`)], [set(PATH, '$1')]),
+  ]
+}
+
+function findScript(location: ResolvedLocation, { locations }: SiteScope): Statements {
+  const script = variable(SCRIPT)
+  const none = [set(SCRIPT, '')]
+  return [
+    ...none,
+    set(QUERY, '$args'),
+    ifBlock([NAMED_SCRIPT, '~', verbatim(listedScripts(location))], [set(SCRIPT, NAMED_SCRIPT)]),
+    ...separateScripts(location, locations).map(each => ifBlock([script, '=', text(each)], none)),
+    ifBlock(['!-f', inDirectory(script)], none),
+    ifBlock(
+      [script, '=', template`${variable(PATH)}${INDEX_SCRIPT}`],
+      addSlash(directoryBaseOf(location)),
+    ),
+    ifBlock([script], [set(PATH_INFO, NAMED_PATH_INFO), set(PATH, '')]),
+  ]
+}
+
+function findFile(base: string): Statements {
+  const serve = base === '' ? directive('break') : directive('rewrite', '^', FILE, 'break')
+  // The page may have a path of its own.
+  const toIndex = directive(
+    'rewrite',
+    verbatim(String.raw`/\z`),
+    template`$uri${'index.html'}`,
+    'last',
+  )
+  return [
+    ifBlock(['-f', inDirectory(FILE)], [serve]),
+    ifBlock(['-f', inDirectory(INDEX_PAGE)], [toIndex, ...addSlash(base)]),
+  ]
+}
+
+/** Where the path is that of the folder in the directory, nginx redirects by itself, after it has checked the access. */
+function addSlash(base: string): Statements {
+  return [base === '' ? directive('break') : directive('rewrite', '(?s)(.*)', '$1/', 'permanent')]
+}
+
+function frontController(location: ResolvedLocation): Statements {
+  const { script, query = '' } = frontControllerOf(location) ?? {}
+  if (script === undefined) return NOT_FOUND
+  return [
+    set(SCRIPT, text(script)),
+    set(PATH_INFO, ''),
+    ...when(query, set(QUERY, template`${query}&$args`)),
+  ]
+}
+
+function inDirectory(path: Value): Value {
+  return template`$document_root${path}`
+}

@@ -1,0 +1,103 @@
+/** Which script of a directory gets a request. nginx, `explain` and the health checks use the same regular expressions. */
+import { parsedOrNull } from '../../lib/parsed-or-null.ts'
+import type { ResolvedLocation } from './locations.ts'
+import type { SiteLocation } from './parts.ts'
+
+const DEFAULT_SCRIPTS = ['/*.php', '/wp-admin/**']
+export const INDEX_SCRIPT = '/index.php'
+
+/** A script ends with the first name that ends with `.php`. The rest is PATH_INFO. */
+export const SCRIPT_AND_PATH_INFO = String.raw`^([\s\S]*?\.php)(?![^/])([\s\S]*)`
+/** In any case: if no script runs and no file has this path, it gets 404 and not the front controller. */
+export const REFUSED_PATH = String.raw`/\.(?!well-known/)|\.php(?![^/])`
+
+export interface ScriptCall {
+  /** in the directory */
+  readonly script: string
+  readonly pathInfo: string
+}
+
+export function runsPhp({ protocol }: SiteLocation): boolean {
+  return protocol === 'fastcgi'
+}
+
+/** FastCGI and uwsgi: the backend gets a request as CGI variables. */
+export function usesCgi({ protocol }: SiteLocation): boolean {
+  return protocol === 'fastcgi' || protocol === 'uwsgi'
+}
+
+export function scriptsOf({ scripts = DEFAULT_SCRIPTS }: SiteLocation): readonly string[] {
+  return scripts
+}
+
+/** Matches a script that may run. No name on the way to it begins with a dot. */
+export function listedScripts(location: SiteLocation): string {
+  const sourceOf = (pattern: string): string =>
+    pattern
+      .replace(/[.+]/g, '\\$&')
+      .replace(/\*\*?/g, stars => (stars === '*' ? '[^/]*' : String.raw`[\s\S]*\.php`))
+  const sources = scriptsOf(location).map(sourceOf)
+  return String.raw`^(?![\s\S]*/\.)(?:${sources.join('|')})(?![\s\S])`
+}
+
+export function isListed(script: string, location: SiteLocation): boolean {
+  return new RegExp(listedScripts(location)).test(script)
+}
+
+/** The script that a path names, or else the index of the folder that it names. @param path in the directory */
+export function namedScript(path: string): ScriptCall {
+  const [, script, pathInfo = ''] = new RegExp(SCRIPT_AND_PATH_INFO).exec(path) ?? []
+  return { script: script ?? path.replace(/\/$/, '') + INDEX_SCRIPT, pathInfo }
+}
+
+export function frontControllerOf({
+  frontController = INDEX_SCRIPT,
+}: SiteLocation): { readonly script: string; readonly query: string } | null {
+  if (frontController === false) return null
+  const [script = '', ...query] = frontController.split('?')
+  return { script, query: query.join('?') }
+}
+
+/** The beginning of a request's path that stands for the directory. An exact path keeps its last name, as for files. */
+export function directoryBaseOf({ base, exact, path }: ResolvedLocation): string {
+  return exact && base !== '' ? path.slice(0, path.lastIndexOf('/')) : base
+}
+
+/**
+ * The scripts that this location leaves to another path of the site, which has other access or another target. Otherwise
+ * `/login.php/x` would get around the exact path `/login.php`, and `/admin/` around `/admin/index.php`.
+ */
+export function separateScripts(
+  location: ResolvedLocation,
+  all: readonly ResolvedLocation[],
+): string[] {
+  const base = directoryBaseOf(location)
+  const isSeparate = ({ path, access, pool }: ResolvedLocation): boolean =>
+    path.endsWith('.php') &&
+    path.startsWith(`${base}/`) &&
+    !`${location.path}/`.startsWith(`${path}/`) &&
+    (access !== location.access || pool !== location.pool)
+  return all.filter(isSeparate).map(({ path }) => path.slice(base.length))
+}
+
+/** The CGI variable of a request header. */
+export function headerParam(name: string): string {
+  return `HTTP_${name.toUpperCase().replaceAll('-', '_')}`
+}
+
+/** Without its query. */
+export function decodedPath(target: string): string {
+  const [path = ''] = target.split('?')
+  return parsedOrNull(() => decodeURIComponent(path)) ?? path
+}
+
+/**
+ * The script that a health check runs, or null. The checker sees no files, so all but the name of a script goes to the front
+ * controller. @param target in the directory
+ */
+export function checkedScript(target: string, location: SiteLocation): string | null {
+  const path = decodedPath(target)
+  const { script } = namedScript(path)
+  const front = path.startsWith(script) ? null : frontControllerOf(location)
+  return front?.script ?? (isListed(script, location) && !/\p{Cc}/u.test(script) ? script : null)
+}
