@@ -222,10 +222,10 @@ ensure_packages() {
 }
 
 ensure_build() {
-  local inputs=(agent/src agent/ui agent/examples njs/src agent/tsconfig.json agent/tsconfig.base.json scripts/build-*.ts package-lock.json)
+  local inputs=(agent/src agent/ui agent/examples njs/src agent/tsconfig*.json scripts/build-*.ts package-lock.json)
   if [ -e build/.built ] && [ -e agent/dist/main.js ] && [ -e build/njs/gateway.js ] &&
     [ -z "$(find "${inputs[@]}" -newer build/.built -print -quit)" ]; then return; fi
-  say 'building: checking types and bundling, up to half a minute'
+  say 'building: about 15 seconds'
   local log started
   log=$(mktemp)
   started=$(mktemp)

@@ -183,7 +183,7 @@ async function runOne(
 ): Promise<void> {
   const { name, files } = stage
   const leftMs = deadline - performance.now()
-  // The check is much quicker than recorded when the declarations are up to date.
+  // The check always starts: its findings matter most.
   const fits = leftMs > (name === 'check' ? 0 : secondsOf(stage) * 1000)
   const skip = stage.skip ?? (fits ? null : NO_TIME)
   if (skip !== null) return report.skip(name, skip)

@@ -31,7 +31,7 @@ function output(cwd: string, program: string, ...args: string[]): string {
 t.test('the npm package runs outside of the checkout', { timeout: TIMEOUT_MS }, async t => {
   const clone = temporaryDirectory(t)
   const prefix = temporaryDirectory(t)
-  // The build tools and the output of tsc are borrowed, which saves a minute.
+  // The build tools are borrowed.
   symlinkSync(join(ROOT, 'node_modules'), join(clone, 'node_modules'))
   const filter = (path: string): boolean => !/agent\/dist\/(?!examples).*\.js$/.test(path)
   for (const name of SOURCES)
