@@ -545,6 +545,10 @@ type SiteRule = {
   readonly acme?: SiteRuleAcme | undefined
   /** Serve HTTP too, in place of the redirect to HTTPS. */
   readonly keepHttp?: boolean | undefined
+  /** Further ports; with TLS unless the site has none. */
+  readonly ports?: ReadonlyArray<number> | undefined
+  /** Also serve the names that no site and no server of yours has. */
+  readonly catchAll?: boolean | undefined
   /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
@@ -927,6 +931,10 @@ type SiteRuleInput = {
   readonly acme?: SiteRuleAcme | undefined
   /** Serve HTTP too, in place of the redirect to HTTPS. */
   readonly keepHttp?: boolean | undefined
+  /** Further ports; with TLS unless the site has none. */
+  readonly ports?: ReadonlyArray<number> | undefined
+  /** Also serve the names that no site and no server of yours has. */
+  readonly catchAll?: boolean | undefined
   /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
@@ -1219,6 +1227,10 @@ type SiteSpecInput = {
   readonly acme?: SiteRuleAcme | undefined
   /** Serve HTTP too, in place of the redirect to HTTPS. */
   readonly keepHttp?: boolean | undefined
+  /** Further ports; with TLS unless the site has none. */
+  readonly ports?: ReadonlyArray<number> | undefined
+  /** Also serve the names that no site and no server of yours has. */
+  readonly catchAll?: boolean | undefined
   /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */

@@ -17,6 +17,8 @@ export interface SiteRenderer {
 export interface HostQuestions {
   readonly directories: readonly string[]
   readonly hostNames: readonly string[]
+  /** besides those of the settings */
+  readonly ports: readonly number[]
 }
 
 /** A socket that listens on this host now. */
@@ -30,6 +32,8 @@ export interface Listener {
 export interface HostFacts {
   /** on the ports of sites */
   readonly listeners: readonly Listener[]
+  /** The agent's, also while it is stopped. */
+  readonly agentPorts: readonly number[]
   readonly hasIpv6: boolean
   readonly http2: Http2Way
   readonly hasTraffic: boolean

@@ -2,6 +2,7 @@
 
 import type { PoolUse } from '../../model/rules/compiled.ts'
 import type { HostNginx } from '../../nginx/config/host-nginx.ts'
+import { snippetOf } from '../../nginx/config/includes.ts'
 import type { Listen } from '../../nginx/config/listen.ts'
 import {
   expandName,
@@ -35,6 +36,8 @@ export class Neighbours {
   readonly listens: readonly OperatorListen[]
   /** those of `stream {}` and `mail {}` */
   readonly otherListens: readonly OperatorListen[]
+  /** those of the servers that serve our store */
+  readonly storePorts: readonly number[]
   readonly includesSites: boolean
   /** A folder all of whose files `http {}` includes, the last one; as its line has it. */
   readonly lastFolder: string | undefined
@@ -61,6 +64,9 @@ export class Neighbours {
       this.#tcpListens(listens, at < earlyServers),
     )
     this.otherListens = this.#tcpListens(tree.otherListens, true)
+    this.storePorts = nginx.servers
+      .filter(server => childrenOf(server).some(line => snippetOf(line) === 'server'))
+      .flatMap(({ listens }) => listens.map(({ port }) => port))
     this.poolUses = usesOfAll(poolLocations(tree))
     this.keepsSlashes = named(flatten(http), 'merge_slashes').some(({ args }) => args[0] === 'off')
     this.names = tree.servers.flatMap(({ names }) => names.map(({ text }) => text))

@@ -8,7 +8,7 @@ export const VARIABLES_SIZE = { name: 'variables_hash_max_size', value: 4_096 } 
 export interface GatewayConfig {
   /** sizes, caches, maps and upstream blocks */
   readonly http: Statements
-  /** The default server is the first. */
+  /** The default server is the first, or the second after a catch-all site. */
   readonly servers: readonly PrintedServer[]
 }
 

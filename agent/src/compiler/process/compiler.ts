@@ -47,6 +47,7 @@ export interface CompilerOptions
     TrafficKeeperOptions {
   readonly kinds: readonly RuleKind[]
   readonly sites: SiteBuilderOptions['sites']
+  readonly agentPorts: SiteBuilderOptions['agentPorts']
   readonly siteRenderer: SiteBuilderOptions['siteRenderer']
   readonly onCrashPoint: (point: CrashPoint) => void
 }

@@ -19,7 +19,7 @@ export function hostFacts(
   { directories, hostNames }: HostQuestions,
   { roots }: Config['sites'],
   folder: string,
-): Omit<HostFacts, 'listeners' | 'http2'> {
+): Omit<HostFacts, 'listeners' | 'agentPorts' | 'http2'> {
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),
     hasTraffic: existsSync(join(folder, 'snippets/raft-nginx/traffic.conf')),
@@ -32,16 +32,12 @@ export function hostFacts(
 }
 
 /** @param master process id; null: nginx does not run */
-export async function listenersOn(
-  ports: readonly number[],
-  master: number | null,
-): Promise<Listener[]> {
+export async function listenersOfHost(master: number | null): Promise<Listener[]> {
   const rows = ['tcp', 'tcp6'].flatMap(listeningRows)
   const inodes = master === null ? new Set() : await socketsOf(master)
-  const all = rows.flatMap(row => {
+  const all = rows.map(row => {
     const [hex = '', portHex = ''] = row[1]?.split(':') ?? []
     const port = Number.parseInt(portHex, 16)
-    if (!ports.includes(port)) return []
     const isOfNginx = inodes?.has(Number(row[9])) ?? true
     return JSON.stringify({ address: addressIn(hex), port, isOfNginx })
   })

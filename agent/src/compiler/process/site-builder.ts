@@ -21,7 +21,7 @@ import {
   SITES,
   type SitesPart,
 } from './generations.ts'
-import { hostFacts, listenersOn } from './host-facts.ts'
+import { hostFacts, listenersOfHost } from './host-facts.ts'
 import { Http2Keeper } from './http2-keeper.ts'
 import { readReleasedSites } from './released-sites.ts'
 import { WorkerFiles } from './worker-files.ts'
@@ -29,6 +29,7 @@ import { WorkerFiles } from './worker-files.ts'
 export interface SiteBuilderOptions {
   readonly paths: LinkPaths
   readonly sites: Config['sites']
+  readonly agentPorts: HostFacts['agentPorts']
   readonly siteRenderer: SiteRenderer
   readonly rules: RuleFiles
   readonly generations: Generations
@@ -129,20 +130,26 @@ export class SiteBuilder {
   }
 
   #lookAtFiles(nginx: NginxFacts): void {
-    const { paths, sites: settings, siteRenderer } = this.#options
+    const { paths, sites: settings, siteRenderer, agentPorts } = this.#options
     const questions = siteRenderer.hostQuestions([
       ...this.#sites.values(),
       ...this.#earlier.values(),
     ])
-    this.#host = { ...hostFacts(questions, settings, dirname(paths.mainFile)), ...nginx }
+    const ports = new Set([settings.http, settings.https, ...questions.ports])
+    this.#host = {
+      ...hostFacts(questions, settings, dirname(paths.mainFile)),
+      ...nginx,
+      listeners: nginx.listeners.filter(({ port }) => ports.has(port)),
+      agentPorts,
+    }
     this.hostKey = digestOf(JSON.stringify(this.#host))
     this.#lookedAt = this.changes
   }
 
   /** The sockets of the newest generation count as nginx's own while it is stopped or starts. */
   async #listeners(): Promise<NginxFacts['listeners']> {
-    const { sites: settings, generations } = this.#options
-    const found = await listenersOn([settings.http, settings.https], this.#master)
+    const { generations } = this.#options
+    const found = await listenersOfHost(this.#master)
     const used = generations.active?.sites?.sockets ?? []
     const isUsed = ({ port }: { port: number }) => used.some(each => each.port === port)
     const hasStranger = found.some(each => !each.isOfNginx && isUsed(each))

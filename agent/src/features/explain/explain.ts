@@ -17,13 +17,22 @@ import { choosePool, explainPool } from './pool-steps.ts'
 import { type Visitor, visitorOf } from './proxy.ts'
 import { applyRules } from './rule-steps.ts'
 import { runScript, type Scene } from './script.ts'
-import { locationFor, type Port, portFor, problemsOf, type Server, serverFor } from './servers.ts'
+import {
+  isOnPort,
+  locationFor,
+  type Port,
+  portFor,
+  problemsOf,
+  type Server,
+  serverFor,
+} from './servers.ts'
 import { type Arrival, CHALLENGE, CHALLENGES, explainSite, withSlash } from './site-steps.ts'
 import type { Visit } from './visit.ts'
 import { refused, served, Trail, type World } from './world.ts'
 
 /** Reserved for documentation (RFC 5737). */
 const ANY_ADDRESS = '192.0.2.1'
+const DEFAULTS = { own: 'the default server', site: 'the catch-all site' } as const
 
 export function explain(world: World, visit: Visit): Explanation {
   const trail = new Trail()
@@ -67,18 +76,28 @@ function malformed({ scheme, path, method }: Visit, { isTls, number }: Port): Ou
 }
 
 function chosen(
+  world: World,
   { servers, fallback }: Port,
   host: string,
 ): { server: Server; name: string | null } | undefined {
-  return (
-    serverFor(servers, host) ?? (fallback && { server: { kind: 'own', ...fallback }, name: null })
-  )
+  const named = serverFor(servers, host)
+  const server = named?.server ?? fallback
+  // Neither a wildcard nor a catch-all site gets the name of a site that is missing from this port.
+  if (server?.kind === 'site' && named?.name !== host) {
+    const stored = [...world.sites].filter(([, { off }]) => !off)
+    const owner = serverFor(
+      stored.map(([id, site]) => ({ id, names: namesOf(id, site) })),
+      host,
+    )
+    if (owner !== undefined && owner.server.id !== server.id) return undefined
+  }
+  return server && { server, name: named?.name ?? null }
 }
 
 /** @returns null if a client would accept the certificate, or if that is not known */
 function handshake(world: World, visit: Visit, port: Port, trail: Trail): Outcome | null {
   const name = visit.serverName ?? new URL(visit.url).hostname
-  const server = chosen(port, name)?.server
+  const { server, name: byName } = chosen(world, port, name) ?? {}
   const refuse = (text: string) => refused('no-certificate', null, text)
   if (server === undefined) return refuse(`nginx has no server for ${name}`)
   if (server.kind === 'own' && server.rejectsHandshakes)
@@ -88,6 +107,10 @@ function handshake(world: World, visit: Visit, port: Port, trail: Trail): Outcom
     return null
   }
   const found = world.certificateFor(name)
+  if (found === undefined && server.kind === 'site' && byName === null) {
+    const text = `no valid certificate covers ${name}, so the catch-all site ${server.id} shows its own`
+    return trail.end('certificate', refuse(text))
+  }
   if (found === undefined) {
     const cause =
       server.kind === 'site'
@@ -110,9 +133,8 @@ interface Request {
 
 function route(request: Request, trail: Trail): Outcome {
   const { world, visit, port, visitor } = request
-  const { server, name } = chosen(port, visit.host) ?? {}
-  const missing =
-    server?.kind === 'site' && name === visit.host ? null : whyNoSite(world, visit, server)
+  const { server, name } = chosen(world, port, visit.host) ?? {}
+  const missing = server?.kind === 'site' && name === visit.host ? null : whyNoSite(request, server)
   if (typeof world.ownServers === 'string')
     trail.note('server', `your own servers are not known: ${world.ownServers}`, {
       effect: 'may-answer',
@@ -124,7 +146,7 @@ function route(request: Request, trail: Trail): Outcome {
   }
   if (missing !== null) trail.note('site', missing)
   const arrival = { world, scene: sceneOf(request, server), visitor, trail }
-  const by = name === visit.host ? '' : name ? `, by ${name}` : ', as the default server'
+  const by = name === visit.host ? '' : name ? `, by ${name}` : `, as ${DEFAULTS[server.kind]}`
   if (server.kind === 'own') {
     trail.note('server', `your server in ${server.place} on port ${port.number}${by}`)
     return explainOwn(arrival, server)
@@ -142,8 +164,7 @@ function route(request: Request, trail: Trail): Outcome {
 
 /** About a stored site with this name that does not get the request; null if there is none. */
 function whyNoSite(
-  world: World,
-  { host, scheme }: Visit,
+  { world, visit: { host, scheme }, port }: Request,
   server: Server | undefined,
 ): string | null {
   const all = [...(world.otherSites ?? []), ...world.sites].map(([id, site]) => ({
@@ -158,6 +179,8 @@ function whyNoSite(
     return `the site ${id} is limited to the group ${site.group}, and ${world.gateway} is not in it`
   if (site.off) return `the site ${id} is switched off`
   if (site.tls === 'off' && scheme === 'https') return `the site ${id} has no TLS`
+  if (!isOnPort(world, id, site, port.number) && !site.ports?.includes(port.number))
+    return `the site ${id} does not listen on port ${port.number}`
   const [problem] = problemsOf(world, id)
   return problem ? `this gateway leaves out the site ${id}, or this name: ${problem.problem}` : null
 }

@@ -2,7 +2,8 @@
 
 import { createContext, Script } from 'node:vm'
 import type { OwnLocation, OwnServer } from '../../compiler/operator/own-servers.ts'
-import { isAliasRefused } from '../../model/gateways/older-agents.ts'
+import { isAliasRefused, siteConditionOf } from '../../model/gateways/older-agents.ts'
+import { isAbout, isReason } from '../../model/gateways/reasons.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import type { Site } from '../../model/sites/site.ts'
 import {
@@ -16,17 +17,22 @@ import type { World } from './world.ts'
 
 const EXPRESSION_MS = 100
 
-export type Server =
-  | { readonly kind: 'site'; readonly id: string; readonly site: Site; readonly names: string[] }
-  | ({ readonly kind: 'own' } & OwnServer)
+interface SiteServer {
+  readonly kind: 'site'
+  readonly id: string
+  readonly site: Site
+  readonly names: string[]
+}
+
+export type Server = SiteServer | ({ readonly kind: 'own' } & OwnServer)
 
 export interface Port {
   readonly number: number
   readonly isTls: boolean
   /** the operator's first, as in nginx's configuration */
   readonly servers: readonly Server[]
-  /** Undefined: ours, which knows no name. */
-  readonly fallback: OwnServer | undefined
+  /** The operator's default, or a catch-all site. Undefined: ours, which knows no name. */
+  readonly fallback: Server | undefined
 }
 
 /** If nothing listens on the port of the URL, a load balancer may: the request is then taken to arrive at that of the sites. */
@@ -37,27 +43,57 @@ export function portFor(world: World, { scheme, port }: Visit): Port {
     listens.filter(each => each.port === number)
   const isKnown =
     own.some(each => listensOn(written, each).length > 0) ||
-    Object.values(world.ports).includes(written)
+    Object.values(world.ports).includes(written) ||
+    [...world.sites.values()].some(({ off, ports }) => !off && ports?.includes(written))
   const number = isKnown ? written : world.ports[scheme]
   const near = own.filter(each => listensOn(number, each).length > 0)
   const listens = near.flatMap(each => listensOn(number, each))
+  const sites = sitesOn(world, number)
+  const ownDefault =
+    near.find(each => listensOn(number, each).some(one => one.isDefault)) ?? near[0]
+  // Of several, the gateway takes the first by name.
+  const [catchAll] = sites
+    .filter(({ site }) => site.catchAll)
+    .sort((a, b) => (a.id < b.id ? -1 : 1))
   return {
     number,
-    isTls: near.length > 0 ? listens.some(each => each.isTls) : number === world.ports.https,
-    servers: [...near.map(each => ({ kind: 'own' as const, ...each })), ...sitesOn(world, number)],
-    fallback: near.find(each => listensOn(number, each).some(one => one.isDefault)) ?? near[0],
+    isTls: ownDefault
+      ? listens.some(each => each.isTls)
+      : (hasTls(world, number, sites) ?? scheme === 'https'),
+    servers: [...near.map(each => ({ kind: 'own' as const, ...each })), ...sites],
+    fallback: ownDefault ? { kind: 'own', ...ownDefault } : catchAll,
   }
+}
+
+/** Undefined: nothing listens on that port. */
+function hasTls(
+  { ports }: World,
+  port: number,
+  [first]: readonly SiteServer[],
+): boolean | undefined {
+  if (port === ports.http || port === ports.https) return port === ports.https
+  return first && first.site.tls !== 'off'
+}
+
+/** Whether a site that the gateway serves listens on this port. */
+export function isOnPort(world: World, id: string, site: Site, port: number): boolean {
+  if (port === world.ports.http) return true
+  if (port === world.ports.https) return site.tls !== 'off'
+  const isLeftOut = problemsOf(world, id)
+    .map(siteConditionOf)
+    .some(each => isReason(each, 'port-unavailable') && isAbout(each, `${port}`))
+  return site.ports?.includes(port) === true && !isLeftOut
 }
 
 export function problemsOf({ siteProblems }: World, id: string): World['siteProblems'] {
   return siteProblems.filter(({ sites }) => sites.includes(id))
 }
 
-function sitesOn(world: World, port: number): Server[] {
+function sitesOn(world: World, port: number): SiteServer[] {
   return [...world.sites].flatMap(([id, site]) => {
     const problems = problemsOf(world, id)
-    const isOnPort = port === world.ports.http || (port === world.ports.https && site.tls !== 'off')
-    if (site.off || !isOnPort || problems.some(({ isServed }) => !isServed)) return []
+    const isLeftOut = site.off || problems.some(({ isServed }) => !isServed)
+    if (isLeftOut || !isOnPort(world, id, site, port)) return []
     const names = namesOf(id, site).filter(
       name => name === id || !problems.some(problem => isAliasRefused(problem, name)),
     )

@@ -2,6 +2,7 @@
 import { hash } from 'node:crypto'
 import type { Compiler, RuleKind } from '../../model/rules/kind.ts'
 import { errorText, faultsOf } from '../../model/sites/faults.ts'
+import { hasOwnListeners, listenerConflict } from '../../model/sites/listener-conflicts.ts'
 import { fieldsSetIn, targetsOf } from '../../model/sites/options/table.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
 import { ownRules } from '../../model/sites/own-rules.ts'
@@ -45,7 +46,7 @@ export const SITE: RuleKind<Site> = {
         ?.find(owner => owner !== id)
       if (other !== undefined) return `the site ${other} has the name ${name}`
     }
-    return null
+    return site === null || site.off ? null : conflictOfListeners(id, site, after.all(SITE))
   },
   scope: { kind: 'site', names: id => [id] },
   needs: needsOf,
@@ -91,6 +92,22 @@ function ownersIn(sites: ReadonlyMap<string, Site>): ReadonlyMap<string, readonl
   }
   owners.set(sites, byName)
   return byName
+}
+
+const withOwnListeners = new WeakMap<object, readonly (readonly [string, Site])[]>()
+
+function conflictOfListeners(
+  id: string,
+  site: Site,
+  sites: ReadonlyMap<string, Site>,
+): string | null {
+  const few = withOwnListeners.get(sites) ?? [...sites].filter(([, each]) => hasOwnListeners(each))
+  withOwnListeners.set(sites, few)
+  for (const other of site.catchAll ? sites : few) {
+    const conflict = other[0] === id ? null : listenerConflict([id, site], other)
+    if (conflict !== null) return conflict
+  }
+  return null
 }
 
 /** Changes with all that needs a reload. */

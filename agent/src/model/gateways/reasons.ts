@@ -32,6 +32,7 @@ export const REASONS = {
   'directory-missing': 'problem',
   'directory-forbidden': 'problem',
   'port-unavailable': 'problem',
+  'catch-all-unavailable': 'problem',
   'grpc-unavailable': 'problem',
   'certificate-missing': 'problem',
   // Concluded from the indexes of a report, by progress.ts.

@@ -46,6 +46,7 @@ const SETTINGS: Gateway['settings'] = {
 }
 const HOST: HostFacts = {
   listeners: [],
+  agentPorts: [8200, 8300],
   hasIpv6: true,
   http2: 'server',
   hasTraffic: true,

@@ -12,6 +12,7 @@ const OURS = 'include raft-compiled/sites*.conf;'
 const SETTINGS = { http: 80, https: 443, address: null, roots: ['/srv'], cacheMb: 100 }
 const HOST: HostFacts = {
   listeners: [],
+  agentPorts: [8200, 8300],
   hasIpv6: true,
   http2: 'server',
   hasTraffic: true,

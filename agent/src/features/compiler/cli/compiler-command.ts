@@ -71,7 +71,7 @@ async function runCompiler(
   const paths = pathsOf(options)
   const result = readConfig({ file: options.config, env, overrides: {} })
   if (result.kind === 'faults') throw failure(result.faults.join('\n'))
-  const { file: configFile, server, raftDir, sites, traffic } = result.config
+  const { file: configFile, server, raftDir, sites, traffic, transport, tree } = result.config
   if (server.socket === null) {
     throw failure(`${configFile} has no server.socket, by which the compiler finds its agent`)
   }
@@ -84,6 +84,7 @@ async function runCompiler(
       paths,
       raftDir,
       sites,
+      agentPorts: portsOf([server.listen, transport.listen, tree.feed?.listen]),
       onCrashPoint,
       agentSocket: server.socket,
       trafficDirectory: traffic.directory,
@@ -99,6 +100,11 @@ async function runCompiler(
   } finally {
     lock.release()
   }
+}
+
+/** @param addresses each `host:port` */
+function portsOf(addresses: readonly (string | undefined)[]): number[] {
+  return addresses.flatMap(address => /:(\d+)$/.exec(address ?? '')?.[1] ?? []).map(Number)
 }
 
 function pathsOf({ dir, main, nginx, prefix, pid }: CompilerOptions): LinkPaths {

@@ -15,16 +15,18 @@ import { SITES_INCLUDE } from '../../../nginx/sites-line.ts'
 import { cachingModules } from './cache.ts'
 import type { SiteContext } from './context.ts'
 import { lengthFault } from './hash-sizes.ts'
-import { Listeners } from './listeners.ts'
+import { type Endpoint, Listeners } from './listeners.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { poolUseOf } from './proxy.ts'
 import { serverDirectives } from './server.ts'
+import { type Rivals, type SiteListeners, siteListeners } from './site-listeners.ts'
 import { certificateDirective, httpsPortOf } from './tls.ts'
 
 export interface ServedSite {
   readonly site: Site
   /** those that the gateway leaves to it; the first one is its id */
   readonly names: readonly string[]
+  readonly listeners: SiteListeners
   readonly server: PrintedServer
   /** what it needs at http level */
   readonly definitions: readonly Definition[]
@@ -44,7 +46,7 @@ export class GatewaySites {
   readonly gateway: Gateway
   readonly listeners: Listeners
   readonly shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'file'>
-  readonly #rendered = new WeakMap<Site, ServedSite>()
+  readonly #rendered = new WeakMap<Site, { readonly from: string; readonly served: ServedSite }>()
 
   constructor(gateway: Gateway) {
     const { neighbours, host } = gateway
@@ -72,12 +74,22 @@ export class GatewaySites {
    * @param certificates see `certificateDirective`
    * @throws Error if the site cannot be served
    */
-  serve(id: string, site: Site, certificates: string | undefined): ServedSite {
+  serve(id: string, site: Site, certificates: string | undefined, rivals: Rivals): ServedSite {
     const known = this.#rendered.get(site)
-    if (known?.names[0] === id && known.server.certificates === certificates) return known
-    const served = this.#render(id, site, certificates)
-    this.#rendered.set(site, served)
+    const from = JSON.stringify([id, certificates, rivals])
+    if (known?.from === from) return known.served
+    const served = this.#render(id, site, certificates, rivals)
+    this.#rendered.set(site, { from, served })
     return served
+  }
+
+  /** As in `SiteContext`, for a server with these ports. */
+  sharesTlsWithProxy(endpoints: readonly Endpoint[]): boolean {
+    const further = endpoints.filter(each => each.isTls && each !== this.listeners.https)
+    return (
+      this.shared.sharesTlsWithProxy ||
+      further.some(({ port }) => this.gateway.neighbours.setsHeadersOn(port))
+    )
   }
 
   /** Why no site can have this name here; null: it can. */
@@ -88,21 +100,24 @@ export class GatewaySites {
     )
   }
 
-  #render(id: string, site: Site, certificates: string | undefined): ServedSite {
-    const { settings, paths } = this.gateway
+  #render(id: string, site: Site, certificates: string | undefined, rivals: Rivals): ServedSite {
+    const { settings, paths, neighbours } = this.gateway
     const hasTls = site.tls !== 'off'
     const redirects = hasTls && !site.keepHttp
     this.#requireSockets(hasTls, redirects)
     const faults = namesOf(id, site).map(name => this.faultOfName(name))
     if (faults[0]) throw new Error(faults[0])
     const names = namesOf(id, site).filter((_, at) => !faults[at])
+    const listeners = siteListeners(site, names, { listeners: this.listeners, neighbours, rivals })
     const files = new Map<string, string>()
     const context: SiteContext = {
       ...this.shared,
       names,
+      sharesTlsWithProxy: this.sharesTlsWithProxy(listeners.endpoints),
       listen: [
-        ...this.listeners.directives(hasTls),
-        ...when(hasTls, certificateDirective(certificates)),
+        ...this.listeners.directives(listeners.endpoints),
+        // The store may have a certificate for an unknown name.
+        ...when(hasTls, certificateDirective(listeners.isCatchAll ? undefined : certificates)),
       ],
       httpsPort: redirects ? httpsPortOf(settings) : null,
       file(extension, text) {
@@ -121,13 +136,14 @@ export class GatewaySites {
     return {
       site,
       names,
+      listeners,
       server: printServer(statements, certificates),
       definitions,
       files,
       poolUses: locations.flatMap(each => (each.pool ? poolUseOf(each, context) : [])),
       cachingModules: cachingModules(locations),
       hasOwnVariables: definitions.length > 0 || contains(statements, 'auth_request'),
-      problems: [...refusedAliases, ...this.#problemsOf(locations, hasTls)],
+      problems: [...refusedAliases, ...listeners.problems, ...this.#problemsOf(locations, hasTls)],
     }
   }
 
@@ -143,10 +159,8 @@ export class GatewaySites {
   /** What the host lacks for a site that is served all the same. */
   #problemsOf(locations: readonly ResolvedLocation[], hasTls: boolean): Condition[] {
     const { listeners } = this
-    const ports = [listeners.http, ...when(hasTls, listeners.https)]
     const grpc = locations.some(each => moduleOf(each) === 'grpc') && listeners.grpcProblem(hasTls)
     const problems = [
-      ...ports.map(({ problem }) => problem && condition('port-unavailable', problem)),
       ...locations.map(({ directory }) => directory && this.#directoryProblem(directory)),
       grpc && condition('grpc-unavailable', grpc),
     ]

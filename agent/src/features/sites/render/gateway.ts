@@ -2,13 +2,13 @@
  * Turns the sites into a `GatewayConfig`. Pure; the compiler runs it as root.
  *
  *     gateway.ts          which version of each site is served, and what they share at http level
- *     gateway-sites.ts    one site on this gateway: its names, its problems (listeners.ts, sockets.ts)
+ *     gateway-sites.ts    one site on this gateway: its names, its problems (site-listeners.ts, listeners.ts, sockets.ts)
  *     server.ts           its `server` block (tls.ts, spellings.ts, maintenance.ts)
  *     locations.ts        its `location` blocks, and their targets (proxy.ts, cgi.ts, cache.ts, files.ts, php.ts, redirect.ts)
  *     settings.ts         what they inherit (access.ts, compression.ts, request-headers.ts, response-headers.ts, backend-tls.ts)
  *
  * What must never happen: a site takes a name or the default from the operator's servers; a request for an unknown name
- * reaches a site; users' text becomes nginx's syntax; nginx needs more to start than its own files.
+ * reaches a site without `catchAll`; users' text becomes nginx's syntax; nginx needs more to start than its own files.
  */
 
 import { certificateFolderOf } from '../../../compiler/generation-part.ts'
@@ -30,7 +30,8 @@ import { versionOf } from '../kind.ts'
 import { cachePaths } from './cache.ts'
 import { CACHE_ZONE, GatewaySites, type ServedSite } from './gateway-sites.ts'
 import { hashSizes } from './hash-sizes.ts'
-import { defaultServer, reserveNames } from './unknown-names.ts'
+import { Claims } from './site-listeners.ts'
+import { defaultServer, endpointsOf, reserveNames } from './unknown-names.ts'
 
 export const SITE_RENDERER: SiteRenderer = {
   hostQuestions,
@@ -46,6 +47,7 @@ function hostQuestions(sites: readonly Site[]): HostQuestions {
   return {
     directories: locations.flatMap(({ directory }) => directory ?? []),
     hostNames: [...urls].map(url => new URL(url).hostname),
+    ports: sites.flatMap(({ ports = [] }) => ports),
   }
 }
 
@@ -54,6 +56,7 @@ class Rendering {
   readonly #selection: SiteSelection
   readonly #problems = new Map<string, SiteProblem & { sites: string[] }>()
   readonly #served = new Map<string, ServedSite>()
+  readonly #claims = new Claims()
 
   constructor(sites: GatewaySites, selection: SiteSelection) {
     this.#sites = sites
@@ -68,15 +71,11 @@ class Rendering {
     }
     const served = [...this.#served.values()]
     const secure = served.filter(({ site }) => site.tls !== 'off')
-    const { http, https } = this.#sites.listeners
-    const sockets = [
-      ...when(served.length > 0, ...http.sockets),
-      ...when(secure.length > 0, ...https.sockets),
-    ]
+    const sockets = endpointsOf(served).flatMap(each => each.sockets)
     const uses = served.flatMap(({ poolUses }) => poolUses)
     const distinctUses = new Map(uses.map(use => [JSON.stringify(use), use]))
     return {
-      config: served.length === 0 ? null : this.#config(served, secure),
+      config: served.length === 0 ? null : this.#config(served),
       files: new Map(served.flatMap(({ files }) => [...files])),
       served: new Map([...this.#served].map(([id, { site }]) => [id, site])),
       problems: [...this.#problems.values()],
@@ -86,7 +85,7 @@ class Rendering {
     }
   }
 
-  #config(served: readonly ServedSite[], secure: readonly ServedSite[]): GatewayConfig {
+  #config(served: readonly ServedSite[]): GatewayConfig {
     const { sites, refused } = this.#selection
     const { neighbours, settings, paths } = this.#sites.gateway
     const stored = [...refused.keys(), ...[...sites].flatMap(([id, site]) => namesOf(id, site))]
@@ -103,8 +102,10 @@ class Rendering {
         ...statementsOf(new Map(definitions.map(each => [each.name, each]))),
       ],
       servers: [
-        defaultServer(this.#sites, secure),
-        ...served.map(({ server }) => server),
+        // The first server of a socket is its default. With `default_server`, the operator could no longer add one.
+        ...served.flatMap(({ listeners, server }) => when(listeners.isCatchAll, server)),
+        defaultServer(this.#sites, served),
+        ...served.flatMap(({ listeners, server }) => when(!listeners.isCatchAll, server)),
         ...reserved.servers,
       ],
     }
@@ -115,8 +116,10 @@ class Rendering {
     const folder = certificateFolderOf(id)
     const hasFolder = site.tls !== 'off' && this.#selection.certificates?.has(folder) !== false
     try {
-      const served = this.#sites.serve(id, site, hasFolder ? folder : undefined)
+      const rivals = this.#claims.rivalsOf(site)
+      const served = this.#sites.serve(id, site, hasFolder ? folder : undefined, rivals)
       this.#served.set(id, served)
+      this.#claims.add(id, served.listeners)
       for (const problem of served.problems) this.#note(id, true, problem)
       return null
     } catch (error) {

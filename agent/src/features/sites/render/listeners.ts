@@ -21,43 +21,82 @@ export function listen(
   return directive('listen', verbatim(listenText(socket)), ...parameters)
 }
 
+/** One port with one protocol. A gateway has one object for each. */
+export interface Endpoint extends PortPlan {
+  readonly port: number
+  readonly isTls: boolean
+}
+
+export const OTHER_PORT = 'give the site another port'
+
 export class Listeners {
-  readonly http: PortPlan
-  readonly https: PortPlan
-  /** the lines for `http` */
-  readonly plain: Statements
-  /** the lines for `https` */
-  readonly secure: Statements
+  readonly http: Endpoint
+  readonly https: Endpoint
+  readonly #further = new Map<string, Endpoint>()
   readonly #gateway: Gateway
   readonly #inherited: SiteContext['inherited']
 
   constructor(gateway: Gateway, inherited: SiteContext['inherited']) {
-    const { settings, neighbours, host } = gateway
-    const plan = (port: number, isTls: boolean) =>
-      planPort({ ...host, port, isTls, address: settings.address }, neighbours)
+    const { settings } = gateway
     this.#gateway = gateway
     this.#inherited = inherited
-    this.http = plan(settings.http, false)
-    this.https = plan(settings.https, true)
-    this.plain = this.http.sockets.map(socket => listen(socket))
+    this.http = this.#plan(settings.http, false, 'change the setting sites.http')
+    this.https = this.#plan(settings.https, true, 'change the setting sites.https')
+  }
+
+  /** For one of a site's `ports`. */
+  further(port: number, isTls: boolean): Endpoint {
+    const usual = isTls ? this.https : this.http
+    if (port === usual.port) return usual
+    const key = `${port} ${isTls}`
+    const endpoint = this.#further.get(key) ?? this.#planFurther(port, isTls)
+    this.#further.set(key, endpoint)
+    return endpoint
+  }
+
+  /** The beginning of a server. */
+  directives(endpoints: readonly Endpoint[]): Statements {
+    const { host, paths } = this.#gateway
+    return [
+      ...endpoints.flatMap(endpoint => this.lines(endpoint)),
+      ...when(host.http2 === 'server', include(`${paths.http2}*`)),
+      ...when(
+        endpoints.some(({ isTls }) => isTls),
+        ...tlsVersions(this.#inherited),
+      ),
+      ...this.#addressGuard(endpoints),
+    ]
+  }
+
+  lines({ sockets, isTls }: Endpoint): Statements {
+    if (!isTls) return sockets.map(socket => listen(socket))
     // Before nginx 1.25.1, HTTP/2 would also change the operator's servers on that socket.
-    this.secure = this.https.sockets.map(socket =>
-      host.http2 === 'socket' && isOursAlone(socket)
+    return sockets.map(socket =>
+      this.#gateway.host.http2 === 'socket' && isOursAlone(socket)
         ? listen(socket, 'ssl', 'http2')
         : listen(socket, 'ssl'),
     )
   }
 
-  /** The beginning of a server. */
-  directives(hasTls: boolean): Statements {
-    const { host, paths } = this.#gateway
-    return [
-      ...this.plain,
-      ...when(hasTls, ...this.secure),
-      ...when(host.http2 === 'server', include(`${paths.http2}*`)),
-      ...when(hasTls, ...tlsVersions(this.#inherited)),
-      ...this.#addressGuard(),
-    ]
+  #plan(port: number, isTls: boolean, remedy: string): Endpoint {
+    const { settings, neighbours, host } = this.#gateway
+    const wish = { ...host, port, isTls, remedy, address: settings.address }
+    return { ...planPort(wish, neighbours), port, isTls }
+  }
+
+  #planFurther(port: number, isTls: boolean): Endpoint {
+    const user = this.#userOf(port)
+    if (user === null) return this.#plan(port, isTls, OTHER_PORT)
+    return { port, isTls, sockets: [], problem: `port ${port} is that of ${user}: ${OTHER_PORT}` }
+  }
+
+  /** Which part of raft-nginx has this port. */
+  #userOf(port: number): string | null {
+    const { host, neighbours } = this.#gateway
+    if (port === this.http.port) return 'sites without TLS'
+    if (port === this.https.port) return 'sites with TLS'
+    if (host.agentPorts.includes(port)) return 'the agent of raft-nginx'
+    return neighbours.storePorts.includes(port) ? 'the store of raft-nginx' : null
   }
 
   /** Why a site cannot have gRPC here; null: it can. */
@@ -78,12 +117,12 @@ export class Listeners {
   }
 
   /** Sites may have to share a socket for all addresses, although the setting names one. */
-  #addressGuard(): Statements {
+  #addressGuard(endpoints: readonly Endpoint[]): Statements {
     const { address } = this.#gateway.settings
     if (address === null) return []
     const only = normalAddress(address)
-    const isWider = [...this.http.sockets, ...this.https.sockets].some(
-      each => each.address !== only,
+    const isWider = [this.http, this.https, ...endpoints].some(({ sockets }) =>
+      sockets.some(each => each.address !== only),
     )
     return when(
       isWider,

@@ -30,25 +30,26 @@ interface PortWish {
   readonly address: string | null
   readonly hasIpv6: boolean
   readonly listeners: readonly Listener[]
+  /** how to get another port, such as `change the setting sites.http` */
+  readonly remedy: string
 }
 
 /** With these, nginx opens a socket of its own for an address, beside which none for all addresses can be bound. */
 const BINDS = /^(?:bind|reuseport|deferred|(?:backlog|rcvbuf|sndbuf|fastopen|so_keepalive)=)/
 
 export function planPort(wish: PortWish, neighbours: Neighbours): PortPlan {
-  const { port } = wish
-  const setting = `sites.${wish.isTls ? 'https' : 'http'}`
+  const { port, remedy } = wish
   const own = neighbours.listens.filter(each => each.port === port)
   const other = neighbours.otherListens.find(each => each.port === port)
   if (other && own.length === 0)
     return {
       sockets: [],
-      problem: `${other.position} uses port ${port}: change the setting ${setting}`,
+      problem: `${other.position} uses port ${port}: ${remedy}`,
     }
   const wanted = addressesFor(wish, own).map(address => {
     return { address, port, shared: own.filter(each => each.address === address) }
   })
-  const judged = wanted.map(socket => ({ socket, fault: faultOf(socket, wish, setting) }))
+  const judged = wanted.map(socket => ({ socket, fault: faultOf(socket, wish) }))
   const sockets = judged.flatMap(({ socket, fault }) => (fault === '' ? socket : []))
   const isLocal = ({ address }: Socket) => isIPv6(address) || address.startsWith('127.')
   const local = wish.address === null && sockets.every(isLocal) && sockets[0]?.shared[0]
@@ -89,7 +90,7 @@ function addressesFor(wish: PortWish, own: readonly OperatorListen[]): string[] 
   })
 }
 
-function faultOf({ address, port, shared }: Socket, wish: PortWish, setting: string): string {
+function faultOf({ address, port, shared }: Socket, wish: PortWish): string {
   const [first] = shared
   if (first === undefined) {
     const near = wish.listeners.filter(each => each.port === port)
@@ -98,11 +99,11 @@ function faultOf({ address, port, shared }: Socket, wish: PortWish, setting: str
       !each.isOfNginx &&
       (wish.address === null || [address, ANY_IPV4, ANY_IPV6].includes(each.address))
     return !isOpen && near.some(isInTheWay)
-      ? `another program listens on port ${port}: stop it, or change the setting ${setting}`
+      ? `another program listens on port ${port}: stop it, or ${wish.remedy}`
       : ''
   }
   if (shared.some(({ isTls }) => isTls) !== wish.isTls)
-    return `${first.position} uses port ${port} ${wish.isTls ? 'without' : 'with'} TLS: change the setting ${setting}`
+    return `${first.position} uses port ${port} ${wish.isTls ? 'without' : 'with'} TLS: ${wish.remedy}`
   return first.isEarly || shared.some(({ isDefault }) => isDefault)
     ? ''
     : `sites would replace your server in ${first.position} as the default of port ${port}: add "default_server" to that line`

@@ -54,7 +54,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   const files = new Map<string, string>()
   const context: SiteContext = {
     names: namesOf(id, site),
-    listen: listenDirectives(id, hasTls, settings),
+    listen: listenDirectives(id, site, settings),
     httpsPort: hasTls && !site.keepHttp ? httpsPortOf(settings) : null,
     inherited: new Map(),
     hiddenHeaders: new Map(),
@@ -93,6 +93,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     notes.push('', 'A name this long needs "server_names_hash_bucket_size 512;" in http {}.')
   if (hasTls)
     notes.push('', 'From nginx 1.25.1, write "http2 on;" in place of the word in "listen".')
+  if (site.catchAll) notes.push('', 'For the unknown names, add "default_server" to each "listen".')
   const limits = when(site.limits?.length, set(SITE_LIMIT_VARIABLE, 'limit'))
   return print(
     [comment(...notes), ...http, BLANK_LINE, ...server],
@@ -117,9 +118,15 @@ function fileNote([text, name]: readonly [string, string]): readonly string[] {
   return ['', `Save these lines as ${name} beside nginx.conf:`, ...lines.map(line => `  ${line}`)]
 }
 
-function listenDirectives(id: string, hasTls: boolean, settings: Config['sites']): Statements {
+function listenDirectives(id: string, site: Site, settings: Config['sites']): Statements {
+  const hasTls = site.tls !== 'off'
   const addresses = settings.address === null ? ['0.0.0.0', '::'] : [settings.address]
-  const plain = addresses.map(address => listen({ address, port: settings.http }))
-  const secure = addresses.map(address => listen({ address, port: settings.https }, 'ssl', 'http2'))
+  const further = (site.ports ?? []).filter(
+    port => port !== settings.http && port !== settings.https,
+  )
+  const socketsOn = (...ports: readonly number[]) =>
+    ports.flatMap(port => addresses.map(address => ({ address, port })))
+  const plain = socketsOn(settings.http, ...when(!hasTls, ...further)).map(each => listen(each))
+  const secure = socketsOn(settings.https, ...further).map(each => listen(each, 'ssl', 'http2'))
   return [...plain, ...when(hasTls, ...secure, certificateDirective(certificateFolderOf(id)))]
 }

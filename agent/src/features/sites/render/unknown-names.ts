@@ -7,6 +7,7 @@ import { isWildcard, normalName } from '../../../model/host-names.ts'
 import { snippet } from './context.ts'
 import type { GatewaySites, ServedSite } from './gateway-sites.ts'
 import { acceptedHeaders } from './header-names.ts'
+import type { Endpoint } from './listeners.ts'
 import { certificateDirective, REJECT_HANDSHAKE } from './tls.ts'
 
 interface ReservedNames {
@@ -14,19 +15,24 @@ interface ReservedNames {
   readonly servers: readonly PrintedServer[]
 }
 
-/**
- * The first of ours, so it gets the unknown names on a socket that has no server of the operator's.
- * @param secure the served sites with TLS
- */
-export function defaultServer(sites: GatewaySites, secure: readonly ServedSite[]): PrintedServer {
+/** Those of all these sites, each once. */
+export function endpointsOf(served: readonly ServedSite[]): Endpoint[] {
+  return [...new Set(served.flatMap(({ listeners }) => listeners.endpoints))]
+}
+
+/** It gets the unknown names on a socket that has neither a server of the operator's nor a catch-all site. */
+export function defaultServer(sites: GatewaySites, served: readonly ServedSite[]): PrintedServer {
+  const secure = served.filter(({ site }) => site.tls !== 'off')
   // Clients name no address in their handshake.
   const byAddress = secure.find(({ names }) => names.some(isIPv4))
   const certificates = byAddress?.server.certificates
+  const endpoints = endpointsOf(served)
+  const sharesTlsWithProxy = sites.sharesTlsWithProxy(endpoints)
   const statements = [
-    ...sites.listeners.directives(secure.length > 0),
+    ...sites.listeners.directives(endpoints),
     directive('server_name', 'no-site.invalid'),
     // For the headers of a site's requests that come before Host.
-    ...acceptedHeaders(sites.shared, secure.length > 0),
+    ...acceptedHeaders({ ...sites.shared, sharesTlsWithProxy }, secure.length > 0),
     byAddress ? certificateDirective(certificates) : REJECT_HANDSHAKE,
     snippet('acme-challenge'),
     location({ prefix: '/' }, [directive('return', 404)]),
@@ -35,7 +41,7 @@ export function defaultServer(sites: GatewaySites, secure: readonly ServedSite[]
 }
 
 /**
- * For the names of sites that are missing from a port, which the wildcard of another site would otherwise get.
+ * For the names of sites that are missing from a port, which a wildcard or a catch-all site would otherwise get.
  * @param stored the names of all sites, served or not
  */
 export function reserveNames(
@@ -43,20 +49,34 @@ export function reserveNames(
   stored: ReadonlySet<string>,
   served: readonly ServedSite[],
 ): ReservedNames {
-  const reserve = (present: readonly ServedSite[], listen: Statements, response: Statements) => {
-    const taken = new Set(present.flatMap(({ names }) => names))
-    const endings = [...taken].filter(isWildcard).map(name => name.slice(1))
-    const names = [...stored]
-      .filter(name => !taken.has(name) && endings.some(ending => name.endsWith(ending)))
+  const reserved = endpointsOf(served).map(endpoint => {
+    const present = served.filter(({ listeners }) => listeners.endpoints.includes(endpoint))
+    const names = missingNames(stored, present)
       .filter(name => normalName(name) === name && sites.faultOfName(name) === null)
-      .sort()
+      .filter(name => sites.gateway.neighbours.claimOn(name, [endpoint.port]) === null)
+    const listen = sites.listeners.lines(endpoint)
     if (names.length === 0 || listen.length === 0) return { names, servers: [] }
     const lines = names.map(name => directive('server_name', verbatim(name)))
-    return { names, servers: [printServer([...listen, ...response, ...lines])] }
+    return { names, servers: [printServer([...listen, ...refusal(sites, endpoint), ...lines])] }
+  })
+  return {
+    names: reserved.flatMap(({ names }) => names),
+    servers: reserved.flatMap(({ servers }) => servers),
   }
-  const { plain, secure } = sites.listeners
-  const withTls = served.filter(({ site }) => site.tls !== 'off')
-  const http = reserve(served, plain, [directive('return', 503)])
-  const https = reserve(withTls, secure, [REJECT_HANDSHAKE, directive('return', 404)])
-  return { names: [...http.names, ...https.names], servers: [...http.servers, ...https.servers] }
+}
+
+/** Those that one of these sites would get in place of their own. */
+function missingNames(stored: ReadonlySet<string>, present: readonly ServedSite[]): string[] {
+  const taken = new Set(present.flatMap(({ names }) => names))
+  const hasCatchAll = present.some(({ listeners }) => listeners.isCatchAll)
+  const endings = [...taken].filter(isWildcard).map(name => name.slice(1))
+  return [...stored]
+    .filter(name => !taken.has(name))
+    .filter(name => hasCatchAll || endings.some(ending => name.endsWith(ending)))
+    .sort()
+}
+
+function refusal({ listeners }: GatewaySites, endpoint: Endpoint): Statements {
+  if (endpoint.isTls) return [REJECT_HANDSHAKE, directive('return', 404)]
+  return [directive('return', endpoint === listeners.http ? 503 : 404)]
 }

@@ -6,6 +6,7 @@ import { FILES } from './files.ts'
 import { HEADER_OPTIONS } from './headers.ts'
 import { GATEWAYS, LIFECYCLE } from './lifecycle.ts'
 import { LIMITS } from './limits.ts'
+import { LISTENERS } from './listeners.ts'
 import {
   type Fields,
   type ObjectOption,
@@ -24,6 +25,7 @@ import { TLS } from './tls.ts'
 /** A new group may stand anywhere. Released options keep their order, because it is that of the stored JSON. */
 const GROUP_LIST = [
   TLS,
+  LISTENERS,
   BACKENDS,
   REDIRECTS,
   FILES,

@@ -75,7 +75,7 @@ async function complaintAbout(
   const render = SITE_RENDERER.forGateway({
     settings,
     neighbours: new Neighbours(new HostNginx((await nginx('-T')).stdout)),
-    host: { ...facts, listeners: [], http2: 'server' },
+    host: { ...facts, listeners: [], agentPorts: [], http2: 'server' },
     paths: { files: folder, cache: join(folder, 'cache'), http2: join(folder, 'http2.conf') },
   })
   const { config, files, problems } = render({ sites, refused: new Map(), certificates: new Set() })
