@@ -93,6 +93,7 @@ export const ALSO_OLDEST_LONG: readonly string[] = [
   'install.process.ts',
   'proxies.process.ts',
   'sites/served.process.ts',
+  'sites/transparency.process.ts',
   'tls-and-tokens.process.ts',
   'traffic/logs.process.ts',
 ]

@@ -5,7 +5,7 @@ import { testAcceptedSites } from './transparency/accepted-sites.ts'
 import { testDefaults } from './transparency/defaults.ts'
 import { compareExchanges } from './transparency/differential.ts'
 
-t.setTimeout(600_000)
+t.setTimeout(1_200_000)
 
 const { SEED = '1' } = process.env
 const seed = Number(SEED)

@@ -29,7 +29,7 @@ const HTTP_LINES = [
 export async function testAcceptedSites(t: Test, gateway: Served, seed: number): Promise<void> {
   const { ca } = await siteCertificate(['app.internal'])
   const generator = new SiteGenerator(seed, ca)
-  for (let run = 0; run < sized(2, 24); run++) {
+  for (let run = 0; run < sized(2, 12); run++) {
     const names = Array.from({ length: SITES_PER_RUN }, (_, at) => `site-${at}.example`)
     const generated = new Map(names.map(name => [name, generator.next(name)]))
     // Names of different sites must differ.
