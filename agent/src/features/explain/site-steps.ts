@@ -50,7 +50,7 @@ export const CHALLENGE: Outcome = refused(
 )
 
 /** As in acme-site.conf. */
-const TOKEN_PATH = /^\/\.well-known\/acme-challenge\/[\w-]+$/
+const TOKEN_PATH = /^\/\.well-known\/acme-challenge\/[\w-]{1,128}$/
 
 const ODD_SPELLING: Outcome = refused(
   'bad-request',

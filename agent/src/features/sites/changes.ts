@@ -184,7 +184,7 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
     pools.set(id, { ...result.pool, expires: spec.expires, group: spec.group })
     return { ...fields, ...result.transport, pool: id }
   })
-  errors.push(...faultsOf(spec, name))
+  errors.push(...faultsOf(spec, name), ...servicePortErrors(spec))
   if (errors.length > 0) throw new BadSite(errors.slice(0, ERRORS_MAX))
   const site = siteSchema.parse(
     withoutGaps({ ...own, paths: paths.length > 0 ? paths : undefined }),
@@ -192,6 +192,15 @@ function siteFor(name: string, spec: SiteSpec, stored: Stored, pools: Map<string
   const fault = renderingFault(name, site)
   if (fault !== null) throw new BadSite([{ field: '', message: fault }])
   return site
+}
+
+/** nginx refuses such a URL. The schema does not, because stored sites may have it. */
+function servicePortErrors(spec: SiteSpec): FieldError[] {
+  return locationsOf(spec).flatMap(([prefix, { access }]) =>
+    access?.service && new URL(access.service.url).port === '0'
+      ? { field: `${prefix}access.service.url`, message: 'must not have the port 0' }
+      : [],
+  )
 }
 
 function storedFieldsOf(location: SpecLocation): SpecLocation {

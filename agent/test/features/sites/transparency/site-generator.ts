@@ -24,7 +24,12 @@ const TEXTS = [
   ...[`/${ODD.replace('#', '')}`, `/${'$'.repeat(199)}`, `/${'語'.repeat(199)}`, '/raft-verdict'],
   ...['/.well-known', '/.well-known/acme-challenge', '/.well-known/acme-challenge/', '/@stream-1'],
   ...['/srv/www', '/srv/a b$c', `/srv/${'$'.repeat(495)}`, `/${'語'.repeat(1_999)}`],
-  ...['https://a.example', 'https://a.example/$1?a="#b', 'http://[::1]:81/a b', 'http://a_b:0/'],
+  ...[
+    'https://a.example',
+    'https://a.example/$1?a="#b',
+    'http://[::1]:81/a b',
+    'http://10.0.0.1:0/',
+  ],
   ...['http://localhost/$a', 'https://user:pw@10.0.0.1/', `http://a.example/${'語'.repeat(480)}`],
   ...['10.0.0.8', '10.0.0.8:81*3', '[fd00::8]:80', 'unix:/run/a.sock', 'grpcs://app.internal'],
   ...['0.0.0.0/0', '10.0.0.0/8', '::/0', '::ffff:10.0.0.1', 'fd00::/8', 'app.internal'],
@@ -58,7 +63,7 @@ function valuesOf(shape: Shape, texts: readonly string[]): fc.Arbitrary<unknown>
   if (shape.type === 'boolean') return fc.boolean()
   if (shape.type === 'integer' || shape.type === 'number') return fc.constantFrom(...NUMBERS)
   if (shape.type === 'array') return fc.array(inner(shape.items), { maxLength: 2 })
-  if (shape.type !== 'object') return fc.constantFrom(...textsFor(shape, texts))
+  if (shape.type !== 'object') return textsOf(shape, texts)
   if (shape.properties === undefined) {
     const names = inner(shape.propertyNames) as fc.Arbitrary<string>
     const limits = { minKeys: 1, maxKeys: 2, noNullPrototype: true }
@@ -72,6 +77,15 @@ function valuesOf(shape: Shape, texts: readonly string[]): fc.Arbitrary<unknown>
     const fields = [...required, ...some].map(name => [name, values.get(name)])
     return fc.record(Object.fromEntries(fields), { noNullPrototype: true })
   })
+}
+
+/** Many schemas do not show that they want a URL or a path, so each kind of text gets the same chance. */
+function textsOf(shape: Shape, texts: readonly string[]): fc.Arbitrary<string> {
+  const fitting = textsFor(shape, texts)
+  const kinds = [/^https?:/, /^\//, /^[\d:]/, /^/].map(kind =>
+    fitting.filter(text => kind.test(text)),
+  )
+  return fc.oneof(...kinds.flatMap(some => (some.length === 0 ? [] : fc.constantFrom(...some))))
 }
 
 function textsFor({ pattern, maxLength = Infinity }: Shape, texts: readonly string[]): string[] {
