@@ -10,6 +10,7 @@ import {
   UNCACHED_HEADERS,
 } from '../../model/sites/credentials.ts'
 import {
+  fileBaseOf,
   locationFor,
   type ResolvedLocation,
   resolveLocations,
@@ -88,6 +89,8 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   const { world, scene, visitor, trail } = arrival
   const { visit } = scene
   const path = String(visit.path)
+  const tooLong = visit.path && lengthRefusal(resolveLocations(site), visit.path)
+  if (tooLong !== null) return trail.end('path', tooLong)
   if (TOKEN_PATH.test(path)) {
     if (isExempt(scene, world.steps)) return trail.end('path', CHALLENGE)
     trail.note('path', 'nginx answers if this is the ACME challenge of a running order', {
@@ -105,8 +108,6 @@ function explainPath(arrival: Arrival, id: string, site: Site, isRewritten: bool
   const { scene, trail } = arrival
   const path = scene.visit.path ?? Buffer.alloc(0)
   const locations = resolveLocations(site)
-  const tooLong = lengthRefusal(locations, path)
-  if (tooLong !== null) return trail.end('path', tooLong)
   const location = locationFor(locations, path)
   trail.facts.path = pathKey(location)
   trail.note('path', `${pathKey(location)} ${targetOf(location)}`)
@@ -266,9 +267,8 @@ function noteFile({ scene: { visit }, trail }: Arrival, location: ResolvedLocati
   trail.note('path', `the file ${filesFor(location, path)}, if it exists`, { effect: 'may-answer' })
 }
 
-function fileOf({ exact, base }: ResolvedLocation, path: string): string {
-  const rest = exact && base !== '' ? path.slice(path.lastIndexOf('/')) : path.slice(base.length)
-  return rest.replace(/\/$/, '/index.html')
+function fileOf(location: ResolvedLocation, path: string): string {
+  return path.slice(fileBaseOf(location).length).replace(/\/$/, '/index.html')
 }
 
 function queryOf({ query }: Visit): string {

@@ -13,6 +13,8 @@ import {
   pathKey,
   poolsOf,
   type SiteLocation,
+  type SpecLocation,
+  targetPathAround,
 } from '../../model/sites/parts.ts'
 import { type Site, type SiteSpec, siteName, siteSchema } from '../../model/sites/site.ts'
 import { needsOf, servicesOf } from './rights.ts'
@@ -61,13 +63,22 @@ export const SITE: RuleKind<Site> = {
 
 export function newIn13(site: SiteSpec): string | null {
   for (const [, location] of locationsOf(site)) {
-    if (hasMatcher(location)) return 'a path by suffix or pattern'
-    if (targetsOf(location).length > 1) return 'a directory together with servers'
+    const routing = newRouting(site, location)
+    if (routing !== null) return routing
     for (const { path, option, value } of fieldsSetIn(location)) {
       if (option.since === '1.3') return `the setting ${path}`
       if ('type' in option && option.sinceOf?.(value) === '1.3') return `this value of ${path}`
     }
   }
+  return null
+}
+
+/** What is new although no option is. */
+function newRouting(site: SiteSpec, location: SpecLocation): string | null {
+    if (hasMatcher(location)) return 'a path by suffix or pattern'
+    if (targetsOf(location).length === 0 && targetPathAround(site.paths ?? [], location))
+      return 'a path that has the target of another path'
+    if (targetsOf(location).length > 1) return 'a directory together with servers'
   return null
 }
 

@@ -14,6 +14,7 @@ import {
   protocolOf,
   type SpecLocation,
   type SpecPath,
+  targetPathAround,
 } from './parts.ts'
 import { phpFaults } from './php-faults.ts'
 import { entryFaults, patternFaults } from './routing-faults.ts'
@@ -159,10 +160,6 @@ function ofPath(site: SiteSpec, path: SpecPath, earlier: readonly SpecPath[]): s
   if (earlier.some(other => pathKey(other) === key))
     return `${hasMatcher(path) ? key : path.path} is named twice`
   if (targetsOf(path).length > 0 || hasMatcher(path)) return false
-  const outer = site.paths?.find(
-    other => targetsOf(other).length > 0 && `${path.path}/`.startsWith(`${pathKey(other)}/`),
-  )
-  const lack = `${path.path} needs servers, a pool, a redirect or a directory`
-  if (outer) return `${lack}, since it lies below ${outer.path}`
-  return targetsOf(site).length === 0 && lack
+  const isLacking = targetsOf(site).length === 0 && !targetPathAround(site.paths ?? [], path)
+  return isLacking && `${path.path} needs servers, a pool, a redirect or a directory`
 }

@@ -8,6 +8,7 @@ import {
   pathsAround,
   type SiteLocation,
   type SitePath,
+  targetPathAround,
 } from './parts.ts'
 import { matchOf, mayMatchIn, pathLimitFor } from './patterns.ts'
 import { fallbackOf } from './scripts.ts'
@@ -23,6 +24,8 @@ export interface ResolvedLocation extends SiteLocation {
   readonly owner?: SitePath | undefined
 }
 
+/** So many are fast enough for the longest path that nginx accepts. */
+const CHEAP_SUFFIX_LISTS = 16
 const INHERITED = [...OPTIONS].filter(([, { scope }]) => scope === 'inherited')
 const OF_TARGET = [...OPTIONS].filter(([, { scope, isStored }]) => scope === 'target' && isStored)
 
@@ -53,12 +56,22 @@ export function resolveLocations(site: Site): [ResolvedLocation, ...ResolvedLoca
     }
   }
   const whole = { ...resolve({ ...target, path: '/' }, inheritedTarget), owner: undefined }
-  const paths = entries.filter(own => !hasMatcher(own)).map(own => resolve(own, inheritedTarget))
+  const resolvePath = (own: SitePath): ResolvedLocation => {
+    const outer = targetPathAround(entries, own)
+    return resolve(own, outer ? resolve(outer, inheritedTarget) : inheritedTarget)
+  }
+  const paths = entries.filter(own => !hasMatcher(own)).map(resolvePath)
   const variantsOf = (entry: SitePath): ResolvedLocation[] =>
     prefixesFor(entry, paths).map(path =>
       resolve(entry, pathsAround(paths, { path }).at(-1) ?? inheritedTarget, path),
     )
   return [whole, ...paths, ...entries.filter(hasMatcher).flatMap(variantsOf)]
+}
+
+/** The beginning of a request's path that a directory leaves out. An exact path with its own directory names a file in it. */
+export function fileBaseOf({ exact, path, base }: ResolvedLocation): string {
+  const isOwn = exact && base !== '' && base === path.replace(/\/$/, '')
+  return isOwn ? path.slice(0, path.lastIndexOf('/')) : base
 }
 
 /** The entry's own, and the paths below it. The longest first. */
@@ -85,11 +98,12 @@ export function locationFor(
 
 /** The bytes that a request's path may have, so that the patterns stay fast. Null: any. 0: they are too slow for any limit. */
 export function pathLimitOf(locations: readonly ResolvedLocation[]): number | null {
-  const variants = locations.filter(({ pattern }) => pattern !== undefined)
-  if (variants.length === 0) return null
+  const variants = locations.filter(hasMatcher)
   const prefixes = [...new Set(variants.map(({ path }) => path))]
   const tried = prefixes.map(path => variants.filter(each => covers(each, path)))
-  return Math.min(...tried.map(pathLimitFor))
+  const isCheap = (entries: readonly ResolvedLocation[]): boolean =>
+    entries.length <= CHEAP_SUFFIX_LISTS && entries.every(({ pattern }) => pattern === undefined)
+  return tried.every(isCheap) ? null : Math.min(...tried.map(pathLimitFor))
 }
 
 function targetFieldsOf(site: Fields): SiteLocation {

@@ -1,4 +1,5 @@
-/** What is read off a site in many places. Imports types only, so that the page can use it. */
+/** What is read off a site in many places. Imports neither Node nor zod, so that the page can use it. */
+import { targetsOf } from './options/table.ts'
 import type { Site, SiteSpec } from './site.ts'
 
 export type SitePath = NonNullable<Site['paths']>[number]
@@ -72,6 +73,14 @@ export function pathKey(entry: Selector): string {
 /** Whether a path is the entry's or lies below it, whatever its suffixes or pattern say. */
 export function covers({ path: own = '', exact }: Selector, path: string): boolean {
   return exact ? own === path : `${path}/`.startsWith(own.replace(/\/?$/, '/'))
+}
+
+/** The nearest path around this one that has a target. */
+export function targetPathAround<T extends SpecLocation>(
+  paths: readonly T[],
+  own: Selector,
+): T | undefined {
+  return pathsAround(paths, own).findLast(each => targetsOf(each).length > 0)
 }
 
 /** The other paths that cover this one, the longest last. */

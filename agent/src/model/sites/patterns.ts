@@ -7,6 +7,7 @@ import { costOf, stepsOf, UNBOUNDED } from '../expressions/cost.ts'
 import { checkExpression, isAnchored, literalStart, tokensOf } from '../expressions/expression.ts'
 import { fitsPcre, plainSource } from '../expressions/portable.ts'
 import { type Group, parseExpression } from '../expressions/syntax.ts'
+import type { ExpressionCost } from '../njs-types.ts'
 import type { SiteLocation } from './parts.ts'
 
 type Entry = Pick<SiteLocation, 'suffixes' | 'pattern' | 'ignoreCase'>
@@ -17,6 +18,7 @@ const STEPS_MAX = 4_000_000
 const SOURCE_CHARS_MAX = 1500
 /** In bytes. A site with patterns gets the first of these that `STEPS_MAX` allows. */
 const PATH_LIMITS = [4096, 2048, 1024, 512]
+const KNOWN_COSTS_MAX = 1000
 
 /** Null if nginx can run it. */
 export function patternFault(pattern: string): string | null {
@@ -25,7 +27,7 @@ export function patternFault(pattern: string): string | null {
     const tree = treeOf({ pattern })
     if (!fitsPcre(tree)) return 'is too large for nginx, which copies a group for each count in { }'
     if (plainSource(tree).length > SOURCE_CHARS_MAX) return 'is too long for nginx: split it'
-    const isBounded = costOf(tree, true, 'text') !== UNBOUNDED
+    const isBounded = costFor({ pattern, ignoreCase: true }) !== UNBOUNDED
     return isBounded
       ? null
       : 'repeats a group that is ambiguous, as (a+)+ does; one request could stall nginx'
@@ -57,10 +59,7 @@ export function mayMatchIn({ pattern = '' }: Entry, prefix: string): boolean {
  * @returns the bytes that a path may have; 0: the patterns are too slow for any limit
  */
 export function pathLimitFor(tried: readonly Entry[]): number {
-  const costs = tried.map(entry => {
-    const tree = treeOf(entry)
-    return costOf(tree, Boolean(entry.ignoreCase), isAnchored(tree) ? 'text' : 'anywhere')
-  })
+  const costs = tried.map(costFor)
   // The work is greatest for some share of forks between none and all.
   const stepsFor = (length: number): number =>
     costs.reduce((sum, cost) => {
@@ -68,6 +67,21 @@ export function pathLimitFor(tried: readonly Entry[]): number {
       return sum + Math.max(...shares.map(share => stepsOf(cost, length, share * length)))
     }, 0)
   return PATH_LIMITS.find(length => stepsFor(length) <= STEPS_MAX) ?? 0
+}
+
+/** The checks and the renderer ask for each several times. */
+const knownCosts = new Map<string, ExpressionCost>()
+
+function costFor(entry: Entry): ExpressionCost {
+  const { pattern, suffixes, ignoreCase = false } = entry
+  const key = `${ignoreCase} ${suffixes} ${pattern}`
+  const known = knownCosts.get(key)
+  if (known) return known
+  const tree = treeOf(entry)
+  const cost = costOf(tree, ignoreCase, isAnchored(tree) ? 'text' : 'anywhere')
+  if (knownCosts.size >= KNOWN_COSTS_MAX) knownCosts.clear()
+  knownCosts.set(key, cost)
+  return cost
 }
 
 function treeOf({ pattern, suffixes = [] }: Entry): Group {

@@ -3,17 +3,14 @@ import { hash } from 'node:crypto'
 import t from 'tap'
 import { stringify } from 'yaml'
 import { z } from 'zod'
-import { Command } from '../../../src/cli/command.ts'
 import { readEntries } from '../../../src/features/apply/file/entries.ts'
 import { sectionsOf } from '../../../src/features/apply/file/sections.ts'
 import { listedOptions } from '../../../src/features/explain/site-steps.ts'
 import { parseSpec, planSite } from '../../../src/features/sites/changes.ts'
-import { editSpec } from '../../../src/features/sites/cli/edit.ts'
-import { withSiteOptions } from '../../../src/features/sites/cli/options.ts'
 import { newIn13, versionOf } from '../../../src/features/sites/kind.ts'
 import { needsOf } from '../../../src/features/sites/rights.ts'
 import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
-import { changeLines, commandWords } from '../../../src/model/sites/command-words.ts'
+import { changeLines } from '../../../src/model/sites/command-words.ts'
 import { resolveLocations } from '../../../src/model/sites/locations.ts'
 import { valueAt } from '../../../src/model/sites/options/option.ts'
 import {
@@ -27,6 +24,7 @@ import {
 import { type Site, type SiteSpec, siteSchema } from '../../../src/model/sites/site.ts'
 import { specOf, valuesOf } from '../../../ui/sites/site-fields.ts'
 import { renderFixture } from '../compiler/render-fixture.ts'
+import { afterEqualCommand, afterFlags } from './flags.ts'
 import { examplesOf } from './option-examples.ts'
 
 t.setTimeout(180_000)
@@ -57,21 +55,6 @@ const STORED_BY_12 = {
   access: 'allow deny users service',
   'access.service': 'url headers signIn',
   maintenance: 'on page except',
-}
-
-/** What `site set` makes of these words after its name. */
-function afterFlags(before: SiteSpec, words: readonly string[]): SiteSpec {
-  const command = new Command('set', () => {
-    throw new Error('the command is only parsed')
-  })
-  const takeSteps = withSiteOptions(command)
-  const { operands, unknown } = command.exitOverride().parseOptions([...words])
-  if (unknown.length > 0) throw new Error(`unknown options: ${unknown.join(' ')}`)
-  return parseSpec(editSpec(before, operands, takeSteps()))
-}
-
-function afterEqualCommand(before: SiteSpec, wanted: SiteSpec): SiteSpec {
-  return afterFlags(before, commandWords(NAME, wanted, before).slice(3))
 }
 
 async function fromFile(text: string): Promise<unknown> {

@@ -44,6 +44,8 @@ const SITES: Readonly<Record<string, Site>> = {
         extensions: [],
         precompressed: false,
       },
+      { path: '/files/b.css', exact: true, headers: { 'X-Asset': 'own' } },
+      { path: '/spa/about', headers: { 'X-Team': 'yes' } },
       { path: '/spa', directory: www, fallback: '/index.html' },
       { path: '/', suffixes: ['.js', '.css'], headers: { 'X-Asset': 'yes' } },
     ],
@@ -96,6 +98,12 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/busy', respond: { status: 503 } },
     ],
   },
+  cached: {
+    pool: 'app',
+    cache: '10m',
+    errorPages: { 403: '/refused' },
+    paths: [{ path: '/admin', access: { allow: ['127.0.0.2/32'] } }],
+  },
   passing: { pool: 'app', errorPages: { 401: '/none' } },
   closed: {
     directory: www,
@@ -138,11 +146,14 @@ async function check(t: Test, site: string, cases: readonly Case[]): Promise<voi
   }
 }
 
-async function explain(url: string, { method }: Visit = {}): Promise<Explanation> {
+async function explain(
+  url: string,
+  { method, from = '127.0.0.1' }: Visit = {},
+): Promise<Explanation> {
   const response = await fetch(`${agentUrl(gateway.node)}/v1/explain`, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
-    body: JSON.stringify({ url, method, from: '127.0.0.1' }),
+    body: JSON.stringify({ url, method, from }),
   })
   return (await response.json()) as Explanation
 }
@@ -167,6 +178,7 @@ t.test('extensions, listings and precompressed files', async t => {
     ['/files/b.css', '200 pub/b.css'],
     ['/files/config.php', '404 404.html'],
     ['/spa/about', '200 about.html'],
+    ['/spa/about/team', '200 about/team.html'],
     ['/spa/none', '200 index.html'],
     ['/spa/config.php', '200 index.html'],
     ['/spa/.env', '404 404.html'],
@@ -182,7 +194,7 @@ t.test('extensions, listings and precompressed files', async t => {
   const { headers } = await gateway.visit('http://static.test/app.js', GZIP)
   t.match(headers, { 'content-encoding': 'gzip', 'content-type': /javascript/, 'x-asset': 'yes' })
   const other = await gateway.visit('http://static.test/files/b.css')
-  t.match(other.headers, { 'content-type': 'text/css', 'x-asset': 'yes' })
+  t.match(other.headers, { 'content-type': 'text/css', 'x-asset': 'own' })
 })
 
 t.test('a file, or else the backend', async t => {
@@ -264,6 +276,11 @@ t.test('error pages', async t => {
     ['/check', '401 other.html'],
     ['/member', '302 /in?rd=http%3A%2F%2Ferrors.test%2Fmember'],
     ['/member', '403 other.html', { headers: { Cookie: 'user=bob' } }],
+  ])
+  await check(t, 'cached', [
+    ['/admin', '403 app /refused'],
+    ['/admin', '200 app /admin', { from: '127.0.0.2' }],
+    ['/admin', '403 app /refused'],
   ])
   await check(t, 'passing', [['/check', '401']])
   await check(t, 'closed', [

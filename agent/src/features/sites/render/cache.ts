@@ -32,10 +32,11 @@ import {
   UNCACHED_HEADERS,
 } from '../../../model/sites/credentials.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
-import type { SiteContext } from './context.ts'
+import type { SiteContext, SiteScope } from './context.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { hindersStreams } from './proxy.ts'
 import { identityVariable } from './request-headers.ts'
+import { errorPageFlags } from './rewrites.ts'
 
 /** The values of all credential headers. */
 const CREDENTIALS = 'rn_cw'
@@ -109,11 +110,9 @@ function nameFor(module: Module, name: string): string {
   return module === 'proxy' ? name : `${name}-${module}`
 }
 
-export function cacheDirectives(
-  location: SiteLocation,
-  { cacheZone, inherited, hasSiteSnippets }: SiteContext,
-): Statements {
+export function cacheDirectives(location: SiteLocation, scope: SiteScope): Statements {
   if (!usesCache(location)) return []
+  const { cacheZone, inherited, hasSiteSnippets } = scope
   const { access, cacheShared } = location
   const module = moduleOf(location)
   const zone = nameFor(module, cacheZone)
@@ -128,9 +127,11 @@ export function cacheDirectives(
   // The backends may build links from the port in `Host`, which `$host` does not have, or from the host that a trusted proxy has named.
   const told = hasSiteSnippets ? template` $rn_fa` : ''
   const url = template`$raft_scheme://$host$request_uri $http_host${told}`
+  // An error page must not be the cached response of the request that was refused, nor take its place.
+  const errorPage = errorPageFlags(scope)
   // Only proxy_pass turns HEAD into GET. The others would store its empty body for both.
   const method = module === 'proxy' ? '' : template` $request_method`
-  const key = template`${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
+  const key = template`${concat(errorPage)}${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
   const never = when(!cacheShared, variable('http_authorization'))
   return [
     set(CREDENTIALS, verbatim(credentials)),
@@ -140,7 +141,7 @@ export function cacheDirectives(
     ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
     ...overrides(module, inherited, time !== null),
     ...ageDirectives(module, inherited),
-    directive(`${module}_no_cache`, ...never, NOT_STORED, '$raft_cache_tags'),
+    directive(`${module}_no_cache`, ...never, ...errorPage, NOT_STORED, '$raft_cache_tags'),
   ]
 }
 

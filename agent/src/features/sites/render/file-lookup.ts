@@ -15,7 +15,7 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
-import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { fileBaseOf, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { hasMatcher } from '../../../model/sites/parts.ts'
 import { fallbackOf, HIDDEN_NAME, SCRIPT_PATH } from '../../../model/sites/scripts.ts'
 import { rootDirectives } from './files.ts'
@@ -52,22 +52,21 @@ function fileOf({ serveScripts }: ResolvedLocation): Value {
 
 /** Whether files.ts cannot serve it. A `.gz` file must not be sent for a file that does not exist, so that needs a look too. */
 export function needsLookup(location: ResolvedLocation): boolean {
-  const { pool, exact, base, extensions = [], precompressed } = location
-  if (pool !== undefined) return true
+  const { pool, exact, path, base, extensions = [], precompressed } = location
+  const isBelowBase = base !== '' && base !== path.replace(/\/$/, '')
+  if (pool !== undefined || isBelowBase) return true
   if (exact && base !== '') return false
   return hasMatcher(location) || extensions.length > 0 || precompressed === true
 }
 
 /** @param next the named location for a missing file */
 export function tryFile(location: ResolvedLocation, next: Value): Statements {
-  const { pool, exact, path } = location
-  // An exact path with its own directory names a file in it.
-  const base = exact && location.base !== '' ? path.slice(0, path.lastIndexOf('/')) : location.base
+  const { pool } = location
   // Without backends, nginx itself refuses to post to a file.
   const method = pool === undefined ? text('GET') : variable('request_method')
   return [
     ...rootDirectives(location),
-    set(REQUEST, template`${method} ${base}`),
+    set(REQUEST, template`${method} ${fileBaseOf(location)}`),
     directive('try_files', fileOf(location), next),
   ]
 }

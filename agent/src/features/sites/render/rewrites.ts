@@ -1,9 +1,11 @@
 /** Internal rewrites. nginx chooses a location for the new path, but runs none of the server's checks again. */
 import {
   directive,
+  entry,
   ifBlock,
   map,
   type Statements,
+  VOLATILE,
   when,
 } from '../../../compiler/output/directives.ts'
 import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
@@ -15,11 +17,18 @@ import { pathSpellingGuards, strictOf } from './spellings.ts'
 
 const CAUSE = variable('rn_rw', [map('', 'rn_rw', [])])
 
+const IS_ERROR_PAGE = variable('rn_re', [map(CAUSE, 'rn_re', [VOLATILE, entry('error', 1)])])
+
+/** None, or a variable that is 1 while nginx fetches an error page. `$request_uri` is then still the target that was refused. */
+export function errorPageFlags({ locations }: SiteScope): readonly Value[] {
+  const hasPages = locations.some(({ errorPages = {} }) => Object.keys(errorPages).length > 0)
+  return when(hasPages, IS_ERROR_PAGE)
+}
+
 /** Not empty once the path is no longer the one that the visitor has sent. */
-export function rewriteCause({ locations }: SiteScope): Value {
-  const mayChange = locations.some(
-    ({ rewrite, errorPages = {} }) => rewrite !== undefined || Object.keys(errorPages).length > 0,
-  )
+export function rewriteCause(scope: SiteScope): Value {
+  const hasRewrites = scope.locations.some(({ rewrite }) => rewrite !== undefined)
+  const mayChange = hasRewrites || errorPageFlags(scope).length > 0
   return mayChange ? CAUSE : text('')
 }
 

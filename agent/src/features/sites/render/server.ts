@@ -58,9 +58,9 @@ function beforeLocations(scope: SiteScope): Statements {
     snippet('rules'),
     ...when(scope.hasTraffic, snippet('traffic')),
     ...longNameGuards(scope),
+    ...pathLengthGuard(scope),
     snippet(scope.hasSiteSnippets ? 'acme-site' : 'acme-challenge'),
     ...httpsRedirect(scope),
-    ...pathLengthGuard(scope),
     ...spellingGuards(scope),
   ]
 }

@@ -34,6 +34,7 @@ const TEXTS = [
   ...['10.0.0.8', '10.0.0.8:81*3', '[fd00::8]:80', 'unix:/run/a.sock', 'grpcs://app.internal'],
   ...['0.0.0.0/0', '10.0.0.0/8', '::/0', '::ffff:10.0.0.1', 'fd00::/8', 'app.internal'],
   ...['0', '1k', '999999g', '1s', '10m', '999999d', '100/s', 'ip', 'header:x_a', 'a@b.example'],
+  ...['.js', '.tar.gz', '^/a/(.*)$', '["{;]\\$', '/b/$1'],
   ...['2999-01-01T00:00:00Z', hashPassword('pw')],
 ]
 const EXAMPLES = FIELDS.flatMap(({ option }) =>
