@@ -1,8 +1,7 @@
 /** What a directory with PHP does with a path: as features/sites/render/php.ts has nginx do it, but without a look at the files. */
 import type { Outcome } from '../../model/explain.ts'
-import type { ResolvedLocation } from '../../model/sites/locations.ts'
+import { fileBaseOf, type ResolvedLocation } from '../../model/sites/locations.ts'
 import {
-  directoryBaseOf,
   frontControllerOf,
   isListed,
   namedScript,
@@ -26,7 +25,7 @@ export function phpRouteOf(
   requestPath: string,
 ): PhpRoute {
   const root = (location.directory ?? '').replace(/\/$/, '')
-  const path = requestPath.slice(directoryBaseOf(location).length)
+  const path = requestPath.slice(fileBaseOf(location).length)
   const { script, pathInfo } = namedScript(path)
   const isNamed = path.startsWith(script)
   const mayRun = isListed(script, location) && !separateScripts(location, all).includes(script)

@@ -19,7 +19,7 @@ import { GATEWAYS, LIFECYCLE } from '../../model/sites/options/lifecycle.ts'
 import { OPTIONS, TARGETS } from '../../model/sites/options/table.ts'
 import { maskSecrets } from '../../model/sites/options/values.ts'
 import { pathKey } from '../../model/sites/parts.ts'
-import { directoryBaseOf, runsPhp } from '../../model/sites/php.ts'
+import { runsPhp } from '../../model/sites/php.ts'
 import { isForwarded } from '../../model/sites/ports.ts'
 import { rewrittenPath } from '../../model/sites/rewrites.ts'
 import { fallbackOf, isHiddenName, isHiddenScript } from '../../model/sites/scripts.ts'
@@ -207,7 +207,7 @@ function beforeAccess(
 
 function beforeFiles(place: ResolvedLocation, visit: Visit): Outcome | null {
   const path = String(visit.path)
-  if (runsPhp(place) && path === directoryBaseOf(place)) return withSlash(visit)
+  if (runsPhp(place) && path === fileBaseOf(place)) return withSlash(visit)
   if (place.pool !== undefined) return null
   if (!place.exact && path === place.base) return withSlash(visit)
   if (needsLookup(place)) return null

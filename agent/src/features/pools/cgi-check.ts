@@ -1,12 +1,6 @@
 /** The CGI variables of a health check: those that features/sites/render/cgi-params.ts has nginx send for a visitor. Pure. */
-import type { ResolvedLocation } from '../../model/sites/locations.ts'
-import {
-  checkedScript,
-  decodedPath,
-  directoryBaseOf,
-  headerParam,
-  runsPhp,
-} from '../../model/sites/php.ts'
+import { fileBaseOf, type ResolvedLocation } from '../../model/sites/locations.ts'
+import { checkedScript, decodedPath, headerParam, runsPhp } from '../../model/sites/php.ts'
 import type { SiteRequest } from './schema.ts'
 
 type Cgi = NonNullable<SiteRequest['cgi']>
@@ -18,7 +12,7 @@ export function cgiOf(location: ResolvedLocation, path: string): Cgi | null {
   const script = checkedScript(path, location)
   const root = phpRoot.replace(/\/+$/, '')
   if (script === null) return null
-  return { protocol: 'fastcgi', base: directoryBaseOf(location), php: { root, script }, params }
+  return { protocol: 'fastcgi', base: fileBaseOf(location), php: { root, script }, params }
 }
 
 /** @param target below the base, with its query */

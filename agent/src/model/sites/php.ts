@@ -1,6 +1,6 @@
 /** Which script of a directory gets a request. nginx, `explain` and the health checks use the same regular expressions. */
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
-import type { ResolvedLocation } from './locations.ts'
+import { fileBaseOf, type ResolvedLocation } from './locations.ts'
 import type { SiteLocation } from './parts.ts'
 
 const DEFAULT_SCRIPTS = ['/*.php', '/wp-admin/**']
@@ -58,11 +58,6 @@ export function frontControllerOf({
   return { script, query: query.join('?') }
 }
 
-/** The beginning of a request's path that stands for the directory. An exact path keeps its last name, as for files. */
-export function directoryBaseOf({ base, exact, path }: ResolvedLocation): string {
-  return exact && base !== '' ? path.slice(0, path.lastIndexOf('/')) : base
-}
-
 /**
  * The scripts that this location leaves to another path of the site, which has other access or another target. Otherwise
  * `/login.php/x` would get around the exact path `/login.php`, and `/admin/` around `/admin/index.php`.
@@ -71,7 +66,7 @@ export function separateScripts(
   location: ResolvedLocation,
   all: readonly ResolvedLocation[],
 ): string[] {
-  const base = directoryBaseOf(location)
+  const base = fileBaseOf(location)
   const isSeparate = ({ path, access, pool }: ResolvedLocation): boolean =>
     path.endsWith('.php') &&
     path.startsWith(`${base}/`) &&

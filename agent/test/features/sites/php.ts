@@ -60,6 +60,7 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
         { path: '/a $b', ...php, frontController: '/info.php?from=b' },
         { path: '/strict', ...php, frontController: false, scripts: ['/wp-admin/u*.php'] },
         { path: '/staff', ...php, access: { users: { ann: hashPassword('pw') } } },
+        { path: '/closed', access: denied, errorPages: { 403: '/refused' } },
         { path: '/cached', cache: '10m' },
         { path: '/small', bodySize: '1k', timeout: '1s' },
       ],
@@ -79,6 +80,12 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
 }
 
 async function routing(t: Test, gateway: Served): Promise<void> {
+  const { status, body } = await gateway.visit('http://more.example/closed')
+  t.strictSame(
+    [status, JSON.parse(body).REQUEST_URI],
+    [403, '/refused'],
+    'an error page is not asked for the refused URL',
+  )
   for (const [url, ...expected] of [
     ['blog.example/', '/index.php', undefined, ''],
     ['blog.example/2027/hello?a=%20b', '/index.php', undefined, 'a=%20b'],

@@ -11,9 +11,11 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
-import type { ResolvedLocation } from '../../../model/sites/locations.ts'
-import { directoryBaseOf, headerParam, runsPhp } from '../../../model/sites/php.ts'
+import { fileBaseOf, type ResolvedLocation } from '../../../model/sites/locations.ts'
+import { headerParam, runsPhp } from '../../../model/sites/php.ts'
+import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
+import { requestTarget } from './rewrites.ts'
 
 type Param = readonly [name: string, value: Value]
 
@@ -38,14 +40,18 @@ const PORT = variable('rn_yo', [
 ])
 
 /** @param headers those that the site sets or removes */
-export function cgiParams(location: ResolvedLocation, headers: readonly Param[]): Statements {
+export function cgiParams(
+  location: ResolvedLocation,
+  headers: readonly Param[],
+  scope: SiteScope,
+): Statements {
   const params = new Map<string, Value>([
     ...headers.map(([name, value]): Param => [headerParam(name), value]),
     // Libraries take HTTP_PROXY for the proxy of their own requests (httpoxy).
     ['HTTP_PROXY', NONE],
     // nginx has decoded the body.
     ['HTTP_TRANSFER_ENCODING', NONE],
-    ...requestParams(location),
+    ...requestParams(location, scope),
     ...(runsPhp(location) ? scriptParams(location) : uwsgiParams(location)),
     ...Object.entries(location.params ?? {}).map(([name, value]): Param => [name, text(value)]),
   ])
@@ -63,10 +69,10 @@ function mayBeLeftOut(name: string, { source }: Value): boolean {
   return source === '' || (source.startsWith('$') && !ALWAYS_SENT.includes(name))
 }
 
-function requestParams({ access }: ResolvedLocation): Param[] {
+function requestParams({ access }: ResolvedLocation, scope: SiteScope): Param[] {
   return [
     ['REQUEST_METHOD', variable('request_method')],
-    ['REQUEST_URI', variable('request_uri')],
+    ['REQUEST_URI', requestTarget(scope)],
     ['REQUEST_SCHEME', variable('raft_scheme')],
     ['HTTPS', HTTPS],
     ['CONTENT_TYPE', variable('content_type')],
@@ -84,7 +90,7 @@ function requestParams({ access }: ResolvedLocation): Param[] {
 function scriptParams(location: ResolvedLocation): Param[] {
   const { phpRoot } = location
   const root = phpRoot === undefined ? variable(REAL_ROOT) : text(phpRoot.replace(/\/+$/, ''))
-  const name = template`${directoryBaseOf(location)}${variable(SCRIPT)}`
+  const name = template`${fileBaseOf(location)}${variable(SCRIPT)}`
   return [
     ['GATEWAY_INTERFACE', text('CGI/1.1')],
     // WordPress offers permalinks without index.php only to servers that it knows.

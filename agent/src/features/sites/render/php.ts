@@ -21,9 +21,8 @@ import {
   when,
 } from '../../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
-import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { fileBaseOf, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import {
-  directoryBaseOf,
   frontControllerOf,
   INDEX_SCRIPT,
   listedScripts,
@@ -74,7 +73,7 @@ const NOT_FOUND = [directive('root', '/dev/null'), directive('break')]
 /** They come before the directives of the pool, and end the rewrite phase unless a script gets the request. */
 export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
   const { phpRoot } = location
-  const base = directoryBaseOf(location)
+  const base = fileBaseOf(location)
   return [
     ...rootDirectives(location),
     ifBlock(['!-d', '$document_root'], NOT_FOUND),
@@ -108,7 +107,7 @@ function findScript(location: ResolvedLocation, { locations }: SiteScope): State
     ifBlock(['!-f', inDirectory(script)], none),
     ifBlock(
       [script, '=', template`${variable(PATH)}${INDEX_SCRIPT}`],
-      addSlash(directoryBaseOf(location)),
+      addSlash(fileBaseOf(location)),
     ),
     ifBlock([script], [set(PATH_INFO, NAMED_PATH_INFO), set(PATH, '')]),
   ]

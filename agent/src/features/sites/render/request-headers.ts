@@ -43,7 +43,9 @@ function bucketBytes(names: number): number {
 
 export function requestHeaders(location: ResolvedLocation, scope: SiteScope): Statements {
   const headers = headersOf(location, scope)
-  return usesCgi(location) ? cgiParams(location, headers) : setHeaders(moduleOf(location), headers)
+  return usesCgi(location)
+    ? cgiParams(location, headers, scope)
+    : setHeaders(moduleOf(location), headers)
 }
 
 function headersOf(location: SiteLocation, scope: SiteScope): Header[] {

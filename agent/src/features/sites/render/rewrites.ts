@@ -19,6 +19,15 @@ const CAUSE = variable('rn_rw', [map('', 'rn_rw', [])])
 
 const IS_ERROR_PAGE = variable('rn_re', [map(CAUSE, 'rn_re', [VOLATILE, entry('error', 1)])])
 
+const TARGET_OR_PAGE = variable('rn_rt', [
+  map(IS_ERROR_PAGE, 'rn_rt', [VOLATILE, entry('1', '$uri'), entry('default', '$request_uri')]),
+])
+
+/** For `REQUEST_URI`. Applications route by it, so as an error page they would serve the very target that was refused. */
+export function requestTarget(scope: SiteScope): Value {
+  return errorPageFlags(scope).length > 0 ? TARGET_OR_PAGE : variable('request_uri')
+}
+
 /** None, or a variable that is 1 while nginx fetches an error page. `$request_uri` is then still the target that was refused. */
 export function errorPageFlags({ locations }: SiteScope): readonly Value[] {
   const hasPages = locations.some(({ errorPages = {} }) => Object.keys(errorPages).length > 0)
