@@ -593,6 +593,22 @@ type SiteRule = {
   readonly headers?: Readonly<Record<string, string>> | undefined
   /** For the servers; empty removes. */
   readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+  /** For responses: headers with a value from the request. */
+  readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+  /** For the backends: headers with a value from the request. */
+  readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+  /** Cache-Control for all responses but errors, which browsers should not keep. */
+  readonly cacheControl?: string | undefined
+  /** Which other origins' pages may read responses. nginx answers preflights. */
+  readonly cors?: SiteRuleCors | undefined
+  /** Protocols to which a client may upgrade, besides websocket; never h2c. */
+  readonly upgrades?: ReadonlyArray<string> | undefined
+  /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: append. */
+  readonly forwardedFor?: 'append' | 'replace' | undefined
+  /** Replaces the start of the backends' Location and Refresh headers. */
+  readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
+  /** Attributes for the cookies of the backends, by name; *: for all. */
+  readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
   /** Largest body of a request; 0: any. Default: 100m. */
   readonly bodySize?: string | undefined
   /** How long a server may be silent. Default: 1h. */
@@ -603,6 +619,12 @@ type SiteRule = {
   readonly compress?: boolean | undefined
   /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
   readonly bufferRequests?: boolean | undefined
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+  readonly bufferResponses?: boolean | undefined
+  /** Requests of one address that each gateway processes at a time; further ones get 429. */
+  readonly connectionsPerClient?: number | false | undefined
+  /** Write query strings to the access log, also that of Referer. Default: on. */
+  readonly logQuery?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -675,6 +697,22 @@ type SiteRule = {
     readonly headers?: Readonly<Record<string, string>> | undefined
     /** For the servers; empty removes. */
     readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+    /** For responses: headers with a value from the request. */
+    readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+    /** For the backends: headers with a value from the request. */
+    readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+    /** Cache-Control for all responses but errors, which browsers should not keep. */
+    readonly cacheControl?: string | undefined
+    /** Which other origins' pages may read responses. nginx answers preflights. */
+    readonly cors?: SiteRuleCors | undefined
+    /** Protocols to which a client may upgrade, besides websocket; never h2c. */
+    readonly upgrades?: ReadonlyArray<string> | undefined
+    /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: append. */
+    readonly forwardedFor?: 'append' | 'replace' | undefined
+    /** Replaces the start of the backends' Location and Refresh headers. */
+    readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
+    /** Attributes for the cookies of the backends, by name; *: for all. */
+    readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
     /** Largest body of a request; 0: any. Default: 100m. */
     readonly bodySize?: string | undefined
     /** How long a server may be silent. Default: 1h. */
@@ -685,6 +723,12 @@ type SiteRule = {
     readonly compress?: boolean | undefined
     /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
     readonly bufferRequests?: boolean | undefined
+    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+    readonly bufferResponses?: boolean | undefined
+    /** Requests of one address that each gateway processes at a time; further ones get 429. */
+    readonly connectionsPerClient?: number | false | undefined
+    /** Write query strings to the access log, also that of Referer. Default: on. */
+    readonly logQuery?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -979,6 +1023,22 @@ type SiteRuleInput = {
   readonly headers?: Readonly<Record<string, string>> | undefined
   /** For the servers; empty removes. */
   readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+  /** For responses: headers with a value from the request. */
+  readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+  /** For the backends: headers with a value from the request. */
+  readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+  /** Cache-Control for all responses but errors, which browsers should not keep. */
+  readonly cacheControl?: string | undefined
+  /** Which other origins' pages may read responses. nginx answers preflights. */
+  readonly cors?: SiteRuleCors | undefined
+  /** Protocols to which a client may upgrade, besides websocket; never h2c. */
+  readonly upgrades?: ReadonlyArray<string> | undefined
+  /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: append. */
+  readonly forwardedFor?: 'append' | 'replace' | undefined
+  /** Replaces the start of the backends' Location and Refresh headers. */
+  readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
+  /** Attributes for the cookies of the backends, by name; *: for all. */
+  readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
   /** Largest body of a request; 0: any. Default: 100m. */
   readonly bodySize?: string | undefined
   /** How long a server may be silent. Default: 1h. */
@@ -989,6 +1049,12 @@ type SiteRuleInput = {
   readonly compress?: boolean | undefined
   /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
   readonly bufferRequests?: boolean | undefined
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+  readonly bufferResponses?: boolean | undefined
+  /** Requests of one address that each gateway processes at a time; further ones get 429. */
+  readonly connectionsPerClient?: number | false | undefined
+  /** Write query strings to the access log, also that of Referer. Default: on. */
+  readonly logQuery?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -1061,6 +1127,22 @@ type SiteRuleInput = {
     readonly headers?: Readonly<Record<string, string>> | undefined
     /** For the servers; empty removes. */
     readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+    /** For responses: headers with a value from the request. */
+    readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+    /** For the backends: headers with a value from the request. */
+    readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+    /** Cache-Control for all responses but errors, which browsers should not keep. */
+    readonly cacheControl?: string | undefined
+    /** Which other origins' pages may read responses. nginx answers preflights. */
+    readonly cors?: SiteRuleCors | undefined
+    /** Protocols to which a client may upgrade, besides websocket; never h2c. */
+    readonly upgrades?: ReadonlyArray<string> | undefined
+    /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: append. */
+    readonly forwardedFor?: 'append' | 'replace' | undefined
+    /** Replaces the start of the backends' Location and Refresh headers. */
+    readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
+    /** Attributes for the cookies of the backends, by name; *: for all. */
+    readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
     /** Largest body of a request; 0: any. Default: 100m. */
     readonly bodySize?: string | undefined
     /** How long a server may be silent. Default: 1h. */
@@ -1071,6 +1153,12 @@ type SiteRuleInput = {
     readonly compress?: boolean | undefined
     /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
     readonly bufferRequests?: boolean | undefined
+    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+    readonly bufferResponses?: boolean | undefined
+    /** Requests of one address that each gateway processes at a time; further ones get 429. */
+    readonly connectionsPerClient?: number | false | undefined
+    /** Write query strings to the access log, also that of Referer. Default: on. */
+    readonly logQuery?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -1275,6 +1363,22 @@ type SiteSpecInput = {
   readonly headers?: Readonly<Record<string, string>> | undefined
   /** For the servers; empty removes. */
   readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+  /** For responses: headers with a value from the request. */
+  readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+  /** For the backends: headers with a value from the request. */
+  readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+  /** Cache-Control for all responses but errors, which browsers should not keep. */
+  readonly cacheControl?: string | undefined
+  /** Which other origins' pages may read responses. nginx answers preflights. */
+  readonly cors?: SiteRuleCors | undefined
+  /** Protocols to which a client may upgrade, besides websocket; never h2c. */
+  readonly upgrades?: ReadonlyArray<string> | undefined
+  /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: append. */
+  readonly forwardedFor?: 'append' | 'replace' | undefined
+  /** Replaces the start of the backends' Location and Refresh headers. */
+  readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
+  /** Attributes for the cookies of the backends, by name; *: for all. */
+  readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
   /** Largest body of a request; 0: any. Default: 100m. */
   readonly bodySize?: string | undefined
   /** How long a server may be silent. Default: 1h. */
@@ -1285,6 +1389,12 @@ type SiteSpecInput = {
   readonly compress?: boolean | undefined
   /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
   readonly bufferRequests?: boolean | undefined
+  /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+  readonly bufferResponses?: boolean | undefined
+  /** Requests of one address that each gateway processes at a time; further ones get 429. */
+  readonly connectionsPerClient?: number | false | undefined
+  /** Write query strings to the access log, also that of Referer. Default: on. */
+  readonly logQuery?: boolean | undefined
   /** true: as the servers allow. A time: also that long where they say nothing. */
   readonly cache?: boolean | string | undefined
   /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -1369,6 +1479,22 @@ type SiteSpecInput = {
     readonly headers?: Readonly<Record<string, string>> | undefined
     /** For the servers; empty removes. */
     readonly requestHeaders?: Readonly<Record<string, string>> | undefined
+    /** For responses: headers with a value from the request. */
+    readonly headersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+    /** For the backends: headers with a value from the request. */
+    readonly requestHeadersFrom?: Readonly<Record<string, 'client-address' | 'client-port' | 'request-id' | 'request-start' | 'scheme' | 'host' | 'port' | 'method' | 'uri' | 'tls-version' | 'client-certificate' | 'client-certificate-subject' | 'client-certificate-issuer' | 'client-certificate-serial' | 'client-certificate-fingerprint' | 'client-certificate-status'>> | undefined
+    /** Cache-Control for all responses but errors, which browsers should not keep. */
+    readonly cacheControl?: string | undefined
+    /** Which other origins' pages may read responses. nginx answers preflights. */
+    readonly cors?: SiteRuleCors | undefined
+    /** Protocols to which a client may upgrade, besides websocket; never h2c. */
+    readonly upgrades?: ReadonlyArray<string> | undefined
+    /** Append the client's address to X-Forwarded-For, or replace all forwarding headers that it sends. Default: append. */
+    readonly forwardedFor?: 'append' | 'replace' | undefined
+    /** Replaces the start of the backends' Location and Refresh headers. */
+    readonly rewriteLocation?: Readonly<Record<string, string>> | undefined
+    /** Attributes for the cookies of the backends, by name; *: for all. */
+    readonly cookieFlags?: Readonly<Record<string, ReadonlyArray<'secure' | 'nosecure' | 'httponly' | 'nohttponly' | 'samesite=strict' | 'samesite=lax' | 'samesite=none' | 'nosamesite'>>> | undefined
     /** Largest body of a request; 0: any. Default: 100m. */
     readonly bodySize?: string | undefined
     /** How long a server may be silent. Default: 1h. */
@@ -1379,6 +1505,12 @@ type SiteSpecInput = {
     readonly compress?: boolean | undefined
     /** Read the whole body before asking a backend; off: pass it on as it comes, never to disk. Default: on. */
     readonly bufferRequests?: boolean | undefined
+    /** Read a response ahead, so that a slow client does not hold up the backend. Default: off. */
+    readonly bufferResponses?: boolean | undefined
+    /** Requests of one address that each gateway processes at a time; further ones get 429. */
+    readonly connectionsPerClient?: number | false | undefined
+    /** Write query strings to the access log, also that of Referer. Default: on. */
+    readonly logQuery?: boolean | undefined
     /** true: as the servers allow. A time: also that long where they say nothing. */
     readonly cache?: boolean | string | undefined
     /** Request headers that identify a visitor, besides the common ones. The cache stores responses to such requests only if they are public. A path adds to the list around it. */
@@ -1539,6 +1671,21 @@ type SiteRuleAccess = {
   /** Basic authentication: the hash of each password, as in a htpasswd file. */
   readonly users?: Readonly<Record<string, string>> | undefined
   readonly service?: SiteRuleAccessService | undefined
+}
+
+type SiteRuleCors = {
+  /** *: all. Empty: a path leaves CORS to its backends. */
+  readonly origins: ReadonlyArray<string>
+  /** Methods that they may use; browsers always allow GET, HEAD and POST. Default: GET HEAD POST PUT PATCH DELETE. */
+  readonly methods?: ReadonlyArray<string> | undefined
+  /** Request headers that they may send. Default: any. */
+  readonly headers?: ReadonlyArray<string> | undefined
+  /** Further response headers that they may read. */
+  readonly exposeHeaders?: ReadonlyArray<string> | undefined
+  /** They may send the visitor's cookies and password. */
+  readonly credentials?: boolean | undefined
+  /** How long a browser may keep the response to a preflight. Default: 10m. */
+  readonly maxAge?: string | undefined
 }
 
 type SiteRuleLimits = {

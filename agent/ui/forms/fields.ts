@@ -133,6 +133,18 @@ function parsePairs(text: string, separator = ', '): Values | undefined {
   return orNothing(Object.fromEntries(pairs))
 }
 
+/** For names that have colons. */
+function parseAssignments(text: string): Values | undefined {
+  const pairs = linesOf(text).map(line => /^(.*?)\s*=\s*(.*)$/.exec(line)?.slice(1) ?? [line, ''])
+  return orNothing(Object.fromEntries(pairs))
+}
+
+function formatAssignments(pairs: Values): string {
+  return Object.entries(pairs)
+    .map(pair => pair.join('='))
+    .join('\n')
+}
+
 /** What is no number is sent as text, so that the API names the mistake. */
 function parseNumber(text: string): unknown {
   return /^\s*-?\d+(?:\.\d*)?\s*$/.test(text) ? Number(text) : text.trim() || undefined
@@ -162,6 +174,7 @@ export const CODECS = {
     parse: text => parsePairs(text, '\n'),
     format: (pairs: Values) => pairLines(pairs).join('\n'),
   },
+  assignments: { parse: parseAssignments, format: formatAssignments },
 } as const satisfies Record<string, Codec>
 
 export type TextInput = keyof typeof CODECS

@@ -252,7 +252,8 @@ function Text({ spec, value, onInput, shared }: ControlProps): JSX.Element {
       onInput(parse(currentTarget.value))
     },
   } as const
-  if (!['area', 'lines', 'pairs', 'texts'].includes(input)) return <input {...props} />
+  if (!['area', 'lines', 'pairs', 'texts', 'assignments'].includes(input))
+    return <input {...props} />
   const lines = (text || (spec.placeholder ?? '')).split('\n').length
   return <textarea rows={Math.min(14, Math.max(2, lines))} {...props} />
 }

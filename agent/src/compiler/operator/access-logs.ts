@@ -32,6 +32,13 @@ interface AccessLog {
   readonly condition: string | null
 }
 
+/** Those of `http {}`. */
+export interface OperatorLogs {
+  readonly logs: readonly AccessLog[]
+  /** those in them that the operator defines */
+  readonly variables: readonly string[]
+}
+
 export interface RepeatedLogs {
   /** by name; none if nothing is hidden */
   readonly files: readonly (readonly [name: string, text: string])[]
@@ -40,11 +47,16 @@ export interface RepeatedLogs {
 }
 
 /** @param defaultLog the file that nginx writes without any `access_log` line; null: it cannot */
-export function repeatedLogs(nginx: HostNginx, defaultLog: () => string | null): RepeatedLogs {
+export function operatorLogs(nginx: HostNginx, defaultLog: () => string | null): OperatorLogs {
   const logs = logsOf(childrenOf(nginx.http), defaultLog)
+  return { logs, variables: ownVariables(logs, flatten(nginx.http.block)) }
+}
+
+/** @param defaultLog as for `operatorLogs` */
+export function repeatedLogs(nginx: HostNginx, defaultLog: () => string | null): RepeatedLogs {
+  const { logs, variables } = operatorLogs(nginx, defaultLog)
   if (logs.length === 0) return { files: [], needsSite: false }
   const all = flatten(nginx.http.block)
-  const variables = ownVariables(logs, all)
   const others = expressionsOf(serversWithOwnLogs(nginx)).map(each => entry(each, 0))
   const conditions = logs.map(({ condition }, at) =>
     map('$server_name:$server_port', `rn_tl${at}`, [

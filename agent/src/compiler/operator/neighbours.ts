@@ -15,6 +15,7 @@ import { childrenOf, type Directive, flatten, named, unescaped } from '../../ngi
 import { SITES_INCLUDE } from '../../nginx/sites-line.ts'
 import { directive, type Statements } from '../output/directives.ts'
 import { verbatim } from '../output/values.ts'
+import { type OperatorLogs, operatorLogs } from './access-logs.ts'
 import { poolLocations, usesOfAll } from './pool-locations.ts'
 
 /** One of the operator's TCP sockets. */
@@ -45,19 +46,21 @@ export class Neighbours {
   readonly http: readonly Directive[]
   readonly poolUses: readonly PoolUse[]
   readonly keepsSlashes: boolean
+  readonly accessLogs: OperatorLogs
   readonly names: readonly string[]
   readonly #exact = new Map<string, Name[]>()
   readonly #wide: (Name & { readonly overlaps: (name: string) => boolean })[] = []
   readonly #nginx: HostNginx
 
-  /** @param nginx without the files of a generation */
-  constructor(nginx: HostNginx) {
+  /** @param nginx without the files of a generation @param defaultLog as for `operatorLogs` */
+  constructor(nginx: HostNginx, defaultLog: () => string | null = () => null) {
     const tree = nginx.expanded
     const http = childrenOf(tree.http)
     const sitesAt = http.findIndex(({ args }) => args[0]?.endsWith(SITES_INCLUDE))
     const earlyServers = named(http.slice(0, Math.max(0, sitesAt)), 'server').length
     this.#nginx = nginx
     this.http = http
+    this.accessLogs = operatorLogs(nginx, defaultLog)
     this.includesSites = sitesAt >= 0
     this.lastFolder = lastFolderOf(nginx)
     this.listens = tree.servers.flatMap(({ listens }, at) =>

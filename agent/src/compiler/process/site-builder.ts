@@ -1,10 +1,12 @@
 /** The sites of a generation: looks at the host, has them rendered, and finds those that nginx refuses. */
+
 import { existsSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import type { Config } from '../../config/config.ts'
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import type { Site } from '../../model/sites/site.ts'
 import { type LinkPaths, refusalOf, testMirrored } from '../../nginx/mirrored-test.ts'
+import { defaultAccessLog } from '../../nginx/nginx-binary.ts'
 import { SITES_LINE_FILE, SITES_LINE_TEXT } from '../../nginx/sites-line.ts'
 import { certificateFolderOf } from '../generation-part.ts'
 import { Neighbours } from '../operator/neighbours.ts'
@@ -307,7 +309,8 @@ export class SiteBuilder {
 
   #neighboursOf({ digest, nginx }: Survey): Neighbours {
     if (this.#neighbours?.digest === digest) return this.#neighbours.value
-    this.#neighbours = { digest, value: new Neighbours(nginx) }
+    const defaultLog = (): string | null => defaultAccessLog(this.#options.paths.binary)
+    this.#neighbours = { digest, value: new Neighbours(nginx, defaultLog) }
     this.#verdicts = new WeakMap()
     return this.#neighbours.value
   }

@@ -7,6 +7,7 @@ import { optionLines } from '../../model/sites/command-words.ts'
 import {
   credentialHeadersOf,
   hasUnnamedVisitors,
+  passesCertificate,
   UNCACHED_HEADERS,
 } from '../../model/sites/credentials.ts'
 import {
@@ -29,6 +30,7 @@ import { checkAccess } from './access-steps.ts'
 import { notePhp, type PhpRoute, phpRouteOf, withoutScript } from './php-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import type { Visitor } from './proxy.ts'
+import { checkProxying } from './proxying-steps.ts'
 import {
   fixedOutcome,
   internalRefusal,
@@ -142,6 +144,8 @@ function explainLocation(
 ): Outcome | null {
   const { world, scene, visitor, trail } = arrival
   const { pool, directory, rewrite, access = {} } = location
+  const answer = checkProxying(location, scene.visit, trail)
+  if (answer !== null) return answer
   const early = beforeAccess(arrival, id, location)
   if (early !== null) return trail.end('path', early)
   const hasPool = pool !== undefined && !(directory && rootFault(world, id, location))
@@ -288,7 +292,10 @@ function locationOf({ redirect = '', keepPath, base }: ResolvedLocation, visit: 
 function credentialOf(visit: Visit, place: ResolvedLocation): string | null {
   const header = credentialHeadersOf(place).find(name => headerValue(visit, name))
   if (header !== undefined) return `the request has the header ${header}`
-  return hasUnnamedVisitors(place) ? 'the access service may have recognised the visitor' : null
+  if (!hasUnnamedVisitors(place)) return null
+  return passesCertificate(place)
+    ? "the backends get the visitor's certificate"
+    : 'the access service may have recognised the visitor'
 }
 
 function noteCache({ world, scene, trail }: Arrival, place: ResolvedLocation): void {

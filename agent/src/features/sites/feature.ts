@@ -55,6 +55,7 @@ export const SITES: Feature<Sites, Needs> = {
       ? { ...refuse(400, 'BAD_SITE', error.message), errors: error.errors }
       : null,
 }
+export { needsLength } from './render/buffering.ts'
 export { needsLookup } from './render/file-lookup.ts'
 export { isOddSpelling } from './render/spellings.ts'
 export { needsFinalSlash } from './render/strip.ts'

@@ -12,7 +12,11 @@ export function variableWarnings(site: Site | null): string[] {
       warningsFor(`the header ${name}`, value),
     ),
     ...Object.entries(requestHeaders ?? {}).flatMap(([name, value]) =>
-      warningsFor(`the request header ${name}`, value, 'the forwarding headers need no line'),
+      warningsFor(
+        `the request header ${name}`,
+        value,
+        'the forwarding headers need no line, and requestHeadersFrom (--request-header-from) has further values',
+      ),
     ),
   ])
   return [...new Set(warnings)]

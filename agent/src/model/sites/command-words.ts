@@ -205,7 +205,8 @@ function ofLocation(location: SpecLocation): Map<string, Setting> {
 
 function ofFlags(flags: readonly [string, ValueField][], location: object): [string, Setting][] {
   return flags.flatMap(([name, field]): [string, Setting][] => {
-    const { kind, emptyWord } = field.option.type
+    const { kind, emptyWord, keysHaveColons } = field.option.type
+    const separator = keysHaveColons ? '=' : ': '
     const value = valueAt(location, field.path)
     if (value === undefined || (value === false && isOffUnlessSet(field))) return []
     if (Array.isArray(value) && value.length === 0 && emptyWord === undefined) return []
@@ -214,7 +215,7 @@ function ofFlags(flags: readonly [string, ValueField][], location: object): [str
       `${name}:${key}`,
       name === 'user'
         ? { words: ['--user', `${key}:${text}`], text: 'with a password' }
-        : { words: [`--${name}`, `${key}: ${text}`.trim()], text: shown(String(text)) },
+        : { words: [`--${name}`, `${key}${separator}${text}`.trim()], text: shown(String(text)) },
     ])
   })
 }

@@ -22,6 +22,10 @@ import type { SiteSpec } from './site.ts'
 
 /** nginx must write these itself. */
 const FRAMING = /^(?:content-length|transfer-encoding|connection|upgrade)$/i
+const HEADER_FIELDS = [
+  ['headers', 'headersFrom'],
+  ['requestHeaders', 'requestHeadersFrom'],
+] as const
 
 /** A field, and its mistake if it has one. */
 type Candidate = readonly [field: string, message: string | false | undefined]
@@ -134,15 +138,22 @@ function leadsTo(site: SiteSpec, path: Buffer, location: SpecLocation): boolean 
   return location === site ? found === locations[0] : found.owner === location
 }
 
+/** A header has either a text or a source. */
 function ofHeaders(location: SpecLocation): Candidate[] {
-  const { headers = {}, requestHeaders = {} } = location
-  return Object.entries({ headers, requestHeaders }).flatMap(([field, values]) =>
-    Object.keys(values).map((name, at, names): Candidate => {
-      const isTwice = names.findIndex(other => other.toLowerCase() === name.toLowerCase()) < at
-      const mistake = isTwice ? 'is named twice' : FRAMING.test(name) && 'nginx sets it itself'
-      return [`${field}.${name}`, mistake]
-    }),
-  )
+  return HEADER_FIELDS.flatMap(fields => {
+    const all = fields.flatMap(field =>
+      Object.keys(location[field] ?? {}).map(name => ({ field, name })),
+    )
+    return all.map(({ field, name }, at): Candidate => {
+      const isTwice = all.findIndex(other => other.name.toLowerCase() === name.toLowerCase()) < at
+      return [`${field}.${name}`, isTwice ? 'is named twice' : ofFraming(name)]
+    })
+  })
+}
+
+function ofFraming(name: string): string | false {
+  const advice = /^upgrade$/i.test(name) ? '; upgrades (--upgrade) allows further protocols' : ''
+  return FRAMING.test(name) && `nginx sets it itself${advice}`
 }
 
 /** Each of the two lists has its limit too. */

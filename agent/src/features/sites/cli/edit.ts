@@ -333,8 +333,11 @@ function valueAfter(
 }
 
 function withEntry(name: string, field: ValueField, line: string, entries: unknown): Fields {
-  const [, key, value] = /^([^:=]+?)\s*[:=]\s*(.*?)\s*$/s.exec(line) ?? []
-  if (key === undefined) throw usageError(`--${name} ${line}: write it as "NAME: VALUE", in quotes`)
+  const [pattern, form] = field.option.type.keysHaveColons
+    ? [/^([^=]+?)\s*=\s*(.*?)\s*$/s, 'FROM=TO']
+    : [/^([^:=]+?)\s*[:=]\s*(.*?)\s*$/s, '"NAME: VALUE", in quotes']
+  const [, key, value] = pattern.exec(line) ?? []
+  if (key === undefined) throw usageError(`--${name} ${line}: write it as ${form}`)
   // An entry that is set again keeps its position.
   const isKnown = Object.hasOwn(entries ?? {}, key)
   return {

@@ -1,4 +1,5 @@
 /** What a site's server depends on besides the site. */
+import type { OperatorLogs } from '../../../compiler/operator/access-logs.ts'
 import { type Directive, include, type Statements } from '../../../compiler/output/directives.ts'
 import type { Value } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
@@ -21,9 +22,11 @@ export interface SiteContext {
   readonly sharesTlsWithProxy: boolean
   /** by extension, the media types in the operator's `http {}` */
   readonly operatorTypes: ReadonlyMap<string, string>
+  readonly operatorLogs: OperatorLogs
   readonly hasTraffic: boolean
   /** false: the host still has the snippets of 1.2.0 or earlier */
   readonly hasSiteSnippets: boolean
+  /** The names of other zones and of log formats begin with it too. */
   readonly cacheZone: string
   /** file with the host's trusted roots */
   readonly roots: string

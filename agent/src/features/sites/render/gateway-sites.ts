@@ -59,6 +59,7 @@ export class GatewaySites {
       hasSiteSnippets: host.hasSiteSnippets,
       sharesTlsWithProxy: neighbours.setsHeadersOn(gateway.settings.https),
       operatorTypes: neighbours.types,
+      operatorLogs: neighbours.accessLogs,
       roots: host.roots,
       resolvers: host.resolvers,
       hiddenHeaders: neighbours.plainHeaders.set('', FLEET_HEADERS),

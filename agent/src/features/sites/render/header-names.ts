@@ -46,8 +46,8 @@ export function otherSpellings(name: string): string[] {
 
 /** Refuses a request that has one of the site's headers with too many spellings. nginx's variable for a header has them all. */
 export function longNameGuards({ locations }: SiteScope): Statements {
-  const names = locations.flatMap(({ requestHeaders = {}, access }) => [
-    ...Object.keys(requestHeaders),
+  const names = locations.flatMap(({ requestHeaders, requestHeadersFrom, access }) => [
+    ...Object.keys({ ...requestHeaders, ...requestHeadersFrom }),
     ...(access?.service?.headers ?? []),
   ])
   const variables = names.filter(hasTooManySpellings).map(name => variableOf(`header:${name}`))

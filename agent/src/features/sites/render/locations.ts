@@ -1,4 +1,5 @@
 /** Routing: which `location` blocks a site has, and which target serves each. */
+
 import {
   type Directive,
   directive,
@@ -13,8 +14,10 @@ import { locationFor, type ResolvedLocation } from '../../../model/sites/locatio
 import { hasMatcher, methodsOf } from '../../../model/sites/parts.ts'
 import { runsPhp } from '../../../model/sites/php.ts'
 import { isGuarded } from './access.ts'
+import { lengthGuard, responseBuffering } from './buffering.ts'
 import { cacheDirectives } from './cache.ts'
 import type { SiteScope } from './context.ts'
+import { locationCors } from './cors.ts'
 import { needsLookup, otherFiles, tryFile, withoutFile } from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
@@ -25,6 +28,7 @@ import { redirectDirectives } from './redirect.ts'
 import { rewriteDirectives } from './rewrites.ts'
 import type { Settings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
+import { allowedUpgrade } from './upgrades.ts'
 
 export function locationBlocks(scope: SiteScope, settings: Settings): Statements {
   return new Locations(scope, settings).all()
@@ -66,7 +70,9 @@ class Locations {
     return [
       ...when(location.internal, directive('internal')),
       ...this.#settings.of(location),
+      ...locationCors(location, this.#scope),
       ...methodGuard(location),
+      ...lengthGuard(location),
       ...when('exact' in match && match.exact === location.base, ...finalSlashRedirect(location)),
       ...this.#target(location, match),
     ]
@@ -98,7 +104,7 @@ class Locations {
     return tryFile(location, missing)
   }
 
-  /** WebSockets and event streams go to a location without the cache and the timeout. */
+  /** WebSockets and event streams go to a location without the cache, the buffering and the timeout. */
   #pool(location: ResolvedLocation): Statements {
     const pass = passToPool(location, this.#scope)
     if (!hindersStreams(location)) return pass
@@ -109,11 +115,15 @@ class Locations {
       ifBlock(['$upstream_status', '~', '418$'], [directive('return', 418)]),
     )
     const stream = this.#addNamed(location, 'stream', [...plain, ...once, ...pass])
+    const upgrade = allowedUpgrade(location)
     return [
       directive('error_page', 418, '=', stream),
-      ifBlock(['$http_upgrade', '~*', 'websocket'], [directive('return', 418)]),
+      ifBlock(upgrade ? [upgrade] : ['$http_upgrade', '~*', 'websocket'], [
+        directive('return', 418),
+      ]),
       ifBlock(['$http_accept', '~', 'text/event-stream'], [directive('return', 418)]),
       ...cacheDirectives(location, this.#scope),
+      ...responseBuffering(location),
       ...pass,
     ]
   }

@@ -1,4 +1,5 @@
 /** Passing requests to the backends of a pool. */
+
 import { directive, type Statements, set, slot, when } from '../../../compiler/output/directives.ts'
 import { template, verbatim } from '../../../compiler/output/values.ts'
 import type { PoolUse } from '../../../model/rules/compiled.ts'
@@ -10,6 +11,7 @@ import { grpcBuffer, responseBuffers } from './buffers.ts'
 import { cgiDefaults, cgiPass } from './cgi.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
 import { moduleOf } from './protocols.ts'
+import { responseRewriting } from './response-rewriting.ts'
 import { stripDirectives, strippedTarget } from './strip.ts'
 
 /** WebSockets, event streams and gRPC calls may be idle for so long. */
@@ -51,6 +53,7 @@ export function passToPool(location: ResolvedLocation, context: SiteScope): Stat
     set('raft_pool', verbatim(pool)),
     ...when(maySkipChoice(location, context), slot(`pool ${pool}`)),
     snippet('pool-choice'),
+    ...responseRewriting(location),
     ...(runsPhp(location) ? [] : stripDirectives(location, context)),
     // A call may be a stream of requests.
     ...when(module === 'grpc', directive('client_body_timeout', verbatim(timeout))),
@@ -68,7 +71,10 @@ function maySkipChoice(location: ResolvedLocation, { inherited }: SiteContext): 
 /** Whether WebSockets and event streams need a location of their own. */
 export function hindersStreams(location: SiteLocation): boolean {
   const isPassed = location.pool !== undefined && moduleOf(location) !== 'grpc'
-  return isPassed && (Boolean(location.cache) || location.timeout !== undefined)
+  return (
+    isPassed &&
+    (Boolean(location.cache || location.bufferResponses) || location.timeout !== undefined)
+  )
 }
 
 /** Tells the pool which locations may share connections. */

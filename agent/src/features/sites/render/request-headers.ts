@@ -1,4 +1,5 @@
 /** The headers that the backends get. */
+
 import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
 import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
@@ -7,7 +8,9 @@ import { usesCgi } from '../../../model/sites/php.ts'
 import { cgiParams } from './cgi-params.ts'
 import type { SiteScope } from './context.ts'
 import { otherSpellings } from './header-names.ts'
+import { sourcedHeaders } from './header-sources.ts'
 import { type Module, moduleOf } from './protocols.ts'
+import { namedUpgradeHeaders } from './upgrades.ts'
 
 export type Header = readonly [name: string, value: Value]
 
@@ -16,6 +19,20 @@ export const REMOVED = verbatim('')
 
 /** Frameworks build links from these, so one visitor could put false links into a stored page. */
 const NOT_IN_CACHE_KEY = ['Forwarded', 'X-Forwarded-Port', 'X-Forwarded-Prefix']
+
+/** Other headers in which applications look for the client's address, or for the URL that it has asked for. */
+const OTHER_FORWARDING = [
+  ...NOT_IN_CACHE_KEY,
+  'X-Forwarded-Server',
+  'X-Forwarded-Scheme',
+  'X-Forwarded-Protocol',
+  'X-Forwarded-Ssl',
+  'X-Original-Forwarded-For',
+  'X-Client-IP',
+  'Client-IP',
+  'True-Client-IP',
+  'CF-Connecting-IP',
+]
 
 /** The last value of each name wins, in whichever case it is written. header-names.ts explains the other spellings. */
 export function setHeaders(module: Module, headers: readonly Header[]): Statements {
@@ -33,7 +50,7 @@ export function setHeaders(module: Module, headers: readonly Header[]): Statemen
   ]
 }
 
-function byName(headers: readonly Header[]): Map<string, Header> {
+export function byName(headers: readonly Header[]): Map<string, Header> {
   return new Map(headers.map(header => [header[0].toLowerCase(), header]))
 }
 
@@ -51,23 +68,33 @@ export function requestHeaders(location: ResolvedLocation, scope: SiteScope): St
 function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
   const { strip, path = '', cache } = location
   const module = moduleOf(location)
-  const own = Object.entries(location.requestHeaders ?? {})
+  const texts = Object.entries(location.requestHeaders ?? {})
+  const own = [
+    ...sourcedHeaders(location.requestHeadersFrom),
+    ...texts.map(([name, value]): Header => [name, text(value)]),
+  ]
   const hasOwnHost = own.some(([name]) => name.toLowerCase() === 'host')
   return [
     ['Host', variable('raft_pool_host')],
     ['X-Forwarded-Host', variable(scope.hasSiteSnippets ? 'rn_fw' : 'raft_pool_host')],
-    ...when(module === 'proxy', ...upgradeHeaders(hasOwnHost)),
+    ...when(module === 'proxy', ...upgradeHeaders(hasOwnHost), ...namedUpgradeHeaders(location)),
     ['X-Real-IP', variable('remote_addr')],
     ['X-Forwarded-For', variable(scope.hasSiteSnippets ? 'rn_ff' : 'proxy_add_x_forwarded_for')],
     ['X-Forwarded-Proto', variable('raft_scheme')],
+    ...when(location.forwardedFor === 'replace', ...replacedForwarding()),
     ...when(cache, ...NOT_IN_CACHE_KEY).map((name): Header => [name, REMOVED]),
     ...when<Header>(strip && path && !usesCgi(location), [
       'X-Forwarded-Prefix',
       text(encodeURI(path)),
     ]),
     ...identityHeaders(location, scope),
-    ...own.map(([name, value]): Header => [name, text(value)]),
+    ...own,
   ]
+}
+
+function replacedForwarding(): Header[] {
+  const removed = OTHER_FORWARDING.map((name): Header => [name, REMOVED])
+  return [['X-Forwarded-For', variable('remote_addr')], ...removed]
 }
 
 /** As in pool.conf, reading `$raft_pool_host` sets the faster variables. */

@@ -1,34 +1,65 @@
 /** The headers that visitors get. */
-import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
-import { text, verbatim } from '../../../compiler/output/values.ts'
+import { directive, entry, type Statements, when } from '../../../compiler/output/directives.ts'
+import { text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import { corsOf } from '../../../model/sites/cors.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { SERVICE_COOKIE } from './access-service.ts'
 import { cacheStatus, usesCache } from './cache.ts'
-import type { SiteContext } from './context.ts'
+import type { SiteScope } from './context.ts'
+import { CORS_HEADERS, corsHeaders } from './cors.ts'
+import { sourcedHeaders } from './header-sources.ts'
 import { moduleOf } from './protocols.ts'
+import { byName, type Header } from './request-headers.ts'
+import { mapped } from './variables.ts'
 
 /** The site's own headers replace those of the backends. */
-export function hiddenResponseHeaders(location: SiteLocation): Statements {
-  const names = Object.keys(location.headers ?? {})
-  return names.map(name => directive(`${moduleOf(location)}_hide_header`, verbatim(name)))
+export function hiddenResponseHeaders(location: SiteLocation, scope: SiteScope): Statements {
+  const names = replacedNames(location)
+  // Without any line, it would hide the CORS headers as the server does. nginx hides this one anyway.
+  const isInheriting = names.length === 0 && corsOf(scope.locations[0]) !== undefined
+  return [...names, ...when(isInheriting, 'X-Accel-Redirect')].map(name =>
+    directive(`${moduleOf(location)}_hide_header`, verbatim(name)),
+  )
 }
 
 /** One `add_header` hides all of the blocks around it, so those are repeated. */
-export function responseHeaders(location: SiteLocation, context: SiteContext): Statements {
-  const headers = Object.entries(location.headers ?? {})
-  const names = new Set(headers.map(([name]) => name.toLowerCase()))
+export function responseHeaders(location: SiteLocation, scope: SiteScope): Statements {
+  const names = new Set(replacedNames(location).map(name => name.toLowerCase()))
   const own = [
-    ...headers.map(([name, value]) =>
-      directive('add_header', verbatim(name), text(value), 'always'),
+    ...ownHeaders(location).map(([name, value]) =>
+      directive('add_header', verbatim(name), value, 'always'),
     ),
+    ...corsHeaders(scope),
     ...when(location.access?.service, SERVICE_COOKIE),
     ...when(
       usesCache(location) && !names.has('x-cache'),
       directive('add_header', 'X-Cache', cacheStatus(location)),
     ),
   ]
-  const hidden = [...context.hiddenHeaders].flatMap(([name, lines]) =>
-    names.has(name) ? [] : lines,
-  )
+  const hidden = [...scope.hiddenHeaders].flatMap(([name, lines]) => (names.has(name) ? [] : lines))
   return own.length === 0 ? [] : [...own, ...hidden]
+}
+
+function replacedNames(location: SiteLocation): string[] {
+  return [...ownHeaders(location).map(([name]) => name), ...corsNames(location)]
+}
+
+function corsNames(location: SiteLocation): readonly string[] {
+  return when(corsOf(location), ...CORS_HEADERS.keys())
+}
+
+function ownHeaders(location: SiteLocation): Header[] {
+  const { headers = {}, headersFrom, cacheControl } = location
+  const texts = Object.entries(headers).map(([name, value]): Header => [name, text(value)])
+  const all = byName([...sourcedHeaders(headersFrom), ...texts])
+  for (const name of corsNames(location)) all.delete(name.toLowerCase())
+  if (cacheControl !== undefined) {
+    const [, ofErrors = variable('upstream_http_cache_control')] = all.get('cache-control') ?? []
+    all.set('cache-control', ['Cache-Control', unlessError(text(cacheControl), ofErrors)])
+  }
+  return [...all.values()]
+}
+
+function unlessError(value: Value, ofErrors: Value): Value {
+  return mapped(variable('status'), [entry('~^[45]', ofErrors), entry('default', value)])
 }

@@ -1,19 +1,21 @@
 /** The `server` block of one site, which uses our snippets as an operator would. */
+
 import {
   BLANK_LINE,
   directive,
   type Statements,
   set,
   slot,
-  when,
 } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import { resolveLocations } from '../../../model/sites/locations.ts'
 import { SITE_VARIABLE } from '../../../model/sites/own-rules.ts'
 import type { Site } from '../../../model/sites/site.ts'
 import { accessDirectives } from './access.ts'
+import { accessLogs } from './access-log.ts'
 import { serviceLocations } from './access-service.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
+import { siteCors } from './cors.ts'
 import { errorLocations, serverErrorPages } from './error-pages.ts'
 import { fileTypes } from './file-types.ts'
 import { acceptedHeaders, longNameGuards } from './header-names.ts'
@@ -55,8 +57,9 @@ function beforeLocations(scope: SiteScope): Statements {
   return [
     set(SITE_VARIABLE, verbatim(id)),
     slot(`site ${id}`),
+    ...siteCors(scope),
     snippet('rules'),
-    ...when(scope.hasTraffic, snippet('traffic')),
+    ...accessLogs(scope),
     ...longNameGuards(scope),
     ...pathLengthGuard(scope),
     snippet(scope.hasSiteSnippets ? 'acme-site' : 'acme-challenge'),

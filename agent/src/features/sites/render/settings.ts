@@ -1,13 +1,16 @@
 /** The directives that a location inherits from its server. A location repeats a group of them only if its own differ. */
+
 import { isDeepStrictEqual } from 'node:util'
 import { directive, type Statements } from '../../../compiler/output/directives.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { accessDirectives } from './access.ts'
+import { queryLogging } from './access-log.ts'
 import { signInErrorPage } from './access-service.ts'
 import { backendTls } from './backend-tls.ts'
 import { requestBuffering } from './buffering.ts'
 import { compression } from './compression.ts'
+import { connectionLimit } from './connection-limit.ts'
 import type { SiteScope } from './context.ts'
 import { locationErrorPages } from './error-pages.ts'
 import { moduleOf } from './protocols.ts'
@@ -62,6 +65,8 @@ export class Settings {
       ...(hasPassed ? [] : signInErrorPage(location)),
       ...locationErrorPages(location, this.#scope),
       ...differing,
+      ...queryLogging(location, this.#scope),
+      ...connectionLimit(location, this.#scope),
     ]
   }
 

@@ -31,6 +31,8 @@ const CERTIFICATE_NOTE: readonly string[] = [
   'the label for that: raft-nginx gateway label EDGE certificates=without-site',
 ]
 
+const USUAL_LOG = '/var/log/nginx/access.log'
+
 /** Escapes make a text up to nine times as long, so no word of a shorter site can be too long for nginx. */
 const SAFE_CHARS_MAX = 400
 const ANY_SETTINGS: Config['sites'] = { http: 80, https: 443, address: null, roots: [], cacheMb: 1 }
@@ -61,6 +63,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     keepsSlashes: false,
     sharesTlsWithProxy: false,
     operatorTypes: new Map(),
+    operatorLogs: { logs: [{ target: USUAL_LOG, format: null, condition: null }], variables: [] },
     hasTraffic: true,
     hasSiteSnippets: true,
     cacheZone: name,
@@ -82,6 +85,7 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   ]
   const notes = [...steps(id, site), ...[...files].flatMap(fileNote)]
   if (contains(server, 'resolver')) notes.push('', 'Give the line "resolver" your name server.')
+  if (contains(server, 'access_log')) notes.push('', 'Give the line "access_log" your log file.')
   if (caching.length > 0)
     notes.push(
       '',

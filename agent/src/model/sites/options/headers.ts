@@ -1,11 +1,12 @@
 import { hideValues, SECRET_HEADER } from '../secrets.ts'
+import { HEADER_SOURCES } from './header-sources.ts'
 import { type OptionGroup, option } from './option.ts'
-import { HEADERS } from './value-types.ts'
+import { HEADERS, scalar } from './value-types.ts'
 
 /** The last value of each name wins, in whichever case it is written. */
-export function merged(
-  ...lists: readonly (Readonly<Record<string, string>> | undefined)[]
-): Record<string, string> {
+export function merged<Value extends string>(
+  ...lists: readonly (Readonly<Record<string, Value>> | undefined)[]
+): Record<string, Value> {
   const pairs = lists.flatMap(list => Object.entries(list ?? {}))
   return Object.fromEntries(new Map(pairs.map(pair => [pair[0].toLowerCase(), pair])).values())
 }
@@ -39,6 +40,40 @@ export const HEADER_OPTIONS = {
       masked: headers => hideValues(headers, SECRET_HEADER),
       form: { label: 'Headers for the servers' },
       example: { 'X-Tenant': 'shop', Cookie: '' },
+    }),
+    headersFrom: option({
+      scope: 'inherited',
+      since: '1.3',
+      merge: lists => merged(...lists),
+      type: HEADER_SOURCES,
+      flag: '--header-from <line...>',
+      help: '"NAME: SOURCE" for responses, with a value such as request-id',
+      description: 'For responses: headers with a value from the request.',
+      form: { label: 'Response headers from the request', placeholder: 'X-Request-Id: request-id' },
+      example: { 'X-Request-Id': 'request-id' },
+    }),
+    requestHeadersFrom: option({
+      scope: 'inherited',
+      since: '1.3',
+      merge: lists => merged(...lists),
+      type: HEADER_SOURCES,
+      flag: '--request-header-from <line...>',
+      help: '"NAME: SOURCE" for the requests to the backends, with a value such as client-address',
+      description: 'For the backends: headers with a value from the request.',
+      form: { label: 'Backend headers from the request', placeholder: 'X-Scheme: scheme' },
+      example: { 'True-Client-IP': 'client-address', 'X-Request-Start': 'request-start' },
+    }),
+    cacheControl: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: scalar(({ LINE }) => LINE.min(1).max(200)),
+      flag: '--cache-control <value>',
+      help: 'Cache-Control for all responses but errors, which browsers should not keep',
+      form: {
+        label: 'Cache-Control, except for errors',
+        placeholder: 'max-age=31536000, immutable',
+      },
+      example: 'public, max-age=31536000, immutable',
     }),
   },
 } satisfies OptionGroup

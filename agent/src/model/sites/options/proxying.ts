@@ -1,8 +1,8 @@
 import { type OptionGroup, option } from './option.ts'
-import { DURATION, SIZE, SWITCH } from './value-types.ts'
+import { DURATION, integer, orOff, SIZE, SWITCH } from './value-types.ts'
 
 export const PROXYING = {
-  title: 'Sizes, timeouts and compression',
+  title: 'Sizes, timeouts, buffers and logs',
   options: {
     bodySize: option({
       scope: 'inherited',
@@ -52,6 +52,38 @@ export const PROXYING = {
       help: 'read the whole body before asking a backend; off: pass it on as it comes, never to disk',
       default: 'on',
       form: { label: 'Buffer requests', isHalf: true },
+      example: false,
+    }),
+    bufferResponses: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: SWITCH,
+      flag: '--buffer-responses [on|off]',
+      help: 'read a response ahead, so that a slow client does not hold up the backend',
+      default: 'off',
+      fault: (isOn, { cache }) =>
+        !isOn && Boolean(cache) && 'cannot be off with the cache, which buffers responses',
+      form: { label: 'Buffer responses', isHalf: true },
+      example: true,
+    }),
+    connectionsPerClient: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: orOff(integer(({ z }) => z.int().min(1).max(65_535))),
+      flag: '--connections-per-client <count>',
+      help: 'requests of one address that each gateway processes at a time; further ones get 429',
+      negation: 'no limit for this path',
+      form: { label: 'Requests of one address at a time', placeholder: '20', isHalf: true },
+      example: 20,
+    }),
+    logQuery: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: SWITCH,
+      flag: '--log-query [on|off]',
+      help: 'write query strings to the access log, also that of Referer',
+      default: 'on',
+      form: { label: 'Log query strings', isHalf: true },
       example: false,
     }),
   },

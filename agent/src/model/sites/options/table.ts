@@ -1,8 +1,11 @@
 /** All options of a site, and the views of them that schema, command line, form and inheritance need. */
+
 import { ACCESS } from './access.ts'
 import { BACKENDS } from './backends.ts'
 import { CACHE } from './cache.ts'
+import { CORS } from './cors.ts'
 import { FILES } from './files.ts'
+import { FORWARDING } from './forwarding.ts'
 import { HEADER_OPTIONS } from './headers.ts'
 import { GATEWAYS, LIFECYCLE } from './lifecycle.ts'
 import { LIMITS } from './limits.ts'
@@ -33,6 +36,8 @@ const GROUP_LIST = [
   PHP,
   ACCESS,
   HEADER_OPTIONS,
+  CORS,
+  FORWARDING,
   PROXYING,
   CACHE,
   LIMITS,

@@ -11,6 +11,7 @@ export type FormInput =
   | 'lines'
   | 'pairs'
   | 'texts'
+  | 'assignments'
   | 'check'
   | 'choice'
   | 'rows'
@@ -33,6 +34,8 @@ export interface ValueType<Value> {
   readonly ignoresCase?: boolean
   /** of a map */
   readonly entriesMax?: number
+  /** The names of a map may have colons, as URLs do. Only `=` ends them. */
+  readonly keysHaveColons?: boolean
 }
 
 const TRUTHS: ReadonlyMap<string, boolean> = new Map([
@@ -115,13 +118,17 @@ export function list<Item>(item: ValueType<Item>, traits: ListTraits): ValueType
 export function map<Item>(
   key: SchemaMaker<string>,
   item: ValueType<Item>,
-  traits: { readonly entriesMax: number; readonly ignoresCase?: boolean },
+  traits: {
+    readonly entriesMax: number
+    readonly ignoresCase?: boolean
+    readonly keysHaveColons?: boolean
+  },
 ): ValueType<Record<string, Item>> {
   return {
     ...traits,
     kind: 'map',
     schema: schemas => schemas.z.record(key(schemas), item.schema(schemas)),
-    input: 'pairs',
+    input: traits.keysHaveColons ? 'assignments' : 'pairs',
     read: given =>
       isRecord(given)
         ? Object.fromEntries(Object.entries(given).map(([name, each]) => [name, item.read(each)]))

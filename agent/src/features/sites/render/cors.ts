@@ -1,0 +1,104 @@
+/**
+ * CORS as in the Fetch standard. A location puts its values into variables, and the whole site has the same `add_header` lines.
+ * So the headers also reach responses that another block makes, such as a 502 or the 401 of an access service. nginx adds them
+ * after its cache, which never stores them.
+ */
+import {
+  directive,
+  entry,
+  ifBlock,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import {
+  allowsAnyOrigin,
+  type Cors,
+  corsMethodsOf,
+  corsOf,
+  originExpression,
+  preflightSecondsOf,
+} from '../../../model/sites/cors.ts'
+import type { SiteLocation } from '../../../model/sites/parts.ts'
+import type { SiteScope } from './context.ts'
+import { mapped, settable } from './variables.ts'
+
+const ORIGIN = settable('rn_oo')
+const CREDENTIALS = settable('rn_oc')
+const EXPOSED = settable('rn_oe')
+const METHODS = settable('rn_om')
+const HEADERS = settable('rn_oh')
+const MAX_AGE = settable('rn_ot')
+const VARY = settable('rn_ov')
+/** Whether the variables have their values. */
+const IS_SET = settable('rn_ox')
+
+export const CORS_HEADERS: ReadonlyMap<string, Value> = new Map([
+  ['Access-Control-Allow-Origin', ORIGIN],
+  ['Access-Control-Allow-Credentials', CREDENTIALS],
+  ['Access-Control-Expose-Headers', EXPOSED],
+  ['Access-Control-Allow-Methods', METHODS],
+  ['Access-Control-Allow-Headers', HEADERS],
+  ['Access-Control-Max-Age', MAX_AGE],
+])
+
+const IS_PREFLIGHT = mapped(
+  template`$request_method $http_access_control_request_method $http_origin`,
+  [entry(String.raw`~^OPTIONS \S+ \S`, 1)],
+)
+
+/** nginx sends no header whose value is empty. */
+export function corsHeaders({ locations }: SiteScope): Statements {
+  if (!locations.some(corsOf)) return []
+  const headers = [...CORS_HEADERS, ['Vary', VARY] as const]
+  return headers.map(([name, value]) => directive('add_header', verbatim(name), value, 'always'))
+}
+
+/** Before the rules, whose refusals a page may read too. Subrequests and internal redirects run these lines again. */
+export function siteCors({ locations: [site] }: SiteScope): Statements {
+  const cors = corsOf(site)
+  return when(cors, ifBlock([IS_SET, '=', ''], assignments(cors)))
+}
+
+/** nginx runs `return` before it checks the access, and a preflight never has credentials. */
+export function locationCors(location: SiteLocation, { locations: [site] }: SiteScope): Statements {
+  const cors = corsOf(location)
+  return [
+    ...when(cors !== corsOf(site), ...assignments(cors)),
+    ...(cors ? [ifBlock([IS_PREFLIGHT], preflight(cors))] : []),
+  ]
+}
+
+function assignments(cors: Cors | undefined): Statements {
+  return [
+    directive('set', IS_SET, 1),
+    directive('set', ORIGIN, cors ? allowedOrigin(cors) : ''),
+    directive('set', CREDENTIALS, cors?.credentials ? 'true' : ''),
+    directive('set', EXPOSED, text(cors?.exposeHeaders?.join(', ') ?? '')),
+    // `*` goes with every response, also without `Origin`, so that one does not vary.
+    directive('set', VARY, cors && !allowsAnyOrigin(cors) ? 'Origin' : ''),
+  ]
+}
+
+/** Empty for an origin that is not allowed. */
+function allowedOrigin(cors: Cors): Value {
+  if (allowsAnyOrigin(cors)) return text('*')
+  const origin = variable('http_origin')
+  return mapped(
+    origin,
+    cors.origins.map(each => entry(String.raw`~${originExpression(each)}\z`, origin)),
+  )
+}
+
+/** The browser compares its request with these lists. */
+function preflight(cors: Cors): Statements {
+  const { headers = [] } = cors
+  const asked = variable('http_access_control_request_headers')
+  return [
+    directive('set', METHODS, text(corsMethodsOf(cors).join(', '))),
+    directive('set', HEADERS, headers.length > 0 ? text(headers.join(', ')) : asked),
+    directive('set', MAX_AGE, preflightSecondsOf(cors)),
+    directive('set', VARY, 'Origin, Access-Control-Request-Headers'),
+    directive('return', 204),
+  ]
+}

@@ -1,0 +1,27 @@
+/** Headers whose values come from the request. None of these variables is decoded, so none has a line break. */
+import { template, type Value, variable } from '../../../compiler/output/values.ts'
+import type { HeaderSource } from '../../../model/sites/options/header-sources.ts'
+import type { Header } from './request-headers.ts'
+
+const VALUES: Readonly<Record<HeaderSource, Value>> = {
+  'client-address': variable('remote_addr'),
+  'client-port': variable('remote_port'),
+  'request-id': variable('request_id'),
+  'request-start': template`t=$msec`,
+  scheme: variable('raft_scheme'),
+  host: variable('host'),
+  port: variable('raft_port'),
+  method: variable('request_method'),
+  uri: variable('request_uri'),
+  'tls-version': variable('ssl_protocol'),
+  'client-certificate': variable('ssl_client_escaped_cert'),
+  'client-certificate-subject': variable('ssl_client_s_dn'),
+  'client-certificate-issuer': variable('ssl_client_i_dn'),
+  'client-certificate-serial': variable('ssl_client_serial'),
+  'client-certificate-fingerprint': variable('ssl_client_fingerprint'),
+  'client-certificate-status': variable('ssl_client_verify'),
+}
+
+export function sourcedHeaders(sources: Readonly<Record<string, HeaderSource>> = {}): Header[] {
+  return Object.entries(sources).map(([name, source]) => [name, VALUES[source]])
+}
