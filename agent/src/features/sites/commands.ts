@@ -16,7 +16,7 @@ import { siteVerdict } from '../../model/sites/gateways.ts'
 import { partLines, siteTable } from './cli/report.ts'
 import { parseName, readSite, writeSite } from './cli/requests.ts'
 import { addSetCommand } from './cli/set-command.ts'
-import { awaitGateways } from './cli/wait.ts'
+import { awaitGateways, awaitRemoval } from './cli/wait.ts'
 
 export { BadSite, planSite } from './changes.ts'
 export { deadPoolWarnings, partLines } from './cli/report.ts'
@@ -109,7 +109,11 @@ async function removeSite(
   ]
   if (!context.json && !isWarnedFirst) printWarnings(context, changed)
   reportChange(context, { summary: lines, json: changed })
-  const gateways = await awaitGateways(context, changed)
+  // The response to a staged change is from before its rollout.
+  const gateways =
+    changed.rollout === undefined
+      ? await awaitGateways(context, changed)
+      : await awaitRemoval(context, name, changed.before)
   const { total, behind } = siteVerdict(gateways)
   const count = activeLines(total, behind)
   if (gateways.hasEdges && !context.json) context.stdout.write(`${count.join('\n')}\n`)

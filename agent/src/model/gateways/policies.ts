@@ -6,6 +6,8 @@ export interface Policy {
   readonly timeoutMs: number
   /** These are awaited until the timeout. */
   readonly awaits: readonly Obstacle[]
+  /** In place of `awaits` in a cluster with edges. Among so many gateways, some always have a lasting problem. */
+  readonly awaitsWithEdges?: readonly Obstacle[]
   /** A gateway with one of these does not fail the command, but does not count as active either. */
   readonly tolerates: readonly Obstacle[]
   /** These say nothing about this change, so the gateway's next finding decides. */
@@ -38,6 +40,7 @@ const rollout: Policy = {
   ...rules,
   timeoutMs: 15_000,
   awaits: ['pending', 'held', 'blocked', 'manual', 'memory-full'],
+  awaitsWithEdges: rules.awaits,
   tolerates: ['unreachable', 'offline', ...NOT_SERVING],
   ignores: ['silent'],
 }
@@ -65,7 +68,7 @@ export const POLICIES = {
   siteWrite: { ...site, timeoutMs: 5_000 },
   promotion: rollout,
   /** After a staged write, whose command then waits in its own way, and reports. */
-  stagedWrite: { ...rollout, awaits: ['pending', 'held'] },
+  stagedWrite: { ...rollout, awaits: rules.awaits, awaitsWithEdges: [] },
   /** A gateway that does not answer may still apply the withdrawn change. */
   withdrawal: {
     ...rollout,

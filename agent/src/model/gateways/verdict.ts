@@ -87,16 +87,16 @@ export function verdictOn(
   const failsByAll = untolerated.length === 0 && isNowhere && hasEdges && policy.needsOne
   const failures = failsByAll ? behind : untolerated
   const isFatal = failures.some(({ obstacle }) => policy.fatal.includes(obstacle))
+  const awaited = (hasEdges && policy.awaitsWithEdges) || policy.awaits
+  const waitMsFor = ({ obstacle }: Behind): number => {
+    if (awaited.includes(obstacle)) return policy.timeoutMs
+    return TRANSIENT.includes(obstacle) ? Math.min(GRACE_MS, policy.timeoutMs) : 0
+  }
   return {
     result: failures.length === 0 ? 'active' : isFatal ? 'failed' : 'unsettled',
     total,
     behind,
     failures,
-    waitMs: behind.reduce((most, { obstacle }) => Math.max(most, waitMsFor(obstacle, policy)), 0),
+    waitMs: behind.reduce((most, each) => Math.max(most, waitMsFor(each)), 0),
   }
-}
-
-function waitMsFor(obstacle: Obstacle, { awaits, timeoutMs }: Policy): number {
-  if (awaits.includes(obstacle)) return timeoutMs
-  return TRANSIENT.includes(obstacle) ? Math.min(GRACE_MS, timeoutMs) : 0
 }

@@ -13,6 +13,16 @@ const STORED_SITE = { redirect: 'https://a.example', tls: 'off', group: 'eu' } a
 const TARGET = { site: SITE, index: INDEX, reloadIndex: INDEX }
 const GROUP = { kind: 'group', id: 'eu', rule: { select: { region: 'eu' } }, index: 1 }
 const LABELS = { kind: 'gateway', id: 'n1', rule: { labels: { region: 'eu' } }, index: 1 }
+const STAGED_REMOVAL = {
+  name: SITE,
+  result: 'removed',
+  changes: [],
+  warnings: [],
+  before: STORED_SITE,
+  site: null,
+  lacking: [],
+  rollout: 1,
+}
 
 /** The response to a request with a field that release 1.2.0 does not know. */
 export const BAD_BODY = { code: 'BAD_BODY', detail: 'unknown field' }
@@ -33,9 +43,9 @@ export class MockAgent {
     const route = `${method} ${pathname}`
     if (pathname.startsWith('/v1/rules') && body.includes('"guards"')) return BAD_BODY
     if (route === 'GET /v1/rules') return this.#rules(query.get('kind'))
+    const isStaged = 'x-raft-staging' in headers
+    if (isStaged) this.#rolloutState = 'completed'
     if (route === 'POST /v1/rules') {
-      const isStaged = 'x-raft-staging' in headers
-      if (isStaged) this.#rolloutState = 'completed'
       const written = body.includes('192.0.2.99') ? 0 : 1
       return { written, removed: 0, unchanged: 1 - written, ...(isStaged && { rollout: 1 }) }
     }
@@ -56,7 +66,7 @@ export class MockAgent {
       case `PUT /v1/sites/${SITE}`:
         return this.#writeSite(STORED_SITE)
       case `DELETE /v1/sites/${SITE}`:
-        return this.#writeSite(null)
+        return isStaged ? STAGED_REMOVAL : this.#writeSite(null)
       case 'GET /v1/rollouts':
         return { rollouts: [this.#rollout()], default: { staged: false, seconds: 60 } }
       case 'POST /v1/rollouts/promote':

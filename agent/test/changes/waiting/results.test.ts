@@ -26,6 +26,7 @@ const COMMANDS = {
   'rules-check': 'rules check',
   'site-set': 'site set shop.example --reason test',
   'site-remove': 'site remove shop.example --yes',
+  'site-remove-staged': 'site remove shop.example --yes --staged',
   apply: 'apply - --take-over --name shop',
   'rollout-promote': 'rollout promote --all',
   'rollout-abort': 'rollout abort',

@@ -131,15 +131,15 @@ export async function awaitGateways(
   return gateways
 }
 
-/** For a site that was removed as a rule, so that no gateway has been asked yet. @throws CommandError */
-export async function awaitRemoval(
+/** For a site that was removed as a rule or in stages, so that no gateway has been asked yet. @throws CommandError */
+export function awaitRemoval(
   context: Context,
   name: string,
   before: SiteChanged['before'],
-): Promise<void> {
+): Promise<SiteGateways> {
   const { reason, message: detail } = CHANGE_PENDING
   const lacking = [{ node: 'the gateways', state: 'waiting', reason, detail }] as const
-  await awaitGateways(context, { name, site: null, before, lacking })
+  return awaitGateways(context, { name, site: null, before, lacking })
 }
 
 /** Nothing if the verdict is `active`. */
