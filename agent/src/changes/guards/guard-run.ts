@@ -72,6 +72,7 @@ export class GuardRun {
       reason: this.#reasonsOf(guard)[0] ?? '',
       subjects: changes.slice(0, FINDINGS_MAX).map(subjectOf),
       message: `the check of this change has not ended in ${SLOW_GUARD_MS / 1000} s`,
+      override: '--force',
     }
     const result = new Promise<Observation[]>((resolve, reject) => {
       const cancel = this.#options.clock.after(SLOW_GUARD_MS, () => {

@@ -103,29 +103,38 @@ export async function failingBackends(
   const leaving = upOnlyIn(before, after)
   const coming = upOnlyIn(after, before)
   if (!isServing(before) || leaving.length === 0 || upOf(after).length === 0) return null
-  const results = await prober.probe(upOf(after), after.check, after.group)
+  // Backends that stay are not awaited while new ones answer: one that hangs would hold up every change of its pool.
+  const takingOver = coming.length > 0 ? coming : upOf(after)
+  const results = await prober.probe(takingOver, after.check, after.group)
   const failed = results.filter(({ passed }) => !passed)
-  const isAnyLeft = failed.length < results.length
-  const failing =
-    coming.length > 0 ? failed.filter(({ address }) => coming.includes(address)) : failed
-  if (failing.length === 0 || (coming.length === 0 && isAnyLeft)) return null
-  if (!(await worksAny(prober, leaving, before))) return null
-  const list = listOf(failing.map(({ address, detail }) => `${address} (${detail})`))
+  const isAnyAnswering = failed.length < results.length
+  if (failed.length === 0 || (coming.length === 0 && isAnyAnswering)) return null
+  const others = upOf(after).filter(address => !takingOver.includes(address))
+  const [losesWorking, ofOthers] = await Promise.all([
+    worksAny(prober, leaving, before),
+    others.length > 0 ? prober.probe(others, briefCheck(after), after.group) : [],
+  ])
+  if (!losesWorking) return null
+  const list = listOf(failed.map(({ address, detail }) => `${address} (${detail})`))
   if (coming.length === 0) return { reason: REMAINING_BACKENDS_DOWN, list }
+  const isAnyLeft = isAnyAnswering || ofOthers.some(({ passed }) => passed)
   return { reason: isAnyLeft ? SOME_BACKENDS_DOWN : BACKENDS_DOWN, list }
 }
 
 /** If all backends fail their checks, all get requests. So one that accepts a connection may still be working. */
 async function worksAny(prober: Prober, servers: readonly string[], pool: Pool): Promise<boolean> {
   const { check, group } = pool
-  const brief = check && { ...check, timeoutMs: Math.min(check.timeoutMs, OLD_BACKEND_MS_MAX) }
   const [checked, connected] = await Promise.all([
-    brief ? prober.probe(upOf(pool), brief, group) : [],
+    check ? prober.probe(upOf(pool), briefCheck(pool), group) : [],
     prober.probe(servers, CONNECT, group),
   ])
   const healthy = checked.filter(({ passed }) => passed)
   if (healthy.length > 0) return healthy.some(({ address }) => servers.includes(address))
   return connected.some(({ passed }) => passed)
+}
+
+function briefCheck({ check = CONNECT }: Pool): Check {
+  return { ...check, timeoutMs: Math.min(check.timeoutMs, OLD_BACKEND_MS_MAX) }
 }
 
 /** Whether the listed or the registered servers of an existing pool change. */
