@@ -19,6 +19,25 @@ async function serve(listener: RequestListener): Promise<string> {
   return `127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
+/** An endpoint that passes requests on to the agent, except those for which `replace` has a response. */
+async function intercepting(
+  replace: (url: string, body: string) => readonly [status: number, json: object] | null,
+): Promise<string> {
+  const address = await serve(async (request, response) => {
+    const { method = 'GET', url = '' } = request
+    const body = await text(request)
+    const own = replace(url, body)
+    if (own !== null) {
+      response.writeHead(own[0], { 'Content-Type': 'application/problem+json' })
+      response.end(JSON.stringify(own[1]))
+      return
+    }
+    const answer = await fetch(base + url, { method, body: body || null })
+    response.writeHead(answer.status, Object.fromEntries(answer.headers)).end(await answer.text())
+  })
+  return `http://${address}`
+}
+
 function cli(line: string, given?: Parameters<typeof run>[1], endpoint = base) {
   return run(['-e', endpoint, ...line.split(' ')], given)
 }
@@ -106,6 +125,43 @@ t.test('a slow guard holds up no ban, and judges again if its rule has changed',
   t.match((await replacing).body, { detail: `keeps ${other}` })
 })
 
+t.test('a backend that stays is not asked while the new ones answer', async t => {
+  let requests = 0
+  const hanging = await serve(() => requests++)
+  const next = await serve((_, response) => response.end())
+  await cli(`pool set mixed ${working} ${hanging}`)
+  const preview = async (address: string) => {
+    const rule = { servers: [{ address }, { address: hanging }], check: { path: '/' } }
+    const changes = [{ kind: 'pool', id: 'mixed', rule }]
+    return (await post('/v1/rules/preview', { changes, guards: {} })).body.findings
+  }
+  t.strictSame(await preview(next), [])
+  t.equal(requests, 0)
+  t.hasStrict(await preview(DEAD), [{ reason: 'BACKENDS_DOWN' }])
+  t.equal(requests, 1)
+})
+
+t.test('a preview waits for no election, and only warns of a rollout', async t => {
+  const preview = (endpoint: string, more = '') =>
+    cli(`deny add 192.0.2.8 --preview${more}`, {}, endpoint)
+  const stdout = 'would add deny 192.0.2.8'
+  let attempts = 0
+  const leaderless = await intercepting(url => {
+    if (url === '/status?brief=1') return [200, { leader: null }]
+    if (!url.startsWith('/v1/rules/preview')) return null
+    attempts++
+    return [503, { code: 'NO_LEADER', detail: 'no leader' }]
+  })
+  t.match(await preview(leaderless), { code: 0, stdout })
+  t.equal(attempts, 0)
+  const detail = 'rollout 3 is under way'
+  const busy = await intercepting(url =>
+    url.startsWith('/v1/rules/preview') ? [409, { code: 'ROLLOUT_RUNNING', detail }] : null,
+  )
+  t.match(await preview(busy), { code: 0, stdout, stderr: `warning: ${detail}` })
+  t.match(await preview(busy, ' --strict'), { code: 1, stderr: detail })
+})
+
 t.test('a location does not move from a working pool to dead backends', async t => {
   await cli(`pool set shared ${working}`)
   await cli('site set shop.example --pool shared --no-tls')
@@ -116,18 +172,10 @@ t.test('a location does not move from a working pool to dead backends', async t 
 })
 
 t.test('against an agent without guards, a command runs them itself', async t => {
-  const older = await serve(async (request, response) => {
-    const body = await text(request)
-    if (body.includes('"guards"')) {
-      response.writeHead(400, { 'Content-Type': 'application/problem+json' })
-      response.end('{"code":"BAD_BODY","detail":"Unrecognized key"}')
-      return
-    }
-    const { method = 'GET', url } = request
-    const answer = await fetch(base + url, { method, body: body || null })
-    response.writeHead(answer.status, Object.fromEntries(answer.headers)).end(await answer.text())
-  })
-  const old = (line: string, stdin = '') => cli(line, { stdin }, `http://${older}`)
+  const older = await intercepting((_, body) =>
+    body.includes('"guards"') ? [400, { code: 'BAD_BODY', detail: 'Unrecognized key' }] : null,
+  )
+  const old = (line: string, stdin = '') => cli(line, { stdin }, older)
   await cli(`pool set api ${working}`)
   await cli('group set europe region=eu')
   const file = `pools:\n  api:\n    servers: [${DEAD}]\n`

@@ -1,6 +1,6 @@
 /**
  * Agents before 1.3 run no guards, and reject a request that asks for them. The command then plans and runs the same guards
- * itself. So it does for a preview that cannot reach the leader, or whose token may only read.
+ * itself. So it does for a preview that cannot reach the leader, whose token may only read, or that a rollout is in the way of.
  */
 import { CommandError, EXIT } from '../../cli/command-error.ts'
 import type { Context } from '../../cli/context.ts'
@@ -14,11 +14,21 @@ import { REACH_GUARDS } from '../guards/reach.ts'
 import type { LocalPlan } from './local-plan.ts'
 import { type Outcome, sendChanges } from './send.ts'
 
+/** A request for the leader would wait for an election until its timeout, which a preview has no need of. */
+export async function isPreviewWithoutLeader({ preview, client }: Context): Promise<boolean> {
+  if (!preview) return false
+  const status = await client.get<{ leader?: unknown }>('/status?brief=1').catch(() => null)
+  return status?.leader === null
+}
+
 /** Whether the leader has not judged the request, and has changed nothing. */
-export function isUnjudged({ preview }: Context, error: unknown): boolean {
+export function isUnjudged({ preview }: Context, error: unknown): error is CommandError {
   if (!(error instanceof CommandError)) return false
   if (error.code === 'BAD_BODY' || error.status === 404) return true
-  return preview && (error.status === 403 || error.exitCode === EXIT.unsettled)
+  if (!preview) return false
+  return (
+    error.status === 403 || error.code === 'ROLLOUT_RUNNING' || error.exitCode === EXIT.unsettled
+  )
 }
 
 interface Judgement {

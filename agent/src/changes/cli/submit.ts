@@ -15,7 +15,7 @@ import {
 import { strictRefusal } from '../../platform/strict.ts'
 import type { Guard } from '../guards/guard.ts'
 import { type LocalPlan, planLocally } from './local-plan.ts'
-import { isUnjudged, judgeAndSend } from './older-leader.ts'
+import { isPreviewWithoutLeader, isUnjudged, judgeAndSend } from './older-leader.ts'
 import { type Outcome, sendChanges } from './send.ts'
 
 const PAUSE_MS = 250
@@ -112,10 +112,13 @@ function senderFor(
   let local = given
   let asksLeader = true
   return async request => {
+    asksLeader &&= !(await isPreviewWithoutLeader(context))
     try {
       if (asksLeader) return await sendChanges(context, changes, request)
     } catch (error) {
       if (!isUnjudged(context, error)) throw error
+      // The rollout may have ended when the change is made.
+      if (error.code === 'ROLLOUT_RUNNING') await context.checks.warnOrRefuse([error.message])
       asksLeader = false
     }
     if (local === undefined) local = await planLocally(context, changes)
