@@ -32,11 +32,11 @@ import {
   UNCACHED_HEADERS,
 } from '../../../model/sites/credentials.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { errorPageFlags } from './changed-path.ts'
 import type { SiteContext, SiteScope } from './context.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { hindersStreams } from './proxy.ts'
 import { identityVariable } from './request-headers.ts'
-import { errorPageFlags } from './rewrites.ts'
 
 /** The values of all credential headers. */
 const CREDENTIALS = 'rn_cw'

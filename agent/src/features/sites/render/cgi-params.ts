@@ -13,9 +13,9 @@ import {
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { fileBaseOf, type ResolvedLocation } from '../../../model/sites/locations.ts'
 import { headerParam, runsPhp } from '../../../model/sites/php.ts'
+import { requestTarget } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { moduleOf } from './protocols.ts'
-import { requestTarget } from './rewrites.ts'
 
 type Param = readonly [name: string, value: Value]
 

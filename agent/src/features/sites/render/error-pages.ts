@@ -14,10 +14,10 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { text, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { markRewritten } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { maintenanceErrorPage } from './maintenance.ts'
 import { moduleOf } from './protocols.ts'
-import { markRewritten } from './rewrites.ts'
 
 type Pages = Readonly<Record<string, string>>
 

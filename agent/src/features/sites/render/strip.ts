@@ -12,10 +12,10 @@ import {
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { isWildcard } from '../../../model/host-names.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import { rewriteCause } from './changed-path.ts'
 import type { SiteScope } from './context.ts'
 import { asUrl, escapeRegex } from './escapes.ts'
 import { moduleOf } from './protocols.ts'
-import { rewriteCause } from './rewrites.ts'
 
 /** The path to strip, as in a URL. */
 const BASE = 'rn_sb'

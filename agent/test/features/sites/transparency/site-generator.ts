@@ -159,7 +159,12 @@ export class SiteGenerator {
 
   #target(): Fields {
     const targets = [{ to: ['10.0.0.8'] }, { to: ['https://10.0.0.8'] }, { pool: 'shared' }]
-    return { ...this.#pick([...targets, { redirect: 'https://a.example' }, { directory: '/srv' }]) }
+    const own = [
+      { redirect: 'https://a.example' },
+      { directory: '/srv' },
+      { respond: { status: 403 } },
+    ]
+    return { ...this.#pick([...targets, ...own]) }
   }
 
   #field(samples: ReadonlyMap<string, readonly unknown[]>, prefix: string): Fields {

@@ -1,0 +1,41 @@
+/** nginx keeps `$request_uri` after a rewrite and for an error page. What depends on it learns here that the path is another. */
+import {
+  directive,
+  entry,
+  map,
+  type Statements,
+  VOLATILE,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { text, type Value, variable } from '../../../compiler/output/values.ts'
+import type { SiteScope } from './context.ts'
+
+const CAUSE = variable('rn_rw', [map('', 'rn_rw', [])])
+
+const IS_ERROR_PAGE = variable('rn_re', [map(CAUSE, 'rn_re', [VOLATILE, entry('error', 1)])])
+
+const TARGET_OR_PAGE = variable('rn_rt', [
+  map(IS_ERROR_PAGE, 'rn_rt', [VOLATILE, entry('1', '$uri'), entry('default', '$request_uri')]),
+])
+
+/** For `REQUEST_URI`. Applications route by it, so as an error page they would serve the very target that was refused. */
+export function requestTarget(scope: SiteScope): Value {
+  return errorPageFlags(scope).length > 0 ? TARGET_OR_PAGE : variable('request_uri')
+}
+
+/** None, or a variable that is 1 while nginx fetches an error page. `$request_uri` is then still the target that was refused. */
+export function errorPageFlags({ locations }: SiteScope): readonly Value[] {
+  const hasPages = locations.some(({ errorPages = {} }) => Object.keys(errorPages).length > 0)
+  return when(hasPages, IS_ERROR_PAGE)
+}
+
+/** Not empty once the path is no longer the one that the visitor has sent. */
+export function rewriteCause(scope: SiteScope): Value {
+  const hasRewrites = scope.locations.some(({ rewrite }) => rewrite !== undefined)
+  const mayChange = hasRewrites || errorPageFlags(scope).length > 0
+  return mayChange ? CAUSE : text('')
+}
+
+export function markRewritten(cause: 'rewrite' | 'error', scope: SiteScope): Statements {
+  return when(rewriteCause(scope) === CAUSE, directive('set', CAUSE, cause))
+}
