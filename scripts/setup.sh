@@ -240,7 +240,7 @@ ensure_build() {
 
 # Programs that only the tests need, as PROGRAM:PACKAGE. Without one, its tests are skipped.
 TEST_TOOLS=(dpkg-shlibdeps:dpkg-dev lintian:lintian chromium:chromium pebble:pebble faketime:faketime openssl:openssl promtool:prometheus
-  knotd:knot knsupdate:knot-dnsutils curl:curl)
+  knotd:knot knsupdate:knot-dnsutils curl:curl uwsgi_python3:uwsgi-plugin-python3)
 # For the nginx of other Debian releases, and for simulated hosts, networks and disks. Only root can use these.
 ROOT_TEST_TOOLS=(debootstrap:debootstrap patchelf:patchelf ip:iproute2 nft:nftables strace:strace mkfs.ext4:e2fsprogs)
 
@@ -248,6 +248,8 @@ ensure_test_tools() {
   local tools=("${TEST_TOOLS[@]}") missing=() tool
   if [ "$(id -u)" = 0 ]; then tools+=("${ROOT_TEST_TOOLS[@]}"); fi
   for tool in "${tools[@]}"; do has "${tool%%:*}" || missing+=("${tool#*:}"); done
+  # Its name has the version.
+  compgen -G '/usr/sbin/php-fpm*' >/dev/null || missing+=(php-fpm)
   has acme.sh || has lexicon || missing+=(dns-tool)
   [ ${#missing[@]} -gt 0 ] && may_install || return 0
   apt_update

@@ -581,7 +581,7 @@ type SiteRule = {
   readonly interceptErrors?: boolean | undefined
   /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
   readonly scripts?: ReadonlyArray<string> | undefined
-  /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+  /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
   readonly frontController?: string | false | undefined
   /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
   readonly phpRoot?: string | undefined
@@ -685,7 +685,7 @@ type SiteRule = {
     readonly interceptErrors?: boolean | undefined
     /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
     readonly scripts?: ReadonlyArray<string> | undefined
-    /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+    /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
     readonly frontController?: string | false | undefined
     /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
     readonly phpRoot?: string | undefined
@@ -1011,7 +1011,7 @@ type SiteRuleInput = {
   readonly interceptErrors?: boolean | undefined
   /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
   readonly scripts?: ReadonlyArray<string> | undefined
-  /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+  /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
   readonly frontController?: string | false | undefined
   /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
   readonly phpRoot?: string | undefined
@@ -1115,7 +1115,7 @@ type SiteRuleInput = {
     readonly interceptErrors?: boolean | undefined
     /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
     readonly scripts?: ReadonlyArray<string> | undefined
-    /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+    /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
     readonly frontController?: string | false | undefined
     /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
     readonly phpRoot?: string | undefined
@@ -1351,7 +1351,7 @@ type SiteSpecInput = {
   readonly interceptErrors?: boolean | undefined
   /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
   readonly scripts?: ReadonlyArray<string> | undefined
-  /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+  /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
   readonly frontController?: string | false | undefined
   /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
   readonly phpRoot?: string | undefined
@@ -1467,7 +1467,7 @@ type SiteSpecInput = {
     readonly interceptErrors?: boolean | undefined
     /** The scripts of the directory that may run; * is a part of a name, and /** all below a folder. Default: /*.php /wp-admin/**. */
     readonly scripts?: ReadonlyArray<string> | undefined
-    /** The PHP script that gets the requests for which no file exists. Default: /index.php. */
+    /** The PHP script that gets the requests for which no file exists, perhaps with a query. Default: /index.php. */
     readonly frontController?: string | false | undefined
     /** The directory as php-fpm sees it, such as in a container. Default: the directory, with its links resolved. */
     readonly phpRoot?: string | undefined

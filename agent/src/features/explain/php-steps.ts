@@ -1,14 +1,8 @@
 /** What a directory with PHP does with a path: as features/sites/render/php.ts has nginx do it, but without a look at the files. */
 import type { Outcome } from '../../model/explain.ts'
 import { fileBaseOf, type ResolvedLocation } from '../../model/sites/locations.ts'
-import {
-  frontControllerOf,
-  isListed,
-  namedScript,
-  REFUSED_PATH,
-  separateScripts,
-} from '../../model/sites/php.ts'
-import { isHiddenScript } from '../../model/sites/scripts.ts'
+import { frontControllerOf, mayRun, namedScript, REFUSED_PATH } from '../../model/sites/php.ts'
+import { isHiddenName, isHiddenScript } from '../../model/sites/scripts.ts'
 import { refused, served, type Trail } from './world.ts'
 
 export interface PhpRoute {
@@ -28,17 +22,17 @@ export function phpRouteOf(
   const path = requestPath.slice(fileBaseOf(location).length)
   const { script, pathInfo } = namedScript(path)
   const isNamed = path.startsWith(script)
-  const mayRun = isListed(script, location) && !separateScripts(location, all).includes(script)
-  const runsOwn = mayRun && (isNamed || path.endsWith('/'))
+  const isAllowed = mayRun(requestPath, location, all)
+  const runsOwn = isAllowed && (isNamed || path.endsWith('/'))
   const file = path.replace(/\/$/, '/index.html')
-  const mayServeFile = !/\/\.(?!well-known\/)/.test(path) && !isHiddenScript(file, {})
+  const mayServeFile = !isHiddenName(path) && !isHiddenScript(file, {})
   const front = new RegExp(REFUSED_PATH, 'i').test(path) ? null : frontControllerOf(location)
   const tries = [
     runsOwn && `the script ${root}${script}${pathInfo && ` with PATH_INFO ${pathInfo}`}`,
     mayServeFile && `the file ${root}${file}`,
     front ? `the front controller ${root}${front.script}` : '404',
   ].filter(each => each !== false)
-  const cause = isNamed && !mayRun ? `${script} is not among the scripts that may run here` : ''
+  const cause = isNamed && !isAllowed ? `${script} is not among the scripts that may run here` : ''
   return { text: textOf(tries, cause), mayRunScript: runsOwn || front !== null, mayServeFile }
 }
 

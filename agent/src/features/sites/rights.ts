@@ -1,6 +1,7 @@
 /** What the scope `site:HOST` does not give. changes/plan/rights.ts applies it. */
 import { hash } from 'node:crypto'
 import type { Need } from '../../model/rules/kind.ts'
+import { resolveLocations } from '../../model/sites/locations.ts'
 import type { Fields } from '../../model/sites/options/option.ts'
 import { fieldsSetIn } from '../../model/sites/options/table.ts'
 import { locationsOf, poolsOf, type SiteLocation } from '../../model/sites/parts.ts'
@@ -17,16 +18,17 @@ export function needsOf(site: Site): Need[] {
     ...poolsOf(site).map(
       (pool): Need => ({ what: `the pool ${pool}`, scope: ['pool', pool], ifStored: true }),
     ),
-    ...[...forAdmins, ...locationsOf(site).flatMap(([, each]) => phpNeed(each))].map(what => ({
+    ...[...forAdmins, ...new Set(resolveLocations(site).flatMap(scriptNeed))].map(what => ({
       what,
     })),
   ]
 }
 
 /** One text for all that decides which code runs, so that a token can neither change nor remove a part of it. */
-function phpNeed(location: SiteLocation): string[] {
-  if (!runsPhp(location)) return []
-  const { directory, phpRoot, params } = location
+function scriptNeed(location: SiteLocation): string[] {
+  const { directory, phpRoot, params, serveScripts } = location
+  if (!runsPhp(location))
+    return directory && serveScripts ? [`the source of the scripts in ${directory}`] : []
   const settings = digest(JSON.stringify([scriptsOf(location), phpRoot, params]))
   return [`running PHP in ${directory} with these scripts and parameters (${settings})`]
 }

@@ -3,16 +3,24 @@ import type { FieldError } from './api-types.ts'
 import { type ResolvedLocation, resolveLocations } from './locations.ts'
 import { locationsOf, pathKey, protocolOf, type SpecLocation } from './parts.ts'
 import { checkedScript, frontControllerOf, isListed, runsPhp } from './php.ts'
+import { capturesOf, highestCapture } from './rewrites.ts'
 import type { SiteSpec } from './site.ts'
 
+/** A directory with PHP has its own way to find files. */
+const FOR_PLAIN_FILES = ['fallback', 'extensions', 'listing', 'serveScripts'] as const
+
 export function phpFaults(site: SiteSpec): FieldError[] {
-  const ofEntries = locationsOf(site).flatMap(([prefix, own]) =>
-    [...ofTarget(own), ...ofCheck(own, site)].map(({ field, message }) => ({
-      field: prefix + field,
-      message,
-    })),
-  )
-  return [...ofEntries, ...ofFrontControllers(site)]
+  const resolved = resolvedOf(site)
+  const ofEntries = locationsOf(site).flatMap(([prefix, own]) => {
+    const location = resolved.find(each => pathKey(each) === (pathKey(own) || '/')) ?? own
+    const faults = [
+      ...ofTarget(own),
+      ...ofCaptures(own),
+      ...(runsPhp(location) ? [...ofFiles(own), ...ofCheck(own, location)] : []),
+    ]
+    return faults.map(({ field, message }) => ({ field: prefix + field, message }))
+  })
+  return [...ofEntries, ...ofFrontControllers(site, resolved)]
 }
 
 /** With the protocol that `php` stands for. */
@@ -28,16 +36,14 @@ function ofTarget(own: SpecLocation): FieldError[] {
   if (protocolOf(own) !== 'fastcgi') return []
   if (own.to !== undefined)
     return [{ field: 'to', message: 'name the backends for FastCGI with php, beside a directory' }]
-  if (own.pool !== undefined && own.directory === undefined)
-    return [{ field: 'protocol', message: 'fastcgi needs the directory that has the scripts' }]
-  if (own.fallback === undefined) return []
-  return [{ field: 'fallback', message: 'with PHP, the front controller takes its place' }]
+  if (own.pool === undefined || own.directory !== undefined) return []
+  return [{ field: 'protocol', message: 'fastcgi needs the directory that has the scripts' }]
 }
 
 /** Whoever may not change the list of scripts must not get around it. Each script is named once, for its first location. */
-function ofFrontControllers(site: SiteSpec): FieldError[] {
+function ofFrontControllers(site: SiteSpec, resolved: readonly ResolvedLocation[]): FieldError[] {
   const errors = new Map<string, FieldError>()
-  for (const location of resolvedOf(site).filter(runsPhp)) {
+  for (const location of resolved.filter(runsPhp)) {
     const script = frontControllerOf(location)?.script
     if (script === undefined || isListed(script, location) || errors.has(script)) continue
     const at = site.paths?.findIndex(each => pathKey(each) === pathKey(location)) ?? -1
@@ -49,10 +55,19 @@ function ofFrontControllers(site: SiteSpec): FieldError[] {
   return [...errors.values()]
 }
 
-function ofCheck(own: SpecLocation, site: SiteSpec): FieldError[] {
-  const { php, check } = own
-  if (!php || !check || check === 'tcp') return []
-  const location = resolvedOf(site).find(each => pathKey(each) === (pathKey(own) || '/'))
-  if (checkedScript(check, location ?? own) !== null) return []
+function ofFiles(own: SpecLocation): FieldError[] {
+  const message = 'has no use with PHP: give it to a path with a directory of its own'
+  return FOR_PLAIN_FILES.filter(field => own[field]).map(field => ({ field, message }))
+}
+
+function ofCaptures(own: SpecLocation): FieldError[] {
+  const highest = highestCapture(own.frontController || '')
+  if (highest <= (own.pattern === undefined ? 0 : capturesOf(own))) return []
+  const message = `there is no $${highest}: captures are the groups of this entry's pattern`
+  return [{ field: 'frontController', message }]
+}
+
+function ofCheck({ php, check }: SpecLocation, location: SpecLocation): FieldError[] {
+  if (!php || !check || check === 'tcp' || checkedScript(check, location) !== null) return []
   return [{ field: 'check', message: `${check} reaches no script that may run` }]
 }

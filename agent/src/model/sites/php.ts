@@ -1,17 +1,21 @@
 /** Which script of a directory gets a request. nginx, `explain` and the health checks use the same regular expressions. */
 import { parsedOrNull } from '../../lib/parsed-or-null.ts'
 import { fileBaseOf, type ResolvedLocation } from './locations.ts'
-import type { SiteLocation } from './parts.ts'
+import { covers, hasMatcher, type SiteLocation } from './parts.ts'
+import { matchOf } from './patterns.ts'
+import { HIDDEN_NAME } from './scripts.ts'
 
 const DEFAULT_SCRIPTS = ['/*.php', '/wp-admin/**']
+/** The fields that decide whether a request reaches a script. */
+const DECIDING = ['access', 'internal', 'methods', 'pool', 'directory'] as const
 export const INDEX_SCRIPT = '/index.php'
 
 /** A script ends with the first name that ends with `.php`. The rest is PATH_INFO. */
 export const SCRIPT_AND_PATH_INFO = String.raw`^([\s\S]*?\.php)(?![^/])([\s\S]*)`
 /** In any case: if no script runs and no file has this path, it gets 404 and not the front controller. */
-export const REFUSED_PATH = String.raw`/\.(?!well-known/)|\.php(?![^/])`
+export const REFUSED_PATH = String.raw`${HIDDEN_NAME}|\.php(?![^/])`
 
-export interface ScriptCall {
+interface ScriptCall {
   /** in the directory */
   readonly script: string
   readonly pathInfo: string
@@ -59,20 +63,51 @@ export function frontControllerOf({
 }
 
 /**
- * The scripts that this location leaves to another path of the site, which has other access or another target. Otherwise
- * `/login.php/x` would get around the exact path `/login.php`, and `/admin/` around `/admin/index.php`.
+ * The other entries that may have a script of this location, and treat it differently. nginx chooses a location by the whole
+ * path, so `/login.php/x` would get around the exact path `/login.php`, and `/admin/` around `/admin/index.php`.
  */
-export function separateScripts(
+export function rivalsOf(
   location: ResolvedLocation,
   all: readonly ResolvedLocation[],
-): string[] {
+): ResolvedLocation[] {
+  const { path } = location
+  const differs = (other: ResolvedLocation): boolean =>
+    DECIDING.some(name => other[name] !== location[name])
+  const scripts = all.filter(
+    other =>
+      !hasMatcher(other) && other.path.endsWith('.php') && !covers({ path: other.path }, path),
+  )
+  // An entry comes once for each path, the longest first.
+  const matchers = all
+    .filter(other => hasMatcher(other) && covers(other, path))
+    .filter((other, at, list) => list.findIndex(each => isSameMatcher(each, other)) === at)
+    .filter(({ suffixes }) => suffixes?.some(suffix => /\.php$/i.test(suffix)) ?? true)
   const base = fileBaseOf(location)
-  const isSeparate = ({ path, access, pool }: ResolvedLocation): boolean =>
-    path.endsWith('.php') &&
-    path.startsWith(`${base}/`) &&
-    !`${location.path}/`.startsWith(`${path}/`) &&
-    (access !== location.access || pool !== location.pool)
-  return all.filter(isSeparate).map(({ path }) => path.slice(base.length))
+  return [...scripts.filter(other => other.path.startsWith(`${base}/`)), ...matchers].filter(
+    differs,
+  )
+}
+
+function isSameMatcher(one: ResolvedLocation, other: ResolvedLocation): boolean {
+  return (
+    one.suffixes === other.suffixes &&
+    one.pattern === other.pattern &&
+    one.ignoreCase === other.ignoreCase
+  )
+}
+
+/** Whether the script that a request's path names may run. */
+export function mayRun(
+  requestPath: string,
+  location: ResolvedLocation,
+  all: readonly ResolvedLocation[],
+): boolean {
+  const base = fileBaseOf(location)
+  const { script } = namedScript(requestPath.slice(base.length))
+  const own = base + script
+  const has = (rival: ResolvedLocation): boolean =>
+    hasMatcher(rival) ? matchOf(rival, Buffer.from(own)) !== null : rival.path === own
+  return isListed(script, location) && (own === requestPath || !rivalsOf(location, all).some(has))
 }
 
 /** The CGI variable of a request header. */

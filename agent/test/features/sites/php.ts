@@ -22,7 +22,7 @@ def application(env, respond):
     seen = {name: value for name, value in env.items() if isinstance(value, str)}
     return [json.dumps({**seen, 'body': len(body), 'time': time.time()}).encode()]
 `
-const SCRIPTS = `index.php info.php login.php wp-admin/index.php wp-admin/users.php lib/db.php .hidden.php
+const SCRIPTS = `index.php info.php login.php lib.php wp-admin/index.php wp-admin/users.php lib/db.php .hidden.php
   uploads/evil.php uploads/EVIL.PHP uploads/evil.phtml uploads/evil.php.bak uploads/run/index.php`
 
 type Variables = Readonly<Record<string, string | number | undefined>>
@@ -61,6 +61,11 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
         { path: '/strict', ...php, frontController: false, scripts: ['/wp-admin/u*.php'] },
         { path: '/staff', ...php, access: { users: { ann: hashPassword('pw') } } },
         { path: '/closed', access: denied, errorPages: { 403: '/refused' } },
+        { path: '/', pattern: '^/lib\\.php$', respond: { status: 403 } },
+        { path: '/', pattern: '^/static/(.*)$', frontController: '/info.php?resource=$1' },
+        { path: '/old', rewrite: '/info.php/$1' },
+        { path: '/uploads', errorPages: { 404: '/info.php' } },
+        { path: '/stream', bufferRequests: false },
         { path: '/cached', cache: '10m' },
         { path: '/small', bodySize: '1k', timeout: '1s' },
       ],
@@ -73,10 +78,17 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
   await t.test('no upload runs, and no source is served', t => uploads(t, gateway))
   await t.test('what a script learns of the request', t => request(t, gateway))
   await t.test('the other options of a site', t => options(t, gateway))
+  const explained = await succeed([gateway.node], 'explain', 'https://blog.example/info.php/a')
+  t.match(explained, /the script .*current.info.php with PATH_INFO .a.*pool/s)
   await t.test('health checks in FastCGI', t => checks(t, gateway, directory, tcp))
   rmSync(directory)
   symlinkSync('two', directory)
   t.match(await variables(gateway, 'blog.example/'), { ran: /two.index.php$/ }, 'a new release')
+  await gateway.write({
+    'site/blog.example': null,
+    'site/more.example': null,
+    'site/checked.example': null,
+  })
 }
 
 async function routing(t: Test, gateway: Served): Promise<void> {
@@ -98,6 +110,8 @@ async function routing(t: Test, gateway: Served): Promise<void> {
     ['blog.example/wp-admin/', '/wp-admin/index.php', undefined, ''],
     ['more.example/wp-admin/', '/index.php', undefined, ''],
     ['more.example/a%20$b/none?c', '/a $b/info.php', undefined, 'from=b&c'],
+    ['more.example/static/a%2Bb%26c.css?d', '/info.php', undefined, 'resource=a%2Bb%26c.css&d'],
+    ['more.example/old/a?b', '/info.php', '/a', 'b'],
     ['more.example/strict/wp-admin/users.php/a', '/strict/wp-admin/users.php', '/a', ''],
   ] as const)
     t.strictSame(
@@ -132,8 +146,12 @@ async function uploads(t: Test, gateway: Served): Promise<void> {
   }
   t.equal(await gateway.status('http://blog.example/wp-admin/a.jpg%00.php'), 400)
   t.match((await gateway.visit('http://blog.example/uploads/a.jpg')).body, /^<\?=/)
-  t.equal(await gateway.status('http://more.example/login.php'), 403)
-  t.equal(await gateway.status('http://more.example/login.php/a'), 404)
+  for (const script of ['login.php', 'lib.php']) {
+    t.equal(await gateway.status(`http://more.example/${script}`), 403)
+    t.equal(await gateway.status(`http://more.example/${script}/a`), 404, 'no way around its entry')
+  }
+  const page = await gateway.visit('http://more.example/uploads/evil.php')
+  t.strictSame([page.status, JSON.parse(page.body).SCRIPT_NAME], [404, '/info.php'], 'error page')
   for (const path of ['/', '/a.css', '/none.php', '/info.php'])
     t.equal(await gateway.status(`http://more.example/staff${path}`), 401, path)
   t.equal(await gateway.status('http://more.example/docs'), 403, 'before the redirect')
@@ -181,11 +199,15 @@ async function options(t: Test, gateway: Served): Promise<void> {
   t.match(await gateway.visit('http://more.example/', { headers: { 'Accept-Encoding': 'gzip' } }), {
     headers: { 'content-encoding': 'gzip' },
   })
+  t.equal(await gateway.status('http://more.example/stream', put), 411)
+  const sized = await variables(gateway, 'more.example/stream', { method: 'PUT', body: 'abc' })
+  t.hasStrict(sized, { body: 3 })
   t.equal(await gateway.status('http://more.example/small', put), 413)
   t.equal(await gateway.status('http://more.example/small?sleep', { method: 'POST' }), 504)
 
   const timeOf = async (query: string, headers = {}) =>
     pick(await variables(gateway, `more.example/cached?${query}`, { headers }), 'time')[0]
+  // Both backends have just failed, so these requests need all three attempts.
   await gateway.visit('http://more.example/cached?a', { method: 'HEAD' })
   const first = await timeOf('a')
   t.equal(await timeOf('a'), first, 'cached, and not with the empty body of HEAD')
@@ -231,4 +253,5 @@ export async function testUwsgi(t: Test, gateway: Served): Promise<void> {
   t.strictSame(pick(shop, 'SCRIPT_NAME PATH_INFO APP_ENV'), ['/shop', '/cart', 'test'])
   t.strictSame(await variables(gateway, 'wsgi.example/shop/cart'), shop, 'cached')
   t.match(await set('--check', '/broken'), /status 500/)
+  await gateway.write({ 'site/wsgi.example': null })
 }

@@ -17,6 +17,8 @@ import {
   takingOver,
   unrelatedChange,
 } from './beside.ts'
+import { PHP_FPM, UWSGI } from './cgi-backends.ts'
+import { testPhp, testUwsgi } from './php.ts'
 import { Served, startServers } from './served.ts'
 
 t.setTimeout(300_000)
@@ -447,4 +449,6 @@ t.test('the direct way to a pool retries, and follows a change at once', async t
 t.test('a site changes beside one with a cache', t => unrelatedChange(t, gateway))
 t.test("the operator's cache lines store nothing personal", t => inheritedCacheLines(t, gateway))
 t.test('a site can be taken over', t => takingOver(t, gateway))
+t.test('PHP', { skip: !PHP_FPM && 'php-fpm is not installed' }, t => testPhp(t, gateway))
+t.test('uwsgi', { skip: !UWSGI && 'uWSGI is not installed' }, t => testUwsgi(t, gateway))
 t.test("beside the operator's servers", t => besideOwnServers(t, gateway))

@@ -96,7 +96,8 @@ function failedAttempt(r: NginxHTTPRequest): Attempt | null {
   if (fields[0] !== r.uri) return null
   return {
     home: fields[1] as string,
-    pool: variables.raft_pool_name || '',
+    // Once a cache key has read $raft_pool_name, nginx forgets what a script writes into it.
+    pool: fields[6] as string,
     server: fields[5] ? lastOf(r, 'upstream_addr') : (variables.raft_pool_addr as string),
     tried: fields[2] as string,
     uri: fields[3] as string,

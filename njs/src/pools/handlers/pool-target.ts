@@ -25,7 +25,7 @@ export default function (r: PoolRequest): string {
   // Cheaper than JSON. nginx allows no NUL in a URI.
   variables.raft_pool_try = isOnly
     ? 'only'
-    : `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}\0${whole || ''}`
+    : `${r.uri}\0${attempt.home}\0${attempt.tried}\0${attempt.uri}\0${attempt.args}\0${whole || ''}\0${attempt.pool}`
   // A keepalive connection may have been the cause of a failure, so a further attempt makes a new one.
   return attempt.tried === ''
     ? whole || blockOf(r, attempt, lane)

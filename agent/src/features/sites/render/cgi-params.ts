@@ -22,7 +22,6 @@ type Param = readonly [name: string, value: Value]
 /** php.ts sets these variables. */
 export const SCRIPT = 'rn_ys'
 export const PATH_INFO = 'rn_yi'
-export const QUERY = 'rn_yq'
 export const REAL_ROOT = 'rn_yr'
 
 const NONE = text('')
@@ -73,6 +72,7 @@ function requestParams({ access }: ResolvedLocation, scope: SiteScope): Param[] 
   return [
     ['REQUEST_METHOD', variable('request_method')],
     ['REQUEST_URI', requestTarget(scope)],
+    ['QUERY_STRING', variable('args')],
     ['REQUEST_SCHEME', variable('raft_scheme')],
     ['HTTPS', HTTPS],
     ['CONTENT_TYPE', variable('content_type')],
@@ -102,7 +102,6 @@ function scriptParams(location: ResolvedLocation): Param[] {
     ['SCRIPT_FILENAME', template`${root}${variable(SCRIPT)}`],
     ['SCRIPT_NAME', name],
     ['PATH_INFO', variable(PATH_INFO)],
-    ['QUERY_STRING', variable(QUERY)],
   ]
 }
 
@@ -111,6 +110,5 @@ function uwsgiParams({ strip, base }: ResolvedLocation): Param[] {
   return [
     ...when<Param>(strip && base, ['SCRIPT_NAME', text(base)]),
     ['PATH_INFO', variable('uri')],
-    ['QUERY_STRING', variable('args')],
   ]
 }

@@ -1,11 +1,10 @@
 /** Passing requests to FastCGI and uwsgi backends. */
-import { directive, ifBlock, type Statements, when } from '../../../compiler/output/directives.ts'
-import { variable } from '../../../compiler/output/values.ts'
-import type { SiteLocation } from '../../../model/sites/parts.ts'
+import { directive, type Statements, when } from '../../../compiler/output/directives.ts'
+import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import { runsPhp } from '../../../model/sites/php.ts'
 import { responseBuffers } from './buffers.ts'
-import { SCRIPT } from './cgi-params.ts'
 import type { SiteScope } from './context.ts'
+import { phpPass } from './php.ts'
 import { moduleOf } from './protocols.ts'
 
 const MODULES = ['fastcgi', 'uwsgi'] as const
@@ -27,14 +26,18 @@ export function cgiDefaults(scope: SiteScope): Statements {
     // The pool decides on a further attempt. nginx would send PUT and DELETE a second time.
     directive(`${module}_next_upstream`, 'off'),
     ...responseBuffers(module, scope),
+    // PHP would read X.Real.IP as X-Real-IP.
+    ...when(
+      module === 'fastcgi' && scope.inherited.has('ignore_invalid_headers'),
+      directive('ignore_invalid_headers', 'on'),
+    ),
     ...OVERRIDDEN.flatMap(([name, value]) =>
       when(scope.inherited.has(`${module}_${name}`), directive(`${module}_${name}`, value)),
     ),
   ])
 }
 
-/** A location with PHP serves files too, which `fastcgi_pass` outside an `if` would prevent. */
-export function cgiPass(location: SiteLocation): Statements {
+export function cgiPass(location: ResolvedLocation): Statements {
   const pass = [directive(`${moduleOf(location)}_pass`, '$raft_pool_pass')]
-  return runsPhp(location) ? [ifBlock([variable(SCRIPT)], pass)] : pass
+  return runsPhp(location) ? phpPass(location, pass) : pass
 }

@@ -22,22 +22,26 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { template, text, type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import { fileBaseOf, type ResolvedLocation } from '../../../model/sites/locations.ts'
+import { hasMatcher } from '../../../model/sites/parts.ts'
 import {
   frontControllerOf,
   INDEX_SCRIPT,
   listedScripts,
   REFUSED_PATH,
+  rivalsOf,
   SCRIPT_AND_PATH_INFO,
-  separateScripts,
 } from '../../../model/sites/php.ts'
 import { HIDDEN_NAME, SCRIPT_PATH } from '../../../model/sites/scripts.ts'
-import { PATH_INFO, QUERY, REAL_ROOT, SCRIPT } from './cgi-params.ts'
+import { PATH_INFO, REAL_ROOT, SCRIPT } from './cgi-params.ts'
 import type { SiteScope } from './context.ts'
 import { escapeRegex } from './escapes.ts'
 import { rootDirectives } from './files.ts'
+import { regexOf } from './matchers.ts'
 
 /** The request's path in the directory. Empty once a script has got the request. */
 const PATH = 'rn_yp'
+/** The path by which a visitor would name the script itself. */
+const SCRIPT_URL = 'rn_yu'
 const FOLDER = String.raw`~/\z`
 
 /** As `namedScript`. */
@@ -67,12 +71,20 @@ const INDEX_PAGE = variable('rn_yx', [
   map(FILE, 'rn_yx', [VOLATILE, entry('', ''), entry('default', template`${FILE}/index.html`)]),
 ])
 
+/** Not empty if the request has a body, but does not say how long it is. */
+const LACKS_LENGTH = variable('rn_yl', [
+  map('$content_length:$http_transfer_encoding:$server_protocol:$request_method', 'rn_yl', [
+    VOLATILE,
+    entry('~^:(?:[^:]|:HTTP/[23][^:]*:(?:POST|PUT|PATCH)$)', 1),
+  ]),
+])
+
 /** Unlike `return`, it responds after the access was checked, so that strangers do not learn which files exist. */
 const NOT_FOUND = [directive('root', '/dev/null'), directive('break')]
 
 /** They come before the directives of the pool, and end the rewrite phase unless a script gets the request. */
 export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
-  const { phpRoot } = location
+  const { phpRoot, bufferRequests } = location
   const base = fileBaseOf(location)
   return [
     ...rootDirectives(location),
@@ -82,8 +94,22 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
     ...findFile(base),
     ifBlock([variable(PATH), '~*', verbatim(REFUSED_PATH)], NOT_FOUND),
     ifBlock([variable(PATH)], frontController(location)),
+    // PHP would read nothing of it.
+    ...when(bufferRequests === false, ifBlock([LACKS_LENGTH], [directive('return', 411)])),
     // After a link such as `current` was switched, PHP's caches would still have the old release.
     ...when(phpRoot === undefined, set(REAL_ROOT, '$realpath_root')),
+  ]
+}
+
+/** After the directives of the pool. Outside an `if`, `fastcgi_pass` would get the requests for files too. */
+export function phpPass(location: ResolvedLocation, pass: Statements): Statements {
+  const query = frontControllerOf(location)?.query
+  const regex = location.pattern === undefined ? '^' : regexOf(location)
+  // The schema allows `$` only before the digit of a capture. nginx escapes those, and adds the visitor's query.
+  const addQuery = directive('rewrite', verbatim(regex), verbatim(`$uri?${query}`), 'break')
+  return [
+    ...when(query, ifBlock([variable(PATH)], [addQuery, ...pass])),
+    ifBlock([variable(SCRIPT)], pass),
   ]
 }
 
@@ -101,15 +127,31 @@ function findScript(location: ResolvedLocation, { locations }: SiteScope): State
   const none = [set(SCRIPT, '')]
   return [
     ...none,
-    set(QUERY, '$args'),
     ifBlock([NAMED_SCRIPT, '~', verbatim(listedScripts(location))], [set(SCRIPT, NAMED_SCRIPT)]),
-    ...separateScripts(location, locations).map(each => ifBlock([script, '=', text(each)], none)),
+    ...leaveToRivals(location, locations),
     ifBlock(['!-f', inDirectory(script)], none),
     ifBlock(
       [script, '=', template`${variable(PATH)}${INDEX_SCRIPT}`],
       addSlash(fileBaseOf(location)),
     ),
     ifBlock([script], [set(PATH_INFO, NAMED_PATH_INFO), set(PATH, '')]),
+  ]
+}
+
+/** As `mayRun`. */
+function leaveToRivals(location: ResolvedLocation, all: readonly ResolvedLocation[]): Statements {
+  const own = variable(SCRIPT_URL)
+  const leave = (rival: ResolvedLocation) =>
+    hasMatcher(rival)
+      ? ifBlock([own, '~', verbatim(regexOf(rival))], [set(SCRIPT, '')])
+      : ifBlock([own, '=', text(rival.path)], [set(SCRIPT, '')])
+  const rivals = rivalsOf(location, all)
+  if (rivals.length === 0) return []
+  return [
+    set(SCRIPT_URL, template`${fileBaseOf(location)}${variable(SCRIPT)}`),
+    // No pattern matches a text without the slash. nginx has compared this path with them all.
+    ifBlock([own, '=', '$uri'], [set(SCRIPT_URL, '-')]),
+    ...rivals.map(leave),
   ]
 }
 
@@ -134,13 +176,8 @@ function addSlash(base: string): Statements {
 }
 
 function frontController(location: ResolvedLocation): Statements {
-  const { script, query = '' } = frontControllerOf(location) ?? {}
-  if (script === undefined) return NOT_FOUND
-  return [
-    set(SCRIPT, text(script)),
-    set(PATH_INFO, ''),
-    ...when(query, set(QUERY, template`${query}&$args`)),
-  ]
+  const script = frontControllerOf(location)?.script
+  return script === undefined ? NOT_FOUND : [set(SCRIPT, text(script)), set(PATH_INFO, '')]
 }
 
 function inDirectory(path: Value): Value {

@@ -55,7 +55,6 @@ export const FILES = {
       flag: '--serve-scripts [on|off]',
       help: 'a directory also serves the source of scripts, such as .php files',
       default: 'off',
-      admin: isOn => isOn && 'serving the source of scripts',
       form: {
         label: 'Script source in a directory',
         options: [

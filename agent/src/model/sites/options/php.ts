@@ -1,4 +1,4 @@
-import { hideValues, SECRET_HEADER } from '../secrets.ts'
+import { HIDDEN, hideValues, SECRET_HEADER } from '../secrets.ts'
 import { SERVER } from './backends.ts'
 import { DIRECTORY } from './files.ts'
 import { type Fields, type OptionGroup, option } from './option.ts'
@@ -8,7 +8,9 @@ import { list, map, orOff, scalar } from './value-types.ts'
 const NAME = String.raw`(?!\.)[\w.~@+=-]*(?:\*[\w.~@+=-]*)?`
 const FOLDERS = String.raw`(?:/(?![^/]*\.php/)(?=[^/])${NAME})*`
 const SCRIPT_PATTERN = new RegExp(String.raw`^${FOLDERS}/(?:\*\*|${NAME}\.php)$`)
-const FRONT_CONTROLLER = new RegExp(String.raw`^(?![^?]*\*)${FOLDERS}/${NAME}\.php(?:\?[!-~]+)?$`)
+const FRONT_CONTROLLER = new RegExp(
+  String.raw`^(?![^?]*\*)${FOLDERS}/${NAME}\.php(?:\?(?:[!%-~]|\$[1-9])+)?$`,
+)
 
 const PHP_SITE = { directory: '/var/www/blog', php: ['10.0.0.8:9000'] }
 
@@ -76,7 +78,7 @@ export const PHP = {
         ),
       ),
       flag: '--front-controller <script>',
-      help: 'the PHP script that gets the requests for which no file exists',
+      help: 'the PHP script that gets the requests for which no file exists, perhaps with a query',
       default: '/index.php',
       negation: 'respond to them with 404',
       form: {
@@ -122,7 +124,8 @@ export const PHP = {
           z
             .string()
             .max(1_000)
-            .regex(/^(?:\n|[^\p{Cc}\p{Cs}])*$/u, 'must not contain control characters'),
+            .regex(/^(?:\n|[^\p{Cc}\p{Cs}])*$/u, 'must not contain control characters')
+            .refine(text => text !== HIDDEN, 'is only a placeholder for a secret'),
         ),
         { entriesMax: 32 },
       ),
