@@ -30,7 +30,6 @@ const FLAGS = [
   '--disable-component-update',
   '--disable-sync',
   '--no-proxy-server',
-  `--host-resolver-rules=MAP ${SITE} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1`,
 ]
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 const WAIT_MS = 60_000
@@ -44,10 +43,12 @@ const SCREENS = [
   { width: 1280, colorScheme: 'light' },
 ] as const
 
-export async function openTab(t: Test, executablePath: string): Promise<Tab> {
-  const browser = await chromium.launch({ executablePath, args: FLAGS })
+/** @param site the only name that it resolves. The certificate of another one than `SITE` is not checked. */
+export async function openTab(t: Test, executablePath: string, site = SITE): Promise<Tab> {
+  const names = `--host-resolver-rules=MAP ${site} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1`
+  const browser = await chromium.launch({ executablePath, args: [...FLAGS, names] })
   t.teardown(() => browser.close())
-  return new Tab(await browser.newPage())
+  return new Tab(await browser.newPage({ ignoreHTTPSErrors: site !== SITE }))
 }
 
 export class Tab {

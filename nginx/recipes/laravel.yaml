@@ -1,0 +1,8 @@
+# Laravel with php-fpm. Only index.php runs.
+# Run with: Laravel 10 and PHP 8.4.
+sites:
+  laravel.example:
+    directory: /srv/laravel/public
+    php: [unix:/run/php/php-fpm.sock]
+    scripts: [/index.php]
+    headers: {X-Frame-Options: SAMEORIGIN, X-Content-Type-Options: nosniff, X-Powered-By: ""}

@@ -1,0 +1,37 @@
+# Nextcloud with php-fpm. If that runs in a container, add "phpRoot: /var/www/html".
+# Not run.
+# Lacks: the redirect of / for the WebDAV client of Windows, by User-Agent; "immutable" for assets with ?v=.
+sites:
+  nextcloud.example:
+    directory: /var/www/nextcloud
+    php: [unix:/run/php/php-fpm.sock]
+    scripts:
+      - /index.php
+      - /remote.php
+      - /public.php
+      - /cron.php
+      - /status.php
+      - /core/ajax/update.php
+      - /ocs/v*.php
+      - /ocs-provider/**
+      - /updater/**
+      - /apps/richdocumentscode*/proxy.php
+    params: {front_controller_active: "true", modHeadersAvailable: "true"}
+    bodySize: 512m
+    headers:
+      Referrer-Policy: no-referrer
+      X-Content-Type-Options: nosniff
+      X-Frame-Options: SAMEORIGIN
+      X-Permitted-Cross-Domain-Policies: none
+      X-Robots-Tag: noindex, nofollow
+      X-Powered-By: ""
+    paths:
+      - {pattern: '^/\.well-known/(caldav|carddav)$', redirect: /remote.php/dav/}
+      - {path: /.well-known, redirect: /index.php/.well-known, keepPath: true}
+      - {path: /remote, redirect: /remote.php/remote, keepPath: true}
+      - {pattern: '^/(3rdparty|build|config|data|lib|templates|tests)($|/)', respond: {status: 404}}
+      - {pattern: '^/(autotest|console|db_|indie|issue|occ)', respond: {status: 404}}
+      - {pattern: '^/(apps/(?!richdocumentscode).*?\.php(/.*)?)$', rewrite: /index.php/$1} # links of older apps
+      - pattern: '^(?!.*\.php/).*\.(css|flac|gif|ico|jpg|js|map|mjs|mp4|ogg|png|svg|tflite|wasm|webm|webp)$'
+        headers: {Cache-Control: "public, max-age=15778463"}
+      - {pattern: '^(?!.*\.php/).*\.(otf|woff2?)$', headers: {Cache-Control: max-age=604800}}

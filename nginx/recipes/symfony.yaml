@@ -1,0 +1,9 @@
+# Symfony with php-fpm. Only index.php runs, and visitors cannot name it in a URL.
+# Run with: Symfony 6.4 and PHP 8.4.
+sites:
+  symfony.example:
+    directory: /var/www/symfony/current/public
+    php: [unix:/run/php/php-fpm.sock]
+    scripts: [/index.php]
+    paths:
+      - {path: /index.php, internal: true}

@@ -1,0 +1,10 @@
+# WordPress with php-fpm, with permalinks. No script among the uploads runs.
+# Run with: WordPress 6.8, PHP 8.4 and MariaDB 11.8.
+sites:
+  wordpress.example:
+    directory: /var/www/wordpress
+    php: [unix:/run/php/php-fpm.sock]
+    scripts: [/*.php, /wp-admin/**, /wp-includes/**, /wp-content/plugins/**, /wp-content/themes/**]
+    paths:
+      - suffixes: [.css, .gif, .ico, .jpeg, .jpg, .js, .png]
+        headers: {Cache-Control: max-age=315360000}
