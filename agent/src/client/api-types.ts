@@ -575,6 +575,8 @@ type SiteRule = {
   readonly respond?: SiteRuleRespond | undefined
   /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
   readonly methods?: ReadonlyArray<string> | undefined
+  /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
+  readonly denyUserAgents?: ReadonlyArray<string> | undefined
   /** By status: the path of the site that is sent as its page. */
   readonly errorPages?: Readonly<Record<string, string>> | undefined
   /** The error pages also replace the servers' own responses. Default: off. */
@@ -679,6 +681,8 @@ type SiteRule = {
     readonly respond?: SiteRuleRespond | undefined
     /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
     readonly methods?: ReadonlyArray<string> | undefined
+    /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
+    readonly denyUserAgents?: ReadonlyArray<string> | undefined
     /** By status: the path of the site that is sent as its page. */
     readonly errorPages?: Readonly<Record<string, string>> | undefined
     /** The error pages also replace the servers' own responses. Default: off. */
@@ -1005,6 +1009,8 @@ type SiteRuleInput = {
   readonly respond?: SiteRuleRespond | undefined
   /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
   readonly methods?: ReadonlyArray<string> | undefined
+  /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
+  readonly denyUserAgents?: ReadonlyArray<string> | undefined
   /** By status: the path of the site that is sent as its page. */
   readonly errorPages?: Readonly<Record<string, string>> | undefined
   /** The error pages also replace the servers' own responses. Default: off. */
@@ -1109,6 +1115,8 @@ type SiteRuleInput = {
     readonly respond?: SiteRuleRespond | undefined
     /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
     readonly methods?: ReadonlyArray<string> | undefined
+    /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
+    readonly denyUserAgents?: ReadonlyArray<string> | undefined
     /** By status: the path of the site that is sent as its page. */
     readonly errorPages?: Readonly<Record<string, string>> | undefined
     /** The error pages also replace the servers' own responses. Default: off. */
@@ -1345,6 +1353,8 @@ type SiteSpecInput = {
   readonly respond?: SiteRuleRespond | undefined
   /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
   readonly methods?: ReadonlyArray<string> | undefined
+  /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
+  readonly denyUserAgents?: ReadonlyArray<string> | undefined
   /** By status: the path of the site that is sent as its page. */
   readonly errorPages?: Readonly<Record<string, string>> | undefined
   /** The error pages also replace the servers' own responses. Default: off. */
@@ -1461,6 +1471,8 @@ type SiteSpecInput = {
     readonly respond?: SiteRuleRespond | undefined
     /** Respond with 405 to all other methods; GET includes HEAD. Default: all. */
     readonly methods?: ReadonlyArray<string> | undefined
+    /** Requests get 403 if their User-Agent contains one of these texts, in any case. */
+    readonly denyUserAgents?: ReadonlyArray<string> | undefined
     /** By status: the path of the site that is sent as its page. */
     readonly errorPages?: Readonly<Record<string, string>> | undefined
     /** The error pages also replace the servers' own responses. Default: off. */

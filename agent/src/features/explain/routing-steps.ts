@@ -24,6 +24,14 @@ export function internalRefusal({ internal }: ResolvedLocation): Outcome | null 
   return internal ? INTERNAL : null
 }
 
+export function userAgentRefusal(
+  { denyUserAgents = [] }: ResolvedLocation,
+  userAgent = '',
+): Outcome | null {
+  const text = denyUserAgents.find(each => userAgent.toLowerCase().includes(each.toLowerCase()))
+  return text === undefined ? null : refused('access-list', 403, `User-Agent contains "${text}"`)
+}
+
 export function methodRefusal(location: ResolvedLocation, method: string): Outcome | null {
   const methods = methodsOf(location)
   if (methods === undefined || methods.includes(method)) return null

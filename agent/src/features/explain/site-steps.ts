@@ -38,6 +38,7 @@ import {
   methodRefusal,
   noteErrorPage,
   rewriteRefusal,
+  userAgentRefusal,
 } from './routing-steps.ts'
 import { noteHit } from './rule-steps.ts'
 import { runScript, type Scene } from './script.ts'
@@ -201,7 +202,8 @@ function beforeAccess(
   const bytes = Number.parseInt(size, 10) * 1024 ** ('kmg'.indexOf(size.slice(-1)) + 1)
   if (bytes > 0 && Number(headerValue(visit, 'content-length')) > bytes)
     return refused('bad-request', 413, `the body may have at most ${size}`)
-  const refusal = methodRefusal(place, visit.method)
+  const refusal =
+    userAgentRefusal(place, headerValue(visit, 'user-agent')) ?? methodRefusal(place, visit.method)
   if (refusal !== null) return refusal
   const isPage = ['GET', 'HEAD'].includes(visit.method) && !headerValue(visit, 'upgrade')
   if (isPage && needsFinalSlash(place) && String(visit.path) === place.base) return withSlash(visit)

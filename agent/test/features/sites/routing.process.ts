@@ -78,6 +78,8 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/', pattern: '^/app/a/(.*)', rewrite: '/app/b/$1' },
       { path: '/', pattern: '^/conf/.*\\.xml$', ignoreCase: true, respond: { status: 403 } },
       { path: '/', pattern: '/upload$', methods: ['POST'] },
+      { path: '/feed', denyUserAgents: ['ExampleBot', 'old (1.2)'] },
+      { path: '/feed/open', denyUserAgents: [] },
       { path: '/', suffixes: ['.map'], respond: { status: 410, body: 'gone' } },
       { path: '/', suffixes: ['.js', '.map'], directory: www },
     ],
@@ -148,12 +150,13 @@ async function check(t: Test, site: string, cases: readonly Case[]): Promise<voi
 
 async function explain(
   url: string,
-  { method, from = '127.0.0.1' }: Visit = {},
+  { method, headers = {}, from = '127.0.0.1' }: Visit = {},
 ): Promise<Explanation> {
+  const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}`)
   const response = await fetch(`${agentUrl(gateway.node)}/v1/explain`, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
-    body: JSON.stringify({ url, method, from }),
+    body: JSON.stringify({ url, method, headers: lines, from }),
   })
   return (await response.json()) as Explanation
 }
@@ -236,6 +239,11 @@ t.test('patterns, rewrites and fixed responses', async t => {
     ['/vault/app.js', '404'],
     ['/CONF/a%0ab.XML', '403'],
     ['/a/upload', '405'],
+    ['/feed/a', '403', { headers: { 'User-Agent': 'Mozilla/5.0 (examplebot/2)' } }],
+    ['/feed/a.js', '403', { headers: { 'User-Agent': 'Old (1.2)' } }],
+    ['/feed/a', '200 app /feed/a', { headers: { 'User-Agent': 'old (102)' } }],
+    ['/feed/a', '200 app /feed/a'],
+    ['/feed/open', '200 app /feed/open', { headers: { 'User-Agent': 'ExampleBot' } }],
     ['/a/upload', '200 app /a/upload', POST],
     ['/empty', '204'],
     ['/metrics', '404'],

@@ -71,6 +71,7 @@ class Locations {
       ...when(location.internal, directive('internal')),
       ...this.#settings.of(location),
       ...locationCors(location, this.#scope),
+      ...userAgentGuard(location),
       ...methodGuard(location),
       ...lengthGuard(location),
       ...when('exact' in match && match.exact === location.base, ...finalSlashRedirect(location)),
@@ -141,6 +142,14 @@ class Locations {
     this.#named.set(named, locationBlock({ named }, statements))
     return verbatim(named)
   }
+}
+
+function userAgentGuard({ denyUserAgents = [] }: ResolvedLocation): Statements {
+  const texts = denyUserAgents.map(text => text.replace(/[.()+]/g, '[$&]'))
+  return when(
+    texts.length > 0,
+    ifBlock(['$http_user_agent', '~*', verbatim(texts.join('|'))], [directive('return', 403)]),
+  )
 }
 
 function methodGuard(location: ResolvedLocation): Statements {

@@ -16,6 +16,19 @@ const METHOD = scalar(
   text => text.toUpperCase(),
 )
 
+/** The limits keep the expression for all of them within nginx's 4 kB for a word. */
+const USER_AGENTS = list(
+  scalar(({ z }) =>
+    z
+      .string()
+      .regex(
+        /^\w[\w ./:;()+-]{1,39}$/,
+        'must be a part of a User-Agent such as ExampleBot: 2 to 40 letters, digits, spaces and . / : ; ( ) + -',
+      ),
+  ),
+  { max: 32, emptyWord: 'none', hasSpaces: true },
+)
+
 const ERROR_PAGES = map(({ z }) => z.string().max(20), PATH, { entriesMax: 16 })
 
 export const ROUTING = {
@@ -125,6 +138,16 @@ export const ROUTING = {
       default: 'all',
       form: { label: 'Allowed methods', placeholder: 'GET POST', isHalf: true },
       example: ['GET', 'POST'],
+    }),
+    denyUserAgents: option({
+      scope: 'inherited',
+      since: '1.3',
+      type: USER_AGENTS,
+      flag: '--deny-user-agent <text...>',
+      help: 'respond with 403 if User-Agent contains one of these texts, in any case; "none" ends that for a path',
+      description: 'Requests get 403 if their User-Agent contains one of these texts, in any case.',
+      form: { label: 'Refused user agents', placeholder: 'ExampleBot', isHalf: true },
+      example: ['ExampleBot', 'Old client/1.2'],
     }),
     errorPages: option({
       scope: 'inherited',

@@ -97,9 +97,10 @@ export function list<Item>(item: ValueType<Item>, traits: ListTraits): ValueType
   const { max, ifEmpty, emptyWord, hasSpaces = false } = traits
   const itemsOf = (given: readonly unknown[]): readonly unknown[] => {
     const [only] = given
-    if (given.length !== 1 || typeof only !== 'string' || hasSpaces) return given
+    if (given.length !== 1 || typeof only !== 'string') return given
+    if (only === emptyWord) return []
     // An empty text must stay a mistake: an empty list may mean "no restriction".
-    return only === emptyWord ? [] : (only.match(/[^\s,]+/g) ?? given)
+    return hasSpaces ? given : (only.match(/[^\s,]+/g) ?? given)
   }
   return {
     kind: 'list',
