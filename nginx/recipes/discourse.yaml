@@ -3,13 +3,13 @@
 pools:
   discourse: {servers: [127.0.0.1:3000], check: /srv/status}
 x-year: &year
-  Cache-Control: public, max-age=31536000, immutable
-x-year-for-all: &year-for-all
+  cacheControl: public, max-age=31536000, immutable
+x-shared: &shared
   <<: *year
-  Access-Control-Allow-Origin: "*"
+  headers: {Access-Control-Allow-Origin: "*"}
 x-sendfile: &sendfile
-  X-Sendfile-Type: X-Accel-Redirect
-  X-Accel-Mapping: /var/www/discourse/public/=/downloads/
+  pool: discourse
+  requestHeaders: {X-Sendfile-Type: X-Accel-Redirect, X-Accel-Mapping: /var/www/discourse/public/=/downloads/}
 sites:
   discourse.example:
     directory: /var/www/discourse/public
@@ -20,20 +20,20 @@ sites:
     paths:
       - {path: /backups, internal: true}
       - {path: /downloads, internal: true, directory: /var/www/discourse/public}
-      - {path: /admin/backups, pool: discourse, requestHeaders: *sendfile}
+      - {path: /admin/backups, <<: *sendfile}
       - {path: /favicon.ico, exact: true, respond: {status: 204}}
-      - {path: /assets, precompressed: true, headers: *year}
-      - {path: /plugins, headers: *year-for-all}
-      - {path: /images/emoji, headers: *year-for-all}
-      - {path: /javascripts, headers: {Cache-Control: "public, max-age=86400, immutable", Access-Control-Allow-Origin: "*"}}
-      - {path: /uploads, pool: discourse, requestHeaders: *sendfile, headers: *year}
-      - {pattern: '^/uploads/short-url/', pool: discourse}
-      - {pattern: '(assets|fonts|plugins|uploads)/.*\.(eot|ico|otf|ttf|woff2?)$', ignoreCase: true, headers: *year-for-all}
+      - {path: /assets, precompressed: true, <<: *year}
+      - {path: /plugins, <<: *shared}
+      - {path: /images/emoji, <<: *shared}
+      - {path: /javascripts, <<: *shared, cacheControl: "public, max-age=86400, immutable"}
+      - {pattern: '^/(secure-media-uploads|secure-uploads|uploads/short-url)/', pool: discourse}
+      - {pattern: '^/(assets|fonts|plugins|uploads)/.*\.(eot|ico|otf|ttf|woff2?)$', ignoreCase: true, <<: *shared}
       - path: /uploads
         pattern: '/_?optimized/|/stylesheet-cache/|\.(avif|bmp|gif|jpe?g|png|tiff?|webp)$'
         ignoreCase: true
         directory: /var/www/discourse/public/uploads
-        headers: *year-for-all
+        <<: *shared
+      - {pattern: '^/uploads/', <<: [*sendfile, *year]}
       - pattern: '^/(extra-locales/|favicon/proxied|highlight-js|letter_avatar|service-worker|stylesheets|svg-sprite/|theme-javascripts|user_avatar)'
         pool: discourse
         cache: 7d

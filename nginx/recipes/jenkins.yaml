@@ -1,5 +1,6 @@
 # Jenkins, with agents over WebSocket and the command line over HTTP. The gateway serves userContent if it has the file.
 # Not run.
+# Lacks: request headers with a dot in their name, unless your `http` block has `ignore_invalid_headers off`.
 pools:
   jenkins: [127.0.0.1:8080]
 sites:

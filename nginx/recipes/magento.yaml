@@ -14,10 +14,12 @@ sites:
       - {pattern: '^/media/(custom_options|customer|downloadable|import)/', respond: {status: 403}}
       - {pattern: '^/(errors|media/theme_customization)/.*\.xml', ignoreCase: true, respond: {status: 403}}
       - {pattern: '^/static/version[0-9]*/(.*)$', rewrite: /static/$1}
-      - {pattern: '^/(media|static)/.*\.(bz2|csv|gz|gzip|xml|zip)$', ignoreCase: true, headers: {Cache-Control: no-store, <<: *frames}}
+      - {pattern: '^/(media|static)/.*\.(bz2|csv|gz|gzip|xml|zip)$', ignoreCase: true, cacheControl: no-store, headers: *frames}
       - pattern: '^/static/(.*)$'
         frontController: /static.php?resource=$1
-        headers: {Cache-Control: "public, max-age=31536000, immutable", <<: *frames}
+        cacheControl: public, max-age=31536000, immutable
+        headers: *frames
       - path: /media
         frontController: /get.php
-        headers: {Cache-Control: "public, max-age=31536000", <<: *frames}
+        cacheControl: public, max-age=31536000
+        headers: *frames

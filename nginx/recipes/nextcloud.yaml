@@ -1,6 +1,6 @@
 # Nextcloud with php-fpm. If that runs in a container, add "phpRoot: /var/www/html".
 # Not run.
-# Lacks: the redirect of / for the WebDAV client of Windows, by User-Agent; "immutable" for assets with ?v=.
+# Lacks: the redirect of `/` for the WebDAV client of Windows; `Cache-Control` for files outside of `/dist`.
 sites:
   nextcloud.example:
     directory: /var/www/nextcloud
@@ -27,11 +27,9 @@ sites:
       X-Powered-By: ""
     paths:
       - {pattern: '^/\.well-known/(caldav|carddav)$', redirect: /remote.php/dav/}
-      - {path: /.well-known, redirect: /index.php/.well-known, keepPath: true}
+      - {path: /.well-known, pattern: '^/\.well-known/(?!acme-challenge|pki-validation)', redirect: /index.php/.well-known, keepPath: true}
       - {path: /remote, redirect: /remote.php/remote, keepPath: true}
       - {pattern: '^/(3rdparty|build|config|data|lib|templates|tests)($|/)', respond: {status: 404}}
       - {pattern: '^/(autotest|console|db_|indie|issue|occ)', respond: {status: 404}}
-      - {pattern: '^/(apps/(?!richdocumentscode).*?\.php(/.*)?)$', rewrite: /index.php/$1} # links of older apps
-      - pattern: '^(?!.*\.php/).*\.(css|flac|gif|ico|jpg|js|map|mjs|mp4|ogg|png|svg|tflite|wasm|webm|webp)$'
-        headers: {Cache-Control: "public, max-age=15778463"}
-      - {pattern: '^(?!.*\.php/).*\.(otf|woff2?)$', headers: {Cache-Control: max-age=604800}}
+      - {pattern: '^/(apps/(?!richdocumentscode)[^.]*\.php(/.*)?)$', rewrite: /index.php/$1} # links of older apps
+      - {path: /dist, cacheControl: "public, max-age=15778463"} # elsewhere, PHP answers some URLs that end like files

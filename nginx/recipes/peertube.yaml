@@ -21,7 +21,7 @@ sites:
       - path: /client
         pattern: '^/client/(?!assets/images/).*\.(css|eot|js|otf|png|svg|ttf|woff2?)$'
         directory: /var/www/peertube/peertube-latest/client/dist
-        headers: {Cache-Control: "public, max-age=31536000, immutable"}
+        cacheControl: "public, max-age=31536000, immutable"
       - {path: /static/web-videos, directory: /var/www/peertube/storage/web-videos, <<: *videos}
       - {path: /static/web-videos/private, pool: peertube}
       - {path: /static/webseed, directory: /var/www/peertube/storage/web-videos, <<: *videos}

@@ -12,5 +12,5 @@ sites:
       - {path: /api/0/relays, pool: sentry-relay}
       - {path: /api, pattern: '^/api/[1-9][0-9]*/', pool: sentry-relay}
       - {path: /js-sdk, directory: /var/www/js-sdk, headers: {Access-Control-Allow-Origin: "*"}}
-      - {path: /_assets, pattern: '^/_assets/(.*)$', rewrite: /_static/dist/sentry/$1}
+      - {path: /_assets, rewrite: /_static/dist/sentry/$1}
       - {path: /_static, headers: {Content-Disposition: ""}}

@@ -11,4 +11,4 @@ sites:
       X-Content-Type-Options: nosniff
       X-Frame-Options: SAMEORIGIN
     paths:
-      - {path: /assets, headers: {Cache-Control: "public, max-age=31536000, immutable"}}
+      - {path: /assets, cacheControl: "public, max-age=31536000, immutable"}

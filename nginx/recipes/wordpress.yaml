@@ -7,4 +7,5 @@ sites:
     scripts: [/*.php, /wp-admin/**, /wp-includes/**, /wp-content/plugins/**, /wp-content/themes/**]
     paths:
       - suffixes: [.css, .gif, .ico, .jpeg, .jpg, .js, .png]
-        headers: {Cache-Control: max-age=315360000}
+        directory: /var/www/wordpress # files only, so that no page gets this header
+        cacheControl: max-age=315360000

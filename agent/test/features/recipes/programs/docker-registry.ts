@@ -35,9 +35,11 @@ export async function testDockerRegistry(t: Test, app: Deployment): Promise<void
   t.equal(await app.spoolsDuring(() => app.run(pull)), false, 'nor is the pull')
   t.equal((await app.run(`sha256sum <pulled/${digest}; rm -r pulled`)).slice(0, 64), digest)
 
-  await t.rejects(app.run(`${SKOPEO} inspect --no-creds ${image}`), /unauthorized|401/i)
+  await t.rejects(app.run(`${SKOPEO} inspect --no-creds ${image}`), /authentication required/)
   const { status, headers } = await app.fetch('/v2/')
   t.strictSame([status, headers['docker-distribution-api-version']], [401, 'registry/2.0'])
+  const old = await app.fetch('/v2/', `-u ${CREDENTIALS} -A 'docker/1.5.0 go/go1.4.1'`)
+  t.equal(old.status, 403, 'an old Docker')
 
   await app.apply([...edits, ['bufferRequests: false', 'bufferRequests: true']])
   await createImage(app, 'small', 2 ** 24)

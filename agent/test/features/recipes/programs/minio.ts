@@ -54,7 +54,7 @@ export async function testMinio(t: Test, app: Deployment): Promise<void> {
   )
 
   app.write('client.py', BOTO)
-  const metadata = { 'with-dash': '1', with_underscore: '2', 'with.dot': '3' }
+  const metadata = { 'with-dash': '1', with_underscore: '2' }
   const seen = await app.run(`python3 client.py ${app.url} '${JSON.stringify(metadata)}'`)
   t.strictSame(JSON.parse(seen), {
     listed: ['a folder/Köln+1%2F=&?.txt'],
