@@ -5,6 +5,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { readTemplates } from '../../../src/nginx/render/gather.ts'
 import { renderFixture } from './render-fixture.ts'
 
 const FOLDER = join(import.meta.dirname, 'fixtures')
@@ -27,3 +28,26 @@ t.test('every output has an input', async t => {
     [],
   )
 })
+
+// nginx accepts a second definition without a warning, and the last one counts for all servers.
+t.test('sites define no variable that the rules or the snippets define', async t => {
+  const generated = files
+    .filter(name => name.endsWith('.conf'))
+    .flatMap(name => readFileSync(join(FOLDER, name), 'utf8').split(/^### /m))
+  const isOfSites = (text: string) => text.startsWith('sites.conf')
+  const ofSites = definedIn(generated.filter(isOfSites))
+  const others = generated.filter(text => !isOfSites(text))
+  const ofOthers = definedIn([...others, ...readTemplates().values()])
+  t.ok(ofSites.has('rn_sd') && ofOthers.has('rn_ff'), 'finds definitions')
+  // Whoever needs a dollar sign defines this one, always alike.
+  t.strictSame(
+    [...ofSites].filter(name => ofOthers.has(name) && name !== 'rn_sd'),
+    [],
+  )
+})
+
+function definedIn(texts: readonly string[]): Set<string> {
+  const definition = /^ *(?:(?:map|geo) .*?\$(\w+) \{|js_(?:var|set) \$(\w+))/gm
+  const found = texts.flatMap(text => [...text.matchAll(definition)])
+  return new Set(found.map(([, ofTable, ofScript]) => ofTable ?? ofScript ?? ''))
+}

@@ -25,11 +25,11 @@ const REQUEST = 'rn_fb'
 /** With its final slash, it is no file. */
 const NO_FILE = '/.raft-none/'
 
-const PUBLIC_FILE = fileVariable('rn_ff', [HIDDEN_NAME, `(?i)${SCRIPT_PATH}`])
-const FILE_OR_SCRIPT = fileVariable('rn_fs', [HIDDEN_NAME])
+const PUBLIC_FILE = fileVariable('rn_lf', [HIDDEN_NAME, `(?i)${SCRIPT_PATH}`])
+const FILE_OR_SCRIPT = fileVariable('rn_ls', [HIDDEN_NAME])
 /** As the visitor has sent it, without a final slash. A second slash at its beginning would name another host. */
-const BARE_PATH = variable('rn_fu', [
-  map('$request_uri', 'rn_fu', [entry(String.raw`~^[/\\]*([^?]*[^?/])`, '/$1')]),
+const BARE_PATH = variable('rn_lu', [
+  map('$request_uri', 'rn_lu', [entry(String.raw`~^[/\\]*([^?]*[^?/])`, '/$1')]),
 ])
 
 /** The path in the directory; `NO_FILE` if it is hidden, or if the method reads no file. */
