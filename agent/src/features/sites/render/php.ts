@@ -71,20 +71,12 @@ const INDEX_PAGE = variable('rn_yx', [
   map(FILE, 'rn_yx', [VOLATILE, entry('', ''), entry('default', template`${FILE}/index.html`)]),
 ])
 
-/** Not empty if the request has a body, but does not say how long it is. */
-const LACKS_LENGTH = variable('rn_yl', [
-  map('$content_length:$http_transfer_encoding:$server_protocol:$request_method', 'rn_yl', [
-    VOLATILE,
-    entry('~^:(?:[^:]|:HTTP/[23][^:]*:(?:POST|PUT|PATCH)$)', 1),
-  ]),
-])
-
 /** Unlike `return`, it responds after the access was checked, so that strangers do not learn which files exist. */
 const NOT_FOUND = [directive('root', '/dev/null'), directive('break')]
 
 /** They come before the directives of the pool, and end the rewrite phase unless a script gets the request. */
 export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Statements {
-  const { phpRoot, bufferRequests } = location
+  const { phpRoot } = location
   const base = fileBaseOf(location)
   return [
     ...rootDirectives(location),
@@ -94,8 +86,6 @@ export function phpDirectives(location: ResolvedLocation, scope: SiteScope): Sta
     ...findFile(base),
     ifBlock([variable(PATH), '~*', verbatim(REFUSED_PATH)], NOT_FOUND),
     ifBlock([variable(PATH)], frontController(location)),
-    // PHP would read nothing of it.
-    ...when(bufferRequests === false, ifBlock([LACKS_LENGTH], [directive('return', 411)])),
     // After a link such as `current` was switched, PHP's caches would still have the old release.
     ...when(phpRoot === undefined, set(REAL_ROOT, '$realpath_root')),
   ]
