@@ -7,7 +7,7 @@ import https from 'node:https'
 import type { AddressInfo, Server } from 'node:net'
 import { dirname, join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
-import type { TLSSocket } from 'node:tls'
+import { connect, type TLSSocket } from 'node:tls'
 import { agentUrl, type NodePlace } from '../../../../scripts/lib/layout.ts'
 import { siteCertificate } from '../../../../scripts/lib/site-certificate.ts'
 import { until } from '../../../../scripts/lib/until.ts'
@@ -90,6 +90,26 @@ export class Served {
     await until('nginx runs it', async () => isRunning(await this.report())).catch(async () => {
       throw new Error(`nginx lacks index ${index}: ${JSON.stringify(await this.report())}`)
     })
+  }
+
+  /** A site's certificate is issued after `write` has returned. */
+  async awaitCertificates(names: readonly string[]): Promise<void> {
+    const { host } = this.node
+    const shakesHands = (servername: string): Promise<boolean> => {
+      const socket = connect({
+        host,
+        port: this.ports.https,
+        servername,
+        rejectUnauthorized: false,
+      })
+      return once(socket, 'secureConnect')
+        .then(
+          () => true,
+          () => false,
+        )
+        .finally(() => socket.destroy())
+    }
+    for (const name of names) await until(`${name} has a certificate`, () => shakesHands(name))
   }
 
   /** The request is not ended. */

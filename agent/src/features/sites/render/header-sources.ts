@@ -1,7 +1,6 @@
 /** Headers whose values come from the request. None of these variables is decoded, so none has a line break. */
 import { template, type Value, variable } from '../../../compiler/output/values.ts'
 import type { HeaderSource } from '../../../model/sites/options/header-sources.ts'
-import type { Header } from './request-headers.ts'
 
 const VALUES: Readonly<Record<HeaderSource, Value>> = {
   'client-address': variable('remote_addr'),
@@ -22,6 +21,8 @@ const VALUES: Readonly<Record<HeaderSource, Value>> = {
   'client-certificate-status': variable('ssl_client_verify'),
 }
 
-export function sourcedHeaders(sources: Readonly<Record<string, HeaderSource>> = {}): Header[] {
+export function sourcedHeaders(
+  sources: Readonly<Record<string, HeaderSource>> = {},
+): [name: string, value: Value][] {
   return Object.entries(sources).map(([name, source]) => [name, VALUES[source]])
 }

@@ -3,7 +3,6 @@ import { entry } from '../../../compiler/output/directives.ts'
 import { type Value, variable } from '../../../compiler/output/values.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { escapeRegex } from './escapes.ts'
-import type { Header } from './request-headers.ts'
 import { mapped } from './variables.ts'
 
 /** The request's `Upgrade` if it may pass, or else empty. Null: the location allows only WebSockets. */
@@ -14,7 +13,7 @@ export function allowedUpgrade({ upgrades = [] }: SiteLocation): Value | null {
   return mapped(asked, [entry(String.raw`~*^(?:${names})\z`, asked)])
 }
 
-export function namedUpgradeHeaders(location: SiteLocation): Header[] {
+export function namedUpgradeHeaders(location: SiteLocation): [name: string, value: Value][] {
   const upgrade = allowedUpgrade(location)
   if (upgrade === null) return []
   return [

@@ -58,6 +58,7 @@ export async function testProxying(t: Test, gateway: Served): Promise<void> {
       bufferRequests: false,
     },
   })
+  await gateway.awaitCertificates(['streams.example'])
   await t.test('unbuffered uploads', t => testUploads(t, gateway, backend))
   await t.test('buffered responses', t => testDownloads(t, gateway, backend))
   await t.test('upgrades', t => testUpgrades(t, gateway))

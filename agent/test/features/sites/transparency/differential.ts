@@ -62,6 +62,7 @@ export async function compareExchanges(t: Test, gateway: Served, seed: number): 
     'pool/differential': { servers: [{ address: `127.0.0.1:${backend.port}` }] },
     ...Object.fromEntries(sites),
   })
+  await gateway.awaitCertificates(VARIANTS.map(hostOf))
   const mixed = mixedExchanges(seed, sized(150, 1_500))
   const pairs = [
     ...singleExchanges().flatMap(exchange =>
