@@ -9,7 +9,7 @@ import { type Shape, shapeOf } from '../../../../src/features/apply/file/typed.t
 import { BadSite, parseSpec, planSite } from '../../../../src/features/sites/changes.ts'
 import { SITE } from '../../../../src/features/sites/kind.ts'
 import { Prng } from '../../../../src/lib/prng.ts'
-import { FIELDS, OPTIONS } from '../../../../src/model/sites/options/table.ts'
+import { FIELDS, OPTIONS, TARGETS } from '../../../../src/model/sites/options/table.ts'
 import { hashPassword } from '../../../../src/model/sites/passwords.ts'
 import { type Site, siteSpec } from '../../../../src/model/sites/site.ts'
 
@@ -40,6 +40,7 @@ const TEXTS = [
 const EXAMPLES = FIELDS.flatMap(({ option }) =>
   'example' in option ? textsIn(option.example) : [],
 )
+const PLAIN: Fields = { to: ['10.0.0.8'] }
 const NUMBERS = [0, 1, 200, 301, 404, 503, 8_448, 65_535]
 const ATTEMPTS_PER_SITE = 30
 
@@ -132,7 +133,9 @@ export class SiteGenerator {
 
   /** Adds one field after the other, and keeps those with which the site is still accepted. */
   next(name: string): { readonly spec: Fields; readonly site: Site } {
-    let spec: Fields = this.#target()
+    const target = this.#target()
+    let spec = siteFor(name, target) === null ? PLAIN : target
+    for (const field of Object.keys(spec)) this.unused.delete(field)
     for (let attempt = 0; attempt < ATTEMPTS_PER_SITE; attempt++) {
       const [changed, fields] = this.#changed(spec)
       if (siteFor(name, changed) === null) continue
@@ -158,13 +161,9 @@ export class SiteGenerator {
   }
 
   #target(): Fields {
-    const targets = [{ to: ['10.0.0.8'] }, { to: ['https://10.0.0.8'] }, { pool: 'shared' }]
-    const own = [
-      { redirect: 'https://a.example' },
-      { directory: '/srv' },
-      { respond: { status: 403 } },
-    ]
-    return { ...this.#pick([...targets, ...own]) }
+    const name = this.#pick(TARGETS) ?? ''
+    const any = { [name]: this.#pick(this.#ofPath.get(name) ?? []) }
+    return { ...this.#pick([any, any, any, PLAIN, { to: ['https://10.0.0.8'] }]) }
   }
 
   #field(samples: ReadonlyMap<string, readonly unknown[]>, prefix: string): Fields {
