@@ -1,6 +1,7 @@
 /** What a site adds to its visitors' requests, so that a health check of its pool can look like one of them. Pure. */
 import type { RuleKind, RuleView } from '../../model/rules/kind.ts'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
+import type { HeaderSource } from '../../model/sites/options/header-sources.ts'
 import { merged } from '../../model/sites/options/headers.ts'
 import { locationsOf, poolsOf } from '../../model/sites/parts.ts'
 import { usesCgi } from '../../model/sites/php.ts'
@@ -92,11 +93,23 @@ function requestOf({ id, site, location }: Use, check: Check): Omit<SiteRequest,
   const serverName = serverTls.name ?? ownName
   // `site set` stores the server's name as the check's host. Any other is the operator's choice.
   const chosenHost = check.host === serverName ? undefined : check.host
+  const scheme = site.tls === 'off' ? 'http' : 'https'
+  // A check has no port of its own, no id and no certificate.
+  const sources: Partial<Record<HeaderSource, string>> = {
+    'client-address': VISITOR_ADDRESS,
+    scheme,
+    host: ownName,
+    port: scheme === 'https' ? '443' : '80',
+    method: 'GET',
+    uri: check.path,
+  }
+  const sourced = Object.entries(location.requestHeadersFrom ?? {})
   const headers = merged(
     { Host: ownName, 'X-Forwarded-Host': chosenHost ?? ownName },
     { 'X-Real-IP': VISITOR_ADDRESS, 'X-Forwarded-For': VISITOR_ADDRESS },
-    { 'X-Forwarded-Proto': site.tls === 'off' ? 'http' : 'https' },
+    { 'X-Forwarded-Proto': scheme },
     strip && !usesCgi(location) ? { 'X-Forwarded-Prefix': encodeURI(path) } : {},
+    Object.fromEntries(sourced.map(([name, source]) => [name, sources[source] ?? ''])),
     requestHeaders,
     chosenHost === undefined ? {} : { Host: chosenHost },
   )

@@ -74,6 +74,10 @@ t.test('the request', async t => {
     },
   ])
   t.hasStrict(checkOf(SHOP, { host: 'own.example' }).request?.headers, { Host: 'own.example' })
+  const sourced = { pool: 'shop', requestHeadersFrom: { 'X-Scheme': 'scheme' } }
+  t.hasStrict(checkOf({ site: { 'shop.example': sourced } }).request?.headers, {
+    'X-Scheme': 'https',
+  })
   t.ok(checkOf({ ...SHOP, canary: { shop: { to: 'next' } } }, {}, 'next').request, 'of a canary')
   const shared = { site: { ...SHOP.site, 'blog.example': { pool: 'shop' } } }
   t.equal(checkOf(shared).request, undefined, 'a shared pool speaks for no site')
