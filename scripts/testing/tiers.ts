@@ -46,6 +46,7 @@ export const LONG_ONLY: readonly string[] = [
   'join-tokens.process.ts',
   'enrolment/roles.process.ts',
   'limits/evasion.process.ts',
+  'sites/http3.process.ts',
   'sites/site-set.process.ts',
   'rules/answer.process.ts',
   'links/links.test.ts',

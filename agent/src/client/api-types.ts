@@ -549,6 +549,10 @@ type SiteRule = {
   readonly ports?: ReadonlyArray<number> | undefined
   /** Also serve the names that no site and no server of yours has. */
   readonly catchAll?: boolean | undefined
+  /** Also serve HTTP/3, where nginx has it. */
+  readonly http3?: boolean | undefined
+  /** Visitors identify themselves with a certificate. */
+  readonly clientCertificates?: SiteRuleClientCertificates | undefined
   /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
@@ -983,6 +987,10 @@ type SiteRuleInput = {
   readonly ports?: ReadonlyArray<number> | undefined
   /** Also serve the names that no site and no server of yours has. */
   readonly catchAll?: boolean | undefined
+  /** Also serve HTTP/3, where nginx has it. */
+  readonly http3?: boolean | undefined
+  /** Visitors identify themselves with a certificate. */
+  readonly clientCertificates?: SiteRuleClientCertificates | undefined
   /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
@@ -1327,6 +1335,10 @@ type SiteSpecInput = {
   readonly ports?: ReadonlyArray<number> | undefined
   /** Also serve the names that no site and no server of yours has. */
   readonly catchAll?: boolean | undefined
+  /** Also serve HTTP/3, where nginx has it. */
+  readonly http3?: boolean | undefined
+  /** Visitors identify themselves with a certificate. */
+  readonly clientCertificates?: SiteRuleClientCertificates | undefined
   /** A pool that exists. */
   readonly pool?: string | undefined
   /** Of the servers. Default: http. */
@@ -1655,6 +1667,13 @@ type SiteRuleAcme = {
   readonly email?: string | undefined
   /** Prove the names by DNS, as wildcards always do. */
   readonly dns?: boolean | undefined
+}
+
+type SiteRuleClientCertificates = {
+  /** Visitors need a certificate from one of these roots, as PEM. */
+  readonly ca: string
+  /** Also let in visitors without a certificate; the backend decides. */
+  readonly optional?: boolean | undefined
 }
 
 type SiteRuleServerTls = {

@@ -21,10 +21,14 @@ export interface HostQuestions {
   readonly ports: readonly number[]
 }
 
-/** A socket that listens on this host now. */
-export interface Listener {
+export interface BoundAddress {
   readonly address: string
   readonly port: number
+  readonly isUdp?: true
+}
+
+/** A socket that listens on this host now. */
+export interface Listener extends BoundAddress {
   readonly isOfNginx: boolean
 }
 
@@ -36,6 +40,7 @@ export interface HostFacts {
   readonly agentPorts: readonly number[]
   readonly hasIpv6: boolean
   readonly http2: Http2Way
+  readonly hasHttp3: boolean
   readonly hasTraffic: boolean
   /** false: the snippets are still those of 1.2.0 or earlier */
   readonly hasSiteSnippets: boolean
@@ -77,7 +82,7 @@ export interface RenderedSites {
   readonly problems: readonly SiteProblem[]
   /** of each served site with TLS */
   readonly names: readonly (readonly string[])[]
-  readonly sockets: readonly { readonly address: string; readonly port: number }[]
+  readonly sockets: readonly BoundAddress[]
   /** those of the operator too */
   readonly poolUses: readonly PoolUse[]
 }

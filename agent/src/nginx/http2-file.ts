@@ -22,8 +22,18 @@ export function http2FileIn(directory: string): string {
 /** `server`: nginx can turn HTTP/2 on for one server, by the directive. `socket`: only for all servers of a socket. */
 export type Http2Way = 'server' | 'socket' | 'none'
 
-export function http2Of(binary: string): Http2Way {
+export interface Protocols {
+  readonly http2: Http2Way
+  readonly hasHttp3: boolean
+}
+
+export function protocolsOf(binary: string): Protocols {
   const { text } = runNginx(binary, ['-V'])
+  return { http2: http2In(text), hasHttp3: text.includes('http_v3_module') }
+}
+
+/** @param text of `nginx -V` */
+function http2In(text: string): Http2Way {
   if (!text.includes('http_v2_module')) return 'none'
   const version = /version: \w+\/([\d.]+)/.exec(text)?.[1] ?? '0'
   return version.localeCompare('1.25.1', 'en', { numeric: true }) >= 0 ? 'server' : 'socket'
@@ -32,6 +42,6 @@ export function http2Of(binary: string): Http2Way {
 /** Before a test of nginx's configuration. @param link to a generation; it may be missing */
 export function fitHttp2File(binary: string, link: string): void {
   const generation = parsedOrNull(() => realpathSync(link))
-  if (generation !== null && http2Of(binary) !== 'server')
+  if (generation !== null && protocolsOf(binary).http2 !== 'server')
     rmSync(http2FileIn(join(generation, '../..')), { force: true })
 }

@@ -18,7 +18,7 @@ import { verbatim } from '../output/values.ts'
 import { type OperatorLogs, operatorLogs } from './access-logs.ts'
 import { poolLocations, usesOfAll } from './pool-locations.ts'
 
-/** One of the operator's TCP sockets. */
+/** One of the operator's sockets. */
 export interface OperatorListen extends Listen {
   /** whether its server comes before the sites */
   readonly isEarly: boolean
@@ -33,10 +33,18 @@ interface Name extends ServerName {
 /** An expression that matches these is a default server by other means. */
 const ANY_NAMES = ['x7.unlikely-name.invalid', 'q.z']
 
-export class Neighbours {
+/** The operator's sockets of one transport. */
+export interface OperatorSockets {
   readonly listens: readonly OperatorListen[]
   /** those of `stream {}` and `mail {}` */
   readonly otherListens: readonly OperatorListen[]
+}
+
+export class Neighbours {
+  readonly tcp: OperatorSockets
+  readonly udp: OperatorSockets
+  /** whether any server may keep TLS sessions in a cache */
+  readonly hasSessionCache: boolean
   /** those of the servers that serve our store */
   readonly storePorts: readonly number[]
   readonly includesSites: boolean
@@ -63,10 +71,11 @@ export class Neighbours {
     this.accessLogs = operatorLogs(nginx, defaultLog)
     this.includesSites = sitesAt >= 0
     this.lastFolder = lastFolderOf(nginx)
-    this.listens = tree.servers.flatMap(({ listens }, at) =>
-      this.#tcpListens(listens, at < earlyServers),
+    this.tcp = this.#socketsOf('tcp', earlyServers)
+    this.udp = this.#socketsOf('udp', earlyServers)
+    this.hasSessionCache = named(flatten(http), 'ssl_session_cache').some(
+      ({ args }) => args[0] !== 'off' && args[0] !== 'none',
     )
-    this.otherListens = this.#tcpListens(tree.otherListens, true)
     this.storePorts = nginx.servers
       .filter(server => childrenOf(server).some(line => snippetOf(line) === 'server'))
       .flatMap(({ listens }) => listens.map(({ port }) => port))
@@ -123,10 +132,17 @@ export class Neighbours {
     return `your own server in ${this.#nginx.positionOf(wide.directive)} has the name ${name} by ${wide.text.slice(0, 100)}. To let sites take such names, end that line with "# raft-nginx: intended"`
   }
 
-  #tcpListens(listens: readonly Listen[], isEarly: boolean): OperatorListen[] {
-    return listens
-      .filter(isTcp)
-      .map(listen => ({ ...listen, isEarly, position: this.#nginx.positionOf(listen) }))
+  /** @param earlyServers how many come before the sites */
+  #socketsOf(transport: Listen['transport'], earlyServers: number): OperatorSockets {
+    const { servers, otherListens } = this.#nginx.expanded
+    const described = (listens: readonly Listen[], isEarly: boolean): OperatorListen[] =>
+      listens
+        .filter(listen => listen.transport === transport)
+        .map(listen => ({ ...listen, isEarly, position: this.#nginx.positionOf(listen) }))
+    return {
+      listens: servers.flatMap(({ listens }, at) => described(listens, at < earlyServers)),
+      otherListens: described(otherListens, true),
+    }
   }
 
   #addName(name: Name): void {

@@ -13,12 +13,14 @@
  * the folder of each site in the same way. `current`, beside `generations`, leads to the newest one too: a
  * container's /etc/nginx does not outlast a restart.
  */
+
 import { linkSync, mkdirSync, readdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import type { PoolUse, SiteProblem, Surroundings } from '../../model/rules/compiled.ts'
 import { LinkedDirectories, writeDurable } from '../../nginx/linked-directories.ts'
 import type { LinkPaths } from '../../nginx/mirrored-test.ts'
 import { bootId, uptimeMs } from '../../nginx/nginx-processes.ts'
+import type { BoundAddress } from '../site-renderer.ts'
 
 /** Steps after which a crash must do no harm. Tests end the process there. */
 export const CRASH_POINTS = ['writing', 'written', 'checked', 'linked', 'reloading'] as const
@@ -41,7 +43,7 @@ export interface SitesPart {
   /** digest of `sites.conf` with open slots; empty: there is none */
   readonly key: string
   readonly names: readonly (readonly string[])[]
-  readonly sockets: readonly { readonly address: string; readonly port: number }[]
+  readonly sockets: readonly BoundAddress[]
   readonly poolUses: readonly PoolUse[]
   readonly problems: readonly SiteProblem[]
   /** names of its `WorkerFiles` */

@@ -12,6 +12,7 @@ import { ROOT_FILES } from '../../os/trusted-roots.ts'
 import type { HostFacts, HostQuestions, Listener } from '../site-renderer.ts'
 
 const LISTEN_STATE = '0A'
+const UNCONNECTED_STATE = '07'
 const CHUNK_BYTES = 16_384
 
 /** @param folder of nginx's main file */
@@ -19,7 +20,7 @@ export function hostFacts(
   { directories, hostNames }: HostQuestions,
   { roots }: Config['sites'],
   folder: string,
-): Omit<HostFacts, 'listeners' | 'agentPorts' | 'http2'> {
+): Omit<HostFacts, 'listeners' | 'agentPorts' | 'http2' | 'hasHttp3'> {
   return {
     hasIpv6: existsSync('/proc/net/tcp6'),
     hasTraffic: existsSync(join(folder, 'snippets/raft-nginx/traffic.conf')),
@@ -33,13 +34,14 @@ export function hostFacts(
 
 /** @param master process id; null: nginx does not run */
 export async function listenersOfHost(master: number | null): Promise<Listener[]> {
-  const rows = ['tcp', 'tcp6'].flatMap(listeningRows)
+  const rows = [...['tcp', 'tcp6'].flatMap(listeningRows), ...['udp', 'udp6'].flatMap(boundRows)]
   const inodes = master === null ? new Set() : await socketsOf(master)
   const all = rows.map(row => {
     const [hex = '', portHex = ''] = row[1]?.split(':') ?? []
     const port = Number.parseInt(portHex, 16)
     const isOfNginx = inodes?.has(Number(row[9])) ?? true
-    return JSON.stringify({ address: addressIn(hex), port, isOfNginx })
+    const transport = row[3] === UNCONNECTED_STATE && { isUdp: true }
+    return JSON.stringify({ address: addressIn(hex), port, ...transport, isOfNginx })
   })
   return [...new Set(all)].sort().map(text => JSON.parse(text))
 }
@@ -63,6 +65,10 @@ function listeningRows(table: string): string[][] {
   } finally {
     closeSync(file)
   }
+}
+
+function boundRows(table: string): string[][] {
+  return wordsOfLines(`/proc/net/${table}`).filter(row => row[3] === UNCONNECTED_STATE)
 }
 
 function addressIn(hex: string): string {

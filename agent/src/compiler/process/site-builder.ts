@@ -12,7 +12,13 @@ import { certificateFolderOf } from '../generation-part.ts'
 import { Neighbours } from '../operator/neighbours.ts'
 import { gatewayText, type PrintedGateway, printGateway } from '../output/gateway-config.ts'
 import type { RuleFiles } from '../rules/rule-files.ts'
-import type { HostFacts, RenderedSites, SiteRenderer, SiteSelection } from '../site-renderer.ts'
+import type {
+  BoundAddress,
+  HostFacts,
+  RenderedSites,
+  SiteRenderer,
+  SiteSelection,
+} from '../site-renderer.ts'
 import { type Configuration, digestOf, type Survey } from './configuration.ts'
 import {
   type Generations,
@@ -51,7 +57,7 @@ export interface GenerationSites {
 
 const NO_SITES: GenerationSites = { part: undefined, gateway: null, printed: '', served: '[]' }
 
-type NginxFacts = Pick<HostFacts, 'http2' | 'listeners'>
+type NginxFacts = Pick<HostFacts, 'http2' | 'hasHttp3' | 'listeners'>
 
 const KIND = 'site'
 /** An nginx that starts has its ports before it has a pid file. */
@@ -126,8 +132,8 @@ export class SiteBuilder {
     if (!isSameNginx) this.#nginx = null
     // Until the agent has answered, the compiler knows no sites, but the active generation may have some.
     if (this.#isEmpty && !generations.active?.sites) return
-    const http2 = this.#http2.look(master)
-    this.#nginx = { http2, listeners: await this.#listeners() }
+    const protocols = this.#http2.look(master)
+    this.#nginx = { ...protocols, listeners: await this.#listeners() }
     this.#lookAtFiles(this.#nginx)
   }
 
@@ -141,7 +147,9 @@ export class SiteBuilder {
     this.#host = {
       ...hostFacts(questions, settings, dirname(paths.mainFile)),
       ...nginx,
-      listeners: nginx.listeners.filter(({ port }) => ports.has(port)),
+      listeners: nginx.listeners.filter(({ port, isUdp }) =>
+        isUdp ? port === settings.https : ports.has(port),
+      ),
       agentPorts,
     }
     this.hostKey = digestOf(JSON.stringify(this.#host))
@@ -153,7 +161,8 @@ export class SiteBuilder {
     const { generations } = this.#options
     const found = await listenersOfHost(this.#master)
     const used = generations.active?.sites?.sockets ?? []
-    const isUsed = ({ port }: { port: number }) => used.some(each => each.port === port)
+    const isUsed = ({ port, isUdp }: BoundAddress) =>
+      used.some(each => each.port === port && each.isUdp === isUdp)
     const hasStranger = found.some(each => !each.isOfNginx && isUsed(each))
     this.#strangerAt = hasStranger ? (this.#strangerAt ?? performance.now()) : null
     const isSure = performance.now() > (this.#strangerAt ?? Number.NaN) + STRANGER_MS

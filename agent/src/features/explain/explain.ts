@@ -13,6 +13,7 @@ import type { OwnServer } from '../../compiler/operator/own-servers.ts'
 import type { Explanation, Outcome } from '../../model/explain.ts'
 import { namesOf } from '../../model/sites/parts.ts'
 import { primaryName } from '../../nginx/config/server-name.ts'
+import { checkClientCertificate } from './certificate-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import { type Visitor, visitorOf } from './proxy.ts'
 import { applyRules } from './rule-steps.ts'
@@ -157,6 +158,7 @@ function route(request: Request, trail: Trail): Outcome {
   })
   for (const { problem } of problemsOf(world, server.id)) trail.note('site', problem)
   return (
+    checkClientCertificate(server.site, visit, trail) ??
     applyRules(world, arrival.scene, world.steps, trail) ??
     explainSite(arrival, server.id, server.site)
   )

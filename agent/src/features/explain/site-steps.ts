@@ -27,6 +27,7 @@ import { fallbackOf, isHiddenName, isHiddenScript } from '../../model/sites/scri
 import type { Site } from '../../model/sites/site.ts'
 import { asUrl, bodySizeOf, isOddSpelling, needsFinalSlash, needsLookup } from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
+import { lacksClientCertificate, NO_CLIENT_CERTIFICATE } from './certificate-steps.ts'
 import { notePhp, type PhpRoute, phpRouteOf, withoutScript } from './php-steps.ts'
 import { choosePool, explainPool } from './pool-steps.ts'
 import type { Visitor } from './proxy.ts'
@@ -73,6 +74,7 @@ const UNLISTED: ReadonlySet<string> = new Set([
   'tls',
   'acme',
   'keepHttp',
+  'clientCertificates',
   'strip',
   'status',
   'keepPath',
@@ -95,12 +97,15 @@ export function explainSite(arrival: Arrival, id: string, site: Site): Outcome {
   const tooLong = visit.path && lengthRefusal(resolveLocations(site), visit.path)
   if (tooLong !== null) return trail.end('path', tooLong)
   if (TOKEN_PATH.test(path)) {
-    if (isExempt(scene, world.steps)) return trail.end('path', CHALLENGE)
+    if (lacksClientCertificate(site, visit) || isExempt(scene, world.steps))
+      return trail.end('path', CHALLENGE)
     trail.note('path', 'nginx answers if this is the ACME challenge of a running order', {
       effect: 'may-answer',
     })
   } else if (visitor.scheme === 'http' && site.tls !== 'off' && !site.keepHttp) {
     return trail.end('site', toHttps(world, visit))
+  } else if (lacksClientCertificate(site, visit)) {
+    return trail.end('access', NO_CLIENT_CERTIFICATE)
   } else if (isOddSpelling(site, visit.target, path)) {
     return trail.end('path', ODD_SPELLING)
   }
@@ -156,7 +161,7 @@ function explainLocation(
   if (choice === null) return php ? withoutScript(php, trail) : ownAnswer(arrival, id, location)
   if (php) notePhp(php, trail)
   else if (directory !== undefined) noteFile(arrival, location)
-  if (location.cache) noteCache(arrival, location)
+  if (location.cache) noteCache(arrival, id, location)
   return explainPool(world, choice, trail)
 }
 
@@ -291,22 +296,24 @@ function locationOf({ redirect = '', keepPath, base }: ResolvedLocation, visit: 
 }
 
 /** Why the request shares only public responses; null if it has no credentials. */
-function credentialOf(visit: Visit, place: ResolvedLocation): string | null {
+function credentialOf(visit: Visit, site: Site, place: ResolvedLocation): string | null {
   const header = credentialHeadersOf(place).find(name => headerValue(visit, name))
   if (header !== undefined) return `the request has the header ${header}`
+  if (site.clientCertificates && !place.cacheShared && visit.scheme === 'https')
+    return 'a client certificate is a credential'
   if (!hasUnnamedVisitors(place)) return null
   return passesCertificate(place)
     ? "the backends get the visitor's certificate"
     : 'the access service may have recognised the visitor'
 }
 
-function noteCache({ world, scene, trail }: Arrival, place: ResolvedLocation): void {
+function noteCache({ world, scene, trail }: Arrival, id: string, place: ResolvedLocation): void {
   const header = UNCACHED_HEADERS.find(name => headerValue(scene.visit, name))
   if (!place.cacheShared && header !== undefined) {
     trail.note('cache', `bypassed: the request has the header ${header}`)
     return
   }
-  const credential = credentialOf(scene.visit, place)
+  const credential = credentialOf(scene.visit, world.sites.get(id) ?? {}, place)
   const text =
     credential === null
       ? 'the cache answers if it has this page'

@@ -33,6 +33,7 @@ export const REASONS = {
   'directory-forbidden': 'problem',
   'port-unavailable': 'problem',
   'catch-all-unavailable': 'problem',
+  'http3-unavailable': 'problem',
   'grpc-unavailable': 'problem',
   'certificate-missing': 'problem',
   // Concluded from the indexes of a report, by progress.ts.

@@ -49,6 +49,7 @@ const HOST: HostFacts = {
   agentPorts: [8200, 8300],
   hasIpv6: true,
   http2: 'server',
+  hasHttp3: true,
   hasTraffic: true,
   hasSiteSnippets: true,
   roots: '/etc/ssl/certs/ca-certificates.crt',

@@ -15,6 +15,7 @@ const HOST: HostFacts = {
   agentPorts: [8200, 8300],
   hasIpv6: true,
   http2: 'server',
+  hasHttp3: true,
   hasTraffic: true,
   hasSiteSnippets: true,
   roots: '/roots.pem',
@@ -96,6 +97,38 @@ t.test('sockets', async t => {
     t.match(result.problem, problem)
     t.notMatch(result.text, 'default_server')
   }
+})
+
+t.test('sockets for HTTP/3', async t => {
+  const site: Site = { pool: 'shop', http3: true }
+  const stranger = { address: '0.0.0.0', port: 443, isUdp: true, isOfNginx: false } as const
+  const cases: readonly (readonly [own: string, given: Case, options: string, problem?: RegExp])[] =
+    [
+      ['', {}, '443 quic reuseport, [::]:443 quic reuseport'],
+      [server('443 quic'), {}, '443 quic reuseport, [::]:443 quic reuseport'],
+      [server('443 quic reuseport', '[::]:443 quic rcvbuf=1m'), {}, ''],
+      [server('10.0.0.1:443 ssl'), { host: { hasIpv6: false } }, '10.0.0.1:443 quic reuseport'],
+      ['', { host: { hasHttp3: false } }, '', /^partly: this nginx lacks HTTP\/3/],
+      ['ssl_protocols TLSv1.2;', {}, '', /^partly: HTTP\/3 needs TLSv1.3/],
+      ['', { host: { listeners: [stranger] } }, '', /^partly: .*UDP: another program/],
+      ['', { top: `stream { ${server('443 udp')} }` }, '', /^partly: .*UDP: .* uses port 443/],
+    ]
+  for (const [own, given, options, problem] of cases) {
+    const result = render(own, { site, ...given })
+    const label = `${own} ${JSON.stringify(given)}`
+    t.equal(result.text.match(/(?<=listen ).*reuseport/g)?.join(', ') ?? '', options, label)
+    t.match(result.problem, problem ?? /^$/)
+    t.equal(result.text.includes('Alt-Svc'), problem === undefined)
+    t.equal(result.text.includes('quic'), problem === undefined)
+  }
+})
+
+t.test("a further port in the operator's stream block", async t => {
+  const site: Site = { pool: 'shop', ports: [8448, 8449] }
+  const top = `stream { ${server('8448')} }`
+  const { listens, problem } = render('', { site, top, host: { hasIpv6: false } })
+  t.equal(listens, '80, 443 ssl, 8449 ssl')
+  t.match(problem, /^partly: \S+ uses port 8448: give the site another port$/)
 })
 
 t.test('names', async t => {

@@ -1,6 +1,8 @@
 /** Apart from what the operator asked for, neither a client nor a backend can tell that a site is between them. */
 import t from 'tap'
 import { testProxying } from './proxying/all.ts'
+import { testClientCertificates } from './listeners/client-certificates.ts'
+import { testPorts } from './listeners/ports.ts'
 import { Served } from './served.ts'
 import { testAcceptedSites } from './transparency/accepted-sites.ts'
 import { testDefaults } from './transparency/defaults.ts'
@@ -16,3 +18,5 @@ t.test('every site that is accepted passes nginx -t', t => testAcceptedSites(t, 
 t.test('exchanges through a site and without one', t => compareExchanges(t, gateway, seed))
 t.test('what a site does on purpose', t => testDefaults(t, gateway))
 t.test('the options for proxying', t => testProxying(t, gateway))
+t.test('further ports, and unknown names', t => testPorts(t, gateway))
+t.test('client certificates', t => testClientCertificates(t, gateway))

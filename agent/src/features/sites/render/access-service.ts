@@ -12,8 +12,10 @@ import { template, text, variable, verbatim } from '../../../compiler/output/val
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { tlsDirectives } from './backend-tls.ts'
 import { responseBuffers } from './buffers.ts'
-import type { SiteContext, SiteScope } from './context.ts'
+import { certificateHeaders } from './client-certificates.ts'
+import type { SiteScope } from './context.ts'
 import { asUrl } from './escapes.ts'
+import { visitedHost } from './http3.ts'
 import { type Header, identityVariable, REMOVED, setHeaders } from './request-headers.ts'
 
 type Service = NonNullable<NonNullable<SiteLocation['access']>['service']>
@@ -30,22 +32,26 @@ const SIGN_IN_LOCATION = location({ named: SIGN_IN }, [
   directive('js_content', 'raft_site.more.variables.signIn'),
 ])
 
-const ORIGINAL_URL = template`$raft_scheme://$raft_pool_host$request_uri`
 /** Those that Authelia, Authentik and oauth2-proxy read. */
-const SERVICE_HEADERS: readonly Header[] = [
-  ['Content-Length', REMOVED],
-  ['Connection', text('close')],
-  ['X-Real-IP', variable('remote_addr')],
-  ['X-Forwarded-For', variable('remote_addr')],
-  ['X-Forwarded-Method', variable('request_method')],
-  ['X-Original-Method', variable('request_method')],
-  ['X-Forwarded-Proto', variable('raft_scheme')],
-  ['X-Forwarded-Host', variable('raft_pool_host')],
-  ['X-Forwarded-Uri', variable('request_uri')],
-  ['X-Original-URI', variable('request_uri')],
-  ['X-Original-URL', ORIGINAL_URL],
-  ['X-Auth-Request-Redirect', ORIGINAL_URL],
-]
+function serviceHeaders(scope: SiteScope): Header[] {
+  const host = visitedHost(scope)
+  const originalUrl = template`$raft_scheme://${host}$request_uri`
+  return [
+    ['Content-Length', REMOVED],
+    ['Connection', text('close')],
+    ['X-Real-IP', variable('remote_addr')],
+    ['X-Forwarded-For', variable('remote_addr')],
+    ['X-Forwarded-Method', variable('request_method')],
+    ['X-Original-Method', variable('request_method')],
+    ['X-Forwarded-Proto', variable('raft_scheme')],
+    ['X-Forwarded-Host', host],
+    ['X-Forwarded-Uri', variable('request_uri')],
+    ['X-Original-URI', variable('request_uri')],
+    ['X-Original-URL', originalUrl],
+    ['X-Auth-Request-Redirect', originalUrl],
+    ...certificateHeaders(scope),
+  ]
+}
 
 export function askService(service: Service, scope: SiteScope): Statements {
   const { headers = [], signIn } = service
@@ -86,7 +92,7 @@ function pathOf(service: Service, services: readonly Service[]): string {
   return `raft-access-${services.findIndex(({ url }) => url === service.url) + 1}`
 }
 
-function subrequest(url: URL, context: SiteContext): Statements {
+function subrequest(url: URL, context: SiteScope): Statements {
   const { protocol, host, hostname, port, pathname, search } = url
   const address = context.addressOf(hostname) ?? hostname
   const isKnown = isIP(address.replace(/[[\]]/g, '')) !== 0
@@ -104,7 +110,7 @@ function subrequest(url: URL, context: SiteContext): Statements {
     directive('proxy_connect_timeout', '2s'),
     directive('proxy_read_timeout', '30s'),
     ...responseBuffers('proxy', context),
-    ...setHeaders('proxy', [['Host', text(host)], ...SERVICE_HEADERS]),
+    ...setHeaders('proxy', [['Host', text(host)], ...serviceHeaders(context)]),
     directive('proxy_pass', template`${protocol}//${address}${port && `:${port}`}${path}${late}`),
   ]
 }

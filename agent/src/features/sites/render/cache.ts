@@ -33,6 +33,7 @@ import {
 } from '../../../model/sites/credentials.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { errorPageFlags } from './changed-path.ts'
+import { certificateCredentials } from './client-certificates.ts'
 import type { SiteContext, SiteScope } from './context.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { hindersStreams } from './proxy.ts'
@@ -119,7 +120,8 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   const time = defaultCacheTime(location)
   const credentials = hasUnnamedVisitors(location)
     ? '1'
-    : variablesOf(credentialHeadersOf(location))
+    : variablesOf(credentialHeadersOf(location)) +
+      (cacheShared ? '' : certificateCredentials(scope))
   const identityHeaders = cacheShared ? [] : (access?.service?.headers ?? [])
   const identity = concat(identityHeaders.map((_, at) => template` ${identityVariable(at)}`))
   // What was stored under another definition of credentials, also by an earlier release, may be personal. It is never found again.

@@ -3,6 +3,7 @@ import type { OperatorLogs } from '../../../compiler/operator/access-logs.ts'
 import { type Directive, include, type Statements } from '../../../compiler/output/directives.ts'
 import type { Value } from '../../../compiler/output/values.ts'
 import type { ResolvedLocation } from '../../../model/sites/locations.ts'
+import type { Ports } from '../../../model/sites/ports.ts'
 import type { Site } from '../../../model/sites/site.ts'
 
 export interface SiteContext {
@@ -12,6 +13,10 @@ export interface SiteContext {
   readonly listen: Statements
   /** what follows the host in the redirect from HTTP; null: there is no redirect */
   readonly httpsPort: Value | null
+  /** the gateway's ports, if the site has HTTP/3 there */
+  readonly http3: Ports | null
+  /** whether nginx may resume a TLS session from a cache of the operator's */
+  readonly hasSessionCache: boolean
   /** The directives in the operator's `http {}`: by name, the arguments of all lines. */
   readonly inherited: ReadonlyMap<string, readonly string[]>
   /** By name: the `add_header` lines that a block with its own would hide. */

@@ -45,7 +45,7 @@ const FLEET_HEADERS = [include(`${COMPILED_LINK}/plain-headers*.conf`)]
 export class GatewaySites {
   readonly gateway: Gateway
   readonly listeners: Listeners
-  readonly shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'file'>
+  readonly shared: Omit<SiteContext, 'names' | 'listen' | 'httpsPort' | 'http3' | 'file'>
   readonly #rendered = new WeakMap<Site, { readonly from: string; readonly served: ServedSite }>()
 
   constructor(gateway: Gateway) {
@@ -58,6 +58,7 @@ export class GatewaySites {
       hasTraffic: host.hasTraffic,
       hasSiteSnippets: host.hasSiteSnippets,
       sharesTlsWithProxy: neighbours.setsHeadersOn(gateway.settings.https),
+      hasSessionCache: neighbours.hasSessionCache,
       operatorTypes: neighbours.types,
       operatorLogs: neighbours.accessLogs,
       roots: host.roots,
@@ -121,6 +122,7 @@ export class GatewaySites {
         ...when(hasTls, certificateDirective(listeners.isCatchAll ? undefined : certificates)),
       ],
       httpsPort: redirects ? httpsPortOf(settings) : null,
+      http3: listeners.endpoints.includes(this.listeners.quic) ? settings : null,
       file(extension, text) {
         const name = `${hash('sha256', text).slice(0, 32)}.${extension}`
         files.set(name, text)

@@ -3,7 +3,7 @@
  *
  *     gateway.ts          which version of each site is served, and what they share at http level
  *     gateway-sites.ts    one site on this gateway: its names, its problems (site-listeners.ts, listeners.ts, sockets.ts)
- *     server.ts           its `server` block (tls.ts, spellings.ts, maintenance.ts)
+ *     server.ts           its `server` block (tls.ts, client-certificates.ts, http3.ts, spellings.ts, maintenance.ts)
  *     locations.ts        its `location` blocks, and their targets (proxy.ts, cgi.ts, cache.ts, files.ts, php.ts, redirect.ts)
  *     settings.ts         what they inherit (access.ts, compression.ts, request-headers.ts, response-headers.ts, backend-tls.ts)
  *
@@ -71,7 +71,9 @@ class Rendering {
     }
     const served = [...this.#served.values()]
     const secure = served.filter(({ site }) => site.tls !== 'off')
-    const sockets = endpointsOf(served).flatMap(each => each.sockets)
+    const sockets = endpointsOf(served).flatMap(({ sockets, isUdp }) =>
+      sockets.map(({ address, port }) => ({ address, port, ...(isUdp && { isUdp }) })),
+    )
     const uses = served.flatMap(({ poolUses }) => poolUses)
     const distinctUses = new Map(uses.map(use => [JSON.stringify(use), use]))
     return {
@@ -80,7 +82,7 @@ class Rendering {
       served: new Map([...this.#served].map(([id, { site }]) => [id, site])),
       problems: [...this.#problems.values()],
       names: secure.map(({ names: [id = ''], site }) => namesOf(id, site)),
-      sockets: sockets.map(({ address, port }) => ({ address, port })),
+      sockets,
       poolUses: [...this.#sites.gateway.neighbours.poolUses, ...distinctUses.values()],
     }
   }

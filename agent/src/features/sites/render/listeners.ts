@@ -1,4 +1,4 @@
-/** The `listen` lines of all servers of a gateway, and HTTP/2. sockets.ts decides which sockets they may have. */
+/** The `listen` lines of all servers of a gateway, and HTTP/2 and 3. sockets.ts decides which sockets they may have. */
 import {
   type Directive,
   directive,
@@ -11,12 +11,19 @@ import { verbatim } from '../../../compiler/output/values.ts'
 import type { Gateway } from '../../../compiler/site-renderer.ts'
 import { normalAddress } from '../../../nginx/config/listen.ts'
 import type { SiteContext } from './context.ts'
-import { listenText, type PortPlan, planPort, type Socket } from './sockets.ts'
+import {
+  listenText,
+  type PortPlan,
+  planPort,
+  planQuic,
+  type Socket,
+  takesOptions,
+} from './sockets.ts'
 import { tlsVersions } from './tls.ts'
 
 export function listen(
   socket: Pick<Socket, 'address' | 'port'>,
-  ...parameters: readonly ('ssl' | 'http2')[]
+  ...parameters: readonly ('ssl' | 'http2' | 'quic' | 'reuseport')[]
 ): Directive {
   return directive('listen', verbatim(listenText(socket)), ...parameters)
 }
@@ -25,6 +32,8 @@ export function listen(
 export interface Endpoint extends PortPlan {
   readonly port: number
   readonly isTls: boolean
+  /** It is for HTTP/3. */
+  readonly isUdp?: true
 }
 
 export const OTHER_PORT = 'give the site another port'
@@ -32,6 +41,7 @@ export const OTHER_PORT = 'give the site another port'
 export class Listeners {
   readonly http: Endpoint
   readonly https: Endpoint
+  readonly quic: Endpoint
   readonly #further = new Map<string, Endpoint>()
   readonly #gateway: Gateway
   readonly #inherited: SiteContext['inherited']
@@ -42,6 +52,7 @@ export class Listeners {
     this.#inherited = inherited
     this.http = this.#plan(settings.http, false, 'change the setting sites.http')
     this.https = this.#plan(settings.https, true, 'change the setting sites.https')
+    this.quic = { ...this.#planQuic(), port: settings.https, isTls: true, isUdp: true }
   }
 
   /** For one of a site's `ports`. */
@@ -54,11 +65,18 @@ export class Listeners {
     return endpoint
   }
 
-  /** The beginning of a server. */
-  directives(endpoints: readonly Endpoint[]): Statements {
+  /**
+   * The beginning of a server.
+   * @param hasOptions exactly one server has the options of our sockets
+   */
+  directives(endpoints: readonly Endpoint[], hasOptions = false): Statements {
     const { host, paths } = this.#gateway
     return [
-      ...endpoints.flatMap(endpoint => this.lines(endpoint)),
+      ...endpoints.flatMap(endpoint => this.lines(endpoint, hasOptions)),
+      ...when(
+        endpoints.includes(this.quic) && this.#inherited.has('http3'),
+        directive('http3', 'on'),
+      ),
       ...when(host.http2 === 'server', include(`${paths.http2}*`)),
       ...when(
         endpoints.some(({ isTls }) => isTls),
@@ -68,7 +86,15 @@ export class Listeners {
     ]
   }
 
-  lines({ sockets, isTls }: Endpoint): Statements {
+  lines(endpoint: Endpoint, hasOptions = false): Statements {
+    const { sockets, isTls, isUdp } = endpoint
+    // Without `reuseport`, the packets of one connection go to different workers.
+    if (isUdp)
+      return sockets.map(socket =>
+        hasOptions && takesOptions(socket, endpoint)
+          ? listen(socket, 'quic', 'reuseport')
+          : listen(socket, 'quic'),
+      )
     if (!isTls) return sockets.map(socket => listen(socket))
     // Before nginx 1.25.1, HTTP/2 would also change the operator's servers on that socket.
     return sockets.map(socket =>
@@ -80,8 +106,28 @@ export class Listeners {
 
   #plan(port: number, isTls: boolean, remedy: string): Endpoint {
     const { settings, neighbours, host } = this.#gateway
-    const wish = { ...host, port, isTls, remedy, address: settings.address }
-    return { ...planPort(wish, neighbours), port, isTls }
+    const listeners = host.listeners.filter(({ isUdp }) => !isUdp)
+    const wish = { ...host, listeners, port, isTls, remedy, address: settings.address }
+    return { ...planPort(wish, neighbours.tcp), port, isTls }
+  }
+
+  #planQuic(): PortPlan {
+    const { settings, neighbours, host } = this.#gateway
+    const missing = (cause: string): PortPlan => ({ sockets: [], problem: cause })
+    if (!host.hasHttp3)
+      return missing('this nginx lacks HTTP/3: install 1.25 or later with that module')
+    if (this.#inherited.get('ssl_protocols')?.includes('TLSv1.3') === false)
+      return missing('HTTP/3 needs TLSv1.3: add it to "ssl_protocols" in the http block')
+    const wish = {
+      ...host,
+      listeners: host.listeners.filter(({ isUdp }) => isUdp),
+      port: settings.https,
+      isTls: true,
+      remedy: 'give the site --no-http3',
+      address: settings.address,
+    }
+    const { sockets, problem } = planQuic(wish, neighbours.udp, this.https)
+    return { sockets, problem: problem && `for HTTP/3, by UDP: ${problem}` }
   }
 
   #planFurther(port: number, isTls: boolean): Endpoint {

@@ -6,9 +6,11 @@ import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import type { SiteLocation } from '../../../model/sites/parts.ts'
 import { usesCgi } from '../../../model/sites/php.ts'
 import { cgiParams } from './cgi-params.ts'
+import { certificateHeaders } from './client-certificates.ts'
 import type { SiteScope } from './context.ts'
 import { otherSpellings } from './header-names.ts'
 import { sourcedHeaders } from './header-sources.ts'
+import { http3Headers } from './http3.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { namedUpgradeHeaders } from './upgrades.ts'
 
@@ -87,6 +89,8 @@ function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
       'X-Forwarded-Prefix',
       text(encodeURI(path)),
     ]),
+    ...http3Headers(scope),
+    ...certificateHeaders(scope),
     ...identityHeaders(location, scope),
     ...own,
   ]

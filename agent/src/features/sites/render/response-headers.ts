@@ -8,6 +8,7 @@ import { cacheStatus, usesCache } from './cache.ts'
 import type { SiteScope } from './context.ts'
 import { CORS_HEADERS, corsHeaders } from './cors.ts'
 import { sourcedHeaders } from './header-sources.ts'
+import { http3Offer } from './http3.ts'
 import { moduleOf } from './protocols.ts'
 import { byName, type Header } from './request-headers.ts'
 import { mapped } from './variables.ts'
@@ -31,6 +32,7 @@ export function responseHeaders(location: SiteLocation, scope: SiteScope): State
     ),
     ...corsHeaders(scope),
     ...when(location.access?.service, SERVICE_COOKIE),
+    ...when(!names.has('alt-svc'), ...http3Offer(scope)),
     ...when(
       usesCache(location) && !names.has('x-cache'),
       directive('add_header', 'X-Cache', cacheStatus(location)),

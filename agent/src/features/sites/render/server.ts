@@ -14,6 +14,11 @@ import type { Site } from '../../../model/sites/site.ts'
 import { accessDirectives } from './access.ts'
 import { accessLogs } from './access-log.ts'
 import { serviceLocations } from './access-service.ts'
+import {
+  foreignCertificateGuard,
+  missingCertificateGuard,
+  verifyClients,
+} from './client-certificates.ts'
 import { type SiteContext, type SiteScope, snippet } from './context.ts'
 import { siteCors } from './cors.ts'
 import { errorLocations, serverErrorPages } from './error-pages.ts'
@@ -33,6 +38,7 @@ export function serverDirectives(site: Site, context: SiteContext): Statements {
   const settings = new Settings(scope)
   return [
     ...scope.listen,
+    ...verifyClients(scope),
     directive('server_name', ...scope.names.map(verbatim)),
     BLANK_LINE,
     ...beforeLocations(scope),
@@ -62,8 +68,10 @@ function beforeLocations(scope: SiteScope): Statements {
     ...accessLogs(scope),
     ...longNameGuards(scope),
     ...pathLengthGuard(scope),
+    ...foreignCertificateGuard(scope),
     snippet(scope.hasSiteSnippets ? 'acme-site' : 'acme-challenge'),
     ...httpsRedirect(scope),
+    ...missingCertificateGuard(scope),
     ...spellingGuards(scope),
   ]
 }

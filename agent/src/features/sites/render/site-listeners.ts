@@ -64,8 +64,10 @@ export function siteListeners(
     .filter(endpoint => !usual.includes(endpoint))
     .map(endpoint => ({ endpoint, fault: faultOf(endpoint, names, surroundings) }))
   const endpoints = [...usual, ...further.flatMap(({ endpoint, fault }) => (fault ? [] : endpoint))]
+  const { quic } = listeners
+  const hasHttp3 = site.http3 && hasTls
   return {
-    endpoints,
+    endpoints: [...endpoints, ...when(hasHttp3 && quic.sockets.length > 0, quic)],
     isCatchAll: site.catchAll === true && rivals.catchAll === null,
     problems: [
       ...endpoints.flatMap(({ problem }) =>
@@ -74,6 +76,7 @@ export function siteListeners(
       ...further.flatMap(({ endpoint, fault }) =>
         fault ? condition('port-unavailable', fault, [`${endpoint.port}`]) : [],
       ),
+      ...when(hasHttp3 && quic.problem, condition('http3-unavailable', quic.problem)),
       ...(site.catchAll ? catchAllProblems(endpoints, rivals) : []),
     ],
   }

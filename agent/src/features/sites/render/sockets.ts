@@ -6,7 +6,7 @@
  */
 
 import { isIPv6 } from 'node:net'
-import type { Neighbours, OperatorListen } from '../../../compiler/operator/neighbours.ts'
+import type { OperatorListen, OperatorSockets } from '../../../compiler/operator/neighbours.ts'
 import type { Listener } from '../../../compiler/site-renderer.ts'
 import { ANY_IPV4, ANY_IPV6, normalAddress } from '../../../nginx/config/listen.ts'
 
@@ -37,7 +37,15 @@ interface PortWish {
 /** With these, nginx opens a socket of its own for an address, beside which none for all addresses can be bound. */
 const BINDS = /^(?:bind|reuseport|deferred|(?:backlog|rcvbuf|sndbuf|fastopen|so_keepalive)=)/
 
-export function planPort(wish: PortWish, neighbours: Neighbours): PortPlan {
+/** nginx takes these and those of `BINDS` from only one line of a socket. */
+const OTHER_OPTIONS = /^(?:ipv6only|setfib|accept_filter)=/
+
+/** @param addresses default: as the settings and the operator's servers allow */
+export function planPort(
+  wish: PortWish,
+  neighbours: OperatorSockets,
+  addresses?: readonly string[],
+): PortPlan {
   const { port, remedy } = wish
   const own = neighbours.listens.filter(each => each.port === port)
   const other = neighbours.otherListens.find(each => each.port === port)
@@ -46,7 +54,7 @@ export function planPort(wish: PortWish, neighbours: Neighbours): PortPlan {
       sockets: [],
       problem: `${other.position} uses port ${port}: ${remedy}`,
     }
-  const wanted = addressesFor(wish, own).map(address => {
+  const wanted = (addresses ?? addressesFor(wish, own)).map(address => {
     return { address, port, shared: own.filter(each => each.address === address) }
   })
   const judged = wanted.map(socket => ({ socket, fault: faultOf(socket, wish) }))
@@ -58,6 +66,30 @@ export function planPort(wish: PortWish, neighbours: Neighbours): PortPlan {
     : ''
   const problem = judged.find(({ fault }) => fault !== '')?.fault ?? narrow
   return { sockets, problem: own.some(isDualStack) && problem === narrow ? '' : problem }
+}
+
+/** Unless the operator has HTTP/3 on the port, it is offered where HTTPS is. */
+export function planQuic(wish: PortWish, udp: OperatorSockets, https: PortPlan): PortPlan {
+  const quic = { ...udp, listens: udp.listens.map(each => ({ ...each, isTls: true })) }
+  if (udp.listens.some(({ port }) => port === wish.port)) return planPort(wish, quic)
+  const addresses = https.sockets.flatMap(socket => {
+    if (socket.shared.some(isDualStack)) return [ANY_IPV4, ANY_IPV6]
+    return isCovered(socket, https) ? [] : socket.address
+  })
+  return planPort(wish, quic, addresses)
+}
+
+/** Whether our line may give this socket an option: it is bound by itself, and no line of the operator's has one. */
+export function takesOptions(socket: Socket, plan: PortPlan): boolean {
+  const given = socket.shared.flatMap(({ parameters }) => parameters)
+  return (
+    !isCovered(socket, plan) && !given.some(each => BINDS.test(each) || OTHER_OPTIONS.test(each))
+  )
+}
+
+/** Whether the plan also has the socket for all addresses. */
+function isCovered({ address }: Socket, { sockets }: PortPlan): boolean {
+  return address !== allOf(address) && sockets.some(each => each.address === allOf(address))
 }
 
 function isDualStack({ address, parameters }: OperatorListen): boolean {

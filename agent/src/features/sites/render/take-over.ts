@@ -58,6 +58,8 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
     names: namesOf(id, site),
     listen: listenDirectives(id, site, settings),
     httpsPort: hasTls && !site.keepHttp ? httpsPortOf(settings) : null,
+    http3: site.http3 ? settings : null,
+    hasSessionCache: false,
     inherited: new Map(),
     hiddenHeaders: new Map(),
     keepsSlashes: false,
@@ -98,6 +100,16 @@ export function takeOverText(id: string, site: Site, settings: Config['sites']):
   if (hasTls)
     notes.push('', 'From nginx 1.25.1, write "http2 on;" in place of the word in "listen".')
   if (site.catchAll) notes.push('', 'For the unknown names, add "default_server" to each "listen".')
+  if (site.http3)
+    notes.push(
+      '',
+      '"quic" needs nginx 1.25. Exactly one such line of each address needs "reuseport".',
+    )
+  if (site.clientCertificates)
+    notes.push(
+      '',
+      'It refuses resumed TLS sessions, so its ports must have no "ssl_session_cache".',
+    )
   const limits = when(site.limits?.length, set(SITE_LIMIT_VARIABLE, 'limit'))
   return print(
     [comment(...notes), ...http, BLANK_LINE, ...server],
@@ -132,5 +144,9 @@ function listenDirectives(id: string, site: Site, settings: Config['sites']): St
     ports.flatMap(port => addresses.map(address => ({ address, port })))
   const plain = socketsOn(settings.http, ...when(!hasTls, ...further)).map(each => listen(each))
   const secure = socketsOn(settings.https, ...further).map(each => listen(each, 'ssl', 'http2'))
-  return [...plain, ...when(hasTls, ...secure, certificateDirective(certificateFolderOf(id)))]
+  const quic = when(site.http3, ...socketsOn(settings.https)).map(each => listen(each, 'quic'))
+  return [
+    ...plain,
+    ...when(hasTls, ...secure, ...quic, certificateDirective(certificateFolderOf(id))),
+  ]
 }

@@ -1,6 +1,12 @@
 /** The servers for names that no served site has. */
 import { isIPv4 } from 'node:net'
-import { directive, location, type Statements } from '../../../compiler/output/directives.ts'
+import {
+  directive,
+  ifBlock,
+  location,
+  type Statements,
+  when,
+} from '../../../compiler/output/directives.ts'
 import { type PrintedServer, printServer } from '../../../compiler/output/gateway-config.ts'
 import { verbatim } from '../../../compiler/output/values.ts'
 import { isWildcard, normalName } from '../../../model/host-names.ts'
@@ -9,6 +15,9 @@ import type { GatewaySites, ServedSite } from './gateway-sites.ts'
 import { acceptedHeaders } from './header-names.ts'
 import type { Endpoint } from './listeners.ts'
 import { certificateDirective, REJECT_HANDSHAKE } from './tls.ts'
+
+/** A browser may use one connection for all names of a certificate. After this, it opens another. */
+const MISDIRECTED = directive('return', 421)
 
 interface ReservedNames {
   readonly names: readonly string[]
@@ -29,11 +38,12 @@ export function defaultServer(sites: GatewaySites, served: readonly ServedSite[]
   const endpoints = endpointsOf(served)
   const sharesTlsWithProxy = sites.sharesTlsWithProxy(endpoints)
   const statements = [
-    ...sites.listeners.directives(endpoints),
+    ...sites.listeners.directives(endpoints, true),
     directive('server_name', 'no-site.invalid'),
     // For the headers of a site's requests that come before Host.
     ...acceptedHeaders({ ...sites.shared, sharesTlsWithProxy }, secure.length > 0),
     byAddress ? certificateDirective(certificates) : REJECT_HANDSHAKE,
+    ...when(endpoints.includes(sites.listeners.quic), ifBlock(['$http3'], [MISDIRECTED])),
     snippet('acme-challenge'),
     location({ prefix: '/' }, [directive('return', 404)]),
   ]
@@ -77,6 +87,7 @@ function missingNames(stored: ReadonlySet<string>, present: readonly ServedSite[
 }
 
 function refusal({ listeners }: GatewaySites, endpoint: Endpoint): Statements {
+  if (endpoint.isUdp) return [REJECT_HANDSHAKE, MISDIRECTED]
   if (endpoint.isTls) return [REJECT_HANDSHAKE, directive('return', 404)]
   return [directive('return', endpoint === listeners.http ? 503 : 404)]
 }

@@ -1,9 +1,20 @@
 /** How visitors reach a site, besides by its names on the ports of all sites. */
-import { type OptionGroup, option } from './option.ts'
-import { integer, list, SWITCH } from './value-types.ts'
+import { type Fields, type OptionGroup, objectOption, option } from './option.ts'
+import { CERTIFICATES, EXAMPLE_CERTIFICATE, integer, list, SWITCH } from './value-types.ts'
 
 const PORTS_MAX = 8
 const NO_PORT = 'must be a port from 1 to 65535'
+const NO_TLS = 'has no use with tls off'
+
+function hasTls({ tls }: Fields): boolean {
+  return tls !== 'off'
+}
+
+function clientCertificatesFault({ optional }: Fields, site: Fields): string | false {
+  if (!hasTls(site)) return NO_TLS
+  const { keepHttp } = site
+  return keepHttp === true && !optional && 'HTTP has none: make them optional, or drop keepHttp'
+}
 
 export const LISTENERS = {
   title: 'Ports and clients',
@@ -32,6 +43,42 @@ export const LISTENERS = {
       admin: isOn => isOn && 'the unknown names',
       form: { label: 'Also serve the names that no other site has' },
       example: true,
+    }),
+    http3: option({
+      scope: 'site',
+      since: '1.3',
+      type: SWITCH,
+      flag: '--http3 [on|off]',
+      help: 'also serve HTTP/3, where nginx has it',
+      fault: (isOn, site) => isOn && !hasTls(site) && NO_TLS,
+      form: { label: 'Also serve HTTP/3', hint: 'Open the port of HTTPS for UDP.', when: hasTls },
+      example: true,
+    }),
+    clientCertificates: objectOption({
+      scope: 'site',
+      since: '1.3',
+      description: 'Visitors identify themselves with a certificate.',
+      fault: clientCertificatesFault,
+      when: hasTls,
+      fields: {
+        ca: option({
+          since: '1.3',
+          isRequired: true,
+          type: CERTIFICATES,
+          flag: '--client-ca <file>',
+          help: 'visitors need a certificate from one of these roots, as PEM',
+          form: { label: 'Visitors need a certificate from these roots', hint: 'PEM.' },
+          example: EXAMPLE_CERTIFICATE,
+        }),
+        optional: option({
+          since: '1.3',
+          type: SWITCH,
+          flag: '--client-certificate-optional [on|off]',
+          help: 'also let in visitors without a certificate; the backend decides',
+          form: { label: 'Also let in visitors without a certificate' },
+          example: true,
+        }),
+      },
     }),
   },
 } satisfies OptionGroup

@@ -9,6 +9,7 @@ import { hostFacts } from '../../../../src/compiler/process/host-facts.ts'
 import { SITE_RENDERER } from '../../../../src/features/sites/render/gateway.ts'
 import type { Site } from '../../../../src/model/sites/site.ts'
 import { HostNginx } from '../../../../src/nginx/config/host-nginx.ts'
+import { protocolsOf } from '../../../../src/nginx/http2-file.ts'
 import { runNginxAsync } from '../../../../src/nginx/nginx-binary.ts'
 import { SITES_INCLUDE } from '../../../../src/nginx/sites-line.ts'
 import { NGINX } from '../../../nginx-program.ts'
@@ -75,7 +76,7 @@ async function complaintAbout(
   const render = SITE_RENDERER.forGateway({
     settings,
     neighbours: new Neighbours(new HostNginx((await nginx('-T')).stdout)),
-    host: { ...facts, listeners: [], agentPorts: [], http2: 'server' },
+    host: { ...facts, listeners: [], agentPorts: [], ...protocolsOf(NGINX) },
     paths: { files: folder, cache: join(folder, 'cache'), http2: join(folder, 'http2.conf') },
   })
   const { config, files, problems } = render({ sites, refused: new Map(), certificates: new Set() })

@@ -1,0 +1,83 @@
+/**
+ * Visitors who identify themselves with a certificate. nginx verifies it once, in the handshake, with the roots of the server that
+ * the client has named there. Its variables then hold that verdict for every server that the connection or the session reaches.
+ *
+ * What must never happen: a site accepts a certificate that other roots have verified; a request without one reaches a location
+ * of a site that requires one.
+ */
+import {
+  directive,
+  entry,
+  ifBlock,
+  map,
+  type Statements,
+  set,
+  when,
+} from '../../../compiler/output/directives.ts'
+import { type Value, variable, verbatim } from '../../../compiler/output/values.ts'
+import type { SiteScope } from './context.ts'
+import type { Header } from './request-headers.ts'
+
+/** nginx allows 1. */
+const INTERMEDIATES_MAX = 4
+const LACKS_CERTIFICATE = ['$ssl_client_verify', '!=', 'SUCCESS'] as const
+
+/** 1 for a certificate from a handshake that may have been another server's. @param reused matches `$ssl_session_reused` */
+function foreignCertificate(name: string, reused: string): Value {
+  return variable(name, [
+    map('$ssl_client_verify/$ssl_session_reused/$ssl_server_name/$host', name, [
+      entry(String.raw`~*^SUCCESS/${reused}/([^/]+?)\.?/\1$`, ''),
+      entry('~^SUCCESS/', 1),
+    ]),
+  ])
+}
+
+/** The site gives out no tickets. So without a cache, each resumed session is another server's. */
+const FOREIGN_OR_RESUMED = foreignCertificate('rn_mr', '[.]')
+/** A cache also has the site's own sessions. nginx tells them apart since 1.26.3 (CVE-2025-23419). */
+const FOREIGN = foreignCertificate('rn_mf', '.')
+
+export function verifyClients({ site, inherited, file }: SiteScope): Statements {
+  if (site.clientCertificates === undefined) return []
+  const { ca, optional } = site.clientCertificates
+  const roots = verbatim(file('pem', ca))
+  return [
+    directive('ssl_client_certificate', roots),
+    // nginx would trust the operator's roots for clients too.
+    ...when(inherited.has('ssl_trusted_certificate'), directive('ssl_trusted_certificate', roots)),
+    directive('ssl_verify_client', optional ? 'optional' : 'on'),
+    directive('ssl_verify_depth', INTERMEDIATES_MAX),
+    directive('ssl_session_tickets', 'off'),
+  ]
+}
+
+/** Before ACME challenges are answered. Without a required certificate, only ours are: see acme-site.conf. */
+export function foreignCertificateGuard(scope: SiteScope): Statements {
+  if (scope.site.clientCertificates === undefined) return []
+  return [
+    ifBlock([scope.hasSessionCache ? FOREIGN : FOREIGN_OR_RESUMED], [directive('return', 421)]),
+    ...when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [set('rn_ax', 'exempt')])),
+  ]
+}
+
+/** After the redirect to HTTPS, which a trusted proxy's request by plain HTTP may pass. */
+export function missingCertificateGuard(scope: SiteScope): Statements {
+  return when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [directive('return', 403)]))
+}
+
+export function certificateHeaders({ site }: SiteScope): readonly Header[] {
+  return when<Header>(
+    site.clientCertificates,
+    ['X-Client-Verify', variable('ssl_client_verify')],
+    ['X-Client-Subject', variable('ssl_client_s_dn')],
+  )
+}
+
+/** For the cache: variables that are empty unless the visitor has a certificate. */
+export function certificateCredentials({ site }: SiteScope): string {
+  return site.clientCertificates === undefined ? '' : '$ssl_client_fingerprint'
+}
+
+function isRequired({ site: { clientCertificates } }: SiteScope): boolean {
+  return clientCertificates !== undefined && !clientCertificates.optional
+}

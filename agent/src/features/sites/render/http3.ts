@@ -1,0 +1,54 @@
+/** What a site with HTTP/3 tells visitors and backends. listeners.ts has its sockets. */
+import { directive, entry, map, type Statements } from '../../../compiler/output/directives.ts'
+import { template, text, type Value, variable } from '../../../compiler/output/values.ts'
+import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
+import type { SiteContext } from './context.ts'
+import type { Header } from './request-headers.ts'
+
+const REMEMBERED_SECONDS = 86_400
+
+/** Under HTTP/3, nginx 1.26 keeps the port of a request's authority in no variable. */
+const LOST_PORT = variable('rn_3p', [
+  map('$server_protocol$http_host', 'rn_3p', [entry('HTTP/3.0', ':$server_port')]),
+])
+/** The same, unless a trusted proxy has named the host. */
+const LOST_FORWARDED_PORT = variable('rn_3f', [
+  map('$server_protocol$http_host$rn_fa', 'rn_3f', [entry('HTTP/3.0', ':$server_port')]),
+])
+
+export function http3Offer({ http3 }: SiteContext): Statements {
+  return http3 === null ? [] : [directive('add_header', 'Alt-Svc', altSvc(http3), 'always')]
+}
+
+/** Empty on other ports than that for HTTPS. Behind forwarded ports, only 443 is offered: `LOST_PORT` could not tell two apart. */
+function altSvc(ports: Ports): Value {
+  const offer = (port: number) => text(`h3=":${port}"; ma=${REMEMBERED_SECONDS}`)
+  const { https } = ports
+  if (isForwarded(ports)) {
+    const name = `rn_3b${https}`
+    const withoutPort = entry(`~^${https}/[^:]*$`, offer(443))
+    return variable(name, [map('$server_port/$http_host', name, [withoutPort])])
+  }
+  const name = `rn_3a${https}`
+  return variable(name, [map('$server_port', name, [entry(`${https}`, offer(https))])])
+}
+
+function losesPort({ http3 }: SiteContext): boolean {
+  return http3 !== null && http3.https !== 443 && !isForwarded(http3)
+}
+
+/** The host as the visitor has named it, with every version of HTTP. */
+export function visitedHost(context: SiteContext): Value {
+  return losesPort(context) ? template`$raft_pool_host${LOST_PORT}` : variable('raft_pool_host')
+}
+
+/** They replace the usual ones. */
+export function http3Headers(context: SiteContext): Header[] {
+  if (!losesPort(context)) return []
+  const host = visitedHost(context)
+  const forwarded = context.hasSiteSnippets ? template`$rn_fw${LOST_FORWARDED_PORT}` : host
+  return [
+    ['Host', host],
+    ['X-Forwarded-Host', forwarded],
+  ]
+}
