@@ -279,6 +279,9 @@ const SITES: Readonly<Record<string, string>> = {
   "bytes of a header's value or a redirect in nginx's syntax, where `$` takes 8": count(
     constantIn('compiler/output/print.ts', 'WORD_BYTES_MAX'),
   ),
+  '[further ports](listeners.md#further-ports) of one site': count(
+    constantIn('model/sites/options/listeners.ts', 'PORTS_MAX'),
+  ),
   'paths of one site': count(constantIn('model/sites/site.ts', 'PATHS_MAX')),
   'characters of a path': count(numberIn(SCHEMAS, 'such as /api, of at most ')),
   'limits of one site': count(numberIn('model/sites/options/limits.ts', '\\.max\\(')),

@@ -7,7 +7,6 @@ import { optionLines } from '../../model/sites/command-words.ts'
 import {
   credentialHeadersOf,
   hasUnnamedVisitors,
-  passesCertificate,
   UNCACHED_HEADERS,
 } from '../../model/sites/credentials.ts'
 import {
@@ -301,10 +300,7 @@ function credentialOf(visit: Visit, site: Site, place: ResolvedLocation): string
   if (header !== undefined) return `the request has the header ${header}`
   if (site.clientCertificates && !place.cacheShared && visit.scheme === 'https')
     return 'a client certificate is a credential'
-  if (!hasUnnamedVisitors(place)) return null
-  return passesCertificate(place)
-    ? "the backends get the visitor's certificate"
-    : 'the access service may have recognised the visitor'
+  return hasUnnamedVisitors(place) ? 'the access service may have recognised the visitor' : null
 }
 
 function noteCache({ world, scene, trail }: Arrival, id: string, place: ResolvedLocation): void {

@@ -41,15 +41,8 @@ export function defaultCacheTime({ cache, cacheShared, access }: SiteLocation): 
 }
 
 /** An access service that names no visitor may have recognised one by anything, so each request counts as having credentials. */
-export function hasUnnamedVisitors(location: SiteLocation): boolean {
-  const { cacheShared, access } = location
-  const isUnnamed = access?.service !== undefined && !access.service.headers?.length
-  return !cacheShared && (isUnnamed || passesCertificate(location))
-}
-
-/** The backends then know the visitor without any header of the visitor's own. */
-export function passesCertificate({ requestHeadersFrom = {} }: SiteLocation): boolean {
-  return Object.values(requestHeadersFrom).some(source => source.startsWith('client-certificate'))
+export function hasUnnamedVisitors({ cacheShared, access }: SiteLocation): boolean {
+  return !cacheShared && access?.service !== undefined && !access.service.headers?.length
 }
 
 /** Without a default time, the servers decide about responses to requests with cookies, as in RFC 9111. */

@@ -1,8 +1,8 @@
 /** Apart from what the operator asked for, neither a client nor a backend can tell that a site is between them. */
 import t from 'tap'
-import { testProxying } from './proxying/all.ts'
 import { testClientCertificates } from './listeners/client-certificates.ts'
 import { testPorts } from './listeners/ports.ts'
+import { testProxying } from './proxying/all.ts'
 import { Served } from './served.ts'
 import { testAcceptedSites } from './transparency/accepted-sites.ts'
 import { testDefaults } from './transparency/defaults.ts'

@@ -16,7 +16,6 @@ import {
 } from '../../../compiler/output/directives.ts'
 import { type Value, variable, verbatim } from '../../../compiler/output/values.ts'
 import type { SiteScope } from './context.ts'
-import type { Header } from './request-headers.ts'
 
 /** nginx allows 1. */
 const INTERMEDIATES_MAX = 4
@@ -65,12 +64,12 @@ export function missingCertificateGuard(scope: SiteScope): Statements {
   return when(isRequired(scope), ifBlock(LACKS_CERTIFICATE, [directive('return', 403)]))
 }
 
-export function certificateHeaders({ site }: SiteScope): readonly Header[] {
-  return when<Header>(
-    site.clientCertificates,
+export function certificateHeaders({ site }: SiteScope): [name: string, value: Value][] {
+  if (site.clientCertificates === undefined) return []
+  return [
     ['X-Client-Verify', variable('ssl_client_verify')],
     ['X-Client-Subject', variable('ssl_client_s_dn')],
-  )
+  ]
 }
 
 /** For the cache: variables that are empty unless the visitor has a certificate. */

@@ -1,6 +1,7 @@
 /** Headers whose values come from the request. None of these variables is decoded, so none has a line break. */
-import { template, type Value, variable } from '../../../compiler/output/values.ts'
+import { template, text, type Value, variable } from '../../../compiler/output/values.ts'
 import type { HeaderSource } from '../../../model/sites/options/header-sources.ts'
+import type { Site } from '../../../model/sites/site.ts'
 
 const VALUES: Readonly<Record<HeaderSource, Value>> = {
   'client-address': variable('remote_addr'),
@@ -21,8 +22,15 @@ const VALUES: Readonly<Record<HeaderSource, Value>> = {
   'client-certificate-status': variable('ssl_client_verify'),
 }
 
+/** A site that asks for no certificate may be reached by a connection for which another site has verified one. */
 export function sourcedHeaders(
+  { clientCertificates }: Site,
   sources: Readonly<Record<string, HeaderSource>> = {},
 ): [name: string, value: Value][] {
-  return Object.entries(sources).map(([name, source]) => [name, VALUES[source]])
+  const isUnverified = (source: HeaderSource) =>
+    clientCertificates === undefined && source.startsWith('client-certificate')
+  return Object.entries(sources).map(([name, source]) => [
+    name,
+    isUnverified(source) ? text('') : VALUES[source],
+  ])
 }

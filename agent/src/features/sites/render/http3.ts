@@ -3,11 +3,10 @@ import { directive, entry, map, type Statements } from '../../../compiler/output
 import { template, text, type Value, variable } from '../../../compiler/output/values.ts'
 import { isForwarded, type Ports } from '../../../model/sites/ports.ts'
 import type { SiteContext } from './context.ts'
-import type { Header } from './request-headers.ts'
 
 const REMEMBERED_SECONDS = 86_400
 
-/** Under HTTP/3, nginx 1.26 keeps the port of a request's authority in no variable. */
+/** Under HTTP/3, nginx 1.26 keeps the port that a request names in no variable. */
 const LOST_PORT = variable('rn_3p', [
   map('$server_protocol$http_host', 'rn_3p', [entry('HTTP/3.0', ':$server_port')]),
 ])
@@ -43,7 +42,7 @@ export function visitedHost(context: SiteContext): Value {
 }
 
 /** They replace the usual ones. */
-export function http3Headers(context: SiteContext): Header[] {
+export function http3Headers(context: SiteContext): [name: string, value: Value][] {
   if (!losesPort(context)) return []
   const host = visitedHost(context)
   const forwarded = context.hasSiteSnippets ? template`$rn_fw${LOST_FORWARDED_PORT}` : host

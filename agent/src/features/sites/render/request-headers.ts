@@ -72,7 +72,7 @@ function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
   const module = moduleOf(location)
   const texts = Object.entries(location.requestHeaders ?? {})
   const own = [
-    ...sourcedHeaders(location.requestHeadersFrom),
+    ...sourcedHeaders(scope.site, location.requestHeadersFrom),
     ...texts.map(([name, value]): Header => [name, text(value)]),
   ]
   const hasOwnHost = own.some(([name]) => name.toLowerCase() === 'host')

@@ -15,7 +15,7 @@ import { mapped } from './variables.ts'
 
 /** The site's own headers replace those of the backends. */
 export function hiddenResponseHeaders(location: SiteLocation, scope: SiteScope): Statements {
-  const names = replacedNames(location)
+  const names = replacedNames(location, scope)
   // Without any line, it would hide the CORS headers as the server does. nginx hides this one anyway.
   const isInheriting = names.length === 0 && corsOf(scope.locations[0]) !== undefined
   return [...names, ...when(isInheriting, 'X-Accel-Redirect')].map(name =>
@@ -25,9 +25,9 @@ export function hiddenResponseHeaders(location: SiteLocation, scope: SiteScope):
 
 /** One `add_header` hides all of the blocks around it, so those are repeated. */
 export function responseHeaders(location: SiteLocation, scope: SiteScope): Statements {
-  const names = new Set(replacedNames(location).map(name => name.toLowerCase()))
+  const names = new Set(replacedNames(location, scope).map(name => name.toLowerCase()))
   const own = [
-    ...ownHeaders(location).map(([name, value]) =>
+    ...ownHeaders(location, scope).map(([name, value]) =>
       directive('add_header', verbatim(name), value, 'always'),
     ),
     ...corsHeaders(scope),
@@ -42,18 +42,18 @@ export function responseHeaders(location: SiteLocation, scope: SiteScope): State
   return own.length === 0 ? [] : [...own, ...hidden]
 }
 
-function replacedNames(location: SiteLocation): string[] {
-  return [...ownHeaders(location).map(([name]) => name), ...corsNames(location)]
+function replacedNames(location: SiteLocation, scope: SiteScope): string[] {
+  return [...ownHeaders(location, scope).map(([name]) => name), ...corsNames(location)]
 }
 
 function corsNames(location: SiteLocation): readonly string[] {
   return when(corsOf(location), ...CORS_HEADERS.keys())
 }
 
-function ownHeaders(location: SiteLocation): Header[] {
+function ownHeaders(location: SiteLocation, { site }: SiteScope): Header[] {
   const { headers = {}, headersFrom, cacheControl } = location
   const texts = Object.entries(headers).map(([name, value]): Header => [name, text(value)])
-  const all = byName([...sourcedHeaders(headersFrom), ...texts])
+  const all = byName([...sourcedHeaders(site, headersFrom), ...texts])
   for (const name of corsNames(location)) all.delete(name.toLowerCase())
   if (cacheControl !== undefined) {
     const [, ofErrors = variable('upstream_http_cache_control')] = all.get('cache-control') ?? []

@@ -67,6 +67,8 @@ export const LISTENERS = {
           type: CERTIFICATES,
           flag: '--client-ca <file>',
           help: 'visitors need a certificate from one of these roots, as PEM',
+          // nginx does not always keep the TLS sessions of its servers apart.
+          admin: (roots, digest) => `the roots ${digest(roots)} for client certificates`,
           form: { label: 'Visitors need a certificate from these roots', hint: 'PEM.' },
           example: EXAMPLE_CERTIFICATE,
         }),

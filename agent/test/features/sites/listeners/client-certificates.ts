@@ -21,6 +21,7 @@ export async function testClientCertificates(t: Test, gateway: Served): Promise<
     'proxy/trusted': { from: [PROXY] },
     'site/required.example': { pool, clientCertificates: { ca: own.ca } },
     'site/others.example': { pool, catchAll: true, clientCertificates: { ca: foreign.ca } },
+    'site/open.example': { pool, requestHeadersFrom: { 'X-Client': 'client-certificate-subject' } },
     'site/optional.example': {
       pool,
       cache: '10m',
@@ -52,6 +53,11 @@ export async function testClientCertificates(t: Test, gateway: Served): Promise<
   )
   t.equal(await told(`${OPTIONAL}a`, {}), 'x-client-verify,NONE')
   t.equal(await told('http://optional.example/b', {}), '')
+  const viaOther = await seen('https://open.example/', {
+    pair: foreign,
+    serverName: 'others.example',
+  })
+  t.equal(viaOther.headers['x-client'], undefined, "another site's verdict is not passed on")
 
   const countOf = async (given?: Request) => (await seen(`${OPTIONAL}page`, given)).count
   const personal = await countOf({ pair: own })
