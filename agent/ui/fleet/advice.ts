@@ -98,7 +98,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'Rules cannot be compiled on …',
     tone: 'warn',
     remedy:
-      'nginx does not get or does not load the newest files, so sites and certificates may be out of date. Correct what the message names on that host, then run `raft-nginx rules compile`.',
+      'The files of nginx do not follow changes, so it would start with older rules while its agent is down. Or nginx does not load them, so sites and certificates may be out of date. Correct what the message names on that host, then run `raft-nginx rules compile`.',
     manual: ['Troubleshooting', 'Rules are not in force or not compiled'],
   },
   RaftNginxOpening: {
@@ -186,7 +186,7 @@ export const ADVICE: Readonly<Record<AlertName, Advice>> = {
     title: 'A site is not served on …',
     tone: 'bad',
     remedy:
-      '`raft-nginx site show SITE` says what keeps this gateway from serving the site. Correct that on its host, or change the site. The gateway then tries again by itself.',
+      "`raft-nginx site show SITE` says why. Correct that on the gateway's host, or change the site. The gateway then tries again by itself.",
     manual: ['Monitoring', 'Alerts'],
   },
 }
