@@ -13,7 +13,7 @@ import {
   type GuardRequest,
   messagesOf,
 } from '../model/rules/guards.ts'
-import { hasLevelSoon } from '../platform/feature-level.ts'
+import { hasLevelSoon, withOlderEdges } from '../platform/feature-level.ts'
 import { ROUTE_OVERRIDE, strictRefusal } from '../platform/strict.ts'
 import { Forbidden, RuleRights } from './plan/rights.ts'
 import type { RuleBook } from './rule-book.ts'
@@ -78,8 +78,10 @@ export function failureOf(
       return refuse(409, 'ROLLOUT_RUNNING', written.why)
     case 'forbidden':
       return refuse(403, 'FORBIDDEN', written.why)
-    case 'refused':
-      return refuse(400, 'BAD_RULE', written.why)
+    case 'refused': {
+      const edges = written.needsLevel === undefined ? [] : api.edgesBelow(written.needsLevel)
+      return refuse(400, 'BAD_RULE', withOlderEdges(written.why, edges))
+    }
     case 'conflict':
       return refuse(
         409,

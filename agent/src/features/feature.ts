@@ -13,7 +13,7 @@ import type { Binding, Request, RouteOf } from '../http/route.ts'
 import type { Logger } from '../lib/logger.ts'
 import type { LogStore } from '../log/log-store.ts'
 import type { ConfiguredMachine } from '../machine/registry.ts'
-import type { LogReader } from '../node/node-options.ts'
+import type { EdgeLevel, LogReader } from '../node/node-options.ts'
 import type { Takeover } from '../node/takeover.ts'
 import type { Clock } from '../os/clock.ts'
 import type { TcpTransport } from '../peers/tcp-transport.ts'
@@ -43,6 +43,8 @@ export interface Agent {
   readonly log: LogStore
   /** Delays the compaction of `log`. For one feature only. */
   readonly logReader: LogReader
+  /** Holds the cluster's feature level back. For one feature only. Missing on an edge. */
+  readonly edgeLevel?: EdgeLevel
   readonly machine: ConfiguredMachine
   readonly peers: Pick<TcpTransport, 'notify' | 'onNotice'> & {
     /** On the encrypted port. Null if agents do not authenticate each other. */

@@ -96,6 +96,8 @@ export interface HttpOptions extends Pick<Api, 'node' | 'features' | 'acl'> {
   readonly allowedPages?: Api['allowedPages']
   /** Default true. False: Node's HTTP server reads all connections. For tests and measurements. */
   readonly fast?: boolean
+  /** Default: there are no edges. */
+  readonly edgesBelow?: Api['edgesBelow']
 }
 
 export interface HttpServer {
@@ -201,6 +203,7 @@ function apiOf(options: HttpOptions, signals: Pick<Api, 'closing' | 'closed'>): 
   return {
     node,
     ledger: new Ledger(node, undefined, options.startsSecure),
+    edgesBelow: options.edgesBelow ?? (() => []),
     plugin: options.plugin ?? null,
     features,
     routes: routeTable(features.flatMap(({ routes }) => routes)),

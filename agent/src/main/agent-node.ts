@@ -6,7 +6,7 @@ import { joinSetting } from '../features/enrolment/feature.ts'
 import { withoutKeyQueries } from '../http/exchange.ts'
 import type { HttpOptions } from '../http/server.ts'
 import { RaftNode } from '../node/node.ts'
-import type { LogReader, NodeOptions } from '../node/node-options.ts'
+import type { EdgeLevel, LogReader, NodeOptions } from '../node/node-options.ts'
 import { TcpTransport } from '../peers/tcp-transport.ts'
 import type { NodeAddresses } from '../peers/transport.ts'
 import { sendToOperatorPort } from '../platform/agent-client.ts'
@@ -24,6 +24,7 @@ export interface AgentContext extends Process {
   /** Aborted when this node is quarantined, because its data differs from that of the majority. */
   readonly quarantine: AbortController
   readonly peers: PeerConnections
+  readonly edgeLevel: EdgeLevel
 }
 
 export interface AgentNode {
@@ -115,6 +116,7 @@ function nodeOptions(
     leaderWaitMs: config.leaderWaitMs,
     checkIntervalMs: config.checkIntervalMs,
     skippedEntries: config.skippedEntries,
+    edgeLevel: context.edgeLevel,
     onQuarantine: () => quarantine.abort(),
     ...(config.inMemory ? {} : { quarantineStore: new QuarantineFile(config.raftDir) }),
     onFatal: fatalExit(config, { logger, version }),

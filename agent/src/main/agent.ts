@@ -65,6 +65,7 @@ export async function runAgent(config: Config, { clock, logger, reach }: Process
     ...mounted,
     node: core.clientNode,
     edge: core.edge && config.tree,
+    edgesBelow: level => core.roster.namesBelow(level),
     startsSecure: config.secure,
     reservedPrefix: reservedPrefixOf(config),
     gatewayAccess: config.structure.gatewayAccess,

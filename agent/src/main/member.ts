@@ -2,6 +2,7 @@
 
 import type { Config } from '../config/config.ts'
 import { Roster } from '../edges/roster/roster.ts'
+import type { EdgeLevel } from '../node/node-options.ts'
 import type { NodeAddresses } from '../peers/transport.ts'
 import { sendToOperatorPort, startJoining } from '../platform/agent-client.ts'
 import { Ledger } from '../platform/ledger.ts'
@@ -17,7 +18,8 @@ const RESIGN_TIMEOUT_MS = 700
 export async function startMember(config: Config, process: Process): Promise<RunningNode> {
   const quarantine = new AbortController()
   const peers = createPeerConnections(config, process)
-  const context = { ...process, addresses: ownAddresses(config), quarantine, peers }
+  const edgeLevel: EdgeLevel = { read: null }
+  const context = { ...process, addresses: ownAddresses(config), quarantine, peers, edgeLevel }
   const agent = await startNode(config, context)
   const { node: raftNode, http: ofMachine, storage, transport, logReader } = agent
   const { node, ...http } = ofMachine
@@ -33,6 +35,7 @@ export async function startMember(config: Config, process: Process): Promise<Run
       node,
       log,
       logReader,
+      edgeLevel,
       machine,
       ledger,
       roster,

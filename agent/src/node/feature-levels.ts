@@ -24,6 +24,7 @@ interface Announcement {
  * it when all members, learners and read replicas too, have announced a higher one in the last seconds. A
  * member that is down holds it back. What must never happen: n1 and n2 run a new release, n3 still the
  * old one. The leader n1 writes an entry that n3 cannot read, and n3 stops, or differs from then on.
+ * Edges hold the level back likewise: see `NodeOptions.edgeLevel`.
  */
 export class FeatureLevels {
   readonly #options: NodeOptions<never, unknown>
@@ -74,19 +75,43 @@ export class FeatureLevels {
 
   #raise(change: (change: MembershipChange) => Promise<unknown>): void {
     const { configuration } = this.#core.state()
-    const now = this.#options.clock.now()
-    const members = configuration.members.map(({ id }) => id)
-    const level = Math.min(...members.map(id => this.#levelOf(id, now)))
-    if (this.#isRaising || level <= configuration.featureLevel) return
+    if (this.#isRaising || this.#levelOfMembers() <= configuration.featureLevel) return
+    const { edgeLevel, logger } = this.#options
+    // A cluster without a ledger has no edges.
+    const raising =
+      edgeLevel === undefined || configuration.featureLevel < LEDGER_LEVEL
+        ? this.#propose(change, this.#level)
+        : edgeLevel.read?.().then(
+            limit => this.#propose(change, limit),
+            err => logger.warn({ err }, 'the feature level of the edges is not known'),
+          )
+    if (raising === undefined) return
     this.#isRaising = true
+    void raising.then(() => {
+      this.#isRaising = false
+    })
+  }
+
+  #propose(
+    change: (change: MembershipChange) => Promise<unknown>,
+    limit: number,
+  ): Promise<unknown> {
+    const { configuration } = this.#core.state()
+    const members = configuration.members.map(({ id }) => id)
+    const level = Math.min(limit, this.#levelOfMembers())
+    if (level <= configuration.featureLevel) return Promise.resolve()
     // A new or a restored cluster skips the level of release 1.1.0.
     const isUpgrade = configuration.featureLevel === LEDGER_LEVEL - 1
     const ledger = isUpgrade
       ? [{ name: UPGRADED_AT, value: String(this.#options.clock.wallMs()) }]
       : []
-    void change({ kind: 'raise-features', level, members, ledger }).then(() => {
-      this.#isRaising = false
-    })
+    return change({ kind: 'raise-features', level, members, ledger })
+  }
+
+  #levelOfMembers(): number {
+    const now = this.#options.clock.now()
+    const { members } = this.#core.state().configuration
+    return Math.min(...members.map(({ id }) => this.#levelOf(id, now)))
   }
 
   #levelOf(id: NodeId, now: number): number {

@@ -88,10 +88,18 @@ export interface NodeOptions<Query, Answer> {
   readonly skippedEntries?: readonly number[]
   /** Highest feature level that this node can read. Default: that of this release. */
   readonly featureLevel?: number
+  /** Default: the cluster cannot have edges. */
+  readonly edgeLevel?: EdgeLevel
   /** Keeps a quarantine over a restart. Default: it is forgotten. */
   readonly quarantineStore?: QuarantineStore
   /** Called when this node is quarantined. Stop serving data that were read from its state machine. */
   readonly onQuarantine?: () => void
   /** Called at each fault point, where tests end the process. Default: nothing. */
   readonly reach?: FaultPointHook
+}
+
+/** Edges read the log too, but the node does not know them. */
+export interface EdgeLevel {
+  /** Finds the highest feature level that all edges can read. Null while the agent starts. The level stays if it rejects. */
+  read: (() => Promise<number>) | null
 }

@@ -1,4 +1,5 @@
 import { setTimeout as pause } from 'node:timers/promises'
+import { namesText } from '../model/gateways/progress-text.ts'
 
 const WAIT_MS = 2_500
 const POLL_MS = 50
@@ -6,6 +7,12 @@ const POLL_MS = 50
 const UPGRADE = 'upgrade or remove the older ones, and try again some seconds after all are up'
 export const NEEDS_UPGRADE = `needs version 1.2 on all members: ${UPGRADE}`
 export const NEEDS_UPGRADE_13 = `needs version 1.3 on all members: ${UPGRADE}`
+
+/** Adds the edges that hold the level back to the refusal of a change that needs it. */
+export function withOlderEdges(refusal: string, edges: readonly string[]): string {
+  if (edges.length === 0) return refusal
+  return `${refusal}. Edges need that version too, and these are older or unreachable: ${namesText(edges)}. Upgrade and start each, or remove it: raft-nginx remove NAME`
+}
 
 /** A cluster that has just started needs a moment to raise its feature level. */
 export async function hasLevelSoon(

@@ -41,8 +41,8 @@ export interface Configuration {
 /**
  * Highest feature level of this release. Level 0 is what release 1.0.0 reads. An entry in a new format
  * may only be written when the configuration in force has its level: an older member would stop, or
- * compute another state. The leader raises the level by itself when all members can read it; older
- * releases then cannot join any more.
+ * compute another state. The leader raises the level by itself when all members and edges can read it;
+ * older releases then cannot join any more.
  *
  * | level | entries that members can read |
  * |---|---|

@@ -34,10 +34,10 @@ import { VERSION } from '../../src/os/package-files.ts'
 import { run } from '../cli/harness.ts'
 import { CALM, startCluster, type TestCluster } from '../cluster/harness.ts'
 import { type Load, statusesText } from '../cluster/load.ts'
-import { succeed } from '../features/certificates/sites.ts'
+import { cli, succeed } from '../features/certificates/sites.ts'
 import { Served, startServers } from '../features/sites/served.ts'
 import { withoutMemory } from '../nginx-program.ts'
-import { IS_SHORT_RUN, sized } from '../tier.ts'
+import { IS_SHORT_RUN, longTest, sized } from '../tier.ts'
 import { compareFacts, type Facts, metricsIn } from './facts.ts'
 import { checkPastedSites, pasteSiteFiles } from './pasted-sites.ts'
 import { PRINTED_SITES } from './site-files.ts'
@@ -263,3 +263,56 @@ t.test(`a rolling upgrade from ${LAST_RELEASE} under traffic`, options, async t 
     )
   }
 })
+
+longTest(
+  `an edge of ${LAST_RELEASE} gets changes after the last member is upgraded`,
+  async t => {
+    const released = buildOfCommit(RELEASES[LAST_RELEASE])
+    const cluster = await startCluster(t, { peers: 'tls' }, node => {
+      useBuild(node, released)
+      return { ...CALM, tree: { address: feedAddress(node) } }
+    })
+    const addOldEdge = (at: number): Promise<NodePlace> => {
+      useBuild(nodePlace(cluster.place.directory, cluster.place.shape, at), released)
+      return cluster.addEdge(`node${at}`)
+    }
+    const old = await addOldEdge(3)
+    const other = await addOldEdge(4)
+    const restart = async (node: NodePlace, build: string): Promise<void> => {
+      useBuild(node, build)
+      await stop(node)
+      await start(seenBy(cluster.place, node), node)
+    }
+    const [member] = cluster.nodes as [NodePlace]
+    const setStrict = () => cli([member], 'strict', 'set', 'on')
+    const heldBackBy = (names: string) => {
+      const isNamed = async () => (await setStrict()).stderr.includes(`unreachable: ${names}. `)
+      return until(`the refusal names ${names}`, isNamed, 60_000)
+    }
+    const reachesOldEdge = async (value: string): Promise<void> => {
+      await succeed([member], 'kv', 'set', 'release', value)
+      const read = async () => (await fetch(`${agentUrl(old)}/v1/kv/release?raw&stale`)).text()
+      await until(`the old edge has ${value}`, async () => (await read()) === value)
+      t.equal(await versionOf(old), LAST_RELEASE, value)
+    }
+
+    for (const node of cluster.nodes) await restart(node, ROOT)
+    await heldBackBy('node3, node4')
+    await reachesOldEdge('members-upgraded')
+    await restart(other, ROOT)
+    await heldBackBy('node3')
+    await restart(other, released)
+    await heldBackBy('node3, node4')
+    await restart(other, ROOT)
+    await heldBackBy('node3')
+    await reachesOldEdge('other-edge-upgraded')
+
+    await stop(other)
+    await restart(await cluster.leader(), ROOT)
+    await restart(old, ROOT)
+    await until('the level rises', async () => (await setStrict()).code === 0, 60_000)
+    await start(seenBy(cluster.place, other), other)
+    await cluster.settled()
+  },
+  options,
+)

@@ -16,7 +16,7 @@ import type { Clock } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { hasLevelSoon } from '../../platform/feature-level.ts'
 import { type Ledger, LedgerRefused } from '../../platform/ledger.ts'
-import { catchUp, type RecordNode, WriteFailed } from '../../platform/records.ts'
+import { catchUp, commit, type RecordNode, WriteFailed } from '../../platform/records.ts'
 import { LEDGER_LEVEL } from '../../raft/ledger.ts'
 import { type KnownVoters, NEEDS_UPGRADE } from './api-types.ts'
 import { EdgesRefused, RosterDraft } from './draft.ts'
@@ -48,6 +48,9 @@ export interface LabelStore {
     readonly recordedAs: readonly ChangedObject[]
   }): Promise<boolean>
 }
+
+/** The key tells an edge from a later holder of its name. */
+type LevelReport = Required<Pick<Edge, 'name' | 'key' | 'level'>>
 
 interface Options {
   readonly node: RecordNode & Pick<NodeApi<never, unknown>, 'status'>
@@ -98,6 +101,15 @@ export class EdgeRegistry {
     })
   }
 
+  /**
+   * Stores the feature levels that edges have reported, without an entry in the history. Works on the leader only.
+   * @throws WriteFailed
+   */
+  async recordLevels(reports: readonly LevelReport[]): Promise<void> {
+    for (let at = 0; at < reports.length; at += EDGES_PER_ENTRY_MAX)
+      await this.#inTurn(() => this.#writeLevels(reports.slice(at, at + EDGES_PER_ENTRY_MAX)))
+  }
+
   /** From what this node has applied. Only a draft of `change` is written. */
   draft(): RosterDraft {
     const { node, labels } = this.#options
@@ -141,6 +153,21 @@ export class EdgeRegistry {
       // As changes of rules, a rollback would take the labels from every edge that has joined since.
       recordedAs: names.map(name => this.#objectOf(draft, name)),
     })
+  }
+
+  async #writeLevels(reports: readonly LevelReport[]): Promise<void> {
+    const { node, ledger, labels } = this.#options
+    await catchUp(node)
+    const changes = new Map<string, Edge>()
+    for (const { name, key, level } of reports) {
+      const edge = this.roster.get(name)
+      if (edge?.key === key) changes.set(name, { ...edge, level })
+    }
+    if (changes.size === 0) return
+    const isWritten = await (labels === null
+      ? ledger.change(this.roster.editsFor(changes))
+      : commit(node, this.roster.operationsFor(changes)))
+    if (!isWritten) throw new WriteFailed({ kind: 'overloaded' })
   }
 
   #objectOf(draft: RosterDraft, name: string): ChangedObject {

@@ -1,7 +1,7 @@
 /**
  * The roster: who is an edge. It has the name and the public key of each edge, and the address of each that may feed others.
- * It changes when an edge joins or is removed (`registry.ts`), and never when one connects. Every member and every edge
- * reads it from its own state machine.
+ * It changes when an edge joins or is removed (`registry.ts`), once for each edge during an upgrade, and never when one
+ * connects. Every member and every edge reads it from its own state machine.
  *
  *     const roster = new Roster({ machine, ledger })
  *     roster.get('shop-17')?.key === keyInHandshake             // reads one record
@@ -31,6 +31,8 @@ import { type VoterFeed, voterFeedsIn } from './voter-feeds.ts'
 export const EDGES_MAX = 10_000
 /** With a state machine without hidden keys. Each change of the ledger writes all of it. */
 export const EDGES_IN_LEDGER_MAX = 250
+/** The feature level of release 1.2.0, the first with edges. */
+export const FIRST_EDGE_LEVEL = 4
 
 export interface Edge {
   readonly name: string
@@ -42,6 +44,13 @@ export interface Edge {
   readonly token: string
   /** Unix ms */
   readonly joinedAt: number
+  /** the feature level that it has reported while the cluster had a lower one; see `levelOf` */
+  readonly level?: number
+}
+
+/** The highest feature level that the edge is known to read. */
+export function levelOf(edge: Edge): number {
+  return edge.level ?? FIRST_EDGE_LEVEL
 }
 
 /** By name; null removes the edge. */
@@ -143,6 +152,12 @@ export class Roster {
     }
     this.#all = { edges, version: head.version }
     return edges
+  }
+
+  /** The edges that are not known to read this feature level, in order. */
+  namesBelow(level: number): string[] {
+    const below = [...this.all().values()].filter(edge => levelOf(edge) < level)
+    return below.map(({ name }) => name).sort()
   }
 
   /** The voters that edges believe, and where they feed. It decodes the configuration: keep the result until `onChange`. */

@@ -8,6 +8,7 @@ import { EdgeRegistry } from '../../edges/roster/registry.ts'
 import { refuse } from '../../http/reply.ts'
 import { type Feature, untilStopping } from '../feature.ts'
 import { labelStoreOf } from './labels.ts'
+import { EdgeLevels } from './levels.ts'
 import { EDGE_ROUTES, type Edges } from './routes.ts'
 
 export const EDGES = {
@@ -18,6 +19,11 @@ export const EDGES = {
       labels: rules && labelStoreOf(rules, agent.node),
     })
     untilStopping(agent, recordFeedKeys(agent))
+    const levels = new EdgeLevels({ ...agent, registry })
+    if (agent.edgeLevel !== undefined) {
+      agent.edgeLevel.read = () => levels.readable()
+      untilStopping(agent, levels.startSurveys())
+    }
     return { registry, tree: agent.tree, node: agent.node }
   },
   // An edge without a parent serves what it has, so this line never fails.

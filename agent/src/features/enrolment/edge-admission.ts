@@ -6,6 +6,7 @@
  */
 
 import { EdgesRefused, type RosterDraft } from '../../edges/roster/draft.ts'
+import { FIRST_EDGE_LEVEL } from '../../edges/roster/roster.ts'
 import type { JoinRecord } from '../../platform/join-records.ts'
 import { type RecordReader, Records } from '../../platform/records.ts'
 import { type ClusterState, recordEdit, tokenRefusal, validRecord } from './admission.ts'
@@ -24,7 +25,7 @@ export function usesCounted(keys: RecordReader | null, hash: string): number {
 
 /** Puts the changes into the draft. One applicant's refusal does not stop the others. @throws EnrolmentRefused about the token */
 export function planEdges(
-  state: ClusterState & { readonly keys: RecordReader | null },
+  state: ClusterState & { readonly keys: RecordReader | null; readonly featureLevel: number },
   draft: RosterDraft,
   { token, applicants }: EdgeAdmissions,
 ): Verdict[] {
@@ -34,7 +35,7 @@ export function planEdges(
   const ticket = { id: token.hash.slice(0, ID_CHARS), record, usesLeft: before, nowMs: state.nowMs }
   const verdicts = applicants.map((applicant): Verdict => {
     try {
-      return admit(draft, ticket, applicant)
+      return admit(draft, ticket, applicant, state.featureLevel)
     } catch (error) {
       if (error instanceof EdgesRefused) return { code: 'BAD_CHANGE', why: error.message }
       if (error instanceof EnrolmentRefused) return { code: 'BAD_JOIN_TOKEN', why: error.message }
@@ -57,8 +58,13 @@ interface Ticket {
   usesLeft: number
 }
 
-function admit(draft: RosterDraft, ticket: Ticket, applicant: Applicant): Admitted {
-  const { step, names, key, address } = applicant
+function admit(
+  draft: RosterDraft,
+  ticket: Ticket,
+  applicant: Applicant,
+  featureLevel: number,
+): Admitted {
+  const { step, names, key, address, level = FIRST_EDGE_LEVEL } = applicant
   const { labels } = ticket.record
   const [first = ''] = names
   const answer = (node: string, wasEdge: boolean) => ({ node, wasEdge, labels: { ...labels } })
@@ -74,6 +80,11 @@ function admit(draft: RosterDraft, ticket: Ticket, applicant: Applicant): Admitt
       draft.add({ ...own, address }, labels)
     }
     return answer(own.name, true)
+  }
+  if (level < featureLevel) {
+    throw new EdgesRefused(
+      'the cluster uses features of a newer release than this host has: install the release of its members here, and join again',
+    )
   }
   if (ticket.usesLeft <= 0) throw tokenRefusal('is used up', 'edge')
   // With the name and the address of an edge, it is that host, rebuilt. It should not come back under another name.

@@ -80,8 +80,8 @@ export class EdgeReception {
     const isListed = () => ledger.get(JOIN_TOKEN_PREFIX + token.hash) !== null
     if (!isListed()) await this.#registrar.requireCurrentMembers()
     if (!isListed()) throw tokenRefusal(NOT_LISTED, 'edge')
-    const { step, names, key, address, probe } = applied
-    const admitted = await this.#admit(token, { step, names, key, address })
+    const { step, names, key, address, level, probe } = applied
+    const admitted = await this.#admit(token, { step, names, key, address, level })
     const voters = await this.#edges.knownVoters()
     if (voters.length === 0) {
       const problem = 'no voter has recorded its feed key yet; their logs say why. Try again'

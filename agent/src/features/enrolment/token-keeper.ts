@@ -58,7 +58,10 @@ export class TokenKeeper {
   }
 
   admitEdges(request: EdgeAdmissions): Promise<Verdict[]> {
-    const plan = (draft: RosterDraft) => planEdges(this.#state(), draft, request)
+    const plan = (draft: RosterDraft) => {
+      const { featureLevel } = this.#options.node.status()
+      return planEdges({ ...this.#state(), featureLevel }, draft, request)
+    }
     return this.#options.edges.change(originOf(request.token), plan).catch(error => {
       throw error instanceof EdgesRefused
         ? new EnrolmentRefused('BAD_CHANGE', error.message)

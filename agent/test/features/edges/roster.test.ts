@@ -24,6 +24,7 @@ class Cluster {
   readonly node = new SimulatedNode()
   readonly roster: Roster
   lines = NO_LINES
+  featureLevel = 4
   readonly #ledger = new Ledger({
     status: () => ({ ...this.node.status(), ledger: this.lines }),
     changeMembership: async () => ({ kind: 'unchanged' }),
@@ -47,10 +48,10 @@ class Cluster {
 
   /** In one log entry. @returns the name of each, or the refusal */
   async admit(...some: readonly Partial<Applicant>[]): Promise<string[]> {
-    const { roster } = this
+    const { roster, featureLevel } = this
     const isMember = (name: string) => name === GW1.id
     const draft = new RosterDraft({ roster, isMember, edgesMax: 100, takesLabels: true })
-    const state = { members: [GW1], ledger: this.#ledger, nowMs: 0, keys: this.#keys }
+    const state = { members: [GW1], ledger: this.#ledger, nowMs: 0, keys: this.#keys, featureLevel }
     const applicants = some.map(({ key = '', ...rest }) => {
       return { step: 'join' as const, names: [key], address: null, key, ...rest }
     })
@@ -90,6 +91,15 @@ for (const kind of ['keys', 'plug-in'] as const) {
     t.match((await cluster.admit(...many(98, 'n'))).slice(-2), ['n96', /has 100 edges/])
   })
 }
+
+t.test('an edge that cannot read the feature level is refused, and uses up nothing', async t => {
+  const cluster = new Cluster('keys', 2)
+  t.strictSame(await cluster.admit({ key: 'early' }), ['early'])
+  cluster.featureLevel = 5
+  const verdicts = await cluster.admit({ key: 'old' }, { key: 'new', level: 5 })
+  t.match(verdicts, [/newer release .* install the release of its members/, /^new$/])
+  t.strictSame([...cluster.roster.all().keys()], ['early', 'new'])
+})
 
 t.test('with hidden keys, joins leave the ledger alone, and readers get the names', async t => {
   const cluster = new Cluster('keys', 1_000)

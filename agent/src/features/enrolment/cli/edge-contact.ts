@@ -10,6 +10,7 @@ import { parsedOrNull } from '../../../lib/parsed-or-null.ts'
 import type { HostPort } from '../../../os/sockets.ts'
 import { problemDetail, sendToOperatorPort } from '../../../platform/agent-client.ts'
 import { JOIN_PROTOCOL } from '../../../platform/gather/tree.ts'
+import { FEATURE_LEVEL } from '../../../raft/configuration.ts'
 import { type ApplicantReply, applicantReply, readLine } from '../applicant-port.ts'
 import {
   type EdgeApplication,
@@ -32,7 +33,7 @@ const REPLY_BYTES_MAX = 256 * 1024
 export const FEED_PORT_ADVICE =
   'A voter listens there while the cluster has an edge or a valid token for edges. Check that its agent runs, and open that port in its firewall'
 
-export type Wish = Omit<EdgeApplication, 'token' | 'signature' | 'key'>
+export type Wish = Omit<EdgeApplication, 'token' | 'signature' | 'key' | 'level'>
 
 /** How long a request is repeated. */
 interface Patience {
@@ -90,7 +91,7 @@ export class EdgeContact {
   /** Every step can be repeated. @throws CommandError; with exit status 3 if it is unknown whether the cluster has acted */
   async apply(wish: Wish, key: KeyObject): Promise<EdgeWelcome> {
     const token = this.#token.id.toString('base64url')
-    const applied = { ...wish, key: publicKeyText(key) }
+    const applied = { ...wish, key: publicKeyText(key), level: FEATURE_LEVEL }
     const signature = edgeSignature(token, applied, key)
     const message = JSON.stringify({ ...applied, token, signature })
     const reply = await this.#ask({ message, proof: tokenProof(this.#token, message) })

@@ -1,0 +1,120 @@
+/**
+ * Which feature level the edges can read. The leader raises the cluster's level no further (`node/feature-levels.ts`).
+ *
+ * While the cluster is below this release's level, the leader asks the edges, and stores their levels in the roster. So an edge
+ * that is switched off after its upgrade holds nothing back, whoever leads then. Release 1.2.0 does not know the question.
+ *
+ * What must never happen: the level rises while an edge that was last seen with an older release is in the roster.
+ */
+import { z } from 'zod'
+import type { EdgeRegistry } from '../../edges/roster/registry.ts'
+import { type Edge, FIRST_EDGE_LEVEL, levelOf } from '../../edges/roster/roster.ts'
+import type { Cancel } from '../../os/clock.ts'
+import { oneAtATime } from '../../os/one-at-a-time.ts'
+import { byRole, type Query, silentNames } from '../../platform/gather/topic.ts'
+import { catchUp } from '../../platform/records.ts'
+import { FEATURE_LEVEL } from '../../raft/configuration.ts'
+import type { Agent } from '../feature.ts'
+
+const SURVEY_EVERY_MS = 5_000
+const TIMEOUT_MS = 3_000
+/** In one survey. */
+const STATUS_REQUESTS_MAX = 20
+const LEVEL = z.int().min(FIRST_EDGE_LEVEL).max(1_000)
+const STATUS = z.object({ version: z.string().max(100) })
+
+export interface EdgeLevelOptions extends Pick<Agent, 'clock' | 'logger'> {
+  readonly node: Pick<Agent['node'], 'status' | 'readBarrier'>
+  readonly gather: Pick<Agent['gather'], 'topic' | 'ask'>
+  readonly tree: Pick<Agent['tree'], 'positions'>
+  readonly registry: Pick<EdgeRegistry, 'roster' | 'recordLevels'>
+}
+
+export class EdgeLevels {
+  readonly #options: EdgeLevelOptions
+  readonly #askEdges: Query<null, number>
+  readonly #inTurn = oneAtATime()
+
+  /** On every host, since edges answer and feeders merge. */
+  constructor(options: EdgeLevelOptions) {
+    this.#options = options
+    this.#askEdges = options.gather.topic<null, number>({
+      own: () => FEATURE_LEVEL,
+      edges: {
+        name: 'feature-level',
+        timeoutMs: TIMEOUT_MS,
+        question: () => null,
+        value: json => LEVEL.parse(json),
+      },
+    })
+  }
+
+  /** On a member. Ends by itself when the cluster has this release's level. */
+  startSurveys(): Cancel {
+    const { node, clock, logger } = this.#options
+    let isRunning = false
+    const stop = clock.every(SURVEY_EVERY_MS, () => {
+      const { role, featureLevel } = node.status()
+      if (featureLevel >= FEATURE_LEVEL) return stop()
+      if (role !== 'leader' || isRunning) return
+      isRunning = true
+      void this.survey()
+        .catch(err => logger.warn({ err }, 'cannot record the feature levels of the edges'))
+        .finally(() => {
+          isRunning = false
+        })
+    })
+    return stop
+  }
+
+  /** The highest level that all edges can read. On the leader. @throws WriteFailed */
+  async readable(): Promise<number> {
+    await catchUp(this.#options.node)
+    // An edge may have gone back to the older release since the last survey.
+    if (this.#lowestRecorded() > this.#options.node.status().featureLevel) await this.survey()
+    return this.#lowestRecorded()
+  }
+
+  /** Asks the edges, and records what has changed. On the leader. @throws WriteFailed */
+  survey(): Promise<void> {
+    return this.#inTurn(async () => {
+      const { registry } = this.#options
+      if (registry.roster.size === 0) return
+      const asked = new Map(registry.roster.all())
+      const { edges: responses } = byRole(await this.#askEdges(null))
+      const levels = new Map<string, number>()
+      for (const { nodes, value } of responses) {
+        if (value !== null) for (const name of nodes) levels.set(name, value)
+      }
+      const silent = silentNames(responses).flatMap(name => asked.get(name) ?? [])
+      for (const name of await this.#goneBack(silent)) levels.set(name, FIRST_EDGE_LEVEL)
+      const changed = [...asked.values()].flatMap(edge => {
+        const level = levels.get(edge.name) ?? levelOf(edge)
+        return level === levelOf(edge) ? [] : [{ name: edge.name, key: edge.key, level }]
+      })
+      await registry.recordLevels(changed)
+    })
+  }
+
+  /** Silence alone proves nothing: an edge that has lost its power looks connected for a while. */
+  async #goneBack(silent: readonly Edge[]): Promise<string[]> {
+    const { tree, gather } = this.#options
+    const upgraded = silent.filter(edge => levelOf(edge) > FIRST_EDGE_LEVEL)
+    if (upgraded.length === 0) return []
+    const positions = await tree.positions(TIMEOUT_MS)
+    const connected = upgraded.filter(({ name }) => positions?.has(name))
+    const request = { path: '/status', timeoutMs: TIMEOUT_MS, token: null, parse: STATUS.parse }
+    const found = await Promise.all(
+      connected.slice(0, STATUS_REQUESTS_MAX).map(async ({ name }) => {
+        const status = await gather.ask(name, request)
+        return status?.value?.version.startsWith('1.2.') ? [name] : []
+      }),
+    )
+    return found.flat()
+  }
+
+  #lowestRecorded(): number {
+    const edges = [...this.#options.registry.roster.all().values()]
+    return edges.reduce((lowest, edge) => Math.min(lowest, levelOf(edge)), FEATURE_LEVEL)
+  }
+}
