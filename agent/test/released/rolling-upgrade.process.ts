@@ -314,5 +314,5 @@ longTest(
     await start(seenBy(cluster.place, other), other)
     await cluster.settled()
   },
-  options,
+  { timeout: TIMEOUT_MS },
 )
