@@ -5,6 +5,9 @@ pools:
 x-videos: &videos
   pool: peertube
   cors: {origins: "*", methods: [GET], headers: [Range, Cache-Control, Content-Type, If-Modified-Since, X-Requested-With], maxAge: 20d}
+x-private: &private
+  pool: peertube
+  cors: {origins: []}
 x-large: &large
   bodySize: 12g
   headers: {X-File-Maximum-Size: 8G}
@@ -23,9 +26,9 @@ sites:
         directory: /var/www/peertube/peertube-latest/client/dist
         cacheControl: "public, max-age=31536000, immutable"
       - {path: /static/web-videos, directory: /var/www/peertube/storage/web-videos, <<: *videos}
-      - {path: /static/web-videos/private, pool: peertube}
+      - {path: /static/web-videos/private, <<: *private}
       - {path: /static/webseed, directory: /var/www/peertube/storage/web-videos, <<: *videos}
-      - {path: /static/webseed/private, pool: peertube}
+      - {path: /static/webseed/private, <<: *private}
       - {path: /static/streaming-playlists, directory: /var/www/peertube/storage/streaming-playlists, <<: *videos}
-      - {path: /static/streaming-playlists/hls/private, pool: peertube}
+      - {path: /static/streaming-playlists/hls/private, <<: *private}
       - {path: /static/redundancy, directory: /var/www/peertube/storage/redundancy, <<: *videos}

@@ -94,6 +94,7 @@ export const ALSO_OLDEST_LONG: readonly string[] = [
   'gateway/gateway.process.ts',
   'install.process.ts',
   'proxies.process.ts',
+  'recipes/recipes.process.ts',
   'sites/served.process.ts',
   'sites/transparency.process.ts',
   'tls-and-tokens.process.ts',
