@@ -47,6 +47,7 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
   const denied = { deny: ['127.0.0.0/8'] }
   await gateway.write({
     'pool/php': { servers: [{ address: await freeAddress() }, { address: tcp }] },
+    'pool/down': { servers: [{ address: await freeAddress() }] },
     'site/more.example': {
       ...php,
       tls: 'off',
@@ -67,6 +68,7 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
         { path: '/uploads', errorPages: { 404: '/info.php' } },
         { path: '/stream', bufferRequests: false },
         { path: '/cached', cache: '10m' },
+        { path: '/down', pool: 'down', cache: '10m', errorPages: { 502: '/cached/down' } },
         { path: '/small', bodySize: '1k', timeout: '1s' },
       ],
     },
@@ -213,6 +215,8 @@ async function options(t: Test, gateway: Served): Promise<void> {
   t.equal(await timeOf('a'), first, 'cached, and not with the empty body of HEAD')
   for (const name of ['Cookie', 'Authorization', 'X-Api-Key'])
     t.not(await timeOf('a', { [name]: 'a=b' }), await timeOf('a', { [name]: 'a=b' }), name)
+  const down = await gateway.visit('http://more.example/down')
+  t.match(down, { status: 502, body: /SCRIPT_NAME/ }, 'from the cache of HTTP to that of FastCGI')
   t.not(await timeOf('control=private'), await timeOf('control=private'))
   t.equal((await timeOf('a', { Accept: 'text/event-stream' })) === first, false, 'a stream')
 }

@@ -38,11 +38,15 @@ import type { SiteContext, SiteScope } from './context.ts'
 import { type Module, moduleOf } from './protocols.ts'
 import { hindersStreams } from './proxy.ts'
 import { identityVariable } from './request-headers.ts'
+import { settable } from './variables.ts'
 
 /** The values of all credential headers. */
 const CREDENTIALS = 'rn_cw'
 /** 1 or empty. */
 const HAS_CREDENTIALS = variable('rn_cp')
+
+/** Not empty after a backend's X-Accel-Redirect. It adds up, because a retry no longer sees that response. */
+const REDIRECTED = settable('rn_ca')
 
 const RESPONSE = template`$upstream_http_cache_control|$upstream_http_expires|$upstream_http_content_type`
 const NOT_PUBLIC = '~*^1[|](?!(?:[^|]*,)? *(?:public *[,|]|s-maxage=))'
@@ -67,6 +71,8 @@ const OWN_ZONE = 'rn_cq'
 const ZONE = variable('rn_cz', [
   map('', OWN_ZONE, []),
   map(verbatim(variablesOf(UNCACHED_HEADERS)), 'rn_cz', [
+    // An error page or X-Accel-Redirect may lead to another protocol, which has another zone.
+    VOLATILE,
     entry('', variable(OWN_ZONE)),
     entry('default', 'off'),
   ]),
@@ -129,21 +135,22 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   // The backends may build links from the port in `Host`, which `$host` does not have, or from the host that a trusted proxy has named.
   const told = hasSiteSnippets ? template` $rn_fa` : ''
   const url = template`$raft_scheme://$host$request_uri $http_host${told}`
-  // An error page must not be the cached response of the request that was refused, nor take its place.
-  const errorPage = errorPageFlags(scope)
+  // An error page, or what a backend has chosen for one visitor, must not be the cached response of the URL, nor take its place.
+  const detours = [...errorPageFlags(scope), REDIRECTED]
   // Only proxy_pass turns HEAD into GET. The others would store its empty body for both.
   const method = module === 'proxy' ? '' : template` $request_method`
-  const key = template`${concat(errorPage)}${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
+  const key = template`${concat(detours)}${policy}:${HAS_CREDENTIALS}:$raft_cache_generation:$raft_pool_name:${url}${identity}${method}`
   const never = when(!cacheShared, variable('http_authorization'))
   return [
     set(CREDENTIALS, verbatim(credentials)),
+    directive('set', REDIRECTED, template`${REDIRECTED}$upstream_http_x_accel_redirect`),
     directive(`${module}_buffering`, 'on'),
     ...(cacheShared ? [directive(`${module}_cache`, verbatim(zone))] : zoneByRequest(module, zone)),
     directive(`${module}_cache_key`, key),
     ...(time === null ? [] : [directive(`${module}_cache_valid`, verbatim(time))]),
     ...overrides(module, inherited, time !== null),
     ...ageDirectives(module, inherited),
-    directive(`${module}_no_cache`, ...never, ...errorPage, NOT_STORED, '$raft_cache_tags'),
+    directive(`${module}_no_cache`, ...never, ...detours, NOT_STORED, '$raft_cache_tags'),
   ]
 }
 
