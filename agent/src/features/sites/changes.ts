@@ -19,6 +19,7 @@ import { hashPassword } from '../../model/sites/passwords.ts'
 import { poolNameOf } from '../../model/sites/pool-names.ts'
 import { type Site, type SiteSpec, siteSchema, siteSpec } from '../../model/sites/site.ts'
 import type { Pool } from '../pools/feature.ts'
+import { limitWarnings } from './limit-warnings.ts'
 import { poolFor, serverFieldsOf } from './own-pools.ts'
 import { renderingFault } from './render/take-over.ts'
 import { protocolWarnings, scriptWarnings } from './script-warnings.ts'
@@ -148,6 +149,7 @@ export function planSite(
       ...scriptWarnings(site),
       ...protocolWarnings(spec),
       ...variableWarnings(site),
+      ...limitWarnings(site),
     ],
   }
 }

@@ -21,6 +21,7 @@ import { awaitGateways, awaitRemoval } from './cli/wait.ts'
 export { BadSite, planSite } from './changes.ts'
 export { deadPoolWarnings, partLines } from './cli/report.ts'
 export { awaitRemoval, awaitSites, requireActive } from './cli/wait.ts'
+export { limitWarnings } from './limit-warnings.ts'
 export { scriptWarnings } from './script-warnings.ts'
 export { variableWarnings } from './variable-warnings.ts'
 
