@@ -221,8 +221,10 @@ function beforeFiles(place: ResolvedLocation, visit: Visit): Outcome | null {
   if (place.pool !== undefined) return null
   if (!place.exact && path === place.base) return withSlash(visit)
   if (needsLookup(place)) return null
-  if (place.exact) return isHiddenScript(fileOf(place, path), place) ? SCRIPT_SOURCE : null
-  return isHiddenName(path) ? DOT_NAME : null
+  if (!place.exact) return isHiddenName(path) ? DOT_NAME : null
+  const file = fileOf(place, path)
+  if (isHiddenName(file)) return DOT_NAME
+  return isHiddenScript(file, place) ? SCRIPT_SOURCE : null
 }
 
 export function withSlash(visit: Visit): Outcome {

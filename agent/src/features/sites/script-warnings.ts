@@ -3,7 +3,7 @@ import { access } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type ResolvedLocation, resolveLocations } from '../../model/sites/locations.ts'
 import { locationsOf, pathKey, protocolOf } from '../../model/sites/parts.ts'
-import { isHiddenScript } from '../../model/sites/scripts.ts'
+import { isHiddenName, isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site, SiteSpec } from '../../model/sites/site.ts'
 
 const REMEDY =
@@ -17,6 +17,8 @@ export function scriptWarnings(site: Site | null): string[] {
   const warnings = directoriesOf(site).flatMap(place => {
     const { fallback, exact, path } = place
     if (exact && isHiddenScript(path, place)) return `${pathKey(place)} is a script. ${REMEDY}`
+    if (fallback !== undefined && isHiddenName(fallback))
+      return `the fallback ${fallback} is not used: names that begin with a dot are not served`
     if (fallback === undefined || !isHiddenScript(fallback, place)) return []
     return `the fallback ${fallback} is a script, so it is not used. ${REMEDY}`
   })

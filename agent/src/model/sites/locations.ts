@@ -62,9 +62,13 @@ export function resolveLocations(site: Site): [ResolvedLocation, ...ResolvedLoca
   }
   const paths = entries.filter(own => !hasMatcher(own)).map(resolvePath)
   const variantsOf = (entry: SitePath): ResolvedLocation[] =>
-    prefixesFor(entry, paths).map(path =>
-      resolve(entry, pathsAround(paths, { path }).at(-1) ?? inheritedTarget, path),
-    )
+    prefixesFor(entry, paths).map(path => {
+      const outer = pathsAround(paths, { path }).at(-1)
+      if (outer === undefined || !isClosedTo(entry, outer))
+        return resolve(entry, outer ?? inheritedTarget, path)
+      const { suffixes, pattern, ignoreCase } = entry
+      return { ...outer, suffixes, pattern, ignoreCase }
+    })
   return [whole, ...paths, ...entries.filter(hasMatcher).flatMap(variantsOf)]
 }
 
@@ -72,6 +76,11 @@ export function resolveLocations(site: Site): [ResolvedLocation, ...ResolvedLoca
 export function fileBaseOf({ exact, path, base }: ResolvedLocation): string {
   const isOwn = exact && base !== '' && base === path.replace(/\/$/, '')
   return isOwn ? path.slice(0, path.lastIndexOf('/')) : base
+}
+
+/** A path that responds with an error hides a part of the site. Only its own suffixes and patterns make exceptions. */
+function isClosedTo(entry: SitePath, { respond, owner }: ResolvedLocation): boolean {
+  return (respond?.status ?? 0) >= 400 && owner !== undefined && !covers(owner, barePath(entry))
 }
 
 /** The entry's own, and the paths below it. The longest first. */

@@ -38,8 +38,9 @@ export function isHiddenScript(path: string, { serveScripts }: Settings): boolea
   return !serveScripts && SCRIPT.test(path)
 }
 
-/** A fallback that is a script is not used: every unknown path would show its source. */
+/** A fallback that is a script or has a hidden name is not used: every unknown path would show it. */
 export function fallbackOf(location: Settings): string | undefined {
   const { fallback } = location
-  return fallback !== undefined && isHiddenScript(fallback, location) ? undefined : fallback
+  if (fallback === undefined || isHiddenName(fallback)) return undefined
+  return isHiddenScript(fallback, location) ? undefined : fallback
 }

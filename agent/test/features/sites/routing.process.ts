@@ -45,6 +45,9 @@ const SITES: Readonly<Record<string, Site>> = {
         precompressed: false,
       },
       { path: '/files/b.css', exact: true, headers: { 'X-Asset': 'own' } },
+      { path: '/pub/.env', exact: true, compress: false },
+      { path: '/own/.env', exact: true, directory: www },
+      { path: '/dot', directory: www, fallback: '/.env' },
       { path: '/spa/about', headers: { 'X-Team': 'yes' } },
       { path: '/spa', directory: www, fallback: '/index.html' },
       { path: '/', suffixes: ['.js', '.css'], headers: { 'X-Asset': 'yes' } },
@@ -63,6 +66,7 @@ const SITES: Readonly<Record<string, Site>> = {
   },
   routes: {
     pool: 'app',
+    headers: { 'X-Site': 'yes' },
     paths: [
       { path: '/admin', access: CLOSED },
       { path: '/admin/old', rewrite: '/new/$1' },
@@ -70,6 +74,7 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/app', pool: 'app', strip: true },
       { path: '/vault', internal: true, directory: www },
       { path: '/metrics', respond: { status: 404 } },
+      { path: '/metrics', suffixes: ['.txt'], respond: { status: 200, body: 'open' } },
       { path: '/text', exact: true, respond: { status: 200, body: TEXT, type: 'text/x-a' } },
       { path: '/empty', exact: true, respond: { status: 204 } },
       { path: '/a.map', headers: { 'X-Path': 'yes' } },
@@ -96,6 +101,7 @@ const SITES: Readonly<Record<string, Site>> = {
       { path: '/live', pool: 'app' },
       { path: '/check', pool: 'app', interceptErrors: true, errorPages: { 401: '/other.html' } },
       { path: '/member', pool: 'app', access: { service } },
+      { path: '/read', methods: ['GET'], errorPages: { 405: '/other.html' } },
       { path: '/gone', respond: { status: 404 } },
       { path: '/busy', respond: { status: 503 } },
     ],
@@ -104,7 +110,10 @@ const SITES: Readonly<Record<string, Site>> = {
     pool: 'app',
     cache: '10m',
     errorPages: { 403: '/refused' },
-    paths: [{ path: '/admin', access: { allow: ['127.0.0.2/32'] } }],
+    paths: [
+      { path: '/admin', access: { allow: ['127.0.0.2/32'] } },
+      { path: '/no-replies', internal: true },
+    ],
   },
   passing: { pool: 'app', errorPages: { 401: '/none' } },
   closed: {
@@ -185,6 +194,8 @@ t.test('extensions, listings and precompressed files', async t => {
     ['/spa/none', '200 index.html'],
     ['/spa/config.php', '200 index.html'],
     ['/spa/.env', '404 404.html'],
+    ['/own/.env', '404 404.html'],
+    ['/dot/none', '404 404.html'],
     ...['/config.php', '/config.php.gz', '/.env', '/.env.gz', '/pub/.env', '/lone.sql'].map(
       (path): Case => [path, '404 404.html', GZIP],
     ),
@@ -227,6 +238,15 @@ t.test('a file, or else the backend', async t => {
   t.equal((await gateway.seen('http://mixed.test/member/x', ann)).headers['remote-user'], 'ann')
 })
 
+t.test('what a backend has chosen for one visitor is not cached for the URL', async t => {
+  const accel = (path: string): Visit => ({ headers: { 'Reply-X-Accel-Redirect': path } })
+  await check(t, 'cached', [
+    ['/invoice', '200 app /no-replies/ann', accel('/no-replies/ann')],
+    ['/invoice', '200 app /no-replies/bob', accel('/no-replies/bob')],
+    ['/invoice', '200 app /invoice'],
+  ])
+})
+
 t.test('patterns, rewrites and fixed responses', async t => {
   await check(t, 'routes', [
     ['/app.js', '200 app.js'],
@@ -248,6 +268,8 @@ t.test('patterns, rewrites and fixed responses', async t => {
     ['/empty', '204'],
     ['/metrics', '404'],
     ['/Metrics', '400'],
+    ['/metrics/a.map', '404'],
+    ['/metrics/a.txt', '200 open'],
     ['/old/a%20b%3Fc?d=1', '200 app /new/a%20b%3Fc?d=1', POST],
     ['/old', '200 app /new/'],
     ['/admin/old/a', '403'],
@@ -266,7 +288,9 @@ t.test('patterns, rewrites and fixed responses', async t => {
   ])
   const { body, headers } = await gateway.visit('http://routes.test/text')
   t.strictSame([body, headers['content-type']], [TEXT, 'text/x-a'])
-  t.equal((await gateway.visit('http://routes.test/upload')).headers.allow, 'POST')
+  const refused = await gateway.visit('http://routes.test/upload')
+  t.hasStrict(refused.headers, { allow: 'POST', 'x-site': 'yes' })
+  t.equal((await gateway.visit('http://routes.test/page')).headers.allow, undefined)
 })
 
 t.test('error pages', async t => {
@@ -285,6 +309,8 @@ t.test('error pages', async t => {
     ['/member', '302 /in?rd=http%3A%2F%2Ferrors.test%2Fmember'],
     ['/member', '403 other.html', { headers: { Cookie: 'user=bob' } }],
   ])
+  const refused = await gateway.visit('http://errors.test/read', POST)
+  t.hasStrict(refused, { status: 405, body: 'other.html', headers: { allow: 'GET, HEAD' } })
   await check(t, 'cached', [
     ['/admin', '403 app /refused'],
     ['/admin', '200 app /admin', { from: '127.0.0.2' }],

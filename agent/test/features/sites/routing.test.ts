@@ -96,6 +96,23 @@ t.test('an entry has the target and the access of the path that covers the reque
   t.equal(pathKey(at('/a.js')), '=/a.js')
 })
 
+t.test('a rewrite around a limit, and a fallback with a dot, get a warning', async t => {
+  const warningsOf = (spec: object) =>
+    planSite('shop.example', parseSpec(spec), () => new Map()).warnings.join('\n')
+  const withLimits = (rewrite: string, ...paths: string[]) =>
+    warningsOf({
+      to,
+      paths: [{ path: '/en', rewrite }],
+      limits: paths.map(path => ({ rate: '5/m', path })),
+    })
+  for (const rewrite of ['/$1', '/login', '/login/$1'])
+    t.match(withLimits(rewrite, '/login'), /^\/en can be rewritten to \/login, whose limit/)
+  t.equal(withLimits('/docs/$1', '/login'), '')
+  t.equal(withLimits('/$1', '/login', '/en'), '')
+  t.equal(withLimits('/$1', '/login', '/en/login'), '')
+  t.match(warningsOf({ directory, fallback: '/.env' }), /the fallback \/.env is not used/)
+})
+
 t.test('the command and the form make and change them', async t => {
   const specs: SiteSpec[] = [
     { to, check: '/health' },

@@ -6,6 +6,7 @@ import type { ResolvedLocation } from '../../../model/sites/locations.ts'
 import {
   fallbackOf,
   HIDDEN_NAME,
+  isHiddenName,
   isHiddenScript,
   SCRIPT_PATH,
 } from '../../../model/sites/scripts.ts'
@@ -26,7 +27,7 @@ export function directoryDirectives(location: ResolvedLocation, isFolder: boolea
 function oneFile(location: ResolvedLocation): Statements {
   const { base, path, extensions = [] } = location
   const name = base === '' ? path : path.slice(path.lastIndexOf('/'))
-  if (isHiddenScript(name, location)) return [NOT_FOUND]
+  if (isHiddenName(name) || isHiddenScript(name, location)) return [NOT_FOUND]
   const names = name.endsWith('/')
     ? [`${name}index.html`]
     : [name, ...extensions.map(extension => `${name}.${extension}`)]

@@ -22,9 +22,10 @@ import { needsLookup, otherFiles, tryFile, withoutFile } from './file-lookup.ts'
 import { directoryDirectives } from './files.ts'
 import { fixedResponse } from './fixed-response.ts'
 import { regexOf } from './matchers.ts'
-import { phpDirectives } from './php.ts'
+import { phpDirectives, scriptGuard } from './php.ts'
 import { hindersStreams, passToPool } from './proxy.ts'
 import { redirectDirectives } from './redirect.ts'
+import { ALLOWED_METHODS } from './response-headers.ts'
 import { rewriteDirectives } from './rewrites.ts'
 import type { Settings } from './settings.ts'
 import { finalSlashRedirect } from './strip.ts'
@@ -115,7 +116,12 @@ class Locations {
       location.interceptErrors,
       ifBlock(['$upstream_status', '~', '418$'], [directive('return', 418)]),
     )
-    const stream = this.#addNamed(location, 'stream', [...plain, ...once, ...pass])
+    const stream = this.#addNamed(location, 'stream', [
+      ...plain,
+      ...once,
+      ...when(runsPhp(location), scriptGuard()),
+      ...pass,
+    ])
     const upgrade = allowedUpgrade(location)
     return [
       directive('error_page', 418, '=', stream),
@@ -158,10 +164,7 @@ function methodGuard(location: ResolvedLocation): Statements {
   return [
     ifBlock(
       ['$request_method', '!~', verbatim(`^(?:${methods.join('|')})$`)],
-      [
-        directive('add_header', 'Allow', verbatim(methods.join(', ')), 'always'),
-        directive('return', 405),
-      ],
+      [directive('set', ALLOWED_METHODS, verbatim(methods.join(', '))), directive('return', 405)],
     ),
   ]
 }

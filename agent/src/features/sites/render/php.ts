@@ -103,6 +103,11 @@ export function phpPass(location: ResolvedLocation, pass: Statements): Statement
   ]
 }
 
+/** For a named location. A backend's X-Accel-Redirect can name it, and nginx would then serve the `root` of the `http` block. */
+export function scriptGuard(): Statements[number] {
+  return ifBlock([variable(SCRIPT), '=', ''], [directive('return', 404)])
+}
+
 function pathIn(base: string): Statements {
   if (base === '') return [set(PATH, '$uri')]
   return [

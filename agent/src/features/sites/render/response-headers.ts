@@ -11,7 +11,10 @@ import { sourcedHeaders } from './header-sources.ts'
 import { http3Offer } from './http3.ts'
 import { moduleOf } from './protocols.ts'
 import { byName, type Header } from './request-headers.ts'
-import { mapped } from './variables.ts'
+import { mapped, settable } from './variables.ts'
+
+/** Set before a 405. An `add_header` there would hide the site's other headers, and an error page would lose it. */
+export const ALLOWED_METHODS = settable('rn_am')
 
 /** The site's own headers replace those of the backends. */
 export function hiddenResponseHeaders(location: SiteLocation, scope: SiteScope): Statements {
@@ -31,6 +34,10 @@ export function responseHeaders(location: SiteLocation, scope: SiteScope): State
       directive('add_header', verbatim(name), value, 'always'),
     ),
     ...corsHeaders(scope),
+    ...when(
+      scope.locations.some(({ methods }) => methods !== undefined),
+      directive('add_header', 'Allow', ALLOWED_METHODS, 'always'),
+    ),
     ...when(location.access?.service, SERVICE_COOKIE),
     ...when(!names.has('alt-svc'), ...http3Offer(scope)),
     ...when(
