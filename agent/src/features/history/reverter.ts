@@ -17,6 +17,7 @@ import type {
   RollbackRequest,
   UndoRequest,
 } from '../../model/history/api-types.ts'
+import type { GuardRequest } from '../../model/rules/guards.ts'
 import type { Clock } from '../../os/clock.ts'
 import { oneAtATime } from '../../os/one-at-a-time.ts'
 import { catchUp } from '../../platform/records.ts'
@@ -91,12 +92,13 @@ export class Reverter {
     title: string,
     aimAt: (scene: Scene) => Promise<Aim | Refusal>,
   ): Promise<Outcome> {
+    const guards = sender.target.query.get('guards') === 'true' ? {} : undefined
     const attempts = async (): Promise<Outcome> => {
       for (let attempt = 1; ; attempt++) {
         const scene = await this.#scene(sender)
         const aim = await aimAt(scene)
         if (!('marks' in aim)) return aim
-        const { written, report } = await this.#write(sender, scene, aim, isPreview)
+        const { written, report } = await this.#write(sender, scene, aim, { isPreview, guards })
         if (written.kind === 'changed') return report
         if (written.kind === 'refused') throw new CannotRevert(written.why)
         if (written.kind !== 'conflict' || attempt === ATTEMPTS)
@@ -125,13 +127,15 @@ export class Reverter {
     sender: Sender,
     { history, restorer }: Scene,
     aim: Aim,
-    isPreview: boolean,
+    {
+      isPreview,
+      guards,
+    }: { readonly isPreview: boolean; readonly guards: GuardRequest | undefined },
   ): Promise<{ readonly written: RuleWrite; readonly report: Reverted }> {
     const { node } = sender.api
     const plan = await restorer.plan(aim.rules, aim.mayHaveSecrets ? node : null)
     if (typeof plan === 'string') throw new CannotRevert(plan)
     const { left, ...others } = await this.#waysBack(sender, aim.others)
-    const guards = sender.target.query.get('guards') === 'true' ? {} : undefined
     const author = { ...checkedAuthorOf(sender, guards), reverts: { marks: aim.marks, ...others } }
     const written = isPreview
       ? await this.#book.preview(plan.changes, node, author)

@@ -48,6 +48,8 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
   await gateway.write({
     'pool/php': { servers: [{ address: await freeAddress() }, { address: tcp }] },
     'pool/down': { servers: [{ address: await freeAddress() }] },
+    // An error page gets only one attempt.
+    'pool/pages': { servers: [{ address: tcp }] },
     'site/more.example': {
       ...php,
       tls: 'off',
@@ -61,11 +63,12 @@ export async function testPhp(t: Test, gateway: Served): Promise<void> {
         { path: '/a $b', ...php, frontController: '/info.php?from=b' },
         { path: '/strict', ...php, frontController: false, scripts: ['/wp-admin/u*.php'] },
         { path: '/staff', ...php, access: { users: { ann: hashPassword('pw') } } },
-        { path: '/closed', access: denied, errorPages: { 403: '/refused' } },
+        { path: '/pages', ...php, pool: 'pages' },
+        { path: '/closed', access: denied, errorPages: { 403: '/pages/refused' } },
         { path: '/', pattern: '^/lib\\.php$', respond: { status: 403 } },
         { path: '/', pattern: '^/static/(.*)$', frontController: '/info.php?resource=$1' },
         { path: '/old', rewrite: '/info.php/$1' },
-        { path: '/uploads', errorPages: { 404: '/info.php' } },
+        { path: '/uploads', errorPages: { 404: '/pages/info.php' } },
         { path: '/stream', bufferRequests: false },
         { path: '/cached', cache: '10m' },
         { path: '/down', pool: 'down', cache: '10m', errorPages: { 502: '/cached/down' } },
@@ -97,7 +100,7 @@ async function routing(t: Test, gateway: Served): Promise<void> {
   const { status, body } = await gateway.visit('http://more.example/closed')
   t.strictSame(
     [status, JSON.parse(body).REQUEST_URI],
-    [403, '/refused'],
+    [403, '/pages/refused'],
     'an error page is not asked for the refused URL',
   )
   for (const [url, ...expected] of [
@@ -153,7 +156,11 @@ async function uploads(t: Test, gateway: Served): Promise<void> {
     t.equal(await gateway.status(`http://more.example/${script}/a`), 404, 'no way around its entry')
   }
   const page = await gateway.visit('http://more.example/uploads/evil.php')
-  t.strictSame([page.status, JSON.parse(page.body).SCRIPT_NAME], [404, '/info.php'], 'error page')
+  t.strictSame(
+    [page.status, JSON.parse(page.body).SCRIPT_NAME],
+    [404, '/pages/info.php'],
+    'error page',
+  )
   for (const path of ['/', '/a.css', '/none.php', '/info.php'])
     t.equal(await gateway.status(`http://more.example/staff${path}`), 401, path)
   t.equal(await gateway.status('http://more.example/docs'), 403, 'before the redirect')
