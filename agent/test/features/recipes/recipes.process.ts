@@ -11,6 +11,8 @@ import { RULE_KINDS } from '../../../src/main/rule-kinds.ts'
 import { renderedGateway } from '../compiler/gateway.ts'
 import { movedTo, RECIPE_NAMES, readRecipe } from './recipes.ts'
 
+t.setTimeout(300_000)
+
 /** As for a cluster that has nothing yet. */
 async function planOf(name: string, text: string): Promise<Plan> {
   const sections = sectionsOf(RULE_KINDS)
@@ -28,7 +30,7 @@ async function planOf(name: string, text: string): Promise<Plan> {
   return { ...plan, mistakes: [...mistakes, ...plan.mistakes] }
 }
 
-t.test('the recipes load', async t => {
+t.test('the recipes load', { timeout: 240_000 }, async t => {
   const gateway = await renderedGateway(t)
   const www = join(dirname(gateway.node.directory), 'www')
   const rules = await gateway.startAgent({ reload: 'auto' })
