@@ -4,4 +4,4 @@ sites:
   authentik.example:
     to: [127.0.0.1:9000]
     check: /-/health/live/
-    headers: {Strict-Transport-Security: max-age=63072000}
+    headers: { Strict-Transport-Security: max-age=63072000 }

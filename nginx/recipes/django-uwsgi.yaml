@@ -5,5 +5,5 @@ sites:
     to: [uwsgi://127.0.0.1:3031]
     bodySize: 75m
     paths:
-      - {path: /static, directory: /srv/django-uwsgi/static}
-      - {path: /media, directory: /srv/django-uwsgi/media}
+      - { path: /static, directory: /srv/django-uwsgi/static }
+      - { path: /media, directory: /srv/django-uwsgi/media }

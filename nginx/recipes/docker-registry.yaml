@@ -9,6 +9,6 @@ sites:
         bufferRequests: false
         compress: false
         denyUserAgents: [docker/1.3., docker/1.4., docker/1.5., Go 1.1 package] # too old for this API
-        headers: {Docker-Distribution-Api-Version: registry/2.0} # clients also need it with the 401
+        headers: { Docker-Distribution-Api-Version: registry/2.0 } # clients also need it with the 401
         access:
-          users: {ann: "$apr1$UZIqi9OI$S1qfKILrKUbtLY8GxeUeu."} # nobody knows this password: put in a hash from "openssl passwd -apr1"
+          users: { ann: "$apr1$UZIqi9OI$S1qfKILrKUbtLY8GxeUeu." } # nobody knows this password: put in a hash from "openssl passwd -apr1"

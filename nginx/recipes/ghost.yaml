@@ -5,15 +5,15 @@ pools:
 x-activitypub: &activitypub
   pool: ghost-activitypub
   protocol: https
-  serverTls: {name: ap.ghost.org}
+  serverTls: { name: ap.ghost.org }
   forwardedFor: append
 sites:
   ghost.example:
     to: [127.0.0.1:2368]
     bodySize: 1g
     forwardedFor: replace
-    headers: {X-Content-Type-Options: nosniff}
+    headers: { X-Content-Type-Options: nosniff }
     paths:
-      - {path: /.ghost/activitypub, <<: *activitypub}
-      - {path: /.well-known/webfinger, <<: *activitypub}
-      - {path: /.well-known/nodeinfo, <<: *activitypub}
+      - { path: /.ghost/activitypub, <<: *activitypub }
+      - { path: /.well-known/webfinger, <<: *activitypub }
+      - { path: /.well-known/nodeinfo, <<: *activitypub }

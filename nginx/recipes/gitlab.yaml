@@ -7,7 +7,7 @@ sites:
     bufferRequests: false
     compress: false # pages have secrets beside what visitors have typed (BREACH)
     logQuery: false # tokens come in the query too
-    requestHeaders: {X-Forwarded-Ssl: "on"}
+    requestHeaders: { X-Forwarded-Ssl: "on" }
     errorPages:
       404: /-/gateway/404.html
       422: /-/gateway/422.html
@@ -15,4 +15,4 @@ sites:
       502: /-/gateway/502.html
       503: /-/gateway/503.html
     paths:
-      - {path: /-/gateway, directory: /srv/gitlab/public, internal: true}
+      - { path: /-/gateway, directory: /srv/gitlab/public, internal: true }

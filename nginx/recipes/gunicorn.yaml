@@ -6,4 +6,4 @@ sites:
     to: [unix:/run/gunicorn/gunicorn.sock]
     bodySize: 4g
     bufferResponses: true
-    errorPages: {500: /500.html, 502: /500.html, 503: /500.html, 504: /500.html}
+    errorPages: { 500: /500.html, 502: /500.html, 503: /500.html, 504: /500.html }

@@ -6,9 +6,9 @@ sites:
     check: /health
     keepHttp: true # clients look for captive portals by HTTP; the rule below redirects all else
     upgrades: [tailscale-control-protocol, derp]
-    requestHeadersFrom: {True-Client-IP: client-address}
+    requestHeadersFrom: { True-Client-IP: client-address }
     paths:
-      - {path: /generate_204, exact: true, respond: {status: 204}}
+      - { path: /generate_204, exact: true, respond: { status: 204 } }
 rules:
   redirect:
-    'http://headscale.example~^/(?!generate_204$)(.*)': https://headscale.example/$1
+    "http://headscale.example~^/(?!generate_204$)(.*)": https://headscale.example/$1

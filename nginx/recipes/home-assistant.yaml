@@ -3,5 +3,5 @@
 sites:
   home-assistant.example:
     to: [127.0.0.1:8123]
-    rewriteLocation: {"http://": "https://"}
-    headers: {Strict-Transport-Security: max-age=31536000; includeSubDomains}
+    rewriteLocation: { "http://": "https://" }
+    headers: { Strict-Transport-Security: max-age=31536000; includeSubDomains }

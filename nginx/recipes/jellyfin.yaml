@@ -6,7 +6,7 @@ sites:
     check: /health
     bodySize: 20m
     logQuery: false # clients send their API key in the query
-    requestHeadersFrom: {X-Forwarded-Protocol: scheme}
+    requestHeadersFrom: { X-Forwarded-Protocol: scheme }
     headers:
       X-Content-Type-Options: nosniff
       Permissions-Policy: >-

@@ -9,5 +9,5 @@ sites:
     bodySize: 10m
     bufferRequests: false
     paths:
-      - {path: /static, pattern: '^/static/[0-9a-fA-F]{8}/(.*)$', rewrite: /$1}
-      - {path: /userContent, directory: /srv/jenkins/userContent, pool: jenkins}
+      - { path: /static, pattern: "^/static/[0-9a-fA-F]{8}/(.*)$", rewrite: /$1 }
+      - { path: /userContent, directory: /srv/jenkins/userContent, pool: jenkins }

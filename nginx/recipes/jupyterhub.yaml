@@ -4,5 +4,5 @@ sites:
   jupyterhub.example:
     to: [127.0.0.1:8000]
     check: /hub/health
-    requestHeadersFrom: {X-Scheme: scheme}
-    headers: {Strict-Transport-Security: max-age=15768000}
+    requestHeadersFrom: { X-Scheme: scheme }
+    headers: { Strict-Transport-Security: max-age=15768000 }

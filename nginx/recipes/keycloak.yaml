@@ -6,7 +6,7 @@ sites:
   keycloak.example:
     forwardedFor: replace
     paths:
-      - {path: /realms, pool: keycloak}
-      - {path: /resources, pool: keycloak}
-      - {path: /.well-known, pool: keycloak}
-      - {path: /admin, pool: keycloak, access: {allow: [10.0.0.0/8]}}
+      - { path: /realms, pool: keycloak }
+      - { path: /resources, pool: keycloak }
+      - { path: /.well-known, pool: keycloak }
+      - { path: /admin, pool: keycloak, access: { allow: [10.0.0.0/8] } }

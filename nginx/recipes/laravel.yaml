@@ -5,4 +5,4 @@ sites:
     directory: /srv/laravel/public
     php: [unix:/run/php/php-fpm.sock]
     scripts: [/index.php]
-    headers: {X-Frame-Options: SAMEORIGIN, X-Content-Type-Options: nosniff, X-Powered-By: ""}
+    headers: { X-Frame-Options: SAMEORIGIN, X-Content-Type-Options: nosniff, X-Powered-By: "" }

@@ -6,16 +6,31 @@ sites:
   magento.example:
     directory: /var/www/magento/pub
     php: [unix:/run/php/php-fpm.sock]
-    scripts: [/index.php, /get.php, /static.php, /health_check.php, /errors/404.php, /errors/503.php, /errors/report.php]
-    params: {PHP_FLAG: session.auto_start=off, PHP_VALUE: memory_limit=756M}
-    errorPages: {403: /errors/404.php, 404: /errors/404.php}
+    scripts:
+      [
+        /index.php,
+        /get.php,
+        /static.php,
+        /health_check.php,
+        /errors/404.php,
+        /errors/503.php,
+        /errors/report.php,
+      ]
+    params: { PHP_FLAG: session.auto_start=off, PHP_VALUE: memory_limit=756M }
+    errorPages: { 403: /errors/404.php, 404: /errors/404.php }
     paths:
-      - {pattern: '^/(setup|update)($|/)', ignoreCase: true, respond: {status: 403}}
-      - {pattern: '^/media/(custom_options|customer|downloadable|import)/', respond: {status: 403}}
-      - {pattern: '^/(errors|media/theme_customization)/.*\.xml', ignoreCase: true, respond: {status: 403}}
-      - {pattern: '^/static/version[0-9]*/(.*)$', rewrite: /static/$1}
-      - {pattern: '^/(media|static)/.*\.(bz2|csv|gz|gzip|xml|zip)$', ignoreCase: true, cacheControl: no-store, headers: *frames}
-      - pattern: '^/static/(.*)$'
+      - { pattern: "^/(setup|update)($|/)", ignoreCase: true, respond: { status: 403 } }
+      - pattern: "^/media/(custom_options|customer|downloadable|import)/"
+        respond: { status: 403 }
+      - pattern: '^/(errors|media/theme_customization)/.*\.xml'
+        ignoreCase: true
+        respond: { status: 403 }
+      - { pattern: "^/static/version[0-9]*/(.*)$", rewrite: /static/$1 }
+      - pattern: '^/(media|static)/.*\.(bz2|csv|gz|gzip|xml|zip)$'
+        ignoreCase: true
+        cacheControl: no-store
+        headers: *frames
+      - pattern: "^/static/(.*)$"
         frontController: /static.php?resource=$1
         cacheControl: public, max-age=31536000, immutable
         headers: *frames

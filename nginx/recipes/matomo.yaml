@@ -5,13 +5,42 @@ sites:
     directory: /var/www/matomo
     php: [unix:/run/php/php-fpm.sock]
     frontController: false
-    scripts: [/index.php, /matomo.php, /piwik.php, /js/index.php, /plugins/HeatmapSessionRecording/configs.php]
-    headers: {Referrer-Policy: origin, X-Content-Type-Options: nosniff, X-XSS-Protection: 1; mode=block}
+    scripts:
+      [
+        /index.php,
+        /matomo.php,
+        /piwik.php,
+        /js/index.php,
+        /plugins/HeatmapSessionRecording/configs.php,
+      ]
+    headers:
+      { Referrer-Policy: origin, X-Content-Type-Options: nosniff, X-XSS-Protection: 1; mode=block }
     paths:
-      - {pattern: '^/(config|core|lang|tmp)', respond: {status: 403}}
-      - {pattern: '^/js/container_[^/]*_preview\.js$', headers: {Cache-Control: "private, no-cache, no-store"}}
-      - suffixes: [.avi, .css, .eot, .gif, .htm, .html, .ico, .jpg, .js, .mp3, .mp4, .ogg, .png, .svg, .ttf, .wav, .woff, .woff2]
+      - { pattern: "^/(config|core|lang|tmp)", respond: { status: 403 } }
+      - pattern: '^/js/container_[^/]*_preview\.js$'
+        headers: { Cache-Control: "private, no-cache, no-store" }
+      - suffixes:
+          [
+            .avi,
+            .css,
+            .eot,
+            .gif,
+            .htm,
+            .html,
+            .ico,
+            .jpg,
+            .js,
+            .mp3,
+            .mp4,
+            .ogg,
+            .png,
+            .svg,
+            .ttf,
+            .wav,
+            .woff,
+            .woff2,
+          ]
         directory: /var/www/matomo
         cacheControl: "public, max-age=3600"
       - pattern: '^/(?!plugins/HeatmapSessionRecording/configs\.php$)(libs|misc|node_modules|plugins|vendor)'
-        respond: {status: 403}
+        respond: { status: 403 }

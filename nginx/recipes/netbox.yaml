@@ -6,4 +6,4 @@ sites:
     bodySize: 25m
     bufferResponses: true
     paths:
-      - {path: /static, directory: /srv/netbox/netbox/static}
+      - { path: /static, directory: /srv/netbox/netbox/static }

@@ -16,7 +16,7 @@ sites:
       - /ocs-provider/**
       - /updater/**
       - /apps/richdocumentscode*/proxy.php
-    params: {front_controller_active: "true", modHeadersAvailable: "true"}
+    params: { front_controller_active: "true", modHeadersAvailable: "true" }
     bodySize: 512m
     headers:
       Referrer-Policy: no-referrer
@@ -26,10 +26,14 @@ sites:
       X-Robots-Tag: noindex, nofollow
       X-Powered-By: ""
     paths:
-      - {pattern: '^/\.well-known/(caldav|carddav)$', redirect: /remote.php/dav/}
-      - {path: /.well-known, pattern: '^/\.well-known/(?!acme-challenge|pki-validation)', redirect: /index.php/.well-known, keepPath: true}
-      - {path: /remote, redirect: /remote.php/remote, keepPath: true}
-      - {pattern: '^/(3rdparty|build|config|data|lib|templates|tests)($|/)', respond: {status: 404}}
-      - {pattern: '^/(autotest|console|db_|indie|issue|occ)', respond: {status: 404}}
-      - {pattern: '^/(apps/(?!richdocumentscode)[^.]*\.php(/.*)?)$', rewrite: /index.php/$1} # links of older apps
-      - {path: /dist, cacheControl: "public, max-age=15778463"} # elsewhere, PHP answers some URLs that end like files
+      - { pattern: '^/\.well-known/(caldav|carddav)$', redirect: /remote.php/dav/ }
+      - path: /.well-known
+        pattern: '^/\.well-known/(?!acme-challenge|pki-validation)'
+        redirect: /index.php/.well-known
+        keepPath: true
+      - { path: /remote, redirect: /remote.php/remote, keepPath: true }
+      - pattern: "^/(3rdparty|build|config|data|lib|templates|tests)($|/)"
+        respond: { status: 404 }
+      - { pattern: "^/(autotest|console|db_|indie|issue|occ)", respond: { status: 404 } }
+      - { pattern: '^/(apps/(?!richdocumentscode)[^.]*\.php(/.*)?)$', rewrite: /index.php/$1 } # links of older apps
+      - { path: /dist, cacheControl: "public, max-age=15778463" } # elsewhere, PHP answers some URLs that end like files

@@ -6,8 +6,8 @@ sites:
     to: [unix:/srv/rails-puma/shared/puma.sock]
     extensions: [html]
     paths:
-      - {pattern: '^/rails/', to: [unix:/srv/rails-puma/shared/puma.sock]} # Active Storage, whose URLs end like files
+      - { pattern: "^/rails/", to: [unix:/srv/rails-puma/shared/puma.sock] } # Active Storage, whose URLs end like files
       - suffixes: [.css, .gif, .ico, .jpeg, .jpg, .png]
         directory: /srv/rails-puma/current/public
         cacheControl: max-age=315360000
-      - {path: /javascripts, suffixes: [.js], cacheControl: max-age=315360000}
+      - { path: /javascripts, suffixes: [.js], cacheControl: max-age=315360000 }

@@ -6,11 +6,11 @@ sites:
   sentry.example:
     to: [127.0.0.1:9000]
     forwardedFor: replace
-    requestHeadersFrom: {X-Request-Id: request-id}
+    requestHeadersFrom: { X-Request-Id: request-id }
     paths:
-      - {path: /api/store, pool: sentry-relay}
-      - {path: /api/0/relays, pool: sentry-relay}
-      - {path: /api, pattern: '^/api/[1-9][0-9]*/', pool: sentry-relay}
-      - {path: /js-sdk, directory: /var/www/js-sdk, headers: {Access-Control-Allow-Origin: "*"}}
-      - {path: /_assets, rewrite: /_static/dist/sentry/$1}
-      - {path: /_static, headers: {Content-Disposition: ""}}
+      - { path: /api/store, pool: sentry-relay }
+      - { path: /api/0/relays, pool: sentry-relay }
+      - { path: /api, pattern: "^/api/[1-9][0-9]*/", pool: sentry-relay }
+      - { path: /js-sdk, directory: /var/www/js-sdk, headers: { Access-Control-Allow-Origin: "*" } }
+      - { path: /_assets, rewrite: /_static/dist/sentry/$1 }
+      - { path: /_static, headers: { Content-Disposition: "" } }

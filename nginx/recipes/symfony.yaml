@@ -6,4 +6,4 @@ sites:
     php: [unix:/run/php/php-fpm.sock]
     scripts: [/index.php]
     paths:
-      - {path: /index.php, internal: true}
+      - { path: /index.php, internal: true }
