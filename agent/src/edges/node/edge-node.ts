@@ -2,7 +2,7 @@
  * An edge's node: what features and the HTTP server use in place of a Raft node. It has no Raft core, and never leads.
  *
  *     parent ─► feed/ ──────► EdgeStore ─► state machine ◄─ query ── EdgeNode ◄── features, HTTP
- *     a voter ◄── tunnel (tree/links) ◄────────────────── readBarrier ──┘
+ *     a voter ◄── tunnel (edges/links) ◄───────────────── readBarrier ──┘
  *
  * `propose` only names the leader. As on a follower, nginx then sends the write to the forwarder, whose streams are tunnels.
  *

@@ -1,5 +1,5 @@
 /**
- * Runs the real feed (`tree/feed/`) on simulated voters, edges, links and clocks. A seed repeats a run. It checks all the time:
+ * Runs the real feed (`edges/feed/`) on simulated voters, edges, links and clocks. A seed repeats a run. It checks all the time:
  *
  * - an edge applies nothing but the committed log, in order (edge.ts)
  * - an edge has every write that is older than the staleness which it claims
