@@ -205,12 +205,19 @@ function checkStage(): Stage {
   return { ...PROGRAM, name: 'check', command: ['npm', 'run', '--silent', 'check'], lock: 'check' }
 }
 
+/** Names the file of the wrong results that this version has corrected, if there is one. */
+function correctionsOf(version: string): Stage['env'] {
+  const file = join(ROOT, `agent/test/released/corrected-${version}.txt`)
+  return existsSync(file) ? { CORRECTED: file } : {}
+}
+
 /** This version reads back what each released version has stored. */
 function releasedStages(isComplete: boolean): Stage[] {
   return RELEASED_DATA.map(({ version, program, archives }) => ({
     ...PROGRAM,
     name: `released data of ${version}`,
     command: [join(ROOT, program), ROOT, ...(isComplete ? [] : archives)],
+    env: correctionsOf(version),
     lock: 'ports 21100 to 21386',
     skip: existsSync(join(ROOT, program)) ? null : `${program} is missing`,
   }))

@@ -7,10 +7,15 @@ type Removal = Bodies['DELETE /v1/sites/{name}']
 
 /** A site as it is written, here and in a file for `raft-nginx apply`. */
 export type SiteSpec = Put['spec']
+type SpecPath = NonNullable<SiteSpec['paths']>[number]
+/** As the cluster returns it: each entry of `paths` has its `path`. */
+type StoredSpec = Omit<SiteSpec, 'paths'> & {
+  readonly paths?: readonly (SpecPath & { readonly path: string })[] | undefined
+}
 export type SiteStatus = Replies['GET /v1/sites']['sites'][number]
-export type SiteInfo = Omit<Replies['GET /v1/sites/{name}'], 'spec'> & { readonly spec: SiteSpec }
+export type SiteInfo = Omit<Replies['GET /v1/sites/{name}'], 'spec'> & { readonly spec: StoredSpec }
 export type SiteChanged = Omit<Replies['PUT /v1/sites/{name}'], 'before' | 'site'> & {
-  readonly before: SiteSpec | null
+  readonly before: StoredSpec | null
   readonly site: SiteInfo | null
 }
 export type SiteOptions = Omit<Put, 'spec'> & OperationOptions

@@ -24,7 +24,14 @@ import { isForwarded } from '../../model/sites/ports.ts'
 import { rewrittenPath } from '../../model/sites/rewrites.ts'
 import { fallbackOf, isHiddenName, isHiddenScript } from '../../model/sites/scripts.ts'
 import type { Site } from '../../model/sites/site.ts'
-import { asUrl, bodySizeOf, isOddSpelling, needsFinalSlash, needsLookup } from '../sites/feature.ts'
+import {
+  asUrl,
+  bodySizeOf,
+  isOddSpelling,
+  needsFinalSlash,
+  needsLookup,
+  PAGE_REQUEST,
+} from '../sites/feature.ts'
 import { checkAccess } from './access-steps.ts'
 import { lacksClientCertificate, NO_CLIENT_CERTIFICATE } from './certificate-steps.ts'
 import { notePhp, type PhpRoute, phpRouteOf, withoutScript } from './php-steps.ts'
@@ -209,7 +216,9 @@ function beforeAccess(
   const refusal =
     userAgentRefusal(place, headerValue(visit, 'user-agent')) ?? methodRefusal(place, visit.method)
   if (refusal !== null) return refusal
-  const isPage = ['GET', 'HEAD'].includes(visit.method) && !headerValue(visit, 'upgrade')
+  const isPage = new RegExp(PAGE_REQUEST).test(
+    `${visit.method}${headerValue(visit, 'upgrade') ?? ''} ${headerValue(visit, 'accept') ?? ''}`,
+  )
   if (isPage && needsFinalSlash(place) && String(visit.path) === place.base) return withSlash(visit)
   if (place.directory === undefined || rootFault(world, id, place)) return null
   return beforeFiles(place, visit)

@@ -58,4 +58,4 @@ export const SITES: Feature<Sites, Needs> = {
 export { needsLength } from './render/buffering.ts'
 export { needsLookup } from './render/file-lookup.ts'
 export { isOddSpelling } from './render/spellings.ts'
-export { needsFinalSlash } from './render/strip.ts'
+export { needsFinalSlash, PAGE_REQUEST } from './render/strip.ts'

@@ -237,7 +237,8 @@ t.test("paths, and users' text stays text", async t => {
     [asBytes, '1', 'all', undefined],
   )
   t.match(JSON.parse(body), { url: '/c%20d?e', headers: { 'x-odd': asBytes } })
-  t.equal(await gateway.redirect(at('/a%20$b%22')), '301 /a%20$b%22/')
+  const browser = { headers: { Accept: 'text/html' } }
+  t.equal(await gateway.redirect(at('/a%20$b%22'), browser), '301 /a%20$b%22/')
   t.equal((await gateway.seen(at('/a%20$b%22'), { method: 'POST' })).url, '/')
   t.equal((await gateway.seen(at('/older'))).url, '/older')
   t.equal(await gateway.redirect(at('/old//evil.example/a?b')), '307 /evil.example/a?b')

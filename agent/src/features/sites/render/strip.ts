@@ -34,15 +34,18 @@ const REST = variable('rn_sr', [
   ]),
 ])
 
+/** For the method, `Upgrade`, a space and `Accept`. Clients of an API have no use for a redirect, and may not follow it. */
+export const PAGE_REQUEST = String.raw`^(?:GET|HEAD) (?:\*/\*$|.*text/html)`
+
 const IS_PAGE = variable('rn_sg', [
-  map('$request_method$http_upgrade', 'rn_sg', [entry('GET', 1), entry('HEAD', 1)]),
+  map('$request_method$http_upgrade $http_accept', 'rn_sg', [entry(`~${PAGE_REQUEST}`, 1)]),
 ])
 
 export function isStripped({ strip, base }: ResolvedLocation): boolean {
   return Boolean(strip) && base !== ''
 }
 
-/** Whether `/app` leads to `/app/`, without which relative links leave the path. Other methods and WebSockets follow no redirect. */
+/** Whether `/app` leads to `/app/`, without which relative links leave the path. Only for a `PAGE_REQUEST`. */
 export function needsFinalSlash(location: ResolvedLocation): boolean {
   return isStripped(location) && !location.exact && location.pool !== undefined && isHttp(location)
 }

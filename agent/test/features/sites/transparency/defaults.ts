@@ -92,9 +92,16 @@ async function stripped(t: Test, gateway: Served): Promise<void> {
   const site = 'http://below.example'
   const urlOf = async (path: string, method = 'GET') =>
     (await gateway.seen(site + path, { method })).url
-  t.equal(await gateway.redirect(`${site}/app?a=1`), '301 /app/?a=1')
+  for (const Accept of ['text/html,application/xhtml+xml,*/*;q=0.8', '*/*'])
+    t.equal(await gateway.redirect(`${site}/app?a=1`, { headers: { Accept } }), '301 /app/?a=1')
+  const ofApi = { headers: { Accept: 'application/json, text/plain, */*' } }
+  t.equal((await gateway.seen(`${site}/app?a=1`, ofApi)).url, '/?a=1')
+  t.equal(await urlOf('/app?a=1'), '/?a=1', 'without Accept')
   t.equal(await urlOf('/app?a=1', 'POST'), '/?a=1')
-  t.equal(await gateway.status(`${site}/app`, { headers: { Upgrade: 'other' } }), 200)
+  t.equal(
+    await gateway.status(`${site}/app`, { headers: { Upgrade: 'other', Accept: '*/*' } }),
+    200,
+  )
   t.equal(await urlOf('/%c3%a9/a%2Fb'), '/a%2Fb')
   for (const path of ['/app/../app/a', '/app/b/%2e%2E/a', '/app/b%2F..%2Fa', '//app/a', '/%61pp/a'])
     t.equal(await urlOf(path), '/a', path)
