@@ -57,7 +57,7 @@ export type Speech = (
   seen: Seen,
   answer: (status: number, body?: string, headers?: Record<string, string>) => void,
   cut: () => void,
-) => unknown
+) => void
 
 /** An HTTP server that answers as `speech` says, and records all requests. */
 export async function speaker(

@@ -41,10 +41,11 @@ t.setTimeout(300_000)
 useFakeClock(t)
 
 let respond: Respond = () => undefined
-const agent = await speaker(t, async (seen, answer) => {
-  const json = await respond(seen)
-  if (json === undefined) answer(404, 'not found')
-  else answer(json === BAD_BODY ? 400 : 200, JSON.stringify(json))
+const agent = await speaker(t, (seen, answer) => {
+  void Promise.resolve(respond(seen)).then(json => {
+    if (json === undefined) answer(404, 'not found')
+    else answer(json === BAD_BODY ? 400 : 200, JSON.stringify(json))
+  })
 })
 
 async function resultOf(command: string): Promise<string> {
