@@ -61,19 +61,19 @@ t.test("a dollar sign in users' text is no variable", async t => {
   t.equal(definitionsOf([directive('return', 200, text('free'))]).size, 0)
 })
 
-/** Only the type checker reads this. */
-export function unmarkedStrings(given: string): void {
-  // @ts-expect-error: a string that is not written out must say what it is
-  directive('return', 200, given)
-  // @ts-expect-error: so must one that only begins with fixed text
-  directive('return', 200, `/${given}`)
-  // @ts-expect-error
-  set('a', given)
-  // @ts-expect-error
-  entry('a', given)
-  // @ts-expect-error
-  ifBlock(['$a', '=', given], [])
-}
+type Accepts<Builder, Given extends unknown[]> = Builder extends (...args: Given) => unknown
+  ? true
+  : false
+
+/** Only the type checker reads this: a string that is not written out must say what it is. */
+export const UNMARKED_STRINGS: [
+  Accepts<typeof directive<[200, 'ok']>, ['return', 200, 'ok']>,
+  Accepts<typeof directive<[200, string]>, ['return', 200, string]>,
+  Accepts<typeof directive<[200, `/${string}`]>, ['return', 200, `/${string}`]>,
+  Accepts<typeof set<string>, ['a', string]>,
+  Accepts<typeof entry<string>, ['a', string]>,
+  Accepts<typeof ifBlock<['$a', '=', string]>, [['$a', '=', string], []]>,
+] = [true, false, false, false, false, false]
 
 t.test('a definition is printed once, after those that it uses', async t => {
   const inner = variable('inner', [map('$host', 'inner', [])])
