@@ -2,9 +2,13 @@
  * What a client and a backend see through a site, given what they see without one. Every difference here is one that the operator
  * has asked for, or one of the list "What a site changes" in docs/sites.md.
  */
+import { runNginx } from '../../../../src/nginx/nginx-binary.ts'
+import { NGINX } from '../../../nginx-program.ts'
 import type { Fields } from './backend.ts'
 import type { Observation, Response } from './client.ts'
 import { type Exchange, isRead } from './exchanges.ts'
+
+const IS_NGINX_1_22 = runNginx(NGINX, ['-v']).text.includes('nginx/1.22.')
 
 export interface Variant {
   readonly cache: boolean
@@ -60,7 +64,11 @@ export function isStorable(trip: Trip): boolean {
   const control = fieldOf(reply, 'cache-control')
   const [, seconds = '0'] = /s-maxage=(\d+)/.exec(control) ?? /max-age=(\d+)/.exec(control) ?? []
   const isPersonal = fieldOf(trip.exchange, 'x-api-key') !== '' && !/public|s-maxage/.test(control)
+  // nginx 1.22 obeys the first of the two headers. Our `Expires` is always in the past.
+  const first = reply.headers.find(([name]) => /^(?:expires|cache-control)$/i.test(name))
+  const hasExpired = IS_NGINX_1_22 && first?.[0] === 'Expires'
   const isForbidden =
+    hasExpired ||
     /private|no-store|no-cache/.test(control) ||
     fieldOf(reply, 'vary') === '*' ||
     fieldOf(reply, 'set-cookie') !== ''
