@@ -124,7 +124,7 @@ export interface NativePart {
   readonly servers?: readonly string[]
   /** The same for pools with gRPC, each with the name of its pool. */
   readonly grpcServers?: readonly string[]
-  /** Directives for the servers of sites. A change of them is no change of the site, and no reason for a reload. */
+  /** Directives for the `server` blocks of sites. Changing them neither changes the site nor triggers a reload. */
   readonly slots?: readonly (readonly [key: SlotKey, directives: Statements])[]
   /** Further files of the generation, which snippets include. */
   readonly files?: readonly (readonly [name: string, directives: Statements])[]

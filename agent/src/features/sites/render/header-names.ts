@@ -22,7 +22,7 @@ export function acceptedHeaders(
   hasTls: boolean,
 ): Statements {
   const [, size = '8k'] = inherited.get('large_client_header_buffers') ?? []
-  // A client could name the site in its handshake, and then send such headers to the operator's server.
+  // A client could name this site by SNI, and then send headers with underscores to the operator's server by Host.
   const isSafe = !(hasTls && sharesTlsWithProxy)
   return [
     ...when(
