@@ -50,14 +50,15 @@ for (const { way, ...how } of WAYS) {
   })
 
   t.test(`${way}: a client that reads nothing is disconnected, one that waits is not`, async t => {
-    const harness = await serve(t, { ...how, limits: { sendStallMs: 150 } })
+    // The reader shares this process. On a busy machine it may not run for some hundred ms.
+    const harness = await serve(t, { ...how, limits: { sendStallMs: 2_000 } })
     await fill(harness)
     stalled(t, harness)
     // The second response has nothing to send for longer than the limit.
     const reader = stalled(
       t,
       harness,
-      'GET /v1/kv/none?index=1000&wait=1s HTTP/1.1\r\nHost: a\r\n\r\n',
+      'GET /v1/kv/none?index=1000&wait=3s HTTP/1.1\r\nHost: a\r\n\r\n',
     )
     let tail = ''
     reader.on('data', (chunk: Buffer) => {

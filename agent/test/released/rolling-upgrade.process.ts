@@ -37,7 +37,7 @@ import { type Load, statusesText } from '../cluster/load.ts'
 import { cli, succeed } from '../features/certificates/sites.ts'
 import { Served, startServers } from '../features/sites/served.ts'
 import { withoutMemory } from '../nginx-program.ts'
-import { IS_SHORT_RUN, longTest, sized } from '../tier.ts'
+import { longTest, sized } from '../tier.ts'
 import { compareFacts, type Facts, metricsIn } from './facts.ts'
 import { checkPastedSites, pasteSiteFiles } from './pasted-sites.ts'
 import { PRINTED_SITES } from './site-files.ts'
@@ -226,11 +226,9 @@ t.test(`a rolling upgrade from ${LAST_RELEASE} under traffic`, options, async t 
   await changeRule(fleet, first, 'old-leader')
   const skip = process.getuid?.() !== 0 && 'only root can send a request as another user'
   await t.test('a refused backup job is reported', { skip }, t => refusedJob(t, first, second))
-  if (!IS_SHORT_RUN) {
-    await step(first, released)
-    await changeRule(fleet, first, 'gone-back')
-    await step(first, ROOT)
-  }
+  await step(first, released)
+  await changeRule(fleet, first, 'gone-back')
+  await step(first, ROOT)
   await step(second, ROOT)
   if ((await cluster.leader()).id === third.id) await succeed([third], 'leader', 'set', second.id)
   await changeRule(fleet, third, 'new-leader')

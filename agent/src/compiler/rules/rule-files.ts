@@ -88,6 +88,13 @@ const FILTER_WITHOUT_EXPRESSIONS = map('$raft_behind$raft_weight$raft_native', '
  */
 const SERVER_LINES = print([directive('request_pool_size', '12k')])
 
+/** The defaults of rules-http.conf that 1.2.0 lacks. A host that goes back loads this generation with the older snippets. */
+const NEWER_VARIABLES = [
+  jsVar('rn_ff', '$proxy_add_x_forwarded_for'),
+  jsVar('rn_fw', '$raft_pool_host'),
+  jsVar('rn_fa'),
+]
+
 export class RuleFiles {
   #rules: RuleSet
   /** The last result of each step, with what it depends on. */
@@ -182,6 +189,7 @@ export class RuleFiles {
       jsVar('raft_marker', verbatim(marker)),
       ...computed('raft_native', verbatim(look)),
       jsVar('rn_n0', verbatim(lookOfMost + triggers.look)),
+      ...NEWER_VARIABLES,
       ...when(surroundings.needsCaptures, FILTER_WITHOUT_EXPRESSIONS),
       ...[...files.keys()].map(name => include(`{{dir}}/${name}`)),
     ]

@@ -119,7 +119,7 @@ function nameFor(module: Module, name: string): string {
 
 export function cacheDirectives(location: SiteLocation, scope: SiteScope): Statements {
   if (!usesCache(location)) return []
-  const { cacheZone, inherited, hasSiteSnippets } = scope
+  const { cacheZone, inherited } = scope
   const { access, cacheShared } = location
   const module = moduleOf(location)
   const zone = nameFor(module, cacheZone)
@@ -133,8 +133,7 @@ export function cacheDirectives(location: SiteLocation, scope: SiteScope): State
   // What was stored under another definition of credentials, also by an earlier release, may be personal. It is never found again.
   const policy = hash('sha256', [credentials, ...identityHeaders].join()).slice(0, 8)
   // The backends may build links from the port in `Host`, which `$host` does not have, or from the host that a trusted proxy has named.
-  const told = hasSiteSnippets ? template` $rn_fa` : ''
-  const url = template`$raft_scheme://$host$request_uri $http_host${told}`
+  const url = template`$raft_scheme://$host$request_uri $http_host $rn_fa`
   // An error page, or what a backend has chosen for one visitor, must not be the cached response of the URL, nor take its place.
   const detours = [...errorPageFlags(scope), REDIRECTED]
   // Only proxy_pass turns HEAD into GET. The others would store its empty body for both.

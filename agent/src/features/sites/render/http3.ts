@@ -44,10 +44,8 @@ export function visitedHost(context: SiteContext): Value {
 /** They replace the usual ones. */
 export function http3Headers(context: SiteContext): [name: string, value: Value][] {
   if (!losesPort(context)) return []
-  const host = visitedHost(context)
-  const forwarded = context.hasSiteSnippets ? template`$rn_fw${LOST_FORWARDED_PORT}` : host
   return [
-    ['Host', host],
-    ['X-Forwarded-Host', forwarded],
+    ['Host', visitedHost(context)],
+    ['X-Forwarded-Host', template`$rn_fw${LOST_FORWARDED_PORT}`],
   ]
 }

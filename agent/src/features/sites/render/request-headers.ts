@@ -78,10 +78,10 @@ function headersOf(location: SiteLocation, scope: SiteScope): Header[] {
   const hasOwnHost = own.some(([name]) => name.toLowerCase() === 'host')
   return [
     ['Host', variable('raft_pool_host')],
-    ['X-Forwarded-Host', variable(scope.hasSiteSnippets ? 'rn_fw' : 'raft_pool_host')],
+    ['X-Forwarded-Host', variable('rn_fw')],
     ...when(module === 'proxy', ...upgradeHeaders(hasOwnHost), ...namedUpgradeHeaders(location)),
     ['X-Real-IP', variable('remote_addr')],
-    ['X-Forwarded-For', variable(scope.hasSiteSnippets ? 'rn_ff' : 'proxy_add_x_forwarded_for')],
+    ['X-Forwarded-For', variable('rn_ff')],
     ['X-Forwarded-Proto', variable('raft_scheme')],
     ...when(location.forwardedFor === 'replace', ...replacedForwarding()),
     ...when(cache, ...NOT_IN_CACHE_KEY).map((name): Header => [name, REMOVED]),

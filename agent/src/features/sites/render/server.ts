@@ -69,7 +69,8 @@ function beforeLocations(scope: SiteScope): Statements {
     ...longNameGuards(scope),
     ...pathLengthGuard(scope),
     ...foreignCertificateGuard(scope),
-    snippet(scope.hasSiteSnippets ? 'acme-site' : 'acme-challenge'),
+    // nginx skips a pattern that matches no file. So it still accepts this server if the host goes back to 1.2.0.
+    snippet(scope.hasSiteSnippets ? 'acme-site*' : 'acme-challenge'),
     ...httpsRedirect(scope),
     ...missingCertificateGuard(scope),
     ...spellingGuards(scope),
