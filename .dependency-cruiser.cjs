@@ -1,4 +1,4 @@
-// The layers of agent/docs/architecture.md: imports go down only.
+// The layers of agent/docs/internals/architecture.md: imports go down only.
 const layer = (name, ...below) => ({
   name: `${name} imports only from layers below`,
   severity: 'error',

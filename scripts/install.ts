@@ -34,7 +34,7 @@ usage: install --config FILE [options]
                     which server of that file, if several do more than redirect
   --write-mode MODE, --write-rate N, --edge-reads SIZE|off|auto
                     as in raft-nginx nginx render --help
-  --structure       also run the companion, which turns keys into nginx configuration: agent/docs/config-sync.md
+  --structure       also run the companion, which turns keys into nginx configuration: agent/docs/topics/config-sync.md
   --wait SECONDS    how long to wait until the agent is ready, before saying why it is not (default: 30)
   --json            print only the result, as JSON
   --dry-run         only print what would be done
@@ -47,7 +47,7 @@ usage: install --config FILE [options]
 Running the command again completes or updates an installation; options that are not given stay as they are. The last
 line says "changed" or "unchanged". If nginx rejects its new configuration or the agent exits, all changes are reverted.
 Without systemd, as in a container, the units are written but nothing is started, and the output shows the command that
-starts the agent. More: agent/docs/own-nginx.md
+starts the agent. More: agent/docs/topics/own-nginx.md
 
 Exit status: 0 success, 1 failure, 2 bad usage.
 `

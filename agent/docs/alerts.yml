@@ -1,4 +1,4 @@
-# Prometheus alerting rules. monitoring.md describes how to load them, and what to do for each alert.
+# Prometheus alerting rules. topics/monitoring.md describes how to load them, and what to do for each alert.
 # They expect one scrape job for each cluster, whose name begins with raft-nginx.
 groups:
   - name: raft-nginx

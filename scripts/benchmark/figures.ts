@@ -7,7 +7,7 @@ import { ROOT } from '../lib/layout.ts'
 /** Every report in full, for contributors. */
 export const REPORTS_PAGE = join(ROOT, 'scripts/benchmark/reports.md')
 /** Has an excerpt of some reports. */
-export const MANUAL_PAGE = join(ROOT, 'agent/docs/benchmarks.md')
+export const MANUAL_PAGE = join(ROOT, 'agent/docs/reference/benchmarks.md')
 const END = '<!-- end of figures -->'
 
 /** NaN if a value is NaN or there are no values. */

@@ -42,7 +42,7 @@ usage: scripts/bench [options]
   --wrk                 send HTTP loads with wrk (apt install wrk); its latencies include opening the connections
   --json                print the results as one JSON object on the last line
   --output FILE         also write every single measurement to FILE as JSON
-  --write-docs          write the table of --headline and the chart into agent/docs/benchmarks.md
+  --write-docs          write the table of --headline and the chart into agent/docs/reference/benchmarks.md
   --targets LIST        targets to measure, separated by commas: see below
                         (default: all; the output names those that are not available, and why)
   --loads LIST          loads to measure, "" for none: see below (default: all)
@@ -127,7 +127,7 @@ function show(run: Run): void {
     const setup = lineBreaks(`${headText(run)}\n${othersText(measurements)}`)
     writeFigures('scripts/bench', `${headlineText(run)}\n\n${setup}`)
     const chart = chartOf(summaries, `raft-nginx and etcd, ${options.nodes} nodes`)
-    writeFileSync(join(ROOT, 'agent/docs/benchmarks.svg'), chart)
+    writeFileSync(join(ROOT, 'agent/docs/reference/benchmarks.svg'), chart)
   }
   if (options.json) console.log(JSON.stringify(report))
 }

@@ -63,7 +63,7 @@ function writeDeclarations(folder: string): void {
 
 /** The client's page of the manual. The other pages are not in this package, so links to them become text. */
 function readme(): string {
-  return readFileSync(join(PACKAGE_ROOT, 'agent/docs/client.md'), 'utf8')
-    .replace(/\[([^\]]+)\]\([\w-]+\.md[^)]*\)/g, '$1')
+  return readFileSync(join(PACKAGE_ROOT, 'agent/docs/topics/client.md'), 'utf8')
+    .replace(/\[([^\]]+)\]\([\w./-]+\.md[^)]*\)/g, '$1')
     .replace("from 'raft-nginx/client'", `from '${NAME}'`)
 }

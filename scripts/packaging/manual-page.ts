@@ -10,7 +10,7 @@ const FILES = {
     'the rules as configuration of nginx, written by raft-nginx-compiler.service',
   '/etc/nginx/raft-compiled': 'link to the newest generation of these files',
   '/usr/share/raft-nginx/': 'scripts and examples for your own nginx configuration',
-  '/usr/share/doc/raft-nginx/manual/': 'the manual; begin with deploy.md',
+  '/usr/share/doc/raft-nginx/manual/': 'the manual; begin with README.md',
 }
 
 export function manualPage(commands: readonly CommandHelp[], version: string, date: Date): string {

@@ -1,4 +1,4 @@
-/** `npm run reference` writes agent/docs/commands.md and site-options.md, the JSON Schema for `apply`, and the client's types. */
+/** `npm run reference` writes agent/docs/reference/commands.md and site-options.md, the JSON Schema for `apply`, and the client's types. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { CommandHelp } from '../../agent/src/cli/command-help.ts'
@@ -8,8 +8,8 @@ import { RULE_KINDS } from '../../agent/src/main/rule-kinds.ts'
 import { GROUPS, VALUE_FIELDS, type ValueField } from '../../agent/src/model/sites/options/table.ts'
 import { ROOT } from '../lib/layout.ts'
 
-export const REFERENCE_FILE = join(ROOT, 'agent/docs/commands.md')
-export const SITE_OPTIONS_FILE = join(ROOT, 'agent/docs/site-options.md')
+export const REFERENCE_FILE = join(ROOT, 'agent/docs/reference/commands.md')
+export const SITE_OPTIONS_FILE = join(ROOT, 'agent/docs/reference/site-options.md')
 
 const GENERATED = '<!-- Generated from the program by `npm run reference`. -->'
 
@@ -51,7 +51,7 @@ export function siteOptionsPage(): string {
   return `${[
     '# Site options',
     GENERATED,
-    'Each option of a [site](sites.md) is a field in [files](apply.md) and in the API, and a flag of [`site set`](commands.md#site-set). A dot stands for a nested field. Options of release 1.3 are refused until all members run it.',
+    'Each option of a [site](../topics/sites.md) is a field in [files](../topics/apply.md) and in the API, and a flag of [`site set`](commands.md#site-set). A dot stands for a nested field. Options of release 1.3 are refused until all members run it.',
     table(
       ['scope', 'who has the option'],
       [

@@ -1629,7 +1629,7 @@ type SiteChangedLacking = {
   readonly state: 'waiting' | 'partial' | 'refused' | 'down'
   /** Cause and remedy. */
   readonly detail: string
-  /** A reason code of docs/compiled-rules.md. Later versions may add codes. */
+  /** A reason code of docs/internals/compiled-rules.md. Later versions may add codes. */
   readonly reason?: string | undefined
   readonly isEdge?: true | undefined
   /** So many further edges are like this one, and not listed. */

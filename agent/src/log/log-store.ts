@@ -25,7 +25,7 @@
  * What must never happen: n1 and n2 hold the committed entry 7, n3 does not. A bit flips in n1's
  * file. If n1 took the damage for an incomplete write and cut it off, n1 and n3 could elect a
  * leader without entry 7, and an acknowledged write would be lost. The rules against this and other
- * cases are in agent/docs/storage-rules.md (C1 to C10, E5).
+ * cases are in agent/docs/internals/storage-rules.md (C1 to C10, E5).
  */
 import type {
   Entry,

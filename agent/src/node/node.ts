@@ -61,7 +61,7 @@ import { isHeartbeat, isIdleMessage, Ticker } from './ticker.ts'
  * two of three copies and acknowledges the write. Then n1 and n2 lose power, n2 restarts without
  * the entry, and n2 and n3 go on without an acknowledged write. So a message that depends on a
  * write is a part of the `persist` effect (`whenDurable`), and is sent after the fsync. See A1 to
- * A5 in agent/docs/storage-rules.md.
+ * A5 in agent/docs/internals/storage-rules.md.
  */
 export class RaftNode<Query, Answer> implements NodeApi<Query, Answer> {
   readonly takeover: Takeover

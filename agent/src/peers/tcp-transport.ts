@@ -19,7 +19,7 @@
  * peer is accepted, and `trust.ts` what its certificate is worth. An incarnation is drawn when a data directory is created.
  *
  * What must never happen: a node that lost its disk takes part again under its old id (rule B17 in
- * agent/docs/storage-rules.md). Committed entries could then be lost:
+ * agent/docs/internals/storage-rules.md). Committed entries could then be lost:
  *
  * 1. node0 and node1 commit an entry; node2 is down.
  * 2. node1 loses its disk and comes back empty with the same id; node0 stops.

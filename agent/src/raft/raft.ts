@@ -23,7 +23,7 @@
  * nodes: leader `a` counts its own copy of entry 7 and that of `b`, commits it and answers the client.
  * If `b` had acknowledged the entry before it was durable, `b` could crash and lose it. With `a` cut off,
  * `b` would then elect `c`, which writes another entry 7. The rules cited as A1, B17 and so on exclude
- * such schedules: see agent/docs/storage-rules.md.
+ * such schedules: see agent/docs/internals/storage-rules.md.
  */
 import { assert, unreachable } from '../lib/assert.ts'
 import type { Configuration } from './configuration.ts'

@@ -1,4 +1,4 @@
-/** Runs the examples of `agent/docs/client.md` with the built client. A comment behind `console.log` is its output. */
+/** Runs the examples of `agent/docs/topics/client.md` with the built client. A comment behind `console.log` is its output. */
 import { readFileSync } from 'node:fs'
 import { format } from 'node:util'
 import { transformSync } from 'esbuild'
@@ -6,7 +6,7 @@ import type { Test } from 'tap'
 
 export const BUNDLE = new URL('../../dist/client/client.js', import.meta.url)
 
-const PAGE = readFileSync(new URL('../../docs/client.md', import.meta.url), 'utf8')
+const PAGE = readFileSync(new URL('../../docs/topics/client.md', import.meta.url), 'utf8')
 const [ABOUT_KEYS = '', ABOUT_SITES = ''] = PAGE.split('\n## Sites, pools')
 const codeIn = (text: string) =>
   [...text.matchAll(/```ts\n(.*?)```/gs)].map(([, code = '']) => code)

@@ -1,4 +1,4 @@
-/** Checks that the generated tables of `agent/docs/benchmarks.md` are excerpts of the complete reports. */
+/** Checks that the generated tables of `agent/docs/reference/benchmarks.md` are excerpts of the complete reports. */
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'

@@ -1,4 +1,4 @@
-/** Checks that `agent/docs/configuration.md` describes every setting, with its default. */
+/** Checks that `agent/docs/reference/configuration.md` describes every setting, with its default. */
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
@@ -29,7 +29,7 @@ function defaultsOf({ properties = {}, required = [] }: Shape, parent = ''): Def
 }
 
 function defaultsOnPage(): Defaults {
-  const page = new URL('../../docs/configuration.md', import.meta.url)
+  const page = new URL('../../docs/reference/configuration.md', import.meta.url)
   const rows = readFileSync(page, 'utf8').matchAll(/^\| `([a-z][^`]*)` \| ([^|]+) \| \S/gm)
   const cells = [...rows].map(([, setting = '', cell = '']) => {
     return [setting, /^`([^`]+)`/.exec(cell)?.[1] ?? cell] as const

@@ -1,4 +1,4 @@
-/** The rows of `agent/docs/limits.md` about edges, for `limits.test.ts`. */
+/** The rows of `agent/docs/reference/limits.md` about edges, for `limits.test.ts`. */
 import { DEPTH_MAX, HANDOVERS_MAX } from '../../src/edges/feed/messages.ts'
 import { HANDSHAKES } from '../../src/edges/links/gate.ts'
 import {
@@ -18,7 +18,7 @@ export const EDGES = {
   'TLS handshakes that a host begins each second': count(HANDSHAKES.perSecond),
   'tiers of edges below a voter': count(DEPTH_MAX),
   'voters that may join while an edge is off': count(HANDOVERS_MAX),
-  'streams on the [connection of an edge](edges.md#connections)': ofChild(each =>
+  'streams on the [connection of an edge](../topics/edges.md#connections)': ofChild(each =>
     count(each.streams),
   ),
   'new tunnels of an edge each second': ofChild(each => count(each.tunnels.perSecond)),
@@ -29,7 +29,7 @@ export const EDGES = {
   'questions to all edges that edges ask of a voter each second': count(
     QUESTIONS_FROM_EDGES.perSecond,
   ),
-  '[edges](edges.md), and uses of a join token for them': count(
+  '[edges](../topics/edges.md), and uses of a join token for them': count(
     constantIn('edges/roster/roster.ts', 'EDGES_MAX'),
   ),
   'edges, with another state machine than keys and values': count(

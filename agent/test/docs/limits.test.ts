@@ -1,4 +1,4 @@
-/** Checks that `agent/docs/limits.md` has the figures of the source code. */
+/** Checks that `agent/docs/reference/limits.md` has the figures of the source code. */
 
 import t from 'tap'
 import { settings } from '../../src/config/settings.ts'
@@ -79,7 +79,7 @@ const STORE: Readonly<Record<string, string>> = {
   'keys that one rollback changes': count(DELETE_TREE_KEYS_MAX),
   'versions in one page': count(numberIn('features/key-versions', 'usual: 20, max: ')),
   tokens: count(constantIn('features/tokens', 'TOKENS_MAX')),
-  '[join tokens](hosts.md#join-tokens) that have not expired': count(
+  '[join tokens](../topics/hosts.md#join-tokens) that have not expired': count(
     constantIn('features/enrolment', 'TOKENS_MAX'),
   ),
   'uses of a join token': count(constantIn('features/enrolment', 'USES_MAX')),
@@ -107,7 +107,7 @@ const SQL: Readonly<Record<string, string>> = {
     constantIn('machine/sql/sql-engine.ts', 'RESULT_BYTES_MAX'),
   ),
   '`randomblob()`': bytes(constantIn('machine/sql', 'BLOB_BYTES_MAX')),
-  'rows that a write visits, [estimated](sql.md#cost-of-a-write)': count(
+  'rows that a write visits, [estimated](../topics/sql.md#cost-of-a-write)': count(
     constantIn('machine/sql', 'ROWS_VISITED_MAX'),
   ),
   'words of a statement, with views and WITH expanded': count(
@@ -128,7 +128,7 @@ const RULES: Readonly<Record<string, string>> = {
   'columns in a file of redirects or headers': count(
     constantIn('features/rules/pattern-formats', 'COLUMNS_MAX'),
   ),
-  'characters of one value in a [file of redirects](redirect-files.md)': count(
+  'characters of one value in a [file of redirects](../topics/redirect-files.md)': count(
     constantIn('features/rules/pattern-formats', 'CHARS_MAX'),
   ),
   "[steps of a request's expressions](patterns.md#their-time), for each kind": `${count(constantIn('../../njs/src/rules', 'STEPS_MAX'))}, and ${count(constantIn('../../njs/src/rules', 'STEPS_EACH'))} for each expression`,
@@ -140,7 +140,7 @@ const RULES: Readonly<Record<string, string>> = {
     constantIn('features/rules', 'ALIKE_EXPRESSIONS_MAX'),
   ),
   'rules of its source that an import removes': `half of them, or ${constantIn('changes/cli', 'FREE_REMOVALS')} unless none would be left`,
-  'networks in one [file of addresses](address-lists.md), after ranges are split': count(
+  'networks in one [file of addresses](../topics/address-lists.md), after ranges are split': count(
     constantIn('changes/cli/address-files', 'NETWORKS_MAX'),
   ),
   'characters of a line in that file, unless it is JSON or has titles': count(
@@ -150,7 +150,7 @@ const RULES: Readonly<Record<string, string>> = {
   'exceptions of one maintenance rule': count(
     numberIn('features/rules', 'except: z\\n.*\\n +\\.max\\('),
   ),
-  'networks of [trusted proxies](proxies.md)': count(
+  'networks of [trusted proxies](../topics/proxies.md)': count(
     constantIn('features/proxies', 'NETWORKS_MAX'),
   ),
   'bits in the prefix of such a network, at least': count(
@@ -159,12 +159,12 @@ const RULES: Readonly<Record<string, string>> = {
   'findings that `rules check` names': count(constantIn('model/rules', 'FINDINGS_MAX')),
   'rules of one kind with a metric series each': count(constantIn('features', 'SERIES_PER_KIND')),
   '`rules compile` waits for one gateway': time(constantIn('model/gateways', 'COMPILE_MS_MAX')),
-  'time for which the [compiled files](compiled-rules.md#files) lag under a stream of changes':
+  'time for which the [compiled files](../internals/compiled-rules.md#files) lag under a stream of changes':
     time(constantIn('compiler/process', 'PAUSE_MS_MAX')),
   "generations of old workers that the compiler's reloads leave": count(
     numberIn('nginx', 'export const LINGERING_MAX = '),
   ),
-  'header names that nginx sets [without a script](compiled-rules.md#which-requests-run-njs)':
+  'header names that nginx sets [without a script](../internals/compiled-rules.md#which-requests-run-njs)':
     count(constantIn('features/rules/compiled', 'NAMES_MAX')),
   'combinations of host and path for these headers': count(
     constantIn('features/rules/compiled', 'CELLS_MAX'),
@@ -181,9 +181,8 @@ const RULES: Readonly<Record<string, string>> = {
   'combinations of values by which one limit is indexed': count(
     constantIn('features/limits', 'PLACES_MAX'),
   ),
-  'visitors who are counted [without shared memory](rate-limits.md#without-shared-memory)': count(
-    constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'SLOTS'),
-  ),
+  'visitors who are counted [without shared memory](../topics/rate-limits.md#without-shared-memory)':
+    count(constantIn('../../njs/src/limits', 'SETS') * constantIn('../../njs/src/limits', 'SLOTS')),
   'rate, in requests a second': count(constantIn('model/rules', 'PER_SECOND_MAX')),
   burst: count(constantIn('model/rules', 'BURST_MAX')),
   'conditions of one limit': count(maximumOf('features/limits', 'match')),
@@ -213,7 +212,7 @@ const RULES: Readonly<Record<string, string>> = {
   'slow start': `${time(SLOW_START_MS.minValue ?? 0)} to ${time(SLOW_START_MS.maxValue ?? 0)}`,
   "path of a server's unix socket": `${constantIn('os', 'SOCKET_PATH_BYTES_MAX')} bytes`,
   'weight of a server': count(WEIGHT.maxValue ?? 0),
-  'names of [headers that the compiler repeats](pools.md#the-servers-own-headers)': count(
+  'names of [headers that the compiler repeats](../topics/pools.md#the-servers-own-headers)': count(
     constantIn('compiler/operator', 'POOL_HEADERS_MAX'),
   ),
   'attempts for one request': count(constantIn('../../njs/src/pools', 'ATTEMPTS_MAX')),
@@ -221,7 +220,7 @@ const RULES: Readonly<Record<string, string>> = {
 
 const CERTIFICATES_AND_FILES: Readonly<Record<string, string>> = {
   certificates: count(constantIn('features/certificates', 'CERTIFICATES_MAX')),
-  '[replaced certificates](secrets.md) that can be revoked later': count(
+  '[replaced certificates](../topics/secrets.md) that can be revoked later': count(
     constantIn('features/certificates', 'REPLACED_MAX'),
   ),
   'size of all certificates': bytes(constantIn('features/certificates', 'BYTES_MAX')),
@@ -279,7 +278,7 @@ const SITES: Readonly<Record<string, string>> = {
   "bytes of a header's value or a redirect in nginx's syntax, where `$` takes 8": count(
     constantIn('compiler/output/print.ts', 'WORD_BYTES_MAX'),
   ),
-  '[further ports](listeners.md#further-ports) of one site': count(
+  '[further ports](../topics/listeners.md#further-ports) of one site': count(
     constantIn('model/sites/options/listeners.ts', 'PORTS_MAX'),
   ),
   'paths of one site': count(constantIn('model/sites/site.ts', 'PATHS_MAX')),
@@ -339,11 +338,11 @@ const loggedPathBytes =
   constantIn(TRAFFIC_CODE, 'TIME_CHARS')
 
 const HISTORY: Readonly<Record<string, string>> = {
-  'each of the two [traffic logs](traffic.md#how-nginx-counts)': bytes(
+  'each of the two [traffic logs](../topics/traffic.md#how-nginx-counts)': bytes(
     2 ** numberIn('nginx/render/traffic.ts', 'LOG_BYTES_MAX = 2 \\*\\* '),
   ),
   'a path in the traffic': bytes(loggedPathBytes),
-  '[history of traffic](traffic.md#what-is-kept) of one gateway, on disk': bytes(
+  '[history of traffic](../topics/traffic.md#what-is-kept) of one gateway, on disk': bytes(
     constantIn(TRAFFIC_CODE, 'FILE_BYTES_MAX'),
   ),
   'the same in memory, on a node without a disk': bytes(
@@ -364,7 +363,9 @@ const HISTORY: Readonly<Record<string, string>> = {
 }
 
 const STAGES: Readonly<Record<string, string>> = {
-  'time of a [stage](stages.md)': time(1000 * numberIn('model/rollouts', 'positive\\(\\).max\\(')),
+  'time of a [stage](../topics/stages.md)': time(
+    1000 * numberIn('model/rollouts', 'positive\\(\\).max\\('),
+  ),
   'probes of a rollout': count(constantIn('model/rollouts', 'PROBES_MAX')),
   'sites and pools of a rollout that are judged one by one': count(
     constantIn('features/rollouts', 'SUBJECTS_MAX'),
@@ -383,7 +384,7 @@ const ZONES: Readonly<Record<string, string>> = {
 }
 
 t.test('limits.md lists the limits of the source code, each once', async t => {
-  const page = read('../../docs/limits.md').replace(/^\|.*\n\| ---.*$/gm, '')
+  const page = read('../../docs/reference/limits.md').replace(/^\|.*\n\| ---.*$/gm, '')
   const rows = [...page.matchAll(/^\| ([^|*]+) \| ([^|]+) \| /gm)]
   const found = rows.map(([, limit = '', value = '']) => [limit, value] as const)
   const expected = {

@@ -74,12 +74,47 @@ t.test('every page that source code names exists', async t => {
   t.strictSame(missing, [])
 })
 
+t.test('the index links to every page', async t => {
+  const listed = targetsIn(read('agent/docs/README.md')).map(target => join('agent/docs', target))
+  const pages = files.filter(file => /^agent\/docs\/\w+\/[\w-]+\.md$/.test(file))
+  t.ok(pages.length > 40, `${pages.length} pages`)
+  t.strictSame(
+    pages.filter(page => !listed.includes(page)),
+    [],
+  )
+})
+
+/** Pages that releases up to 1.2.0 name in help texts, messages, alerts and OpenAPI. None names an anchor. */
+const MOVED = [
+  'compiled-rules.md',
+  'config-sync.md',
+  'deploy.md',
+  'monitoring.md',
+  'own-nginx.md',
+  'remote.md',
+  'structure.md',
+]
+/** Users' Prometheus, Grafana and editors load these by their paths. */
+const LOADED = ['alerts.yml', 'apply.schema.json', 'grafana-dashboard.json']
+
+t.test('paths that released versions print still lead somewhere', async t => {
+  const atTop = files.flatMap(file => /^agent\/docs\/([^/]+)$/.exec(file)?.[1] ?? [])
+  t.strictSame(
+    atTop.sort(),
+    ['README.md', ...MOVED, ...LOADED].sort(),
+    'other pages are in folders',
+  )
+  for (const name of MOVED) {
+    t.match(read(`agent/docs/${name}`), /^This page has moved to \[\S+\]\(\S+\)\.\n$/, name)
+  }
+})
+
 t.test('a broken link is detected', async t => {
   const text =
     '# A `b`, c: d\n[x](#a-b-c-d) `[no](link)`\n```sh\n# no heading\n[no](link)\n```\n# 部署\n'
   t.strictSame(targetsIn(text), ['#a-b-c-d'])
   t.strictSame([...anchorsIn(text)], ['a-b-c-d', '部署'])
-  t.match(problemOf('agent/docs/api.md', 'nowhere.md'), /there is no/)
+  t.match(problemOf('agent/docs/reference/api.md', 'nowhere.md'), /there is no/)
   t.match(problemOf('README.md', '#nowhere'), /no such heading/)
 })
 

@@ -1,4 +1,4 @@
-/** Checks that `agent/docs/monitoring.md`, its alerts and its dashboard name the metrics that agents have. */
+/** Checks that `agent/docs/topics/monitoring.md`, its alerts and its dashboard name the metrics that agents have. */
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -144,7 +144,7 @@ t.test('all metrics and labels on the page, in the alerts and in the dashboard e
   )
   t.ok(expressions.length >= 12, `${expressions.length} expressions in the dashboard`)
   const texts = {
-    'monitoring.md': read('monitoring.md'),
+    'monitoring.md': read('topics/monitoring.md'),
     'alerts.yml': read('alerts.yml'),
     'grafana-dashboard.json': ['gateway', 'host']
       .map(by => expressions.join('\n').replace(/\$\{by\}/g, by))
@@ -180,7 +180,7 @@ t.test('all metrics and labels on the page, in the alerts and in the dashboard e
 
 t.test('the page says what to do for each alert', async t => {
   const alerts = [...read('alerts.yml').matchAll(/- alert: (\w+)/g)].map(([, name]) => name)
-  const described = [...read('monitoring.md').matchAll(/^\| `(RaftNginx\w+)` \|/gm)]
+  const described = [...read('topics/monitoring.md').matchAll(/^\| `(RaftNginx\w+)` \|/gm)]
   t.strictSame(
     described.map(([, name]) => name),
     alerts,

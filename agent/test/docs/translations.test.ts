@@ -3,7 +3,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import t from 'tap'
 
-const DOCS = new URL('../../docs/', import.meta.url)
+const ROOT = new URL('../../../', import.meta.url)
 
 /** Code blocks with a language, without comments. Blocks without one are diagrams, whose labels are translated. */
 function commandsIn(page: string): readonly string[] {
@@ -18,14 +18,19 @@ function namesIn(page: string): readonly string[] {
   return [...new Set(prose.match(/`[^`]+`/g))].sort()
 }
 
-const translations = readdirSync(DOCS).filter(file => file.endsWith('.zh-CN.md'))
+const translations = [
+  'README.zh-CN.md',
+  ...readdirSync(new URL('agent/docs/', ROOT), { recursive: true, encoding: 'utf8' })
+    .filter(file => file.endsWith('.zh-CN.md'))
+    .map(file => `agent/docs/${file}`),
+]
 
-t.ok(translations.length > 0)
+t.ok(translations.length > 1)
 for (const translation of translations) {
-  const original = translation.replace('.zh-CN', '').replace(/^README/, '../../README')
+  const original = translation.replace('.zh-CN', '')
   t.test(`${translation} has the code of ${original}`, async t => {
     const [chinese, english] = [translation, original].map(file =>
-      readFileSync(new URL(file, DOCS), 'utf8'),
+      readFileSync(new URL(file, ROOT), 'utf8'),
     ) as [string, string]
     t.ok(commandsIn(english).length > 0)
     t.strictSame(commandsIn(chinese), commandsIn(english))

@@ -1,4 +1,4 @@
-/** Checks that the error messages in `agent/docs/troubleshooting.md` are those of the source code. */
+/** Checks that the error messages in `agent/docs/topics/troubleshooting.md` are those of the source code. */
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
@@ -39,7 +39,7 @@ for (const name of ['troubleshooting.md', 'backup.md']) {
   t.test(`every message in ${name} exists`, async t => {
     const source = sourceCode()
     const messages = messagesIn(
-      readFileSync(new URL(`../../docs/${name}`, import.meta.url), 'utf8'),
+      readFileSync(new URL(`../../docs/topics/${name}`, import.meta.url), 'utf8'),
     )
     t.ok(messages.length >= 3, `${messages.length} messages`)
     // `…` stands for a value that the program inserts.

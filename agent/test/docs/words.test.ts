@@ -1,4 +1,4 @@
-/** Keeps the words that `agent/docs/glossary.md` has replaced out of pages, help texts, messages and comments. */
+/** Keeps the words that `agent/docs/reference/glossary.md` has replaced out of pages, help texts, messages and comments. */
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'

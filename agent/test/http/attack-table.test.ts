@@ -1,4 +1,4 @@
-/** Checks that the tests named in `agent/docs/attacks.md` exist. */
+/** Checks that the tests named in `agent/docs/internals/attacks.md` exist. */
 
 import { existsSync, readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
@@ -20,7 +20,7 @@ function sources(file: string | undefined, letter: string | undefined): readonly
   return [`agent/test/${file}`, `njs/test/${file}`].filter(path => existsSync(at(path)))
 }
 
-const text = readFileSync(at('agent/docs/attacks.md'), 'utf8')
+const text = readFileSync(at('agent/docs/internals/attacks.md'), 'utf8')
 const rows = text.split('\n').flatMap(line => {
   const [, number, , , agent, gateway] = line.split(' | ').length < 5 ? [] : line.split('|')
   return number !== undefined && /^ [0-9]+ $/.test(number) ? [{ number, agent, gateway }] : []

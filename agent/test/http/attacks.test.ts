@@ -1,4 +1,4 @@
-/** The rows of `agent/docs/attacks.md` that can be sent as raw bytes, sent to the agent without nginx. */
+/** The rows of `agent/docs/internals/attacks.md` that can be sent as raw bytes, sent to the agent without nginx. */
 import t, { type Test } from 'tap'
 import { type Harness, serve, WAYS } from './harness.ts'
 import { type Answer, raw, request } from './raw-client.ts'

@@ -99,7 +99,10 @@ t.test('conditions have limits, and ours keep to them', async t => {
 })
 
 t.test('the manual lists each code, and no other', async t => {
-  const manual = readFileSync(new URL('../../docs/compiled-rules.md', import.meta.url), 'utf8')
+  const manual = readFileSync(
+    new URL('../../docs/internals/compiled-rules.md', import.meta.url),
+    'utf8',
+  )
   const rows = manual.slice(manual.indexOf('## Reason codes')).split('\n').slice(1)
   const codes = rows.flatMap(row => row.split('|')[2]?.match(/(?<=`)[a-z\d-]+(?=`)/g) ?? [])
   t.strictSame(codes.filter(code => code !== 'reason').sort(), Object.keys(REASONS).sort())

@@ -54,7 +54,7 @@ async function stepsOf(t: Test, hosts: Three): Promise<Steps> {
 
 /** The first command on the page that begins so. */
 function fromPage(beginning: string, page = 'deploy.md'): string {
-  const lines = readFileSync(join(ROOT, 'agent/docs', page), 'utf8').split('\n')
+  const lines = readFileSync(join(ROOT, 'agent/docs/topics', page), 'utf8').split('\n')
   const command = lines
     .map(line => line.replace(/^\$ /, ''))
     .find(line => line.startsWith(beginning))

@@ -12,7 +12,7 @@ import { temporaryDirectory } from '../cluster/harness.ts'
 import { buildPackage } from './build.ts'
 import { addressOf, onThreeHosts, type Steps, type Three } from './machines.ts'
 
-const PAGE = readFileSync(join(ROOT, 'agent/docs/two-hosts.md'), 'utf8')
+const PAGE = readFileSync(join(ROOT, 'agent/docs/topics/two-hosts.md'), 'utf8')
 const SHARED = '10.0.0.100'
 const WAIT_MS = 120_000
 

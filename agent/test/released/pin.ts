@@ -43,7 +43,7 @@ try {
 /** Without the variables that no page of the manual, example or printed site names. */
 function publicOf(nginx: Facts, siteFiles: readonly string[]): Facts {
   const pages = ['agent/docs', 'nginx/examples'].flatMap(one =>
-    readdirSync(join(root, one))
+    readdirSync(join(root, one), { recursive: true, encoding: 'utf8' })
       .filter(name => /\.(?:md|conf|js)$/.test(name))
       .map(name => readFileSync(join(root, one, name), 'utf8')),
   )

@@ -47,7 +47,7 @@ const TIMEOUT_MS = 20 * 60_000
 /** How long the cluster runs with each mixture of versions, at least. */
 const MIXED_MS = sized(0, 5_000)
 const WRITERS = sized(1, 4)
-/** How long requests to the store of an edge wait for its agent: agent/docs/edges.md. */
+/** How long requests to the store of an edge wait for its agent: agent/docs/topics/edges.md. */
 const EDGE_WAIT_MS = 7_000
 const NOBODY = 65_534
 const COMPARED_METRICS = /_(?:tree|fleet)_|_(?:site|pool|server)_(?:requests|response|\w+_bytes)_/
@@ -85,7 +85,7 @@ async function everywhere({ gateways }: Fleet, expectation: Expectation): Promis
   }
 }
 
-/** Stores the sites, and takes some over as agent/docs/sites.md says. */
+/** Stores the sites, and takes some over as agent/docs/topics/sites.md says. */
 async function serveSites(t: Test, fleet: Fleet): Promise<void> {
   const { cluster, gateways } = fleet
   const servers = await startServers(t)

@@ -10,7 +10,7 @@ t.test('the page gives advice in the words of the manual', async t => {
   for (const { remedy, manual } of Object.values({ ...ADVICE, ...SPECIAL_CAUSES })) {
     const [page, heading] = manual
     const whole = readFileSync(
-      new URL(`../../docs/${page.toLowerCase()}.md`, import.meta.url),
+      new URL(`../../docs/topics/${page.toLowerCase()}.md`, import.meta.url),
       'utf8',
     )
     const section = whole.split(`## ${heading}\n`)[1]?.split('\n## ')[0] ?? ''

@@ -1,4 +1,4 @@
-/** Malformed and hostile requests that nginx must handle. `row` is the number in agent/docs/attacks.md. */
+/** Malformed and hostile requests that nginx must handle. `row` is the number in agent/docs/internals/attacks.md. */
 
 import type net from 'node:net'
 import type { Test } from 'tap'

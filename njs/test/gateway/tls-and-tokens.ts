@@ -164,7 +164,7 @@ async function secretOf(answer: Promise<RawAnswer>): Promise<string> {
   return (JSON.parse((await answer).body) as { secret: string }).secret
 }
 
-/** Rows 28 to 30, 43 and 44 of agent/docs/attacks.md at each gateway, and edge reads with tokens. */
+/** Rows 28 to 30, 43 and 44 of agent/docs/internals/attacks.md at each gateway, and edge reads with tokens. */
 async function tokens(t: Test, { nodes, post }: AgentCluster, edge: boolean): Promise<void> {
   await post({ 'public/p': '1', 'private/p': '2' })
   const agent = nodes[0]?.httpPort ?? 0

@@ -114,9 +114,9 @@ export function fetchPage(port: number, path: string, visit: Visit): Promise<Pag
   })
 }
 
-/** The first block in this language after a heading of a page in agent/docs, such as `rules.md`. */
+/** The first block in this language after a heading of a page in agent/docs/topics, such as `rules.md`. */
 export function pasted(page: string, heading: string, language = 'nginx'): string {
-  const whole = readFileSync(new URL(`../../../agent/docs/${page}`, import.meta.url), 'utf8')
+  const whole = readFileSync(new URL(`../../../agent/docs/topics/${page}`, import.meta.url), 'utf8')
   const block = whole.split(`# ${heading}\n`)[1]?.split(`\`\`\`${language}\n`)[1]?.split('```')[0]
   if (block === undefined) throw new Error(`${page} has no ${language} block after "${heading}"`)
   return block

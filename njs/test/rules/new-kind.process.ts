@@ -15,7 +15,10 @@ const HANDLER_FILE = '../njs/src/rules/handlers/login.ts'
 
 /** The blocks of the manual's example: the kind, and its handler. */
 function example(): string[] {
-  const page = readFileSync(new URL('../../../agent/docs/contributing.md', import.meta.url), 'utf8')
+  const page = readFileSync(
+    new URL('../../../agent/docs/internals/contributing.md', import.meta.url),
+    'utf8',
+  )
   const section = page.split('# Add a kind of rule\n')[1] ?? ''
   return [...section.matchAll(/```ts\n(.*?)```/gs)].map(([, block = '']) => block)
 }

@@ -1,5 +1,5 @@
 /**
- * Tests agent/docs/rules.md with real agents and real nginxes. Prints TAP. With `--long` the imports have 100,000 rules.
+ * Tests agent/docs/topics/rules.md with real agents and real nginxes. Prints TAP. With `--long` the imports have 100,000 rules.
  * Needs an nginx with `js_shared_dict_zone`.
  */
 import { withEdgeNginx } from '../gateway/edge-nginx.ts'

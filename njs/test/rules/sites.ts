@@ -1,4 +1,4 @@
-/** The configurations of agent/docs/rules.md as they are printed there, each under a host name of its own. */
+/** The configurations of agent/docs/topics/rules.md as they are printed there, each under a host name of its own. */
 import { once } from 'node:events'
 import http from 'node:http'
 import type { AddressInfo } from 'node:net'

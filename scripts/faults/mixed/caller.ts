@@ -40,7 +40,7 @@ const REFUSED: readonly number[] = [400, 401, 403, 405, 411, 413, 414, 415, 421,
 const UNKNOWN: readonly number[] = [0, 502, 504]
 
 /**
- * Classifies a response as agent/docs/guarantees.md describes.
+ * Classifies a response as agent/docs/topics/guarantees.md describes.
  * @param sent false if no byte of the request was sent
  */
 export function conclude(status: number, sent: boolean): Conclusion {

@@ -1,4 +1,4 @@
-/** When nginx is reloaded. A pure function: docs/compiled-rules.md has the same as a table. All times are in ms. */
+/** When nginx is reloaded. A pure function: docs/internals/compiled-rules.md has the same as a table. All times are in ms. */
 import { LINGERING_MAX } from '../../nginx/nginx-control.ts'
 
 /** What the running generation lacks, by how much that costs until the next reload. */

@@ -1,4 +1,4 @@
-/** What one neighbour may open and send. `agent/docs/limits.md` states them. */
+/** What one neighbour may open and send. `agent/docs/reference/limits.md` states them. */
 import { ANSWER_BYTES_MAX, MERGED_BYTES_MAX, NOTICE_BYTES_MAX } from '../../platform/gather/tree.ts'
 import type { Rate } from './allowance.ts'
 import type { ConnectionLimits } from './connection.ts'

@@ -1,6 +1,6 @@
 /**
  * Enrolment: how a host gets its certificate from the cluster, and keeps it valid. Every voter has the key of the CA, and
- * answers with a `Registrar`. agent/docs/decisions/0007-enrolment.md gives the reasons.
+ * answers with a `Registrar`. agent/docs/internals/decisions/0007-enrolment.md gives the reasons.
  *
  *     new host                                                                   any voter
  *     raft-nginx join    ── public key, names, address; proof of the token ─►    reception.ts: adds a learner

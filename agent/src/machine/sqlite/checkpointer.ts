@@ -22,7 +22,7 @@ const WAL_KEPT_BYTES = 128 * 1024 * 1024
  *
  * After any error except a full disk, every further call fails with that error: pages may be clean
  * in the page cache but missing on disk, and a second fsync would report success (rule C6 of
- * agent/docs/storage-rules.md).
+ * agent/docs/internals/storage-rules.md).
  */
 export class Checkpointer {
   readonly #file: string

@@ -57,7 +57,7 @@ const COPY_PASSES_MAX = 3
  * So an acknowledged write may exist only in the memory of this process for seconds. A crash does
  * not lose it: a majority has the entry in its Raft log on disk. The database is then at the
  * position of its last COMMIT, and the node applies the log from there. The node keeps the log from
- * `durablePosition` on (rule E5 of agent/docs/storage-rules.md).
+ * `durablePosition` on (rule E5 of agent/docs/internals/storage-rules.md).
  *
  * What must never happen: position and data are stored separately. Suppose node1 stores "applied
  * 100" and loses power before the change of entry 100 is on disk. After the restart node1 skips

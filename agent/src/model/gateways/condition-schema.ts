@@ -5,7 +5,7 @@ import { CONDITION_LIMITS } from './reasons.ts'
 const word = z.string().max(CONDITION_LIMITS.wordChars)
 
 export const reasonCode = word.describe(
-  'A reason code of docs/compiled-rules.md. Later versions may add codes.',
+  'A reason code of docs/internals/compiled-rules.md. Later versions may add codes.',
 )
 
 export const subjectList = z

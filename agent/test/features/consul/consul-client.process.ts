@@ -219,7 +219,7 @@ t.test('redirect mode: writes of Consul’s API are redirected to the leader’s
   t.equal(headers.location, `${gatewayUrl(leader)}/v1/kv/a%2Fb?cas=0`)
   t.equal((await cluster.gateway(leader).ask(put)).body, 'true')
   t.match(await clientOf(follower).kv.get('a/b'), { Value: /^v$/ })
-  // This client does not follow redirects. agent/docs/configuration.md mentions it where it
+  // This client does not follow redirects. agent/docs/reference/configuration.md mentions it where it
   // describes the write modes.
   const told = await clientOf(follower)
     .kv.set('c', 'v')

@@ -109,7 +109,7 @@ t.test('each figure has one name in the dashboard, in the manual and on the page
     .join()
   for (const [figure, name] of Object.entries(FIGURES)) {
     t.equal(PANELS.filter(({ title }) => title === name).length, 1, name)
-    t.ok(read('docs/monitoring.md').includes(name), `${name} in the manual`)
+    t.ok(read('docs/topics/monitoring.md').includes(name), `${name} in the manual`)
     t.ok(page.includes(`FIGURES.${figure}`) || page.includes(`'${figure}'`), `${name} on the page`)
   }
 })

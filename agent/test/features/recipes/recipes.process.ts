@@ -56,7 +56,7 @@ t.test('the recipes load', { timeout: 240_000 }, async t => {
 })
 
 t.test('the manual and each recipe say what it lacks and whether it was run', async t => {
-  const manual = readFileSync(join(ROOT, 'agent/docs/applications.md'), 'utf8')
+  const manual = readFileSync(join(ROOT, 'agent/docs/topics/applications.md'), 'utf8')
   const rows = [...manual.matchAll(/^\| \[.+\]\(.+\/([\w-]+)\.yaml\) \| (.+?) \|(.*?)\|(.*?)\|$/gm)]
   t.strictSame(rows.map(([, name]) => name).sort(), [...RECIPE_NAMES].sort())
   for (const [, name = '', verdict, lacks = '', run = ''] of rows) {

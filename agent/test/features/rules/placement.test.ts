@@ -149,7 +149,7 @@ check('the PROXY protocol', ['ALL listen 80; listen 81 proxy_protocol;', 'ALL !!
 t.test('the servers of the manual and of the examples are safe', async t => {
   const texts = ['../../../docs/', '../../../../nginx/examples/'].flatMap(path => {
     const folder = new URL(path, import.meta.url)
-    return readdirSync(folder)
+    return readdirSync(folder, { recursive: true, encoding: 'utf8' })
       .filter(name => /\.(?:md|conf)$/.test(name))
       .flatMap(name => {
         const text = readFileSync(new URL(name, folder), 'utf8')

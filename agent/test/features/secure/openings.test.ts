@@ -9,7 +9,7 @@ import { configOf, writeConfig } from '../backup/backup-fixtures.ts'
 import { openingsOf } from './fixtures.ts'
 
 t.test('the manual lists every opening', async t => {
-  const page = readFileSync(new URL('../../../docs/security.md', import.meta.url), 'utf8')
+  const page = readFileSync(new URL('../../../docs/topics/security.md', import.meta.url), 'utf8')
   const [, section = ''] = page.split(/^## (?=Openings)/m)
   const listed = section.split(/^## /m)[0]?.match(/(?<=^\| `)[\w-]+/gm) ?? []
   t.strictSame(listed.toSorted(), OPENING_NAMES.toSorted())

@@ -1,4 +1,4 @@
-/** Rows 13, 36–41 and 47 of `agent/docs/attacks.md`: valid HTTP with hostile data. */
+/** Rows 13, 36–41 and 47 of `agent/docs/internals/attacks.md`: valid HTTP with hostile data. */
 import { deepEqual, equal } from 'node:assert/strict'
 import { Caller, type ClientCase } from './api.ts'
 

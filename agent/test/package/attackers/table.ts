@@ -21,7 +21,7 @@ export interface Row {
 }
 
 export function readTable(): Row[] {
-  const page = readFileSync(join(ROOT, 'agent/docs/security.md'), 'utf8')
+  const page = readFileSync(join(ROOT, 'agent/docs/topics/security.md'), 'utf8')
   const section = page.split(/^## /m).find(text => text.startsWith('What an attacker gets')) ?? ''
   const [[, ...columns] = [], , ...rows] = (section.match(/^\|.*\|$/gm) ?? []).map(line =>
     line

@@ -11,7 +11,7 @@ const READY_MS = 10_000
 const ONE = 0.7
 
 /**
- * Follows agent/docs/upgrade.md for each node: stop the old agent, start the new one, wait until
+ * Follows agent/docs/topics/upgrade.md for each node: stop the old agent, start the new one, wait until
  * it is ready, render and reload nginx.
  */
 export const upgrade: StartFault = async targets => {

@@ -1,6 +1,6 @@
 /**
  * What a client and a backend see through a site, given what they see without one. Every difference here is one that the operator
- * has asked for, or one of the list "What a site changes" in docs/sites.md.
+ * has asked for, or one of the list "What a site changes" in docs/topics/sites.md.
  */
 import { runNginx } from '../../../../src/nginx/nginx-binary.ts'
 import { NGINX } from '../../../nginx-program.ts'
