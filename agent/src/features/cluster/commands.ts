@@ -3,16 +3,16 @@ import { add, list, remove, show, showLeader, transfer } from './cli/members.ts'
 import { status } from './cli/status.ts'
 
 export { fetchMemberStatuses, fetchStatusAsNode, isRemovedAt } from './cli/member-statuses.ts'
-export { configSyncText } from './cli/status.ts'
+export { configSyncText } from './cli/status-text.ts'
 
 /** `status`, `members`, `leader`, and the short forms `add`, `remove`, `transfer` */
 export function addClusterCommands(program: Command): void {
   program
     .command('status')
     .description(
-      'ask every member for its role, term, log position, readiness, rules and problems; sum up the edges',
+      'show whether the sites are served, what needs attention, and the state of each member',
     )
-    .argument('[edge]', 'show this edge, and its place in the tree')
+    .argument('[edge]', 'show this edge, with its parent and children')
     .option('--config <file>', 'ask the agent with this configuration (default: the installed one)')
     .reads(status)
   const LIST = 'list the members of the cluster with their roles and addresses'

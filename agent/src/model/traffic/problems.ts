@@ -22,6 +22,7 @@ const servingProblem = z.object({
 export const serving = z
   .object({
     nginx: z.enum(NGINX_STATES),
+    hasSites: z.boolean().optional().describe('Whether any site is stored. Missing before 1.3.'),
     problems: z.array(servingProblem),
     sitesWithErrors: z
       .array(z.string())

@@ -113,12 +113,11 @@ t.test('status shows the rules of a gateway, and nothing if there are none', asy
     const me = { id: 'n0', role: 'voter' }
     const status = { me, leader: me, members: [me], role: 'leader', version: '1', rules }
     const { name } = await speaker(t, (_, answer) => answer(200, JSON.stringify(status)))
-    return (await run(['-e', name, 'status'])).stdout.split('\n\n')[1] ?? ''
+    return (await run(['-e', name, 'status'])).stdout.split('\n\n')[2] ?? ''
   }
   t.strictSame((await statusWith({ ...LATE, waiting: 'soon', problem: 'disk full' })).split('\n'), [
-    'gateway  rules     newest  in-force  compiled  reload',
-    'n0       changing  7       5         5         auto',
-    'n0: problem: disk full',
+    'gateway  rules     newest  active  compiled  reload',
+    'n0       changing  7       5       5         auto',
     'n0: nginx is not reloaded yet: soon',
     'n0: no shared memory: changes need a reload, limits count for each gateway, and hits are not counted',
     '',

@@ -58,7 +58,7 @@ async function manualReloads(t: Test): Promise<void> {
   const cluster = await startCluster(t, { nodes: 3, peers: 'tls', compiler: 'manual' }, CALM)
   const [, second, third] = cluster.nodes as [NodePlace, NodePlace, NodePlace]
   const { cli, get } = await operatorOf(cluster)
-  t.notMatch((await cli('status')).stdout, 'in-force', 'quiet without rules')
+  t.notMatch((await cli('status')).stdout, /^gateway +rules/m, 'quiet without rules')
   const stored = await cli('redirect set /first /new')
   t.match(stored, { code: 0, stderr: HAS_MEMORY ? /^$/ : 'warning: stored, but' }, 'no site yet')
   await addSites(cluster)

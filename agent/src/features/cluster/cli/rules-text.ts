@@ -13,17 +13,26 @@ interface Member {
   readonly status: { readonly rules?: GatewayReport | null } | null
 }
 
-const HEADER = ['gateway', 'rules', 'newest', 'in-force', 'compiled', 'reload']
+const PROBLEM = 'problem: '
+const HEADER = ['gateway', 'rules', 'newest', 'active', 'compiled', 'reload']
 
-/** Lines to append; the first is empty. */
+/** A table, and notes on it. */
 export function rulesText(members: readonly Member[]): string[] {
   const hasLabels = members.some(({ status }) => status?.rules?.labels)
   if (!hasLabels && !members.some(({ status }) => isWorthShowing(status?.rules))) return []
   const header = hasLabels ? [...HEADER, 'groups', 'labels'] : HEADER
-  return ['', formatTable([header, ...members.map(rowOf)]), ...noteLines(members)]
+  const notes = noteLines(members, (note, ids) => (note.startsWith(PROBLEM) ? [] : `${ids}: ${note}`))
+  return [formatTable([header, ...members.map(rowOf)]), ...notes]
 }
 
-/** For `problems` of `--json`. The text shows them as notes. */
+/** For the top of `status`: why gateways do not apply the rules. */
+export function ruleProblemLines(members: readonly Member[]): string[] {
+  return noteLines(members, (note, ids) =>
+    note.startsWith(PROBLEM) ? `${PROBLEM}${ids}: ${note.slice(PROBLEM.length)}` : [],
+  )
+}
+
+/** For `problems` of `--json`. The text has them from `ruleProblemLines`. */
 export function blockedReloads(
   members: readonly Member[],
 ): Record<'name' | 'risk' | 'remedy', string>[] {
@@ -38,14 +47,14 @@ export function blockedReloads(
   )
 }
 
-/** Each note once, after the members that have it. */
-function noteLines(members: readonly Member[]): string[] {
+/** Each note once, with the members that have it. */
+function noteLines(members: readonly Member[], lineOf: (note: string, ids: string) => string | []): string[] {
   const idsByNote = new Map<string, string[]>()
   for (const { id, status } of members) {
     for (const note of status?.rules ? notesOf(status.rules) : [])
       idsByNote.set(note, [...(idsByNote.get(note) ?? []), id])
   }
-  return [...idsByNote].map(([note, ids]) => `${ids.join(', ')}: ${note}`)
+  return [...idsByNote].flatMap(([note, ids]) => lineOf(note, ids.join(', ')))
 }
 
 function rowOf({ id, status }: Member): string[] {

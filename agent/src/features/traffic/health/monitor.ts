@@ -152,7 +152,8 @@ export class Monitor {
     const sitesWithErrors = visible.flatMap(({ alert, site }) =>
       alert === 'RaftNginxSiteErrors' && site ? site : [],
     )
-    return { nginx: this.nginx, problems, ...(sitesWithErrors.length > 0 && { sitesWithErrors }) }
+    const hasSites = this.catalog.sites.size > 0
+    return { nginx: this.nginx, hasSites, problems, ...(sitesWithErrors.length > 0 && { sitesWithErrors }) }
   }
 
   /** An edge leaves a server to the checks once they have taken it out. */

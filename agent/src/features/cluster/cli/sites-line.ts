@@ -1,0 +1,64 @@
+/** The first line of `status`: whether visitors get the sites. */
+import { namesText } from '../../../model/gateways/progress-text.ts'
+import type { ServingProblem } from '../../../model/traffic/problems.ts'
+import type { EdgeFleet } from '../../fleet/commands.ts'
+import { harmless } from '../../traffic/commands.ts'
+import type { MemberStatus } from './member-statuses.ts'
+
+type Reported = Pick<ServingProblem, 'site' | 'pool'> & {
+  readonly alert: string
+  readonly node: string
+}
+
+/**
+ * Such as `sites: served by all 3 gateways`, or `sites: errors on shop.example; nginx is down on gw2`.
+ * @param members those that are gateways
+ */
+export function sitesLine(members: readonly MemberStatus[], edges: EdgeFleet | null): string {
+  const reported: Reported[] = [
+    ...members.flatMap(({ id, status }) =>
+      (status?.serving?.problems ?? []).map(problem => ({ ...problem, node: id })),
+    ),
+    ...(edges?.serving ?? []),
+  ]
+  const reports = members.flatMap(({ status }) => status?.serving ?? [])
+  const hasNoSites = reports.length > 0 && reports.every(({ hasSites }) => hasSites === false)
+  if (hasNoSites && reported.length === 0) return 'sites: none'
+
+  const gateways = members.filter(({ status }) => status?.rules?.hasNginx !== false)
+  const total = gateways.length + (edges?.total ?? 0)
+  if (total === 0) return 'sites: not served, because no member has an nginx'
+  const unknown = gateways.filter(({ status }) => (status?.serving?.nginx ?? 'unknown') === 'unknown')
+  const unknownEdges = edges?.failure ? edges.total : (edges?.off ?? 0)
+  const known = total - unknown.length - unknownEdges
+  const failures = failuresOf(reported)
+  const served = failures.length === 0 && known > 0 ? [servedText(known, total)] : []
+  const unreported = [
+    ...(unknown.length > 0 ? [namesText(unknown.map(({ id }) => id))] : []),
+    ...(unknownEdges > 0 ? [`${unknownEdges} ${unknownEdges === 1 ? 'edge' : 'edges'}`] : []),
+  ]
+  const rest = unreported.length > 0 ? [`state unknown on ${unreported.join(' and ')}`] : []
+  return harmless(`sites: ${[...failures, ...served, ...rest].join('; ')}`)
+}
+
+function servedText(serving: number, total: number): string {
+  if (serving < total) return `served by ${serving} of ${total} gateways`
+  return total === 1 ? 'served by 1 gateway' : `served by all ${total} gateways`
+}
+
+function failuresOf(reported: readonly Reported[]): string[] {
+  const phrase = (alert: string, field: 'site' | 'pool' | 'node', text: (names: string) => string) => {
+    const problems = reported.filter(problem => problem.alert === alert)
+    const names = [...new Set(problems.flatMap(problem => problem[field] ?? []))]
+    if (names.length === 0) return []
+    // A gateway sums up long lists in one entry without a name, so their length is not known.
+    const isCut = problems.some(problem => problem[field] === undefined)
+    return [text(isCut ? `${names[0]} and many more` : namesText(names))]
+  }
+  return [
+    ...phrase('RaftNginxSiteErrors', 'site', names => `5xx errors on ${names}`),
+    ...phrase('RaftNginxPoolDown', 'pool', names => `no healthy backend for ${names}`),
+    ...phrase('RaftNginxSiteNotServed', 'site', names => `${names} not served as configured`),
+    ...phrase('RaftNginxNginxDown', 'node', names => `nginx is down on ${names}`),
+  ]
+}

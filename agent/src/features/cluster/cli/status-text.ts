@@ -1,0 +1,134 @@
+/**
+ * The layout of `status`, the most urgent first:
+ *
+ *     sites: served by all 3 gateways
+ *     leader: gw1 (according to gw0); 3 voters, 3 ready; survives 1 failure
+ *     problem: …                  each with its remedy; or "nothing needs attention"
+ *
+ *     the edges, the members with their Raft indexes, the rules on each gateway
+ */
+import { formatTable } from '../../../cli/context.ts'
+import type { Tolerance } from '../../../model/tolerance.ts'
+import { type EdgeFleet, edgeLines } from '../../fleet/commands.ts'
+import { ownEdgeLines } from './edge-status.ts'
+import type { ConfigSyncState, MemberStatus, Status } from './member-statuses.ts'
+import { ruleProblemLines, rulesText } from './rules-text.ts'
+import { sitesLine } from './sites-line.ts'
+
+export interface ClusterView {
+  /** The status of the agent that was asked. */
+  readonly first: Status
+  readonly nodes: readonly MemberStatus[]
+  readonly edges: EdgeFleet | null
+  readonly tolerance: Tolerance
+  /** The problems with their remedies, as lines. */
+  readonly problems: readonly string[]
+}
+
+const COLUMNS = ['node', 'role', 'term', 'commit', 'applied', 'staleness', 'ready', 'version']
+
+export function statusText(view: ClusterView): string {
+  const { first, nodes, edges } = view
+  const gateways = nodes.filter(
+    ({ id }) => !first.members.some(member => member.id === id && member.withoutNginx),
+  )
+  const sections = [
+    summaryLines(view, gateways),
+    edges ? edgeLines(edges) : [],
+    [membersTable(nodes)],
+    rulesText(gateways),
+  ]
+  return sections
+    .filter(lines => lines.length > 0)
+    .map(lines => lines.join('\n'))
+    .join('\n\n')
+}
+
+function summaryLines(view: ClusterView, gateways: readonly MemberStatus[]): string[] {
+  const { first, nodes, edges, tolerance } = view
+  const ofEdge = ownEdgeLines(first)
+  const isEdge = ofEdge.length > 0
+  const problems = [...view.problems, ...ruleProblemLines(gateways)]
+  // Such an edge cannot tell whether the members are down, so it speaks only of itself.
+  if (isEdge && nodes.every(({ id, status }) => id === first.me.id || status === null)) {
+    const own = gateways.filter(({ id }) => id === first.me.id)
+    return [...ofEdge, sitesLine(own, null), ...problems]
+  }
+  const attention = [...problems, ...warningLines(view)]
+  // `edges` counts the edge that was asked.
+  const counted = gateways.filter(({ id }) => !(isEdge && edges && id === first.me.id))
+  return [
+    ...ofEdge,
+    sitesLine(counted, edges),
+    `leader: ${first.leader.id || 'unknown'} (according to ${first.me.id}); ${votersText(first, nodes)}; ${tolerance.text}`,
+    ...(attention.length > 0 || first.tree?.problem ? attention : ['nothing needs attention']),
+  ]
+}
+
+function warningLines({ first, nodes, edges, tolerance }: ClusterView): string[] {
+  const lines = nodes.flatMap(memberWarning)
+  if (tolerance.remedy !== '')
+    lines.unshift(`warning: the cluster ${tolerance.text}`, `  ${tolerance.remedy}`)
+  if (edges && (edges.failure !== '' || edges.off + edges.troubled > 0))
+    lines.push('warning: not all edges are healthy; see below')
+  return [...lines, ...refusedLinks(nodes, first.leader.id)]
+}
+
+function memberWarning({ id, status }: MemberStatus): string[] {
+  if (status === null)
+    return [
+      `warning: the agent of ${id} does not respond`,
+      `  On ${id}, run "systemctl status raft-nginx". If the agent runs, check the network.`,
+    ]
+  // The problem of an edge has a line of its own.
+  if (status.ready || status.notReady === status.tree?.problem?.message) return []
+  return [`warning: ${id} is not ready: ${status.notReady}`]
+}
+
+/** A member that refuses the leader only says that it knows none. */
+function refusedLinks(nodes: readonly MemberStatus[], leader: string): string[] {
+  const { links = [] } = nodes.find(({ id }) => id === leader)?.status ?? {}
+  return links
+    .filter(({ refused }) => refused)
+    .map(({ peer, lastError }) =>
+      `warning: link from ${leader} to ${peer}: ${lastError}`.replace(/\p{Cc}+/gu, ' '),
+    )
+}
+
+/** Such as `3 voters, 2 ready`. */
+function votersText({ members }: Status, nodes: readonly MemberStatus[]): string {
+  const voters = members.filter(({ role }) => role === 'voter').map(({ id }) => id)
+  const ready = nodes.filter(({ id, status }) => voters.includes(id) && status?.ready)
+  return `${voters.length} ${voters.length === 1 ? 'voter' : 'voters'}, ${ready.length} ready`
+}
+
+function membersTable(nodes: readonly MemberStatus[]): string {
+  const hasConfigSync = nodes.some(({ status }) => status?.structure)
+  return formatTable([[...COLUMNS, hasConfigSync ? 'config-sync' : ''], ...nodes.map(memberRow)])
+}
+
+function memberRow({ id, status }: MemberStatus): string[] {
+  if (status === null) return [id, 'silent']
+  return [
+    id,
+    status.tree?.parent === undefined ? status.role : 'edge',
+    String(status.term),
+    String(status.commitIndex),
+    String(status.appliedIndex),
+    status.stalenessMs === null ? '-' : `${status.stalenessMs} ms`,
+    status.ready ? 'yes' : 'no',
+    status.version,
+    configSyncText(status.structure),
+  ]
+}
+
+/**
+ * Such as `ok 340`, or `rejected 341, running 340`. The numbers are log indexes of the configuration keys; empty if
+ * config sync is off.
+ */
+export function configSyncText(status: ConfigSyncState | null | undefined): string {
+  if (status === null || status === undefined) return ''
+  const { state, index, tried } = status
+  if (index === tried) return index === null ? state : `${state} ${index}`
+  return `${state} ${tried ?? '-'}, running ${index ?? 'none'}`
+}

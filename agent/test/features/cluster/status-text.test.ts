@@ -1,0 +1,108 @@
+/** The layout of `raft-nginx status`. */
+import t from 'tap'
+import type { MemberStatus, Status } from '../../../src/features/cluster/cli/member-statuses.ts'
+import { sitesLine } from '../../../src/features/cluster/cli/sites-line.ts'
+import { statusText } from '../../../src/features/cluster/cli/status-text.ts'
+import type { EdgeFleet } from '../../../src/features/fleet/commands.ts'
+import type { GatewayReport } from '../../../src/model/gateways/report.ts'
+import { toleranceOf } from '../../../src/model/tolerance.ts'
+import type { Serving, ServingProblem } from '../../../src/model/traffic/problems.ts'
+
+const IDS = ['gw0', 'gw1', 'gw2']
+const SERVING: Serving = { nginx: 'up', hasSites: true, problems: [] }
+const EDGES: EdgeFleet = { total: 10, failure: '', off: 0, troubled: 0, versions: [], groups: [], outliers: [], serving: [] }
+const RULES: GatewayReport = {
+  state: 'compiled', latest: 7, inForce: 7, compiled: 7, written: 7, isSettled: true, hasMemory: true, hasNginx: true,
+  isExpected: true, reload: 'auto', compiler: 'running', waiting: '', problem: '',
+}
+
+function statusOf(id: string, given: Partial<Status> = {}): Status {
+  return {
+    me: { id },
+    leader: { id: 'gw0' },
+    role: id === 'gw0' ? 'leader' : 'follower',
+    term: 2,
+    commitIndex: 15,
+    appliedIndex: 15,
+    ready: true,
+    notReady: '',
+    stalenessMs: 50,
+    version: '1.3.0',
+    members: IDS.map(id => ({ id, role: 'voter', address: '', raftBind: '', gateway: null })),
+    serving: SERVING,
+    ...given,
+  }
+}
+
+/** @param last what differs on gw2; null: it does not respond */
+function nodesWith(last: Partial<Status> | null, all: Partial<Status> = {}): MemberStatus[] {
+  return IDS.map(id => ({
+    id,
+    status: id === 'gw2' ? last && statusOf(id, { ...all, ...last }) : statusOf(id, all),
+  }))
+}
+
+function linesOf(nodes: readonly MemberStatus[], problems: readonly string[] = []): string[] {
+  const tolerance = toleranceOf(nodes, true)
+  return statusText({ first: statusOf('gw0'), nodes, edges: null, tolerance, problems }).split('\n')
+}
+
+function failing(...problems: Pick<ServingProblem, 'alert' | 'site' | 'pool'>[]): MemberStatus[] {
+  const complete = problems.map(problem => ({ ...problem, since: 0, detail: '', remedy: '' }))
+  return nodesWith({ serving: { ...SERVING, problems: complete } })
+}
+
+t.test('a healthy cluster says so before any Raft index', async t => {
+  t.strictSame(linesOf(nodesWith({})), [
+    'sites: served by all 3 gateways',
+    'leader: gw0 (according to gw0); 3 voters, 3 ready; survives 1 failure',
+    'nothing needs attention',
+    '',
+    'node  role      term  commit  applied  staleness  ready  version',
+    'gw0   leader    2     15      15       50 ms      yes    1.3.0',
+    'gw1   follower  2     15      15       50 ms      yes    1.3.0',
+    'gw2   follower  2     15      15       50 ms      yes    1.3.0',
+  ])
+})
+
+t.test('problems and warnings come before the tables', async t => {
+  const nodes = nodesWith({ ready: false, notReady: 'catching up' }, { rules: { ...RULES, problem: 'disk full' } })
+  const lines = linesOf(nodes, ['problem: first', '  its remedy'])
+  t.strictSame(lines.slice(2, lines.indexOf('')), [
+    'problem: first',
+    '  its remedy',
+    'problem: gw0, gw1, gw2: disk full',
+    'warning: the cluster survives no failure',
+    `  ${toleranceOf(nodes, true).remedy}`,
+    'warning: gw2 is not ready: catching up',
+  ])
+  t.equal(lines.filter(line => line.includes('disk full')).length, 1)
+  t.ok(linesOf(nodesWith(null)).includes('warning: the agent of gw2 does not respond'))
+})
+
+t.test('the line about sites claims only what gateways report', async t => {
+  const shop = { site: 'shop.example' }
+  const cases: readonly (readonly [MemberStatus[], EdgeFleet | null, string])[] = [
+    [nodesWith({}, { serving: { ...SERVING, hasSites: false } }), null, 'none'],
+    [nodesWith({}, { serving: { nginx: 'up', problems: [] } }), null, 'served by all 3 gateways'],
+    [nodesWith(null), null, 'served by 2 of 3 gateways; state unknown on gw2'],
+    [nodesWith({}, { serving: null }), null, 'state unknown on gw0, gw1, gw2'],
+    [nodesWith({}, { rules: { ...RULES, hasNginx: false } }), null, 'not served, because no member has an nginx'],
+    [nodesWith({}), EDGES, 'served by all 13 gateways'],
+    [nodesWith({}), { ...EDGES, off: 1 }, 'served by 12 of 13 gateways; state unknown on 1 edge'],
+    [nodesWith({}), { ...EDGES, failure: 'timeout' }, 'served by 3 of 13 gateways; state unknown on 10 edges'],
+    [failing({ alert: 'RaftNginxNginxDown' }), null, 'nginx is down on gw2'],
+    [failing({ alert: 'RaftNginxSiteNotServed', ...shop }), null, 'shop.example not served as configured'],
+    [
+      failing({ alert: 'RaftNginxPoolDown', pool: 'shop' }, { alert: 'RaftNginxSiteErrors', ...shop }),
+      null,
+      '5xx errors on shop.example; no healthy backend for shop',
+    ],
+    [
+      failing({ alert: 'RaftNginxSiteErrors', ...shop }, { alert: 'RaftNginxSiteErrors' }),
+      null,
+      '5xx errors on shop.example and many more',
+    ],
+  ]
+  for (const [nodes, edges, text] of cases) t.equal(sitesLine(nodes, edges), `sites: ${text}`)
+})
