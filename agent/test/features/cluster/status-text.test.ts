@@ -96,7 +96,7 @@ t.test('the line about sites claims only what gateways report', async t => {
     [
       failing({ alert: 'RaftNginxPoolDown', pool: 'shop' }, { alert: 'RaftNginxSiteErrors', ...shop }),
       null,
-      '5xx errors on shop.example; no healthy backend for shop',
+      '5xx errors on shop.example; no healthy server in pool shop',
     ],
     [
       failing({ alert: 'RaftNginxSiteErrors', ...shop }, { alert: 'RaftNginxSiteErrors' }),

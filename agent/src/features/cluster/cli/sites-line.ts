@@ -57,7 +57,7 @@ function failuresOf(reported: readonly Reported[]): string[] {
   }
   return [
     ...phrase('RaftNginxSiteErrors', 'site', names => `5xx errors on ${names}`),
-    ...phrase('RaftNginxPoolDown', 'pool', names => `no healthy backend for ${names}`),
+    ...phrase('RaftNginxPoolDown', 'pool', names => `no healthy server in pool ${names}`),
     ...phrase('RaftNginxSiteNotServed', 'site', names => `${names} not served as configured`),
     ...phrase('RaftNginxNginxDown', 'node', names => `nginx is down on ${names}`),
   ]
