@@ -1,4 +1,4 @@
-/** Exit statuses. `raft-nginx --help` documents them. */
+/** Exit statuses. `raft-nginx --help-all` documents them. */
 export const EXIT = {
   done: 0,
   /** The request was refused, or its condition does not hold. Nothing was changed. */

@@ -1,6 +1,7 @@
 /** What the command line says about itself: the source of completion, the manual page and the reference. */
 import { USAGE as RENDER_USAGE } from '../nginx/render/command-line.ts'
 import type { Command, Effect } from './command.ts'
+import { examplesText, FULL_HELP } from './help-layout.ts'
 
 export interface CommandHelp {
   /** such as `raft-nginx kv set` */
@@ -21,14 +22,14 @@ export interface CommandHelp {
   readonly flagsWithValue: readonly string[]
 }
 
-/** A command, then all commands below it in the order of `--help`. */
+/** A command, then all commands below it in the order of `--help-all`, for which the program must be made. */
 export function helpOf(command: Command, parents: readonly string[] = ['']): CommandHelp[] {
   const help = command.createHelp()
   const spellings = parents.flatMap(parent =>
     namesOf(command).map(name => `${parent} ${name}`.trim()),
   )
   const [path = ''] = spellings
-  const options = help.visibleOptions(command).filter(({ long }) => long !== '--help')
+  const options = help.visibleOptions(command).filter(({ long }) => long !== FULL_HELP)
   // These two pass their options on to the renderer.
   const passedOn = /nginx (?:render|check)$/.test(path) ? RENDER_USAGE : ''
   const own: CommandHelp = {
@@ -44,7 +45,7 @@ export function helpOf(command: Command, parents: readonly string[] = ['']): Com
         .map(it => [it.name(), help.argumentDescription(it)] as const),
       ...options.map(it => [it.flags, help.optionDescription(it)] as const),
     ],
-    notes: path.endsWith('nginx render') ? passedOn : textAfterHelp(command),
+    notes: path.endsWith('nginx render') ? passedOn : notesOf(command),
     words: [...command.subcommands.flatMap(namesOf), ...command.suggestions],
     flags: [
       ...options.flatMap(it => it.long ?? []),
@@ -60,6 +61,11 @@ export function helpOf(command: Command, parents: readonly string[] = ['']): Com
 
 function namesOf(command: Command): string[] {
   return [command.name(), ...command.aliases()]
+}
+
+function notesOf(command: Command): string {
+  const parts = [textAfterHelp(command).trim(), examplesText(command)]
+  return parts.filter(part => part !== '').join('\n\n')
 }
 
 function textAfterHelp(command: Command): string {

@@ -27,6 +27,11 @@ export class Command extends Commander {
   effect: Effect | null = null
   /** what a shell offers for the first argument */
   suggestions: readonly string[] = []
+  exampleLines: readonly string[] = []
+  /** The options that `--help` lists. Null: all of them. */
+  everydayFlags: readonly string[] | null = null
+  /** Replaces the whole of `--help`. */
+  overview: string | null = null
   readonly #contextOf: ContextFactory
   #isOffline = false
   #isForHost = false
@@ -65,9 +70,9 @@ export class Command extends Commander {
   }
 
   /** Without the program's name. */
-  get #fullName(): string {
+  get fullName(): string {
     const { parent } = this
-    return parent instanceof Command ? `${parent.#fullName} ${this.name()}`.trim() : ''
+    return parent instanceof Command ? `${parent.fullName} ${this.name()}`.trim() : ''
   }
 
   /** Gives the option to this command and those below it, if they write and do not have it. */
@@ -98,7 +103,7 @@ export class Command extends Commander {
       const access = effect === 'reads' || options.preview ? 'read' : 'write'
       const isForHost = this.#actsOnHost || options.config !== undefined
       const context = this.#contextOf(
-        { ...options, commandName: this.#fullName },
+        { ...options, commandName: this.fullName },
         this.#isOffline ? 'none' : access,
         isForHost,
       )
@@ -149,9 +154,9 @@ export class Command extends Commander {
     return this
   }
 
-  /** Adds example command lines to the end of its `--help`. */
+  /** Command lines with which its help begins. */
   examples(...lines: readonly string[]): this {
-    const title = lines.length === 1 ? 'Example' : 'Examples'
-    return this.addHelpText('after', `\n${title}:\n${lines.map(line => `  ${line}`).join('\n')}`)
+    this.exampleLines = [...this.exampleLines, ...lines]
+    return this
   }
 }

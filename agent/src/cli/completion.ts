@@ -37,7 +37,7 @@ function fishCompletion(commands: readonly CommandHelp[]): string {
   )
   return `# Completion of raft-nginx(1).
 function __raft_nginx_candidates
-  set -l typed ''; set -l names; set -l flags --help; set -l valued; set -l is_value
+  set -l typed ''; set -l names; set -l flags --help --help-all; set -l valued; set -l is_value
   for word in raft-nginx (commandline -opc)[2..]
     if test -n "$is_value"; set is_value; continue; end
     if string match -q -- '-*' $word; contains -- $word $valued; and set is_value yes; continue; end
@@ -67,7 +67,7 @@ function candidatesFunction(commands: readonly CommandHelp[]): string {
       `      ${patternsOf(spellings).join('|')}) names='${words.join(' ')}' flags+=' ${flags.join(' ')}' valued+=' ${flagsWithValue.join(' ')}' ;;`,
   )
   return `_raft_nginx_candidates() {
-  local current=$1 word= typed= names= flags=--help valued= is_value=
+  local current=$1 word= typed= names= flags='--help --help-all' valued= is_value=
   shift
   for word in raft-nginx "$@"; do
     if [[ -n $is_value ]]; then is_value=; continue; fi

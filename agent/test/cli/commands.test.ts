@@ -39,8 +39,8 @@ t.test('wrong usage has exit status 2 and names the mistake', async t => {
   })
 })
 
-t.test('--help describes every command', async t => {
-  const top = await run(['--help'])
+t.test('--help-all describes every command', async t => {
+  const top = await run(['--help-all'])
   t.equal(top.code, 0)
   t.match(top.stdout, /Exit status:\n {2}0 {2}done/)
   const commands = [

@@ -6,6 +6,8 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import t from 'tap'
 import { ROOT } from '../../../scripts/lib/layout.ts'
+import { EVERYDAY_OPTIONS } from '../../src/main/cli/everyday.ts'
+import { helpOfCommands } from '../../src/main/cli/program.ts'
 import { sized } from '../tier.ts'
 import { run } from './harness.ts'
 
@@ -92,7 +94,8 @@ t.test('--help of raft-nginx and all its commands', async t => {
   ) {
     const name = ['raft-nginx', ...command].join(' ')
     if (name === 'raft-nginx nginx render' || name === 'raft-nginx nginx check') continue
-    const { code, stdout, stderr } = await run([...command, '--help'])
+    const flag = command.length === 0 ? '--help-all' : '--help'
+    const { code, stdout, stderr } = await run([...command, flag])
     t.strictSame({ code, stderr }, { code: 0, stderr: '' }, name)
     t.match(stdout, `Usage: ${name}`)
     const wrong = await run([...command, '--sideways'])
@@ -105,6 +108,34 @@ t.test('--help of raft-nginx and all its commands', async t => {
     seen += 1
   }
   t.ok(seen > 35, `${seen} commands`)
+})
+
+t.test('--help fits a terminal of 80 by 24, and names only commands that exist', async t => {
+  const { stdout } = await run(['--help'])
+  const lines = stdout.trimEnd().split('\n')
+  t.ok(lines.length <= 24, `${lines.length} lines`)
+  t.strictSame(lines.filter(line => line.length > 80), [])
+  const named = (stdout.match(/(?<=^ {2})[a-z, ]+?(?= {2})/gm) ?? []).flatMap(names => names.split(', '))
+  const paths = helpOfCommands().map(({ path }) => path)
+  t.ok(named.includes('status'))
+  t.strictSame(named.filter(name => !paths.includes(`raft-nginx ${name}`)), [])
+  const full = (await run(['--help-all'])).stdout
+  const missing = paths.filter(path => path.split(' ').length === 2).filter(path => !new RegExp(`^  ${path.split(' ')[1]}[ |]`, 'm').test(full))
+  t.strictSame(missing, [], '--help-all has the others')
+})
+
+t.test('a command with many options begins with examples and the everyday ones', async t => {
+  const flagsIn = (text: string): string[] => text.match(/(?<=^ {2}(?:-\w, )?)--[\w-]+/gm) ?? []
+  const commands = helpOfCommands()
+  for (const [name, everyday] of Object.entries(EVERYDAY_OPTIONS)) {
+    const { stdout } = await run([...name.split(' '), '--help'])
+    t.strictSame(flagsIn(stdout), everyday.split(' '), name)
+    t.match(stdout, /^Examples?:$.*^Common options:$.*--help-all" lists all \d+ options/ms)
+    const full = await run([...name.split(' '), '--help-all'])
+    const { flags = [] } = commands.find(({ path }) => path === `raft-nginx ${name}`) ?? {}
+    t.strictSame(flagsIn(full.stdout).sort(), [...flags, '--help-all'].sort())
+    t.equal(full.code, 0)
+  }
 })
 
 t.test('a reader that ends early, such as head, causes no error message', async t => {

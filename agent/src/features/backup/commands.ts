@@ -35,10 +35,7 @@ const RESTORE_EPILOGUE = `
 The agent of the node must be stopped, and its raft_dir must be empty. The new
 cluster needs another name than the old one, so that nodes of the old cluster
 cannot join it. Afterwards start this agent, and let the other nodes join with an
-empty raft_dir. The command prints the settings for that.
-
-Example:
-  raft-nginx restore --from today.sqlite --config /etc/raft-nginx/agent.json --cluster-name prod-2`
+empty raft_dir. The command prints the settings for that.`
 
 /** `backup`, `restore` */
 export function addBackupCommands(program: Command): void {
@@ -76,7 +73,7 @@ export function addBackupCommands(program: Command): void {
         .argParser(parseCount)
         .default(SKIP_INDEXES),
     )
-    .addHelpText('after', RESTORE_EPILOGUE)
+    .examples('raft-nginx restore --from today.sqlite --config /etc/raft-nginx/agent.json --cluster-name prod-2').addHelpText('after', RESTORE_EPILOGUE)
     .writes(restore)
   addRecoveryOptions(restoreCommand)
 }

@@ -60,18 +60,14 @@ Each nginx needs two lines, once:
 The page "Certificates" of the manual has a form with faster handshakes.
 
 Save the file certificates.key of one host, usually in /etc/raft-nginx/tls: the
-private keys in a backup cannot be read without it.
-
-Examples:
-  raft-nginx cert add shop.example www.shop.example --email me@shop.example --agree-tos
-  raft-nginx cert list`
+private keys in a backup cannot be read without it.`
 
 /** `cert add`, `import`, `list`, `show`, `root`, `renew`, `revoke`, `remove` */
 export function addCertCommands(program: Command): void {
   const cert = program
     .command('cert')
     .description('get, serve and renew the TLS certificates of your sites')
-    .addHelpText('after', EPILOGUE)
+    .examples('raft-nginx cert add shop.example www.shop.example --email me@shop.example --agree-tos', 'raft-nginx cert list').addHelpText('after', EPILOGUE)
   addIssueCommand(cert).writes(issue)
   cert
     .command('import')

@@ -20,13 +20,7 @@ The directory may contain:
   stream.d/NAME.conf     the same for the stream block
   upstreams/NAME.json    an upstream, such as ["10.0.0.7:8080", "10.0.0.8:8080"]
   certs/NAME.pem, .key   certificates and their private keys
-  files/...              any other files
-
-Examples:
-  raft-nginx config-sync check ./site --main /etc/nginx/nginx.conf
-  raft-nginx config-sync push ./site --wait
-  raft-nginx config-sync status
-  raft-nginx config-sync rollback`
+  files/...              any other files`
 
 /** `structure` is another name for `config-sync`. */
 export function addConfigSyncCommands(program: Command): void {
@@ -34,7 +28,7 @@ export function addConfigSyncCommands(program: Command): void {
     .command('config-sync')
     .alias('structure')
     .description('distribute server names, certificates and upstreams to the nginx of every node')
-    .addHelpText('after', EPILOGUE)
+    .examples('raft-nginx config-sync check ./site --main /etc/nginx/nginx.conf', 'raft-nginx config-sync push ./site --wait', 'raft-nginx config-sync status', 'raft-nginx config-sync rollback').addHelpText('after', EPILOGUE)
   configSync
     .command('status')
     .description(

@@ -14,12 +14,6 @@ A context is a name for a cluster's endpoints, its CA and your token. Commands
 reach it over TLS. The contexts are in ~/.config/raft-nginx/contexts.json, or
 below $XDG_CONFIG_HOME.
 
-Examples:
-  sudo raft-nginx context invite     on a member: prints the "context add" line
-  raft-nginx context add prod --endpoint 10.0.0.1,10.0.0.2 --cluster-ca sha256:…
-  raft-nginx --context prod status
-  raft-nginx context use local       back to the agent on this host
-
 A pipeline needs no file, only the variables RAFT_NGINX_ENDPOINT,
 RAFT_NGINX_CLUSTER_CA and RAFT_NGINX_TOKEN.`
 
@@ -30,7 +24,7 @@ export function addContextCommands(program: Command): void {
   const group = program
     .command('context')
     .description('save clusters under names, to manage them from another host over TLS')
-    .addHelpText('after', EPILOGUE)
+    .examples('sudo raft-nginx context invite     on a member: prints the "context add" line', 'raft-nginx context add prod --endpoint 10.0.0.1,10.0.0.2 --cluster-ca sha256:…', 'raft-nginx --context prod status', 'raft-nginx context use local       back to the agent on this host').addHelpText('after', EPILOGUE)
   const command = (name: string, description: string): Command =>
     group.command(name).description(description).offline()
   command(

@@ -43,19 +43,13 @@ Such a command, and "rollout status", end with the exit status
   0  the change is on all gateways
   1  it was withdrawn
   3  it is under way, or waits for more traffic or for you; or it was withdrawn,
-     but a gateway may still apply it
-
-Examples:
-  raft-nginx apply sites.yaml --staged
-  raft-nginx site set new.example --to 10.0.0.8:80 --staged --stage-probe http://new.example/
-  raft-nginx redirect set shop.example/old /new --staged --stage-expect redirects
-  raft-nginx rollout status`
+     but a gateway may still apply it`
 
 export function addRolloutCommands(program: Command): void {
   const group = program
     .command('rollout')
     .description('watch, promote or abort a change that goes out in stages')
-    .addHelpText('after', EPILOGUE)
+    .examples('raft-nginx apply sites.yaml --staged', 'raft-nginx site set new.example --to 10.0.0.8:80 --staged --stage-probe http://new.example/', 'raft-nginx redirect set shop.example/old /new --staged --stage-expect redirects', 'raft-nginx rollout status').addHelpText('after', EPILOGUE)
   const withId = (name: string, description: string, usual: string): Command =>
     group
       .command(name)

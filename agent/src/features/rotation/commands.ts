@@ -45,11 +45,7 @@ Parts, in the order in which they are replaced:
 
 Remove a stolen host first. The agents do the work, and go on when this command ends or
 a member crashes. Run it again to watch. Exit status 0 means that everything is replaced,
-and 3 that something is left; the output says what, and why.
-
-Examples:
-  sudo raft-nginx remove gw3 && sudo raft-nginx rotate --revoke
-  sudo raft-nginx rotate key-file account --preview`
+and 3 that something is left; the output says what, and why.`
 
 interface Options {
   readonly revoke?: boolean
@@ -76,7 +72,7 @@ export function addRotateCommands(program: Command): void {
         WITHIN_MS,
       ),
     )
-    .addHelpText('after', EPILOGUE)
+    .examples('sudo raft-nginx remove gw3 && sudo raft-nginx rotate --revoke', 'sudo raft-nginx rotate key-file account --preview').addHelpText('after', EPILOGUE)
     .writes(begin)
   rotate
     .command('status')

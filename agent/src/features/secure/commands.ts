@@ -26,17 +26,13 @@ that an intruder could use. "status" names those that are open. "init --secure"
 starts a cluster with all of them closed.
 
 Exit status 0 means that the change is in force on every member that answers. The
-others are named; they follow when they have caught up.
-
-Examples:
-  sudo raft-nginx secure --preview     what would stop working
-  sudo raft-nginx secure`
+others are named; they follow when they have caught up.`
 
 export function addSecureCommands(program: Command): void {
   const secure = program
     .command('secure')
     .description('close all openings, for the whole cluster')
-    .addHelpText('after', EPILOGUE)
+    .examples('sudo raft-nginx secure --preview     what would stop working', 'sudo raft-nginx secure').addHelpText('after', EPILOGUE)
     .writes(context => change(context, true, null))
   secure.command('list').description('list the openings, and who can do what by each').reads(list)
   secure

@@ -39,13 +39,7 @@ are off.
 
 A token has a secret, which is sent with requests, and an accessor, which is the id
 that "list" shows and the other commands take. Requests without a token have the
-rights of the token "anonymous", at first none.
-
-Examples:
-  raft-nginx acl bootstrap
-  export RAFT_NGINX_TOKEN=SECRET       the secret that bootstrap has printed
-  raft-nginx acl add --name app --rule app/=write
-  raft-nginx acl set anonymous --rule public/=read`
+rights of the token "anonymous", at first none.`
 
 /** `acl bootstrap`, `status`, `enable`, `disable`, `add`, `list`, `show`, `set`, `remove` */
 export function addAclCommands(program: Command): void {
@@ -53,7 +47,7 @@ export function addAclCommands(program: Command): void {
     .command('acl')
     .alias('token')
     .description('manage access tokens')
-    .addHelpText('after', EPILOGUE)
+    .examples('raft-nginx acl bootstrap', 'export RAFT_NGINX_TOKEN=SECRET       the secret that bootstrap has printed', 'raft-nginx acl add --name app --rule app/=write', 'raft-nginx acl set anonymous --rule public/=read').addHelpText('after', EPILOGUE)
   acl
     .command('bootstrap')
     .description('switch tokens on and print the first admin token; works only once')

@@ -1,4 +1,4 @@
-/** The list of commands, in the order of `--help`. No other file of cli/ imports a feature. */
+/** The list of commands, in the order of `--help-all`. No other file of cli/ imports a feature. */
 
 import type { Command } from '../../cli/command.ts'
 import { addApplyCommands } from '../../features/apply/commands.ts'

@@ -18,7 +18,7 @@
  * A command throws a `CommandError` to fail. `reportError` prints it and returns its exit status.
  */
 
-import { Argument, CommanderError, Help, Option } from 'commander'
+import { Argument, CommanderError, Option } from 'commander'
 import { Checks } from '../../cli/checks.ts'
 import { Client } from '../../cli/client.ts'
 import { type Access, Command } from '../../cli/command.ts'
@@ -32,6 +32,7 @@ import {
   parseSeconds,
   printResult,
 } from '../../cli/context.ts'
+import { FULL_HELP, helpLayout } from '../../cli/help-layout.ts'
 import { MESSAGE_HINT, messageOption, noteHeaders } from '../../cli/notes.ts'
 import {
   DEFAULT_ENDPOINT,
@@ -42,13 +43,15 @@ import {
 } from '../../cli/target.ts'
 import type { Services } from '../../host/agent-commands.ts'
 import { addCommands, looksLikeJoinToken, RULE_KINDS, stagedWrites } from './commands.ts'
+import { markEveryday } from './everyday.ts'
 
 const TIMEOUT_MS = 10_000
 const TOKEN_HINT =
   'Commands take the token from --token-file, a context, or RAFT_NGINX_TOKEN, which sudo does not pass on.'
 
 const EPILOGUE = `
-"raft-nginx COMMAND --help" describes a command and shows examples.
+"raft-nginx COMMAND --help" shows examples and the common options of a command;
+--help-all shows all its options.
 
 Changes:
   The verbs are set, add, remove, list and show. A command that writes says what
@@ -68,22 +71,15 @@ Exit status:
   0  done
   1  refused, or the key or member does not exist; nothing was changed
   2  wrong usage
-  3  unsettled: no endpoint answered, there is no leader, it is unknown whether
-     a write took effect, or rules are stored but a gateway does not run them
-
-Examples:
-  raft-nginx dev                       start three agents on this host, to try it
-  raft-nginx site set shop.example --to 10.0.0.8:80
-  raft-nginx kv set user1 batman
-  raft-nginx kv show user1
-  raft-nginx --endpoint 10.0.0.1:8185,10.0.0.2:8185 status`
+  3  outcome not confirmed: no endpoint responded, there is no leader, it is
+     unknown whether a write took effect, or a gateway has not applied a change`
 
 const DASH_HINT =
   'An argument that begins with a dash has to follow --, as in: raft-nginx kv set offset -- -5m'
 
 const PREVIEW_HINT = '\nWith --preview it prints what would change, and changes nothing.'
 const GLOBAL_OPTIONS_HINT =
-  '\n"raft-nginx --help" describes the options --endpoint, --token, --timeout and --json.'
+  '\n"raft-nginx --help-all" describes global options, such as --endpoint and --json.'
 
 interface GlobalOptions extends TargetOptions {
   readonly json?: boolean
@@ -99,12 +95,19 @@ export interface ProgramOptions extends Services {
   readonly version: string
 }
 
-/** All commands with their options. @param json whether `reportError` prints usage errors, instead of commander */
-export function createProgram(io: ProcessIo, options: ProgramOptions, json = false): Command {
+/** What must be known before the command line is parsed. */
+interface OutputMode {
+  /** `reportError` prints usage errors, instead of commander. */
+  readonly json?: boolean
+  readonly isFullHelp?: boolean
+}
+
+/** All commands with their options. */
+export function createProgram(io: ProcessIo, options: ProgramOptions, { json = false, isFullHelp = false }: OutputMode = {}): Command {
   const program = new Command('raft-nginx', (given, access, isForHost) =>
     createContext(io, given as GlobalOptions, { access, isForHost }),
   )
-  addGlobalOptions(program, options.version)
+  addGlobalOptions(program, options.version, isFullHelp)
   program.configureOutput({
     writeOut: text => io.stdout.write(text),
     writeErr: text => json || io.stderr.write(text),
@@ -112,17 +115,19 @@ export function createProgram(io: ProcessIo, options: ProgramOptions, json = fal
   addCommands(program, options)
   program.addToWriting(messageOption)
   addHelpCommands(program, options.version)
+  markEveryday(program)
   return program
 }
 
-/** The program itself, then all its commands in the order of `--help`. */
+/** The program itself, then all its commands in the order of `--help-all`. */
 export function helpOfCommands(): CommandHelp[] {
   const { stdin, stdout, stderr } = process
   const refuse = (): never => {
     throw new Error('commands are only described here')
   }
   const io = { env: {}, stdin, stdout, stderr, interrupt: refuse }
-  return helpOf(createProgram(io, { version: '', startAgent: refuse, startRelay: refuse }))
+  const options = { version: '', startAgent: refuse, startRelay: refuse }
+  return helpOf(createProgram(io, options, { isFullHelp: true }))
 }
 
 /** Runs one command. @returns the exit status */
@@ -136,7 +141,8 @@ export async function runProgram(
   const json = words.includes('--json')
   try {
     refuseDashedValue(words)
-    await createProgram(io, options, json).parseAsync([...args], { from: 'user' })
+    const program = createProgram(io, options, { json, isFullHelp: words.includes(FULL_HELP) })
+    await program.parseAsync([...args], { from: 'user' })
     return EXIT.done
   } catch (error) {
     const code = reportError(error, io, json)
@@ -158,13 +164,14 @@ function refuseDashedValue(words: readonly string[]): void {
   throw usageError(`unknown option ${value}\n${DASH_HINT}`)
 }
 
-function addGlobalOptions(program: Command, version: string): void {
+function addGlobalOptions(program: Command, version: string, isFullHelp: boolean): void {
   const timeout = new Option('--timeout <seconds>', 'how long to retry a request')
   timeout.argParser(parseSeconds).default(TIMEOUT_MS, String(TIMEOUT_MS / 1000))
   program
     .description('A replicated store inside a fleet of nginx gateways, which runs their sites.')
     .version(version, '--version', 'print the version')
-    .helpOption('-h, --help', 'show this help')
+    // commander has only one help option.
+    .helpOption(isFullHelp ? FULL_HELP : '-h, --help', 'show this help')
     .option(
       '-e, --endpoint <url>',
       `agents to connect to, separated by commas (default: $RAFT_NGINX_ENDPOINT, the current context, the agent installed on this host, or ${DEFAULT_ENDPOINT})`,
@@ -189,15 +196,14 @@ function addGlobalOptions(program: Command, version: string): void {
     .option('--strict', 'refuse what looks like a mistake, instead of warning')
     .option('--no-strict', 'only warn, also if the cluster is in strict mode')
     .exitOverride()
-    .configureHelp({
-      // commander shows only the first alias.
-      subcommandTerm: command =>
-        new Help()
-          .subcommandTerm(command)
-          .replace(/^\S+/, [command.name(), ...command.aliases()].join('|')),
-    })
+    .configureHelp(helpLayout(isFullHelp))
     .showHelpAfterError('Add --help to see how the command is used.')
-    .addHelpText('after', EPILOGUE)
+    .examples(
+      'raft-nginx site set shop.example --to 10.0.0.8:80',
+      'raft-nginx kv set user1 batman',
+      'raft-nginx --endpoint 10.0.0.1:8185,10.0.0.2:8185 status',
+    )
+    .addHelpText('after', () => (isFullHelp ? EPILOGUE : ''))
     .addHelpText('afterAll', ({ command }) => {
       const writes = command instanceof Command && command.effect === 'writes'
       return command === program

@@ -165,5 +165,5 @@ t.test('restore creates a new cluster and prints the next steps', async t => {
     position: { index: Number },
   })
   t.notMatch(told.stdout, 'certificates')
-  t.notMatch((await run(['--help'])).stdout, 'undefined')
+  t.notMatch((await run(['--help-all'])).stdout, 'undefined')
 })

@@ -32,12 +32,7 @@ const STORAGE_TIMEOUT_MS = 30_000
 const SET_EPILOGUE = `
 Every voter first proves that it can write there. The first time, the command prints
 the recovery key. It is shown only once, and no backup can be opened without it.
-Exit status 0 means that a full backup is in the place, and verified.
-
-Examples:
-  (umask 077; raft-nginx backups set /var/backups/raft-nginx/nas >> recovery.key)
-  raft-nginx backups set s3://backups/edge --s3-endpoint https://s3.example.com --s3-credentials s3.env
-  raft-nginx backups set --every 1h --keep 30d`
+Exit status 0 means that a full backup is in the place, and verified.`
 
 /** @returns the group */
 export function addScheduleCommands(program: Command): Command {
@@ -62,7 +57,7 @@ export function addScheduleCommands(program: Command): Command {
     )
     .option('--new-key', 'replace the recovery key; the backups so far still need the old one')
     .option('--recipient <age1…>', 'encrypt for your own key of "age-keygen"', parseRecipient)
-  addPlaceOptions(set).addHelpText('after', SET_EPILOGUE).writes(setSchedule).refuseEmptyArguments()
+  addPlaceOptions(set).examples('(umask 077; raft-nginx backups set /var/backups/raft-nginx/nas >> recovery.key)', 'raft-nginx backups set s3://backups/edge --s3-endpoint https://s3.example.com --s3-credentials s3.env', 'raft-nginx backups set --every 1h --keep 30d').addHelpText('after', SET_EPILOGUE).writes(setSchedule).refuseEmptyArguments()
   group.command('status').description(STATUS).reads(status)
   group.command('list').description("list this cluster's full backups in the place").reads(list)
   group

@@ -35,10 +35,7 @@ The compiler runs beside nginx, as the user of its master process. It turns the
 rules, pools and certificates into nginx's own configuration, tests it, and links
 it as ${COMPILED_LINK} beside the main file. With "rules": { "reload": "auto" } in
 the agent's configuration it also reloads nginx. "init" and "join" install it as
-raft-nginx-compiler.service.
-
-Example:
-  raft-nginx compiler --config /etc/raft-nginx/agent.json`
+raft-nginx-compiler.service.`
 
 /** `compiler` */
 export function addCompilerCommand(program: Command, renderers: Renderers): void {
@@ -55,7 +52,7 @@ export function addCompilerCommand(program: Command, renderers: Renderers): void
     .option('--nginx <file>', 'the nginx binary', '/usr/sbin/nginx')
     .option('--prefix <directory>', "nginx's prefix, as for nginx -p")
     .option('--pid <file>', "nginx's pid file (default: as in its configuration)")
-    .addHelpText('after', EPILOGUE)
+    .examples('raft-nginx compiler --config /etc/raft-nginx/agent.json').addHelpText('after', EPILOGUE)
     .offline()
     .runs((context: Context, options: CompilerOptions) => runCompiler(context, options, renderers))
 }

@@ -57,10 +57,7 @@ Before you start it:
   - Add "structure": { "enabled": true } to the configuration of every agent.
   - Add "include raft-structure/http.conf;" to the http block of nginx.conf. The
     path must be relative.
-  - Run the companion as the user of nginx's master process, normally root.
-
-Example:
-  raft-nginx companion --config /etc/raft-nginx/agent.json`
+  - Run the companion as the user of nginx's master process, normally root.`
 
 /** `companion` */
 export function addCompanionCommand(program: Command): void {
@@ -90,7 +87,7 @@ export function addCompanionCommand(program: Command): void {
       '--accept-older',
       'apply keys that are older than the running configuration; needed once after a restore',
     )
-    .addHelpText('after', EPILOGUE)
+    .examples('raft-nginx companion --config /etc/raft-nginx/agent.json').addHelpText('after', EPILOGUE)
     .runs(companion)
 }
 

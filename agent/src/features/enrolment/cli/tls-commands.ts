@@ -24,11 +24,7 @@ The directory then contains ca.pem and ca.key, and NODE.pem and NODE.key for eac
 node. Copy ca.pem and the node's own two files to each host. Keep ca.key where you
 create certificates, and nowhere else. Then add to the node's configuration:
 
-  "peer_tls": { "ca": "tls/ca.pem", "cert": "tls/node0.pem", "key": "tls/node0.key" }
-
-Examples:
-  raft-nginx tls init --config agent.json
-  raft-nginx tls init --nodes node0,node1,node2 --cluster-name prod`
+  "peer_tls": { "ca": "tls/ca.pem", "cert": "tls/node0.pem", "key": "tls/node0.key" }`
 
 interface InitOptions {
   readonly dir: string
@@ -59,7 +55,7 @@ export function addTlsCommands(program: Command): void {
       `name of the cluster (default: as in --config, or ${DEFAULT_CLUSTER})`,
     )
     .option('--days <days>', 'how long the certificates of nodes are valid', parseCount, 365)
-    .addHelpText('after', INIT_EPILOGUE)
+    .examples('raft-nginx tls init --config agent.json', 'raft-nginx tls init --nodes node0,node1,node2 --cluster-name prod').addHelpText('after', INIT_EPILOGUE)
     .writes(init)
   const addCommand = tls
     .command('add')

@@ -25,17 +25,19 @@ const HINT = 'With --staged the change goes to one gateway first: see "raft-ngin
 
 /** @param groups the commands of sites, pools and rules */
 export function addStagingOptions(program: Command, groups: readonly Command[]): void {
+  const option = (flags: string, description: string): Option =>
+    new Option(flags, description).helpGroup('Options for staged changes:')
   const detail = (flags: string, description: string): Option =>
-    new Option(flags, `with --staged: ${description}`)
+    option(flags, `with --staged: ${description}`)
   program
-    .option('--staged', 'a change of sites, pools or rules goes to one gateway, a tenth, then all')
-    .option('--no-staged', 'it goes to all at once, also if stages are the default')
+    .addOption(option('--staged', 'send a change to one gateway, then to a tenth, then to all'))
+    .addOption(option('--no-staged', 'send it to all at once, even if stages are the default'))
     .addOption(
       detail('--stage-time <seconds>', 'how long each stage is watched').argParser(parseSeconds),
     )
-    .addOption(detail('--stage-first <gateway>', 'where it begins'))
+    .addOption(detail('--stage-first <gateway>', 'the gateway of the first stage'))
     .addOption(
-      detail('--stage-probe <url>', 'must get a status below 400; may be repeated').argParser(
+      detail('--stage-probe <url>', 'a URL that must respond with a status below 400; repeatable').argParser(
         parseProbe,
       ),
     )

@@ -66,7 +66,9 @@ export function addSetCommand(parent: Command): void {
       '\n--no-NAME is --NAME off. The exit status is 3 if the site is stored, but a gateway or the certificate is missing.',
     )
     .examples(
-      'raft-nginx site set shop.example www.shop.example --to 10.0.0.8:80 10.0.0.9:80 --check /health --limit 100/s',
+      'raft-nginx site set shop.example --to 10.0.0.8:80',
+      'raft-nginx site set shop.example www.shop.example --to 10.0.0.8:80 10.0.0.9:80 --check /health',
+      'raft-nginx site set blog.example --directory /srv/blog --php unix:/run/php/php-fpm.sock',
       'raft-nginx site set shop.example --path /api --to :3000 --strip --path /login --limit 5/m',
       'raft-nginx site set shop.example --maintenance --unset limit',
     )
